@@ -62,6 +62,7 @@ mod upgrade_turn;
 mod vm;
 mod vm_steps;
 mod volume;
+mod volume_checks;
 mod volume_move;
 mod worker;
 
@@ -78,7 +79,8 @@ pub use new_host::{HostReport, InstallStage};
 pub use primary::{Ending, PrimaryReport};
 pub use report::VmReport;
 pub use vm::{NOTES_MAX, SpecEdit, SpecPatch, TAGS_MAX};
-pub use volume::{SNAPSHOTS_MAX, require_quiet, stored_snapshot};
+pub use volume::SNAPSHOTS_MAX;
+pub use volume_checks::{require_quiet, stored_snapshot};
 pub use worker::VolumeReport;
 
 use crate::change::Changes;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::draft::Draft;
 use super::snapshots::{disks_with_snapshots, refuse_cloned};
-use super::volume::{refuse_busy, snapshot_not_found};
+use super::volume_checks::{refuse_busy, snapshot_not_found};
 use crate::change::{Changes, Collection, ObjectKey};
 use crate::context::Context;
 use crate::name::Name;

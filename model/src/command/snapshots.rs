@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use super::draft::Draft;
-use super::volume::{
-    SNAPSHOTS_MAX, refuse_busy, refuse_image, require_quiet, require_ready, snapshot_not_found,
-};
+use super::volume::SNAPSHOTS_MAX;
+use super::volume_checks::{refuse_busy, refuse_image, require_quiet, require_ready, snapshot_not_found};
 use super::worker::give_worker;
 use crate::change::{Changes, Collection};
 use crate::context::Context;

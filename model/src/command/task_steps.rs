@@ -116,6 +116,9 @@ fn node_task(draft: &mut Draft<'_>, task: &Task, node: &Node) {
 fn volume_task(draft: &mut Draft<'_>, task: &Task, volume: Option<&Volume>) {
     let name = &task.meta.name;
     let Some(volume) = volume else {
+        if matches!(task.kind, TaskKind::VolumeMove { .. }) {
+            return volume_move::give_up(draft, task);
+        }
         let (state, why) = match task.kind {
             TaskKind::VolumeDelete => (TaskState::Succeeded, ""),
             _ => (TaskState::Failed, "the volume is gone"),

@@ -4,23 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::draft::{Draft, check_revision};
+use super::volume_checks::{
+    check_pool, check_size, is_moving, pending_clone, refuse_busy, refuse_image, refuse_taken, require_quiet,
+    require_ready, snapshot_not_found,
+};
 use super::worker::give_worker;
 use crate::Revision;
 use crate::change::{Changes, Collection, ObjectKey};
 use crate::context::Context;
 use crate::feature;
 use crate::name::{Name, Uid};
-use crate::rejection::{Rejection, RejectionKind};
-use crate::storage::Pools;
+use crate::rejection::Rejection;
 use crate::task::{Subject, TaskKind};
 use crate::vm::Vm;
-use crate::volume::{Volume, VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus};
+use crate::volume::{Volume, VolumePhase, VolumeSpec, VolumeStatus};
 use crate::world::World;
 
-/// The smallest volume: 1 MiB.
-pub const SIZE_MIN: u64 = 1 << 20;
-/// The largest volume: 64 TiB.
-pub const SIZE_MAX: u64 = 64 << 40;
 /// The largest number of snapshots of a volume.
 pub const SNAPSHOTS_MAX: usize = 64;
 
@@ -64,6 +63,10 @@ pub(super) fn make(
     if let Some(source) = &spec.clone_of {
         let volume = draft.world.volume(&source.volume)?;
         require_ready(volume)?;
+        // Its old data is deleted soon.
+        if is_moving(&draft.world, volume) {
+            refuse_busy(volume)?;
+        }
         if volume.spec.pool != spec.pool {
             feature::refuse_below(&draft.world, feature::CEPH, &subject, "a copy in another pool")?;
         }
@@ -107,31 +110,10 @@ pub(super) fn make(
     Ok(())
 }
 
-/// Refuses a pool if it is certain that no node has it.
-pub(super) fn check_pool(world: &World, subject: &str, pool: &Name) -> Result<(), Rejection> {
-    if world.ceph().is_some_and(|ceph| ceph.pools.contains(pool)) {
-        return Ok(());
-    }
-    let Some(known) = Pools::of(world).instead_of(pool) else { return Ok(()) };
-    let known: Vec<&str> = known.into_iter().map(Name::as_str).collect();
-    let detail = format!("no node has a storage pool {pool}; there is {}", known.join(", "));
-    Err(Rejection::precondition("pool-must-exist", subject, detail)
-        .help("name one of those, or add one: pvc storage pool add"))
-}
-
 /// Prepares the removal of a VM with its volumes: detaches the volumes that were not created with it.
 pub(super) fn detach_others(world: &World, vm: &mut Vm) {
     let old = vm.clone();
     vm.spec.disks.retain(|disk| world.volumes.get(&disk.volume).is_some_and(|volume| volume.goes_with(&old)));
-}
-
-fn check_size(subject: &str, size_bytes: u64) -> Result<(), Rejection> {
-    if !(SIZE_MIN..=SIZE_MAX).contains(&size_bytes) || !size_bytes.is_multiple_of(512) {
-        let detail =
-            format!("a volume has 1 MiB to 64 TiB, in whole sectors of 512 bytes, not {size_bytes} bytes");
-        return Err(Rejection::invalid("volume-size", subject, detail));
-    }
-    Ok(())
 }
 
 pub(super) fn resize(
@@ -205,15 +187,6 @@ pub(super) fn rename(
     Ok(draft.finish_replying(Collection::Volumes, new_name))
 }
 
-fn refuse_taken(world: &World, name: &Name) -> Result<(), Rejection> {
-    if !world.volumes.contains_key(name) {
-        return Ok(());
-    }
-    let (subject, detail) = (format!("volume/{name}"), "a volume of that name exists");
-    Err(Rejection::new(RejectionKind::AlreadyExists, "name-taken", subject, detail)
-        .help("see `pvc storage volume list`"))
-}
-
 pub(super) fn delete(
     world: &World,
     name: &Name,
@@ -269,70 +242,6 @@ pub(super) fn note_firmware(draft: &mut Draft<'_>, vm: Uid, first_disk: Option<&
             volume.status.firmware_of.remove(&vm);
         }
         draft.put_volume(volume);
-    }
-}
-
-pub(super) fn pending_clone<'a>(world: &'a World, name: &Name) -> Option<&'a Name> {
-    let of_it = |v: &Volume| v.spec.clone_of.as_ref().is_some_and(|c| c.volume == *name);
-    world.volumes.values().find(|v| v.status.phase == VolumePhase::Creating && of_it(v)).map(|v| &v.meta.name)
-}
-
-pub(super) fn snapshot_not_found(volume: &Volume, snapshot: &Name) -> Rejection {
-    let subject = format!("{}@{snapshot}", volume.subject());
-    Rejection::new(RejectionKind::NotFound, "must-exist", subject, "there is no such snapshot")
-        .help(format!("pvc storage volume info {}", volume.meta.name))
-}
-
-/// The name in the pool of a finished snapshot.
-pub fn stored_snapshot<'v>(volume: &'v Volume, snapshot: &Name) -> Result<&'v Name, Rejection> {
-    let found = volume.status.snapshots.iter().find(|one| one.name == *snapshot && one.ready);
-    found.map(VolumeSnapshot::stored_name).ok_or_else(|| snapshot_not_found(volume, snapshot))
-}
-
-pub(super) fn require_ready(volume: &Volume) -> Result<(), Rejection> {
-    let why = match volume.status.phase {
-        VolumePhase::Ready => return Ok(()),
-        VolumePhase::Creating => "it is still being created".to_string(),
-        VolumePhase::Deleting => "it is being deleted".to_string(),
-        VolumePhase::Failed => format!("it could not be created: {}", volume.status.reason),
-    };
-    Err(Rejection::precondition("volume-ready", volume.subject(), why)
-        .help(format!("pvc storage volume info {}", volume.meta.name)))
-}
-
-pub(super) fn refuse_busy(volume: &Volume) -> Result<(), Rejection> {
-    let Some(task) = &volume.status.task else {
-        return Ok(());
-    };
-    Err(Rejection::precondition("volume-busy", volume.subject(), format!("task {task} is changing it"))
-        .help(format!("pvc task watch {task}, or pvc task cancel {task}")))
-}
-
-/// Refuses to change the content of an image.
-pub(super) fn refuse_image(volume: &Volume) -> Result<(), Rejection> {
-    if !volume.spec.image {
-        return Ok(());
-    }
-    let name = &volume.meta.name;
-    Err(Rejection::precondition("image-unchanged", volume.subject(), "it is an image, which never changes")
-        .help(format!("make a copy of it: pvc storage volume clone {name} NEW-VOLUME")))
-}
-
-/// Refuses unless it is proven that no VM writes to the volume.
-pub fn require_quiet(world: &World, volume: &Volume) -> Result<(), Rejection> {
-    if volume.spec.image { Ok(()) } else { require_users_off(world, volume) }
-}
-
-pub(super) fn require_users_off(world: &World, volume: &Volume) -> Result<(), Rejection> {
-    let mut users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
-    match users.find(|vm| vm.desired == crate::vm::Power::On || !vm.is_proven_off()) {
-        Some(vm) => {
-            let name = &vm.meta.name;
-            let detail = format!("vm/{name} uses it as a disk, and must be off for this");
-            Err(Rejection::precondition("vm-must-be-off", volume.subject(), detail)
-                .help(format!("pvc vm shutdown {name}")))
-        }
-        None => Ok(()),
     }
 }
 

@@ -7,9 +7,8 @@
 use std::sync::Arc;
 
 use super::draft::{Draft, check_revision};
-use super::volume::{
-    check_pool, make, pending_clone, refuse_busy, require_ready, require_users_off, to_be_deleted,
-};
+use super::volume::{make, to_be_deleted};
+use super::volume_checks::{check_pool, pending_clone, refuse_busy, require_ready, require_users_off};
 use super::worker::give_worker;
 use crate::Revision;
 use crate::change::{Changes, Collection};
@@ -68,6 +67,15 @@ pub(super) fn request(
         draft.put_volume(volume);
     }
     Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// The volume was deleted with its VM.
+pub(super) fn give_up(draft: &mut Draft<'_>, task: &Task) {
+    let of_it = |other: &&Arc<Volume>| other.status.task.as_ref() == Some(&task.meta.name);
+    let copies: Vec<Volume> =
+        draft.world.volumes.values().filter(of_it).map(|copy| Volume::clone(copy)).collect();
+    copies.into_iter().for_each(|copy| delete(draft, copy));
+    draft.end_task(&task.meta.name, TaskState::Failed, "the volume is gone");
 }
 
 pub(super) fn step(draft: &mut Draft<'_>, task: &Task, volume: &Volume, pool: &Name) {

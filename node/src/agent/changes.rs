@@ -9,11 +9,12 @@ use pvc_model::vm::Disk;
 use pvc_model::{Name, Uid, Vm, Volume};
 use tokio::time::Instant;
 
+use super::attach;
 use super::disks;
 use super::view::NodeView;
-use super::volumes::{self, Pools};
 use crate::hypervisor::{Guest, GuestState, Hypervisor, HypervisorError, ResolvedDisk};
 use crate::storage::DiskSource;
+use crate::storage::pools::Pools;
 
 const TRY_AGAIN: Duration = Duration::from_secs(10);
 /// How long the guest's operating system gets to release its disks. Other work on the guest waits meanwhile.
@@ -128,7 +129,7 @@ impl Wish {
     async fn source(&self, pools: &Pools, volume: &Name) -> Result<DiskSource, String> {
         let found = self.volumes.get(volume);
         let found = found.ok_or_else(|| format!("the node does not know volume {volume} yet"))?;
-        volumes::attach(pools, found).await.map_err(|error| error.to_string())
+        attach::attach(pools, found).await.map_err(|error| error.to_string())
     }
 }
 

@@ -19,7 +19,7 @@ use super::changes::{self, Outcome, Wanted};
 use super::decide::{Action, DecisionInput, Verdict, decide};
 use super::link::{GuestCount, LinkError, WorkProgress};
 use super::memory::{Doing, Receiving, Sending, VmMemory};
-use super::{Agent, Deps, Done, RESYNC_INTERVAL, nics, seeds, volumes};
+use super::{Agent, Deps, Done, RESYNC_INTERVAL, attach, nics, seeds};
 use crate::ceph::CephAccess;
 use crate::hypervisor::{
     EndReason, Ending, Guest, GuestSpec, Hypervisor, HypervisorError, MigrateError, MigrationOrder,
@@ -303,7 +303,7 @@ impl Agent {
             if let Err(why) = know_ceph(&*deps.hypervisor, ceph.as_ref()).await {
                 return Done::Guest(uid, GuestDone::Stalled(why));
             }
-            let disks = match volumes::disks(&deps.pools.now(), &vm, &volumes).await {
+            let disks = match attach::disks(&deps.pools.now(), &vm, &volumes).await {
                 Ok(disks) => disks,
                 Err(why) => return Done::Guest(uid, GuestDone::Stalled(why)),
             };
@@ -331,7 +331,7 @@ impl Agent {
             }
             let started = start(&deps, &vm, &volumes, &spec).await;
             if matches!(started, Err(HypervisorError::Refused { .. }))
-                && let Err(why) = volumes::disks(&deps.pools.now(), &vm, &volumes).await
+                && let Err(why) = attach::disks(&deps.pools.now(), &vm, &volumes).await
             {
                 // The problem with the disks may have begun between the check and the start.
                 return Done::Guest(uid, GuestDone::Stalled(why));
@@ -346,7 +346,7 @@ impl Agent {
         let volumes = vm.spec.disks.iter().filter_map(|disk| self.view.volume(&disk.volume));
         let pools: BTreeSet<Name> = volumes.map(|volume| volume.spec.pool.clone()).collect();
         self.works.spawn(async move {
-            if after_disk_error && !volumes::have_room(&deps.pools.now(), &pools).await {
+            if after_disk_error && !attach::have_room(&deps.pools.now(), &pools).await {
                 return Done::Guest(uid, GuestDone::Other);
             }
             tracing::info!(%uid, "resuming the guest");
@@ -366,7 +366,7 @@ impl Agent {
             for (name, volume) in volumes {
                 let found = match volume {
                     Some(volume) => {
-                        volumes::attach(&deps.pools.now(), &volume).await.map(drop).map_err(|e| e.to_string())
+                        attach::attach(&deps.pools.now(), &volume).await.map(drop).map_err(|e| e.to_string())
                     }
                     None => Err(format!("the target node does not know volume {name}")),
                 };
@@ -519,7 +519,7 @@ async fn start(
     volumes: &[Option<Volume>],
     spec: &GuestSpec,
 ) -> Result<(), HypervisorError> {
-    let taken = volumes::memory(&deps.pools.now(), vm, volumes, &spec.disks).await;
+    let taken = attach::memory(&deps.pools.now(), vm, volumes, &spec.disks).await;
     let memory = taken.map_err(|error| HypervisorError::Refused {
         request: "look for the memory of its snapshot",
         detail: error.to_string(),

@@ -6,6 +6,7 @@ use pvc_model::command::VolumeReport;
 use pvc_model::volume::{Volume, VolumeSnapshot};
 use pvc_model::{Name, Uid};
 
+use super::attach;
 use super::view::NodeView;
 use super::volumes::{self, Pools};
 use crate::hypervisor::{DiskCopy, Hypervisor};
@@ -40,7 +41,7 @@ impl LiveSnapshot {
         if taken.is_err() {
             // A snapshot of only some of the disks is of no use.
             for volume in &self.volumes {
-                if let Ok(pool) = volumes::pool_of(&pools, volume)
+                if let Ok(pool) = attach::pool_of(&pools, volume)
                     && let Err(error) = pool.delete_snapshot(volume.meta.uid, self.stored_name(volume)).await
                 {
                     tracing::warn!(volume = %volume.meta.name, %error, "an unfinished snapshot stays in the pool");
@@ -83,7 +84,7 @@ impl LiveSnapshot {
         work: &Work,
     ) -> Result<Vec<StoredSnapshot>, StorageError> {
         let at_once =
-            self.volumes.iter().map(|volume| Ok(volumes::pool_of(pools, volume)?.snapshots_at_once()));
+            self.volumes.iter().map(|volume| Ok(attach::pool_of(pools, volume)?.snapshots_at_once()));
         let at_once: Vec<bool> = at_once.collect::<Result<_, StorageError>>()?;
         if at_once.iter().all(|at_once| *at_once) {
             return self.copy_at_once(hypervisor, pools, work).await;
@@ -91,9 +92,9 @@ impl LiveSnapshot {
         let mut copies = Vec::new();
         let mut memory = None;
         for volume in &self.volumes {
-            let disk = volumes::attach(pools, volume).await?;
+            let disk = attach::attach(pools, volume).await?;
             let (uid, name) = (volume.meta.uid, self.stored_name(volume));
-            let pool = volumes::pool_of(pools, volume)?;
+            let pool = attach::pool_of(pools, volume)?;
             // An earlier attempt may have finished some of them, at another moment.
             pool.delete_snapshot(uid, name).await?;
             copies.push(DiskCopy { disk, to: pool.begin_copy(uid, name).await? });
@@ -112,7 +113,7 @@ impl LiveSnapshot {
         copied.map_err(|error| StorageError::NotCopied { detail: error.to_string() })?;
         let mut taken = Vec::new();
         for (volume, copy) in self.volumes.iter().zip(&copies) {
-            let pool = volumes::pool_of(pools, volume)?;
+            let pool = attach::pool_of(pools, volume)?;
             taken.push(pool.end_copy(volume.meta.uid, self.stored_name(volume), &copy.to).await?);
         }
         Ok(taken)
@@ -136,7 +137,7 @@ impl LiveSnapshot {
         let mut taken = Vec::new();
         let copied = async {
             for volume in &self.volumes {
-                let pool = volumes::pool_of(pools, volume)?;
+                let pool = attach::pool_of(pools, volume)?;
                 taken.push(pool.snapshot(volume.meta.uid, self.stored_name(volume), work).await?);
             }
             Ok(())

@@ -7,6 +7,7 @@
 //! What must never happen here: starting a guest without a valid lease or on a node where it is not placed; ending a
 //! guest because this daemon starts, stops, or can't reach any coordinator.
 
+mod attach;
 mod changes;
 pub mod decide;
 mod disks;

@@ -4,7 +4,7 @@ use crate::command::Command::*;
 use crate::task::TaskState::{Cancelled, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{Disk, VmSpec};
-use crate::volume::VolumePhase;
+use crate::volume::{CloneSource, VolumePhase, VolumeSpec};
 
 const GIB: u64 = 1 << 30;
 
@@ -41,6 +41,21 @@ fn a_moved_volume_has_its_name_and_the_old_data_is_deleted() {
     assert_eq!(c.world.volumes.len(), 1);
     c.running_as_made("a", "hv1");
     assert_eq!(c.rule(to("shared")), "vm-must-be-off");
+}
+
+#[test]
+fn a_volume_that_moves_can_be_removed_with_its_vm() {
+    let mut c = cluster();
+    c.ok(to("fast"));
+    let clone = CloneSource { volume: name("root"), snapshot: None };
+    let copy = VolumeSpec { clone_of: Some(clone), ..VolumeSpec::new(name("shared"), GIB) };
+    assert_eq!(c.rule(CreateVolume { name: name("b"), spec: copy }), "volume-busy");
+    c.ok(DeleteVm { name: name("a"), delete_volumes: true, expected_revision: 0 });
+    for _ in 0..3 {
+        c.work_volumes();
+    }
+    assert!(c.world.volumes.is_empty());
+    assert!(c.world.tasks.values().all(|task| task.is_over()));
 }
 
 #[test]

@@ -1,0 +1,84 @@
+//! Where the disks of VMs are on this host.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use pvc_model::volume::Volume;
+use pvc_model::{Name, Vm};
+
+use crate::hypervisor::ResolvedDisk;
+use crate::storage::pools::Pools;
+use crate::storage::{StorageDriver, StorageError};
+
+/// A guest that stopped because its pool was full is resumed when this many bytes are free.
+const ROOM_TO_GO_ON: u64 = 64 << 20;
+
+/// The VM's disks on this host, in the VM's order; or the reason why it can't be started yet.
+pub async fn disks(pools: &Pools, vm: &Vm, volumes: &[Option<Volume>]) -> Result<Vec<ResolvedDisk>, String> {
+    let mut disks = Vec::new();
+    for (disk, volume) in vm.spec.disks.iter().zip(volumes) {
+        let name = &disk.volume;
+        let Some(volume) = volume else { return Err(format!("the node does not know volume {name} yet")) };
+        let source = attach(pools, volume).await.map_err(|error| match error {
+            StorageError::NoSuchVolume { pool, .. } => {
+                format!("the node does not find volume {name} in pool {pool}")
+            }
+            other => other.to_string(),
+        })?;
+        // Several VMs can read an image at a time.
+        let pool = pools.get(&volume.spec.pool).filter(|_| !volume.spec.image);
+        if let Some(pool) = pool
+            && pool.is_locked(volume.meta.uid).await.map_err(|error| error.to_string())?
+        {
+            return Err(format!(
+                "volume {name} is locked by another host or program; a storage server keeps the locks of a dead host \
+                 for a minute or two"
+            ));
+        }
+        if let Some(pool) = pool.filter(|_| !disk.read_only) {
+            pool.take_over(volume.meta.uid).await.map_err(|error| error.to_string())?;
+        }
+        disks.push(ResolvedDisk::new(disk, source));
+    }
+    Ok(disks)
+}
+
+/// The memory with which the guest goes on, instead of being booted.
+pub async fn memory(
+    pools: &Pools,
+    vm: &Vm,
+    volumes: &[Option<Volume>],
+    disks: &[ResolvedDisk],
+) -> Result<Option<PathBuf>, StorageError> {
+    let written: Vec<_> =
+        volumes.iter().zip(disks).filter(|(_, disk)| !disk.cdrom && !disk.read_only).collect();
+    let sources: Vec<_> = written.iter().map(|(_, disk)| disk.source.clone()).collect();
+    let names: BTreeSet<&Name> =
+        written.iter().filter_map(|(volume, _)| Some(&volume.as_ref()?.spec.pool)).collect();
+    let mut found = None;
+    for pool in names.into_iter().filter_map(|name| pools.get(name)) {
+        found = pool.take_memory(vm.uid(), &sources).await?.or(found);
+    }
+    Ok(found)
+}
+
+/// Whether all these pools have enough room for a guest to continue writing.
+pub async fn have_room(pools: &Pools, names: &BTreeSet<Name>) -> bool {
+    for pool in names.iter().filter_map(|name| pools.get(name)) {
+        if !pool.space().await.is_ok_and(|space| space.free_bytes >= ROOM_TO_GO_ON) {
+            return false;
+        }
+    }
+    true
+}
+
+/// The disk on this host that belongs to a volume of the view.
+pub async fn attach(pools: &Pools, volume: &Volume) -> Result<crate::storage::DiskSource, StorageError> {
+    pool_of(pools, volume)?.attach(volume.meta.uid).await
+}
+
+pub(super) fn pool_of<'a>(pools: &'a Pools, volume: &Volume) -> Result<&'a dyn StorageDriver, StorageError> {
+    let detail = || "it is not configured on this node".to_owned();
+    let missing = || StorageError::PoolUnusable { pool: volume.spec.pool.clone(), detail: detail() };
+    pools.get(&volume.spec.pool).map(AsRef::as_ref).ok_or_else(missing)
+}
