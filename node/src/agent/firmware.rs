@@ -1,7 +1,7 @@
-//! What a VM's firmware remembers goes with it from host to host. Its UEFI variables are in its pool, where the guest itself
-//! writes them. The state of its TPM is written by libvirt's emulator in a directory of the host: from there it is brought into
-//! the pool, soon after each change and when the guest has ended, and from the pool to the host where the VM is started. While
-//! the VM is off, the pool alone has it.
+//! A VM's firmware state goes with it from host to host. libvirt writes the TPM's state in a directory of the host. The agent saves
+//! it in the VM's pool soon after each change and when the guest has ended, and copies it to the host where the VM starts. The guest
+//! writes its UEFI variables directly in the pool if that is a directory. Otherwise they take the same way as the TPM's state.
+//! While the VM is off, only the pool has its state.
 
 mod leftovers;
 mod memory;
@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pvc_model::{Name, Uid, Vm};
+use ring::digest::{SHA256, digest};
 
 use super::volumes::Pools;
 use crate::storage::{StatePart, StorageDriver, StorageError};
@@ -44,10 +45,6 @@ impl Places {
     }
 }
 
-pub fn has_tpm(vm: &Vm) -> bool {
-    vm.spec.raw_xml.contains("<tpm")
-}
-
 /// The stored firmware state of one VM.
 pub struct Firmware {
     vm: Uid,
@@ -75,7 +72,7 @@ impl Firmware {
             // A VM that is defined again, or restored from a backup, may have the same UUID and count its placements anew.
             mark: format!("{epoch} {} {}", vm.meta.created.0, vm.confirmed),
             created_ms: vm.meta.created.0,
-            has_tpm: has_tpm(vm),
+            has_tpm: vm.spec.tpm || vm.spec.raw_xml.contains("<tpm"),
             was_started: vm.boot_generation > 1,
             pool: pool.and_then(|pool| pools.get(pool)).cloned(),
             other_pools: others.map(|(_, pool)| pool.clone()).collect(),
@@ -106,7 +103,7 @@ impl Firmware {
             return Ok(());
         }
         let mut found = Vec::new();
-        for (part, file) in TPM_FILES {
+        for (part, file) in self.host_files() {
             found.extend(pool.state(self.vm, part).await?.map(|state| (file, state)));
         }
         if found.is_empty() && !self.directory().join(MARK).exists() {
@@ -118,7 +115,7 @@ impl Firmware {
             if found.is_empty() {
                 return Ok(());
             }
-            found.iter().try_for_each(|(file, state)| write(&self.directory().join(file), state))?;
+            found.iter().try_for_each(|(file, state)| write(file, state))?;
             self.mark()
         });
         written.map_err(|error| self.failed("copy its TPM state to this host", error))
@@ -159,16 +156,27 @@ impl Firmware {
     /// Brings what is on the host into the pool, where it is newer.
     pub async fn save(&self) -> Result<(), StorageError> {
         let Some(pool) = &self.pool else { return Ok(()) };
-        for (part, file) in TPM_FILES {
-            let here = match std::fs::read(self.directory().join(file)) {
+        let saved_before = self.is_newest_here();
+        for (part, file) in self.host_files() {
+            let here = match std::fs::read(file) {
                 Ok(here) => here,
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => return Err(self.failed("read its TPM state", error)),
             };
+            // Reading from Ceph starts a program, which is too much for each VM every few seconds.
+            let (sum, saved) =
+                (digest(&SHA256, &here), self.directory().join(format!("pvc-{}", part.kind())));
+            if saved_before
+                && !pool.holds_variables()
+                && std::fs::read(&saved).is_ok_and(|old| old == sum.as_ref())
+            {
+                continue;
+            }
             if pool.state(self.vm, part).await?.as_ref() != Some(&here) {
                 pool.keep_state(self.vm, part, here).await?;
             }
-            self.mark().map_err(|error| self.failed("record the owner of its TPM state", error))?;
+            let recorded = self.mark().and_then(|()| std::fs::write(saved, sum));
+            recorded.map_err(|error| self.failed("record the owner of its TPM state", error))?;
         }
         Ok(())
     }
@@ -187,6 +195,9 @@ impl Firmware {
 
     /// The VM has ended, and runs elsewhere or nowhere any more: nothing of it stays here.
     pub fn forget_here(&self) -> io::Result<()> {
+        if self.copies_variables() {
+            gone(std::fs::remove_file(self.own_variables()))?;
+        }
         gone(std::fs::remove_dir_all(self.directory()))
     }
 
@@ -202,6 +213,17 @@ impl Firmware {
             outcome = outcome.and(pool.delete_state(self.vm).await);
         }
         outcome
+    }
+
+    fn copies_variables(&self) -> bool {
+        self.pool.as_ref().is_some_and(|pool| !pool.holds_variables())
+    }
+
+    /// The parts that the guest writes on this host, and their files.
+    fn host_files(&self) -> Vec<(StatePart, PathBuf)> {
+        let tpms = TPM_FILES.map(|(part, file)| (part, self.directory().join(file)));
+        let variables = self.copies_variables().then(|| (StatePart::Variables, self.own_variables()));
+        tpms.into_iter().chain(variables).collect()
     }
 
     fn directory(&self) -> PathBuf {

@@ -129,7 +129,7 @@ impl StatePart {
         format!("{volume}@{snapshot}.{}", self.kind())
     }
 
-    fn kind(self) -> &'static str {
+    pub fn kind(self) -> &'static str {
         match self {
             StatePart::Variables => "nvram",
             StatePart::Tpm12 => "tpm12",

@@ -8,6 +8,7 @@ use pvc_model::Uid;
 use tokio::time::Instant;
 
 use super::{MARK, Places, gone};
+use crate::storage::StatePart;
 
 /// They are looked for this often. What is deleted was of no VM of this node the time before too.
 const EVERY: Duration = Duration::from_secs(600);
@@ -31,7 +32,9 @@ impl Leftovers {
         let uids = marked.filter_map(|entry| entry.file_name().to_str()?.parse::<Uid>().ok());
         let found: BTreeSet<Uid> = uids.filter(|uid| !is_known(*uid)).collect();
         for uid in found.intersection(&self.found) {
-            match gone(std::fs::remove_dir_all(places.tpms.join(uid.to_string()))) {
+            let variables =
+                gone(std::fs::remove_file(places.variables.join(StatePart::Variables.file_name(*uid))));
+            match variables.and_then(|()| gone(std::fs::remove_dir_all(places.tpms.join(uid.to_string())))) {
                 Ok(()) => tracing::info!(vm = %uid, "deleted the TPM state of a VM that has left this host"),
                 Err(error) => tracing::warn!(
                     vm = %uid, %error,

@@ -6,7 +6,6 @@ use std::time::Duration;
 use pvc_model::{Vm, storage};
 use tokio::time::Instant;
 
-use super::has_tpm;
 use crate::agent::decide::Action;
 
 /// A running guest's TPM is saved this often where it has changed.
@@ -77,13 +76,13 @@ impl FirmwareMemory {
 
     /// The guest runs here.
     pub fn runs(&mut self, vm: &Vm) {
-        self.used |= has_tpm(vm);
+        self.used |= storage::remembers(vm);
         self.owed = None;
     }
 
     /// Whether the running guest's TPM is to be saved now, which is begun then.
     pub fn is_due(&mut self, vm: &Vm, now: Instant) -> bool {
-        let due = has_tpm(vm) && self.saved.is_none_or(|at| now.duration_since(at) >= SAVE_EVERY);
+        let due = storage::remembers(vm) && self.saved.is_none_or(|at| now.duration_since(at) >= SAVE_EVERY);
         if due {
             self.saved = Some(now);
         }

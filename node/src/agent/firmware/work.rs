@@ -1,9 +1,9 @@
 //! The agent's work on what VMs' firmware remembers.
 
-use pvc_model::Vm;
+use pvc_model::{Vm, storage};
 use tokio::time::Instant;
 
-use super::{Firmware, has_tpm};
+use super::Firmware;
 use crate::agent::decide::Action;
 use crate::agent::guests::GuestDone;
 use crate::agent::{Agent, Done};
@@ -20,7 +20,7 @@ impl Agent {
     /// Once for each VM that is placed here: whether its TPM's state is yet to be saved. The guest may have ended while no daemon
     /// was there.
     pub(in crate::agent) fn look_at_tpm(&mut self, vm: &Vm) {
-        if !has_tpm(vm) || !vm.placed_on(&self.deps.me) {
+        if !storage::remembers(vm) || !vm.placed_on(&self.deps.me) {
             return;
         }
         let memory = self.memories.entry(vm.uid()).or_default();

@@ -24,13 +24,14 @@ fn with_tpm() -> VmSpec {
         cdrom: false,
         limits: Default::default(),
     };
-    let raw_xml = "<domain type='kvm'><os/><devices><tpm/></devices></domain>".to_owned();
-    VmSpec { disks: vec![disk], raw_xml, ..spec() }
+    VmSpec { disks: vec![disk], tpm: true, ..spec() }
 }
 
 /// With VM "a", which runs on hv1.
 async fn lab(nodes: &[&str]) -> Lab {
     let lab = Lab::of(nodes).await;
+    lab.pass(1.0).await;
+    lab.ok(RaiseLevel { leader: pvc_model::feature::OURS });
     lab.ok(CreateVm { name: name("a"), spec: with_tpm() });
     lab.pass(3.0).await;
     lab.ok(StartVm { name: name("a"), node: Some(name("hv1")) });

@@ -8,8 +8,7 @@ use super::tree::Element;
 use crate::hypervisor::GuestSpec;
 use crate::storage::StatePart;
 
-/// Where the UEFI variables of a guest without disks are, because it has no pool. Their file is not shared with another
-/// guest.
+/// Where the UEFI variables are if the guest has no disk in a directory.
 const WITHOUT_POOL: &str = "/var/lib/libvirt/qemu/nvram";
 
 /// Places the UEFI variables beside the guest's first disk, whatever its XML says, and makes libvirt keep the TPM's
