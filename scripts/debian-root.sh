@@ -1,7 +1,9 @@
 #!/bin/bash
 # Creates the root file system of a Debian release with everything that a PVC host needs, only from Debian's packages.
 #
-#   scripts/debian-root.sh RELEASE [DIR]      RELEASE: bookworm (Debian 12) or trixie (Debian 13)
+#   scripts/debian-root.sh [--guest] RELEASE [DIR]      RELEASE: bookworm (Debian 12) or trixie (Debian 13)
+#
+# With --guest, it has only cloud-init.
 #
 # Prints the folder. Without DIR, it is kept in a cache (PVC_ROOTS, or pvc/roots in XDG_CACHE_HOME), and created only if
 # it is missing or this list of packages has changed. Needs root, mmdebstrap and the machine's package mirror.
@@ -15,6 +17,12 @@ packages=(
   python3-grpcio python3-protobuf
 )
 
+suffix=
+if [ "${1:-}" = --guest ]; then
+  packages=(cloud-init netplan.io sudo) suffix=-guest
+  shift
+fi
+
 release=${1:-}
 case $release in
   bookworm | trixie) ;;
@@ -27,7 +35,7 @@ esac
 command -v mmdebstrap >/dev/null || { echo "debian-root: needs the package mmdebstrap" >&2; exit 1; }
 
 cache=${PVC_ROOTS:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/pvc/roots}
-dir=${2:-$cache/$release}
+dir=${2:-$cache/$release$suffix}
 made=$(printf '%s\n' "$release" "${packages[@]}" | sha256sum | cut -c1-16)
 
 mkdir -p "$(dirname "$dir")"

@@ -16,16 +16,21 @@ trap finish EXIT
 step() { printf '%4d s  %s\n' "$SECONDS" "$*"; }
 in_cluster() { pvc --connection "$name" --yes "$@"; }
 
-step "Debian's image"
-pvc-bootstrap vm-image "$work/debian.img"
 step "a cluster"
 pvc-local up --name "$name" --hosts 1 >/dev/null
 in_cluster network add 100 -d lan --domain lan.test -i 10.99.0.0/24 -g 10.99.0.1 --dhcp 10.99.0.10-10.99.0.99
-in_cluster image add debian "$work/debian.img"
+step "Debian's image"
+in_cluster image build debian-13
 
 step "a VM"
-in_cluster vm create one --image debian --nic network=lan --memory 1G --start --wait
+in_cluster vm create one --image debian-13 --nic network=lan --memory 1G --start --wait
 in_cluster vm info one | grep -A3 '^Guest'
+in_cluster vm list --addresses | grep '10\.99\.0\.'
+key="ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA ada@desk"
+in_cluster vm ssh-keys one debian --add "$key" | grep -F "$key"
+left=$(in_cluster vm ssh-keys one debian --remove "$key")
+[ -z "$left" ]
+echo "a new password" | in_cluster vm password one debian --password-stdin
 in_cluster vm snapshot add one live --wait
 in_cluster vm stop one
 
@@ -35,7 +40,7 @@ cat >"$work/script" <<'END'
 set -e
 echo "from the script" >/etc/pvc-image-test
 END
-in_cluster image build tools --from debian --script "$work/script" --nic network=lan --memory 1G
+in_cluster image build tools --from debian-13 --script "$work/script" --nic network=lan --memory 1G
 
 step "a VM of it"
 cat >"$work/user-data" <<'END'

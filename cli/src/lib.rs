@@ -16,6 +16,7 @@ mod input;
 pub mod io;
 mod listing;
 pub mod output;
+mod ova;
 mod ready;
 mod screen;
 pub mod show;

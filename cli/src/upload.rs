@@ -20,9 +20,10 @@ const REACH: u64 = 1 << 30;
 const PATIENCE: Duration = Duration::from_secs(60);
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// A file on this computer.
+/// A file on this computer, or a part of it.
 pub struct Source {
     file: File,
+    begin: u64,
     length: u64,
     path: String,
 }
@@ -36,13 +37,21 @@ impl Source {
         if !found.is_file() || found.len() == 0 {
             return Err(refuse("it is not a file with an image".to_owned()));
         }
-        Ok(Source { file, length: found.len(), path: shown })
+        Ok(Source { file, begin: 0, length: found.len(), path: shown })
+    }
+
+    /// A member of an archive.
+    pub fn part(self, begin: u64, length: u64) -> Result<Self, Failure> {
+        if length == 0 || begin.checked_add(length).is_none_or(|end| end > self.length) {
+            return Err(Failure::usage(&self.path, "it is not complete").rule("file-must-be-readable"));
+        }
+        Ok(Source { begin, length, ..self })
     }
 
     fn read(&self, offset: u64) -> Result<Vec<u8>, Failure> {
         let length = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(PIECE).min(PIECE);
         let mut data = vec![0; length];
-        let read = self.file.read_exact_at(&mut data, offset);
+        let read = self.file.read_exact_at(&mut data, self.begin + offset);
         read.map_err(|error| Failure::usage(&self.path, error.to_string()).rule("file-must-be-readable"))?;
         Ok(data)
     }

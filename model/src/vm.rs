@@ -173,6 +173,10 @@ pub struct VmSpec {
     pub boot_order: Vec<BootDevice>,
     /// Its virtio and SCSI disks are served by a thread of their own.
     pub io_thread: bool,
+    /// Processor sockets. 0: one for each core, and only one for Windows.
+    pub sockets: u32,
+    /// vCPUs of one core. 0 means 1.
+    pub threads: u32,
 }
 
 /// The default priority of a VM.
@@ -209,12 +213,19 @@ impl VmSpec {
             screen: true,
             boot_order: Vec::new(),
             io_thread: false,
+            sockets: 0,
+            threads: 0,
         }
     }
 
     /// How many vCPUs the VM can have until its next start.
     pub fn vcpu_limit(&self) -> u32 {
         self.vcpus.max(self.max_vcpus)
+    }
+
+    /// Whether the spec says how its vCPUs are arranged.
+    pub fn has_topology(&self) -> bool {
+        self.sockets > 0 || self.threads > 0
     }
 
     /// How much memory the VM can have until its next start, in MiB.
@@ -235,6 +246,7 @@ impl VmSpec {
             (machine, spec.boot_order.clone(), spec.io_thread, spec.max_vcpus, spec.max_memory_mib)
         };
         new(self) != new(&plain)
+            || self.has_topology()
             || self.disks.iter().any(|disk| disk.cdrom || disk.image.is_some())
             || self.nics.iter().any(|nic| nic.queues > 0)
     }

@@ -46,6 +46,19 @@ pub struct Password {
     pub password_stdin: bool,
 }
 
+#[derive(Clone, Debug, Args)]
+pub struct SshKeys {
+    pub vm: String,
+    /// User in the VM, such as root
+    pub user: String,
+    /// File with public keys to add, or one key. Can be repeated
+    #[arg(long, value_name = "FILE")]
+    pub add: Vec<String>,
+    /// File with public keys to remove, or one key. Can be repeated
+    #[arg(long, value_name = "FILE")]
+    pub remove: Vec<String>,
+}
+
 /// How a VM gets its operating system.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Operating system")]
@@ -56,6 +69,9 @@ pub struct GuestFlags {
     /// Size of the disk from --image, such as 20G [default: the image's]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes, requires = "image")]
     pub size: Option<u64>,
+    /// Storage pool for the disk from --image [default: the image's]
+    #[arg(long, value_name = "POOL", requires = "image")]
+    pub pool: Option<String>,
     /// Put this CD image into a drive. The VM starts from it as long as its first disk is empty. Can be repeated
     #[arg(long, value_name = "IMAGE")]
     pub cdrom: Vec<String>,
@@ -77,6 +93,12 @@ pub struct GuestFlags {
     /// How much memory the VM can get while it runs, such as 8G
     #[arg(long, value_name = "SIZE", value_parser = parse_mib)]
     pub max_memory: Option<u64>,
+    /// Number of processor sockets that the VM sees [default: one for each core; 1 for Windows]
+    #[arg(long, value_name = "COUNT")]
+    pub sockets: Option<u32>,
+    /// Number of vCPUs that the VM sees as threads of one core [default: 1]
+    #[arg(long, value_name = "COUNT")]
+    pub threads: Option<u32>,
     /// Serve the virtio and SCSI disks by a thread of their own
     #[arg(long)]
     pub io_thread: bool,

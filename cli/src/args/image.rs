@@ -39,9 +39,12 @@ pub enum ImageCommand {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Make an image by a script that runs in a VM of another image
+    /// Make Debian's image from packages, or an image by a script that runs in a VM of another image
     ///
-    /// The script runs as root in that VM, and nowhere else. The image needs cloud-init. Before the new image is made, the
+    /// The names debian-12 and debian-13 need no options: they are built on this computer, which must be a host with the package
+    /// mmdebstrap.
+    ///
+    /// A script runs as root in its VM, and nowhere else. The image needs cloud-init. Before the new image is made, the
     /// system forgets its host keys and what cloud-init has done.
     #[command(after_help = BUILD_EXAMPLES)]
     Build(Build),
@@ -54,7 +57,8 @@ pub enum ImageCommand {
 }
 
 const BUILD_EXAMPLES: &str = "\
-Example:
+Examples:
+  pvc image build debian-13
   pvc image build web-13 --from debian-13 --script web.sh --nic network=lan
 where web.sh may be:
   #!/bin/sh
@@ -65,16 +69,19 @@ pub struct Build {
     /// Name of the new image
     pub name: String,
     /// Image to begin with
-    #[arg(long, value_name = "IMAGE")]
-    pub from: String,
+    #[arg(long, value_name = "IMAGE", requires = "script")]
+    pub from: Option<String>,
     /// Script that changes the system. - reads from stdin
-    #[arg(long, value_name = "FILE")]
-    pub script: PathBuf,
+    #[arg(long, value_name = "FILE", requires = "from")]
+    pub script: Option<PathBuf>,
+    /// Storage pool [default: that of the other image, or shared]
+    #[arg(short, long)]
+    pub pool: Option<String>,
     /// NIC of the VM, as for `vm create`. Without one, the script has no network
-    #[arg(long = "nic", value_name = "network=NETWORK")]
+    #[arg(long = "nic", value_name = "network=NETWORK", requires = "from")]
     pub nics: Vec<String>,
     /// Size of the new image, such as 20G [default: that of the other image]
-    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes, requires = "from")]
     pub size: Option<u64>,
     /// Number of virtual CPUs of the VM
     #[arg(long, value_name = "COUNT", default_value_t = 2)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::guest::{Create, GuestFlags, Password, Screen};
+use super::guest::{Create, GuestFlags, Password, Screen, SshKeys};
 use super::vm_copy;
 use super::vm_disk::{CdCommand, DiskCommand};
 use super::vm_edit::{MemoryCommand, Meta, Modify, TagCommand, VcpuCommand};
@@ -179,14 +179,16 @@ pub enum VmCommand {
     /// Manage the snapshots of a VM: copies of all its disks from one moment
     #[command(subcommand)]
     Snapshot(vm_copy::SnapshotCommand),
-    /// Copy a VM that is off, with its disks
+    /// Copy a VM with its disks, also while it runs
     Clone(vm_copy::Clone),
     /// Save a VM in a new folder, with its disks
     Export(vm_copy::Export),
-    /// Create a VM from a folder that `export` has made, also in another cluster
+    /// Create a VM from a folder that `export` has made, or from an OVA file
     Import(vm_copy::Import),
     /// Set the password of a user in a VM. The VM needs the package qemu-guest-agent
     Password(Password),
+    /// Show or change the SSH keys of a user in a VM. The VM needs the package qemu-guest-agent
+    SshKeys(SshKeys),
     /// Show a VM's cloud-init data
     Seed { vm: String },
     /// Make the operating system of a VM set itself up again at its next start, with new host keys
@@ -347,6 +349,9 @@ pub struct VmList {
     /// Invert the filters: list the VMs that do not match
     #[arg(short, long)]
     pub negate: bool,
+    /// Show the addresses that the VMs report. They need the package qemu-guest-agent
+    #[arg(short, long, conflicts_with = "watch")]
+    pub addresses: bool,
     #[command(flatten)]
     pub watch: Watch,
 }

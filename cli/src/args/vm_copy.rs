@@ -27,8 +27,11 @@ pub struct Export {
 
 #[derive(Clone, Debug, Args)]
 pub struct Import {
-    /// Folder that `pvc vm export` has made
-    pub folder: PathBuf,
+    /// Folder that `pvc vm export` has made, or an OVA file
+    pub source: PathBuf,
+    /// NIC of the VM, as for `vm create`, instead of the saved ones. A VM from an OVA has only these. Can be repeated
+    #[arg(long = "nic", value_name = "network=NETWORK")]
+    pub nics: Vec<String>,
     /// Another name for the VM. Its volumes are renamed too, and its NICs get new MAC addresses
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,

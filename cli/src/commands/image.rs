@@ -29,7 +29,7 @@ pub async fn run(cx: &mut Context<'_>, command: ImageCommand) -> Result<(), Fail
                 let created = create(cx, name.clone(), spec, wait).await;
                 return without_remains(cx, &name, created).await;
             }
-            add_file(cx, &name, Path::new(&source), spec_of(pool, import), wait).await
+            add_file(cx, &name, &upload::Source::open(Path::new(&source))?, spec_of(pool, import), wait).await
         }
         ImageCommand::List(list) => listing::run(cx, &list, list.watch).await,
         ImageCommand::Info { name } => {
@@ -47,7 +47,7 @@ pub async fn run(cx: &mut Context<'_>, command: ImageCommand) -> Result<(), Fail
     }
 }
 
-fn spec_of(pool: String, import: Import) -> VolumeSpec {
+pub(super) fn spec_of(pool: String, import: Import) -> VolumeSpec {
     VolumeSpec { pool, image: true, import: Some(import), ..VolumeSpec::default() }
 }
 
@@ -55,11 +55,10 @@ fn spec_of(pool: String, import: Import) -> VolumeSpec {
 pub(super) async fn add_file(
     cx: &mut Context<'_>,
     name: &str,
-    file: &Path,
+    file: &upload::Source,
     spec: VolumeSpec,
     wait: Wait,
 ) -> Result<(), Failure> {
-    let file = upload::Source::open(file)?;
     let request = CreateVolumeRequest { name: name.to_owned(), spec: Some(spec), request_id: request_id() };
     let task = match cx.call(request).await {
         Ok(task) => task,
@@ -73,7 +72,7 @@ pub(super) async fn add_file(
         }
         Err(failure) => return Err(failure),
     };
-    if let Err(failure) = upload::send(cx, name, &file).await {
+    if let Err(failure) = upload::send(cx, name, file).await {
         if failure.exit == Exit::Refused {
             // The file is of no use, so nothing of it stays.
             discard(cx, name).await;
@@ -85,6 +84,19 @@ pub(super) async fn add_file(
     }
     let filled = follow::finish(cx, task, wait).await;
     without_remains(cx, name, filled).await
+}
+
+/// Refuses a name that a volume or an image has.
+pub(super) async fn require_free(cx: &mut Context<'_>, name: &str, help: &str) -> Result<(), Failure> {
+    match get(cx, name).await {
+        Ok(_) => {
+            let taken =
+                Failure::new(Exit::Conflict, format!("volume/{name}"), "a volume of that name exists");
+            Err(taken.rule("name-taken").help(help))
+        }
+        Err(missing) if missing.exit == Exit::NotFound => Ok(()),
+        Err(failure) => Err(failure),
+    }
 }
 
 /// Deletes an image that could not be made, so that the user can try again with another file.

@@ -1,4 +1,4 @@
-//! `pvc image build`: runs a script in a VM that is made from an image, and makes a new image of the VM's disk.
+//! `pvc image build`: makes Debian's image from packages, or runs a script in a VM and makes an image of that VM's disk.
 //!
 //! The script runs nowhere else. So it needs no trust: it reaches neither the hosts nor this computer.
 
@@ -8,11 +8,13 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pvc_proto::v1::{
-    CloudInit, CreateVmRequest, CreateVolumeRequest, DeleteVmRequest, Disk, GetVolumeRequest, Nic,
+    CloudInit, CreateVmRequest, CreateVolumeRequest, DeleteVmRequest, Disk, GetVolumeRequest, Import, Nic,
     RestartPolicy, ShutdownVmRequest, StartVmRequest, StopVmRequest, Task, TaskState, VmSpec, VolumeSpec,
 };
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::image;
+use crate::args::Wait;
 use crate::args::image::Build;
 use crate::call::request_id;
 use crate::context::Context;
@@ -22,7 +24,10 @@ use crate::input;
 use crate::ready;
 use crate::show::words::name;
 use crate::spec;
+use crate::upload::Source;
 
+const BUILDER: &str = "pvc-bootstrap";
+const RELEASES: [(&str, &str); 2] = [("debian-12", "bookworm"), ("debian-13", "trixie")];
 const PATIENCE: Duration = Duration::from_secs(4 * 3600);
 /// What the VM writes on its serial console at the end, before the exit code of the script.
 const END: &str = "pvc image build: the script has ended with ";
@@ -60,7 +65,10 @@ fn user_data(script: &str) -> String {
 }
 
 pub async fn run(cx: &mut Context<'_>, build: Build) -> Result<(), Failure> {
-    let given = input::read(cx, &build.script)?;
+    let (Some(from), Some(script)) = (&build.from, &build.script) else {
+        return debian(cx, &build).await;
+    };
+    let given = input::read(cx, script)?;
     if !given.text.starts_with("#!") || given.text.len() > SCRIPT_BYTES_MAX {
         let detail = format!("a script begins with #! and has at most {} KiB", SCRIPT_BYTES_MAX >> 10);
         return Err(Failure::usage(given.origin, detail).rule("must-be-script"));
@@ -79,15 +87,48 @@ pub async fn run(cx: &mut Context<'_>, build: Build) -> Result<(), Failure> {
         let removed = remove(cx, &vm).await;
         built.and(removed)?;
         let image = cx.call(GetVolumeRequest { name: build.name.clone(), consistency: 0 }).await?;
-        return cx.done(&image, &build.name, format!("image {} made from {}", build.name, build.from));
+        return cx.done(&image, &build.name, format!("image {} made from {from}", build.name));
     }
     built.map_err(|failure| failure.help(format!("the VM stays: pvc vm console {vm}; pvc vm remove {vm}")))
+}
+
+/// Lets `pvc-bootstrap` make Debian's image from packages, and uploads it.
+async fn debian(cx: &mut Context<'_>, build: &Build) -> Result<(), Failure> {
+    let subject = format!("image/{}", build.name);
+    let Some((_, release)) = RELEASES.iter().find(|(name, _)| build.name.starts_with(name)) else {
+        let failure = Failure::usage(
+            subject,
+            "only images whose names begin with debian-12 or debian-13 are made from packages",
+        );
+        return Err(failure.help("--from IMAGE --script FILE makes one by a script"));
+    };
+    image::require_free(cx, &build.name, "choose another name, such as debian-13-new").await?;
+    let failed = |detail: String| Failure::new(Exit::Other, &subject, detail);
+    // /tmp may be in memory.
+    let folder = tempfile::tempdir_in("/var/tmp").map_err(|error| failed(error.to_string()))?;
+    let file = folder.path().join("debian.img");
+    // Ctrl-C ends the builder, which cleans up. This program stays until then, and deletes the folder.
+    let _interrupts = signal(SignalKind::interrupt()).map_err(|error| failed(error.to_string()))?;
+    let beside =
+        std::env::current_exe().ok().map(|own| own.with_file_name(BUILDER)).filter(|path| path.exists());
+    #[expect(clippy::disallowed_methods, reason = "it shows its progress on the user's terminal")]
+    let mut builder = std::process::Command::new(beside.unwrap_or_else(|| BUILDER.into()));
+    let built =
+        builder.args(["vm-image", "--release", release]).arg(&file).stdout(std::io::stderr()).status();
+    let built = built
+        .map_err(|error| failed(format!("{BUILDER}: {error}")).help("run this on a host of the cluster"))?;
+    if !built.success() {
+        return Err(failed("it could not be built".to_owned()));
+    }
+    let spec = image::spec_of(build.pool.clone().unwrap_or_default(), Import::default());
+    image::add_file(cx, &build.name, &Source::open(&file)?, spec, Wait { wait: true, no_wait: false }).await
 }
 
 fn spec_of(build: &Build, root: &str, script: &str) -> Result<VmSpec, Failure> {
     let disk = Disk {
         volume: root.to_owned(),
-        image: build.from.clone(),
+        image: build.from.clone().unwrap_or_default(),
+        pool: build.pool.clone().unwrap_or_default(),
         create_bytes: build.size.unwrap_or_default(),
         ..Disk::default()
     };

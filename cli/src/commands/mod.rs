@@ -27,6 +27,8 @@ mod vm_copy;
 mod vm_disk;
 mod vm_edit;
 mod vm_editor;
+mod vm_guest;
+mod vm_import;
 mod vm_network;
 mod vm_power;
 mod vm_snapshot;

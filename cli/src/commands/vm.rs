@@ -2,17 +2,18 @@
 
 use pvc_proto::v1::{
     DumpVmRequest, GetVmGuestRequest, GetVmRequest, GetVmSeedRequest, ListVmsRequest, Power, RenameVmRequest,
-    SetVmPasswordRequest, TailVmLogRequest, Vm, VmPhase, WatchVmsRequest,
+    TailVmLogRequest, Vm, VmPhase, WatchVmsRequest,
 };
 
-use super::{history, logs, vm_copy, vm_disk, vm_edit, vm_editor, vm_network, vm_power, vm_snapshot};
-use crate::args::guest::Password;
+use super::{
+    history, logs, vm_copy, vm_disk, vm_edit, vm_editor, vm_guest, vm_import, vm_network, vm_power,
+    vm_snapshot,
+};
 use crate::args::vm::{PhaseWord, VmCommand, VmList};
 use crate::call::request_id;
 use crate::console;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::input;
 use crate::listing::{self, Listing};
 use crate::show;
 use crate::spec::written;
@@ -27,6 +28,7 @@ pub async fn run(cx: &mut Context<'_>, command: VmCommand) -> Result<(), Failure
         VmCommand::Vcpu(command) => vm_edit::vcpu(cx, command).await,
         VmCommand::Memory(command) => vm_edit::memory(cx, command).await,
         VmCommand::Network(command) => vm_network::run(cx, command).await,
+        VmCommand::List(list) if list.addresses => vm_guest::list(cx, &list).await,
         VmCommand::List(list) => listing::run(cx, &list, list.watch).await,
         VmCommand::Info { vm } => {
             let reply = get(cx, &vm).await?;
@@ -72,19 +74,11 @@ pub async fn run(cx: &mut Context<'_>, command: VmCommand) -> Result<(), Failure
         VmCommand::Snapshot(command) => vm_snapshot::run(cx, command).await,
         VmCommand::Clone(clone) => vm_copy::clone(cx, clone).await,
         VmCommand::Export(export) => vm_copy::export(cx, export).await,
-        VmCommand::Import(import) => vm_copy::import(cx, import).await,
-        VmCommand::Password(password) => set_password(cx, password).await,
+        VmCommand::Import(import) => vm_import::run(cx, import).await,
+        VmCommand::Password(password) => vm_guest::set_password(cx, password).await,
+        VmCommand::SshKeys(keys) => vm_guest::ssh_keys(cx, keys).await,
         command => vm_power::run(cx, command).await,
     }
-}
-
-async fn set_password(cx: &mut Context<'_>, given: Password) -> Result<(), Failure> {
-    let Password { vm, user, password_file, password_stdin } = given;
-    let question = format!("New password of {user} in vm/{vm}: ");
-    let from = input::Secret { file: password_file.as_deref(), stdin: password_stdin };
-    let password = input::password(cx, &format!("vm/{vm}"), &question, from)?;
-    let reply = cx.call(SetVmPasswordRequest { name: vm.clone(), user: user.clone(), password }).await?;
-    cx.done(&reply, &vm, format!("vm/{vm}: {user} has a new password"))
 }
 
 /// Fetches a VM.

@@ -1,22 +1,19 @@
-//! `pvc vm clone`, `export` and `import`: whole VMs with their disks.
+//! `pvc vm clone` and `export`: whole VMs with their disks.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use pvc_proto::v1::{
-    CreateVmRequest, Disk, GetVolumeRequest, Import, StartVmRequest, Vm, VmSpec, VolumePhase, VolumeSpec,
-};
+use pvc_proto::v1::{CreateVmRequest, Disk, StartVmRequest, Vm, VmSpec, VolumePhase};
 
 use super::vm::get;
-use super::{image, vm_snapshot, volume};
+use super::{vm_snapshot, volume};
 use crate::args::{Wait, vm_copy};
 use crate::call::request_id;
 use crate::context::Context;
 use crate::download;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::follow;
-use crate::input;
 use crate::spec;
 
 pub async fn clone(cx: &mut Context<'_>, clone: vm_copy::Clone) -> Result<(), Failure> {
@@ -64,7 +61,7 @@ async fn copy(
 }
 
 /// The name for a copy of a volume: "web2-root" for "web1-root".
-fn renamed(volume: &str, vm: &str, new_vm: &str) -> String {
+pub(super) fn renamed(volume: &str, vm: &str, new_vm: &str) -> String {
     match volume.strip_prefix(vm) {
         Some(rest) if rest.is_empty() || rest.starts_with('-') => format!("{new_vm}{rest}"),
         _ => format!("{new_vm}-{volume}"),
@@ -72,14 +69,14 @@ fn renamed(volume: &str, vm: &str, new_vm: &str) -> String {
 }
 
 /// Two VMs can't have the same addresses. The cluster chooses new MAC addresses.
-fn forget_addresses(vm_spec: &mut VmSpec) {
+pub(super) fn forget_addresses(vm_spec: &mut VmSpec) {
     for nic in &mut vm_spec.nics {
         nic.mac.clear();
         nic.addresses.clear();
     }
 }
 
-async fn create(cx: &mut Context<'_>, name: &str, vm_spec: VmSpec) -> Result<Vm, Failure> {
+pub(super) async fn create(cx: &mut Context<'_>, name: &str, vm_spec: VmSpec) -> Result<Vm, Failure> {
     let request = CreateVmRequest {
         name: name.to_owned(),
         spec: Some(vm_spec),
@@ -90,11 +87,11 @@ async fn create(cx: &mut Context<'_>, name: &str, vm_spec: VmSpec) -> Result<Vm,
 }
 
 /// The names of the VM's volumes, without its CDs.
-fn volumes(vm_spec: &VmSpec) -> BTreeSet<String> {
+pub(super) fn volumes(vm_spec: &VmSpec) -> BTreeSet<String> {
     vm_spec.disks.iter().filter(|disk| !disk.cdrom).map(|disk| disk.volume.clone()).collect()
 }
 
-fn image_file(volume: &str) -> String {
+pub(super) fn image_file(volume: &str) -> String {
     format!("{volume}.raw")
 }
 
@@ -134,84 +131,6 @@ async fn save_disks(cx: &mut Context<'_>, vm: &Vm, folder: &Path) -> Result<(), 
     }
     vm_snapshot::after_a_copy(cx, &name, snapshot).await;
     saved
-}
-
-pub async fn import(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Failure> {
-    let vm_copy::Import { folder, name, pool } = import;
-    let (old_name, spec_file) = saved_in(&folder)?;
-    let origin = spec_file.display().to_string();
-    let mut vm_spec = spec::read_yaml(&input::file(&spec_file)?, &origin)?;
-    let new_name = name.clone().unwrap_or_else(|| old_name.clone());
-    match get(cx, &new_name).await {
-        Ok(_) => {
-            let taken = Failure::new(Exit::Conflict, format!("vm/{new_name}"), "a VM of that name exists");
-            return Err(taken.rule("name-taken").help("--name NAME gives it another name"));
-        }
-        Err(missing) if missing.exit == Exit::NotFound => {}
-        Err(failure) => return Err(failure),
-    }
-    if name.is_some() {
-        forget_addresses(&mut vm_spec);
-    }
-    let volumes: Vec<(String, String)> = volumes(&vm_spec)
-        .into_iter()
-        .map(|old| (if name.is_some() { renamed(&old, &old_name, &new_name) } else { old.clone() }, old))
-        .collect();
-    for disk in vm_spec.disks.iter_mut().filter(|disk| !disk.cdrom) {
-        if let Some((new, _)) = volumes.iter().find(|(_, old)| *old == disk.volume) {
-            disk.volume.clone_from(new);
-        }
-    }
-    let mut sent = Vec::new();
-    let made = async {
-        for (volume, old) in &volumes {
-            // Nothing is sent over a volume that was there before.
-            require_free(cx, volume).await?;
-            sent.push(volume.clone());
-            send(cx, volume, &folder.join(image_file(old)), &pool).await?;
-        }
-        create(cx, &new_name, vm_spec).await
-    };
-    let made = made.await;
-    if made.is_err() {
-        for volume in sent {
-            image::discard(cx, &volume).await;
-        }
-    }
-    let vm = made?;
-    cx.done(&vm, &new_name, format!("vm/{new_name} made from {}", folder.display()))
-}
-
-/// The name of the VM in an exported folder, and the file with its spec.
-fn saved_in(folder: &Path) -> Result<(String, PathBuf), Failure> {
-    let shown = folder.display().to_string();
-    let refuse = |detail: String| Failure::usage(&shown, detail).rule("folder-must-hold-a-vm");
-    let entries = std::fs::read_dir(folder).map_err(|error| refuse(error.to_string()))?;
-    let files = entries.flatten().map(|entry| entry.path());
-    let mut specs = files.filter(|path| path.extension().is_some_and(|kind| kind == "yaml"));
-    match (specs.next(), specs.next()) {
-        (Some(path), None) => Ok((path.file_stem().unwrap_or_default().to_string_lossy().into_owned(), path)),
-        _ => Err(refuse("it must have one file NAME.yaml, as `pvc vm export` makes it".to_owned())),
-    }
-}
-
-async fn require_free(cx: &mut Context<'_>, volume: &str) -> Result<(), Failure> {
-    match cx.call(GetVolumeRequest { name: volume.to_owned(), consistency: 0 }).await {
-        Ok(_) => {
-            let taken =
-                Failure::new(Exit::Conflict, format!("volume/{volume}"), "a volume of that name exists");
-            Err(taken.rule("name-taken").help("--name NAME gives the VM and its volumes other names"))
-        }
-        Err(missing) if missing.exit == Exit::NotFound => Ok(()),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// Makes a volume of a raw image.
-async fn send(cx: &mut Context<'_>, volume: &str, file: &Path, pool: &str) -> Result<(), Failure> {
-    let import = Import { raw: true, ..Import::default() };
-    let spec = VolumeSpec { pool: pool.to_owned(), import: Some(import), ..VolumeSpec::default() };
-    image::add_file(cx, volume, file, spec, Wait { wait: true, no_wait: false }).await
 }
 
 #[cfg(test)]

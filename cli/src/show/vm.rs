@@ -1,5 +1,7 @@
 //! VMs.
 
+use std::collections::BTreeMap;
+
 use pvc_proto::v1::{
     DiskBus, Firmware, MigrationMethod, MigrationPhase, Power, Vm, VmGuest, VmPhase, VmSeed, VmSpec, VmStatus,
 };
@@ -22,6 +24,7 @@ const COLUMNS: &[Column] = &[
     figures("MEMORY"),
     text("DISKS"),
     text("NETWORKS"),
+    optional("ADDRESSES"),
     text("TAGS"),
     optional("NOTE"),
 ];
@@ -58,10 +61,21 @@ pub fn tone(phase: VmPhase) -> Tone {
 }
 
 pub fn table(vms: &[&Vm], colour: bool) -> String {
-    render(COLUMNS, vms.iter().map(|one| row(one)).collect(), colour)
+    render(COLUMNS, vms.iter().map(|one| row(one, None)).collect(), colour)
 }
 
-fn row(vm: &Vm) -> Vec<Cell> {
+/// The table with the addresses that guests have reported, by the names of their VMs.
+pub fn table_with_addresses(vms: &[Vm], guests: &BTreeMap<String, VmGuest>, colour: bool) -> String {
+    render(COLUMNS, vms.iter().map(|one| row(one, guests.get(name(one.meta.as_ref())))).collect(), colour)
+}
+
+/// Link-local addresses are left out, because every network card has one.
+fn addresses(guest: &VmGuest) -> Vec<&str> {
+    let all = guest.devices.iter().flat_map(|device| &device.addresses);
+    all.map(String::as_str).filter(|address| !address.starts_with("fe80:")).collect()
+}
+
+fn row(vm: &Vm, guest: Option<&VmGuest>) -> Vec<Cell> {
     let none = VmSpec::default();
     let spec = vm.spec.as_ref().unwrap_or(&none);
     let status = vm.status.clone().unwrap_or_default();
@@ -79,6 +93,7 @@ fn row(vm: &Vm) -> Vec<Cell> {
         show_mib(spec.memory_mib).into(),
         join(spec.disks.iter().map(|disk| disk.volume.as_str()).collect()),
         join(spec.nics.iter().map(attachment).collect()),
+        join(guest.map(addresses).unwrap_or_default()),
         join(spec.tags.iter().map(String::as_str).collect()),
         note(vm).into(),
     ]
@@ -135,6 +150,8 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, colour: bool) -> String {
         .row("Being removed", removal(vm));
     let page = page
         .row("vCPUs", up_to(spec.vcpus, spec.max_vcpus, |count| count.to_string()))
+        .row("Sockets", some(spec.sockets.into()))
+        .row("Threads of a core", some(spec.threads.into()))
         .row("Memory", up_to(spec.memory_mib, spec.max_memory_mib, show_mib))
         .row("CPU model", cpu_model(&spec, &status))
         .row("Machine", machine(&spec, &status))

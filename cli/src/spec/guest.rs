@@ -21,6 +21,7 @@ pub fn apply(cx: &mut Context<'_>, vm: &str, flags: &GuestFlags, spec: &mut VmSp
         let root = Disk {
             volume: root_volume(vm),
             image: image.clone(),
+            pool: flags.pool.clone().unwrap_or_default(),
             create_bytes: flags.size.unwrap_or_default(),
             ..Disk::default()
         };
@@ -46,6 +47,8 @@ pub fn apply(cx: &mut Context<'_>, vm: &str, flags: &GuestFlags, spec: &mut VmSp
     }
     spec.no_screen |= flags.no_screen;
     spec.io_thread |= flags.io_thread;
+    spec.sockets = flags.sockets.unwrap_or(spec.sockets);
+    spec.threads = flags.threads.unwrap_or(spec.threads);
     spec.max_vcpus = flags.max_vcpus.unwrap_or(spec.max_vcpus);
     spec.max_memory_mib = flags.max_memory.unwrap_or(spec.max_memory_mib);
     if !flags.boot_order.is_empty() {
@@ -84,12 +87,12 @@ fn cloud_init(cx: &mut Context<'_>, flags: &GuestFlags, spec: &mut VmSpec) -> Re
 }
 
 /// The keys in a file, or the key itself.
-fn keys(given: &str) -> Result<Vec<String>, Failure> {
+pub fn keys(given: &str) -> Result<Vec<String>, Failure> {
     let is_key = given.contains(' ') && !Path::new(given).exists();
     let text = if is_key { given.to_owned() } else { input::file(&home(given))? };
     if text.contains("PRIVATE KEY") {
         let failure = Failure::usage(given, "this is the private key, which must stay on this computer");
-        return Err(failure.rule("key-must-be-public").help(format!("--ssh-key {given}.pub")));
+        return Err(failure.rule("key-must-be-public").help(format!("give {given}.pub instead")));
     }
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     Ok(lines.map(str::to_owned).collect())

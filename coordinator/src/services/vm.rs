@@ -351,6 +351,10 @@ impl VmService for Vms {
         Ok(Response::new(vm_host::ask_guest(&self.0, &vm).await?))
     }
 
+    async fn change_vm_ssh_keys(&self, request: Request<v1::ChangeVmSshKeysRequest>) -> Reply<v1::VmSshKeys> {
+        vm_host::change_ssh_keys(&self.0, request.into_inner()).await.map(Response::new)
+    }
+
     async fn set_vm_password(
         &self,
         request: Request<v1::SetVmPasswordRequest>,

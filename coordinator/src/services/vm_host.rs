@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pvc_model::phase::{VmPhase, vm_phase};
 use pvc_model::{Name, Rejection, Vm, World};
+use pvc_proto::convert::{FieldPath, ssh_keys};
 use pvc_proto::domain_xml;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
 use pvc_proto::internal::v1::{HostDumpVmRequest, HostGuestRequest, HostPasswordRequest, HostVmLogRequest};
@@ -205,6 +206,20 @@ pub(super) async fn set_password(
     let request =
         HostPasswordRequest { uid: vm.uid().to_string(), user: asked.user, password: asked.password };
     in_time(node, host.set_guest_password(request)).await
+}
+
+pub(super) async fn change_ssh_keys(
+    shared: &Shared,
+    asked: v1::ChangeVmSshKeysRequest,
+) -> Result<v1::VmSshKeys, Status> {
+    let world = fresh(shared).await?;
+    let vm = world.vm(&name("vm", "name", &asked.name)?).map_err(refuse)?;
+    let subject = vm.subject();
+    let keys = |field, keys| ssh_keys(&FieldPath::new(&subject), field, keys).map_err(refuse);
+    let (add, remove) = (keys("add", &asked.add)?, keys("remove", &asked.remove)?);
+    let request = v1::ChangeVmSshKeysRequest { name: vm.uid().to_string(), user: asked.user, add, remove };
+    let node = runs_on(&world, vm, AGENT)?;
+    in_time(node, host(shared, &world, node).await?.change_guest_ssh_keys(request)).await
 }
 
 /// The cloud-init data of a VM: the files of its seed disk.

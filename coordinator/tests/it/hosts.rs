@@ -197,6 +197,13 @@ impl HostService for FakeHost {
         Ok(Response::new(v1::SetVmPasswordResponse {}))
     }
 
+    async fn change_guest_ssh_keys(
+        &self,
+        request: Request<v1::ChangeVmSshKeysRequest>,
+    ) -> Result<Response<v1::VmSshKeys>, Status> {
+        Ok(Response::new(v1::VmSshKeys { keys: request.into_inner().add }))
+    }
+
     async fn dump_vm(
         &self,
         request: Request<HostDumpVmRequest>,

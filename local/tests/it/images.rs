@@ -4,6 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use pvc_process::Cmd;
+
 use crate::bench::{Bench, eventually};
 
 const BOOTED: Duration = Duration::from_secs(90);
@@ -23,7 +25,7 @@ pub async fn become_disks(bench: &Bench) {
     let (kernel, initrd) = (at("vmlinuz"), at("initramfs.cpio"));
     let boot = ["--kernel", &kernel, "--initrd", &initrd, "--cmdline", "console=ttyS0 quiet"];
     let made = ["--image", "system", "--size", "16M", "--ssh-key", "ssh-ed25519 AAAAC3 ada@desk"];
-    let small = ["--vcpus", "1", "--max-vcpus", "4", "--memory", "160M", "--start"];
+    let small = ["--vcpus", "1", "--max-vcpus", "4", "--sockets", "2", "--memory", "160M", "--start"];
     let create = [&["vm", "create", "img1"][..], &made, &boot, &small].concat();
     bench.pvc(&create).await;
     it_reads_its_seed(bench).await;
@@ -44,6 +46,7 @@ pub async fn become_disks(bench: &Bench) {
     has_mark(bench, "img1-live").await;
     bench.pvc(&["-y", "storage", "volume", "remove", "img1-live", "--wait"]).await;
     it_is_copied(bench).await;
+    it_comes_as_an_ova(bench).await;
     bench.pvc(&["-y", "storage", "volume", "remove", "img1-data", "--wait"]).await;
     bench.pvc(&["-y", "vm", "remove", "img1", "img2", "img3"]).await;
     for image in ["system", "tools"] {
@@ -123,6 +126,27 @@ async fn it_is_copied(bench: &Bench) {
         .await;
         has_mark(bench, copy).await;
     }
+}
+
+/// Uses the disk that `it_is_copied` has exported.
+async fn it_comes_as_an_ova(bench: &Bench) {
+    let home = bench.home();
+    let run = async |program, args: &str| {
+        Cmd::new(program).args(args.split(' ')).current_dir(&home).run(BOOTED).await.unwrap()
+    };
+    run("qemu-img", "convert -O vmdk -o subformat=streamOptimized img1/img1-root.raw system.vmdk").await;
+    fs::write(home.join("mail.ovf"), include_str!("../../../cli/tests/appliance.ovf")).unwrap();
+    fs::write(home.join("mail.mf"), format!("SHA256(system.vmdk)= {}\r\n", "0".repeat(64))).unwrap();
+    let ova = home.join("mail.ova");
+    let import = ["vm", "import", ova.to_str().unwrap(), "--name", "mail"];
+    run("tar", "-cf mail.ova mail.ovf mail.mf system.vmdk").await;
+    let damaged = bench.try_pvc(&import).await.unwrap_err().to_string();
+    assert!(damaged.contains("SHA-256"), "{damaged}");
+    run("tar", "-cf mail.ova mail.ovf system.vmdk").await;
+    bench.pvc(&import).await;
+    has_mark(bench, "mail-root").await;
+    assert!(bench.pvc(&["vm", "info", "mail"]).await.contains("mail-disk2 (sata"));
+    bench.pvc(&["-y", "vm", "remove", "mail", "--attached-volumes"]).await;
 }
 
 async fn uid(bench: &Bench, volume: &str) -> String {

@@ -37,8 +37,8 @@ pub(super) fn check(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), 
     if !spec.raw_xml.is_empty() {
         let machine = spec.firmware != Firmware::Bios || spec.tpm || spec.os != GuestOs::Linux;
         let grows = spec.max_vcpus > 0 || spec.max_memory_mib > 0;
-        if machine || grows || spec.io_thread || !spec.boot_order.is_empty() {
-            let detail = "spec.raw_xml says these itself: firmware, tpm, os, max_vcpus, max_memory_mib, io_thread, boot_order";
+        if machine || grows || spec.io_thread || spec.has_topology() || !spec.boot_order.is_empty() {
+            let detail = "spec.raw_xml says these itself: firmware, tpm, os, max_vcpus, max_memory_mib, io_thread, boot_order, sockets, threads";
             return refuse("document-says-it", detail.to_owned());
         }
         let new = old.is_none_or(|old| old.raw_xml != spec.raw_xml);
@@ -53,6 +53,14 @@ pub(super) fn check(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), 
             spec.vcpu_limit()
         );
         return refuse("vcpus-of-machine", detail);
+    }
+    let (sockets, threads) = (spec.sockets.max(1), spec.threads.max(1));
+    if !spec.vcpu_limit().is_multiple_of(sockets * threads) {
+        let vcpus = spec.vcpu_limit();
+        let detail = format!(
+            "spec.sockets: {vcpus} vCPUs can't be divided into {sockets} sockets with {threads} threads for each core"
+        );
+        return refuse("vcpus-of-topology", detail);
     }
     if spec.firmware == Firmware::SecureBoot && spec.machine == Machine::Pc {
         let detail = "spec.firmware: secure boot needs the machine \"q35\"";

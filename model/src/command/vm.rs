@@ -200,7 +200,7 @@ fn has_volume(spec: &VmSpec, volume: &Name) -> bool {
 /// The parts of a spec, apart from the disks, that can't be changed in a running guest. Changing them needs a restart.
 fn hardware(spec: &VmSpec) -> impl PartialEq + use<'_> {
     (
-        (spec.vcpu_limit(), spec.memory_limit_mib()),
+        (spec.vcpu_limit(), spec.memory_limit_mib(), spec.sockets, spec.threads),
         (&spec.boot, &spec.boot_order, &spec.raw_xml, &spec.cpu_model, spec.machine, spec.io_thread),
         (spec.firmware, spec.tpm, spec.os, &spec.cloud_init, spec.screen),
     )
@@ -282,7 +282,7 @@ fn forget_removed_home(world: &World, old: &Vm, spec: &mut VmSpec) {
 fn check_spec(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Rejection> {
     let (subject, spec) = (vm.subject(), &vm.spec);
     if spec.needs_guest_settings() {
-        let what = "a VM with an image, a CD-ROM drive, a seed disk, UEFI, a TPM, a boot order, an I/O thread, queues, limits for its growth, or without a screen";
+        let what = "a VM with an image, a CD-ROM drive, a seed disk, UEFI, a TPM, a boot order, a CPU topology, an I/O thread, queues, limits for its growth, or without a screen";
         feature::refuse_below(world, feature::IMAGES, &subject, what)?;
     }
     if spec.tags.len() > TAGS_MAX {

@@ -45,6 +45,8 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
         screen,
         boot_order,
         io_thread,
+        sockets,
+        threads,
     } = new;
     let mut list = List::default();
     list.value("vCPUs", old.vcpus, *vcpus, "");
@@ -98,6 +100,8 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
     let order = |devices: &[BootDevice]| fields::listed(&devices.iter().map(word).collect::<Vec<_>>());
     list.value("boot order", order(&old.boot_order), order(boot_order), "");
     list.value("I/O thread", on(old.io_thread), on(*io_thread), "");
+    list.value("sockets", old.sockets, *sockets, "");
+    list.value("threads of a core", old.threads, *threads, "");
     list.finish()
 }
 

@@ -5,13 +5,15 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use pvc_model::Uid;
 use pvc_model::written::clip;
-use pvc_proto::v1::{GuestDevice, VmGuest};
+use pvc_proto::v1::{ChangeVmSshKeysRequest, GuestDevice, VmGuest};
 use serde_json::{Value, json};
 
 use crate::hypervisor::{Hypervisor, HypervisorError};
 
 const TEXT_CHARS_MAX: usize = 256;
 const DEVICES_MAX: usize = 64;
+const KEYS_MAX: usize = 200;
+const KEY_CHARS_MAX: usize = 4096;
 
 pub(super) async fn ask(hypervisor: &dyn Hypervisor, guest: Uid) -> Result<VmGuest, HypervisorError> {
     let devices = hypervisor.ask_agent(guest, &order("guest-network-get-interfaces", &json!({}))).await?;
@@ -30,6 +32,29 @@ pub(super) async fn set_password(
     let password = BASE64_STANDARD.encode(password);
     let arguments = json!({"username": user, "password": password, "crypted": false});
     hypervisor.ask_agent(guest, &order("guest-set-user-password", &arguments)).await.map(drop)
+}
+
+/// Returns the keys that the user has afterwards.
+pub(super) async fn change_ssh_keys(
+    hypervisor: &dyn Hypervisor,
+    guest: Uid,
+    change: &ChangeVmSshKeysRequest,
+) -> Result<Vec<String>, HypervisorError> {
+    let steps = [
+        ("guest-ssh-add-authorized-keys", &change.add),
+        ("guest-ssh-remove-authorized-keys", &change.remove),
+    ];
+    for (command, keys) in steps.into_iter().filter(|(_, keys)| !keys.is_empty()) {
+        hypervisor.ask_agent(guest, &order(command, &json!({"username": change.user, "keys": keys}))).await?;
+    }
+    let list = order("guest-ssh-get-authorized-keys", &json!({"username": change.user}));
+    let answer = hypervisor.ask_agent(guest, &list).await?;
+    let keys = answer["keys"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    Ok(keys
+        .filter(|key| !key.is_empty())
+        .take(KEYS_MAX)
+        .map(|key| clip(key, KEY_CHARS_MAX).into_owned())
+        .collect())
 }
 
 fn order(command: &str, arguments: &Value) -> String {

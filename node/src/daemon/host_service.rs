@@ -15,8 +15,9 @@ use pvc_proto::internal::v1::{
     HostPackages, HostPackagesRequest, HostPasswordRequest, HostUploadRequest, HostVmLogRequest,
 };
 use pvc_proto::v1::{
-    ConsoleInput, ConsoleOutput, Device, DumpVmResponse, HostNetworkState, LogChunk, NodeDevices,
-    SetVmPasswordResponse, TailNodeLogRequest, UploadVolumeResponse, VmGuest, VolumePiece,
+    ChangeVmSshKeysRequest, ConsoleInput, ConsoleOutput, Device, DumpVmResponse, HostNetworkState, LogChunk,
+    NodeDevices, SetVmPasswordResponse, TailNodeLogRequest, UploadVolumeResponse, VmGuest, VmSshKeys,
+    VolumePiece,
 };
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -317,6 +318,15 @@ impl HostService for HostCalls {
         let HostPasswordRequest { uid: guest, user, password } = request.into_inner();
         let set = guest_agent::set_password(&*self.0.hypervisor, uid(&guest)?, &user, &password).await;
         set.map(|()| Response::new(SetVmPasswordResponse {})).map_err(|error| no_agent(&error))
+    }
+
+    async fn change_guest_ssh_keys(
+        &self,
+        request: Request<ChangeVmSshKeysRequest>,
+    ) -> Result<Response<VmSshKeys>, Status> {
+        let request = request.into_inner();
+        let keys = guest_agent::change_ssh_keys(&*self.0.hypervisor, uid(&request.name)?, &request).await;
+        keys.map(|keys| Response::new(VmSshKeys { keys })).map_err(|error| no_agent(&error))
     }
 
     async fn dump_vm(&self, request: Request<HostDumpVmRequest>) -> Result<Response<DumpVmResponse>, Status> {

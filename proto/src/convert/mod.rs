@@ -67,6 +67,7 @@ pub use refuse::{FieldPath, wire_time};
 pub use report::{counted_guest, vm_report, volume_report};
 pub use role::role;
 pub use rule::{rule_spec, rule_view};
+pub use seed::ssh_keys;
 pub use stored::{DecodeError, decode_object, encode_object};
 pub use task::{task_state, task_view};
 pub use token::{certificate_view, token_view};

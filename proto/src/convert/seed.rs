@@ -24,18 +24,23 @@ impl From<&CloudInit> for v1::CloudInit {
 
 /// Lines may end as on Windows, and editors may have put a mark at the beginning.
 pub(super) fn cloud_init(at: &FieldPath<'_>, wire: &v1::CloudInit) -> Result<CloudInit, Rejection> {
-    at.field("ssh_keys").at_most(wire.ssh_keys.len(), SSH_KEYS_MAX, "keys")?;
     let text = |field, text: &str| {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         at.field(field).at_most(text.len(), TEXT_BYTES_MAX, "bytes").map(|()| text)
     };
     Ok(CloudInit {
-        ssh_keys: each(&wire.ssh_keys, |i, key| ssh_key(&at.item("ssh_keys", i), key))?,
+        ssh_keys: ssh_keys(at, "ssh_keys", &wire.ssh_keys)?,
         user: user(&at.field("user"), &wire.user)?,
         user_data: user_data(&at.field("user_data"), text("user_data", &wire.user_data)?)?,
         network_config: text("network_config", &wire.network_config)?,
         generation: wire.generation,
     })
+}
+
+/// Reads a list of public SSH keys.
+pub fn ssh_keys(at: &FieldPath<'_>, field: &str, keys: &[String]) -> Result<Vec<String>, Rejection> {
+    at.field(field).at_most(keys.len(), SSH_KEYS_MAX, "keys")?;
+    each(keys, |i, key| ssh_key(&at.item(field, i), key))
 }
 
 /// "ssh-ed25519 AAAA… ann@desk", perhaps with options before it.

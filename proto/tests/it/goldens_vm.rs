@@ -61,6 +61,8 @@ fn vm_spec() -> VmSpec {
         max_memory_mib: 0,
         boot_order: Vec::new(),
         io_thread: false,
+        sockets: 0,
+        threads: 0,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reads seed disks with programs that others have written.
 
+mod cloud_init;
 mod disk;
 mod yaml;
 

@@ -73,12 +73,20 @@ pub(super) fn cpu(guest: &GuestSpec) -> Element {
         ("host-passthrough", VirtType::Kvm) => Element::new("cpu").with("mode", "host-passthrough"),
         (model, VirtType::Kvm | VirtType::Qemu) => named(model, "forbid"),
     };
-    if guest.spec.os == GuestOs::Linux {
+    let spec = &guest.spec;
+    if spec.os == GuestOs::Linux && !spec.has_topology() {
         return cpu;
     }
-    // Windows for workstations uses at most two sockets, but any number of cores.
-    let topology = Element::new("topology").with("sockets", "1").with("dies", "1");
-    cpu.child(topology.with("cores", guest.spec.vcpu_limit().to_string()).with("threads", "1"))
+    let threads = spec.threads.max(1);
+    let cores = (spec.vcpu_limit() / threads).max(1);
+    let sockets = match (spec.sockets, spec.os) {
+        // Windows for workstations uses at most two sockets, but any number of cores.
+        (0, GuestOs::Windows) => 1,
+        (0, GuestOs::Linux) => cores,
+        (sockets, _) => sockets,
+    };
+    let topology = Element::new("topology").with("sockets", sockets.to_string()).with("dies", "1");
+    cpu.child(topology.with("cores", (cores / sockets).to_string()).with("threads", threads.to_string()))
 }
 
 pub(super) fn clock(guest: &GuestSpec) -> Element {

@@ -1,0 +1,58 @@
+//! Commands that need the guest agent in a VM: addresses, passwords and SSH keys.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt as _, future, stream};
+use pvc_proto::v1::{ChangeVmSshKeysRequest, GetVmGuestRequest, SetVmPasswordRequest, VmPhase};
+
+use crate::args::guest::{Password, SshKeys};
+use crate::args::vm::VmList;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::output::safe::shown_lines;
+use crate::show::words::name;
+use crate::{input, listing, show, spec};
+
+/// How many guests are asked at the same time.
+const ASKED_AT_ONCE: usize = 16;
+
+/// Lists VMs with their addresses. Programs get the answers of the guests, by the names of their VMs.
+pub async fn list(cx: &mut Context<'_>, list: &VmList) -> Result<(), Failure> {
+    let vms = listing::fetch(cx, list).await?.vms;
+    let session = &cx.session()?;
+    let running = vms.iter().filter(|vm| show::vm::phase(vm) == VmPhase::Running);
+    let running: Vec<String> = running.map(|vm| name(vm.meta.as_ref()).to_owned()).collect();
+    let ask = |name: String| async move {
+        // Many guests have no agent.
+        let guest = session.call(GetVmGuestRequest { name: name.clone() }).await.ok()?;
+        Some((name, guest))
+    };
+    let answers = stream::iter(running).map(ask).buffer_unordered(ASKED_AT_ONCE);
+    let guests: BTreeMap<_, _> = answers.filter_map(future::ready).collect().await;
+    let names = || vms.iter().map(|vm| name(vm.meta.as_ref()).to_owned()).collect();
+    cx.reply(&guests, |colour| show::vm::table_with_addresses(&vms, &guests, colour), names)
+}
+
+pub async fn set_password(cx: &mut Context<'_>, given: Password) -> Result<(), Failure> {
+    let Password { vm, user, password_file, password_stdin } = given;
+    let question = format!("New password of {user} in vm/{vm}: ");
+    let from = input::Secret { file: password_file.as_deref(), stdin: password_stdin };
+    let password = input::password(cx, &format!("vm/{vm}"), &question, from)?;
+    let reply = cx.call(SetVmPasswordRequest { name: vm.clone(), user: user.clone(), password }).await?;
+    cx.done(&reply, &vm, format!("vm/{vm}: {user} has a new password"))
+}
+
+pub async fn ssh_keys(cx: &mut Context<'_>, given: SshKeys) -> Result<(), Failure> {
+    let read = |files: &[String]| {
+        files
+            .iter()
+            .map(|file| spec::guest::keys(file))
+            .collect::<Result<Vec<_>, _>>()
+            .map(|keys| keys.concat())
+    };
+    let (add, remove) = (read(&given.add)?, read(&given.remove)?);
+    let reply =
+        cx.call(ChangeVmSshKeysRequest { name: given.vm.clone(), user: given.user, add, remove }).await?;
+    let lines: String = reply.keys.iter().map(|key| format!("{}\n", shown_lines(key))).collect();
+    cx.reply(&reply, |_| lines, || vec![given.vm])
+}
