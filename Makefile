@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help ceph demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -35,7 +35,8 @@ help:
 	@echo "make hosts        the same, then an upgrade of three such hosts under running VMs, in which one of them dies, and a"
 	@echo "                  blank server that boots from the network and becomes a node"
 	@echo "make images       Debian's own image, made from packages, becomes VMs and another image on a local cluster"
-	@echo "make ceph         whole Debian 12 and 13 hosts found one Ceph cluster, and a VM moves between them"
+	@echo "make ceph         whole Debian 12 and 13 hosts found one Ceph cluster; then disks, monitors and hosts die under 16 writing VMs"
+	@echo "make devices      LVM thin pools and encrypted OSDs on the disks of an emulated machine (RELEASE=trixie: Debian 13)"
 	@echo "make test-release the network's and the daemon's tests with the programs of the other Debian release; part of make test"
 	@echo "make test-python  the Python client's tests"
 	@echo "make test-python-cluster"
@@ -109,6 +110,11 @@ test-hosts: deps
 
 ceph: test-hosts
 	$(AS_ROOT) scripts/ceph-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/ceph-hosts
+	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture ceph_faults
+
+devices: deps
+	$(COMPILE)
+	$(AS_ROOT) scripts/devices.sh $(TARGET)/debug $(RELEASE)
 
 images: demo-build
 	$(AS_ROOT) scripts/images.sh $(TARGET)/release

@@ -43,7 +43,7 @@ def ceph_is_installed(hosts):
 def a_cluster_is_founded(first, second):
     first.lab.install(first, second)
     (first.lab.shared / "volumes").mkdir()
-    settings = ["--virt-type", "qemu", "--storage", f"shared={SHARED}/volumes"]
+    settings = ["--virt-type", "qemu", "--storage", f"shared={SHARED}/volumes", "--storage", "ceph"]
     said = first.run("sh", "-c", '"$@" 2>&1', "sh", "pvc-bootstrap", "init", "--cluster", "ceph", *settings, within=120)
     token = re.search(r"pvc-bootstrap join --coordinator (\S+) --token (\S+)", said)
     expect(token, f"the join command is not printed:\n{said}")
@@ -51,7 +51,6 @@ def a_cluster_is_founded(first, second):
 
 
 def ceph_is_founded(first, second):
-    pvc(first, "storage", "ceph", "init")
     wait_for("both monitors", lambda: len(storage(first)["ceph"].get("monitors", [])) == 2)
     for host in (first, second):
         host.run("truncate", "-s", "6G", DISK)

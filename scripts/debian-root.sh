@@ -1,9 +1,9 @@
 #!/bin/bash
 # Creates the root file system of a Debian release with everything that a PVC host needs, only from Debian's packages.
 #
-#   scripts/debian-root.sh [--guest] RELEASE [DIR]      RELEASE: bookworm (Debian 12) or trixie (Debian 13)
+#   scripts/debian-root.sh [--guest|--machine] RELEASE [DIR]      RELEASE: bookworm (Debian 12) or trixie (Debian 13)
 #
-# With --guest, it has only cloud-init.
+# With --guest, it has only cloud-init. With --machine, it also has a kernel, Ceph and LVM.
 #
 # Prints the folder. Without DIR, it is kept in a cache (PVC_ROOTS, or pvc/roots in XDG_CACHE_HOME), and created only if
 # it is missing or this list of packages has changed. Needs root, mmdebstrap and the machine's package mirror.
@@ -20,6 +20,9 @@ packages=(
 suffix=
 if [ "${1:-}" = --guest ]; then
   packages=(cloud-init netplan.io sudo) suffix=-guest
+  shift
+elif [ "${1:-}" = --machine ]; then
+  packages+=(linux-image-cloud-amd64 ceph-mon ceph-mgr ceph-osd lvm2 thin-provisioning-tools cryptsetup-bin fdisk) suffix=-machine
   shift
 fi
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::bmc::Sealed;
 use crate::name::{Name, Uid};
 use crate::node::{Node, NodeRole};
+use crate::task::Subject;
 use crate::vm::Vm;
 use crate::world::World;
 
@@ -22,6 +23,15 @@ pub struct Ceph {
     pub founder: Option<Name>,
     /// Ceph pools that are storage pools, by their common name.
     pub pools: BTreeSet<Name>,
+    pub hosts: OsdHosts,
+}
+
+/// The nodes on which PVC's own Ceph has data, as the leader saw them last.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OsdHosts {
+    pub all: BTreeSet<Name>,
+    /// Those that must stay on, because copies are missing on other hosts.
+    pub needed: BTreeSet<Name>,
 }
 
 impl Ceph {
@@ -53,7 +63,8 @@ impl World {
     }
 }
 
-/// Whether Ceph alone can keep a node's VMs from writing to their disks: all disks that they may write to are in its pools.
+/// Whether Ceph alone can keep a node's VMs from writing to their disks: all disks that they may write to are in its pools. Local
+/// disks do not matter, because no other host can write to them.
 pub fn holds_all_disks(world: &World, node: &Name) -> bool {
     let Some(ceph) = world.ceph() else { return false };
     let may_run_there = |vm: &&Vm| {
@@ -65,9 +76,27 @@ pub fn holds_all_disks(world: &World, node: &Name) -> bool {
     vms.all(|vm| {
         let names_no_other_disk = vm.spec.raw_xml.is_empty();
         names_no_other_disk
-            && vm
-                .volume_names()
-                .filter_map(|name| world.volumes.get(name))
-                .all(|volume| volume.spec.image || ceph.pools.contains(&volume.spec.pool))
+            && vm.volume_names().filter_map(|name| world.volumes.get(name)).all(|volume| {
+                volume.spec.image || volume.spec.node.is_some() || ceph.pools.contains(&volume.spec.pool)
+            })
     })
+}
+
+/// Why the node's host must not be switched off now: only one host with OSDs may be away at a time.
+pub fn needs_host(world: &World, node: &Name) -> Option<String> {
+    let hosts = &world.ceph().filter(|ceph| ceph.hosts.all.contains(node))?.hosts;
+    if hosts.needed.contains(node) {
+        return Some("Ceph needs this host until all data has its copies again".to_owned());
+    }
+    // Of two nodes that are emptied at the same time, the first one to finish may go.
+    let is_emptied = |other: &Node| {
+        world
+            .running_tasks()
+            .any(|task| matches!(&task.subject, Subject::Node { uid, .. } if *uid == other.meta.uid))
+    };
+    let mut others =
+        hosts.all.iter().filter(|other| *other != node).filter_map(|other| world.nodes.get(other));
+    let away = others
+        .find(|other| other.status.leaving.is_some() || other.spec.maintenance && !is_emptied(other))?;
+    Some(format!("Ceph needs this host until node {} is ready again", away.meta.name))
 }

@@ -25,6 +25,7 @@ macro_rules! collections {
             Rules:    Rule($crate::rule::AffinityRule),          rules,    "rules",    "affinity", restored;
             Networks: Network($crate::network::Network),         networks, "networks", "network",  restored;
             Profiles: Profile($crate::profile::Profile),         profiles, "profiles", "profile",  restored;
+            Pools:    Pool($crate::pool::Pool),                  pools,    "pools",    "pool",     restored;
             NewHosts: NewHost($crate::enrollment::NewHost),      new_hosts, "new_hosts", "new-host", left;
             // A network's name is its number in decimal. Leases of the same network are next to each other. They are
             // restored, because the guests still use their addresses.

@@ -45,7 +45,8 @@ impl<'w> Pools<'w> {
         let told = || world.nodes.values().map(|node| &node.status.facts.storage.pools);
         for (pool, state) in told().flatten() {
             let counts = seen.entry(pool).or_default();
-            if !state.identity.is_empty() {
+            // Each node has its own directory of a local pool.
+            if !state.identity.is_empty() && !world.is_local_pool(pool) {
                 *counts.entry(&state.identity).or_default() += 1;
             }
         }
@@ -63,7 +64,7 @@ impl<'w> Pools<'w> {
                 || (pools.len() == seen.len()
                     && pools.iter().all(|(pool, state)| fault(identities.get(pool), state).is_none()))
         };
-        let uneven = !told().all(whole);
+        let uneven = !told().all(whole) || world.pools.values().any(|pool| !pool.spec.nodes.is_empty());
         Pools { world, identities, uneven }
     }
 
@@ -79,6 +80,9 @@ impl<'w> Pools<'w> {
 
     /// Why a node can't use a pool. None: it can, or it has reported nothing.
     pub fn lack(&self, node: &Node, pool: &Name) -> Option<String> {
+        if self.world.pools.get(pool).is_some_and(|pool| !pool.spec.is_on(&node.meta.name)) {
+            return Some("it is not one of the pool's nodes".to_owned());
+        }
         let told = &node.status.facts.storage.pools;
         match told.get(pool) {
             None if told.is_empty() => None,
@@ -97,6 +101,11 @@ impl<'w> Pools<'w> {
             let pool = self.world.volumes.get(&disk.volume).map_or(&disk.pool, |volume| &volume.spec.pool);
             Some((pool.clone(), self.lack(node, pool)?))
         })
+    }
+
+    /// Why the VM's local volumes can't come to a node.
+    pub fn hold_back(&self, vm: &Vm, node: &Name) -> Option<String> {
+        crate::pool::holds_back(self.world, vm, node)
     }
 
     /// If all nodes have reported their pools and none has this one: the pools that exist.

@@ -42,6 +42,25 @@ pub struct Disk {
     /// The guest sees a CD-ROM drive.
     pub cdrom: bool,
     pub limits: IoLimits,
+    /// None: `Writeback` in Ceph, otherwise `Direct`.
+    pub cache: Option<DiskCache>,
+}
+
+/// Whether the host caches a disk. What the guest has flushed is safe in both cases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskCache {
+    Direct,
+    Writeback,
+}
+
+impl DiskCache {
+    /// Its name in the API, in libvirt and in QEMU.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            DiskCache::Direct => "none",
+            DiskCache::Writeback => "writeback",
+        }
+    }
 }
 
 /// How much a guest may read and write, together. 0: no limit.
@@ -64,6 +83,7 @@ impl Disk {
             image_snapshot: None,
             cdrom: false,
             limits: IoLimits::default(),
+            cache: None,
         }
     }
 
@@ -247,7 +267,7 @@ impl VmSpec {
         };
         new(self) != new(&plain)
             || self.has_topology()
-            || self.disks.iter().any(|disk| disk.cdrom || disk.image.is_some())
+            || self.disks.iter().any(|disk| disk.cdrom || disk.image.is_some() || disk.cache.is_some())
             || self.nics.iter().any(|nic| nic.queues > 0)
     }
 }
@@ -348,6 +368,8 @@ pub struct Migration {
     /// The guest is gone from the source, and the source does not know why. The target must check whether the
     /// guest has arrived.
     pub source_absent: bool,
+    /// For each local volume of the VM: the volume on the target into which it is copied.
+    pub copies: BTreeMap<Name, Name>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -26,12 +26,14 @@ pub struct VolumeSpec {
     pub image: bool,
     /// The file that the new volume is filled with. `size_bytes` may then be 0 until its size is known.
     pub import: Option<Import>,
+    /// In a local pool: the node that has the volume. If a request names none, the cluster chooses.
+    pub node: Option<Name>,
 }
 
 impl VolumeSpec {
     /// A blank volume.
     pub fn new(pool: Name, size_bytes: u64) -> Self {
-        VolumeSpec { pool, size_bytes, clone_of: None, image: false, import: None }
+        VolumeSpec { pool, size_bytes, clone_of: None, image: false, import: None, node: None }
     }
 }
 
@@ -136,7 +138,7 @@ pub struct VolumeStatus {
     /// uid means that the pool is new and this worker begins it. None: the pool has a marker file.
     pub witness: Option<Uid>,
     /// VMs that were undefined, or lost their UEFI and TPM, while it was their first disk. What their firmware remembered lies
-    /// beside it, and is deleted with it.
+    /// beside it, and is deleted with it. The copy of a moving first disk has its VM here too.
     pub firmware_of: BTreeSet<Uid>,
     /// Set when the volume was filled with a file.
     pub imported: Option<Imported>,

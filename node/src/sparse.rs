@@ -15,6 +15,17 @@ const WAITING_MAX: usize = 4;
 /// Parts of a file that hold data: offset and length.
 pub type Extents = Vec<(u64, u64)>;
 
+/// The length of a file or of a block device.
+pub fn length(file: &File) -> io::Result<u64> {
+    Ok(seek(file, SeekFrom::End(0))?)
+}
+
+/// Whether all bytes are zero.
+pub fn is_blank(data: &[u8]) -> bool {
+    const ZEROES: [u8; 4096] = [0; 4096];
+    data.chunks(ZEROES.len()).all(|chunk| *chunk == ZEROES[..chunk.len()])
+}
+
 /// The parts within the first `size` bytes.
 pub fn extents(file: &File, size: u64) -> io::Result<Extents> {
     let mut found = Vec::new();
@@ -24,6 +35,8 @@ pub fn extents(file: &File, size: u64) -> io::Result<Extents> {
             Ok(begin) => begin,
             // There is no data after this place.
             Err(rustix::io::Errno::NXIO) => break,
+            // Block devices do not know their holes.
+            Err(rustix::io::Errno::INVAL) => return Ok(vec![(0, size)]),
             Err(error) => return Err(error.into()),
         };
         at = seek(file, SeekFrom::Hole(begin))?.min(size);

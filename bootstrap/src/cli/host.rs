@@ -26,7 +26,7 @@ pub(super) struct HostArgs {
     /// Virtualization type. It is never detected automatically [default: kvm]
     #[arg(long, value_enum)]
     virt_type: Option<Virt>,
-    /// Storage pool: a directory that all hosts share, as POOL=DIRECTORY, or none. Can be repeated
+    /// Storage pool: a directory that all hosts share, as POOL=DIRECTORY; or ceph, or none. Can be repeated
     #[arg(long, value_name = "POOL=DIRECTORY")]
     storage: Vec<Pool>,
     /// Network device of the cluster network [default: the device with the address]

@@ -85,11 +85,13 @@ impl Answers {
     }
 }
 
-/// A storage pool, as POOL=DIRECTORY, or `none`.
+/// A storage pool, as POOL=DIRECTORY, `ceph` or `none`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Pool {
     Nothing,
     Directory(Storage),
+    /// The cluster founds its own Ceph.
+    Ceph,
 }
 
 impl FromStr for Pool {
@@ -101,7 +103,8 @@ impl FromStr for Pool {
                 Ok(Pool::Directory(Storage { pool: pool.to_owned(), directory: PathBuf::from(directory) }))
             }
             None if text == NONE => Ok(Pool::Nothing),
-            _ => Err("it must be POOL=DIRECTORY, with an absolute path".to_owned()),
+            None if text.eq_ignore_ascii_case("ceph") => Ok(Pool::Ceph),
+            _ => Err("it must be POOL=DIRECTORY, with an absolute path, or ceph, or none".to_owned()),
         }
     }
 }
@@ -110,6 +113,7 @@ impl std::fmt::Display for Pool {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Pool::Nothing => f.write_str(NONE),
+            Pool::Ceph => f.write_str("ceph"),
             Pool::Directory(storage) => write!(f, "{}={}", storage.pool, storage.directory.display()),
         }
     }

@@ -217,7 +217,7 @@ fn coordinators(answers: &Answers) -> anyhow::Result<Vec<String>> {
 fn pools(given: &[Pool]) -> Vec<Storage> {
     let directory = |pool: &Pool| match pool {
         Pool::Directory(storage) => Some(storage.clone()),
-        Pool::Nothing => None,
+        Pool::Nothing | Pool::Ceph => None,
     };
     given.iter().filter_map(directory).collect()
 }
@@ -233,6 +233,12 @@ pub async fn init(given: Answers, manner: Manner) -> anyhow::Result<()> {
     setup.coordinators = vec![Coordinator { node: setup.node.clone(), address: setup.listen() }];
     wizard.confirm(&plan::of_founding(&setup, &wizard.answers))?;
     let acted = wizard.run(found::founding_steps(), &mut setup).await?;
+    if wizard.answers.storage.contains(&Pool::Ceph) {
+        tell(&match acted {
+            Some(_) => next::found_ceph(&setup).await,
+            None => "when pvcd runs: pvc storage ceph init".to_owned(),
+        });
+    }
     if !manner.complete && acted.is_some_and(|acted| acted > 0) {
         tell(&next::after_founding(&setup, &wizard.answers, &wizard.survey).await);
     }

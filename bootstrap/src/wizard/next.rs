@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use pvc_client::{Client, Connection, request_id};
-use pvc_proto::v1::{CreateJoinTokenRequest, GetNodeRequest, SetNodeBmcRequest};
+use pvc_proto::v1::{CreateJoinTokenRequest, GetNodeRequest, InitCephRequest, SetNodeBmcRequest};
 
-use super::answers::{Answers, Bmc};
+use super::answers::{Answers, Bmc, Pool};
 use super::survey::Survey;
 use crate::call::call;
 use crate::found::HostSetup;
@@ -49,9 +49,8 @@ pub async fn after_founding(setup: &HostSetup, answers: &Answers, survey: &Surve
     } else {
         text += "\nWithout a BMC, VMs of a dead host wait for you: `pvc node bmc set --help`.\n";
     }
-    if setup.storage.is_empty() {
-        text += "\nVMs need storage: mount a directory that all hosts share, name it in /etc/pvc/pvcd.toml as the manual \
-                 says (docs/storage.md), and run `systemctl restart pvcd`.\n";
+    if setup.storage.is_empty() && !answers.storage.contains(&Pool::Ceph) {
+        text += "\nVMs need storage: `pvc storage ceph init`, or `pvc storage pool add --help`.\n";
     }
     let subnet = free_subnet(survey);
     let _ = write!(
@@ -62,6 +61,29 @@ pub async fn after_founding(setup: &HostSetup, answers: &Answers, survey: &Surve
          \x20   pvc vm start web1"
     );
     text
+}
+
+/// Lets the new cluster found Ceph, and returns the commands that give it disks.
+pub async fn found_ceph(setup: &HostSetup) -> String {
+    let init = async || {
+        anyhow::Ok(call(&admin(setup)?, InitCephRequest { request_id: request_id() }, CALL_LIMIT).await?)
+    };
+    let mut founded = init().await;
+    // A new cluster reaches the feature level for Ceph a moment after its first node has reported.
+    for _ in 0..5 {
+        if founded.is_err() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            founded = init().await;
+        }
+    }
+    match founded {
+        Err(error) => format!("\nCeph was not founded ({error:#}): pvc storage ceph init"),
+        Ok(_) => "\nCeph needs its packages and a disk on each of three hosts, and then a pool:\n\
+                  \x20   apt install ceph-mon ceph-mgr ceph-osd qemu-block-extra\n\
+                  \x20   pvc storage osd add NODE DEVICE\n\
+                  \x20   pvc storage pool add vms"
+            .to_owned(),
+    }
 }
 
 pub async fn after_joining(setup: &HostSetup, survey: &Survey) -> String {

@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 
-use super::answers::{Answers, Bmc};
+use super::answers::{Answers, Bmc, Pool};
 use crate::daemon_config::{Role, VirtType};
 use crate::found::HostSetup;
 
 pub fn of_founding(setup: &HostSetup, answers: &Answers) -> String {
     let mut text = format!("This host becomes the first coordinator of the new cluster {}:\n", setup.cluster);
-    text += &lines(setup, "none yet");
+    text += &lines(setup, if answers.storage.contains(&Pool::Ceph) { "Ceph" } else { "none yet" });
     let bmc = match &answers.bmc {
         Some(bmc @ Bmc::At { .. }) if answers.bmc_password.as_ref().is_none_or(String::is_empty) => {
             format!("{bmc}, to be set later with its password")

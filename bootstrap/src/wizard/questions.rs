@@ -126,11 +126,11 @@ fn storage(survey: &Survey, console: Option<&mut Console>) -> anyhow::Result<Poo
         Pool::Directory(Storage { pool: POOL.to_owned(), directory: directory.to_owned() })
     };
     let Some(console) = console else { return Ok(found.map_or(Pool::Nothing, |found| pool(&found))) };
-    console.tell("\nDisks of VMs are files in a directory that all hosts share, for example over NFS.");
+    console.tell("\nDisks of VMs can be in a directory that all hosts share, for example over NFS, or in Ceph on the hosts' own disks.");
     let default = found.map_or_else(|| NONE.to_owned(), |found| found.display().to_string());
-    Ok(console.ask("Shared directory, or none for now", Some(&default), |text| match text {
+    Ok(console.ask("Shared directory, ceph, or none for now", Some(&default), |text| match text {
         NONE => Ok(Pool::Nothing),
-        _ if text.contains('=') => text.parse(),
+        _ if text.contains('=') || text.eq_ignore_ascii_case("ceph") => text.parse(),
         _ if !text.starts_with('/') => Err("it must begin with /".to_owned()),
         _ if !Path::new(text).is_dir() => Err("there is no such directory; mount it first".to_owned()),
         _ => Ok(pool(Path::new(text))),

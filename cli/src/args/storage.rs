@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 
 use super::{Wait, Watch};
-use crate::spec::size::parse_bytes;
+use crate::spec::size::{SizeError, parse_bytes};
 
 #[derive(Debug, Subcommand)]
 pub enum StorageCommand {
     /// Show the storage pools, and what Ceph says of itself
+    #[command(alias = "util")]
     Status,
     /// Manage volumes, the disks of VMs
     #[command(subcommand)]
@@ -47,26 +48,69 @@ pub enum CephCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum PoolCommand {
-    /// Add a storage pool in Ceph. In a Ceph cluster of the site, the pool must exist
-    Add {
+    /// Add a storage pool: in Ceph, or in a directory or an LVM thin pool that the hosts have
+    Add(PoolAdd),
+    /// Change a storage pool
+    Modify {
         name: String,
-        /// Number of copies of all data, each on another host
-        #[arg(long, default_value_t = 3)]
-        copies: u32,
-        /// VMs wait while there are fewer copies than this [default: 2, or 1 for fewer than 3 copies]
-        #[arg(long, value_name = "COPIES")]
-        least: Option<u32>,
-        /// Keep the data only on OSDs of this class, such as ssd
-        #[arg(long, value_name = "CLASS")]
-        class: Option<String>,
-        /// Take no more data than this, such as 500G
-        #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
-        quota: Option<u64>,
+        #[command(flatten)]
+        settings: PoolSettings,
     },
     /// List the storage pools
     List,
-    /// Remove an empty storage pool of Ceph
+    /// Remove an empty storage pool
     Remove { name: String },
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("outside").conflicts_with_all(["placement_groups", "copies", "least", "class", "quota", "replcfg"]))]
+pub struct PoolAdd {
+    /// In a Ceph cluster of the site, a pool of this name must exist
+    pub name: String,
+    /// Placement groups to begin with. Ceph adjusts their number by itself
+    pub placement_groups: Option<u32>,
+    /// Use this directory, which all hosts share, instead of Ceph
+    #[arg(long, value_name = "DIRECTORY", group = "outside")]
+    pub directory: Option<String>,
+    /// Use this directory of each host's own
+    #[arg(long, value_name = "DIRECTORY", group = "outside")]
+    pub local_directory: Option<String>,
+    /// Use this LVM thin pool of each host's own
+    #[arg(long, value_name = "GROUP/THINPOOL", group = "outside")]
+    pub lvm_thin: Option<String>,
+    /// In Ceph: keep the data only on OSDs of this class, such as ssd
+    #[arg(short = 't', long, alias = "tier", value_name = "CLASS")]
+    pub class: Option<String>,
+    /// --copies and --least, as the Python PVC writes them
+    #[arg(long, value_name = "copies=3,mincopies=2", value_parser = replication, conflicts_with_all = ["copies", "least"])]
+    pub replcfg: Option<(u32, u32)>,
+    #[command(flatten)]
+    pub settings: PoolSettings,
+}
+
+#[derive(Debug, Args)]
+pub struct PoolSettings {
+    /// In Ceph: number of copies of all data, each on another host [default: 3]
+    #[arg(long)]
+    pub copies: Option<u32>,
+    /// In Ceph: VMs wait while there are fewer copies than this [default: 2, or 1 for fewer than 3 copies]
+    #[arg(long, value_name = "COPIES")]
+    pub least: Option<u32>,
+    /// In Ceph: take no more data than this, such as 500G, or none
+    #[arg(long, value_name = "SIZE", value_parser = quota)]
+    pub quota: Option<u64>,
+    /// Outside Ceph: the nodes that have the pool, separated by commas [default: all]
+    #[arg(long, value_name = "NODES", value_delimiter = ',')]
+    pub nodes: Vec<String>,
+}
+
+fn quota(text: &str) -> Result<u64, SizeError> {
+    if matches!(text, "none" | "0") { Ok(0) } else { parse_bytes(text) }
+}
+
+fn replication(text: &str) -> Result<(u32, u32), &'static str> {
+    let number = |key| text.split(',').find_map(|part| part.trim().strip_prefix(key)?.parse().ok());
+    number("copies=").zip(number("mincopies=")).ok_or("it must have the form copies=3,mincopies=2")
 }
 
 #[derive(Debug, Subcommand)]
@@ -80,6 +124,15 @@ pub enum OsdCommand {
         /// Destroy what the disks hold
         #[arg(long)]
         overwrite: bool,
+        /// Keep their databases on this faster disk. Several OSDs can share it
+        #[arg(long, value_name = "DEVICE")]
+        db: Option<String>,
+        /// Room for each database [default: 4 % of its disk]
+        #[arg(long, value_name = "SIZE", value_parser = parse_bytes, requires = "db")]
+        db_size: Option<u64>,
+        /// Encrypt the disks. Ceph's monitors keep the keys
+        #[arg(long)]
+        encrypt: bool,
         /// Class of the disks, such as ssd [default: what they say]
         #[arg(long, value_name = "CLASS")]
         class: Option<String>,
@@ -97,6 +150,17 @@ pub enum OsdCommand {
     List,
     /// List the disks of a node, and which of them Ceph could use
     Devices { node: String },
+    /// Let the light of an OSD's disk blink
+    Locate {
+        id: u32,
+        /// Switch it off again
+        #[arg(long)]
+        off: bool,
+    },
+    /// Set a flag of all OSDs: noout, noin, nobackfill, norebalance, norecover, noscrub or nodeep-scrub
+    Set { flag: String },
+    /// Clear a flag of all OSDs
+    Unset { flag: String },
     /// Move the data of an OSD to others
     Out { id: u32 },
     /// Let an OSD have data again
@@ -116,8 +180,36 @@ pub enum VolumeCommand {
         /// Storage pool
         #[arg(short, long, default_value = "shared")]
         pool: String,
+        /// In a local pool: the node for the volume
+        #[arg(long)]
+        node: Option<String>,
         #[command(flatten)]
         wait: Wait,
+    },
+    /// Create a volume from a disk image on this computer, in any format that `pvc image add` takes
+    #[command(alias = "upload")]
+    Import {
+        name: String,
+        file: PathBuf,
+        /// The file is the content of the disk, as `export` writes it, whatever it looks like
+        #[arg(long)]
+        raw: bool,
+        /// Storage pool
+        #[arg(short, long, default_value = "shared")]
+        pool: String,
+        /// In a local pool: the node for the volume
+        #[arg(long)]
+        node: Option<String>,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Save a volume in a new file, as a raw image. Its VM must be off, unless you name a snapshot
+    Export {
+        name: String,
+        file: PathBuf,
+        /// Save this snapshot of the volume
+        #[arg(long, value_name = "SNAPSHOT")]
+        snapshot: Option<String>,
     },
     /// List volumes
     List(VolumeList),
@@ -196,6 +288,7 @@ pub enum SnapshotCommand {
         wait: Wait,
     },
     /// Give a volume the content of a snapshot again. The VM that uses the volume must be off
+    #[command(alias = "rollback")]
     RollBack {
         volume: String,
         snapshot: String,

@@ -34,7 +34,7 @@ pub async fn run(cx: &mut Context<'_>, command: ImageCommand) -> Result<(), Fail
         ImageCommand::List(list) => listing::run(cx, &list, list.watch).await,
         ImageCommand::Info { name } => {
             let volume = get(cx, &name).await?;
-            cx.reply(&volume, |colour| show::volume::page(&volume, colour), || vec![name])
+            cx.reply(&volume, |colour| show::volume::page(&volume, "", colour), || vec![name])
         }
         ImageCommand::Make { name, from, wait } => {
             let source = source(cx, from).await?;

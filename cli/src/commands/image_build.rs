@@ -35,7 +35,8 @@ const END: &str = "pvc image build: the script has ended with ";
 const LINES_SHOWN: usize = 20;
 const SCRIPT_BYTES_MAX: usize = 48 << 10;
 
-/// After the script, the system forgets what must differ between VMs. It stays on until its log has been read.
+/// After the script, the system forgets what must differ between VMs. It stays on until its log has been read. The login
+/// prompt hangs the console up when it starts: so the console is opened for each line, and the end is said twice.
 const RUN: &str = r#"#cloud-config
 write_files:
 - path: /var/lib/pvc-build/script
@@ -55,8 +56,11 @@ write_files:
     sync
     echo
     echo "ENDcode $code"
+    sleep 3
+    echo "ENDcode $code"
 runcmd:
-- [sh, -c, '/var/lib/pvc-build/run >/dev/ttyS0 2>&1']
+- |
+  /var/lib/pvc-build/run 2>&1 | while IFS= read -r line; do printf '%s\n' "$line" >/dev/ttyS0; done
 "#;
 
 fn user_data(script: &str) -> String {

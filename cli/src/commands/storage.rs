@@ -2,20 +2,25 @@
 
 use std::time::Duration;
 
+use pvc_proto::call::Call;
 use pvc_proto::v1::{
     ConnectCephRequest, CreateOsdRequest, CreateStoragePoolRequest, DeleteOsdRequest,
     DeleteStoragePoolRequest, DisconnectCephRequest, GetNodeDevicesRequest, GetStorageRequest,
-    InitCephRequest, UpdateOsdRequest,
+    InitCephRequest, LocateOsdRequest, PoolKind, PoolSpec, SetOsdFlagRequest, Storage, UpdateOsdRequest,
+    UpdateStoragePoolRequest,
 };
+use tokio::time::Instant;
 
 use super::volume;
-use crate::args::storage::{CephCommand, OsdCommand, PoolCommand, StorageCommand};
+use crate::args::storage::{CephCommand, OsdCommand, PoolAdd, PoolCommand, PoolSettings, StorageCommand};
 use crate::call::request_id;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::input;
 use crate::show;
 
+const CEPH_WITHIN: Duration = Duration::from_secs(300);
+const FOUNDED_WITHIN: Duration = Duration::from_secs(60);
 /// How often to ask whether the data of an OSD has moved.
 const MOVES_EVERY: Duration = Duration::from_secs(5);
 
@@ -32,16 +37,17 @@ pub async fn run(cx: &mut Context<'_>, command: StorageCommand) -> Result<(), Fa
     }
 }
 
-fn pool_names(storage: &pvc_proto::v1::Storage) -> Vec<String> {
-    storage.pools.iter().map(|pool| pool.name.clone()).collect()
+fn pool_names(storage: &Storage) -> Vec<String> {
+    let mut names: Vec<String> = storage.pools.iter().map(|pool| pool.name.clone()).collect();
+    names.dedup();
+    names
 }
 
 async fn ceph(cx: &mut Context<'_>, command: CephCommand) -> Result<(), Failure> {
     let (storage, sentence) = match command {
         CephCommand::Init => {
-            let sentence =
-                "the coordinators begin a Ceph cluster; it needs disks: pvc storage osd add NODE DEVICE";
-            (cx.call(InitCephRequest { request_id: request_id() }).await?, sentence.to_owned())
+            let sentence = "Ceph runs; it needs disks: pvc storage osd add NODE DEVICE";
+            (found(cx).await?, sentence.to_owned())
         }
         CephCommand::Connect { monitors, user, key_file } => {
             let key = input::file(&key_file)?.trim().to_owned();
@@ -59,18 +65,23 @@ async fn ceph(cx: &mut Context<'_>, command: CephCommand) -> Result<(), Failure>
 
 async fn pool(cx: &mut Context<'_>, command: PoolCommand) -> Result<(), Failure> {
     match command {
-        PoolCommand::Add { name, copies, least, class, quota } => {
-            let least_copies = least.unwrap_or_default();
-            let request = CreateStoragePoolRequest {
+        PoolCommand::Add(add) => {
+            let name = add.name.clone();
+            let storage = patiently(cx, new_pool(add)?).await?;
+            cx.done(&storage, &name, show::storage::changed(&storage, &name, "added"))
+        }
+        PoolCommand::Modify { name, settings } => {
+            let PoolSettings { copies, least: least_copies, quota: quota_bytes, nodes } = settings;
+            let request = UpdateStoragePoolRequest {
                 name: name.clone(),
                 copies,
                 least_copies,
+                quota_bytes,
+                nodes,
                 request_id: request_id(),
-                device_class: class.unwrap_or_default(),
-                quota_bytes: quota.unwrap_or_default(),
             };
-            let storage = cx.call(request).await?;
-            cx.done(&storage, &name, format!("storage pool {name} is there"))
+            let storage = patiently(cx, request).await?;
+            cx.done(&storage, &name, show::storage::changed(&storage, &name, "changed"))
         }
         PoolCommand::List => {
             let storage = cx.call(GetStorageRequest {}).await?;
@@ -89,17 +100,75 @@ async fn pool(cx: &mut Context<'_>, command: PoolCommand) -> Result<(), Failure>
     }
 }
 
+fn new_pool(add: PoolAdd) -> Result<CreateStoragePoolRequest, Failure> {
+    let PoolSettings { copies, least, quota, nodes } = add.settings;
+    let places = [
+        (PoolKind::Directory, add.directory),
+        (PoolKind::LocalDirectory, add.local_directory),
+        (PoolKind::LvmThin, add.lvm_thin),
+    ];
+    let place = places.into_iter().find_map(|(kind, path)| Some((kind, path?)));
+    if place.is_none() && !nodes.is_empty() {
+        return Err(Failure::usage("--nodes", "all nodes can use a pool in Ceph"));
+    }
+    let (copies, least_copies) =
+        add.replcfg.unwrap_or((copies.unwrap_or_default(), least.unwrap_or_default()));
+    Ok(CreateStoragePoolRequest {
+        name: add.name,
+        copies,
+        least_copies,
+        request_id: request_id(),
+        device_class: add.class.filter(|class| class != "default").unwrap_or_default(),
+        quota_bytes: quota.unwrap_or_default(),
+        spec: place.map(|(kind, path)| PoolSpec { kind: kind.into(), path, nodes }),
+        placement_groups: add.placement_groups.unwrap_or_default(),
+    })
+}
+
+/// Ceph and disks take longer than the usual time limit of a call.
+async fn patiently<Q: Call>(cx: &mut Context<'_>, request: Q) -> Result<Q::Answer, Failure> {
+    cx.global.timeout = cx.global.timeout.or(Some(CEPH_WITHIN));
+    cx.reconnect();
+    cx.call(request).await
+}
+
+/// Returns when the first monitor answers.
+async fn found(cx: &mut Context<'_>) -> Result<Storage, Failure> {
+    let mut storage = cx.call(InitCephRequest { request_id: request_id() }).await?;
+    let until = Instant::now() + FOUNDED_WITHIN;
+    while let Some(ceph) = storage.ceph.as_ref().filter(|ceph| ceph.health.is_empty()) {
+        if Instant::now() >= until {
+            let why = ceph.problems.last().cloned().unwrap_or_default();
+            let detail = format!("no monitor answers yet: {} {}", why.message, why.detail);
+            let help = format!("{}; the cluster goes on trying", why.help);
+            return Err(Failure::new(Exit::TaskFailed, "storage/ceph", detail.trim_end()).help(help));
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        storage = cx.call(GetStorageRequest {}).await?;
+    }
+    Ok(storage)
+}
+
+async fn set_flag(cx: &mut Context<'_>, flag: String, on: bool) -> Result<(), Failure> {
+    let storage = cx.call(SetOsdFlagRequest { flag: flag.clone(), on }).await?;
+    cx.done(&storage, &flag, format!("{flag} is {}", if on { "set" } else { "cleared" }))
+}
+
 async fn osd(cx: &mut Context<'_>, command: OsdCommand) -> Result<(), Failure> {
     match command {
-        OsdCommand::Add { node, devices, overwrite, class } => {
+        OsdCommand::Add { node, devices, overwrite, db, db_size, encrypt, class } => {
             let order = |device| CreateOsdRequest {
                 node: node.clone(),
                 device,
                 overwrite,
                 request_id: request_id(),
                 device_class: class.clone().unwrap_or_default(),
+                db_device: db.clone().unwrap_or_default(),
+                db_bytes: db_size.unwrap_or_default(),
+                encrypt,
+                like: None,
             };
-            add(cx, devices.into_iter().map(order).collect()).await
+            add(cx, devices.into_iter().map(order).collect()).await.map(drop)
         }
         OsdCommand::Replace { id, device, overwrite } => replace(cx, id, device, overwrite).await,
         OsdCommand::List => {
@@ -112,28 +181,46 @@ async fn osd(cx: &mut Context<'_>, command: OsdCommand) -> Result<(), Failure> {
             let names = || devices.iter().map(|device| device.path.clone()).collect();
             cx.reply(&devices, |colour| show::storage::devices(&devices, colour), names)
         }
+        OsdCommand::Locate { id, off } => {
+            let osd = cx.call(LocateOsdRequest { id, on: !off }).await?;
+            let light = if off { "is off" } else { "blinks" };
+            cx.done(
+                &osd,
+                &id.to_string(),
+                format!("the light of {} {} in {} {light}", osd.device, osd.device_id, osd.node),
+            )
+        }
+        OsdCommand::Set { flag } => set_flag(cx, flag, true).await,
+        OsdCommand::Unset { flag } => set_flag(cx, flag, false).await,
         OsdCommand::Out { id } => set_in(cx, id, false).await,
         OsdCommand::In { id } => set_in(cx, id, true).await,
         OsdCommand::Remove { id } => {
             cx.confirm(&format!("osd/{id}"), &format!("OSD {id} is removed, and its disk is cleared"))?;
-            let removed = cx.call(DeleteOsdRequest { id, request_id: request_id() }).await?;
+            let removed = patiently(cx, DeleteOsdRequest { id, request_id: request_id() }).await?;
             cx.done(&removed, &id.to_string(), format!("OSD {id} is removed"))
         }
     }
 }
 
-async fn add(cx: &mut Context<'_>, orders: Vec<CreateOsdRequest>) -> Result<(), Failure> {
+async fn add(cx: &mut Context<'_>, orders: Vec<CreateOsdRequest>) -> Result<Vec<u32>, Failure> {
     if let Some(first) = orders.first().filter(|order| order.overwrite) {
-        let devices = orders.iter().map(|order| order.device.as_str()).collect::<Vec<_>>().join(" and ");
+        let devices = orders
+            .iter()
+            .map(|order| order.device.as_str())
+            .chain(Some(first.db_device.as_str()).filter(|db| !db.is_empty()))
+            .collect::<Vec<_>>()
+            .join(" and ");
         let subject = format!("node/{}", first.node);
         cx.confirm(&subject, &format!("all data on {devices} of {subject} is destroyed"))?;
     }
+    let mut made = Vec::new();
     for order in orders {
         let sentence = format!("{} of node/{} is", order.device, order.node);
-        let osd = cx.call(order).await?;
+        let osd = patiently(cx, order).await?;
         cx.done(&osd, &osd.id.to_string(), format!("{sentence} OSD {}", osd.id))?;
+        made.push(osd.id);
     }
-    Ok(())
+    Ok(made)
 }
 
 /// Whenever it is interrupted, all data has as many copies as before.
@@ -151,8 +238,18 @@ async fn replace(cx: &mut Context<'_>, id: u32, device: String, overwrite: bool)
         &format!("OSD {id} is removed when its data has moved, and its disk is cleared"),
     )?;
     let (node, device_class) = (old.node, old.device_class);
-    add(cx, vec![CreateOsdRequest { node, device, overwrite, request_id: request_id(), device_class }])
-        .await?;
+    let order = CreateOsdRequest {
+        node,
+        device,
+        overwrite,
+        request_id: request_id(),
+        device_class,
+        like: Some(id),
+        ..Default::default()
+    };
+    if add(cx, vec![order]).await? == [id] {
+        return Err(Failure::usage(format!("osd/{id}"), "it can't be replaced by its own disk"));
+    }
     set_in(cx, id, false).await?;
     loop {
         match cx.call(DeleteOsdRequest { id, request_id: request_id() }).await {

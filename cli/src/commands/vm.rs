@@ -7,7 +7,7 @@ use pvc_proto::v1::{
 
 use super::{
     history, logs, vm_copy, vm_disk, vm_edit, vm_editor, vm_guest, vm_import, vm_network, vm_power,
-    vm_snapshot,
+    vm_snapshot, volume,
 };
 use crate::args::vm::{PhaseWord, VmCommand, VmList};
 use crate::call::request_id;
@@ -35,7 +35,17 @@ pub async fn run(cx: &mut Context<'_>, command: VmCommand) -> Result<(), Failure
             // Only people are shown what the guest says. Many guests have no agent that answers.
             let runs = cx.is_for_people() && show::vm::phase(&reply) == VmPhase::Running;
             let guest = if runs { cx.call(GetVmGuestRequest { name: vm.clone() }).await.ok() } else { None };
-            cx.reply(&reply, |colour| show::vm::page(&reply, guest.as_ref(), colour), || vec![vm])
+            let mut used = Vec::new();
+            for disk in reply.spec.iter().flat_map(|spec| &spec.disks) {
+                if !disk.cdrom {
+                    used.extend(
+                        volume::usage(cx, &disk.volume)
+                            .await
+                            .map(|words| format!("{}: {words}", disk.volume)),
+                    );
+                }
+            }
+            cx.reply(&reply, |colour| show::vm::page(&reply, guest.as_ref(), &used, colour), || vec![vm])
         }
         VmCommand::Dump { vm, spec: true } => {
             let reply = get(cx, &vm).await?.spec.unwrap_or_default();

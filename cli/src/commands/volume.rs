@@ -1,10 +1,12 @@
 //! `pvc storage volume`.
 
+use std::time::Duration;
+
 use pvc_proto::v1::{
     CreateVolumeRequest, CreateVolumeSnapshotRequest, DeleteVolumeRequest, DeleteVolumeSnapshotRequest,
-    GetVolumeRequest, ListVolumesRequest, MoveVolumeRequest, RenameVolumeRequest,
-    RenameVolumeSnapshotRequest, ResizeVolumeRequest, RollBackVolumeRequest, Task, Volume, VolumeSpec,
-    WatchVolumesRequest,
+    GetVolumeRequest, GetVolumeUsageRequest, Import, ListVolumesRequest, MoveVolumeRequest,
+    RenameVolumeRequest, RenameVolumeSnapshotRequest, ResizeVolumeRequest, RollBackVolumeRequest, Task,
+    Volume, VolumeSpec, WatchVolumesRequest,
 };
 
 use crate::args::Wait;
@@ -12,20 +14,39 @@ use crate::args::storage::{SnapshotCommand, VolumeCommand, VolumeList};
 use crate::call::request_id;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::follow;
 use crate::listing::{self, Listing};
 use crate::show;
+use crate::upload::Source;
+use crate::{download, follow};
+
+const USAGE_WITHIN: Duration = Duration::from_millis(1500);
 
 pub async fn run(cx: &mut Context<'_>, command: VolumeCommand) -> Result<(), Failure> {
     match command {
-        VolumeCommand::Add { name, size, pool, wait } => {
-            let spec = VolumeSpec { pool, size_bytes: size, ..VolumeSpec::default() };
+        VolumeCommand::Add { name, size, pool, node, wait } => {
+            let spec = VolumeSpec {
+                pool,
+                size_bytes: size,
+                node: node.unwrap_or_default(),
+                ..VolumeSpec::default()
+            };
             create(cx, name, spec, wait).await
+        }
+        VolumeCommand::Import { name, file, raw, pool, node, wait } => {
+            let import = Some(Import { raw, ..Import::default() });
+            let spec = VolumeSpec { pool, node: node.unwrap_or_default(), import, ..VolumeSpec::default() };
+            super::image::add_file(cx, &name, &Source::open(&file)?, spec, wait).await
+        }
+        VolumeCommand::Export { name, file, snapshot } => {
+            let volume = get(cx, &name).await?;
+            download::save(cx, &name, &snapshot.unwrap_or_default(), &file).await?;
+            cx.done(&volume, &name, format!("volume/{name} saved in {}", file.display()))
         }
         VolumeCommand::List(list) => listing::run(cx, &list, list.watch).await,
         VolumeCommand::Info { name } => {
             let volume = get(cx, &name).await?;
-            cx.reply(&volume, |colour| show::volume::page(&volume, colour), || vec![name])
+            let used = usage(cx, &name).await.unwrap_or_default();
+            cx.reply(&volume, |colour| show::volume::page(&volume, &used, colour), || vec![name])
         }
         VolumeCommand::Rename { name, new_name } => {
             let request = RenameVolumeRequest {
@@ -146,6 +167,15 @@ fn removal(subject: &str, going: &[String], staying: &[String]) -> String {
         text.push_str("; it has no volumes");
     }
     text
+}
+
+/// For people: how full a volume is. None: its pool does not answer at once.
+pub(super) async fn usage(cx: &mut Context<'_>, name: &str) -> Option<String> {
+    if !cx.is_for_people() {
+        return None;
+    }
+    let asked = cx.call(GetVolumeUsageRequest { name: name.to_owned() });
+    Some(show::volume::usage(&tokio::time::timeout(USAGE_WITHIN, asked).await.ok()?.ok()?))
 }
 
 pub(super) async fn get(cx: &mut Context<'_>, name: &str) -> Result<Volume, Failure> {

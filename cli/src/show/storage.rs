@@ -1,20 +1,26 @@
 //! Storage pools, OSDs and Ceph.
 
+use std::time::Duration;
+
 use pvc_proto::v1::{CephStatus, Device, Osd, Storage, StoragePool};
 
+use super::words::duration;
 use crate::output::Tone;
+use crate::output::safe::shown_lines;
 use crate::output::table::{self, Cell, Columns, figures, optional, text};
 use crate::spec::size::show_bytes;
 
 const POOLS: &Columns<StoragePool> = &[
     (text("NAME"), |pool| pool.name.as_str().into()),
     (text("KIND"), |pool| pool.kind.as_str().into()),
+    (optional("NODE"), |pool| pool.node.as_str().into()),
     (figures("COPIES"), |pool| count(pool.copies).into()),
     (figures("USED"), |pool| bytes(pool.used_bytes, pool).into()),
     (figures("FREE"), |pool| bytes(pool.free_bytes, pool).into()),
     (optional("QUOTA"), |pool| quota(pool.quota_bytes).into()),
     (figures("VOLUMES"), |pool| pool.volumes.to_string().into()),
-    (optional("DIRECTORY"), |pool| pool.directory.as_str().into()),
+    (optional("PATH"), |pool| pool.path.as_str().into()),
+    (optional("NOTE"), |pool| Cell::toned(pool.problem.clone(), Tone::Bad)),
 ];
 const OSDS: &Columns<Osd> = &[
     (figures("ID"), |osd| osd.id.to_string().into()),
@@ -58,9 +64,8 @@ fn quota(bytes: u64) -> String {
     if bytes == 0 { String::new() } else { show_bytes(bytes) }
 }
 
-/// What directories hold is not measured.
 fn bytes(bytes: u64, pool: &StoragePool) -> String {
-    if pool.kind == "ceph" { show_bytes(bytes) } else { "-".to_owned() }
+    if pool.used_bytes + pool.free_bytes > 0 { show_bytes(bytes) } else { "-".to_owned() }
 }
 
 pub fn pools(pools: &[StoragePool], colour: bool) -> String {
@@ -78,7 +83,7 @@ pub fn devices(devices: &[Device], colour: bool) -> String {
 pub fn page(storage: &Storage, colour: bool) -> String {
     let mut page = String::new();
     if let Some(ceph) = &storage.ceph {
-        page.push_str(&sentences(ceph, &storage.osds));
+        page.push_str(&shown_lines(&sentences(ceph)));
         page.push('\n');
     }
     page.push_str(&pools(&storage.pools, colour));
@@ -89,23 +94,35 @@ pub fn page(storage: &Storage, colour: bool) -> String {
     page
 }
 
+/// The result of a change of a pool, with the nodes that can't use it.
+pub fn changed(storage: &Storage, name: &str, participle: &str) -> String {
+    let lacking = storage.pools.iter().filter(|pool| pool.name == name && !pool.problem.is_empty());
+    let warnings: String =
+        lacking.map(|pool| format!("\nit can't be used yet on {}", pool.problem)).collect();
+    format!("storage pool {name} {participle}{warnings}")
+}
+
 /// What Ceph's state means, in words.
-fn sentences(ceph: &CephStatus, osds: &[Osd]) -> String {
-    let mut lines = vec![match ceph.health.as_str() {
-        "" => "Ceph does not answer".to_owned(),
-        "ok" => format!("Ceph is healthy; monitors: {}", ceph.monitors.join(", ")),
-        health => format!("Ceph reports a problem ({health}); monitors: {}", ceph.monitors.join(", ")),
+fn sentences(ceph: &CephStatus) -> String {
+    let monitors = ceph.monitors.join(", ");
+    let mut lines = vec![match (ceph.health.as_str(), ceph.problems.len()) {
+        ("", _) => "Ceph does not answer".to_owned(),
+        (_, 0) => format!("Ceph is healthy; monitors: {monitors}"),
+        (_, 1) => format!("Ceph has a problem; monitors: {monitors}"),
+        (_, count) => format!("Ceph has {count} problems; monitors: {monitors}"),
     }];
-    if ceph.own && osds.is_empty() && !ceph.health.is_empty() {
-        lines.push(
-            "it has no disks yet: pvc storage osd devices NODE, then pvc storage osd add NODE DEVICE"
-                .to_owned(),
-        );
-    }
     if !ceph.health.is_empty() && ceph.complete_percent < 100.0 {
-        let percent = ceph.complete_percent;
-        lines.push(format!("{percent:.1} % of the data has all its copies; Ceph makes the others by itself"));
+        lines.push(format!("{:.1} % of all copies exist", ceph.complete_percent));
     }
-    lines.extend(ceph.problems.iter().map(|problem| format!("  {problem}")));
+    if ceph.recovery_seconds > 0 {
+        lines.push(format!(
+            "Ceph is copying data, and needs about {} more",
+            duration(Duration::from_secs(ceph.recovery_seconds))
+        ));
+    }
+    for problem in &ceph.problems {
+        let detail = if problem.detail.is_empty() { String::new() } else { format!(" ({})", problem.detail) };
+        lines.push(format!("- {}{detail}\n  {}", problem.message, problem.help));
+    }
     lines.iter().map(|line| format!("{line}\n")).collect()
 }

@@ -122,7 +122,7 @@ fn note(vm: &Vm) -> String {
 }
 
 /// The details of a VM, and what its operating system says about itself.
-pub fn page(vm: &Vm, guest: Option<&VmGuest>, colour: bool) -> String {
+pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> String {
     let meta = vm.meta.clone().unwrap_or_default();
     let spec = vm.spec.clone().unwrap_or_default();
     let status = vm.status.clone().unwrap_or_default();
@@ -162,6 +162,7 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, colour: bool) -> String {
         .row("Boot order", spec.boot_order.join(", "))
         .row("I/O thread", if spec.io_thread { "yes" } else { "" })
         .section("Disks", &disks(&spec))
+        .section("Data on its disks", used)
         .section("Disks being removed", &leaving)
         .section("Networks", &nic::lines(&spec))
         .section("Direct boot", &boot(&spec))
@@ -259,6 +260,7 @@ fn migration(status: &VmStatus) -> String {
     let Some(migration) = &status.migration else { return String::new() };
     let phase = match migration.phase() {
         MigrationPhase::Preparing => "the target prepares",
+        MigrationPhase::Transferring if !migration.copies.is_empty() => "disks and memory are being copied",
         MigrationPhase::Transferring => "memory is being copied",
         MigrationPhase::Unspecified => "begins",
     };
@@ -287,6 +289,9 @@ pub fn disks(spec: &VmSpec) -> Vec<String> {
         }
         if disk.create_bytes > 0 {
             line.push_str(&format!(", made with {}", show_bytes(disk.create_bytes)));
+        }
+        if !disk.cache.is_empty() {
+            line.push_str(&format!(", cache {}", disk.cache));
         }
         if disk.max_iops > 0 {
             line.push_str(&format!(", up to {} IOPS", disk.max_iops));

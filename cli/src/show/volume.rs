@@ -1,6 +1,6 @@
 //! Volumes and their snapshots.
 
-use pvc_proto::v1::{Volume, VolumePhase, VolumeSnapshot};
+use pvc_proto::v1::{Volume, VolumePhase, VolumeSnapshot, VolumeUsage};
 
 use super::words::{choice, name, time};
 use crate::output::Tone;
@@ -11,6 +11,7 @@ use crate::spec::size::show_bytes;
 const COLUMNS: &Columns<Volume> = &[
     (text("NAME"), |volume| name(volume.meta.as_ref()).into()),
     (text("POOL"), |volume| volume.spec.as_ref().map_or("", |spec| &spec.pool).into()),
+    (optional("NODE"), |volume| volume.spec.as_ref().map_or("", |spec| &spec.node).into()),
     (text("STATE"), |volume| Cell::toned(state(volume), tone(volume))),
     (figures("SIZE"), |volume| size(volume).into()),
     (text("USED BY"), |volume| volume.used_by.as_str().into()),
@@ -83,8 +84,13 @@ pub fn table(volumes: &[&Volume], colour: bool) -> String {
     table::table(COLUMNS, volumes.iter().copied(), colour)
 }
 
+pub fn usage(usage: &VolumeUsage) -> String {
+    let percent = usage.used_bytes * 100 / usage.size_bytes.max(1);
+    format!("{} of {} ({percent} %)", show_bytes(usage.used_bytes), show_bytes(usage.size_bytes))
+}
+
 /// The details of a volume.
-pub fn page(volume: &Volume, colour: bool) -> String {
+pub fn page(volume: &Volume, used: &str, colour: bool) -> String {
     let meta = volume.meta.clone().unwrap_or_default();
     let spec = volume.spec.clone().unwrap_or_default();
     let status = volume.status.clone().unwrap_or_default();
@@ -94,9 +100,11 @@ pub fn page(volume: &Volume, colour: bool) -> String {
         .row("Name", &meta.name)
         .row("UID", &meta.uid)
         .row("Pool", &spec.pool)
+        .row("Node", &spec.node)
         .toned("State", state(volume), tone(volume))
         .row("Reason", &status.reason)
         .row("Size", size(volume))
+        .row("Data", used)
         .row("Grows to", if growing { show_bytes(spec.size_bytes) } else { String::new() })
         .row("Clone of", origin(volume))
         .row("Image", if spec.image { "yes: it never changes" } else { "" })

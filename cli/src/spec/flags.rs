@@ -99,6 +99,7 @@ pub fn disk(text: &str) -> Result<Disk, Failure> {
                 } as i32;
             }
             Some(("pool", pool)) => disk.pool = pool.to_owned(),
+            Some(("cache", cache)) => disk.cache = cache.to_owned(),
             Some(("image", image)) => disk.image = image.to_owned(),
             Some(("iops", text)) => {
                 disk.max_iops = text
@@ -116,7 +117,7 @@ pub fn disk(text: &str) -> Result<Disk, Failure> {
     Ok(disk)
 }
 
-const DISK_FORM: &str = "--disk VOLUME[:SIZE][,bus=virtio|scsi|sata][,pool=POOL][,ro][,image=IMAGE][,cdrom][,iops=COUNT][,rate=SIZE]";
+const DISK_FORM: &str = "--disk VOLUME[:SIZE][,bus=virtio|scsi|sata][,pool=POOL][,ro][,image=IMAGE][,cdrom][,iops=COUNT][,rate=SIZE][,cache=none|writeback]";
 
 #[cfg(test)]
 mod tests {

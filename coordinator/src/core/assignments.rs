@@ -9,7 +9,7 @@ use imbl::ordmap::DiffItem;
 use pvc_model::ceph::Ceph;
 use pvc_model::node::NodeRole;
 use pvc_model::primary::{Floating, Primary};
-use pvc_model::{Name, Node, Uid, Vm, Volume, World};
+use pvc_model::{Name, Node, Pool, Uid, Vm, Volume, World};
 use tokio::time::Instant;
 
 use super::error::WatchStop;
@@ -63,6 +63,8 @@ pub struct Assignments {
     pub primary: Option<PrimaryRole>,
     /// Ceph, or that there is none. Set if it has changed.
     pub ceph: Option<CephRole>,
+    /// The node's added pools outside Ceph. Set if they have changed.
+    pub pools: Option<Vec<Pool>>,
     /// Client networks. A full message contains the whole fabric.
     pub network: NetworkDelta,
     /// Whether `count_guests` has changed.
@@ -81,6 +83,7 @@ impl Assignments {
             && self.hypervisors.is_none()
             && self.primary.is_none()
             && self.ceph.is_none()
+            && self.pools.is_none()
             && self.network.is_empty()
             && !self.news
     }
@@ -162,6 +165,7 @@ pub struct SentState {
     counts: bool,
     primary: PrimaryRole,
     ceph: CephRole,
+    pools: Vec<Pool>,
     networks: SentNetworks,
 }
 
@@ -174,6 +178,7 @@ impl SentState {
         first.full = true;
         first.primary = Some(sent.primary.clone());
         first.ceph = Some(sent.ceph.clone());
+        first.pools = Some(sent.pools.clone());
         first.network.fabric = Some(sent.networks.fabric().clone());
         first.hypervisors = sent.is_coordinator().then(|| sent.hypervisors.clone());
         (sent, first)
@@ -198,6 +203,7 @@ impl SentState {
             count_guests: self.counts,
             primary: None,
             ceph: None,
+            pools: None,
             network: NetworkDelta::default(),
             news: false,
             world: self.world.clone(),
@@ -229,6 +235,11 @@ impl SentState {
         if ceph != self.ceph {
             self.ceph.clone_from(&ceph);
             message.ceph = Some(ceph);
+        }
+        let pools = || world.pools.values().map(AsRef::as_ref).filter(|pool: &&Pool| pool.spec.is_on(node));
+        if !pools().eq(&self.pools) {
+            self.pools = pools().cloned().collect();
+            message.pools = Some(self.pools.clone());
         }
         if !older.nodes.ptr_eq(&world.nodes) {
             let coordinators = addresses(world, NodeRole::Coordinator);
@@ -307,7 +318,9 @@ impl SentState {
     }
 
     fn tell_volumes(&mut self, world: &World, message: &mut Assignments) {
-        let of_vms = self.vms.values().flat_map(|vm| vm.volume_names());
+        let copies =
+            self.vms.values().flat_map(|vm| &vm.migration).flat_map(|migration| migration.copies.values());
+        let of_vms = self.vms.values().flat_map(|vm| vm.volume_names()).chain(copies);
         let copied_from =
             self.works_on.iter().filter_map(|name| world.volumes.get(name)?.spec.clone_of.as_ref());
         self.wanted =

@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 
 use super::assignments::AssignmentStream;
 use super::batch::check_size;
-use super::ceph::{CephControl, NoCeph};
+use super::ceph::{CephControl, NoCeph, Report};
 use super::commit_pipeline::{CommitPipeline, Committed, PipelineStats, QUEUE_COMMANDS_MAX, Request};
 use super::controllers;
 use super::environment::Environment;
@@ -102,6 +102,8 @@ pub(super) struct Shared {
     pub feed: Arc<WorldFeed>,
     pub heartbeats: Heartbeats,
     pub health: OwnHealth,
+    /// What Ceph said last while this coordinator led. None: it did not answer.
+    pub ceph_report: parking_lot::Mutex<Option<Report>>,
     pub environment: Arc<dyn Environment>,
     pub options: CoordinatorOptions,
     /// The term in which this coordinator leads and decides commands. None if it does not.
@@ -142,6 +144,7 @@ impl Coordinator {
             feed,
             heartbeats,
             health: OwnHealth::new(store.clone(), options.sync_limit),
+            ceph_report: Default::default(),
             environment,
             options,
             leading: led,
@@ -294,6 +297,11 @@ impl Coordinator {
     /// Controls the nodes' BMCs.
     pub fn power(&self) -> &dyn Power {
         &*self.shared.options.power
+    }
+
+    /// On the leader: the state of Ceph a few seconds ago. None: it did not answer.
+    pub fn ceph_report(&self) -> Option<Report> {
+        self.shared.ceph_report.lock().clone()
     }
 
     /// Controls Ceph.

@@ -13,7 +13,7 @@ use pvc_proto::convert::{
 use pvc_proto::internal::v1::agent_service_server::AgentService;
 use pvc_proto::internal::v1::{
     Assignments, CephAccess, Coordinator, HeardNode, HeartbeatRequest, HeartbeatResponse, Hypervisors,
-    LeaveNodeRequest, LeaveNodeResponse, LoadOfNode, ReportGuardRequest, ReportGuardResponse,
+    LeaveNodeRequest, LeaveNodeResponse, LoadOfNode, NodePools, ReportGuardRequest, ReportGuardResponse,
     ReportLeasesRequest, ReportLeasesResponse, ReportPrimaryRequest, ReportPrimaryResponse, ReportRequest,
     ReportResponse, WatchAssignmentsRequest, WorkProgress,
 };
@@ -238,6 +238,7 @@ fn message(told: &core::Assignments) -> Assignments {
         leases: told.network.leases.iter().map(|lease| (&**lease).into()).collect(),
         leases_gone: told.network.leases_gone.iter().map(ToString::to_string).collect(),
         ceph: None,
+        pools: told.pools.as_ref().map(|pools| NodePools { pools: pools.iter().map(Into::into).collect() }),
         fabric: told.network.fabric.as_ref().map(Into::into),
         hypervisors: told.hypervisors.as_ref().map(|hypervisors| Hypervisors {
             addresses: hypervisors.iter().map(|(node, at)| (node.to_string(), at.clone())).collect(),

@@ -1,31 +1,28 @@
 //! `StorageService`: storage pools, and the Ceph cluster that can hold them.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+mod osds;
+mod pools;
+mod status;
 
 use pvc_identity::Secret;
 use pvc_model::bmc::Sealed;
 use pvc_model::ceph::Ceph as StoredCeph;
-use pvc_model::{Command, Name, Rejection, Uid, World};
-use pvc_proto::internal::v1::{HostDevicesRequest, HostDropOsdRequest, HostOsdRequest};
+use pvc_model::{Command, Rejection, Uid, World};
+use pvc_proto::internal::v1::HostDevicesRequest;
 use pvc_proto::v1;
 use pvc_proto::v1::storage_service_server::StorageService;
 use tonic::{Code, Request, Response, Status};
 
 use super::caller::Caller;
-use super::hosts::{in_time, in_time_of};
+use super::hosts::in_time;
 use super::objects::Reply;
 use super::shared::{Shared, name, refuse};
 use super::vm_host::host;
-use crate::core::ceph::{Ceph, CephError, CephKeys, CephLogin, KEYS_OWNER, OsdFacts, PoolFacts, PoolWish};
-use crate::status;
+use crate::core::ceph::{Ceph, CephError, CephKeys, CephLogin, KEYS_OWNER};
 
-const COPIES_DEFAULT: u32 = 3;
-const COPIES_MAX: u32 = 10;
-/// How long a host may take to prepare a disk.
-const OSD_WITHIN: Duration = Duration::from_secs(120);
-/// People wait for this answer. Dead monitors take longer.
-const HEALTH_WITHIN: Duration = Duration::from_secs(2);
+/// Flags that stop no VM.
+const FLAGS: [&str; 7] =
+    ["noout", "noin", "nobackfill", "norebalance", "norecover", "noscrub", "nodeep-scrub"];
 
 pub struct Storage(pub Shared);
 
@@ -37,9 +34,16 @@ impl StorageService for Storage {
 
     async fn init_ceph(&self, request: Request<v1::InitCephRequest>) -> Reply<v1::Storage> {
         let caller = Caller::of(&request)?;
-        let keys = CephKeys::generate(seconds(self.0.wall_now().0), || {
-            Uid::from_random(self.random()).as_u128().to_le_bytes()
-        });
+        // A second founding would leave the first monitor with other keys.
+        let world = self.0.core.world();
+        if world
+            .ceph()
+            .and_then(|ceph| ceph.founder.as_ref())
+            .is_some_and(|founder| world.nodes.contains_key(founder))
+        {
+            return Ok(Response::new(self.look(&world).await));
+        }
+        let keys = self.new_keys();
         let new = StoredCeph {
             fsid: Uid::from_random(self.random()),
             monitors: Vec::new(),
@@ -47,6 +51,7 @@ impl StorageService for Storage {
             keys: self.seal(&keys)?,
             founder: Some(self.0.node.clone()),
             pools: Default::default(),
+            hosts: Default::default(),
         };
         self.change(&caller, Command::SetCeph(Box::new(new)), &request.get_ref().request_id).await
     }
@@ -71,8 +76,16 @@ impl StorageService for Storage {
         let fsid = Uid::from_random(0);
         let login =
             CephLogin { fsid, monitors: monitors.clone(), user: Some(user.clone()), keys: sealed.clone() };
-        let fsid = Ceph::at(self.0.core.ceph(), login).fsid().await.map_err(|error| failed(&error))?;
-        let new = StoredCeph { fsid, monitors, user, keys: sealed, founder: None, pools: Default::default() };
+        let fsid = Ceph::at(self.0.core.ceph(), login).fsid().await?;
+        let new = StoredCeph {
+            fsid,
+            monitors,
+            user,
+            keys: sealed,
+            founder: None,
+            pools: Default::default(),
+            hosts: Default::default(),
+        };
         self.change(&caller, Command::SetCeph(Box::new(new)), &request_id).await
     }
 
@@ -85,60 +98,36 @@ impl StorageService for Storage {
         &self,
         request: Request<v1::CreateStoragePoolRequest>,
     ) -> Reply<v1::Storage> {
-        let caller = Caller::of(&request)?;
-        let asked = request.into_inner();
-        let pool = name("pool", "name", &asked.name)?;
-        let command = Command::AddCephPool { name: pool.clone() };
-        let world = self.0.core.world();
-        self.0.core.check(&world, &command, &caller.identity).map_err(refuse)?;
-        let copies = if asked.copies == 0 { COPIES_DEFAULT } else { asked.copies };
-        let least = match asked.least_copies {
-            0 => copies.saturating_sub(1).clamp(1, 2),
-            least => least,
-        };
-        if !(2..=COPIES_MAX).contains(&copies) || least > copies {
-            let detail = format!("copies: 2 to {COPIES_MAX}; least_copies: not more than copies");
-            return Err(refuse(Rejection::invalid("out-of-range", format!("pool/{pool}"), detail)));
-        }
-        let ceph = self.ceph(&world)?;
-        let is_own = world.ceph().is_some_and(StoredCeph::is_own);
-        let pools = ceph.pools().await.map_err(|error| failed(&error))?;
-        if is_own {
-            {
-                let wish = PoolWish {
-                    copies,
-                    least_copies: least,
-                    device_class: asked.device_class.trim().to_owned(),
-                    quota_bytes: asked.quota_bytes,
-                };
-                ceph.add_pool(&pool, &wish).await
-            }
-            .map_err(|error| failed(&error))?;
-        } else if !pools.contains_key(pool.as_str()) {
-            let (subject, detail) = (format!("pool/{pool}"), "the site's Ceph cluster has no such pool");
-            let there = pools.keys().cloned().collect::<Vec<_>>().join(", ");
-            return Err(refuse(
-                Rejection::precondition("pool-must-exist", subject, detail).help(format!("there is {there}")),
-            ));
-        }
-        self.change(&caller, command, &asked.request_id).await
+        pools::create(self, &Caller::of(&request)?, request.into_inner()).await
+    }
+
+    async fn update_storage_pool(
+        &self,
+        request: Request<v1::UpdateStoragePoolRequest>,
+    ) -> Reply<v1::Storage> {
+        pools::update(self, &Caller::of(&request)?, request.into_inner()).await
     }
 
     async fn delete_storage_pool(
         &self,
         request: Request<v1::DeleteStoragePoolRequest>,
     ) -> Reply<v1::Storage> {
-        let caller = Caller::of(&request)?;
-        let asked = request.into_inner();
-        let pool = name("pool", "name", &asked.name)?;
-        let world = self.0.core.world();
-        let is_own = world.ceph().is_some_and(StoredCeph::is_own);
-        let answer =
-            self.change(&caller, Command::RemoveCephPool { name: pool.clone() }, &asked.request_id).await?;
-        if is_own {
-            self.ceph(&world)?.remove_pool(&pool).await.map_err(|error| failed(&error))?;
+        pools::delete(self, &Caller::of(&request)?, request.into_inner()).await
+    }
+
+    async fn get_volume_usage(&self, request: Request<v1::GetVolumeUsageRequest>) -> Reply<v1::VolumeUsage> {
+        status::usage(&self.0, &request.into_inner().name).await.map(Response::new)
+    }
+
+    async fn set_osd_flag(&self, request: Request<v1::SetOsdFlagRequest>) -> Reply<v1::Storage> {
+        let v1::SetOsdFlagRequest { flag, on } = request.into_inner();
+        if !FLAGS.contains(&flag.as_str()) {
+            let detail = format!("flag: one of {}", FLAGS.join(", "));
+            return Err(refuse(Rejection::invalid("unknown-value", SUBJECT, detail)));
         }
-        Ok(answer)
+        let world = self.0.core.world();
+        self.own_ceph(&world)?.set_flag(&flag, on).await?;
+        Ok(Response::new(self.look(&world).await))
     }
 
     async fn get_node_devices(&self, request: Request<v1::GetNodeDevicesRequest>) -> Reply<v1::NodeDevices> {
@@ -148,91 +137,19 @@ impl StorageService for Storage {
     }
 
     async fn create_osd(&self, request: Request<v1::CreateOsdRequest>) -> Reply<v1::Osd> {
-        let v1::CreateOsdRequest { node, device, overwrite, device_class, .. } = request.into_inner();
-        let node = name("node", "node", &node)?;
-        let world = self.0.core.world();
-        let ceph = self.ceph(&world)?;
-        if !world.ceph().is_some_and(StoredCeph::is_own) {
-            let detail = "PVC does not run this Ceph cluster";
-            return Err(refuse(Rejection::precondition("ceph-of-pvc", SUBJECT, detail)));
-        }
-        let mut there = host(&self.0, &world, &node).await?;
-        let devices = in_time(&node, there.look_at_devices(HostDevicesRequest {})).await?.devices;
-        let refused = devices.iter().find(|found| found.path == device && !found.is_osd);
-        if let Some(found) =
-            refused.filter(|found| !(found.obstacle.is_empty() || overwrite && found.overwritable))
-        {
-            let help = if found.overwritable { "--overwrite destroys it" } else { "" };
-            return Err(refuse(
-                Rejection::precondition(
-                    "device-empty",
-                    format!("node/{node}"),
-                    format!("{device}: {}", found.obstacle),
-                )
-                .help(help),
-            ));
-        }
-        let key = CephKeys::generate(seconds(self.0.wall_now().0), || self.random().to_le_bytes()).client;
-        let uuid = Uid::from_random(self.random());
-        let id = ceph.new_osd(uuid, &key, device_class.trim()).await.map_err(|error| failed(&error))?;
-        let key = key.expose().to_owned();
-        let order = HostOsdRequest { id, uuid: uuid.to_string(), key, device, overwrite };
-        let mut made = in_time_of(OSD_WITHIN, &node, there.make_osd(order.clone())).await.map(|made| made.id);
-        // The disk has an OSD already. Ceph may have forgotten that one while its host was away.
-        if let Ok(old) = made
-            && old != id
-            && let Err(unknown) = osd(&ceph, old).await
-            && unknown.code() == Code::NotFound
-        {
-            made = if overwrite {
-                in_time_of(OSD_WITHIN, &node, there.drop_osd(HostDropOsdRequest { id: old })).await?;
-                in_time_of(OSD_WITHIN, &node, there.make_osd(order)).await.map(|made| made.id)
-            } else {
-                let detail = format!("it holds OSD {old}, which this Ceph cluster does not know");
-                let refused = Rejection::precondition("device-empty", format!("node/{node}"), detail);
-                Err(refuse(refused.help("--overwrite destroys it")))
-            };
-        }
-        if made.as_ref().ok() != Some(&id)
-            && let Err(error) = ceph.forget_osd(id).await
-        {
-            tracing::warn!(id, %error, "an OSD that was not made stays in Ceph's list");
-        }
-        let id = made?;
-        // A new one is not up yet.
-        let known = osd(&ceph, id).await.unwrap_or_else(|_| OsdFacts { id, ..OsdFacts::default() });
-        Ok(Response::new(v1::Osd { node: node.to_string(), ..view(&known) }))
+        osds::create(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn update_osd(&self, request: Request<v1::UpdateOsdRequest>) -> Reply<v1::Osd> {
-        let v1::UpdateOsdRequest { id, takes_data, .. } = request.into_inner();
-        let world = self.0.core.world();
-        let ceph = self.ceph(&world)?;
-        let osd = osd(&ceph, id).await?;
-        ceph.set_osd_in(id, takes_data).await.map_err(|error| failed(&error))?;
-        Ok(Response::new(v1::Osd { takes_data, ..view(&osd) }))
+        osds::update(self, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn locate_osd(&self, request: Request<v1::LocateOsdRequest>) -> Reply<v1::Osd> {
+        osds::locate(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn delete_osd(&self, request: Request<v1::DeleteOsdRequest>) -> Reply<v1::DeleteOsdResponse> {
-        let id = request.into_inner().id;
-        let world = self.0.core.world();
-        let ceph = self.ceph(&world)?;
-        let osd = osd(&ceph, id).await?;
-        if let Err(error) = ceph.require_expendable(id).await {
-            let detail = format!("some data has too few copies elsewhere ({error})");
-            return Err(refuse(Rejection::precondition("osd-expendable", format!("osd/{id}"), detail).help(
-                format!("pvc storage osd out {id}, then wait until its data has moved: pvc storage status"),
-            )));
-        }
-        // A dead host has nothing to stop.
-        if let Ok(node) = osd.host.parse::<Name>()
-            && world.nodes.get(&node).is_some_and(|node| node.is_reachable())
-        {
-            let mut there = host(&self.0, &world, &node).await?;
-            in_time_of(OSD_WITHIN, &node, there.drop_osd(HostDropOsdRequest { id })).await?;
-        }
-        ceph.forget_osd(id).await.map_err(|error| failed(&error))?;
-        Ok(Response::new(v1::DeleteOsdResponse {}))
+        osds::delete(self, request.into_inner()).await.map(Response::new)
     }
 }
 
@@ -249,7 +166,7 @@ impl Storage {
         sealed.map(Sealed).map_err(|error| {
             let detail = format!("the keys can't be encrypted: {error}");
             let help = "copy /etc/pvc/ca from another coordinator";
-            status::of(Code::FailedPrecondition, "ca-usable", SUBJECT, &detail, help, None)
+            crate::status::of(Code::FailedPrecondition, "ca-usable", SUBJECT, &detail, help, None)
         })
     }
 
@@ -267,102 +184,28 @@ impl Storage {
         Ok(Response::new(self.look(&committed.world).await))
     }
 
-    async fn look(&self, world: &World) -> v1::Storage {
-        let volumes = |pool: &Name| {
-            let count = world.volumes.values().filter(|volume| volume.spec.pool == *pool).count();
-            u32::try_from(count).unwrap_or(u32::MAX)
-        };
-        let mut directories: BTreeMap<&Name, &String> = BTreeMap::new();
-        for node in world.nodes.values() {
-            directories.extend(node.status.facts.pool_directories.iter());
+    fn own_ceph(&self, world: &World) -> Result<Ceph<'_>, Status> {
+        if world.ceph().is_some_and(|ceph| !ceph.is_own()) {
+            return Err(refuse(Rejection::precondition(
+                "ceph-of-pvc",
+                SUBJECT,
+                "PVC does not run this Ceph cluster",
+            )));
         }
-        let directory = |(pool, directory): (&Name, &String)| v1::StoragePool {
-            name: pool.to_string(),
-            kind: "directory".to_owned(),
-            directory: directory.clone(),
-            volumes: volumes(pool),
-            ..v1::StoragePool::default()
-        };
-        let mut storage =
-            v1::Storage { pools: directories.into_iter().map(directory).collect(), ..Default::default() };
-        let (Some(stored), Some(ceph)) = (world.ceph(), Ceph::of(self.0.core.ceph(), world)) else {
-            return storage;
-        };
-        let mut told =
-            v1::CephStatus { fsid: stored.fsid.to_string(), own: stored.is_own(), ..Default::default() };
-        let late = || Err(CephError::Unreachable { detail: "they take too long".to_owned() });
-        let health = match stored.founder {
-            Some(_) => late(),
-            None => tokio::time::timeout(HEALTH_WITHIN, ceph.health()).await.unwrap_or_else(|_| late()),
-        };
-        match health {
-            Ok(health) => {
-                told.health = health.status.trim_start_matches("HEALTH_").to_ascii_lowercase();
-                told.problems = health.checks.into_values().collect();
-                told.monitors = health.monitors;
-                told.complete_percent = health.complete_percent;
-            }
-            Err(_) if stored.founder.is_some() => told.problems.push("it is being founded".to_owned()),
-            Err(error) => told.problems.push(error.to_string()),
-        }
-        if !told.health.is_empty() {
-            let pools = ceph.pools().await.unwrap_or_default();
-            for pool in &stored.pools {
-                let PoolFacts { copies, least_copies, free_bytes, used_bytes, quota_bytes } =
-                    pools.get(pool.as_str()).cloned().unwrap_or_default();
-                storage.pools.push(v1::StoragePool {
-                    name: pool.to_string(),
-                    kind: "ceph".to_owned(),
-                    directory: String::new(),
-                    copies,
-                    least_copies,
-                    free_bytes,
-                    used_bytes,
-                    quota_bytes,
-                    volumes: volumes(pool),
-                });
-            }
-            // A login of the site may not be allowed to see them.
-            storage.osds = ceph.osds().await.unwrap_or_default().iter().map(view).collect();
-        }
-        storage.ceph = Some(told);
-        storage
+        self.ceph(world)
+    }
+
+    fn new_keys(&self) -> CephKeys {
+        let seconds = u32::try_from(self.0.wall_now().0 / 1000).unwrap_or(u32::MAX);
+        CephKeys::generate(seconds, || self.random().to_le_bytes())
     }
 }
 
-async fn osd(ceph: &Ceph<'_>, id: u32) -> Result<OsdFacts, Status> {
-    let osds = ceph.osds().await.map_err(|error| failed(&error))?;
-    osds.into_iter().find(|osd| osd.id == id).ok_or_else(|| {
-        let kind = pvc_model::RejectionKind::NotFound;
-        refuse(
-            Rejection::new(kind, "must-exist", format!("osd/{id}"), "there is no such OSD")
-                .help("pvc storage osd list"),
-        )
-    })
-}
-
-fn view(osd: &OsdFacts) -> v1::Osd {
-    v1::Osd {
-        id: osd.id,
-        node: osd.host.clone(),
-        up: osd.up,
-        takes_data: osd.is_in,
-        device_class: osd.device_class.clone(),
-        size_bytes: osd.size_bytes,
-        used_bytes: osd.used_bytes,
-        latency_milliseconds: osd.latency_ms,
-        device: osd.device.clone(),
-        device_id: osd.device_id.clone(),
-    }
-}
-
-fn seconds(milliseconds: u64) -> u32 {
-    u32::try_from(milliseconds / 1000).unwrap_or(u32::MAX)
-}
-
-fn failed(error: &CephError) -> Status {
-    match error {
-        CephError::Unreachable { .. } => status::unreachable(SUBJECT, &error.to_string()),
-        _ => refuse(Rejection::precondition("ceph-accepts", SUBJECT, error.to_string())),
+impl From<CephError> for Status {
+    fn from(error: CephError) -> Self {
+        match error {
+            CephError::Unreachable { .. } => crate::status::unreachable(SUBJECT, &error.to_string()),
+            _ => refuse(Rejection::precondition("ceph-accepts", SUBJECT, error.to_string())),
+        }
     }
 }

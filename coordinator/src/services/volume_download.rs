@@ -46,16 +46,23 @@ pub(super) async fn read(
             stream => return Ok(relay(shared, node, stream?)),
         }
     }
-    let detail = format!("no node with its pool {} is reachable", volume.spec.pool);
-    Err(failure.unwrap_or_else(|| status::unreachable(&volume.subject(), &detail)))
+    Err(failure.unwrap_or_else(|| no_reader(volume)))
 }
 
-fn readers<'w>(world: &'w World, volume: &Volume) -> impl Iterator<Item = &'w Name> {
-    let pool = volume.spec.pool.clone();
+pub(super) fn no_reader(volume: &Volume) -> Status {
+    status::unreachable(
+        &volume.subject(),
+        &format!("no node with its pool {} is reachable", volume.spec.pool),
+    )
+}
+
+pub(super) fn readers<'w>(world: &'w World, volume: &Volume) -> impl Iterator<Item = &'w Name> {
+    let (pool, holder) = (volume.spec.pool.clone(), volume.spec.node.clone());
     let has_pool = move |node: &&pvc_model::Node| {
         let facts = &node.status.facts;
         let works = facts.storage.pools.get(&pool).is_some_and(|state| state.problem.is_empty());
-        node.is_reachable() && (works || facts.pool_directories.contains_key(&pool))
+        let holds = holder.as_ref().is_none_or(|holder| *holder == node.meta.name);
+        holds && node.is_reachable() && (works || facts.pool_directories.contains_key(&pool))
     };
     world.nodes.values().map(|node| &**node).filter(has_pool).map(|node| &node.meta.name).take(HOSTS_MAX)
 }

@@ -16,7 +16,8 @@ use pvc_proto::internal::v1::host_service_server::{HostService, HostServiceServe
 use pvc_proto::internal::v1::{
     HostDevicesRequest, HostDownloadRequest, HostDropOsdRequest, HostDumpVmRequest, HostGuestRequest,
     HostNetworkRequest, HostOsdRequest, HostOsdResponse, HostPackageOrder, HostPackageOrderResponse,
-    HostPackages, HostPackagesRequest, HostPasswordRequest, HostUploadRequest, HostVmLogRequest, ImagePiece,
+    HostPackages, HostPackagesRequest, HostPasswordRequest, HostPools, HostPoolsRequest, HostUploadRequest,
+    HostVmLogRequest, HostVolumeRequest, HostVolumeUsage, ImagePiece,
 };
 use pvc_proto::v1;
 use tokio::io::DuplexStream;
@@ -231,6 +232,24 @@ impl HostService for FakeHost {
     }
 
     async fn make_osd(&self, _: Request<HostOsdRequest>) -> Result<Response<HostOsdResponse>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn locate_osd(
+        &self,
+        _: Request<v1::LocateOsdRequest>,
+    ) -> Result<Response<HostOsdResponse>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn measure_pools(&self, _: Request<HostPoolsRequest>) -> Result<Response<HostPools>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn measure_volume(
+        &self,
+        _: Request<HostVolumeRequest>,
+    ) -> Result<Response<HostVolumeUsage>, Status> {
         Err(Status::unimplemented("as an older version"))
     }
 

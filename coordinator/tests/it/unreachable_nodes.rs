@@ -143,6 +143,7 @@ impl House {
             keys: Sealed(vec![1]),
             founder: None,
             pools: [name("vms")].into(),
+            hosts: Default::default(),
         };
         leader.submit(Command::SetCeph(Box::new(ceph)), "admin/test", None).await.expect("set");
     }

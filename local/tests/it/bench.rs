@@ -106,6 +106,37 @@ impl Bench {
         Ok(out.stdout_text().into_owned())
     }
 
+    /// Runs `pvc -y` with the words of a line.
+    pub async fn typed(&self, line: &str) -> String {
+        self.pvc(&["-y"].into_iter().chain(line.split(' ')).collect::<Vec<_>>()).await
+    }
+
+    /// The same for a command that must fail with these words.
+    pub async fn refused(&self, line: &str, words: &str) {
+        let said = self.try_pvc(&["-y"].into_iter().chain(line.split(' ')).collect::<Vec<_>>()).await;
+        assert!(said.as_ref().is_err_and(|error| error.to_string().contains(words)), "{line}: {said:?}");
+    }
+
+    /// The value at `pointer` in the command's JSON. Empty: there is no text there.
+    pub async fn field(&self, line: &str, pointer: &str) -> String {
+        let answer: serde_json::Value =
+            serde_json::from_str(&self.typed(&format!("-o json {line}")).await).unwrap();
+        answer.pointer(pointer).and_then(|value| value.as_str()).unwrap_or_default().to_owned()
+    }
+
+    /// Repeats a command until its output has these words.
+    pub async fn shows(&self, line: &str, words: &str) {
+        let deadline = Instant::now() + COMMAND_LIMIT;
+        loop {
+            let said = self.try_pvc(&line.split(' ').collect::<Vec<_>>()).await;
+            if said.as_ref().is_ok_and(|said| said.contains(words)) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{line} does not show {words:?}: {said:?}");
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+
     /// The path of a file on a host's disk, as seen from this machine.
     pub fn disk(&self, host: &str, path: &str) -> PathBuf {
         self.state.path().join(&self.name).join("hosts").join(host).join(path)

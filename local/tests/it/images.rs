@@ -150,9 +150,7 @@ async fn it_comes_as_an_ova(bench: &Bench) {
 }
 
 async fn uid(bench: &Bench, volume: &str) -> String {
-    let volume = bench.pvc(&["storage", "volume", "info", volume, "-o", "json"]).await;
-    let volume: serde_json::Value = serde_json::from_str(&volume).unwrap();
-    volume["meta"]["uid"].as_str().unwrap().to_owned()
+    bench.field(&format!("storage volume info {volume}"), "/meta/uid").await
 }
 
 /// The file of a volume that is not in use.

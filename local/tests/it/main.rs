@@ -2,12 +2,16 @@
 
 mod bench;
 mod ceph;
+mod ceph_faults;
 mod cluster;
+mod firmware;
 mod images;
 mod libvirt_only;
+mod local_pools;
 mod networks;
 mod primary;
 mod released;
 mod restore;
 mod translation;
 mod upstream;
+mod writer;

@@ -79,6 +79,12 @@ pub(super) fn begin_recovery(
             "the cluster was recovered in the meantime; check its state, and try again",
         );
     }
+    // Snapshots and migrations of VMs also hold volumes.
+    for volume in world.volumes.values().filter(|volume| volume.status.task.is_some()) {
+        let mut volume = crate::Volume::clone(volume);
+        volume.status.task = None;
+        draft.put_volume(volume);
+    }
     Ok(draft.finish())
 }
 /// A node has reported all its guests. VMs that are being looked for are placed where their guests are. The

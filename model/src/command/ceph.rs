@@ -2,8 +2,9 @@
 
 use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
+use super::pool;
 use crate::bmc::Sealed;
-use crate::ceph::Ceph;
+use crate::ceph::{Ceph, OsdHosts};
 use crate::change::Changes;
 use crate::context::Context;
 use crate::feature;
@@ -32,6 +33,18 @@ pub(super) fn begun(world: &World, fsid: Uid, context: &mut Context) -> Result<C
     })
 }
 
+pub(super) fn note_hosts(
+    world: &World,
+    hosts: &OsdHosts,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    change(world, String::new(), context, |ceph| {
+        if let Some(ceph) = ceph {
+            ceph.hosts.clone_from(hosts);
+        }
+    })
+}
+
 pub(super) fn forget(world: &World, context: &mut Context) -> Result<Changes, Rejection> {
     let old = required(world)?;
     if let Some(pool) = old.pools.first() {
@@ -48,14 +61,7 @@ pub(super) fn forget(world: &World, context: &mut Context) -> Result<Changes, Re
 
 pub(super) fn add_pool(world: &World, name: &Name, context: &mut Context) -> Result<Changes, Rejection> {
     required(world)?;
-    let is_directory = |node: &std::sync::Arc<crate::Node>| {
-        let facts = &node.status.facts;
-        facts.pool_directories.contains_key(name)
-    };
-    if world.nodes.values().any(is_directory) {
-        let (subject, detail) = (format!("pool/{name}"), "a directory is a storage pool of that name");
-        return Err(Rejection::new(RejectionKind::AlreadyExists, "name-taken", subject, detail));
-    }
+    pool::refuse_taken(world, name)?;
     change(world, format!("add storage pool {name}"), context, |ceph| {
         if let Some(ceph) = ceph {
             ceph.pools.insert(name.clone());
@@ -70,11 +76,7 @@ pub(super) fn remove_pool(world: &World, name: &Name, context: &mut Context) -> 
         return Err(Rejection::new(RejectionKind::NotFound, "must-exist", subject, detail)
             .help("pvc storage pool list"));
     }
-    if let Some(volume) = world.volumes.values().find(|volume| volume.spec.pool == *name) {
-        let detail = format!("volume {} is in it", volume.meta.name);
-        return Err(Rejection::precondition("pool-empty", subject, detail)
-            .help(format!("pvc storage volume list --pool {name}")));
-    }
+    pool::refuse_volumes(world, name, |_| true)?;
     change(world, format!("remove storage pool {name}"), context, |ceph| {
         if let Some(ceph) = ceph {
             ceph.pools.remove(name);

@@ -14,7 +14,7 @@ use super::worker::VolumeReport;
 use crate::Revision;
 use crate::authority::RollOrder;
 use crate::bmc::{Bmc, Sealed};
-use crate::ceph::Ceph;
+use crate::ceph::{Ceph, OsdHosts};
 use crate::certificate::Certificate;
 use crate::change::Object;
 use crate::feature::Levels;
@@ -23,6 +23,7 @@ use crate::guard::{Guard, Isolation};
 use crate::leaving::OnShutdown;
 use crate::name::{Name, Uid};
 use crate::node::{NodeFacts, NodeRole, Reachability};
+use crate::pool::PoolSpec;
 use crate::profile::ProfileSpec;
 use crate::role::Role;
 use crate::rule::RuleSpec;
@@ -357,6 +358,19 @@ pub enum Command {
         new: Sealed,
     },
 
+    // Storage pools outside Ceph, requested by users
+    CreatePool {
+        name: Name,
+        spec: PoolSpec,
+    },
+    SetPoolNodes {
+        name: Name,
+        nodes: BTreeSet<Name>,
+    },
+    DeletePool {
+        name: Name,
+    },
+
     // Ceph, requested by users and the leader
     SetCeph(Box<Ceph>),
     /// The first monitor of the cluster's own Ceph answers.
@@ -364,6 +378,7 @@ pub enum Command {
         fsid: Uid,
     },
     ForgetCeph,
+    NoteOsdHosts(OsdHosts),
     AddCephPool {
         name: Name,
     },

@@ -9,10 +9,10 @@ use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::name::Name;
 use crate::node::Node;
-use crate::plan;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::world::World;
+use crate::{ceph, plan};
 
 pub(super) fn flush(
     world: &World,
@@ -118,6 +118,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
     let worked = draft.world.volumes.values().filter(|v| v.status.worker.as_ref() == Some(of)).count();
     if worked > 0 {
         return draft.set_stage(name, 1, &format!("it is creating, copying or deleting {worked} volumes"));
+    }
+    if let Some(why) = ceph::needs_host(&draft.world, of) {
+        return draft.set_stage(name, 1, &format!("it is empty, but {why}"));
     }
     draft.end_task(name, TaskState::Succeeded, empty(&draft.world, of));
 }

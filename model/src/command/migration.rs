@@ -12,11 +12,12 @@
 
 use std::collections::BTreeSet;
 
+use super::disk_copies::{self, Newest};
 use super::draft::Draft;
 use super::placement::{place_on, remember_home, settle_home};
 use crate::name::Name;
 use crate::task::{TaskKind, TaskState};
-use crate::vm::{MigrationPhase, Observed, ObservedPhase, Vm};
+use crate::vm::{MigrationPhase, Observed, ObservedPhase, Power, Vm};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct MigrationReport {
@@ -51,7 +52,10 @@ pub(super) fn report(draft: &mut Draft<'_>, vm: &Vm, node: &Name, report: &Migra
     };
     let (from_source, from_target) = (migration.from == *node, migration.to == *node);
     match (migration.phase, report.event) {
-        (MigrationPhase::Preparing, MigrationEvent::Ready) if from_target => {
+        // The target repeats this until it counts.
+        (MigrationPhase::Preparing, MigrationEvent::Ready)
+            if from_target && disk_copies::are_ready(&draft.world, migration) =>
+        {
             let mut vm = vm.clone();
             let migration = vm.migration.as_mut().expect("checked above");
             migration.phase = MigrationPhase::Transferring;
@@ -100,6 +104,7 @@ fn end_at_target(draft: &mut Draft<'_>, vm: &Vm, cost: &str) {
     let Some(migration) = vm.migration.take() else {
         return;
     };
+    disk_copies::end(draft, &migration, Newest::Target);
     let before = vm.current_observation().cloned();
     place_on(&mut vm, &migration.to);
     let task = draft.world.tasks.get(&migration.task);
@@ -134,6 +139,18 @@ pub(super) fn end_at_source(draft: &mut Draft<'_>, vm: &Vm, state: TaskState, me
         return;
     };
     vm.intent += 1;
+    let is_fenced = draft.world.nodes.get(&migration.from).is_some_and(|node| node.is_fenced());
+    let lost = migration.phase == MigrationPhase::Transferring && (migration.source_absent || is_fenced);
+    disk_copies::end(draft, &migration, if lost { Newest::Unknown } else { Newest::Source });
+    let mut message = message.to_owned();
+    if lost && !migration.copies.is_empty() {
+        vm.desired = Power::Off;
+        message = format!(
+            "the VM was lost while its disks were copied, and stays off. If it has already run on {}, the volumes moving-{}-* \
+             have its last writes; otherwise remove them and start it",
+            migration.to, migration.task
+        );
+    }
     draft.put_vm(vm);
     draft.end_task(&migration.task, state, message);
 }

@@ -23,6 +23,8 @@ mod ceph;
 mod certificate;
 mod cluster;
 mod commands;
+mod disk_copies;
+mod disks;
 mod draft;
 mod drain;
 mod enrollment;
@@ -39,6 +41,7 @@ mod nic;
 mod node;
 mod pacing;
 mod placement;
+mod pool;
 mod power;
 mod primary;
 mod profile;
@@ -268,6 +271,10 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         }
         Command::RollAuthority(order) => authority::roll(world, order, context),
         Command::SealBmcAnew { node, old, new } => authority::seal_anew(world, node, old, new, context),
+        Command::CreatePool { name, spec } => pool::create(world, name, spec, context),
+        Command::SetPoolNodes { name, nodes } => pool::set_nodes(world, name, nodes, context),
+        Command::DeletePool { name } => pool::delete(world, name, context),
+        Command::NoteOsdHosts(hosts) => ceph::note_hosts(world, hosts, context),
         Command::SetCeph(new) => ceph::set(world, new, context),
         Command::CephBegun { fsid } => ceph::begun(world, *fsid, context),
         Command::ForgetCeph => ceph::forget(world, context),

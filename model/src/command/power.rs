@@ -1,8 +1,9 @@
 //! Starting, shutting down, stopping, restarting and disabling VMs.
 
+use super::disks::refuse_shared_volumes;
 use super::draft::Draft;
 use super::snapshots::refuse_copied_disks;
-use super::vm::{refuse_busy, refuse_deleting, refuse_shared_volumes};
+use super::vm::{refuse_busy, refuse_deleting};
 use crate::change::{Changes, Collection, Object};
 use crate::cluster::Admission;
 use crate::context::Context;

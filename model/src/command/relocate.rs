@@ -1,6 +1,7 @@
 //! Moving a VM to another node: temporarily (`migrate`, `unmigrate`) or permanently (`move`).
 
 use super::adopt::refuse_unconfirmed;
+use super::disk_copies;
 use super::draft::Draft;
 use super::placement::{place_on, settle_home};
 use super::vm::{refuse_busy, refuse_deleting, require_off};
@@ -137,10 +138,16 @@ pub(super) fn begin(
                 task: task.clone(),
                 target_address: String::new(),
                 source_absent: false,
+                copies: disk_copies::begin(draft, old, to, &task)?,
             });
             Ok(put_with_task(draft, vm, task))
         }
         MigrationMethod::Shutdown => {
+            if let Some(volume) = draft.world.local_volumes(old).next() {
+                let detail =
+                    format!("volume {} is local, and only a live migration copies it", volume.meta.name);
+                return Err(Rejection::precondition("volume-on-node", old.subject(), detail));
+            }
             let task = draft.start_task(kind, subject);
             vm.release = true;
             vm.off_grace_seconds = vm.spec.shutdown_grace_seconds;

@@ -52,6 +52,7 @@ fn due(world: &World, command: &Command, changes: &Changes) -> BTreeSet<Name> {
         | Command::FenceReturned { .. }
         | Command::EndFence { .. }
         | Command::ReadyNode { .. }
+        | Command::NoteOsdHosts(_)
         | Command::Arm
         | Command::Recover => waits_for_many,
         _ => return due,

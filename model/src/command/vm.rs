@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::draft::{Draft, check_revision};
 use super::placement::place_on;
-use super::{hardware, nic, volume};
+use super::{disks, hardware, nic, volume};
 use crate::Revision;
 use crate::change::{Changes, Collection};
 use crate::context::Context;
@@ -18,11 +18,7 @@ use crate::rejection::{Rejection, RejectionKind};
 use crate::storage;
 use crate::task::{Subject, TaskKind};
 use crate::vm::{Disk, DiskBus, LeavingDisk, Mac, Nic, NicChange, Power, Vm, VmSpec};
-use crate::volume::{CloneSource, VolumeSpec};
 use crate::world::World;
-
-/// The pool of a disk that names none.
-const POOL_DEFAULT: &str = "shared";
 
 /// Changes of a VM's spec. Unset fields stay unchanged.
 #[derive(Clone, Debug, Default)]
@@ -71,7 +67,7 @@ pub(super) fn create(
     let mut vm = Vm::new(meta, spec.clone(), world.incarnation());
     check_spec(&draft.world, None, &vm)?;
     nic::complete_macs(&mut draft, &mut vm);
-    make_missing_volumes(&mut draft, &vm)?;
+    disks::provide(&mut draft, None, &vm)?;
     volume::note_firmware(&mut draft, vm.uid(), None);
     let subject = vm.subject();
     draft.put_vm(vm);
@@ -127,7 +123,7 @@ pub(super) fn update(
     }
     let mut draft = Draft::new(world, format!("modify {subject}"), context);
     nic::complete_macs(&mut draft, &mut vm);
-    make_missing_volumes(&mut draft, &vm)?;
+    disks::provide(&mut draft, Some(old), &vm)?;
     if storage::remembers(old) && !storage::remembers(&vm) {
         // Its document tells no more that there is anything.
         volume::note_firmware(&mut draft, vm.uid(), old.spec.firmware_disk().map(|disk| &disk.volume));
@@ -317,84 +313,11 @@ fn check_spec(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Reject
             let detail = format!("volume {} is given twice as a disk", disk.volume);
             return Err(Rejection::invalid("disk-once", subject, detail));
         }
-        check_disk(world, vm, disk)?;
+        disks::check(world, vm, disk)?;
     }
     nic::check(world, vm)?;
     hardware::check(world, old, vm)?;
     plan::check_fits_some_node(world, &subject, spec)
-}
-
-fn check_disk(world: &World, vm: &Vm, disk: &Disk) -> Result<(), Rejection> {
-    let subject = vm.subject();
-    let Some(volume) = world.volumes.get(&disk.volume) else {
-        if let Some(image) = &disk.image {
-            return world.volume(image).map(drop);
-        }
-        if disk.create_bytes > 0 && !disk.cdrom {
-            return Ok(());
-        }
-        let detail = format!("volume {} does not exist", disk.volume);
-        return Err(Rejection::precondition("volume-must-exist", subject, detail)
-            .help(format!("pvc storage volume add {} SIZE, or give the disk a size", disk.volume)));
-    };
-    if volume.status.phase == crate::volume::VolumePhase::Deleting {
-        let detail = format!("volume {} is being deleted", disk.volume);
-        return Err(Rejection::precondition("volume-must-exist", subject, detail));
-    }
-    if volume.spec.image {
-        if disk.cdrom || disk.read_only {
-            return Ok(());
-        }
-        let detail = format!("volume {} is an image, to which VMs do not write", disk.volume);
-        return Err(Rejection::precondition("image-unchanged", subject, detail)
-            .help(format!("--image {} gives the VM a copy of it", disk.volume)));
-    }
-    if vm.leaving_disks.iter().any(|leaving| leaving.volume == disk.volume) {
-        let detail = format!("volume {} is still being removed from its running guest", disk.volume);
-        return Err(Rejection::precondition("disk-removed-first", subject, detail)
-            .help(format!("pvc vm info {} shows why it takes so long", vm.meta.name)));
-    }
-    let other = |user: &&Name| world.vms.get(*user).is_some_and(|user| user.uid() != vm.uid());
-    match world.users_of_volume(&disk.volume).find(other) {
-        Some(user) => {
-            let detail = format!("volume {} is a disk of vm/{user}", disk.volume);
-            Err(Rejection::precondition("volume-one-user", subject, detail)
-                .help("clone it: pvc storage volume clone"))
-        }
-        None => Ok(()),
-    }
-}
-
-/// An older version may have allowed two VMs to have the same volume. They must never run at the same time.
-pub(super) fn refuse_shared_volumes(world: &World, vm: &Vm) -> Result<(), Rejection> {
-    for volume in world.volumes_of(vm).filter(|volume| !volume.spec.image) {
-        let users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
-        let mut others = users.filter(|user| user.uid() != vm.uid());
-        if let Some(other) = others.find(|user| user.desired == Power::On || !user.is_proven_off()) {
-            let (volume, other) = (&volume.meta.name, &other.meta.name);
-            let detail = format!("vm/{other} runs, and may write to volume {volume} too");
-            return Err(Rejection::precondition("volume-one-user", vm.subject(), detail)
-                .help(format!("pvc vm shutdown {other}")));
-        }
-    }
-    Ok(())
-}
-
-fn make_missing_volumes(draft: &mut Draft<'_>, vm: &Vm) -> Result<(), Rejection> {
-    for disk in &vm.spec.disks {
-        if !draft.world.volumes.contains_key(&disk.volume) {
-            let mut spec = VolumeSpec::new(disk.pool.clone(), disk.create_bytes);
-            if let Some(image) = &disk.image {
-                if disk.pool.as_str() == POOL_DEFAULT {
-                    spec.pool.clone_from(&draft.world.volume(image)?.spec.pool);
-                }
-                spec.clone_of =
-                    Some(CloneSource { volume: image.clone(), snapshot: disk.image_snapshot.clone() });
-            }
-            volume::make(draft, &disk.volume, &spec, Some(vm.uid()))?;
-        }
-    }
-    Ok(())
 }
 
 fn name_taken(subject: &str) -> Rejection {

@@ -1,5 +1,6 @@
 //! The next step of a task that works on a VM.
 
+use super::disk_copies;
 use super::draft::Draft;
 use super::migration::end_at_source;
 use super::placement::{place_on, remember_home, settle_home};
@@ -148,7 +149,9 @@ fn live(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         }
         MigrationPhase::Preparing => {
             let waited_ms = draft.context.now.millis_since(task.stage_since);
-            if waited_ms > PREPARE_SECONDS_MAX * 1000 {
+            if let Some(why) = disk_copies::failure(&draft.world, migration) {
+                end_at_source(draft, vm, TaskState::Failed, &why);
+            } else if waited_ms > PREPARE_SECONDS_MAX * 1000 {
                 let why = format!("node {} was not ready within {PREPARE_SECONDS_MAX} s", migration.to);
                 end_at_source(draft, vm, TaskState::Failed, &why);
             }

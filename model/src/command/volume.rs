@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::draft::{Draft, check_revision};
 use super::volume_checks::{
-    check_pool, check_size, is_moving, pending_clone, refuse_busy, refuse_image, refuse_taken, require_quiet,
-    require_ready, snapshot_not_found,
+    check_pool, check_size, holder, is_moving, pending_clone, refuse_busy, refuse_image, refuse_taken,
+    require_quiet, require_ready, snapshot_not_found,
 };
 use super::worker::give_worker;
 use crate::Revision;
@@ -52,7 +52,7 @@ pub(super) fn make(
 ) -> Result<(), Rejection> {
     let subject = format!("volume/{name}");
     refuse_taken(&draft.world, name)?;
-    let mut spec = spec.clone();
+    let mut spec = VolumeSpec { pool: draft.world.meant_pool(&spec.pool), ..spec.clone() };
     if spec.image || spec.import.is_some() {
         feature::refuse_below(&draft.world, feature::IMAGES, &subject, "an image")?;
     }
@@ -88,6 +88,7 @@ pub(super) fn make(
         check_size(&subject, spec.size_bytes)?;
     }
     check_pool(&draft.world, &subject, &spec.pool)?;
+    spec.node = holder(&draft.world, &subject, &spec)?;
     let mut volume = Volume {
         meta: draft.new_meta(name.clone()),
         spec,

@@ -4,7 +4,8 @@ use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
 use crate::task::TaskKind;
-use crate::volume::{Volume, VolumePhase, VolumeSnapshot};
+use crate::vm::{Disk, DiskCache};
+use crate::volume::{Volume, VolumePhase, VolumeSnapshot, VolumeSpec};
 use crate::world::World;
 
 /// The smallest volume: 1 MiB.
@@ -15,7 +16,7 @@ pub const SIZE_MAX: u64 = 64 << 40;
 
 /// Refuses a pool if it is certain that no node has it.
 pub(super) fn check_pool(world: &World, subject: &str, pool: &Name) -> Result<(), Rejection> {
-    if world.ceph().is_some_and(|ceph| ceph.pools.contains(pool)) {
+    if world.is_ceph_pool(pool) || world.pools.contains_key(pool) {
         return Ok(());
     }
     let Some(known) = Pools::of(world).instead_of(pool) else { return Ok(()) };
@@ -23,6 +24,42 @@ pub(super) fn check_pool(world: &World, subject: &str, pool: &Name) -> Result<()
     let detail = format!("no node has a storage pool {pool}; there is {}", known.join(", "));
     Err(Rejection::precondition("pool-must-exist", subject, detail)
         .help("name one of those, or add one: pvc storage pool add"))
+}
+
+/// In a shared directory, the cache of a fenced host could reach the disk after another host has started the VM.
+pub(super) fn check_cache(world: &World, disk: &Disk, pool: &Name) -> Result<(), Rejection> {
+    if disk.cache != Some(DiskCache::Writeback) || world.is_ceph_pool(pool) || world.is_local_pool(pool) {
+        return Ok(());
+    }
+    let detail = format!("cache=writeback is not safe in pool {pool}, which is a shared directory");
+    Err(Rejection::precondition("cache-safe", format!("volume/{}", disk.volume), detail))
+}
+
+/// The node for a new volume. None: its pool is not local.
+pub(super) fn holder(world: &World, subject: &str, spec: &VolumeSpec) -> Result<Option<Name>, Rejection> {
+    let refuse = |detail: String| Rejection::precondition("volume-on-node", subject, detail);
+    let Some(pool) = world.pools.get(&spec.pool).filter(|pool| pool.spec.is_local()) else {
+        let detail = format!("pool {} is not local, so its volumes have no node", spec.pool);
+        return if spec.node.is_some() { Err(refuse(detail)) } else { Ok(None) };
+    };
+    let source =
+        spec.clone_of.as_ref().and_then(|source| world.volumes.get(&source.volume)?.spec.node.as_ref());
+    if let Some(source) = source.filter(|source| spec.node.as_ref().is_some_and(|node| node != *source)) {
+        return Err(refuse(format!("its source is on node {source}, and can be copied only there")));
+    }
+    if let Some(node) = spec.node.as_ref().or(source) {
+        world.node(node)?;
+        let detail = format!("node {node} does not have pool {}", spec.pool);
+        return if pool.spec.is_on(node) { Ok(Some(node.clone())) } else { Err(refuse(detail)) };
+    }
+    // Always the first node: volumes that are made one after the other can then be disks of one VM.
+    let pools = Pools::of(world);
+    let mut able = world.nodes.values().filter(|node| node.is_reachable() && !node.spec.maintenance);
+    let first = able.find(|node| pools.lack(node, &spec.pool).is_none());
+    let first = first.ok_or_else(|| {
+        refuse(format!("no node can use pool {} now", spec.pool)).help("pvc storage pool list")
+    })?;
+    Ok(Some(first.meta.name.clone()))
 }
 
 pub(super) fn check_size(subject: &str, size_bytes: u64) -> Result<(), Rejection> {

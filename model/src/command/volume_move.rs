@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use super::draft::{Draft, check_revision};
 use super::volume::{make, to_be_deleted};
-use super::volume_checks::{check_pool, pending_clone, refuse_busy, require_ready, require_users_off};
+use super::volume_checks::{
+    check_cache, check_pool, pending_clone, refuse_busy, require_ready, require_users_off,
+};
 use super::worker::give_worker;
 use crate::Revision;
 use crate::change::{Changes, Collection};
@@ -59,14 +61,56 @@ pub(super) fn request(
     let task = draft.start_task(kind, Subject::Volume { uid: old.meta.uid, name: name.clone() });
     let copy: Name = format!("moving-{task}").parse().expect("a task's name is short");
     let source = CloneSource { volume: name.clone(), snapshot: None };
-    let spec = VolumeSpec { clone_of: Some(source), ..VolumeSpec::new(pool.clone(), old.spec.size_bytes) };
-    make(&mut draft, &copy, &spec, None)?;
-    for volume in [name, &copy] {
-        let mut volume = Volume::clone(&draft.world.volumes[volume]);
-        volume.status.task = Some(task.clone());
-        draft.put_volume(volume);
+    let user = world.volume_user(name).and_then(|user| world.vms.get(user));
+    let mut disks = user.iter().flat_map(|user| &user.spec.disks).filter(|disk| disk.volume == *name);
+    disks.try_for_each(|disk| check_cache(world, disk, pool))?;
+    let node = user.filter(|_| world.is_local_pool(pool)).and_then(|user| {
+        let beside = world.local_volumes(user).find_map(|volume| volume.spec.node.clone());
+        beside.or_else(|| Some(user.placement.as_ref()?.node.clone()))
+    });
+    let spec =
+        VolumeSpec { clone_of: Some(source), node, ..VolumeSpec::new(pool.clone(), old.spec.size_bytes) };
+    begin_copy(&mut draft, &task, old, &copy, &spec)?;
+    if awaits_deletion(&draft.world, &draft.world.volumes[&copy]) {
+        return Err(Rejection::precondition(
+            "volume-busy",
+            subject,
+            "its old data in that pool is still being deleted",
+        ));
     }
     Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// Stores the copy that is to take the volume's place. Both are busy until the task ends.
+pub(super) fn begin_copy(
+    draft: &mut Draft<'_>,
+    task: &Name,
+    volume: &Volume,
+    name: &Name,
+    spec: &VolumeSpec,
+) -> Result<(), Rejection> {
+    make(draft, name, spec, None)?;
+    let (mut volume, mut copy) = (volume.clone(), Volume::clone(&draft.world.volumes[name]));
+    // Other nodes can't fetch the firmware state from a local pool later, so it moves with the first disk.
+    if volume.spec.node.is_some() {
+        let user = draft.world.volume_user(&volume.meta.name).and_then(|user| draft.world.vms.get(user));
+        let is_first =
+            |vm: &&Arc<Vm>| vm.spec.firmware_disk().is_some_and(|disk| disk.volume == volume.meta.name);
+        copy.status.firmware_of.extend(user.filter(is_first).map(|vm| vm.uid()));
+    }
+    (volume.status.task, copy.status.task) = (Some(task.clone()), Some(task.clone()));
+    draft.put_volume(volume);
+    draft.put_volume(copy);
+    Ok(())
+}
+
+/// Whether the remains of an earlier move are still where the copy is. Deleting them would delete the new firmware state too.
+pub(super) fn awaits_deletion(world: &World, copy: &Volume) -> bool {
+    world.volumes.values().any(|old| {
+        old.status.phase == VolumePhase::Deleting
+            && (&old.spec.pool, &old.spec.node) == (&copy.spec.pool, &copy.spec.node)
+            && !old.status.firmware_of.is_disjoint(&copy.status.firmware_of)
+    })
 }
 
 /// The volume was deleted with its VM.
@@ -108,10 +152,11 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, volume: &Volume, pool: &N
 }
 
 /// Both volumes exchange their data, in one decision.
-fn take_place(draft: &mut Draft<'_>, task: &Task, volume: &Volume, copy: Volume, pool: &Name) {
+pub(super) fn exchange(draft: &mut Draft<'_>, volume: &Volume, copy: Volume) {
     let mut moved = volume.clone();
     moved.meta.uid = copy.meta.uid;
-    moved.spec.pool.clone_from(pool);
+    moved.spec.pool.clone_from(&copy.spec.pool);
+    moved.spec.node.clone_from(&copy.spec.node);
     moved.status.size_bytes = copy.status.size_bytes;
     moved.status.task = None;
     let mut left = copy;
@@ -120,6 +165,10 @@ fn take_place(draft: &mut Draft<'_>, task: &Task, volume: &Volume, copy: Volume,
     left.status.size_bytes = volume.status.size_bytes;
     draft.put_volume(moved);
     delete(draft, left);
+}
+
+fn take_place(draft: &mut Draft<'_>, task: &Task, volume: &Volume, copy: Volume, pool: &Name) {
+    exchange(draft, volume, copy);
     let users: Vec<Arc<Vm>> = draft
         .world
         .users_of_volume(&volume.meta.name)
@@ -135,8 +184,10 @@ fn take_place(draft: &mut Draft<'_>, task: &Task, volume: &Volume, copy: Volume,
     draft.end_task(&task.meta.name, TaskState::Succeeded, "");
 }
 
-fn delete(draft: &mut Draft<'_>, volume: Volume) {
-    let mut volume = to_be_deleted(&draft.world, &volume);
+/// Deletes a copy or old data, with the firmware state beside it.
+pub(super) fn delete(draft: &mut Draft<'_>, old: Volume) {
+    let mut volume = to_be_deleted(&draft.world, &old);
+    volume.status.firmware_of = old.status.firmware_of;
     volume.status.task = None;
     give_worker(&draft.world, &mut volume);
     draft.put_volume(volume);

@@ -34,7 +34,15 @@ pub(super) fn give_worker(world: &World, volume: &mut Volume) {
         volume.status.witness = None;
         return;
     }
+    if let Some(node) = &volume.spec.node {
+        volume.status.worker = Some(node.clone());
+        return;
+    }
     let pools = Pools::of(world);
+    if let Some(node) = source(world, volume).and_then(|source| source.spec.node.clone()) {
+        (volume.status.worker, volume.status.witness) = (Some(node), witness(world, &pools, volume));
+        return;
+    }
     let needed = [Some(volume.spec.pool.clone()), source_pool(world, volume).cloned()];
     let lacks = |name: &Name| {
         let lack = |node| needed.iter().flatten().any(|pool| pools.lack(node, pool).is_some());
@@ -74,10 +82,15 @@ pub(super) fn give_worker(world: &World, volume: &mut Volume) {
     volume.status.witness = witness(world, &pools, volume);
 }
 
+/// The volume that a new one is copied from.
+fn source<'w>(world: &'w World, volume: &Volume) -> Option<&'w Volume> {
+    let source = volume.spec.clone_of.as_ref().filter(|_| volume.status.phase == VolumePhase::Creating)?;
+    world.volumes.get(&source.volume).map(AsRef::as_ref)
+}
+
 /// The pool that a new volume is copied from, if it is another one.
 fn source_pool<'w>(world: &'w World, volume: &Volume) -> Option<&'w Name> {
-    let source = volume.spec.clone_of.as_ref().filter(|_| volume.status.phase == VolumePhase::Creating)?;
-    let pool = &world.volumes.get(&source.volume)?.spec.pool;
+    let pool = &source(world, volume)?.spec.pool;
     (*pool != volume.spec.pool).then_some(pool)
 }
 
@@ -121,7 +134,11 @@ pub(super) fn assign_worker(world: &World, name: &Name, context: &mut Context) -
     let mut draft = Draft::new(world, format!("give volume/{name} a worker"), context);
     let mut volume = Volume::clone(old);
     give_worker(world, &mut volume);
-    if volume != **old {
+    let is_lost = volume.spec.node.as_ref().is_some_and(|node| !world.nodes.contains_key(node));
+    if is_lost && volume.status.phase == VolumePhase::Deleting {
+        // Its data has left the cluster with its node.
+        draft.delete(Collection::Volumes, name);
+    } else if volume != **old {
         draft.put_volume(volume);
     }
     Ok(draft.finish())

@@ -23,7 +23,7 @@ pub(super) fn differences<const N: usize>(old: [Field; N], new: [Field; N]) -> V
     differ.map(|((what, was), (_, is))| format!("{what} {} to {}", clipped(&was), clipped(&is))).collect()
 }
 
-pub(super) fn disk(disk: &Disk) -> [Field; 4] {
+pub(super) fn disk(disk: &Disk) -> [Field; 5] {
     // `create_bytes`, `pool` and `image` matter only until the volume has been created.
     let Disk {
         volume: _,
@@ -35,6 +35,7 @@ pub(super) fn disk(disk: &Disk) -> [Field; 4] {
         image_snapshot: _,
         cdrom,
         limits,
+        cache,
     } = disk;
     let drive = if *cdrom { "CD-ROM" } else { "disk" };
     let limits = match (limits.operations_per_second, limits.bytes_per_second) {
@@ -46,6 +47,7 @@ pub(super) fn disk(disk: &Disk) -> [Field; 4] {
         ("read-only", on(*read_only).to_owned()),
         ("drive", drive.to_owned()),
         ("limits", limits),
+        ("cache", cache.map_or("default", |cache| cache.as_str()).to_owned()),
     ]
 }
 

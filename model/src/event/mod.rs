@@ -84,6 +84,7 @@ pub fn happened(before: &World, after: &World, changes: &Changes) -> Vec<ObjectE
         Object::Network(new) => Some(told(before, new, network::events)),
         Object::Rule(new) => Some(told(before, new, rule::events)),
         Object::Profile(new) => Some(told(before, new, profile::events)),
+        Object::Pool(new) => Some(told(before, new, volume::pool_events)),
         Object::NewHost(new) => Some(told(before, new, enrollment::events)),
         Object::Token(new) => Some(told(before, new, token::events)),
         // Tasks, faults and leases have no events of their own.

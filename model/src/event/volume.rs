@@ -48,3 +48,9 @@ pub(super) fn events(old: Option<&Volume>, new: &Volume) -> Vec<Said> {
     }
     events
 }
+
+pub(super) fn pool_events(old: Option<&crate::Pool>, new: &crate::Pool) -> Vec<Said> {
+    let nodes = if new.spec.nodes.is_empty() { "all nodes".to_owned() } else { super::list(&new.spec.nodes) };
+    let verb = if old.is_none() { "created" } else { "changed" };
+    vec![said("settings", format!("{verb}: {} on {nodes}", new.spec.path))]
+}

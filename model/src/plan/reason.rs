@@ -32,6 +32,8 @@ pub enum Obstacle {
         pool: Name,
         why: String,
     },
+    /// A volume of the VM is on another node, and stays there for this reason.
+    LocalVolume(String),
     Memory {
         free_mib: u64,
         needed_mib: u64,
@@ -79,6 +81,7 @@ impl Obstacle {
             Obstacle::Problem(_) => ["can't run VMs", "can't run VMs"],
             Obstacle::Machine(_) => ["lacks its machine type", "lack its machine type"],
             Obstacle::Pool { .. } => ["lacks a storage pool of it", "lack a storage pool of it"],
+            Obstacle::LocalVolume(_) => ["lacks a local disk of it", "lack a local disk of it"],
             Obstacle::Memory { .. } => ["has too little memory free", "have too little memory free"],
             Obstacle::Vcpus { .. } => ["has too many vCPUs placed", "have too many vCPUs placed"],
             Obstacle::Together { .. } => {
@@ -112,6 +115,7 @@ impl fmt::Display for Obstacle {
             Obstacle::Problem(problem) => write!(f, "can't run VMs: {problem}"),
             Obstacle::Machine(machine) => write!(f, "has no machine type {machine} (an older qemu)"),
             Obstacle::Pool { pool, why } => write!(f, "can't use storage pool {pool}: {why}"),
+            Obstacle::LocalVolume(why) => write!(f, "lacks a disk of it: {why}"),
             Obstacle::Memory { free_mib, needed_mib } => {
                 write!(f, "has {free_mib} MiB free, the VM needs {needed_mib} MiB")
             }

@@ -43,7 +43,12 @@ pub fn shortage(world: &World) -> Option<Shortage> {
     let whole = Table::of(world);
     for (name, _) in world.nodes.iter().filter(|(_, node)| node.is_reachable()) {
         let on = |vm: &Vm| vm.placed_on(name) && vm.desired == Power::On && vm.spec.recover && !vm.deleting;
-        let lost: Vec<&Vm> = world.vms.values().map(AsRef::as_ref).filter(|vm| on(vm)).collect();
+        let lost: Vec<&Vm> = world
+            .vms
+            .values()
+            .map(AsRef::as_ref)
+            .filter(|vm| on(vm) && world.local_volumes(vm).next().is_none())
+            .collect();
         if lost.is_empty() {
             continue;
         }

@@ -237,6 +237,9 @@ impl<'w> Table<'w> {
         if machine::lacks(there.machines, &vm.machine_type) {
             return Some(Obstacle::Machine(vm.machine_type.clone()));
         }
+        if let Some(why) = self.pools.hold_back(vm, there.name) {
+            return Some(Obstacle::LocalVolume(why));
+        }
         if let Some((pool, why)) = self.pools.lack_of(vm, there.name) {
             return Some(Obstacle::Pool { pool, why });
         }

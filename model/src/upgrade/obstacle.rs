@@ -10,9 +10,6 @@ use crate::world::World;
 /// A fence that has found no proof for this long waits for a person. The upgrade does not.
 const FENCES_WITHIN: u64 = 180_000;
 
-/// Faults that stand while data in Ceph lacks copies.
-const MISSING_COPIES: [&str; 3] = ["ceph.osd-down", "ceph.pg-degraded", "ceph.pg-availability"];
-
 /// Why no node may be upgraded now. None: the cluster is calm.
 fn unrest(world: &World, sight: &Sight) -> Option<Obstacle> {
     if world.brake().is_some() {
@@ -59,13 +56,8 @@ pub fn obstacle(world: &World, sight: &Sight, node: &Node, reboot: bool) -> Opti
         let why = format!("task {} ({} of {}) is running", task.meta.name, task.kind.as_str(), task.subject);
         return Some(Obstacle::new(why, format!("pvc task watch {}", task.meta.name)));
     }
-    if reboot
-        && let Some(fault) =
-            MISSING_COPIES.iter().find(|fault| world.faults.keys().any(|f| f.as_str() == **fault))
-    {
-        let why =
-            format!("some data in Ceph has too few copies ({fault}), and the reboot would take more away");
-        return Some(Obstacle::new(why, "wait until Ceph has made them: pvc storage status"));
+    if reboot && let Some(why) = crate::ceph::needs_host(world, name) {
+        return Some(Obstacle::new(why, "pvc storage status"));
     }
     others_away(sight, name)
 }

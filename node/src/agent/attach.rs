@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use pvc_model::volume::Volume;
-use pvc_model::{Name, Vm};
+use pvc_model::{Name, Uid, Vm};
 
 use crate::hypervisor::ResolvedDisk;
 use crate::storage::pools::Pools;
-use crate::storage::{StorageDriver, StorageError};
+use crate::storage::{DiskSource, StorageDriver, StorageError};
 
 /// A guest that stopped because its pool was full is resumed when this many bytes are free.
 const ROOM_TO_GO_ON: u64 = 64 << 20;
@@ -43,6 +43,20 @@ pub async fn disks(pools: &Pools, vm: &Vm, volumes: &[Option<Volume>]) -> Result
     Ok(disks)
 }
 
+/// For a migration: where each local volume is here, and where its copy is on the target. `copies` has the uids of the copies.
+pub async fn copies(
+    pools: &Pools,
+    copies: Option<Vec<(Volume, Uid)>>,
+) -> Result<Vec<(DiskSource, DiskSource)>, String> {
+    let mut disks = Vec::new();
+    for (volume, copy) in copies.ok_or("the node does not know the copies of its disks")? {
+        let here = attach(pools, &volume).await.map_err(|error| error.to_string())?;
+        let there = pools.get(&volume.spec.pool).and_then(|pool| pool.source_of_new(copy));
+        disks.push((here, there.ok_or_else(|| format!("pool {} is not local", volume.spec.pool))?));
+    }
+    Ok(disks)
+}
+
 /// The memory with which the guest goes on, instead of being booted.
 pub async fn memory(
     pools: &Pools,
@@ -73,7 +87,7 @@ pub async fn have_room(pools: &Pools, names: &BTreeSet<Name>) -> bool {
 }
 
 /// The disk on this host that belongs to a volume of the view.
-pub async fn attach(pools: &Pools, volume: &Volume) -> Result<crate::storage::DiskSource, StorageError> {
+pub async fn attach(pools: &Pools, volume: &Volume) -> Result<DiskSource, StorageError> {
     pool_of(pools, volume)?.attach(volume.meta.uid).await
 }
 

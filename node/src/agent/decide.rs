@@ -371,6 +371,8 @@ fn send(
                 max_downtime_ms: vm.spec.migration_max_downtime_ms,
                 bandwidth_mib: 0,
                 auto_converge: true,
+                // The pools are asked for them when the migration begins.
+                disks: Vec::new(),
                 stamp: Stamp { epoch: placement.epoch + 1, ..guest.stamp },
             };
             verdict.action = Action::Migrate { task: task.clone(), order };

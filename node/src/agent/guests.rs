@@ -365,6 +365,8 @@ impl Agent {
             outcome = outcome.and(know_ceph(&*deps.hypervisor, ceph.as_ref()).await);
             for (name, volume) in volumes {
                 let found = match volume {
+                    // The leader waits for its copy.
+                    Some(volume) if volume.spec.node.is_some() => Ok(()),
                     Some(volume) => {
                         attach::attach(&deps.pools.now(), &volume).await.map(drop).map_err(|e| e.to_string())
                     }
@@ -377,10 +379,21 @@ impl Agent {
     }
 
     /// Migrates the guest to another host, and reports the progress meanwhile.
-    fn spawn_migration(&mut self, vm: &Vm, task: Name, order: MigrationOrder) {
+    fn spawn_migration(&mut self, vm: &Vm, task: Name, mut order: MigrationOrder) {
         let (uid, hypervisor, payload) = (vm.uid(), self.deps.hypervisor.clone(), self.payload.clone());
         tracing::info!(vm = %vm.meta.name, to = %order.target_address, "migrating the guest");
+        let known =
+            |(volume, copy)| Some((self.view.volume(volume)?.clone(), self.view.volume(copy)?.meta.uid));
+        let copies: Option<Vec<_>> =
+            vm.migration.iter().flat_map(|migration| &migration.copies).map(known).collect();
+        let pools = self.deps.pools.now();
         self.works.spawn(async move {
+            match attach::copies(&pools, copies).await {
+                Ok(disks) => order.disks = disks,
+                Err(detail) => {
+                    return Done::Guest(uid, GuestDone::Sent(task, Err(MigrateError::Failed { detail })));
+                }
+            }
             let watching = async {
                 loop {
                     tokio::time::sleep(Duration::from_millis(400)).await;

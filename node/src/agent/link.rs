@@ -12,7 +12,7 @@ use pvc_model::network::fabric::Fabric;
 use pvc_model::network::lease::{AddressLease, LeaseReport};
 use pvc_model::node::{Node, NodeFacts};
 use pvc_model::primary::{Floating, Primary};
-use pvc_model::{Name, Rejection, Revision, Uid, Vm, Volume};
+use pvc_model::{Name, Pool, Rejection, Revision, Uid, Vm, Volume};
 
 use crate::ceph::CephAccess;
 
@@ -89,6 +89,8 @@ pub struct Assignments {
     pub fabric: Option<Fabric>,
     /// How to reach Ceph, or that there is none. The outer None: unchanged.
     pub ceph: Option<Option<CephAccess>>,
+    /// The node's added pools outside Ceph. None: unchanged.
+    pub pools: Option<Vec<Pool>>,
 }
 
 /// The primary's role, as it is sent to nodes.

@@ -132,6 +132,15 @@ impl LiveSnapshot {
             let detail = "the memory of VMs can only be saved in a directory".to_owned();
             return Err(StorageError::NotCopied { detail });
         }
+        for volume in &self.volumes {
+            let (pool, uid, name) =
+                (attach::pool_of(pools, volume)?, volume.meta.uid, self.stored_name(volume));
+            // An earlier attempt may have finished some of them, at another moment.
+            pool.delete_snapshot(uid, name).await?;
+            if let Some(vm) = self.of_volume(volume).and_then(|snapshot| snapshot.state_of) {
+                pool.save_state(vm, uid, name).await?;
+            }
+        }
         let held = hypervisor.hold(self.guest).await;
         held.map_err(|error| StorageError::NotCopied { detail: error.to_string() })?;
         let mut taken = Vec::new();

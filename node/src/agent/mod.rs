@@ -315,10 +315,10 @@ impl Agent {
             );
             return Err(LinkError::Unavailable(past));
         }
-        let ceph = told.ceph.is_some();
+        let pools = told.ceph.is_some() || told.pools.is_some();
         self.view.take(told);
-        if ceph {
-            self.deps.pools.follow(self.view.ceph.as_ref());
+        if pools {
+            self.deps.pools.follow(self.view.ceph.as_ref(), &self.view.pools);
             self.pools_at = Instant::now();
         }
         self.view_out.send_replace(Arc::new(self.view.clone()));

@@ -9,7 +9,7 @@ use pvc_model::network::lease::AddressLease;
 use pvc_model::nic::Nic;
 use pvc_model::primary::{Floating, Primary};
 use pvc_model::volume::VolumePhase;
-use pvc_model::{Name, Node, Revision, Uid, Vm, Volume};
+use pvc_model::{Name, Node, Pool, Revision, Uid, Vm, Volume};
 
 use super::link::Assignments;
 use crate::ceph::CephAccess;
@@ -38,6 +38,8 @@ pub struct NodeView {
     pub fabric: Fabric,
     /// None: the cluster uses no Ceph.
     pub ceph: Option<CephAccess>,
+    /// The node's added pools outside Ceph.
+    pub pools: Vec<Pool>,
     /// The session of this daemon. 0: it has none yet.
     pub session: u64,
 }
@@ -79,6 +81,9 @@ impl NodeView {
         self.leases.extend(told.leases.into_iter().map(|lease| (lease.meta.name.clone(), Arc::new(lease))));
         if let Some(ceph) = told.ceph {
             self.ceph = ceph;
+        }
+        if let Some(pools) = told.pools {
+            self.pools = pools;
         }
         if let Some(fabric) = told.fabric {
             self.fabric = fabric;

@@ -16,7 +16,7 @@ use super::view::NodeView;
 use crate::images;
 use crate::storage::across::{Pool, clone_across};
 pub use crate::storage::pools::Pools;
-use crate::storage::{Origin, Proof, StorageDriver, StorageError, Work};
+use crate::storage::{Origin, Proof, StatePart, StorageDriver, StorageError, Work};
 
 /// The next thing to do for a volume.
 #[derive(Clone, Debug, PartialEq)]
@@ -119,7 +119,7 @@ pub async fn work(
                 return Some(waiting(&volume, &why));
             };
             let to = Pool { name: &volume.spec.pool, driver: &**pool };
-            match identify(to.driver, &volume).await {
+            match prepare_copy(&**from, to.driver, &volume).await {
                 Ok(()) => clone_across(&**from, origin, to, uid, volume.spec.size_bytes, &attended)
                     .await
                     .map(|size| status.size_bytes = size),
@@ -214,6 +214,23 @@ async fn roll_back(
 async fn create(pool: &dyn StorageDriver, volume: &Volume) -> Result<u64, StorageError> {
     identify(pool, volume).await?;
     pool.create(volume.meta.uid, volume.spec.size_bytes).await
+}
+
+/// The first disk of a VM takes the firmware state with it when it leaves a local pool.
+async fn prepare_copy(
+    from: &dyn StorageDriver,
+    to: &dyn StorageDriver,
+    copy: &Volume,
+) -> Result<(), StorageError> {
+    identify(to, copy).await?;
+    for vm in &copy.status.firmware_of {
+        for part in StatePart::ALL {
+            if let Some(state) = from.state(*vm, part).await? {
+                to.keep_state(*vm, part, state).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Identifies the pool before its first volume is created there, or if it has no marker yet.

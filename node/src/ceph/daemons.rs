@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pvc_model::Name;
+use pvc_model::node::NodeRole;
 use pvc_process::Cmd;
 
 use super::files::{keyring, replace, write};
-use super::rados::Rados;
 use super::service::Service;
 use super::{CephAccess, CephAdmin, Osds, Places};
 use crate::agent::SharedView;
@@ -31,28 +31,27 @@ pub struct Deps {
 pub struct CephDaemons {
     deps: Deps,
     services: BTreeMap<String, Service>,
-    /// The last problem that was logged.
-    told: String,
 }
 
 impl CephDaemons {
     pub fn new(deps: Deps) -> Self {
-        CephDaemons { deps, services: BTreeMap::new(), told: String::new() }
+        CephDaemons { deps, services: BTreeMap::new() }
     }
 
     /// Runs until it is dropped. What it has started goes on.
     pub async fn run(mut self) {
         loop {
             let problem = self.pass().await.err().unwrap_or_default();
-            if problem != self.told && !problem.is_empty() {
+            if problem != *self.deps.osds.problem.lock() && !problem.is_empty() {
                 tracing::warn!(problem, "Ceph's programs on this host are not complete");
             }
-            self.told = problem;
+            *self.deps.osds.problem.lock() = problem;
+            let seen = self.deps.osds.access.lock().clone();
             let mut view = self.deps.view.clone();
             tokio::select! {
                 () = tokio::time::sleep(EVERY) => {}
                 () = self.deps.osds.changed.notified() => {}
-                Ok(()) = view.changed() => {}
+                true = async { view.wait_for(|view| view.ceph != seen).await.is_ok() } => {}
             }
         }
     }
@@ -60,6 +59,7 @@ impl CephDaemons {
     async fn pass(&mut self) -> Result<(), String> {
         let places = self.deps.osds.places.clone();
         let access = self.deps.view.borrow_and_update().ceph.clone();
+        self.deps.osds.access.lock().clone_from(&access);
         if let Some(access) = &access {
             write(access, &places).map_err(|error| format!("{}: {error}", places.dir.display()))?;
         }
@@ -67,47 +67,80 @@ impl CephDaemons {
             return Ok(());
         }
         fs::create_dir_all(&places.run).map_err(|error| format!("{}: {error}", places.run.display()))?;
+        // No program waits for another one that fails.
+        let mut outcome = self.keep_monitor(access.as_ref(), &places).await;
+        let gone = self.services.keys().filter(|name| !places.data(name).exists());
+        for name in gone.cloned().collect::<Vec<_>>() {
+            outcome = outcome.and(self.stop(&name).await);
+        }
+        for id in self.deps.osds.numbers() {
+            outcome = outcome.and(self.keep_osd(id, &places).await.map_err(|why| format!("OSD {id}: {why}")));
+        }
+        outcome
+    }
+
+    async fn keep_osd(&mut self, id: u32, places: &Places) -> Result<(), String> {
+        self.deps.osds.open(id).await?;
+        let Deps { address, me, .. } = &self.deps;
+        let own = [
+            format!("--public-addr={address}"),
+            format!("--cluster-addr={address}"),
+            format!("--crush-location=root=default host={me}"),
+        ];
+        self.keep("ceph-osd", "osd", &id.to_string(), &own, places).await
+    }
+
+    /// Deletes the monitor and the manager of a former coordinator, when the other monitors have forgotten it.
+    async fn retire(&mut self, access: &CephAccess, places: &Places) -> Result<(), String> {
+        let me = self.deps.me.to_string();
+        if access.client().monitors().await.map_err(|error| error.to_string())?.contains(&me) {
+            return Ok(());
+        }
+        for name in [format!("mgr.{me}"), format!("mon.{me}")] {
+            self.stop(&name).await?;
+            drop(fs::remove_dir_all(places.data(&name)));
+        }
+        drop(fs::remove_file(places.keyring("admin")));
+        Ok(())
+    }
+
+    /// Also the manager.
+    async fn keep_monitor(&mut self, access: Option<&CephAccess>, places: &Places) -> Result<(), String> {
         // After a power failure the monitors must be there before any coordinator can say so.
         let me = self.deps.me.clone();
         let monitor = places.data(&format!("mon.{me}"));
-        match access.as_ref().and_then(|access| Some((access, access.admin.as_ref()?))) {
+        match access.and_then(|access| Some((access, access.admin.as_ref()?))) {
             Some((access, admin)) if !monitor.exists() && (admin.founds || admin.begun) => {
                 // One of an earlier membership may still run.
                 self.stop(&format!("mon.{me}")).await?;
-                self.make_monitor(access, admin, &places, &monitor).await?;
+                self.make_monitor(access, admin, places, &monitor).await?;
             }
-            // A monitor that is there stays, whatever this node's role is now: too few monitors stop all disks.
+            // Too few monitors stop all disks, so only the leader decides that one goes.
             _ => {}
         }
         let address = self.deps.address.to_string();
         if monitor.exists() {
             let own = ["--public-addr".to_owned(), address.clone()];
-            self.keep("ceph-mon", "mon", me.as_str(), &own, &places).await?;
+            self.keep("ceph-mon", "mon", me.as_str(), &own, places).await?;
         }
         let manager = places.data(&format!("mgr.{me}"));
-        if let Some((access, admin)) =
-            access.as_ref().and_then(|access| Some((access, access.admin.as_ref()?)))
+        if let Some((access, admin)) = access.and_then(|access| Some((access, access.admin.as_ref()?)))
             && admin.begun
             && !manager.exists()
         {
             make_manager(access, admin, &me, &manager).await?;
         }
         if manager.exists() {
-            self.keep("ceph-mgr", "mgr", me.as_str(), &[], &places).await?;
+            self.keep("ceph-mgr", "mgr", me.as_str(), &[], places).await?;
         }
-        let gone = self.services.keys().filter(|name| !places.data(name).exists());
-        for name in gone.cloned().collect::<Vec<_>>() {
-            self.stop(&name).await?;
+        let is_hypervisor =
+            self.deps.view.borrow().node.as_ref().is_some_and(|node| node.spec.role == NodeRole::Hypervisor);
+        match access {
+            Some(access) if is_hypervisor && access.own && monitor.exists() => {
+                self.retire(access, places).await
+            }
+            _ => Ok(()),
         }
-        for id in self.deps.osds.numbers() {
-            let own = [
-                format!("--public-addr={address}"),
-                format!("--cluster-addr={address}"),
-                format!("--crush-location=root=default host={me}"),
-            ];
-            self.keep("ceph-osd", "osd", &id.to_string(), &own, &places).await?;
-        }
-        Ok(())
     }
 
     async fn keep(
@@ -154,11 +187,10 @@ impl CephDaemons {
         fs::create_dir_all(&new).map_err(failed)?;
         let (map, keys) = (places.dir.join("monmap"), places.dir.join("mon.new.keyring"));
         if admin.begun {
-            let (monitors, key) = (access.monitors.clone(), admin.key.clone());
-            let got = tokio::task::spawn_blocking(move || {
-                Rados::connect(&monitors, "client.admin", &key)?.command(r#"{"prefix":"mon getmap"}"#, &[])
-            });
-            let got = got.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+            let got = access
+                .client_as("admin", &admin.key)
+                .ask(serde_json::json!({"prefix": "mon getmap"}))
+                .await?;
             fs::write(&map, got).map_err(failed)?;
         } else {
             drop(fs::remove_file(&map));
@@ -210,11 +242,7 @@ async fn make_manager(access: &CephAccess, admin: &CephAdmin, me: &Name, data: &
         "prefix": "auth get-or-create", "entity": format!("mgr.{me}"), "format": "json",
         "caps": ["mon", "allow profile mgr", "osd", "allow *", "mds", "allow *"],
     });
-    let (monitors, key) = (access.monitors.clone(), admin.key.clone());
-    let made = tokio::task::spawn_blocking(move || {
-        Rados::connect(&monitors, "client.admin", &key)?.command(&command.to_string(), &[])
-    });
-    let made = made.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let made = access.client_as("admin", &admin.key).ask(command).await?;
     let made: Vec<Made> = serde_json::from_slice(&made).map_err(|error| error.to_string())?;
     let made = made.first().ok_or("Ceph made no key for the manager")?;
     let failed = |error: std::io::Error| format!("{}: {error}", data.display());

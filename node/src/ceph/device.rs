@@ -1,5 +1,8 @@
 //! The disks of this host, and which of them may become an OSD.
 
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,7 +11,7 @@ use serde::Deserialize;
 
 const ASK: Duration = Duration::from_secs(20);
 /// Ceph needs some room for itself.
-const SIZE_MIN: u64 = 1 << 30;
+pub(super) const SIZE_MIN: u64 = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Device {
@@ -49,8 +52,9 @@ struct Block {
 }
 
 impl Block {
-    fn is_mounted(&self) -> bool {
-        self.mountpoints.iter().any(Option::is_some) || self.children.iter().any(Block::is_mounted)
+    fn is_used(&self) -> bool {
+        self.mountpoints.iter().any(Option::is_some)
+            || self.children.iter().any(|child| child.kind != "part" || child.is_used())
     }
 }
 
@@ -67,7 +71,8 @@ struct Signature {
 
 pub async fn devices() -> Result<Vec<Device>, String> {
     let columns = "PATH,SIZE,TYPE,MODEL,SERIAL,ROTA,RO,MOUNTPOINTS";
-    let list = Cmd::new("lsblk").args(["--json", "--bytes", "--output", columns]);
+    // Without --tree, partitions are not listed under their disks.
+    let list = Cmd::new("lsblk").args(["--json", "--tree", "--bytes", "--output", columns]);
     let listed = list.run(ASK).await.map_err(|error| error.to_string())?;
     let listed: Listed = serde_json::from_slice(&listed.stdout).map_err(|error| error.to_string())?;
     let mut devices = Vec::new();
@@ -88,7 +93,13 @@ pub async fn devices() -> Result<Vec<Device>, String> {
 
 /// Why the disk can't become an OSD, and whether its data is the only reason.
 async fn obstacle(block: &Block) -> (String, bool) {
-    if block.is_mounted() {
+    // The kernel refuses this while anything has claimed the disk: also ZFS, or a mount in a container.
+    let claimed = File::options()
+        .read(true)
+        .custom_flags(libc::O_EXCL)
+        .open(&block.path)
+        .is_err_and(|error| error.kind() == ErrorKind::ResourceBusy);
+    if claimed || block.is_used() {
         return ("it is in use".to_owned(), false);
     }
     if block.ro {
@@ -98,7 +109,7 @@ async fn obstacle(block: &Block) -> (String, bool) {
         return ("it is smaller than 1 GiB".to_owned(), false);
     }
     if !block.children.is_empty() {
-        return (format!("it has {} partitions or volumes", block.children.len()), true);
+        return (format!("it has {} partitions", block.children.len()), true);
     }
     match content(&block.path).await {
         Ok(None) => (String::new(), false),
@@ -126,7 +137,7 @@ pub(super) async fn content(path: &str) -> Result<Option<String>, String> {
 fn starts_with_data(path: &str) -> bool {
     use std::io::Read as _;
     let mut start = [0; 4096];
-    let read = std::fs::File::open(Path::new(path)).and_then(|mut file| file.read_exact(&mut start));
+    let read = File::open(Path::new(path)).and_then(|mut file| file.read_exact(&mut start));
     read.is_err() || start.iter().any(|byte| *byte != 0)
 }
 

@@ -3,10 +3,12 @@
 //! What must never happen here: a disk that holds something becomes an OSD unless a person said so; a restart of this daemon ends
 //! an OSD or a monitor.
 
+mod client;
 mod control;
 pub mod daemons;
 mod device;
 mod files;
+mod layers;
 mod osd;
 mod rados;
 mod service;

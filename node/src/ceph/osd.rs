@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::{FileTypeExt as _, symlink};
+use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,12 +11,14 @@ use pvc_model::Uid;
 use pvc_process::Cmd;
 use tokio::sync::{Mutex, Notify};
 
-use super::Places;
 use super::device::{self, devices};
 use super::files::{keyring, replace};
+use super::layers::{Layers, database_group};
 use super::service::Service;
+use super::{CephAccess, Places};
 
-const MAKE: Duration = Duration::from_secs(100);
+const MAKE: Duration = Duration::from_secs(300);
+const LIGHT: Duration = Duration::from_secs(8);
 /// What is cleared at the beginning of a disk that is no OSD any more.
 const CLEARED: usize = 4 << 20;
 /// The file that a complete OSD has.
@@ -28,13 +30,19 @@ pub struct OsdOrder {
     pub key: Secret,
     /// A disk, or a regular file for tests.
     pub device: PathBuf,
+    /// A faster disk for its database.
+    pub db_device: Option<PathBuf>,
+    /// 0: the default.
+    pub db_bytes: u64,
+    pub encrypt: bool,
+    pub lockbox_key: Secret,
     pub overwrite: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum OsdError {
     #[error("{device}: {why}")]
-    Device { device: String, why: String },
+    Device { device: String, why: String, overwritable: bool },
     #[error("this host does not know the cluster's Ceph yet; try again in a moment")]
     NotReady,
     #[error("{0}")]
@@ -44,6 +52,10 @@ pub enum OsdError {
 /// The OSDs of this host.
 pub struct Osds {
     pub places: Places,
+    /// None: the cluster has not said yet how to reach Ceph.
+    pub access: parking_lot::Mutex<Option<CephAccess>>,
+    /// Why not all of Ceph's programs run here. Empty: they do.
+    pub problem: parking_lot::Mutex<String>,
     /// Wakes the part that runs them.
     pub changed: Notify,
     /// Disks are prepared one after the other.
@@ -52,7 +64,13 @@ pub struct Osds {
 
 impl Osds {
     pub fn new(places: Places) -> Self {
-        Osds { places, changed: Notify::new(), preparing: Mutex::default() }
+        Osds {
+            places,
+            access: Default::default(),
+            problem: Default::default(),
+            changed: Notify::new(),
+            preparing: Mutex::default(),
+        }
     }
 
     /// The numbers of all OSDs that are complete.
@@ -65,119 +83,175 @@ impl Osds {
         entries.filter_map(number).collect()
     }
 
+    fn layers(&self, id: u32) -> Layers {
+        Layers(self.places.data(&format!("osd.{id}")))
+    }
+
     /// The OSD that has this disk.
     pub fn with_device(&self, device: &Path) -> Option<u32> {
-        let device = fs::canonicalize(device).ok()?;
-        let has_it = |id: &u32| {
-            let block = self.places.data(&format!("osd.{id}")).join("block");
-            fs::canonicalize(block).is_ok_and(|there| there == device)
-        };
-        self.numbers().into_iter().find(has_it)
+        self.numbers().into_iter().find(|id| holds(device, &self.layers(*id)))
+    }
+
+    /// Gives a new OSD the encryption and the database disk of an old one, unless that disk is gone.
+    pub fn imitate(&self, old: u32, order: &mut OsdOrder) {
+        let old = self.layers(old);
+        order.encrypt |= old.is_encrypted();
+        let alive = old.link("disk.db").is_some_and(|database| database.exists());
+        order.db_device = order.db_device.take().or(old.link("db-device").filter(|_| alive));
+    }
+
+    /// Makes an OSD's devices ready for its start.
+    pub async fn open(&self, id: u32) -> Result<(), String> {
+        let access = self.access.lock().clone();
+        self.layers(id).open(access.as_ref()).await
     }
 
     /// Returns the OSD's number. If the disk has one already: that one.
     pub async fn make(&self, order: &OsdOrder) -> Result<u32, OsdError> {
-        if !self.places.config().exists() {
-            return Err(OsdError::NotReady);
-        }
         let _alone = self.preparing.lock().await;
-        let device = order.device.display().to_string();
-        let refuse = |why: &str| OsdError::Device { device: device.clone(), why: why.to_owned() };
         match self.with_device(&order.device) {
             // Ceph gives this number to a new OSD, so it does not know the old one any more.
             Some(known) if known == order.id && order.overwrite => self.remove(known).await?,
             Some(known) if known == order.id => {
-                let why = format!(
-                    "it holds OSD {known}, which this Ceph cluster does not know: --overwrite destroys it"
-                );
-                return Err(refuse(&why));
+                return Err(unfit(
+                    &order.device,
+                    format!("it holds OSD {known}, which this Ceph cluster does not know"),
+                    true,
+                ));
             }
             Some(known) => return Ok(known),
             None => {}
         }
-        let found = fs::metadata(&order.device).map_err(|error| refuse(&error.to_string()))?;
-        if found.file_type().is_block_device() {
-            let listed = devices().await.map_err(OsdError::Failed)?;
-            let real = fs::canonicalize(&order.device).map_err(|error| refuse(&error.to_string()))?;
-            let listed = listed.into_iter().find(|listed| Path::new(&listed.path) == real);
-            let listed = listed.ok_or_else(|| refuse("it is no whole disk"))?;
-            if !(listed.obstacle.is_empty() || order.overwrite && listed.overwritable) {
-                return Err(refuse(&listed.obstacle));
+        let access = self.access.lock().clone().ok_or(OsdError::NotReady)?;
+        let mut blank = vec![&order.device];
+        if let Some(device) = &order.db_device {
+            if fs::canonicalize(device).ok() == fs::canonicalize(&order.device).ok() {
+                return Err(unfit(device, "the database needs another disk than the data", false));
             }
-        } else if !found.is_file() {
-            return Err(refuse("it is no disk"));
-        } else if !order.overwrite
-            && let Some(content) = device::content(&device).await.map_err(OsdError::Failed)?
-        {
-            return Err(refuse(&format!("it holds data ({content})")));
+            blank.extend(database_group(device).await?.is_none().then_some(device));
         }
-        let data = self.places.data(&format!("osd.{}", order.id));
-        let made = self.prepare(order, &data).await;
-        if made.is_err() {
-            drop(fs::remove_dir_all(&data));
+        for device in &blank {
+            if let Some(known) = self.with_device(device) {
+                return Err(unfit(device, format!("it is OSD {known}"), false));
+            }
+            require_fit(device, order.overwrite).await?;
         }
-        made?;
+        for device in blank.into_iter().filter(|_| order.overwrite) {
+            clear(device).await?;
+        }
+        if let Err(error) = self.prepare(order, &access).await {
+            if let Err(error) = self.remove(order.id).await {
+                tracing::warn!(%error, "parts of an OSD that was not made stay");
+            }
+            return Err(error.into());
+        }
         self.changed.notify_one();
         Ok(order.id)
     }
 
-    async fn prepare(&self, order: &OsdOrder, data: &Path) -> Result<(), OsdError> {
-        let failed = |error: std::io::Error| OsdError::Failed(format!("{}: {error}", data.display()));
-        if order.overwrite {
-            clear(&order.device).map_err(failed)?;
-        }
+    async fn prepare(&self, order: &OsdOrder, access: &CephAccess) -> Result<(), String> {
+        let layers = self.layers(order.id);
+        let data = &layers.0;
+        let failed = |error: std::io::Error| format!("{}: {error}", data.display());
         drop(fs::remove_dir_all(data));
         fs::create_dir_all(data).map_err(failed)?;
-        let name = format!("osd.{}", order.id);
-        replace(&data.join("keyring"), &keyring(&name, order.key.expose())).map_err(failed)?;
-        symlink(lasting_name(&order.device), data.join("block")).map_err(failed)?;
+        replace(&data.join("keyring"), &keyring(&format!("osd.{}", order.id), order.key.expose()))
+            .map_err(failed)?;
+        layers.make(order, access).await?;
         let make = Cmd::new("ceph-osd")
             .args(["--conf".into(), self.places.config()])
             .args(["--mkfs", "-i", &order.id.to_string(), "--osd-uuid", &order.uuid.to_string()])
             .args(["--osd-objectstore", "bluestore"])
             .arg(format!("--osd-data={}", data.display()))
             .arg(format!("--keyring={}", data.join("keyring").display()));
-        make.run(MAKE).await.map(drop).map_err(|error| OsdError::Failed(error.to_string()))
+        make.run(MAKE).await.map(drop).map_err(|error| error.to_string())
     }
 
     /// Stops an OSD, forgets it, and clears its disk.
     pub async fn remove(&self, id: u32) -> Result<(), OsdError> {
-        let name = format!("osd.{id}");
-        let data = self.places.data(&name);
+        let layers = self.layers(id);
+        let data = &layers.0;
         // From now on nobody starts it again.
         drop(fs::remove_file(data.join(COMPLETE)));
         let marker = format!("--osd-data={}", data.display());
-        Service::new(&name, &self.places.run, marker).stop().await.map_err(OsdError::Failed)?;
-        let device = fs::canonicalize(data.join("block"));
-        let failed = |error: std::io::Error| OsdError::Failed(format!("{}: {error}", data.display()));
-        match fs::remove_dir_all(&data) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error)),
-            _ => {}
-        }
-        // A dead disk can't be cleared, and need not be.
-        if let Ok(device) = device
-            && let Err(error) = clear(&device)
+        Service::new(&format!("osd.{id}"), &self.places.run, marker).stop().await?;
+        layers.remove().await?;
+        // A dead disk can't be cleared, and another disk may have its name by now.
+        if let Some(device) = layers.link("disk").filter(|device| holds(device, &layers))
+            && let Err(error) = clear(&device).await
         {
-            tracing::warn!(device = %device.display(), %error, "the disk of a removed OSD was not cleared");
+            tracing::warn!(device = %device.display(), error, "the disk of a removed OSD was not cleared");
         }
-        Ok(())
+        match fs::remove_dir_all(data) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(format!("{}: {error}", data.display()).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Switches the light of the disk's slot.
+    pub async fn locate(&self, id: u32, on: bool) -> Result<(), OsdError> {
+        let disk = self.layers(id).link("disk").ok_or_else(|| format!("this host has no OSD {id}"))?;
+        let pattern = format!("{}={}", if on { "locate" } else { "locate_off" }, disk.display());
+        let switched = Cmd::new("ledctl").args(["--listed-only", &pattern]).run(LIGHT).await;
+        let needs = "its light needs the package ledmon and an enclosure that ledctl knows";
+        Ok(switched
+            .map(drop)
+            .map_err(|error| format!("OSD {id} is {}; {needs} ({error})", disk.display()))?)
     }
 }
 
-fn clear(device: &Path) -> std::io::Result<()> {
-    let mut file = fs::OpenOptions::new().write(true).open(device)?;
-    file.write_all(&vec![0; CLEARED])?;
-    file.sync_all()
+impl From<String> for OsdError {
+    fn from(words: String) -> Self {
+        OsdError::Failed(words)
+    }
 }
 
-/// The name of a disk that stays the same after a reboot, if it has one.
-fn lasting_name(device: &Path) -> PathBuf {
-    let real = fs::canonicalize(device).unwrap_or_else(|_| device.to_owned());
-    let links = fs::read_dir("/dev/disk/by-id").into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut names: Vec<PathBuf> =
-        links.filter(|link| fs::canonicalize(link).is_ok_and(|to| to == real)).collect();
-    names.sort();
-    names.into_iter().next().unwrap_or(real)
+fn unfit(device: &Path, why: impl ToString, overwritable: bool) -> OsdError {
+    OsdError::Device { device: device.display().to_string(), why: why.to_string(), overwritable }
+}
+
+/// Whether the disk is this OSD's. Ceph's label and that of LUKS both have the OSD's uuid.
+fn holds(device: &Path, osd: &Layers) -> bool {
+    let mut label = [0; 512];
+    let is_disk =
+        fs::metadata(device).is_ok_and(|found| found.is_file() || found.file_type().is_block_device());
+    let read = is_disk && fs::File::open(device).and_then(|disk| disk.read_exact_at(&mut label, 0)).is_ok();
+    read && osd.uuid().is_some_and(|uuid| !uuid.is_empty() && String::from_utf8_lossy(&label).contains(&uuid))
+}
+
+async fn require_fit(device: &Path, overwrite: bool) -> Result<(), OsdError> {
+    let real = fs::canonicalize(device).map_err(|error| unfit(device, error, false))?;
+    let (obstacle, overwritable) =
+        if fs::metadata(&real).is_ok_and(|file| file.is_file() && file.len() >= device::SIZE_MIN) {
+            let content = device::content(&real.to_string_lossy()).await?;
+            (content.map(|content| format!("it holds data ({content})")).unwrap_or_default(), true)
+        } else {
+            let listed = devices().await?.into_iter().find(|listed| Path::new(&listed.path) == real);
+            let listed = listed.ok_or_else(|| unfit(device, "it is no whole disk", false))?;
+            (listed.obstacle, listed.overwritable)
+        };
+    if obstacle.is_empty() || overwrite && overwritable {
+        Ok(())
+    } else {
+        Err(unfit(device, obstacle, overwritable))
+    }
+}
+
+async fn clear(device: &Path) -> Result<(), String> {
+    // Partition tables and RAID have signatures at the end of the disk too.
+    Cmd::new("wipefs")
+        .args(["--all", "--"])
+        .arg(device)
+        .run(MAKE)
+        .await
+        .map_err(|error| error.to_string())?;
+    let cleared = fs::OpenOptions::new().write(true).open(device).and_then(|mut file| {
+        file.write_all(&vec![0; CLEARED])?;
+        file.sync_all()
+    });
+    cleared.map_err(|error| format!("{}: {error}", device.display()))
 }
 
 #[cfg(test)]
@@ -189,11 +263,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let places = Places { dir: dir.path().to_owned(), run: dir.path().join("run") };
         let device = dir.path().join("disk");
-        fs::write(&device, "data of another cluster").unwrap();
-        fs::write(places.config(), "").unwrap();
+        let label = format!("{:512}", "bluestore block device 1234");
+        fs::write(&device, &label).unwrap();
         let data = places.data("osd.2");
         fs::create_dir_all(&data).unwrap();
-        symlink(&device, data.join("block")).unwrap();
+        std::os::unix::fs::symlink(&device, data.join("disk")).unwrap();
+        fs::write(data.join("uuid"), "1234").unwrap();
         fs::write(data.join(COMPLETE), "").unwrap();
         let osds = Osds::new(places);
         let order = |id| OsdOrder {
@@ -202,10 +277,20 @@ mod tests {
             key: Secret::new("key"),
             device: device.clone(),
             overwrite: false,
+            db_device: None,
+            db_bytes: 0,
+            encrypt: false,
+            lockbox_key: Secret::new("key"),
         };
         assert_eq!(osds.make(&order(3)).await.unwrap(), 2);
         let refused = osds.make(&order(2)).await.unwrap_err().to_string();
         assert!(refused.contains("does not know"), "{refused}");
-        assert_eq!(fs::read_to_string(&device).unwrap(), "data of another cluster");
+        assert_eq!(fs::read_to_string(&device).unwrap(), label);
+
+        let other = format!("{:512}", "another disk at the same place");
+        fs::write(&device, &other).unwrap();
+        assert_eq!(osds.with_device(&device), None);
+        osds.remove(2).await.unwrap();
+        assert_eq!(fs::read_to_string(&device).unwrap(), other);
     }
 }

@@ -41,7 +41,15 @@ impl Service {
         if active.map_err(|error| error.to_string())?.code == 0 {
             return Ok(());
         }
-        let settings = ["Restart=always", "RestartSec=5", "LimitNOFILE=1048576", "OOMScoreAdjust=-500"];
+        // When the host shuts down, it runs until pvcd has moved the VMs and libvirt has ended the rest.
+        let settings = [
+            "Before=pvcd.service libvirt-guests.service",
+            "After=network.target",
+            "Restart=always",
+            "RestartSec=5",
+            "LimitNOFILE=1048576",
+            "OOMScoreAdjust=-500",
+        ];
         let start = Cmd::new("systemd-run")
             .args(["--collect", "--quiet", "--unit", &unit])
             .args(settings.map(|setting| format!("--property={setting}")))

@@ -5,31 +5,31 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use pvc_identity::Secret;
 use pvc_model::{Uid, Vm, Volume};
 use pvc_proto::convert::{FieldPath, package_order, vni, wire_host_packages};
 use pvc_proto::internal::v1::host_service_server::HostService;
 use pvc_proto::internal::v1::{
     HostDevicesRequest, HostDownloadRequest, HostDropOsdRequest, HostDumpVmRequest, HostGuestRequest,
     HostNetworkRequest, HostOsdRequest, HostOsdResponse, HostPackageOrder, HostPackageOrderResponse,
-    HostPackages, HostPackagesRequest, HostPasswordRequest, HostUploadRequest, HostVmLogRequest,
+    HostPackages, HostPackagesRequest, HostPasswordRequest, HostPools, HostPoolsRequest, HostUploadRequest,
+    HostVmLogRequest, HostVolumeRequest, HostVolumeUsage,
 };
 use pvc_proto::v1::{
-    ChangeVmSshKeysRequest, ConsoleInput, ConsoleOutput, Device, DumpVmResponse, HostNetworkState, LogChunk,
-    NodeDevices, SetVmPasswordResponse, TailNodeLogRequest, UploadVolumeResponse, VmGuest, VmSshKeys,
-    VolumePiece,
+    ChangeVmSshKeysRequest, ConsoleInput, ConsoleOutput, DumpVmResponse, HostNetworkState, LocateOsdRequest,
+    LogChunk, NodeDevices, SetVmPasswordResponse, TailNodeLogRequest, UploadVolumeResponse, VmGuest,
+    VmSshKeys, VolumePiece,
 };
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::HostSettings;
-use super::guest_agent;
 use super::guest_stream::connected;
 use super::logs::LogTail;
 use super::serial_log::SerialLog;
+use super::{guest_agent, host_storage};
 use crate::agent::SharedView;
-use crate::ceph::{self, OsdError, OsdOrder, Osds};
+use crate::ceph::Osds;
 use crate::hypervisor::{GuestNic, GuestSpec, Hypervisor, HypervisorError, ResolvedDisk, Stamp, VirtType};
 use crate::images::{self, TransferError};
 use crate::network::NetworkInspector;
@@ -137,7 +137,7 @@ impl HostCalls {
     }
 }
 
-fn uid(text: &str) -> Result<Uid, Status> {
+pub(super) fn uid(text: &str) -> Result<Uid, Status> {
     FieldPath::new("vm").field("uid").uid(text).map_err(|rejection| status::rejected(&rejection))
 }
 
@@ -375,30 +375,11 @@ impl HostService for HostCalls {
     }
 
     async fn look_at_devices(&self, _: Request<HostDevicesRequest>) -> Result<Response<NodeDevices>, Status> {
-        let devices = ceph::devices().await.map_err(|error| no_osd(&OsdError::Failed(error)))?;
-        let device = |device: ceph::Device| Device {
-            is_osd: self.0.osds.with_device(device.path.as_ref()).is_some(),
-            path: device.path,
-            size_bytes: device.size_bytes,
-            model: device.model,
-            serial: device.serial,
-            rotates: device.rotates,
-            obstacle: device.obstacle,
-            overwritable: device.overwritable,
-        };
-        Ok(Response::new(NodeDevices { devices: devices.into_iter().map(device).collect() }))
+        host_storage::devices(&self.0.osds).await.map(Response::new)
     }
 
     async fn make_osd(&self, request: Request<HostOsdRequest>) -> Result<Response<HostOsdResponse>, Status> {
-        let HostOsdRequest { id, uuid, key, device, overwrite } = request.into_inner();
-        let order =
-            OsdOrder { id, uuid: uid(&uuid)?, key: Secret::new(key), device: device.into(), overwrite };
-        let osds = self.0.osds.clone();
-        // It continues even if the caller disconnects.
-        match tokio::spawn(async move { osds.make(&order).await }).await {
-            Ok(made) => made.map(|id| Response::new(HostOsdResponse { id })).map_err(|error| no_osd(&error)),
-            Err(_) => Err(status::stopping()),
-        }
+        host_storage::make_osd(self.0.osds.clone(), request.into_inner()).await.map(Response::new)
     }
 
     async fn drop_osd(
@@ -406,8 +387,28 @@ impl HostService for HostCalls {
         request: Request<HostDropOsdRequest>,
     ) -> Result<Response<HostOsdResponse>, Status> {
         let id = request.into_inner().id;
-        let dropped = self.0.osds.remove(id).await;
-        dropped.map(|()| Response::new(HostOsdResponse { id })).map_err(|error| no_osd(&error))
+        self.0.osds.remove(id).await?;
+        Ok(Response::new(HostOsdResponse { id }))
+    }
+
+    async fn locate_osd(
+        &self,
+        request: Request<LocateOsdRequest>,
+    ) -> Result<Response<HostOsdResponse>, Status> {
+        let LocateOsdRequest { id, on } = request.into_inner();
+        self.0.osds.locate(id, on).await?;
+        Ok(Response::new(HostOsdResponse { id }))
+    }
+
+    async fn measure_pools(&self, _: Request<HostPoolsRequest>) -> Result<Response<HostPools>, Status> {
+        Ok(Response::new(host_storage::pools(&self.0.pools.now(), &self.0.osds).await))
+    }
+
+    async fn measure_volume(
+        &self,
+        request: Request<HostVolumeRequest>,
+    ) -> Result<Response<HostVolumeUsage>, Status> {
+        host_storage::usage(&self.0.pools.now(), request.into_inner()).await.map(Response::new)
     }
 
     async fn look_at_network(
@@ -418,8 +419,4 @@ impl HostService for HostCalls {
         let number = number.map_err(|rejection| status::rejected(&rejection))?;
         Ok(Response::new(self.0.inspector.look(number).await))
     }
-}
-
-fn no_osd(error: &OsdError) -> Status {
-    status::of(Code::FailedPrecondition, "osd-possible", "host", &error.to_string(), "", None)
 }

@@ -12,7 +12,7 @@ use pvc_model::command::PrimaryReport;
 use pvc_model::guard::Guard;
 use pvc_model::network::Network;
 use pvc_model::network::lease::AddressLease;
-use pvc_model::{Name, Node, Rejection, RejectionKind, Revision, Uid, Vm, Volume};
+use pvc_model::{Name, Node, Pool, Rejection, RejectionKind, Revision, Uid, Vm, Volume};
 use pvc_proto::convert::{FieldPath, fabric, primary_role};
 use pvc_proto::internal::v1 as wire;
 use pvc_proto::internal::v1::agent_service_client::AgentServiceClient;
@@ -259,6 +259,11 @@ fn assignments(told: &wire::Assignments) -> Result<Assignments, Rejection> {
         leases: told.leases.iter().map(AddressLease::try_from).collect::<Result<_, _>>()?,
         leases_gone: names("leases_gone", &told.leases_gone)?,
         fabric: told.fabric.as_ref().map(|told| fabric(&at.field("fabric"), told)).transpose()?,
+        pools: told
+            .pools
+            .as_ref()
+            .map(|added| added.pools.iter().map(Pool::try_from).collect())
+            .transpose()?,
         ceph: told.ceph.as_ref().map(|told| ceph(&at.field("ceph"), told)).transpose()?,
     })
 }

@@ -10,6 +10,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
+use pvc_coordinator::core::ceph::{OsdFacts, PoolFacts, Report};
 use pvc_coordinator::core::{Coordinator, member_name};
 use raft_store::{Role, Status};
 
@@ -51,6 +52,21 @@ impl Figures<'_> {
     fn gauge(&mut self, name: &str, help: &str, value: impl Into<u64>) {
         let value = i64::try_from(value.into()).unwrap_or(i64::MAX);
         self.0.register(name, help, ConstGauge::<i64>::new(value));
+    }
+
+    /// One value for each object.
+    fn gauges(
+        &mut self,
+        name: &str,
+        help: &str,
+        label: &'static str,
+        values: impl Iterator<Item = (String, u64)>,
+    ) {
+        let family = Family::<[(&str, String); 1], Gauge>::default();
+        for (object, value) in values {
+            family.get_or_create(&[(label, object)]).set(i64::try_from(value).unwrap_or(i64::MAX));
+        }
+        self.0.register(name, help, family);
     }
 
     fn counter(&mut self, name: &str, help: &str, value: &AtomicU64) {
@@ -122,9 +138,37 @@ fn coordinator(figures: &mut Figures<'_>, core: &Coordinator) {
     figures.gauge("volumes", "Volumes of the cluster", world.volumes.len() as u64);
     figures.gauge("tasks_running", "Running tasks", world.running_tasks().count() as u64);
     figures.gauge("faults", "Present faults", world.faults.len() as u64);
+    if status.role == Role::Leader && world.ceph().is_some() {
+        ceph(figures, core.ceph_report());
+    }
     let pipeline = core.pipeline_stats();
     figures.counter("lane_rounds", "Entries proposed by the commit pipeline", &pipeline.batches);
     figures.counter("lane_commands", "Commands decided", &pipeline.commands);
     figures.counter("lane_committed", "Commands committed", &pipeline.committed);
     figures.counter("lane_rejected", "Commands refused", &pipeline.rejected);
+}
+
+fn ceph(figures: &mut Figures<'_>, report: Option<Report>) {
+    let known = report
+        .as_ref()
+        .and_then(|report| ["ok", "warning", "error"].iter().position(|word| *word == report.health));
+    figures.gauge("ceph_health", "0: ok, 1: warning, 2: error, 3: no answer", known.unwrap_or(3) as u64);
+    let Some(report) = report else { return };
+    figures.gauge("ceph_monitors", "Monitors that answer", report.monitors.len() as u64);
+    figures.gauge("ceph_lacks_copies", "1 while some data lacks copies", report.lacks_copies);
+    let mut of_osds = |name, help, value: fn(&OsdFacts) -> u64| {
+        figures.gauges(name, help, "osd", report.osds.iter().map(|osd| (osd.id.to_string(), value(osd))));
+    };
+    of_osds("ceph_osd_up", "1 while the OSD runs", |osd| osd.up.into());
+    of_osds("ceph_osd_in", "1 while the OSD takes data", |osd| osd.is_in.into());
+    of_osds("ceph_osd_size_bytes", "Size of the OSD", |osd| osd.size_bytes);
+    of_osds("ceph_osd_used_bytes", "Bytes in use on the OSD", |osd| osd.used_bytes);
+    of_osds("ceph_osd_latency_ms", "Time that a write takes", |osd| osd.latency_ms.into());
+    let mut of_pools = |name, help, value: fn(&PoolFacts) -> u64| {
+        // Pools of the site may have names that would need quoting.
+        let pools = report.pools.iter().filter(|(name, _)| name.parse::<pvc_model::Name>().is_ok());
+        figures.gauges(name, help, "pool", pools.map(|(name, pool)| (name.clone(), value(pool))));
+    };
+    of_pools("ceph_pool_used_bytes", "Data in the pool, without copies", |pool| pool.used_bytes);
+    of_pools("ceph_pool_free_bytes", "Room for data, after copies and quota", |pool| pool.free_bytes);
 }

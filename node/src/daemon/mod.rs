@@ -13,6 +13,7 @@ mod guest_agent;
 mod guest_stream;
 mod host_auth;
 mod host_service;
+mod host_storage;
 mod link;
 pub mod logs;
 mod metrics;
@@ -54,7 +55,7 @@ use crate::packages::{Packages, Places};
 use crate::primary::iproute::IpRoute;
 use crate::primary::{self, Keeper, Record, RoleRequest};
 use crate::realtime;
-use crate::storage::pools::PoolSet;
+use crate::storage::pools::{HostPlaces, PoolSet};
 use coordinator::CoordinatorPart;
 use host_auth::KnownCoordinators;
 use host_service::{AgentView, HostCalls};
@@ -100,7 +101,10 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         ..LibvirtConfig::default()
     }));
     let ceph = ceph::Places::of(&config.data_dir, &config.guard_dir);
-    let pools = PoolSet::new(config::pools(&config)?, Some(ceph.clone()));
+    let pools = PoolSet::new(
+        config::pools(&config)?,
+        Some(HostPlaces { ceph: ceph.clone(), local: config.data_dir.join("pools") }),
+    );
     let osds = Arc::new(ceph::Osds::new(ceph));
     let settings = host_settings(&config)?;
     let lease = Lease::default();

@@ -16,7 +16,7 @@ pub mod xml;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use pvc_model::vm::{Disk, DiskBus, IoLimits, Mac};
+use pvc_model::vm::{Disk, DiskBus, DiskCache, IoLimits, Mac};
 use pvc_model::{Name, Uid};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -94,6 +94,7 @@ pub struct ResolvedDisk {
     /// The guest sees a CD-ROM drive.
     pub cdrom: bool,
     pub limits: IoLimits,
+    pub cache: Option<DiskCache>,
 }
 
 impl ResolvedDisk {
@@ -106,6 +107,7 @@ impl ResolvedDisk {
             read_only: disk.read_only,
             cdrom: disk.cdrom,
             limits: disk.limits,
+            cache: disk.cache,
         }
     }
 }
@@ -169,6 +171,8 @@ pub struct MigrationOrder {
     pub auto_converge: bool,
     /// The stamp that the guest gets at the target from the beginning.
     pub stamp: Stamp,
+    /// Local disks to copy: where each is here, and its blank copy on the target.
+    pub disks: Vec<(DiskSource, DiskSource)>,
 }
 
 /// The cost of a finished migration.

@@ -29,6 +29,7 @@ use pvc_model::volume::{Import, Imported, Volume, VolumePhase};
 use pvc_model::{Name, Uid};
 use ring::digest::{Context, SHA256};
 
+use crate::storage::directory::space_of;
 use crate::storage::{StorageDriver, StorageError, Work};
 use convert::to_raw;
 use format::{Content, Format};
@@ -173,10 +174,12 @@ async fn until_full(pool: &dyn StorageDriver) -> StorageError {
 
 /// Refuses `bytes` more where guests would soon have no room.
 async fn has_room(pool: &dyn StorageDriver, bytes: u64) -> Result<(), StorageError> {
-    match pool.space().await {
-        Ok(space) if space.free_bytes < bytes + KEEP_FREE_BYTES => {
+    // For Ceph and LVM this is the host's own disk. Their drivers check the pool when the image is complete.
+    let Some(staging) = pool.staging().map(Path::to_owned) else { return Ok(()) };
+    match tokio::task::spawn_blocking(move || space_of(&staging)).await {
+        Ok(Ok(space)) if space.free_bytes < bytes + KEEP_FREE_BYTES => {
             let detail = format!(
-                "the pool has only {} MiB left, and {} MiB must stay free for the VMs",
+                "only {} MiB are left for it, and {} MiB must stay free for the VMs",
                 space.free_bytes >> 20,
                 KEEP_FREE_BYTES >> 20
             );

@@ -20,11 +20,14 @@ pub async fn send(
     let driver = pools.get(pool).ok_or_else(|| TransferError::NoPool(pool.clone()))?;
     let file = driver.open(origin).await?;
     let opened = tokio::task::spawn_blocking(move || {
-        let size = file.metadata()?.len();
+        let size = sparse::length(&file)?;
         let extents = sparse::extents(&file, size)?;
         io::Result::Ok((file, size, extents))
     });
     let (file, size, extents) = opened.await.map_err(io::Error::other)??;
-    let pieces = sparse::pieces(file, extents, |offset, data| VolumePiece { size_bytes: 0, offset, data });
+    let pieces = sparse::pieces(file, extents, |offset, data| {
+        let data = if sparse::is_blank(&data) { Vec::new() } else { data };
+        VolumePiece { size_bytes: 0, offset, data }
+    });
     Ok((size, pieces))
 }

@@ -2,14 +2,14 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use pvc_model::Uid;
 
 use super::receive::Piece;
 use super::{DISK_BYTES_MAX, bad, unreadable};
-use crate::storage::{StorageDriver, StorageError};
+use crate::storage::{StorageDriver, StorageError, remove_parts};
 
 /// An upload that has not gone on for this long is given up.
 const UPLOAD_PATIENCE: Duration = Duration::from_secs(3600);
@@ -105,17 +105,8 @@ impl Staged {
 
     /// Deletes all files of the volume's creation. Errors are ignored, because they are also deleted with the volume.
     pub fn clear(&self) {
-        let beginning = format!(".{}.", self.volume);
-        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
-        for path in entries.map(|entry| entry.path()).filter(|path| is_part(path, &beginning)) {
-            drop(fs::remove_file(path));
-        }
+        remove_parts(&self.directory, &format!(".{}.", self.volume));
     }
-}
-
-fn is_part(path: &Path, beginning: &str) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.starts_with(beginning) && name.ends_with(".part")
 }
 
 #[cfg(test)]

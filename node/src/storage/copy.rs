@@ -9,6 +9,7 @@ use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
 use rustix::io::Errno;
 
 use super::Work;
+use crate::sparse;
 
 /// Bytes copied at once.
 const CHUNK: usize = 1 << 20;
@@ -30,7 +31,7 @@ pub(super) fn copy(from: &File, to: &File, size_bytes: u64, work: &Work) -> Resu
     if work.cancel.is_cancelled() {
         return Err(Stop::Cancelled);
     }
-    let length = from.metadata()?.len();
+    let length = sparse::length(from)?;
     // If the file system does not support this, the call fails and changes nothing.
     let shared = length > 0 && ioctl_ficlone(to, from).is_ok();
     to.set_len(size_bytes.max(length))?;
@@ -41,7 +42,7 @@ pub(super) fn copy(from: &File, to: &File, size_bytes: u64, work: &Work) -> Resu
     Ok(())
 }
 
-fn copy_data(from: &File, to: &File, length: u64, work: &Work) -> Result<(), Stop> {
+pub(super) fn copy_data(from: &File, to: &File, length: u64, work: &Work) -> Result<(), Stop> {
     let mut chunk = vec![0; CHUNK];
     let mut at = 0;
     while let Some((start, end)) = next_data(from, at, length)? {
@@ -55,7 +56,7 @@ fn copy_data(from: &File, to: &File, length: u64, work: &Work) -> Result<(), Sto
             if count == 0 {
                 return Ok(());
             }
-            if chunk[..count].iter().any(|byte| *byte != 0) {
+            if !sparse::is_blank(&chunk[..count]) {
                 to.write_all_at(&chunk[..count], at)?;
             }
             at += count as u64;

@@ -1,4 +1,4 @@
-//! A pool in a directory that all hosts share. A volume is the sparse raw file `<uid>.raw`; a snapshot of it is
+//! A pool in a directory. A volume is the sparse raw file `<uid>.raw`; a snapshot of it is
 //! `<uid>@<name>.raw`.
 //!
 //! A volume or snapshot gets its final name only when it is complete and on disk, so a host may die at any moment. It
@@ -43,6 +43,8 @@ pub struct DirectoryStorage {
     /// The cluster has already used a volume here. So if the marker is missing, this is not a new pool.
     expected: Arc<AtomicBool>,
     questions: Arc<Semaphore>,
+    /// Only of a local pool: an empty directory elsewhere, which records that this host has written the marker.
+    marked: Option<PathBuf>,
 }
 
 impl DirectoryStorage {
@@ -54,7 +56,13 @@ impl DirectoryStorage {
             identity: Arc::default(),
             expected: Arc::default(),
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
+            marked: None,
         }
+    }
+
+    /// A directory of this host alone. It gets its marker when it is first seen, and never again.
+    pub fn local(pool: Name, directory: PathBuf, marked: PathBuf) -> Self {
+        DirectoryStorage { marked: Some(marked), ..DirectoryStorage::new(pool, directory) }
     }
 
     /// The first file of a volume. `content` says which one has the present content.
@@ -87,15 +95,8 @@ impl DirectoryStorage {
         self.directory.join(format!(".{name}.{}.part", uuid::Uuid::new_v4().simple()))
     }
 
-    /// Deletes unfinished files whose names begin with `prefix`. Errors are ignored.
     fn remove_parts(&self, prefix: &str) {
-        let Ok(entries) = std::fs::read_dir(&*self.directory) else { return };
-        for entry in entries.flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if name.starts_with(prefix) && name.ends_with(".part") {
-                drop(std::fs::remove_file(entry.path()));
-            }
-        }
+        super::remove_parts(&self.directory, prefix);
     }
 
     fn unusable(&self, detail: String) -> StorageError {
@@ -197,7 +198,7 @@ impl DirectoryStorage {
     }
 }
 
-fn space_of(directory: &Path) -> io::Result<Space> {
+pub(crate) fn space_of(directory: &Path) -> io::Result<Space> {
     use std::os::unix::ffi::OsStrExt;
     let path = std::ffi::CString::new(directory.as_os_str().as_bytes())?;
     // SAFETY: `statvfs` is plain numbers, for which all zeroes are valid.
@@ -400,6 +401,16 @@ impl StorageDriver for DirectoryStorage {
             }
         })
         .await
+    }
+
+    fn source_of_new(&self, volume: Uid) -> Option<DiskSource> {
+        Some(DiskSource::RawFile { path: self.volume_path(volume) })
+    }
+
+    async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError> {
+        let file = self.open(&Origin { volume, snapshot: None }).await?;
+        self.ask(move |pool| Ok(file.metadata().map_err(pool.failed("measure a volume", 0))?.blocks() * 512))
+            .await
     }
 
     async fn open(&self, origin: &Origin) -> Result<File, StorageError> {

@@ -340,6 +340,11 @@ impl StorageDriver for FakeStorage {
         Err(StorageError::NoSuchVolume { pool: self.pool.lock().name.clone(), uid })
     }
 
+    /// Nothing is ever written to a simulated volume.
+    async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError> {
+        self.attach(volume).await.map(|_| 0)
+    }
+
     async fn attach(&self, volume: Uid) -> Result<DiskSource, StorageError> {
         self.run(None, |pool| {
             if pool.faults.hidden {

@@ -1,6 +1,6 @@
 //! The storage of guests' disks: one small interface and its drivers.
 //!
-//! A driver manages one pool, which several hosts share. Volumes are identified by UID, never by name, so renaming one
+//! A driver manages one pool. Volumes are identified by UID, never by name, so renaming one
 //! does not concern the driver. Every request may be repeated with the same result. Each one takes effect completely or
 //! not at all, so a host may die at any time. Two hosts never work on one volume at once, because the cluster assigns
 //! it to one node, its worker.
@@ -12,11 +12,14 @@ mod copy;
 pub mod directory;
 pub mod fake;
 mod lock;
+pub mod lvm;
 mod marker;
 pub mod pools;
 pub mod rbd;
+pub mod thin;
 
 use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -29,16 +32,18 @@ use tokio_util::sync::CancellationToken;
 pub enum DiskSource {
     /// A raw image in a file.
     RawFile { path: PathBuf },
+    /// A raw image in a logical volume.
+    Block { path: PathBuf },
     /// An image in Ceph.
     Rbd(RbdImage),
 }
 
 impl DiskSource {
-    /// The file; None: it is in Ceph.
+    /// None: it is not in a file.
     pub fn file(&self) -> Option<&Path> {
         match self {
             DiskSource::RawFile { path } => Some(path),
-            DiskSource::Rbd(_) => None,
+            DiskSource::Block { .. } | DiskSource::Rbd(_) => None,
         }
     }
 }
@@ -195,6 +200,33 @@ pub enum StorageError {
     },
 }
 
+fn no_directory() -> StorageError {
+    StorageError::NotCopied {
+        detail: "only some of them are in directories; shut the VM down first".to_owned(),
+    }
+}
+
+/// Deletes unfinished files whose names begin with `prefix`. Errors are ignored.
+pub(crate) fn remove_parts(directory: &Path, prefix: &str) {
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with(prefix) && name.ends_with(".part") {
+            drop(std::fs::remove_file(entry.path()));
+        }
+    }
+}
+
+/// Refuses an image whose data would fill the pool.
+async fn require_room(driver: &dyn StorageDriver, pool: &Name, image: &Path) -> Result<(), StorageError> {
+    let need_bytes = std::fs::metadata(image).map_or(0, |file| file.blocks() * 512);
+    let free_bytes = driver.space().await?.free_bytes;
+    if free_bytes < need_bytes {
+        Err(StorageError::Full { pool: pool.clone(), need_bytes, free_bytes })
+    } else {
+        Ok(())
+    }
+}
+
 /// A pool of volumes.
 #[async_trait]
 pub trait StorageDriver: Send + Sync + 'static {
@@ -246,15 +278,19 @@ pub trait StorageDriver: Send + Sync + 'static {
     ) -> Result<StoredSnapshot, StorageError>;
 
     /// Begins a snapshot of a volume that a guest writes to: an empty file of the same size, which the hypervisor fills.
-    async fn begin_copy(&self, volume: Uid, snapshot: &Name) -> Result<PathBuf, StorageError>;
+    async fn begin_copy(&self, _volume: Uid, _snapshot: &Name) -> Result<PathBuf, StorageError> {
+        Err(no_directory())
+    }
 
     /// Makes the filled file the snapshot. An existing snapshot of that name is left unchanged.
     async fn end_copy(
         &self,
-        volume: Uid,
-        snapshot: &Name,
-        copy: &Path,
-    ) -> Result<StoredSnapshot, StorageError>;
+        _volume: Uid,
+        _snapshot: &Name,
+        _copy: &Path,
+    ) -> Result<StoredSnapshot, StorageError> {
+        Err(no_directory())
+    }
 
     /// Gives the volume the content of one of its snapshots again, and at least this size. `id` belongs to this request
     /// alone. Allowed only while nothing uses the volume.
@@ -276,12 +312,22 @@ pub trait StorageDriver: Send + Sync + 'static {
     /// Where this host's hypervisor finds the volume.
     async fn attach(&self, volume: Uid) -> Result<DiskSource, StorageError>;
 
-    /// A file with the content of a volume or a snapshot, to read.
+    /// Where another host's hypervisor finds a volume that was just created in this local pool there.
+    fn source_of_new(&self, _volume: Uid) -> Option<DiskSource> {
+        None
+    }
+
+    /// How much room the volume's present content takes.
+    async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError>;
+
+    /// A file or device with the content of a volume or a snapshot, to read.
     async fn open(&self, origin: &Origin) -> Result<File, StorageError>;
 
     /// Whether another process uses the volume, so that no guest can be started with it yet. On network storage, it may
     /// be a process of a dead host.
-    async fn is_locked(&self, volume: Uid) -> Result<bool, StorageError>;
+    async fn is_locked(&self, _volume: Uid) -> Result<bool, StorageError> {
+        Ok(false)
+    }
 
     /// Makes certain that nobody else can write to the volume any more, because a guest starts with it here.
     async fn take_over(&self, _volume: Uid) -> Result<(), StorageError> {
@@ -322,11 +368,15 @@ pub trait StorageDriver: Send + Sync + 'static {
     -> Result<(), StorageError>;
 
     /// The file for a guest's memory that belongs to this snapshot of its first disk. The hypervisor creates it.
-    fn memory_file(&self, volume: Uid, snapshot: &Name) -> Result<PathBuf, StorageError>;
+    fn memory_file(&self, _volume: Uid, _snapshot: &Name) -> Result<PathBuf, StorageError> {
+        Err(no_directory())
+    }
 
     /// The memory with which the VM goes on when it is started. `disks`: all that the guest writes to. It is returned only once,
     /// and only if they still have the content that belongs to it: otherwise the guest would destroy its file systems.
-    async fn take_memory(&self, vm: Uid, disks: &[DiskSource]) -> Result<Option<PathBuf>, StorageError>;
+    async fn take_memory(&self, _vm: Uid, _disks: &[DiskSource]) -> Result<Option<PathBuf>, StorageError> {
+        Ok(None)
+    }
 
     /// Deletes the VM's whole firmware state, and its memory. Succeeds if there is none.
     async fn delete_state(&self, vm: Uid) -> Result<(), StorageError>;

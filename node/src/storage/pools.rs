@@ -1,32 +1,45 @@
-//! The storage pools of this node: the directories of its configuration, and those in the cluster's Ceph, which come and go.
+//! The storage pools of this node: the directories of its configuration, and the cluster's pools, which come and go.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use parking_lot::RwLock;
-use pvc_model::Name;
+use parking_lot::{Mutex, RwLock};
+use pvc_model::pool::PoolKind;
+use pvc_model::{Name, Pool, Uid};
 
 use super::StorageDriver;
-use super::rbd::{RbdLogin, RbdStorage};
-use crate::ceph::{CLIENT, CephAccess, Places};
+use super::directory::DirectoryStorage;
+use super::rbd::RbdStorage;
+use super::thin::ThinStorage;
+use crate::ceph::{CephAccess, Places};
 
 /// Storage pools of this node, by name.
 pub type Pools = BTreeMap<Name, Arc<dyn StorageDriver>>;
 
+/// Where this host keeps files for its pools.
+#[derive(Clone)]
+pub struct HostPlaces {
+    pub ceph: Places,
+    pub local: PathBuf,
+}
+
 /// Clones share it.
 #[derive(Clone)]
 pub struct PoolSet {
-    directories: Arc<Pools>,
-    /// Where Ceph's files are. None: this host is simulated, and has no Ceph.
-    ceph: Option<Places>,
+    configured: Arc<Pools>,
+    /// None: this host is simulated, and has only the configured pools.
+    places: Option<HostPlaces>,
+    /// The drivers of added pools. They stay, because they remember which directory they have seen.
+    added: Arc<Mutex<BTreeMap<Uid, Arc<dyn StorageDriver>>>>,
     now: Arc<RwLock<Arc<Pools>>>,
 }
 
 impl PoolSet {
-    pub fn new(directories: Pools, ceph: Option<Places>) -> Self {
-        let directories = Arc::new(directories);
-        let now = Arc::new(RwLock::new(directories.clone()));
-        PoolSet { directories, ceph, now }
+    pub fn new(configured: Pools, places: Option<HostPlaces>) -> Self {
+        let configured = Arc::new(configured);
+        let now = Arc::new(RwLock::new(configured.clone()));
+        PoolSet { configured, places, added: Arc::default(), now }
     }
 
     /// All pools at this moment.
@@ -34,24 +47,31 @@ impl PoolSet {
         self.now.read().clone()
     }
 
-    /// Takes over which pools the cluster has in Ceph.
-    pub fn follow(&self, access: Option<&CephAccess>) {
-        let mut pools = Pools::clone(&self.directories);
-        if let (Some(access), Some(places)) = (access, &self.ceph) {
-            let login = RbdLogin {
-                fsid: access.fsid,
-                monitors: access.monitors.clone(),
-                user: access.user.clone(),
-                config: places.config(),
-                keyring: places.keyring(CLIENT),
-                staging: places.dir.join("staging"),
-            };
-            drop(std::fs::create_dir_all(&login.staging));
-            for pool in &access.pools {
-                let driver = RbdStorage::new(pool.clone(), login.clone());
-                pools.entry(pool.clone()).or_insert_with(|| Arc::new(driver));
-            }
+    /// Takes over which pools the cluster has for this node.
+    pub fn follow(&self, ceph: Option<&CephAccess>, added: &[Pool]) {
+        let Some(places) = &self.places else { return };
+        let mut pools = Pools::clone(&self.configured);
+        for (access, pool) in
+            ceph.iter().flat_map(|access| access.pools.iter().map(move |pool| (*access, pool)))
+        {
+            pools.insert(pool.clone(), Arc::new(RbdStorage::new(pool.clone(), access.clone(), &places.ceph)));
+        }
+        let mut drivers = self.added.lock();
+        drivers.retain(|uid, _| added.iter().any(|pool| pool.meta.uid == *uid));
+        for pool in added {
+            let driver = drivers.entry(pool.meta.uid).or_insert_with(|| driver(pool, places));
+            pools.insert(pool.meta.name.clone(), driver.clone());
         }
         *self.now.write() = Arc::new(pools);
+    }
+}
+
+fn driver(pool: &Pool, places: &HostPlaces) -> Arc<dyn StorageDriver> {
+    let (name, path) = (pool.meta.name.clone(), &pool.spec.path);
+    let own = places.local.join(pool.meta.uid.to_string());
+    match pool.spec.kind {
+        PoolKind::Directory => Arc::new(DirectoryStorage::new(name, path.into())),
+        PoolKind::LocalDirectory => Arc::new(DirectoryStorage::local(name, path.into(), own)),
+        PoolKind::LvmThin => Arc::new(ThinStorage::new(name, path, own)),
     }
 }

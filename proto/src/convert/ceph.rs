@@ -2,7 +2,7 @@
 
 use pvc_model::Rejection;
 use pvc_model::bmc::Sealed;
-use pvc_model::ceph::Ceph;
+use pvc_model::ceph::{Ceph, OsdHosts};
 
 use super::refuse::{FieldPath, wire_name};
 use crate::v1;
@@ -16,6 +16,8 @@ impl From<&Ceph> for v1::Ceph {
             sealed_keys: ceph.keys.0.clone(),
             founder: wire_name(ceph.founder.as_ref()),
             pools: ceph.pools.iter().map(ToString::to_string).collect(),
+            osd_hosts: ceph.hosts.all.iter().map(ToString::to_string).collect(),
+            needed_hosts: ceph.hosts.needed.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -29,5 +31,9 @@ pub(super) fn ceph(at: &FieldPath<'_>, wire: &v1::Ceph) -> Result<Ceph, Rejectio
         keys: Sealed(wire.sealed_keys.clone()),
         founder: at.field("founder").optional_name(&wire.founder)?,
         pools: pools.collect::<Result<_, _>>()?,
+        hosts: OsdHosts {
+            all: at.names("osd_hosts", &wire.osd_hosts)?,
+            needed: at.names("needed_hosts", &wire.needed_hosts)?,
+        },
     })
 }

@@ -102,6 +102,11 @@ impl From<&Migration> for v1::Migration {
             task: migration.task.to_string(),
             target_address: migration.target_address.clone(),
             source_absent: migration.source_absent,
+            copies: migration
+                .copies
+                .iter()
+                .map(|(volume, copy)| (volume.to_string(), copy.to_string()))
+                .collect(),
         }
     }
 }
@@ -135,6 +140,8 @@ fn placement(at: &FieldPath<'_>, wire: &v1::Placement) -> Result<Placement, Reje
 }
 
 fn migration(at: &FieldPath<'_>, wire: &v1::Migration) -> Result<Migration, Rejection> {
+    let name = |text| at.field("copies").name(text);
+    let copies = wire.copies.iter().map(|(volume, copy)| Ok((name(volume)?, name(copy)?)));
     Ok(Migration {
         from: at.field("from").name(&wire.from)?,
         to: at.field("to").name(&wire.to)?,
@@ -144,6 +151,7 @@ fn migration(at: &FieldPath<'_>, wire: &v1::Migration) -> Result<Migration, Reje
         task: at.field("task").name(&wire.task)?,
         target_address: wire.target_address.clone(),
         source_absent: wire.source_absent,
+        copies: copies.collect::<Result<_, Rejection>>()?,
     })
 }
 

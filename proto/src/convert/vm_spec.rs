@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use pvc_model::Rejection;
 use pvc_model::command::{NOTES_MAX, TAGS_MAX};
 use pvc_model::vm::{
-    BootDevice, DirectBoot, Disk, DiskBus, Firmware, GuestOs, IoLimits, Machine, MigrationMethod,
+    BootDevice, DirectBoot, Disk, DiskBus, DiskCache, Firmware, GuestOs, IoLimits, Machine, MigrationMethod,
     PRIORITY_DEFAULT, VmSpec,
 };
 
@@ -102,6 +102,7 @@ impl From<&Disk> for v1::Disk {
             image: wire_name(disk.image.as_ref()),
             image_snapshot: wire_name(disk.image_snapshot.as_ref()),
             cdrom: disk.cdrom,
+            cache: disk.cache.map_or("", DiskCache::as_str).to_owned(),
             max_iops: disk.limits.operations_per_second,
             max_bytes_per_second: disk.limits.bytes_per_second,
         }
@@ -232,6 +233,12 @@ fn disk(at: &FieldPath<'_>, wire: &v1::Disk, bus: DiskBus) -> Result<Disk, Rejec
         image: at.field("image").optional_name(&wire.image)?,
         image_snapshot: at.field("image_snapshot").optional_name(&wire.image_snapshot)?,
         cdrom: wire.cdrom,
+        cache: match wire.cache.as_str() {
+            "" => None,
+            "none" => Some(DiskCache::Direct),
+            "writeback" => Some(DiskCache::Writeback),
+            _ => return Err(at.field("cache").refuse("unknown-value", "must be \"none\" or \"writeback\"")),
+        },
         limits: IoLimits {
             operations_per_second: wire.max_iops,
             bytes_per_second: wire.max_bytes_per_second,

@@ -16,7 +16,7 @@ wire_enum!(v1::RollBackPhase, RollBackPhase, { Asked, Done, Failed });
 const URL_BYTES_MAX: usize = 2048;
 
 /// The default pool.
-pub(crate) const POOL_DEFAULT: &str = "shared";
+pub(crate) const POOL_DEFAULT: &str = pvc_model::pool::DEFAULT;
 
 impl From<&Volume> for v1::Volume {
     fn from(volume: &Volume) -> Self {
@@ -38,6 +38,7 @@ impl From<&VolumeSpec> for v1::VolumeSpec {
             clone_of: wire_name(source.map(|s| &s.volume)),
             clone_snapshot: wire_name(source.and_then(|s| s.snapshot.as_ref())),
             image: spec.image,
+            node: wire_name(spec.node.as_ref()),
             import: spec.import.as_ref().map(|import| v1::Import {
                 url: import.url.clone(),
                 sha256: import.sha256.clone(),
@@ -102,6 +103,7 @@ pub fn volume_spec(at: &FieldPath<'_>, wire: &v1::VolumeSpec) -> Result<VolumeSp
         size_bytes: wire.size_bytes,
         clone_of,
         image: wire.image,
+        node: at.field("node").optional_name(&wire.node)?,
         import: wire.import.as_ref().map(|wire| import(&at.field("import"), wire)).transpose()?,
     })
 }

@@ -16,7 +16,7 @@ use pvc_model::volume::{
 use pvc_model::{Fault, Meta, Name, Object, Role, Task, Timestamp, Token, Uid, Volume};
 
 use crate::generate_node::node;
-use crate::generate_vm::{method, profile, vm};
+use crate::generate_vm::{method, pool, profile, vm};
 use crate::{generate_cluster, generate_network, generate_new_host};
 
 pub fn object() -> impl Strategy<Value = Object> {
@@ -29,6 +29,7 @@ pub fn object() -> impl Strategy<Value = Object> {
         fault().prop_map(Object::Fault),
         generate_cluster::cluster().prop_map(Object::Cluster),
         rule().prop_map(Object::Rule),
+        pool().prop_map(Object::Pool).boxed(),
         profile().prop_map(Object::Profile).boxed(),
         generate_new_host::new_host().prop_map(Object::NewHost),
         generate_network::network().prop_map(Object::Network).boxed(),
@@ -132,7 +133,7 @@ prop_compose! {
         (image, import, imported) in (any::<bool>(), option::of(import()), option::of(imported())),
         roll_back in option::of(roll_back()),
     ) -> Volume {
-        let spec = VolumeSpec { pool, size_bytes: sizes[0], clone_of, image, import };
+        let spec = VolumeSpec { pool, size_bytes: sizes[0], clone_of, image, import, node: worker.clone() };
         let size_bytes = sizes[1];
         let status = VolumeStatus {
             phase, reason, size_bytes, snapshots, worker, task, made_with, witness, firmware_of, imported,

@@ -7,7 +7,7 @@ use proptest::option;
 use proptest::prelude::*;
 use pvc_model::authority::{Roll, RollStep};
 use pvc_model::bmc::Sealed;
-use pvc_model::ceph::Ceph;
+use pvc_model::ceph::{Ceph, OsdHosts};
 use pvc_model::cluster::{Admission, Balance, Cluster, ClusterSpec, ClusterState, Restored};
 use pvc_model::fence::{Brake, Disarmed};
 use pvc_model::primary::{Floating, Primary, PrimaryPhase};
@@ -167,7 +167,8 @@ prop_compose! {
         keys in vec(any::<u8>(), 0..64),
         founder in option::of(name()),
         pools in names(),
+        (all, needed) in (names(), names()),
     ) -> Ceph {
-        Ceph { fsid, monitors, user, keys: Sealed(keys), founder, pools }
+        Ceph { fsid, monitors, user, keys: Sealed(keys), founder, pools, hosts: OsdHosts { all, needed } }
     }
 }

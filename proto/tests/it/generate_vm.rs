@@ -8,11 +8,12 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::subsequence;
 use pvc_model::network::{Attachment, HostNetwork, VNI_MAX, Vni};
+use pvc_model::pool::{Pool, PoolKind, PoolSpec};
 use pvc_model::profile::ProfileSpec;
 use pvc_model::vm::{
-    BootDevice, CloudInit, DirectBoot, Disk, DiskBus, Firmware, GuestOs, IoLimits, LeavingDisk, Mac, Machine,
-    Migration, MigrationMethod, MigrationPhase, Nic, NicModel, Observed, ObservedPhase, Placement, Power,
-    Rate, VmSpec, Waiting,
+    BootDevice, CloudInit, DirectBoot, Disk, DiskBus, DiskCache, Firmware, GuestOs, IoLimits, LeavingDisk,
+    Mac, Machine, Migration, MigrationMethod, MigrationPhase, Nic, NicModel, Observed, ObservedPhase,
+    Placement, Power, Rate, VmSpec, Waiting,
 };
 use pvc_model::{Profile, Vm};
 
@@ -27,9 +28,10 @@ prop_compose! {
         pool in name(),
         (image, image_snapshot, cdrom) in (option::of(name()), option::of(name()), any::<bool>()),
         (operations_per_second, bytes_per_second) in any::<(u32, u64)>(),
+        cache in option::of(one_of(&[DiskCache::Direct, DiskCache::Writeback])),
     ) -> Disk {
         let limits = IoLimits { operations_per_second, bytes_per_second };
-        Disk { volume, bus, read_only, create_bytes, pool, image, image_snapshot, cdrom, limits }
+        Disk { volume, bus, read_only, create_bytes, pool, image, image_snapshot, cdrom, limits, cache }
     }
 }
 
@@ -175,9 +177,10 @@ prop_compose! {
         flags in any::<[bool; 3]>(),
         task in name(),
         target_address in text(),
+        copies in btree_map(name(), name(), 0..3),
     ) -> Migration {
         let [permanent, cancel, source_absent] = flags;
-        Migration { from, to, phase, permanent, cancel, task, target_address, source_absent }
+        Migration { from, to, phase, permanent, cancel, task, target_address, source_absent, copies }
     }
 }
 
@@ -226,5 +229,17 @@ prop_compose! {
         let vm = serde_json::to_string(&pvc_proto::v1::VmSpec::from(&vm)).unwrap();
         let description = description.trim().to_owned();
         Profile { meta, spec: ProfileSpec { description, vm, variables, required } }
+    }
+}
+
+prop_compose! {
+    pub fn pool()(
+        meta in meta(),
+        kind in one_of(&[PoolKind::Directory, PoolKind::LocalDirectory, PoolKind::LvmThin]),
+        path in "[a-z]{1,8}/[a-z]{1,8}",
+        nodes in names(),
+    ) -> Pool {
+        let path = if kind == PoolKind::LvmThin { path } else { format!("/{path}") };
+        Pool { meta, spec: PoolSpec { kind, path, nodes } }
     }
 }

@@ -89,6 +89,7 @@ fn volume() {
         clone_of: Some(CloneSource { volume: name("golden"), snapshot: Some(name("s1")) }),
         image: false,
         import: None,
+        node: Default::default(),
     };
     let status = VolumeStatus {
         phase: VolumePhase::Ready,

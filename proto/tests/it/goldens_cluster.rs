@@ -273,6 +273,7 @@ fn new_hosts() {
         keys: Sealed(vec![1, 2, 3]),
         founder: Some(name("hv1")),
         pools: [name("vms")].into(),
+        hosts: Default::default(),
     };
     let status = ClusterState { ceph: Some(ceph), ..ClusterState::default() };
     check("cluster-ceph.bin", Object::Cluster(Cluster { status, ..cluster }));

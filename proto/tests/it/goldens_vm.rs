@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use pvc_model::network::{Attachment, HostNetwork, Vni};
+use pvc_model::pool::{Pool, PoolKind, PoolSpec};
 use pvc_model::profile::{Profile, ProfileSpec};
 use pvc_model::vm::{
     BootDevice, CloudInit, DirectBoot, Disk, DiskBus, Firmware, GuestOs, IoLimits, LeavingDisk, Machine,
@@ -28,6 +29,7 @@ fn vm_spec() -> VmSpec {
             image_snapshot: None,
             cdrom: false,
             limits: IoLimits::default(),
+            cache: Default::default(),
         }],
         nics: vec![Nic {
             mac: Some("52:54:00:12:34:56".parse().unwrap()),
@@ -89,6 +91,7 @@ fn vm() {
         task: name("t-9"),
         target_address: "10.0.0.2".into(),
         source_absent: true,
+        copies: Default::default(),
     };
     let mut vm = Vm {
         meta: meta("web1"),
@@ -174,4 +177,10 @@ fn profile() {
         required: ["domain".to_owned()].into(),
     };
     check("profile.bin", Object::Profile(Profile { meta: meta("web"), spec }));
+}
+
+#[test]
+fn pool() {
+    let spec = PoolSpec { kind: PoolKind::LvmThin, path: "vg0/data".into(), nodes: [name("hv1")].into() };
+    check("pool.bin", Object::Pool(Pool { meta: meta("fast"), spec }));
 }

@@ -33,6 +33,7 @@ fn defaults_are_filled_in() {
         image_snapshot: None,
         cdrom: false,
         limits: Default::default(),
+        cache: Default::default(),
     };
     assert_eq!(spec.disks, [disk]);
     assert_eq!((spec.nics[0].mac, spec.nics[0].model), (None, NicModel::Virtio));

@@ -262,6 +262,7 @@ pub(crate) fn translate(told: core::Assignments) -> Assignments {
         leases_gone: told.network.leases_gone,
         fabric: told.network.fabric,
         ceph: None,
+        pools: None,
     }
 }
 

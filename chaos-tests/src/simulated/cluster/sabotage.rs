@@ -176,6 +176,7 @@ async fn second_start(fixture: &Fixture) {
         read_only: false,
         cdrom: false,
         limits: Default::default(),
+        cache: Default::default(),
     };
     let idle = fixture.cluster.places().into_iter().find(|place| !vm.placed_on(&place.node()));
     let spec = GuestSpec {

@@ -165,6 +165,10 @@ impl StorageDriver for ReachedPool {
         self.reached()?.attach(volume).await
     }
 
+    async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError> {
+        self.reached()?.used_bytes(volume).await
+    }
+
     async fn open(&self, origin: &Origin) -> Result<File, StorageError> {
         self.reached()?.open(origin).await
     }

@@ -46,6 +46,7 @@ async fn guest(sim: &SimContext, uid: u128, volume: u128) -> GuestSpec {
         read_only: false,
         cdrom: false,
         limits: Default::default(),
+        cache: Default::default(),
     };
     GuestSpec {
         uid: Uid::from_random(uid),

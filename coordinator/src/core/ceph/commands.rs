@@ -18,40 +18,6 @@ pub struct Ceph<'a> {
     login: CephLogin,
 }
 
-/// The state of the whole Ceph cluster.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Health {
-    /// "HEALTH_OK", "HEALTH_WARN" or "HEALTH_ERR".
-    pub status: String,
-    /// What is wrong: Ceph's name for it, and its words.
-    pub checks: BTreeMap<String, String>,
-    /// The monitors that answer.
-    pub monitors: Vec<String>,
-    /// Percentage of the data that has all its copies.
-    pub complete_percent: f64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PoolFacts {
-    pub copies: u32,
-    pub least_copies: u32,
-    pub free_bytes: u64,
-    pub used_bytes: u64,
-    /// 0: no limit.
-    pub quota_bytes: u64,
-}
-
-/// What a new pool shall be like.
-#[derive(Clone, Debug)]
-pub struct PoolWish {
-    pub copies: u32,
-    pub least_copies: u32,
-    /// Empty: all OSDs.
-    pub device_class: String,
-    /// 0: no limit.
-    pub quota_bytes: u64,
-}
-
 impl<'a> Ceph<'a> {
     /// None: the cluster uses no Ceph.
     pub fn of(control: &'a dyn CephControl, world: &World) -> Option<Self> {
@@ -87,132 +53,6 @@ impl<'a> Ceph<'a> {
         answer.fsid.parse().map_err(strange)
     }
 
-    pub async fn health(&self) -> Result<Health, CephError> {
-        #[derive(Deserialize)]
-        struct Answer {
-            health: Told,
-            #[serde(default)]
-            quorum_names: Vec<String>,
-            #[serde(default)]
-            pgmap: Data,
-        }
-        #[derive(Deserialize)]
-        struct Told {
-            status: String,
-            #[serde(default)]
-            checks: BTreeMap<String, Check>,
-        }
-        #[derive(Deserialize)]
-        struct Check {
-            summary: Summary,
-            #[serde(default)]
-            muted: bool,
-        }
-        #[derive(Deserialize)]
-        struct Summary {
-            message: String,
-        }
-        #[derive(Default, Deserialize)]
-        struct Data {
-            #[serde(default)]
-            degraded_ratio: f64,
-        }
-        let answer: Answer = self.ask(json!({"prefix": "status"})).await?;
-        let checks = answer.health.checks.into_iter().filter(|(_, check)| !check.muted);
-        Ok(Health {
-            status: answer.health.status,
-            checks: checks.map(|(name, check)| (name, check.summary.message)).collect(),
-            monitors: answer.quorum_names,
-            complete_percent: 100.0 * (1.0 - answer.pgmap.degraded_ratio),
-        })
-    }
-
-    pub async fn pools(&self) -> Result<BTreeMap<String, PoolFacts>, CephError> {
-        #[derive(Deserialize)]
-        struct Pool {
-            pool_name: String,
-            size: u32,
-            min_size: u32,
-            #[serde(default)]
-            quota_max_bytes: u64,
-        }
-        #[derive(Deserialize)]
-        struct Use {
-            pools: Vec<PoolUse>,
-        }
-        #[derive(Deserialize)]
-        struct PoolUse {
-            name: String,
-            stats: Stats,
-        }
-        #[derive(Deserialize)]
-        struct Stats {
-            stored: u64,
-            max_avail: u64,
-        }
-        let pools: Vec<Pool> = self.ask(json!({"prefix": "osd pool ls", "detail": "detail"})).await?;
-        let used: Use = self.ask(json!({"prefix": "df"})).await?;
-        let facts = |pool: Pool| {
-            let stats = used.pools.iter().find(|used| used.name == pool.pool_name).map(|used| &used.stats);
-            let facts = PoolFacts {
-                copies: pool.size,
-                least_copies: pool.min_size,
-                free_bytes: stats.map_or(0, |stats| stats.max_avail),
-                used_bytes: stats.map_or(0, |stats| stats.stored),
-                quota_bytes: pool.quota_max_bytes,
-            };
-            (pool.pool_name, facts)
-        };
-        Ok(pools.into_iter().map(facts).collect())
-    }
-
-    /// Makes a pool for disks. If repeated: its number of copies is set again.
-    pub async fn add_pool(&self, name: &Name, wish: &PoolWish) -> Result<(), CephError> {
-        let (pool, copies, least) = (name.as_str(), wish.copies, wish.least_copies);
-        let mut create = json!({
-            "prefix": "osd pool create", "pool": pool, "pg_num": 32, "pool_type": "replicated", "size": copies
-        });
-        if !wish.device_class.is_empty() {
-            let rule = format!("only-{}", wish.device_class);
-            self.tell(json!({
-                "prefix": "osd crush rule create-replicated",
-                "name": rule, "root": "default", "type": "host", "class": wish.device_class
-            }))
-            .await?;
-            create["rule"] = json!(rule);
-        }
-        self.tell(create).await?;
-        let set = |var: &str, value: u32| {
-            let value = value.to_string();
-            json!({"prefix": "osd pool set", "pool": pool, "var": var, "val": value, "yes_i_really_mean_it": true})
-        };
-        // Ceph's own choice.
-        if least != copies - copies / 2 {
-            self.tell(set("min_size", least)).await?;
-        }
-        if wish.quota_bytes > 0 {
-            let quota = wish.quota_bytes.to_string();
-            self.tell(
-                json!({"prefix": "osd pool set-quota", "pool": pool, "field": "max_bytes", "val": quota}),
-            )
-            .await?;
-        }
-        self.tell(json!({"prefix": "osd pool application enable", "pool": pool, "app": "rbd", "yes_i_really_mean_it": true}))
-            .await
-    }
-
-    pub async fn remove_pool(&self, name: &Name) -> Result<(), CephError> {
-        let pool = name.as_str();
-        let allow = |allow: bool| json!({"prefix": "config set", "who": "mon", "name": "mon_allow_pool_delete", "value": allow.to_string()});
-        self.tell(allow(true)).await?;
-        let sure = json!({
-            "prefix": "osd pool delete", "pool": pool, "pool2": pool, "yes_i_really_really_mean_it": true
-        });
-        let removed = self.tell(sure).await;
-        self.tell(allow(false)).await?;
-        removed
-    }
-
     /// Nothing from this host can write any more. What it has written before stays. Its OSDs count as dead at once: otherwise
     /// others would wait for them for 20 s, and then until nobody can read from them.
     pub async fn block(&self, name: &Name, host: &str) -> Result<(), CephError> {
@@ -239,7 +79,12 @@ impl<'a> Ceph<'a> {
         let settings = [
             ("global", "mon_client_ping_interval", "1"),
             ("global", "mon_client_ping_timeout", "3"),
+            // For Ceph 18; Ceph 16 uses the four after it.
             ("osd", "osd_mclock_profile", "high_client_ops"),
+            ("osd", "osd_max_backfills", "1"),
+            ("osd", "osd_recovery_op_priority", "1"),
+            ("osd", "osd_scrub_priority", "1"),
+            ("osd", "osd_scrub_sleep", "0.1"),
         ];
         for (who, name, value) in settings {
             self.tell(json!({"prefix": "config set", "who": who, "name": name, "value": value})).await?;
@@ -278,6 +123,10 @@ impl<'a> Ceph<'a> {
     pub async fn spare(&self, host: &str, spared: bool) -> Result<(), CephError> {
         let prefix = if spared { "osd set-group" } else { "osd unset-group" };
         self.tell(json!({"prefix": prefix, "flags": "noout", "who": [host]})).await
+    }
+
+    pub async fn set_flag(&self, flag: &str, on: bool) -> Result<(), CephError> {
+        self.tell(json!({"prefix": if on { "osd set" } else { "osd unset" }, "key": flag})).await
     }
 
     /// The names of all monitors, also of those that are away.

@@ -52,6 +52,11 @@ impl FakeCeph {
             ("osd pool delete", _) => json!(state.pools.remove(&text("pool"))),
             ("status", _) => json!({"health": {"status": "HEALTH_OK"}, "quorum_names": ["hv1"]}),
             ("osd safe-to-destroy", _) => json!({"safe_to_destroy": [], "active": command["ids"]}),
+            ("osd pool ls", _) => {
+                state.pools.iter().map(|pool| json!({"pool_name": pool, "size": 3, "min_size": 2})).collect()
+            }
+            ("df", _) => json!({"pools": []}),
+            ("osd metadata", _) => json!([]),
             ("mon dump", _) => json!({"mons": []}),
             ("osd dump", _) => json!({}),
             _ => json!({}),

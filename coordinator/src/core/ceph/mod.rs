@@ -5,6 +5,9 @@ mod commands;
 mod fake;
 mod keys;
 mod osds;
+mod pools;
+mod problems;
+mod report;
 
 use std::fmt;
 
@@ -12,10 +15,13 @@ use async_trait::async_trait;
 use pvc_model::bmc::Sealed;
 use pvc_model::{Uid, World};
 
-pub use commands::{Ceph, Health, PoolFacts, PoolWish};
+pub use commands::Ceph;
 pub use fake::FakeCeph;
 pub use keys::CephKeys;
-pub use osds::OsdFacts;
+pub use osds::{OsdFacts, OsdKeys};
+pub use pools::{PoolFacts, PoolWish};
+pub use problems::{Problem, SLOW, problems};
+pub use report::Report;
 
 /// The owner for whom the keys are encrypted.
 pub const KEYS_OWNER: &str = "storage/ceph";

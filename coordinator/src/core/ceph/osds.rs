@@ -1,12 +1,27 @@
 //! What PVC asks of Ceph about OSDs.
 
+use std::time::Duration;
+
+use futures::future::try_join;
 use pvc_identity::Secret;
 use pvc_model::Uid;
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::CephError;
 use super::commands::{Ceph, read};
+
+const FIGURES_WITHIN: Duration = Duration::from_secs(2);
+
+/// The keys of a new OSD.
+pub struct OsdKeys {
+    pub login: Secret,
+    /// For the encryption of its disks, if it has one. Only the monitors store it.
+    pub disk: Secret,
+    /// With this one, its host can ask the monitors for `disk`.
+    pub lockbox: Secret,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OsdFacts {
@@ -24,7 +39,7 @@ pub struct OsdFacts {
 
 impl Ceph<'_> {
     pub async fn osds(&self) -> Result<Vec<OsdFacts>, CephError> {
-        #[derive(Deserialize)]
+        #[derive(Default, Deserialize)]
         struct Use {
             nodes: Vec<OsdUse>,
         }
@@ -34,11 +49,11 @@ impl Ceph<'_> {
             kb: u64,
             kb_used: u64,
         }
-        #[derive(Deserialize)]
+        #[derive(Default, Deserialize)]
         struct Speeds {
             osdstats: Infos,
         }
-        #[derive(Deserialize)]
+        #[derive(Default, Deserialize)]
         struct Infos {
             osd_perf_infos: Vec<Speed>,
         }
@@ -54,7 +69,7 @@ impl Ceph<'_> {
         #[derive(Deserialize)]
         struct Hardware {
             id: i64,
-            #[serde(default)]
+            #[serde(default, rename = "bluestore_bdev_devices")]
             devices: String,
             /// "sdb=VENDOR_MODEL_SERIAL"
             #[serde(default)]
@@ -62,15 +77,24 @@ impl Ceph<'_> {
         }
         let tree = self.tree().await?;
         let hardware: Vec<Hardware> = self.ask(json!({"prefix": "osd metadata"})).await?;
-        let used: Use = self.ask(json!({"prefix": "osd df"})).await?;
-        let speeds: Speeds = self.ask(json!({"prefix": "osd perf"})).await?;
+        // Only a manager knows these figures. It may be away, and a login of the site may not ask it.
+        let figures =
+            try_join(self.ask(json!({"prefix": "osd df"})), self.ask(json!({"prefix": "osd perf"})));
+        let (used, speeds): (Use, Speeds) =
+            timeout(FIGURES_WITHIN, figures).await.ok().and_then(Result::ok).unwrap_or_default();
         let hosts = || tree.nodes.iter().filter(|branch| branch.kind == "host");
         let facts = |branch: &Branch| {
             let host = hosts().find(|host| host.children.contains(&branch.id));
             let used = used.nodes.iter().find(|used| used.id == branch.id);
             let speed = speeds.osdstats.osd_perf_infos.iter().find(|speed| speed.id == branch.id);
             let hardware = hardware.iter().find(|hardware| hardware.id == branch.id);
-            let device_id = hardware.and_then(|hardware| hardware.device_ids.split_once('='));
+            let device_id = hardware.and_then(|hardware| {
+                hardware
+                    .device_ids
+                    .split(',')
+                    .filter_map(|one| one.split_once('='))
+                    .find(|(device, _)| *device == hardware.devices)
+            });
             Some(OsdFacts {
                 id: u32::try_from(branch.id).ok()?,
                 host: host.map(|host| host.name.clone()).unwrap_or_default(),
@@ -84,16 +108,24 @@ impl Ceph<'_> {
                 device_id: device_id.map(|(_, id)| id.to_owned()).unwrap_or_default(),
             })
         };
-        Ok(tree.nodes.iter().filter(|branch| branch.kind == "osd").filter_map(facts).collect())
+        Ok(tree
+            .nodes
+            .iter()
+            .chain(&tree.stray)
+            .filter(|branch| branch.kind == "osd")
+            .filter_map(facts)
+            .collect())
     }
 
     /// Gives a new OSD its number. If repeated with the same `uuid`: the same one.
-    pub async fn new_osd(&self, uuid: Uid, key: &Secret, class: &str) -> Result<u32, CephError> {
+    pub async fn new_osd(&self, uuid: Uid, keys: &OsdKeys, class: &str) -> Result<u32, CephError> {
         #[derive(Deserialize)]
         struct Answer {
             osdid: u32,
         }
-        let mut params = json!({"cephx_secret": key.expose()});
+        let mut params = json!({
+            "cephx_secret": keys.login.expose(), "dmcrypt_key": keys.disk.expose(), "cephx_lockbox_secret": keys.lockbox.expose()
+        });
         if !class.is_empty() {
             params["crush_device_class"] = json!(class);
         }
@@ -112,6 +144,8 @@ impl Ceph<'_> {
         #[derive(Deserialize)]
         struct Answer {
             safe_to_destroy: Vec<u32>,
+            #[serde(default)]
+            missing_stats: Vec<u32>,
         }
         // With an answer in JSON, the command itself succeeds in any case.
         let answer: Answer =
@@ -119,11 +153,16 @@ impl Ceph<'_> {
         if answer.safe_to_destroy.contains(&id) {
             return Ok(());
         }
-        Err(CephError::Refused { detail: "its data has not moved".to_owned() })
+        let detail = match answer.missing_stats.contains(&id) {
+            true => "it does not answer, and it may have data that lacks copies elsewhere",
+            false => "its data has not moved to other OSDs yet",
+        };
+        Err(CephError::Refused { detail: detail.to_owned() })
     }
 
     /// Forgets an OSD that has been stopped. Succeeds if it is not known.
     pub async fn forget_osd(&self, id: u32) -> Result<(), CephError> {
+        self.tell(json!({"prefix": "osd down", "ids": [id.to_string()]})).await?;
         self.tell(json!({"prefix": "osd purge-actual", "id": id, "yes_i_really_mean_it": true})).await
     }
 
@@ -137,6 +176,9 @@ impl Ceph<'_> {
 pub(super) struct Tree {
     #[serde(default)]
     nodes: Vec<Branch>,
+    /// OSDs that have never run.
+    #[serde(default)]
+    stray: Vec<Branch>,
 }
 
 #[derive(Deserialize)]

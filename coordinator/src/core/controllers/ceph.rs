@@ -1,22 +1,23 @@
 //! Looks after the cluster's Ceph: reports what is wrong with it, notes that it has begun, forgets the monitors of nodes that
-//! were removed, and keeps it from copying the data of a host that is only away for maintenance.
+//! are no coordinators, and keeps it from copying the data of a host that is only away for maintenance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::node::NodeRole;
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
-use super::super::ceph::{Ceph, CephError, Health};
+use super::super::ceph::{Ceph, CephError, Problem, Report, SLOW, problems};
 use super::super::coordinator::Coordinator;
 use super::fault_name::fault_name;
 use super::{ACTOR, Controller, Outcome, outcome_of};
 
 const KIND: &str = "ceph";
 const EVERY: Duration = Duration::from_secs(5);
-/// Ceph warns of what `spare` sets.
-const DURING_MAINTENANCE: &str = "OSD_FLAGS";
+/// A single slow write is no fault.
+const SLOW_FOR: Duration = Duration::from_secs(20);
 /// While a new cluster begins.
 const SOON: Duration = Duration::from_millis(500);
 
@@ -24,67 +25,58 @@ pub(super) struct CephCare {
     coordinator: Coordinator,
     /// The world may change much more often than Ceph is to be asked.
     again: Instant,
+    slow_since: Option<Instant>,
 }
 
 impl CephCare {
     pub fn new(coordinator: Coordinator) -> Self {
-        CephCare { coordinator, again: Instant::now() }
+        CephCare { coordinator, again: Instant::now(), slow_since: None }
     }
 
     /// What Ceph itself must know of the nodes.
-    async fn teach(&self, world: &World, ceph: &Ceph<'_>) -> Result<(), CephError> {
+    async fn teach(&self, world: &World, ceph: &Ceph<'_>, report: &Report) -> Result<(), CephError> {
+        let hosts = report.hosts().all;
         let away: BTreeSet<String> = world
             .nodes
             .values()
             .filter(|node| node.spec.maintenance || node.status.leaving.is_some())
+            .filter(|node| hosts.contains(&node.meta.name))
             .map(|node| node.meta.name.to_string())
             .collect();
         let spared = ceph.spared_hosts().await?;
         for host in away.difference(&spared) {
-            // A host without OSDs is none of Ceph's.
-            if let Err(error) = ceph.spare(host, true).await {
-                tracing::debug!(host, %error, "Ceph does not know this host");
-            }
+            ceph.spare(host, true).await?;
         }
         for host in spared.difference(&away) {
             ceph.spare(host, false).await?;
         }
-        let is_node = |name: &str| name.parse::<Name>().is_ok_and(|name| world.nodes.contains_key(&name));
-        for monitor in ceph.monitors().await?.iter().filter(|name| !is_node(name)) {
-            tracing::info!(monitor, "removing the monitor of a node that was removed");
+        let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
+        let coordinators: Vec<String> = coordinators.map(|node| node.meta.name.to_string()).collect();
+        // A monitor that still runs stays until all coordinators have theirs.
+        let complete = coordinators.iter().all(|name| report.monitors.contains(name));
+        let goes =
+            |name: &&String| !coordinators.contains(name) && (complete || !report.monitors.contains(name));
+        if let Some(monitor) = ceph.monitors().await?.iter().find(goes) {
+            tracing::info!(monitor, "removing the monitor of a host that is no coordinator");
             ceph.remove_monitor(monitor).await?;
         }
         Ok(())
     }
 }
 
-/// All faults of Ceph, by name, with their texts.
-fn problems(health: Result<Health, CephError>) -> BTreeMap<Name, String> {
-    let named = |name: &str| fault_name(KIND, &name.parse().expect("Ceph's names are words"));
-    match health {
-        Ok(health) => {
-            let label = |check: &str| check.to_ascii_lowercase().replace('_', "-");
-            let matters =
-                |check: &&String| *check != DURING_MAINTENANCE && label(check).parse::<Name>().is_ok();
-            let checks = health.checks.iter().filter(|(check, _)| matters(check));
-            checks.map(|(check, message)| (named(&label(check)), message.clone())).collect()
-        }
-        Err(error) => [(named("unreachable"), error.to_string())].into(),
-    }
-}
-
-fn faults(world: &World, problems: &BTreeMap<Name, String>) -> Vec<Command> {
+fn faults(world: &World, problems: BTreeMap<String, Problem>) -> Vec<Command> {
+    let named = |(name, problem): (String, Problem)| Some((fault_name(KIND, &name.parse().ok()?), problem));
+    let problems: BTreeMap<Name, Problem> = problems.into_iter().filter_map(named).collect();
     let ours = |fault: &&Name| fault.as_str().split_once('.').is_some_and(|(kind, _)| kind == KIND);
     let stale = world.faults.keys().filter(ours).filter(|fault| !problems.contains_key(*fault));
     let mut commands: Vec<Command> = stale.map(|fault| Command::ClearFault { name: fault.clone() }).collect();
-    for (name, message) in problems {
-        if world.faults.get(name).is_none_or(|stands| stands.message != *message) {
-            let (name, message, subject) = (name.clone(), message.clone(), "storage/ceph".to_owned());
+    for (name, Problem { message, help, .. }) in problems {
+        if world.faults.get(&name).is_none_or(|stands| stands.message != message) {
             commands.push(Command::RaiseFault {
                 name,
-                subject,
+                subject: "storage/ceph".to_owned(),
                 message,
-                help: "pvc storage status".to_owned(),
+                help: help.to_owned(),
             });
         }
     }
@@ -104,26 +96,34 @@ impl Controller for CephCare {
         let mut commands = Vec::new();
         let mut found = BTreeMap::new();
         if let (Some(stored), Some(ceph)) = (world.ceph(), Ceph::of(self.coordinator.ceph(), &world)) {
-            let health = ceph.health().await;
-            match &health {
+            let report = ceph.report().await;
+            match &report {
                 Ok(_) if stored.founder.is_some() => {
                     if let Err(error) = ceph.configure().await {
                         tracing::warn!(%error, "Ceph keeps its usual settings");
                     }
                     commands.push(Command::CephBegun { fsid: stored.fsid });
                 }
-                Ok(_) if stored.is_own() => {
-                    if let Err(error) = self.teach(&world, &ceph).await {
+                Ok(report) if stored.is_own() => {
+                    if report.hosts() != stored.hosts {
+                        commands.push(Command::NoteOsdHosts(report.hosts()));
+                    }
+                    if let Err(error) = self.teach(&world, &ceph, report).await {
                         tracing::warn!(%error, "Ceph could not be told about the nodes");
                     }
                 }
                 _ => {}
             }
             if stored.founder.is_none() {
-                found = problems(health);
+                found = problems(&report, &stored.pools);
             }
+            *self.coordinator.shared.ceph_report.lock() = report.ok();
         }
-        commands.extend(faults(&world, &found));
+        self.slow_since = found.contains_key(SLOW).then(|| self.slow_since.unwrap_or(now));
+        if self.slow_since.is_some_and(|since| now < since + SLOW_FOR) {
+            found.remove(SLOW);
+        }
+        commands.extend(faults(&world, found));
         let submits = commands.into_iter().map(|command| self.coordinator.submit(command, ACTOR, None));
         outcome_of(futures::future::join_all(submits).await)
     }

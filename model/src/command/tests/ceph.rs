@@ -1,9 +1,10 @@
 //! The cluster's Ceph and its pools.
 
 use crate::bmc::Sealed;
-use crate::ceph::{Ceph, holds_all_disks};
+use crate::ceph::{Ceph, OsdHosts, holds_all_disks};
 use crate::command::Command::*;
 use crate::name::Uid;
+use crate::pool::{PoolKind, PoolSpec};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::VmSpec;
 
@@ -15,6 +16,7 @@ fn own(founder: &str) -> Ceph {
         keys: Sealed(vec![1]),
         founder: Some(name(founder)),
         pools: Default::default(),
+        hosts: Default::default(),
     }
 }
 
@@ -41,6 +43,8 @@ fn ceph_fences_only_where_it_has_all_disks() {
     assert!(!holds_all_disks(&c.world, &name("hv1")));
     c.ok(SetCeph(Box::new(own("hv1"))));
     c.ok(AddCephPool { name: name("vms") });
+let directory = PoolSpec { kind: PoolKind::Directory, path: "/srv/vms".into(), nodes: [].into() };
+c.ok(CreatePool { name: name("shared"), spec: directory });
     let with = |pool: &str, volume: &str| {
         let mut disk = disk(volume, 1 << 30);
         disk.pool = name(pool);
@@ -65,7 +69,28 @@ fn no_host_reboots_while_copies_are_missing() {
         crate::upgrade::obstacle(&c.world, &crate::upgrade::Sight::default(), node, reboot).is_none()
     };
     assert!(may(&c, true));
-    let (message, help) = ("5 objects degraded".to_owned(), String::new());
-    c.ok(RaiseFault { name: name("ceph.pg-degraded"), subject: "storage/ceph".to_owned(), message, help });
+    c.ok(SetCeph(Box::new(own("hv1"))));
+    c.ok(NoteOsdHosts(OsdHosts { all: [name("hv1")].into(), needed: [name("hv1")].into() }));
     assert_eq!((may(&c, true), may(&c, false)), (false, true));
+}
+
+#[test]
+fn only_one_host_with_osds_is_free_for_maintenance() {
+    let mut c = Cluster::newest(&["hv1", "hv2", "hv3"]);
+    c.ok(SetCeph(Box::new(own("hv1"))));
+    let hosts = |needed: &[&str]| {
+        let needed = needed.iter().copied().map(name).collect();
+        NoteOsdHosts(OsdHosts { all: ["hv1", "hv2", "hv3"].map(name).into(), needed })
+    };
+    let waits = |c: &Cluster| c.world.running_tasks().map(|task| task.message.clone()).collect::<String>();
+    c.ok(hosts(&[]));
+    c.ok(FlushNode { node: name("hv1"), stop_unmovable: false });
+    assert_eq!(waits(&c), "");
+    c.ok(FlushNode { node: name("hv2"), stop_unmovable: false });
+    assert!(waits(&c).contains("until node hv1 is ready"), "{}", waits(&c));
+    c.ok(hosts(&["hv2", "hv3"]));
+    c.ok(ReadyNode { node: name("hv1"), no_return: true });
+    assert!(waits(&c).contains("until all data has its copies"), "{}", waits(&c));
+    c.ok(hosts(&[]));
+    assert_eq!(waits(&c), "");
 }

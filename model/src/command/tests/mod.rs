@@ -12,6 +12,7 @@ mod images;
 mod joining;
 mod leases;
 mod leaving;
+mod local_pools;
 mod moving;
 mod networks;
 mod nics;

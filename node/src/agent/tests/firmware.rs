@@ -23,6 +23,7 @@ fn with_tpm() -> VmSpec {
         image_snapshot: None,
         cdrom: false,
         limits: Default::default(),
+        cache: Default::default(),
     };
     VmSpec { disks: vec![disk], tpm: true, ..spec() }
 }

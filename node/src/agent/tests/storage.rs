@@ -20,6 +20,7 @@ fn with_disk() -> VmSpec {
         image_snapshot: None,
         cdrom: false,
         limits: Default::default(),
+        cache: Default::default(),
     };
     VmSpec { disks: vec![disk], ..spec() }
 }

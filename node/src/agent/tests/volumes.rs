@@ -93,6 +93,7 @@ async fn a_vm_waits_for_its_volumes() {
         image_snapshot: None,
         cdrom: false,
         limits: Default::default(),
+        cache: Default::default(),
     }];
     lab.ok(CreateVm { name: name("a"), spec: with_disk });
     lab.ok(StartVm { name: name("a"), node: None });

@@ -36,7 +36,14 @@ fn guest(raw_xml: &str) -> GuestSpec {
 fn order() -> MigrationOrder {
     let stamp = Stamp { epoch: 4, boot_generation: 1, spec_generation: 2 };
     let target_address = "10.0.0.2".to_owned();
-    MigrationOrder { target_address, max_downtime_ms: 300, bandwidth_mib: 0, auto_converge: true, stamp }
+    MigrationOrder {
+        target_address,
+        max_downtime_ms: 300,
+        bandwidth_mib: 0,
+        auto_converge: true,
+        stamp,
+        disks: Default::default(),
+    }
 }
 
 #[tokio::test]

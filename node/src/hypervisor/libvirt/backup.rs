@@ -150,11 +150,13 @@ fn runs(domain: &Domain) -> Result<bool, CallError> {
     Ok(domain.get_state()?.0 == sys::VIR_DOMAIN_RUNNING)
 }
 
-/// Lets the guest stand still until [`release`]. If this daemon dies meanwhile, the next one releases it.
+/// Keeps the guest from writing until [`release`]. If this daemon dies meanwhile, the next one releases it.
 pub(super) fn hold(domain: &Domain) -> Result<(), CallError> {
     clear(domain)?;
     if runs(domain)? {
         mark(domain, STANDS)?;
+        freeze(domain);
+        // Not all that a guest writes is in a file system.
         domain.suspend()?;
     }
     Ok(())
@@ -196,9 +198,8 @@ fn clear(domain: &Domain) -> Result<(), CallError> {
     let Ok(marked) = domain.get_metadata(ELEMENT, Some(MARK), LIVE) else { return Ok(()) };
     if marked.contains("stands") {
         go_on(domain)?;
-    } else {
-        thaw(domain);
     }
+    thaw(domain);
     let until = Instant::now() + OLD_ENDS;
     while is_running(domain) {
         if Instant::now() > until {

@@ -123,6 +123,8 @@ fn prepare(
         let detail = format!("could not update the metadata in its XML: {e}");
         MigrateError::Failed { detail }
     })?;
+    let (there, copied) = xml::with_copies(&there, &order.disks)
+        .map_err(|error| MigrateError::Failed { detail: error.to_string() })?;
     let host = url_host(&order.target_address);
     let mut params = Params::new();
     params.text(sys::VIR_MIGRATE_PARAM_DEST_XML, &there).map_err(failed)?;
@@ -135,6 +137,11 @@ fn prepare(
     if xml::has_file_disk(&here) {
         // libvirt does not believe that a directory is shared. The pool guarantees that it is.
         flags |= sys::VIR_MIGRATE_UNSAFE;
+    }
+    for disk in &copied {
+        // The guest waits for the copy of each write, so that the migration ends however much it writes.
+        flags |= sys::VIR_MIGRATE_NON_SHARED_DISK | sys::VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES;
+        params.text(sys::VIR_MIGRATE_PARAM_MIGRATE_DISKS, disk).map_err(failed)?;
     }
     if order.auto_converge {
         flags |= sys::VIR_MIGRATE_AUTO_CONVERGE;

@@ -30,6 +30,9 @@ fn source(source: &Element) -> Option<DiskSource> {
     if let Some(file) = source.attribute("file") {
         return Some(DiskSource::RawFile { path: file.into() });
     }
+    if let Some(device) = source.attribute("dev") {
+        return Some(DiskSource::Block { path: device.into() });
+    }
     let name = source.attribute("name").filter(|_| source.attribute("protocol") == Some("rbd"))?;
     let hosts = source.elements().filter(|element| element.name() == "host");
     let auth = source.find("auth");
@@ -69,6 +72,25 @@ pub fn disk_as_it_is(document: &str, source: &DiskSource) -> Result<Option<Strin
     let is_it =
         |e: &&Element| e.name() == "disk" && read(e).is_some_and(|disk| disk.source.as_ref() == Some(source));
     devices.find(is_it).map(live::write).transpose()
+}
+
+/// The document for the target of a migration, where these disks are at other places. Also returns their names in the guest.
+pub fn with_copies(
+    document: &str,
+    copies: &[(DiskSource, DiskSource)],
+) -> Result<(String, Vec<String>), RenderError> {
+    let mut root = live::parse(document)?;
+    let mut targets = Vec::new();
+    for (here, there) in copies {
+        let disks = root.find_or_add("devices").elements_mut().filter(|device| device.name() == "disk");
+        let mut disks = disks.filter_map(|disk| Some((read(disk)?, disk)));
+        // If it were left out, its blank copy would take its place.
+        let (found, disk) =
+            disks.find(|(found, _)| found.source.as_ref() == Some(here)).ok_or(RenderError::NotAttached)?;
+        typed::locate(disk, there);
+        targets.push(found.target);
+    }
+    Ok((live::write(&root)?, targets))
 }
 
 /// What libvirt is to copy, given the domain's document.

@@ -62,6 +62,7 @@ mod tests {
             read_only: false,
             cdrom: false,
             limits: Default::default(),
+            cache: Default::default(),
         };
         GuestSpec {
             uid: pvc_model::Uid::from_random(1),

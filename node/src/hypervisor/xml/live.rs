@@ -22,11 +22,13 @@ pub fn read_stamp(text: &str) -> Option<Stamp> {
     })
 }
 
-/// Whether the guest has a disk in a file. libvirt never treats such a disk as shared.
+/// Whether the guest has a disk in a file or device. libvirt never treats such a disk as shared.
 pub fn has_file_disk(text: &str) -> bool {
     let Ok(root) = tree::parse(text) else { return false };
     root.find("devices").is_some_and(|devices| {
-        devices.elements().any(|e| e.name() == "disk" && e.attribute("type") == Some("file"))
+        devices
+            .elements()
+            .any(|e| e.name() == "disk" && matches!(e.attribute("type"), Some("file" | "block")))
     })
 }
 

@@ -37,6 +37,7 @@ pub(super) fn guest(disks: &[(&str, DiskBus)]) -> GuestSpec {
         image_snapshot: None,
         cdrom: false,
         limits: Default::default(),
+        cache: Default::default(),
     };
     let file = |d: &Disk| DiskSource::RawFile { path: format!("/srv/vms/{}.raw", d.volume).into() };
     let resolved = |d: &Disk| ResolvedDisk::new(d, file(d));

@@ -3,7 +3,7 @@
 use pvc_model::nic::NICS_MAX;
 use std::path::Path;
 
-use pvc_model::vm::{DiskBus, GuestOs, IoLimits, Machine};
+use pvc_model::vm::{DiskBus, DiskCache, GuestOs, IoLimits, Machine};
 use quick_xml::Writer;
 
 use super::nic::interface;
@@ -191,6 +191,13 @@ pub(super) fn disk(resolved: &ResolvedDisk, target: &str, io_thread: bool) -> El
         return disk;
     }
     let driver = disk.find_or_add("driver");
+    if let Some(cache) = resolved.cache {
+        driver.set("cache", cache.as_str());
+        if cache == DiskCache::Writeback {
+            // Native I/O needs direct access.
+            driver.drop_attribute("io");
+        }
+    }
     // What the guest no longer needs takes no room in the pool.
     driver.set("discard", "unmap");
     if io_thread && resolved.bus == DiskBus::Virtio {
@@ -215,12 +222,13 @@ pub(super) fn disk(resolved: &ResolvedDisk, target: &str, io_thread: bool) -> El
 /// Sets the location of the image in a disk element.
 pub(super) fn locate(disk: &mut Element, source: &DiskSource) {
     match source {
-        DiskSource::RawFile { path } => {
+        DiskSource::RawFile { path } | DiskSource::Block { path } => {
+            let (kind, key) = if source.file().is_some() { ("file", "file") } else { ("block", "dev") };
             // The format is always set to raw. Otherwise a guest could write the header of another format to its disk,
             // and some formats refer to other files.
             disk.keep_first("driver");
             disk.keep_first("source");
-            disk.set("type", "file");
+            disk.set("type", kind);
             let driver = disk.find_or_add("driver");
             driver.set("name", "qemu");
             driver.set("type", "raw");
@@ -228,7 +236,7 @@ pub(super) fn locate(disk: &mut Element, source: &DiskSource) {
                 driver.set("cache", "none");
                 driver.set("io", "native");
             }
-            disk.replace(Element::new("source").with("file", path.to_string_lossy()));
+            disk.replace(Element::new("source").with(key, path.to_string_lossy()));
         }
         DiskSource::Rbd(image) => {
             disk.keep_first("driver");

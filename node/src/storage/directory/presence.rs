@@ -63,8 +63,9 @@ impl DirectoryStorage {
     fn unmarked(&self) -> StorageError {
         let marker = marker::path(&self.directory, &self.pool);
         self.unusable(format!(
-            "{} is missing, so the shared directory is not mounted there",
-            marker.display()
+            "{} is missing, so the {} is not mounted there",
+            marker.display(),
+            if self.marked.is_some() { "pool's disk" } else { "shared directory" }
         ))
     }
 
@@ -79,13 +80,14 @@ impl DirectoryStorage {
         let read = || marker::read(&path).map_err(|error| self.unusable(error.to_string()));
         let before = self.identity.lock().clone();
         let mut found = read()?;
+        let first_use = self.marked.as_ref().filter(|marked| !marked.exists());
         if found.is_none() {
             let holds = |volume: &Uid| self.content_path(*volume).is_ok_and(|path| path.exists());
             let proven = match proof {
                 Proof::Holds(volumes) => volumes.iter().any(holds),
                 Proof::New => before.is_none(),
             };
-            if proven {
+            if proven || first_use.is_some() {
                 let identity = before.clone().unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
                 let text = marker::text(&identity);
                 self.make(&path, 0, |file| Ok(file.write_all(text.as_bytes())?))?;
@@ -93,6 +95,7 @@ impl DirectoryStorage {
                 // Another host may have written the marker first.
                 found = read()?;
             } else if before.is_none()
+                && self.marked.is_none()
                 && *proof == Proof::Holds(Vec::new())
                 && !self.expected.load(Ordering::Relaxed)
             {
@@ -100,6 +103,9 @@ impl DirectoryStorage {
             }
         }
         let identity = found.ok_or_else(|| self.unmarked())?;
+        if let Some(marked) = first_use {
+            std::fs::create_dir_all(marked).map_err(self.failed(format!("write {}", marked.display()), 0))?;
+        }
         match before {
             None => *self.identity.lock() = Some(identity.clone()),
             Some(before) if before != identity => {

@@ -1,0 +1,122 @@
+//! The state of the whole Ceph cluster at one moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use pvc_model::Name;
+use pvc_model::ceph::OsdHosts;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::{Ceph, CephError, OsdFacts, PoolFacts};
+
+/// People wait for this answer. Dead monitors take longer.
+const STATUS_WITHIN: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Report {
+    /// "ok", "warning" or "error".
+    pub health: &'static str,
+    /// What is wrong: Ceph's name for it, and its words.
+    pub checks: BTreeMap<String, String>,
+    /// The monitors that answer.
+    pub monitors: Vec<String>,
+    /// Percentage of the data that has all its copies.
+    pub complete_percent: f64,
+    /// Some data lacks copies, or Ceph does not know yet.
+    pub lacks_copies: bool,
+    /// How long recovery takes at its present speed. 0: nothing is copied.
+    pub recovery_seconds: u64,
+    pub pools: BTreeMap<String, PoolFacts>,
+    pub osds: Vec<OsdFacts>,
+}
+
+#[derive(Deserialize)]
+struct Status {
+    health: Health,
+    #[serde(default)]
+    quorum_names: Vec<String>,
+    #[serde(default)]
+    pgmap: Data,
+}
+
+#[derive(Deserialize)]
+struct Health {
+    status: String,
+    #[serde(default)]
+    checks: BTreeMap<String, Check>,
+}
+
+#[derive(Deserialize)]
+struct Check {
+    summary: Summary,
+    #[serde(default)]
+    muted: bool,
+}
+
+#[derive(Deserialize)]
+struct Summary {
+    message: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Data {
+    degraded_ratio: f64,
+    degraded_objects: u64,
+    misplaced_objects: u64,
+    recovering_objects_per_sec: u64,
+    pgs_by_state: Vec<Groups>,
+}
+
+#[derive(Deserialize)]
+struct Groups {
+    /// Such as "active+undersized+degraded".
+    state_name: String,
+}
+
+impl Groups {
+    fn lack_copies(&self) -> bool {
+        let is = |word| self.state_name.split('+').any(|part| part == word);
+        !is("active") || is("degraded") || is("undersized") || is("stale")
+    }
+}
+
+impl Ceph<'_> {
+    pub async fn report(&self) -> Result<Report, CephError> {
+        let late = |_| CephError::Unreachable { detail: "they take too long".to_owned() };
+        let status: Status =
+            timeout(STATUS_WITHIN, self.ask(json!({"prefix": "status"}))).await.map_err(late)??;
+        let (checks, data) =
+            (status.health.checks.into_iter().filter(|(_, check)| !check.muted), status.pgmap);
+        let to_copy = data.degraded_objects + data.misplaced_objects;
+        Ok(Report {
+            health: match status.health.status.as_str() {
+                "HEALTH_OK" => "ok",
+                "HEALTH_WARN" => "warning",
+                _ => "error",
+            },
+            checks: checks.map(|(name, check)| (name, check.summary.message)).collect(),
+            monitors: status.quorum_names,
+            complete_percent: 100.0 * (1.0 - data.degraded_ratio),
+            lacks_copies: data.pgs_by_state.iter().any(Groups::lack_copies),
+            recovery_seconds: to_copy.checked_div(data.recovering_objects_per_sec).unwrap_or_default(),
+            pools: self.pools().await?,
+            osds: self.osds().await?,
+        })
+    }
+}
+
+impl Report {
+    /// A host whose own OSDs are the only dead ones is not needed: it must go off for its repair.
+    pub fn hosts(&self) -> OsdHosts {
+        let of = |counts: fn(&OsdFacts) -> bool| -> BTreeSet<Name> {
+            self.osds.iter().filter(|osd| counts(osd)).filter_map(|osd| osd.host.parse().ok()).collect()
+        };
+        let (all, hurt) = (of(|_| true), of(|osd| !osd.up));
+        let lacks = self.lacks_copies || self.osds.iter().any(|osd| osd.is_in && !osd.up);
+        let needed = all.iter().filter(|host| lacks && !hurt.iter().eq([*host])).cloned().collect();
+        OsdHosts { all, needed }
+    }
+}

@@ -1,0 +1,125 @@
+//! Making, changing and removing OSDs. Ceph itself keeps their list.
+//!
+//! What must never happen here: an OSD is removed although Ceph has not said that no data needs it.
+
+use std::time::Duration;
+
+use pvc_model::{Name, Rejection, Uid};
+use pvc_proto::internal::v1::{HostDropOsdRequest, HostOsdRequest};
+use pvc_proto::v1;
+use tonic::{Code, Status};
+
+use super::Storage;
+use crate::core::ceph::{Ceph, CephError, OsdFacts, OsdKeys};
+use crate::services::hosts::{in_time, in_time_of};
+use crate::services::shared::{name, refuse};
+use crate::services::vm_host::host;
+
+/// How long a host may take to prepare a disk.
+const HOST_WITHIN: Duration = Duration::from_secs(600);
+
+pub(super) async fn create(storage: &Storage, asked: v1::CreateOsdRequest) -> Result<v1::Osd, Status> {
+    let node = name("node", "node", &asked.node)?;
+    let world = storage.0.core.world();
+    let ceph = storage.own_ceph(&world)?;
+    let mut there = host(&storage.0, &world, &node).await?;
+    let key = || storage.new_keys().client;
+    let (keys, uuid) =
+        (OsdKeys { login: key(), disk: key(), lockbox: key() }, Uid::from_random(storage.random()));
+    let id = ceph.new_osd(uuid, &keys, asked.device_class.trim()).await?;
+    let overwrite = asked.overwrite;
+    let order = HostOsdRequest {
+        id,
+        uuid: uuid.to_string(),
+        key: keys.login.expose().to_owned(),
+        lockbox_key: keys.lockbox.expose().to_owned(),
+        asked: Some(asked),
+    };
+    let mut made = in_time_of(HOST_WITHIN, &node, there.make_osd(order.clone())).await.map(|made| made.id);
+    // The disk has an OSD already. Ceph may have forgotten that one while its host was away.
+    if let Ok(old) = made
+        && old != id
+        && find(&ceph, old).await.is_err_and(|unknown| unknown.code() == Code::NotFound)
+    {
+        made = if overwrite {
+            in_time_of(HOST_WITHIN, &node, there.drop_osd(HostDropOsdRequest { id: old })).await?;
+            in_time_of(HOST_WITHIN, &node, there.make_osd(order)).await.map(|made| made.id)
+        } else {
+            let detail = format!("it holds OSD {old}, which this Ceph cluster does not know");
+            let refused = Rejection::precondition("device-empty", format!("node/{node}"), detail);
+            Err(refuse(refused.help("--overwrite destroys it")))
+        };
+    }
+    // Without an answer, the host may have made it nevertheless, and it may have data already.
+    let is_unused = made.as_ref().map_or_else(|error| error.code() != Code::Unavailable, |made| *made != id);
+    if is_unused && let Err(error) = ceph.forget_osd(id).await {
+        tracing::warn!(id, %error, "an OSD that was not made stays in Ceph's list");
+    }
+    Ok(v1::Osd { node: node.to_string(), ..view(&find(&ceph, made?).await?) })
+}
+
+pub(super) async fn update(storage: &Storage, asked: v1::UpdateOsdRequest) -> Result<v1::Osd, Status> {
+    let v1::UpdateOsdRequest { id, takes_data, .. } = asked;
+    let ceph = storage.own_ceph(&storage.0.core.world())?;
+    let osd = find(&ceph, id).await?;
+    ceph.set_osd_in(id, takes_data).await?;
+    Ok(v1::Osd { takes_data, ..view(&osd) })
+}
+
+pub(super) async fn locate(storage: &Storage, asked: v1::LocateOsdRequest) -> Result<v1::Osd, Status> {
+    let world = storage.0.core.world();
+    let osd = find(&storage.own_ceph(&world)?, asked.id).await?;
+    let node = name("node", "node", &osd.host)?;
+    in_time(&node, host(&storage.0, &world, &node).await?.locate_osd(asked)).await?;
+    Ok(view(&osd))
+}
+
+pub(super) async fn delete(
+    storage: &Storage,
+    asked: v1::DeleteOsdRequest,
+) -> Result<v1::DeleteOsdResponse, Status> {
+    let (id, world) = (asked.id, storage.0.core.world());
+    let ceph = storage.own_ceph(&world)?;
+    let osd = find(&ceph, id).await?;
+    match ceph.require_expendable(id).await {
+        Err(CephError::Refused { detail }) => {
+            let help = match osd.is_in {
+                true => format!("pvc storage osd out {id} moves its data"),
+                false => "wait for that: pvc storage status. Each copy needs another host, so you may have to add a disk".to_owned(),
+            };
+            return Err(refuse(
+                Rejection::precondition("osd-expendable", format!("osd/{id}"), detail).help(help),
+            ));
+        }
+        answer => answer?,
+    }
+    // A dead host has nothing to stop.
+    if let Ok(node) = osd.host.parse::<Name>()
+        && world.nodes.get(&node).is_some_and(|node| node.is_reachable())
+    {
+        let mut there = host(&storage.0, &world, &node).await?;
+        in_time_of(HOST_WITHIN, &node, there.drop_osd(HostDropOsdRequest { id })).await?;
+    }
+    ceph.forget_osd(id).await?;
+    Ok(v1::DeleteOsdResponse {})
+}
+
+async fn find(ceph: &Ceph<'_>, id: u32) -> Result<OsdFacts, Status> {
+    let found = ceph.osds().await?.into_iter().find(|osd| osd.id == id);
+    found.ok_or_else(|| refuse(Rejection::not_found(format!("osd/{id}")).help("pvc storage osd list")))
+}
+
+pub(super) fn view(osd: &OsdFacts) -> v1::Osd {
+    v1::Osd {
+        id: osd.id,
+        node: osd.host.clone(),
+        up: osd.up,
+        takes_data: osd.is_in,
+        device_class: osd.device_class.clone(),
+        size_bytes: osd.size_bytes,
+        used_bytes: osd.used_bytes,
+        latency_milliseconds: osd.latency_ms,
+        device: osd.device.clone(),
+        device_id: osd.device_id.clone(),
+    }
+}

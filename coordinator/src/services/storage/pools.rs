@@ -1,0 +1,151 @@
+//! Adding, changing and removing storage pools of all kinds.
+
+use std::time::Duration;
+
+use pvc_model::{Command, Name, Rejection, World};
+use pvc_proto::convert::{FieldPath, pool_spec};
+use pvc_proto::v1;
+use tokio::time::{Instant, sleep};
+use tonic::{Response, Status};
+
+use super::Storage;
+use crate::core::ceph::PoolWish;
+use crate::services::caller::Caller;
+use crate::services::objects::Reply;
+use crate::services::shared::{name, refuse};
+
+const COPIES_DEFAULT: u32 = 3;
+const COPIES_MAX: u32 = 10;
+/// How long to wait for the nodes' first reports about a pool. The answer then shows their problems.
+const REPORTS_WITHIN: Duration = Duration::from_secs(3);
+
+pub(super) async fn create(
+    storage: &Storage,
+    caller: &Caller,
+    asked: v1::CreateStoragePoolRequest,
+) -> Reply<v1::Storage> {
+    let pool = name("pool", "name", &asked.name)?;
+    let subject = format!("pool/{pool}");
+    let command = match &asked.spec {
+        Some(spec) => {
+            let spec = pool_spec(&FieldPath::new(&subject).field("spec"), spec).map_err(refuse)?;
+            Command::CreatePool { name: pool.clone(), spec }
+        }
+        None => Command::AddCephPool { name: pool.clone() },
+    };
+    let world = storage.0.core.world();
+    // `submit` reports a refusal, or the result of this request's first attempt.
+    if asked.spec.is_none() && storage.0.core.check(&world, &command, &caller.identity).is_ok() {
+        provide_in_ceph(storage, &world, &pool, &asked).await?;
+    }
+    storage.0.submit(caller, command, &asked.request_id).await?;
+    when_reported(storage, &pool).await
+}
+
+async fn provide_in_ceph(
+    storage: &Storage,
+    world: &World,
+    pool: &Name,
+    asked: &v1::CreateStoragePoolRequest,
+) -> Result<(), Status> {
+    let ceph = storage.ceph(world)?;
+    if storage.own_ceph(world).is_ok() {
+        let copies = if asked.copies == 0 { COPIES_DEFAULT } else { asked.copies };
+        let wish = PoolWish {
+            copies,
+            least_copies: least_copies(pool, copies, asked.least_copies)?,
+            placement_groups: asked.placement_groups,
+            device_class: asked.device_class.trim().to_owned(),
+            quota_bytes: asked.quota_bytes,
+        };
+        return Ok(ceph.add_pool(pool, &wish).await?);
+    }
+    let pools = ceph.pools().await?;
+    if pools.contains_key(pool.as_str()) {
+        return Ok(());
+    }
+    let (subject, detail) = (format!("pool/{pool}"), "the site's Ceph cluster has no such pool");
+    let there = pools.into_keys().collect::<Vec<_>>().join(", ");
+    Err(refuse(Rejection::precondition("pool-must-exist", subject, detail).help(format!("there is {there}"))))
+}
+
+/// Checks both numbers. An `asked` of 0 means the default.
+fn least_copies(pool: &Name, copies: u32, asked: u32) -> Result<u32, Status> {
+    if !(2..=COPIES_MAX).contains(&copies) || asked > copies {
+        let detail = format!("copies: 2 to {COPIES_MAX}; least_copies: not more than copies");
+        return Err(refuse(Rejection::invalid("out-of-range", format!("pool/{pool}"), detail)));
+    }
+    Ok(if asked == 0 { (copies - 1).min(2) } else { asked })
+}
+
+async fn when_reported(storage: &Storage, pool: &Name) -> Reply<v1::Storage> {
+    let until = Instant::now() + REPORTS_WITHIN;
+    loop {
+        let world = storage.0.core.world();
+        let has_it = |node: &Name| world.pools.get(pool).is_none_or(|pool| pool.spec.is_on(node));
+        let reported = world.nodes.iter().all(|(name, node)| {
+            !node.is_reachable() || !has_it(name) || node.status.facts.storage.pools.contains_key(pool)
+        });
+        if reported || Instant::now() >= until {
+            return Ok(Response::new(storage.look(&world).await));
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+pub(super) async fn update(
+    storage: &Storage,
+    caller: &Caller,
+    asked: v1::UpdateStoragePoolRequest,
+) -> Reply<v1::Storage> {
+    let pool = name("pool", "name", &asked.name)?;
+    let (world, subject) = (storage.0.core.world(), format!("pool/{pool}"));
+    if !world.pool_names().contains(&pool) {
+        return Err(refuse(Rejection::not_found(subject).help("pvc storage pool list")));
+    }
+    let for_ceph = asked.copies.or(asked.least_copies).is_some() || asked.quota_bytes.is_some();
+    match (world.is_ceph_pool(&pool), for_ceph, asked.nodes.is_empty()) {
+        (true, _, true) => {
+            let ceph = storage.own_ceph(&world)?;
+            let old = ceph.pools().await?.remove(pool.as_str()).unwrap_or_default();
+            let copies = asked.copies.unwrap_or(old.copies);
+            let kept = if copies == old.copies { old.least_copies } else { 0 };
+            let least = least_copies(&pool, copies, asked.least_copies.unwrap_or(kept))?;
+            ceph.change_pool(&pool, copies, least, asked.quota_bytes.unwrap_or(old.quota_bytes)).await?;
+        }
+        (false, false, false) => {
+            let nodes = FieldPath::new(&subject).names("nodes", &asked.nodes).map_err(refuse)?;
+            storage
+                .0
+                .submit(caller, Command::SetPoolNodes { name: pool.clone(), nodes }, &asked.request_id)
+                .await?;
+        }
+        _ => {
+            let detail = "pools in Ceph have copies and a quota, and other pools have nodes";
+            return Err(refuse(Rejection::invalid("setting-of-pool", subject, detail)));
+        }
+    }
+    when_reported(storage, &pool).await
+}
+
+pub(super) async fn delete(
+    storage: &Storage,
+    caller: &Caller,
+    asked: v1::DeleteStoragePoolRequest,
+) -> Reply<v1::Storage> {
+    let name = name("pool", "name", &asked.name)?;
+    let world = storage.0.core.world();
+    if !world.is_ceph_pool(&name) {
+        return storage.change(caller, Command::DeletePool { name }, &asked.request_id).await;
+    }
+    let answer =
+        storage.change(caller, Command::RemoveCephPool { name: name.clone() }, &asked.request_id).await?;
+    // A repeated request gets its old answer, and a new pool may have this name by now.
+    let world = storage.0.core.world();
+    if let Ok(ceph) = storage.own_ceph(&world)
+        && !world.is_ceph_pool(&name)
+    {
+        ceph.remove_pool(&name).await?;
+    }
+    Ok(answer)
+}

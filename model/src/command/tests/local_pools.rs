@@ -1,0 +1,131 @@
+//! VMs whose disks are on one node.
+
+use crate::Uid;
+use crate::command::Command::{self, *};
+use crate::command::MigrationEvent::{Absent, Arrived, Failed, Ready};
+use crate::pool::{PoolKind, PoolSpec};
+use crate::testing::{Cluster, disk, name, spec};
+use crate::vm::{Disk, DiskCache, MigrationMethod, MigrationPhase, ObservedPhase, Power, VmSpec};
+use crate::volume::VolumeSpec;
+
+const GIB: u64 = 1 << 30;
+
+fn pool(kind: PoolKind, pool: &str) -> Command {
+    let nodes = [name("hv1"), name("hv2")].into();
+    CreatePool { name: name(pool), spec: PoolSpec { kind, path: format!("/srv/{pool}"), nodes } }
+}
+
+/// VM "a" runs on hv1. Its disk names no pool, and there is only one.
+fn cluster() -> Cluster {
+    let mut c = Cluster::newest(&["hv1", "hv2", "hv3"]);
+    c.ok(pool(PoolKind::LocalDirectory, "fast"));
+    c.ok(CreateVm { name: name("a"), spec: VmSpec { disks: vec![disk("root", GIB)], ..spec() } });
+    c.work_volumes();
+    c.running_as_made("a", "hv1");
+    c
+}
+
+fn to(node: &str) -> Command {
+    MoveVm { name: name("a"), node: name(node), method: None }
+}
+
+fn data(c: &Cluster) -> (String, Uid) {
+    let volume = &c.world.volumes[&name("root")];
+    (volume.spec.node.as_ref().unwrap().to_string(), volume.meta.uid)
+}
+
+fn transferring() -> Cluster {
+    let mut c = cluster();
+    c.ok(to("hv2"));
+    c.tells("hv2", "a", Ready);
+    assert_eq!(c.vm("a").migration.unwrap().phase, MigrationPhase::Preparing, "the copy does not exist yet");
+    c.work_volumes();
+    c.tells("hv2", "a", Ready);
+    assert_eq!(c.vm("a").migration.unwrap().phase, MigrationPhase::Transferring);
+    c
+}
+
+#[test]
+fn the_copy_takes_the_place_of_the_disk_when_the_guest_has_arrived() {
+    let mut c = transferring();
+    let before = data(&c);
+    assert_eq!(
+        c.rule(ResizeVolume { name: name("root"), size_bytes: 2 * GIB, expected_revision: 0 }),
+        "volume-busy"
+    );
+    c.tells("hv1", "a", Arrived);
+    assert!(data(&c).0 == "hv2" && data(&c).1 != before.1);
+    let old = c.world.volumes.values().find(|volume| volume.meta.uid == before.1).unwrap();
+    assert_eq!(old.status.worker, Some(name("hv1")));
+    assert!(old.status.firmware_of.contains(&c.vm("a").uid()));
+    c.work_volumes();
+    assert_eq!(c.world.volumes.len(), 1);
+    c.ok(to("hv1"));
+}
+
+#[test]
+fn a_failed_migration_deletes_only_the_copy() {
+    let mut c = transferring();
+    let before = data(&c);
+    c.tells("hv1", "a", Failed);
+    c.work_volumes();
+    assert_eq!((data(&c), c.world.volumes.len(), c.vm("a").desired), (before, 1, Power::On));
+    c.ok(to("hv2"));
+}
+
+#[test]
+fn nothing_is_deleted_or_started_if_either_side_may_have_the_last_writes() {
+    let mut lost = transferring();
+    lost.tells("hv1", "a", Absent);
+    lost.tells("hv2", "a", Absent);
+    let mut fenced = transferring();
+    for node in ["hv2", "hv1"] {
+        fenced.unreachable(node);
+        fenced.ok(FenceNode { name: name(node), confirmed_off: true, force: true });
+    }
+    for mut c in [lost, fenced] {
+        c.work_volumes();
+        assert_eq!((c.world.volumes.len(), c.vm("a").desired, c.vm("a").migration), (2, Power::Off, None));
+        assert!(c.world.volumes.values().all(|volume| volume.status.task.is_none()));
+    }
+}
+
+#[test]
+fn a_vm_never_runs_without_its_disk() {
+    let mut c = cluster();
+    assert_eq!(c.rule(to("hv3")), "target-takes-vm", "it lacks the pool");
+    let method = Some(MigrationMethod::Shutdown);
+    assert_eq!(c.rule(MoveVm { name: name("a"), node: name("hv2"), method }), "volume-on-node");
+    c.ok(CreateVolumeSnapshot { volume: name("root"), snapshot: name("s") });
+    c.work_volumes();
+    assert_eq!(c.rule(to("hv2")), "target-takes-vm", "the snapshot would be lost");
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    assert_eq!(c.rule(StartVm { name: name("a"), node: Some(name("hv2")) }), "target-takes-vm");
+
+    let mut c = cluster();
+    c.unreachable("hv1");
+    c.ok(FenceNode { name: name("hv1"), confirmed_off: true, force: false });
+    assert!(c.vm("a").waits.unwrap().reason.contains("volume root is on node hv1"));
+}
+
+#[test]
+fn what_does_not_fit_the_pools_is_refused() {
+    let mut c = cluster();
+    let on = |node: &str| {
+        let spec = VolumeSpec { node: Some(name(node)), ..VolumeSpec::new(name("fast"), GIB) };
+        CreateVolume { name: name(node), spec }
+    };
+    let with = |disks| CreateVm { name: name("b"), spec: VmSpec { disks, ..spec() } };
+    c.ok(on("hv1"));
+    c.ok(on("hv2"));
+    assert_eq!(c.rule(on("hv3")), "volume-on-node");
+    assert_eq!(c.rule(with(vec![disk("hv1", 0), disk("hv2", 0)])), "volume-on-node");
+    assert_eq!(c.rule(DeletePool { name: name("fast") }), "pool-empty");
+    assert_eq!(c.rule(SetPoolNodes { name: name("fast"), nodes: [name("hv1")].into() }), "pool-empty");
+    c.ok(pool(PoolKind::Directory, "nfs"));
+    let cached =
+        |pool| vec![Disk { cache: Some(DiskCache::Writeback), pool: name(pool), ..disk("new", GIB) }];
+    assert_eq!(c.rule(with(cached("nfs"))), "cache-safe");
+    c.ok(with(cached("fast")));
+}

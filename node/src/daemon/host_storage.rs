@@ -1,0 +1,89 @@
+//! The part of `HostService` about this host's disks and pools.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use pvc_coordinator::status;
+use pvc_identity::Secret;
+use pvc_model::Name;
+use pvc_proto::internal::v1::{
+    HostOsdRequest, HostOsdResponse, HostPools, HostVolumeRequest, HostVolumeUsage, PoolSpace,
+};
+use pvc_proto::v1::{Device, NodeDevices};
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use super::host_service::uid;
+use crate::ceph::{self, OsdError, OsdOrder, Osds};
+use crate::storage::pools::Pools;
+
+/// A pool that hangs must not hide the others.
+const MEASURE_WITHIN: Duration = Duration::from_secs(2);
+
+pub(super) async fn devices(osds: &Osds) -> Result<NodeDevices, Status> {
+    let device = |device: ceph::Device| Device {
+        is_osd: osds.with_device(device.path.as_ref()).is_some(),
+        path: device.path,
+        size_bytes: device.size_bytes,
+        model: device.model,
+        serial: device.serial,
+        rotates: device.rotates,
+        obstacle: device.obstacle,
+        overwritable: device.overwritable,
+    };
+    Ok(NodeDevices {
+        devices: ceph::devices().await.map_err(OsdError::Failed)?.into_iter().map(device).collect(),
+    })
+}
+
+pub(super) async fn make_osd(osds: Arc<Osds>, request: HostOsdRequest) -> Result<HostOsdResponse, Status> {
+    let asked = request.asked.unwrap_or_default();
+    let mut order = OsdOrder {
+        id: request.id,
+        uuid: uid(&request.uuid)?,
+        key: Secret::new(request.key),
+        lockbox_key: Secret::new(request.lockbox_key),
+        device: asked.device.into(),
+        db_device: (!asked.db_device.is_empty()).then(|| asked.db_device.into()),
+        db_bytes: asked.db_bytes,
+        encrypt: asked.encrypt,
+        overwrite: asked.overwrite,
+    };
+    if let Some(old) = asked.like {
+        osds.imitate(old, &mut order);
+    }
+    // It continues even if the caller disconnects.
+    let made = tokio::spawn(async move { osds.make(&order).await }).await;
+    Ok(HostOsdResponse { id: made.map_err(|_| status::stopping())?? })
+}
+
+pub(super) async fn pools(pools: &Pools, osds: &Osds) -> HostPools {
+    let in_ceph = osds.access.lock().as_ref().map(|access| access.pools.clone()).unwrap_or_default();
+    let measure = |name: Name| async move {
+        let space = timeout(MEASURE_WITHIN, pools[&name].space()).await.ok()?.ok()?;
+        Some((name.to_string(), PoolSpace { total_bytes: space.total_bytes, free_bytes: space.free_bytes }))
+    };
+    let asked: Vec<_> = pools.keys().filter(|name| !in_ceph.contains(*name)).cloned().map(measure).collect();
+    let pools = join_all(asked).await.into_iter().flatten().collect();
+    HostPools { pools, ceph_problem: osds.problem.lock().clone() }
+}
+
+pub(super) async fn usage(pools: &Pools, request: HostVolumeRequest) -> Result<HostVolumeUsage, Status> {
+    let refuse =
+        |detail: &str| status::of(Code::FailedPrecondition, "volume-there", "host", detail, "", None);
+    let pool = request.pool.parse::<Name>().ok().and_then(|name| pools.get(&name));
+    let used = pool.ok_or_else(|| refuse("it does not have the pool"))?.used_bytes(uid(&request.uid)?).await;
+    Ok(HostVolumeUsage { used_bytes: used.map_err(|error| refuse(&error.to_string()))? })
+}
+
+impl From<OsdError> for Status {
+    fn from(error: OsdError) -> Self {
+        let (rule, help) = match error {
+            OsdError::Device { overwritable: true, .. } => ("device-empty", "--overwrite destroys it"),
+            OsdError::Device { .. } => ("device-usable", "pvc storage osd devices NODE"),
+            OsdError::NotReady | OsdError::Failed(_) => ("osd-possible", ""),
+        };
+        status::of(Code::FailedPrecondition, rule, "host", &error.to_string(), help, None)
+    }
+}

@@ -1,0 +1,326 @@
+//! A pool in an LVM thin pool of this host. A volume is the logical volume `pvc-<uid>`, and a snapshot `pvc-<uid>+<name>`.
+//! Snapshots and clones take a moment. Content that is not complete is in `pvc-<uid>.part`. Other logical volumes are never changed.
+//!
+//! Uploads and the firmware state of VMs are files in a directory of the host.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use async_trait::async_trait;
+use pvc_model::{Name, Uid};
+
+use super::copy::{Stop, copy_data};
+use super::directory::DirectoryStorage;
+use super::lvm::{self, Row, value};
+use super::{
+    DiskSource, Origin, Proof, Space, StatePart, StorageDriver, StorageError, StoredSnapshot, StoredVolume,
+    Work,
+};
+
+pub struct ThinStorage {
+    pool: Name,
+    group: String,
+    thin_pool: String,
+    files: DirectoryStorage,
+}
+
+fn name_of(volume: Uid, snapshot: Option<&Name>) -> String {
+    snapshot.map_or_else(|| format!("pvc-{volume}"), |snapshot| format!("pvc-{volume}+{snapshot}"))
+}
+
+/// So many bytes of a logical volume or a thin pool hold data.
+fn used(row: &Row, column: &str) -> u64 {
+    (value::<f64>(row, "lv_size") * value::<f64>(row, column) / 100.0) as u64
+}
+
+impl ThinStorage {
+    /// `path`: "GROUP/THINPOOL".
+    pub fn new(pool: Name, path: &str, directory: PathBuf) -> Self {
+        let (group, thin_pool) = path.split_once('/').unwrap_or_default();
+        // If this fails, the pool reports that the directory is missing.
+        drop(std::fs::create_dir_all(&directory));
+        let files = DirectoryStorage::local(pool.clone(), directory.clone(), directory.join("marked"));
+        ThinStorage { pool, group: group.to_owned(), thin_pool: thin_pool.to_owned(), files }
+    }
+
+    fn path(&self, name: &str) -> String {
+        format!("/dev/{}/{name}", self.group)
+    }
+
+    fn unusable(&self, detail: String) -> StorageError {
+        StorageError::PoolUnusable { pool: self.pool.clone(), detail }
+    }
+
+    fn failed(&self, action: &str, source: io::Error) -> StorageError {
+        StorageError::Io { pool: self.pool.clone(), action: action.to_owned(), source }
+    }
+
+    async fn run(&self, args: &[&str]) -> Result<(), StorageError> {
+        let done = lvm::run(args).await;
+        done.map(drop).map_err(|words| self.failed(&format!("run {}", args[0]), io::Error::other(words)))
+    }
+
+    /// The thin pool, and the logical volumes in it.
+    async fn look(&self) -> Result<(Row, Vec<Row>), StorageError> {
+        let columns = "lv_name,lv_size,pool_lv,segtype,zero,data_percent,metadata_percent";
+        let rows = lvm::report("lvs", columns, &format!("vg_name={}", self.group)).await;
+        let mut rows = rows.map_err(|words| self.unusable(words))?;
+        let has = |row: &Row, column, text: &str| value::<String>(row, column) == text;
+        let path = format!("{}/{}", self.group, self.thin_pool);
+        let pool =
+            rows.iter().find(|row| has(row, "lv_name", &self.thin_pool) && has(row, "segtype", "thin-pool"));
+        let pool = pool.cloned().ok_or_else(|| self.unusable(format!("there is no LVM thin pool {path}")))?;
+        if !has(&pool, "zero", "1") {
+            return Err(self.unusable(format!(
+                "VMs could read the deleted data of others: run `lvchange --zero y {path}`"
+            )));
+        }
+        rows.retain(|row| has(row, "pool_lv", &self.thin_pool));
+        Ok((pool, rows))
+    }
+
+    async fn find(&self, name: &str) -> Result<Option<Row>, StorageError> {
+        Ok(self.look().await?.1.into_iter().find(|row| value::<String>(row, "lv_name") == name))
+    }
+
+    async fn require(&self, uid: Uid, snapshot: Option<&Name>) -> Result<Row, StorageError> {
+        let pool = self.pool.clone();
+        self.find(&name_of(uid, snapshot)).await?.ok_or_else(|| match snapshot {
+            None => StorageError::NoSuchVolume { pool, uid },
+            Some(snapshot) => StorageError::NoSuchSnapshot { pool, uid, snapshot: snapshot.clone() },
+        })
+    }
+
+    /// The device of a volume or a snapshot. After a reboot it may not be active yet.
+    async fn device(&self, volume: Uid, snapshot: Option<&Name>) -> Result<PathBuf, StorageError> {
+        let path = self.path(&name_of(volume, snapshot));
+        if !Path::new(&path).exists() {
+            self.require(volume, snapshot).await?;
+            self.run(&["lvchange", "--activate=y", "--ignoreactivationskip", &path]).await?;
+        }
+        Ok(path.into())
+    }
+
+    async fn make_blank(&self, name: &str, size_bytes: u64) -> Result<(), StorageError> {
+        let (size, pool) = (format!("{size_bytes}b"), self.path(&self.thin_pool));
+        self.run(&["lvcreate", "--name", name, "--virtualsize", &size, "--thinpool", &pool]).await
+    }
+
+    /// Does nothing if the copy exists.
+    async fn make_copy(&self, name: &str, volume: Uid, snapshot: Option<&Name>) -> Result<(), StorageError> {
+        if self.find(name).await?.is_some() {
+            return Ok(());
+        }
+        self.require(volume, snapshot).await?;
+        let origin = self.path(&name_of(volume, snapshot));
+        self.run(&["lvcreate", "--snapshot", "--setactivationskip=n", "--name", name, &origin]).await
+    }
+
+    async fn remove(&self, is_meant: impl Fn(&str) -> bool) -> Result<(), StorageError> {
+        for row in self.look().await?.1 {
+            let name: String = value(&row, "lv_name");
+            if is_meant(&name) {
+                self.run(&["lvremove", "--yes", &self.path(&name)]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the new size. LVM rounds sizes up to whole extents, so the volume may be large enough already.
+    async fn grow(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError> {
+        let size = async || Ok(value(&self.require(volume, None).await?, "lv_size"));
+        let before: u64 = size().await?;
+        if before >= size_bytes {
+            return Ok(before);
+        }
+        self.run(&["lvextend", "--size", &format!("{size_bytes}b"), &self.path(&name_of(volume, None))])
+            .await?;
+        size().await
+    }
+
+    /// A free name for content that is not complete.
+    async fn part(&self, volume: Uid) -> Result<String, StorageError> {
+        let part = format!("{}.part", name_of(volume, None));
+        self.remove(|name| name == part).await?;
+        Ok(part)
+    }
+}
+
+fn fill(image: &Path, device: &str) -> io::Result<()> {
+    let (from, to) = (File::open(image)?, File::options().write(true).open(device)?);
+    match copy_data(&from, &to, from.metadata()?.len(), &Work::unattended()) {
+        Ok(()) => to.sync_all(),
+        Err(Stop::Io(error)) => Err(error),
+        Err(Stop::Cancelled) => Err(io::ErrorKind::Interrupted.into()),
+    }
+}
+
+#[async_trait]
+impl StorageDriver for ThinStorage {
+    async fn identify(&self, proof: &Proof) -> Result<String, StorageError> {
+        self.look().await?;
+        self.files.identify(proof).await
+    }
+
+    async fn list(&self) -> Result<Vec<StoredVolume>, StorageError> {
+        let rows = self.look().await?.1;
+        let after = |row: &Row, prefix: &str| Some(row.get("lv_name")?.strip_prefix(prefix)?.to_owned());
+        let volume = |row: &Row| {
+            let uid: Uid = after(row, "pvc-")?.parse().ok()?;
+            let snapshot = |row: &Row| {
+                let name = after(row, &format!("pvc-{uid}+"))?.parse().ok()?;
+                Some(StoredSnapshot { name, size_bytes: value(row, "lv_size") })
+            };
+            Some(StoredVolume {
+                uid,
+                size_bytes: value(row, "lv_size"),
+                snapshots: rows.iter().filter_map(snapshot).collect(),
+            })
+        };
+        Ok(rows.iter().filter_map(volume).collect())
+    }
+
+    async fn space(&self) -> Result<Space, StorageError> {
+        let (pool, _) = self.look().await?;
+        let total_bytes: u64 = value(&pool, "lv_size");
+        // A thin pool is also full when its metadata is.
+        let column =
+            if value::<f64>(&pool, "metadata_percent") > 50.0 { "metadata_percent" } else { "data_percent" };
+        let used = used(&pool, "data_percent").max(used(&pool, column));
+        Ok(Space { total_bytes, free_bytes: total_bytes.saturating_sub(used) })
+    }
+
+    async fn create(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError> {
+        let name = name_of(volume, None);
+        if self.find(&name).await?.is_none() {
+            self.make_blank(&name, size_bytes).await?;
+        }
+        self.grow(volume, 0).await
+    }
+
+    async fn clone_volume(
+        &self,
+        volume: Uid,
+        origin: &Origin,
+        size_bytes: u64,
+        _: &Work,
+    ) -> Result<u64, StorageError> {
+        self.make_copy(&name_of(volume, None), origin.volume, origin.snapshot.as_ref()).await?;
+        self.grow(volume, size_bytes).await
+    }
+
+    fn staging(&self) -> Option<&Path> {
+        self.files.staging()
+    }
+
+    async fn settle(&self, volume: Uid, image: &Path, size_bytes: u64) -> Result<u64, StorageError> {
+        let name = name_of(volume, None);
+        if self.find(&name).await?.is_none() {
+            super::require_room(self, &self.pool, image).await?;
+            let part = self.part(volume).await?;
+            self.make_blank(&part, size_bytes).await?;
+            let (image, device) = (image.to_owned(), self.path(&part));
+            let filled = tokio::task::spawn_blocking(move || fill(&image, &device)).await;
+            filled
+                .map_err(|_| StorageError::Cancelled)?
+                .map_err(|error| self.failed("fill a volume", error))?;
+            self.run(&["lvrename", &self.group, &part, &name]).await?;
+        }
+        self.files.delete(volume).await?;
+        self.grow(volume, 0).await
+    }
+
+    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError> {
+        self.grow(volume, size_bytes).await.map(drop)
+    }
+
+    fn snapshots_at_once(&self) -> bool {
+        true
+    }
+
+    async fn snapshot(&self, volume: Uid, snapshot: &Name, _: &Work) -> Result<StoredSnapshot, StorageError> {
+        // With cache=writeback, the guest's last writes are still in this host's memory.
+        let device = self.open(&Origin { volume, snapshot: None }).await?;
+        tokio::fs::File::from_std(device)
+            .sync_all()
+            .await
+            .map_err(|error| self.failed("flush a volume", error))?;
+        self.make_copy(&name_of(volume, Some(snapshot)), volume, None).await?;
+        let size_bytes = value(&self.require(volume, Some(snapshot)).await?, "lv_size");
+        Ok(StoredSnapshot { name: snapshot.clone(), size_bytes })
+    }
+
+    async fn roll_back(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        _: Uid,
+        size_bytes: u64,
+        _: &Work,
+    ) -> Result<(), StorageError> {
+        let (name, part) = (name_of(volume, None), self.part(volume).await?);
+        self.make_copy(&part, volume, Some(snapshot)).await?;
+        // If the host dies between these two steps, the request is repeated, and needs only the snapshot.
+        self.remove(|found| found == name).await?;
+        self.run(&["lvrename", &self.group, &part, &name]).await?;
+        self.resize(volume, size_bytes).await
+    }
+
+    async fn delete_snapshot(&self, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
+        self.remove(|name| name == name_of(volume, Some(snapshot))).await?;
+        self.files.delete_snapshot(volume, snapshot).await
+    }
+
+    async fn delete(&self, volume: Uid) -> Result<(), StorageError> {
+        self.remove(|name| name.starts_with(&name_of(volume, None))).await?;
+        self.files.delete(volume).await
+    }
+
+    async fn attach(&self, volume: Uid) -> Result<DiskSource, StorageError> {
+        Ok(DiskSource::Block { path: self.device(volume, None).await? })
+    }
+
+    fn source_of_new(&self, volume: Uid) -> Option<DiskSource> {
+        Some(DiskSource::Block { path: self.path(&name_of(volume, None)).into() })
+    }
+
+    async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError> {
+        Ok(used(&self.require(volume, None).await?, "data_percent"))
+    }
+
+    async fn open(&self, origin: &Origin) -> Result<File, StorageError> {
+        let device = self.device(origin.volume, origin.snapshot.as_ref()).await?;
+        File::open(device).map_err(|error| self.failed("open a volume", error))
+    }
+
+    fn holds_variables(&self) -> bool {
+        false
+    }
+
+    async fn state(&self, vm: Uid, part: StatePart) -> Result<Option<Vec<u8>>, StorageError> {
+        self.files.state(vm, part).await
+    }
+
+    async fn keep_state(&self, vm: Uid, part: StatePart, content: Vec<u8>) -> Result<(), StorageError> {
+        self.files.keep_state(vm, part, content).await
+    }
+
+    async fn save_state(&self, vm: Uid, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
+        self.files.save_state(vm, volume, snapshot).await
+    }
+
+    async fn restore_state(
+        &self,
+        vm: Uid,
+        volume: Uid,
+        snapshot: &Name,
+        id: Uid,
+    ) -> Result<(), StorageError> {
+        self.files.restore_state(vm, volume, snapshot, id).await
+    }
+
+    async fn delete_state(&self, vm: Uid) -> Result<(), StorageError> {
+        self.files.delete_state(vm).await
+    }
+}
