@@ -1,0 +1,18 @@
+// Compiles the tests in one folder of test/ and runs them. Node 18 can't read TypeScript.
+import { readdirSync } from 'node:fs';
+import { build } from 'esbuild';
+
+const suite = process.argv[2];
+const files = readdirSync(`test/${suite}`).filter((name) => name.endsWith('.test.ts'));
+await build({
+  stdin: { contents: files.map((name) => `import './${name}';`).join('\n'), resolveDir: `test/${suite}` },
+  outfile: `.test/${suite}.mjs`,
+  bundle: true,
+  packages: 'external',
+  platform: 'node',
+  format: 'esm',
+  sourcemap: 'inline',
+});
+process.setSourceMapsEnabled(true);
+// The tests run in this process, so that a signal reaches the code that removes their cluster.
+await import(`../.test/${suite}.mjs`);

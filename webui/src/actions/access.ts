@@ -1,0 +1,116 @@
+// Actions for users, tokens and certificates.
+import { call, caller } from '../api/call';
+import type { Authority, Certificate, CreateTokenResponse, User } from '../api/schema';
+import { nameOf, some } from '../text/format';
+import { pvc } from '../text/shell';
+import { action } from './action';
+import { area, check, enumeration, NO_FLAG, named, required, secret, text, time } from './field';
+
+const role = enumeration('ROLE', 'viewer operator admin')('role', 'Role', '--role', { ...required, initial: 'viewer' });
+const description = text('description', 'Description', '--description', { cleared: '' });
+const password = secret('password', 'New password', NO_FLAG, { hint: 'At least 10 characters.' });
+const lifetime = time('lifetimeSeconds', 'Valid for', '--expires');
+const shownOnce = {
+  confirm: 'The token is shown only once. Copy it before you close this dialog.',
+  result: (answer: CreateTokenResponse) => answer.secret ?? '',
+};
+
+export const accessActions = {
+  addUser: action('Add user', 'CreateUser', {}, pvc`user add`, {
+    fields: [named('name'), role, password, description],
+  }),
+  password: action('Change my password', 'ChangePassword', {}, pvc`user password`, {
+    confirm: 'All your sessions end. You then sign in with the new password.',
+    fields: [
+      secret('oldPassword', 'Old password', NO_FLAG),
+      password,
+      secret('_repeated', 'Repeat the new password', NO_FLAG),
+    ],
+    async run(request, { values }) {
+      if (values._repeated !== request.password) throw new Error('The two new passwords differ');
+      const user = await call('ChangePassword', request);
+      caller.value = null;
+      return user;
+    },
+  }),
+  apiToken: action('Create API token', 'CreateApiToken', {}, pvc`token create`, {
+    ...shownOnce,
+    fields: [named('name'), role, lifetime, description],
+  }),
+  joinToken: action('Create join token', 'CreateJoinToken', {}, pvc`token join`, {
+    ...shownOnce,
+    fields: [text('node', 'Only for this node', '--node'), lifetime],
+  }),
+  certificate: action('Sign certificate', 'CreateCertificate', {}, pvc`certificate create --out credentials`, {
+    confirm: 'The certificate has the role admin. The command also generates the key.',
+    fields: [
+      named('name'),
+      lifetime,
+      area('csrPem', 'Signing request', NO_FLAG, { ...required, hint: 'In PEM format, for a P-256 key.' }),
+    ],
+    result: (answer) => answer.certificatePem ?? '',
+  }),
+};
+
+export function userActions(user: User) {
+  const name = nameOf(user);
+  return {
+    edit: action('Edit user', 'UpdateUser', { name }, pvc`user modify ${name}`, {
+      title: `Edit ${name}`,
+      current: user,
+      fields: [role, description, check('disabled', 'Disabled', (on) => [on ? '--disable' : '--enable'])],
+    }),
+    password: action('Set password', 'UpdateUser', { name }, pvc`user modify ${name} --password`, {
+      confirm: `The sessions of ${name} end.`,
+      fields: [password],
+    }),
+    remove: action('Remove', 'DeleteUser', { name }, pvc`user remove ${name}`, {
+      confirm: `${name} is signed out and can no longer sign in.`,
+      fields: [check('made', 'Also revoke the tokens and certificates that this user has created', '--made')],
+    }),
+  };
+}
+
+export const revokeToken = (name: string) =>
+  action('Revoke', 'RevokeToken', { name }, pvc`token revoke ${name}`, {
+    confirm: `The token ${name} is refused from now on.`,
+  });
+
+export const certificateActions = ({ identity, serial }: Certificate) => ({
+  revoke: action('Revoke', 'RevokeCertificate', { serial }, pvc`certificate revoke ${serial}`, {
+    confirm: `This certificate of ${identity} is refused from now on.`,
+    typed: identity,
+  }),
+  revokeAll: action(
+    'Revoke all of this identity',
+    'RevokeCertificate',
+    { identity },
+    pvc`certificate revoke ${identity}`,
+    {
+      confirm: `All certificates of ${identity} are refused from now on.`,
+      typed: identity,
+      fields: [check('made', 'Also the tokens and certificates that it has created', '--made')],
+    },
+  ),
+});
+
+export const rollAuthority = ({ step, ending = [] }: Authority) =>
+  action(
+    step ? 'Continue replacing the root' : 'Replace the root',
+    'RollAuthority',
+    { begin: !step },
+    pvc`cluster ca roll`,
+    {
+      confirm: 'All hosts get certificates from a new root. This takes several steps. No VM stops.',
+      fields:
+        step && ending.length
+          ? [
+              check(
+                'end',
+                `Remove the old root, which locks out ${some(ending.map((one) => one.identity ?? ''))}`,
+                '--yes',
+              ),
+            ]
+          : [],
+    },
+  );

@@ -1,0 +1,66 @@
+// Describes something that a user can do. One description gives the button, the form, the request and the command.
+import type { AnswerOf, Method, RequestOf } from '../api/call';
+import type { Field } from './field';
+
+/** The texts in a form, by the paths of its fields. */
+export type Values = Record<string, string>;
+
+/** The dotted paths into T. Lists are entered at their first item. */
+export type Path<T> = T extends (infer Item)[]
+  ? '0' | `0.${Path<Item>}`
+  : T extends object
+    ? { [K in keyof T & string]-?: K | `${K}.${Path<NonNullable<T[K]>>}` }[keyof T & string]
+    : never;
+
+export interface Context {
+  values: Values;
+  /** The paths of the fields that were changed. */
+  changed: string[];
+  file?: Blob;
+  progress(text: string): void;
+  /** Aborted when the dialog is closed. */
+  signal?: AbortSignal;
+}
+
+interface Details<Request, Answer, P extends string> {
+  /** The dialog's heading. Default: the label. */
+  title?: string;
+  fields?: Field<P>[];
+  /** Present values. They fill the form, but are sent only if changed. */
+  current?: Request;
+  /** What will happen. An action without this and without fields is carried out at once. */
+  confirm?: string;
+  /** A name that must be typed, because data can be lost. */
+  typed?: string;
+  /** Why it is not possible now. */
+  obstacle?: string | false;
+  /** The request is sent once for each of these names. */
+  names?: string[];
+  /** Fetches lines that say what would be done. */
+  preview?(): Promise<string[]>;
+  /** Replaces the plain call of the method. */
+  run?(request: Request, context: Context): Promise<Answer>;
+  /** A text that is shown afterwards. */
+  result?(answer: Answer): string;
+  /** The page to open afterwards. */
+  next?(values: Values): string;
+}
+
+export interface Action extends Details<object, unknown, string> {
+  label: string;
+  method: Method;
+  request: object;
+  /** The words of the fields are appended to it. */
+  command: string | ((values: Values) => string);
+}
+
+/** Checks the request and the paths of the fields against the API's types. */
+export function action<M extends Method>(
+  label: string,
+  method: M,
+  request: RequestOf<M>,
+  command: Action['command'],
+  details: NoInfer<Details<RequestOf<M>, AnswerOf<M>, Path<RequestOf<M>> | `_${string}`>> = {},
+): Action {
+  return { label, method, request, command, ...(details as Details<object, unknown, string>) };
+}

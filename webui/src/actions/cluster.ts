@@ -1,0 +1,77 @@
+// Actions for the whole cluster: settings, recovery, upgrades, faults and tasks.
+import { call } from '../api/call';
+import type { ClusterSpec } from '../api/schema';
+import { pvc } from '../text/shell';
+import { action } from './action';
+import { check, enumeration, integer, list, text, time } from './field';
+import { downloadBackup } from './transfer';
+
+export const editCluster = (current: ClusterSpec = {}) =>
+  action('Edit settings', 'UpdateCluster', {}, pvc`cluster set`, {
+    current,
+    fields: [
+      text('name', 'Name', '--name', { cleared: '' }),
+      text('webAddress', 'Web address', '--web-address', { cleared: '' }),
+      enumeration('ADMISSION', 'off warn refuse')('admission', 'Admission control', '--admission', {
+        hint: 'For starts that leave no room for the failure of a node.',
+      }),
+      enumeration('BALANCE', 'manual automatic')('balance', 'Balancing', '--balance'),
+      integer('migrationsPerNode', 'Migrations per node', '--migrations-per-node'),
+      time('replaceVoterAfterSeconds', 'Replace a failed voter after', '--replace-voter-after', {
+        empty: 0,
+        cleared: 'never',
+      }),
+      text('floatingAddress', 'Floating address', '--floating-address', { hint: 'Such as 10.0.0.9/24.' }),
+      text('floatingDevice', 'Device of the floating address', '--floating-device'),
+    ],
+  });
+
+export const clusterActions = {
+  balance: action('Balance VMs', 'BalanceCluster', {}, pvc`cluster balance --apply`, {
+    confirm: 'VMs move to satisfy affinity rules and to even out memory use.',
+    preview: async () =>
+      ((await call('PlanBalance', {})).steps ?? []).map(
+        ({ vm, from, to, gain }) => `${vm} moves from ${from} to ${to}: ${gain}`,
+      ),
+  }),
+  disarm: action('Switch recovery off', 'DisarmRecovery', {}, pvc`cluster disarm`, {
+    confirm: 'If a node fails, it is not fenced and its VMs stay off.',
+    fields: [text('reason', 'Reason', '--reason')],
+  }),
+  arm: action('Switch recovery on', 'ArmRecovery', {}, pvc`cluster arm`, {
+    confirm: 'Nodes that have failed meanwhile are fenced now.',
+  }),
+  releaseBrake: action('Fence these nodes', 'ReleaseBrake', {}, pvc`cluster release-brake`, {
+    confirm: 'The unreachable nodes are powered off, and their VMs start on other nodes.',
+    typed: 'fence',
+  }),
+  backup: action('Download backup', 'BackupCluster', {}, pvc`cluster backup pvc.backup`, { run: downloadBackup }),
+};
+
+export const upgradeActions = {
+  begin: action('Start upgrade', 'UpgradeCluster', {}, pvc`cluster upgrade`, {
+    confirm: 'The nodes get new packages, one after the other. VMs keep running.',
+    fields: [
+      list('nodes', 'Only these nodes', '--node'),
+      check('reboot', 'Reboot each host', '--reboot'),
+      check('allPackages', 'Update all other packages too', '--all-packages'),
+    ],
+  }),
+  resume: action('Continue', 'UpgradeCluster', { action: 'UPGRADE_ACTION_CONTINUE' }, pvc`cluster upgrade --continue`, {
+    confirm: 'The stopped upgrade continues. Nodes that are off are skipped.',
+  }),
+  back: action('Roll back', 'UpgradeCluster', { action: 'UPGRADE_ACTION_BACK' }, pvc`cluster upgrade --back`, {
+    confirm: 'The upgraded nodes get their earlier version again.',
+  }),
+  cancel: action(
+    'Cancel upgrade',
+    'UpgradeCluster',
+    { action: 'UPGRADE_ACTION_CANCEL' },
+    pvc`cluster upgrade --cancel`,
+    { confirm: 'The node that is being upgraded is finished first.' },
+  ),
+};
+
+export const acknowledge = (name: string) =>
+  action('Acknowledge', 'AckFault', { name }, pvc`cluster fault ack ${name}`);
+export const cancelTask = (name: string) => action('Cancel task', 'CancelTask', { name }, pvc`task cancel ${name}`);

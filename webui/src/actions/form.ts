@@ -1,0 +1,75 @@
+// Makes the request and the `pvc` command from the values in an action's form.
+import { asError } from '../api/error';
+import { quote } from '../text/shell';
+import type { Action, Values } from './action';
+import { ARGUMENT, type Field } from './field';
+
+type Tree = Record<string, unknown>;
+
+function put(tree: Tree, [key = '', ...rest]: string[], value: unknown) {
+  if (rest.length) {
+    tree[key] ??= rest[0] === '0' ? [] : {};
+    put(tree[key] as Tree, rest, value);
+  } else tree[key] = value;
+}
+
+function present(action: Action, field: Field): string {
+  const value = field.path
+    .split('.')
+    .reduce<unknown>((tree, key) => (tree as Tree | undefined)?.[key], action.current ?? action.request);
+  return value === undefined ? '' : field.show(value as never);
+}
+
+function typed(field: Field, values: Values): string {
+  const text = values[field.path] ?? '';
+  return field.input ? text : text.trim();
+}
+
+export const initialValues = (action: Action): Values =>
+  Object.fromEntries((action.fields ?? []).map((field) => [field.path, present(action, field) || field.initial || '']));
+export const changedFields = (action: Action, values: Values) =>
+  (action.fields ?? []).filter((field) => typed(field, values) !== present(action, field));
+
+/** Throws an error that names the field if a value can't be read. */
+export function buildRequest(action: Action, values: Values): object {
+  const request = structuredClone(action.request) as Tree;
+  for (const field of changedFields(action, values)) {
+    const text = typed(field, values);
+    try {
+      const value = text ? field.parse(text) : field.empty;
+      if (!field.path.startsWith('_')) put(request, field.path.split('.'), value);
+    } catch (error) {
+      throw new Error(`${field.label}: ${asError(error).message}`);
+    }
+  }
+  return request;
+}
+
+/** Rewrites "1.5 GiB" as "1536M". Text that can't be read stays as it is. */
+function normalized(field: Field, text: string): string {
+  try {
+    return text && field.show(field.parse(text) as never);
+  } catch {
+    return text;
+  }
+}
+
+function words(field: Field, text: string): string[] {
+  const { flag } = field;
+  if (typeof flag === 'function') return flag(text);
+  if (flag.endsWith('=')) return ['--field', flag + (text || (field.input === 'checkbox' ? 'false' : ''))];
+  // Passwords never appear in a command.
+  if (field.input === 'checkbox' || field.input === 'password') return text ? [flag] : [];
+  const values = text ? (field.split?.(text) ?? [text]) : [field.cleared ?? 'none'];
+  return values.flatMap((value) => (value.startsWith('-') ? [`${flag}=${value}`] : [flag, value]));
+}
+
+export function buildCommand(action: Action, values: Values): string {
+  const changed = changedFields(action, values);
+  const rest = (action.fields ?? []).flatMap((field) => {
+    const text = normalized(field, typed(field, values));
+    if (field.flag === ARGUMENT && field.required) return [text || field.label.toUpperCase().replaceAll(' ', '_')];
+    return changed.includes(field) ? words(field, text) : [];
+  });
+  return [typeof action.command === 'string' ? action.command : action.command(values), ...rest.map(quote)].join(' ');
+}

@@ -1,0 +1,196 @@
+// Actions for client networks, their addresses, and the routing behind them.
+import { call } from '../api/call';
+import type { DhcpRange, Fabric, Lease, Network, NetworkSpec } from '../api/schema';
+import { nameOf } from '../text/format';
+import { pvc } from '../text/shell';
+import { parseTime } from '../text/units';
+import { action, type Context } from './action';
+import {
+  ARGUMENT,
+  advanced,
+  check,
+  enumeration,
+  type Flag,
+  integer,
+  kind,
+  list,
+  NO_FLAG,
+  named,
+  onOff,
+  required,
+  text,
+  time,
+} from './field';
+
+const range = kind({
+  parse(typed) {
+    const [first, last, more] = typed.split(/\s*-\s*/);
+    if (!first || !last || more) throw new Error('expected FIRST-LAST');
+    return { first, last };
+  },
+  show: ({ first, last }: DhcpRange) => `${first}-${last}`,
+});
+
+const COMMON = [
+  text('spec.description', 'Name', '--description', required),
+  integer('spec.mtu', 'MTU', '--mtu', { ...advanced, cleared: 'auto' }),
+];
+const BRIDGED = [...COMMON, text('spec.bridged.device', 'Device on the hosts', '--device')];
+
+const managedFields = (nat: Flag) => [
+  ...COMMON,
+  text('spec.managed.domain', 'DNS domain', '--domain', required),
+  text('spec.managed.ipv4.subnet', 'IPv4 subnet', '--subnet', { hint: 'Such as 10.1.0.0/24.' }),
+  text('spec.managed.ipv4.gateway', 'IPv4 gateway', '--gateway'),
+  range('spec.managed.ipv4.dhcp', 'DHCP range', '--dhcp', { hint: 'Such as 10.1.0.100-10.1.0.199.' }),
+  check('spec.managed.nat', 'Reach the outside through NAT', nat),
+  ...[
+    text('spec.managed.ipv6.subnet', 'IPv6 subnet', '--subnet6'),
+    text('spec.managed.ipv6.gateway', 'IPv6 gateway', '--gateway6'),
+    range('spec.managed.ipv6.dhcp', 'DHCPv6 range', '--dhcp6'),
+    time('_lease', 'Lease time', '--lease-time'),
+    list('spec.managed.nameServers', 'Name servers', '--name-server'),
+    list('spec.managed.ntpServers', 'Time servers', '--ntp-server'),
+    text('spec.managed.boot.server', 'Boot server', '--boot-server'),
+    text('spec.managed.boot.file', 'Boot file for BIOS', '--boot-file'),
+    text('spec.managed.boot.uefiFile', 'Boot file for UEFI', '--uefi-boot-file'),
+  ].map((field) => ({ ...field, ...advanced })),
+];
+
+/** Removes the parts that were emptied, and sets the lease time of both DHCP ranges. */
+function completed<R extends { spec?: NetworkSpec }>(request: R, { values }: Context, old?: NetworkSpec): R {
+  const managed = request.spec?.managed ?? {};
+  if (managed.boot?.server === '') managed.boot = undefined;
+  for (const family of ['ipv4', 'ipv6'] as const) {
+    if (managed[family]?.subnet === '') managed[family] = undefined;
+    const dhcp = managed[family]?.dhcp;
+    if (dhcp) dhcp.leaseSeconds = values._lease ? parseTime(values._lease) : old?.managed?.[family]?.dhcp?.leaseSeconds;
+  }
+  return request;
+}
+
+export const createNetwork = {
+  managed: action('Create network', 'CreateNetwork', {}, pvc`network add`, {
+    fields: [
+      integer('vni', 'Number', ARGUMENT, { ...required, hint: 'The VXLAN identifier, such as 1001.' }),
+      ...managedFields('--nat'),
+    ],
+    run: (request, context) => call('CreateNetwork', completed(request, context)),
+  }),
+  bridged: action('Add VLAN', 'CreateNetwork', { spec: { bridged: {} } }, pvc`network add --type bridged`, {
+    fields: [integer('vni', 'VLAN', ARGUMENT, required), ...BRIDGED],
+  }),
+};
+
+export function networkActions(object: Network) {
+  const network = nameOf(object);
+  const { spec, meta } = object;
+  return {
+    edit: action(
+      'Edit network',
+      'UpdateNetwork',
+      { name: network, spec, expectedRevision: meta?.revision },
+      pvc`network modify ${network}`,
+      {
+        fields: spec?.managed ? managedFields(onOff('--nat')) : BRIDGED,
+        run: (request, context) => call('UpdateNetwork', completed(request, context, spec)),
+      },
+    ),
+    remove: action('Remove', 'DeleteNetwork', { name: network }, pvc`network remove ${network}`, {
+      confirm: 'The network is removed with its reservations and firewall rules.',
+      typed: spec?.description || network,
+      next: () => '/networks',
+    }),
+    forward: action(
+      'Forward a port',
+      'AddForward',
+      { network },
+      (values) =>
+        pvc`network forward add ${network} --to ${[values['forward.to'] || 'ADDRESS', values['forward.toPort']].filter(Boolean).join(':')}`,
+      {
+        fields: [
+          named('forward.name'),
+          enumeration('FORWARD_PROTOCOL', 'tcp udp')('forward.protocol', 'Protocol', '--protocol'),
+          text('forward.address', 'Outside address', '--address', { hint: 'Default: the floating address.' }),
+          integer('forward.port', 'Outside port', '--port', required),
+          text('forward.to', 'Guest address', NO_FLAG, required),
+          integer('forward.toPort', 'Guest port', NO_FLAG),
+        ],
+      },
+    ),
+    address: action('Add outside address', 'AddOutsideAddress', { network }, pvc`network address add ${network}`, {
+      fields: [
+        named('outsideAddress.address', 'Outside address'),
+        text('outsideAddress.to', 'Guest address', '--to', required),
+      ],
+    }),
+  };
+}
+
+export const reserve = (network: string, { hostname, vm, mac, address = '' }: Lease = {}) =>
+  action(
+    'Reserve address',
+    'AddReservation',
+    { network, reservation: { hostname: hostname || vm, mac } },
+    pvc`network dhcp add ${network}`,
+    {
+      fields: [
+        named('reservation.hostname', 'Hostname'),
+        named('reservation.mac', 'MAC address'),
+        text('reservation.ipv4', 'IPv4 address', ARGUMENT, { initial: address.includes(':') ? '' : address }),
+        text('reservation.ipv6', 'IPv6 address', ARGUMENT, { initial: address.includes(':') ? address : '' }),
+      ],
+    },
+  );
+
+export const removeFromNetwork = (network: string) => ({
+  reservation: (hostname?: string) =>
+    action('Remove', 'RemoveReservation', { network, hostname }, pvc`network dhcp remove ${network} ${hostname}`, {
+      confirm: `${hostname} loses its fixed address.`,
+    }),
+  lease: (lease: Lease) =>
+    action('Remove', 'DeleteLease', { name: nameOf(lease) }, pvc`network lease remove ${network} ${lease.address}`, {
+      confirm: `Another NIC can then get ${lease.address}.`,
+    }),
+  forward: (forward?: string) =>
+    action('Remove', 'RemoveForward', { network, forward }, pvc`network forward remove ${network} ${forward}`, {
+      confirm: `The port forward ${forward} is removed.`,
+    }),
+  address: (address?: string) =>
+    action('Remove', 'RemoveOutsideAddress', { network, address }, pvc`network address remove ${network} ${address}`, {
+      confirm: `${address} no longer leads to the guest.`,
+    }),
+});
+
+export const editFabric = (fabric: Fabric = {}) =>
+  action('Edit settings', 'UpdateFabric', {}, pvc`network fabric set`, {
+    current: {
+      asn: fabric.asn,
+      zoneSecondaries: { addresses: fabric.zoneSecondaries },
+      forwarders: { addresses: fabric.forwarders },
+      hostResolvers: !fabric.noHostResolvers,
+    },
+    fields: [
+      integer('asn', 'AS number', '--asn'),
+      list('zoneSecondaries.addresses', 'Secondary name servers', '--zone-secondary'),
+      list('forwarders.addresses', 'DNS forwarders', '--forwarder'),
+      check('hostResolvers', "Without forwarders, use the hosts' resolvers", (on) => [
+        '--forwarder',
+        on ? 'host' : 'none',
+      ]),
+    ],
+  });
+
+export const addPeer = action('Add router', 'AddPeer', { peer: { bfd: true } }, pvc`network peer add`, {
+  fields: [
+    named('peer.name'),
+    named('peer.address', 'Address'),
+    integer('peer.asn', 'AS number', '--asn', required),
+    check('peer.bfd', 'Monitor the link with BFD', () => ['--no-bfd']),
+  ],
+});
+
+export const removePeer = (name?: string) =>
+  action('Remove', 'RemovePeer', { name }, pvc`network peer remove ${name}`, {
+    confirm: `The networks are no longer announced to ${name}.`,
+  });

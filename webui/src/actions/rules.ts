@@ -1,0 +1,115 @@
+// Actions for firewall rules and affinity rules.
+import type { AclRule, Network, PortRange, Rule } from '../api/schema';
+import { nameOf } from '../text/format';
+import { pvc } from '../text/shell';
+import { action } from './action';
+import { ARGUMENT, advanced, enumeration, integer, items, json, list, NO_FLAG, named, required, text } from './field';
+
+export const showPorts = (ports: PortRange[] = []) =>
+  ports.map(({ first, last }) => (last && last !== first ? `${first}-${last}` : first)).join(',');
+
+function parsePort(typed: string): PortRange {
+  const [, first, last] = /^(\d+)(?:-(\d+))?$/.exec(typed) ?? [];
+  if (!first) throw new Error('expected ports such as 22,8000-8080');
+  return { first: Number(first), last: Number(last ?? 0) };
+}
+
+const asOption = (value: string) => (value ? [`--${value}`] : []);
+const subnets = { hint: 'Addresses or subnets. Empty: any.' };
+
+const FIREWALL = [
+  enumeration('ACL_DIRECTION', 'in out')('rule.direction', 'Direction', asOption, {
+    ...required,
+    initial: 'in',
+    hint: 'in: to the VMs. out: from the VMs.',
+  }),
+  enumeration('ACL_ACTION', 'accept drop reject')('rule.action', 'Action', asOption),
+  enumeration('ACL_PROTOCOL', 'any tcp udp sctp icmp icmpv6')('rule.protocol', 'Protocol', '--protocol', {
+    cleared: 'any',
+  }),
+  list('rule.sources', 'From', '--from', subnets),
+  list('rule.destinations', 'To', '--to', subnets),
+  list('rule.ports', 'Ports', '--port', {
+    parse: (typed) => items(typed).map(parsePort),
+    show: showPorts,
+    hint: 'Such as 22,8000-8080.',
+  }),
+  integer('rule.order', 'Order', '--order', { hint: 'Lower numbers are checked first.' }),
+  text('rule.description', 'Description', '--description', { cleared: '' }),
+  text('rule.raw', 'nftables statement instead', '--raw', advanced),
+];
+
+export function firewallActions({ meta, acl = [] }: Network) {
+  const network = meta?.name;
+  return {
+    add: action('Add rule', 'AddAclRule', { network }, pvc`network acl add ${network}`, {
+      fields: [named('rule.name'), ...FIREWALL],
+    }),
+    replace: action(
+      'Edit all as JSON',
+      'ReplaceAcl',
+      { network, rules: acl, expectedRevision: meta?.revision },
+      pvc`network acl load ${network} rules.json`,
+      { fields: [json('rules', 'Rules', NO_FLAG)] },
+    ),
+  };
+}
+
+export const firewallRuleActions = ({ meta }: Network, rule: AclRule) => ({
+  edit: action(
+    'Edit rule',
+    'UpdateAclRule',
+    { network: meta?.name, rule, expectedRevision: meta?.revision },
+    pvc`network acl modify ${meta?.name} ${rule.name}`,
+    { fields: FIREWALL },
+  ),
+  remove: action(
+    'Remove',
+    'RemoveAclRule',
+    { network: meta?.name, rule: rule.name },
+    pvc`network acl remove ${meta?.name} ${rule.name}`,
+    { confirm: `The firewall rule ${rule.name} is removed.` },
+  ),
+});
+
+const strength = enumeration('RULE_STRENGTH', 'must should');
+const strengthHint = { ...required, hint: 'must: a VM waits rather than breaks the rule.' };
+const MEMBERS = [
+  list('spec.vms', 'VMs', '--vm'),
+  text('spec.tag', 'Or all VMs with this tag', '--tag'),
+  list('spec.nodes', 'Nodes', '--node', { hint: 'Only for on-nodes and not-on-nodes.' }),
+];
+
+export const createAffinity = action(
+  'Create rule',
+  'CreateRule',
+  { spec: { strength: 'RULE_STRENGTH_MUST' } },
+  pvc`affinity add`,
+  {
+    fields: [
+      named('name'),
+      enumeration('RULE_KIND', 'apart together on-nodes not-on-nodes')('spec.kind', 'Kind', ARGUMENT, {
+        ...required,
+        initial: 'apart',
+      }),
+      ...MEMBERS,
+      strength('spec.strength', 'Strength', asOption, strengthHint),
+    ],
+  },
+);
+
+export function affinityActions(rule: Rule) {
+  const name = nameOf(rule);
+  return {
+    edit: action(
+      'Edit rule',
+      'UpdateRule',
+      { name, spec: rule.spec, expectedRevision: rule.meta?.revision },
+      pvc`affinity modify ${name}`,
+      { fields: [...MEMBERS, strength('spec.strength', 'Strength', asOption, strengthHint)] },
+    ),
+    remove: action('Remove', 'DeleteRule', { name }, pvc`affinity remove ${name}`, {
+      confirm: `The rule ${name} is removed. No VM moves.`,
+    }),
+  };
+}

@@ -1,0 +1,105 @@
+// Actions for storage pools, Ceph and its OSDs.
+import type { Osd, StoragePool } from '../api/schema';
+import { pvc } from '../text/shell';
+import { action } from './action';
+import { nodeChoices } from './choices';
+import {
+  ARGUMENT,
+  advanced,
+  check,
+  enumeration,
+  integer,
+  list,
+  NO_FLAG,
+  named,
+  oneOf,
+  required,
+  secret,
+  size,
+  text,
+} from './field';
+
+const CEPH_POOL = [
+  integer('copies', 'Copies', '--copies'),
+  integer('leastCopies', 'Minimum copies', '--least'),
+  size('quotaBytes', 'Quota', '--quota', { empty: '0' }),
+];
+const flag = text('flag', 'Flag', ARGUMENT, {
+  ...required,
+  ...oneOf('noout noin nobackfill norebalance norecover noscrub nodeep-scrub'),
+});
+const nodesOption = (typed: string) => ['--nodes', typed];
+
+export const storageActions = {
+  addPool: action('Add pool', 'CreateStoragePool', {}, pvc`storage pool add`, {
+    fields: [
+      named('name'),
+      enumeration('POOL_KIND', 'directory local-directory lvm-thin')('spec.kind', 'Kind', (kind) => [`--${kind}`], {
+        ...required,
+        initial: 'directory',
+        hint: 'directory: shared by all hosts.',
+      }),
+      text('spec.path', 'Path', ARGUMENT, { ...required, hint: 'A directory, or GROUP/THINPOOL. It must exist.' }),
+      list('spec.nodes', 'Only on these nodes', nodesOption),
+    ],
+  }),
+  addCephPool: action('Add Ceph pool', 'CreateStoragePool', {}, pvc`storage pool add`, {
+    fields: [named('name'), ...CEPH_POOL, text('deviceClass', 'Device class', '--class')],
+  }),
+  init: action('Set up Ceph', 'InitCeph', {}, pvc`storage ceph init`, {
+    confirm: 'Each coordinator gets a Ceph monitor and a manager. Afterwards, add OSDs and a pool.',
+  }),
+  connect: action('Connect existing Ceph', 'ConnectCeph', {}, pvc`storage ceph connect --key-file ceph.key`, {
+    fields: [
+      list('monitors', 'Monitors', '--monitor', required),
+      text('user', 'User', '--user', { ...required, initial: 'pvc' }),
+      secret('key', 'Key', NO_FLAG),
+    ],
+  }),
+  disconnect: action('Disconnect Ceph', 'DisconnectCeph', {}, pvc`storage ceph disconnect`, {
+    confirm: 'The cluster no longer uses this Ceph cluster.',
+  }),
+  setFlag: action('Set OSD flag', 'SetOsdFlag', { on: true }, pvc`storage osd set`, { fields: [flag] }),
+  clearFlag: action('Clear OSD flag', 'SetOsdFlag', {}, pvc`storage osd unset`, { fields: [flag] }),
+};
+
+export const poolActions = ({ name, kind, copies, leastCopies, quotaBytes }: StoragePool) => ({
+  edit: action('Edit pool', 'UpdateStoragePool', { name }, pvc`storage pool modify ${name}`, {
+    current: { copies, leastCopies, quotaBytes },
+    fields: kind === 'ceph' ? CEPH_POOL : [list('nodes', 'Nodes that have the pool', nodesOption, required)],
+  }),
+  remove: action('Remove', 'DeleteStoragePool', { name }, pvc`storage pool remove ${name}`, {
+    confirm: `The pool ${name} is removed. It must be empty.`,
+    typed: name,
+  }),
+});
+
+export const addOsd = (node?: string, device?: string) =>
+  action('Add OSD', 'CreateOsd', { node, device }, pvc`storage osd add`, {
+    confirm: 'Ceph takes the whole disk.',
+    fields: [
+      text('node', 'Node', ARGUMENT, { ...required, choices: nodeChoices }),
+      named('device', 'Device'),
+      check('encrypt', 'Encrypt the disk', '--encrypt'),
+      check('overwrite', 'Destroy the data that is on the disk', '--overwrite'),
+      text('deviceClass', 'Device class', '--class', advanced),
+      text('dbDevice', 'Database device', '--db', advanced),
+      size('dbBytes', 'Database size', '--db-size', advanced),
+    ],
+  });
+
+export const osdActions = ({ id = 0, takesData }: Osd) => ({
+  mark: action(
+    takesData ? 'Mark out' : 'Mark in',
+    'UpdateOsd',
+    { id, takesData: !takesData },
+    pvc`storage osd ${takesData ? 'out' : 'in'} ${id}`,
+    { confirm: `Ceph moves data ${takesData ? 'away from' : 'to'} osd.${id}.` },
+  ),
+  lightOn: action('Switch light on', 'LocateOsd', { id, on: true }, pvc`storage osd locate ${id}`),
+  lightOff: action('Switch light off', 'LocateOsd', { id }, pvc`storage osd locate ${id} --off`),
+  remove: action('Remove', 'DeleteOsd', { id }, pvc`storage osd remove ${id}`, {
+    confirm: 'Mark it out first. The removal is refused while any data has no other copy.',
+    typed: `osd.${id}`,
+  }),
+});

@@ -1,0 +1,133 @@
+// Actions for a VM's disks and NICs.
+import { call } from '../api/call';
+import type { Disk, Nic } from '../api/schema';
+import { pvc } from '../text/shell';
+import { parseSize } from '../text/units';
+import { action, type Values } from './action';
+import { imageChoices, networkChoices, poolChoices } from './choices';
+import {
+  ARGUMENT,
+  advanced,
+  check,
+  enumeration,
+  integer,
+  items,
+  list,
+  NO_FLAG,
+  oneOf,
+  required,
+  size,
+  text,
+} from './field';
+
+const bus = enumeration('DISK_BUS', 'virtio scsi sata')('_bus', 'Bus', NO_FLAG);
+const models = { ...advanced, ...oneOf('virtio e1000e rtl8139') };
+
+async function changeDisks(name: string, change: (disks: Disk[]) => Disk[]) {
+  const { spec, meta } = await call('GetVm', { name });
+  return call('UpdateVm', {
+    name,
+    spec: { ...spec, disks: change(spec?.disks ?? []) },
+    expectedRevision: meta?.revision,
+  });
+}
+
+const diskText = ({ _volume, _size, _pool, _bus, _readOnly }: Values) =>
+  [
+    _volume || 'VOLUME',
+    _size && `:${_size}`,
+    _pool && `,pool=${_pool}`,
+    _bus && `,bus=${_bus}`,
+    _readOnly && ',ro',
+  ].join('');
+
+const diskOf = ({ _volume, _size, _pool, _bus, _readOnly }: Values): Disk => ({
+  volume: _volume?.trim(),
+  createBytes: _size ? String(parseSize(_size)) : undefined,
+  pool: _pool,
+  bus: _bus ? (bus.parse(_bus) as Disk['bus']) : undefined,
+  readOnly: Boolean(_readOnly),
+});
+
+function rates<const P extends string>(nic: P) {
+  const flag = (option: string) => (kbit: string) => [option, Number(kbit) ? `${kbit}K` : 'none'];
+  return [
+    integer(`${nic}.rateIn.averageKbit`, 'Inbound limit in kbit/s', flag('--rate-in'), advanced),
+    integer(`${nic}.rateOut.averageKbit`, 'Outbound limit in kbit/s', flag('--rate-out'), advanced),
+  ];
+}
+
+export const deviceActions = (name: string) => ({
+  addDisk: action('Add disk', 'UpdateVm', {}, (values) => pvc`vm disk add ${name} ${diskText(values)}`, {
+    fields: [
+      text('_volume', 'Volume', NO_FLAG, required),
+      size('_size', 'Size', NO_FLAG, { hint: 'Such as 20G. Leave it empty for an existing volume.' }),
+      text('_pool', 'Storage pool', NO_FLAG, { choices: poolChoices }),
+      bus,
+      check('_readOnly', 'Read-only', NO_FLAG),
+    ],
+    run: (_, { values }) => changeDisks(name, (disks) => [...disks, diskOf(values)]),
+  }),
+  insertCd: action('Insert CD', 'UpdateVm', {}, pvc`vm cd insert ${name}`, {
+    fields: [text('_image', 'Image', ARGUMENT, { ...required, choices: imageChoices(true) })],
+    run: (_, { values }) =>
+      changeDisks(name, (disks) => [...disks, { volume: values._image, cdrom: true, readOnly: true }]),
+  }),
+  addNic: action('Add NIC', 'UpdateVm', { name }, pvc`vm network add ${name}`, {
+    fields: [
+      text('addNics.0.network', 'Network', ARGUMENT, { choices: networkChoices }),
+      text('addNics.0.bridge', 'Or a bridge of the hosts', '--bridge'),
+      text('addNics.0.mac', 'MAC address', '--mac', advanced),
+      text('addNics.0.model', 'Model', '--model', models),
+      ...rates('addNics.0'),
+      list('addNics.0.addresses', 'Additional IP addresses', '--address', advanced),
+      integer('addNics.0.queues', 'Queues', '--queues', advanced),
+      check('addNics.0.trusted', 'Allow any source address', '--no-spoof-check', advanced),
+    ],
+  }),
+});
+
+export const detachDisk = (name: string, { volume, cdrom }: Disk) =>
+  action(
+    cdrom ? 'Eject' : 'Detach',
+    'UpdateVm',
+    {},
+    cdrom ? pvc`vm cd eject ${name} ${volume}` : pvc`vm disk remove ${name} ${volume}`,
+    {
+      confirm: `${name} can no longer use ${volume}. The data stays.`,
+      run: () => changeDisks(name, (disks) => disks.filter((disk) => disk.volume !== volume)),
+    },
+  );
+
+export const nicActions = (name: string, nic: Nic) => ({
+  edit: action(
+    'Edit NIC',
+    'UpdateVm',
+    { name, changeNics: [{ mac: nic.mac, addresses: nic.addresses, setAddresses: true }] },
+    pvc`vm network modify ${name} ${nic.mac}`,
+    {
+      current: { changeNics: [nic] },
+      fields: [
+        text('changeNics.0.network', 'Network', '--network', { choices: networkChoices }),
+        text('changeNics.0.bridge', 'Or a bridge of the hosts', '--bridge'),
+        check('changeNics.0.linkDown', 'Link is down', (down) => ['--link', down ? 'down' : 'up']),
+        check('changeNics.0.trusted', 'Allow any source address', (any) => ['--spoof-check', any ? 'off' : 'on']),
+        ...rates('changeNics.0'),
+        text('changeNics.0.model', 'Model', '--model', models),
+        list(
+          'changeNics.0.addresses',
+          'Additional IP addresses',
+          (typed) => (typed ? items(typed).flatMap((one) => ['--address', one]) : ['--no-addresses']),
+          advanced,
+        ),
+      ],
+    },
+  ),
+  remove: action(
+    'Remove NIC',
+    'UpdateVm',
+    { name, removeNics: [nic.mac ?? ''] },
+    pvc`vm network remove ${name} ${nic.mac}`,
+    { confirm: `${name} loses the NIC ${nic.mac} and its connections.` },
+  ),
+});

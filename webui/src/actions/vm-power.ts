@@ -1,0 +1,77 @@
+// Actions for one VM or many: power, placement, tags and removal.
+import { count, some } from '../text/format';
+import { pvc } from '../text/shell';
+import { action } from './action';
+import { targetChoices } from './choices';
+import { advanced, check, enumeration, list, required, text, time } from './field';
+
+export const migrationMethod = enumeration('MIGRATION_METHOD', 'live shutdown');
+
+export function vmPowerActions(names: string[]) {
+  const many = names.length > 1;
+  const who = many ? count(names.length, 'VM') : names.join();
+  const about = (verb: string, confirm = '') => ({
+    names,
+    title: `${verb} ${who}`,
+    confirm: many ? `${some(names, 8)}. ${confirm}` : confirm,
+  });
+  const grace = time('graceSeconds', 'Power off after', '--grace', advanced);
+  const method = migrationMethod('method', 'Method', '--method');
+  const node = text('node', 'Node', '--node', {
+    choices: targetChoices(names),
+    hint: 'By default, the cluster chooses.',
+  });
+  const modify = many ? `printf '%s\\n' ${names.join(' ')} | xargs -I{} pvc vm modify {}` : pvc`vm modify ${names}`;
+  const removal = { typed: who, next: many ? undefined : () => '/vms' };
+  return {
+    start: action('Start', 'StartVm', {}, pvc`vm start ${names}`, about('Start')),
+    shutdown: action('Shut down', 'ShutdownVm', {}, pvc`vm shutdown ${names}`, {
+      ...about('Shut down', 'The guest is asked to shut down. If it takes too long, it is powered off.'),
+      fields: [grace],
+    }),
+    restart: action('Restart', 'RestartVm', {}, pvc`vm restart ${names}`, {
+      ...about('Restart', 'The guest is shut down and started again.'),
+      fields: [grace],
+    }),
+    move: action('Move', 'MoveVm', {}, pvc`vm move ${names}`, {
+      ...about('Move', 'The target becomes the new home node.'),
+      fields: [node, method],
+    }),
+    migrate: action('Migrate temporarily', 'MigrateVm', {}, pvc`vm migrate ${names}`, {
+      ...about('Migrate', 'The home node stays the same.'),
+      fields: [node, method],
+    }),
+    unmigrate: action('Return to home node', 'UnmigrateVm', {}, pvc`vm unmigrate ${names}`, {
+      ...about('Return'),
+      fields: [method],
+    }),
+    startOn: action('Start on a node', 'StartVm', {}, pvc`vm start ${names}`, {
+      ...about('Start'),
+      fields: [{ ...node, ...required, hint: '' }],
+    }),
+    tag: action('Change tags', 'UpdateVm', {}, modify, {
+      ...about('Change tags of'),
+      fields: [list('addTags', 'Add tags', '--add-tag'), list('removeTags', 'Remove tags', '--remove-tag')],
+    }),
+    stop: action(
+      'Power off',
+      'StopVm',
+      {},
+      pvc`vm stop ${names}`,
+      about('Power off', 'The guest is switched off at once. Unsaved data is lost.'),
+    ),
+    disable: action('Disable', 'DisableVm', {}, pvc`vm disable ${names}`, {
+      ...about('Disable', 'The guest is shut down and marked as off on purpose.'),
+      fields: [check('force', 'Power off at once', '--force')],
+    }),
+    undefine: action('Remove, keep volumes', 'DeleteVm', {}, pvc`vm undefine ${names}`, {
+      ...about('Remove', 'The settings are deleted. The volumes stay.'),
+      ...removal,
+    }),
+    remove: action('Remove with volumes', 'DeleteVm', { deleteVolumes: true }, pvc`vm remove ${names}`, {
+      ...about('Remove', 'The volumes that were created with a VM are deleted with it, with all their data.'),
+      ...removal,
+      fields: [check('deleteAttachedVolumes', 'Also delete volumes that were attached later', '--attached-volumes')],
+    }),
+  };
+}

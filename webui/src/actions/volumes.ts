@@ -1,0 +1,88 @@
+// Actions for volumes and images.
+import type { Volume } from '../api/schema';
+import { nameOf } from '../text/format';
+import { pvc } from '../text/shell';
+import { action } from './action';
+import { nodeChoices, poolChoices } from './choices';
+import { ARGUMENT, advanced, check, file, named, required, size, text } from './field';
+import { downloadVolume, upload } from './transfer';
+
+const pool = text('spec.pool', 'Storage pool', '--pool', { choices: poolChoices });
+const node = text('spec.node', 'Node, in a local pool', '--node', { ...advanced, choices: nodeChoices });
+const checksum = text('spec.import.sha256', 'SHA-256', '--sha256');
+const source = file('_file', 'File', ARGUMENT, { hint: 'qcow2, raw, vmdk, vhdx, vhd, vdi or ISO, also compressed.' });
+
+export const createVolume = {
+  blank: action('Create volume', 'CreateVolume', {}, pvc`storage volume add`, {
+    fields: [named('name'), size('spec.sizeBytes', 'Size', ARGUMENT, required), pool, node],
+  }),
+  upload: action('Upload volume', 'CreateVolume', { spec: { import: {} } }, pvc`storage volume import`, {
+    fields: [
+      named('name'),
+      source,
+      pool,
+      node,
+      check('spec.import.raw', 'Treat the file as a raw disk', '--raw', advanced),
+    ],
+    run: upload,
+  }),
+};
+
+export const createImage = {
+  url: action('Add from URL', 'CreateVolume', { spec: { image: true } }, pvc`image add`, {
+    fields: [named('name'), named('spec.import.url', 'URL'), pool, checksum],
+  }),
+  upload: action('Upload image', 'CreateVolume', { spec: { image: true, import: {} } }, pvc`image add`, {
+    fields: [named('name'), source, pool, checksum],
+    run: upload,
+  }),
+};
+
+export function volumeActions(volume: Volume) {
+  const name = nameOf(volume);
+  const command = (verb: string) => pvc`storage volume ${verb} ${name}`;
+  const copy = { cloneOf: name, pool: volume.spec?.pool };
+  const snapshots = { choices: () => (volume.status?.snapshots ?? []).map((one) => ({ value: one.name ?? '' })) };
+  const image = volume.spec?.image;
+  const next = () => (image ? '/images' : '/storage/volumes');
+  return {
+    resize: action('Enlarge', 'ResizeVolume', { name, sizeBytes: volume.spec?.sizeBytes }, command('resize'), {
+      title: `Enlarge ${name}`,
+      obstacle: image && 'An image never changes.',
+      fields: [size('sizeBytes', 'New size', ARGUMENT, required)],
+    }),
+    clone: action('Clone', 'CreateVolume', { spec: copy }, command('clone'), {
+      title: `Clone ${name}`,
+      fields: [
+        named('name'),
+        pool,
+        text('spec.cloneSnapshot', 'Snapshot', '--snapshot', snapshots),
+        size('spec.sizeBytes', 'Size', '--size'),
+      ],
+    }),
+    image: action(
+      'Make image',
+      'CreateVolume',
+      { spec: { ...copy, image: true } },
+      pvc`image make --from-volume ${name}`,
+      { fields: [named('name')], next: () => '/images' },
+    ),
+    rename: action('Rename', 'RenameVolume', { name }, command('rename'), {
+      fields: [named('newName', 'New name')],
+      next,
+    }),
+    move: action('Move to pool', 'MoveVolume', { name }, command('move'), {
+      fields: [text('pool', 'Storage pool', ARGUMENT, { ...required, choices: poolChoices })],
+    }),
+    download: action('Download', 'DownloadVolume', { name }, pvc`storage volume export ${name} ${`${name}.raw`}`, {
+      confirm: 'The browser collects all data before it saves the file. For large volumes, use the command.',
+      fields: [text('snapshot', 'Snapshot', '--snapshot', snapshots)],
+      run: downloadVolume,
+    }),
+    remove: action('Delete', 'DeleteVolume', { name }, image ? pvc`image remove ${name}` : command('remove'), {
+      confirm: `${name} is deleted with all its data and snapshots.`,
+      typed: name,
+      next,
+    }),
+  };
+}

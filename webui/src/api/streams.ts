@@ -1,0 +1,25 @@
+// Helpers for reading streams and binary fields.
+
+export const pause = (milliseconds: number) => new Promise((resolve) => setTimeout(resolve, milliseconds));
+
+/** For each piece of the body that arrives, yields the records that it completes. */
+export async function* records(response: Response, separator: string): AsyncGenerator<string[]> {
+  const reader = response.body?.getReader();
+  const decoder = new TextDecoder();
+  let rest = '';
+  while (reader) {
+    const { done, value } = await reader.read();
+    if (done) return;
+    const complete = (rest + decoder.decode(value, { stream: true })).split(separator);
+    rest = complete.pop() ?? '';
+    yield complete;
+  }
+}
+
+export const fromBase64 = (text = '') => Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+
+export function toBase64(bytes: Uint8Array): string {
+  let text = '';
+  for (let at = 0; at < bytes.length; at += 8192) text += String.fromCharCode(...bytes.subarray(at, at + 8192));
+  return btoa(text);
+}

@@ -1,0 +1,78 @@
+// Follows the watch of all objects, and resumes it after interruptions without losing a change.
+// It uses fetch, because EventSource hides status codes and keep-alive comments.
+import { ApiError, fetchOk } from './error';
+import type { ObjectChange } from './schema';
+import { pause, records } from './streams';
+
+export interface Listener {
+  /** A full list begins. Objects that have not come by the next bookmark no longer exist. */
+  listing(): void;
+  change(change: ObjectChange): void;
+  connected(): void;
+  interrupted(error: unknown): void;
+}
+
+/** The gateway sends a comment every 15 seconds. */
+const SILENCE_MAX = 35_000;
+const DELAY_MAX = 5000;
+
+export class Watch {
+  /** All changes up to this revision have arrived. 0: a full list is needed. */
+  private complete = 0;
+
+  constructor(
+    private listener: Listener,
+    private firstDelay = 500,
+  ) {}
+
+  /** Runs until `stop` is aborted. A later call continues from there. */
+  async follow(stop: AbortSignal) {
+    let delay = this.firstDelay;
+    while (!stop.aborted) {
+      const before = this.complete;
+      const error = await this.read(stop).catch((thrown: unknown) => thrown);
+      if (stop.aborted) return;
+      if (error instanceof ApiError && error.reason === 'compacted') this.complete = 0;
+      this.listener.interrupted(error);
+      delay = before === this.complete ? Math.min(delay * 2, DELAY_MAX) : this.firstDelay;
+      await pause(delay * (0.5 + Math.random() / 2));
+    }
+  }
+
+  private async read(stop: AbortSignal) {
+    const connection = new AbortController();
+    const close = () => connection.abort();
+    stop.addEventListener('abort', close);
+    let timer = setTimeout(close, SILENCE_MAX);
+    try {
+      const response = await fetchOk(`/api/v1/watch?startRevision=${this.complete}`, {
+        headers: { Accept: 'text/event-stream' },
+        signal: connection.signal,
+      });
+      if (!this.complete) this.listener.listing();
+      this.listener.connected();
+      for await (const frames of records(response, '\n\n')) {
+        clearTimeout(timer);
+        timer = setTimeout(close, SILENCE_MAX);
+        for (const frame of frames) this.receive(frame);
+      }
+    } finally {
+      clearTimeout(timer);
+      stop.removeEventListener('abort', close);
+      close();
+    }
+  }
+
+  private receive(frame: string) {
+    const lines = frame.split('\n');
+    const data = lines.find((line) => line.startsWith('data:'))?.slice(5);
+    if (!data || lines.includes('event: end')) return;
+    if (lines.includes('event: failure')) throw new ApiError(0, JSON.parse(data));
+    const change: ObjectChange = JSON.parse(data);
+    const revision = Number(change.revision ?? 0);
+    if (change.kind === 'CHANGE_KIND_BOOKMARK') this.complete = revision;
+    // More changes with the same revision may follow.
+    else if (this.complete) this.complete = Math.max(this.complete, revision - 1);
+    this.listener.change(change);
+  }
+}

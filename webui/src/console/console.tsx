@@ -1,0 +1,110 @@
+// The panel with a VM's serial console, screen and log.
+import { useEffect, useRef, useState } from 'preact/hooks';
+import type { Vm } from '../api/schema';
+import { isRunning, nodeOf } from '../model/states';
+import { parameter, setParameter } from '../state/route';
+import { hasRole } from '../state/session';
+import { capital, nameOf } from '../text/format';
+import { connect, type Viewer } from './connection';
+import { Log, lastLines } from './log';
+
+async function loadViewer(name: string, screen: boolean) {
+  if (screen) return (await import('./screen')).createViewer;
+  const [{ createViewer }, earlier] = await Promise.all([import('./serial'), lastLines(name)]);
+  return (parent: HTMLElement) => createViewer(parent, earlier);
+}
+
+function Interactive({ vm, screen }: { vm: Vm; screen: boolean }) {
+  const name = nameOf(vm);
+  const display = useRef<HTMLDivElement>(null);
+  const exit = useRef<HTMLButtonElement>(null);
+  const [viewer, setViewer] = useState<Viewer | null>(null);
+  const [state, setState] = useState('loading…');
+  useEffect(() => {
+    let created: Viewer | undefined;
+    loadViewer(name, screen).then(
+      (create) => {
+        if (!display.current?.isConnected) return;
+        created = create(display.current);
+        // The terminal sends Tab to the guest, so Tab must not lead into it.
+        display.current.querySelector('textarea')?.setAttribute('tabindex', '-1');
+        setViewer(created);
+      },
+      () => setState('The console could not be loaded. Reload the page.'),
+    );
+    return () => created?.dispose();
+  }, []);
+  useEffect(
+    () => (viewer ? connect(`/api/v1/vms/${name}/${screen ? 'screen' : 'console'}`, viewer, setState) : undefined),
+    [viewer, nodeOf(vm)],
+  );
+
+  function leave(event: KeyboardEvent) {
+    if (!(event.ctrlKey && event.key === ']') && !(event.shiftKey && event.key === 'Escape')) return;
+    event.preventDefault();
+    event.stopPropagation();
+    exit.current?.focus();
+  }
+
+  return (
+    <>
+      <div class="display" onKeyDownCapture={leave}>
+        <div ref={display} class="guest" />
+      </div>
+      <footer>
+        <button ref={exit} type="button" aria-keyshortcuts="c" onClick={() => viewer?.focus()}>
+          Type here
+        </button>
+        {screen && (
+          <button type="button" onClick={() => viewer?.ctrlAltDel?.()}>
+            Send Ctrl+Alt+Del
+          </button>
+        )}
+        <span class="wide-only">Ctrl+] leaves the console</span>
+        <span class="grow num">{state}</span>
+      </footer>
+    </>
+  );
+}
+
+function obstacle(vm: Vm, view: string): string | undefined {
+  if (!hasRole('operator')) return 'This needs the role operator.';
+  if (view === 'screen' && vm.spec?.noScreen) return 'The VM has no screen.';
+  return isRunning(vm) || vm.status?.phase === 'VM_PHASE_SHUTTING_DOWN' ? undefined : 'The VM is not running.';
+}
+
+export function Console({ vm }: { vm: Vm }) {
+  const panel = useRef<HTMLElement>(null);
+  const view = parameter('view') || (hasRole('operator') ? 'serial' : 'log');
+  const reason = obstacle(vm, view);
+  return (
+    <section ref={panel} class="console" aria-label="Console">
+      <header>
+        {['serial', 'screen', 'log'].map((one) => (
+          <button type="button" aria-pressed={one === view} onClick={() => setParameter('view', one)}>
+            {capital(one)}
+          </button>
+        ))}
+        <span class="grow" />
+        {document.fullscreenEnabled && (
+          <button
+            type="button"
+            aria-keyshortcuts="f"
+            onClick={() =>
+              document.fullscreenElement ? document.exitFullscreen() : panel.current?.requestFullscreen()
+            }
+          >
+            Full screen
+          </button>
+        )}
+      </header>
+      {view === 'log' ? (
+        <Log key={nodeOf(vm)} method="TailVmLog" name={nameOf(vm)} />
+      ) : reason ? (
+        <p class="display">{reason}</p>
+      ) : (
+        <Interactive key={view} vm={vm} screen={view === 'screen'} />
+      )}
+    </section>
+  );
+}

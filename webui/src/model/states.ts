@@ -1,0 +1,64 @@
+// The states of VMs, nodes, volumes and tasks as a word, a tone and a reason.
+import type { Node, Task, Vm, Volume } from '../api/schema';
+import { sum, word } from '../text/format';
+
+export type Tone = 'ok' | 'off' | 'busy' | 'warn' | 'bad';
+export interface Condition {
+  text: string;
+  tone: Tone;
+  reason?: string;
+}
+
+const TONES: Record<string, Tone> = {
+  running: 'ok',
+  ready: 'ok',
+  succeeded: 'ok',
+  stopped: 'off',
+  disabled: 'off',
+  cancelled: 'off',
+  pending: 'warn',
+  waiting: 'warn',
+  backoff: 'warn',
+  failed: 'bad',
+  unknown: 'bad',
+};
+const condition = (text: string, reason?: string): Condition => ({ text, reason, tone: TONES[text] ?? 'busy' });
+
+export const nodeOf = (vm: Vm) => vm.status?.placement?.node ?? '';
+export const isRunning = (vm: Vm) =>
+  vm.status?.phase === 'VM_PHASE_RUNNING' || vm.status?.phase === 'VM_PHASE_MIGRATING';
+export const isOff = (vm: Vm) => vm.status?.phase === 'VM_PHASE_STOPPED' || vm.status?.phase === 'VM_PHASE_FAILED';
+export const assignedMib = (vms: Vm[]) => sum(vms, (vm) => (isOff(vm) ? 0 : vm.spec?.memoryMib));
+export const isReachable = (node: Node) => node.status?.reachability === 'REACHABILITY_REACHABLE';
+export const isDown = (node: Node) => nodeState(node).tone === 'bad';
+
+export function vmState({ status, desired }: Vm): Condition {
+  if (status?.waits) return condition('waiting', status.waits.reason);
+  const phase = word(status?.phase, 'VM_PHASE');
+  if (phase === 'stopped' && desired === 'POWER_DISABLED') return condition('disabled');
+  const note = status?.migration
+    ? `to ${status.migration.to}`
+    : status?.restartPending
+      ? 'needs a restart to apply changes'
+      : '';
+  return condition(phase, status?.reason || note);
+}
+
+export function nodeState(node: Node): Condition {
+  const { status, spec } = node;
+  const fence = word(status?.fence?.phase, 'FENCE_PHASE');
+  if (fence) return { text: fence, tone: fence === 'returned' ? 'busy' : 'bad', reason: status?.fence?.reason };
+  if (status?.reachability === 'REACHABILITY_NEVER_SEEN') return { text: 'never seen', tone: 'off' };
+  if (status?.leaving) return { text: isReachable(node) ? 'shutting down' : 'shut down', tone: 'warn' };
+  if (spec?.maintenance)
+    return { text: 'in maintenance', tone: 'warn', reason: isReachable(node) ? '' : 'it is unreachable' };
+  if (!isReachable(node)) return { text: 'unreachable', tone: 'bad' };
+  if (status?.problem) return { text: 'unable to run VMs', tone: 'warn', reason: status.problem };
+  return spec?.schedulable ? condition('ready') : { text: 'not schedulable', tone: 'off' };
+}
+
+export const volumeState = ({ status }: Volume) => condition(word(status?.phase, 'VOLUME_PHASE'), status?.reason);
+
+export function taskState({ state }: Task): Condition {
+  return state === 'TASK_STATE_RUNNING' ? { text: 'running', tone: 'busy' } : condition(word(state, 'TASK_STATE'));
+}

@@ -1,0 +1,112 @@
+// The cluster's members and settings, and the tabs for administrators.
+import { clusterActions, editCluster } from '../actions/cluster';
+import { memberActions } from '../actions/nodes';
+import { nodeState } from '../model/states';
+import { Button } from '../parts/buttons';
+import { Command } from '../parts/feedback';
+import { Commands, Facts, Heading, Panel, Tabs } from '../parts/layout';
+import { rolesOf } from '../parts/memory-map';
+import { Table } from '../parts/table';
+import { cluster, nodes } from '../state/store';
+import { bytes, duration, nameOf, number, word } from '../text/format';
+import { Audit, Certificates, Tokens, Users } from './cluster-access';
+import { NewHosts, Upgrade } from './cluster-hosts';
+
+function Summary() {
+  const { members, settings, disarmed, clusterId, level } = cluster.value;
+  const rows = nodes.all.map((node) => ({ ...node, member: members?.find((member) => member.node === nameOf(node)) }));
+  return (
+    <>
+      <Panel title="Members">
+        <Table
+          rows={rows}
+          id={nameOf}
+          empty="There are no nodes."
+          actions={(node) => memberActions(nameOf(node))}
+          columns={(column) => ({
+            Node: column.link('node', nameOf),
+            State: column.state(nodeState),
+            Roles: (row) =>
+              [
+                row.member?.voter ? 'voter' : row.spec?.standby ? 'standby' : word(row.spec?.role, 'NODE_ROLE'),
+                ...rolesOf(nameOf(row)),
+              ].join(', '),
+            'Entries behind': column.amount(({ member }) => member && (member.behind ?? 0)),
+            'fsync, 99th percentile': column.amount(
+              ({ member }) => member?.health?.fsyncP99Ms,
+              (value) => `${number(value)} ms`,
+            ),
+            'Free disk space': column.amount(({ member }) => member?.health?.freeBytes, bytes),
+            Note: column.long(({ member }) => member?.health?.failed || member?.health?.rebuilt),
+          })}
+        />
+      </Panel>
+      <div class="columns">
+        <Panel title="Settings" tools={<Button action={editCluster(settings)} />}>
+          {settings && (
+            <Facts
+              of={{
+                Name: settings.name,
+                'Web address': settings.webAddress,
+                'Admission control': word(settings.admission, 'ADMISSION'),
+                Balancing: word(settings.balance, 'BALANCE'),
+                'Migrations per node': settings.migrationsPerNode,
+                'Replace a failed voter': settings.replaceVoterAfterSeconds
+                  ? `after ${duration(settings.replaceVoterAfterSeconds)}`
+                  : 'never',
+                'Floating address':
+                  settings.floatingAddress && `${settings.floatingAddress} on ${settings.floatingDevice}`,
+                'Feature level': level,
+                ID: clusterId,
+              }}
+            />
+          )}
+        </Panel>
+        <div class="stack">
+          <Panel
+            title="Automatic recovery"
+            tools={<Button action={disarmed ? clusterActions.arm : clusterActions.disarm} />}
+          >
+            <p class="in quiet">
+              {settings &&
+                (disarmed
+                  ? 'It is off. The VMs of a failed node stay off.'
+                  : 'It is on. Switch it off before work on the network or the power supply.')}
+            </p>
+          </Panel>
+          <Panel title="Backup" tools={<Button action={clusterActions.backup} />}>
+            <div class="in stack">
+              <p class="quiet">
+                A backup holds all settings and objects, but not the content of disks. Restore it into a new, empty
+                cluster:
+              </p>
+              <Command text="pvc cluster restore pvc.backup" />
+            </div>
+          </Panel>
+        </div>
+      </div>
+      <Commands lines={['pvc cluster status', 'pvc cluster backup pvc.backup']} />
+    </>
+  );
+}
+
+export const ClusterPage = () => (
+  <>
+    <Heading
+      title="Cluster"
+      about={cluster.value.leader && `PVC ${cluster.value.version}. The leader is ${cluster.value.leader}.`}
+    />
+    <Tabs
+      base="/cluster"
+      tabs={{
+        Summary: <Summary />,
+        Users: <Users />,
+        Tokens: <Tokens />,
+        Certificates: <Certificates />,
+        Audit: <Audit />,
+        Upgrade: <Upgrade />,
+        'New hosts': <NewHosts />,
+      }}
+    />
+  </>
+);

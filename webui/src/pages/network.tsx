@@ -1,0 +1,225 @@
+// The page of one client network: its VMs, DHCP, firewall and NAT.
+import { networkActions, removeFromNetwork, reserve } from '../actions/networks';
+import { firewallActions, firewallRuleActions, showPorts } from '../actions/rules';
+import type { Network } from '../api/schema';
+import { Button, Buttons } from '../parts/buttons';
+import { Loaded } from '../parts/feedback';
+import { History } from '../parts/history';
+import { Commands, Facts, Heading, Missing, Panel, Tabs } from '../parts/layout';
+import { Table } from '../parts/table';
+import { VmTable } from '../parts/vm-table';
+import { useQuery } from '../state/query';
+import { networkName, networks, vmsInNetwork } from '../state/store';
+import { nameOf, sum, word, yesNo } from '../text/format';
+import { pvc } from '../text/shell';
+
+type Props = { network: Network; name: string };
+
+const families = ({ spec }: Network) => [spec?.managed?.ipv4 ?? [], spec?.managed?.ipv6 ?? []].flat();
+export const subnetsOf = (network: Network) =>
+  families(network)
+    .map((family) => family.subnet)
+    .join(', ') || `VLAN ${network.vni}`;
+
+export function NetworkFacts({ network }: { network: Network }) {
+  const { managed, bridged, mtu } = network.spec ?? {};
+  return (
+    <Facts
+      of={{
+        Kind: managed ? `managed, VXLAN ${network.vni}` : `bridged, VLAN ${network.vni}`,
+        Subnets: managed && subnetsOf(network),
+        Gateways: families(network)
+          .flatMap((family) => family.gateway ?? [])
+          .join(', '),
+        DHCP: families(network)
+          .flatMap(({ dhcp }) => (dhcp ? `${dhcp.first} to ${dhcp.last}` : []))
+          .join(', '),
+        Domain: managed?.domain,
+        'Name servers': managed?.nameServers?.join(', '),
+        NAT: managed && yesNo(managed.nat),
+        Device: bridged?.device,
+        MTU: mtu || 'automatic',
+        VMs: vmsInNetwork(nameOf(network)).length,
+      }}
+    />
+  );
+}
+
+function Summary({ network, name }: Props) {
+  const query = useQuery('GetNetworkState', { name }, 15);
+  return (
+    <>
+      <div class="columns">
+        <Panel title="Settings">
+          <NetworkFacts network={network} />
+        </Panel>
+        <Panel title="On the nodes">
+          <Loaded query={query}>
+            {({ hosts }) => (
+              <Table
+                rows={hosts}
+                id={(host) => host.node}
+                empty="No node carries this network."
+                columns={(column) => ({
+                  Node: column.link('node', (host) => host.node),
+                  Bridge: column.state((host) =>
+                    host.problem
+                      ? { text: 'unknown', tone: 'bad' }
+                      : host.bridge
+                        ? { text: 'up', tone: 'ok' }
+                        : { text: 'absent', tone: 'off' },
+                  ),
+                  Role: (host) => word(host.stance, 'NETWORK_STANCE'),
+                  Note: column.long((host) => host.problem || host.unknown?.join('; ')),
+                })}
+              />
+            )}
+          </Loaded>
+        </Panel>
+      </div>
+      <Panel title="VMs">
+        <VmTable rows={vmsInNetwork(name)} empty="No VM has a NIC in this network." />
+      </Panel>
+      <Commands lines={[pvc`network info ${name} --state`]} />
+    </>
+  );
+}
+
+function Dhcp({ network, name }: Props) {
+  const query = useQuery('ListLeases', { network: name });
+  const remove = removeFromNetwork(name);
+  return (
+    <>
+      <Panel title="Reservations" tools={<Button action={reserve(name)} />}>
+        <Table
+          rows={network.reservations}
+          id={(one) => one.hostname}
+          empty="No address is reserved."
+          actions={(one) => [remove.reservation(one.hostname)]}
+          columns={(column) => ({
+            Hostname: (one) => one.hostname,
+            MAC: column.mono((one) => one.mac),
+            IPv4: column.mono((one) => one.ipv4),
+            IPv6: column.mono((one) => one.ipv6),
+          })}
+        />
+      </Panel>
+      <Panel title="Leases">
+        <Loaded query={query}>
+          {({ leases }) => (
+            <Table
+              rows={leases}
+              id={(lease) => lease.address}
+              empty="No address is leased."
+              actions={(lease) => [reserve(name, lease), remove.lease(lease)]}
+              columns={(column) => ({
+                Address: column.mono((lease) => lease.address),
+                VM: column.link('vm', (lease) => lease.vm),
+                Hostname: (lease) => lease.hostname,
+                MAC: column.mono((lease) => lease.mac),
+                Expires: column.time((lease) => lease.expireTime),
+              })}
+            />
+          )}
+        </Loaded>
+      </Panel>
+      <Commands lines={[pvc`network dhcp list ${name}`, pvc`network lease list ${name}`]} />
+    </>
+  );
+}
+
+function Firewall({ network, name }: Props) {
+  const counts = useQuery('GetNetworkState', { name }, 15).data?.hosts?.flatMap((host) => host.counts ?? []);
+  return (
+    <>
+      <Panel title="Firewall rules" tools={<Buttons actions={firewallActions(network)} />}>
+        <p class="in quiet">The first rule that matches decides. Traffic that no rule matches is accepted.</p>
+        <Table
+          rows={network.acl}
+          id={(rule) => rule.name}
+          empty="There are no rules."
+          actions={(rule) => firewallRuleActions(network, rule)}
+          columns={(column) => ({
+            Name: (rule) => rule.name,
+            Direction: (rule) => word(rule.direction, 'ACL_DIRECTION'),
+            Order: (rule) => rule.order,
+            Match: column.long(
+              (rule) =>
+                rule.raw ||
+                `${word(rule.protocol, 'ACL_PROTOCOL') || 'any'} ${showPorts(rule.ports)} from ${rule.sources?.join(', ') || 'anywhere'} to ${rule.destinations?.join(', ') || 'anywhere'}`,
+            ),
+            Action: (rule) => word(rule.action, 'ACL_ACTION'),
+            Packets: column.amount(
+              (rule) => counts && sum(counts, (one) => (one.rule === rule.name ? one.packets : 0)),
+            ),
+            Description: column.long((rule) => rule.description),
+          })}
+        />
+      </Panel>
+      <Commands lines={[pvc`network acl list ${name}`]} />
+    </>
+  );
+}
+
+function Nat({ network, name }: Props) {
+  const { forward, address } = networkActions(network);
+  const remove = removeFromNetwork(name);
+  return (
+    <>
+      <Panel title="Port forwards" tools={<Button action={forward} />}>
+        <Table
+          rows={network.forwards}
+          id={(one) => one.name}
+          empty="No port is forwarded."
+          actions={(one) => [remove.forward(one.name)]}
+          columns={() => ({
+            Name: (one) => one.name,
+            Protocol: (one) => word(one.protocol, 'FORWARD_PROTOCOL'),
+            Outside: (one) => `${one.address || 'floating address'}, port ${one.port}`,
+            Guest: (one) => `${one.to}, port ${one.toPort || one.port}`,
+          })}
+        />
+      </Panel>
+      <Panel title="Outside addresses" tools={<Button action={address} />}>
+        <Table
+          rows={network.outsideAddresses}
+          id={(one) => one.address}
+          empty="No guest has an outside address."
+          actions={(one) => [remove.address(one.address)]}
+          columns={(column) => ({ Outside: column.mono((one) => one.address), Guest: column.mono((one) => one.to) })}
+        />
+      </Panel>
+      <Commands lines={[pvc`network forward list ${name}`, pvc`network address list ${name}`]} />
+    </>
+  );
+}
+
+export function NetworkPage({ name }: { name: string }) {
+  const network = networks.get(name);
+  if (!network) return <Missing what={`network ${name}`} />;
+  const { edit, remove } = networkActions(network);
+  const props = { network, name };
+  const managed = Boolean(network.spec?.managed);
+  return (
+    <>
+      <Heading title={networkName(name)} about={subnetsOf(network)}>
+        <Buttons actions={[edit, remove]} />
+      </Heading>
+      <Tabs
+        base={`/networks/${name}`}
+        tabs={{
+          Summary: <Summary {...props} />,
+          DHCP: managed && <Dhcp {...props} />,
+          Firewall: managed && <Firewall {...props} />,
+          NAT: managed && <Nat {...props} />,
+          Events: (
+            <>
+              <History subject={`network/${name}`} />
+              <Commands lines={[pvc`network history ${name}`]} />
+            </>
+          ),
+        }}
+      />
+    </>
+  );
+}

@@ -1,0 +1,229 @@
+// Reports for printing: what happened, what is full soon, and who changed what.
+import { findFailures, lastRecovery } from '../model/failures';
+import { assignedMib, isReachable } from '../model/states';
+import { Loaded } from '../parts/feedback';
+import { Events } from '../parts/history';
+import { Commands, Heading, Panel, Tabs } from '../parts/layout';
+import { Table } from '../parts/table';
+import { Charts, useUsage } from '../parts/usage';
+import { useQuery } from '../state/query';
+import { parameter, setParameter } from '../state/route';
+import { cluster, faults, nodes, tasks, vmsOnNode, vmsWithVolume, volumes } from '../state/store';
+import { between, count, dateTime, duration, mebibytes, milliseconds, nameOf, some } from '../text/format';
+import { AUDIT_PAGE, AuditTable } from './cluster-access';
+import { taskColumns } from './tasks';
+import { volumeColumns } from './volumes';
+
+const PERIODS = [12, 24, 72, 168];
+/** The API returns no more events than this. */
+const EVENTS_MAX = 1000;
+const hours = () => PERIODS.find((one) => one === Number(parameter('hours'))) ?? 24;
+const start = () => Date.now() - hours() * 3_600_000;
+const inPeriod = ({ time }: { time?: string }) => milliseconds(time) >= start();
+
+const Period = () => (
+  <div class="line wrap">
+    <span class="grow quiet">Since {dateTime(start())}</span>
+    {PERIODS.map((one) => (
+      <button type="button" aria-pressed={one === hours()} onClick={() => setParameter('hours', String(one))}>
+        {duration(one * 3600)}
+      </button>
+    ))}
+  </div>
+);
+
+function Activity() {
+  const query = useQuery('ListEvents', {}, 60);
+  const failed = tasks.all.filter((task) => task.state === 'TASK_STATE_FAILED' && inPeriod({ time: task.endTime }));
+  return (
+    <>
+      <Period />
+      <Loaded query={query}>
+        {({ events = [] }) => {
+          const failures = findFailures(events).filter(inPeriod);
+          const recent = events.filter(inPeriod);
+          return (
+            <>
+              <p class="statement">
+                {count(failures.length, 'node failure')}, {count(failed.length, 'failed task')},{' '}
+                {count(faults.all.length, 'open fault')}.
+              </p>
+              {recent.length >= EVENTS_MAX && (
+                <p class="notice">
+                  There were too many events. Those before {dateTime(recent.at(-1)?.time)} are missing.
+                </p>
+              )}
+              <Panel title="Node failures">
+                <Table
+                  whole
+                  rows={failures}
+                  id={(one) => one.node + one.time}
+                  empty="No node was fenced."
+                  columns={(column) => ({
+                    Time: column.time((one) => one.time),
+                    Node: column.link('node', (one) => one.node),
+                    'Fenced after': (one) => between(one.time, one.fenced),
+                    'Slowest recovery': (one) => between(one.time, lastRecovery(one)),
+                    VMs: column.long((one) =>
+                      some(
+                        one.recoveries.map(({ vm, to }) => `${vm} to ${to}`),
+                        30,
+                      ),
+                    ),
+                  })}
+                />
+              </Panel>
+              <Panel title="Open faults">
+                <Table
+                  whole
+                  rows={faults.all}
+                  id={nameOf}
+                  empty="There are no faults."
+                  columns={(column) => ({
+                    Since: column.time((fault) => fault.firstTime),
+                    Object: column.subject((fault) => fault.subject),
+                    Fault: column.long((fault) => fault.message),
+                  })}
+                />
+              </Panel>
+              <Panel title="Failed tasks">
+                <Table
+                  whole
+                  rows={failed}
+                  id={nameOf}
+                  empty="No task has failed."
+                  columns={(column) => ({ ...taskColumns(column), Reason: column.long((task) => task.message) })}
+                />
+              </Panel>
+              <Charts subject="cluster" kinds={['CPU', 'Memory']} />
+              <Panel title="Events">
+                <Events events={recent} subjects />
+              </Panel>
+            </>
+          );
+        }}
+      </Loaded>
+      <Commands lines={['pvc cluster history --all', 'pvc task list --state failed']} />
+    </>
+  );
+}
+
+function Capacity() {
+  const pools = [...useUsage('pool')].map(([name, usage]) => ({ name, ...usage }));
+  const [next] = pools
+    .filter((pool) => pool.fullTime)
+    .sort((a, b) => milliseconds(a.fullTime) - milliseconds(b.fullTime));
+  const plan = useQuery('PlanFailures', {}, 60).data?.nodes;
+  const reachable = nodes.all.filter(isReachable);
+  function ifItFails(node: string) {
+    const failure = plan?.find((one) => one.node === node);
+    return (
+      failure &&
+      (failure.waiting?.length
+        ? `no room for ${some(failure.waiting.map((one) => one.vm ?? ''))}`
+        : 'the other nodes have room')
+    );
+  }
+  return (
+    <>
+      <p class="statement">
+        {next
+          ? `At its present growth, pool ${next.name} is full on ${dateTime(next.fullTime)}.`
+          : 'No pool has a forecast of becoming full.'}
+      </p>
+      <Panel title="Storage pools" tools={<span class="faint">A forecast needs growth, and an hour of history.</span>}>
+        <Table
+          whole
+          rows={pools}
+          id={(pool) => pool.name}
+          empty="There are no measurements yet."
+          columns={(column) => ({
+            Pool: (pool) => pool.name,
+            Used: column.share(
+              (pool) => pool.storageUsedBytes,
+              (pool) => pool.storageBytes,
+            ),
+            'Expected to be full': column.time((pool) => pool.fullTime),
+          })}
+        />
+      </Panel>
+      <Panel title="Reachable nodes">
+        <Table
+          whole
+          rows={reachable}
+          id={nameOf}
+          empty="No node is reachable."
+          columns={(column) => ({
+            Node: column.link('node', nameOf),
+            'Memory assigned': column.share(
+              (node) => assignedMib(vmsOnNode(nameOf(node))),
+              (node) => node.status?.memoryMib,
+              mebibytes,
+            ),
+            'If it fails': column.long((node) => ifItFails(nameOf(node))),
+          })}
+        />
+      </Panel>
+      <Panel title="Volumes that no VM uses">
+        <Table
+          whole
+          rows={volumes.all.filter((volume) => !volume.spec?.image && !vmsWithVolume(nameOf(volume)).length)}
+          id={nameOf}
+          empty="There are none."
+          columns={volumeColumns}
+        />
+      </Panel>
+      <Commands lines={['pvc usage', 'pvc cluster failures']} />
+    </>
+  );
+}
+
+function Changes() {
+  const query = useQuery('ListAudit', { pageSize: AUDIT_PAGE }, 60);
+  return (
+    <>
+      <Period />
+      <Loaded query={query}>
+        {({ entries = [] }) => {
+          const changes = entries.filter((entry) => inPeriod(entry) && /^(user|admin|token)\//.test(entry.actor ?? ''));
+          const actors = [...new Set(changes.map((entry) => entry.actor ?? ''))].sort();
+          const oldest = entries.at(-1) ?? {};
+          return (
+            <>
+              <p class="statement">
+                {count(changes.length, 'change')}
+                {actors.length > 0 && ` by ${some(actors, 3)}`}.
+              </p>
+              {inPeriod(oldest) && (
+                <p class="quiet">
+                  This report has no entries before {dateTime(oldest.time)}. The <a href="/cluster/audit">audit log</a>{' '}
+                  may have older ones.
+                </p>
+              )}
+              {actors.map((actor) => (
+                <Panel key={actor} title={actor}>
+                  <AuditTable entries={changes.filter((entry) => entry.actor === actor)} />
+                </Panel>
+              ))}
+            </>
+          );
+        }}
+      </Loaded>
+      <Commands lines={['pvc cluster audit']} />
+    </>
+  );
+}
+
+export const ReportsPage = () => (
+  <>
+    <Heading
+      title="Reports"
+      about={`${cluster.value.settings?.name || 'PVC'}, ${dateTime(Date.now())} (${Intl.DateTimeFormat().resolvedOptions().timeZone})`}
+    >
+      <button type="button" onClick={() => print()}>
+        Print or save as PDF
+      </button>
+    </Heading>
+    <Tabs base="/reports" tabs={{ Activity: <Activity />, Capacity: <Capacity />, Changes: <Changes /> }} />
+  </>
+);

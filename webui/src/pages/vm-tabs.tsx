@@ -1,0 +1,159 @@
+// The tabs with a VM's disks, NICs, snapshots, settings and XML.
+import { detachDisk, deviceActions, nicActions } from '../actions/vm-devices';
+import { vmSettingActions } from '../actions/vm-settings';
+import { volumeActions } from '../actions/volumes';
+import type { Disk, NicRate, Vm } from '../api/schema';
+import { Button, Buttons, Menu } from '../parts/buttons';
+import { Loaded } from '../parts/feedback';
+import { Commands, Facts, Panel, Subject } from '../parts/layout';
+import { Snapshots } from '../parts/snapshots';
+import { Table } from '../parts/table';
+import { useAddresses } from '../parts/vm-table';
+import { useQuery } from '../state/query';
+import { networks, volumes } from '../state/store';
+import { bytes, dateTime, mebibytes, nameOf, number, word, yesNo } from '../text/format';
+import { pvc } from '../text/shell';
+
+type Props = { vm: Vm };
+
+export function Disks({ vm }: Props) {
+  const name = nameOf(vm);
+  const { addDisk, insertCd } = deviceActions(name);
+  function actions(disk: Disk) {
+    const { resize, move, image } = volumeActions(volumes.get(disk.volume) ?? {});
+    return [...(disk.cdrom ? [] : [resize, move, image]), detachDisk(name, disk)];
+  }
+  return (
+    <>
+      <Panel title="Disks" tools={<Buttons actions={[addDisk, insertCd]} />}>
+        <Table
+          rows={vm.spec?.disks}
+          id={(disk) => disk.volume}
+          empty="The VM has no disks."
+          actions={actions}
+          columns={(column) => ({
+            Volume: column.link('volume', (disk) => disk.volume),
+            Size: column.amount((disk) => volumes.get(disk.volume)?.status?.sizeBytes, bytes),
+            Pool: (disk) => volumes.get(disk.volume)?.spec?.pool,
+            Bus: (disk) => (disk.cdrom ? 'CD-ROM' : word(disk.bus, 'DISK_BUS')),
+            'Read-only': (disk) => yesNo(disk.readOnly),
+          })}
+        />
+        {vm.leavingDisks?.map((disk) => (
+          <p class="in warn">The guest has not released {disk.volume} yet.</p>
+        ))}
+      </Panel>
+      <Commands lines={[pvc`vm disk list ${name}`]} />
+    </>
+  );
+}
+
+export function Nics({ vm }: Props) {
+  const name = nameOf(vm);
+  const addresses = useAddresses();
+  const limit = (rate?: NicRate) => (rate?.averageKbit ? `${number(rate.averageKbit)} kbit/s` : 'none');
+  return (
+    <>
+      <Panel title="NICs" tools={<Button action={deviceActions(name).addNic} />}>
+        <Table
+          rows={vm.spec?.nics}
+          id={(nic) => nic.mac}
+          empty="The VM has no NICs."
+          actions={(nic) => nicActions(name, nic)}
+          columns={(column) => ({
+            Network: {
+              value: (nic) => nic.network,
+              show: (nic) =>
+                networks.get(nic.network) ? <Subject of={`network/${nic.network}`} /> : nic.network || nic.bridge,
+            },
+            Link: column.state((nic) => (nic.linkDown ? { text: 'down', tone: 'off' } : { text: 'up', tone: 'ok' })),
+            MAC: column.mono((nic) => nic.mac),
+            Addresses: column.mono((nic) => addresses([nic]).join(', ')),
+            Model: (nic) => nic.model,
+            'Inbound limit': (nic) => limit(nic.rateIn),
+            'Outbound limit': (nic) => limit(nic.rateOut),
+          })}
+        />
+      </Panel>
+      <Commands lines={[pvc`vm network get ${name}`]} />
+    </>
+  );
+}
+
+export const VmSnapshots = ({ vm }: Props) => (
+  <>
+    <Snapshots
+      owner={{ vm: nameOf(vm) }}
+      volumes={(vm.spec?.disks ?? []).flatMap((disk) => (!disk.cdrom && volumes.get(disk.volume)) || [])}
+    />
+    <Commands lines={[pvc`vm snapshot list ${nameOf(vm)}`]} />
+  </>
+);
+
+export function Settings({ vm }: Props) {
+  const { spec = {}, status, meta } = vm;
+  const { edit, notes, json, machine, password, keys, guest, seed, reseed } = vmSettingActions(vm);
+  return (
+    <>
+      <div class="columns">
+        <Panel
+          title="Settings"
+          tools={
+            <>
+              <Button action={edit} />
+              <Menu label="More settings" actions={() => [json, machine]} />
+            </>
+          }
+        >
+          <Facts
+            of={{
+              vCPUs: `${spec.vcpus}${spec.maxVcpus ? `, at most ${spec.maxVcpus}` : ''}`,
+              Memory:
+                mebibytes(spec.memoryMib) + (spec.maxMemoryMib ? `, at most ${mebibytes(spec.maxMemoryMib)}` : ''),
+              'CPU model': spec.cpuModel || status?.cpuModel,
+              'Machine type': status?.machineType || spec.machine,
+              Firmware: word(spec.firmware, 'FIRMWARE'),
+              TPM: yesNo(spec.tpm),
+              'Boot order': spec.bootOrder?.join(', '),
+              Kernel: spec.boot?.kernel,
+              'Kernel command line': spec.boot?.cmdline,
+              'Home node': spec.home,
+              'Allowed nodes': spec.nodeLimit?.join(', ') || 'all',
+              Priority: spec.priority,
+              Recovery: yesNo(spec.recover ?? true),
+              'Migration method': word(spec.migrationMethod, 'MIGRATION_METHOD'),
+              Created: dateTime(meta?.createTime),
+              UUID: meta?.uid,
+            }}
+          />
+        </Panel>
+        <div class="stack">
+          <Panel title="Notes" tools={<Button action={notes} />}>
+            {spec.meta ? <Facts of={spec.meta} /> : <p class="in quiet">There are no notes.</p>}
+          </Panel>
+          <Panel title="Guest system">
+            <div class="in line wrap">
+              <Buttons actions={[guest, password, keys, seed, reseed]} />
+            </div>
+          </Panel>
+        </div>
+      </div>
+      <Commands lines={[pvc`vm info ${nameOf(vm)}`]} />
+    </>
+  );
+}
+
+export function Xml({ vm }: Props) {
+  const query = useQuery('DumpVm', { name: nameOf(vm) }, 0, vm.meta?.revision);
+  return (
+    <>
+      <Panel
+        title="libvirt XML"
+        tools={query.data && (query.data.live ? 'of the running guest' : 'for the next start')}
+      >
+        <Loaded query={query}>{({ xml }) => <pre class="in">{xml}</pre>}</Loaded>
+      </Panel>
+      <Commands lines={[pvc`vm dump ${nameOf(vm)}`]} />
+    </>
+  );
+}

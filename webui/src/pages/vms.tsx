@@ -1,0 +1,73 @@
+// The list of all VMs, with a filter.
+import { createVm, defineVm } from '../actions/vm-create';
+import { parseFilter } from '../model/filter';
+import { type Tone, vmState } from '../model/states';
+import { Button, Menu } from '../parts/buttons';
+import { FilterField } from '../parts/filter-field';
+import { State } from '../parts/icon';
+import { Commands, Heading } from '../parts/layout';
+import { useAddresses, VmTable } from '../parts/vm-table';
+import { parameter, setParameter } from '../state/route';
+import { networkName, vms } from '../state/store';
+import { count, number } from '../text/format';
+
+function StateButtons() {
+  const states = new Map<string, { tone: Tone; total: number }>();
+  for (const { text, tone } of vms.all.map(vmState))
+    states.set(text, { tone, total: (states.get(text)?.total ?? 0) + 1 });
+  const terms = parameter('q').split(' ');
+  const others = terms.filter((term) => !term.startsWith('state:'));
+  return (
+    <>
+      {[...states].sort().map(([text, { tone, total }]) => {
+        const term = `state:${text.replace(' ', '-')}`;
+        const on = terms.includes(term);
+        return (
+          <button
+            key={text}
+            type="button"
+            class="plain"
+            aria-pressed={on}
+            onClick={() => setParameter('q', [...others, on ? '' : term].join(' ').trim())}
+          >
+            <State tone={tone} text={`${number(total)} ${text}`} />
+          </button>
+        );
+      })}
+    </>
+  );
+}
+
+export function VmsPage() {
+  const addresses = useAddresses();
+  const { matches, problem } = parseFilter(parameter('q'), {
+    networkName,
+    addresses: (vm) => addresses(vm.spec?.nics),
+  });
+  const rows = vms.all.filter(matches);
+  const total = count(vms.all.length, 'VM');
+  return (
+    <>
+      <Heading title="VMs" about={parameter('q') ? `${number(rows.length)} of ${total}` : total}>
+        <Button action={createVm()} look="main" />
+        <Menu actions={() => defineVm} />
+      </Heading>
+      <div class="sheet">
+        <div class="toolbar line wrap">
+          <FilterField placeholder="web state:running node:hv1 tag:prod net:lan mem>4G" />
+          <StateButtons />
+        </div>
+        <VmTable
+          rows={rows}
+          empty={
+            problem ??
+            (vms.all.length
+              ? 'No VM matches the filter.'
+              : 'There are no VMs yet. Add an image, then create a VM from it.')
+          }
+        />
+      </div>
+      <Commands lines={['pvc vm list', 'pvc usage vm']} />
+    </>
+  );
+}

@@ -1,0 +1,79 @@
+// A table of VMs, with actions for one of them or for a selection.
+import { useMemo, useState } from 'preact/hooks';
+import { vmPowerActions } from '../actions/vm-power';
+import type { Nic, Vm } from '../api/schema';
+import { isRunning, nodeOf, vmState } from '../model/states';
+import { useQuery } from '../state/query';
+import { networks } from '../state/store';
+import { mebibytes, nameOf, number } from '../text/format';
+import { Buttons, Menu } from './buttons';
+import { Tags } from './layout';
+import { Table } from './table';
+import { useUsage } from './usage';
+
+/** Returns a function that gives the leased, reserved and fixed IP addresses of NICs. */
+export function useAddresses() {
+  const leases = useQuery('ListLeases', {}, 20).data?.leases;
+  return useMemo(() => {
+    const known = new Map<string, (string | undefined)[]>();
+    const add = (key: string, ...addresses: (string | undefined)[]) =>
+      known.set(key, [...(known.get(key) ?? []), ...addresses]);
+    for (const { vni, mac, address } of leases ?? []) add(`${vni} ${mac}`, address);
+    for (const { vni, reservations = [] } of networks.all)
+      for (const { mac, ipv4, ipv6 } of reservations) add(`${vni} ${mac}`, ipv4, ipv6);
+    const ofNic = (nic: Nic) => [...(known.get(`${nic.network} ${nic.mac}`) ?? []), ...(nic.addresses ?? [])];
+    return (nics: Nic[] = []) => [...new Set(nics.flatMap(ofNic))].flatMap((address) => address || []);
+  }, [leases, networks.all]);
+}
+
+function SelectionBar({ names, clear }: { names: string[]; clear: () => void }) {
+  const { start, shutdown, move, tag, ...others } = vmPowerActions(names);
+  return (
+    <div class="selection line wrap">
+      <b>{number(names.length)} selected</b>
+      <Buttons actions={[start, shutdown, move, tag]} />
+      <Menu label="More actions for the selection" actions={() => others} />
+      <button type="button" class="plain" onClick={clear}>
+        Clear selection
+      </button>
+    </div>
+  );
+}
+
+export function VmTable({ rows, empty }: { rows: Vm[]; empty: string }) {
+  const [ids, change] = useState(new Set<string>());
+  const addresses = useAddresses();
+  const usage = useUsage('vm');
+  // VMs that the filter hides are not acted on.
+  const selected = rows.map(nameOf).filter((name) => ids.has(name));
+  const cpu = (vm: Vm) => {
+    const now = isRunning(vm) ? usage.get(nameOf(vm)) : undefined;
+    return now?.cpus && (100 * (now.cpusUsed ?? 0)) / now.cpus;
+  };
+  return (
+    <>
+      <Table
+        rows={rows}
+        id={nameOf}
+        empty={empty}
+        selection={{ ids, change }}
+        actions={(vm) => vmPowerActions([nameOf(vm)])}
+        columns={(column) => ({
+          Name: column.link('vm', nameOf),
+          State: column.state(vmState),
+          Node: column.link('node', nodeOf),
+          vCPUs: column.amount((vm) => vm.spec?.vcpus, number, 'wide-only'),
+          CPU: column.amount(cpu, (percent) => `${Math.round(percent)} %`, 'wide-only'),
+          Memory: column.amount((vm) => vm.spec?.memoryMib, mebibytes, 'wide-only'),
+          Address: { value: (vm) => addresses(vm.spec?.nics)[0], look: 'mono wide-only' },
+          Tags: { value: (vm) => vm.spec?.tags?.join(), show: (vm) => <Tags of={vm.spec?.tags} />, look: 'wide-only' },
+          Note: {
+            value: (vm) => vmState(vm).reason || (vm.status?.migratedFrom && `home node is ${vm.status.migratedFrom}`),
+            look: 'long quiet wide-only',
+          },
+        })}
+      />
+      {selected.length > 0 && <SelectionBar names={selected} clear={() => change(new Set())} />}
+    </>
+  );
+}

@@ -1,0 +1,93 @@
+// All objects of the cluster, kept up to date by the watch.
+import { batch, computed, signal } from '@preact/signals';
+import { caller } from '../api/call';
+import { hasStatus } from '../api/error';
+import type { ClusterStatus, Fault, Meta, Network, Node, Profile, Rule, Task, Vm, Volume } from '../api/schema';
+import { Watch } from '../api/watch';
+import { Collection } from './collection';
+
+export const vms = new Collection<Vm>();
+export const nodes = new Collection<Node>();
+export const volumes = new Collection<Volume>();
+export const networks = new Collection<Network>();
+export const rules = new Collection<Rule>();
+export const profiles = new Collection<Profile>();
+export const tasks = new Collection<Task>();
+export const faults = new Collection<Fault>();
+const kinds: Record<string, Collection<{ meta?: Meta }>> = {
+  vm: vms,
+  node: nodes,
+  volume: volumes,
+  network: networks,
+  rule: rules,
+  profile: profiles,
+  task: tasks,
+  fault: faults,
+};
+
+/** The first full list has arrived. */
+export const loaded = signal(false);
+/** When the watch was interrupted. Undefined: it is connected. */
+export const staleSince = signal<string | undefined>(undefined);
+export const cluster = signal<ClusterStatus>({});
+export const leaderMissing = signal(false);
+/** Increases when data outside the watch should be fetched again. */
+export const refreshes = signal(0);
+/** The names of the tasks that were started in this tab. */
+export const ownTasks = signal<string[]>([]);
+
+function vmsBy(keys: (vm: Vm) => (string | undefined)[] | undefined) {
+  const index = computed(() => {
+    const groups = new Map<string | undefined, Vm[]>();
+    for (const vm of vms.all) {
+      for (const key of new Set(keys(vm))) {
+        const group = groups.get(key) ?? [];
+        group.push(vm);
+        groups.set(key, group);
+      }
+    }
+    return groups;
+  });
+  return (key: string) => index.value.get(key) ?? [];
+}
+
+export const vmsOnNode = vmsBy((vm) => [vm.status?.placement?.node]);
+export const vmsInNetwork = vmsBy((vm) => vm.spec?.nics?.map((nic) => nic.network));
+export const vmsWithVolume = vmsBy((vm) => vm.spec?.disks?.map((disk) => disk.volume));
+export const networkName = (number = '') => networks.get(number)?.spec?.description || number;
+export const newFaults = () => faults.all.filter((fault) => fault.state !== 'FAULT_STATE_ACKNOWLEDGED');
+
+/** Pages are drawn at most four times a second, however many changes arrive. */
+const PUBLISH_DELAY = 250;
+let timer: ReturnType<typeof setTimeout> | undefined;
+
+function publish() {
+  timer = undefined;
+  batch(() => {
+    for (const kind of Object.values(kinds)) kind.publish();
+  });
+}
+
+export const watch = new Watch({
+  listing() {
+    for (const kind of Object.values(kinds)) kind.beginList();
+  },
+  change({ kind, object }) {
+    const { cluster: settings, ...objects } = object ?? {};
+    if (settings && loaded.value) refreshes.value++;
+    for (const [name, value] of Object.entries(objects)) kinds[name]?.apply(value, kind === 'CHANGE_KIND_DELETED');
+    if (kind === 'CHANGE_KIND_BOOKMARK') {
+      for (const collection of Object.values(kinds)) collection.endList();
+      if (!loaded.value) publish();
+      loaded.value = true;
+    }
+    if (!timer) timer = setTimeout(publish, PUBLISH_DELAY);
+  },
+  connected() {
+    staleSince.value = undefined;
+  },
+  interrupted(error) {
+    if (hasStatus(error, 401)) caller.value = null;
+    staleSince.value ??= new Date().toISOString();
+  },
+});

@@ -1,0 +1,71 @@
+// Every command and option that a form can show must exist in the real `pvc`.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import * as access from '../../src/actions/access';
+import type { Action } from '../../src/actions/action';
+import * as cluster from '../../src/actions/cluster';
+import { buildCommand } from '../../src/actions/form';
+import * as networks from '../../src/actions/networks';
+import * as nodes from '../../src/actions/nodes';
+import * as rules from '../../src/actions/rules';
+import { snapshotActions, takeSnapshot } from '../../src/actions/snapshots';
+import * as storage from '../../src/actions/storage';
+import * as create from '../../src/actions/vm-create';
+import * as devices from '../../src/actions/vm-devices';
+import { vmPowerActions } from '../../src/actions/vm-power';
+import { vmSettingActions } from '../../src/actions/vm-settings';
+import * as volumes from '../../src/actions/volumes';
+import { PROGRAMS, run } from '../support/cluster';
+import { assertUnderstood } from '../support/commands';
+
+const object = { meta: { name: 'X' } };
+const remove = networks.removeFromNetwork('X');
+const ACTIONS: Action[] = [
+  access.accessActions,
+  access.userActions(object),
+  access.certificateActions({ identity: 'X', serial: 'X' }),
+  [access.revokeToken('X'), access.rollAuthority({})],
+  cluster.clusterActions,
+  cluster.upgradeActions,
+  [cluster.editCluster(), cluster.acknowledge('X'), cluster.cancelTask('X')],
+  networks.createNetwork,
+  networks.networkActions({ ...object, spec: { managed: {} } }),
+  [networks.reserve('X'), networks.editFabric(), networks.addPeer, networks.removePeer('X')],
+  [remove.address(), remove.forward(), remove.lease({}), remove.reservation()],
+  nodes.nodeActions(object),
+  nodes.memberActions('X'),
+  nodes.enrollmentActions,
+  nodes.newHostActions('X'),
+  rules.firewallActions(object),
+  rules.firewallRuleActions(object, {}),
+  rules.affinityActions(object),
+  [rules.createAffinity, storage.addOsd()],
+  ...[{ vm: 'X' }, { volume: 'X' }].map((owner) => ({ take: takeSnapshot(owner), ...snapshotActions(owner, 'X') })),
+  storage.storageActions,
+  storage.poolActions({ name: 'X', kind: 'ceph' }),
+  storage.osdActions({}),
+  create.defineVm,
+  create.profileActions(object),
+  [create.createProfile, devices.detachDisk('X', { cdrom: true })],
+  devices.deviceActions('X'),
+  devices.nicActions('X', {}),
+  vmPowerActions(['X']),
+  vmSettingActions(object),
+  volumes.createImage,
+  volumes.createVolume,
+  volumes.volumeActions(object),
+].flatMap((group) => Object.values(group));
+
+test('pvc has the commands and options of all forms', async () => {
+  await assert.rejects(assertUnderstood('pvc vm list --no-such-option'));
+  for (const action of ACTIONS) {
+    const values = Object.fromEntries((action.fields ?? []).map((field) => [field.path, field.initial ?? '1']));
+    const command = buildCommand(action, values);
+    const [, ...words] = /^pvc( [a-z][a-z-]*(?= |$))+/.exec(command)?.[0].split(' ') ?? [];
+    const { stdout: help } = await run(`${PROGRAMS}/pvc`, [...words, '--help']);
+    assert.doesNotMatch(help, /^Commands:/m, command);
+    for (const option of command.match(/--[a-z][\w-]*|(?<=--field )[\w.]+/g) ?? []) {
+      assert.ok(help.split(/[\s,]+/).includes(option), `${option} in: ${command}`);
+    }
+  }
+});

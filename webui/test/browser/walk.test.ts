@@ -1,0 +1,189 @@
+// One walk through the interface on a real cluster: from the first sign-in to the loss of the quorum.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { test } from 'node:test';
+import { nodeOf } from '../../src/model/states';
+import { MIB } from '../../src/text/format';
+import { allPages, DESKTOP, PHONE, runSteps, Tab } from '../support/browser';
+import { eventually, startCluster } from '../support/cluster';
+import { assertUnderstood } from '../support/commands';
+import { createObjects, MARKUP, PASSWORD } from '../support/objects';
+import { changeCluster, changeNetworks, changeVms, read } from './actions';
+
+test('the web interface on a local cluster', async (context) => {
+  const cluster = await startCluster();
+  const tab = await Tab.open(context);
+  const { page } = tab;
+  const hostOfVm = async () => nodeOf(await read('GetVm', { name: 'web1' }));
+  const disk = Buffer.alloc(2 * MIB)
+    .fill('55aa', 510, 512, 'hex')
+    .fill('data', MIB, MIB + 4096);
+  let dead = '';
+
+  async function signOut() {
+    await page.keyboard.press('?');
+    await tab.press('Sign out');
+    await tab.sees('Sign in', 'h1');
+  }
+
+  async function signIn(Name: string, Password: string) {
+    await tab.fill({ Name, Password });
+    await tab.press('Sign in');
+  }
+
+  /** Input is lost while the guest boots or the console reconnects, so it is typed until the answer appears. */
+  async function typeIntoGuest(line: string, answer: string) {
+    await eventually(async () => {
+      await tab.sees(/connected$/, '.console footer');
+      await page.keyboard.press('c');
+      await page.keyboard.press('Control+u');
+      await page.keyboard.insertText(line);
+      await page.keyboard.press('Enter');
+      await page.keyboard.press('Control+]');
+      await page.locator('.xterm-rows', { hasText: answer }).waitFor({ timeout: 3000 });
+    });
+  }
+
+  async function everyPage(more?: () => Promise<unknown>) {
+    for (const path of allPages(dead)) {
+      await tab.visit(path);
+      await more?.();
+      await tab.check();
+    }
+  }
+
+  await runSteps(context, tab, {
+    async 'a link with a token signs in'() {
+      await tab.load(cluster.link);
+      await tab.sees('0 of 0 VMs running');
+      assert.equal(page.url(), `${cluster.origin}/`);
+    },
+    async 'the requests of the forms change the cluster'() {
+      await createObjects(MARKUP);
+      await changeVms();
+      await changeNetworks();
+      await changeCluster();
+    },
+    async 'a user signs in with a password'() {
+      await signOut();
+      await signIn('ada', 'not the password');
+      await page.getByRole('alert').waitFor();
+      await tab.checkAccessibility();
+      await signIn('ada', PASSWORD);
+      await tab.sees('user/ada', '.bar');
+    },
+    async 'an image is uploaded, and a VM is created from it'() {
+      await page.keyboard.type('gi');
+      await tab.press('Upload image');
+      await page
+        .getByLabel('File', { exact: true })
+        .setInputFiles({ name: 'system.img', mimeType: 'application/octet-stream', buffer: disk });
+      await tab.submit({ Name: 'system' });
+      await tab.sees(/system.*ready/, 'tr');
+      await tab.press('Create VM');
+      await tab.fill({ Name: 'db1', Profile: 'tiny', Image: 'system' });
+      await page.locator('dialog [type=submit]').click();
+      await tab.sees('db1', 'dialog [role=alert]');
+      await tab.checkAccessibility();
+      await tab.submit({ Name: 'web1' });
+      await tab.sees('running on', '.heading');
+    },
+    async 'its console and screen work'() {
+      await typeIntoGuest('kept=$((6*7)); echo "<b id=markup>is-$kept"', '<b id=markup>is-42');
+      await tab.check();
+      await tab.press('Screen');
+      await page.waitForFunction(() => (document.querySelector('canvas')?.width ?? 0) >= 640);
+      await tab.press('Log');
+      await tab.sees('is-42', '.console');
+      await tab.press('Serial');
+    },
+    async 'it moves while it runs'() {
+      const first = await hostOfVm();
+      await tab.press('Move');
+      await tab.submit();
+      await tab.sees(new RegExp(`running on (?!${first})`), '.heading');
+      await typeIntoGuest('echo still-$kept', 'still-42');
+    },
+    async 'VMs are filtered, selected, changed and found by keyboard'() {
+      await page.keyboard.type('gv');
+      await page.getByLabel('Filter').fill('state:stopped mem>200M');
+      await tab.sees('2 of 3 VMs');
+      await page.keyboard.type('\nxjx');
+      await tab.sees('2 selected');
+      await tab.press('Change tags');
+      await tab.submit({ 'Add tags': 'chosen' });
+      for (const name of ['db1', 'db2']) await tab.sees(new RegExp(`${name}.*chosen`), 'tr');
+      await page.keyboard.type('/db2\n');
+      await tab.sees('db2', 'h1');
+      await tab.press('More actions');
+      await tab.press('Remove with volumes');
+      assert.ok(await page.locator('dialog [type=submit]').isDisabled());
+      await tab.submit({ 'Type "db2" to confirm': 'db2' });
+      await tab.sees('2 VMs', '.heading');
+    },
+    async 'the image and a backup are downloaded'() {
+      const saved = async (start: () => Promise<void>) =>
+        (await Promise.all([page.waitForEvent('download'), start()]))[0].path();
+      await tab.visit('/images');
+      await tab.press('Actions for system');
+      await tab.press('Download');
+      assert.ok(disk.equals(readFileSync(await saved(() => tab.submit()))));
+      await tab.visit('/cluster');
+      await cluster.pvc('cluster', 'backup', '--verify', await saved(() => tab.button('Download backup').click()));
+    },
+    async "users' texts stay text"() {
+      for (const path of ['/cluster', '/cluster/users', '/images', '/networks/1001/firewall', '/vms/db1/settings']) {
+        await tab.visit(path);
+        await tab.sees(MARKUP);
+        await tab.check();
+      }
+    },
+    // The hosts have no BMC, so the user confirms the fence, and nothing powers the host on again.
+    async 'its host dies, and the VM comes back'() {
+      dead = await hostOfVm();
+      await tab.visit('/');
+      await cluster.local('power', dead, 'off');
+      await tab.sees(new RegExp(`${dead} has been unreachable.*Its VM is not recovered yet`), 'h1');
+      await tab.visit(`/nodes/${dead}`);
+      await tab.press('Confirm it is off');
+      await tab.submit({ [`Type "${dead}" to confirm`]: dead });
+      await tab.sees('user/ada confirmed that it is off');
+      await tab.visit('/');
+      await tab.sees('Its VM is running on another node', 'h1');
+      await tab.sees('The slowest recovery took');
+      await tab.visit('/vms/web1');
+      await tab.press('Move');
+      await page.locator(`option[value=${dead}]:disabled`).waitFor({ state: 'attached' });
+      await page.keyboard.press('Escape');
+    },
+    async 'every page works with a dead host, is accessible, and shows real commands'() {
+      await everyPage(async () => {
+        await tab.settled();
+        await tab.checkAccessibility();
+        const commands = await page.locator('.commands code').allInnerTexts();
+        assert.ok(commands.length, page.url());
+        for (const command of commands) await assertUnderstood(command);
+      });
+    },
+    async 'every page works for a viewer on a phone'() {
+      await signOut();
+      await page.setViewportSize(PHONE);
+      await signIn('vera', PASSWORD);
+      await tab.sees('user/vera', '.bar');
+      await everyPage(() => tab.settled());
+      await tab.visit('/vms/web1');
+      assert.ok(await tab.button('Shut down').isDisabled());
+      await tab.press('Shut down');
+      await tab.sees('This needs the role operator', 'dialog');
+      await page.keyboard.press('Escape');
+    },
+    async 'every page works without a leader'() {
+      await page.setViewportSize(DESKTOP);
+      await cluster.local('power', await hostOfVm(), 'off');
+      await everyPage(() => tab.sees('The cluster has no leader'));
+      await tab.visit('/vms');
+      await tab.sees('web1', 'tr');
+      await tab.checkAccessibility();
+    },
+  });
+});

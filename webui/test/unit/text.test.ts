@@ -1,0 +1,36 @@
+// Sizes, durations and shell quoting.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { test } from 'node:test';
+import { bytes, duration } from '../../src/text/format';
+import { quote } from '../../src/text/shell';
+import { parseSize, parseTime, showSize, showTime } from '../../src/text/units';
+import { seeded } from './random';
+
+test('sizes are read as people type them', () => {
+  for (const text of ['1.5G', ' 1.5 GiB ', '1536m', '1536MB']) assert.equal(parseSize(text), 1536 * 2 ** 20);
+  assert.equal(parseSize('2', 'M'), 2 ** 21);
+  for (const text of ['', '20', 'G', '-1G', '1,5G', '1e3M', '2X', '99999999T'])
+    assert.throws(() => parseSize(text), /expected a size/, text);
+});
+
+test('every size and time survives being shown and read', () => {
+  const { below } = seeded(1);
+  for (let round = 0; round < 5000; round++) {
+    const [size, time] = [below(4000) * 2 ** below(41), below(5000) * 60 ** below(3)];
+    assert.equal(parseSize(showSize(size)), size);
+    assert.equal(parseTime(showTime(time)), time);
+  }
+});
+
+test('figures get a suitable unit', () => {
+  assert.deepEqual([0, 0.4, 1024, '1610612736'].map(bytes), ['0 B', '0.4 B', '1 KiB', '1.5 GiB']);
+  assert.deepEqual([-1, 4.14, 600, 7200, 259_200].map(duration), ['0 s', '4.1 s', '10 min', '2 h', '3 days']);
+});
+
+test('a shell reads each quoted text as exactly that text', () => {
+  const { text } = seeded(2);
+  const texts = Array.from({ length: 1000 }, () => text([...'q7 \'"\\$`*?~#;&()={}!\n\tü']));
+  const printed = execFileSync('sh', ['-c', `printf '%s\\0' ${texts.map(quote).join(' ')}`], { encoding: 'utf8' });
+  assert.deepEqual(printed.split('\0').slice(0, -1), texts);
+});

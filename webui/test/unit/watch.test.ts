@@ -1,0 +1,74 @@
+// The watch, against a server whose streams break at random places.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { ObjectChange, Vm } from '../../src/api/schema';
+import { Watch } from '../../src/api/watch';
+import { Collection } from '../../src/state/collection';
+import { nameOf } from '../../src/text/format';
+import { seeded } from './random';
+
+const REVISIONS = 25;
+
+function unreliableServer(seed: number) {
+  const { below } = seeded(seed);
+  const state = new Map<string, Vm>();
+  const log: ObjectChange[] = [];
+  let now = 0;
+  function write() {
+    now++;
+    for (let index = 0; index < 3; index++) {
+      const meta = { uid: String(below(40)), name: `vm-${now}-${index}` };
+      const deleted = below(3) === 0;
+      if (deleted) state.delete(meta.uid);
+      else state.set(meta.uid, { meta });
+      log.push({
+        kind: deleted ? 'CHANGE_KIND_DELETED' : 'CHANGE_KIND_UPDATED',
+        object: { vm: { meta } },
+        revision: String(now),
+      });
+    }
+  }
+  async function answer(url: string) {
+    if (now < REVISIONS) write();
+    const [from, revision] = [Number(url.split('=')[1]), String(now)];
+    const compacted = JSON.stringify({ details: [{ reason: 'compacted' }] });
+    if (from && from < now - 3)
+      return seed % 2
+        ? new Response(compacted, { status: 400 })
+        : new Response(`event: failure\ndata: ${compacted}\n\n`);
+    const changes = from
+      ? log.filter((change) => Number(change.revision) > from)
+      : [...state.values()].map((vm) => ({ object: { vm }, revision }));
+    const text = [...changes, { kind: 'CHANGE_KIND_BOOKMARK', revision }]
+      .map((change) => `: alive\n\nid: 1\ndata: ${JSON.stringify(change)}\n\n`)
+      .join('');
+    return new Response(text.slice(0, below(text.length * 1.3)));
+  }
+  return { state, answer };
+}
+
+test('no change is lost through interruptions and compactions', async (context) => {
+  let server = unreliableServer(0);
+  context.mock.method(globalThis, 'fetch', (url: string) => server.answer(url));
+  for (let seed = 1; seed <= 30; seed++) {
+    server = unreliableServer(seed);
+    const vms = new Collection<Vm>();
+    const stop = new AbortController();
+    let interruptions = 0;
+    await new Watch(
+      {
+        listing: () => vms.beginList(),
+        change({ kind, object, revision }) {
+          if (object?.vm) return vms.apply(object.vm, kind === 'CHANGE_KIND_DELETED');
+          vms.endList();
+          if (Number(revision) === REVISIONS) stop.abort();
+        },
+        connected() {},
+        interrupted: () => assert.ok(++interruptions < 500, 'the watch never catches up'),
+      },
+      0,
+    ).follow(stop.signal);
+    vms.publish();
+    assert.deepEqual(vms.all.map(nameOf).sort(), [...server.state.values()].map(nameOf).sort(), `seed ${seed}`);
+  }
+});
