@@ -93,6 +93,13 @@ def an_osd_comes_back_with_its_host(first, second):
     wait_for("its OSD is back", lambda: len(up(first)) == 2, within=120)
 
 
+def a_monitor_goes_with_its_coordinator(first, second):
+    pvc(first, "--yes", "cluster", "voter", "remove", second.name)
+    wait_for("one monitor", lambda: storage(first)["ceph"].get("monitors") == [first.name], within=120)
+    wait_for("its program ends", lambda: not second.succeeds("pidof", "ceph-mon"), within=120)
+    expect(len(up(first)) == 2, "its OSD has ended too")
+
+
 def main():
     options = arguments(__doc__)
     with trial(options) as lab:
@@ -104,6 +111,7 @@ def main():
         step(a_guest_moves_between_releases, first, second, CHECKOUT / options.guest)
         step(a_restart_of_the_daemon_ends_no_osd, first)
         step(an_osd_comes_back_with_its_host, first, second)
+        step(a_monitor_goes_with_its_coordinator, first, second)
 
 
 if __name__ == "__main__":

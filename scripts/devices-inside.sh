@@ -45,6 +45,7 @@ has_data one
 
 step "a VM on it grows and moves"
 pvc vm create a --disk two --vcpus 1 --memory 32M --start
+soon "pvc vm info a | grep 'two: 8 MiB'"
 pvc vm snapshot add a live
 pvc vm snapshot remove a live
 pvc storage volume resize two 101M
@@ -52,9 +53,8 @@ sleep 10
 pvc vm move a --node hv2
 pvc vm stop a
 has_data two
-lvs vg0
-pvc vm info a
 pvc storage pool list
+pvc storage volume snapshot remove one before
 pvc storage volume move one shared
 has_data one
 pvc vm remove a --attached-volumes

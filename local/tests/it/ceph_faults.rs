@@ -19,7 +19,16 @@ async fn guests_lose_no_write_whatever_fails() {
         writers.push(Writer::start(bench, &format!("w{number}"), "pool=vms").await);
     }
     let healed = async |what: &str| {
-        bench.shows("storage status", "Ceph is healthy").await;
+        eventually("a healthy Ceph", SOON, async || {
+            let status = bench.try_pvc(&["storage", "status"]).await.ok()?;
+            // Ceph remembers slow heartbeats for a quarter of an hour.
+            status
+                .lines()
+                .filter(|line| line.starts_with("- "))
+                .all(|line| line.contains("OSD_SLOW_PING"))
+                .then_some(())
+        })
+        .await;
         all_go_on(&writers).await;
         println!("healed after {what}");
     };
