@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -27,6 +27,8 @@ help:
 	@echo "make figures      measure the README's figures on a local cluster"
 	@echo "make fix          format"
 	@echo "make guest        build the little guest into target/guest"
+	@echo "make webui        build the web interface into webui/dist"
+	@echo "make web          the web interface in Chromium with 5,000 VMs"
 	@echo "make deb          Debian packages, into target/packages"
 	@echo "make repo         an apt repository of them, into target/repository"
 	@echo "make dist-docs    man pages and completions of all programs, into target/dist"
@@ -48,16 +50,23 @@ demo-build:
 	scripts/install-deps.sh build run
 	$(AS_USER) $(CARGO) build --release --locked -p pvc-node -p pvc-network -p pvc-cli -p pvc-bootstrap -p pvc-gateway -p pvc-local
 
+webui: demo-build
+	scripts/install-deps.sh build web
+	$(AS_USER) scripts/build-webui.sh $(TARGET)/release
+
 demo: demo-build
+	$(MAKE) -o demo-build webui || echo "The web interface could not be built. The demo goes on without it."
 	$(AS_USER) $(TARGET)/release/pvc-local guest build $(TARGET)/guest
 	$(AS_ROOT) $(TARGET)/release/pvc-local demo --guest $(TARGET)/guest
+	@if [ -e webui/dist/index.html ]; then printf '\nThe web interface; this link signs you in:\n    '; \
+		$(AS_ROOT) $(TARGET)/release/pvc-local web --webui webui/dist; fi
 
 demo-down:
 	@test -x $(TARGET)/release/pvc-local || $(AS_USER) $(CARGO) build --release --locked -p pvc-local
 	$(AS_ROOT) $(TARGET)/release/pvc-local down
 
 deps:
-	scripts/install-deps.sh build run test ceph
+	scripts/install-deps.sh build run test ceph web
 
 check: deps
 	$(CARGO) fmt --all --check
@@ -73,7 +82,8 @@ test: deps test-python
 	$(CARGO) fmt --all --check
 	$(LINTING) scripts/no-warnings.sh $(COMPILE)
 	$(TARGET)/debug/xtask layers
-	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts" "$(MAKE) test-release" \
+	scripts/build-webui.sh $(TARGET)/debug
+	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web" "$(MAKE) test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
 
 # Tests of the first packages need the processors all the time, those of the others wait for programs and for time to pass. So they
@@ -100,16 +110,28 @@ test-release: deps
 	PVC_PACKAGES="$(ON_HOSTS)" $(CARGO) test --workspace --all-features --locked --test '*' \
 		--config 'target."cfg(unix)".runner = "$(ONLY_PACKAGES) $(if $(AS_ROOT),sudo -E) $(CURDIR)/scripts/in-release.sh $(OTHER_RELEASE)"'
 
+NPM := env "PATH=$(PATH)" PVC_PROGRAMS=$(abspath $(TARGET))/debug npm --prefix webui --silent
+test-web:
+	$(NPM) run check
+	$(NPM) test
+	$(AS_ROOT) $(NPM) run test:browser
+
+web: webui
+	scripts/install-deps.sh test
+	$(AS_ROOT) $(subst /debug,/release,$(NPM)) run test:large
+
 # The packages have the programs that are compiled for the tests.
 test-hosts: deps
 	$(COMPILE)
 	$(TARGET)/debug/pvc-local guest build $(TARGET)/guest
+	test -e webui/dist/index.html || scripts/build-webui.sh $(TARGET)/debug
 	mkdir -p $(TARGET)/test-packages
 	fakeroot debian/rules clean binary PROGRAMS=$(TARGET)/debug DEBS=$(TARGET)/test-packages COMPRESSION=none
 	$(AS_ROOT) scripts/real-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/real-hosts
 
 ceph: test-hosts
 	$(AS_ROOT) scripts/ceph-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/ceph-hosts
+	$(AS_ROOT) scripts/ceph-site.sh $(TARGET)/debug
 	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture ceph_faults
 
 devices: deps
@@ -188,7 +210,7 @@ clean:
 
 # The packages run on the Debian release that they are built on, and on newer ones.
 deb:
-	scripts/install-deps.sh build test
+	scripts/install-deps.sh build test web
 	mkdir -p $(TARGET)/packages
 	$(AS_USER) fakeroot debian/rules clean binary DEBS=$(TARGET)/packages
 	@ls $(TARGET)/packages

@@ -1,10 +1,10 @@
 #!/bin/bash
 # Installs the Debian packages that PVC needs on this machine, if they are missing.
 #
-#   scripts/install-deps.sh [build] [run] [test] [ceph] [bench]      sets of packages; by default the first three
+#   scripts/install-deps.sh [build] [run] [test] [ceph] [web] [bench]   sets of packages; by default the first three
 #
 #   build   to compile PVC           run   to run hosts and VMs           test   additional packages for the tests
-#   ceph    for storage on Ceph             bench   programs to which PVC is compared; both only if given explicitly
+#   ceph    for storage on Ceph      web   to build the web interface     bench  programs to which PVC is compared
 #
 # Prints what it will install first. Runs as root or uses sudo. Downloads nothing if nothing is missing. If it installs
 # FRRouting or PowerDNS, it neither starts nor enables their services. It does not change services that are already
@@ -17,7 +17,7 @@ run=(libvirt-daemon libvirt-daemon-driver-qemu libvirt-daemon-system libvirt-cli
   frr dnsmasq-base pdns-server pdns-backend-remote bubblewrap bzip2 curl xz-utils zstd)
 test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compiler-grpc libprotobuf-dev openssl
   bind9-dnsutils udhcpc isc-dhcp-client mmdebstrap systemd-container ovmf swtpm swtpm-tools
-  debhelper dh-python fakeroot apt-utils libarchive-tools python3-yaml)
+  debhelper dh-python fakeroot apt-utils libarchive-tools python3-yaml chromium)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
 bench=(zookeeper etcd-server)
 # Packages whose services would take over the machine's own routes and its DNS port. The hosts of local clusters run
@@ -32,9 +32,11 @@ for set in "${@:-build run test}"; do
       run) packages+=("${run[@]}") ;;
       test) packages+=("${test[@]}") ;;
       ceph) packages+=("${ceph[@]}") ;;
+      # Node.js from other sources brings its own npm, and Debian's would conflict with it.
+      web) command -v npm >/dev/null || packages+=(nodejs npm) ;;
       bench) packages+=("${bench[@]}") ;;
       *)
-        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph and bench" >&2
+        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph, web and bench" >&2
         exit 2
         ;;
     esac

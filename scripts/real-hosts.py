@@ -101,15 +101,15 @@ def a_cluster_is_founded_and_joined(first, second):
 
 
 def the_http_api_is_served(host):
-    """As docs/http-api.md says."""
-    host.run("pvc-bootstrap", "service-certificate", "api", "--out", "/etc/pvc/api")
-    host.run("chown", "-R", "pvc-api:", "/etc/pvc/api")
-    settings = f'coordinators = ["{host.address}:{PORT}"]\ncredentials = "/etc/pvc/api"\n'
-    (host.root / "etc/pvc/api.toml").write_text(settings)
-    host.run("systemctl", "start", "pvc-api")
+    """As docs/access.md says."""
+    host.run("pvc-bootstrap", "web", within=120)
+    link = pvc(host, "ui", "--print").strip()
+    expect(link.startswith(f"https://{host.address}:7370/#token=pvct1."), "pvc ui prints no link to this host")
+    name = json.loads(pvc(host, "-o", "json", "status"))["name"]
+    expect(name == "real", f"the cluster has the name {name}")
     ask = "import ssl, urllib.request as web; trust = ssl.create_default_context(cafile='/etc/pvc/api/ca.pem'); "
-    ask += "print(web.urlopen('https://localhost:7370/healthz', context=trust, timeout=5).status)"
-    wait_for("pvc-api answers", lambda: host.run("python3", "-c", ask).strip() == "200", within=20)
+    ask += f"print(web.urlopen('{link}', context=trust, timeout=5).status)"
+    wait_for("pvc-api answers", lambda: host.run("python3", "-c", ask).strip() == "200", within=60)
 
 
 def a_libvirtd_that_restarts_is_no_matter(first, second):

@@ -84,7 +84,9 @@ pub fn coordinator_address(text: &str) -> Result<String, AddressError> {
 pub enum ConnectionError {
     #[error("the connection names no coordinator")]
     NoCoordinator,
-    #[error("the connection has neither credentials nor a token with the CA's certificate")]
+    #[error(
+        "the connection has neither credentials nor a token with the CA's certificate; sign in with `pvc login`"
+    )]
     NoCredentials,
     #[error("the connection is to cluster {wanted}, but its credentials are for cluster {found}")]
     OtherCluster { wanted: String, found: String },
@@ -116,6 +118,19 @@ impl Connection {
             return Err(ConnectionError::OtherCluster { wanted: self.cluster_id.clone(), found });
         }
         Ok(Trust::Mutual(store, ExpectedPeer::AnyNode))
+    }
+
+    /// The cluster's CA certificate, from wherever the connection has it.
+    pub fn ca(&self) -> Result<String, ConnectionError> {
+        match &self.credentials {
+            Some(dir) => Ok(Credentials::load(dir)?.ca_bundle_pem().to_owned()),
+            None => self.ca_pem.clone().ok_or(ConnectionError::NoCredentials),
+        }
+    }
+
+    /// For signing in: the cluster is verified, and the client shows nothing.
+    pub fn anonymous_trust(&self) -> Result<Trust, ConnectionError> {
+        pinned(&self.ca()?)
     }
 }
 

@@ -33,7 +33,7 @@ macro_rules! watch_message {
         })+
     };
 }
-watch_message!(v1::VmChange, v1::NodeChange, v1::VolumeChange);
+watch_message!(v1::VmChange, v1::NodeChange, v1::VolumeChange, v1::ObjectChange);
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum WatchEvent<T> {

@@ -157,7 +157,9 @@ impl AuthLayer {
         let as_header = |text: &str| {
             HeaderValue::from_str(text).map_err(|_| status::internal("an identity that is no header"))
         };
-        parts.headers.insert(ON_BEHALF_OF, as_header(&caller.identity)?);
+        // A user is named by the session, so that the leader can check that it has not ended.
+        let token = caller.token(&shared.core.world()).map(|token| format!("token/{}", token.meta.name));
+        parts.headers.insert(ON_BEHALF_OF, as_header(token.as_ref().unwrap_or(&caller.identity))?);
         parts.headers.insert(FORWARDED_BY, as_header(shared.node.as_str())?);
         let request = http::Request::from_parts(parts, tonic::body::Body::new(body));
         tokio::select! {

@@ -12,3 +12,4 @@ pub mod raft_proof;
 pub mod raft_transport;
 pub mod services;
 pub mod status;
+pub mod usage;

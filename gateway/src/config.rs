@@ -11,6 +11,8 @@ use crate::listener::is_loopback;
 
 /// The default port.
 pub const PORT: u16 = 7370;
+/// Where the package `pvc-web` has the web interface.
+pub const WEBUI: &str = "/usr/share/pvc/webui";
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -56,7 +58,7 @@ pub enum ConfigError {
 #[command(name = "pvc-api", version, about, max_term_width = 100)]
 pub struct Args {
     /// A TOML file with the same settings (coordinators, credentials, listen, tls_cert, tls_key, insecure_http,
-    /// metrics_listen)
+    /// metrics_listen, webui)
     #[arg(long, env = "PVC_API_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The coordinators, as host:port,host:port
@@ -81,6 +83,12 @@ pub struct Args {
     /// A loopback address for /metrics, such as 127.0.0.1:7372; by default there are no metrics
     #[arg(long, env = "PVC_API_METRICS_LISTEN", value_name = "ADDRESS")]
     pub metrics_listen: Option<SocketAddr>,
+    /// The directory with the web interface [default: /usr/share/pvc/webui]
+    #[arg(long, env = "PVC_API_WEBUI", value_name = "DIR")]
+    pub webui: Option<PathBuf>,
+    /// Print the OpenAPI description of the API, and exit
+    #[arg(long)]
+    pub openapi: bool,
     /// The format of log lines: text or json
     #[arg(long, env = "PVC_API_LOG_FORMAT", value_name = "FORMAT", default_value = "text",
           value_parser = ["text", "json"])]
@@ -97,6 +105,7 @@ struct File {
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
     insecure_http: Option<bool>,
+    webui: Option<PathBuf>,
     metrics_listen: Option<SocketAddr>,
 }
 
@@ -116,6 +125,7 @@ pub struct Config {
     pub credentials: PathBuf,
     pub listen: SocketAddr,
     pub front: Front,
+    pub webui: PathBuf,
     /// A loopback address.
     pub metrics_listen: Option<SocketAddr>,
 }
@@ -147,7 +157,8 @@ impl Config {
         if let Some(open) = metrics_listen.filter(|address| !is_loopback(*address)) {
             return Err(ConfigError::OpenMetrics(open));
         }
-        Ok(Self { coordinators, credentials, listen, front, metrics_listen })
+        let webui = args.webui.clone().or(file.webui).unwrap_or_else(|| WEBUI.into());
+        Ok(Self { coordinators, webui, credentials, listen, front, metrics_listen })
     }
 }
 

@@ -15,7 +15,6 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::metadata::MetadataValue;
 
 use crate::failure::Failure;
 use crate::router::Gateway;
@@ -90,10 +89,7 @@ async fn attach(
 
     let (input, inputs) = mpsc::channel(INPUT_QUEUE);
     input.try_send(ConsoleInput { vm: name, data: Vec::new() }).expect("a fresh queue has room");
-    let mut call = tonic::Request::new(ReceiverStream::new(inputs));
-    let bearer = MetadataValue::try_from(rest::bearer(&token)?.as_bytes())
-        .map_err(|_| Failure::unauthenticated("the token is not visible ASCII"))?;
-    call.metadata_mut().insert("authorization", bearer);
+    let call = rest::with_token(ReceiverStream::new(inputs), &token)?;
     let mut client = VmServiceClient::new(gateway.upstream.clone());
     let answer = async {
         match device {

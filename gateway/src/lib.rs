@@ -1,7 +1,7 @@
 //! `pvc-gateway`: the public API as HTTP/JSON, for programs and browsers.
 //!
 //! ```text
-//! listener ─▶ server ─▶ router ─┬▶ /healthz, /api/v1/openapi.json
+//! listener ─▶ server ─▶ router ─┬▶ /healthz, /api/v1/openapi.json, pages, session
 //!  (TLS)     (hyper)   (limits, ├▶ console   WebSocket ─┐
 //!                       log)    └▶ rest      JSON, SSE ─┴▶ Upstream ─▶ coordinators
 //! ```
@@ -17,9 +17,11 @@ pub mod failure;
 mod form;
 pub mod listener;
 pub mod metrics;
+mod pages;
 pub mod rest;
 pub mod router;
 pub mod server;
+mod session;
 pub mod stream;
 pub mod token;
 pub mod upstream;

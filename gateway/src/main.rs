@@ -1,7 +1,7 @@
 //! `pvc-api`: reads its arguments and credentials, renews the certificate, listens, serves, and finishes running
 //! requests when it stops.
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -21,6 +21,9 @@ use tracing_subscriber::EnvFilter;
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
+    if args.openapi {
+        return Ok(std::io::stdout().write_all(pvc_proto::rest::OPENAPI.as_bytes())?);
+    }
     start_logging(&args.log_format);
     raise_file_limit();
     // This fails only if a provider is already installed, and nothing else in this process installs one.
@@ -37,7 +40,8 @@ async fn main() -> anyhow::Result<()> {
     let (limits, metrics, shutdown) = (Limits::default(), Metrics::default(), CancellationToken::new());
     let coordinators = upstream::coordinators(&config.coordinators, &store, limits.answer_timeout)?;
     metrics.certificate_ends(store.leaf().not_after);
-    let gateway = Gateway::new(coordinators.clone(), limits, metrics.clone(), shutdown.clone());
+    let gateway = Gateway::new(coordinators.clone(), limits, metrics.clone(), shutdown.clone())
+        .with_webui(config.webui.clone());
     let listener = bind(config.listen).await?;
     if let Some(address) = config.metrics_listen {
         let door = bind(address).await?;

@@ -11,7 +11,9 @@ use futures::future::BoxFuture;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
+use pvc_identity::Place;
 use rest_over_grpc::transcoding::{Transcode as _, TranscodeResponse};
+use tokio::sync::SemaphorePermit;
 use tonic::metadata::MetadataMap;
 
 use crate::failure::{Failure, RULE_FORM};
@@ -73,23 +75,7 @@ pub async fn handle(State(gateway): State<Gateway>, request: Request) -> Respons
 async fn answer(gateway: &Gateway, request: Request) -> Result<Response, Failure> {
     let token = token::of_headers(request.headers())?;
     let key = idempotency_key(request.headers())?;
-    let _permit = gateway
-        .requests
-        .try_acquire()
-        .map_err(|_| Failure::unavailable("requests-under-way", "this gateway has too many requests"))?;
-    let _place = match request.extensions().get::<Peer>() {
-        // The limit does not apply to a reverse proxy on this host, because it sends the requests of many callers.
-        Some(Peer(remote)) if !is_loopback(*remote) => {
-            Some(gateway.askers.enter(remote.ip()).ok_or_else(|| {
-                Failure::unavailable(
-                    "requests-of-one-address",
-                    "too many requests from this address are running",
-                )
-            })?)
-        }
-        Some(_) | None => None,
-    };
-
+    let _places = admit(gateway, &request)?;
     let (parts, body) = request.into_parts();
     let body = read_body(gateway, body).await?;
     if let Some(said) = form::forgotten(&parts.method, parts.uri.path(), &body) {
@@ -102,6 +88,7 @@ async fn answer(gateway: &Gateway, request: Request) -> Result<Response, Failure
         headers.append(ACCEPT, accept.clone());
     }
     let target = stream::resume_target(&parts.uri, &parts.headers);
+    let begins_with_list = stream::begins_with_list(&target);
     let call = Call { method: parts.method.clone(), target, headers, body: body.clone() };
     let answered = tokio::time::timeout(gateway.limits.answer_timeout, (gateway.routes.0)(call)).await;
     let response = match answered {
@@ -122,6 +109,7 @@ async fn answer(gateway: &Gateway, request: Request) -> Result<Response, Failure
             let frames = stream::decorate(
                 frames,
                 framing,
+                begins_with_list,
                 gateway.limits.keep_alive,
                 gateway.shutdown.clone(),
                 permit,
@@ -134,6 +122,30 @@ async fn answer(gateway: &Gateway, request: Request) -> Result<Response, Failure
         }
     };
     Ok(with_key(response, &parts.method, key))
+}
+
+/// Counts a request against the limits for as long as the result is kept.
+pub fn admit<'g>(
+    gateway: &'g Gateway,
+    request: &Request,
+) -> Result<(SemaphorePermit<'g>, Option<Place>), Failure> {
+    let permit = gateway
+        .requests
+        .try_acquire()
+        .map_err(|_| Failure::unavailable("requests-under-way", "this gateway has too many requests"))?;
+    let place = match request.extensions().get::<Peer>() {
+        // The limit does not apply to a reverse proxy on this host, because it sends the requests of many callers.
+        Some(Peer(remote)) if !is_loopback(*remote) => {
+            Some(gateway.askers.enter(remote.ip()).ok_or_else(|| {
+                Failure::unavailable(
+                    "requests-of-one-address",
+                    "too many requests from this address are running",
+                )
+            })?)
+        }
+        Some(_) | None => None,
+    };
+    Ok((permit, place))
 }
 
 /// Adds the request ID of a change to the answer, so that the caller can repeat the request with the same ID.
@@ -163,7 +175,7 @@ fn no_answer(method: &Method) -> Failure {
     Failure::unavailable("answer-in-time", message)
 }
 
-async fn read_body(gateway: &Gateway, body: Body) -> Result<Bytes, Failure> {
+pub async fn read_body(gateway: &Gateway, body: Body) -> Result<Bytes, Failure> {
     let limit = gateway.limits.body_bytes;
     let collected =
         tokio::time::timeout(gateway.limits.body_timeout, Limited::new(body, limit).collect()).await;
@@ -190,8 +202,15 @@ fn idempotency_key(headers: &HeaderMap) -> Result<HeaderValue, Failure> {
     }
 }
 
+/// A call to the coordinators in the name of a token's holder.
+pub fn with_token<T>(message: T, token: &str) -> Result<tonic::Request<T>, Failure> {
+    let mut call = tonic::Request::new(message);
+    *call.metadata_mut() = MetadataMap::from_headers(HeaderMap::from_iter([(AUTHORIZATION, bearer(token)?)]));
+    Ok(call)
+}
+
 /// The metadata that carries a token to the coordinators.
-pub fn bearer(token: &str) -> Result<HeaderValue, Failure> {
+fn bearer(token: &str) -> Result<HeaderValue, Failure> {
     let mut value = HeaderValue::try_from(format!("Bearer {token}"))
         .map_err(|_| Failure::unauthenticated("the token is not visible ASCII"))?;
     value.set_sensitive(true);

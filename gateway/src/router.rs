@@ -1,5 +1,6 @@
 //! Maps paths to handlers. All routes that are written by hand are here. The transcoder handles every other path.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use http::header::{
     CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT, X_CONTENT_TYPE_OPTIONS,
 };
@@ -17,14 +18,16 @@ use pvc_identity::Crowd;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tower_http::compression::predicate::{NotForContentType, SizeAbove};
+use tower_http::compression::{CompressionLayer, CompressionLevel, Predicate as _};
 
 use crate::console;
 use crate::failure::Failure;
 use crate::metrics::Metrics;
 use crate::rest::{self, Routes};
 use crate::server::Peer;
-use crate::token;
 use crate::upstream::Upstream;
+use crate::{config, pages, session, token};
 
 /// The limits of one gateway. Requests beyond them are refused with 413 or 503, never queued.
 #[derive(Debug, Clone, Copy)]
@@ -70,6 +73,7 @@ pub struct Gateway {
     /// Ends streams and consoles when the gateway stops, because they have no end of their own.
     pub(crate) shutdown: CancellationToken,
     pub(crate) metrics: Metrics,
+    webui: Arc<Path>,
 }
 
 impl Gateway {
@@ -89,7 +93,13 @@ impl Gateway {
             streams: Arc::new(Semaphore::new(limits.streams)),
             shutdown,
             metrics,
+            webui: Path::new(config::WEBUI).into(),
         }
+    }
+
+    /// Serves the web interface from another folder.
+    pub fn with_webui(self, folder: PathBuf) -> Self {
+        Self { webui: folder.into(), ..self }
     }
 }
 
@@ -98,21 +108,38 @@ impl Gateway {
 pub const HAND_WRITTEN: &[(&str, Option<&str>)] = &[
     ("/healthz", None),
     ("/api/v1/openapi.json", None),
+    (session::PATH, Some("pvc.v1.UserService.SignIn")),
+    (session::PATH, Some("pvc.v1.UserService.SignOut")),
     (console::PATH, Some("pvc.v1.VmService.Console")),
     (console::SCREEN_PATH, Some("pvc.v1.VmService.Screen")),
 ];
 
 /// The whole HTTP service.
 pub fn build(gateway: Gateway) -> Router {
+    let worthwhile = SizeAbove::new(1024).and(NotForContentType::const_new("font/"));
     Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/api/v1/openapi.json", get(openapi))
         .route(console::PATH, get(console::console))
         .route(console::SCREEN_PATH, get(console::screen))
-        .fallback(rest::handle)
+        .route(session::PATH, post(session::begin).delete(session::end))
+        .fallback(method_or_page)
         .method_not_allowed_fallback(no_such_method)
+        .layer(CompressionLayer::new().quality(CompressionLevel::Precise(3)).compress_when(worthwhile))
         .layer(middleware::from_fn_with_state(gateway.metrics.clone(), note_access))
         .with_state(gateway)
+}
+
+async fn method_or_page(gateway: State<Gateway>, request: Request) -> Response {
+    // Prometheus must get an error at the wrong port, not a page.
+    let path = request.uri().path();
+    if path.starts_with("/api/")
+        || path == "/metrics"
+        || !matches!(*request.method(), Method::GET | Method::HEAD)
+    {
+        return rest::handle(gateway, request).await;
+    }
+    pages::serve(&gateway.webui, request).await
 }
 
 async fn openapi() -> Response {

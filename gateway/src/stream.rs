@@ -1,7 +1,8 @@
 //! Adds what a browser needs in a stream besides the messages: IDs for resuming, comments that keep idle connections
 //! open, a readable error, and an end when the gateway stops.
 //!
-//! Server-sent events: each message with a revision has the line `id: <revision>`. If the stream breaks, the last event
+//! Server-sent events: `id:` is the last revision that was sent completely, so a list has none before its bookmark.
+//! If the stream breaks, the last event
 //! is `event: failure` with a `google.rpc.Status`. If it is complete, the last event is `event: end`; the client must
 //! then close the connection, otherwise browsers connect again. JSON lines: if the stream breaks, the last line is
 //! `{"error": <google.rpc.Status>}`. JSON array: if the stream breaks, the closing bracket is missing and the
@@ -59,7 +60,7 @@ pub fn resume_target(uri: &Uri, headers: &HeaderMap) -> String {
         .and_then(|value| value.to_str().ok())
         .and_then(|id| id.parse::<u64>().ok());
     let query = uri.query().unwrap_or_default();
-    let collection = uri.path().ends_with(":watch") && uri.path().matches('/').count() == 3;
+    let collection = uri.path().ends_with("watch") && uri.path().matches('/').count() == 3;
     match last {
         Some(last) if collection && !query.contains("start") => {
             let joint = if query.is_empty() { "?" } else { "&" };
@@ -69,7 +70,16 @@ pub fn resume_target(uri: &Uri, headers: &HeaderMap) -> String {
     }
 }
 
+/// Whether the watch of this target has no revision to start from.
+pub fn begins_with_list(target: &str) -> bool {
+    let mut pairs = target.split(['?', '&']).filter_map(|pair| pair.split_once('='));
+    !pairs.any(|(key, value)| {
+        matches!(key, "start_revision" | "startRevision") && value.parse().is_ok_and(|start: u64| start > 0)
+    })
+}
+
 struct State {
+    in_list: bool,
     frames: Option<FrameStream>,
     framing: Framing,
     keep_alive: Duration,
@@ -81,11 +91,12 @@ struct State {
 pub fn decorate(
     frames: FrameStream,
     framing: Framing,
+    in_list: bool,
     keep_alive: Duration,
     shutdown: CancellationToken,
     permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<Bytes, StreamError>> + Send {
-    let state = State { frames: Some(frames), framing, keep_alive, shutdown, _permit: permit };
+    let state = State { frames: Some(frames), framing, in_list, keep_alive, shutdown, _permit: permit };
     futures::stream::unfold(state, |mut state| async move {
         let item = state.next().await?;
         Some((item, state))
@@ -123,8 +134,8 @@ impl State {
         }
     }
 
-    fn frame(&self, frame: Vec<u8>) -> Bytes {
-        match (self.framing, revision_of(&frame)) {
+    fn frame(&mut self, frame: Vec<u8>) -> Bytes {
+        match (self.framing, complete_revision(&frame, &mut self.in_list)) {
             (Framing::Events, Some(revision)) => {
                 let mut with_id = format!("id: {revision}\n").into_bytes();
                 with_id.extend_from_slice(&frame);
@@ -144,14 +155,21 @@ impl State {
     }
 }
 
-/// The revision of a change in a frame `data: {…}`.
-fn revision_of(frame: &[u8]) -> Option<u64> {
+/// The revision up to which all is sent with the frame `data: {…}`. More changes with the frame's own revision may follow.
+fn complete_revision(frame: &[u8], in_list: &mut bool) -> Option<u64> {
     #[derive(Deserialize)]
     struct Change {
-        revision: Option<String>,
+        kind: String,
+        revision: String,
     }
     let json = frame.strip_prefix(b"data: ")?;
-    serde_json::from_slice::<Change>(json).ok()?.revision?.parse().ok()
+    let change: Change = serde_json::from_slice(json).ok()?;
+    let revision: u64 = change.revision.parse().ok()?;
+    if change.kind == pvc_proto::v1::ChangeKind::Bookmark.as_str_name() {
+        *in_list = false;
+        return Some(revision);
+    }
+    revision.checked_sub(1).filter(|_| !*in_list)
 }
 
 #[cfg(test)]
@@ -166,6 +184,7 @@ mod tests {
             ("/api/v1/vms:watch?node=hv1", "/api/v1/vms:watch?node=hv1&start_revision=42"),
             ("/api/v1/vms:watch?startRevision=7", "/api/v1/vms:watch?startRevision=7"),
             ("/api/v1/tasks/t1:watch", "/api/v1/tasks/t1:watch"),
+            ("/api/v1/watch", "/api/v1/watch?start_revision=42"),
             ("/api/v1/vms", "/api/v1/vms"),
         ] {
             assert_eq!(resume_target(&uri.parse().unwrap(), &last), target);
@@ -177,9 +196,21 @@ mod tests {
     }
 
     #[test]
-    fn finds_revisions() {
-        assert_eq!(revision_of(b"data: {\"kind\":\"X\",\"revision\":\"17\"}\n\n"), Some(17));
-        assert_eq!(revision_of(b"data: {\"meta\":{\"revision\":\"17\"}}\n\n"), None);
-        assert_eq!(revision_of(b"{\"revision\":\"17\"}\n"), None);
+    fn no_id_skips_the_rest_of_a_list_or_of_a_revision() {
+        let mut in_list = begins_with_list("/api/v1/watch?startRevision=0");
+        let sent = [
+            ("CREATED", 7),
+            ("CREATED", 7),
+            ("BOOKMARK", 7),
+            ("UPDATED", 9),
+            ("CREATED", 9),
+            ("DELETED", 10),
+        ];
+        let ids = sent.map(|(kind, revision)| {
+            let change = json!({"kind": format!("CHANGE_KIND_{kind}"), "revision": revision.to_string()});
+            complete_revision(format!("data: {change}\n\n").as_bytes(), &mut in_list)
+        });
+        assert_eq!(ids, [None, None, Some(7), Some(8), Some(8), Some(9)]);
+        assert!(!begins_with_list("/api/v1/watch?kinds=vm&start_revision=7"));
     }
 }

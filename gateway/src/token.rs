@@ -1,7 +1,7 @@
 //! Finds the caller's token in a request, and checks its format. The coordinators check whether it is valid.
 
 use http::HeaderMap;
-use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
+use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
 use pvc_identity::ApiToken;
 
 use crate::failure::Failure;
@@ -9,8 +9,38 @@ use crate::failure::Failure;
 /// A browser can't set headers for a WebSocket. So it sends its token as a subprotocol `bearer.<token>`.
 pub const SUBPROTOCOL_PREFIX: &str = "bearer.";
 
-/// The token of `Authorization: Bearer <token>`. A malformed one is refused here.
+/// With this prefix, browsers let no other host set the cookie.
+pub const COOKIE_NAME: &str = "__Host-pvc";
+
+/// Whether a browser says that one of the gateway's own pages has sent the request. A WebSocket has only an `Origin`.
+pub fn is_same_origin(headers: &HeaderMap) -> bool {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    match (text("sec-fetch-site"), text(ORIGIN.as_str()).and_then(|origin| origin.split_once("://"))) {
+        (Some(site), _) => site == "same-origin",
+        (None, Some((_, host))) => text(HOST.as_str()) == Some(host),
+        (None, None) => false,
+    }
+}
+
+/// Browsers also send the cookie for pages on other ports and neighbouring hosts. It does not count then.
+fn of_cookie(headers: &HeaderMap) -> Result<String, Failure> {
+    let cookies =
+        headers.get_all(COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+    let mut cookies = cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().split_once('='));
+    match cookies.find(|(name, _)| *name == COOKIE_NAME) {
+        Some((_, token)) if is_same_origin(headers) => checked(token),
+        Some(_) => {
+            Err(Failure::unauthenticated("the cookie counts only for the web interface's own requests"))
+        }
+        None => Err(Failure::unauthenticated("there is no token")),
+    }
+}
+
+/// The token of `Authorization: Bearer <token>`, or else of the cookie. A malformed one is refused here.
 pub fn of_headers(headers: &HeaderMap) -> Result<String, Failure> {
+    if !headers.contains_key(AUTHORIZATION) {
+        return of_cookie(headers);
+    }
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else {
         return Err(Failure::unauthenticated("there is no token"));
@@ -32,9 +62,8 @@ pub fn of_websocket(headers: &HeaderMap) -> Result<String, Failure> {
     let offered = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let token = offered
         .flat_map(|value| value.split(','))
-        .find_map(|protocol| protocol.trim().strip_prefix(SUBPROTOCOL_PREFIX))
-        .ok_or_else(|| Failure::unauthenticated("there is no token"))?;
-    checked(token)
+        .find_map(|protocol| protocol.trim().strip_prefix(SUBPROTOCOL_PREFIX));
+    token.map_or_else(|| of_cookie(headers), checked)
 }
 
 /// The public part of a token, for logs: `pvct1.k3j9x2ab`.
@@ -70,6 +99,27 @@ mod tests {
         let offered = format!("pvc.console, bearer.{token}");
         assert_eq!(of_websocket(&headers(&[("sec-websocket-protocol", &offered)])).unwrap(), token);
         assert_eq!(public_part(&token), &token[..14]);
+    }
+
+    #[test]
+    fn the_cookie_counts_only_for_our_own_pages() {
+        let cookie = format!("other=ä; __Host-pvc={}", ApiToken::generate().expose());
+        for (from, counts) in [
+            (("sec-fetch-site", "same-origin"), true),
+            (("origin", "https://pvc:7370"), true),
+            (("sec-fetch-site", "same-site"), false),
+            (("sec-fetch-site", "none"), false),
+            (("origin", "https://pvc:8080"), false),
+            (("origin", "null"), false),
+            (("accept", "*/*"), false),
+        ] {
+            let sent = headers(&[("cookie", &cookie), ("host", "pvc:7370"), from]);
+            assert_eq!(
+                (of_headers(&sent).is_ok(), of_websocket(&sent).is_ok()),
+                (counts, counts),
+                "{from:?}"
+            );
+        }
     }
 
     #[test]

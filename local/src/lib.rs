@@ -50,4 +50,5 @@ mod supervisor;
 mod cut;
 mod frr;
 mod router;
+mod web;
 mod wiring;

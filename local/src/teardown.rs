@@ -15,7 +15,7 @@ use crate::names::{ClusterName, HostName};
 use crate::power::{self, PowerError};
 use crate::processes::{self, Process};
 use crate::state::{ClusterDir, DEFAULT_ROOT, StateError};
-use crate::{router, wiring};
+use crate::{router, web, wiring};
 
 const DIE_LIMIT: Duration = Duration::from_secs(20);
 
@@ -54,6 +54,7 @@ pub async fn down(dir: &ClusterDir) -> Result<Removed, DownError> {
     let lock = dir.lock().await?;
     let cluster = dir.name();
     let mut removed = Removed::default();
+    web::stop(dir).await;
     // Stop the BMCs first, so that they cannot switch a host on again.
     bmc::kill_all(dir).await?;
     for (host, init) in processes::inits(cluster) {

@@ -50,7 +50,7 @@ impl World {
     pub fn certificates(&self) -> impl Iterator<Item = (&Name, &Certificate)> {
         self.tokens.iter().filter_map(|(name, token)| match &token.kind {
             TokenKind::Certificate(certificate) => Some((name, certificate)),
-            TokenKind::Api { .. } | TokenKind::Join { .. } => None,
+            TokenKind::Api { .. } | TokenKind::Session { .. } | TokenKind::Join { .. } => None,
         })
     }
 
@@ -79,7 +79,7 @@ impl World {
                     {
                         continue;
                     }
-                    TokenKind::Join { .. } => None,
+                    TokenKind::Join { .. } | TokenKind::Session { .. } => None,
                     TokenKind::Api { .. } => Some(format!("token/{name}")),
                     TokenKind::Certificate(known) => Some(known.identity.clone()),
                 };

@@ -52,6 +52,10 @@ pub enum Balance {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterSpec {
+    /// What people call the cluster. May be empty.
+    pub name: String,
+    /// Where the web interface is. May be empty.
+    pub web_address: String,
     /// A voter that has not answered for this many seconds is replaced by a standby. None: never
     /// automatically.
     pub replace_voter_after_seconds: Option<u32>,
@@ -69,6 +73,8 @@ impl Default for ClusterSpec {
     fn default() -> Self {
         ClusterSpec {
             replace_voter_after_seconds: Some(REPLACE_VOTER_AFTER_DEFAULT),
+            name: String::new(),
+            web_address: String::new(),
             admission: Admission::Warn,
             migrations_per_node: MIGRATIONS_PER_NODE_DEFAULT,
             balance: Balance::Manual,

@@ -20,6 +20,7 @@ macro_rules! collections {
             Volumes:  Volume($crate::volume::Volume),            volumes,  "volumes",  "volume",   restored;
             Tasks:    Task($crate::task::Task),                  tasks,    "tasks",    "task",     left;
             Tokens:   Token($crate::token::Token),               tokens,   "tokens",   "token",    left;
+            Users:    User($crate::user::User),                  users,    "users",    "user",     left;
             Faults:   Fault($crate::fault::Fault),               faults,   "faults",   "fault",    left;
             Cluster:  Cluster($crate::cluster::Cluster),         cluster,  "cluster",  "cluster",  left;
             Rules:    Rule($crate::rule::AffinityRule),          rules,    "rules",    "affinity", restored;

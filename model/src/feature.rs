@@ -32,6 +32,9 @@ pub const IMAGES: u32 = 2;
 /// From this level on, the disks of VMs can be in Ceph.
 pub const CEPH: u32 = 2;
 
+/// From this level on, there are users, and the cluster has a name and a web address.
+pub const WEB: u32 = 2;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: PROVEN_COORDINATORS };

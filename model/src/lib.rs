@@ -43,6 +43,7 @@ mod testing;
 pub mod time;
 pub mod token;
 pub mod upgrade;
+pub mod user;
 pub mod vm;
 pub mod volume;
 pub mod voting;

@@ -12,6 +12,11 @@ pub enum TokenKind {
     Api {
         role: Role,
     },
+    /// An API token that acts as a user. It is deleted when the user's access changes.
+    Session {
+        user: Name,
+        role: Role,
+    },
     Join {
         /// The only node name that may use the token. None: any new name.
         node: Option<Name>,

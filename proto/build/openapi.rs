@@ -237,6 +237,25 @@ fn add_hand_written(document: &mut Value) {
     let screen = "those of a VNC connection without a password (RFC 6143)";
     paths["/api/v1/vms/{name}/screen"] =
         websocket("Screen", "The screen, keyboard and mouse of a VM", screen);
+    let text = json!({"type": "string"});
+    let proof = json!({"type": "object", "properties": {"token": text, "name": text, "password": text}});
+    let who = json!({"$ref": "#/components/schemas/pvc.v1.WhoAmIResponse"});
+    paths["/api/v1/session"] = json!({
+        "post": {
+            "operationId": "SignIn", "tags": ["Gateway"], "security": [],
+            "summary": "Signs a browser in with a token, or with a name and a password",
+            "requestBody": {"required": true, "content": {"application/json": {"schema": proof}}},
+            "responses": {
+                "200": {"description": "The cookie `__Host-pvc` has the token.", "content": {"application/json": {"schema": who}}},
+                "400": error("400"), "401": error("401"), "403": error("403"), "429": error("429"), "503": error("503")
+            }
+        },
+        "delete": {
+            "operationId": "SignOut", "tags": ["Gateway"], "security": [],
+            "summary": "Clears the cookie, and ends its session",
+            "responses": {"200": {"description": "The cookie is cleared."}, "403": error("403")}
+        }
+    });
     paths["/api/v1/openapi.json"] = json!({"get": {
         "operationId": "GetOpenApi", "summary": "This document", "tags": ["Gateway"], "security": [],
         "responses": {"200": {"description": "OpenAPI 3.1.", "content": {"application/json": {"schema": {"type": "object"}}}}}

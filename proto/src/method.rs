@@ -192,12 +192,12 @@ mod tests {
     }
 
     #[test]
-    fn only_hosts_on_their_way_in_come_without_a_certificate() {
+    fn only_callers_on_their_way_in_come_without_credentials() {
         let open: Vec<_> = methods().iter().filter(|m| m.anonymous).map(|m| m.path).collect();
         let joining = ["/pvc.internal.v1.JoinService/Redeem", "/pvc.internal.v1.JoinService/Readmit"];
         let installing =
             ["/pvc.internal.v1.InstallService/AskForOrder", "/pvc.internal.v1.InstallService/ReadImage"];
-        // They identify themselves with a token or with their key.
-        assert_eq!(open, [joining, installing].concat());
+        // They identify themselves with a password, a token or their key.
+        assert_eq!(open, [&["/pvc.v1.UserService/SignIn"][..], &joining, &installing].concat());
     }
 }

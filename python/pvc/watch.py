@@ -6,6 +6,7 @@ interruption. A caller that applies all changes has the same objects as the clus
 
 import random
 import threading
+from typing import Any
 
 import grpc
 
@@ -23,6 +24,13 @@ FINAL = {
     grpc.StatusCode.UNIMPLEMENTED,
     grpc.StatusCode.FAILED_PRECONDITION,
 }
+
+
+def _uid(thing: Any) -> str:
+    if isinstance(thing, v1.AnyObject):
+        # It looks empty if it has a kind that this version does not know.
+        thing = next((value for _, value in thing.ListFields()), v1.Meta())
+    return thing.uid if isinstance(thing, v1.Meta) else thing.meta.uid
 
 
 class Watch:
@@ -80,7 +88,7 @@ class Watch:
                         self.revision = telling = message.revision
                         continue
                     if self.revision == 0:
-                        listed.add(getattr(message, self._field).meta.uid)
+                        listed.add(_uid(getattr(message, self._field)))
                     elif message.revision > telling:
                         # The changes of the previous revision are complete now. The initial list is complete only at
                         # its bookmark.
@@ -108,7 +116,7 @@ class Watch:
     def _is_news(self, message):
         """Remembers a change. False: it was returned before."""
         thing = getattr(message, self._field)
-        uid = thing.meta.uid
+        uid = _uid(thing)
         before = self._known.get(uid)
         if message.kind == v1.CHANGE_KIND_DELETED:
             self._known.pop(uid, None)

@@ -9,6 +9,7 @@ mod local;
 mod recover;
 mod rejoin;
 mod service;
+mod web;
 
 use std::process::ExitCode;
 
@@ -45,6 +46,8 @@ enum Command {
     Image(image::ImageArgs),
     /// Build a Debian image for VMs from Debian's packages
     VmImage(image::VmImageArgs),
+    /// Start the web interface and the HTTP API on this coordinator. Needs the package pvc-web
+    Web(web::WebArgs),
     /// Create a certificate for a service that is not a node, such as the HTTP gateway. Run this on a coordinator
     ServiceCertificate(service::ServiceArgs),
     /// Install the server that runs this. Only for servers that have booted from the network of a cluster
@@ -69,6 +72,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Command::Image(args) => block_on(args.run()),
         Command::VmImage(args) => block_on(args.run()),
         Command::ServiceCertificate(args) => args.run(),
+        Command::Web(args) => block_on(args.run()),
         Command::Install => block_on(install::run()),
     }
 }

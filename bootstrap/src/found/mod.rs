@@ -5,6 +5,7 @@
 
 mod admin;
 mod authority;
+mod brief_admin;
 mod configuration;
 mod daemon;
 pub mod devices;
@@ -28,6 +29,7 @@ use crate::daemon_config::{self, Coordinator, Network, Role, Storage, VirtType};
 use crate::libvirt_pki::PKI_DIR;
 use crate::step::Step;
 
+pub use brief_admin::brief_admin;
 pub use daemon::{DaemonRuns, answers_as};
 pub use join::{JoinError, JoinRequest};
 pub use joined::{GivenToken, TokenSource};

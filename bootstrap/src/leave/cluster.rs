@@ -7,9 +7,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use jiff::Timestamp;
 use pvc_client::{Client, Connection, Connections, request_id};
-use pvc_identity::{Identity, LeafSpec};
 use pvc_proto::v1::{
     ClusterStatus, DeleteNodeRequest, GetClusterStatusRequest, GetNodeRequest, ListVmsRequest, NodeRole,
     RaftMember, SetVoterRequest, UpdateNodeRequest,
@@ -20,11 +18,9 @@ use super::Leaver;
 use crate::call::call;
 use crate::daemon_config::{Coordinator, EXPELLED_MARK};
 use crate::durable_file;
-use crate::found::load_authority;
 
 /// Removing a coordinator may need an election.
 const LIMIT: Duration = Duration::from_secs(60);
-const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(600);
 /// A voter that has not answered for longer is not counted on.
 const SILENT_SECONDS: f64 = 5.0;
 const WITHOUT: &str = "if that cluster does not exist any more: pvc-bootstrap leave --without-cluster";
@@ -165,21 +161,8 @@ pub async fn remove(leaver: &Leaver, member: &Member) -> anyhow::Result<()> {
 fn administrator(leaver: &Leaver, coordinators: &[String]) -> anyhow::Result<Option<Client>> {
     let cluster_id = &leaver.config.cluster_id;
     if leaver.config.ca_dir.is_some() {
-        let leaf = LeafSpec {
-            lifetime: CERTIFICATE_LIFETIME,
-            ..LeafSpec::new(Identity::admin(&format!("leave-{}", leaver.config.node))?)
-        };
-        let ca = load_authority(&leaver.places.authority()).context("the cluster's CA can't be used")?;
-        let credentials = ca.issue(&leaf, Timestamp::now())?;
-        let connection = Connection {
-            coordinators: coordinators.to_vec(),
-            cluster_id: cluster_id.clone(),
-            ca_pem: Some(credentials.ca_bundle_pem().to_owned()),
-            certificate_pem: Some(credentials.cert_chain_pem().to_owned()),
-            key_pem: Some(credentials.key_pem().expose().to_owned()),
-            ..Connection::default()
-        };
-        return Ok(Some(Client::new(&connection)?));
+        let name = format!("leave-{}", leaver.config.node);
+        return crate::found::brief_admin(&leaver.places, &name, coordinators).map(Some);
     }
     let known = Connections::load()?.connections.into_values().find(|known| known.cluster_id == *cluster_id);
     Ok(known.map(|connection| Client::new(&connection)).transpose()?)

@@ -233,6 +233,14 @@ pub async fn init(given: Answers, manner: Manner) -> anyhow::Result<()> {
     setup.coordinators = vec![Coordinator { node: setup.node.clone(), address: setup.listen() }];
     wizard.confirm(&plan::of_founding(&setup, &wizard.answers))?;
     let acted = wizard.run(found::founding_steps(), &mut setup).await?;
+    if acted.is_some()
+        && let Err(error) = next::store_name(&setup).await
+    {
+        tell(&format!(
+            "the cluster's name was not stored ({error:#}): pvc cluster set --name {}",
+            setup.cluster
+        ));
+    }
     if wizard.answers.storage.contains(&Pool::Ceph) {
         tell(&match acted {
             Some(_) => next::found_ceph(&setup).await,

@@ -6,7 +6,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use pvc_client::{Client, Connection, request_id};
-use pvc_proto::v1::{CreateJoinTokenRequest, GetNodeRequest, InitCephRequest, SetNodeBmcRequest};
+use pvc_proto::call::Call;
+use pvc_proto::v1::{
+    CreateJoinTokenRequest, GetClusterStatusRequest, GetNodeRequest, InitCephRequest, SetNodeBmcRequest,
+    UpdateClusterRequest,
+};
 
 use super::answers::{Answers, Bmc, Pool};
 use super::survey::Survey;
@@ -63,20 +67,35 @@ pub async fn after_founding(setup: &HostSetup, answers: &Answers, survey: &Surve
     text
 }
 
+/// A new cluster reaches its feature level a moment after its first node has reported. So a refused call is repeated.
+async fn call_new_cluster<Q: Call + Clone>(setup: &HostSetup, request: Q) -> anyhow::Result<Q::Answer> {
+    let admin = admin(setup)?;
+    for _ in 0..5 {
+        if let Ok(answer) = call(&admin, request.clone(), CALL_LIMIT).await {
+            return Ok(answer);
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Ok(call(&admin, request, CALL_LIMIT).await?)
+}
+
+/// Stores the cluster's name, unless it has one or older nodes can't keep it.
+pub async fn store_name(setup: &HostSetup) -> anyhow::Result<()> {
+    let status = call_new_cluster(setup, GetClusterStatusRequest {}).await?;
+    if status.name == status.cluster_id && status.versions.len() <= 1 {
+        let name = Some(setup.cluster.clone());
+        call_new_cluster(
+            setup,
+            UpdateClusterRequest { name, request_id: request_id(), ..Default::default() },
+        )
+        .await?;
+    }
+    Ok(())
+}
+
 /// Lets the new cluster found Ceph, and returns the commands that give it disks.
 pub async fn found_ceph(setup: &HostSetup) -> String {
-    let init = async || {
-        anyhow::Ok(call(&admin(setup)?, InitCephRequest { request_id: request_id() }, CALL_LIMIT).await?)
-    };
-    let mut founded = init().await;
-    // A new cluster reaches the feature level for Ceph a moment after its first node has reported.
-    for _ in 0..5 {
-        if founded.is_err() {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            founded = init().await;
-        }
-    }
-    match founded {
+    match call_new_cluster(setup, InitCephRequest { request_id: request_id() }).await {
         Err(error) => format!("\nCeph was not founded ({error:#}): pvc storage ceph init"),
         Ok(_) => "\nCeph needs its packages and a disk on each of three hosts, and then a pool:\n\
                   \x20   apt install ceph-mon ceph-mgr ceph-osd qemu-block-extra\n\

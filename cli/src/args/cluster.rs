@@ -23,6 +23,8 @@ pub enum ClusterCommand {
     /// Change the cluster's settings
     #[command(group = clap::ArgGroup::new("setting").required(true).multiple(true)
         .args([
+            "name",
+            "web_address",
             "replace_voter_after",
             "admission",
             "migrations_per_node",
@@ -31,6 +33,12 @@ pub enum ClusterCommand {
             "floating_device",
         ]))]
     Set {
+        /// What people call the cluster
+        #[arg(long)]
+        name: Option<String>,
+        /// Where `pvc ui` finds the web interface, such as https://pvc.example.org:7370
+        #[arg(long, value_name = "URL")]
+        web_address: Option<String>,
         /// Replace a voter with a standby after it has been silent for this time: 5s to 1d, or `never`
         #[arg(long, value_name = "TIME", value_parser = parse_replace_after)]
         replace_voter_after: Option<u32>,
@@ -53,6 +61,8 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
         expected_revision: u64,
     },
+    /// Show for each node which VMs would stay off if it died
+    Failures,
     /// Show or carry out moves that balance the cluster: first for broken affinity rules, then for memory load
     Balance {
         /// Show the moves but change nothing (default)

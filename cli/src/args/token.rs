@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
+use pvc_proto::v1::Role;
 
 use super::parse_duration;
 
@@ -46,6 +47,16 @@ pub enum RoleWord {
     Operator,
     /// Like operator, and change the cluster itself
     Admin,
+}
+
+impl RoleWord {
+    pub fn wire(self) -> i32 {
+        i32::from(match self {
+            RoleWord::Viewer => Role::Viewer,
+            RoleWord::Operator => Role::Operator,
+            RoleWord::Admin => Role::Admin,
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -26,7 +26,10 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
             let subject = if all { String::new() } else { "cluster".to_owned() };
             history::run(cx, subject, newest).await
         }
+        ClusterCommand::Failures => super::usage::failures(cx).await,
         ClusterCommand::Set {
+            name,
+            web_address,
             replace_voter_after,
             admission,
             migrations_per_node,
@@ -36,6 +39,8 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
             expected_revision,
         } => {
             let request = UpdateClusterRequest {
+                name,
+                web_address,
                 replace_voter_after_seconds: replace_voter_after,
                 floating_address: floating_address
                     .map(|text| if text == "none" { String::new() } else { text }),

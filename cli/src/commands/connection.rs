@@ -45,7 +45,7 @@ pub async fn run(cx: &mut Context<'_>, command: ConnectionCommand) -> Result<(),
 }
 
 /// Returns the path and the content of the user's own connections file. Commands change only this file.
-fn own() -> Result<(PathBuf, Connections), Failure> {
+pub fn own() -> Result<(PathBuf, Connections), Failure> {
     let path = Connections::user_file().ok_or_else(|| {
         Failure::usage(
             "connections",
@@ -112,7 +112,7 @@ async fn attempt(cx: &mut Context<'_>, name: &str, connection: &Connection) -> R
     }
 }
 
-fn read_token(path: &Path) -> Result<String, Failure> {
+pub fn read_token(path: &Path) -> Result<String, Failure> {
     match ApiToken::find(&input::file(path)?) {
         Ok(token) => Ok(token.expose()),
         Err(error) => {

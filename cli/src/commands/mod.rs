@@ -11,6 +11,7 @@ mod enrollment;
 mod history;
 mod image;
 mod image_build;
+mod login;
 mod logs;
 mod network;
 mod network_acl;
@@ -21,7 +22,10 @@ mod profile;
 mod storage;
 mod task;
 mod token;
+mod ui;
 mod upgrade;
+mod usage;
+mod user;
 mod vm;
 mod vm_copy;
 mod vm_disk;
@@ -33,6 +37,7 @@ mod vm_network;
 mod vm_power;
 mod vm_snapshot;
 mod volume;
+mod watch;
 mod why;
 
 use clap::Subcommand;
@@ -76,6 +81,19 @@ pub enum Command {
     /// Manage tasks, which are long operations
     #[command(subcommand)]
     Task(args::task::TaskCommand),
+    /// Manage users: people who sign in with a password
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Sign in with a password or a token, and make that the default connection
+    Login(login::Login),
+    /// End the session, and remove its token from the connection
+    Logout,
+    /// Open the web interface in a browser, signed in
+    Ui(ui::Ui),
+    /// Show what VMs, nodes and pools really use
+    Usage(usage::UsageArgs),
+    /// Print all objects, then each change, until Ctrl-C
+    Watch(watch::WatchArgs),
     /// Manage join tokens for hosts and API tokens for programs
     #[command(subcommand)]
     Token(args::token::TokenCommand),
@@ -114,6 +132,12 @@ pub async fn run(cx: &mut Context<'_>, command: Command) -> Result<(), Failure> 
         Command::Network(command) => network::run(cx, *command).await,
         Command::Storage(command) => storage::run(cx, command).await,
         Command::Task(command) => task::run(cx, command).await,
+        Command::User(command) => user::run(cx, command).await,
+        Command::Login(asked) => login::login(cx, asked).await,
+        Command::Logout => login::logout(cx).await,
+        Command::Ui(asked) => ui::run(cx, asked).await,
+        Command::Usage(asked) => usage::run(cx, asked).await,
+        Command::Watch(asked) => watch::run(cx, asked).await,
         Command::Token(command) => token::run(cx, command).await,
         Command::Certificate(command) => certificate::run(cx, command).await,
         Command::Why(command) => why::run(cx, command).await,

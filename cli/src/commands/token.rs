@@ -2,11 +2,11 @@
 
 use pvc_proto::v1::{
     CreateApiTokenRequest, CreateJoinTokenRequest, GetClusterStatusRequest, ListTokensRequest,
-    RevokeTokenRequest, Role, TokenKind,
+    RevokeTokenRequest, TokenKind,
 };
 
 use crate::args::Output;
-use crate::args::token::{KindWord, RoleWord, TokenCommand};
+use crate::args::token::{KindWord, TokenCommand};
 use crate::call::request_id;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -16,14 +16,9 @@ use crate::show::words::{name, time};
 pub async fn run(cx: &mut Context<'_>, command: TokenCommand) -> Result<(), Failure> {
     match command {
         TokenCommand::Create { name: token, role, expires, description } => {
-            let role = match role {
-                RoleWord::Viewer => Role::Viewer,
-                RoleWord::Operator => Role::Operator,
-                RoleWord::Admin => Role::Admin,
-            };
             let request = CreateApiTokenRequest {
                 name: token.clone(),
-                role: role as i32,
+                role: role.wire(),
                 lifetime_seconds: expires.as_secs(),
                 description,
                 request_id: request_id(),

@@ -55,6 +55,7 @@ pub fn page(status: &ClusterStatus, colour: bool) -> String {
     Page::new(colour)
         .row("Cluster", &status.name)
         .row("Id", &status.cluster_id)
+        .row("Web interface", status.settings.as_ref().map_or("", |settings| &settings.web_address))
         .row("Version", &status.version)
         .row("Feature level", level(status))
         .section("Running", &versions(status))
@@ -195,7 +196,9 @@ fn floating(status: &ClusterStatus) -> String {
 
 /// All settings in one line.
 pub fn settings(status: &ClusterStatus) -> String {
-    format!("{}; {}; floating address: {}", silent_voters(status), placement(status), floating(status))
+    let name =
+        if status.name == status.cluster_id { String::new() } else { format!("; name: {}", status.name) };
+    format!("{}; {}; floating address: {}{name}", silent_voters(status), placement(status), floating(status))
 }
 
 /// The settings for capacity, migrations and balancing.

@@ -226,18 +226,19 @@ fn on_behalf(context: AuthContext<'_>, identity: &str) -> Result<Caller, Status>
 
 fn token_of(context: AuthContext<'_>, name: &str, identity: &str) -> Result<Caller, Status> {
     let found = name.parse::<Name>().ok().and_then(|name| context.world.tokens.get(&name));
-    match found.map(|token| (&token.kind, token)) {
-        Some((TokenKind::Api { role }, token)) if context.now < token.expires => {
-            Ok(bearer_of(token, identity, *role))
-        }
-        _ => Err(refuse_token(identity, "it has been revoked or has expired")),
-    }
+    let caller = found.filter(|token| context.now < token.expires).and_then(|token| bearer_of(token));
+    caller.ok_or_else(|| refuse_token(identity, "it has been revoked or has expired"))
 }
 
-fn bearer_of(token: &Token, identity: &str, role: Role) -> Caller {
-    let mut caller = Caller::new(identity, Some(role));
+/// None: nobody can call with this kind of token.
+fn bearer_of(token: &Token) -> Option<Caller> {
+    let mut caller = match &token.kind {
+        TokenKind::Api { role } => Caller::new(format!("token/{}", token.meta.name), Some(*role)),
+        TokenKind::Session { user, role } => Caller::new(format!("user/{user}"), Some(*role)),
+        TokenKind::Join { .. } | TokenKind::Certificate(_) => return None,
+    };
     caller.pass.token = Some(token.meta.uid);
-    caller
+    Some(caller)
 }
 
 fn refuse_token(subject: &str, detail: &str) -> Status {
@@ -245,7 +246,7 @@ fn refuse_token(subject: &str, detail: &str) -> Status {
         "token-valid",
         subject,
         detail,
-        "create one with: pvc token create NAME --role ROLE",
+        "sign in with `pvc login`, or create a token: pvc token create NAME --role ROLE",
     )
 }
 
@@ -260,12 +261,8 @@ fn token(context: AuthContext<'_>, header: &str) -> Result<Caller, Status> {
         return Err(refuse_token("authorization", "this API token is not known, or was revoked"));
     };
     let identity = format!("token/{}", known.meta.name);
-    match known.kind {
-        TokenKind::Api { .. } if context.now >= known.expires => {
-            Err(refuse_token(&identity, "this API token has expired"))
-        }
-        TokenKind::Api { role } => Ok(bearer_of(known, &identity, role)),
-        TokenKind::Join { .. } => Err(refuse_token(&identity, "this is a join token")),
-        TokenKind::Certificate(_) => Err(refuse_token(&identity, "this is not a token")),
+    if context.now >= known.expires {
+        return Err(refuse_token(&identity, "this API token has expired"));
     }
+    bearer_of(known).ok_or_else(|| refuse_token(&identity, "this is a join token"))
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use pvc_model::{Name, Rejection, RejectionKind, Role};
+use pvc_model::{Name, Rejection, RejectionKind, Role, Token, World};
 use tonic::{Request, Status};
 
 use crate::core::{Fingerprint, Pass};
@@ -11,7 +11,7 @@ use crate::status;
 /// An identified caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identified {
-    /// "admin/root", "node/hv1", "token/ci", "service/api", "anonymous".
+    /// "admin/root", "node/hv1", "token/ci", "user/alice", "service/api", "anonymous".
     pub identity: String,
     /// None: the caller may use only methods that are open to everyone, or to every holder of a certificate.
     pub role: Option<Role>,
@@ -32,6 +32,12 @@ impl Identified {
     /// The name of the calling node, if the caller is a node.
     pub fn node(&self) -> Option<&str> {
         self.identity.strip_prefix("node/")
+    }
+
+    /// The token that the caller has shown.
+    pub fn token<'w>(&self, world: &'w World) -> Option<&'w Token> {
+        let uid = self.pass.token?;
+        world.tokens.values().map(AsRef::as_ref).find(|token| token.meta.uid == uid)
     }
 
     /// The caller of a request. A request without one has not passed through `authz`, which is a bug.

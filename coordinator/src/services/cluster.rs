@@ -70,6 +70,9 @@ impl ClusterService for ClusterInfo {
         Ok(Response::new(v1::WhoAmIResponse {
             identity: caller.identity.clone(),
             role: caller.role.map_or(v1::Role::Unspecified, v1::Role::from).into(),
+            expire_time: caller
+                .token(&self.shared.core.world())
+                .and_then(|token| v1::Token::from(token).expire_time),
             answered_by: self.shared.node.to_string(),
         }))
     }

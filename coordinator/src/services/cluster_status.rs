@@ -37,8 +37,10 @@ pub(super) fn cluster_status(shared: &Shared) -> v1::ClusterStatus {
     problems.of_objects(&world);
     v1::ClusterStatus {
         cluster_id: shared.cluster_id.clone(),
-        // Clusters have no separate name yet.
-        name: shared.cluster_id.clone(),
+        name: match world.settings().name.as_str() {
+            "" => shared.cluster_id.clone(),
+            name => name.to_owned(),
+        },
         version: env!("CARGO_PKG_VERSION").to_owned(),
         leader: shared.core.leader().map(|name| name.to_string()).unwrap_or_default(),
         members: members(shared, &world, &store),

@@ -25,6 +25,7 @@ mod network_views;
 mod node;
 mod node_bmc;
 mod objects;
+mod passwords;
 mod primary;
 mod profile;
 mod raft;
@@ -35,6 +36,8 @@ mod storage;
 mod task;
 mod token;
 mod upgrade;
+mod usage;
+mod user;
 mod vm;
 mod vm_document;
 mod vm_host;
@@ -43,6 +46,7 @@ mod volume;
 mod volume_download;
 mod volume_upload;
 mod voters;
+mod watch_all;
 mod watching;
 
 pub use agent::Agents;
@@ -63,8 +67,11 @@ pub use shared::{NewHostImage, Shared};
 pub use storage::Storage;
 pub use task::Tasks;
 pub use token::Tokens;
+pub use usage::Usages;
+pub use user::Users;
 pub use vm::Vms;
 pub use volume::Volumes;
+pub use watch_all::Watches;
 
 use pvc_proto::internal::v1::agent_service_server::AgentServiceServer;
 use pvc_proto::internal::v1::install_service_server::InstallServiceServer;
@@ -80,8 +87,11 @@ use pvc_proto::v1::rule_service_server::RuleServiceServer;
 use pvc_proto::v1::storage_service_server::StorageServiceServer;
 use pvc_proto::v1::task_service_server::TaskServiceServer;
 use pvc_proto::v1::token_service_server::TokenServiceServer;
+use pvc_proto::v1::usage_service_server::UsageServiceServer;
+use pvc_proto::v1::user_service_server::UserServiceServer;
 use pvc_proto::v1::vm_service_server::VmServiceServer;
 use pvc_proto::v1::volume_service_server::VolumeServiceServer;
+use pvc_proto::v1::watch_service_server::WatchServiceServer;
 use raft_store::MAX_CALL_BYTES;
 use tonic::service::Routes;
 
@@ -114,6 +124,9 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(RuleServiceServer::new(Rules(shared.clone())))
         .add_service(TaskServiceServer::new(Tasks(shared.clone())))
         .add_service(TokenServiceServer::new(Tokens(shared.clone())))
+        .add_service(UserServiceServer::new(Users::new(shared.clone())))
+        .add_service(UsageServiceServer::new(Usages(shared.clone())))
+        .add_service(WatchServiceServer::new(Watches(shared.clone())))
         .add_service(EventServiceServer::new(Events(shared.clone())))
         .add_service(ClusterServiceServer::new(ClusterInfo::new(shared.clone())))
 }

@@ -47,6 +47,7 @@ pub struct Shared {
     pub hosts: Arc<dyn Hosts>,
     /// What nodes have reported about their certificates.
     pub holders: Holders,
+    pub usage: crate::usage::Measurements,
     pub image: Arc<dyn NewHostImage>,
     /// Cancelled when the server shuts down. All streams end then.
     pub closing: CancellationToken,

@@ -29,7 +29,7 @@ impl TokenService for Tokens {
         let world = self.0.world(request.consistency).await?;
         let wanted = |of: &TokenKind| match kind {
             v1::TokenKind::Unspecified => !matches!(of, TokenKind::Certificate(_)),
-            v1::TokenKind::Api => matches!(of, TokenKind::Api { .. }),
+            v1::TokenKind::Api => matches!(of, TokenKind::Api { .. } | TokenKind::Session { .. }),
             v1::TokenKind::Join => matches!(of, TokenKind::Join { .. }),
         };
         let tokens = world.tokens.values().filter(|token| wanted(&token.kind));
@@ -116,7 +116,7 @@ impl TokenService for Tokens {
 
 /// Returns the token with its secret, if this secret is the stored one. A repeated request finds the token of
 /// the first request, whose secret can't be recovered.
-fn answer(
+pub(super) fn answer(
     committed: &Committed,
     secret: String,
     is_stored: impl Fn(&str) -> bool,

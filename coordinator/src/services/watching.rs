@@ -23,24 +23,71 @@ impl Shared {
         O: Shown,
         M: WatchAnswer<Object = O::Message> + Send + 'static,
     {
+        let part = Part::of(select, |kind, object, revision| M::new(kind, Some(object), revision));
+        self.watch_parts(start, vec![part], |revision| M::new(ChangeKind::Bookmark, None, revision))
+    }
+
+    /// The same for several kinds of objects.
+    pub fn watch_parts<M: Send + 'static>(
+        &self,
+        start: u64,
+        parts: Vec<Part<M>>,
+        bookmark: fn(u64) -> M,
+    ) -> Response<Answers<M>> {
         let shared = self.clone();
-        Response::new(answers(&self.closing, move |sink| produce(shared, start, select, sink)))
+        Response::new(answers(&self.closing, move |sink| produce(shared, start, parts, bookmark, sink)))
     }
 }
 
-async fn produce<O, M>(
+/// One step of a watch.
+struct Step<'a> {
+    shared: &'a Shared,
+    world: &'a World,
+    revision: u64,
+    /// None: the list at the beginning.
+    changes: Option<&'a [Change]>,
+}
+
+/// Each message is made when it is sent, so that a slow client holds no long list in memory.
+type Messages<'a, M> = Box<dyn Iterator<Item = M> + Send + 'a>;
+type MakeMessages<M> = dyn for<'a> Fn(&'a Step<'a>) -> Messages<'a, M> + Send + Sync;
+
+/// The part of a watch that is about one kind of object.
+pub struct Part<M>(Box<MakeMessages<M>>);
+
+impl<M: 'static> Part<M> {
+    pub fn of<O: Shown>(
+        select: impl Fn(&O) -> bool + Send + Sync + 'static,
+        message: impl Fn(ChangeKind, O::Message, u64) -> M + Copy + Send + Sync + 'static,
+    ) -> Self {
+        Part(Box::new(move |step| {
+            let (objects, mut touched): (Vec<(ChangeKind, &O)>, _) = match step.changes {
+                None => {
+                    let all = O::all(step.world).filter(|object| select(object));
+                    (all.map(|object| (ChangeKind::Created, &**object)).collect(), Vec::new())
+                }
+                Some(changes) => {
+                    let changed = changes.iter().filter_map(|change| seen(change, &select));
+                    (changed.collect(), O::touched(step.world, changes))
+                }
+            };
+            touched.retain(|object| select(object));
+            let show = move |kind, object: &O| {
+                message(kind, O::message(step.shared, step.world, object), step.revision)
+            };
+            let touched = touched.into_iter().map(move |object| show(ChangeKind::Updated, &object));
+            Box::new(objects.into_iter().map(move |(kind, object)| show(kind, object)).chain(touched))
+        }))
+    }
+}
+
+async fn produce<M>(
     shared: Shared,
     start: u64,
-    select: impl Fn(&O) -> bool + Send + Sync,
+    parts: Vec<Part<M>>,
+    bookmark: fn(u64) -> M,
     sink: Sink<M>,
-) -> Result<(), Status>
-where
-    O: Shown,
-    M: WatchAnswer<Object = O::Message> + Send + 'static,
-{
-    let message = |world: &World, kind: ChangeKind, object: Option<&O>, revision: u64| {
-        M::new(kind, object.map(|object| O::message(&shared, world, object)), revision)
-    };
+) -> Result<(), Status> {
     let listed = match start {
         0 => Some(shared.core.linearizable_world().await.map_err(|error| status::read(&error))?),
         _ => None,
@@ -48,29 +95,27 @@ where
     let from = listed.as_ref().map_or(start, |world| world.revision);
     let mut watch = shared.core.watch(from).map_err(status::watch)?;
     if let Some(world) = listed {
-        for object in O::all(&world).filter(|object| select(object)) {
-            sink.send(message(&world, ChangeKind::Created, Some(object), from)).await?;
-        }
-        sink.send(message(&world, ChangeKind::Bookmark, None, from)).await?;
+        send(&parts, Step { shared: &shared, world: &world, revision: from, changes: None }, &sink).await?;
+        sink.send(bookmark(from)).await?;
     }
     loop {
         match watch.next().await.map_err(status::watch)? {
-            Changed::Bookmark { revision } => {
-                sink.send(message(&shared.core.world(), ChangeKind::Bookmark, None, revision)).await?;
-            }
+            Changed::Bookmark { revision } => sink.send(bookmark(revision)).await?,
             Changed::Objects { revision, changes, world } => {
-                for change in &changes {
-                    if let Some((kind, object)) = seen(change, &select) {
-                        sink.send(message(&world, kind, Some(object), revision)).await?;
-                    }
-                }
-                let touched = O::touched(&world, &changes);
-                for object in touched.iter().filter(|object| select(object)) {
-                    sink.send(message(&world, ChangeKind::Updated, Some(object), revision)).await?;
-                }
+                let step = Step { shared: &shared, world: &world, revision, changes: Some(&changes) };
+                send(&parts, step, &sink).await?;
             }
         }
     }
+}
+
+async fn send<M>(parts: &[Part<M>], step: Step<'_>, sink: &Sink<M>) -> Result<(), Status> {
+    for Part(messages) in parts {
+        for message in messages(&step) {
+            sink.send(message).await?;
+        }
+    }
+    Ok(())
 }
 
 /// What a change means for a watch. An object that begins to match the filter counts as created, and one that no

@@ -17,7 +17,7 @@ use pvc_proto::internal::v1::{
     HostDevicesRequest, HostDownloadRequest, HostDropOsdRequest, HostDumpVmRequest, HostGuestRequest,
     HostNetworkRequest, HostOsdRequest, HostOsdResponse, HostPackageOrder, HostPackageOrderResponse,
     HostPackages, HostPackagesRequest, HostPasswordRequest, HostPools, HostPoolsRequest, HostUploadRequest,
-    HostVmLogRequest, HostVolumeRequest, HostVolumeUsage, ImagePiece,
+    HostUsage, HostUsageRequest, HostVmLogRequest, HostVolumeRequest, HostVolumeUsage, ImagePiece,
 };
 use pvc_proto::v1;
 use tokio::io::DuplexStream;
@@ -239,6 +239,10 @@ impl HostService for FakeHost {
         &self,
         _: Request<v1::LocateOsdRequest>,
     ) -> Result<Response<HostOsdResponse>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn measure_usage(&self, _: Request<HostUsageRequest>) -> Result<Response<HostUsage>, Status> {
         Err(Status::unimplemented("as an older version"))
     }
 

@@ -36,3 +36,4 @@ mod vm_documents;
 mod vm_hosts;
 mod vm_updates;
 mod vms;
+mod watch_all;

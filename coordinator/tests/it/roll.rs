@@ -41,6 +41,7 @@ impl Scene {
             holders: Holders::default(),
             image: Arc::new(NoImage),
             closing: CancellationToken::new(),
+            usage: Default::default(),
         };
         Scene { shared, ca, _cluster: cluster }
     }

@@ -73,6 +73,7 @@ impl TestApi {
             holders: Holders::default(),
             image: Arc::new(NoImage),
             closing: self.closing.clone(),
+            usage: Default::default(),
         }
     }
 

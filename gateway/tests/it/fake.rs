@@ -77,7 +77,8 @@ impl Cluster {
         let coordinators = upstream::coordinators(coordinators, &store, limits.answer_timeout).unwrap();
         let (figures, shutdown) = (Metrics::default(), CancellationToken::new());
         figures.certificate_ends(store.leaf().not_after);
-        let gateway = Gateway::new(coordinators, limits, figures.clone(), shutdown.clone());
+        let gateway = Gateway::new(coordinators, limits, figures.clone(), shutdown.clone())
+            .with_webui("tests/pages".into());
         let address = serve(door, pvc_gateway::build(gateway), &shutdown).await;
         let metrics = serve(Encryption::Plain, metrics::router(figures), &shutdown).await;
         Running { address, metrics, shutdown }

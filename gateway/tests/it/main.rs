@@ -1,5 +1,6 @@
 //! Tests of the gateway over real sockets. The coordinators are small gRPC fakes with the cluster's TLS.
 
+mod browsers;
 mod coordinators;
 mod document;
 mod door;

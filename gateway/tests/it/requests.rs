@@ -14,7 +14,7 @@ async fn every_route_of_the_document_answers() {
     let mut asked = 0;
     for (path, operations) in document["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys() {
-            if path.ends_with("/console") || path.ends_with("/screen") {
+            if ["/console", "/screen", "/session"].iter().any(|own_test| path.ends_with(own_test)) {
                 continue;
             }
             // Ids are numbers; all other variables are names.
@@ -63,14 +63,14 @@ async fn without_a_token_only_the_open_routes_answer() {
     let gateway = fake::gateway().await.address;
     assert_eq!(ask_bare(gateway, "GET", "/healthz", "", "").await.status, 200);
     assert_eq!(ask_bare(gateway, "GET", "/api/v1/openapi.json", "", "").await.status, 200);
-    for target in ["/api/v1/vms", "/api/v1/nodes:watch", "/api/v1/vms/a/console", "/nothing"] {
+    for target in ["/api/v1/vms", "/api/v1/nodes:watch", "/api/v1/vms/a/console", "/api/nothing"] {
         let answer = ask_bare(gateway, "GET", target, "", "").await;
         assert_eq!(answer.status, 401, "{target}: {}", answer.body);
         assert!(answer.head.contains("www-authenticate: bearer"), "{}", answer.head);
     }
     let odd = ask_bare(gateway, "GET", "/api/v1/vms", "Authorization: Bearer hunter2\r\n", "").await;
     assert_eq!(odd.status, 401);
-    assert_eq!(ask(gateway, "GET", "/nothing", "", "").await.status, 404);
+    assert_eq!(ask(gateway, "GET", "/api/nothing", "", "").await.status, 404);
 }
 
 #[tokio::test]

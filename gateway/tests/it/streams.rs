@@ -11,9 +11,10 @@ use crate::http::ask;
 #[tokio::test]
 async fn events_carry_revisions_and_tell_why_they_end() {
     let gateway = fake::gateway().await.address;
-    let events = ask(gateway, "GET", "/api/v1/vms:watch", "Accept: text/event-stream\r\n", "").await;
+    let events =
+        ask(gateway, "GET", "/api/v1/vms:watch?startRevision=3", "Accept: text/event-stream\r\n", "").await;
     assert!(events.head.contains("content-type: text/event-stream"), "{}", events.head);
-    for part in ["id: 5\ndata: {", "id: 6\ndata: {", "event: failure\ndata: {"] {
+    for part in ["id: 4\ndata: {", "id: 5\ndata: {", "event: failure\ndata: {"] {
         assert!(events.body.contains(part), "{part} is not in {}", events.body);
     }
     let lines = ask(gateway, "GET", "/api/v1/vms:watch", "Accept: application/x-ndjson\r\n", "").await;

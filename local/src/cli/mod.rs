@@ -15,7 +15,7 @@ use crate::cut::Cut;
 use crate::names::{ClusterName, HostName, Net};
 use crate::processes::Process;
 use crate::state::{ClusterDir, DEFAULT_ROOT};
-use crate::{bmc, ceph, demo, guest, init, power, status, teardown, up};
+use crate::{bmc, ceph, demo, guest, init, power, status, teardown, up, web};
 use faults::{PowerTo, Target, Victim};
 
 /// Run whole PVC clusters on this machine. Hosts are namespaces, each with its own libvirtd and pvcd.
@@ -69,6 +69,15 @@ enum Command {
         /// Folder with the test guest. Built there if missing [default: in the cluster's folder]
         #[arg(long, value_name = "DIR")]
         guest: Option<PathBuf>,
+    },
+    /// Start the web interface on this machine, and print a link that signs in
+    Web {
+        /// Folder with the built interface [default: that of the package pvc-web]
+        #[arg(long, value_name = "DIR")]
+        webui: Option<PathBuf>,
+        /// Port on 127.0.0.1. If it is 0 or taken, a free one is used
+        #[arg(long, default_value_t = 7370)]
+        port: u16,
     },
     /// Remove the cluster completely, whatever state it is in
     Down,
@@ -186,6 +195,10 @@ impl Command {
                 if ceph { ceph::set_up(dir, &state, &mut tell).await } else { Ok(()) }
             }
             Command::Demo { shape, guest } => demo::run(dir, &shape.options(false)?, guest.as_deref()).await,
+            Command::Web { webui, port } => {
+                println!("{}", web::start(dir, webui.as_deref(), port).await?);
+                Ok(())
+            }
             Command::Down => down(dir).await,
             Command::Status { output } => {
                 let found = status::look(dir, &dir.load()?).await;

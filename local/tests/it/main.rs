@@ -14,4 +14,5 @@ mod released;
 mod restore;
 mod translation;
 mod upstream;
+mod users;
 mod writer;

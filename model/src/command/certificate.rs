@@ -67,7 +67,7 @@ pub(super) fn revoke(
     Ok(draft.finish())
 }
 
-fn revoke_made(draft: &mut Draft<'_>, identity: &str, revoked: Option<&Revoked>) {
+pub(super) fn revoke_made(draft: &mut Draft<'_>, identity: &str, revoked: Option<&Revoked>) {
     let made: Vec<Token> = draft
         .world
         .made_by(identity, draft.context.now)
@@ -80,7 +80,7 @@ fn revoke_made(draft: &mut Draft<'_>, identity: &str, revoked: Option<&Revoked>)
                 let certificate = Certificate { revoked: revoked.cloned(), ..known };
                 change(draft, &token.meta.name, certificate, None);
             }
-            TokenKind::Api { .. } | TokenKind::Join { .. } => {
+            TokenKind::Api { .. } | TokenKind::Session { .. } | TokenKind::Join { .. } => {
                 draft.delete(Collection::Tokens, &token.meta.name);
             }
         }

@@ -70,6 +70,8 @@ impl FloatingPatch {
 /// Changes of the cluster's settings. Unset fields stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterPatch {
+    pub name: Option<String>,
+    pub web_address: Option<String>,
     /// 0: never.
     pub replace_voter_after_seconds: Option<u32>,
     pub admission: Option<Admission>,
@@ -110,11 +112,42 @@ pub(super) fn update(
         }
         spec.migrations_per_node = count;
     }
+    if let Some(name) = patch.name.as_deref().map(str::trim) {
+        crate::feature::refuse_below(world, crate::feature::WEB, SUBJECT, "a name")?;
+        if name.chars().count() > 63 || name.contains(char::is_control) {
+            return Err(Rejection::invalid(
+                "cluster-name",
+                SUBJECT,
+                "name: one line of at most 63 characters",
+            ));
+        }
+        name.clone_into(&mut spec.name);
+    }
+    if let Some(address) = &patch.web_address {
+        crate::feature::refuse_below(world, crate::feature::WEB, SUBJECT, "a web address")?;
+        spec.web_address = web_address(address)?;
+    }
     spec.admission = patch.admission.unwrap_or(spec.admission);
     spec.balance = patch.balance.unwrap_or(spec.balance);
     spec.floating = patch.floating.apply(world, spec.floating.take())?;
     put_cluster(&mut draft, cluster);
     Ok(draft.finish_replying(Collection::Cluster, &name()))
+}
+
+/// `pvc ui` sends a token there. So it must be HTTPS or the caller's own machine.
+fn web_address(text: &str) -> Result<String, Rejection> {
+    let text = text.trim().trim_end_matches('/').to_ascii_lowercase();
+    if text.is_empty() {
+        return Ok(text);
+    }
+    let (scheme, host) = text.split_once("://").unwrap_or(("https", &text));
+    let is_plain =
+        host.len() <= 260 && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c));
+    let is_local = matches!(host.split(':').next(), Some("127.0.0.1" | "localhost"));
+    if is_plain && (scheme == "https" || scheme == "http" && is_local) {
+        return Ok(format!("{scheme}://{host}"));
+    }
+    Err(Rejection::invalid("web-address", SUBJECT, "web_address: https://HOST:PORT, without a path"))
 }
 
 pub(super) fn raise_level(world: &World, leader: Levels, context: &mut Context) -> Changes {

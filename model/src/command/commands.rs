@@ -272,6 +272,10 @@ pub enum Command {
         node: Option<Name>,
         secret_hash: String,
     },
+    User {
+        name: Name,
+        command: super::user::UserCommand,
+    },
     RevokeToken {
         name: Name,
     },

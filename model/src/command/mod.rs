@@ -62,6 +62,7 @@ mod token;
 mod upgrade;
 mod upgrade_steps;
 mod upgrade_turn;
+mod user;
 mod vm;
 mod vm_steps;
 mod volume;
@@ -81,6 +82,7 @@ pub use network::{LEASES_OF_NETWORK_MAX, NETWORKS_MAX, NetworkCommand};
 pub use new_host::{HostReport, InstallStage};
 pub use primary::{Ending, PrimaryReport};
 pub use report::VmReport;
+pub use user::UserCommand;
 pub use vm::{NOTES_MAX, SpecEdit, SpecPatch, TAGS_MAX};
 pub use volume::SNAPSHOTS_MAX;
 pub use volume_checks::{require_quiet, stored_snapshot};
@@ -262,6 +264,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::CreateJoinToken { name, lifetime_seconds, node, secret_hash } => {
             token::create_join(world, name, *lifetime_seconds, node.as_ref(), secret_hash, context)
         }
+        Command::User { name, command } => user::decide(world, name, command, context),
         Command::RevokeToken { name } => token::revoke(world, name),
         Command::NoteCertificate { certificate, expires } => {
             certificate::note(world, certificate, *expires, context)

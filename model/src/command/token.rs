@@ -68,7 +68,18 @@ pub(super) fn create_for_new_host(
     create(world, name, kind, JOIN_LIFETIME_MAX_SECONDS, "for a new host", secret_hash, context)
 }
 
-fn lifetime(subject: &str, asked: u64, default: u64, max: u64) -> Result<u64, Rejection> {
+pub(super) fn check_description(subject: &str, description: &str) -> Result<(), Rejection> {
+    if description.chars().count() > 256 {
+        return Err(Rejection::invalid(
+            "description-length",
+            subject,
+            "a description has at most 256 characters",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn lifetime(subject: &str, asked: u64, default: u64, max: u64) -> Result<u64, Rejection> {
     match asked {
         0 => Ok(default),
         LIFETIME_MIN_SECONDS.. if asked <= max => Ok(asked),
@@ -98,13 +109,7 @@ fn create(
         )
         .help("see `pvc token list`"));
     }
-    if description.chars().count() > 256 {
-        return Err(Rejection::invalid(
-            "description-length",
-            subject,
-            "a description has at most 256 characters",
-        ));
-    }
+    check_description(&subject, description)?;
     let mut draft = Draft::new(world, format!("create {subject}"), context);
     let token = Token {
         meta: draft.new_meta(name.clone()),

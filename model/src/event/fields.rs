@@ -86,8 +86,10 @@ pub(super) fn boot(boot: Option<&DirectBoot>) -> String {
     format!("kernel {kernel}{initrd}, command line {cmdline:?}")
 }
 
-pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 10] {
+pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 12] {
     let ClusterSpec {
+        name,
+        web_address,
         replace_voter_after_seconds,
         admission,
         migrations_per_node,
@@ -104,6 +106,8 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 10] {
     };
     let peers: Vec<String> = peers.iter().map(peer).collect();
     [
+        ("name", format!("{name:?}")),
+        ("web address", format!("{web_address:?}")),
         ("replacement of a silent voter", replaced),
         ("admission control", word(admission)),
         ("migrations per node", migrations_per_node.to_string()),

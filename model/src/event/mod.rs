@@ -86,6 +86,7 @@ pub fn happened(before: &World, after: &World, changes: &Changes) -> Vec<ObjectE
         Object::Profile(new) => Some(told(before, new, profile::events)),
         Object::Pool(new) => Some(told(before, new, volume::pool_events)),
         Object::NewHost(new) => Some(told(before, new, enrollment::events)),
+        Object::User(new) => Some(told(before, new, token::user_events)),
         Object::Token(new) => Some(told(before, new, token::events)),
         // Tasks, faults and leases have no events of their own.
         Object::Task(_) | Object::Fault(_) | Object::Lease(_) => None,

@@ -18,7 +18,7 @@ pub use contradiction::contradiction;
 pub use drain::{Drain, drain, is_released, returning};
 pub use reason::{NoPlace, Obstacle};
 pub use recover::{Plan, recover};
-pub use spare::{Shortage, shortage};
+pub use spare::{Shortage, failures, shortage};
 pub use table::{Table, Usage, usable_mib};
 
 use crate::name::Name;

@@ -35,6 +35,22 @@ impl std::fmt::Display for Shortage {
     }
 }
 
+fn to_recover<'w>(world: &'w World, node: &Name) -> impl Iterator<Item = &'w Vm> {
+    let vms = world.vms.values().map(AsRef::as_ref);
+    vms.filter(move |vm| vm.placed_on(node) && vm.desired == Power::On && vm.spec.recover && !vm.deleting)
+}
+
+/// For each reachable node, where its VMs would go if it died and was fenced now.
+pub fn failures(world: &World) -> Vec<(Name, Plan)> {
+    let whole = Table::of(world);
+    let plan = |node: &Name| {
+        let mut plan = Plan::default();
+        seat_all(&mut whole.without_more(node), to_recover(world, node).collect(), &mut plan);
+        (node.clone(), plan)
+    };
+    world.nodes.iter().filter(|(_, node)| node.is_reachable()).map(|(name, _)| plan(name)).collect()
+}
+
 /// The node whose death would cause the largest shortage. None: the VMs of every single node would fit on the
 /// others. VMs that can't run elsewhere because of their node limit or a rule do not count, because more room
 /// would not help them.
@@ -42,13 +58,8 @@ pub fn shortage(world: &World) -> Option<Shortage> {
     let mut worst: Option<Shortage> = None;
     let whole = Table::of(world);
     for (name, _) in world.nodes.iter().filter(|(_, node)| node.is_reachable()) {
-        let on = |vm: &Vm| vm.placed_on(name) && vm.desired == Power::On && vm.spec.recover && !vm.deleting;
-        let lost: Vec<&Vm> = world
-            .vms
-            .values()
-            .map(AsRef::as_ref)
-            .filter(|vm| on(vm) && world.local_volumes(vm).next().is_none())
-            .collect();
+        let lost: Vec<&Vm> =
+            to_recover(world, name).filter(|vm| world.local_volumes(vm).next().is_none()).collect();
         if lost.is_empty() {
             continue;
         }

@@ -126,15 +126,21 @@ impl CoordinatorPart {
             vault: Vault::new(&ca_dir),
             hosts: Arc::new(peers.clone()),
             holders: Holders::default(),
+            usage: Default::default(),
             image: Arc::new(StoredImage::of(config)),
             closing: closing.clone(),
         };
+        tokio::spawn(pvc_coordinator::services::Usages(shared.clone()).collect());
         let expelled_mark = config.data_dir.join(EXPELLED_MARK);
         Ok(CoordinatorPart { shared, peers, mark, transport, expelled_mark })
     }
 
     pub fn core(&self) -> &Coordinator {
         &self.shared.core
+    }
+
+    pub fn shared(&self) -> &Shared {
+        &self.shared
     }
 
     pub fn peers(&self) -> &Peers {

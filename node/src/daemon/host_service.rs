@@ -12,7 +12,7 @@ use pvc_proto::internal::v1::{
     HostDevicesRequest, HostDownloadRequest, HostDropOsdRequest, HostDumpVmRequest, HostGuestRequest,
     HostNetworkRequest, HostOsdRequest, HostOsdResponse, HostPackageOrder, HostPackageOrderResponse,
     HostPackages, HostPackagesRequest, HostPasswordRequest, HostPools, HostPoolsRequest, HostUploadRequest,
-    HostVmLogRequest, HostVolumeRequest, HostVolumeUsage,
+    HostUsage, HostUsageRequest, HostVmLogRequest, HostVolumeRequest, HostVolumeUsage,
 };
 use pvc_proto::v1::{
     ChangeVmSshKeysRequest, ConsoleInput, ConsoleOutput, DumpVmResponse, HostNetworkState, LocateOsdRequest,
@@ -70,6 +70,7 @@ pub struct HostCalls(Arc<Deps>);
 /// What the service depends on.
 pub struct Deps {
     pub hypervisor: Arc<dyn Hypervisor>,
+    pub meter: super::usage::Meter,
     pub pools: PoolSet,
     pub osds: Arc<Osds>,
     pub settings: HostSettings,
@@ -398,6 +399,10 @@ impl HostService for HostCalls {
         let LocateOsdRequest { id, on } = request.into_inner();
         self.0.osds.locate(id, on).await?;
         Ok(Response::new(HostOsdResponse { id }))
+    }
+
+    async fn measure_usage(&self, _: Request<HostUsageRequest>) -> Result<Response<HostUsage>, Status> {
+        Ok(Response::new(self.0.meter.read(&*self.0.hypervisor).await))
     }
 
     async fn measure_pools(&self, _: Request<HostPoolsRequest>) -> Result<Response<HostPools>, Status> {

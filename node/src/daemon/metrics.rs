@@ -12,6 +12,8 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use pvc_coordinator::core::ceph::{OsdFacts, PoolFacts, Report};
 use pvc_coordinator::core::{Coordinator, member_name};
+use pvc_coordinator::services::Shared;
+use pvc_proto::v1::Usage;
 use raft_store::{Role, Status};
 
 use super::host_service::AgentView;
@@ -22,7 +24,7 @@ use crate::agent::lease::Lease;
 #[derive(Clone)]
 pub struct Gauges {
     /// None on a hypervisor.
-    pub core: Option<Coordinator>,
+    pub coordinator: Option<Shared>,
     pub lease: Lease,
     pub view: AgentView,
 }
@@ -35,8 +37,12 @@ impl Gauges {
         figures.gauge("lease_valid", "1 while this node may start guests", self.lease.is_valid());
         figures.gauge("node_vms", "VMs that concern this node", self.view.vms() as u64);
         figures.gauge("resident_bytes", "Resident memory of pvcd", system::resident_bytes());
-        if let Some(core) = &self.core {
-            coordinator(&mut figures, core);
+        if let Some(shared) = &self.coordinator {
+            coordinator(&mut figures, &shared.core);
+            // Only on the leader, so that a sum over all hosts is right.
+            if shared.core.leading().is_some() {
+                usage(&mut figures, shared);
+            }
         }
         let mut text = String::new();
         match encode(&mut text, &registry) {
@@ -72,6 +78,37 @@ impl Figures<'_> {
     fn counter(&mut self, name: &str, help: &str, value: &AtomicU64) {
         let value = value.load(std::sync::atomic::Ordering::Relaxed);
         self.0.register(name, help, ConstCounter::<u64>::new(value));
+    }
+}
+
+/// A metric's name without the kind of its objects, its help, and its value.
+type UsageMetric = (&'static str, &'static str, fn(&Usage) -> f64);
+
+fn usage(figures: &mut Figures<'_>, shared: &Shared) {
+    let of_machines: &[UsageMetric] = &[
+        ("cpus_used", "Busy processors", |usage| usage.cpus_used),
+        ("cpus", "Processors", |usage| usage.cpus),
+        ("memory_used_bytes", "Occupied memory", |usage| usage.memory_used_bytes),
+        ("memory_bytes", "Memory", |usage| usage.memory_bytes),
+        ("disk_read_bytes_per_second", "Read by VMs", |usage| usage.disk_read),
+        ("disk_written_bytes_per_second", "Written by VMs", |usage| usage.disk_written),
+        ("network_received_bytes_per_second", "Received by VMs", |usage| usage.network_received),
+        ("network_sent_bytes_per_second", "Sent by VMs", |usage| usage.network_sent),
+    ];
+    let of_pools: &[UsageMetric] = &[
+        ("used_bytes", "Data in a pool", |usage| usage.storage_used_bytes),
+        ("size_bytes", "Data and free room of a pool", |usage| usage.storage_bytes),
+    ];
+    for (kind, metrics) in [("vm", of_machines), ("node", of_machines), ("pool", of_pools)] {
+        let measured = shared.usage.latest(kind, shared.wall_now());
+        for (name, help, value) in metrics {
+            let family = Family::<[(&str, String); 1], Gauge<f64, AtomicU64>>::default();
+            for usage in &measured {
+                let (_, object) = usage.subject.split_once('/').unwrap_or_default();
+                family.get_or_create(&[(kind, object.to_owned())]).set(value(usage));
+            }
+            figures.0.register(format!("{kind}_{name}"), *help, family);
+        }
     }
 }
 

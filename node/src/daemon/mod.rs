@@ -25,6 +25,7 @@ mod serve;
 pub mod starts;
 mod system;
 mod systemd;
+mod usage;
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -132,7 +133,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         (Role::Hypervisor, _) => None,
     };
     let gauges = metrics::Gauges {
-        core: part.as_ref().map(|part| part.core().clone()),
+        coordinator: part.as_ref().map(|part| part.shared().clone()),
         lease: lease.clone(),
         view: agent_view.clone(),
     };
@@ -140,6 +141,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     let (requests, request) = watch::channel(RoleRequest::default());
     let networks = networks::start(&config, link.clone(), lease.clone(), role_view.clone()).await?;
     let host = HostCalls::new(host_service::Deps {
+        meter: Default::default(),
         hypervisor: hypervisor.clone(),
         pools: pools.clone(),
         osds: osds.clone(),

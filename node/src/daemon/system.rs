@@ -41,12 +41,14 @@ impl LoadSource for HostState {
 }
 
 /// MemTotal minus MemAvailable from /proc/meminfo, see proc(5).
-fn memory_used_mib(meminfo: &str) -> u64 {
-    let kib = |name: &str| {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        line.and_then(|line| line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok()).unwrap_or(0)
-    };
-    kib("MemTotal").saturating_sub(kib("MemAvailable")) / 1024
+pub fn memory_used_mib(meminfo: &str) -> u64 {
+    kib(meminfo, "MemTotal").saturating_sub(kib(meminfo, "MemAvailable")) / 1024
+}
+
+/// The value of a line such as `MemTotal: 1024 kB`. 0: there is none.
+pub fn kib(lines: &str, name: &str) -> u64 {
+    let line = lines.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    line.and_then(|line| line.trim().strip_suffix(" kB")?.trim().parse().ok()).unwrap_or(0)
 }
 
 /// The kernel's release.
@@ -63,8 +65,7 @@ pub fn board_uuid() -> String {
 /// Resident memory of this process in bytes. 0: unknown.
 pub fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    line.and_then(|line| line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok()).unwrap_or(0) * 1024
+    kib(&status, "VmRSS") * 1024
 }
 
 /// Resolves when the daemon gets a signal to stop.

@@ -230,6 +230,17 @@ pub struct HostFacts {
     pub cpu_models: Vec<String>,
 }
 
+/// What a guest has used since its start on this host, and its present memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counters {
+    pub cpu_ns: u64,
+    pub resident_bytes: u64,
+    pub read_bytes: u64,
+    pub written_bytes: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+}
+
 /// A guest's serial console. Dropping it detaches; the guest does not notice.
 pub trait Console: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Console for T {}
@@ -434,6 +445,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     }
 
     async fn facts(&self) -> Result<HostFacts, HypervisorError>;
+
+    /// What the guests have used. Guests on which libvirt is working are left out.
+    async fn counters(&self) -> Result<std::collections::BTreeMap<Uid, Counters>, HypervisorError> {
+        Ok(Default::default())
+    }
 
     /// Changes whenever something may have changed: a guest started, ended or paused, or the connection came back. It
     /// is only a wake-up: list the guests again, and also do so regularly.

@@ -34,6 +34,8 @@ pub fn cluster_patch(at: &FieldPath<'_>, wire: &v1::UpdateClusterRequest) -> Res
     Ok(ClusterPatch {
         replace_voter_after_seconds: wire.replace_voter_after_seconds,
         admission: optional_admission(at, wire.admission)?,
+        name: wire.name.clone(),
+        web_address: wire.web_address.clone(),
         migrations_per_node: wire.migrations_per_node,
         balance: optional_balance(at, wire.balance)?,
         floating: floating_patch(at, wire.floating_address.as_deref(), wire.floating_device.as_deref())?,
@@ -48,6 +50,8 @@ impl From<&ClusterSpec> for v1::ClusterSpec {
             floating_address,
             floating_device,
             admission: v1::Admission::from(spec.admission).into(),
+            name: spec.name.clone(),
+            web_address: spec.web_address.clone(),
             migrations_per_node: spec.migrations_per_node,
             balance: v1::Balance::from(spec.balance).into(),
             fabric: (spec.fabric != Fabric::default()).then(|| (&spec.fabric).into()),
@@ -109,6 +113,8 @@ impl TryFrom<&v1::Cluster> for Cluster {
                 replace_voter_after_seconds: (seconds != 0).then_some(seconds),
                 floating: floating(&of_spec, &spec.floating_address, &spec.floating_device)?,
                 admission: admission.unwrap_or(Admission::Warn),
+                name: spec.name.clone(),
+                web_address: spec.web_address.clone(),
                 migrations_per_node: match spec.migrations_per_node {
                     0 => MIGRATIONS_PER_NODE_DEFAULT,
                     count => count,

@@ -1,7 +1,8 @@
-//! Tokens. Their stored form contains hashes, the form that the API shows never does.
+//! Tokens and users. Their stored form contains hashes, the form that the API shows never does.
 
 use pvc_model::certificate::{Certificate, Revoked};
 use pvc_model::token::{Spent, TokenKind};
+use pvc_model::user::User;
 use pvc_model::{Rejection, Token};
 
 use super::meta::{meta, subject};
@@ -23,6 +24,11 @@ impl From<&Token> for v1::Token {
             TokenKind::Api { role } => {
                 wire.set_kind(v1::TokenKind::Api);
                 wire.set_role((*role).into());
+            }
+            TokenKind::Session { user, role } => {
+                wire.set_kind(v1::TokenKind::Api);
+                wire.set_role((*role).into());
+                wire.user = user.to_string();
             }
             TokenKind::Join { node, key_hash, spent } => {
                 wire.set_kind(v1::TokenKind::Join);
@@ -53,7 +59,11 @@ impl TryFrom<&v1::Token> for Token {
                 let at = at.field("certificate");
                 TokenKind::Certificate(certificate(&at, at.present(wire.certificate.as_ref())?)?)
             }
-            Ok(v1::TokenKind::Api) => TokenKind::Api { role: role(&at.field("role"), wire.role)? },
+            Ok(v1::TokenKind::Api) => {
+                let role = role(&at.field("role"), wire.role)?;
+                let user = at.field("user").optional_name(&wire.user)?;
+                user.map_or(TokenKind::Api { role }, |user| TokenKind::Session { user, role })
+            }
             Ok(v1::TokenKind::Join) => {
                 let used_by = at.field("used_by").optional_name(&wire.used_by)?;
                 TokenKind::Join {
@@ -113,5 +123,33 @@ pub fn certificate_view(certificate: &Certificate, token: &Token) -> v1::Certifi
         revoked_by: certificate.revoked.as_ref().map(|revoked| revoked.by.clone()).unwrap_or_default(),
         // It is the same as in the token.
         created_by: String::new(),
+    }
+}
+
+impl From<&User> for v1::User {
+    fn from(user: &User) -> Self {
+        v1::User {
+            meta: Some((&user.meta).into()),
+            role: v1::Role::from(user.role).into(),
+            description: user.description.clone(),
+            disabled: user.disabled,
+            password_hash: user.password_hash.clone(),
+        }
+    }
+}
+
+impl TryFrom<&v1::User> for User {
+    type Error = Rejection;
+
+    fn try_from(wire: &v1::User) -> Result<Self, Rejection> {
+        let subject = subject("user", wire.meta.as_ref());
+        let at = FieldPath::new(&subject);
+        Ok(User {
+            meta: meta(&at, wire.meta.as_ref())?,
+            role: role(&at.field("role"), wire.role)?,
+            description: wire.description.clone(),
+            disabled: wire.disabled,
+            password_hash: wire.password_hash.clone(),
+        })
     }
 }

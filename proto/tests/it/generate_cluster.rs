@@ -84,7 +84,7 @@ prop_compose! {
         meta in meta(),
         replace_voter_after_seconds in option::of(1..=u32::MAX),
         admission in one_of(&[Admission::Off, Admission::Warn, Admission::Refuse]),
-        migrations_per_node in 1..=u32::MAX,
+        (migrations_per_node, name, web_address) in (1..=u32::MAX, ".{0,9}", ".{0,9}"),
         balance in one_of(&[Balance::Manual, Balance::Automatic]),
         numbers in any::<[u64; 2]>(),
         awaited in vec(name(), 0..3),
@@ -114,7 +114,7 @@ prop_compose! {
             ceph,
         };
         let spec =
-            ClusterSpec { replace_voter_after_seconds, admission, migrations_per_node, balance, floating, fabric };
+            ClusterSpec { name, web_address, replace_voter_after_seconds, admission, migrations_per_node, balance, floating, fabric };
         Cluster { meta, spec, status }
     }
 }

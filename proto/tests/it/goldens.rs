@@ -173,6 +173,19 @@ fn token_of(kind: TokenKind) -> Object {
 }
 
 #[test]
+fn users() {
+    let user = pvc_model::user::User {
+        meta: meta("alice"),
+        role: Role::Operator,
+        description: "Alice".into(),
+        disabled: true,
+        password_hash: "$argon2id$v=19$m=19456,t=2,p=1$c2FsdA$aGFzaA".into(),
+    };
+    check("user.bin", Object::User(user));
+    check("token-session.bin", token_of(TokenKind::Session { user: name("alice"), role: Role::Operator }));
+}
+
+#[test]
 fn tokens() {
     check("token-api.bin", token_of(TokenKind::Api { role: Role::Operator }));
     let spent = Spent { node: name("hv4"), key_hash: "cd".repeat(32) };

@@ -23,7 +23,7 @@ const HOSTS_WITHIN: Duration = Duration::from_secs(3);
 type Measured<'w> = BTreeMap<&'w Name, HostPools>;
 
 impl Storage {
-    pub(super) async fn look(&self, world: &World) -> v1::Storage {
+    pub(crate) async fn look(&self, world: &World) -> v1::Storage {
         let ((mut ceph, report), hosts) = join(self.look_at_ceph(world), self.measure(world)).await;
         if let Some(ceph) = &mut ceph {
             let broken = hosts.iter().filter(|(_, host)| !host.ceph_problem.is_empty());

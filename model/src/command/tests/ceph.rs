@@ -43,8 +43,8 @@ fn ceph_fences_only_where_it_has_all_disks() {
     assert!(!holds_all_disks(&c.world, &name("hv1")));
     c.ok(SetCeph(Box::new(own("hv1"))));
     c.ok(AddCephPool { name: name("vms") });
-let directory = PoolSpec { kind: PoolKind::Directory, path: "/srv/vms".into(), nodes: [].into() };
-c.ok(CreatePool { name: name("shared"), spec: directory });
+    let directory = PoolSpec { kind: PoolKind::Directory, path: "/srv/vms".into(), nodes: [].into() };
+    c.ok(CreatePool { name: name("shared"), spec: directory });
     let with = |pool: &str, volume: &str| {
         let mut disk = disk(volume, 1 << 30);
         disk.pool = name(pool);

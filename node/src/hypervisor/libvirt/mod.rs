@@ -10,6 +10,7 @@
 mod backup;
 mod connection;
 mod console;
+mod counters;
 mod disks;
 mod events;
 mod jobs;
@@ -545,6 +546,12 @@ impl Hypervisor for Libvirt {
             Err(HypervisorError::Refused { detail, .. }) => Err(HypervisorError::Unfit { detail }),
             looked => looked,
         }
+    }
+
+    async fn counters(&self) -> Result<std::collections::BTreeMap<Uid, super::Counters>, HypervisorError> {
+        // One emulator that hangs says nothing about libvirt.
+        let terms = Terms { suspects: false, ..self.terms(self.config.deadline, false) };
+        self.threads.run("measure its guests", terms, |c| counters::read_all(c)).await
     }
 
     async fn facts(&self) -> Result<HostFacts, HypervisorError> {

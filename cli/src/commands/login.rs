@@ -1,0 +1,115 @@
+//! `pvc login` and `pvc logout`. What must never happen here: a connection loses its certificate, or a password goes to a
+//! cluster that its CA has not vouched for.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use pvc_client::{Client, Connection, Connections, Coordinators, Options, coordinator_address};
+use pvc_proto::v1::{SignInRequest, SignOutRequest, WhoAmIRequest};
+
+use super::connection::{own, read_token};
+use super::user::PasswordSource;
+use crate::args::parse_duration;
+use crate::call::Session;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::input;
+use crate::show::words::time;
+
+#[derive(Debug, Args)]
+pub struct Login {
+    /// Your user name
+    #[arg(required_unless_present = "token_file", conflicts_with = "token_file")]
+    user: Option<String>,
+    /// Address of a coordinator. Can be repeated [default: those of the connection]
+    #[arg(short, long = "address", value_name = "HOST:PORT", requires = "ca")]
+    addresses: Vec<String>,
+    /// The cluster's CA certificate
+    #[arg(long, value_name = "FILE", requires = "addresses")]
+    ca: Option<PathBuf>,
+    /// Sign in with the API token in this file
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// How long the session lasts: 1m to 30d
+    #[arg(long, value_parser = parse_duration, value_name = "TIME", default_value = "12h")]
+    expires: Duration,
+    #[command(flatten)]
+    source: PasswordSource,
+}
+
+pub async fn login(cx: &mut Context<'_>, asked: Login) -> Result<(), Failure> {
+    let (name, mut connection) = target(cx, &asked)?;
+    connection.token = Some(match &asked.token_file {
+        Some(file) => read_token(file)?,
+        None => {
+            let trust =
+                connection.anonymous_trust().map_err(|error| Failure::of_connection(&name, &error))?;
+            let options = Options { on_wait: cx.on_wait(), ..Options::default() };
+            let client = Client::over(Coordinators::new(&connection.coordinators, trust, options));
+            let request = SignInRequest {
+                name: asked.user.unwrap_or_default(),
+                password: asked.source.read(cx, "Password: ")?,
+                lifetime_seconds: asked.expires.as_secs(),
+            };
+            Session::over(client).call(request).await?.secret
+        }
+    });
+    let who =
+        Session::to(&name, &connection, cx.global.timeout, cx.on_wait())?.call(WhoAmIRequest {}).await?;
+    let (path, mut own) = own()?;
+    own.connections.insert(name.clone(), connection);
+    own.default = Some(name.clone());
+    own.save(&path)?;
+    let until = time(who.expire_time.as_ref());
+    cx.done(
+        &who,
+        &name,
+        format!("signed in as {} until {until}; connection/{name} is the default", who.identity),
+    )
+}
+
+/// The connection that gets the token, and its name.
+fn target(cx: &Context<'_>, asked: &Login) -> Result<(String, Connection), Failure> {
+    let all = Connections::load()?;
+    let (mut name, coordinators, ca) = match &asked.ca {
+        Some(file) => {
+            let addresses: Result<_, _> =
+                asked.addresses.iter().map(|text| coordinator_address(text)).collect();
+            let addresses = addresses.map_err(|error| Failure::usage("--address", error.to_string()))?;
+            let name = cx.global.connection.as_ref().unwrap_or(&asked.addresses[0]);
+            (name.clone(), addresses, input::file(file)?)
+        }
+        None => {
+            let help = "for a new connection: pvc login NAME --address HOST --ca FILE";
+            let (name, known) = all
+                .choose(cx.global.connection.as_deref())
+                .map_err(|error| Failure::from(error).help(help))?;
+            let ca = known.ca().map_err(|error| Failure::of_connection(&name, &error))?;
+            (name, known.coordinators, ca)
+        }
+    };
+    while all
+        .connections
+        .get(&name)
+        .is_some_and(|known| known.credentials.is_some() || known.key_pem.is_some())
+    {
+        name.push_str("-login");
+    }
+    Ok((name, Connection { coordinators, ca_pem: Some(ca), ..Connection::default() }))
+}
+
+pub async fn logout(cx: &mut Context<'_>) -> Result<(), Failure> {
+    let (name, _) = Connections::load()?.choose(cx.global.connection.as_deref())?;
+    let (path, mut own) = own()?;
+    if own.connections.get_mut(&name).and_then(|connection| connection.token.take()).is_none() {
+        return Err(Failure::usage(format!("connection/{name}"), "it has no token of yours"));
+    }
+    let reply = match cx.call(SignOutRequest {}).await {
+        // The session has ended already.
+        Err(failure) if failure.rule == "token-valid" => Default::default(),
+        reply => reply?,
+    };
+    own.save(&path)?;
+    cx.done(&reply, &name, format!("signed out of connection/{name}"))
+}

@@ -1,0 +1,81 @@
+//! Reads what guests have used. libvirt's bulk statistics of disks are not used: they ask the storage for sizes, so an emulator
+//! would hang while its storage is away.
+
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::mem::zeroed;
+use std::ptr::null_mut;
+
+use pvc_model::Uid;
+use virt::domain::Domain;
+use virt::sys;
+
+use super::connection::Connection;
+use super::threads::CallError;
+use crate::hypervisor::Counters;
+
+pub(super) fn read_all(connection: &Connection) -> Result<BTreeMap<Uid, Counters>, CallError> {
+    let domains = connection.list_all_domains(sys::VIR_CONNECT_LIST_DOMAINS_RUNNING)?;
+    let entry = |domain: &Domain| Some((domain.get_uuid_string().ok()?.parse().ok()?, read(domain)?));
+    Ok(domains.iter().filter(|domain| is_idle(domain)).filter_map(entry).collect())
+}
+
+/// Whether a query would be answered at once. So at most one query waits for an emulator that hangs.
+fn is_idle(domain: &Domain) -> bool {
+    // SAFETY: the structure has only numbers, and the domain is alive.
+    unsafe {
+        let mut info: sys::virDomainControlInfo = zeroed();
+        sys::virDomainGetControlInfo(domain.as_ptr(), &mut info, 0) == 0
+            && info.state == sys::VIR_DOMAIN_CONTROL_OK
+    }
+}
+
+fn read(domain: &Domain) -> Option<Counters> {
+    let cpu_ns = domain.get_info().ok()?.cpu_time;
+    // SAFETY: the structure has only numbers, and libvirt gets its size. An empty name means all disks.
+    let disks = unsafe {
+        let mut disks: sys::virDomainBlockStatsStruct = zeroed();
+        let size = size_of_val(&disks);
+        (sys::virDomainBlockStats(domain.as_ptr(), c"".as_ptr(), &mut disks, size) == 0).then_some(disks)?
+    };
+    let record = Record::of(domain)?;
+    let nics = |field: &str| (0..).map_while(|nic| record.number(&format!("net.{nic}.{field}"))).sum();
+    Some(Counters {
+        cpu_ns,
+        resident_bytes: record.number("balloon.rss").unwrap_or(0) << 10,
+        read_bytes: disks.rd_bytes.try_into().unwrap_or(0),
+        written_bytes: disks.wr_bytes.try_into().unwrap_or(0),
+        received_bytes: nics("rx.bytes"),
+        sent_bytes: nics("tx.bytes"),
+    })
+}
+
+/// libvirt's list with the statistics of one guest.
+struct Record(*mut sys::virDomainStatsRecordPtr);
+
+impl Record {
+    fn of(domain: &Domain) -> Option<Record> {
+        let (mut domains, mut record) = ([domain.as_ptr(), null_mut()], Record(null_mut()));
+        let groups = sys::VIR_DOMAIN_STATS_BALLOON | sys::VIR_DOMAIN_STATS_INTERFACE;
+        let flags = sys::VIR_CONNECT_GET_ALL_DOMAINS_STATS_NOWAIT;
+        // SAFETY: the domain is alive, and its list ends with null.
+        let count = unsafe { sys::virDomainListGetStats(domains.as_mut_ptr(), groups, &mut record.0, flags) };
+        (count == 1).then_some(record)
+    }
+
+    fn number(&self, name: &str) -> Option<u64> {
+        let (name, mut value) = (CString::new(name).ok()?, 0);
+        // SAFETY: `of` has checked that the list has one record.
+        let found = unsafe {
+            sys::virTypedParamsGetULLong((**self.0).params, (**self.0).nparams, name.as_ptr(), &mut value)
+        };
+        (found == 1).then_some(value)
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        // SAFETY: the list is ours to free, or null.
+        unsafe { sys::virDomainStatsRecordListFree(self.0) };
+    }
+}
