@@ -1,7 +1,7 @@
 // Actions for users, tokens and certificates.
 import { call, caller } from '../api/call';
 import type { Authority, Certificate, CreateTokenResponse, User } from '../api/schema';
-import { nameOf, some } from '../text/format';
+import { nameOf, some, word } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
 import { area, check, enumeration, NO_FLAG, named, required, secret, text, time } from './field';
@@ -94,16 +94,17 @@ export const certificateActions = ({ identity, serial }: Certificate) => ({
   ),
 });
 
-export const rollAuthority = ({ step, ending = [] }: Authority) =>
-  action(
-    step ? 'Continue replacing the root' : 'Replace the root',
+export function rollAuthority({ step, ending = [] }: Authority) {
+  const begun = Boolean(word(step, 'AUTHORITY_STEP'));
+  return action(
+    begun ? 'Continue replacing the root' : 'Replace the root',
     'RollAuthority',
-    { begin: !step },
+    { begin: !begun },
     pvc`cluster ca roll`,
     {
       confirm: 'All hosts get certificates from a new root. This takes several steps. No VM stops.',
       fields:
-        step && ending.length
+        begun && ending.length
           ? [
               check(
                 'end',
@@ -114,3 +115,4 @@ export const rollAuthority = ({ step, ending = [] }: Authority) =>
           : [],
     },
   );
+}

@@ -30,6 +30,7 @@ export interface Codec {
   show(value: never): string;
   /** The value of an emptied field. */
   empty?: unknown;
+  zeroIsUnset?: boolean;
   /** The option is repeated for each of these. */
   split?(text: string): string[];
 }
@@ -70,18 +71,21 @@ export const text = kind(plain);
 export const area = kind({ ...plain, input: 'area' });
 export const secret = kind({ ...plain, input: 'password', required: true });
 export const file = kind({ ...plain, input: 'file', required: true });
-export const integer = kind({ parse: wholeNumber, show: String });
+export const integer = kind({ parse: wholeNumber, zeroIsUnset: true, show: String });
 export const size = kind({
+  zeroIsUnset: true,
   parse: (typed) => String(parseSize(typed)),
   show: (value) => showSize(Number(value)),
   hint: 'Such as 20G.',
 });
 export const memory = kind({
+  zeroIsUnset: true,
   parse: (typed) => String(Math.ceil(parseSize(typed, 'M') / MIB)),
   show: (value) => showSize(Number(value) * MIB),
   hint: 'Such as 512M or 4G.',
 });
 export const time = kind({
+  zeroIsUnset: true,
   parse: parseTime,
   show: (value) => showTime(Number(value)),
   hint: 'Such as 30s, 10m, 12h or 90d.',

@@ -17,7 +17,9 @@ function present(action: Action, field: Field): string {
   const value = field.path
     .split('.')
     .reduce<unknown>((tree, key) => (tree as Tree | undefined)?.[key], action.current ?? action.request);
-  return value === undefined ? '' : field.show(value as never);
+  // The API sends 0 for numbers that are not set.
+  const unset = value === undefined || (field.zeroIsUnset && Number(value) === 0);
+  return unset ? '' : field.show(value as never);
 }
 
 function typed(field: Field, values: Values): string {

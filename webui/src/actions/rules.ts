@@ -34,7 +34,7 @@ const FIREWALL = [
     show: showPorts,
     hint: 'Such as 22,8000-8080.',
   }),
-  integer('rule.order', 'Order', '--order', { hint: 'Lower numbers are checked first.' }),
+  integer('rule.order', 'Order', '--order', { zeroIsUnset: false, hint: 'Lower numbers are checked first.' }),
   text('rule.description', 'Description', '--description', { cleared: '' }),
   text('rule.raw', 'nftables statement instead', '--raw', advanced),
 ];
@@ -75,8 +75,8 @@ export const firewallRuleActions = ({ meta }: Network, rule: AclRule) => ({
 const strength = enumeration('RULE_STRENGTH', 'must should');
 const strengthHint = { ...required, hint: 'must: a VM waits rather than breaks the rule.' };
 const MEMBERS = [
-  list('spec.vms', 'VMs', '--vm'),
-  text('spec.tag', 'Or all VMs with this tag', '--tag'),
+  list('spec.vms', 'VMs', (typed) => items(typed).flatMap((vm) => ['--vm', vm])),
+  text('spec.tag', 'Or all VMs with this tag', (tag) => (tag ? ['--tag', tag] : [])),
   list('spec.nodes', 'Nodes', '--node', { hint: 'Only for on-nodes and not-on-nodes.' }),
 ];
 

@@ -108,7 +108,7 @@ export const createVm = (from: { image?: string; cd?: string; profile?: string }
         const spec = withDisks(request.spec, request.name ?? '', values);
         const inherited = profiles.get(request.profiles?.[0])?.spec?.vm;
         if (!inherited?.vcpus) spec.vcpus ??= 2;
-        if (!inherited?.memoryMib) spec.memoryMib ??= '2048';
+        if (!Number(inherited?.memoryMib)) spec.memoryMib ??= '2048';
         const vm = await call('CreateVm', { ...request, spec });
         if (values._start) {
           track(
@@ -195,23 +195,24 @@ export const createProfile = action(
 
 export function profileActions(profile: Profile) {
   const name = nameOf(profile);
+  const request = { name, spec: profile.spec, expectedRevision: profile.meta?.revision };
+  const modify = pvc`profile modify ${name}`;
   return {
     use: createVm({ profile: name }),
-    edit: action(
-      'Edit',
-      'UpdateProfile',
-      { name, spec: profile.spec, expectedRevision: profile.meta?.revision },
-      pvc`profile modify ${name}`,
-      {
-        title: `Edit profile ${name}`,
-        fields: [
-          text('spec.description', 'Description', '--description', { cleared: '' }),
-          list('spec.required', 'Required variables', '--var'),
-          pairs('spec.variables', 'Variables with defaults', '--var'),
-          json('spec.vm', 'VM settings', () => ['--file', 'profile.json']),
-        ],
-      },
-    ),
+    edit: action('Edit', 'UpdateProfile', request, modify, {
+      title: `Edit profile ${name}`,
+      fields: [
+        text('spec.description', 'Description', '--description', { cleared: '' }),
+        ...specAt(
+          'spec.vm',
+          SPEC_FIELDS.filter((field) => ['vcpus', 'memoryMib'].includes(field.path)),
+        ),
+        pairs('spec.variables', 'Variables with defaults', '--var'),
+      ],
+    }),
+    json: action('Edit as JSON', 'UpdateProfile', request, `${modify} --file profile.json`, {
+      fields: [json('spec', 'Spec', NO_FLAG)],
+    }),
     remove: action('Remove', 'DeleteProfile', { name }, pvc`profile remove ${name}`, {
       confirm: `Profile ${name} is removed. VMs that were created with it stay as they are.`,
     }),

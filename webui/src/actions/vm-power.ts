@@ -1,4 +1,6 @@
 // Actions for one VM or many: power, placement, tags and removal.
+import { isOff, isRunning } from '../model/states';
+import { vms } from '../state/store';
 import { count, some } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
@@ -22,9 +24,15 @@ export function vmPowerActions(names: string[]) {
     hint: 'By default, the cluster chooses.',
   });
   const modify = many ? `printf '%s\\n' ${names.join(' ')} | xargs -I{} pvc vm modify {}` : pvc`vm modify ${names}`;
-  const removal = { typed: who, next: many ? undefined : () => '/vms' };
+  const vm = many ? undefined : vms.get(who);
+  const unlessRunning = { obstacle: vm && isRunning(vm) && 'The VM is running.' };
+  const removal = {
+    obstacle: vm && !isOff(vm) && 'The VM must be off.',
+    typed: who,
+    next: many ? undefined : () => '/vms',
+  };
   return {
-    start: action('Start', 'StartVm', {}, pvc`vm start ${names}`, about('Start')),
+    start: action('Start', 'StartVm', {}, pvc`vm start ${names}`, { ...about('Start'), ...unlessRunning }),
     shutdown: action('Shut down', 'ShutdownVm', {}, pvc`vm shutdown ${names}`, {
       ...about('Shut down', 'The guest is asked to shut down. If it takes too long, it is powered off.'),
       fields: [grace],
@@ -43,10 +51,12 @@ export function vmPowerActions(names: string[]) {
     }),
     unmigrate: action('Return to home node', 'UnmigrateVm', {}, pvc`vm unmigrate ${names}`, {
       ...about('Return'),
+      obstacle: vm && !vm.status?.migratedFrom && 'The VM is on its home node.',
       fields: [method],
     }),
     startOn: action('Start on a node', 'StartVm', {}, pvc`vm start ${names}`, {
       ...about('Start'),
+      ...unlessRunning,
       fields: [{ ...node, ...required, hint: '' }],
     }),
     tag: action('Change tags', 'UpdateVm', {}, modify, {

@@ -28,7 +28,10 @@ import { migrationMethod } from './vm-power';
 const SETTINGS = specAt('changedSpec', [
   integer('vcpus', 'vCPUs', 'vcpus=', required),
   memory('memoryMib', 'Memory', 'memory=', required),
-  integer('priority', 'Priority', 'priority=', { hint: '0 to 1000. Higher priorities get room first.' }),
+  integer('priority', 'Priority', 'priority=', {
+    zeroIsUnset: false,
+    hint: '0 to 1000. Higher priorities get room first.',
+  }),
   list('tags', 'Tags', 'tags='),
   text('home', 'Home node', 'home=', { choices: nodeChoices }),
   list('nodeLimit', 'Allowed nodes', 'node_limit='),
@@ -46,7 +49,7 @@ const SETTINGS = specAt('changedSpec', [
     migrationMethod('migrationMethod', 'Migration method', 'migration_method='),
     integer('migrationMaxDowntimeMs', 'Longest migration pause in ms', 'migration_max_downtime_ms='),
     integer('shutdownGraceSeconds', 'Shutdown timeout in seconds', 'shutdown_grace_seconds='),
-    integer('restart.maxRestarts', 'Restarts in ten minutes', 'restart.max_restarts='),
+    integer('restart.maxRestarts', 'Restarts in ten minutes', 'restart.max_restarts=', { zeroIsUnset: false }),
     text('boot.kernel', 'Kernel', 'boot.kernel='),
     text('boot.initrd', 'Initrd', 'boot.initrd='),
     text('boot.cmdline', 'Kernel command line', 'boot.cmdline='),

@@ -50,11 +50,13 @@ export class Watch {
         signal: connection.signal,
       });
       if (!this.complete) this.listener.listing();
-      this.listener.connected();
+
       for await (const frames of records(response, '\n\n')) {
         clearTimeout(timer);
         timer = setTimeout(close, SILENCE_MAX);
         for (const frame of frames) this.receive(frame);
+        // A failure can be the first message, so the HTTP status alone proves nothing.
+        if (frames.length) this.listener.connected();
       }
     } finally {
       clearTimeout(timer);

@@ -1,4 +1,4 @@
-// What the serial console and the screen have in common: a WebSocket that reconnects.
+// What the serial console and the screen have in common: their WebSocket.
 
 export interface Viewer {
   /** Called for each new WebSocket, before it is open. */
@@ -10,20 +10,31 @@ export interface Viewer {
 
 const RETRY = 2000;
 
-/** Returns a function that ends the connection. */
+/**
+ * Tries until the WebSocket opens. If it closes later, it stays closed: another user may have taken the console over.
+ * Returns a function that ends the connection.
+ */
 export function connect(path: string, viewer: Viewer, report: (state: string) => void): () => void {
   const ended = new AbortController();
   let socket: WebSocket;
   let timer: ReturnType<typeof setTimeout>;
   function open() {
+    let wasOpen = false;
     socket = new WebSocket(location.origin.replace('http', 'ws') + path, 'pvc.console');
     socket.binaryType = 'arraybuffer';
-    socket.addEventListener('open', () => report('connected'), { signal: ended.signal });
+    socket.addEventListener(
+      'open',
+      () => {
+        wasOpen = true;
+        report('connected');
+      },
+      { signal: ended.signal },
+    );
     socket.addEventListener(
       'close',
       ({ reason }) => {
-        report(reason || 'reconnecting…');
-        timer = setTimeout(open, RETRY);
+        if (wasOpen) report(reason ? `closed: ${reason}` : 'closed');
+        else timer = setTimeout(open, RETRY);
       },
       { signal: ended.signal },
     );

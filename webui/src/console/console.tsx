@@ -20,6 +20,7 @@ function Interactive({ vm, screen }: { vm: Vm; screen: boolean }) {
   const exit = useRef<HTMLButtonElement>(null);
   const [viewer, setViewer] = useState<Viewer | null>(null);
   const [state, setState] = useState('loading…');
+  const [reconnects, setReconnects] = useState(0);
   useEffect(() => {
     let created: Viewer | undefined;
     loadViewer(name, screen).then(
@@ -28,6 +29,7 @@ function Interactive({ vm, screen }: { vm: Vm; screen: boolean }) {
         created = create(display.current);
         // The terminal sends Tab to the guest, so Tab must not lead into it.
         display.current.querySelector('textarea')?.setAttribute('tabindex', '-1');
+        if (!screen) created.focus();
         setViewer(created);
       },
       () => setState('The console could not be loaded. Reload the page.'),
@@ -36,8 +38,14 @@ function Interactive({ vm, screen }: { vm: Vm; screen: boolean }) {
   }, []);
   useEffect(
     () => (viewer ? connect(`/api/v1/vms/${name}/${screen ? 'screen' : 'console'}`, viewer, setState) : undefined),
-    [viewer, nodeOf(vm)],
+    [viewer, reconnects, nodeOf(vm)],
   );
+
+  const closed = state.startsWith('closed');
+  function enter() {
+    if (closed) setReconnects(reconnects + 1);
+    viewer?.focus();
+  }
 
   function leave(event: KeyboardEvent) {
     if (!(event.ctrlKey && event.key === ']') && !(event.shiftKey && event.key === 'Escape')) return;
@@ -52,8 +60,8 @@ function Interactive({ vm, screen }: { vm: Vm; screen: boolean }) {
         <div ref={display} class="guest" />
       </div>
       <footer>
-        <button ref={exit} type="button" aria-keyshortcuts="c" onClick={() => viewer?.focus()}>
-          Type here
+        <button ref={exit} type="button" aria-keyshortcuts="c" onClick={enter}>
+          {closed ? 'Connect again' : 'Type here'}
         </button>
         {screen && (
           <button type="button" onClick={() => viewer?.ctrlAltDel?.()}>
@@ -62,6 +70,24 @@ function Interactive({ vm, screen }: { vm: Vm; screen: boolean }) {
         )}
         <span class="wide-only">Ctrl+] leaves the console</span>
         <span class="grow num">{state}</span>
+      </footer>
+    </>
+  );
+}
+
+/** Only one user can have a serial console. So this shows its output, and connects only when asked. */
+function Serial({ vm }: { vm: Vm }) {
+  const [wanted, setWanted] = useState(false);
+  if (wanted) return <Interactive vm={vm} screen={false} />;
+  return (
+    <>
+      <Log key={nodeOf(vm)} method="TailVmLog" name={nameOf(vm)} />
+      <footer>
+        <button type="button" aria-keyshortcuts="c" onClick={() => setWanted(true)}>
+          Connect to type
+        </button>
+        <span class="wide-only">This disconnects anyone else who uses the console</span>
+        <span class="grow num">read-only</span>
       </footer>
     </>
   );
@@ -102,8 +128,10 @@ export function Console({ vm }: { vm: Vm }) {
         <Log key={nodeOf(vm)} method="TailVmLog" name={nameOf(vm)} />
       ) : reason ? (
         <p class="display">{reason}</p>
+      ) : view === 'screen' ? (
+        <Interactive vm={vm} screen />
       ) : (
-        <Interactive key={view} vm={vm} screen={view === 'screen'} />
+        <Serial vm={vm} />
       )}
     </section>
   );

@@ -6,7 +6,7 @@ import { Button } from '../parts/buttons';
 import { Subject } from '../parts/layout';
 import { Progress } from '../parts/progress';
 import { useQuery } from '../state/query';
-import { cluster, leaderMissing, ownTasks, staleSince, tasks } from '../state/store';
+import { cluster, leaderMissing, ownTasks, staleSince, statusLacksLeader, tasks } from '../state/store';
 import { clock, count, nameOf, some } from '../text/format';
 
 function FailedTasks() {
@@ -34,7 +34,8 @@ function FailedTasks() {
 export function Notices() {
   const { data, error } = useQuery('GetClusterStatus', {});
   useEffect(() => {
-    leaderMissing.value = hasStatus(error, 503, 504);
+    const noQuorum = data?.problems?.some((problem) => problem.includes('does not reach a quorum'));
+    statusLacksLeader.value = noQuorum || hasStatus(error, 503, 504);
     if (data) cluster.value = leaderMissing.value ? { ...data, leader: undefined } : data;
   }, [data, error]);
   const { disarmed, brake, awaitedNodes } = cluster.value;

@@ -60,7 +60,7 @@ export function Upgrade() {
       >
         <Facts
           of={Object.fromEntries(
-            (cluster.value.versions ?? []).map((one) => [`Version ${one.version ?? 'unknown'}`, some(one.nodes, 20)]),
+            (cluster.value.versions ?? []).map((one) => [`Version ${one.version || 'unknown'}`, some(one.nodes, 20)]),
           )}
         />
         {checks > 0 && <Loaded query={plan}>{Plan}</Loaded>}

@@ -33,10 +33,10 @@ function Summary() {
               ].join(', '),
             'Entries behind': column.amount(({ member }) => member && (member.behind ?? 0)),
             'fsync, 99th percentile': column.amount(
-              ({ member }) => member?.health?.fsyncP99Ms,
+              ({ member }) => member?.health?.fsyncP99Ms || undefined,
               (value) => `${number(value)} ms`,
             ),
-            'Free disk space': column.amount(({ member }) => member?.health?.freeBytes, bytes),
+            'Free disk space': column.amount(({ member }) => Number(member?.health?.freeBytes) || undefined, bytes),
             Note: column.long(({ member }) => member?.health?.failed || member?.health?.rebuilt),
           })}
         />

@@ -49,8 +49,8 @@ export const ImagesPage = () => (
         actions={profileActions}
         columns={(column) => ({
           Name: nameOf,
-          vCPUs: column.amount(({ spec }) => spec?.vm?.vcpus),
-          Memory: column.amount(({ spec }) => spec?.vm?.memoryMib, mebibytes),
+          vCPUs: column.amount(({ spec }) => spec?.vm?.vcpus || undefined),
+          Memory: column.amount(({ spec }) => Number(spec?.vm?.memoryMib) || undefined, mebibytes),
           Image: ({ spec }) => spec?.vm?.disks?.[0]?.image,
           Variables: ({ spec }) => [...(spec?.required ?? []), ...Object.keys(spec?.variables ?? {})].join(', '),
           Description: column.long(({ spec }) => spec?.description),

@@ -29,7 +29,7 @@ export function NetworkFacts({ network }: { network: Network }) {
         Kind: managed ? `managed, VXLAN ${network.vni}` : `bridged, VLAN ${network.vni}`,
         Subnets: managed && subnetsOf(network),
         Gateways: families(network)
-          .flatMap((family) => family.gateway ?? [])
+          .flatMap((family) => family.gateway || [])
           .join(', '),
         DHCP: families(network)
           .flatMap(({ dhcp }) => (dhcp ? `${dhcp.first} to ${dhcp.last}` : []))

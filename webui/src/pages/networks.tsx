@@ -14,7 +14,9 @@ import { NetworkFacts, subnetsOf } from './network';
 import { NetworkMap } from './network-map';
 
 export function NetworksPage() {
-  const selected = networks.get(parameter('selected')) ?? networks.all[0];
+  const selected =
+    networks.get(parameter('selected')) ??
+    [...networks.all].sort((a, b) => vmsInNetwork(nameOf(b)).length - vmsInNetwork(nameOf(a)).length)[0];
   const managed = networks.all.find((network) => network.spec?.managed);
   const query = useQuery('GetFabric', {}, 30);
   // All managed networks share the same BGP sessions.

@@ -4,7 +4,7 @@ import { addOsd } from '../actions/storage';
 import type { Node } from '../api/schema';
 import { Log } from '../console/log';
 import { findFailures } from '../model/failures';
-import { isDown, nodeState } from '../model/states';
+import { isDown, isReachable, nodeState } from '../model/states';
 import { Button, Menu } from '../parts/buttons';
 import { Faults } from '../parts/faults';
 import { Loaded } from '../parts/feedback';
@@ -75,12 +75,14 @@ function Summary({ node }: { node: Node }) {
   );
 }
 
-function Devices({ node }: { node: string }) {
-  const query = useQuery('GetNodeDevices', { node }, 30);
+const UNREACHABLE = 'This is not available while the node is unreachable.';
+
+function Devices({ node, reachable }: { node: string; reachable: boolean }) {
+  const query = useQuery('GetNodeDevices', reachable ? { node } : null, 30);
   return (
     <>
       <Panel title="Disks">
-        <Loaded query={query}>
+        <Loaded query={reachable ? query : { note: UNREACHABLE }}>
           {({ devices }) => (
             <Table
               rows={devices}
@@ -131,7 +133,7 @@ export function NodePage({ name }: { name: string }) {
         tabs={{
           Summary: <Summary node={node} />,
           Usage: <UsageTab subject={`node/${name}`} />,
-          Disks: <Devices node={name} />,
+          Disks: <Devices node={name} reachable={isReachable(node)} />,
           Events: (
             <>
               <History subject={`node/${name}`} />
@@ -141,7 +143,7 @@ export function NodePage({ name }: { name: string }) {
           Log: (
             <>
               <div class="console">
-                <Log method="TailNodeLog" name={name} />
+                {isReachable(node) ? <Log method="TailNodeLog" name={name} /> : <p class="display">{UNREACHABLE}</p>}
               </div>
               <Commands lines={[pvc`node log ${name} --follow`]} />
             </>

@@ -13,7 +13,7 @@ import { Charts } from '../parts/usage';
 import { cluster, faults, leaderMissing, newFaults, nodes, staleSince, vms } from '../state/store';
 import { between, clock, count, milliseconds, nameOf, number, some } from '../text/format';
 
-const FAULTS_SHOWN = 6;
+const FAULTS_SHOWN = 3;
 const DAY = 86_400_000;
 const troubledVms = () => vms.all.filter((vm) => ['warn', 'bad'].includes(vmState(vm).tone));
 
@@ -66,7 +66,7 @@ function Summary({ last }: { last?: Failure }) {
         <>
           {' '}
           <Subject of={`node/${last.node}`} /> was fenced at {clock(last.fenced)}.
-          {recovered && ` The slowest recovery took ${recovered}.`}
+          {recovered && ` The last VM started ${recovered} after the failure was detected.`}
         </>
       )}
       {!faults.all.length && cluster.value.problems?.map((problem) => ` ${problem}.`)}
@@ -79,8 +79,7 @@ export function OverviewPage() {
   const events = useAllEvents();
   const failures = findFailures(events.data?.events);
   const down = nodes.all.filter(isDown);
-  const ofNode = (subject = '') => Number(subject.startsWith('node/'));
-  const open = newFaults().sort((a, b) => ofNode(b.subject) - ofNode(a.subject));
+  const open = newFaults();
   return (
     <>
       <div>

@@ -4,6 +4,7 @@ import { assignedMib, isReachable } from '../model/states';
 import { Loaded } from '../parts/feedback';
 import { Events } from '../parts/history';
 import { Commands, Heading, Panel, Tabs } from '../parts/layout';
+import { holdsQuorum } from '../parts/memory-map';
 import { Table } from '../parts/table';
 import { Charts, useUsage } from '../parts/usage';
 import { useQuery } from '../state/query';
@@ -60,10 +61,10 @@ function Activity() {
                   id={(one) => one.node + one.time}
                   empty="No node was fenced."
                   columns={(column) => ({
-                    Time: column.time((one) => one.time),
+                    Detected: column.time((one) => one.time),
                     Node: column.link('node', (one) => one.node),
                     'Fenced after': (one) => between(one.time, one.fenced),
-                    'Slowest recovery': (one) => between(one.time, lastRecovery(one)),
+                    'Last VM started after': (one) => between(one.time, lastRecovery(one)),
                     VMs: column.long((one) =>
                       some(
                         one.recoveries.map(({ vm, to }) => `${vm} to ${to}`),
@@ -116,6 +117,7 @@ function Capacity() {
   const plan = useQuery('PlanFailures', {}, 60).data?.nodes;
   const reachable = nodes.all.filter(isReachable);
   function ifItFails(node: string) {
+    if (holdsQuorum(node)) return 'the cluster loses its quorum';
     const failure = plan?.find((one) => one.node === node);
     return (
       failure &&
@@ -129,7 +131,7 @@ function Capacity() {
       <p class="statement">
         {next
           ? `At its present growth, pool ${next.name} is full on ${dateTime(next.fullTime)}.`
-          : 'No pool has a forecast of becoming full.'}
+          : 'No pool is forecast to fill up.'}
       </p>
       <Panel title="Storage pools" tools={<span class="faint">A forecast needs growth, and an hour of history.</span>}>
         <Table

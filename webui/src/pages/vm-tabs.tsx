@@ -35,7 +35,7 @@ export function Disks({ vm }: Props) {
             Volume: column.link('volume', (disk) => disk.volume),
             Size: column.amount((disk) => volumes.get(disk.volume)?.status?.sizeBytes, bytes),
             Pool: (disk) => volumes.get(disk.volume)?.spec?.pool,
-            Bus: (disk) => (disk.cdrom ? 'CD-ROM' : word(disk.bus, 'DISK_BUS')),
+            Bus: (disk) => (disk.cdrom ? 'CD-ROM' : word(disk.bus, 'DISK_BUS') || 'default'),
             'Read-only': (disk) => yesNo(disk.readOnly),
           })}
         />
@@ -109,7 +109,8 @@ export function Settings({ vm }: Props) {
             of={{
               vCPUs: `${spec.vcpus}${spec.maxVcpus ? `, at most ${spec.maxVcpus}` : ''}`,
               Memory:
-                mebibytes(spec.memoryMib) + (spec.maxMemoryMib ? `, at most ${mebibytes(spec.maxMemoryMib)}` : ''),
+                mebibytes(spec.memoryMib) +
+                (Number(spec.maxMemoryMib) ? `, at most ${mebibytes(spec.maxMemoryMib)}` : ''),
               'CPU model': spec.cpuModel || status?.cpuModel,
               'Machine type': status?.machineType || spec.machine,
               Firmware: word(spec.firmware, 'FIRMWARE'),
@@ -129,7 +130,11 @@ export function Settings({ vm }: Props) {
         </Panel>
         <div class="stack">
           <Panel title="Notes" tools={<Button action={notes} />}>
-            {spec.meta ? <Facts of={spec.meta} /> : <p class="in quiet">There are no notes.</p>}
+            {spec.meta && Object.keys(spec.meta).length ? (
+              <Facts of={spec.meta} />
+            ) : (
+              <p class="in quiet">There are no notes.</p>
+            )}
           </Panel>
           <Panel title="Guest system">
             <div class="in line wrap">
@@ -151,7 +156,13 @@ export function Xml({ vm }: Props) {
         title="libvirt XML"
         tools={query.data && (query.data.live ? 'of the running guest' : 'for the next start')}
       >
-        <Loaded query={query}>{({ xml }) => <pre class="in">{xml}</pre>}</Loaded>
+        <Loaded query={query}>
+          {({ xml }) => (
+            <pre class="in source" tabIndex={0}>
+              {xml}
+            </pre>
+          )}
+        </Loaded>
       </Panel>
       <Commands lines={[pvc`vm dump ${nameOf(vm)}`]} />
     </>

@@ -36,7 +36,7 @@ function Summary({ vm }: { vm: Vm }) {
                   Addresses: addresses(spec.nics).join(', '),
                   Networks: spec.nics?.map((nic) => nic.bridge || networkName(nic.network)).join(', '),
                   Disks: spec.disks?.map((disk) => disk.volume).join(', '),
-                  Tags: spec.tags && <Tags of={spec.tags} />,
+                  Tags: Boolean(spec.tags?.length) && <Tags of={spec.tags} />,
                 }}
               />
             </Panel>

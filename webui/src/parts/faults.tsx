@@ -2,8 +2,8 @@
 import { acknowledge } from '../actions/cluster';
 import { nodeActions } from '../actions/nodes';
 import type { Fault } from '../api/schema';
-import { isDown } from '../model/states';
-import { nodes } from '../state/store';
+
+import { nodes, urgency } from '../state/store';
 import { clock, nameOf } from '../text/format';
 import { Button } from './buttons';
 import { Help } from './feedback';
@@ -13,7 +13,7 @@ import { Subject } from './layout';
 function FaultCard({ fault }: { fault: Fault }) {
   const node = nodes.get(fault.subject?.match(/^node\/(.*)/)?.[1]);
   const acknowledged = fault.state === 'FAULT_STATE_ACKNOWLEDGED';
-  const tone = acknowledged ? 'off' : (node && isDown(node)) || nameOf(fault).includes('failed') ? 'bad' : 'warn';
+  const tone = acknowledged ? 'off' : urgency(fault) ? 'bad' : 'warn';
   return (
     <li class={`fault tone-${tone}`}>
       <div class="line">

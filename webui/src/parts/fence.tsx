@@ -119,7 +119,7 @@ export function AffectedVms({ node, failure }: { node: Node; failure?: Failure }
           VM: column.link('vm', nameOf),
           State: column.state(vmState),
           Node: column.link('node', nodeOf),
-          'Recovered after': {
+          'From detection to start': {
             value: (vm) => milliseconds(running.get(nameOf(vm))),
             show: (vm) => between(failure?.time, running.get(nameOf(vm))),
           },

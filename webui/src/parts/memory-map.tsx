@@ -14,6 +14,13 @@ export function rolesOf(name: string): string[] {
   return [leader === name ? 'leader' : '', primary?.node === name ? 'primary' : ''].filter(Boolean);
 }
 
+/** Without this node, the reachable voters would not be a majority. */
+export function holdsQuorum(name: string): boolean {
+  const voters = (cluster.value.members ?? []).filter((member) => member.voter);
+  const others = voters.filter(({ node }) => node !== name && isReachable(nodes.get(node) ?? {}));
+  return voters.some(({ node }) => node === name) && others.length * 2 <= voters.length;
+}
+
 function Block({ vm }: { vm: Vm }) {
   const { text, tone } = vmState(vm);
   return (
@@ -39,6 +46,9 @@ function Row({ node, failure }: { node: Node; failure?: NodeFailure }) {
   const rest = placed.slice(BLOCKS);
   const free = Math.max(0, Number(node.status?.memoryMib ?? 0) - assignedMib(placed));
   const waiting = failure?.waiting ?? [];
+  const risk = holdsQuorum(name)
+    ? 'no: needed for quorum'
+    : waiting.length > 0 && `no: ${count(waiting.length, 'VM')} would wait`;
   return (
     <li class="host">
       <span class="name">
@@ -66,11 +76,8 @@ function Row({ node, failure }: { node: Node; failure?: NodeFailure }) {
       )}
       <span class="num mono small">{isReachable(node) && mebibytes(free)}</span>
       {state.tone === 'ok' ? (
-        <span
-          class={`small wide-only ${waiting.length ? 'warn' : 'quiet'}`}
-          title={some(waiting.map((one) => one.vm ?? ''))}
-        >
-          {failure && (waiting.length ? `no: ${waiting.length} would wait` : 'yes')}
+        <span class={`small wide-only ${risk ? 'warn' : 'quiet'}`} title={some(waiting.map((one) => one.vm ?? ''))}>
+          {risk || (failure && 'yes')}
         </span>
       ) : (
         <span class={`small wide-only ${state.tone}`}>{state.text}</span>
@@ -100,7 +107,7 @@ export function MemoryMap() {
           <span>Node</span>
           <span>Memory assigned to VMs</span>
           <span class="num">Free</span>
-          <span class="wide-only">Room if it fails?</span>
+          <span class="wide-only">May it fail?</span>
         </li>
         {nodes.all.map((node) => (
           <Row key={nameOf(node)} node={node} failure={plan?.find((one) => one.node === nameOf(node))} />

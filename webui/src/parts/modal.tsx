@@ -7,6 +7,7 @@ export function Modal({ label, close, children }: { label: string; close: () => 
   useLayoutEffect(() => {
     const element = dialog.current;
     element?.showModal();
+    element?.querySelector<HTMLElement>('input, select, textarea')?.focus();
     // Closing returns the focus to where it was.
     return () => element?.close();
   }, []);

@@ -48,7 +48,7 @@ export function VmTable({ rows, empty }: { rows: Vm[]; empty: string }) {
   const selected = rows.map(nameOf).filter((name) => ids.has(name));
   const cpu = (vm: Vm) => {
     const now = isRunning(vm) ? usage.get(nameOf(vm)) : undefined;
-    return now?.cpus && (100 * (now.cpusUsed ?? 0)) / now.cpus;
+    return now?.cpus ? (100 * (now.cpusUsed ?? 0)) / now.cpus : undefined;
   };
   return (
     <>

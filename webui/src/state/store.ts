@@ -1,7 +1,7 @@
 // All objects of the cluster, kept up to date by the watch.
 import { batch, computed, signal } from '@preact/signals';
-import { caller } from '../api/call';
-import { hasStatus } from '../api/error';
+import { callAll, caller } from '../api/call';
+import { ApiError, hasStatus } from '../api/error';
 import type { ClusterStatus, Fault, Meta, Network, Node, Profile, Rule, Task, Vm, Volume } from '../api/schema';
 import { Watch } from '../api/watch';
 import { Collection } from './collection';
@@ -30,7 +30,10 @@ export const loaded = signal(false);
 /** When the watch was interrupted. Undefined: it is connected. */
 export const staleSince = signal<string | undefined>(undefined);
 export const cluster = signal<ClusterStatus>({});
-export const leaderMissing = signal(false);
+/** The cluster's status can't be read, or says that there is no quorum. */
+export const statusLacksLeader = signal(false);
+const watchLacksLeader = signal(false);
+export const leaderMissing = computed(() => statusLacksLeader.value || watchLacksLeader.value);
 /** Increases when data outside the watch should be fetched again. */
 export const refreshes = signal(0);
 /** The names of the tasks that were started in this tab. */
@@ -55,7 +58,27 @@ export const vmsOnNode = vmsBy((vm) => [vm.status?.placement?.node]);
 export const vmsInNetwork = vmsBy((vm) => vm.spec?.nics?.map((nic) => nic.network));
 export const vmsWithVolume = vmsBy((vm) => vm.spec?.disks?.map((disk) => disk.volume));
 export const networkName = (number = '') => networks.get(number)?.spec?.description || number;
-export const newFaults = () => faults.all.filter((fault) => fault.state !== 'FAULT_STATE_ACKNOWLEDGED');
+
+/** The kinds of faults that mean an outage, the most urgent first. */
+const URGENT = [
+  'fence-stuck',
+  'storm-brake',
+  'vm-found-twice',
+  'vms-wait-for-a-node',
+  'node-unreachable',
+  'store-failed',
+  'vms-failed',
+  'vm-stalled',
+];
+
+/** Higher is more urgent. 0: a warning. */
+export function urgency(fault: Fault): number {
+  const index = URGENT.findIndex((kind) => fault.meta?.name?.startsWith(kind));
+  return index < 0 ? 0 : URGENT.length - index;
+}
+
+export const newFaults = () =>
+  faults.all.filter((fault) => fault.state !== 'FAULT_STATE_ACKNOWLEDGED').sort((a, b) => urgency(b) - urgency(a));
 
 /** Pages are drawn at most four times a second, however many changes arrive. */
 const PUBLISH_DELAY = 250;
@@ -66,6 +89,27 @@ function publish() {
   batch(() => {
     for (const kind of Object.values(kinds)) kind.publish();
   });
+}
+
+/** Without a leader there is no watch, but each coordinator still has its own copy of the state. */
+async function loadCached() {
+  const cached = { consistency: 'CONSISTENCY_CACHED' } as const;
+  const lists = {
+    node: (await callAll('ListNodes', cached)).nodes,
+    vm: (await callAll('ListVms', cached)).vms,
+    volume: (await callAll('ListVolumes', cached)).volumes,
+    network: (await callAll('ListNetworks', { ...cached, details: true })).networks,
+    profile: (await callAll('ListProfiles', cached)).profiles,
+    task: (await callAll('ListTasks', cached)).tasks,
+    fault: (await callAll('ListFaults', cached)).faults,
+  };
+  if (loaded.value || !staleSince.value) return;
+  for (const [kind, objects = []] of Object.entries(lists)) {
+    for (const object of objects) kinds[kind]?.apply(object, false);
+    kinds[kind]?.beginList();
+  }
+  publish();
+  loaded.value = true;
 }
 
 export const watch = new Watch({
@@ -85,9 +129,13 @@ export const watch = new Watch({
   },
   connected() {
     staleSince.value = undefined;
+    watchLacksLeader.value = false;
   },
   interrupted(error) {
     if (hasStatus(error, 401)) caller.value = null;
     staleSince.value ??= new Date().toISOString();
+    if (error instanceof ApiError && /^no-(leader|quorum)$/.test(error.reason ?? '')) watchLacksLeader.value = true;
+    // If this fails too, the next interruption tries again.
+    if (!loaded.value) loadCached().catch(() => undefined);
   },
 });

@@ -11,12 +11,14 @@ function scaled(digits: string | undefined, unit: number | undefined, expected: 
 }
 
 function exact(value: number, units: Units): string {
+  if (!value) return '0';
   const [letter, unit] = Object.entries(units).find(([, size]) => value % size === 0) ?? ['', 1];
   return `${value / unit}${letter}`;
 }
 
 /** Returns bytes. A number without a unit is refused, unless there is a default unit. */
 export function parseSize(text: string, defaultUnit = ''): number {
+  if (text.trim() === '0') return 0;
   const match = /^(\d+(?:\.\d+)?) *(?:([KMGT])(?:I?B)?|(B))?$/.exec(text.trim().toUpperCase());
   return scaled(match?.[1], SIZES[match?.[2] ?? match?.[3] ?? defaultUnit], 'a size such as 512M or 20G');
 }

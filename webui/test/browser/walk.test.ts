@@ -22,7 +22,8 @@ test('the web interface on a local cluster', async (context) => {
 
   async function signOut() {
     await page.keyboard.press('?');
-    await tab.press('Sign out');
+    await Promise.all([page.waitForEvent('load'), tab.press('Sign out')]);
+    await tab.load(cluster.origin);
     await tab.sees('Sign in', 'h1');
   }
 
@@ -34,8 +35,8 @@ test('the web interface on a local cluster', async (context) => {
   /** Input is lost while the guest boots or the console reconnects, so it is typed until the answer appears. */
   async function typeIntoGuest(line: string, answer: string) {
     await eventually(async () => {
-      await tab.sees(/connected$/, '.console footer');
-      await page.keyboard.press('c');
+      await page.locator('.console footer button').press('c');
+      await tab.sees(/connected$|closed/, '.console footer');
       await page.keyboard.press('Control+u');
       await page.keyboard.insertText(line);
       await page.keyboard.press('Enter');
@@ -150,7 +151,7 @@ test('the web interface on a local cluster', async (context) => {
       await tab.sees('user/ada confirmed that it is off');
       await tab.visit('/');
       await tab.sees('Its VM is running on another node', 'h1');
-      await tab.sees('The slowest recovery took');
+      await tab.sees('after the failure was detected');
       await tab.visit('/vms/web1');
       await tab.press('Move');
       await page.locator(`option[value=${dead}]:disabled`).waitFor({ state: 'attached' });
@@ -181,7 +182,8 @@ test('the web interface on a local cluster', async (context) => {
       await page.setViewportSize(DESKTOP);
       await cluster.local('power', await hostOfVm(), 'off');
       await everyPage(() => tab.sees('The cluster has no leader'));
-      await tab.visit('/vms');
+      await tab.load(`${cluster.origin}/vms`);
+      await tab.sees('The cluster has no leader');
       await tab.sees('web1', 'tr');
       await tab.checkAccessibility();
     },
