@@ -89,8 +89,10 @@ function diskOptions(vm: string, { _image, _size, _pool }: Values): string[] {
 
 const openVm = (values: Values) => `/vms/${values.name?.trim()}`;
 
-export const createVm = (from: { image?: string; cd?: string; profile?: string } = {}) =>
-  action(
+export function createVm(from: { image?: string; cd?: string; profile?: string } = {}) {
+  // If only the start has failed, a second try must not create the VM again.
+  let created: { request: string; vm: Vm } | undefined;
+  return action(
     'Create VM',
     'CreateVm',
     {},
@@ -109,7 +111,10 @@ export const createVm = (from: { image?: string; cd?: string; profile?: string }
         const inherited = profiles.get(request.profiles?.[0])?.spec?.vm;
         if (!inherited?.vcpus) spec.vcpus ??= 2;
         if (!Number(inherited?.memoryMib)) spec.memoryMib ??= '2048';
-        const vm = await call('CreateVm', { ...request, spec });
+        const whole = { ...request, spec };
+        if (created?.request !== JSON.stringify(whole)) {
+          created = { request: JSON.stringify(whole), vm: await call('CreateVm', whole) };
+        }
         if (values._start) {
           track(
             await call('StartVm', { name: request.name }).catch((error: Error) => {
@@ -118,11 +123,12 @@ export const createVm = (from: { image?: string; cd?: string; profile?: string }
             }),
           );
         }
-        return vm;
+        return created.vm;
       },
       next: openVm,
     },
   );
+}
 
 export const defineVm = {
   xml: action('Define from libvirt XML', 'CreateVm', {}, pvc`vm define`, {

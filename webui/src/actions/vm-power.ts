@@ -23,6 +23,7 @@ export function vmPowerActions(names: string[]) {
     choices: targetChoices(names),
     hint: 'By default, the cluster chooses.',
   });
+  const target = { ...node, ...required, hint: '' };
   const modify = many ? `printf '%s\\n' ${names.join(' ')} | xargs -I{} pvc vm modify {}` : pvc`vm modify ${names}`;
   const vm = many ? undefined : vms.get(who);
   const unlessRunning = { obstacle: vm && isRunning(vm) && 'The VM is running.' };
@@ -43,7 +44,7 @@ export function vmPowerActions(names: string[]) {
     }),
     move: action('Move', 'MoveVm', {}, pvc`vm move ${names}`, {
       ...about('Move', 'The target becomes the new home node.'),
-      fields: [node, method],
+      fields: [target, method],
     }),
     migrate: action('Migrate temporarily', 'MigrateVm', {}, pvc`vm migrate ${names}`, {
       ...about('Migrate', 'The home node stays the same.'),
@@ -57,7 +58,7 @@ export function vmPowerActions(names: string[]) {
     startOn: action('Start on a node', 'StartVm', {}, pvc`vm start ${names}`, {
       ...about('Start'),
       ...unlessRunning,
-      fields: [{ ...node, ...required, hint: '' }],
+      fields: [target],
     }),
     tag: action('Change tags', 'UpdateVm', {}, modify, {
       ...about('Change tags of'),

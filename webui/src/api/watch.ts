@@ -14,6 +14,8 @@ export interface Listener {
 
 /** The gateway sends a comment every 15 seconds. */
 const SILENCE_MAX = 35_000;
+/** A resumed watch may have nothing to say. It counts as connected if it has not failed after this time. */
+const QUIET_START = 3000;
 const DELAY_MAX = 5000;
 
 export class Watch {
@@ -43,6 +45,7 @@ export class Watch {
     const connection = new AbortController();
     const close = () => connection.abort();
     stop.addEventListener('abort', close);
+    let quiet: ReturnType<typeof setTimeout> | undefined;
     let timer = setTimeout(close, SILENCE_MAX);
     try {
       const response = await fetchOk(`/api/v1/watch?startRevision=${this.complete}`, {
@@ -50,6 +53,7 @@ export class Watch {
         signal: connection.signal,
       });
       if (!this.complete) this.listener.listing();
+      else quiet = setTimeout(() => this.listener.connected(), QUIET_START);
 
       for await (const frames of records(response, '\n\n')) {
         clearTimeout(timer);
@@ -59,6 +63,7 @@ export class Watch {
         if (frames.length) this.listener.connected();
       }
     } finally {
+      clearTimeout(quiet);
       clearTimeout(timer);
       stop.removeEventListener('abort', close);
       close();

@@ -61,7 +61,7 @@ export function Log({ method, name }: { method: 'TailVmLog' | 'TailNodeLog'; nam
         atEnd.current = box.scrollHeight - box.scrollTop - box.clientHeight < 20;
       }}
     >
-      {plain(text) + problem || 'No output yet.'}
+      {plain(text) + problem || 'Waiting for output…'}
     </pre>
   );
 }

@@ -37,7 +37,7 @@ function Shape({ x, y, width, title, note, href, look = '' }: Box & Place) {
   const cut = (text: string, letter: number) =>
     text.length * letter > width - 18 ? `${text.slice(0, (width - 26) / letter)}…` : text;
   return (
-    <a href={href} aria-label={href && `${title} ${note}`}>
+    <a href={href}>
       <rect class={look} x={x} y={y - 24} width={width} height="48" rx="3" />
       <text class="title" x={x + 12} y={y - 4}>
         {cut(title, 8)}

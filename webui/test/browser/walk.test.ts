@@ -20,17 +20,24 @@ test('the web interface on a local cluster', async (context) => {
     .fill('data', MIB, MIB + 4096);
   let dead = '';
 
-  async function signOut() {
-    await page.keyboard.press('?');
-    await Promise.all([page.waitForEvent('load'), tab.press('Sign out')]);
-    await tab.load(cluster.origin);
-    await tab.sees('Sign in', 'h1');
-  }
+  const signOut = () =>
+    tab.retry(async () => {
+      await tab.load(cluster.origin);
+      await tab.settled();
+      if (!(await page.locator('.bar').count())) return;
+      await page.keyboard.press('?');
+      await tab.press('Sign out');
+      await tab.sees('Sign in', 'h1');
+    });
 
-  async function signIn(Name: string, Password: string) {
-    await tab.fill({ Name, Password });
-    await tab.press('Sign in');
-  }
+  const signIn = (Name: string) =>
+    tab.retry(async () => {
+      if (await page.locator('.sign-in').count()) {
+        await tab.fill({ Name, Password: PASSWORD });
+        await tab.press('Sign in');
+      }
+      await tab.sees(`user/${Name}`, '.bar');
+    });
 
   /** Input is lost while the guest boots or the console reconnects, so it is typed until the answer appears. */
   async function typeIntoGuest(line: string, answer: string) {
@@ -67,11 +74,11 @@ test('the web interface on a local cluster', async (context) => {
     },
     async 'a user signs in with a password'() {
       await signOut();
-      await signIn('ada', 'not the password');
+      await tab.fill({ Name: 'ada', Password: 'not the password' });
+      await tab.press('Sign in');
       await page.getByRole('alert').waitFor();
       await tab.checkAccessibility();
-      await signIn('ada', PASSWORD);
-      await tab.sees('user/ada', '.bar');
+      await signIn('ada');
     },
     async 'an image is uploaded, and a VM is created from it'() {
       await page.keyboard.type('gi');
@@ -83,14 +90,16 @@ test('the web interface on a local cluster', async (context) => {
       await tab.sees(/system.*ready/, 'tr');
       await tab.press('Create VM');
       await tab.fill({ Name: 'db1', Profile: 'tiny', Image: 'system' });
-      await page.locator('dialog [type=submit]').click();
-      await tab.sees('db1', 'dialog [role=alert]');
+      await eventually(async () => {
+        await page.locator('dialog [type=submit]').click();
+        assert.match(await page.innerText('dialog [role=alert]'), /db1/);
+      });
       await tab.checkAccessibility();
       await tab.submit({ Name: 'web1' });
       await tab.sees('running on', '.heading');
     },
     async 'its console and screen work'() {
-      await typeIntoGuest('kept=$((6*7)); echo "<b id=markup>is-$kept"', '<b id=markup>is-42');
+      await typeIntoGuest('kept=42; echo \\<b id=markup\\>is-$kept', '<b id=markup>is-42');
       await tab.check();
       await tab.press('Screen');
       await page.waitForFunction(() => (document.querySelector('canvas')?.width ?? 0) >= 640);
@@ -99,10 +108,14 @@ test('the web interface on a local cluster', async (context) => {
       await tab.press('Serial');
     },
     async 'it moves while it runs'() {
-      const first = await hostOfVm();
-      await tab.press('Move');
-      await tab.submit();
-      await tab.sees(new RegExp(`running on (?!${first})`), '.heading');
+      const Node = (await hostOfVm()) === 'hv2' ? 'hv3' : 'hv2';
+      await tab.retry(async () => {
+        if ((await hostOfVm()) !== Node) {
+          await tab.press('Move');
+          await tab.submit({ Node });
+        }
+        await tab.sees(`running on ${Node}`, '.heading');
+      });
       await typeIntoGuest('echo still-$kept', 'still-42');
     },
     async 'VMs are filtered, selected, changed and found by keyboard'() {
@@ -130,7 +143,12 @@ test('the web interface on a local cluster', async (context) => {
       await tab.press('Download');
       assert.ok(disk.equals(readFileSync(await saved(() => tab.submit()))));
       await tab.visit('/cluster');
-      await cluster.pvc('cluster', 'backup', '--verify', await saved(() => tab.button('Download backup').click()));
+      await cluster.pvc(
+        'cluster',
+        'backup',
+        '--verify',
+        await tab.retry(() => saved(() => tab.button('Download backup').click())),
+      );
     },
     async "users' texts stay text"() {
       for (const path of ['/cluster', '/cluster/users', '/images', '/networks/1001/firewall', '/vms/db1/settings']) {
@@ -153,8 +171,10 @@ test('the web interface on a local cluster', async (context) => {
       await tab.sees('Its VM is running on another node', 'h1');
       await tab.sees('after the failure was detected');
       await tab.visit('/vms/web1');
-      await tab.press('Move');
-      await page.locator(`option[value=${dead}]:disabled`).waitFor({ state: 'attached' });
+      await tab.retry(async () => {
+        await tab.press('Move');
+        await page.locator(`option[value=${dead}]:disabled`).waitFor({ state: 'attached' });
+      });
       await page.keyboard.press('Escape');
     },
     async 'every page works with a dead host, is accessible, and shows real commands'() {
@@ -169,8 +189,7 @@ test('the web interface on a local cluster', async (context) => {
     async 'every page works for a viewer on a phone'() {
       await signOut();
       await page.setViewportSize(PHONE);
-      await signIn('vera', PASSWORD);
-      await tab.sees('user/vera', '.bar');
+      await signIn('vera');
       await everyPage(() => tab.settled());
       await tab.visit('/vms/web1');
       assert.ok(await tab.button('Shut down').isDisabled());

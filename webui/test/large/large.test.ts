@@ -40,7 +40,7 @@ test('the web interface with 5,000 VMs', async (context) => {
         profiles: ['tiny'],
         spec: { disks: [{ volume: 'web1-root', createBytes: '8388608' }] },
       });
-      await forEach(NAMES, (name) => call('CreateVm', { name, profiles: ['tiny'] }));
+      await forEach(NAMES, (name) => call('CreateVm', { name, profiles: ['tiny'], spec: {} }));
     },
     async 'the list loads, scrolls, sorts and filters'() {
       await timed('sign in and load all VMs', async () => {

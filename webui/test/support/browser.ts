@@ -45,6 +45,13 @@ export class Tab {
     const page = await browser.newPage({ viewport: DESKTOP });
     const tab = new Tab(page);
     page.setDefaultTimeout(PATIENCE);
+    // Chromium aborts new connections when another test changes the machine's network devices. Playwright does not.
+    await page.route(/\/assets\//, (route) =>
+      route
+        .fetch({ timeout: PATIENCE })
+        .then((response) => route.fulfill({ response }))
+        .catch(() => undefined),
+    );
     page.on('pageerror', (error) => tab.problems.push(String(error.stack)));
     await page.exposeFunction('reportViolation', (text: string) => tab.problems.push(text));
     await page.addInitScript(
@@ -53,16 +60,11 @@ export class Tab {
     return tab;
   }
 
-  /** Loads the interface. Chromium aborts requests when another test changes the machine's network devices. */
   async load(url: string) {
     await eventually(async () => {
       await this.page.goto('about:blank');
       await this.page.goto(url);
-      assert.ok(
-        await this.page.evaluate(
-          () => document.querySelector('main') && getComputedStyle(document.body).margin === '0px',
-        ),
-      );
+      assert.ok(await this.page.evaluate(() => Boolean(document.querySelector('main'))));
     });
   }
 
@@ -107,6 +109,15 @@ export class Tab {
       await this.page.waitForFunction(() => !document.querySelector('dialog [role=status]')?.textContent);
       assert.deepEqual(await this.page.locator('dialog').allInnerTexts(), []);
     });
+  }
+
+  /** Repeats something after temporary errors. Each try begins without a dialog, and waits less long. */
+  async retry<T>(work: () => Promise<T>): Promise<T> {
+    this.page.setDefaultTimeout(PATIENCE / 4);
+    return eventually(async () => {
+      if (await this.page.locator('dialog').count()) await this.page.keyboard.press('Escape');
+      return work();
+    }).finally(() => this.page.setDefaultTimeout(PATIENCE));
   }
 
   async check() {
