@@ -29,6 +29,7 @@ pub async fn set_up(
 ) -> anyhow::Result<()> {
     let client = cluster::client(dir, state)?;
     if look(&client).await?.ceph.is_none() {
+        cluster::at_best_level(&client).await?;
         client.storage().init_ceph(InitCephRequest { request_id: request_id() }).await?;
     }
     let answers = |storage: &Storage| {

@@ -54,6 +54,18 @@ pub async fn status(client: &Client) -> Result<ClusterStatus, CallError> {
     Ok(client.cluster().get_cluster_status(request).await?.into_inner())
 }
 
+/// Waits until the cluster has raised its feature level. A new one does that a moment after its nodes have reported.
+pub async fn at_best_level(client: &Client) -> anyhow::Result<ClusterStatus> {
+    for _ in 0..200 {
+        let status = client.cluster().get_cluster_status(GetClusterStatusRequest {}).await?.into_inner();
+        if status.level >= status.level_best {
+            return Ok(status);
+        }
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+    anyhow::bail!("the cluster does not raise its feature level; see `pvc status`")
+}
+
 /// Sets the cluster's floating address, unless it has one.
 pub async fn float(dir: &ClusterDir, state: &ClusterState) -> anyhow::Result<()> {
     let client = client(dir, state)?;

@@ -9,7 +9,7 @@ use pvc_bootstrap::found::ServiceCertificate;
 use pvc_bootstrap::tool;
 use pvc_client::request_id;
 use pvc_process::{Cmd, DaemonLogs};
-use pvc_proto::v1::{CreateApiTokenRequest, GetClusterStatusRequest, Role, UpdateClusterRequest};
+use pvc_proto::v1::{CreateApiTokenRequest, Role, UpdateClusterRequest};
 use tokio::time::{Instant, sleep};
 use tonic::Request;
 
@@ -52,19 +52,11 @@ pub async fn start(dir: &ClusterDir, webui: Option<&Path>, port: u16) -> anyhow:
 
     let client = cluster::client(dir, &state)?;
     let began = Instant::now();
-    // A new cluster raises its feature level a moment after its last host has joined.
-    let status = loop {
-        let status = client.call(Request::new(GetClusterStatusRequest {})).await?;
-        if status.level == status.level_best && TcpStream::connect(listen).is_ok() {
-            break status;
-        }
-        ensure!(
-            began.elapsed() < WITHIN,
-            "the web interface is not ready; see `pvc status` and {}",
-            log.display()
-        );
-        sleep(Duration::from_millis(200)).await;
-    };
+    while TcpStream::connect(listen).is_err() {
+        ensure!(began.elapsed() < WITHIN, "pvc-api does not listen; see {}", log.display());
+        sleep(Duration::from_millis(100)).await;
+    }
+    let status = cluster::at_best_level(&client).await?;
     let settings = UpdateClusterRequest {
         name: (status.name == status.cluster_id).then(|| state.name.to_string()),
         web_address: Some(format!("http://{listen}")),

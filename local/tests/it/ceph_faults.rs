@@ -32,6 +32,7 @@ async fn guests_lose_no_write_whatever_fails() {
         all_go_on(&writers).await;
         println!("healed after {what}");
     };
+    late_managers_crash_no_daemon(bench).await;
     for program in ["ceph-osd", "ceph-mon", "ceph-mgr"] {
         bench.local(&["exec", "hv1", "--", "pkill", "-KILL", "-x", program]).await;
         all_go_on(&writers).await;
@@ -100,16 +101,30 @@ async fn a_host_dies_with_its_bmc(bench: &Bench, victim: &Writer<'_>, writers: &
     .await;
 }
 
+async fn signal(bench: &Bench, hosts: &[&str], program: &str, signal: &str) {
+    for host in hosts {
+        bench.local(&["exec", host, "--", "pkill", signal, "-x", program]).await;
+    }
+}
+
+async fn late_managers_crash_no_daemon(bench: &Bench) {
+    let daemons = async || futures::future::join_all((0..3).map(|host| bench.host(host, "pvcd"))).await;
+    let before = daemons().await;
+    signal(bench, &HOSTS, "ceph-mgr", "-STOP").await;
+    let stopped = Instant::now();
+    while stopped.elapsed() < Duration::from_secs(10) {
+        bench.typed("storage status").await;
+    }
+    signal(bench, &HOSTS, "ceph-mgr", "-CONT").await;
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(daemons().await, before);
+}
+
 async fn two_osds_hang(bench: &Bench, writers: &[Writer<'_>]) {
-    let signal = async |signal| {
-        for host in &HOSTS[..2] {
-            bench.local(&["exec", host, "--", "pkill", signal, "-x", "ceph-osd"]).await;
-        }
-    };
-    signal("-STOP").await;
+    signal(bench, &HOSTS[..2], "ceph-osd", "-STOP").await;
     all_stand_still(writers).await;
     bench.shows("cluster fault list", "ceph.").await;
-    signal("-CONT").await;
+    signal(bench, &HOSTS[..2], "ceph-osd", "-CONT").await;
 }
 
 async fn the_pool_is_full(bench: &Bench, writers: &[Writer<'_>]) {

@@ -29,6 +29,8 @@ async fn three_hosts_become_a_cluster_and_stay_one() {
     images::become_disks(&bench).await;
     crate::users::come_and_go(&bench).await;
     crate::users::see_what_is_used(&bench).await;
+    // A fence that is late would switch one host off while the next step kills another.
+    bench.typed("cluster disarm").await;
     primary::moves_as_it_should(&bench).await;
     a_killed_leader_is_replaced_and_comes_back(&bench).await;
     a_wiped_voter_does_not_vote(&bench).await;

@@ -1,4 +1,4 @@
-//! The leader's control over Ceph: decrypts the keys, and keeps a connection to the monitors.
+//! A coordinator's control over Ceph: decrypts the keys, and keeps a connection to the monitors.
 
 use std::fmt;
 use std::path::Path;

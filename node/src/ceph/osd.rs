@@ -63,6 +63,17 @@ pub struct Osds {
 }
 
 impl Osds {
+    /// The first order can arrive before this host has learned that Ceph is founded.
+    async fn access_soon(&self) -> Result<CephAccess, OsdError> {
+        for _ in 0..20 {
+            if let Some(access) = self.access.lock().clone() {
+                return Ok(access);
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        Err(OsdError::NotReady)
+    }
+
     pub fn new(places: Places) -> Self {
         Osds {
             places,
@@ -122,7 +133,7 @@ impl Osds {
             Some(known) => return Ok(known),
             None => {}
         }
-        let access = self.access.lock().clone().ok_or(OsdError::NotReady)?;
+        let access = self.access_soon().await?;
         let mut blank = vec![&order.device];
         if let Some(device) = &order.db_device {
             if fs::canonicalize(device).ok() == fs::canonicalize(&order.device).ok() {

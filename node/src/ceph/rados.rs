@@ -2,6 +2,7 @@
 //! its packages.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::mem::ManuallyDrop;
 use std::ptr::{null, null_mut};
 
 use libloading::{Library, Symbol};
@@ -16,9 +17,6 @@ const LIMITS: [(&CStr, &CStr); 5] = [
     (c"mon_client_ping_interval", c"1"),
     (c"mon_client_ping_timeout", c"2"),
 ];
-
-/// These are answered by the managers, not by the monitors.
-const OF_MANAGERS: [&str; 3] = ["osd df", "osd perf", "osd safe-to-destroy"];
 
 type Handle = *mut c_void;
 type Create = unsafe extern "C" fn(*mut Handle, *const c_char, *const c_char, u64) -> c_int;
@@ -57,7 +55,8 @@ impl RadosError {
 }
 
 pub(super) struct Rados {
-    library: Library,
+    /// Never unloaded, because threads keep data and destructors of it.
+    library: ManuallyDrop<Library>,
     handle: Handle,
 }
 
@@ -71,7 +70,7 @@ impl Rados {
     pub fn connect(monitors: &[String], user: &str, key: &Secret) -> Result<Self, RadosError> {
         // SAFETY: loading librados runs only its own initialisation.
         let library = unsafe { Library::new("librados.so.2")? };
-        let mut rados = Rados { library, handle: null_mut() };
+        let mut rados = Rados { library: ManuallyDrop::new(library), handle: null_mut() };
         let user = text(user);
         let code = {
             // SAFETY: the type is that of rados_create2 in librados.h.
@@ -101,12 +100,12 @@ impl Rados {
     }
 
     /// Sends a command in Ceph's JSON. `input` is what `ceph -i` would read.
+    ///
+    /// The monitors pass on what is for a manager. `rados_mgr_command` must not be used: in Ceph 16, an answer that comes after
+    /// its timeout crashes the process.
     pub fn command(&self, command: &str, input: &[u8]) -> Result<Vec<u8>, RadosError> {
-        let of_managers =
-            OF_MANAGERS.iter().any(|prefix| command.contains(&format!("\"prefix\":\"{prefix}\"")));
-        let name: &[u8] = if of_managers { b"rados_mgr_command\0" } else { b"rados_mon_command\0" };
-        // SAFETY: both functions have this type.
-        let send: Symbol<'_, Command> = unsafe { self.library.get(name)? };
+        // SAFETY: the type is that of rados_mon_command.
+        let send: Symbol<'_, Command> = unsafe { self.library.get(b"rados_mon_command\0")? };
         let command = text(command);
         let mut commands = [command.as_ptr()];
         let (mut answer, mut answer_length) = (null_mut(), 0);

@@ -7,6 +7,9 @@ use std::time::Duration;
 use pvc_process::Cmd;
 use pvc_process::supervised::{Seen, SupervisedProcess};
 
+/// Without this, Ceph knows a daemon by its address and PID. An OSD that has the same PID after a quick reboot then counts as
+/// never restarted, and its peers wait for it for ever.
+const RANDOM_NONCE: &str = "CEPH_USE_RANDOM_NONCE";
 const ASK: Duration = Duration::from_secs(10);
 /// An OSD may have much to write before it ends.
 const STOP: Duration = Duration::from_secs(90);
@@ -32,7 +35,10 @@ impl Service {
         if !has_systemd() {
             return match self.process.look().map_err(|error| error.to_string())? {
                 Seen::Running { .. } => Ok(()),
-                Seen::Absent => self.process.start(program, args, &[], "").map_err(|error| error.to_string()),
+                Seen::Absent => self
+                    .process
+                    .start(program, args, &[(RANDOM_NONCE, "1".as_ref())], "")
+                    .map_err(|error| error.to_string()),
             };
         }
         let unit = self.unit();
@@ -53,6 +59,7 @@ impl Service {
         let start = Cmd::new("systemd-run")
             .args(["--collect", "--quiet", "--unit", &unit])
             .args(settings.map(|setting| format!("--property={setting}")))
+            .arg(format!("--setenv={RANDOM_NONCE}=1"))
             .args(["--", program])
             .args(args);
         start.run(ASK).await.map(drop).map_err(|error| error.to_string())

@@ -83,8 +83,9 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> BTreeMap<Name, 
             })
             .collect();
         if !lacks.is_empty() {
-            let help =
-                format!("mount it on {name}; VMs that need it go to other nodes, or start when it is back");
+            let help = format!(
+                "mount it on {name}, or see `pvc storage status`; VMs that need it go to other nodes, or start when it is back"
+            );
             let problem = Problem { subject: format!("node/{name}"), message: lacks.join("; "), help };
             found.insert(fault_name(POOL, name), problem);
         }
