@@ -196,6 +196,7 @@ python: deps
 	$(AS_USER) $(PYTHON) python/generate.py
 
 test-python: python
+	$(PYTHON) -m pyflakes scripts python/*.py python/tests $(filter-out %_pb2.py,$(wildcard python/pvc/*.py))
 	cd python && ../$(AS_USER) $(PYTHON) -m unittest discover -t . -s tests
 
 test-python-cluster: python

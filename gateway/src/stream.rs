@@ -101,6 +101,8 @@ pub fn decorate(
         let item = state.next().await?;
         Some((item, state))
     })
+    // The compression asks once more after the end.
+    .fuse()
 }
 
 impl State {

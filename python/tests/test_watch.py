@@ -35,6 +35,13 @@ class Watching(WithCluster):
             self.cluster.remove("db1")
             self.assertEqual(told(watch, 3), ["~web1", "+web2", "-db1"])
 
+    def test_a_watch_of_all_kinds_knows_each_object(self):
+        vm, task = v1.AnyObject(vm={"meta": {"uid": "1"}}), v1.AnyObject(task={"meta": {"uid": "2"}})
+        cluster = v1.AnyObject(cluster={"uid": "3"})
+        sent = [v1.ObjectChange(kind=v1.CHANGE_KIND_CREATED, object=one) for one in (vm, task, vm, cluster)]
+        watch = pvc.watch.Watch(lambda _: sent, 0, v1.ObjectChange)
+        self.assertEqual([next(watch).object for _ in range(3)], [vm, task, cluster])
+
     def test_it_goes_on_where_it_broke_off(self):
         with self.client().watch_vms() as watch:
             told(watch, 2)

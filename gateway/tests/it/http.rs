@@ -30,7 +30,7 @@ pub async fn ask_bare(gateway: SocketAddr, method: &str, target: &str, headers: 
     drop(tcp.write_all(body.as_bytes()).await);
     let mut bytes = Vec::new();
     drop(tcp.read_to_end(&mut bytes).await);
-    let text = String::from_utf8(bytes).unwrap();
+    let text = String::from_utf8_lossy(&bytes);
     let (head, body) = text.split_once("\r\n\r\n").expect("an answer");
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     Answer { status, head: head.to_lowercase(), body: body.to_owned() }

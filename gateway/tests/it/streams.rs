@@ -22,6 +22,15 @@ async fn events_carry_revisions_and_tell_why_they_end() {
 }
 
 #[tokio::test]
+async fn a_compressed_stream_ends_properly() {
+    let gateway = fake::gateway().await.address;
+    let headers = "Accept: application/x-ndjson\r\nAccept-Encoding: gzip\r\n";
+    let answer = ask(gateway, "GET", "/api/v1/vms:watch", headers, "").await;
+    assert!(answer.head.contains("content-encoding: gzip"), "{}", answer.head);
+    assert!(answer.body.ends_with("\r\n0\r\n\r\n"), "the last chunk is missing");
+}
+
+#[tokio::test]
 async fn a_console_echoes_until_the_gateway_stops() {
     let gateway = fake::gateway().await;
     let mut request =
