@@ -1,4 +1,5 @@
 // Compiles the tests in one folder of test/ and runs them. Node 18 can't read TypeScript.
+import { webcrypto } from 'node:crypto';
 import { readdirSync } from 'node:fs';
 import { build } from 'esbuild';
 
@@ -14,5 +15,7 @@ await build({
   sourcemap: 'inline',
 });
 process.setSourceMapsEnabled(true);
+// Node 18 lacks this global of browsers.
+globalThis.crypto ??= webcrypto;
 // The tests run in this process, so that a signal reaches the code that removes their cluster.
 await import(`../.test/${suite}.mjs`);

@@ -30,13 +30,14 @@ test('the web interface on a local cluster', async (context) => {
       await tab.sees('Sign in', 'h1');
     });
 
-  const signIn = (Name: string) =>
+  const signIn = (Name: string) => signInWith({ Name, Password: PASSWORD }, `user/${Name}`);
+  const signInWith = (fields: Record<string, string>, identity: string) =>
     tab.retry(async () => {
       if (await page.locator('.sign-in').count()) {
-        await tab.fill({ Name, Password: PASSWORD });
+        await tab.fill(fields);
         await tab.press('Sign in');
       }
-      await tab.sees(`user/${Name}`, '.bar');
+      await tab.sees(identity, '.bar');
     });
 
   /** Input is lost while the guest boots or the console reconnects, so it is typed until the answer appears. */
@@ -196,6 +197,14 @@ test('the web interface on a local cluster', async (context) => {
       await tab.press('Shut down');
       await tab.sees('This needs the role operator', 'dialog');
       await page.keyboard.press('Escape');
+    },
+    async 'a new password ends the session, and a token signs in'() {
+      const next = `new ${PASSWORD}`;
+      await tab.press('user/vera');
+      await tab.press('Change my password');
+      await tab.submit({ 'Old password': PASSWORD, 'New password': next, 'Repeat the new password': next });
+      await tab.press('Use a token');
+      await signInWith({ Token: cluster.token }, 'token/');
     },
     async 'every page works without a leader'() {
       await page.setViewportSize(DESKTOP);
