@@ -7,8 +7,8 @@ set -Eeuo pipefail
 
 PATH=$(realpath "${1:?the folder with the programs}"):$PATH
 work=$(mktemp -d -p /var/tmp)
-export XDG_CONFIG_HOME=$work PVC_CONNECTION=site
-cluster() { pvc-local --name site "$@"; }
+export XDG_CONFIG_HOME=$work PVC_CONNECTION=s$$
+cluster() { pvc-local --name "$PVC_CONNECTION" "$@"; }
 trap 'cluster down; rm -rf "$work"' EXIT
 trap 'echo "failed in line $LINENO"; pvc storage status; pvc why node hv2' ERR
 soon() { timeout 120 sh -c "until $1; do sleep 1; done"; }
