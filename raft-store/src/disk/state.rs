@@ -1,5 +1,5 @@
-//! Stores the state in sled. sled loses data without the following steps. After opening, its `conf` and its
-//! directories are synced. Each checkpoint is one batch, one flush and then our own fdatasync of its file,
+//! Stores the state in sled. sled loses data without the following steps. Its files are synced before and
+//! after opening. Each checkpoint is one batch, one flush and then our own fdatasync of its file,
 //! all from one thread (`checkpoints`). A database that can't be opened or is inconsistent is set aside,
 //! because all its content can be restored.
 
@@ -120,6 +120,9 @@ pub(super) fn exists(dir: &Path) -> io::Result<bool> {
 
 fn open_db(path: &Path) -> io::Result<(sled::Db, File)> {
     remove_unfinished_snapshots(path)?;
+    // After a kill, the files have data that are not on the disk yet. sled's new summary refers to them,
+    // and sled does not sync them if its last segment is full.
+    sync_tree(path)?;
     let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES).flush_every_ms(None);
     let mut tries = 0;
     let db = loop {

@@ -16,11 +16,13 @@ pub use model::{Chance, Disk};
 use trace::{Event, parse, watched};
 
 /// Runs a child with the preloaded library until it has acknowledged `enough` writes. Returns its disk
-/// operations.
-fn record(dir: &Path, enough: usize) -> Vec<Event> {
+/// operations. `faults` has the faults of its disk (see trace.c).
+fn record(dir: &Path, enough: usize, faults: &str) -> Vec<Event> {
     let data = dir.join("data");
     std::fs::create_dir(&data).unwrap();
-    let child = spawn("disk::child", CHILD_DIR, &data, &watched(dir, &data, None, true));
+    let fault_file = dir.join("faults");
+    std::fs::write(&fault_file, faults).unwrap();
+    let child = spawn("disk::child", CHILD_DIR, &data, &watched(dir, &data, Some(&fault_file), true));
     let acknowledged = collect_and_kill(child, enough);
     assert!(acknowledged.len() >= enough, "the child ended by itself after {}", acknowledged.len());
     parse(&std::fs::read(dir.join("trace")).unwrap())
@@ -65,7 +67,7 @@ async fn look(disk: &Disk, seed: u64) -> Cut {
 fn sixty_power_cuts_lose_nothing_acknowledged() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let events = record(dir.path(), 600);
+    let events = record(dir.path(), 600, "");
     let first_sync = events.iter().position(|e| matches!(e, Event::SyncEnd { .. })).unwrap();
     let mut chance = Chance(42);
     let mut most = 0;
@@ -79,25 +81,29 @@ fn sixty_power_cuts_lose_nothing_acknowledged() {
     assert!(most > 300, "the cuts came too early: {most}");
 }
 
-/// sled writes a summary of its file whenever it is opened. Here there is no other member from which to get
-/// the state.
+/// sled writes a summary of its file whenever it is opened. After a kill, that file has data that are not
+/// on the disk yet. Here there is no other member from which to get the state.
 #[test]
 fn a_start_that_was_cut_off_is_begun_again() {
+    // sled has something to summarize only after a second checkpoint. On a busy machine, that comes late.
+    let mut cuts = [3000, 3000, 6000, 12_000, 24_000].into_iter().map(cut_the_next_start);
+    assert!(cuts.any(|cuts| cuts >= 16), "sled has never written a summary");
+}
+
+/// Kills a store after `writes`, and cuts the power at each step of the next summary. Returns the number of cuts.
+fn cut_the_next_start(writes: usize) -> usize {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    // There must be checkpoints after the first one. Otherwise sled has nothing new to summarize.
-    record(dir.path(), 3000);
-    let trace = dir.path().join("trace");
-    let events = parse(&std::fs::read(&trace).unwrap());
+    // Slow syncs let the kill hit a checkpoint.
+    let events = record(dir.path(), writes, "slow 25 state-1/db");
+    let (trace, data) = (dir.path().join("trace"), dir.path().join("data"));
     std::fs::remove_file(&trace).unwrap();
-    let data = dir.path().join("data");
-    let again = spawn("disk::child", CHILD_DIR, &data, &watched(dir.path(), &data, None, true));
-    collect_and_kill(again, 1);
     let mut disk = Disk::default();
     events.iter().for_each(|event| disk.play(event, true));
-    // Only the process was killed. The host continued and wrote everything to the disk.
-    disk.write_back();
-    let (mut cuts, mut acknowledged) = (0, 0);
+    disk.kill_process(&data);
+    let again = spawn("disk::child", CHILD_DIR, &data, &watched(dir.path(), &data, None, true));
+    collect_and_kill(again, 1);
+    let mut cuts = 0;
     for event in parse(&std::fs::read(&trace).unwrap()) {
         disk.play(&event, true);
         if !event.path().is_some_and(|path| path.ends_with(".generating")) {
@@ -107,11 +113,11 @@ fn a_start_that_was_cut_off_is_begun_again() {
         for seed in 0..4 {
             let cut = runtime.block_on(look(&disk, seed));
             assert_eq!((cut.error, cut.missing), (None, 0), "cut after {event:?}, {seed}");
-            acknowledged = cut.acknowledged;
+            assert!(cut.acknowledged >= writes);
             cuts += 1;
         }
     }
-    assert!(cuts >= 16 && acknowledged >= 3000, "{cuts} cuts, {acknowledged} acknowledged");
+    cuts
 }
 
 /// Checks the test itself: it must detect lost writes if syncs don't work.
@@ -119,7 +125,7 @@ fn a_start_that_was_cut_off_is_begun_again() {
 fn without_syncs_power_cuts_do_lose_writes() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let events = record(dir.path(), 100);
+    let events = record(dir.path(), 100, "");
     // Everything before the first acknowledgement is kept, so that there is a store to open.
     let start = events.iter().position(|e| matches!(e, Event::Said(s) if s.contains("ack "))).unwrap();
     let mut disk = Disk::default();

@@ -136,12 +136,33 @@ impl Disk {
         }
     }
 
-    /// After some time, all written data become durable.
-    pub fn write_back(&mut self) {
+    /// The process is killed, and the host goes on. Syncs in progress make nothing durable. The kill may
+    /// come between an operation and its record, so the real files in `root` say what was written.
+    pub fn kill_process(&mut self, root: &Path) {
+        self.begun.clear();
+        self.unsynced.clear();
         self.commit_names();
-        for (file, pieces) in std::mem::take(&mut self.unsynced) {
-            pieces.iter().for_each(|piece| store(&mut self.files[file], piece));
+        let known = std::mem::take(&mut self.live);
+        let mut folders = vec![root.to_owned()];
+        while let Some(folder) = folders.pop() {
+            for entry in std::fs::read_dir(folder).unwrap() {
+                let path = entry.unwrap().path();
+                if path.is_dir() {
+                    folders.push(path);
+                    continue;
+                }
+                let name = path.strip_prefix(root).unwrap().display().to_string();
+                let content = std::fs::read(&path).unwrap();
+                let file = known.get(&name).copied().unwrap_or_else(|| {
+                    self.files.push(content.clone());
+                    self.files.len() - 1
+                });
+                self.files[file].truncate(content.len());
+                self.unsynced.insert(file, vec![Piece::Data(0, content)]);
+                self.live.insert(name, file);
+            }
         }
+        self.names = self.live.clone();
     }
 
     fn wrote(&mut self, path: &str, piece: Piece) {
