@@ -3,8 +3,11 @@ import { webcrypto } from 'node:crypto';
 import { readdirSync } from 'node:fs';
 import { build } from 'esbuild';
 
-const suite = process.argv[2];
-const files = readdirSync(`test/${suite}`).filter((name) => name.endsWith('.test.ts'));
+// Further arguments choose files: `npm run test:large -- ceph hosts`.
+const [suite, ...chosen] = process.argv.slice(2);
+const files = chosen.length
+  ? chosen.map((name) => `${name}.test.ts`)
+  : readdirSync(`test/${suite}`).filter((name) => name.endsWith('.test.ts'));
 await build({
   stdin: { contents: files.map((name) => `import './${name}';`).join('\n'), resolveDir: `test/${suite}` },
   outfile: `.test/${suite}.mjs`,

@@ -1,10 +1,13 @@
 // Actions for users, tokens and certificates.
 import { call, caller } from '../api/call';
-import type { Authority, Certificate, CreateTokenResponse, User } from '../api/schema';
-import { nameOf, some, word } from '../text/format';
+import type { Certificate, CreateTokenResponse, User } from '../api/schema';
+import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
 import { area, check, enumeration, NO_FLAG, named, required, secret, text, time } from './field';
+
+export const SIGNING_REQUEST =
+  'openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout node.key -subj /CN=admin';
 
 const role = enumeration('ROLE', 'viewer operator admin')('role', 'Role', '--role', { ...required, initial: 'viewer' });
 const description = text('description', 'Description', '--description', { cleared: '' });
@@ -42,13 +45,14 @@ export const accessActions = {
     fields: [text('node', 'Only for this node', '--node'), lifetime],
   }),
   certificate: action('Sign certificate', 'CreateCertificate', {}, pvc`certificate create --out credentials`, {
-    confirm: 'The certificate has the role admin. The command also generates the key.',
+    confirm:
+      'The certificate has the role admin. A connection of pvc needs a folder with your key as node.key, and the two files that you get here.',
     fields: [
       named('name'),
       lifetime,
-      area('csrPem', 'Signing request', NO_FLAG, { ...required, hint: 'In PEM format, for a P-256 key.' }),
+      area('csrPem', 'Signing request', NO_FLAG, { ...required, hint: `The output of: ${SIGNING_REQUEST}` }),
     ],
-    result: (answer) => answer.certificatePem ?? '',
+    result: ({ certificatePem = '', caPem = '' }) => ({ 'node.pem': certificatePem, 'ca.pem': caPem }),
   }),
 };
 
@@ -93,26 +97,3 @@ export const certificateActions = ({ identity, serial }: Certificate) => ({
     },
   ),
 });
-
-export function rollAuthority({ step, ending = [] }: Authority) {
-  const begun = Boolean(word(step, 'AUTHORITY_STEP'));
-  return action(
-    begun ? 'Continue replacing the root' : 'Replace the root',
-    'RollAuthority',
-    { begin: !begun },
-    pvc`cluster ca roll`,
-    {
-      confirm: 'All hosts get certificates from a new root. This takes several steps. No VM stops.',
-      fields:
-        begun && ending.length
-          ? [
-              check(
-                'end',
-                `Remove the old root, which locks out ${some(ending.map((one) => one.identity ?? ''))}`,
-                '--yes',
-              ),
-            ]
-          : [],
-    },
-  );
-}

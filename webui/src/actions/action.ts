@@ -12,11 +12,13 @@ export type Path<T> = T extends (infer Item)[]
     ? { [K in keyof T & string]-?: K | `${K}.${Path<NonNullable<T[K]>>}` }[keyof T & string]
     : never;
 
+export type Result = string | Record<string, string>;
+
 export interface Context {
   values: Values;
   /** The paths of the fields that were changed. */
   changed: string[];
-  file?: Blob;
+  files?: File[];
   progress(text: string): void;
   /** Aborted when the dialog is closed. */
   signal?: AbortSignal;
@@ -36,14 +38,16 @@ interface Details<Request, Answer, P extends string> {
   obstacle?: string | false;
   /** The request is sent once for each of these names. */
   names?: string[];
+  /** Fetches what the dialog depends on. The returned action takes the place of this one. */
+  prepare?(): Promise<Action>;
   /** Fetches lines that say what would be done. */
   preview?(): Promise<string[]>;
   /** Replaces the plain call of the method. */
   run?(request: Request, context: Context): Promise<Answer>;
-  /** A text that is shown afterwards. */
-  result?(answer: Answer): string;
+  /** A text that is shown afterwards, or several by their headings. */
+  result?(answer: Answer): Result;
   /** The page to open afterwards. */
-  next?(values: Values): string;
+  next?(values: Values, answer: Answer): string;
 }
 
 export interface Action extends Details<object, unknown, string> {

@@ -1,10 +1,11 @@
 // Actions for the whole cluster: settings, recovery, upgrades, faults and tasks.
 import { call } from '../api/call';
 import type { ClusterSpec } from '../api/schema';
+import { downloadBackup, restoreBackup } from '../files/backup';
+import { count } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
-import { check, enumeration, integer, list, text, time } from './field';
-import { downloadBackup } from './transfer';
+import { ARGUMENT, check, enumeration, file, integer, list, text, time } from './field';
 
 export const editCluster = (current: ClusterSpec = {}) =>
   action('Edit settings', 'UpdateCluster', {}, pvc`cluster set`, {
@@ -46,6 +47,15 @@ export const clusterActions = {
     typed: 'fence',
   }),
   backup: action('Download backup', 'BackupCluster', {}, pvc`cluster backup pvc.backup`, { run: downloadBackup }),
+  restore: action('Restore backup', 'RestoreCluster', {}, pvc`cluster restore`, {
+    confirm:
+      'This cluster must be new and empty. Switch the old one off first. If the restore is interrupted, repeat it with the same file.',
+    fields: [file('_file', 'File', ARGUMENT)],
+    typed: 'restore',
+    run: (_, context) => restoreBackup(context),
+    result: ({ vms = 0, volumes = 0, clusterId, revision }) =>
+      `Restored ${count(vms, 'VM')} and ${count(volumes, 'volume')} from cluster ${clusterId}, revision ${revision}.`,
+  }),
 };
 
 export const upgradeActions = {

@@ -1,10 +1,13 @@
 // The fields of forms. Each converts between typed text, a value in the request, and words of the `pvc` command.
+
 import { MIB, word } from '../text/format';
 import { parseSize, parseTime, showSize, showTime } from '../text/units';
+import type { Values } from './action';
 
 export interface Choice {
   value: string;
-  label?: string /** Why it can't be chosen. */;
+  label?: string;
+  /** Why it can't be chosen. */
   obstacle?: string;
 }
 
@@ -21,7 +24,15 @@ export interface Options {
   advanced?: boolean;
   /** The option's value if the field was emptied. Default: "none". */
   cleared?: string;
-  input?: 'area' | 'password' | 'checkbox' | 'file';
+  input?: 'area' | 'password' | 'checkbox' | 'file' | 'files';
+  /** Proposed while typing. Any other text is allowed too. */
+  suggestions?(values: Values): Promise<Choice[]>;
+  /** The suggestions are fetched again when this field changes. */
+  dependsOn?: string;
+  /** While it is empty, the field is shown only if one of these is filled. */
+  after?: string[];
+  /** Fields of one group stand together. */
+  group?: string;
   choices?: () => Choice[] | Promise<Choice[]>;
 }
 

@@ -15,6 +15,16 @@ async function flushPlan(name: string): Promise<string[]> {
   ];
 }
 
+const risk = (name: string) =>
+  `Check that ${name} is really off. If it is not, a VM may run twice and destroy its data.`;
+
+/** For a node that a restored cluster waits for. It need not have joined. */
+export const confirmEmpty = (node: string) =>
+  action(`Confirm ${node} is off`, 'ConfirmNodeOff', { node }, pvc`node confirm-off ${node}`, {
+    confirm: risk(node),
+    typed: node,
+  });
+
 export function nodeActions(node: Node) {
   const name = nameOf(node);
   const needsBmc = { obstacle: !node.spec?.bmc && 'The node has no BMC.' };
@@ -24,7 +34,6 @@ export function nodeActions(node: Node) {
     confirm: `The power of ${name} is cut without a shutdown.`,
     fields: [check('force', 'Even if VMs are placed on it', '--force')],
   };
-  const risk = `Check that ${name} is really off. If it is not, a VM may run twice and destroy its data.`;
   return {
     flush: action('Start maintenance', 'FlushNode', { name }, pvc`node flush ${name}`, {
       confirm: `The VMs on ${name} move to other nodes, and it takes no new ones.`,
@@ -40,7 +49,7 @@ export function nodeActions(node: Node) {
       'FenceNode',
       { name, confirmedOff: true },
       pvc`node fence ${name} --confirm-off`,
-      { confirm: `${risk} Its VMs then start on other nodes.`, typed: name },
+      { confirm: `${risk(name)} Its VMs then start on other nodes.`, typed: name },
     ),
     edit: action('Edit settings', 'UpdateNode', { name }, pvc`node update ${name}`, {
       current: node.spec,
@@ -93,13 +102,6 @@ export function nodeActions(node: Node) {
       typed: name,
       fields: [check('force', 'Even if it is reachable', '--force')],
     }),
-    confirmEmpty: action(
-      'Confirm off after a restore',
-      'ConfirmNodeOff',
-      { node: name },
-      pvc`node confirm-off ${name}`,
-      { confirm: risk, typed: name },
-    ),
     remove: action('Remove', 'DeleteNode', { name }, pvc`node remove ${name}`, {
       confirm: `${name} leaves the cluster. Its certificate is refused from then on.`,
       typed: name,

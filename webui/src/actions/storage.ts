@@ -1,23 +1,8 @@
-// Actions for storage pools, Ceph and its OSDs.
-import type { Osd, StoragePool } from '../api/schema';
+// Actions for storage pools and Ceph.
+import type { StoragePool } from '../api/schema';
 import { pvc } from '../text/shell';
 import { action } from './action';
-import { nodeChoices } from './choices';
-import {
-  ARGUMENT,
-  advanced,
-  check,
-  enumeration,
-  integer,
-  list,
-  NO_FLAG,
-  named,
-  oneOf,
-  required,
-  secret,
-  size,
-  text,
-} from './field';
+import { ARGUMENT, enumeration, integer, list, NO_FLAG, named, oneOf, required, secret, size, text } from './field';
 
 const CEPH_POOL = [
   integer('copies', 'Copies', '--copies'),
@@ -71,35 +56,5 @@ export const poolActions = ({ name, kind, copies, leastCopies, quotaBytes }: Sto
   remove: action('Remove', 'DeleteStoragePool', { name }, pvc`storage pool remove ${name}`, {
     confirm: `The pool ${name} is removed. It must be empty.`,
     typed: name,
-  }),
-});
-
-export const addOsd = (node?: string, device?: string) =>
-  action('Add OSD', 'CreateOsd', { node, device }, pvc`storage osd add`, {
-    confirm: 'Ceph takes the whole disk.',
-    fields: [
-      text('node', 'Node', ARGUMENT, { ...required, choices: nodeChoices }),
-      named('device', 'Device'),
-      check('encrypt', 'Encrypt the disk', '--encrypt'),
-      check('overwrite', 'Destroy the data that is on the disk', '--overwrite'),
-      text('deviceClass', 'Device class', '--class', advanced),
-      text('dbDevice', 'Database device', '--db', advanced),
-      size('dbBytes', 'Database size', '--db-size', advanced),
-    ],
-  });
-
-export const osdActions = ({ id = 0, takesData }: Osd) => ({
-  mark: action(
-    takesData ? 'Mark out' : 'Mark in',
-    'UpdateOsd',
-    { id, takesData: !takesData },
-    pvc`storage osd ${takesData ? 'out' : 'in'} ${id}`,
-    { confirm: `Ceph moves data ${takesData ? 'away from' : 'to'} osd.${id}.` },
-  ),
-  lightOn: action('Switch light on', 'LocateOsd', { id, on: true }, pvc`storage osd locate ${id}`),
-  lightOff: action('Switch light off', 'LocateOsd', { id }, pvc`storage osd locate ${id} --off`),
-  remove: action('Remove', 'DeleteOsd', { id }, pvc`storage osd remove ${id}`, {
-    confirm: 'Mark it out first. The removal is refused while any data has no other copy.',
-    typed: `osd.${id}`,
   }),
 });

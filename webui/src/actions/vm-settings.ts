@@ -22,7 +22,8 @@ import {
   secret,
   text,
 } from './field';
-import { cloneVm, firmware, specAt } from './vm-create';
+import { cloneVm, exportVm } from './vm-copy';
+import { firmware, specAt } from './vm-create';
 import { migrationMethod } from './vm-power';
 
 const SETTINGS = specAt('changedSpec', [
@@ -82,6 +83,7 @@ export function vmSettingActions(vm: Vm) {
       next: (values) => `/vms/${values.newName?.trim()}`,
     }),
     clone: cloneVm(vm),
+    save: exportVm(vm),
     json: action(
       'Edit as JSON',
       'UpdateVm',
@@ -115,10 +117,7 @@ export function vmSettingActions(vm: Vm) {
         ].join('\n'),
     }),
     seed: action('Show cloud-init data', 'GetVmSeed', { name }, pvc`vm seed ${name}`, {
-      result: (seed) =>
-        Object.entries(seed)
-          .map(([part, content]) => `--- ${part}\n${content}`)
-          .join('\n'),
+      result: (seed) => seed,
     }),
     reseed: action(
       'Run cloud-init again',

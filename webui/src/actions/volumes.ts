@@ -1,11 +1,12 @@
 // Actions for volumes and images.
 import type { Volume } from '../api/schema';
+import { chooseFile, savingNote } from '../files/sink';
+import { download, upload } from '../files/volume';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
 import { nodeChoices, poolChoices } from './choices';
 import { ARGUMENT, advanced, check, file, named, required, size, text } from './field';
-import { downloadVolume, upload } from './transfer';
 
 const pool = text('spec.pool', 'Storage pool', '--pool', { choices: poolChoices });
 const node = text('spec.node', 'Node, in a local pool', '--node', { ...advanced, choices: nodeChoices });
@@ -24,7 +25,7 @@ export const createVolume = {
       node,
       check('spec.import.raw', 'Treat the file as a raw disk', '--raw', advanced),
     ],
-    run: upload,
+    run: (request, context) => upload(request, context.files?.[0], context),
   }),
 };
 
@@ -34,7 +35,7 @@ export const createImage = {
   }),
   upload: action('Upload image', 'CreateVolume', { spec: { image: true, import: {} } }, pvc`image add`, {
     fields: [named('name'), source, pool, checksum],
-    run: upload,
+    run: (request, context) => upload(request, context.files?.[0], context),
   }),
 };
 
@@ -72,12 +73,17 @@ export function volumeActions(volume: Volume) {
       next,
     }),
     move: action('Move to pool', 'MoveVolume', { name }, command('move'), {
+      title: `Move ${name}`,
+      confirm: `It is in the pool ${volume.spec?.pool} now. A VM that uses it must be off.`,
       fields: [text('pool', 'Storage pool', ARGUMENT, { ...required, choices: poolChoices })],
     }),
     download: action('Download', 'DownloadVolume', { name }, pvc`storage volume export ${name} ${`${name}.raw`}`, {
-      confirm: 'The browser collects all data before it saves the file. For large volumes, use the command.',
+      confirm: `A VM that uses the volume must be off, unless you choose a snapshot. ${savingNote()}`,
       fields: [text('snapshot', 'Snapshot', '--snapshot', snapshots)],
-      run: downloadVolume,
+      async run(request, context) {
+        await download(request, await chooseFile(`${name}.raw`), context);
+        return {};
+      },
     }),
     remove: action('Delete', 'DeleteVolume', { name }, image ? pvc`image remove ${name}` : command('remove'), {
       confirm: `${name} is deleted with all its data and snapshots.`,

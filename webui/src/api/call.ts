@@ -12,6 +12,7 @@ export type AnswerOf<M extends Method> = Methods[M]['answer'];
 export const caller = signal<WhoAmIResponse | null | undefined>(undefined);
 
 const WRITE_ATTEMPTS = 3;
+const PATIENCE = 120_000;
 
 async function send(method: Method, request: object, accept: string, signal?: AbortSignal): Promise<Response> {
   const { verb, path } = routes[method];
@@ -80,12 +81,26 @@ export async function* stream<M extends Method>(
   }
 }
 
+/** Repeats a call while the cluster does not answer, as during an election. It must be safe to repeat. */
+export async function patiently<T>(attempt: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+  const deadline = Date.now() + PATIENCE;
+  for (;;) {
+    signal?.throwIfAborted();
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!hasStatus(error, 0, 503, 504) || Date.now() > deadline) throw error;
+    }
+    await pause(1000);
+  }
+}
+
 /** Waits for the end of a task. Throws unless it succeeds. */
 export async function finish(started: Task): Promise<void> {
   let task = started;
   while (task.state === 'TASK_STATE_RUNNING') {
     await pause(300);
-    task = await call('GetTask', { name: task.meta?.name });
+    task = await patiently(() => call('GetTask', { name: started.meta?.name }));
   }
   if (task.state !== 'TASK_STATE_SUCCEEDED') throw new Error(task.message || 'The task was cancelled');
 }

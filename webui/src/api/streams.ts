@@ -16,7 +16,12 @@ export async function* records(response: Response, separator: string): AsyncGene
   }
 }
 
-export const fromBase64 = (text = '') => Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+export function fromBase64(text = '') {
+  const binary = atob(text);
+  const bytes = new Uint8Array(binary.length);
+  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
+  return bytes;
+}
 
 export function toBase64(bytes: Uint8Array): string {
   let text = '';

@@ -1,8 +1,10 @@
 // What every page must tell: no leader, a lost connection, recovery that is off, and tasks.
+
 import { useEffect } from 'preact/hooks';
 import { clusterActions } from '../actions/cluster';
+import { confirmEmpty } from '../actions/nodes';
 import { hasStatus } from '../api/error';
-import { Button } from '../parts/buttons';
+import { Button, Menu } from '../parts/buttons';
 import { Subject } from '../parts/layout';
 import { Progress } from '../parts/progress';
 import { useQuery } from '../state/query';
@@ -69,10 +71,13 @@ export function Notices() {
         </div>
       )}
       {awaitedNodes?.length ? (
-        <p class="notice">
-          After a restore, the cluster waits for {some(awaitedNodes)} to report their VMs. If a node is off, confirm
-          that on its page.
-        </p>
+        <div class="notice">
+          <p class="grow">
+            After a restore, the cluster waits for {some(awaitedNodes)} to report their VMs. Let them join, or confirm
+            that they are off.
+          </p>
+          <Menu label="Confirm that a node is off" actions={() => awaitedNodes.map(confirmEmpty)} />
+        </div>
       ) : null}
       <FailedTasks />
     </>

@@ -1,5 +1,7 @@
 // Who has access to the cluster, and who changed what.
-import { accessActions, certificateActions, revokeToken, rollAuthority, userActions } from '../actions/access';
+
+import { accessActions, certificateActions, revokeToken, userActions } from '../actions/access';
+import { holders, rollAuthority, STEPS } from '../actions/authority';
 import type { AuditEntry } from '../api/schema';
 import { Button, Buttons } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
@@ -94,13 +96,14 @@ export function Certificates() {
       </Panel>
       <Panel title="Certificate authority" tools={authority.data && <Button action={rollAuthority(authority.data)} />}>
         <Loaded query={authority}>
-          {({ root, expireTime, step, waitsFor }) => (
+          {({ root, expireTime, step, waitsFor, ending }) => (
             <Facts
               of={{
                 Fingerprint: root,
                 Expires: dateTime(expireTime),
-                'Step of the replacement': word(step, 'AUTHORITY_STEP'),
+                'Step of the replacement': step && STEPS[step],
                 'Waiting for': waitsFor?.join('; '),
+                'Not renewed yet': holders(ending),
               }}
             />
           )}

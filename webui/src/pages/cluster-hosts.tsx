@@ -1,15 +1,18 @@
 // Upgrading the hosts' packages, and adding new hosts.
+
 import { useState } from 'preact/hooks';
 import { accessActions } from '../actions/access';
 import { upgradeActions } from '../actions/cluster';
 import { enrollmentActions, newHostActions } from '../actions/nodes';
 import type { UpgradePlan } from '../api/schema';
 import { Button, Menu } from '../parts/buttons';
+import { Faults } from '../parts/faults';
 import { Help, Loaded } from '../parts/feedback';
 import { Commands, Facts, Panel } from '../parts/layout';
+import { Progress } from '../parts/progress';
 import { Table } from '../parts/table';
 import { useQuery } from '../state/query';
-import { cluster } from '../state/store';
+import { cluster, faults, tasks } from '../state/store';
 import { bytes, clock, mebibytes, milliseconds, nameOf, some, word } from '../text/format';
 
 const Plan = ({ nodes, problem, help, last }: UpgradePlan) => (
@@ -42,10 +45,13 @@ const Plan = ({ nodes, problem, help, last }: UpgradePlan) => (
 export function Upgrade() {
   // The check makes every host ask its package mirror, so it waits for a click.
   const [checks, setChecks] = useState(0);
-  const plan = useQuery('PlanUpgrade', checks ? {} : null, 0, checks);
+  const task = tasks.all.find((one) => one.kind === 'cluster.upgrade' && one.state === 'TASK_STATE_RUNNING');
+  const stopped = faults.get('upgrade-stopped');
+  const plan = useQuery('PlanUpgrade', checks ? {} : null, 0, `${checks} ${task?.meta?.revision}`);
   const { begin, ...others } = upgradeActions;
   return (
     <>
+      <Faults of={stopped ? [stopped] : []} />
       <Panel
         title="Upgrade"
         tools={
@@ -53,7 +59,7 @@ export function Upgrade() {
             <button type="button" onClick={() => setChecks(checks + 1)}>
               Check for updates
             </button>
-            <Button action={begin} />
+            <Button action={stopped ? others.resume : task ? others.cancel : begin} />
             <Menu actions={() => others} />
           </>
         }
@@ -63,6 +69,11 @@ export function Upgrade() {
             (cluster.value.versions ?? []).map((one) => [`Version ${one.version || 'unknown'}`, some(one.nodes, 20)]),
           )}
         />
+        {task && (
+          <p class="in">
+            <Progress task={task} />
+          </p>
+        )}
         {checks > 0 && <Loaded query={plan}>{Plan}</Loaded>}
       </Panel>
       <Commands lines={['pvc cluster upgrade --check']} />

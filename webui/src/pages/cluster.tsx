@@ -2,8 +2,7 @@
 import { clusterActions, editCluster } from '../actions/cluster';
 import { memberActions } from '../actions/nodes';
 import { nodeState } from '../model/states';
-import { Button } from '../parts/buttons';
-import { Command } from '../parts/feedback';
+import { Button, Buttons } from '../parts/buttons';
 import { Commands, Facts, Heading, Panel, Tabs } from '../parts/layout';
 import { rolesOf } from '../parts/memory-map';
 import { Table } from '../parts/table';
@@ -74,14 +73,11 @@ function Summary() {
                   : 'It is on. Switch it off before work on the network or the power supply.')}
             </p>
           </Panel>
-          <Panel title="Backup" tools={<Button action={clusterActions.backup} />}>
-            <div class="in stack">
-              <p class="quiet">
-                A backup holds all settings and objects, but not the content of disks. Restore it into a new, empty
-                cluster:
-              </p>
-              <Command text="pvc cluster restore pvc.backup" />
-            </div>
+          <Panel title="Backup" tools={<Buttons actions={[clusterActions.backup, clusterActions.restore]} />}>
+            <p class="in quiet">
+              A backup holds all settings and objects, but not the content of disks. Only a new, empty cluster can
+              restore it.
+            </p>
           </Panel>
         </div>
       </div>

@@ -1,16 +1,19 @@
 // The page of one client network: its VMs, DHCP, firewall and NAT.
+
 import { networkActions, removeFromNetwork, reserve } from '../actions/networks';
 import { firewallActions, firewallRuleActions, showPorts } from '../actions/rules';
-import type { Network } from '../api/schema';
+import type { AclRule, Network } from '../api/schema';
+import { rulesInOrder } from '../model/reach';
 import { Button, Buttons } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
 import { History } from '../parts/history';
 import { Commands, Facts, Heading, Missing, Panel, Tabs } from '../parts/layout';
+import { Reach } from '../parts/reach';
 import { Table } from '../parts/table';
 import { VmTable } from '../parts/vm-table';
 import { useQuery } from '../state/query';
 import { networkName, networks, vmsInNetwork } from '../state/store';
-import { nameOf, sum, word, yesNo } from '../text/format';
+import { count, nameOf, sum, word, yesNo } from '../text/format';
 import { pvc } from '../text/shell';
 
 type Props = { network: Network; name: string };
@@ -128,6 +131,38 @@ function Dhcp({ network, name }: Props) {
   );
 }
 
+const RULES_SHOWN = 6;
+const allRules = (network: Network) => [...rulesInOrder(network, 'in'), ...rulesInOrder(network, 'out')];
+const matchOf = ({ raw, protocol, ports, sources, destinations }: AclRule) =>
+  raw ||
+  [
+    word(protocol, 'ACL_PROTOCOL').replace('any', ''),
+    showPorts(ports),
+    sources?.length && `from ${sources.join(', ')}`,
+    destinations?.length && `to ${destinations.join(', ')}`,
+  ]
+    .filter(Boolean)
+    .join(' ') ||
+  'everything';
+
+export const RuleSummary = ({ network }: { network: Network }) => (
+  <Panel
+    title="Firewall"
+    tools={<a href={`/networks/${nameOf(network)}/firewall`}>{count(network.acl?.length ?? 0, 'rule')}</a>}
+  >
+    <Table
+      rows={allRules(network).slice(0, RULES_SHOWN)}
+      id={(rule) => rule.name}
+      empty="All traffic is accepted."
+      columns={() => ({
+        Direction: (rule) => word(rule.direction, 'ACL_DIRECTION'),
+        Match: matchOf,
+        Action: (rule) => word(rule.action, 'ACL_ACTION'),
+      })}
+    />
+  </Panel>
+);
+
 function Firewall({ network, name }: Props) {
   const counts = useQuery('GetNetworkState', { name }, 15).data?.hosts?.flatMap((host) => host.counts ?? []);
   return (
@@ -135,7 +170,7 @@ function Firewall({ network, name }: Props) {
       <Panel title="Firewall rules" tools={<Buttons actions={firewallActions(network)} />}>
         <p class="in quiet">The first rule that matches decides. Traffic that no rule matches is accepted.</p>
         <Table
-          rows={network.acl}
+          rows={allRules(network)}
           id={(rule) => rule.name}
           empty="There are no rules."
           actions={(rule) => firewallRuleActions(network, rule)}
@@ -143,11 +178,7 @@ function Firewall({ network, name }: Props) {
             Name: (rule) => rule.name,
             Direction: (rule) => word(rule.direction, 'ACL_DIRECTION'),
             Order: (rule) => rule.order,
-            Match: column.long(
-              (rule) =>
-                rule.raw ||
-                `${word(rule.protocol, 'ACL_PROTOCOL') || 'any'} ${showPorts(rule.ports)} from ${rule.sources?.join(', ') || 'anywhere'} to ${rule.destinations?.join(', ') || 'anywhere'}`,
-            ),
+            Match: column.long(matchOf),
             Action: (rule) => word(rule.action, 'ACL_ACTION'),
             Packets: column.amount(
               (rule) => counts && sum(counts, (one) => (one.rule === rule.name ? one.packets : 0)),
@@ -156,6 +187,7 @@ function Firewall({ network, name }: Props) {
           })}
         />
       </Panel>
+      <Reach />
       <Commands lines={[pvc`network acl list ${name}`]} />
     </>
   );

@@ -1,16 +1,18 @@
 // All client networks as a diagram and a table, and the routing that they share.
+
 import { addPeer, createNetwork, editFabric, networkActions, removePeer } from '../actions/networks';
 import type { Peer } from '../api/schema';
 import { Button } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
 import { State } from '../parts/icon';
 import { Commands, Facts, Heading, Panel } from '../parts/layout';
+import { Reach } from '../parts/reach';
 import { Table } from '../parts/table';
 import { useQuery } from '../state/query';
 import { parameter } from '../state/route';
 import { networkName, networks, vmsInNetwork } from '../state/store';
 import { count, nameOf, yesNo } from '../text/format';
-import { NetworkFacts, subnetsOf } from './network';
+import { NetworkFacts, RuleSummary, subnetsOf } from './network';
 import { NetworkMap } from './network-map';
 
 export function NetworksPage() {
@@ -43,12 +45,16 @@ export function NetworksPage() {
       {selected && (
         <div class="columns uneven">
           <NetworkMap selected={nameOf(selected)} peers={query.data?.fabric?.peers ?? []} state={state} />
-          <Panel
-            title={networkName(nameOf(selected))}
-            tools={<a href={`/networks/${nameOf(selected)}`}>Open network</a>}
-          >
-            <NetworkFacts network={selected} />
-          </Panel>
+          <div class="stack">
+            <Panel
+              title={networkName(nameOf(selected))}
+              tools={<a href={`/networks/${nameOf(selected)}`}>Open network</a>}
+            >
+              <NetworkFacts network={selected} />
+            </Panel>
+            {selected.spec?.managed && <RuleSummary network={selected} />}
+            <Reach />
+          </div>
         </div>
       )}
       <Panel title="All networks">

@@ -1,6 +1,6 @@
 // The page of one node.
 import { nodeActions } from '../actions/nodes';
-import { addOsd } from '../actions/storage';
+import { addOsd } from '../actions/osds';
 import type { Node } from '../api/schema';
 import { Log } from '../console/log';
 import { findFailures } from '../model/failures';
@@ -88,7 +88,7 @@ function Devices({ node, reachable }: { node: string; reachable: boolean }) {
               rows={devices}
               id={(disk) => disk.path}
               empty="No disks were found."
-              actions={(disk) => [addOsd(node, disk.path)]}
+              actions={(disk) => [{ ...addOsd(node, disk.path), obstacle: !disk.overwritable && disk.obstacle }]}
               columns={(column) => ({
                 Device: column.mono((disk) => disk.path),
                 Size: column.amount((disk) => disk.sizeBytes, bytes),

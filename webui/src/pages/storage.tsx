@@ -1,5 +1,6 @@
 // Storage pools, and Ceph with its OSDs.
-import { addOsd, osdActions, poolActions, storageActions } from '../actions/storage';
+import { addOsd, osdActions } from '../actions/osds';
+import { poolActions, storageActions } from '../actions/storage';
 import { createVolume } from '../actions/volumes';
 import type { CephStatus, Osd, StoragePool } from '../api/schema';
 import { Button, Buttons } from '../parts/buttons';
@@ -85,7 +86,7 @@ function CephState({ ceph, osds }: { ceph: CephStatus; osds?: Osd[] }) {
           rows={osds}
           id={(osd) => `osd.${osd.id ?? 0}`}
           empty="There are no OSDs. The page of each node lists its disks."
-          actions={osdActions}
+          actions={ceph.own ? osdActions : undefined}
           columns={(column) => ({
             OSD: (osd) => `osd.${osd.id ?? 0}`,
             State: column.state(({ up, takesData }) => ({

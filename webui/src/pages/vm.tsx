@@ -1,4 +1,5 @@
 // The page of one VM.
+import { makeRoom } from '../actions/room';
 import { vmPowerActions } from '../actions/vm-power';
 import { vmSettingActions } from '../actions/vm-settings';
 import type { Vm } from '../api/schema';
@@ -58,8 +59,13 @@ export function VmPage({ name }: { name: string }) {
   const subject = `vm/${name}`;
   const state = vmState(vm);
   const power = vmPowerActions([name]);
-  const { edit, clone, rename } = vmSettingActions(vm);
-  const shown = isOff(vm) ? [power.start, edit] : [power.shutdown, power.restart, power.move];
+  const { edit, clone, save, rename } = vmSettingActions(vm);
+  const room = makeRoom(vm);
+  const shown = vm.status?.waits
+    ? [room, power.start, edit]
+    : isOff(vm)
+      ? [power.start, edit]
+      : [power.shutdown, power.restart, power.move];
   const about = (
     <>
       <State {...state} />
@@ -77,7 +83,13 @@ export function VmPage({ name }: { name: string }) {
     <>
       <Heading title={name} about={about}>
         <Buttons actions={shown} />
-        <Menu actions={() => [edit, clone, rename, ...Object.values(power)].filter((one) => !shown.includes(one))} />
+        <Menu
+          actions={() =>
+            [edit, clone, save, rename, ...(isOff(vm) ? [room] : []), ...Object.values(power)].filter(
+              (one) => !shown.includes(one),
+            )
+          }
+        />
       </Heading>
       <Faults of={newFaults().filter((fault) => fault.subject === subject)} />
       <Tabs

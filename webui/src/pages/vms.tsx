@@ -1,4 +1,5 @@
 // The list of all VMs, with a filter.
+import { importVm } from '../actions/vm-copy';
 import { createVm, defineVm } from '../actions/vm-create';
 import { parseFilter } from '../model/filter';
 import { type Tone, vmState } from '../model/states';
@@ -50,7 +51,7 @@ export function VmsPage() {
     <>
       <Heading title="VMs" about={parameter('q') ? `${number(rows.length)} of ${total}` : total}>
         <Button action={createVm()} look="main" />
-        <Menu actions={() => defineVm} />
+        <Menu actions={() => ({ importVm, ...defineVm })} />
       </Heading>
       <div class="sheet">
         <div class="toolbar line wrap">

@@ -1,7 +1,7 @@
 // The one dialog for all actions: the form, the confirmation, the equal command, and the result or error.
 import { signal } from '@preact/signals';
 import { useEffect, useMemo, useState } from 'preact/hooks';
-import type { Action } from '../actions/action';
+import type { Action, Result } from '../actions/action';
 import { NO_FLAG, text } from '../actions/field';
 import { buildCommand, initialValues } from '../actions/form';
 import { PartialFailure, perform } from '../actions/perform';
@@ -10,12 +10,12 @@ import { go } from '../state/route';
 import { forbidden } from '../state/session';
 import { leaderMissing } from '../state/store';
 import { Command, Problem } from './feedback';
-import { Input } from './input';
+import { Input, Inputs } from './input';
 import { Modal } from './modal';
 
 interface Outcome {
   error?: Error;
-  result?: string;
+  result?: Result;
 }
 
 const opened = signal<{ action: Action; outcome: Outcome; id: symbol } | undefined>(undefined);
@@ -31,6 +31,8 @@ export const obstacleOf = (action: Action) =>
 
 /** Opens the action's form. If there is nothing to ask, carries it out. */
 export async function begin(action: Action) {
+  if (action.prepare && !obstacleOf(action))
+    return open(await action.prepare().catch((error) => ({ ...action, obstacle: asError(error).message })));
   if (action.fields?.length || action.confirm || obstacleOf(action)) return open(action);
   try {
     const answer = await perform(action, { values: {}, progress() {} });
@@ -54,12 +56,19 @@ function Preview({ load }: { load: () => Promise<string[]> }) {
 
 function Form({ action, first }: { action: Action; first: Outcome }) {
   const [values, setValues] = useState(() => initialValues(action));
-  const [file, setFile] = useState<File | undefined>(undefined);
+  const [files, setFiles] = useState<File[]>([]);
   const [typed, setTyped] = useState('');
   const [progress, setProgress] = useState('');
   const [{ error, result }, setOutcome] = useState(first);
   const closed = useMemo(() => new AbortController(), []);
   useEffect(() => () => closed.abort(), []);
+  // Some actions have several steps, which end with the page.
+  useEffect(() => {
+    if (!progress || !action.run) return;
+    const ask = (event: Event) => event.preventDefault();
+    addEventListener('beforeunload', ask);
+    return () => removeEventListener('beforeunload', ask);
+  }, [Boolean(progress)]);
   const obstacle = obstacleOf(action);
   const blocked = Boolean(obstacle || progress) || typed.trim() !== (action.typed ?? '');
   // A second try leaves out the objects for which it has worked.
@@ -73,12 +82,12 @@ function Form({ action, first }: { action: Action; first: Outcome }) {
     try {
       const answer = await perform(
         { ...action, names },
-        { values, file, progress: setProgress, signal: closed.signal },
+        { values, files, progress: setProgress, signal: closed.signal },
       );
       if (closed.signal.aborted) return;
       if (action.result) setOutcome({ result: action.result(answer) });
       else close();
-      if (action.next) go(action.next(values));
+      if (action.next) go(action.next(values, answer));
     } catch (thrown) {
       if (thrown instanceof PartialFailure) setNames([...thrown.errors.keys()]);
       setOutcome({ error: asError(thrown) });
@@ -87,21 +96,14 @@ function Form({ action, first }: { action: Action; first: Outcome }) {
   }
 
   const inputs = (advanced: boolean) => (
-    <div class="fields">
-      {action.fields
-        ?.filter((field) => Boolean(field.advanced) === advanced)
-        .map((field) => (
-          <Input
-            key={field.path}
-            field={field}
-            value={values[field.path] ?? ''}
-            change={(value, chosen) => {
-              setValues((old) => ({ ...old, [field.path]: value }));
-              if (chosen) setFile(chosen);
-            }}
-          />
-        ))}
-    </div>
+    <Inputs
+      fields={(action.fields ?? []).filter((field) => Boolean(field.advanced) === advanced)}
+      values={values}
+      change={(path, value, chosen) => {
+        setValues((old) => ({ ...old, [path]: value }));
+        if (chosen) setFiles(chosen);
+      }}
+    />
   );
   const done = result !== undefined;
 
@@ -112,7 +114,12 @@ function Form({ action, first }: { action: Action; first: Outcome }) {
         {action.confirm && <p>{action.confirm}</p>}
         {obstacle && <p class="notice">{obstacle}</p>}
         {done ? (
-          <Command text={result} />
+          Object.entries(typeof result === 'string' ? { '': result } : result).map(([heading, content]) => (
+            <div class="field">
+              {heading && <b>{heading}</b>}
+              <Command text={content} />
+            </div>
+          ))
         ) : (
           <>
             {inputs(false)}

@@ -1,14 +1,29 @@
 // Faults, each with what helps.
 import { acknowledge } from '../actions/cluster';
 import { nodeActions } from '../actions/nodes';
+import { makeRoom } from '../actions/room';
 import type { Fault } from '../api/schema';
-
-import { nodes, urgency } from '../state/store';
+import { nodes, urgency, vms } from '../state/store';
 import { clock, nameOf } from '../text/format';
 import { Button } from './buttons';
 import { Help } from './feedback';
 import { Icon } from './icon';
 import { Subject } from './layout';
+
+/** For the waiting VM with the highest priority. */
+function FirstWaiting() {
+  const [vm] = vms.all
+    .filter((one) => one.status?.waits)
+    .sort((a, b) => (b.spec?.priority ?? 0) - (a.spec?.priority ?? 0));
+  return vm ? (
+    <>
+      <Button action={makeRoom(vm)} />
+      <a class="button" href={`/vms/${nameOf(vm)}`}>
+        Why?
+      </a>
+    </>
+  ) : null;
+}
 
 function FaultCard({ fault }: { fault: Fault }) {
   const node = nodes.get(fault.subject?.match(/^node\/(.*)/)?.[1]);
@@ -29,6 +44,7 @@ function FaultCard({ fault }: { fault: Fault }) {
       <Help text={fault.help} />
       <div class="line wrap">
         {node && fault.help?.includes('--confirm-off') && <Button action={nodeActions(node).confirmOff} />}
+        {nameOf(fault) === 'vms-wait-for-a-node' && <FirstWaiting />}
         {acknowledged ? (
           <span class="faint">Acknowledged by {fault.acknowledgedBy}</span>
         ) : (

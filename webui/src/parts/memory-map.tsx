@@ -1,8 +1,10 @@
 // Each node as a bar of its memory, with a block for each VM.
+
 import type { Node, NodeFailure, Vm } from '../api/schema';
+import { freeRoom } from '../model/room';
 import { assignedMib, isDown, isOff, isReachable, nodeState, vmState } from '../model/states';
 import { useQuery } from '../state/query';
-import { cluster, nodes, vmsOnNode } from '../state/store';
+import { cluster, nodes, vms, vmsOnNode } from '../state/store';
 import { capital, clock, count, mebibytes, nameOf, some } from '../text/format';
 import { Panel, Subject, Tags } from './layout';
 
@@ -44,7 +46,7 @@ function Row({ node, failure }: { node: Node; failure?: NodeFailure }) {
     .filter((vm) => !isOff(vm))
     .sort((a, b) => troubled(b) - troubled(a) || Number(b.spec?.memoryMib) - Number(a.spec?.memoryMib));
   const rest = placed.slice(BLOCKS);
-  const free = Math.max(0, Number(node.status?.memoryMib ?? 0) - assignedMib(placed));
+  const free = Math.max(0, freeRoom(node, vms.all).mib);
   const waiting = failure?.waiting ?? [];
   const risk = holdsQuorum(name)
     ? 'no: needed for quorum'

@@ -6,7 +6,8 @@ import { createNetwork, editFabric, networkActions, removeFromNetwork } from '..
 import { enrollmentActions, newHostActions, nodeActions } from '../../src/actions/nodes';
 import { affinityActions, firewallRuleActions } from '../../src/actions/rules';
 import { snapshotActions, takeSnapshot } from '../../src/actions/snapshots';
-import { cloneVm, createVm, profileActions } from '../../src/actions/vm-create';
+import { cloneVm } from '../../src/actions/vm-copy';
+import { createVm, profileActions } from '../../src/actions/vm-create';
 import { detachDisk, deviceActions, nicActions } from '../../src/actions/vm-devices';
 import { vmPowerActions } from '../../src/actions/vm-power';
 import { vmSettingActions } from '../../src/actions/vm-settings';

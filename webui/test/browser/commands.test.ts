@@ -1,15 +1,19 @@
 // Every command and option that a form can show must exist in the real `pvc`.
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import * as access from '../../src/actions/access';
 import type { Action } from '../../src/actions/action';
+import { rollAuthority } from '../../src/actions/authority';
 import * as cluster from '../../src/actions/cluster';
 import { buildCommand } from '../../src/actions/form';
 import * as networks from '../../src/actions/networks';
 import * as nodes from '../../src/actions/nodes';
+import { addOsd, osdActions } from '../../src/actions/osds';
 import * as rules from '../../src/actions/rules';
 import { snapshotActions, takeSnapshot } from '../../src/actions/snapshots';
 import * as storage from '../../src/actions/storage';
+import { importVm } from '../../src/actions/vm-copy';
 import * as create from '../../src/actions/vm-create';
 import * as devices from '../../src/actions/vm-devices';
 import { vmPowerActions } from '../../src/actions/vm-power';
@@ -24,7 +28,7 @@ const ACTIONS: Action[] = [
   access.accessActions,
   access.userActions(object),
   access.certificateActions({ identity: 'X', serial: 'X' }),
-  [access.revokeToken('X'), access.rollAuthority({})],
+  [access.revokeToken('X'), rollAuthority({})],
   cluster.clusterActions,
   cluster.upgradeActions,
   [cluster.editCluster(), cluster.acknowledge('X'), cluster.cancelTask('X')],
@@ -39,14 +43,14 @@ const ACTIONS: Action[] = [
   rules.firewallActions(object),
   rules.firewallRuleActions(object, {}),
   rules.affinityActions(object),
-  [rules.createAffinity, storage.addOsd()],
+  [rules.createAffinity, addOsd()],
   ...[{ vm: 'X' }, { volume: 'X' }].map((owner) => ({ take: takeSnapshot(owner), ...snapshotActions(owner, 'X') })),
   storage.storageActions,
   storage.poolActions({ name: 'X', kind: 'ceph' }),
-  storage.osdActions({}),
+  osdActions({}),
   create.defineVm,
   create.profileActions(object),
-  [create.createProfile, devices.detachDisk('X', { cdrom: true })],
+  [importVm, nodes.confirmEmpty('X'), create.createProfile, devices.detachDisk('X', { cdrom: true })],
   devices.deviceActions('X'),
   devices.nicActions('X', {}),
   vmPowerActions(['X']),

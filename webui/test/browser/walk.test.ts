@@ -1,18 +1,20 @@
 // One walk through the interface on a real cluster: from the first sign-in to the loss of the quorum.
+
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { nodeOf } from '../../src/model/states';
 import { MIB } from '../../src/text/format';
 import { allPages, DESKTOP, PHONE, runSteps, Tab } from '../support/browser';
+import { launch } from '../support/chromium';
 import { eventually, startCluster } from '../support/cluster';
 import { assertUnderstood } from '../support/commands';
 import { createObjects, MARKUP, PASSWORD } from '../support/objects';
 import { changeCluster, changeNetworks, changeVms, read } from './actions';
 
 test('the web interface on a local cluster', async (context) => {
-  const cluster = await startCluster();
-  const tab = await Tab.open(context);
+  const cluster = await startCluster(context);
+  const tab = await Tab.open(context, await launch(cluster));
   const { page } = tab;
   const hostOfVm = async () => nodeOf(await read('GetVm', { name: 'web1' }));
   const disk = Buffer.alloc(2 * MIB)
@@ -42,9 +44,9 @@ test('the web interface on a local cluster', async (context) => {
 
   /** Input is lost while the guest boots or the console reconnects, so it is typed until the answer appears. */
   async function typeIntoGuest(line: string, answer: string) {
-    await eventually(async () => {
+    await tab.retry(async () => {
       await page.locator('.console footer button').press('c');
-      await tab.sees(/connected$|closed/, '.console footer');
+      await tab.sees(/connected$/, '.console footer');
       await page.keyboard.press('Control+u');
       await page.keyboard.insertText(line);
       await page.keyboard.press('Enter');
@@ -76,8 +78,10 @@ test('the web interface on a local cluster', async (context) => {
     async 'a user signs in with a password'() {
       await signOut();
       await tab.fill({ Name: 'ada', Password: 'not the password' });
-      await tab.press('Sign in');
-      await page.getByRole('alert').waitFor();
+      await tab.retry(async () => {
+        await tab.press('Sign in');
+        assert.match(await page.getByRole('alert').innerText(), /password/);
+      });
       await tab.checkAccessibility();
       await signIn('ada');
     },
@@ -102,8 +106,12 @@ test('the web interface on a local cluster', async (context) => {
     async 'its console and screen work'() {
       await typeIntoGuest('kept=42; echo \\<b id=markup\\>is-$kept', '<b id=markup>is-42');
       await tab.check();
-      await tab.press('Screen');
-      await page.waitForFunction(() => (document.querySelector('canvas')?.width ?? 0) >= 640);
+      // A screen that has lost its connection does not connect again by itself.
+      await tab.retry(async () => {
+        await tab.press('Log');
+        await tab.press('Screen');
+        await page.waitForFunction(() => (document.querySelector('canvas')?.width ?? 0) >= 640);
+      });
       await tab.press('Log');
       await tab.sees('is-42', '.console');
       await tab.press('Serial');
@@ -141,6 +149,8 @@ test('the web interface on a local cluster', async (context) => {
     async 'the image and a backup are downloaded'() {
       const saved = async (start: () => Promise<void>) =>
         (await Promise.all([page.waitForEvent('download'), start()]))[0].path();
+      // Nobody can answer the dialog for saving, so this is a browser without it.
+      await page.evaluate('showSaveFilePicker = undefined');
       await tab.visit('/images');
       await tab.press('Actions for system');
       await tab.press('Download');
@@ -167,8 +177,7 @@ test('the web interface on a local cluster', async (context) => {
       await cluster.local('power', dead, 'off');
       await tab.sees(new RegExp(`${dead} has been unreachable.*Its VM is not recovered yet`), 'h1');
       await tab.visit(`/nodes/${dead}`);
-      await tab.press('Confirm it is off');
-      await tab.submit({ [`Type "${dead}" to confirm`]: dead });
+      await tab.act(['Confirm it is off']);
       await tab.sees('user/ada confirmed that it is off');
       await tab.visit('/');
       await tab.sees('Its VM is running on another node', 'h1');

@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import axe from 'axe-core';
-import { chromium, type Page } from 'playwright-core';
-import { eventually, PATIENCE } from './cluster';
+import type { Browser, Page } from 'playwright-core';
+import { launch } from './chromium';
+import { eventually, PATIENCE, startCluster } from './cluster';
 
 export const DESKTOP = { width: 1440, height: 940 };
 export const PHONE = { width: 390, height: 844 };
@@ -36,22 +37,15 @@ export const allPages = (node: string) => [
 export class Tab {
   /** Uncaught errors and violations of the content security policy. */
   private problems: string[] = [];
+  private patience = PATIENCE;
 
   private constructor(readonly page: Page) {}
 
-  static async open(context: Pick<TestContext, 'after'>): Promise<Tab> {
-    const browser = await chromium.launch({ executablePath: '/usr/bin/chromium', args: ['--disable-gpu'] });
+  static async open(context: Pick<TestContext, 'after'>, browser: Browser): Promise<Tab> {
     context.after(() => browser.close());
     const page = await browser.newPage({ viewport: DESKTOP });
     const tab = new Tab(page);
     page.setDefaultTimeout(PATIENCE);
-    // Chromium aborts new connections when another test changes the machine's network devices. Playwright does not.
-    await page.route(/\/assets\//, (route) =>
-      route
-        .fetch({ timeout: PATIENCE })
-        .then((response) => route.fulfill({ response }))
-        .catch(() => undefined),
-    );
     page.on('pageerror', (error) => tab.problems.push(String(error.stack)));
     await page.exposeFunction('reportViolation', (text: string) => tab.problems.push(text));
     await page.addInitScript(
@@ -90,13 +84,17 @@ export class Tab {
 
   /** Presses a button with the keyboard. */
   async press(name: string) {
-    await this.button(name).press('Enter');
+    const inMenu = this.page.locator('.menu').getByRole('button', { name, exact: true });
+    await ((await inMenu.count()) ? inMenu : this.button(name)).press('Enter');
   }
 
   async fill(byLabel: Record<string, string>) {
     for (const [label, value] of Object.entries(byLabel)) {
       const field = this.page.locator('form').getByLabel(label, { exact: true });
-      if (await field.evaluate((element) => element.tagName === 'SELECT')) await field.selectOption(value);
+      const type = await field.evaluate((element: HTMLInputElement) => element.type);
+      if (type === 'select-one') await field.selectOption(value);
+      else if (type === 'checkbox') await field.setChecked(Boolean(value));
+      else if (type === 'file') await field.setInputFiles(value.split('\n'));
       else await field.fill(value);
     }
   }
@@ -104,34 +102,68 @@ export class Tab {
   /** Submits the dialog. A refusal can be temporary on a busy machine, so it is submitted again then. */
   async submit(byLabel: Record<string, string> = {}) {
     await this.fill(byLabel);
+    let sent = false;
     await eventually(async () => {
+      if (sent && !(await this.page.locator('dialog').count())) return;
       await this.page.locator('dialog [type=submit][aria-disabled=false]').press('Enter');
+      sent = true;
       await this.page.waitForFunction(() => !document.querySelector('dialog [role=status]')?.textContent);
       assert.deepEqual(await this.page.locator('dialog').allInnerTexts(), []);
-    });
+    }, this.patience);
+  }
+
+  /** Presses buttons one after the other, then fills and submits the dialog. Types the name that it asks for. */
+  async act(buttons: string[], byLabel: Record<string, string> = {}) {
+    await this.begin(buttons, byLabel);
+    await this.submit();
+  }
+
+  /** Like `act`, for a dialog that stays with a result or a refusal. Returns their texts, and closes it. */
+  async answer(buttons: string[], byLabel: Record<string, string> = {}): Promise<string[]> {
+    await this.begin(buttons, byLabel);
+    await this.page.locator('dialog [type=submit][aria-disabled=false]').press('Enter');
+    const answer = this.page.locator('dialog [role=alert], dialog .field .command');
+    await answer.first().waitFor();
+    const texts = await answer.allInnerTexts();
+    await this.check();
+    await this.page.keyboard.press('Escape');
+    return texts;
+  }
+
+  private async begin(buttons: string[], byLabel: Record<string, string>) {
+    for (const name of buttons) await this.press(name);
+    const [asked, name = ''] = /Type "(.*)" to confirm/.exec(await this.page.innerText('dialog')) ?? [];
+    await this.fill(asked ? { ...byLabel, [asked]: name } : byLabel);
   }
 
   /** Repeats something after temporary errors. Each try begins without a dialog, and waits less long. */
   async retry<T>(work: () => Promise<T>): Promise<T> {
-    this.page.setDefaultTimeout(PATIENCE / 4);
+    this.waitUpTo(PATIENCE / 4);
     return eventually(async () => {
       if (await this.page.locator('dialog').count()) await this.page.keyboard.press('Escape');
       return work();
-    }).finally(() => this.page.setDefaultTimeout(PATIENCE));
+    }).finally(() => this.waitUpTo(PATIENCE));
   }
 
+  private waitUpTo(patience: number) {
+    this.patience = patience;
+    this.page.setDefaultTimeout(patience);
+  }
+
+  /** A page that is changing may look wrong for a moment. Markup and errors must never happen. */
   async check() {
-    const found = await this.page.evaluate(() => ({
-      headings: [...document.querySelectorAll('h1')].filter((heading) => heading.textContent !== 'Not found').length,
-      overflows: document.documentElement.scrollWidth > innerWidth,
-      markup: Boolean(document.getElementById('markup')),
-    }));
     const url = this.page.url();
-    assert.doesNotMatch(await this.page.innerText('body'), /\bundefined\b|\bNaN\b|\[object /, url);
-    assert.deepEqual(
-      { url, ...found, problems: this.problems },
-      { url, headings: 1, overflows: false, markup: false, problems: [] },
-    );
+    await eventually(async () => {
+      const { markup, ...layout } = await this.page.evaluate(() => ({
+        headings: [...document.querySelectorAll('h1')].filter((heading) => heading.textContent !== 'Not found').length,
+        overflows: document.documentElement.scrollWidth > innerWidth,
+        markup: Boolean(document.getElementById('markup')),
+      }));
+      if (markup) this.problems.push("A user's text has become markup");
+      assert.doesNotMatch(await this.page.innerText('body'), /\bundefined\b|\bNaN\b|\[object /, url);
+      assert.deepEqual({ url, ...layout }, { url, headings: 1, overflows: false });
+    });
+    assert.deepEqual({ url, problems: this.problems }, { url, problems: [] });
   }
 
   async checkAccessibility() {
@@ -162,6 +194,15 @@ export async function runSteps(context: TestContext, tab: Tab, steps: Record<str
       await step();
       passed = true;
     });
-    if (!passed) assert.fail(`${tab.page.url()} shows:\n${await tab.page.innerText('body')}`);
+    if (!passed) assert.fail(`${tab.page.url()} shows:\n${(await tab.page.innerText('body')).replace(/\s+/g, ' ')}`);
   }
+}
+
+/** A new cluster, and a tab in which an admin is signed in. */
+export async function signedIn(context: TestContext, ...upOptions: string[]) {
+  const cluster = await startCluster(context, ...upOptions);
+  const tab = await Tab.open(context, await launch(cluster));
+  await tab.load(cluster.link);
+  await tab.sees('VMs running');
+  return { cluster, tab, page: tab.page };
 }

@@ -1,21 +1,28 @@
-// A real local cluster for one test run. It is removed when the process ends.
+// A real local cluster for one test. It is removed when the test or the process ends.
+import assert from 'node:assert/strict';
 import { execFile, spawnSync } from 'node:child_process';
-import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
+import { chmodSync, cpSync, existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import type { TestContext } from 'node:test';
 import { promisify } from 'node:util';
 import { pause } from '../../src/api/streams';
 
-export const PATIENCE = 120_000;
+/** How long a test waits for anything. Only a failing test waits so long. */
+export const PATIENCE = Number(process.env.PVC_TEST_PATIENCE ?? 180) * 1000;
 export const PROGRAMS = resolve(process.env.PVC_PROGRAMS ?? '../target/debug');
 export const run = promisify(execFile);
 
+const BUILT_GUEST = '../target/guest';
 const GUEST = '/var/lib/pvc/volumes/shared/guest';
 export const BOOT = { kernel: `${GUEST}/vmlinuz`, initrd: `${GUEST}/initramfs.cpio`, cmdline: 'console=ttyS0 quiet' };
 
+const direct = fetch;
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => process.exit(1));
+
 /** Repeats a check until it no longer throws. */
-export async function eventually<T>(check: () => Promise<T>): Promise<T> {
-  const deadline = Date.now() + PATIENCE;
+export async function eventually<T>(check: () => Promise<T>, patience = PATIENCE): Promise<T> {
+  const deadline = Date.now() + patience;
   for (;;) {
     try {
       return await check();
@@ -27,33 +34,56 @@ export async function eventually<T>(check: () => Promise<T>): Promise<T> {
 }
 
 /** Afterwards, the interface's own API calls work in this process too, as an administrator. */
-export async function startCluster() {
+export async function startCluster(context: Pick<TestContext, 'after'>, ...upOptions: string[]) {
   const name = `w${process.pid}`;
   const folder = mkdtempSync(join(tmpdir(), 'pvc-web-'));
   chmodSync(folder, 0o755);
-  const options = { env: { PATH: process.env.PATH, HOME: folder }, timeout: 3 * PATIENCE };
+  const options = { env: { PATH: process.env.PATH, HOME: folder }, timeout: 600_000 };
   const common = ['--name', name, '--state', folder];
   const local = async (...words: string[]) =>
     (await run(`${PROGRAMS}/pvc-local`, [...common, ...words], options)).stdout.trim();
   const pvc = async (...words: string[]) => (await run(`${PROGRAMS}/pvc`, words, options)).stdout;
-  process.on('exit', () => {
+  /** What `pvc` prints with `-o json`. */
+  const json = async <T>(command: string): Promise<T> => JSON.parse(await pvc(...command.split(' '), '-o', 'json'));
+  /** Waits until the output of a `pvc` command matches, or no longer matches. */
+  const shows = (command: string, pattern: RegExp) =>
+    eventually(async () => assert.match(await pvc(...command.split(' ')), pattern));
+  const lacks = (command: string, pattern: RegExp) =>
+    eventually(async () => assert.doesNotMatch(await pvc(...command.split(' ')), pattern));
+  const typed = (command: string) => pvc('-y', ...command.split(' '));
+  const remove = () => {
+    process.off('exit', remove);
     const { status, stderr } = spawnSync(`${PROGRAMS}/pvc-local`, [...common, 'down'], options);
     if (status !== 0) throw new Error(`The cluster in ${folder} was not removed: ${stderr}`);
     rmSync(folder, { recursive: true, force: true });
-  });
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => process.exit(1));
+  };
+  process.on('exit', remove);
+  context.after(remove);
 
-  await local('up');
-  await local('guest', 'build', join(folder, name, 'shared/guest'));
-  const link = await local('web', '--webui', resolve('dist'), '--port', '0');
+  // These commands have time limits of their own, and complete what an earlier run has left.
+  const setUp = (...words: string[]) =>
+    local(...words).catch((error: Error) => {
+      console.error(`Trying again after: ${error.message}`);
+      return local(...words);
+    });
+  await setUp('up', ...upOptions);
+  // A finished build saves the download of the guest's packages.
+  const guest = join(folder, name, 'shared/guest');
+  if (existsSync(`${BUILT_GUEST}/guest.toml`)) cpSync(BUILT_GUEST, guest, { recursive: true });
+  await setUp('guest', 'build', guest);
+  const link = await setUp('web', '--webui', resolve('dist'), '--port', '0');
   const [origin = '', token = ''] = link.split('/#token=');
-  const direct = fetch;
   globalThis.fetch = (path, init) => {
     const headers = new Headers(init?.headers);
     headers.set('Authorization', `Bearer ${token}`);
-    return direct(origin + path, { ...init, headers });
+    // With the same Idempotency-Key, a write that an election interrupts is made only once.
+    return eventually(async () => {
+      const response = await direct(origin + path, { ...init, headers });
+      if (response.status === 503) throw new Error(await response.text());
+      return response;
+    });
   };
-  return { local, pvc, link, origin, token, state: join(folder, name) };
+  return { local, pvc, json, shows, lacks, typed, folder, link, origin, token, state: join(folder, name) };
 }
 
 export type Cluster = Awaited<ReturnType<typeof startCluster>>;

@@ -28,7 +28,7 @@ export async function act(action: Action, byLabel: Values = {}) {
   await assertUnderstood(buildCommand(action, values));
   // On a busy machine, nodes can be unreachable for a moment, and requests are refused meanwhile.
   const answer = (await eventually(() => perform(action, { values, progress() {} }))) as Task | undefined;
-  if (answer?.state?.startsWith('TASK_STATE')) await eventually(() => finish(answer));
+  if (answer?.state?.startsWith('TASK_STATE')) await finish(answer);
 }
 
 export async function createObjects(description: string) {

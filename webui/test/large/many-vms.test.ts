@@ -1,9 +1,11 @@
 // The interface with 5,000 VMs, and the slower checks of accessibility. Prints what it measures.
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { call } from '../../src/api/call';
 import { bytes } from '../../src/text/format';
 import { allPages, DESKTOP, PHONE, runSteps, Tab } from '../support/browser';
+import { launch } from '../support/chromium';
 import { startCluster } from '../support/cluster';
 import { createObjects } from '../support/objects';
 
@@ -25,8 +27,8 @@ async function timed(what: string, work: () => Promise<unknown>) {
 }
 
 test('the web interface with 5,000 VMs', async (context) => {
-  const cluster = await startCluster();
-  const tab = await Tab.open(context);
+  const cluster = await startCluster(context);
+  const tab = await Tab.open(context, await launch(cluster));
   const { page } = tab;
   const devtools = await page.context().newCDPSession(page);
   const metric = async (name: string) =>
