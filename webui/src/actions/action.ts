@@ -36,6 +36,8 @@ interface Details<Request, Answer, P extends string> {
   typed?: string;
   /** Why it is not possible now. */
   obstacle?: string | false;
+  /** The object that it uses, such as "vm/web1". Default: the one in the method's path. */
+  subject?: string;
   /** The request is sent once for each of these names. */
   names?: string[];
   /** Fetches what the dialog depends on. The returned action takes the place of this one. */

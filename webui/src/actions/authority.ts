@@ -35,8 +35,8 @@ export function rollAuthority(authority: Authority) {
     return action('Remove the old root', 'RollAuthority', { end: true }, command, {
       confirm: `This locks out ${holders(authority.ending)}. They can avoid that by "pvc certificate renew" before. Passwords and tokens stay valid.`,
       obstacle:
-        authority.ending?.some((one) => one.identity === 'service/api') &&
-        'A gateway of this web interface has not renewed its certificate yet. Wait a minute. If the gateway no longer exists, revoke its certificate.',
+        authority.ending?.some((one) => one.identity?.startsWith('service/')) &&
+        'A service has not renewed its certificate yet, and it may serve this page. Wait a minute. If it no longer exists, revoke its certificate.',
       typed: 'remove',
       run: roll,
     });

@@ -1,15 +1,19 @@
 // The lists from which forms let users choose objects of the cluster.
+
 import { call } from '../api/call';
 import { isReachable, nodeState, volumeState } from '../model/states';
 import { networkName, networks, nodes, profiles, volumes } from '../state/store';
 import { nameOf } from '../text/format';
 import type { Choice } from './field';
+import { reserved } from './permission';
 
 export const nodeChoices = (): Choice[] =>
   nodes.all.map((node) => ({ value: nameOf(node), obstacle: isReachable(node) ? undefined : nodeState(node).text }));
 export const profileChoices = (): Choice[] => profiles.all.map((profile) => ({ value: nameOf(profile) }));
 export const networkChoices = (): Choice[] => [
-  ...networks.all.map(nameOf).map((value) => ({ value, label: networkName(value) })),
+  ...networks.all
+    .map(nameOf)
+    .map((value) => ({ value, label: networkName(value), obstacle: reserved(`network/${value}`) })),
   ...['upstream', 'cluster', 'storage'].map((value) => ({ value, label: `${value} (network of the hosts)` })),
 ];
 
@@ -18,7 +22,7 @@ export const imageChoices = (cd: boolean) => (): Choice[] =>
     .filter((volume) => volume.spec?.image && (volume.status?.imported?.format === 'iso') === cd)
     .map((image) => ({
       value: nameOf(image),
-      obstacle: volumeState(image).tone === 'ok' ? undefined : volumeState(image).text,
+      obstacle: volumeState(image).tone === 'ok' ? reserved(`volume/${nameOf(image)}`) : volumeState(image).text,
     }));
 
 export async function poolChoices(): Promise<Choice[]> {

@@ -150,6 +150,7 @@ export const removeFromNetwork = (network: string) => ({
     }),
   lease: (lease: Lease) =>
     action('Remove', 'DeleteLease', { name: nameOf(lease) }, pvc`network lease remove ${network} ${lease.address}`, {
+      subject: `network/${network}`,
       confirm: `Another NIC can then get ${lease.address}.`,
     }),
   forward: (forward?: string) =>

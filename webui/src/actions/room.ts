@@ -1,4 +1,5 @@
 // "Make room": shows which VMs would migrate so that another one can start, and then carries that out.
+
 import { call, finish } from '../api/call';
 import type { Vm } from '../api/schema';
 import { planRoom, type RoomPlan } from '../model/room';
@@ -6,8 +7,11 @@ import { nodes, rules, vms } from '../state/store';
 import { mebibytes, nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { type Action, action } from './action';
+import { reserved } from './permission';
 
 const explain = async (name: string) => (await call('ExplainVm', { name })).findings ?? [];
+
+const mayMove = (name: string) => !reserved(`vm/${name}`);
 
 function planned(base: Action, name: string, plan?: RoomPlan): Action {
   if (!plan)
@@ -51,10 +55,10 @@ function planned(base: Action, name: string, plan?: RoomPlan): Action {
 
 export function makeRoom(vm: Vm): Action {
   const name = nameOf(vm);
-  const base = action('Make room', 'MigrateVm', {}, pvc`why vm ${name}`, { title: `Make room for ${name}` });
+  const base = action('Make room', 'MigrateVm', { name }, pvc`why vm ${name}`, { title: `Make room for ${name}` });
   return {
     ...base,
     prepare: async () =>
-      planned(base, name, await planRoom({ vms: vms.all, nodes: nodes.all, rules: rules.all, explain }, vm)),
+      planned(base, name, await planRoom({ vms: vms.all, nodes: nodes.all, rules: rules.all, explain, mayMove }, vm)),
   };
 }

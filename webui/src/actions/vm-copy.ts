@@ -53,6 +53,7 @@ const clone = (vm: string, name: string) =>
 
 export const cloneVm = (vm: Vm) =>
   action('Clone', 'CreateVm', {}, pvc`vm clone ${nameOf(vm)}`, {
+    subject: `vm/${nameOf(vm)}`,
     confirm: 'The clone gets copies of all disks, and new MAC addresses. Keep this tab open until it is done.',
     fields: [named('name')],
     run: ({ name = '' }) => clone(nameOf(vm), name),
@@ -81,6 +82,7 @@ async function save(vm: string, context: Context) {
 
 export const exportVm = (vm: Vm) =>
   action('Export', 'DownloadVolume', {}, pvc`vm export ${nameOf(vm)} ${nameOf(vm)}`, {
+    subject: `vm/${nameOf(vm)}`,
     title: `Export ${nameOf(vm)}`,
     confirm: `This saves the settings and one file for each disk, without UEFI variables and TPM state. The VM may run. ${savingNote()}`,
     run: (_, context) => save(nameOf(vm), context),
@@ -107,7 +109,11 @@ async function load(wanted: string | undefined, context: Context): Promise<Vm> {
       Object.assign(disk, { volume, pool });
       await requireFree(volume);
       if (!content) continue;
-      await upload({ name: volume, spec: { pool, import: content.import } }, content.file, context);
+      await upload(
+        { name: volume, spec: { pool, import: content.import, adminOnly: spec.adminOnly } },
+        content.file,
+        context,
+      );
       sent.push(volume);
     }
     context.signal?.throwIfAborted();

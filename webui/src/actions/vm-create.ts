@@ -2,6 +2,7 @@
 
 import { call } from '../api/call';
 import type { Profile, Vm, VmSpec } from '../api/schema';
+import { hasRole } from '../state/session';
 import { profiles } from '../state/store';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
@@ -27,6 +28,7 @@ import {
 } from './field';
 import { track } from './perform';
 import { chosenProfiles, deviceFields, diskOptions, profileFields, withDevices } from './vm-lists';
+import { migrationMethod } from './vm-power';
 
 export const firmware = enumeration('FIRMWARE', 'bios uefi secure-boot');
 // biome-ignore lint/suspicious/noTemplateCurlyInString: profiles write the VM's name like this.
@@ -49,10 +51,20 @@ const SPEC_FIELDS: Field<Path<VmSpec>>[] = [
     integer('priority', 'Priority', '--priority'),
     integer('maxVcpus', 'Maximum vCPUs', '--max-vcpus'),
     memory('maxMemoryMib', 'Maximum memory', '--max-memory'),
+    list('nodeLimit', 'Allowed nodes', '--node-limit'),
+    migrationMethod('migrationMethod', 'Migration method', '--migration-method'),
+    text('cpuModel', 'CPU model', '--cpu-model'),
+    text('machine', 'Machine type', '--machine', oneOf('pc q35')),
+    integer('sockets', 'Sockets', '--sockets'),
+    integer('threads', 'Threads per core', '--threads'),
+    list('bootOrder', 'Boot order', (order) => ['--boot-order', order], { hint: 'Such as network,disk.' }),
     text('boot.kernel', 'Kernel', '--kernel'),
     text('boot.initrd', 'Initrd', '--initrd'),
     text('boot.cmdline', 'Kernel command line', '--cmdline'),
     text('cloudInit.user', 'User in the guest', '--user'),
+    check('tpm', 'TPM', '--tpm'),
+    check('ioThread', 'I/O thread', '--io-thread'),
+    check('noScreen', 'No screen', '--no-screen'),
     area('cloudInit.userData', 'cloud-init user data', () => ['--user-data', 'user-data.yaml']),
     area('cloudInit.networkConfig', 'cloud-init network configuration', () => ['--network-config', 'network.yaml']),
   ].map((field) => ({ ...field, ...advanced })),
@@ -75,6 +87,9 @@ export function createVm(from: { image?: string; cd?: string; profile?: string }
         ...deviceFields(from.image, from.cd),
         ...specAt('spec', SPEC_FIELDS),
         pairs('variables', 'Variables of the profile', '--var', advanced),
+        ...(hasRole('admin')
+          ? [check('spec.adminOnly', "Only admins may use it. This can't be changed later", '--admin-only', advanced)]
+          : []),
         check('_start', 'Start the VM', '--start', { initial: 'true', group: 'guest' }),
       ],
       async run(request, { values }) {

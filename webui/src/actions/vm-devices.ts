@@ -32,21 +32,25 @@ async function changeDisks(name: string, change: (disks: Disk[]) => Disk[]) {
   });
 }
 
-const diskText = ({ _volume, _size, _pool, _bus, _readOnly }: Values) =>
+const diskText = ({ _volume, _size, _pool, _bus, _readOnly, _iops, _rate }: Values) =>
   [
     _volume || 'VOLUME',
     _size && `:${_size}`,
     _pool && `,pool=${_pool}`,
     _bus && `,bus=${_bus}`,
     _readOnly && ',ro',
+    _iops && `,iops=${_iops}`,
+    _rate && `,rate=${_rate}`,
   ].join('');
 
-const diskOf = ({ _volume, _size, _pool, _bus, _readOnly }: Values): Disk => ({
+const diskOf = ({ _volume, _size, _pool, _bus, _readOnly, _iops, _rate }: Values): Disk => ({
   volume: _volume?.trim(),
   createBytes: _size ? String(parseSize(_size)) : undefined,
   pool: _pool,
   bus: _bus ? (bus.parse(_bus) as Disk['bus']) : undefined,
   readOnly: Boolean(_readOnly),
+  maxIops: _iops ? Number(_iops) : undefined,
+  maxBytesPerSecond: _rate ? String(parseSize(_rate)) : undefined,
 });
 
 function rates<const P extends string>(nic: P) {
@@ -58,17 +62,19 @@ function rates<const P extends string>(nic: P) {
 }
 
 export const deviceActions = (name: string) => ({
-  addDisk: action('Add disk', 'UpdateVm', {}, (values) => pvc`vm disk add ${name} ${diskText(values)}`, {
+  addDisk: action('Add disk', 'UpdateVm', { name }, (values) => pvc`vm disk add ${name} ${diskText(values)}`, {
     fields: [
       text('_volume', 'Volume', NO_FLAG, required),
       size('_size', 'Size', NO_FLAG, { hint: 'Such as 20G. Leave it empty for an existing volume.' }),
       text('_pool', 'Storage pool', NO_FLAG, { choices: poolChoices }),
       bus,
       check('_readOnly', 'Read-only', NO_FLAG),
+      integer('_iops', 'Operations per second, at most', NO_FLAG, advanced),
+      size('_rate', 'Bytes per second, at most', NO_FLAG, { ...advanced, hint: 'Such as 100M.' }),
     ],
     run: (_, { values }) => changeDisks(name, (disks) => [...disks, diskOf(values)]),
   }),
-  insertCd: action('Insert CD', 'UpdateVm', {}, pvc`vm cd insert ${name}`, {
+  insertCd: action('Insert CD', 'UpdateVm', { name }, pvc`vm cd insert ${name}`, {
     fields: [text('_image', 'Image', ARGUMENT, { ...required, choices: imageChoices(true) })],
     run: (_, { values }) =>
       changeDisks(name, (disks) => [...disks, { volume: values._image, cdrom: true, readOnly: true }]),
@@ -91,7 +97,7 @@ export const detachDisk = (name: string, { volume, cdrom }: Disk) =>
   action(
     cdrom ? 'Eject' : 'Detach',
     'UpdateVm',
-    {},
+    { name },
     cdrom ? pvc`vm cd eject ${name} ${volume}` : pvc`vm disk remove ${name} ${volume}`,
     {
       confirm: `${name} can no longer use ${volume}. The data stays.`,

@@ -53,6 +53,7 @@ export function volumeActions(volume: Volume) {
       fields: [size('sizeBytes', 'New size', ARGUMENT, required)],
     }),
     clone: action('Clone', 'CreateVolume', { spec: copy }, command('clone'), {
+      subject: `volume/${name}`,
       title: `Clone ${name}`,
       fields: [
         named('name'),
@@ -66,7 +67,7 @@ export function volumeActions(volume: Volume) {
       'CreateVolume',
       { spec: { ...copy, image: true } },
       pvc`image make --from-volume ${name}`,
-      { fields: [named('name')], next: () => '/images' },
+      { subject: `volume/${name}`, fields: [named('name')], next: () => '/images' },
     ),
     rename: action('Rename', 'RenameVolume', { name }, command('rename'), {
       fields: [named('newName', 'New name')],

@@ -1,5 +1,7 @@
 // The panel with a VM's serial console, screen and log.
+
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { reserved } from '../actions/permission';
 import type { Vm } from '../api/schema';
 import { isRunning, nodeOf } from '../model/states';
 import { parameter, setParameter } from '../state/route';
@@ -102,7 +104,8 @@ function obstacle(vm: Vm, view: string): string | undefined {
 export function Console({ vm }: { vm: Vm }) {
   const panel = useRef<HTMLElement>(null);
   const view = parameter('view') || (hasRole('operator') ? 'serial' : 'log');
-  const reason = obstacle(vm, view);
+  const closed = reserved(`vm/${nameOf(vm)}`);
+  const reason = closed ?? obstacle(vm, view);
   return (
     <section ref={panel} class="console" aria-label="Console">
       <header>
@@ -124,7 +127,7 @@ export function Console({ vm }: { vm: Vm }) {
           </button>
         )}
       </header>
-      {view === 'log' ? (
+      {view === 'log' && !closed ? (
         <Log key={nodeOf(vm)} method="TailVmLog" name={nameOf(vm)} />
       ) : reason ? (
         <p class="display">{reason}</p>

@@ -56,8 +56,6 @@ export async function download(request: RequestOf<'DownloadVolume'>, sink: Sink,
       await sink.write(Number(piece.offset ?? 0), fromBase64(piece.data));
       progress(`${request.name}: ${bytes(piece.offset)} of ${bytes(size)}`);
     }
-    // A gateway that stops ends its streams without an error. Only a further answer shows that this one is complete.
-    await call('WhoAmI', {}, signal);
     return size;
   });
 }

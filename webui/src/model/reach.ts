@@ -37,6 +37,7 @@ const unknown = (reason: string): Verdict => ({ answer: 'unknown', reason });
 const title = (network: Network) => network.spec?.description || nameOf(network);
 const family = (network: Network | undefined, ip: Ip) => network?.spec?.managed?.[ip.bits === 32 ? 'ipv4' : 'ipv6'];
 const isFloating = (site: Site, ip: Ip) => contains(site.floatingAddress?.split('/')[0], ip);
+const ONLY_API = "From a management network, VMs reach only the coordinators' API.";
 /** Loopback, link-local, multicast and the like. */
 const NOT_ROUTED = ['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/3', '::/127', 'fe80::/10', 'ff00::/8'];
 
@@ -81,6 +82,7 @@ export const rulesInOrder = ({ acl = [] }: Network, direction: 'in' | 'out') =>
 function filter(network: Network, direction: 'in' | 'out', from: Ip, to: Ip, service: Service): Verdict {
   const name = title(network);
   if (!family(network, to)?.gateway) return no(`${name} has no gateway for it, so PVC does not route it.`);
+  if (direction === 'out' && network.spec?.managed?.management) return no(ONLY_API);
   const rule = rulesInOrder(network, direction).find((one) => one.raw || matches(one, from, to, service));
   if (!rule) return yes(`${name} lets it ${direction}: no rule matches.`);
   if (rule.raw) return unknown(`It meets the raw rule ${rule.name} of ${name}, which only nftables can read.`);
@@ -136,6 +138,18 @@ function withHost(site: Site, from: End, to: End, service: Service): Verdict | u
   if (!from.network?.spec?.managed)
     return unknown('This is an address of a host, and the sender is in no managed network.');
   if (from.network === to.network) return toOwnGateway(from.network, to.ip, service);
+  if (from.network.spec.managed.management) {
+    const api = `${to.ip.text}:${service.port}`;
+    if (
+      host !== 'coordinator' ||
+      service.protocol !== 'tcp' ||
+      !site.nodes.some((node) => node.status?.address === api)
+    )
+      return no(ONLY_API);
+    return rulesInOrder(from.network, 'out').length
+      ? unknown("The primary's API is open to it. For other coordinators, its outbound rules apply too.")
+      : yes("The coordinators' API is open to a management network.");
+  }
   return host === 'coordinator'
     ? no('On coordinators, VMs reach only their own gateway.')
     : unknown("Whether VMs reach a hypervisor depends on the hosts' network devices.");

@@ -11,6 +11,7 @@ export interface Scene {
   vms: Vm[];
   nodes: Node[];
   rules: Rule[];
+  mayMove(vm: string): boolean;
   explain(vm: string): Promise<Finding[]>;
 }
 
@@ -81,7 +82,7 @@ async function clear(
   const left = (to: string) => plus(roomOf(to), sentTo(to), -1);
   const others = scene.nodes.map(nameOf).filter((name) => name !== node);
   let movable = scene.vms
-    .filter((vm) => nodeOf(vm) === node && vm.status?.phase === 'VM_PHASE_RUNNING')
+    .filter((vm) => nodeOf(vm) === node && vm.status?.phase === 'VM_PHASE_RUNNING' && scene.mayMove(nameOf(vm)))
     .filter((vm) => vm.spec?.migrationMethod !== 'MIGRATION_METHOD_SHUTDOWN' && !rulesOf(scene, vm, 'TOGETHER').length)
     .sort((a, b) => mib(a) - mib(b));
   while (!fits(wanted, freed())) {

@@ -7,7 +7,7 @@ import { rulesInOrder } from '../model/reach';
 import { Button, Buttons } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
 import { History } from '../parts/history';
-import { Commands, Facts, Heading, Missing, Panel, Tabs } from '../parts/layout';
+import { AdminMark, Commands, Facts, Heading, Missing, Panel, Tabs } from '../parts/layout';
 import { Reach } from '../parts/reach';
 import { Table } from '../parts/table';
 import { VmTable } from '../parts/vm-table';
@@ -39,7 +39,8 @@ export function NetworkFacts({ network }: { network: Network }) {
           .join(', '),
         Domain: managed?.domain,
         'Name servers': managed?.nameServers?.join(', '),
-        NAT: managed && yesNo(managed.nat),
+        NAT: managed && !managed.management && yesNo(managed.nat),
+        Management: managed?.management && "outside it, its VMs reach only the coordinators' API",
         Device: bridged?.device,
         MTU: mtu || 'automatic',
         VMs: vmsInNetwork(nameOf(network)).length,
@@ -153,7 +154,7 @@ export const RuleSummary = ({ network }: { network: Network }) => (
     <Table
       rows={allRules(network).slice(0, RULES_SHOWN)}
       id={(rule) => rule.name}
-      empty="All traffic is accepted."
+      empty="There are no rules."
       columns={() => ({
         Direction: (rule) => word(rule.direction, 'ACL_DIRECTION'),
         Match: matchOf,
@@ -234,7 +235,15 @@ export function NetworkPage({ name }: { name: string }) {
   const managed = Boolean(network.spec?.managed);
   return (
     <>
-      <Heading title={networkName(name)} about={subnetsOf(network)}>
+      <Heading
+        title={networkName(name)}
+        about={
+          <>
+            {subnetsOf(network)}
+            <AdminMark of={`network/${name}`} />
+          </>
+        }
+      >
         <Buttons actions={[edit, remove]} />
       </Heading>
       <Tabs

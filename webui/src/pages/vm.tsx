@@ -9,7 +9,7 @@ import { Buttons, Menu } from '../parts/buttons';
 import { Faults } from '../parts/faults';
 import { History, Why } from '../parts/history';
 import { State } from '../parts/icon';
-import { Commands, Facts, Heading, Missing, Panel, Subject, Tabs, Tags } from '../parts/layout';
+import { AdminMark, Commands, Facts, Heading, Missing, Panel, Subject, Tabs, Tags } from '../parts/layout';
 import { Load, UsageTab } from '../parts/usage';
 import { useAddresses } from '../parts/vm-table';
 import { useQuery } from '../state/query';
@@ -77,6 +77,7 @@ export function VmPage({ name }: { name: string }) {
       )}
       {vm.status?.since && ` since ${clock(vm.status.since)}`}
       {state.reason && ` (${state.reason})`}.{vm.status?.migratedFrom && ` Its home node is ${vm.status.migratedFrom}.`}
+      <AdminMark of={subject} />
     </>
   );
   return (

@@ -7,7 +7,7 @@ import type { ColumnKinds } from '../parts/columns';
 import { FilterField, filtered } from '../parts/filter-field';
 import { History } from '../parts/history';
 import { State } from '../parts/icon';
-import { Commands, Facts, Heading, Missing, Panel, Subject } from '../parts/layout';
+import { AdminMark, Commands, Facts, Heading, Missing, Panel, Subject } from '../parts/layout';
 import { Snapshots } from '../parts/snapshots';
 import { Table } from '../parts/table';
 import { useQuery } from '../state/query';
@@ -77,6 +77,7 @@ export function VolumePage({ name }: { name: string }) {
         about={
           <>
             <State {...volumeState(volume)} /> {status?.reason}
+            <AdminMark of={`volume/${name}`} />
           </>
         }
       >

@@ -1,13 +1,14 @@
 // The one dialog for all actions: the form, the confirmation, the equal command, and the result or error.
+
 import { signal } from '@preact/signals';
 import { useEffect, useMemo, useState } from 'preact/hooks';
 import type { Action, Result } from '../actions/action';
 import { NO_FLAG, text } from '../actions/field';
 import { buildCommand, initialValues } from '../actions/form';
 import { PartialFailure, perform } from '../actions/perform';
+import { denied } from '../actions/permission';
 import { asError } from '../api/error';
 import { go } from '../state/route';
-import { forbidden } from '../state/session';
 import { leaderMissing } from '../state/store';
 import { Command, Problem } from './feedback';
 import { Input, Inputs } from './input';
@@ -27,7 +28,7 @@ const close = () => {
 };
 
 export const obstacleOf = (action: Action) =>
-  forbidden(action.method) || (leaderMissing.value && 'The cluster has no leader.') || action.obstacle || undefined;
+  denied(action) || (leaderMissing.value && 'The cluster has no leader.') || action.obstacle || undefined;
 
 /** Opens the action's form. If there is nothing to ask, carries it out. */
 export async function begin(action: Action) {

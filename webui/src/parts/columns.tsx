@@ -2,7 +2,7 @@
 import type { Condition } from '../model/states';
 import { bytes, clock, milliseconds, number } from '../text/format';
 import { State } from './icon';
-import { Meter, Subject } from './layout';
+import { AdminMark, Meter, Subject } from './layout';
 
 type Text<T> = (row: T) => string | undefined;
 type Amount<T> = (row: T) => string | number | undefined;
@@ -10,7 +10,12 @@ type Amount<T> = (row: T) => string | number | undefined;
 export class ColumnKinds<T> {
   link = (kind: string, value: Text<T>) => ({
     value,
-    show: (row: T) => <Subject of={`${kind}/${value(row) ?? ''}`} />,
+    show: (row: T) => (
+      <>
+        <Subject of={`${kind}/${value(row) ?? ''}`} />
+        <AdminMark of={`${kind}/${value(row) ?? ''}`} />
+      </>
+    ),
   });
   subject = (value: Text<T>) => ({ value, show: (row: T) => <Subject of={value(row)} /> });
   long = (value: Text<T>) => ({ value, look: 'long quiet' });

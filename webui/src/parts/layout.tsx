@@ -1,6 +1,8 @@
 // The building blocks of pages: headings, panels, tabs, lists of facts and links.
+
 import type { ComponentChildren as Children } from 'preact';
 import { useEffect } from 'preact/hooks';
+import { isAdminOnly } from '../actions/permission';
 import { address } from '../state/route';
 import { cluster, loaded, networkName } from '../state/store';
 import { Command } from './feedback';
@@ -103,6 +105,14 @@ export const Tags = ({ of = [] }: { of?: string[] }) => (
     ))}
   </>
 );
+
+export const AdminMark = ({ of }: { of: string }) =>
+  isAdminOnly(of) ? (
+    <>
+      {' '}
+      <span class="tag">admin-only</span>
+    </>
+  ) : null;
 
 const LISTS: Record<string, string> = { cluster: '/cluster', rule: '/rules', profile: '/images', pool: '/storage' };
 

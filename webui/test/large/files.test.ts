@@ -132,7 +132,7 @@ test('images, exports and imports', async (context) => {
       await startGuest(
         cluster,
         'web1',
-        '--memory 160M --max-memory 1G --image system --disk web1-data:4M,bus=scsi,rate=10M --nic network=20,link=down --meta my_size=1.10 --meta bus=no --no-recover',
+        '--memory 160M --max-memory 1G --image system --disk web1-data:4M,bus=scsi,rate=10M --nic network=20,link=down --meta my_size=1.10 --meta bus=no --no-recover --admin-only',
       );
       await tab.visit('/vms/web1');
       await tab.act(['More actions', 'Export']);

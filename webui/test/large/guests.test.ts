@@ -9,7 +9,7 @@ import { eventually } from '../support/cluster';
 import { addAgent, startGuest } from '../support/guests';
 
 const KEY = 'ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ada@desk';
-const ADDRESSES: Record<string, string> = { app: '10.1.0.10', cache: '10.1.0.11', db: '10.2.0.10' };
+const ADDRESSES: Record<string, string> = { app: '10.1.0.10', cache: '10.1.0.11', db: '10.2.0.10', vault: '10.3.0.10' };
 /** An address of the local cluster's router. */
 const OUTSIDE = '198.51.100.1';
 
@@ -18,39 +18,46 @@ test('running guests', async (context) => {
   const { status } = await cluster.json<Node>('node info hv1');
   const coordinator = status?.address?.split(':')[0] ?? '';
 
-  /** Tries it from the VM "app", whose shell the primary reaches. */
-  async function reaches(to: string, port: string): Promise<boolean> {
+  /** Tries it from a VM, whose shell the primary reaches. */
+  async function reaches(from: string, to: string, port: string): Promise<boolean> {
     const { primary } = await cluster.json<ClusterStatus>('cluster status');
     const probe = port === 'ping' ? `ping -c1 -W2 ${to}` : `nc -w2 ${to} ${port} -e true`;
-    const script = `exec 3<>/dev/tcp/${ADDRESSES.app}/23; echo '${probe}; echo result $?; exit' >&3; cat <&3`;
+    const script = `exec 3<>/dev/tcp/${ADDRESSES[from]}/23; echo '${probe}; echo result $?; exit' >&3; cat <&3`;
     const said = await cluster.local('exec', primary?.node ?? '', '--', 'timeout', '20', 'bash', '-c', script);
     assert.match(said, /result \d/);
     return said.includes('result 0');
   }
 
-  async function agree(To: string, Port: string, expected: RegExp) {
-    await tab.fill({ From: 'app', To, Port });
+  async function agree(To: string, Port: string, expected: RegExp, From = 'app') {
+    await tab.fill({ From, To, Port });
     await tab.sees(expected, '.reach p');
     await eventually(async () =>
-      assert.equal(await reaches(ADDRESSES[To] ?? To, Port), expected.source.startsWith('Yes'), `${To} ${Port}`),
+      assert.equal(await reaches(From, ADDRESSES[To] ?? To, Port), expected.source.startsWith('Yes'), `${To} ${Port}`),
     );
   }
 
   await runSteps(context, tab, {
-    async 'guests start in two networks'() {
+    async 'guests start in three networks'() {
       await cluster.typed(
         'network add 1001 --description front --domain front.test --subnet 10.1.0.0/24 --gateway 10.1.0.1 --nat',
       );
       await cluster.typed(
         'network add 1002 --description back --domain back.test --subnet 10.2.0.0/24 --gateway 10.2.0.1',
       );
+      const managed = {
+        domain: 'own.test',
+        management: true,
+        nat: true,
+        ipv4: { subnet: '10.3.0.0/24', gateway: '10.3.0.1' },
+      };
+      await call('CreateNetwork', { vni: 1003, spec: { description: 'own', managed } });
       const agent = await addAgent(cluster);
       for (const [name, ip] of Object.entries(ADDRESSES)) {
         const words = `pvc.ip=${ip}/24 pvc.gw=${ip.slice(0, -1)} pvc.shell=23 pvc.echo=7 ${name === 'app' ? agent : ''}`;
         await startGuest(
           cluster,
           name,
-          `--memory 192M --nic network=${name === 'db' ? 1002 : 1001},address=${ip}`,
+          `--memory 192M --nic network=100${ip.split('.')[1]},address=${ip}${name === 'vault' ? ' --admin-only' : ''}`,
           words,
         );
       }
@@ -81,6 +88,10 @@ test('running guests', async (context) => {
       await agree('10.1.0.1', 'ping', /Yes.*gateway/);
       await agree('10.2.0.1', 'ping', /No\..*own gateway/);
       await agree(coordinator, 'ping', /No\..*own gateway/);
+      await agree(coordinator, '7741', /No\..*own gateway/);
+      for (const host of ['11', '12']) await agree(coordinator.replace(/\d+$/, host), '7741', /Yes.*API/, 'vault');
+      for (const to of ['db', OUTSIDE, coordinator]) await agree(to, 'ping', /No\..*management/, 'vault');
+      await agree('vault', '7', /Yes.*own lets it in/);
       await cluster.typed('network acl add back closed --in --drop --order 100');
       await cluster.typed(
         'network acl add back web --in --accept --protocol tcp --port 70-90 --from 10.1.0.8/30 --order 20',
@@ -100,7 +111,7 @@ test('running guests', async (context) => {
     },
     // These VMs have no system, so they use almost none of their memory.
     async '"Make room" lets a waiting VM start'() {
-      await cluster.typed('vm stop app cache db');
+      await cluster.typed('vm stop app cache db vault');
       const usable = Number(status?.memoryMib) - 512;
       const create = (name: string, mib: number, more: string) =>
         cluster.typed(`vm create ${name} --vcpus 1 --memory ${mib} --start ${more}`);
@@ -121,6 +132,41 @@ test('running guests', async (context) => {
       await tab.press('More actions');
       await tab.press('Make room');
       await tab.sees('hv1 lacks 384 MiB, and no live migrations', 'dialog');
+      await page.keyboard.press('Escape');
+    },
+    async 'admin-only objects are marked, and grey for an operator'() {
+      await tab.visit('/vms');
+      await tab.press('Create VM');
+      await page.getByText('More options').click();
+      await tab.submit({
+        Name: 'safe',
+        'Disk size': '4M',
+        'Start the VM': '',
+        "Only admins may use it. This can't be changed later": 'true',
+      });
+      await cluster.shows('vm dump safe --spec', /admin_only: true/);
+      const { secret } = await call('CreateApiToken', { name: 'shift', role: 'ROLE_OPERATOR' });
+      await tab.load(`${cluster.origin}/vms/safe#token=${secret}`);
+      await tab.sees('This needs the role admin', '.console');
+      const usable = page.locator('main button[aria-disabled=false]');
+      for (const path of [
+        '/vms/safe/disks',
+        '/vms/safe/nics',
+        '/vms/safe/snapshots',
+        '/volumes/safe-root',
+        '/networks/1003/firewall',
+        '/networks/1003/nat',
+        '/networks/1003/dhcp',
+      ]) {
+        await tab.visit(path);
+        await tab.sees('admin-only', '.heading');
+        const hasMenu = !path.startsWith('/networks');
+        if (hasMenu) await tab.press('More actions');
+        assert.deepEqual(await usable.allInnerTexts(), [], path);
+        if (hasMenu) await page.keyboard.press('Escape');
+      }
+      await tab.visit('/vms/db');
+      await usable.first().waitFor();
     },
   });
 });

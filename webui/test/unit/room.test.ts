@@ -24,7 +24,10 @@ async function moves(mib: number, vms: Vm[], rules: Rule[] = [], obstacle = 'has
           topic: `node ${node}`,
           text: name === 'pinned' ? "is not in the VM's node limit" : 'could take it',
         }));
-  const plan = await planRoom({ vms, nodes, rules, explain }, vm('waiting', '', mib));
+  const plan = await planRoom(
+    { vms, nodes, rules, explain, mayMove: (name) => name !== 'vault' },
+    vm('waiting', '', mib),
+  );
   return plan && (plan.moves?.map((move) => `${nameOf(move.vm)} to ${move.to}`).join(', ') ?? 'none');
 }
 const TWO = [vm('x', 'a', 400), vm('y', 'a', 200)];
@@ -45,6 +48,6 @@ test('the moves together keep limits and rules', async () => {
 
 test('no guest is stopped, and the cluster has the last word', async () => {
   assert.equal(await moves(1000, [vm('x', 'a', 1, { migrationMethod: 'MIGRATION_METHOD_SHUTDOWN' })]), 'none');
-  assert.equal(await moves(1000, [vm('pinned', 'a', 1)]), 'none');
+  for (const name of ['pinned', 'vault']) assert.equal(await moves(1000, [vm(name, 'a', 1)]), 'none');
   assert.equal(await moves(1000, TWO, [], 'is in maintenance'), undefined);
 });

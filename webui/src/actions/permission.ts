@@ -1,0 +1,30 @@
+// Whether the caller may carry out an action: by its method, and by the objects that only admins may touch.
+import { routes } from '../api/schema';
+import { forbidden, hasRole } from '../state/session';
+import { networks, tasks, vms, volumes } from '../state/store';
+import type { Action } from './action';
+
+/** `subject` is such as "vm/web1". */
+export function isAdminOnly(subject = ''): boolean {
+  const [kind, name] = subject.split('/');
+  if (kind === 'task') return isAdminOnly(tasks.get(name)?.subject);
+  if (kind === 'network') return Boolean(networks.get(name)?.spec?.managed?.management);
+  return Boolean((kind === 'vm' ? vms : kind === 'volume' ? volumes : undefined)?.get(name)?.spec?.adminOnly);
+}
+
+export const reserved = (subject: string) =>
+  !hasRole('admin') && isAdminOnly(subject) ? 'This needs the role admin.' : undefined;
+
+function subjectsOf({ subject, method, request, names }: Action): string[] {
+  if (subject) return [subject];
+  const { path, role } = routes[method];
+  const [, kind, field = ''] = /^\/api\/v1\/(\w+)s\/\{(\w+)\}/.exec(path) ?? [];
+  if (!kind || role === 'viewer') return [];
+  return (names ?? [(request as Record<string, string>)[field]]).map((name) => `${kind}/${name}`);
+}
+
+/** Why it is not allowed. Of a selection, the cluster refuses the admin-only VMs and changes the others. */
+export function denied(action: Action): string | undefined {
+  const reasons = subjectsOf(action).map(reserved);
+  return (reasons.every(Boolean) && reasons[0]) || forbidden(action.method);
+}
