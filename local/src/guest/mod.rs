@@ -6,6 +6,7 @@
 //! defines what it does.
 
 mod cpio;
+mod modules;
 
 use std::fs;
 use std::io;
@@ -36,32 +37,6 @@ const LIBC_PACKAGE: &str = "libc6";
 /// The folders in which dhclient looks for libc's files, and the files' names in the package.
 const LIBC_FILES: [(&str, &str); 2] =
     [("lib64", "ld-linux-x86-64.so.2"), ("lib/x86_64-linux-gnu", "libc.so.6")];
-/// Kernel modules in loading order, because the guest has no depmod.
-const MODULES: [&str; 23] = [
-    "virtio_ring",
-    "virtio",
-    "virtio_pci_legacy_dev",
-    "virtio_pci_modern_dev",
-    "virtio_pci",
-    "failover",
-    "net_failover",
-    "virtio_net",
-    "virtio_blk",
-    "scsi_common",
-    "scsi_mod",
-    "virtio_scsi",
-    "cdrom",
-    "sr_mod",
-    "isofs",
-    "virtio_console",
-    "virtio_balloon",
-    "virtio-rng",
-    "qemu_fw_cfg",
-    "button",
-    "evdev",
-    "pvpanic",
-    "pvpanic-mmio",
-];
 const APT_LIMIT: Duration = Duration::from_secs(300);
 const UNPACK_LIMIT: Duration = Duration::from_secs(120);
 const QUERY_LIMIT: Duration = Duration::from_secs(30);
@@ -71,7 +46,7 @@ const QUERY_LIMIT: Duration = Duration::from_secs(30);
 pub enum GuestError {
     #[error("apt knows no package {package}; `apt-get update` fetches the lists")]
     UnknownPackage { package: &'static str },
-    #[error("package {package} has no {what}: another layout than Debian 12's")]
+    #[error("package {package} has no {what}: another layout than in Debian 12 and 13")]
     Layout { package: String, what: String },
     #[error("could not fetch the guest's packages; if the lists are old, `apt-get update` renews them")]
     Fetch(#[source] ToolError),
@@ -161,7 +136,7 @@ fn scripts_hash() -> String {
         hasher.update(&part.len().to_le_bytes());
         hasher.update(part);
     }
-    for module in MODULES {
+    for module in modules::MODULES {
         hasher.update(module.as_bytes()).update(b"\n");
     }
     hasher.finalize().to_hex().to_string()
@@ -251,14 +226,7 @@ async fn make_in(work: &Path, guest: &Guest, manifest: &Manifest) -> Result<(), 
         archive.symlink(&format!("bin/{applet}"), "busybox");
     }
     add_dhclient(work, manifest, &mut archive).await?;
-    let modules = kernel_files.join("lib/modules");
-    for name in MODULES {
-        let file = format!("{name}.ko");
-        let path =
-            find(&modules, &|path| name_of(path) == file)?.ok_or_else(|| layout(&manifest.kernel, &file))?;
-        archive.file(&format!("mod/{file}"), 0o644, &read(&path)?);
-    }
-    archive.file("mod/order", 0o644, (MODULES.join("\n") + "\n").as_bytes());
+    modules::add(&manifest.kernel, &kernel_files, &mut archive).await?;
     Ok(durable_file::write(&guest.initramfs, &archive.finish(), 0o644)?)
 }
 
