@@ -27,7 +27,7 @@ use tonic::Status;
 use tonic_types::StatusExt;
 use tower::ServiceExt;
 
-use crate::bodies::{in_time, until_revoked};
+use crate::bodies::{in_time, while_valid};
 use crate::peers::{Line, Peers};
 use crate::services::authz::{AuthContext, Credentials, FORWARDED_BY, ON_BEHALF_OF, admit, depends_on_world};
 use crate::services::certificate::{
@@ -298,14 +298,15 @@ async fn enter(
         }
         return auth.forward(&caller, request).await;
     }
-    let pass = caller.pass.clone();
-    request.extensions_mut().insert(caller);
+    request.extensions_mut().insert(caller.clone());
     let response = next.run(request).await;
     // The streams of health checks and reflection contain nothing confidential.
-    if pass.is_empty() || !method.is_some_and(|method| method.server_streaming) {
+    if caller.pass.is_empty() || !method.is_some_and(|method| method.server_streaming) {
         return Ok(response);
     }
-    Ok(until_revoked(response, pass, shared.core.worlds()))
+    let expires = caller.token(&shared.core.world()).map(|token| token.expires.0);
+    let left = expires.map(|expires| Duration::from_millis(expires.saturating_sub(shared.wall_now().0)));
+    Ok(while_valid(response, caller.pass, left, shared.core.worlds()))
 }
 
 fn not_me(me: &Name) -> impl Fn(&(Name, String)) -> bool + '_ {

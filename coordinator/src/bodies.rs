@@ -1,6 +1,6 @@
 //! Limits for request bodies and for streams of answers. Both may last longer than the caller's credentials
 //! are valid. Therefore a request must arrive within a time limit, and a stream ends when the credentials are
-//! revoked.
+//! revoked or the token expires.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use axum::response::Response;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryFutureExt, stream};
 use http_body_util::{BodyStream, StreamBody};
 use pvc_model::World;
 use tokio::sync::watch;
@@ -42,10 +42,20 @@ pub fn in_time(body: Body) -> Body {
     Body::from_stream(pieces)
 }
 
-/// Wraps a response so that it ends as soon as `pass` is revoked.
-pub fn until_revoked(response: Response, pass: Pass, worlds: watch::Receiver<World>) -> Response {
+/// Wraps a response so that it ends as soon as `pass` is revoked. `left`: the time until its token expires.
+pub fn while_valid(
+    response: Response,
+    pass: Pass,
+    left: Option<Duration>,
+    worlds: watch::Receiver<World>,
+) -> Response {
     response.map(|body| {
-        let revoked: Pin<Box<dyn Future<Output = Status> + Send>> = Box::pin(revoked(pass, worlds));
+        let revoked: Pin<Box<dyn Future<Output = Status> + Send>> = match left {
+            None => Box::pin(revoked(pass, worlds)),
+            Some(left) => {
+                Box::pin(tokio::time::timeout(left, revoked(pass, worlds)).unwrap_or_else(|_| expired()))
+            }
+        };
         let frames = stream::unfold(Some((BodyStream::new(body), revoked)), async |state| {
             let (mut frames, mut revoked) = state?;
             tokio::select! {
@@ -56,6 +66,10 @@ pub fn until_revoked(response: Response, pass: Pass, worlds: watch::Receiver<Wor
         });
         Body::new(StreamBody::new(frames))
     })
+}
+
+fn expired() -> Status {
+    status::unauthenticated("token-valid", "token", "its API token has expired", "sign in again: pvc login")
 }
 
 async fn revoked(pass: Pass, mut worlds: watch::Receiver<World>) -> Status {

@@ -13,9 +13,9 @@ use pvc_client::KeepAlive;
 use pvc_coordinator::auth_layer::AuthLayer;
 use pvc_coordinator::peers::Peers;
 use pvc_coordinator::services::Shared;
-use pvc_identity::{Ca, Credentials, Identity, KeyPair, LeafSpec, PeerIdentity, TlsStore};
-use pvc_model::Command;
+use pvc_identity::{ApiToken, Ca, Credentials, Identity, KeyPair, LeafSpec, PeerIdentity, TlsStore};
 use pvc_model::node::NodeRole;
+use pvc_model::{Command, Role};
 use tokio::sync::watch;
 use tonic::{Code, Status};
 use tower::ServiceExt;
@@ -183,6 +183,35 @@ async fn an_open_stream_ends_with_what_its_caller_was_let_in_by() {
         tokio::time::timeout(Duration::from_secs(1), stream).await.expect("at once").expect("no panic");
     let trailers = ended.expect("an end").trailers().cloned().expect("a status");
     assert_eq!(rule(&Status::from_header_map(&trailers).expect("a status")), "certificate-revoked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_stream_ends_when_its_token_expires() {
+    const WATCH: &str = "/pvc.v1.VmService/WatchVms";
+    let api = TestApi::open().await;
+    let shared = api.leading().await;
+    let token = ApiToken::generate();
+    let create = Command::CreateApiToken {
+        name: name("brief"),
+        role: Role::Viewer,
+        lifetime_seconds: 120,
+        description: String::new(),
+        secret_hash: token.secret_hash(),
+    };
+    shared.core.submit(create, "admin/test", None).await.expect("created");
+    let endless = post(async || Body::from_stream(futures::stream::pending::<Result<String, Status>>()));
+    let router = AuthLayer::new(shared, peers()).guard(Router::new().route(WATCH, endless));
+    let request = Request::post(WATCH)
+        .header("authorization", format!("Bearer {}", token.expose()))
+        .body(Body::empty());
+    let response = router.oneshot(request.expect("a request")).await.expect("an answer");
+    let stream = tokio::spawn(response.into_body().collect());
+    tokio::time::sleep(Duration::from_secs(115)).await;
+    assert!(!stream.is_finished(), "the token is valid");
+    let ended =
+        tokio::time::timeout(Duration::from_secs(10), stream).await.expect("in time").expect("no panic");
+    let trailers = ended.expect("an end").trailers().cloned().expect("a status");
+    assert_eq!(rule(&Status::from_header_map(&trailers).expect("a status")), "token-valid");
 }
 
 #[tokio::test(start_paused = true)]
