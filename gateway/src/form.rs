@@ -35,12 +35,16 @@ pub fn forgotten(verb: &Method, path: &str, body: &[u8]) -> Option<String> {
     (!is_named).then_some(said)
 }
 
+/// The API method that has this route.
+pub fn method_of(verb: &Method, path: &str) -> Option<&'static pvc_proto::Method> {
+    pvc_proto::methods().iter().find(|method| {
+        method.http.as_ref().is_some_and(|rule| rule.verb == verb.as_str() && fits(rule.path, path))
+    })
+}
+
 /// None: this module knows no error in it.
 pub fn explain(verb: &Method, path: &str, body: &[u8]) -> Option<String> {
-    let method = pvc_proto::methods().iter().find(|method| {
-        method.http.as_ref().is_some_and(|rule| rule.verb == verb.as_str() && fits(rule.path, path))
-    })?;
-    let message = POOL.as_ref()?.get_message_by_name(method.input)?;
+    let message = POOL.as_ref()?.get_message_by_name(method_of(verb, path)?.input)?;
     match serde_json::from_slice(body) {
         Ok(value) => object(&value, &message, ""),
         Err(error) if body.is_empty() || error.is_eof() => {

@@ -1,7 +1,7 @@
 //! `pvc-gateway`: the public API as HTTP/JSON, for programs and browsers.
 //!
 //! ```text
-//! listener ─▶ server ─▶ router ─┬▶ /healthz, /api/v1/openapi.json, pages, session
+//! listener ─▶ server ─▶ router ─┬▶ /healthz, ready, /api/v1/openapi.json, pages, session
 //!  (TLS)     (hyper)   (limits, ├▶ console   WebSocket ─┐
 //!                       log)    └▶ rest      JSON, SSE ─┴▶ Upstream ─▶ coordinators
 //! ```
@@ -18,6 +18,7 @@ mod form;
 pub mod listener;
 pub mod metrics;
 mod pages;
+mod ready;
 pub mod rest;
 pub mod router;
 pub mod server;

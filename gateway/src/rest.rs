@@ -23,7 +23,7 @@ use crate::router::{Gateway, IDEMPOTENCY_KEY};
 use crate::server::Peer;
 use crate::stream::{self, Framing};
 use crate::token;
-use crate::upstream::Upstream;
+use crate::upstream::{Upstream, longer_timeout};
 
 const REQUEST_ID_CHARS_MAX: usize = 64;
 
@@ -90,7 +90,10 @@ async fn answer(gateway: &Gateway, request: Request) -> Result<Response, Failure
     let target = stream::resume_target(&parts.uri, &parts.headers);
     let begins_with_list = stream::begins_with_list(&target);
     let call = Call { method: parts.method.clone(), target, headers, body: body.clone() };
-    let answered = tokio::time::timeout(gateway.limits.answer_timeout, (gateway.routes.0)(call)).await;
+    let timeout = form::method_of(&parts.method, parts.uri.path()).and_then(longer_timeout);
+    let answered =
+        tokio::time::timeout(timeout.unwrap_or(gateway.limits.answer_timeout), (gateway.routes.0)(call))
+            .await;
     let response = match answered {
         Err(_) => return Err(no_answer(&parts.method)),
         Ok(None) => return Err(Failure::no_route(&parts.method, parts.uri.path())),

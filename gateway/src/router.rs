@@ -27,7 +27,7 @@ use crate::metrics::Metrics;
 use crate::rest::{self, Routes};
 use crate::server::Peer;
 use crate::upstream::Upstream;
-use crate::{config, pages, session, token};
+use crate::{config, pages, ready, session, token};
 
 /// The limits of one gateway. Requests beyond them are refused with 413 or 503, never queued.
 #[derive(Debug, Clone, Copy)]
@@ -107,6 +107,7 @@ impl Gateway {
 /// without an HTTP rule must be here.
 pub const HAND_WRITTEN: &[(&str, Option<&str>)] = &[
     ("/healthz", None),
+    (ready::PATH, None),
     ("/api/v1/openapi.json", None),
     (session::PATH, Some("pvc.v1.UserService.SignIn")),
     (session::PATH, Some("pvc.v1.UserService.SignOut")),
@@ -119,6 +120,7 @@ pub fn build(gateway: Gateway) -> Router {
     let worthwhile = SizeAbove::new(1024).and(NotForContentType::const_new("font/"));
     Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
+        .route(ready::PATH, get(ready::answer))
         .route("/api/v1/openapi.json", get(openapi))
         .route(console::PATH, get(console::console))
         .route(console::SCREEN_PATH, get(console::screen))

@@ -47,8 +47,6 @@ impl Framing {
 pub enum StreamError {
     #[error("the stream broke: {0}")]
     Broke(String),
-    #[error("the gateway is stopping")]
-    Stopping,
 }
 
 /// Continues the stream of a browser's `EventSource` after an interruption: on paths that watch a collection,
@@ -118,7 +116,9 @@ impl State {
             biased;
             () = self.shutdown.cancelled() => {
                 self.frames = None;
-                return (self.framing == Framing::Array).then_some(Err(StreamError::Stopping));
+                // Without a last event, a browser connects again by itself.
+                let stopping = Failure::unavailable("gateway-running", "the gateway is stopping");
+                return (self.framing != Framing::Events).then(|| self.failure(&stopping));
             }
             item = frames.next() => item,
             () = quiet => return Some(Ok(Bytes::from_static(KEEP_ALIVE))),
@@ -195,6 +195,16 @@ mod tests {
             resume_target(&"/api/v1/vms:watch".parse().unwrap(), &HeaderMap::new()),
             "/api/v1/vms:watch"
         );
+    }
+
+    #[tokio::test]
+    async fn lines_that_the_gateway_cuts_off_do_not_look_complete() {
+        let permit = std::sync::Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
+        let (endless, shutdown) = (Box::pin(futures::stream::pending()), CancellationToken::new());
+        shutdown.cancel();
+        let sent: Vec<_> =
+            decorate(endless, Framing::Lines, false, Duration::MAX, shutdown, permit).collect().await;
+        assert!(matches!(&sent[..], [Ok(line)] if line.starts_with(b"{\"error\"")), "{sent:?}");
     }
 
     #[test]

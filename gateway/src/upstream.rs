@@ -26,6 +26,23 @@ use crate::metrics::Metrics;
 /// is exceeded.
 const DEADLINE_PART: f64 = 0.9;
 
+/// Methods that wait for disks, for apt, or for many commits, and the time that they get.
+const SLOW: [&str; 7] = [
+    "CreateOsd",
+    "DeleteOsd",
+    "CreateStoragePool",
+    "UpdateStoragePool",
+    "PlanUpgrade",
+    "UpgradeCluster",
+    "RestoreCluster",
+];
+const SLOW_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How long a caller waits for this method. None: as long as usual.
+pub fn longer_timeout(method: &pvc_proto::Method) -> Option<Duration> {
+    SLOW.contains(&method.name).then_some(SLOW_TIMEOUT)
+}
+
 /// The certificate of a node or a user has permissions of its own, which every caller of the gateway would get.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -72,8 +89,13 @@ impl Service<Request<Body>> for Upstream {
         self.coordinators.poll_ready(cx)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let (metrics, path) = (self.metrics.clone(), request.uri().path().to_owned());
+        if let Some(timeout) = pvc_proto::method(&path).and_then(longer_timeout)
+            && let Ok(header) = format!("{}S", timeout.mul_f64(DEADLINE_PART).as_secs()).parse()
+        {
+            request.headers_mut().insert("grpc-timeout", header);
+        }
         let answer = self.coordinators.call(request);
         Box::pin(async move {
             let started = Instant::now();
@@ -103,6 +125,14 @@ fn unanswered(status: Status) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_slow_methods_exist() {
+        assert_eq!(
+            pvc_proto::methods().iter().filter(|method| method.public).filter_map(longer_timeout).count(),
+            SLOW.len()
+        );
+    }
 
     #[test]
     fn trouble_of_the_gateways_is_not_the_callers() {

@@ -264,6 +264,13 @@ fn add_hand_written(document: &mut Value) {
         "operationId": "GetHealth", "summary": "Whether this process answers", "tags": ["Gateway"], "security": [],
         "responses": {"200": {"description": "It does.", "content": {"text/plain": {"schema": {"type": "string"}}}}}
     }});
+    paths["/readyz"] = json!({"get": {
+        "operationId": "GetReadiness", "summary": "Whether this gateway reaches the cluster", "tags": ["Gateway"], "security": [],
+        "responses": {
+            "200": {"description": "It does.", "content": {"text/plain": {"schema": {"type": "string"}}}},
+            "503": {"description": "No coordinator answers, or they refuse its certificate."}
+        }
+    }});
     if let Some(tags) = document["tags"].as_array_mut() {
         tags.push(json!({"name": "Gateway", "description": "The gateway itself."}));
     }

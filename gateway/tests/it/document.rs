@@ -102,7 +102,7 @@ fn every_operation_tells_its_errors_and_asks_for_a_token() {
         assert!(responses.keys().any(|code| code == "200" || code == "101"), "{at} never succeeds");
         if operation.get("security").is_some() {
             assert_eq!(operation["security"], serde_json::json!([]), "{at}");
-            assert!(["/healthz", PATH, "/api/v1/session"].contains(&path), "{at} is open");
+            assert!(["/healthz", "/readyz", PATH, "/api/v1/session"].contains(&path), "{at} is open");
             continue;
         }
         for code in ["400", "401", "403", "404", "503"] {

@@ -104,7 +104,9 @@ async fn answer(request: Request<Body>) -> Response<tonic::body::Body> {
     let caller = request.extensions().get::<Caller>().and_then(|caller| caller.peer.clone()).unwrap();
     let token = request.headers().get("authorization").map(|value| value.to_str().unwrap().to_owned());
     let (Identity::Service(_), Some(token)) = (caller.identity, token) else {
-        return Status::unauthenticated("not a service, or the token did not come through").into_http();
+        let details = ErrorDetails::with_error_info("token-needed", "pvc", []);
+        let message = "not a service, or the token did not come through";
+        return Status::with_error_details(Code::Unauthenticated, message, details).into_http();
     };
     let body = request.into_body();
     match method.as_str() {
