@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -29,6 +29,7 @@ help:
 	@echo "make guest        build the little guest into target/guest"
 	@echo "make webui        build the web interface into webui/dist"
 	@echo "make web          the web interface in Chromium with 5,000 VMs"
+	@echo "make api-vms      the web interface in its two VMs, while they are stopped and replaced, and a host dies"
 	@echo "make deb          Debian packages, into target/packages"
 	@echo "make repo         an apt repository of them, into target/repository"
 	@echo "make dist-docs    man pages and completions of all programs, into target/dist"
@@ -107,6 +108,7 @@ OTHER_RELEASE := $(shell grep -qs trixie /etc/os-release && echo bookworm || ech
 test-release: deps
 	$(AS_ROOT) scripts/debian-root.sh bookworm
 	$(AS_ROOT) scripts/debian-root.sh trixie
+	$(AS_ROOT) scripts/in-release.sh $(OTHER_RELEASE) sh -c 'apt-get update -qq && $(TARGET)/debug/pvc-local guest build /run/guest'
 	PVC_PACKAGES="$(ON_HOSTS)" $(CARGO) test --workspace --all-features --locked --test '*' \
 		--config 'target."cfg(unix)".runner = "$(ONLY_PACKAGES) $(if $(AS_ROOT),sudo -E) $(CURDIR)/scripts/in-release.sh $(OTHER_RELEASE)"'
 
@@ -137,6 +139,11 @@ ceph: test-hosts
 devices: deps
 	$(COMPILE)
 	$(AS_ROOT) scripts/devices.sh $(TARGET)/debug $(RELEASE)
+
+api-vms: deps
+	$(COMPILE)
+	scripts/build-webui.sh $(TARGET)/debug
+	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture api_vms
 
 images: demo-build
 	$(AS_ROOT) scripts/images.sh $(TARGET)/release

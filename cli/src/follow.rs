@@ -23,6 +23,12 @@ pub async fn finish(cx: &mut Context<'_>, task: Task, wait: Wait) -> Result<(), 
     outcome(cx, &task)
 }
 
+/// Waits for a step, which is no news for the user if it succeeds.
+pub async fn succeeded(cx: &mut Context<'_>, task: Task) -> Result<(), Failure> {
+    let task = to_its_end(cx, name(task.meta.as_ref())).await?;
+    if task.state() == TaskState::Succeeded { Ok(()) } else { outcome(cx, &task) }
+}
+
 fn started(cx: &mut Context<'_>, task: &Task) -> Result<(), Failure> {
     let task_name = name(task.meta.as_ref()).to_owned();
     let sentence = format!("task {task_name}: {} of {}", task.kind, task.subject);

@@ -29,6 +29,13 @@ pub struct Source {
 }
 
 impl Source {
+    /// The file has no name, so these bytes may be a secret.
+    pub fn of_bytes(name: &str, bytes: &[u8]) -> std::io::Result<Self> {
+        let file = tempfile::tempfile()?;
+        file.write_all_at(bytes, 0)?;
+        Ok(Source { file, begin: 0, length: bytes.len() as u64, path: name.to_owned() })
+    }
+
     pub fn open(path: &Path) -> Result<Self, Failure> {
         let shown = path.display().to_string();
         let refuse = |detail: String| Failure::usage(&shown, detail).rule("file-must-be-readable");

@@ -10,6 +10,8 @@ pub struct Context {
     pub now: Timestamp,
     /// Who requests the decision: "admin/root", "node/hv1" or "token/ci". "pvc" means the cluster itself.
     pub actor: String,
+    /// The actor is a viewer or an operator, and may not change admin-only objects.
+    pub below_admin: bool,
     seed: [u64; 2],
     drawn: u64,
 }
@@ -17,7 +19,7 @@ pub struct Context {
 impl Context {
     /// `seed` must be random, except in tests. The same seed gives the same ids.
     pub fn new(now: Timestamp, actor: impl Into<String>, seed: [u64; 2]) -> Self {
-        Context { now, actor: actor.into(), seed, drawn: 0 }
+        Context { now, actor: actor.into(), below_admin: false, seed, drawn: 0 }
     }
 
     /// Returns 64 bits that depend on the seed and the number of previous calls.

@@ -32,7 +32,7 @@ pub const IMAGES: u32 = 2;
 /// From this level on, the disks of VMs can be in Ceph.
 pub const CEPH: u32 = 2;
 
-/// From this level on, there are users, and the cluster has a name and a web address.
+/// From this level on, there are users and admin-only objects, and the cluster has a name and a web address.
 pub const WEB: u32 = 2;
 
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`

@@ -43,6 +43,11 @@ pub struct Rejection {
 }
 
 impl Rejection {
+    /// Somebody who is no admin has asked for an admin-only object.
+    pub fn admin_only(subject: impl Into<String>) -> Self {
+        Rejection::new(RejectionKind::Denied, "admin-only", subject, "only admins may use or change it")
+    }
+
     pub fn new(
         kind: RejectionKind,
         rule: &'static str,

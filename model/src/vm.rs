@@ -197,6 +197,8 @@ pub struct VmSpec {
     pub sockets: u32,
     /// vCPUs of one core. 0 means 1.
     pub threads: u32,
+    /// Only admins may use or change the VM. This never changes.
+    pub admin_only: bool,
 }
 
 /// The default priority of a VM.
@@ -235,6 +237,7 @@ impl VmSpec {
             io_thread: false,
             sockets: 0,
             threads: 0,
+            admin_only: false,
         }
     }
 

@@ -28,12 +28,22 @@ pub struct VolumeSpec {
     pub import: Option<Import>,
     /// In a local pool: the node that has the volume. If a request names none, the cluster chooses.
     pub node: Option<Name>,
+    /// Only admins may read, use or change the volume. This never changes, and copies inherit it.
+    pub admin_only: bool,
 }
 
 impl VolumeSpec {
     /// A blank volume.
     pub fn new(pool: Name, size_bytes: u64) -> Self {
-        VolumeSpec { pool, size_bytes, clone_of: None, image: false, import: None, node: None }
+        VolumeSpec {
+            pool,
+            size_bytes,
+            clone_of: None,
+            image: false,
+            import: None,
+            node: None,
+            admin_only: false,
+        }
     }
 }
 

@@ -177,6 +177,7 @@ mod tests {
             reservations: vec![reserved],
             acl: Default::default(),
             translation: Default::default(),
+            management: false,
         });
         let at = Timestamp(1);
         let meta = Meta { name: vni.name(), uid: Uid::from_random(1), revision: 1, created: at, updated: at };

@@ -106,6 +106,7 @@ mod tests {
             reservations: Vec::new(),
             acl: Default::default(),
             translation: Default::default(),
+            management: false,
         };
         let vni = Vni::new(1001).expect("a number");
         let spec = NetworkSpec { description: vni.name(), mtu: None, kind: NetworkKind::Managed(managed) };

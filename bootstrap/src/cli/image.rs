@@ -1,4 +1,4 @@
-//! `pvc-bootstrap image` and `vm-image`: build system images for new hosts and for VMs.
+//! `pvc-bootstrap image`, `vm-image` and `api-image`: build system images for new hosts and for VMs.
 
 use std::path::{Path, PathBuf};
 
@@ -6,8 +6,10 @@ use anyhow::bail;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::image::{self, Order, Release, Request};
+use crate::image::{self, ApiFiles, Order, Release, Request, System};
 use crate::wizard::tell;
+
+const VM_KERNEL: &str = "linux-image-cloud-amd64";
 
 #[derive(Debug, Args)]
 #[command(
@@ -47,23 +49,51 @@ pub struct VmImageArgs {
     #[arg(long, value_enum)]
     release: Option<Release>,
     /// Kernel package
-    #[arg(long, value_name = "PACKAGE", default_value = "linux-image-cloud-amd64")]
+    #[arg(long, value_name = "PACKAGE", default_value = VM_KERNEL)]
     kernel: String,
 }
 
 impl VmImageArgs {
     /// Builds the image.
     pub async fn run(self) -> anyhow::Result<()> {
-        let folder = self.file.parent().filter(|folder| !folder.as_os_str().is_empty());
-        // The image is made beside the file, so that it can be moved there in one step.
-        let folder = folder.unwrap_or(Path::new(".")).join(".pvc-image");
-        let order = Order::for_vms(self.release, self.kernel, folder.clone())?;
-        let mut say = tell;
-        let built = until_interrupted(image::build_for_vms(&order, &self.file, &mut say)).await;
-        // What is left there is only the lock.
-        drop(std::fs::remove_dir_all(folder));
-        built
+        build_file(&self.file, System::Vm, self.release, self.kernel).await
     }
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "`pvc api deploy` runs this by itself. The image has this host's Debian release and its pvc-api."
+)]
+pub struct ApiImageArgs {
+    /// File for the image
+    file: PathBuf,
+    /// Folder with the web interface
+    #[arg(long, env = "PVC_API_WEBUI", value_name = "DIR", default_value = "/usr/share/pvc/webui")]
+    webui: PathBuf,
+}
+
+impl ApiImageArgs {
+    /// Builds the image.
+    pub async fn run(self) -> anyhow::Result<()> {
+        build_file(&self.file, System::Api(ApiFiles::find(self.webui)?), None, VM_KERNEL.to_owned()).await
+    }
+}
+
+async fn build_file(
+    file: &Path,
+    system: System,
+    release: Option<Release>,
+    kernel: String,
+) -> anyhow::Result<()> {
+    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
+    // The image is made beside the file, so that it can be moved there in one step.
+    let folder = folder.unwrap_or(Path::new(".")).join(".pvc-image");
+    let order = Order::for_vms(system, release, kernel, folder.clone())?;
+    let mut say = tell;
+    let built = until_interrupted(image::build_for_vms(&order, file, &mut say)).await;
+    // What is left there is only the lock.
+    drop(std::fs::remove_dir_all(folder));
+    built
 }
 
 /// Dropping the work ends all programs, and removes what is not complete.

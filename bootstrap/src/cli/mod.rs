@@ -46,6 +46,8 @@ enum Command {
     Image(image::ImageArgs),
     /// Build a Debian image for VMs from Debian's packages
     VmImage(image::VmImageArgs),
+    /// Build the image for the VMs of `pvc api deploy`
+    ApiImage(image::ApiImageArgs),
     /// Start the web interface and the HTTP API on this coordinator. Needs the package pvc-web
     Web(web::WebArgs),
     /// Create a certificate for a service that is not a node, such as the HTTP gateway. Run this on a coordinator
@@ -70,6 +72,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Command::Rejoin(args) => block_on(args.run()),
         Command::Recover(args) => block_on(args.run()),
         Command::Image(args) => block_on(args.run()),
+        Command::ApiImage(args) => block_on(args.run()),
         Command::VmImage(args) => block_on(args.run()),
         Command::ServiceCertificate(args) => args.run(),
         Command::Web(args) => block_on(args.run()),

@@ -32,7 +32,6 @@ pub(super) fn write(order: &Order, root: &Path, kernel: &str, filesystem: &Uuid)
     for name in OF_ONE_HOST {
         durable_file::remove(&root.join(name))?;
     }
-    remove_host_keys(&root.join("etc/ssh"))?;
     // With an empty file, systemd makes an ID at the first boot.
     put("etc/machine-id", 0o444, "")?;
     let resolved = root.join("etc/resolv.conf");
@@ -48,10 +47,16 @@ pub(super) fn write(order: &Order, root: &Path, kernel: &str, filesystem: &Uuid)
     put("boot/grub/grub.cfg", 0o600, &boot_menu(kernel, filesystem))?;
     put("etc/default/locale", 0o644, "LANG=C.UTF-8\n")?;
     put("etc/default/grub", 0o644, include_str!("files/default-grub"))?;
+    name_sources(&root.join("etc/apt/sources.list.d"))?;
     let cloud_init = match order.system {
         System::Host => include_str!("files/cloud.cfg"),
         System::Vm => include_str!("files/vm-cloud.cfg"),
+        // Its settings call the NIC eth0.
+        System::Api(_) => {
+            return put("etc/systemd/network/10-pvc.link", 0o644, "[Match]\nType=ether\n[Link]\nName=eth0\n");
+        }
     };
+    remove_host_keys(&root.join("etc/ssh"))?;
     put("etc/cloud/cloud.cfg.d/90-pvc.cfg", 0o644, cloud_init)?;
     if order.system == System::Host {
         put(&format!("etc/systemd/system/{JOIN_UNIT}"), 0o644, include_str!("files/pvc-join.service"))?;
@@ -59,11 +64,14 @@ pub(super) fn write(order: &Order, root: &Path, kernel: &str, filesystem: &Uuid)
         put("root/.ssh/authorized_keys", 0o600, &order.ssh_keys)?;
         put("etc/pvc/site-answers.toml", 0o600, &order.answers)?;
     }
-    name_sources(&root.join("etc/apt/sources.list.d"))
+    Ok(())
 }
 
 /// Chooses which services start with the system.
 pub(super) async fn choose_services(order: &Order, root: &Path) -> Result<(), ImageError> {
+    if let System::Api(files) = &order.system {
+        return files.install(root).await;
+    }
     inside(root, "systemctl").args(["--quiet", "enable"]).args(ENABLED).run(HOUR).await?;
     if order.system == System::Vm {
         return Ok(());

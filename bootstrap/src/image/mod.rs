@@ -8,6 +8,7 @@
 //! a mount stays when the command is interrupted. What must never happen here: a secret in the image. Every machine in the
 //! cluster network can read it while the enrollment is open.
 
+mod api;
 mod boot;
 mod contents;
 mod disk;
@@ -27,6 +28,7 @@ use pvc_process::{Cmd, CmdError};
 use tokio::time::Instant;
 
 use crate::durable_file::FileError;
+pub use api::ApiFiles;
 pub use order::{Order, Release, Request, System};
 use workshop::Workshop;
 
@@ -100,8 +102,7 @@ pub async fn build_for_vms(order: &Order, file: &Path, tell: &mut dyn FnMut(&str
     let disk = workshop.path(DISK_FILE);
     disk::make(&disk, &root, &filesystem, &core, disk::VM_BYTES).await?;
     std::fs::rename(&disk, file).map_err(|source| FileError::new("replace", file, source))?;
-    let (file, seconds) = (file.display(), began.elapsed().as_secs());
-    tell(&format!("the image is {file}, after {seconds} s. Add it to a cluster: pvc image add NAME {file}"));
+    tell(&format!("the image is complete, after {} s", began.elapsed().as_secs()));
     Ok(())
 }
 

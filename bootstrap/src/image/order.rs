@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use pvc_model::written;
 
-use super::ImageError;
 use super::mounts::{self, Mount};
+use super::{ApiFiles, ImageError};
 use crate::durable_file::FileError;
 use crate::tool;
 use crate::wizard::answers::Answers;
@@ -60,10 +60,12 @@ impl fmt::Display for Release {
 }
 
 /// What the image is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum System {
     Host,
     Vm,
+    /// The VMs of `pvc api deploy`.
+    Api(ApiFiles),
 }
 
 /// Everything that is needed to build an image.
@@ -102,9 +104,14 @@ impl Order {
     }
 
     /// An image for VMs. `out`: the folder in which it is made.
-    pub fn for_vms(release: Option<Release>, kernel: String, out: PathBuf) -> Result<Order, ImageError> {
+    pub fn for_vms(
+        system: System,
+        release: Option<Release>,
+        kernel: String,
+        out: PathBuf,
+    ) -> Result<Order, ImageError> {
         Ok(Order {
-            system: System::Vm,
+            system,
             release: checked(release)?,
             packages: Vec::new(),
             kernel,

@@ -12,7 +12,7 @@ use super::workshop::Workshop;
 use super::{HOUR, ImageError, Order, PATH, System, inside, sources};
 
 /// The system of a host or of a VM.
-const PACKAGES: [&str; 25] = [
+const PACKAGES: [&str; 22] = [
     "systemd",
     "systemd-sysv",
     "systemd-resolved",
@@ -29,9 +29,6 @@ const PACKAGES: [&str; 25] = [
     "grub-pc-bin",
     "grub-efi-amd64-signed",
     "shim-signed",
-    "cloud-init",
-    "cloud-guest-utils",
-    "openssh-server",
     "ca-certificates",
     "iproute2",
     "iputils-ping",
@@ -39,8 +36,11 @@ const PACKAGES: [&str; 25] = [
     "nano",
     "bash-completion",
 ];
+/// For systems that people set up and log in to.
+const ACCESS_PACKAGES: [&str; 3] = ["cloud-init", "cloud-guest-utils", "openssh-server"];
 /// Hosts also have these, and what PVC's packages depend on.
 const HOST_PACKAGES: [&str; 5] = ["busybox", "ethtool", "nfs-common", "openipmi", "ovmf"];
+const API_PACKAGES: [&str; 3] = ["qemu-guest-agent", "keepalived", "curl"];
 const VM_PACKAGES: [&str; 2] = ["qemu-guest-agent", "sudo"];
 
 /// Firmware of network cards, disk controllers and processors. It is installed if apt's sources have it: Debian keeps it in
@@ -95,9 +95,10 @@ pub(super) async fn install(order: &Order, workshop: &Workshop, root: &Path) -> 
     option("--include", &PACKAGES.join(","));
     option("--include", &order.kernel);
     match order.system {
-        System::Vm => option("--include", &VM_PACKAGES.join(",")),
+        System::Api(_) => option("--include", &API_PACKAGES.join(",")),
+        System::Vm => option("--include", &[&ACCESS_PACKAGES[..], &VM_PACKAGES].concat().join(",")),
         System::Host => {
-            option("--include", &HOST_PACKAGES.join(","));
+            option("--include", &[&ACCESS_PACKAGES[..], &HOST_PACKAGES].concat().join(","));
             option("--include", &those_that_exist(&FIRMWARE));
             match order.packages.is_empty() {
                 true => option("--include", &"pvcd,pvc"),

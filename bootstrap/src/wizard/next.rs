@@ -56,6 +56,7 @@ pub async fn after_founding(setup: &HostSetup, answers: &Answers, survey: &Surve
     if setup.storage.is_empty() && !answers.storage.contains(&Pool::Ceph) {
         text += "\nVMs need storage: `pvc storage ceph init`, or `pvc storage pool add --help`.\n";
     }
+    text += "\nStart the web interface when all coordinators have joined: `pvc api deploy`.\n";
     let subnet = free_subnet(survey);
     let _ = write!(
         text,

@@ -102,6 +102,9 @@ pub struct GuestFlags {
     /// Serve the virtio and SCSI disks by a thread of their own
     #[arg(long)]
     pub io_thread: bool,
+    /// Only admins may change the VM, or use its console and its disks. Cannot be changed later
+    #[arg(long)]
+    pub admin_only: bool,
     /// No screen, keyboard and mouse, only the serial console
     #[arg(long)]
     pub no_screen: bool,

@@ -121,6 +121,7 @@ async fn create(cx: &mut Context<'_>, name: &str, out: &Path, seconds: u64) -> R
         csr_pem,
         lifetime_seconds: seconds,
         request_id: request_id(),
+        ..Default::default()
     };
     let reply = cx.call(request).await?;
     Credentials::new(reply.certificate_pem.as_str(), key.pem(), reply.ca_pem.as_str())

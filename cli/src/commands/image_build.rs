@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pvc_proto::v1::{
     CloudInit, CreateVmRequest, CreateVolumeRequest, DeleteVmRequest, Disk, GetVolumeRequest, Import, Nic,
-    RestartPolicy, ShutdownVmRequest, StartVmRequest, StopVmRequest, Task, TaskState, VmSpec, VolumeSpec,
+    RestartPolicy, ShutdownVmRequest, StartVmRequest, StopVmRequest, VmSpec, VolumeSpec,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -19,10 +19,9 @@ use crate::args::image::Build;
 use crate::call::request_id;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::follow;
+use crate::follow::succeeded;
 use crate::input;
 use crate::ready;
-use crate::show::words::name;
 use crate::spec;
 use crate::upload::Source;
 
@@ -107,7 +106,14 @@ async fn debian(cx: &mut Context<'_>, build: &Build) -> Result<(), Failure> {
         return Err(failure.help("--from IMAGE --script FILE makes one by a script"));
     };
     image::require_free(cx, &build.name, "choose another name, such as debian-13-new").await?;
-    let failed = |detail: String| Failure::new(Exit::Other, &subject, detail);
+    let file = from_packages(&subject, &["vm-image", "--release", release])?;
+    let spec = image::spec_of(build.pool.clone().unwrap_or_default(), Import::default());
+    image::add_file(cx, &build.name, &file, spec, Wait { wait: true, no_wait: false }).await
+}
+
+/// Lets `pvc-bootstrap` make an image. The file is gone when the result is dropped.
+pub(super) fn from_packages(subject: &str, command: &[&str]) -> Result<Source, Failure> {
+    let failed = |detail: String| Failure::new(Exit::Other, subject, detail);
     // /tmp may be in memory.
     let folder = tempfile::tempdir_in("/var/tmp").map_err(|error| failed(error.to_string()))?;
     let file = folder.path().join("debian.img");
@@ -117,15 +123,13 @@ async fn debian(cx: &mut Context<'_>, build: &Build) -> Result<(), Failure> {
         std::env::current_exe().ok().map(|own| own.with_file_name(BUILDER)).filter(|path| path.exists());
     #[expect(clippy::disallowed_methods, reason = "it shows its progress on the user's terminal")]
     let mut builder = std::process::Command::new(beside.unwrap_or_else(|| BUILDER.into()));
-    let built =
-        builder.args(["vm-image", "--release", release]).arg(&file).stdout(std::io::stderr()).status();
+    let built = builder.args(command).arg(&file).stdout(std::io::stderr()).status();
     let built = built
         .map_err(|error| failed(format!("{BUILDER}: {error}")).help("run this on a host of the cluster"))?;
     if !built.success() {
         return Err(failed("it could not be built".to_owned()));
     }
-    let spec = image::spec_of(build.pool.clone().unwrap_or_default(), Import::default());
-    image::add_file(cx, &build.name, &Source::open(&file)?, spec, Wait { wait: true, no_wait: false }).await
+    Source::open(&file)
 }
 
 fn spec_of(build: &Build, root: &str, script: &str) -> Result<VmSpec, Failure> {
@@ -196,12 +200,6 @@ async fn remove(cx: &mut Context<'_>, vm: &str) -> Result<(), Failure> {
     };
     let task = cx.call(request).await?;
     succeeded(cx, task).await
-}
-
-/// Waits for a step, which is no news for the user if it succeeds.
-async fn succeeded(cx: &mut Context<'_>, task: Task) -> Result<(), Failure> {
-    let task = follow::to_its_end(cx, name(task.meta.as_ref())).await?;
-    if task.state() == TaskState::Succeeded { Ok(()) } else { follow::outcome(cx, &task) }
 }
 
 #[cfg(test)]

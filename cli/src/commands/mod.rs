@@ -1,6 +1,7 @@
 //! The commands and what each one does: call the cluster, print the reply. One file per noun.
 
 mod affinity;
+mod api;
 mod authority;
 mod backup;
 mod bmc;
@@ -90,6 +91,9 @@ pub enum Command {
     Logout,
     /// Open the web interface in a browser, signed in
     Ui(ui::Ui),
+    /// Run the web interface and the HTTP API in two VMs of the cluster
+    #[command(subcommand)]
+    Api(api::ApiCommand),
     /// Show what VMs, nodes and pools really use
     Usage(usage::UsageArgs),
     /// Print all objects, then each change, until Ctrl-C
@@ -135,6 +139,7 @@ pub async fn run(cx: &mut Context<'_>, command: Command) -> Result<(), Failure> 
         Command::User(command) => user::run(cx, command).await,
         Command::Login(asked) => login::login(cx, asked).await,
         Command::Logout => login::logout(cx).await,
+        Command::Api(command) => api::run(cx, command).await,
         Command::Ui(asked) => ui::run(cx, asked).await,
         Command::Usage(asked) => usage::run(cx, asked).await,
         Command::Watch(asked) => watch::run(cx, asked).await,

@@ -27,7 +27,7 @@ pub struct Ui {
 pub async fn run(cx: &mut Context<'_>, asked: Ui) -> Result<(), Failure> {
     let address = cx.call(GetClusterStatusRequest {}).await?.settings.unwrap_or_default().web_address;
     if address.is_empty() {
-        let help = "set it up on a coordinator: pvc-bootstrap web";
+        let help = "start the web interface: pvc api deploy, or pvc-bootstrap web";
         return Err(Failure::usage("cluster", "it has no web address").rule("web-address").help(help));
     }
     let link = format!("{address}/#token={}", token(cx).await?);

@@ -51,7 +51,9 @@ pub async fn run(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Fa
             // Nothing is sent over a volume that was there before.
             image::require_free(cx, &volume, "--name NAME gives the VM and its volumes other names").await?;
             sent.push(volume.clone());
-            let spec = VolumeSpec { pool: pool.clone(), import: Some(import), ..VolumeSpec::default() };
+            let admin_only = spec.admin_only;
+            let spec =
+                VolumeSpec { pool: pool.clone(), admin_only, import: Some(import), ..VolumeSpec::default() };
             image::add_file(cx, &volume, &file, spec, Wait { wait: true, no_wait: false }).await?;
         }
         create(cx, &name, spec).await

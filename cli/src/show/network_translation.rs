@@ -63,6 +63,9 @@ fn way_out(
 ) -> Vec<String> {
     let v4 = family == "IPv4";
     let is_of_family = |text: &str| text.parse::<IpAddr>().is_ok_and(|address| address.is_ipv4() == v4);
+    if managed.management {
+        return vec![format!("{family}: none; a management network reaches only the coordinators' API")];
+    }
     if v4 && managed.nat {
         return vec!["IPv4: guests come from an address of the primary (source NAT)".to_owned()];
     }

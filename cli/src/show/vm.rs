@@ -160,6 +160,7 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
         .row("Screen", if spec.no_screen { "none" } else { "" })
         .row("Cloud-init", if spec.cloud_init.is_some() { "yes; see pvc vm seed" } else { "" })
         .row("Boot order", spec.boot_order.join(", "))
+        .row("Admin-only", if spec.admin_only { "yes" } else { "" })
         .row("I/O thread", if spec.io_thread { "yes" } else { "" })
         .section("Disks", &disks(&spec))
         .section("Data on its disks", used)

@@ -108,6 +108,7 @@ pub fn page(volume: &Volume, used: &str, colour: bool) -> String {
         .row("Grows to", if growing { show_bytes(spec.size_bytes) } else { String::new() })
         .row("Clone of", origin(volume))
         .row("Image", if spec.image { "yes: it never changes" } else { "" })
+        .row("Admin-only", if spec.admin_only { "yes" } else { "" })
         .row("Fetched from", spec.import.map(|import| import.url).unwrap_or_default())
         .row("Format", format(volume))
         .row("SHA-256", status.imported.clone().map(|imported| imported.sha256).unwrap_or_default())

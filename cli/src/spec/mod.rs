@@ -156,7 +156,7 @@ priority: 900
             "web1.yaml: line 2, column 1: unknown field \"memry\"; did you mean \"memory\"? [spec-must-fit]; \
              fields: vcpus, memory, disks, nics, tags, meta, boot, migration_method, \
              migration_max_downtime_ms, node_limit, home, restart, raw_xml, cpu_model, machine, \
-             shutdown_grace_seconds, recover, priority, firmware, tpm, os, cloud_init, no_screen, max_vcpus, max_memory_mib, boot_order, io_thread, sockets, threads",
+             shutdown_grace_seconds, recover, priority, firmware, tpm, os, cloud_init, no_screen, max_vcpus, max_memory_mib, boot_order, io_thread, sockets, threads, admin_only",
         );
     }
 

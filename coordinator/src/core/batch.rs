@@ -81,6 +81,7 @@ impl Batch {
             return None;
         }
         let mut context = Context::new(Timestamp(self.now_ms), request.actor.clone(), seed);
+        context.below_admin = request.pass.below_admin;
         let decided = decide(&self.world, &request.command, &mut context)
             .and_then(|changes| Ok((puts(&changes)?, changes)));
         let (mut puts, changes) = match decided {

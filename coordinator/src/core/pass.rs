@@ -10,6 +10,8 @@ use pvc_model::{Rejection, RejectionKind, Uid, World};
 pub struct Pass {
     pub certificate: Option<Certificate>,
     pub token: Option<Uid>,
+    /// The caller is a viewer or an operator.
+    pub below_admin: bool,
 }
 
 impl Pass {

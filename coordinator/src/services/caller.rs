@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use pvc_model::{Name, Rejection, RejectionKind, Role, Token, World};
+use pvc_model::{Name, Rejection, RejectionKind, Role, Token, Vm, Volume, World};
 use tonic::{Request, Status};
 
 use crate::core::{Fingerprint, Pass};
@@ -22,7 +22,8 @@ pub struct Identified {
 impl Identified {
     /// A caller without credentials that could be revoked.
     pub fn new(identity: impl Into<String>, role: Option<Role>) -> Self {
-        Identified { identity: identity.into(), role, pass: Pass::default() }
+        let below_admin = !matches!(role, Some(Role::Admin | Role::Node));
+        Identified { identity: identity.into(), role, pass: Pass { below_admin, ..Pass::default() } }
     }
 
     pub fn anonymous() -> Self {
@@ -44,6 +45,26 @@ impl Identified {
     pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let caller = request.extensions().get::<Identified>();
         caller.cloned().ok_or_else(|| status::internal("a request without an identified caller"))
+    }
+
+    /// The VM, if the caller may look into it.
+    pub fn vm<'w>(&self, world: &'w World, name: &Name) -> Result<&'w Vm, Rejection> {
+        let vm = world.vm(name)?;
+        if self.is_kept_out(vm.spec.admin_only) { Err(Rejection::admin_only(vm.subject())) } else { Ok(vm) }
+    }
+
+    /// The volume, if the caller may read and write its content.
+    pub fn volume<'w>(&self, world: &'w World, name: &Name) -> Result<&'w Volume, Rejection> {
+        let volume = world.volume(name)?;
+        if self.is_kept_out(volume.spec.admin_only) {
+            Err(Rejection::admin_only(volume.subject()))
+        } else {
+            Ok(volume)
+        }
+    }
+
+    fn is_kept_out(&self, admin_only: bool) -> bool {
+        admin_only && self.role != Some(Role::Admin)
     }
 
     /// Fails unless the caller is the node `name`.

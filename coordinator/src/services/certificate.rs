@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::HeaderValue;
 use jiff::Timestamp as Date;
-use pvc_identity::{Identity, LeafSpec, PeerIdentity};
+use pvc_identity::{CaError, Identity, LeafSpec, PeerIdentity};
 use pvc_model::certificate::Certificate;
 use pvc_model::token::TokenKind;
 use pvc_model::{Command, Name, Rejection, Timestamp, Token, World};
@@ -17,6 +17,7 @@ use super::caller::Caller;
 use super::shared::{Shared, refuse};
 use crate::status;
 
+const SERVER_NAMES_MAX: usize = 32;
 const LIFETIME_DEFAULT_SECONDS: u64 = 365 * 86_400;
 const LIFETIME_SECONDS: std::ops::RangeInclusive<u64> = 60..=366 * 86_400;
 
@@ -136,16 +137,17 @@ pub fn made_by(shared: &Shared, world: &World, identity: &str) -> (Vec<v1::Token
     (tokens, certificates)
 }
 
-/// Signs a certificate for a user.
+/// Signs a certificate for an administrator or a service.
 pub async fn create(
     shared: &Shared,
     caller: &Caller,
     request: &v1::CreateCertificateRequest,
 ) -> Result<v1::CreateCertificateResponse, Status> {
-    let subject = format!("admin/{}", request.name);
+    let subject = format!("{}/{}", if request.service { "service" } else { "admin" }, request.name);
     let invalid = |rule, detail: String| refuse(Rejection::invalid(rule, &subject, detail));
     let identity =
-        Identity::admin(&request.name).map_err(|error| invalid("identity-name", format!("name: {error}")))?;
+        if request.service { Identity::service(&request.name) } else { Identity::admin(&request.name) };
+    let identity = identity.map_err(|error| invalid("identity-name", format!("name: {error}")))?;
     let seconds =
         if request.lifetime_seconds == 0 { LIFETIME_DEFAULT_SECONDS } else { request.lifetime_seconds };
     if !LIFETIME_SECONDS.contains(&seconds) {
@@ -154,10 +156,21 @@ pub async fn create(
         return Err(invalid("certificate-lifetime", detail));
     }
     let ca = shared.ca()?;
-    let leaf = LeafSpec { lifetime: Duration::from_secs(seconds), ..LeafSpec::new(identity) };
-    let certificate_pem = ca
-        .sign(&request.csr_pem, &leaf, now(shared)?)
-        .map_err(|error| invalid("signing-request", format!("csr_pem: {error}")))?;
+    let mut leaf = LeafSpec { lifetime: Duration::from_secs(seconds), ..LeafSpec::new(identity) };
+    if request.server_names.len() > if request.service { SERVER_NAMES_MAX } else { 0 } {
+        let detail = format!("server_names: a service has at most {SERVER_NAMES_MAX}, an administrator none");
+        return Err(invalid("server-names", detail));
+    }
+    for name in &request.server_names {
+        match name.parse() {
+            Ok(address) => leaf.ip_addresses.push(address),
+            Err(_) => leaf.dns_names.push(name.clone()),
+        }
+    }
+    let certificate_pem = ca.sign(&request.csr_pem, &leaf, now(shared)?).map_err(|error| match error {
+        CaError::BadDnsName(_) | CaError::NotANode(_) => invalid("server-names", error.to_string()),
+        _ => invalid("signing-request", format!("csr_pem: {error}")),
+    })?;
     let peer = note_signed(shared, caller, &certificate_pem, &request.request_id).await?;
     let world = shared.core.world();
     let certificate = list(&world, &subject).into_iter().find(|known| known.serial == peer.serial);

@@ -18,7 +18,7 @@ use regex::Regex;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answers::Answers;
-use super::caller::Caller;
+use super::caller::{Caller, Identified};
 use super::listing::name_filter;
 use super::objects::{Reply, Shown};
 use super::shared::{Shared, name, optional_name, refuse, reply_name};
@@ -294,21 +294,28 @@ impl VmService for Vms {
     type TailVmLogStream = Answers<v1::LogChunk>;
 
     async fn tail_vm_log(&self, request: Request<v1::TailVmLogRequest>) -> Reply<Self::TailVmLogStream> {
+        let caller = Identified::of(&request)?;
         let request = request.into_inner();
         let vm = vm(&request.name)?;
-        Ok(Response::new(vm_host::log(&self.0, &vm, request.lines, request.follow).await?))
+        Ok(Response::new(vm_host::log(&self.0, &caller, &vm, request.lines, request.follow).await?))
     }
 
     type ConsoleStream = Answers<v1::ConsoleOutput>;
 
     async fn console(&self, request: Request<Streaming<v1::ConsoleInput>>) -> Reply<Self::ConsoleStream> {
-        Ok(Response::new(vm_host::connect(&self.0, Device::Console, request.into_inner()).await?))
+        Ok(Response::new(
+            vm_host::connect(&self.0, &Identified::of(&request)?, Device::Console, request.into_inner())
+                .await?,
+        ))
     }
 
     type ScreenStream = Answers<v1::ConsoleOutput>;
 
     async fn screen(&self, request: Request<Streaming<v1::ConsoleInput>>) -> Reply<Self::ScreenStream> {
-        Ok(Response::new(vm_host::connect(&self.0, Device::Screen, request.into_inner()).await?))
+        Ok(Response::new(
+            vm_host::connect(&self.0, &Identified::of(&request)?, Device::Screen, request.into_inner())
+                .await?,
+        ))
     }
 
     async fn get_vm_seed(&self, request: Request<v1::GetVmSeedRequest>) -> Reply<v1::VmSeed> {
@@ -352,14 +359,18 @@ impl VmService for Vms {
     }
 
     async fn change_vm_ssh_keys(&self, request: Request<v1::ChangeVmSshKeysRequest>) -> Reply<v1::VmSshKeys> {
-        vm_host::change_ssh_keys(&self.0, request.into_inner()).await.map(Response::new)
+        vm_host::change_ssh_keys(&self.0, &Identified::of(&request)?, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn set_vm_password(
         &self,
         request: Request<v1::SetVmPasswordRequest>,
     ) -> Reply<v1::SetVmPasswordResponse> {
-        Ok(Response::new(vm_host::set_password(&self.0, request.into_inner()).await?))
+        Ok(Response::new(
+            vm_host::set_password(&self.0, &Identified::of(&request)?, request.into_inner()).await?,
+        ))
     }
 }
 

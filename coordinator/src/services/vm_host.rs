@@ -16,6 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::answers::Answers;
+use super::caller::Identified;
 use super::hosts::{in_time, log_lines, relay};
 use super::shared::{Shared, name, refuse};
 use crate::status;
@@ -84,13 +85,14 @@ pub(super) async fn dump_by(
 /// The log of the serial console, from the host on which the VM was last started.
 pub(super) async fn log(
     shared: &Shared,
+    caller: &Identified,
     vm: &Name,
     lines: u32,
     follow: bool,
 ) -> Result<Answers<v1::LogChunk>, Status> {
     let lines = log_lines(lines)?;
     let world = fresh(shared).await?;
-    let vm = world.vm(vm).map_err(refuse)?;
+    let vm = caller.vm(&world, vm).map_err(refuse)?;
     let Some(node) = ran_on(vm) else {
         let detail = "it has never been started, so its console has said nothing";
         let help = format!("pvc vm start {}", vm.meta.name);
@@ -121,6 +123,7 @@ pub(super) enum Device {
 /// The serial console or the screen, in both directions. The client's first message names the VM.
 pub(super) async fn connect(
     shared: &Shared,
+    caller: &Identified,
     device: Device,
     mut input: Streaming<v1::ConsoleInput>,
 ) -> Result<Answers<v1::ConsoleOutput>, Status> {
@@ -133,7 +136,7 @@ pub(super) async fn connect(
         return Err(refuse(Rejection::invalid("must-be-set", "request", detail)));
     };
     let world = fresh(shared).await?;
-    let vm = world.vm(&name("vm", "vm", &first.vm)?).map_err(refuse)?;
+    let vm = caller.vm(&world, &name("vm", "vm", &first.vm)?).map_err(refuse)?;
     let what = if device == Device::Console { "console" } else { "screen" };
     let node = runs_on(&world, vm, what)?;
     if device == Device::Screen && !vm.spec.screen {
@@ -191,6 +194,7 @@ pub(super) async fn ask_guest(shared: &Shared, vm: &Name) -> Result<v1::VmGuest,
 
 pub(super) async fn set_password(
     shared: &Shared,
+    caller: &Identified,
     asked: v1::SetVmPasswordRequest,
 ) -> Result<v1::SetVmPasswordResponse, Status> {
     let vm = name("vm", "name", &asked.name)?;
@@ -200,7 +204,7 @@ pub(super) async fn set_password(
         return Err(refuse(Rejection::invalid("one-line", format!("vm/{vm}"), detail)));
     }
     let world = fresh(shared).await?;
-    let vm = world.vm(&vm).map_err(refuse)?;
+    let vm = caller.vm(&world, &vm).map_err(refuse)?;
     let node = runs_on(&world, vm, AGENT)?;
     let mut host = host(shared, &world, node).await?;
     let request =
@@ -210,10 +214,11 @@ pub(super) async fn set_password(
 
 pub(super) async fn change_ssh_keys(
     shared: &Shared,
+    caller: &Identified,
     asked: v1::ChangeVmSshKeysRequest,
 ) -> Result<v1::VmSshKeys, Status> {
     let world = fresh(shared).await?;
-    let vm = world.vm(&name("vm", "name", &asked.name)?).map_err(refuse)?;
+    let vm = caller.vm(&world, &name("vm", "name", &asked.name)?).map_err(refuse)?;
     let subject = vm.subject();
     let keys = |field, keys| ssh_keys(&FieldPath::new(&subject), field, keys).map_err(refuse);
     let (add, remove) = (keys("add", &asked.add)?, keys("remove", &asked.remove)?);

@@ -7,6 +7,7 @@ use pvc_proto::v1::volume_service_server::VolumeService;
 use tonic::{Request, Response};
 
 use super::answers::Answers;
+use super::caller::Identified;
 use super::objects::{Reply, Shown, called};
 use super::shared::{Shared, name, optional_name, refuse};
 use super::{volume_download, volume_upload};
@@ -148,7 +149,9 @@ impl VolumeService for Volumes {
         &self,
         request: Request<v1::UploadVolumeRequest>,
     ) -> Reply<v1::UploadVolumeResponse> {
-        Ok(Response::new(volume_upload::pass_on(&self.0, request.into_inner()).await?))
+        Ok(Response::new(
+            volume_upload::pass_on(&self.0, &Identified::of(&request)?, request.into_inner()).await?,
+        ))
     }
 
     type DownloadVolumeStream = Answers<v1::VolumePiece>;
@@ -157,7 +160,9 @@ impl VolumeService for Volumes {
         &self,
         request: Request<v1::DownloadVolumeRequest>,
     ) -> Reply<Self::DownloadVolumeStream> {
-        Ok(Response::new(volume_download::read(&self.0, request.into_inner()).await?))
+        Ok(Response::new(
+            volume_download::read(&self.0, &Identified::of(&request)?, request.into_inner()).await?,
+        ))
     }
 
     type WatchVolumesStream = Answers<v1::VolumeChange>;

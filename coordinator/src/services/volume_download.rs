@@ -7,6 +7,7 @@ use pvc_proto::v1;
 use tonic::{Code, Status};
 
 use super::answers::Answers;
+use super::caller::Identified;
 use super::hosts::{in_time, relay};
 use super::shared::{Shared, name, optional_name, refuse};
 use super::vm_host::{fresh, host};
@@ -17,12 +18,13 @@ const HOSTS_MAX: usize = 3;
 
 pub(super) async fn read(
     shared: &Shared,
+    caller: &Identified,
     asked: v1::DownloadVolumeRequest,
 ) -> Result<Answers<v1::VolumePiece>, Status> {
     let volume = name("volume", "name", &asked.name)?;
     let snapshot = optional_name("volume", "snapshot", &asked.snapshot)?;
     let world = fresh(shared).await?;
-    let volume = world.volume(&volume).map_err(refuse)?;
+    let volume = caller.volume(&world, &volume).map_err(refuse)?;
     let stored_as = match &snapshot {
         None => {
             require_quiet(&world, volume).map_err(refuse)?;

@@ -6,6 +6,7 @@ use pvc_proto::internal::v1::HostUploadRequest;
 use pvc_proto::v1;
 use tonic::Status;
 
+use super::caller::Identified;
 use super::hosts::in_time;
 use super::shared::{Shared, name, refuse};
 use super::vm_host::{fresh, host};
@@ -16,6 +17,7 @@ const PIECE_BYTES_MAX: usize = 1 << 20;
 
 pub(super) async fn pass_on(
     shared: &Shared,
+    caller: &Identified,
     asked: v1::UploadVolumeRequest,
 ) -> Result<v1::UploadVolumeResponse, Status> {
     let name = name("volume", "name", &asked.name)?;
@@ -28,7 +30,7 @@ pub(super) async fn pass_on(
     if !world.volumes.get(&name).is_some_and(|volume| is_expected(volume)) {
         world = fresh(shared).await?;
     }
-    let volume = world.volume(&name).map_err(refuse)?;
+    let volume = caller.volume(&world, &name).map_err(refuse)?;
     let subject = volume.subject();
     let refused = |detail: String| {
         let help = format!("pvc storage volume info {name}");

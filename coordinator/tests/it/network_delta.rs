@@ -148,6 +148,7 @@ impl Bench {
             reservations: vec![],
             acl: Default::default(),
             translation: Default::default(),
+            management: false,
         };
         let description = name(&format!("n{number}"));
         let spec = NetworkSpec { description, mtu: None, kind: NetworkKind::Managed(managed) };

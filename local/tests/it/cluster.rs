@@ -28,6 +28,8 @@ async fn three_hosts_become_a_cluster_and_stay_one() {
     networks::carry_a_guest(&bench).await;
     images::become_disks(&bench).await;
     crate::users::come_and_go(&bench).await;
+    crate::users::operators_stay_out_of_admin_only_vms(&bench).await;
+    crate::api_vms::mistakes_leave_nothing(&bench).await;
     crate::users::see_what_is_used(&bench).await;
     // A fence that is late would switch one host off while the next step kills another.
     bench.typed("cluster disarm").await;

@@ -1,5 +1,6 @@
 //! Tests `pvc-local` as a user would run it, with real namespaces, libvirt and qemu. Needs root.
 
+mod api_vms;
 mod bench;
 mod ceph;
 mod ceph_faults;

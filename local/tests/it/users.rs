@@ -74,6 +74,33 @@ pub async fn come_and_go(bench: &Bench) {
     bench.typed(&format!("connection remove {}-login", bench.name)).await;
 }
 
+pub async fn operators_stay_out_of_admin_only_vms(bench: &Bench) {
+    let file = bench.home().join("password");
+    fs::write(&file, "battery staple").unwrap();
+    let file = file.display();
+    bench.typed("vm define safe --vcpus 1 --memory 64M --disk safe-root:8M --admin-only").await;
+    bench.shows("storage volume info safe-root", "ready").await;
+    bench.typed(&format!("user add otto --role operator --password-file {file}")).await;
+    bench.typed(&format!("login otto --password-file {file}")).await;
+    let export = format!("storage volume export safe-root {file}.img");
+    for line in [
+        "vm start safe",
+        "vm console safe",
+        "vm log safe",
+        "vm ssh-keys safe root",
+        "storage volume clone safe-root mine",
+        &format!("vm screen safe --png {file}.png"),
+        &format!("vm password safe root --password-file {file}"),
+        &export,
+    ] {
+        bench.refused(line, "[admin-only]").await;
+    }
+    bench.typed(&format!("connection use {}", bench.name)).await;
+    bench.typed(&format!("connection remove {}-login", bench.name)).await;
+    bench.typed(&export).await;
+    bench.typed("vm remove safe").await;
+}
+
 pub async fn see_what_is_used(bench: &Bench) {
     eventually("a measurement of the VM", Duration::from_secs(120), async || {
         let reply: serde_json::Value =

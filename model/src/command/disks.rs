@@ -77,7 +77,8 @@ pub(super) fn provide(draft: &mut Draft<'_>, old: Option<&Vm>, vm: &Vm) -> Resul
                 .image
                 .clone()
                 .map(|volume| CloneSource { volume, snapshot: disk.image_snapshot.clone() });
-            let spec = VolumeSpec { node, clone_of, ..VolumeSpec::new(pool, disk.create_bytes) };
+            let admin_only = vm.spec.admin_only;
+            let spec = VolumeSpec { node, clone_of, admin_only, ..VolumeSpec::new(pool, disk.create_bytes) };
             volume::make(draft, &disk.volume, &spec, Some(vm.uid()))?;
         }
     }

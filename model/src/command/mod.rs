@@ -15,6 +15,7 @@
 //! draft                                 the world with the changes so far
 //! ```
 
+mod admin_only;
 mod adopt;
 mod authority;
 mod balance;
@@ -110,6 +111,9 @@ pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result
         _ => {}
     }
     let changes = decide_alone(world, command, context)?;
+    if context.below_admin {
+        admin_only::refuse_changes(world, command, &changes)?;
+    }
     Ok(task_steps::go_on(world, command, changes, context))
 }
 

@@ -138,7 +138,7 @@ fn check_attachment(world: &World, vm: &Vm, attachment: &Attachment) -> Result<(
         Attachment::Network(vni) if !world.networks.contains_key(&vni.name()) => {
             let detail = format!("network {vni} does not exist");
             Err(Rejection::precondition("network-must-exist", vm.subject(), detail)
-                .help(format!("see `pvc network list`, or create it: pvc network add {vni}")))
+                .help("see `pvc network list`, or create it: pvc network add --help"))
         }
         Attachment::Network(_) | Attachment::Host(_) => Ok(()),
         // The bridge would bypass the network's firewall rules.

@@ -277,6 +277,7 @@ fn forget_removed_home(world: &World, old: &Vm, spec: &mut VmSpec) {
 /// Checks a spec against the rest of the cluster. `vm` is the VM after the change, `old` its spec before.
 fn check_spec(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Rejection> {
     let (subject, spec) = (vm.subject(), &vm.spec);
+    super::admin_only::check_vm(world, old, vm)?;
     if spec.needs_guest_settings() {
         let what = "a VM with an image, a CD-ROM drive, a seed disk, UEFI, a TPM, a boot order, a CPU topology, an I/O thread, queues, limits for its growth, or without a screen";
         feature::refuse_below(world, feature::IMAGES, &subject, what)?;

@@ -56,12 +56,16 @@ pub(super) fn make(
     if spec.image || spec.import.is_some() {
         feature::refuse_below(&draft.world, feature::IMAGES, &subject, "an image")?;
     }
+    if spec.admin_only {
+        feature::refuse_below(&draft.world, feature::WEB, &subject, "an admin-only volume")?;
+    }
     if spec.import.is_some() && spec.clone_of.is_some() {
         let detail = "it can be a copy of a volume, or be filled with a file, but not both";
         return Err(Rejection::invalid("one-source", subject, detail));
     }
     if let Some(source) = &spec.clone_of {
         let volume = draft.world.volume(&source.volume)?;
+        spec.admin_only |= volume.spec.admin_only;
         require_ready(volume)?;
         // Its old data is deleted soon.
         if is_moving(&draft.world, volume) {

@@ -89,7 +89,7 @@ pub(super) fn begin_copy(
     name: &Name,
     spec: &VolumeSpec,
 ) -> Result<(), Rejection> {
-    make(draft, name, spec, None)?;
+    make(draft, name, &VolumeSpec { admin_only: volume.spec.admin_only, ..spec.clone() }, None)?;
     let (mut volume, mut copy) = (volume.clone(), Volume::clone(&draft.world.volumes[name]));
     // Other nodes can't fetch the firmware state from a local pool later, so it moves with the first disk.
     if volume.spec.node.is_some() {

@@ -47,6 +47,7 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
         io_thread,
         sockets,
         threads,
+        admin_only: _,
     } = new;
     let mut list = List::default();
     list.value("vCPUs", old.vcpus, *vcpus, "");

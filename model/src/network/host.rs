@@ -1,7 +1,7 @@
 //! What one host must have for the client networks. This is always the complete state; the crate `network`
 //! compares it with what exists.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::fabric::Fabric;
@@ -65,6 +65,8 @@ pub struct HostPlan {
     /// All coordinators with their addresses in the cluster's network. Includes this host if it is a
     /// coordinator.
     pub coordinators: Vec<(Name, IpAddr)>,
+    /// Where the coordinators serve the API.
+    pub api: Vec<SocketAddr>,
     /// All hypervisors with their addresses. Only sent to coordinators.
     pub hypervisors: Vec<(Name, IpAddr)>,
     /// The networks that this host must carry, sorted by number. For a coordinator these are all networks,

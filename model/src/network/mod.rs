@@ -149,6 +149,8 @@ pub struct Managed {
     pub reservations: Vec<Reservation>,
     pub acl: Acl,
     pub translation: Translation,
+    /// Only for admins and admin-only VMs. These reach the coordinators' API, and nothing else. This never changes.
+    pub management: bool,
 }
 
 /// The files that VMs load when they start from the network (PXE), from a server that is not part of the cluster.
@@ -195,6 +197,10 @@ pub struct Reservation {
 }
 
 impl Network {
+    pub fn is_management(&self) -> bool {
+        self.managed().is_some_and(|managed| managed.management)
+    }
+
     /// "network/1001".
     pub fn subject(&self) -> String {
         format!("network/{}", self.vni)

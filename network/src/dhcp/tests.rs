@@ -39,6 +39,7 @@ fn network(vni: u32, ipv4: Option<Subnet>, ipv6: Option<Subnet>) -> Network {
         }],
         acl: Default::default(),
         translation: Default::default(),
+        management: false,
     };
     let vni = Vni::new(vni).unwrap();
     let meta = Meta {

@@ -32,6 +32,7 @@ fn network(vni: u32, revision: u64, domain: &str, subnets: &[(&str, &str)]) -> N
         reservations: vec![],
         acl: Default::default(),
         translation: Default::default(),
+        management: false,
     };
     let vni = Vni::new(vni).unwrap();
     let kind = NetworkKind::Managed(managed);

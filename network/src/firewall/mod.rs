@@ -13,6 +13,7 @@
 
 mod acl;
 mod changes;
+mod management;
 mod networks;
 mod nft;
 mod ports;

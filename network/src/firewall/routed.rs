@@ -17,6 +17,7 @@ use ipnet::IpNet;
 use pvc_model::network::acl::Direction;
 use pvc_model::network::host::HostPlan;
 
+use super::management::{self, ManagementRules};
 use super::rules::Chains;
 use super::table::{Chain, Family, NftRule, Set, Table};
 use super::{acl, translation};
@@ -109,8 +110,9 @@ fn coordinator(plan: &HostPlan, around: &Around, rules: &Chains, table: &mut Tab
     ];
     table.sets.extend(sets.into_iter().map(|(name, set)| (name.to_owned(), set)));
     let guards = translation::add(plan, &around.storage, table);
-    let forward_guard = [forward_guard(), guards.forward].concat();
-    let input = [vec![NftRule::new("iifname \"lo\"", "accept")], guards.input, input()].concat();
+    let management = management::add(plan, table);
+    let forward_guard = [forward_guard(&management), guards.forward].concat();
+    let input = [vec![NftRule::new("iifname \"lo\"", "accept")], guards.input, input(management)].concat();
     let chains = [
         ("forward-guard", Chain::hooked(FORWARD_GUARD, forward_guard)),
         ("forward-out", Chain::hooked(FORWARD_OUT, by_network("iifname vmap @from-network"))),
@@ -122,15 +124,18 @@ fn coordinator(plan: &HostPlan, around: &Around, rules: &Chains, table: &mut Tab
     table.chains.extend(chains.into_iter().map(|(name, chain)| (name.to_owned(), chain)));
 }
 
-fn forward_guard() -> Vec<NftRule> {
-    vec![
+fn forward_guard(management: &ManagementRules) -> Vec<NftRule> {
+    let first = vec![
         NftRule::new(SWITCHED, "accept"),
         NftRule::new(format!("{ANY_CLIENT_IN} iifname != @known"), "counter drop"),
         NftRule::new(format!("{ANY_CLIENT_OUT} oifname != @known"), "counter drop"),
         NftRule::new(KNOWN_FLOWS, "accept"),
+    ];
+    let hosts = vec![
         NftRule::new("iifname @known ip daddr @hosts4", "counter drop"),
         NftRule::new("iifname @known ip6 daddr @hosts6", "counter drop"),
-    ]
+    ];
+    [first, management.forward.clone(), hosts].concat()
 }
 
 fn by_network(lookup: &str) -> Vec<NftRule> {
@@ -139,13 +144,14 @@ fn by_network(lookup: &str) -> Vec<NftRule> {
 
 /// Clients are recognised by their bridge. If they arrive on another device, through another coordinator or the site's
 /// routers, they are recognised by their addresses.
-fn input() -> Vec<NftRule> {
-    vec![
-        NftRule::new(KNOWN_FLOWS, "accept"),
-        NftRule::new(ANY_CLIENT_IN, "goto clients"),
-        NftRule::new("ip saddr @clients4", "counter drop"),
-        NftRule::new("ip6 saddr @clients6", "counter drop"),
-    ]
+fn input(management: ManagementRules) -> Vec<NftRule> {
+    let mut rules = vec![NftRule::new(KNOWN_FLOWS, "accept")];
+    rules.extend(management.direct_input);
+    rules.push(NftRule::new(ANY_CLIENT_IN, "goto clients"));
+    rules.extend(management.routed_input);
+    rules
+        .extend(["ip saddr @clients4", "ip6 saddr @clients6"].map(|from| NftRule::new(from, "counter drop")));
+    rules
 }
 
 fn clients_of_the_host() -> Vec<NftRule> {

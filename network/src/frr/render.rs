@@ -292,6 +292,7 @@ mod tests {
             reservations: vec![],
             acl: Default::default(),
             translation: Default::default(),
+            management: false,
         };
         let spec = NetworkSpec { description: name("a"), mtu: None, kind: NetworkKind::Managed(managed) };
         let (uid, never) = (Uid::from_random(1), Timestamp(0));

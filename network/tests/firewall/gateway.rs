@@ -1,5 +1,7 @@
 //! What guests can reach on hosts: a gateway's services, and nothing else.
 
+use std::sync::Arc;
+
 use pvc_model::network::host::GatewayRole;
 
 use crate::lab::{NEVER, SOON};
@@ -7,19 +9,19 @@ use crate::plans::{address, managed, network, plan, site, subnet};
 use crate::routing::Lab;
 
 /// The port of pvcd.
-const MANAGEMENT: u16 = 7741;
+const API: u16 = 7741;
 
 #[test]
 fn a_gateway_serves_its_guests_and_nothing_else_does() {
     let Some(lab) = Lab::new() else { return };
-    lab.host.listen(&format!("[::]:{MANAGEMENT}"));
+    lab.host.listen(&format!("[::]:{API}"));
     lab.host.listen("0.0.0.0:53");
     for port in [53, 67, 123, 161] {
         lab.host.echo(&format!("[::]:{port}"));
     }
     let addresses = ["10.1.0.1", "10.2.0.1", "10.255.0.1", "192.0.2.1", "[2001:db8:1::1]", "[2001:db8:f::1]"];
     let is_open =
-        |address: &str, patience| lab.first.connects(&format!("{address}:{MANAGEMENT}"), patience).is_some();
+        |address: &str, patience| lab.first.connects(&format!("{address}:{API}"), patience).is_some();
     assert!(addresses.iter().all(|address| is_open(address, SOON)), "without the firewall all is open");
 
     let mut plan = Lab::plan(&[], &[]);
@@ -50,7 +52,7 @@ fn a_gateway_serves_its_guests_and_nothing_else_does() {
 #[test]
 fn hosts_are_not_reached_through_the_fabric() {
     let Some(lab) = Lab::new() else { return };
-    let management = format!("10.255.0.2:{MANAGEMENT}");
+    let management = format!("10.255.0.2:{API}");
     lab.other.listen(&management);
     lab.other.listen("10.255.0.2:22");
     assert!(lab.first.connects(&management, SOON).is_some());
@@ -71,12 +73,36 @@ fn a_coordinator_knows_clients_that_come_another_way() {
     let Some(lab) = Lab::new() else { return };
     // The other host is a coordinator with the firewall too. The first host forwards packets to it that it should
     // block.
-    lab.other.listen(&format!("10.255.0.2:{MANAGEMENT}"));
-    let to = format!("10.255.0.2:{MANAGEMENT}");
+    lab.other.listen(&format!("10.255.0.2:{API}"));
+    let to = format!("10.255.0.2:{API}");
     assert!(lab.first.connects(&to, SOON).is_some());
     lab.other.firewall(site()).reconcile(&Lab::plan(&[], &[]));
     assert!(lab.first.connects(&to, NEVER).is_none());
     assert!(lab.host.connects(&to, SOON).is_some(), "hosts speak to each other");
+}
+
+#[test]
+fn a_management_network_reaches_the_api_and_nothing_else() {
+    let Some(lab) = Lab::new() else { return };
+    let api = ["10.255.0.1:7741", "10.255.0.2:7741"];
+    let others = ["10.255.0.1:16514", "10.255.0.2:16514", "192.0.2.2:7741", "10.2.0.7:7741"];
+    for machine in [&lab.host, &lab.other, &lab.outside, &lab.first, &lab.second] {
+        machine.listen("0.0.0.0:7741");
+        machine.listen("0.0.0.0:16514");
+    }
+    assert!(others.iter().all(|to| lab.first.connects(to, SOON).is_some()), "without the firewall");
+    let mut plan = Lab::plan(&[], &[]);
+    managed(Arc::make_mut(&mut plan.networks[0])).management = true;
+    plan.api = api.map(|address| address.parse().unwrap()).to_vec();
+    lab.host.firewall(site()).reconcile(&plan);
+    lab.other.firewall(site()).reconcile(&plan);
+    for to in api {
+        assert!(lab.first.connects(to, SOON).is_some() && lab.second.connects(to, NEVER).is_none(), "{to}");
+    }
+    for to in others {
+        assert!(lab.first.connects(to, NEVER).is_none(), "{to}");
+    }
+    assert!(lab.outside.connects("10.1.0.7:7741", SOON).is_some(), "its VMs can be called");
 }
 
 #[test]

@@ -80,6 +80,7 @@ pub fn network(number: u32, ipv4: Option<Subnet>, ipv6: Option<Subnet>) -> Netwo
         reservations: Vec::new(),
         acl: Acl::default(),
         translation: Translation::default(),
+        management: false,
     };
     let spec = NetworkSpec {
         description: name(&format!("net{number}")),

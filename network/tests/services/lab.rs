@@ -317,6 +317,7 @@ pub fn network(vni: u32) -> Network {
         reservations: vec![],
         acl: Default::default(),
         translation: Default::default(),
+        management: false,
     };
     let vni = Vni::new(vni).unwrap();
     let spec = NetworkSpec {

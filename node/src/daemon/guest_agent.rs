@@ -48,7 +48,15 @@ pub(super) async fn change_ssh_keys(
         hypervisor.ask_agent(guest, &order(command, &json!({"username": change.user, "keys": keys}))).await?;
     }
     let list = order("guest-ssh-get-authorized-keys", &json!({"username": change.user}));
-    let answer = hypervisor.ask_agent(guest, &list).await?;
+    let answer = match hypervisor.ask_agent(guest, &list).await {
+        // The user has never had a key.
+        Err(HypervisorError::Refused { detail, .. })
+            if detail.contains("authorized_keys") && detail.contains("No such file") =>
+        {
+            Value::Null
+        }
+        answer => answer?,
+    };
     let keys = answer["keys"].as_array().into_iter().flatten().filter_map(Value::as_str);
     Ok(keys
         .filter(|key| !key.is_empty())

@@ -113,13 +113,14 @@ fn same(known: &HostPlan, new: &HostPlan) -> bool {
         gateway_role,
         fabric,
         coordinators,
+        api,
         hypervisors,
         networks,
         leases,
         ports,
     } = known;
     (cluster, epoch, gateway_role) == (&new.cluster, &new.epoch, &new.gateway_role)
-        && (floating, holds_outside) == (&new.floating, &new.holds_outside)
+        && (floating, holds_outside, api) == (&new.floating, &new.holds_outside, &new.api)
         && (fabric, coordinators, hypervisors) == (&new.fabric, &new.coordinators, &new.hypervisors)
         && (networks, leases, ports) == (&new.networks, &new.leases, &new.ports)
 }

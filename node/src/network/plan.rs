@@ -26,6 +26,7 @@ pub fn host_plan(me: &Name, cluster: u128, view: &NodeView, covered: bool) -> Ho
         holds_outside: covered && primary.and_then(Primary::carrier) == Some(me),
         fabric: view.fabric.clone(),
         coordinators: ips(&view.coordinators),
+        api: view.coordinators.iter().filter_map(|(_, address)| address.parse().ok()).collect(),
         hypervisors: ips(&view.hypervisors),
         networks: by_number(view),
         leases: view.leases.values().cloned().collect(),

@@ -196,6 +196,7 @@ fn lending() -> Leader {
         reservations: Vec::new(),
         acl: Acl::default(),
         translation: Default::default(),
+        management: false,
     };
     let spec = NetworkSpec { description: name("net5"), mtu: None, kind: NetworkKind::Managed(managed) };
     let meta = Meta { name: vni.name(), ..leader.world().nodes[&name("hv1")].meta.clone() };

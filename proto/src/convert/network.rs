@@ -52,6 +52,7 @@ impl From<&NetworkSpec> for v1::NetworkSpec {
                     ipv4: managed.ipv4.as_ref().map(Into::into),
                     ipv6: managed.ipv6.as_ref().map(Into::into),
                     nat: managed.translation.nat,
+                    management: managed.management,
                     boot: managed.boot.as_ref().map(|boot| v1::NetworkBoot {
                         server: boot.server.to_string(),
                         file: boot.file.clone(),
@@ -194,6 +195,7 @@ pub fn network_spec(at: &FieldPath<'_>, wire: &v1::NetworkSpec) -> Result<Networ
                 ipv6: family("ipv6", &managed.ipv6)?,
                 reservations: Vec::new(),
                 acl: Acl::default(),
+                management: managed.management,
                 translation: Translation { nat: managed.nat, ..Translation::default() },
             })
         }

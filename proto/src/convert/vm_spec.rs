@@ -85,6 +85,7 @@ impl From<&VmSpec> for v1::VmSpec {
             max_memory_mib: spec.max_memory_mib,
             boot_order: spec.boot_order.iter().map(|device| boot_device_name(*device).to_owned()).collect(),
             io_thread: spec.io_thread,
+            admin_only: spec.admin_only,
             sockets: spec.sockets,
             threads: spec.threads,
         }
@@ -163,6 +164,7 @@ pub fn vm_spec(at: &FieldPath<'_>, wire: &v1::VmSpec) -> Result<VmSpec, Rejectio
         max_memory_mib: at.field("max_memory_mib").within(wire.max_memory_mib, 0..=*MEMORY_MIB.end())?,
         boot_order: boot_order(at, &wire.boot_order)?,
         io_thread: wire.io_thread,
+        admin_only: wire.admin_only,
         sockets: at.field("sockets").within(wire.sockets, 0..=*VCPUS.end())?,
         threads: at.field("threads").within(wire.threads, 0..=8)?,
     })

@@ -38,6 +38,7 @@ impl From<&VolumeSpec> for v1::VolumeSpec {
             clone_of: wire_name(source.map(|s| &s.volume)),
             clone_snapshot: wire_name(source.and_then(|s| s.snapshot.as_ref())),
             image: spec.image,
+            admin_only: spec.admin_only,
             node: wire_name(spec.node.as_ref()),
             import: spec.import.as_ref().map(|import| v1::Import {
                 url: import.url.clone(),
@@ -103,6 +104,7 @@ pub fn volume_spec(at: &FieldPath<'_>, wire: &v1::VolumeSpec) -> Result<VolumeSp
         size_bytes: wire.size_bytes,
         clone_of,
         image: wire.image,
+        admin_only: wire.admin_only,
         node: at.field("node").optional_name(&wire.node)?,
         import: wire.import.as_ref().map(|wire| import(&at.field("import"), wire)).transpose()?,
     })

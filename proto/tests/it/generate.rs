@@ -131,9 +131,9 @@ prop_compose! {
         [made_with, witness] in [option::of(uid()), option::of(uid())],
         firmware_of in btree_set(uid(), 0..3),
         (image, import, imported) in (any::<bool>(), option::of(import()), option::of(imported())),
-        roll_back in option::of(roll_back()),
+        (roll_back, admin_only) in (option::of(roll_back()), any::<bool>()),
     ) -> Volume {
-        let spec = VolumeSpec { pool, size_bytes: sizes[0], clone_of, image, import, node: worker.clone() };
+        let spec = VolumeSpec { pool, size_bytes: sizes[0], clone_of, image, import, node: worker.clone(), admin_only };
         let size_bytes = sizes[1];
         let status = VolumeStatus {
             phase, reason, size_bytes, snapshots, worker, task, made_with, witness, firmware_of, imported,

@@ -112,6 +112,7 @@ prop_compose! {
         reservations in vec(reservation().boxed(), 0..4),
         rules in vec(rule().boxed(), 0..4),
         translation in translation().boxed(),
+        management in any::<bool>(),
         boot in option::of((any::<std::net::Ipv4Addr>(), "[a-z./]{0,20}", "[a-z./]{0,20}")),
     ) -> NetworkKind {
         let [name_servers, ntp_servers] = servers;
@@ -127,6 +128,7 @@ prop_compose! {
             reservations,
             acl,
             translation,
+            management,
         })
     }
 }

@@ -112,7 +112,7 @@ prop_compose! {
             one_of(&[Firmware::Bios, Firmware::Uefi, Firmware::SecureBoot]),
             one_of(&[GuestOs::Linux, GuestOs::Windows]),
         ),
-        (tpm, screen, io_thread, cloud_init) in (any::<bool>(), any::<bool>(), any::<bool>(), option::of(cloud_init())),
+        (admin_only, tpm, screen, io_thread, cloud_init) in (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>(), option::of(cloud_init())),
         (max_vcpus, max_memory_mib, sockets, threads) in (0..=512u32, 0..=16_777_216u64, 0..=512u32, 0..=8u32),
         boot_order in subsequence(vec![BootDevice::Network, BootDevice::Disk, BootDevice::Cdrom], 0..=3),
     ) -> VmSpec {
@@ -125,7 +125,7 @@ prop_compose! {
             vcpus, memory_mib, disks, nics, tags, notes, boot, migration_method, migration_max_downtime_ms,
             node_limit, home, max_restarts, raw_xml, cpu_model, machine, shutdown_grace_seconds,
             recover, priority, firmware, tpm, os, cloud_init, screen, max_vcpus, max_memory_mib, boot_order,
-            io_thread, sockets, threads,
+            io_thread, sockets, threads, admin_only,
         }
     }
 }

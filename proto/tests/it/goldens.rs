@@ -90,6 +90,7 @@ fn volume() {
         image: false,
         import: None,
         node: Default::default(),
+        admin_only: false,
     };
     let status = VolumeStatus {
         phase: VolumePhase::Ready,

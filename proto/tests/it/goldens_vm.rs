@@ -65,6 +65,7 @@ fn vm_spec() -> VmSpec {
         io_thread: false,
         sockets: 0,
         threads: 0,
+        admin_only: false,
     }
 }
 

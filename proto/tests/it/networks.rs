@@ -59,6 +59,7 @@ fn lan() -> Network {
             rules: vec![rule("ssh", Direction::In, 10, typed), rule("ping", Direction::Out, 20, raw)],
         },
         translation: Translation::default(),
+        management: false,
     };
     let spec = NetworkSpec { description: name("lan"), mtu: Some(1450), kind: NetworkKind::Managed(managed) };
     Network { meta: meta("1001"), vni: Vni::new(1001).unwrap(), spec }

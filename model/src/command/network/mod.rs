@@ -24,6 +24,7 @@ use super::restore::refuse_while_restoring;
 use crate::Revision;
 use crate::change::{Changes, Collection};
 use crate::context::Context;
+use crate::feature;
 use crate::name::Name;
 use crate::network::acl::{Acl, AclRule};
 use crate::network::fabric::Peer;
@@ -213,7 +214,11 @@ fn create(world: &World, vni: Vni, spec: &NetworkSpec, context: &mut Context) ->
     }
     let mut draft = Draft::new(world, format!("create {subject} ({})", spec.description), context);
     let meta = draft.new_meta(vni.name());
-    put(draft, Network { meta, vni, spec: spec.clone() })
+    let network = Network { meta, vni, spec: spec.clone() };
+    if network.is_management() {
+        feature::refuse_below(world, feature::WEB, &subject, "a management network")?;
+    }
+    put(draft, network)
 }
 
 /// Replaces the whole spec except reservations, firewall rules, port forwards and outside addresses. These stay,
@@ -231,6 +236,7 @@ fn update(
         (NetworkKind::Managed(new), NetworkKind::Managed(old)) => {
             new.reservations.clone_from(&old.reservations);
             new.acl.clone_from(&old.acl);
+            new.management = old.management;
             new.translation = Translation { nat: new.translation.nat, ..old.translation.clone() };
         }
         (NetworkKind::Bridged { .. }, NetworkKind::Bridged { .. }) => {}

@@ -1,4 +1,5 @@
 mod acls;
+mod admin_only;
 mod adopting;
 mod bmc;
 mod ceph;

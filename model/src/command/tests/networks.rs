@@ -47,6 +47,7 @@ pub(super) fn managed(description: &str, v4: &str, v6: &str) -> NetworkSpec {
         reservations: Vec::new(),
         acl: Acl::default(),
         translation: Default::default(),
+        management: false,
     };
     NetworkSpec { description: name(description), mtu: None, kind: NetworkKind::Managed(managed) }
 }

@@ -65,6 +65,7 @@ pub fn managed(number: u32, gateways: &[&str]) -> Arc<Network> {
             reservations: vec![],
             acl: Default::default(),
             translation: Default::default(),
+            management: false,
         }),
     )
 }
