@@ -204,6 +204,7 @@ python: deps
 
 test-python: python
 	$(PYTHON) -m pyflakes scripts python/*.py python/tests $(filter-out %_pb2.py,$(wildcard python/pvc/*.py))
+	cd python && $(PYTHON) -m mypy
 	cd python && ../$(AS_USER) $(PYTHON) -m unittest discover -t . -s tests
 
 test-python-cluster: python

@@ -17,6 +17,7 @@ import tempfile
 import textwrap
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from google.protobuf.descriptor_pb2 import FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto
 
 HERE = pathlib.Path(__file__).resolve().parent
 PROTOS = HERE.parent / "proto" / "proto"
@@ -30,14 +31,14 @@ FIELD = descriptor_pb2.FieldDescriptorProto
 MADE = '"""Made from the .proto files by generate.py; not to be edited."""\n'
 
 
-def main():
+def main() -> None:
     files = sorted(path.relative_to(PROTOS).as_posix() for path in (PROTOS / "pvc" / "v1").glob("*.proto"))
     files.append("pvc/details.proto")
-    with tempfile.TemporaryDirectory() as scratch:
-        scratch = pathlib.Path(scratch)
+    with tempfile.TemporaryDirectory() as folder:
+        scratch = pathlib.Path(folder)
         whole = scratch / "whole.ds"
         protoc("-I", PROTOS, "-I", HERE, "--include_imports", "--include_source_info", "-o", whole, *files)
-        descriptors = descriptor_pb2.FileDescriptorSet.FromString(whole.read_bytes())
+        descriptors = FileDescriptorSet.FromString(whole.read_bytes())
         leaders = methods_of_the_leader(descriptors)
         without_http(descriptors)
         bare = scratch / "bare.ds"
@@ -54,26 +55,26 @@ def main():
         replace(made / "pvc")
 
 
-def has_tools():
+def has_tools() -> bool:
     """Whether Python has grpcio-tools, a protoc of its own with the plugin built in."""
     return importlib.util.find_spec("grpc_tools") is not None
 
 
-def protoc(*arguments):
+def protoc(*arguments: object) -> None:
     words = [sys.executable, "-m", "grpc_tools.protoc"] if has_tools() else [found("protoc")]
     if subprocess.run([str(word) for word in (*words, *arguments)]).returncode != 0:
         sys.exit("generate.py: protoc failed")
 
 
-def plugin():
+def plugin() -> list[str]:
     return [] if has_tools() else [f"--plugin=protoc-gen-grpc_python={found('grpc_python_plugin')}"]
 
 
-def found(program):
+def found(program: str) -> str:
     return shutil.which(program) or sys.exit(f"generate.py: there is no {program}; see scripts/install-deps.sh")
 
 
-def replace(made):
+def replace(made: pathlib.Path) -> None:
     """Puts what was made in place of what was there."""
     shutil.rmtree(OUT, ignore_errors=True)
     shutil.copytree(made / "v1", OUT)
@@ -81,7 +82,7 @@ def replace(made):
         shutil.copy(path, HERE / "pvc")
 
 
-def without_http(descriptors):
+def without_http(descriptors: FileDescriptorSet) -> None:
     """Takes google.api.http away: clients need no HTTP rules, and may have a google/api of their own."""
     keep = [file for file in descriptors.file if not file.name.startswith("google/api/")]
     del descriptors.file[:]
@@ -95,7 +96,7 @@ def without_http(descriptors):
         descriptors.file.append(file)
 
 
-def methods_of_the_leader(descriptors):
+def methods_of_the_leader(descriptors: FileDescriptorSet) -> set[str]:
     """Full names of the methods that only the leader serves."""
     pool = descriptor_pool.DescriptorPool()
     for file in descriptors.file:
@@ -115,22 +116,23 @@ def methods_of_the_leader(descriptors):
     return found
 
 
-def snake(name):
+def snake(name: str) -> str:
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", name).lower()
 
 
 class Api:
     """The public package, as far as api.py needs it."""
 
-    def __init__(self, descriptors, leaders):
+    def __init__(self, descriptors: FileDescriptorSet, leaders: set[str]) -> None:
         self.leaders = leaders
         self.messages = {}
+        self.field_comments = {}
         self.comments = {}
         self.files = [file for file in descriptors.file if file.package == PACKAGE]
         for file in self.files:
             places = {tuple(place.path): place for place in file.source_code_info.location}
 
-            def comment(*path, places=places):
+            def comment(*path: int) -> str:
                 place = places.get(path)
                 text = place and (place.leading_comments or place.trailing_comments) or ""
                 return " ".join(line.strip() for line in text.splitlines()).strip()
@@ -138,12 +140,12 @@ class Api:
             for at, message in enumerate(file.message_type):
                 name = f".{PACKAGE}.{message.name}"
                 self.messages[name] = message
-                self.comments[name] = [comment(4, at, 2, number) for number in range(len(message.field))]
+                self.field_comments[name] = [comment(4, at, 2, number) for number in range(len(message.field))]
             for at, service in enumerate(file.service):
                 for number, method in enumerate(service.method):
                     self.comments[service.name, method.name] = comment(6, at, 2, number)
 
-    def render(self):
+    def render(self) -> str:
         names = set()
         methods, table = [], []
         for file in self.files:
@@ -166,14 +168,14 @@ class Api:
             '    """\n\n' + "\n".join(methods) + "\n\nMETHODS = {\n" + "".join(table) + "}\n"
         )
 
-    def row(self, name, service, method):
+    def row(self, name: str, service: ServiceDescriptorProto, method: MethodDescriptorProto) -> str:
         full = f"{PACKAGE}.{service.name}.{method.name}"
         return (
             f'    "{name}": Method("/{PACKAGE}.{service.name}/{method.name}", '
             f"v1.{last(method.input_type)}, v1.{last(method.output_type)}, {full in self.leaders}),\n"
         )
 
-    def method(self, name, service, method):
+    def method(self, name: str, service: ServiceDescriptorProto, method: MethodDescriptorProto) -> str:
         comment = self.comments[service.name, method.name]
         answer = last(method.output_type)
         if method.client_streaming:
@@ -184,7 +186,7 @@ class Api:
                 f'        return self._both_ways(METHODS["{name}"], requests, timeout)\n'
             )
         fields = [field.name for field in self.messages[method.input_type].field]
-        about = [f"{field}: {text}" for field, text in zip(fields, self.comments[method.input_type]) if text]
+        about = [f"{field}: {text}" for field, text in zip(fields, self.field_comments[method.input_type]) if text]
         resumable = method.server_streaming and self.is_watch(method)
         kind = "_watch" if resumable else "_stream" if method.server_streaming else "_unary"
         gives = {
@@ -202,19 +204,20 @@ class Api:
         words = [field if (asks, field) in MUST_BE_GIVEN else f"{field}=None" for field in fields]
         arguments = ", ".join(["self", *words[:named], "*", *words[named:], "timeout=None"])
         given = ", ".join(f"{field}={field}" for field in fields)
+        returns = "" if method.server_streaming else f" -> v1.{answer}"
         return (
-            f"    def {name}({arguments}):\n{said}"
+            f"    def {name}({arguments}){returns}:\n{said}"
             f'        method = METHODS["{name}"]\n'
             f"        return self.{kind}(method, method.request({given}), timeout)\n"
         )
 
-    def is_watch(self, method):
+    def is_watch(self, method: MethodDescriptorProto) -> bool:
         asks, answers = (
             {field.name for field in self.messages[name].field} for name in (method.input_type, method.output_type)
         )
         return "start_revision" in asks and {"kind", "revision"} <= answers
 
-    def render_package(self):
+    def render_package(self) -> str:
         lines = [MADE]
         for file in self.files:
             names = [thing.name for thing in (*file.enum_type, *file.message_type)]
@@ -226,14 +229,14 @@ class Api:
         return "\n".join(lines) + "\n"
 
 
-def last(name):
+def last(name: str) -> str:
     return name.rsplit(".", 1)[-1]
 
 
-def wrapped(*paragraphs):
+def wrapped(*paragraphs: str) -> str:
     filled = "\n\n".join(textwrap.fill(part, 96, break_long_words=False) for part in paragraphs if part)
     filled = filled.replace("\\", "\\\\").replace('"""', "'''")
-    return textwrap.indent(f'"""{filled}\n"""\n', "        ", lambda line: line.strip())
+    return textwrap.indent(f'"""{filled}\n"""\n', "        ", lambda line: bool(line.strip()))
 
 
 if __name__ == "__main__":

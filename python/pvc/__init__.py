@@ -10,6 +10,8 @@
 The guide is docs/python.md. Messages and enums are in `pvc.v1`.
 """
 
+from __future__ import annotations
+
 from pvc.client import TIMEOUT, Client
 from pvc.connections import Connection, load
 from pvc.errors import (
@@ -55,6 +57,6 @@ __all__ = [
 ]
 
 
-def connect(name=None, timeout=TIMEOUT):
+def connect(name: str | None = None, timeout: float = TIMEOUT) -> Client:
     """A client of the connection of this name, or of the default one, as `pvc -c NAME` chooses it."""
     return Client(load(name), timeout)

@@ -1,13 +1,18 @@
 """The client."""
 
+from __future__ import annotations
+
 import time
 import uuid
+from typing import Any, Callable, Iterable, Iterator
 
 import grpc
 
 from pvc import v1
+from pvc.connections import Connection
 from pvc.coordinators import Coordinators
 from pvc.errors import CallError, TaskFailed, call_error, of_rpc
+from pvc.method import Method
 from pvc.v1.api import METHODS, Api
 from pvc.watch import FINAL, Watch
 
@@ -23,26 +28,26 @@ class Client(Api):
     can have its own.
     """
 
-    def __init__(self, connection, timeout=TIMEOUT):
+    def __init__(self, connection: Connection, timeout: float = TIMEOUT) -> None:
         self._coordinators = Coordinators(connection)
         self._timeout = timeout
 
-    def __enter__(self):
+    def __enter__(self) -> Client:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.close()
 
-    def close(self):
+    def close(self) -> None:
         """Ends all calls and connections."""
         self._coordinators.close()
 
     @property
-    def leader(self):
+    def leader(self) -> str | None:
         """The leader's last known address (host:port), or None."""
         return self._coordinators.leader
 
-    def iterate(self, method, *args, **kwargs):
+    def iterate(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Iterator[Any]:
         """All objects of a list, page by page: `client.iterate(client.list_vms, node="hv1")`."""
         token = ""
         while True:
@@ -54,7 +59,9 @@ class Client(Api):
             if not token:
                 return
 
-    def wait(self, task, *, timeout=None, progress=None):
+    def wait(
+        self, task: v1.Task | str, *, timeout: float | None = None, progress: Callable[[v1.Task], object] | None = None
+    ) -> v1.Task:
         """Waits until a task has ended, and returns its last state. `task` can also be the task's name.
 
         `progress` is called with each state before the end. Raises `pvc.TaskFailed` if the task did not succeed, and
@@ -77,7 +84,7 @@ class Client(Api):
                 states.cancel()
             time.sleep(FOLLOW_AGAIN_AFTER)
 
-    def _states(self, name, deadline):
+    def _states(self, name: str, deadline: float | None) -> _Stream:
         left = None if deadline is None else deadline - time.monotonic()
         if left is not None and left <= 0:
             detail = "it has not ended within the timeout"
@@ -86,19 +93,19 @@ class Client(Api):
         request = v1.WatchTaskRequest(name=name)
         return _Stream(self._coordinators.stream(METHODS["watch_task"], request, begin, lasting=left))
 
-    def _unary(self, method, request, timeout):
+    def _unary(self, method: Method, request: Any, timeout: float | None) -> Any:
         if "request_id" in method.request.DESCRIPTOR.fields_by_name and not request.request_id:
             request.request_id = str(uuid.uuid4())
         return self._coordinators.unary(method, request, self._time(timeout))
 
-    def _stream(self, method, request, timeout):
+    def _stream(self, method: Method, request: Any, timeout: float | None) -> _Stream:
         return _Stream(self._coordinators.stream(method, request, self._time(timeout)))
 
-    def _both_ways(self, method, requests, timeout):
+    def _both_ways(self, method: Method, requests: Iterable[Any], timeout: float | None) -> _Stream:
         return _Stream(self._coordinators.both_ways(method, iter(requests), self._time(timeout)))
 
-    def _watch(self, method, request, timeout):
-        def opened(revision):
+    def _watch(self, method: Method, request: Any, timeout: float | None) -> Watch:
+        def opened(revision: int) -> grpc.Call:
             again = method.request()
             again.CopyFrom(request)
             again.start_revision = revision
@@ -106,11 +113,11 @@ class Client(Api):
 
         return Watch(opened, request.start_revision, method.answer)
 
-    def _time(self, timeout):
+    def _time(self, timeout: float | None) -> float:
         return self._timeout if timeout is None else timeout
 
 
-def _ended(task):
+def _ended(task: v1.Task) -> v1.Task:
     if task.state == v1.TASK_STATE_SUCCEEDED:
         return task
     state = v1.TaskState.Name(task.state).replace("TASK_STATE_", "").lower()
@@ -120,14 +127,14 @@ def _ended(task):
 class _Stream:
     """An iterator over the answers of a call. Raises exceptions of this package. Any thread can `cancel` it."""
 
-    def __init__(self, call):
+    def __init__(self, call: grpc.Call) -> None:
         self._call = call
         self._over = False
 
-    def __iter__(self):
+    def __iter__(self) -> _Stream:
         return self
 
-    def __next__(self):
+    def __next__(self) -> Any:
         try:
             return next(self._call)
         except grpc.RpcError as error:
@@ -135,12 +142,12 @@ class _Stream:
                 raise StopIteration from None
             raise of_rpc(error) from None
 
-    def __enter__(self):
+    def __enter__(self) -> _Stream:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.cancel()
 
-    def cancel(self):
+    def cancel(self) -> None:
         self._over = True
         self._call.cancel()

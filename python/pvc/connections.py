@@ -4,14 +4,17 @@
 connection with the same name, the user's own is used. The files contain secrets.
 """
 
+from __future__ import annotations
+
 import dataclasses
 import os
 import pathlib
+import sys
 import typing
 
-try:
+if sys.version_info >= (3, 11):
     import tomllib
-except ModuleNotFoundError:  # before Python 3.11
+else:
     import tomli as tomllib
 
 from pvc.errors import ConfigError
@@ -31,7 +34,7 @@ class Connection:
     key: typing.Optional[bytes] = dataclasses.field(default=None, repr=False)
     token: typing.Optional[str] = dataclasses.field(default=None, repr=False)
 
-    def __post_init__(self):
+    def __post_init__(self) -> None:
         if isinstance(self.coordinators, str):
             raise ConfigError("coordinators must be a list of host:port, not a string")
         if not self.coordinators:
@@ -42,13 +45,20 @@ class Connection:
             raise ConfigError("the connection has neither a certificate nor a token")
 
     @classmethod
-    def of_files(cls, coordinators, ca, certificate=None, key=None, token=None):
+    def of_files(
+        cls,
+        coordinators: list[str],
+        ca: str | os.PathLike[str],
+        certificate: str | os.PathLike[str] | None = None,
+        key: str | os.PathLike[str] | None = None,
+        token: str | None = None,
+    ) -> Connection:
         """Reads the PEM files."""
-        files = [path and _read(path) for path in (ca, certificate, key)]
-        return cls(coordinators, *files, token=token)
+        files: list[typing.Any] = [path and _read(path) for path in (ca, certificate, key)]
+        return cls(coordinators, files[0], files[1], files[2], token)
 
     @classmethod
-    def of_entry(cls, entry):
+    def of_entry(cls, entry: dict[str, typing.Any]) -> Connection:
         """Reads one entry of a connections file."""
         coordinators, token = entry.get("coordinators", []), entry.get("token")
         folder = entry.get("credentials")
@@ -62,7 +72,7 @@ class Connection:
         return cls(coordinators, ca, certificate, key, token)
 
 
-def load(name=None):
+def load(name: str | None = None) -> Connection:
     """The connection called `name`. Without a name: the one in the variable PVC_CONNECTION, else the default, else the
     only one.
     """
@@ -91,23 +101,23 @@ def load(name=None):
         raise ConfigError(f"connection {name}: {error}") from error
 
 
-def user_file():
+def user_file() -> pathlib.Path | None:
     """The user's own file. None: the environment has no home directory."""
     config, home = os.environ.get("XDG_CONFIG_HOME"), os.environ.get("HOME")
     if not config and not home:
         return None
-    folder = pathlib.Path(config) if config else pathlib.Path(home) / ".config"
+    folder = pathlib.Path(config) if config else pathlib.Path(home or "") / ".config"
     return folder / "pvc" / "connections.toml"
 
 
-def _read(path):
+def _read(path: str | os.PathLike[str]) -> bytes:
     try:
         return pathlib.Path(path).read_bytes()
     except OSError as error:
         raise ConfigError(f"could not read {path}: {error.strerror}") from error
 
 
-def _parse(path):
+def _parse(path: pathlib.Path) -> dict[str, typing.Any]:
     try:
         return tomllib.loads(path.read_text(encoding="utf-8-sig"))
     except FileNotFoundError:

@@ -4,14 +4,19 @@ the time is up. If a coordinator names the leader, that one is called next.
 A call with a single request is repeated. Writes have a request id, so that the cluster carries them out only once.
 """
 
+from __future__ import annotations
+
 import ipaddress
 import random
 import threading
 import time
+from typing import Any, Callable, Iterable, Iterator
 
 import grpc
 
-from pvc.errors import call_error, of_rpc
+from pvc.connections import Connection
+from pvc.errors import CallError, call_error, of_rpc
+from pvc.method import Method
 
 # Metadata key of an answer that contains the leader's address (host:port).
 LEADER_HINT = "pvc-leader"
@@ -51,30 +56,30 @@ OPTIONS = [
 class Coordinators:
     """The known coordinators, and which of them answer. Threads can share it."""
 
-    def __init__(self, connection):
+    def __init__(self, connection: Connection) -> None:
         self._credentials = grpc.ssl_channel_credentials(connection.ca, connection.key, connection.certificate)
         self._metadata = (("authorization", f"Bearer {connection.token}"),) if connection.token else ()
         self._lock = threading.Lock()
         self._channels = dict.fromkeys(connection.coordinators)
-        self._good = None
-        self._leader = None
+        self._good: str | None = None
+        self._leader: str | None = None
 
     @property
-    def leader(self):
+    def leader(self) -> str | None:
         """The leader's last known address."""
         return self._leader
 
-    def close(self):
+    def close(self) -> None:
         with self._lock:
             channels = [channel for channel in self._channels.values() if channel]
             self._channels = dict.fromkeys(self._channels)
         for channel in channels:
             channel.close()
 
-    def unary(self, method, request, timeout):
+    def unary(self, method: Method, request: Any, timeout: float) -> Any:
         """Sends a request and returns the answer. Repeats the request until the time is up."""
 
-        def attempt(channel, seconds):
+        def attempt(channel: grpc.Channel, seconds: float) -> Any:
             call = channel.unary_unary(method.path, method.request.SerializeToString, method.answer.FromString)
             answer, done = call.with_call(request, timeout=seconds, metadata=self._metadata)
             self._learn(done.initial_metadata(), done.trailing_metadata())
@@ -82,21 +87,21 @@ class Coordinators:
 
         return self._tour(method.leader, timeout, attempt)
 
-    def stream(self, method, request, timeout, lasting=None):
+    def stream(self, method: Method, request: Any, timeout: float, lasting: float | None = None) -> grpc.Call:
         """Opens a stream of answers, and returns the call. It must begin within `timeout`, and end within `lasting`."""
 
-        def attempt(channel, seconds):
+        def attempt(channel: grpc.Channel, seconds: float) -> Any:
             call = channel.unary_stream(method.path, method.request.SerializeToString, method.answer.FromString)
             return self._opened(call(request, timeout=lasting, metadata=self._metadata), seconds)
 
         return self._tour(method.leader, timeout, attempt)
 
-    def both_ways(self, method, requests, timeout):
+    def both_ways(self, method: Method, requests: Iterator[Any], timeout: float) -> grpc.Call:
         """Opens a stream in both directions. The caller's messages can't be sent twice, so only the first coordinator
         that can be reached gets them.
         """
 
-        def attempt(channel, seconds):
+        def attempt(channel: grpc.Channel, seconds: float) -> Any:
             try:
                 grpc.channel_ready_future(channel).result(seconds)
             except grpc.FutureTimeoutError:
@@ -106,7 +111,7 @@ class Coordinators:
 
         return self._tour(method.leader, timeout, attempt, once=True)
 
-    def _opened(self, call, seconds):
+    def _opened(self, call: grpc.Call, seconds: float) -> grpc.Call:
         """Waits for the initial metadata: then the stream has begun."""
         timer = threading.Timer(seconds, call.cancel)
         timer.daemon = True
@@ -122,9 +127,13 @@ class Coordinators:
         self._learn(call.initial_metadata())
         return call
 
-    def _tour(self, leader, budget, attempt, once=False):
+    def _tour(
+        self, leader: bool, budget: float, attempt: Callable[[grpc.Channel, float], Any], once: bool = False
+    ) -> Any:
         deadline = time.monotonic() + budget
-        asked, troubles, rounds = set(), {}, 0
+        asked: set[str] = set()
+        troubles: dict[str, _Trouble] = {}
+        rounds = 0
         while True:
             address = next((one for one in self._order(leader) if one not in asked), None)
             if address is None:
@@ -157,14 +166,14 @@ class Coordinators:
             if spent or time.monotonic() >= deadline:
                 raise _failure(troubles, budget)
 
-    def _order(self, leader):
+    def _order(self, leader: bool) -> list[str]:
         """All addresses, in the order in which they are called."""
         with self._lock:
             first = [self._leader] if leader and self._leader else []
             first += [self._good] if self._good else []
             return list(dict.fromkeys([*first, *self._channels]))
 
-    def _channel(self, address):
+    def _channel(self, address: str) -> grpc.Channel:
         with self._lock:
             channel = self._channels.get(address)
             if channel is None:
@@ -173,14 +182,14 @@ class Coordinators:
                     self._channels[address] = channel
             return channel
 
-    def _forget(self, address):
+    def _forget(self, address: str) -> None:
         """Does not call this address first any more."""
         if self._good == address:
             self._good = None
         if self._leader == address:
             self._leader = None
 
-    def _learn(self, *metadata):
+    def _learn(self, *metadata: Iterable[tuple[str, str]] | None) -> None:
         for key, value in (pair for pairs in metadata for pair in pairs or ()):
             if key == LEADER_HINT and value.rpartition(":")[0]:
                 self._leader = value
@@ -189,7 +198,9 @@ class Coordinators:
 class _Trouble:
     """Why one coordinator did not answer."""
 
-    def __init__(self, code, detail, untrusted=False, answer=None):
+    def __init__(
+        self, code: grpc.StatusCode, detail: str, untrusted: bool = False, answer: CallError | None = None
+    ) -> None:
         self.code = code
         self.detail = detail
         # The server's certificate was not accepted. Trying again does not help.
@@ -198,7 +209,7 @@ class _Trouble:
         self.answer = answer
 
     @classmethod
-    def of(cls, error):
+    def of(cls, error: grpc.RpcError) -> _Trouble | None:
         """None: the coordinator has answered, and another one would give the same answer."""
         code, detail = error.code(), error.details() or ""
         if code is grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -214,7 +225,7 @@ class _Trouble:
         return cls(code, detail, untrusted=any(words in detail for words in UNTRUSTED))
 
 
-def _failure(troubles, budget):
+def _failure(troubles: dict[str, _Trouble], budget: float) -> CallError:
     """The exception for the caller when the time is up."""
     told = [trouble.answer for trouble in troubles.values() if trouble.answer]
     if told:
@@ -227,7 +238,7 @@ def _failure(troubles, budget):
     return call_error(code, f"no coordinator answered within {budget:.1f} s: {reasons or 'none is known'}")
 
 
-def _target(address):
+def _target(address: str) -> str:
     """The address in gRPC's form. Without a scheme, gRPC would take the host name for one."""
     host, _, _ = address.rpartition(":")
     try:

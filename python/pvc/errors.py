@@ -1,8 +1,10 @@
 """The exceptions of this package. All of them are subclasses of `pvc.Error`."""
 
+from __future__ import annotations
+
 import grpc
 
-from pvc import details_pb2
+from pvc import details_pb2, v1
 
 # The domain of google.rpc.ErrorInfo in the cluster's own errors.
 DOMAIN = "pvc"
@@ -20,7 +22,7 @@ class ConfigError(Error):
 class TaskFailed(Error):
     """The task did not succeed. `task` is its last state."""
 
-    def __init__(self, task, state):
+    def __init__(self, task: v1.Task, state: str) -> None:
         super().__init__(f"{task.subject}: {task.kind} {state}: {task.message}".rstrip(": "))
         self.task = task
 
@@ -28,7 +30,7 @@ class TaskFailed(Error):
 class CallError(Error):
     """A call failed: a coordinator refused it, or none answered."""
 
-    def __init__(self, code, detail, rule="", subject="", help=""):
+    def __init__(self, code: grpc.StatusCode, detail: str, rule: str = "", subject: str = "", help: str = "") -> None:
         self.code = code
         # The rule that has refused the call, such as "name-taken". Empty if no rule of the cluster was involved.
         self.rule = rule
@@ -40,7 +42,7 @@ class CallError(Error):
         self.help = help
         super().__init__(self._sentence())
 
-    def _sentence(self):
+    def _sentence(self) -> str:
         text = f"{self.subject}: " if self.subject else ""
         text += self.detail or self.code.name
         if self.rule:
@@ -107,12 +109,12 @@ CLASSES = {
 }
 
 
-def call_error(code, detail, **parts):
+def call_error(code: grpc.StatusCode, detail: str, **parts: str) -> CallError:
     """The exception for a code."""
     return CLASSES.get(code, CallError)(code, detail, **parts)
 
 
-def of_rpc(error):
+def of_rpc(error: grpc.RpcError) -> CallError:
     """The exception for an error of grpcio."""
     info = _error_info(error) or details_pb2.ErrorInfo()
     said = info.metadata
@@ -121,7 +123,7 @@ def of_rpc(error):
     return call_error(error.code(), detail, rule=info.reason, **parts)
 
 
-def _error_info(error):
+def _error_info(error: grpc.RpcError) -> details_pb2.ErrorInfo | None:
     for key, value in error.trailing_metadata() or ():
         if key != DETAILS:
             continue

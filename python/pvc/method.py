@@ -1,15 +1,16 @@
 """The base of the generated methods."""
 
-import typing
+from typing import Any, NamedTuple, Optional
 
 
-class Method(typing.NamedTuple):
+class Method(NamedTuple):
     """One public method."""
 
     # The path, such as "/pvc.v1.VmService/ListVms".
     path: str
-    request: type
-    answer: type
+    # The classes of its messages.
+    request: Any
+    answer: Any
     # Whether only the leader serves it. Then the leader is asked first.
     leader: bool
 
@@ -17,14 +18,14 @@ class Method(typing.NamedTuple):
 class Caller:
     """How the generated methods make their calls. `pvc.Client` implements it."""
 
-    def _unary(self, method, request, timeout):
+    def _unary(self, method: Method, request: Any, timeout: Optional[float]) -> Any:
         raise NotImplementedError
 
-    def _stream(self, method, request, timeout):
+    def _stream(self, method: Method, request: Any, timeout: Optional[float]) -> Any:
         raise NotImplementedError
 
-    def _both_ways(self, method, requests, timeout):
+    def _both_ways(self, method: Method, requests: Any, timeout: Optional[float]) -> Any:
         raise NotImplementedError
 
-    def _watch(self, method, request, timeout):
+    def _watch(self, method: Method, request: Any, timeout: Optional[float]) -> Any:
         raise NotImplementedError

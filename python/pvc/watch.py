@@ -4,9 +4,11 @@ It remembers what it has returned. So it repeats no object that has not changed,
 interruption. A caller that applies all changes has the same objects as the cluster.
 """
 
+from __future__ import annotations
+
 import random
 import threading
-from typing import Any
+from typing import Any, Callable, Iterator
 
 import grpc
 
@@ -41,45 +43,46 @@ class Watch:
     can `cancel` it. The end of its `with` block ends it too.
     """
 
-    def __init__(self, opened, start_revision, change):
+    def __init__(self, opened: Callable[[int], grpc.Call], start_revision: int, change: Any) -> None:
         # A function that opens the watch at a revision.
         self._opened = opened
         self._start = start_revision
         self._change = change
         self._field = next(field.name for field in change.DESCRIPTOR.fields if field.message_type)
-        self._known = {}
-        self._call = None
+        self._known: dict[str, Any] = {}
+        self._call: grpc.Call = None
         self._over = threading.Event()
         self._changes = self._run()
         # All changes up to this revision were returned. 0 until the initial list is complete.
         self.revision = start_revision
 
-    def __iter__(self):
+    def __iter__(self) -> Watch:
         return self
 
-    def __next__(self):
+    def __next__(self) -> Any:
         return next(self._changes)
 
-    def __enter__(self):
+    def __enter__(self) -> Watch:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.cancel()
 
-    def cancel(self):
+    def cancel(self) -> None:
         self._over.set()
         call = self._call
         if call is not None:
             call.cancel()
 
-    def _run(self):
+    def _run(self) -> Iterator[Any]:
         failures = 0
         while not self._over.is_set():
             try:
                 self._call = self._opened(self.revision)
                 if self._over.is_set():
                     self._call.cancel()
-                telling, listed = self.revision, set()
+                telling = self.revision
+                listed: set[str] = set()
                 for message in self._call:
                     failures = 0
                     if message.kind == v1.CHANGE_KIND_BOOKMARK:
@@ -103,7 +106,7 @@ class Watch:
             failures += 1
             self._over.wait(pause * random.uniform(0.5, 1))
 
-    def _judge(self, error):
+    def _judge(self, error: CallError) -> None:
         if self._over.is_set():
             return
         if isinstance(error, Compacted):
@@ -113,7 +116,7 @@ class Watch:
         elif error.code in FINAL:
             raise error
 
-    def _is_news(self, message):
+    def _is_news(self, message: Any) -> bool:
         """Remembers a change. False: it was returned before."""
         thing = getattr(message, self._field)
         uid = _uid(thing)
@@ -130,7 +133,7 @@ class Watch:
             message.kind = v1.CHANGE_KIND_CREATED
         return True
 
-    def _gone(self, listed, revision):
+    def _gone(self, listed: set[str], revision: int) -> Iterator[Any]:
         """The objects that are not in the new list any more, as deleted."""
         for uid in [uid for uid in self._known if uid not in listed]:
             thing = self._known.pop(uid)
