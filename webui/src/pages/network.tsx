@@ -3,11 +3,12 @@
 import { networkActions, removeFromNetwork, reserve } from '../actions/networks';
 import { firewallActions, firewallRuleActions, showPorts } from '../actions/rules';
 import type { AclRule, Network } from '../api/schema';
+import { parseIp } from '../model/ip';
 import { rulesInOrder } from '../model/reach';
 import { Button, Buttons } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
 import { History } from '../parts/history';
-import { AdminMark, Commands, Facts, Heading, Missing, Panel, Tabs } from '../parts/layout';
+import { AdminMark, Commands, Facts, Heading, Meter, Missing, Panel, Tabs } from '../parts/layout';
 import { Reach } from '../parts/reach';
 import { Table } from '../parts/table';
 import { VmTable } from '../parts/vm-table';
@@ -18,6 +19,7 @@ import { pvc } from '../text/shell';
 
 type Props = { network: Network; name: string };
 
+const numeric = (address?: string) => Number(parseIp(address)?.value ?? 0);
 const families = ({ spec }: Network) => [spec?.managed?.ipv4 ?? [], spec?.managed?.ipv6 ?? []].flat();
 export const subnetsOf = (network: Network) =>
   families(network)
@@ -26,6 +28,11 @@ export const subnetsOf = (network: Network) =>
 
 export function NetworkFacts({ network }: { network: Network }) {
   const { managed, bridged, mtu } = network.spec ?? {};
+  const [first = 0, last = 0] = [managed?.ipv4?.dhcp?.first, managed?.ipv4?.dhcp?.last].map(numeric);
+  const leases = useQuery('ListLeases', first ? { network: nameOf(network) } : null, 20).data;
+  const used =
+    leases?.leases?.filter(({ address }) => first <= numeric(address) && numeric(address) <= last).length ?? 0;
+  const total = last - first + 1;
   return (
     <Facts
       of={{
@@ -37,6 +44,11 @@ export function NetworkFacts({ network }: { network: Network }) {
         DHCP: families(network)
           .flatMap(({ dhcp }) => (dhcp ? `${dhcp.first} to ${dhcp.last}` : []))
           .join(', '),
+        Leased: leases && (
+          <Meter used={used} total={total}>
+            {used} of {total} IPv4 addresses
+          </Meter>
+        ),
         Domain: managed?.domain,
         'Name servers': managed?.nameServers?.join(', '),
         NAT: managed && !managed.management && yesNo(managed.nat),

@@ -15,6 +15,25 @@ import { count, nameOf, yesNo } from '../text/format';
 import { NetworkFacts, RuleSummary, subnetsOf } from './network';
 import { NetworkMap } from './network-map';
 
+const AllNetworks = () => (
+  <Panel title="All networks">
+    <Table
+      rows={networks.all}
+      id={nameOf}
+      empty="There are no networks yet. Create one, or add a VLAN of your site."
+      actions={(network) => [networkActions(network).edit, networkActions(network).remove]}
+      columns={(column) => ({
+        Name: column.link('network', nameOf),
+        Number: (network) => network.vni,
+        Subnets: column.mono(subnetsOf),
+        Domain: (network) => network.spec?.managed?.domain,
+        VMs: column.amount((network) => vmsInNetwork(nameOf(network)).length),
+        'Firewall rules': column.amount((network) => network.acl?.length ?? 0),
+      })}
+    />
+  </Panel>
+);
+
 export function NetworksPage() {
   const selected =
     networks.get(parameter('selected')) ??
@@ -44,7 +63,10 @@ export function NetworksPage() {
       </Heading>
       {selected && (
         <div class="columns uneven">
-          <NetworkMap selected={nameOf(selected)} peers={query.data?.fabric?.peers ?? []} state={state} />
+          <div class="stack">
+            <NetworkMap selected={nameOf(selected)} peers={query.data?.fabric?.peers ?? []} state={state} />
+            <AllNetworks />
+          </div>
           <div class="stack">
             <Panel
               title={networkName(nameOf(selected))}
@@ -57,22 +79,7 @@ export function NetworksPage() {
           </div>
         </div>
       )}
-      <Panel title="All networks">
-        <Table
-          rows={networks.all}
-          id={nameOf}
-          empty="There are no networks yet. Create one, or add a VLAN of your site."
-          actions={(network) => [networkActions(network).edit, networkActions(network).remove]}
-          columns={(column) => ({
-            Name: column.link('network', nameOf),
-            Number: (network) => network.vni,
-            Subnets: column.mono(subnetsOf),
-            Domain: (network) => network.spec?.managed?.domain,
-            VMs: column.amount((network) => vmsInNetwork(nameOf(network)).length),
-            'Firewall rules': column.amount((network) => network.acl?.length ?? 0),
-          })}
-        />
-      </Panel>
+      {!selected && <AllNetworks />}
       <Loaded query={query}>
         {({ fabric = {}, floatingAddress }) => (
           <div class="columns uneven">

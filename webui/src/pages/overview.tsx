@@ -1,3 +1,4 @@
+// The first page: how the cluster is, what has failed, and where the VMs run.
 import { createVm } from '../actions/vm-create';
 import type { Node } from '../api/schema';
 import { type Failure, findFailures, lastRecovery, outcome } from '../model/failures';
@@ -24,8 +25,10 @@ function Statement({ down, failures }: { down: Node[]; failures: Failure[] }) {
     const affected = [...new Set(down.flatMap((one) => affectedBy(one, failureOf(one, failures))))];
     return (
       <>
-        {some(down.map(nameOf))} are down. {affected.filter(isRunning).length} of their {count(affected.length, 'VM')}{' '}
-        recovered.
+        {some(down.map(nameOf))} are {down.every((one) => one.status?.fence?.proof) ? 'down' : 'unreachable'}. <br />
+        {affected.length
+          ? `${affected.filter(isRunning).length} of their ${count(affected.length, 'VM')} recovered.`
+          : 'No VM is waiting for them.'}
       </>
     );
   }
@@ -34,7 +37,8 @@ function Statement({ down, failures }: { down: Node[]; failures: Failure[] }) {
     return (
       <>
         <Subject of={`node/${nameOf(node)}`} /> has been {node.status?.fence?.proof ? 'down' : 'unreachable'} since{' '}
-        {clock(failure?.time ?? node.status?.since)}. {outcome(affectedBy(node, failure))}
+        {clock(failure?.time ?? node.status?.since)}. <br />
+        {outcome(affectedBy(node, failure))}
       </>
     );
   }

@@ -1,4 +1,5 @@
 // Storage pools, and Ceph with its OSDs.
+
 import { addOsd, osdActions } from '../actions/osds';
 import { poolActions, storageActions } from '../actions/storage';
 import { createVolume } from '../actions/volumes';
@@ -7,6 +8,7 @@ import { Button, Buttons } from '../parts/buttons';
 import { Help, Loaded } from '../parts/feedback';
 import { State } from '../parts/icon';
 import { Commands, Facts, Heading, Panel, Tabs } from '../parts/layout';
+import { SpaceMap } from '../parts/space-map';
 import { Table } from '../parts/table';
 import { Charts, useUsage } from '../parts/usage';
 import { useQuery } from '../state/query';
@@ -24,6 +26,7 @@ function Pools() {
   const charted = parameter('pool') || poolId(query.data?.pools?.[0] ?? {});
   return (
     <>
+      <SpaceMap />
       <Panel title="Pools" tools={<Buttons actions={query.data?.ceph ? [addPool, addCephPool] : [addPool]} />}>
         <Loaded query={query}>
           {({ pools }) => (

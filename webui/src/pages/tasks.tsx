@@ -1,10 +1,12 @@
 // Faults, running tasks and finished tasks.
+
 import { cancelTask } from '../actions/cluster';
+import { caller } from '../api/call';
 import type { Task } from '../api/schema';
 import { taskState } from '../model/states';
 import type { ColumnKinds } from '../parts/columns';
 import { Faults } from '../parts/faults';
-import { FilterField, filtered } from '../parts/filter-field';
+import { FilterField, filtered, QuickFilter } from '../parts/filter-field';
 import { Commands, Heading, Panel } from '../parts/layout';
 import { Progress, Stages } from '../parts/progress';
 import { Table } from '../parts/table';
@@ -51,7 +53,16 @@ export function TasksPage() {
           })}
         />
       </Panel>
-      <Panel title="Finished tasks" tools={<FilterField placeholder="Object, user, or: failed" />}>
+      <Panel
+        title="Finished tasks"
+        tools={
+          <>
+            <QuickFilter label="Mine" term={caller.value?.identity} />
+            <QuickFilter label="Failed" term="failed" />
+            <FilterField placeholder="Object or user" />
+          </>
+        }
+      >
         <Table
           rows={finished}
           id={nameOf}

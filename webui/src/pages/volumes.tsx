@@ -4,7 +4,7 @@ import type { Volume } from '../api/schema';
 import { volumeState } from '../model/states';
 import { Buttons, Menu } from '../parts/buttons';
 import type { ColumnKinds } from '../parts/columns';
-import { FilterField, filtered } from '../parts/filter-field';
+import { FilterField, filtered, QuickFilter } from '../parts/filter-field';
 import { History } from '../parts/history';
 import { State } from '../parts/icon';
 import { AdminMark, Commands, Facts, Heading, Missing, Panel, Subject } from '../parts/layout';
@@ -44,7 +44,8 @@ export function Volumes() {
     <>
       <div class="sheet">
         <div class="toolbar line">
-          <FilterField placeholder="Name, pool, VM, or: unused" />
+          <FilterField placeholder="Name, pool or VM" />
+          <QuickFilter label="Unused" term="unused" />
         </div>
         <Table
           rows={rows}
@@ -53,7 +54,7 @@ export function Volumes() {
           actions={volumeActions}
           columns={(column) => ({
             ...volumeColumns(column),
-            'Used by': { value: (volume) => usersOf(volume).join(), show: userLinks },
+            'Used by': { value: (volume) => usersOf(volume).join(), show: userLinks, look: 'wide-only' },
             Snapshots: column.amount((volume) => volume.status?.snapshots?.length),
             Note: column.long((volume) => volume.status?.reason),
           })}

@@ -4,11 +4,19 @@ import { nodeActions } from '../actions/nodes';
 import { makeRoom } from '../actions/room';
 import type { Fault } from '../api/schema';
 import { nodes, urgency, vms } from '../state/store';
-import { clock, nameOf } from '../text/format';
+import { capital, clock, nameOf } from '../text/format';
 import { Button } from './buttons';
 import { Help } from './feedback';
 import { Icon } from './icon';
 import { Subject } from './layout';
+
+/** "BMC unreachable" for bmc-unreachable.hv1. */
+const titleOf = (fault: Fault) =>
+  nameOf(fault)
+    .replace(/^ceph\./, 'Ceph: ')
+    .replace(/\..*/, '')
+    .replaceAll('-', ' ')
+    .replace(/\b(vm|bmc|osd|pg|dns|dhcp|frr)(?=s?\b)/g, (short) => short.toUpperCase());
 
 /** For the waiting VM with the highest priority. */
 function FirstWaiting() {
@@ -27,6 +35,7 @@ function FirstWaiting() {
 
 function FaultCard({ fault }: { fault: Fault }) {
   const node = nodes.get(fault.subject?.match(/^node\/(.*)/)?.[1]);
+  const title = titleOf(fault);
   const acknowledged = fault.state === 'FAULT_STATE_ACKNOWLEDGED';
   const tone = acknowledged ? 'off' : urgency(fault) ? 'bad' : 'warn';
   return (
@@ -36,7 +45,13 @@ function FaultCard({ fault }: { fault: Fault }) {
           <Icon name={tone} />
         </span>
         <b class="grow">
-          <Subject of={fault.subject} />
+          {fault.subject?.includes('/') ? (
+            <>
+              <Subject of={fault.subject} />: {title}
+            </>
+          ) : (
+            capital(title)
+          )}
         </b>
         <span class="faint small">since {clock(fault.firstTime)}</span>
       </div>
@@ -48,7 +63,7 @@ function FaultCard({ fault }: { fault: Fault }) {
         {acknowledged ? (
           <span class="faint">Acknowledged by {fault.acknowledgedBy}</span>
         ) : (
-          <Button action={acknowledge(nameOf(fault))} />
+          <Button look="plain" action={acknowledge(nameOf(fault))} />
         )}
       </div>
     </li>

@@ -19,3 +19,13 @@ export function filtered<T>(rows: T[], texts: (row: T) => unknown[]): T[] {
   const words = parameter('q').toLowerCase().split(' ').filter(Boolean);
   return rows.filter((row) => words.every((word) => texts(row).join(' ').toLowerCase().includes(word)));
 }
+
+/** A button that sets the filter to a term, or clears it. */
+export function QuickFilter({ label, term = '' }: { label: string; term?: string }) {
+  const on = parameter('q') === term;
+  return (
+    <button type="button" class="plain" aria-pressed={on} onClick={() => setParameter('q', on ? '' : term)}>
+      {label}
+    </button>
+  );
+}

@@ -1,7 +1,7 @@
 // What has happened to an object, and why it is in its present state.
-import type { Event, Explanation } from '../api/schema';
+import type { Event, Explanation, Finding } from '../api/schema';
 import { type Query, useQuery } from '../state/query';
-import { clock } from '../text/format';
+import { clock, some } from '../text/format';
 import { Loaded } from './feedback';
 import { Panel, Subject } from './layout';
 
@@ -36,12 +36,24 @@ export function History({ subject, limit, version }: { subject?: string; limit?:
   );
 }
 
+/** Nodes about which the same is said share one line. */
+function joinNodes(findings: Finding[]): Finding[] {
+  const ofNodes = findings.filter(({ topic }) => topic?.startsWith('node '));
+  return findings.flatMap((finding) => {
+    if (!ofNodes.includes(finding)) return finding;
+    const same = ofNodes.filter(({ text }) => text === finding.text);
+    return same[0] === finding
+      ? { ...finding, topic: some(same.map(({ topic = '' }) => topic.slice('node '.length))) }
+      : [];
+  });
+}
+
 export const Why = ({ title, query }: { title: string; query: Query<Explanation> }) => (
   <Panel title={title}>
     <Loaded query={query}>
       {({ findings = [] }) => (
         <ul class="in">
-          {findings.map(({ topic, text, time }) => (
+          {joinNodes(findings).map(({ topic, text, time }) => (
             <li class="finding">
               <span>{topic}</span>
               <span>

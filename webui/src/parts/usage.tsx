@@ -1,7 +1,8 @@
 // Measured use: the latest figures, and charts of the last 24 hours.
+
 import type { Usage } from '../api/schema';
 import { useQuery } from '../state/query';
-import { bytes, clock, milliseconds, number } from '../text/format';
+import { bytes, clock, count, milliseconds, number } from '../text/format';
 import { pvc } from '../text/shell';
 import { Loaded } from './feedback';
 import { Commands, Facts, Meter, Panel } from './layout';
@@ -15,7 +16,7 @@ interface Kind {
 
 const rate = (value?: number) => `${bytes(value)}/s`;
 const KINDS = {
-  CPU: { series: [['busy', 'cpusUsed']], limit: 'cpus', format: (value) => `${number(value)} CPUs` },
+  CPU: { series: [['busy', 'cpusUsed']], limit: 'cpus', format: (value = 0) => count(value, 'CPU') },
   Memory: { series: [['used', 'memoryUsedBytes']], limit: 'memoryBytes', format: bytes },
   Disk: {
     series: [

@@ -4,10 +4,10 @@ import { vmPowerActions } from '../actions/vm-power';
 import type { Nic, Vm } from '../api/schema';
 import { isRunning, nodeOf, vmState } from '../model/states';
 import { useQuery } from '../state/query';
-import { networks } from '../state/store';
+import { networkName, networks } from '../state/store';
 import { mebibytes, nameOf, number } from '../text/format';
 import { Buttons, Menu } from './buttons';
-import { Tags } from './layout';
+import { Meter, Subject, Tags } from './layout';
 import { Table } from './table';
 import { useUsage } from './usage';
 
@@ -25,6 +25,13 @@ export function useAddresses() {
     return (nics: Nic[] = []) => [...new Set(nics.flatMap(ofNic))].flatMap((address) => address || []);
   }, [leases, networks.all]);
 }
+
+const Percent = ({ of }: { of?: number }) =>
+  of === undefined ? null : (
+    <Meter used={of} total={100}>
+      {Math.round(of)} %
+    </Meter>
+  );
 
 function SelectionBar({ names, clear }: { names: string[]; clear: () => void }) {
   const { start, shutdown, move, tag, ...others } = vmPowerActions(names);
@@ -61,14 +68,26 @@ export function VmTable({ rows, empty }: { rows: Vm[]; empty: string }) {
         columns={(column) => ({
           Name: column.link('vm', nameOf),
           State: column.state(vmState),
-          Node: column.link('node', nodeOf),
+          Node: {
+            value: nodeOf,
+            show: (vm) => (
+              <>
+                <Subject of={`node/${nodeOf(vm)}`} />
+                {vm.status?.migratedFrom && <span class="busy small wide-only"> from {vm.status.migratedFrom}</span>}
+              </>
+            ),
+          },
           vCPUs: column.amount((vm) => vm.spec?.vcpus, number, 'wide-only'),
-          CPU: column.amount(cpu, (percent) => `${Math.round(percent)} %`, 'wide-only'),
+          CPU: { value: (vm) => cpu(vm) ?? -1, show: (vm) => <Percent of={cpu(vm)} />, look: 'wide-only' },
           Memory: column.amount((vm) => vm.spec?.memoryMib, mebibytes, 'wide-only'),
           Address: { value: (vm) => addresses(vm.spec?.nics)[0], look: 'mono wide-only' },
+          Network: {
+            value: (vm) => vm.spec?.nics?.map((nic) => nic.bridge || networkName(nic.network)).join(', '),
+            look: 'wide-only',
+          },
           Tags: { value: (vm) => vm.spec?.tags?.join(), show: (vm) => <Tags of={vm.spec?.tags} />, look: 'wide-only' },
           Note: {
-            value: (vm) => vmState(vm).reason || (vm.status?.migratedFrom && `home node is ${vm.status.migratedFrom}`),
+            value: (vm) => vmState(vm).reason,
             look: 'long quiet wide-only',
           },
         })}
