@@ -126,7 +126,8 @@ test('the web interface on a local cluster', async (context) => {
         await tab.sees(`running on ${Node}`, '.heading');
       });
       // The guest is not asked: without KVM, QEMU 7.2 crashes a few percent of the guests that it moves.
-      await eventually(async () => assert.match(await cluster.pvc('task', 'list', '-o', 'json'), /paused for/));
+      const { tasks = [] } = await read('ListTasks', {});
+      assert.ok(tasks.some(({ state, stages }) => state === 'TASK_STATE_SUCCEEDED' && stages?.includes('transfer')));
       await tab.visit('/');
     },
     async 'VMs are filtered, selected, changed and found by keyboard'() {

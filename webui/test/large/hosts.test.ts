@@ -1,4 +1,5 @@
 // What admins do with hosts and certificates, by the forms. `pvc` checks the effects.
+
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,6 +8,7 @@ import { SIGNING_REQUEST } from '../../src/actions/access';
 import type { Authority, ClusterStatus, Node } from '../../src/api/schema';
 import { runSteps, signedIn } from '../support/browser';
 import { eventually, run } from '../support/cluster';
+import { askToJoin } from '../support/new-host';
 
 /** Enough for a coordinator to open the enrollment. No server can boot from it. */
 const EMPTY_IMAGE = `mkdir -p /var/lib/pvc/new-hosts/boot && cat >/var/lib/pvc/new-hosts/image.toml <<END
@@ -87,7 +89,7 @@ test('hosts and certificates', async (context) => {
         assert.match(String(await tab.answer(['More actions', button])), /no upgrade/);
       await cluster.lacks('task list', /upgrade/);
     },
-    async 'the enrollment opens and closes'() {
+    async 'the enrollment opens, accepts a server, and closes'() {
       const range = { 'First address': `${subnet}.50`, 'Last address': `${subnet}.59`, 'Open for': '10m' };
       await tab.visit('/cluster/new-hosts');
       assert.match(String(await tab.answer(['Open enrollment'], range)), /pvc-bootstrap image/);
@@ -95,6 +97,14 @@ test('hosts and certificates', async (context) => {
       await tab.act(['Open enrollment'], range);
       await cluster.shows('node enroll --show', /\.50/);
       await tab.sees('hv1', 'dd');
+      const leader = await member((await status()).leader ?? '');
+      await askToJoin(leader?.address ?? '', await cluster.local('exec', 'hv1', 'cat', '/etc/pvc/ca.pem'));
+      await page
+        .locator('tr', { hasText: /waiting.*8 CPUs, 16 GiB.*sda 32 GiB/ })
+        .getByRole('button')
+        .click();
+      await tab.act(['Accept'], { 'Node name': 'hv7', 'System disk': 'sda' });
+      await cluster.shows('node pending', /hv7/);
       await tab.act(['Accept in advance'], { 'MAC address': '52:54:00:12:34:56', 'Node name': 'hv9' });
       await cluster.shows('node pending', /hv9/);
       await tab.act(['Actions for 52-54-00-12-34-56', 'Forget']);
@@ -131,6 +141,7 @@ test('hosts and certificates', async (context) => {
       await Promise.all(['hv4', 'hv5'].map((host) => cluster.local('cut', host)));
       await tab.visit('/');
       await tab.sees('hv4, hv5 became unreachable together');
+      await tab.sees('hv4, hv5 are unreachable', 'h1');
       await cluster.shows('node power hv4 status', /\bon\b/);
       await tab.act(['Fence these nodes']);
       await cluster.shows('node list', /hv4.*fenced.*\n.*hv5.*fenced/);
