@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use pvc_client::{Connection, Connections, Coordinators, Options, Trust, renew};
@@ -16,6 +16,8 @@ use crate::failure::{Exit, Failure};
 use crate::show;
 
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// They look for a new root once a minute.
+const SERVICES_RENEW_WITHIN: Duration = Duration::from_secs(75);
 
 pub async fn run(cx: &mut Context<'_>, command: AuthorityCommand) -> Result<(), Failure> {
     match command {
@@ -56,7 +58,7 @@ async fn roll(cx: &mut Context<'_>) -> Result<(), Failure> {
         let is_up_to_people =
             now.step() == AuthorityStep::Sign && now.waits_for.is_empty() && !now.ending.is_empty();
         if is_up_to_people && !end {
-            now = status(cx).await?;
+            now = after_services_have_renewed(cx).await?;
             let list = show::authority::ending(&now.ending);
             if !list.is_empty() {
                 let what = format!(
@@ -79,6 +81,20 @@ async fn roll(cx: &mut Context<'_>) -> Result<(), Failure> {
         }
         tokio::time::sleep(AGAIN_AFTER).await;
     }
+}
+
+/// Services that run renew their certificates by themselves, but not at once.
+async fn after_services_have_renewed(cx: &mut Context<'_>) -> Result<Authority, Failure> {
+    let has_service = |now: &Authority| now.ending.iter().any(|one| one.identity.starts_with("service/"));
+    let (mut now, began) = (status(cx).await?, Instant::now());
+    if has_service(&now) && !cx.global.quiet {
+        cx.io.note("waiting until services such as pvc-api have renewed their certificates");
+    }
+    while has_service(&now) && began.elapsed() < SERVICES_RENEW_WITHIN {
+        tokio::time::sleep(AGAIN_AFTER).await;
+        now = status(cx).await?;
+    }
+    Ok(now)
 }
 
 /// Renews the certificate of the current connection in its folder. Returns the end of its validity.

@@ -67,7 +67,7 @@ impl Caller<'_> {
         eventually("an answer", Duration::from_secs(120), async || self.get("/api/v1/nodes").await).await;
     }
 
-    /// Checks the longest time between two answers while `work` runs.
+    /// Checks the longest time between two answers while `work` runs, and shortly after it.
     async fn during(&self, what: &str, seconds_max: u64, work: impl Future) {
         let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
         let calling = async {
@@ -80,7 +80,7 @@ impl Caller<'_> {
         };
         tokio::select! {
             () = calling => {}
-            _ = work => {}
+            () = async { work.await; sleep(Duration::from_secs(10)).await } => {}
         }
         self.is_served().await;
         let longest = longest.max(last.elapsed());
@@ -108,11 +108,22 @@ async fn boots(bench: &Bench, vm: &str) {
 #[tokio::test]
 #[ignore = "builds Debian and boots it many times; `make api-vms` runs it"]
 async fn the_interface_stays_at_its_address() {
-    let bench = Bench::new("w");
+    let mut bench = Bench::new("w");
+    bench.limit = LONG;
     let image = bench.home().join("api.img");
     let builder = Cmd::new(Path::new(env!("CARGO_BIN_EXE_pvc-local")).with_file_name("pvc-bootstrap"));
     builder.args(["api-image", "--webui", "../webui/dist"]).arg(&image).run(LONG).await.unwrap();
     bench.local(&["up"]).await;
+    for (index, host) in ["hv1", "hv2", "hv3"].into_iter().enumerate() {
+        let address = bench.host(index, "bmc_address").await;
+        let password = bench.state().join(format!("{}/bmcs/{host}/password", bench.name));
+        let (address, password) = (address.as_str().unwrap(), password.display());
+        bench
+            .typed(&format!(
+                "node bmc set {host} --address {address} --user ADMIN --password-file {password}"
+            ))
+            .await;
+    }
     mistakes_leave_nothing(&bench).await;
 
     let deploy = format!("api deploy --image-file {}", image.display());
@@ -135,12 +146,19 @@ async fn the_interface_stays_at_its_address() {
     let (other, node) = active(&bench).await;
     assert_ne!(other, vm, "the address stays where it is");
 
-    caller.during("the primary moves", 15, bench.try_pvc(&["node", "primary", &node])).await;
+    caller.during("the primary moves", 15, bench.typed(&format!("node primary {node}"))).await;
     caller
         .during("the primary dies with the active VM", 40, bench.local(&["kill", &node, "--what", "host"]))
         .await;
     boots(&bench, &other).await;
+    bench.local(&["start", &node]).await;
     eventually("three hosts", LONG, async || (bench.reachable().await == 3).then_some(())).await;
+
+    // The VMs renew their certificates, and keep them when they start again.
+    bench.typed("cluster ca roll").await;
+    bench.typed(&format!("vm restart {other}")).await;
+    boots(&bench, &other).await;
+    caller.during("the active VM shuts down", 15, bench.typed(&format!("vm restart {vm}"))).await;
 
     // The files look right, so only the first new VM finds out.
     let pem = bench.home().join("broken.pem");

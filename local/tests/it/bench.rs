@@ -14,6 +14,8 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(240);
 /// A local cluster with its own name. It is removed when this value is dropped.
 pub struct Bench {
     pub name: String,
+    /// How long a `pvc` command may take.
+    pub limit: Duration,
     state: TempDir,
     /// Home folder of the user who runs the commands.
     home: TempDir,
@@ -28,7 +30,12 @@ impl Bench {
 
     /// Uses the given name for the cluster.
     pub fn named(name: String) -> Self {
-        Self { name, state: tempfile::tempdir().unwrap(), home: tempfile::tempdir().unwrap() }
+        Self {
+            name,
+            limit: COMMAND_LIMIT,
+            state: tempfile::tempdir().unwrap(),
+            home: tempfile::tempdir().unwrap(),
+        }
     }
 
     /// Checks that the daemon exists next to this program. It does if the whole workspace was built.
@@ -102,7 +109,7 @@ impl Bench {
         assert!(pvc.exists(), "there is no {}: build it by `cargo build -p pvc-cli`", pvc.display());
         let cmd = Cmd::new(pvc).args(args).env("HOME", self.home());
         let cmd = cmd.env("XDG_CONFIG_HOME", self.home().join(".config"));
-        let out = cmd.run(COMMAND_LIMIT).await?;
+        let out = cmd.run(self.limit).await?;
         Ok(out.stdout_text().into_owned())
     }
 
