@@ -14,6 +14,8 @@ const UNITS: [(&str, &str); 4] = [
     ("pvc-api-ready.service", include_str!("files/api/pvc-api-ready.service")),
     ("pvc-api-clock.service", include_str!("files/api/pvc-api-clock.service")),
 ];
+/// The VMs reach no servers for these.
+const UNUSED: [&str; 3] = ["systemd-resolved.service", "systemd-timesyncd.service", "apt-daily.timer"];
 const USER: &str = include_str!("../../../debian/pvc-api.sysusers");
 
 /// The files of this host that go into the image.
@@ -51,6 +53,7 @@ impl ApiFiles {
         }
         let enable = inside(root, "systemctl").args(["--quiet", "enable", "systemd-networkd.service"]);
         enable.args(UNITS.map(|(name, _)| name)).run(HOUR).await?;
+        inside(root, "systemctl").args(["--quiet", "mask"]).args(UNUSED).run(HOUR).await?;
         Ok(())
     }
 }

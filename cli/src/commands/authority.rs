@@ -2,12 +2,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use pvc_client::{Connection, Connections, Coordinators, Options, Trust, renew};
 use pvc_identity::{Credentials, ExpectedPeer, TlsStore};
 use pvc_proto::v1::{Authority, AuthorityStep, GetAuthorityRequest, RollAuthorityRequest};
+use tokio::time::Instant;
 
 use crate::args::authority::AuthorityCommand;
 use crate::call::request_id;
