@@ -206,7 +206,11 @@ async fn upload(cx: &mut Context<'_>, volume: &str, file: &Source, pool: &str) -
     (cx.global.quiet, cx.global.output) = (true, Output::Table);
     let added = image::add_file(cx, volume, file, spec, Wait { wait: true, no_wait: false }).await;
     (cx.global.quiet, cx.global.output) = before;
-    added
+    added.map_err(|failure| match failure.exit {
+        // The usual help is about `pvc image`.
+        Exit::Interrupted => failure.help("run the command again"),
+        _ => failure,
+    })
 }
 
 /// Only a preference, so that both VMs run even if one node is left.
