@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -28,7 +28,7 @@ help:
 	@echo "make fix          format"
 	@echo "make guest        build the little guest into target/guest"
 	@echo "make webui        build the web interface into webui/dist"
-	@echo "make web          the web interface in Chromium with 5,000 VMs"
+	@echo "make web          the web interface in Chromium with Ceph, upgrades, files and 5,000 VMs"
 	@echo "make api-vms      the web interface in its two VMs, while they are stopped and replaced, and a host dies"
 	@echo "make deb          Debian packages, into target/packages"
 	@echo "make repo         an apt repository of them, into target/repository"
@@ -118,17 +118,19 @@ test-web:
 	$(NPM) test
 	$(AS_ROOT) $(NPM) run test:browser
 
-web: webui
-	scripts/install-deps.sh test
-	$(AS_ROOT) $(subst /debug,/release,$(NPM)) run test:large
+web: test-packages
+	scripts/build-webui.sh $(TARGET)/debug
+	$(AS_ROOT) $(NPM) run test:large
 
 # The packages have the programs that are compiled for the tests.
-test-hosts: deps
+test-packages: deps
 	$(COMPILE)
 	$(TARGET)/debug/pvc-local guest build $(TARGET)/guest
 	test -e webui/dist/index.html || scripts/build-webui.sh $(TARGET)/debug
 	mkdir -p $(TARGET)/test-packages
 	fakeroot debian/rules clean binary PROGRAMS=$(TARGET)/debug DEBS=$(TARGET)/test-packages COMPRESSION=none
+
+test-hosts: test-packages
 	$(AS_ROOT) scripts/real-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/real-hosts
 
 ceph: test-hosts

@@ -13,6 +13,7 @@ use crate::task::{Task, TaskState};
 use crate::time::Timestamp;
 use crate::vm::{Power, Vm};
 use crate::world::World;
+use crate::written::counted;
 
 /// How many VMs a sentence lists by name.
 const NAMED_MAX: usize = 10;
@@ -147,8 +148,10 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
     let usage = Table::of(world).usage(name);
     let usable = plan::usable_mib(node);
     let text = format!(
-        "{} VMs with {} vCPUs and {} of {usable} MiB run on it or may",
-        usage.vms, usage.vcpus, usage.memory_mib
+        "{} with {} and {} of {usable} MiB may run on it",
+        counted(usage.vms, "VM"),
+        counted(usage.vcpus, "vCPU"),
+        usage.memory_mib
     );
     found.push(finding("holds", text, None));
     let held = world.vms_placed_on(name).map(|vm| vm.meta.name.clone()).collect();
@@ -321,7 +324,7 @@ mod tests {
         for line in [
             "state: the leader gets its heartbeats",
             "maintenance: it is in maintenance: nothing is placed on it; `pvc node ready` ends that",
-            "holds: 1 VMs with 1 vCPUs and 128 of 3584 MiB run on it or may",
+            "holds: 1 VM with 1 vCPU and 128 of 3584 MiB may run on it",
             "holds: placed on it: vm/a",
             "fault: its disk is slow",
         ] {

@@ -1,46 +1,10 @@
-//! Formats sizes. `pvc_model::written` parses them.
+//! Sizes, as users write and read them.
 
-pub use pvc_model::written::{SizeError, parse_bytes, parse_mib};
+pub use pvc_model::written::{SizeError, parse_bytes, parse_mib, show_bytes};
 
 const MIB: u64 = 1 << 20;
-
-/// "512 MiB", "1.5 GiB", "0 B".
-pub fn show_bytes(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut unit = 0;
-    let mut below = 1_u64;
-    while unit + 1 < UNITS.len() && bytes / below >= 1024 {
-        below <<= 10;
-        unit += 1;
-    }
-    let tenths = (u128::from(bytes) * 10 + u128::from(below) / 2) / u128::from(below);
-    if tenths % 10 == 0 {
-        format!("{} {}", tenths / 10, UNITS[unit])
-    } else {
-        format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
-    }
-}
 
 /// Formats a size given in MiB.
 pub fn show_mib(mib: u64) -> String {
     show_bytes(mib.saturating_mul(MIB))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shows_for_people() {
-        for (bytes, text) in [
-            (0, "0 B"),
-            (1023, "1023 B"),
-            (1024, "1 KiB"),
-            (1536 << 20, "1.5 GiB"),
-            (10 << 30, "10 GiB"),
-            (5 << 50, "5120 TiB"),
-        ] {
-            assert_eq!(show_bytes(bytes), text);
-        }
-    }
 }

@@ -90,7 +90,7 @@ fn a_vm_that_finds_no_place_is_told_so() {
     c.ok(Command::BeginFence { node: name("hv2"), reason: "it is silent".into() });
     c.ok(Command::AcceptProof { node: name("hv2"), epoch: 1, kind: ProofKind::Power });
     let told = vm(&mut c, "a");
-    assert!(told[0].starts_with("placement: no node can run it: "), "{told:?}");
+    assert!(told[0].starts_with("placement: it waits: no node can run it: hv"), "{told:?}");
 }
 
 #[test]
@@ -151,10 +151,7 @@ fn a_volume_is_told_of_until_it_is_gone() {
     c.ok(Command::ResizeVolume { name: name("v"), size_bytes: 2 << 20, expected_revision: 0 });
     assert_eq!(
         c.events_of(uid),
-        [
-            "settings: created in pool shared with 1048576 bytes",
-            "settings: grown from 1048576 to 2097152 bytes"
-        ]
+        ["settings: created in pool shared with 1 MiB", "settings: grown from 1 MiB to 2 MiB"]
     );
 }
 

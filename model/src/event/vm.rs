@@ -25,7 +25,7 @@ pub(super) fn events(world: &World, old: Option<&Vm>, new: &Vm) -> Vec<Said> {
     events.extend(migration(old, new));
     events.extend(placement(world, Some(old), new));
     if let (None, Some(waits)) = (&old.waits, &new.waits) {
-        events.push(said("placement", format!("no node can run it{}", because(&waits.reason))));
+        events.push(said("placement", format!("it waits{}", because(&waits.reason))));
     }
     events.extend(state(old, new));
     events

@@ -3,10 +3,11 @@
 use super::{Said, because, said};
 use crate::name::Name;
 use crate::volume::{Volume, VolumePhase};
+use crate::written::show_bytes;
 
 pub(super) fn events(old: Option<&Volume>, new: &Volume) -> Vec<Said> {
     let Some(old) = old else {
-        let (pool, size) = (&new.spec.pool, new.spec.size_bytes);
+        let (pool, size) = (&new.spec.pool, show_bytes(new.spec.size_bytes));
         let source = new.spec.clone_of.as_ref().map(|source| match &source.snapshot {
             Some(snapshot) => format!(", a clone of {}'s snapshot {snapshot}", source.volume),
             None => format!(", a clone of {}", source.volume),
@@ -16,7 +17,7 @@ pub(super) fn events(old: Option<&Volume>, new: &Volume) -> Vec<Said> {
             url => format!(", filled with {url}"),
         });
         let text = format!(
-            "created in pool {pool} with {size} bytes{}{}",
+            "created in pool {pool} with {size}{}{}",
             source.unwrap_or_default(),
             file.unwrap_or_default()
         );
@@ -24,7 +25,8 @@ pub(super) fn events(old: Option<&Volume>, new: &Volume) -> Vec<Said> {
     };
     let mut events = Vec::new();
     if old.spec.size_bytes != new.spec.size_bytes {
-        let text = format!("grown from {} to {} bytes", old.spec.size_bytes, new.spec.size_bytes);
+        let text =
+            format!("grown from {} to {}", show_bytes(old.spec.size_bytes), show_bytes(new.spec.size_bytes));
         events.push(said("settings", text));
     }
     let has = |volume: &Volume, name: &Name| volume.status.snapshots.iter().any(|one| one.name == *name);

@@ -6,11 +6,13 @@ mod duration;
 mod number;
 #[cfg(test)]
 mod properties;
+mod shown;
 mod size;
 mod text;
 
 pub use clip::clip;
 pub use duration::{DurationError, parse_duration};
 pub use number::Decimal;
+pub use shown::{counted, show_bytes};
 pub use size::{SizeError, parse_bytes, parse_mib};
 pub use text::{TextError, first_line, text};

@@ -36,11 +36,13 @@ impl<S: LeaderContext> Recovery<S> {
             let more = waiting.len().saturating_sub(NAMED_MAX);
             let more = if more > 0 { format!(" and {more} more") } else { String::new() };
             let named = waiting[..waiting.len().min(NAMED_MAX)].join(", ");
-            let message = format!(
-                "{} VMs have lost their node, and no other node can run them: {named}{more}",
-                waiting.len()
-            );
-            (message, "pvc vm list --state pending shows why; start more nodes, or free resources")
+            let message = match waiting.len() {
+                1 => format!("vm/{named} has lost its node, and no other node can run it"),
+                count => {
+                    format!("{count} VMs have lost their node, and no other node can run them: {named}{more}")
+                }
+            };
+            (message, "`pvc vm list --state pending` shows why; start more nodes, or free resources")
         });
         commands.extend(cluster_fault(world, "vms-wait-for-a-node", told));
         commands

@@ -1,0 +1,43 @@
+//! Sizes and counts in messages.
+
+/// "512 MiB", "1.5 GiB", "0 B".
+pub fn show_bytes(bytes: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut unit = 0;
+    let mut below = 1_u64;
+    while unit + 1 < UNITS.len() && bytes / below >= 1024 {
+        below <<= 10;
+        unit += 1;
+    }
+    let tenths = (u128::from(bytes) * 10 + u128::from(below) / 2) / u128::from(below);
+    if tenths % 10 == 0 {
+        format!("{} {}", tenths / 10, UNITS[unit])
+    } else {
+        format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
+    }
+}
+
+/// "1 VM", "2 VMs".
+pub fn counted(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_for_people() {
+        for (bytes, text) in [
+            (0, "0 B"),
+            (1023, "1023 B"),
+            (1024, "1 KiB"),
+            (1536 << 20, "1.5 GiB"),
+            (10 << 30, "10 GiB"),
+            (5 << 50, "5120 TiB"),
+        ] {
+            assert_eq!(show_bytes(bytes), text);
+        }
+    }
+}
