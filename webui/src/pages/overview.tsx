@@ -22,10 +22,11 @@ function Statement({ down, failures }: { down: Node[]; failures: Failure[] }) {
   const [node] = down;
   if (leaderMissing.value || staleSince.value) return <>The present state of the cluster is not known.</>;
   if (down.length > 1) {
+    const silent = down.every((one) => one.status?.fence?.proof) ? 'down' : 'unreachable';
     const affected = [...new Set(down.flatMap((one) => affectedBy(one, failureOf(one, failures))))];
     return (
       <>
-        {some(down.map(nameOf))} are {down.every((one) => one.status?.fence?.proof) ? 'down' : 'unreachable'}. <br />
+        {some(down.map(nameOf))} are {down.some(isReachable) ? 'out of service' : silent}. <br />
         {affected.length
           ? `${affected.filter(isRunning).length} of their ${count(affected.length, 'VM')} recovered.`
           : 'No VM is waiting for them.'}
@@ -34,10 +35,13 @@ function Statement({ down, failures }: { down: Node[]; failures: Failure[] }) {
   }
   if (node) {
     const failure = failureOf(node, failures);
+    const since = clock(failure?.time ?? node.status?.since);
+    const state = isReachable(node)
+      ? `is reachable, but out of service since ${since}`
+      : `has been ${node.status?.fence?.proof ? 'down' : 'unreachable'} since ${since}`;
     return (
       <>
-        <Subject of={`node/${nameOf(node)}`} /> has been {node.status?.fence?.proof ? 'down' : 'unreachable'} since{' '}
-        {clock(failure?.time ?? node.status?.since)}. <br />
+        <Subject of={`node/${nameOf(node)}`} /> {state}. <br />
         {outcome(affectedBy(node, failure))}
       </>
     );
