@@ -4,7 +4,6 @@
 //!
 //! What must never happen: the data of such a VM gets into a volume or a VM that is not admin-only.
 
-use super::commands::Command;
 use crate::change::{Changes, Collection, Object, ObjectKey};
 use crate::feature;
 use crate::rejection::Rejection;
@@ -13,11 +12,7 @@ use crate::vm::{Vm, VmSpec};
 use crate::world::World;
 
 /// Refuses changes that somebody who is no admin may not make.
-pub(super) fn refuse_changes(world: &World, command: &Command, changes: &Changes) -> Result<(), Rejection> {
-    // Maintenance moves all VMs of a node, whoever asks for it.
-    if matches!(command, Command::FlushNode { .. } | Command::ReadyNode { .. } | Command::BalanceCluster) {
-        return Ok(());
-    }
+pub(super) fn refuse_changes(world: &World, changes: &Changes) -> Result<(), Rejection> {
     let put = changes.puts().iter().find_map(|object| match object {
         Object::Vm(vm) if vm.spec.admin_only => Some(object.key()),
         Object::Volume(volume) if volume.spec.admin_only => Some(object.key()),

@@ -111,8 +111,11 @@ pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result
         _ => {}
     }
     let changes = decide_alone(world, command, context)?;
-    if context.below_admin {
-        admin_only::refuse_changes(world, command, &changes)?;
+    // Operators may maintain nodes. That also moves admin-only VMs.
+    let is_maintenance =
+        matches!(command, Command::FlushNode { .. } | Command::ReadyNode { .. } | Command::BalanceCluster);
+    if context.below_admin && !is_maintenance {
+        admin_only::refuse_changes(world, &changes)?;
     }
     Ok(task_steps::go_on(world, command, changes, context))
 }

@@ -50,7 +50,7 @@ impl Settings<'_> {
         Ok(disk)
     }
 
-    /// No DHCP tells the MTU, so it is one that every cluster network carries.
+    /// The MTU is small enough for every cluster network.
     fn network(&self) -> String {
         let Addresses { subnet, router, vms, .. } = self.addresses;
         let (own, prefix) = (vms[self.index], subnet.prefix_len());
