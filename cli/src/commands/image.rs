@@ -59,12 +59,13 @@ pub(super) async fn add_file(
     spec: VolumeSpec,
     wait: Wait,
 ) -> Result<(), Failure> {
+    let admin_only = spec.admin_only;
     let request = CreateVolumeRequest { name: name.to_owned(), spec: Some(spec), request_id: request_id() };
     let task = match cx.call(request).await {
         Ok(task) => task,
         Err(taken) if taken.exit == Exit::Conflict => {
             let begun = get(cx, name).await?;
-            if !awaits_file(&begun) {
+            if !awaits_file(&begun, admin_only) {
                 return Err(taken);
             }
             let task = begun.status.unwrap_or_default().task;
@@ -132,10 +133,11 @@ async fn until_gone(cx: &mut Context<'_>, name: &str) {
     }
 }
 
-fn awaits_file(volume: &Volume) -> bool {
+/// A file for an admin-only volume must not go into a volume that an operator has made with its name.
+fn awaits_file(volume: &Volume, admin_only: bool) -> bool {
     let uploaded = |spec: &VolumeSpec| spec.import.as_ref().is_some_and(|import| import.url.is_empty());
     let creating = volume.status.as_ref().is_some_and(|status| status.phase() == VolumePhase::Creating);
-    creating && volume.spec.as_ref().is_some_and(uploaded)
+    creating && volume.spec.as_ref().is_some_and(|spec| uploaded(spec) && spec.admin_only == admin_only)
 }
 
 /// The volume that is copied.
@@ -193,5 +195,21 @@ impl Listing for ImageList {
 
     fn table(images: &[&Volume], colour: bool) -> String {
         show::volume::images(images, colour)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_proto::v1::VolumeStatus;
+
+    use super::*;
+
+    #[test]
+    fn an_admin_only_upload_does_not_continue_in_an_ordinary_volume() {
+        let status = Some(VolumeStatus { phase: VolumePhase::Creating.into(), ..VolumeStatus::default() });
+        let begun =
+            Volume { spec: Some(spec_of(String::new(), Import::default())), status, ..Volume::default() };
+        assert!(awaits_file(&begun, false));
+        assert!(!awaits_file(&begun, true));
     }
 }
