@@ -22,6 +22,8 @@ pub const KINDS: &[&str] = &[
     "capacity-short",
     "guests-not-counted",
     "pool",
+    "pool-filling",
+    "blocklist",
     "ceph",
     "volumes-failed",
     "disk-slow",
