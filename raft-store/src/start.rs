@@ -125,6 +125,7 @@ async fn start(
     crate::pause::spawn(pause, crate::joint::finish(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::leader_watch::keep(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::patience::keep(inner.clone(), inner.closing.subscribe()));
+    crate::pause::spawn(pause, crate::disk::hung::step_down(inner.clone(), inner.closing.subscribe()));
     Ok(Store { inner })
 }
 

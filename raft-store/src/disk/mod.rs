@@ -11,6 +11,7 @@
 mod checkpoints;
 mod durable;
 mod footprint;
+pub(crate) mod hung;
 mod log;
 mod scan;
 mod seal;

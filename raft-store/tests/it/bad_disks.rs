@@ -102,18 +102,23 @@ fn a_follower_with_a_slow_disk_slows_nobody() {
 }
 
 #[test]
-fn a_leader_with_a_slow_or_hung_disk_loses_nothing() {
+fn a_leader_with_a_slow_disk_loses_nothing_and_one_with_a_hung_disk_steps_down() {
     for ms in [2000, 30_000] {
         let work = tempfile::tempdir().unwrap();
         let child = Supervised::start(work.path(), 3, false);
         let (before, _) = child.pace(Duration::from_secs(4));
         let from = child.now();
-        child.faults(&format!("slow {ms} /{}/", child.leader()));
+        let leader = child.leader();
+        child.faults(&format!("slow {ms} /{leader}/"));
         let (with, pause) = child.pace(Duration::from_secs(15));
         println!(
             "a leader whose syncs take {ms} ms: {before:.0} writes/s before, {with:.0} with it, longest pause {pause:?}"
         );
         println!("{:?}", child.others(from));
+        if ms > 15_000 {
+            assert_ne!(child.leader(), leader);
+            child.acknowledged_after(child.now(), 50, 10);
+        }
         child.faults("");
         child.acknowledged_after(child.now(), 50, 90);
         finish(child, 3);
@@ -151,6 +156,7 @@ fn read_only(dir: &Path) -> std::io::Result<()> {
 fn a_read_only_mount_is_refused() {
     // SAFETY: it only asks who we are.
     if unsafe { libc::geteuid() } != 0 {
+        assert!(std::env::var_os("CI").is_none(), "this test needs root");
         println!("not tried: mounting needs root");
         return;
     }
