@@ -14,16 +14,16 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use axum::{Router, http};
 use pvc_identity::PeerIdentity;
 use pvc_model::{Command, Name, Timestamp, World};
 use pvc_proto::{Method, ServedBy};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Code, Status};
 use tonic_types::StatusExt;
 use tower::ServiceExt;
 
@@ -237,12 +237,31 @@ pub fn credentials(request: &Request) -> Credentials<'_> {
     }
 }
 
+/// How to refuse this request. gRPC refuses with HTTP status 200, which other clients, such as Prometheus, take for success.
+pub fn refusal_for(request: &Request) -> fn(Status) -> Response {
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
+        return Status::into_http;
+    }
+    |status| {
+        let text = format!("{}\n", status.message());
+        match status.code() {
+            Code::Unauthenticated => {
+                (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], text).into_response()
+            }
+            Code::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, text).into_response(),
+            _ => (StatusCode::FORBIDDEN, text).into_response(),
+        }
+    }
+}
+
 async fn pass(State(auth): State<AuthLayer>, request: Request, next: Next) -> Response {
     let method = pvc_proto::method(request.uri().path());
+    let refusal = refusal_for(&request);
     if method.is_some_and(|method| method.public)
         && let Err(status) = auth.check_own_place().await
     {
-        return status.into_http();
+        return refusal(status);
     }
     let world = auth.0.shared.core.world();
     let admitted = match auth.admit(&world, request.uri().path(), &credentials(&request)) {
@@ -256,7 +275,7 @@ async fn pass(State(auth): State<AuthLayer>, request: Request, next: Next) -> Re
         Ok(caller) => enter(&auth, method, caller, request, next).await,
         Err(status) => Err(status),
     };
-    let mut response = result.unwrap_or_else(Status::into_http);
+    let mut response = result.unwrap_or_else(refusal);
     if method.is_some_and(|method| method.served_by == ServedBy::Leader)
         && let Some((_, address)) = auth.0.shared.leader()
         && let Ok(hint) = HeaderValue::try_from(address)

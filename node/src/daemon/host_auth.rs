@@ -47,7 +47,7 @@ async fn pass(State(auth): State<HostAuthLayer>, request: Request, next: Next) -
     let peer = request.extensions().get::<pvc_client::Caller>().and_then(|caller| caller.peer.as_ref());
     match auth.admit(peer) {
         Ok(()) => next.run(request).await,
-        Err(status) => status.into_http(),
+        Err(status) => pvc_coordinator::auth_layer::refusal_for(&request)(status),
     }
 }
 
