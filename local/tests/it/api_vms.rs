@@ -17,6 +17,9 @@ pub async fn mistakes_leave_nothing(bench: &Bench) {
     bench.typed("vm define pvc-api-1 --vcpus 1 --memory 64M").await;
     bench.refused("api deploy", "it was not made by").await;
     bench.typed("vm remove pvc-api-1").await;
+    bench.typed("affinity add pvc-api together --tag mine").await;
+    bench.refused("api deploy", "it was not made by").await;
+    bench.typed("affinity remove pvc-api").await;
     for (options, words) in [
         ("--subnet 198.19.0.0/30", "too small"),
         ("--port 7741", "port-of-hosts"),

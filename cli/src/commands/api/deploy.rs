@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use pvc_identity::KeyPair;
 use pvc_proto::v1::{
-    CreateCertificateRequest, CreateRuleRequest, CreateVmRequest, Disk, Import, Nic, RuleKind, RuleSpec,
-    RuleStrength, StartVmRequest, VmSpec, VolumeSpec,
+    CreateCertificateRequest, CreateRuleRequest, CreateVmRequest, Disk, Import, Nic, StartVmRequest, VmSpec,
+    VolumeSpec,
 };
 
 use super::found::{self, DNS, Found, INSTANCE, OWN_CERTIFICATE, note};
@@ -44,11 +44,14 @@ struct Plan {
 
 pub async fn run(cx: &mut Context<'_>, asked: Deploy) -> Result<(), Failure> {
     let found = Found::read(cx).await?;
+    if found.rule.as_ref().is_some_and(|rule| rule.spec != Some(found::rule_spec())) {
+        return found::foreign(format!("rule/{NAME}"));
+    }
     let plan = Plan::of(&asked, &found)?;
     let image = asked.image_file.as_deref().map(Source::open).transpose()?;
     let addresses = network::provide(cx, &found, asked.subnet).await?;
     let deployed = open_and_replace(cx, &found, &plan, addresses, image).await;
-    let cleaned = found::remove_unused(cx).await;
+    let cleaned = found::remove_unused(cx, found.network.is_none()).await;
     deployed.and(cleaned)?;
     tell(cx, "sign in with `pvc ui`, or add a user: pvc user add NAME --role admin");
     Ok(())
@@ -64,8 +67,7 @@ async fn open_and_replace(
 ) -> Result<(), Failure> {
     let outside = Some(plan.address).filter(|address| Some(*address) != found.floating);
     let forward = network::open(cx, outside, plan.port, addresses.shared).await?;
-    let before = found.network.iter().flat_map(|network| &network.forwards);
-    let before: Vec<&String> = before.map(|old| &old.name).collect();
+    let before: Vec<&String> = found.forwards().map(|old| &old.name).collect();
     if let Err(failure) = replace_both(cx, found, plan, addresses, image).await {
         if !before.is_empty() && !before.contains(&&forward) {
             // If this fails too, the next run closes it.
@@ -213,14 +215,8 @@ async fn upload(cx: &mut Context<'_>, volume: &str, file: &Source, pool: &str) -
     })
 }
 
-/// Only a preference, so that both VMs run even if one node is left.
 async fn keep_apart(cx: &mut Context<'_>) -> Result<(), Failure> {
-    let spec = Some(RuleSpec {
-        kind: RuleKind::Apart.into(),
-        strength: RuleStrength::Should.into(),
-        tag: NAME.to_owned(),
-        ..RuleSpec::default()
-    });
+    let spec = Some(found::rule_spec());
     match cx.call(CreateRuleRequest { name: NAME.to_owned(), spec, request_id: request_id() }).await {
         Err(taken) if taken.rule == "name-taken" => Ok(()),
         created => created.map(drop),

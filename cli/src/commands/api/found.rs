@@ -5,8 +5,9 @@ use std::net::Ipv4Addr;
 
 use pvc_proto::v1::{
     DeleteNetworkRequest, DeleteRuleRequest, DeleteVmRequest, Forward, GetClusterStatusRequest,
-    GetNetworkRequest, GetVmGuestRequest, ListCertificatesRequest, ListVolumesRequest, Network,
-    RevokeCertificateRequest, ShutdownVmRequest, Vm, VmPhase,
+    GetNetworkRequest, GetRuleRequest, GetVmGuestRequest, ListCertificatesRequest, ListVolumesRequest,
+    Network, RevokeCertificateRequest, Rule, RuleKind, RuleSpec, RuleStrength, ShutdownVmRequest, Vm,
+    VmPhase,
 };
 
 use super::network::{self, Addresses};
@@ -28,6 +29,8 @@ const SUFFIX_DIGITS: usize = 8;
 pub struct Found {
     pub network: Option<Network>,
     pub vms: Vec<Vm>,
+    /// The affinity rule with our name. It may be somebody else's.
+    pub rule: Option<Rule>,
     pub coordinators: Vec<String>,
     pub floating: Option<Ipv4Addr>,
     pub web_address: String,
@@ -35,10 +38,6 @@ pub struct Found {
 
 impl Found {
     pub async fn read(cx: &mut Context<'_>) -> Result<Found, Failure> {
-        let foreign = |subject: String| {
-            let taken = Failure::new(Exit::Conflict, subject, "it was not made by `pvc api deploy`");
-            Err(taken.rule("name-taken").help("give it another name"))
-        };
         let network = if_there(cx.call(GetNetworkRequest { name: NAME.to_owned(), consistency: 0 }).await)?;
         if network.as_ref().is_some_and(|network| Addresses::of(network).is_none()) {
             return foreign(format!("network/{NAME}"));
@@ -56,6 +55,7 @@ impl Found {
         Ok(Found {
             network,
             vms,
+            rule: if_there(cx.call(GetRuleRequest { name: NAME.to_owned(), consistency: 0 }).await)?,
             coordinators: cluster.members.into_iter().map(|member| member.address).collect(),
             floating: settings.floating_address.split('/').next().and_then(|address| address.parse().ok()),
             web_address: settings.web_address,
@@ -77,7 +77,12 @@ impl Found {
     }
 
     pub fn forward(&self) -> Option<&Forward> {
-        self.network.as_ref()?.forwards.first()
+        self.forwards().next()
+    }
+
+    /// The port forwards that deployments have made.
+    pub fn forwards(&self) -> impl Iterator<Item = &Forward> {
+        self.network.iter().flat_map(|network| &network.forwards).filter(|one| network::is_own(one))
     }
 
     pub fn url(&self) -> Option<String> {
@@ -96,6 +101,21 @@ impl Found {
         let shared = addresses.shared.to_string();
         let mut all = guest.devices.iter().flat_map(|device| &device.addresses);
         all.any(|address| address.split('/').next() == Some(&shared))
+    }
+}
+
+pub fn foreign<T>(subject: String) -> Result<T, Failure> {
+    let taken = Failure::new(Exit::Conflict, subject, "it was not made by `pvc api deploy`");
+    Err(taken.rule("name-taken").help("give it another name"))
+}
+
+/// Keeps the VMs apart. Only a preference, so that both run even if one node is left.
+pub fn rule_spec() -> RuleSpec {
+    RuleSpec {
+        kind: RuleKind::Apart.into(),
+        strength: RuleStrength::Should.into(),
+        tag: NAME.to_owned(),
+        ..RuleSpec::default()
     }
 }
 
@@ -135,8 +155,8 @@ pub async fn remove_vm(cx: &mut Context<'_>, vm: &str) -> Result<(), Failure> {
 }
 
 /// Deletes the volumes and revokes the certificates of instances that have no VM, also those of an interrupted run.
-/// Without any VM, the network and the affinity rule go too.
-pub async fn remove_unused(cx: &mut Context<'_>) -> Result<(), Failure> {
+/// Without any VM, the affinity rule goes too, and with `network` the network and its firewall rules.
+pub async fn remove_unused(cx: &mut Context<'_>, network: bool) -> Result<(), Failure> {
     let found = Found::read(cx).await?;
     let is_unused =
         |text: &str| is_instance(text) && !found.vms.iter().any(|vm| note(vm, INSTANCE) == Some(text));
@@ -156,7 +176,7 @@ pub async fn remove_unused(cx: &mut Context<'_>) -> Result<(), Failure> {
             image::discard(cx, name).await;
         }
     }
-    if found.vms.is_empty() {
+    if found.vms.is_empty() && found.rule.is_some_and(|rule| rule.spec == Some(rule_spec())) {
         if_there(
             cx.call(DeleteRuleRequest {
                 name: NAME.to_owned(),
@@ -165,6 +185,8 @@ pub async fn remove_unused(cx: &mut Context<'_>) -> Result<(), Failure> {
             })
             .await,
         )?;
+    }
+    if found.vms.is_empty() && network {
         if_there(
             cx.call(DeleteNetworkRequest {
                 name: NAME.to_owned(),

@@ -135,14 +135,19 @@ async fn status(cx: &mut Context<'_>) -> Result<(), Failure> {
 async fn remove(cx: &mut Context<'_>) -> Result<(), Failure> {
     let found = deployed(cx).await?;
     let url = found.url().unwrap_or_default();
-    cx.confirm("cluster", &format!("the API VMs are removed, and {url} no longer answers"))?;
+    cx.confirm(
+        "cluster",
+        &format!(
+            "the API VMs are removed with their network and its firewall rules, and {url} no longer answers"
+        ),
+    )?;
     if found.web_address == url {
         store_web_address(cx, String::new()).await?;
     }
     for vm in &found.vms {
         found::remove_vm(cx, name(vm.meta.as_ref())).await?;
     }
-    found::remove_unused(cx).await?;
+    found::remove_unused(cx, true).await?;
     cx.done(&VMS, NAME, "the API VMs are removed".to_owned())
 }
 

@@ -42,9 +42,18 @@ impl Addresses {
 
     /// None: it is no network of API VMs.
     pub fn of(network: &Network) -> Option<Addresses> {
-        let managed = network.spec.as_ref()?.managed.as_ref().filter(|managed| managed.management)?;
+        let managed = network
+            .spec
+            .as_ref()?
+            .managed
+            .as_ref()
+            .filter(|managed| managed.management && managed.domain == domain())?;
         Addresses::within(managed.ipv4.as_ref()?.subnet.parse().ok()?)
     }
+}
+
+fn domain() -> String {
+    format!("{NAME}.internal")
 }
 
 /// Creates the network, unless it exists.
@@ -64,7 +73,7 @@ pub async fn provide(
     let addresses = Addresses::within(subnet.unwrap_or(SUBNET))
         .ok_or_else(|| Failure::usage(&subject, "--subnet: it is too small; the smallest is a /29"))?;
     let managed = ManagedNetwork {
-        domain: format!("{NAME}.internal"),
+        domain: domain(),
         ipv4: Some(Subnet {
             subnet: addresses.subnet.to_string(),
             gateway: addresses.router.to_string(),
@@ -98,12 +107,12 @@ pub async fn open(
     port: u32,
     to: Ipv4Addr,
 ) -> Result<String, Failure> {
-    let address = address.map(|address| address.to_string());
-    let name = format!("web-{}-{port}", address.as_deref().unwrap_or("floating").replace('.', "-"));
+    let address = address.map(|address| address.to_string()).unwrap_or_default();
+    let name = forward_name(&address, port);
     let forward = Some(Forward {
         name: name.clone(),
         protocol: ForwardProtocol::Tcp.into(),
-        address: address.unwrap_or_default(),
+        address,
         port,
         to: to.to_string(),
         to_port: PORT,
@@ -116,6 +125,16 @@ pub async fn open(
     })
     .await?;
     Ok(name)
+}
+
+/// An empty address is the floating one.
+fn forward_name(address: &str, port: u32) -> String {
+    format!("web-{}-{port}", if address.is_empty() { "floating" } else { address }.replace('.', "-"))
+}
+
+/// Whether `open` has made it.
+pub fn is_own(forward: &Forward) -> bool {
+    forward.name == forward_name(&forward.address, forward.port)
 }
 
 pub async fn close(cx: &mut Context<'_>, forward: &str) -> Result<(), Failure> {
