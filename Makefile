@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help test-long test-demo test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -13,6 +13,7 @@ help:
 	@echo "make demo         a cluster of three hosts on this machine, with a VM in it; says what it installs before it does"
 	@echo "make demo-down    clear that cluster away"
 	@echo "make test         install what is missing, then fmt, clippy, the layers and all tests"
+	@echo "make test-long    what make test leaves out, for some hours; continues where it stopped (LONG: only these targets)"
 	@echo "make check        the checks without the tests: what to run after a change; never writes"
 	@echo "make chaos        20,000 more simulated clusters (PVC_SIM_SEEDS: how many; PVC_SIM_FROM: the first seed), 10,000 of the"
 	@echo "                  store alone (PVC_STORE_SEEDS), ten minutes of it in real processes (PVC_PROCESSES_SECONDS), 600 power"
@@ -86,6 +87,15 @@ test: deps test-python
 	scripts/build-webui.sh $(TARGET)/debug
 	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web" "$(MAKE) test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
+
+LONG := test-examples test-demo repo images web api-vms hosts ceph devices chaos
+test-long:
+	@scripts/test-long.sh $(TARGET)/test-long $(LONG)
+
+# The demo under another name, so that a cluster of `make demo` stays.
+DEMO := $(AS_ROOT) $(TARGET)/release/pvc-local --name tdemo
+test-demo: webui guest
+	trap '$(DEMO) down' EXIT; $(DEMO) demo --guest $(TARGET)/guest
 
 # Tests of the first packages need the processors all the time, those of the others wait for programs and for time to pass. So they
 # run at the same time, and the first ones yield.

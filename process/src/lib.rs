@@ -32,3 +32,10 @@ pub use error::{CmdError, Exit};
 pub use replay::{Exchange, Recording, RecordingError, RecordingRunner, ReplayingRunner};
 pub use run::{Output, Sink};
 pub use runner::{RealRunner, Runner};
+
+/// For a test that lacks root or a program. In CI it fails, because it must not pass without having run.
+#[track_caller]
+pub fn skip_test(reason: &str) {
+    assert!(std::env::var_os("CI").is_none(), "this test can't run: {reason}");
+    eprintln!("skipped: {reason}");
+}

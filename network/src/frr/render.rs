@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn frrouting_understands_it() {
         if !Path::new("/usr/bin/vtysh").exists() {
-            eprintln!("skipped: FRRouting is not installed (scripts/install-deps.sh test)");
+            pvc_process::skip_test("FRRouting is not installed (scripts/install-deps.sh test)");
             return;
         }
         for gateway_role in [GatewayRole::Primary, GatewayRole::CutOff, GatewayRole::Hypervisor] {

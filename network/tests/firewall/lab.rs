@@ -56,7 +56,7 @@ impl Ns {
                 Some(ns)
             }
             Err(error) => {
-                eprintln!("skipped: no network namespace can be made here ({error})");
+                pvc_process::skip_test(&format!("no network namespace can be made here ({error})"));
                 None
             }
         }

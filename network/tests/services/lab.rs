@@ -45,7 +45,10 @@ pub fn in_lab<F: Future<Output = ()>>(test: impl FnOnce(Lab) -> F + Send + 'stat
     let run = move || {
         // SAFETY: takes a number; this thread is ours alone.
         if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
-            eprintln!("skipped, no network namespaces here: {}", std::io::Error::last_os_error());
+            pvc_process::skip_test(&format!(
+                "no network namespaces here: {}",
+                std::io::Error::last_os_error()
+            ));
             return;
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

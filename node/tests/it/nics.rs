@@ -25,11 +25,11 @@ const QEMU_CONF: &str = "user = \"root\"\ngroup = \"root\"\ndynamic_ownership = 
 fn a_real_guest_gets_and_changes_nics_while_it_runs() {
     // SAFETY: it takes nothing.
     if unsafe { libc::geteuid() } != 0 {
-        eprintln!("skipped: it needs root, for a network namespace");
+        pvc_process::skip_test("it needs root, for a network namespace");
         return;
     }
     if !Path::new("/usr/bin/qemu-system-x86_64").exists() {
-        eprintln!("skipped: there is no qemu here");
+        pvc_process::skip_test("there is no qemu here");
         return;
     }
     // A separate thread enters the namespace, which disappears with it. libvirt's threads are started from it, so they

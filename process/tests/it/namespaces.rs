@@ -11,7 +11,7 @@ const SOON: Duration = Duration::from_secs(10);
 async fn a_program_runs_in_the_network_namespace_it_is_told() {
     let name = format!("pvcproc{}", std::process::id());
     if let Err(error) = Cmd::new("ip").args(["netns", "add", &name]).run(SOON).await {
-        eprintln!("skipped, no network namespaces here: {error}");
+        pvc_process::skip_test(&format!("no network namespaces here: {error}"));
         return;
     }
     let inside = Cmd::new("readlink").arg("/proc/self/ns/net").in_netns(&name).run(SOON).await;
@@ -56,7 +56,10 @@ async fn a_program_runs_in_all_namespaces_of_a_host() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     if !host.id().is_running() {
-        eprintln!("skipped, no namespaces here: {}", std::fs::read_to_string(&log).unwrap_or_default());
+        pvc_process::skip_test(&format!(
+            "no namespaces here: {}",
+            std::fs::read_to_string(&log).unwrap_or_default()
+        ));
         return;
     }
     let seen =

@@ -27,7 +27,7 @@ const PREFIX: &str = "pvct-";
 pub fn can_run() -> bool {
     let root = rustix::process::geteuid().is_root();
     if !root {
-        eprintln!("skipped: making network namespaces needs root");
+        pvc_process::skip_test("making network namespaces needs root");
     }
     root
 }
@@ -36,7 +36,7 @@ pub fn can_run() -> bool {
 pub fn can_route() -> bool {
     let there = std::path::Path::new("/usr/lib/frr/bgpd").exists();
     if !there {
-        eprintln!("skipped: FRRouting is not installed (scripts/install-deps.sh test)");
+        pvc_process::skip_test("FRRouting is not installed (scripts/install-deps.sh test)");
     }
     can_run() && there
 }
