@@ -13,6 +13,12 @@ pub enum MacError {
 }
 
 impl Mac {
+    /// An address with the usual prefix of QEMU and libvirt.
+    pub fn from_random(random: u64) -> Mac {
+        let [.., a, b, c] = random.to_be_bytes();
+        Mac([0x52, 0x54, 0x00, a, b, c])
+    }
+
     /// To kernels and switches, 00:00:00:00:00:00 means "no address yet". It can be parsed, because it may be
     /// stored, but no NIC gets it.
     pub fn is_zero(self) -> bool {

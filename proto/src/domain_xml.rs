@@ -5,6 +5,7 @@
 //! [`check_raw_xml`] checks the syntax. [`take`] checks the content: what belongs to the cluster moves into
 //! the spec, and what belongs to a host needs the role admin. A host's libvirt is asked about the rest.
 
+mod copy;
 mod files;
 mod live;
 mod operator;
@@ -18,6 +19,7 @@ use pvc_model::{Rejection, Uid};
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::reader::Reader;
 
+pub use self::copy::adapt_copy;
 pub use self::files::{Place, XmlContext};
 pub use self::operator::boot_needs_admin;
 pub use self::printed::print;

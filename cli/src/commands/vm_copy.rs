@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use pvc_proto::v1::{CreateVmRequest, Disk, StartVmRequest, Vm, VmSpec, VolumePhase};
+use pvc_proto::v1::{CreateVmRequest, Disk, StartVmRequest, Vm, VmCopy, VmSpec, VolumePhase};
 
 use super::vm::get;
 use super::{vm_snapshot, volume};
@@ -40,6 +40,7 @@ async fn copy(
     mut vm_spec: VmSpec,
     snapshot: Option<&str>,
 ) -> Result<Vm, Failure> {
+    let names = new_names(&vm_spec, vm, new_name);
     for disk in vm_spec.disks.iter_mut().filter(|disk| !disk.cdrom) {
         disk.pool = volume::get(cx, &disk.volume).await?.spec.unwrap_or_default().pool;
         disk.create_bytes = 0;
@@ -49,7 +50,7 @@ async fn copy(
     }
     forget_addresses(&mut vm_spec);
     let copies = volumes(&vm_spec);
-    let made = create(cx, new_name, vm_spec).await?;
+    let made = create(cx, new_name, vm_spec, Some(names)).await?;
     if snapshot.is_some() {
         for name in copies {
             while volume::get(cx, &name).await?.status.is_some_and(|s| s.phase() == VolumePhase::Creating) {
@@ -68,6 +69,11 @@ pub(super) fn renamed(volume: &str, vm: &str, new_vm: &str) -> String {
     }
 }
 
+/// The names of the volumes in a copy of the VM.
+pub(super) fn new_names(vm_spec: &VmSpec, vm: &str, new_vm: &str) -> VmCopy {
+    VmCopy { volumes: volumes(vm_spec).iter().map(|old| (old.clone(), renamed(old, vm, new_vm))).collect() }
+}
+
 /// Two VMs can't have the same addresses. The cluster chooses new MAC addresses.
 pub(super) fn forget_addresses(vm_spec: &mut VmSpec) {
     for nic in &mut vm_spec.nics {
@@ -76,10 +82,16 @@ pub(super) fn forget_addresses(vm_spec: &mut VmSpec) {
     }
 }
 
-pub(super) async fn create(cx: &mut Context<'_>, name: &str, vm_spec: VmSpec) -> Result<Vm, Failure> {
+pub(super) async fn create(
+    cx: &mut Context<'_>,
+    name: &str,
+    vm_spec: VmSpec,
+    copy: Option<VmCopy>,
+) -> Result<Vm, Failure> {
     let request = CreateVmRequest {
         name: name.to_owned(),
         spec: Some(vm_spec),
+        copy,
         request_id: request_id(),
         ..CreateVmRequest::default()
     };

@@ -124,6 +124,7 @@ async fn defined(cx: &mut Context<'_>, define: &Define) -> Result<(Vm, String), 
 
     let session = cx.session()?;
     let request = session.ask(CreateVmRequest {
+        copy: None,
         name: define.vm.clone(),
         spec: Some(vm_spec),
         validate_only: define.dry_run,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use pvc_proto::v1::{Disk, DiskBus, Import, VmSpec, VolumeSpec};
 
-use super::vm_copy::{create, forget_addresses, image_file, renamed, volumes};
+use super::vm_copy::{create, forget_addresses, image_file, new_names, renamed, volumes};
 use super::{image, vm};
 use crate::args::{Wait, vm_copy};
 use crate::context::Context;
@@ -28,6 +28,7 @@ struct SavedDisk {
 pub async fn run(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Failure> {
     let vm_copy::Import { source, nics, name, pool } = import;
     let mut saved = if source.is_file() { of_ova(&source)? } else { of_folder(&source)? };
+    let copy = name.as_ref().map(|name| new_names(&saved.spec, &saved.name, name));
     if let Some(name) = name {
         saved.rename(name);
     }
@@ -44,19 +45,21 @@ pub async fn run(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Fa
         Err(missing) if missing.exit == Exit::NotFound => {}
         Err(failure) => return Err(failure),
     }
+    // Neither a file nor a blank disk takes a volume that was there before.
+    for volume in volumes(&spec) {
+        image::require_free(cx, &volume, "--name NAME gives the VM and its volumes other names").await?;
+    }
     let without_nic = if spec.nics.is_empty() { "; it has no NIC yet: pvc vm network add" } else { "" };
     let mut sent = Vec::new();
     let made = async {
         for SavedDisk { volume, file, import } in disks {
-            // Nothing is sent over a volume that was there before.
-            image::require_free(cx, &volume, "--name NAME gives the VM and its volumes other names").await?;
             sent.push(volume.clone());
             let admin_only = spec.admin_only;
             let spec =
                 VolumeSpec { pool: pool.clone(), admin_only, import: Some(import), ..VolumeSpec::default() };
             image::add_file(cx, &volume, &file, spec, Wait { wait: true, no_wait: false }).await?;
         }
-        create(cx, &name, spec).await
+        create(cx, &name, spec, copy).await
     };
     let made = made.await;
     if made.is_err() {

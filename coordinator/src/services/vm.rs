@@ -183,6 +183,9 @@ impl VmService for Vms {
             wire = with_profiles(&name, &profiles, &request.variables, &wire).map_err(refuse)?;
         }
         numbered(&self.0.core.world(), wire.nics.iter_mut().map(|nic| &mut nic.network));
+        if let Some(copy) = request.copy.as_ref().filter(|_| !wire.raw_xml.is_empty()) {
+            vm_document::adapt_copy(&self.0, &at, &mut wire, copy).map_err(refuse)?;
+        }
         let uid =
             vm_document::read(&self.0.core.world(), &caller, &subject, None, &mut wire).map_err(refuse)?;
         let spec = vm_spec(&at, &wire).map_err(refuse)?;

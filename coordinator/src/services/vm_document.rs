@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use pvc_model::vm::VmSpec;
+use pvc_model::vm::{Mac, VmSpec};
 use pvc_model::{Command, Name, Node, Rejection, RejectionKind, Role, Uid, Vm, World};
 use pvc_proto::convert::FieldPath;
 use pvc_proto::domain_xml::{self, XmlContext};
@@ -75,6 +75,24 @@ pub(super) fn read(
     );
     let help = "remove them, or let an admin define the VM; the guide \"VMs from libvirt XML\" lists what operators may use";
     Err(Rejection::new(RejectionKind::Denied, "role-needed", subject, detail).help(help))
+}
+
+/// Gives the document of another VM the volumes of the copy, and an identity of its own.
+pub(super) fn adapt_copy(
+    shared: &Shared,
+    at: &FieldPath<'_>,
+    spec: &mut v1::VmSpec,
+    copy: &v1::VmCopy,
+) -> Result<(), Rejection> {
+    let world = shared.core.world();
+    domain_xml::adapt_copy(at, spec, copy, || {
+        loop {
+            let mac = Mac::from_random(shared.core.environment().seed()[0]);
+            if world.mac_user(mac).is_none() {
+                break mac;
+            }
+        }
+    })
 }
 
 /// Whether only a host can tell if it would accept the VM. Everything else is known to be accepted.

@@ -4,7 +4,7 @@ use super::draft::Draft;
 use super::volume;
 use super::volume_checks::check_cache;
 use crate::name::Name;
-use crate::rejection::Rejection;
+use crate::rejection::{Rejection, RejectionKind};
 use crate::vm::{Disk, Power, Vm};
 use crate::volume::{CloneSource, VolumeSpec};
 use crate::world::World;
@@ -71,6 +71,7 @@ pub(super) fn provide(draft: &mut Draft<'_>, old: Option<&Vm>, vm: &Vm) -> Resul
     for disk in &vm.spec.disks {
         let pool = pool_of(&draft.world, disk);
         check_cache(&draft.world, disk, &pool)?;
+        refuse_leftover(&draft.world, old, vm, disk)?;
         if !draft.world.volumes.contains_key(&disk.volume) {
             let node = draft.world.is_local_pool(&pool).then(|| node_for(&draft.world, vm)).transpose()?;
             let clone_of = disk
@@ -87,6 +88,24 @@ pub(super) fn provide(draft: &mut Draft<'_>, old: Option<&Vm>, vm: &Vm) -> Resul
     } else {
         check_local(&draft.world, vm)
     }
+}
+
+/// A disk that is to be a copy never gets an older volume that only has its name.
+fn refuse_leftover(world: &World, old: Option<&Vm>, vm: &Vm, disk: &Disk) -> Result<(), Rejection> {
+    let (Some(source), Some(volume)) = (&disk.image, world.volumes.get(&disk.volume)) else { return Ok(()) };
+    let name = &disk.volume;
+    let is_its_own = match old {
+        Some(old) => old.volume_names().any(|had| had == name),
+        // The same VM is defined again from its XML.
+        None => volume.status.made_with == Some(vm.uid()),
+    };
+    if is_its_own {
+        return Ok(());
+    }
+    let detail = format!("volume {name} exists already, so it can't become a copy of {source}");
+    Err(Rejection::new(RejectionKind::AlreadyExists, "name-taken", vm.subject(), detail).help(format!(
+        "choose another name, or rename or remove the volume; to use its data, give the disk without an image: --disk {name}"
+    )))
 }
 
 /// The pool in which the disk's volume is or will be.

@@ -153,13 +153,12 @@ fn check_attachment(world: &World, vm: &Vm, attachment: &Attachment) -> Result<(
     }
 }
 
-/// Gives each NIC without a MAC an unused one. The prefix 52:54:00 is the usual one of QEMU and libvirt.
+/// Gives each NIC without a MAC an unused one.
 pub(super) fn complete_macs(draft: &mut Draft<'_>, vm: &mut Vm) {
     let mut own: BTreeSet<Mac> = vm.spec.nics.iter().filter_map(|nic| nic.mac).collect();
     for nic in vm.spec.nics.iter_mut().filter(|nic| nic.mac.is_none()) {
         let mac = loop {
-            let [.., a, b, c] = draft.context.draw().to_be_bytes();
-            let mac = Mac([0x52, 0x54, 0x00, a, b, c]);
+            let mac = Mac::from_random(draft.context.draw());
             if draft.world.mac_user(mac).is_none() && own.insert(mac) {
                 break mac;
             }

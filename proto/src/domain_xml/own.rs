@@ -125,7 +125,7 @@ pub(super) fn nics(
 }
 
 /// Network and bridge of a NIC that PVC manages; one of them is empty. None: the NIC stays in the document.
-fn attachment_of(interface: &Element) -> Option<(String, String)> {
+pub(super) fn attachment_of(interface: &Element) -> Option<(String, String)> {
     let bridge = interface
         .find("source")?
         .attribute("bridge")

@@ -21,6 +21,10 @@ const freshNics = (spec: VmSpec) => spec.nics?.map((nic) => ({ ...nic, mac: '', 
 /** "web2-root" for "web1-root". */
 const renamed = (volume: string, vm: string, name: string) =>
   `${volume}-`.startsWith(`${vm}-`) ? name + volume.slice(vm.length) : `${name}-${volume}`;
+/** With these names, the cluster adapts the VM's own XML. */
+const copyOf = (spec: VmSpec, vm: string, name: string) => ({
+  volumes: Object.fromEntries(ownDisks(spec).map(({ volume = '' }) => [volume, renamed(volume, vm, name)])),
+});
 
 /** The disks of a running VM are copied from a temporary snapshot. */
 async function copying<T>(vm: string, copy: (spec: VmSpec, snapshot?: string) => Promise<T>): Promise<T> {
@@ -38,13 +42,14 @@ async function copying<T>(vm: string, copy: (spec: VmSpec, snapshot?: string) =>
 
 const clone = (vm: string, name: string) =>
   copying(vm, async (spec, snapshot) => {
+    const names = copyOf(spec, vm, name);
     const get = (volume?: string) => patiently(() => call('GetVolume', { name: volume }));
     for (const disk of ownDisks(spec)) {
       const image = disk.volume ?? '';
       const pool = (await get(image)).spec?.pool;
       Object.assign(disk, { volume: renamed(image, vm, name), image, pool, imageSnapshot: snapshot, createBytes: '0' });
     }
-    const copy = await call('CreateVm', { name, spec: { ...spec, nics: freshNics(spec) } });
+    const copy = await call('CreateVm', { name, spec: { ...spec, nics: freshNics(spec) }, copy: names });
     for (const disk of snapshot ? ownDisks(spec) : []) {
       while ((await get(disk.volume)).status?.phase === 'VOLUME_PHASE_CREATING') await pause(500);
     }
@@ -92,6 +97,7 @@ async function load(wanted: string | undefined, context: Context): Promise<Vm> {
   const { readVm } = await import('../files/saved-vm');
   const { name: old, spec, contents } = await readVm(context.files ?? []);
   const name = wanted || old;
+  const copy = wanted ? copyOf(spec, old, name) : undefined;
   const pool = context.values._pool;
   const nics = chosenNics(context.values);
   spec.nics = nics.length ? nics : wanted ? freshNics(spec) : spec.nics;
@@ -117,7 +123,7 @@ async function load(wanted: string | undefined, context: Context): Promise<Vm> {
       sent.push(volume);
     }
     context.signal?.throwIfAborted();
-    return await call('CreateVm', { name, spec });
+    return await call('CreateVm', { name, spec, copy });
   } catch (error) {
     // A volume that can't be deleted stays in the list.
     await Promise.allSettled(sent.map((volume) => call('DeleteVolume', { name: volume })));

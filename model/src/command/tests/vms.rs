@@ -146,3 +146,18 @@ fn undefined_leaves_its_volumes() {
     assert!(c.world.vms.is_empty());
     assert!(c.world.volumes.contains_key(&name("d1")));
 }
+
+#[test]
+fn a_copy_never_takes_an_older_volume_of_its_name() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let with = |disk| crate::vm::VmSpec { disks: vec![disk], ..spec() };
+    let copy = with(crate::vm::Disk { image: Some(name("a-root")), ..disk("b-root", 0) });
+    c.ok(CreateVm { name: name("a"), spec: with(disk("a-root", 1 << 20)) });
+    c.work_volumes();
+    c.ok(CreateVm { name: name("b"), spec: copy.clone() });
+    c.work_volumes();
+    let uid = c.vm("b").uid();
+    c.ok(DeleteVm { name: name("b"), delete_volumes: false, expected_revision: 0 });
+    assert_eq!(c.rule(CreateVm { name: name("b"), spec: copy.clone() }), "name-taken");
+    c.ok(ImportVm { name: name("b"), spec: copy, uid });
+}
