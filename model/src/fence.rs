@@ -10,6 +10,10 @@
 //!
 //! What must never happen: a VM leaves a node for which no proof was accepted.
 
+mod blocker;
+
+pub use blocker::{Blocker, blocker};
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

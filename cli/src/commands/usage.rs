@@ -65,7 +65,7 @@ fn share(used: f64, all: f64) -> Cell {
 
 pub async fn failures(cx: &mut Context<'_>) -> Result<(), Failure> {
     let plan = cx.call(PlanFailuresRequest {}).await?;
-    let sentences = |NodeFailure { node, waiting }: &NodeFailure| {
+    let sentences = |NodeFailure { node, waiting, .. }: &NodeFailure| {
         let lines: String = waiting.iter().map(|vm| format!("  vm/{}: {}\n", vm.vm, vm.reason)).collect();
         format!(
             "if {node} died, {}\n{lines}",

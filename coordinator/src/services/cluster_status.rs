@@ -259,6 +259,10 @@ impl Problems {
         let unable =
             unable.map(|n| format!("node {} can't run VMs: {}", n.meta.name, n.status.facts.problem));
         self.tell_some(unable, "nodes can't run VMs");
+        let unfenceable = pvc_model::plan::unfenceable(world).map(|node| {
+            format!("node {node} can't be fenced, so its VMs would not restart if it died: pvc node bmc set {node}")
+        });
+        self.tell_some(unfenceable, "nodes can't be fenced");
         let failed = world.vms.values().filter_map(|vm| match vm_phase(world, vm) {
             (VmPhase::Failed, reason) => Some(format!("{} has failed: {reason}", vm.subject())),
             _ => None,

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures::future::{join, join_all};
+use pvc_model::fence::Blocker;
 use pvc_model::{Name, Rejection, World, plan};
 use pvc_proto::internal::v1::HostUsageRequest;
 use pvc_proto::v1::usage_service_server::UsageService;
@@ -48,10 +49,20 @@ impl UsageService for Usages {
         // This places every VM of the cluster once.
         let plans = tokio::task::spawn_blocking(move || plan::failures(&world)).await;
         let waits = |(vm, reason): (Name, String)| v1::WaitingVm { vm: vm.to_string(), reason };
-        let nodes = plans.map_err(|_| status::stopping())?.into_iter().map(|(node, plan)| v1::NodeFailure {
-            node: node.to_string(),
-            waiting: plan.waiting.into_iter().map(waits).collect(),
-        });
+        let nodes = plans.map_err(|_| status::stopping())?.into_iter().map(
+            |plan::Failure { node, blocker, plan }| v1::NodeFailure {
+                blocker: match blocker {
+                    None => v1::FenceBlocker::Unspecified,
+                    Some(Blocker::Quorum) => v1::FenceBlocker::Quorum,
+                    Some(Blocker::Disarmed) => v1::FenceBlocker::Disarmed,
+                    Some(Blocker::NoBmc) => v1::FenceBlocker::NoBmc,
+                    Some(Blocker::BmcFault) => v1::FenceBlocker::BmcFault,
+                }
+                .into(),
+                node: node.to_string(),
+                waiting: plan.waiting.into_iter().map(waits).collect(),
+            },
+        );
         Ok(Response::new(v1::FailurePlan { nodes: nodes.collect() }))
     }
 }

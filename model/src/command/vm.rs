@@ -95,7 +95,6 @@ pub(super) fn update(
     let live = !old.is_proven_off() && can_change_live(world, old, &vm.spec);
     let disks = if live { &old.spec.disks } else { &vm.spec.disks };
     if live {
-        plan::check_growth(world, old, &vm.spec)?;
         let gone = old.spec.disks.iter().filter(|disk| !disk.cdrom && !has_volume(&vm.spec, &disk.volume));
         let leaving = |disk: &Disk| LeavingDisk { volume: disk.volume.clone(), removal: context.draw_uid() };
         vm.leaving_disks.extend(gone.map(leaving).collect::<Vec<_>>());

@@ -156,7 +156,7 @@ fn worth(table: &Table<'_>, vm: &Vm, from: &Name, to: &Name) -> Option<(u64, [u6
     let (from_used, from_usable) = table.memory_of(from);
     let (to_used, to_usable) = table.memory_of(to);
     let load = |used: u64, usable: u64| used.saturating_mul(1000) / usable.max(1);
-    let takes = vm.spec.memory_mib;
+    let takes = super::needed_mib(&vm.spec);
     let from_load = [load(from_used, from_usable), load(from_used.saturating_sub(takes), from_usable)];
     let to_load = [load(to_used, to_usable), load(to_used + takes, to_usable)];
     let gain = from_load[0].checked_sub(from_load[1].max(to_load[1]))?;

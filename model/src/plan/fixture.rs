@@ -180,6 +180,10 @@ fn guest(text: &str, node: &Name, number: u128) -> Vm {
     let end = rest.find(|c: char| "!~x@^".contains(c)).unwrap_or(rest.len());
     let (memory, mut marks) = rest.split_at(end);
     let mut spec = VmSpec::new(1, size(memory));
+    // The size includes QEMU's overhead.
+    while spec.memory_mib > 0 && super::needed_mib(&spec) > size(memory) {
+        spec.memory_mib -= 1;
+    }
     while !marks.is_empty() {
         let end = marks[1..].find(|c: char| "!~x@^".contains(c)).map_or(marks.len(), |at| at + 1);
         let (mark, left) = marks.split_at(end);

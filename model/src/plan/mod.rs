@@ -18,7 +18,7 @@ pub use contradiction::contradiction;
 pub use drain::{Drain, drain, is_released, returning};
 pub use reason::{NoPlace, Obstacle};
 pub use recover::{Plan, recover};
-pub use spare::{Shortage, failures, shortage};
+pub use spare::{Failure, Shortage, failures, shortage, unfenceable};
 pub use table::{Table, Usage, usable_mib};
 
 use crate::name::Name;
@@ -30,6 +30,16 @@ use crate::world::World;
 pub const HOST_RESERVE_MIB: u64 = 512;
 /// The largest number of vCPUs that may be placed on a host, per logical CPU.
 pub const VCPUS_PER_CPU_MAX: u32 = 16;
+
+/// QEMU's own memory for each VM, in MiB.
+const QEMU_MIB: u64 = 64;
+
+/// The memory that a VM can take from its host, in MiB. A guest without a balloon driver has its maximum. The host and KVM each need
+/// 8 bytes of page tables for 4 KiB of it.
+pub fn needed_mib(spec: &VmSpec) -> u64 {
+    let guest = spec.memory_limit_mib();
+    guest + guest / 256 + QEMU_MIB
+}
 
 /// Refuses a spec that fits on no node, even if the node were empty.
 pub fn check_fits_some_node(world: &World, subject: &str, spec: &VmSpec) -> Result<(), Rejection> {
@@ -55,21 +65,6 @@ pub fn check_fits_some_node(world: &World, subject: &str, spec: &VmSpec) -> Resu
             .help("give it fewer vCPUs, or see `pvc node list`"));
     }
     Ok(())
-}
-
-/// Refuses to give a running VM more memory than its node has left.
-pub fn check_growth(world: &World, vm: &Vm, spec: &VmSpec) -> Result<(), Rejection> {
-    let more = spec.memory_mib.saturating_sub(vm.spec.memory_mib);
-    // With another limit, it grows only when it is started next.
-    let grows_now = more > 0 && spec.memory_limit_mib() == vm.spec.memory_limit_mib();
-    let Some(node) = vm.runs_on().filter(|_| grows_now) else { return Ok(()) };
-    let free = Table::of(world).free_mib(node);
-    if more <= free {
-        return Ok(());
-    }
-    let detail = format!("it needs {more} MiB more, and its node {node} has {free} MiB left");
-    Err(Rejection::new(RejectionKind::Exhausted, "fits-its-node", vm.subject(), detail)
-        .help(format!("move it first: pvc vm move {}", vm.meta.name)))
 }
 
 /// Refuses a node that the VM can't run on, with the reason.

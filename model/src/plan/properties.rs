@@ -109,7 +109,7 @@ fn counted(world: &World) -> BTreeMap<Name, (u64, u32)> {
     let mut counts = BTreeMap::new();
     for vm in world.vms.values().filter(|vm| vm.desired == Power::On) {
         let count: &mut (u64, u32) = counts.entry(vm.placement.clone().expect("placed").node).or_default();
-        count.0 += vm.spec.memory_mib;
+        count.0 += super::needed_mib(&vm.spec);
         count.1 += vm.spec.vcpus;
     }
     counts
@@ -189,7 +189,7 @@ proptest! {
             let vm = after.vm(vm).expect("there");
             for (node_name, node) in after.nodes.iter().filter(|(name, _)| !dead.contains(name)) {
                 let (memory, vcpus) = counts.get(node_name).copied().unwrap_or_default();
-                let fits = memory + vm.spec.memory_mib + 512 <= node.status.facts.memory_mib
+                let fits = memory + super::needed_mib(&vm.spec) + 512 <= node.status.facts.memory_mib
                     && vcpus + vm.spec.vcpus <= node.status.facts.cpus * 16
                     && (vm.spec.node_limit.is_empty() || vm.spec.node_limit.contains(node_name))
                     && broken_must(&after, vm, node_name, &dead).is_none();

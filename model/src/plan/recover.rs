@@ -59,7 +59,7 @@ pub(super) fn seat_all(table: &mut Table<'_>, mut vms: Vec<&Vm>, plan: &mut Plan
 
 /// The sort key for placing VMs.
 pub(super) fn order(vm: &Vm) -> (Reverse<u32>, Reverse<u64>, Name) {
-    (Reverse(vm.spec.priority), Reverse(vm.spec.memory_mib), vm.meta.name.clone())
+    (Reverse(vm.spec.priority), Reverse(super::needed_mib(&vm.spec)), vm.meta.name.clone())
 }
 
 /// Groups VMs that must run together. Each group has the position of its first VM.

@@ -1,8 +1,12 @@
 //! Checks whether the cluster could survive the death of any one node.
 
+use std::collections::BTreeSet;
+
 use super::recover::{Plan, seat_all};
 use super::{Obstacle, Table};
+use crate::fence::{Blocker, blocker};
 use crate::name::Name;
+use crate::node::Node;
 use crate::vm::{Power, Vm};
 use crate::world::World;
 
@@ -37,18 +41,43 @@ impl std::fmt::Display for Shortage {
 
 fn to_recover<'w>(world: &'w World, node: &Name) -> impl Iterator<Item = &'w Vm> {
     let vms = world.vms.values().map(AsRef::as_ref);
-    vms.filter(move |vm| vm.placed_on(node) && vm.desired == Power::On && vm.spec.recover && !vm.deleting)
+    vms.filter(move |vm| vm.placed_on(node) && is_recovered(vm))
 }
 
-/// For each reachable node, where its VMs would go if it died and was fenced now.
-pub fn failures(world: &World) -> Vec<(Name, Plan)> {
+fn is_recovered(vm: &Vm) -> bool {
+    vm.desired == Power::On && vm.spec.recover && !vm.deleting
+}
+
+/// What would happen if a node died now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub node: Name,
+    /// With a blocker, all its VMs wait.
+    pub blocker: Option<Blocker>,
+    pub plan: Plan,
+}
+
+/// The failure of each reachable node.
+pub fn failures(world: &World) -> Vec<Failure> {
     let whole = Table::of(world);
-    let plan = |node: &Name| {
+    let failure = |node: &Node| {
+        let (name, blocker) = (&node.meta.name, blocker(world, node));
         let mut plan = Plan::default();
-        seat_all(&mut whole.without_more(node), to_recover(world, node).collect(), &mut plan);
-        (node.clone(), plan)
+        seat_all(&mut whole.without_more(name), to_recover(world, name).collect(), &mut plan);
+        if let Some(blocker) = blocker {
+            plan.waiting.extend(plan.moves.drain(..).map(|(vm, _)| (vm, format!("node {name}: {blocker}"))));
+        }
+        Failure { node: name.clone(), blocker, plan }
     };
-    world.nodes.iter().filter(|(_, node)| node.is_reachable()).map(|(name, _)| plan(name)).collect()
+    world.nodes.values().filter(|node| node.is_reachable()).map(|node| failure(node)).collect()
+}
+
+/// The reachable nodes whose VMs would wait because the node has no BMC and no other proof.
+pub fn unfenceable(world: &World) -> impl Iterator<Item = &Name> {
+    let vms = world.vms.values().filter(|vm| is_recovered(vm) && world.local_volumes(vm).next().is_none());
+    let busy: BTreeSet<&Name> = vms.filter_map(|vm| vm.runs_on()).collect();
+    let lacks_bmc = |node: &Node| node.is_reachable() && blocker(world, node) == Some(Blocker::NoBmc);
+    busy.into_iter().filter(move |name| world.nodes.get(*name).is_some_and(|node| lacks_bmc(node)))
 }
 
 /// The node whose death would cause the largest shortage. None: the VMs of every single node would fit on the
@@ -76,7 +105,7 @@ pub fn shortage(world: &World) -> Option<Shortage> {
         let mut memory_mib = 0;
         for vm in waiting {
             vms.push(vm.meta.name.clone());
-            memory_mib += vm.spec.memory_mib;
+            memory_mib += super::needed_mib(&vm.spec);
         }
         vms.sort();
         if !vms.is_empty() && worst.as_ref().is_none_or(|worst| memory_mib > worst.memory_mib) {

@@ -209,6 +209,9 @@ pub fn vm_view(world: &World, vm: &Vm) -> v1::Vm {
     // 0 means that no guest runs. The next start then applies the whole spec.
     status.restart_pending =
         now.is_some_and(|o| o.spec_generation != 0 && o.spec_generation != vm.spec_generation);
-    status.since = Some(wire_time(now.map_or(vm.meta.updated, |o| o.since)));
+    let node = vm.placement.as_ref().and_then(|placement| world.nodes.get(&placement.node));
+    let lost = node.filter(|node| status.phase() == v1::VmPhase::Unknown && !node.is_reachable());
+    let since = lost.map(|node| node.status.since).or(now.map(|seen| seen.since));
+    status.since = Some(wire_time(since.unwrap_or(vm.meta.updated)));
     view
 }

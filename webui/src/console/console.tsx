@@ -98,6 +98,7 @@ function Serial({ vm }: { vm: Vm }) {
 function obstacle(vm: Vm, view: string): string | undefined {
   if (!hasRole('operator')) return 'This needs the role operator.';
   if (view === 'screen' && vm.spec?.noScreen) return 'The VM has no screen.';
+  if (vm.status?.phase === 'VM_PHASE_UNKNOWN') return `The VM may still be running: ${vm.status.reason}.`;
   return isRunning(vm) || vm.status?.phase === 'VM_PHASE_SHUTTING_DOWN' ? undefined : 'The VM is not running.';
 }
 

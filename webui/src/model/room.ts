@@ -5,6 +5,7 @@ import { isOff, nodeOf } from './states';
 
 /** The planner's limits: see docs/placement.md. */
 const HOST_RESERVE_MIB = 512;
+const QEMU_MIB = 64;
 const VCPUS_PER_CPU = 16;
 
 export interface Scene {
@@ -33,7 +34,10 @@ interface Room {
   vcpus: number;
 }
 
-const mib = (vm: Vm) => Number(vm.spec?.memoryMib ?? 0);
+function mib({ spec }: Vm) {
+  const guest = Math.max(Number(spec?.memoryMib ?? 0), Number(spec?.maxMemoryMib ?? 0));
+  return guest + Math.floor(guest / 256) + QEMU_MIB;
+}
 const fits = (vm: Vm, room: Room) => mib(vm) <= room.mib && (vm.spec?.vcpus ?? 0) <= room.vcpus;
 const plus = (room: Room, vms: Vm[], sign = 1): Room => ({
   mib: room.mib + sign * sum(vms, mib),

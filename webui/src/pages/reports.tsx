@@ -4,7 +4,7 @@ import { assignedMib, isReachable } from '../model/states';
 import { Loaded } from '../parts/feedback';
 import { Events } from '../parts/history';
 import { Commands, Heading, Panel, Tabs } from '../parts/layout';
-import { holdsQuorum } from '../parts/memory-map';
+import { blockerOf } from '../model/fence-blocker';
 import { Table } from '../parts/table';
 import { Charts, useUsage } from '../parts/usage';
 import { useQuery } from '../state/query';
@@ -117,8 +117,8 @@ function Capacity() {
   const plan = useQuery('PlanFailures', {}, 60).data?.nodes;
   const reachable = nodes.all.filter(isReachable);
   function ifItFails(node: string) {
-    if (holdsQuorum(node)) return 'the cluster loses its quorum';
     const failure = plan?.find((one) => one.node === node);
+    if (blockerOf(failure)) return `no VM is recovered: ${blockerOf(failure)}`;
     return (
       failure &&
       (failure.waiting?.length

@@ -1,11 +1,14 @@
 // Each node as a bar of its memory, with a block for each VM.
 
+import { nodeActions } from '../actions/nodes';
 import type { Node, NodeFailure, Vm } from '../api/schema';
+import { blockerOf } from '../model/fence-blocker';
 import { freeRoom } from '../model/room';
 import { assignedMib, isDown, isOff, isReachable, nodeState, vmState } from '../model/states';
 import { useQuery } from '../state/query';
 import { cluster, nodes, vms, vmsOnNode } from '../state/store';
 import { capital, clock, count, mebibytes, nameOf, some } from '../text/format';
+import { Button } from './buttons';
 import { Panel, Subject, Tags } from './layout';
 
 /** More blocks would be too narrow to see. The remaining VMs share one block. */
@@ -14,13 +17,6 @@ const BLOCKS = 60;
 export function rolesOf(name: string): string[] {
   const { leader, primary } = cluster.value;
   return [leader === name ? 'leader' : '', primary?.node === name ? 'primary' : ''].filter(Boolean);
-}
-
-/** Without this node, the reachable voters would not be a majority. */
-export function holdsQuorum(name: string): boolean {
-  const voters = (cluster.value.members ?? []).filter((member) => member.voter);
-  const others = voters.filter(({ node }) => node !== name && isReachable(nodes.get(node) ?? {}));
-  return voters.some(({ node }) => node === name) && others.length * 2 <= voters.length;
 }
 
 function Block({ vm }: { vm: Vm }) {
@@ -48,9 +44,7 @@ function Row({ node, failure }: { node: Node; failure?: NodeFailure }) {
   const rest = placed.slice(BLOCKS);
   const free = Math.max(0, freeRoom(node, vms.all).mib);
   const waiting = failure?.waiting ?? [];
-  const risk = holdsQuorum(name)
-    ? 'no: needed for quorum'
-    : waiting.length > 0 && `no: ${count(waiting.length, 'VM')} would wait`;
+  const risk = blockerOf(failure) || (waiting.length > 0 && `${count(waiting.length, 'VM')} would wait`);
   return (
     <li class="host">
       <span class="name">
@@ -79,7 +73,8 @@ function Row({ node, failure }: { node: Node; failure?: NodeFailure }) {
       <span class="num mono small">{isReachable(node) && mebibytes(free)}</span>
       {state.tone === 'ok' ? (
         <span class={`small wide-only ${risk ? 'warn' : 'quiet'}`} title={some(waiting.map((one) => one.vm ?? ''))}>
-          {risk || (failure && 'yes')}
+          {risk ? `no: ${risk}` : failure && 'yes'}
+          {failure?.blocker === 'FENCE_BLOCKER_NO_BMC' && <Button action={nodeActions(node).setBmc} look="plain" />}
         </span>
       ) : (
         <span class={`small wide-only ${state.tone}`}>{state.text}</span>

@@ -113,8 +113,10 @@ test('running guests', async (context) => {
     async '"Make room" lets a waiting VM start'() {
       await cluster.typed('vm stop app cache db vault');
       const usable = Number(status?.memoryMib) - 512;
+      // The sizes below include QEMU's overhead.
+      const guest = (mib: number) => mib - 64 - Math.floor((mib - 64) / 257);
       const create = (name: string, mib: number, more: string) =>
-        cluster.typed(`vm create ${name} --vcpus 1 --memory ${mib} --start ${more}`);
+        cluster.typed(`vm create ${name} --vcpus 1 --memory ${guest(mib)} --start ${more}`);
       await create('pinned', 128, '--node-limit hv1');
       await create('small', 256, '--home hv2');
       await create('large', usable - 64, '--home hv3');
@@ -123,11 +125,11 @@ test('running guests', async (context) => {
       await cluster.local('power', 'hv3', 'off');
       await eventually(() => cluster.typed('node fence hv3 --confirm-off'));
       await tab.press('Make room');
-      await tab.sees(/hv2 lacks 192 MiB.*small \(256 MiB\) migrates from hv2 to hv1/, 'dialog');
+      await tab.sees(/hv2 lacks 192 MiB.*small \(192 MiB\) migrates from hv2 to hv1/, 'dialog');
       await tab.checkAccessibility();
       await tab.submit();
       await cluster.shows('vm list', /large.*running.*hv2/);
-      await cluster.typed(`vm define huge --vcpus 1 --memory ${usable}`);
+      await cluster.typed(`vm define huge --vcpus 1 --memory ${guest(usable)}`);
       await tab.visit('/vms/huge');
       await tab.press('More actions');
       await tab.press('Make room');

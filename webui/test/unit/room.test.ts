@@ -6,10 +6,11 @@ import { planRoom } from '../../src/model/room';
 import { nameOf } from '../../src/text/format';
 
 const NODES = ['a', 'b', 'c'];
+/** `mib` includes QEMU's overhead. */
 const vm = (name: string, node: string, mib: number, spec?: VmSpec): Vm => ({
   meta: { name },
   desired: 'POWER_ON',
-  spec: { memoryMib: `${mib}`, vcpus: 1, ...spec },
+  spec: { memoryMib: `${mib - 64 - Math.floor((mib - 64) / 257)}`, vcpus: 1, ...spec },
   status: { phase: 'VM_PHASE_RUNNING', placement: { node } },
 });
 const rule = (kind: RuleKind): Rule[] => [{ spec: { kind, vms: ['x', 'y'] } }];
@@ -41,13 +42,13 @@ test('the smallest VM that is enough moves', async () => {
 
 test('the moves together keep limits and rules', async () => {
   assert.equal(await moves(1000, [...TWO, vm('z', 'b', 500)]), 'x to b, y to c');
-  assert.equal(await moves(1000, [...TWO, vm('z', 'b', 1, { vcpus: 15 })]), 'x to b, y to c');
+  assert.equal(await moves(1000, [...TWO, vm('z', 'b', 65, { vcpus: 15 })]), 'x to b, y to c');
   assert.equal(await moves(1000, TWO, rule('RULE_KIND_APART')), 'x to b, y to c');
   assert.equal(await moves(1000, TWO, rule('RULE_KIND_TOGETHER')), 'none');
 });
 
 test('no guest is stopped, and the cluster has the last word', async () => {
-  assert.equal(await moves(1000, [vm('x', 'a', 1, { migrationMethod: 'MIGRATION_METHOD_SHUTDOWN' })]), 'none');
-  for (const name of ['pinned', 'vault']) assert.equal(await moves(1000, [vm(name, 'a', 1)]), 'none');
+  assert.equal(await moves(1000, [vm('x', 'a', 65, { migrationMethod: 'MIGRATION_METHOD_SHUTDOWN' })]), 'none');
+  for (const name of ['pinned', 'vault']) assert.equal(await moves(1000, [vm(name, 'a', 65)]), 'none');
   assert.equal(await moves(1000, TWO, [], 'is in maintenance'), undefined);
 });

@@ -75,7 +75,7 @@ fn first_disks_and_sata_disks_stay_while_the_vm_runs() {
 }
 
 #[test]
-fn a_vm_grows_within_its_limits_and_its_nodes_memory() {
+fn a_vm_grows_within_its_limits() {
     let mut c = running(vec![]);
     let old = c.vm("a");
     c.ok(with(VmSpec { vcpus: 4, memory_mib: 2048, ..old.spec.clone() }));
@@ -83,17 +83,18 @@ fn a_vm_grows_within_its_limits_and_its_nodes_memory() {
     assert_eq!(c.rule(with(VmSpec { vcpus: 5, ..old.spec.clone() })), "within-limit");
     c.ok(with(VmSpec { vcpus: 5, max_vcpus: 8, ..old.spec.clone() }));
     assert_eq!(c.vm("a").spec_generation, old.spec_generation + 1, "another limit needs a restart");
-    let node = c.world.nodes[&name("hv1")].clone();
-    let usable = crate::plan::usable_mib(&node);
-    c.ok(with(VmSpec { max_memory_mib: usable * 2, ..old.spec.clone() }));
-    let mut other = spec();
-    other.memory_mib = usable - old.spec.memory_mib - 100;
-    c.ok(CreateVm { name: name("b"), spec: other });
-    c.running_as_made("b", "hv1");
-    let memory_mib = old.spec.memory_mib + 101;
-    let more = VmSpec { memory_mib, max_memory_mib: usable * 2, ..old.spec.clone() };
-    assert_eq!(c.rule(with(more)), "fits-its-node");
-    c.ok(with(VmSpec { memory_mib, max_memory_mib: 0, ..old.spec }));
+}
+
+#[test]
+fn what_a_guest_and_its_qemu_can_take_is_counted() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let half = (4096 - 512) / 2;
+    for vm in ["a", "b"] {
+        c.ok(CreateVm { name: name(vm), spec: VmSpec { max_memory_mib: half, ..spec() } });
+    }
+    c.running_as_made("a", "hv1");
+    let refusal = c.run(StartVm { name: name("b"), node: None }).expect_err("no room");
+    assert!(refusal.detail.contains("has 1721 MiB free, the VM needs 1863 MiB"), "{refusal}");
 }
 
 #[test]

@@ -1,0 +1,40 @@
+//! Whether the cluster could fence a node by itself if the node died now.
+
+use crate::ceph::holds_all_disks;
+use crate::node::{Node, NodeRole};
+use crate::world::World;
+
+/// Why the VMs of a dead node would wait for an administrator, however much memory is free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Blocker {
+    #[error("the cluster has no quorum without it")]
+    Quorum,
+    #[error("automatic recovery is disarmed")]
+    Disarmed,
+    #[error("it has no BMC, so it can't be fenced")]
+    NoBmc,
+    #[error("its BMC does not work, so it can't be fenced")]
+    BmcFault,
+}
+
+/// None: the node would be fenced.
+pub fn blocker(world: &World, node: &Node) -> Option<Blocker> {
+    let votes = |node: &Node| node.spec.role == NodeRole::Coordinator && !node.spec.standby;
+    let voters = || world.nodes.values().filter(|node| votes(node));
+    let left = voters().filter(|other| other.is_reachable() && other.meta.name != node.meta.name);
+    if votes(node) && left.count() * 2 <= voters().count() {
+        return Some(Blocker::Quorum);
+    }
+    if !world.is_armed() {
+        return Some(Blocker::Disarmed);
+    }
+    let subject = format!("node/{}", node.meta.name);
+    let mut faults = world.faults.values().filter(|fault| fault.subject == subject);
+    let without_power = match node.spec.bmc {
+        None => Blocker::NoBmc,
+        Some(_) if faults.any(|fault| fault.meta.name.as_str().starts_with("bmc-")) => Blocker::BmcFault,
+        Some(_) => return None,
+    };
+    let other_proof = node.relied_guard().is_some() || holds_all_disks(world, &node.meta.name);
+    (!other_proof).then_some(without_power)
+}
