@@ -119,3 +119,10 @@ wait 5s
 admin: delete a
 within 20s: a is gone
 finally: well
+
+# The definitions of a dead host's guests are larger than a log entry
+cluster 3 coordinators 1 hypervisors with bmcs
+guests a on hv4 252 KiB, b on hv4 252 KiB, c on hv4 252 KiB, d on hv4 252 KiB, e on hv4 252 KiB
+power off hv4
+within 20s: a runs elsewhere than hv4; b runs elsewhere than hv4; c runs elsewhere than hv4; d runs elsewhere than hv4; e runs elsewhere than hv4
+finally: well

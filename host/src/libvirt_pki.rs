@@ -1,9 +1,11 @@
-//! Installs the node's certificate in the places where libvirt and QEMU look for it.
+//! Installs the node's certificate in the places where libvirt and QEMU look for it. That is its certificate of the
+//! migration CA. Until it has one, it is that of the cluster's CA.
 //!
 //! ```text
 //! CA/cacert.pem                                   the CA that libvirtd trusts
 //! libvirt/{server,client}cert.pem                 the host's certificate, for both ends of a connection
 //! libvirt/private/{server,client}key.pem
+//! libvirt/private/pvc.toml                        all three from the migration CA, in one file
 //! qemu/ca-cert.pem                                the same for migration, NBD and VNC
 //! qemu/{server,client}-{cert,key}.pem
 //! ```
@@ -16,6 +18,7 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{Group, Uid};
 use pvc_identity::{Credentials, Secret};
+use serde::{Deserialize, Serialize};
 
 use crate::durable_file::{self, FileError};
 
@@ -28,6 +31,46 @@ const QEMU_GROUP: &str = "libvirt-qemu";
 const CERTIFICATE_MODE: u32 = 0o644;
 const KEY_MODE: u32 = 0o600;
 const GROUP_KEY_MODE: u32 = 0o640;
+
+const MIGRATION_FILE: &str = "libvirt/private/pvc.toml";
+
+/// What libvirt and QEMU show and trust, in PEM.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bundle {
+    /// The cluster and the node.
+    holder: String,
+    pub key: String,
+    pub certificate: String,
+    pub roots: String,
+}
+
+impl Bundle {
+    pub fn new(node: &Credentials, key: &Secret, certificate: String, roots: String) -> Self {
+        Bundle { holder: holder(node), key: key.expose().to_owned(), certificate, roots }
+    }
+
+    /// The stored bundle of the migration CA. None: there is none for this node of this cluster.
+    pub fn load(pki: &Path, node: &Credentials) -> Result<Option<Self>, FileError> {
+        let text = durable_file::read_text_if_there(&pki.join(MIGRATION_FILE))?;
+        Ok(text.and_then(|text| toml::from_str::<Self>(&text).ok()).filter(|own| own.holder == holder(node)))
+    }
+
+    /// From now on, [`lay_out`] installs this bundle.
+    pub fn save(&self, pki: &Path) -> Result<(), FileError> {
+        let text = toml::to_string(self).expect("texts can be written as TOML");
+        durable_file::write(&pki.join(MIGRATION_FILE), text.as_bytes(), KEY_MODE)
+    }
+
+    fn current(pki: &Path, node: &Credentials) -> Result<Self, FileError> {
+        let of_cluster =
+            || Self::new(node, node.key_pem(), node.short_chain_pem(), node.ca_bundle_pem().to_owned());
+        Ok(Self::load(pki, node)?.unwrap_or_else(of_cluster))
+    }
+}
+
+fn holder(node: &Credentials) -> String {
+    format!("{}/{}", node.leaf().cluster_id, node.leaf().identity)
+}
 
 /// Mode and group of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,11 +100,9 @@ impl Access {
 }
 
 /// All files with their content and access rights, in the order in which they are written.
-/// `libvirt/servercert.pem` comes last, because libvirtd does not listen without it. `certificate` is the
-/// host's own.
-fn files<'a>(credentials: &'a Credentials, certificate: &'a str) -> Vec<(&'static str, &'a str, Access)> {
-    let ca = credentials.ca_bundle_pem();
-    let key = credentials.key_pem().expose();
+/// `libvirt/servercert.pem` comes last, because libvirtd does not listen without it.
+fn files(bundle: &Bundle) -> Vec<(&'static str, &str, Access)> {
+    let (ca, key, certificate) = (&*bundle.roots, &*bundle.key, &*bundle.certificate);
     let public = Access { mode: CERTIFICATE_MODE, group: None };
     let of_root = Access { mode: KEY_MODE, group: None };
     let of_qemu = Access::of_qemu_keys();
@@ -93,8 +134,8 @@ pub fn lay_out(pki: &Path, credentials: &Credentials) -> Result<Vec<PathBuf>, Fi
         durable_file::make_directory(&pki.join(folder), mode)?;
     }
     let mut written = Vec::new();
-    let certificate = credentials.short_chain_pem();
-    for (name, content, access) in files(credentials, &certificate) {
+    let bundle = Bundle::current(pki, credentials)?;
+    for (name, content, access) in files(&bundle) {
         let path = pki.join(name);
         if !is_in_place(&path, content, access)? {
             durable_file::write_for_group(&path, content.as_bytes(), access.mode, access.group)?;
@@ -106,7 +147,7 @@ pub fn lay_out(pki: &Path, credentials: &Credentials) -> Result<Vec<PathBuf>, Fi
 
 /// The files below `pki` that [`lay_out`] has written for the same cluster and node, also with an older certificate.
 pub fn laid_out(pki: &Path, credentials: &Credentials) -> Result<Vec<PathBuf>, FileError> {
-    let certificate = credentials.short_chain_pem();
+    let bundle = Bundle::current(pki, credentials)?;
     let read = |name: &str| durable_file::read_text_if_there(&pki.join(name));
     let ours = match (
         read("libvirt/servercert.pem")?,
@@ -121,21 +162,22 @@ pub fn laid_out(pki: &Path, credentials: &Credentials) -> Result<Vec<PathBuf>, F
         _ => false,
     };
     let mut found = Vec::new();
-    for (name, content, _) in files(credentials, &certificate) {
+    for (name, content, _) in files(&bundle) {
         if let Some(text) = read(name)?
             && (ours || text == content)
         {
             found.push(pki.join(name));
         }
     }
+    found.extend(Bundle::load(pki, credentials)?.map(|_| pki.join(MIGRATION_FILE)));
     Ok(found)
 }
 
 /// The first file below `pki` that has other content or access rights than it should. `None`: all files are
 /// correct.
 pub fn first_difference(pki: &Path, credentials: &Credentials) -> Result<Option<PathBuf>, FileError> {
-    let certificate = credentials.short_chain_pem();
-    for (name, content, access) in files(credentials, &certificate) {
+    let bundle = Bundle::current(pki, credentials)?;
+    for (name, content, access) in files(&bundle) {
         let path = pki.join(name);
         if !is_in_place(&path, content, access)? {
             return Ok(Some(path));

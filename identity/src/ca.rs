@@ -41,7 +41,7 @@ pub const LEAF_LIFETIME_DEFAULT: Duration = Duration::from_secs(7 * 86_400);
 /// The longest lifetime that can be requested.
 pub const LEAF_LIFETIME_MAX: Duration = Duration::from_secs(366 * 86_400);
 
-const ROOT_LIFETIME: Duration = Duration::from_secs(10 * 365 * 86_400 + 2 * 86_400);
+pub(crate) const ROOT_LIFETIME: Duration = Duration::from_secs(10 * 365 * 86_400 + 2 * 86_400);
 /// Certificates are valid from this long before they are made, because the clock of another host may be
 /// behind.
 pub(crate) const BACKDATE: Duration = Duration::from_secs(5 * 60);
@@ -402,7 +402,7 @@ impl fmt::Debug for Ca {
     }
 }
 
-fn read_request(csr_pem: &str) -> Result<CertificateSigningRequestParams, CaError> {
+pub(crate) fn read_request(csr_pem: &str) -> Result<CertificateSigningRequestParams, CaError> {
     if csr_pem.len() > CSR_BYTES_MAX {
         return Err(CaError::RequestTooLong(csr_pem.len()));
     }
@@ -437,7 +437,7 @@ pub(crate) fn unix_time(at: Timestamp) -> UnixTime {
 }
 
 /// A root, but for its key and its dates. All roots of a cluster have one name.
-fn root_params(cluster_id: &str) -> CertificateParams {
+pub(crate) fn root_params(cluster_id: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name(&format!("{COMMON_NAME_PREFIX}{cluster_id}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -446,13 +446,13 @@ fn root_params(cluster_id: &str) -> CertificateParams {
     params
 }
 
-fn common_name(name: &str) -> DistinguishedName {
+pub(crate) fn common_name(name: &str) -> DistinguishedName {
     let mut subject = DistinguishedName::new();
     subject.push(DnType::CommonName, name);
     subject
 }
 
-fn set_validity(params: &mut CertificateParams, now: Timestamp, lifetime: Duration) {
+pub(crate) fn set_validity(params: &mut CertificateParams, now: Timestamp, lifetime: Duration) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     let since_epoch = |time: Timestamp| Duration::from_secs(u64::try_from(time.as_second()).unwrap_or(0));
     params.not_before =

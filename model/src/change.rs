@@ -81,6 +81,10 @@ impl Object {
     pub fn key(&self) -> ObjectKey {
         ObjectKey { collection: self.collection(), name: self.meta().name.clone() }
     }
+
+    fn has_key(&self, key: &ObjectKey) -> bool {
+        self.meta().name == key.name && self.collection() == key.collection
+    }
 }
 
 /// Identifies a stored object.
@@ -115,13 +119,13 @@ impl Changes {
 
     pub fn put(&mut self, object: Object) {
         let key = object.key();
-        self.puts.retain(|o| o.key() != key);
+        self.puts.retain(|o| !o.has_key(&key));
         self.deletes.retain(|k| *k != key);
         self.puts.push(object);
     }
 
     pub fn delete(&mut self, key: ObjectKey) {
-        self.puts.retain(|o| o.key() != key);
+        self.puts.retain(|o| !o.has_key(&key));
         self.deletes.retain(|k| *k != key);
         self.deletes.push(key);
     }

@@ -91,6 +91,8 @@ pub struct ClusterState {
     pub incarnation: u64,
     /// Number of recoveries from a lost quorum that are reflected in the stored objects.
     pub recoveries: u64,
+    /// Counts the removals of nodes. Each one replaces the migration CA.
+    pub removed_nodes: u64,
     /// Nodes that have not yet reported their guests after a restore or a recovery. As long as there are any,
     /// a VM that was not found may be running on one of them.
     pub awaited: BTreeSet<Name>,

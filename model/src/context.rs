@@ -1,5 +1,6 @@
 //! What a decision gets in addition to the world: who requests it, the time, and a source of new ids.
 
+use crate::change::Object;
 use crate::name::Uid;
 use crate::time::Timestamp;
 
@@ -12,6 +13,8 @@ pub struct Context {
     pub actor: String,
     /// The actor is a viewer or an operator, and may not change admin-only objects.
     pub below_admin: bool,
+    /// The size of an object in the store. Long decisions end their step by it. Without a store, only objects are counted.
+    pub stored_bytes: fn(&Object) -> usize,
     seed: [u64; 2],
     drawn: u64,
 }
@@ -19,7 +22,7 @@ pub struct Context {
 impl Context {
     /// `seed` must be random, except in tests. The same seed gives the same ids.
     pub fn new(now: Timestamp, actor: impl Into<String>, seed: [u64; 2]) -> Self {
-        Context { now, actor: actor.into(), below_admin: false, seed, drawn: 0 }
+        Context { now, actor: actor.into(), below_admin: false, stored_bytes: |_| 0, seed, drawn: 0 }
     }
 
     /// Returns 64 bits that depend on the seed and the number of previous calls.

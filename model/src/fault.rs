@@ -12,6 +12,8 @@ pub const KINDS: &[&str] = &[
     "storm-brake",
     "recovery-disarmed",
     "upgrade-stopped",
+    "controller-blocked",
+    "ca-expiring",
     "bmc-unreachable",
     "bmc-wrong",
     "guard-missing",

@@ -1,7 +1,7 @@
 """Against a real cluster: the one of the connection PVC_CONNECTION, or of the default one.
 
-Not among the other tests: run it by `make test-python-cluster`. It defines a VM of a name of its own and removes it
-again. With PVC_TEST_START=1 it starts it too.
+`make test-python-cluster` runs it; `make test` does that on a local cluster. It defines a VM of a name of its own and
+removes it again. With PVC_TEST_START=1 it starts it too.
 """
 
 import os

@@ -7,7 +7,7 @@ use crate::transaction::Transaction;
 /// Sizes are in bytes. The product uses the defaults. Simulations may use smaller limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// One value: 256 KiB.
+    /// One value: 320 KiB.
     pub value: usize,
     /// One transaction with all its content: 1 MiB.
     pub transaction: usize,
@@ -34,7 +34,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Limits {
-            value: 256 << 10,
+            value: 320 << 10,
             transaction: 1 << 20,
             operations: 4096,
             batch: 2 << 20,
@@ -150,8 +150,8 @@ mod tests {
     #[test]
     fn sizes_are_refused_by_name() {
         let limits = Limits::default();
-        assert_eq!(limits.check(&[put("a", 256 << 10)]), Ok(()));
-        assert!(matches!(limits.check(&[put("a", (256 << 10) + 1)]), Err(LimitError::Value { .. })));
+        assert_eq!(limits.check(&[put("a", 320 << 10)]), Ok(()));
+        assert!(matches!(limits.check(&[put("a", (320 << 10) + 1)]), Err(LimitError::Value { .. })));
 
         let mut wide = Transaction::default();
         for i in 0..5 {

@@ -209,6 +209,7 @@ fn guest(text: &str) -> Result<Guest, String> {
             "off" => off = true,
             count => match words.next() {
                 Some("MiB") => spec.memory_mib = u64::from(number(count)?),
+                Some("KiB") => workload::fill(&mut spec, number(count)? as usize),
                 Some("vcpus") => spec.vcpus = number(count)?,
                 _ => return Err(format!("{count:?} says nothing of a guest")),
             },

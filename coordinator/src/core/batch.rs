@@ -6,7 +6,9 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use pvc_model::change::Collection;
 use pvc_model::event::happened;
-use pvc_model::{Changes, Context, ObjectKey, Rejection, RejectionKind, Timestamp, World, decide};
+use pvc_model::{
+    Changes, Command, Context, Object, ObjectKey, Rejection, RejectionKind, Timestamp, World, decide,
+};
 use raft_store::{Outcome, Transaction, View};
 use tokio::sync::oneshot;
 
@@ -20,8 +22,10 @@ use super::world::store_key;
 /// names.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Limits for one value, and for all values of one command, in bytes. The store has the same limits.
-const VALUE_BYTES_MAX: usize = 256 << 10;
+const VALUE_BYTES_MAX: usize = 320 << 10;
 const COMMAND_BYTES_MAX: usize = 900 << 10;
+/// Limit for a VM that a user defines or changes. The rest of a value is for its status, which must always fit.
+const DEFINITION_BYTES_MAX: usize = 256 << 10;
 /// How many objects one command may change.
 const COMMAND_OBJECTS_MAX: usize = 4096;
 
@@ -81,9 +85,10 @@ impl Batch {
             return None;
         }
         let mut context = Context::new(Timestamp(self.now_ms), request.actor.clone(), seed);
+        context.stored_bytes = stored_bytes;
         context.below_admin = request.pass.below_admin;
         let decided = decide(&self.world, &request.command, &mut context)
-            .and_then(|changes| Ok((puts(&changes)?, changes)));
+            .and_then(|changes| Ok((puts(&request.command, &changes)?, changes)));
         let (mut puts, changes) = match decided {
             Ok(decided) => decided,
             Err(rejection) => {
@@ -180,12 +185,22 @@ impl Batch {
     }
 }
 
-/// Refuses changes that are too large for the store.
-pub(super) fn check_size(changes: &Changes) -> Result<(), Rejection> {
-    puts(changes).map(drop)
+pub(super) fn stored_bytes(object: &Object) -> usize {
+    pvc_proto::convert::encode_object(object).len()
 }
 
-fn puts(changes: &Changes) -> Result<Vec<(raft_store::Key, Bytes)>, Rejection> {
+/// Refuses changes that are too large for the store.
+pub(super) fn check_size(command: &Command, changes: &Changes) -> Result<(), Rejection> {
+    puts(command, changes).map(drop)
+}
+
+fn puts(command: &Command, changes: &Changes) -> Result<Vec<(raft_store::Key, Bytes)>, Rejection> {
+    let limit = match command {
+        Command::CreateVm { .. } | Command::ImportVm { .. } | Command::UpdateVm { .. } => {
+            DEFINITION_BYTES_MAX
+        }
+        _ => VALUE_BYTES_MAX,
+    };
     let too_large = |subject: String, detail: String| {
         Rejection::new(RejectionKind::Exhausted, "too-large", subject, detail)
     };
@@ -199,9 +214,8 @@ fn puts(changes: &Changes) -> Result<Vec<(raft_store::Key, Bytes)>, Rejection> {
     let mut puts = Vec::with_capacity(changes.puts().len());
     for object in changes.puts() {
         let value = Bytes::from(pvc_proto::convert::encode_object(object));
-        if value.len() > VALUE_BYTES_MAX {
-            let detail =
-                format!("it would have {} bytes; at most {VALUE_BYTES_MAX} are allowed", value.len());
+        if value.len() > limit {
+            let detail = format!("it would have {} bytes; at most {limit} are allowed", value.len());
             return Err(too_large(object.key().to_string(), detail));
         }
         total += value.len();

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use pvc_model::command::{CountedGuest, NetworkCommand, PrimaryReport, VmReport, VolumeReport};
+use pvc_model::command::{NetworkCommand, PrimaryReport};
 use pvc_model::feature::{LevelError, Levels, OURS};
 use pvc_model::guard::Guard;
 use pvc_model::health::{SYNC_LIMIT_DEFAULT, StoreHealth};
 use pvc_model::network::lease::LeaseReport;
-use pvc_model::node::NodeFacts;
 use pvc_model::{Changes, Command, Context, Name, Rejection, Timestamp, Uid, World, decide};
 use raft_store::{Pause, Store};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -19,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::assignments::AssignmentStream;
-use super::batch::check_size;
+use super::batch::{check_size, stored_bytes};
 use super::ceph::{CephControl, NoCeph, Report};
 use super::commit_pipeline::{CommitPipeline, Committed, PipelineStats, QUEUE_COMMANDS_MAX, Request};
 use super::controllers;
@@ -34,6 +33,7 @@ use super::packages::{NoPackages, Packages};
 use super::pass::Pass;
 use super::power::{NoPower, Power};
 use super::probe::{Probe, TcpProbe};
+use super::reports::RefusedReport;
 use super::rule_check::{RuleCheck, TakesAll};
 use super::watch::ObjectWatch;
 use super::world::WorldFeed;
@@ -104,6 +104,7 @@ pub(super) struct Shared {
     pub health: OwnHealth,
     /// What Ceph said last while this coordinator led. None: it did not answer.
     pub ceph_report: parking_lot::Mutex<Option<Report>>,
+    pub refused_report: RefusedReport,
     pub environment: Arc<dyn Environment>,
     pub options: CoordinatorOptions,
     /// The term in which this coordinator leads and decides commands. None if it does not.
@@ -145,6 +146,7 @@ impl Coordinator {
             heartbeats,
             health: OwnHealth::new(store.clone(), options.sync_limit),
             ceph_report: Default::default(),
+            refused_report: RefusedReport::default(),
             environment,
             options,
             leading: led,
@@ -219,13 +221,15 @@ impl Coordinator {
     /// Returns what `submit` would change now. Changes nothing.
     pub fn check(&self, world: &World, command: &Command, actor: &str) -> Result<Changes, Rejection> {
         let changes = decide(world, command, &mut self.context(actor))?;
-        check_size(&changes)?;
+        check_size(command, &changes)?;
         Ok(changes)
     }
 
     pub(super) fn context(&self, actor: &str) -> Context {
         let environment = &self.shared.environment;
-        Context::new(Timestamp(environment.wall_now_ms()), actor, environment.seed())
+        let mut context = Context::new(Timestamp(environment.wall_now_ms()), actor, environment.seed());
+        context.stored_bytes = stored_bytes;
+        context
     }
 
     /// The world as this coordinator has applied it. It may be behind the leader's.
@@ -357,32 +361,6 @@ impl Coordinator {
             Some(_) => self.heartbeats().load(node),
             None => self.heartbeats().told_load(node),
         }
-    }
-
-    /// Commits what a node reports about its VMs, its volumes and itself.
-    pub async fn report(
-        &self,
-        node: &Name,
-        session: u64,
-        vms: Vec<VmReport>,
-        volumes: Vec<VolumeReport>,
-        facts: Option<NodeFacts>,
-        request_id: Option<String>,
-    ) -> Result<Committed, SubmitError> {
-        let command = Command::Report { node: node.clone(), session, vms, volumes, facts };
-        self.submit(command, &format!("node/{node}"), request_id).await
-    }
-
-    /// Commits the guests that a node has counted on its host, as it was asked to.
-    pub async fn count_guests(
-        &self,
-        node: &Name,
-        session: u64,
-        incarnation: u64,
-        guests: Vec<CountedGuest>,
-    ) -> Result<Committed, SubmitError> {
-        let command = Command::CountGuests { node: node.clone(), session, incarnation, guests };
-        self.submit(command, &format!("node/{node}"), None).await
     }
 
     /// Commits what a node reports about its guard.

@@ -23,6 +23,7 @@ pub mod packages;
 mod pass;
 pub mod power;
 mod probe;
+mod reports;
 mod rule_check;
 mod watch;
 mod world;

@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status};
 use super::answers::{Answers, answers};
 use super::caller::Caller;
 use super::objects::Reply;
-use super::shared::{Shared, load_view, name, refuse};
+use super::shared::{Shared, checked_request_id, load_view, name, refuse};
 
 use crate::core::ceph::{CephKeys, KEYS_OWNER};
 use crate::core::{self, Heartbeat, Load, Progress};
@@ -143,6 +143,10 @@ impl AgentService for Agents {
         caller.must_be_node(&node)?;
         let subject = format!("node/{node}");
         let root = FieldPath::new(&subject);
+        let refuse = |refusal| {
+            self.0.core.note_refused_report(&node, &refusal);
+            refuse(refusal)
+        };
         let vms = request.vms.iter().enumerate().map(|(i, vm)| vm_report(&root.item("vms", i), vm));
         let vms = vms.collect::<Result<_, _>>().map_err(refuse)?;
         let volumes =
@@ -158,14 +162,9 @@ impl AgentService for Agents {
             counted.map_err(|error| status::submit(&error, self.0.leader().as_ref()))?;
         }
         let facts = request.node_report.and_then(|report| report.status);
-        let command = pvc_model::Command::Report {
-            node,
-            session: request.session,
-            vms,
-            volumes,
-            facts: facts.as_ref().map(node_facts),
-        };
-        let committed = self.0.submit(&caller, command, &request.request_id).await?;
+        let (facts, id) = (facts.as_ref().map(node_facts), checked_request_id(&request.request_id)?);
+        let committed = self.0.core.report(&node, request.session, vms, volumes, facts, id).await;
+        let committed = committed.map_err(|error| status::submit(&error, self.0.leader().as_ref()))?;
         Ok(Response::new(ReportResponse { revision: committed.revision }))
     }
 }

@@ -8,6 +8,8 @@ use super::shared::refuse;
 
 /// The largest page, which is also the size if the request has none.
 pub const PAGE_SIZE_MAX: usize = 1000;
+/// A page of large objects ends early, so that it passes through a gateway.
+const PAGE_BYTES: usize = 32 << 20;
 /// Longest filter, in bytes.
 const FILTER_BYTES_MAX: usize = 256;
 /// Memory limit for a compiled filter.
@@ -85,9 +87,26 @@ impl Page {
         revision: u64,
         key: impl Fn(&T) -> String,
     ) -> (Vec<T>, String) {
-        let mut page: Vec<T> = matching.take(self.size + 1).collect();
-        let more = page.len() > self.size;
-        page.truncate(self.size);
+        self.cut_sized(matching, revision, key, |_| 0)
+    }
+
+    /// Like `cut`, for objects that can be large.
+    pub fn cut_sized<T>(
+        &self,
+        mut matching: impl Iterator<Item = T>,
+        revision: u64,
+        key: impl Fn(&T) -> String,
+        bytes: impl Fn(&T) -> usize,
+    ) -> (Vec<T>, String) {
+        let (mut page, mut total) = (Vec::new(), 0);
+        while page.len() < self.size
+            && total < PAGE_BYTES
+            && let Some(object) = matching.next()
+        {
+            total += bytes(&object);
+            page.push(object);
+        }
+        let more = matching.next().is_some();
         let token = page.last().filter(|_| more).map(|last| format!("{revision}.{}", key(last)));
         (page, token.unwrap_or_default())
     }
@@ -115,6 +134,7 @@ mod tests {
         assert_eq!((first.len(), token.as_str()), (2, "9.vm1"));
         let next = Page::parse(2, &token).expect("a page");
         assert_eq!((next.revision, next.after.as_deref()), (9, Some("vm1")));
+        assert_eq!(page.cut_sized(names.iter(), 9, |name| (*name).clone(), |_| PAGE_BYTES).1, "9.vm0");
         let rest = names.iter().skip(4);
         assert_eq!(next.cut(rest, 9, |name| (*name).clone()).1, "");
         for bad in ["x", "9.", "-1.a", "a.b"] {

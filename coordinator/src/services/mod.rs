@@ -9,6 +9,7 @@ mod answers;
 mod authority;
 pub mod authz;
 mod backup;
+mod ca_expiry;
 mod caller;
 pub(crate) mod certificate;
 mod cluster;
@@ -19,6 +20,7 @@ pub mod hosts;
 mod install;
 mod join;
 mod listing;
+mod migration;
 mod network;
 mod network_state;
 mod network_views;
@@ -52,6 +54,7 @@ mod watching;
 pub use agent::Agents;
 pub use answers::{Answers, Sink, answers};
 pub use authority::Holders;
+pub use ca_expiry::watch_ca_expiry;
 pub use caller::Identified as Caller;
 pub use cluster::ClusterInfo;
 pub use enrollment::Enrollments;
@@ -76,6 +79,7 @@ pub use watch_all::Watches;
 use pvc_proto::internal::v1::agent_service_server::AgentServiceServer;
 use pvc_proto::internal::v1::install_service_server::InstallServiceServer;
 use pvc_proto::internal::v1::join_service_server::JoinServiceServer;
+use pvc_proto::internal::v1::migration_service_server::MigrationServiceServer;
 use pvc_proto::internal::v1::raft_service_server::RaftServiceServer;
 use pvc_proto::v1::cluster_service_server::ClusterServiceServer;
 use pvc_proto::v1::enrollment_service_server::EnrollmentServiceServer;
@@ -113,6 +117,7 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(JoinServiceServer::new(Joins { shared: shared.clone() }))
         .add_service(InstallServiceServer::new(Installs::new(shared.clone())))
         .add_service(EnrollmentServiceServer::new(Enrollments(shared.clone())))
+        .add_service(MigrationServiceServer::new(migration::Migrations(shared.clone())))
         .add_service(vms)
         .add_service(
             NetworkServiceServer::new(Networks(shared.clone())).max_encoding_message_size(ANSWER_BYTES_MAX),

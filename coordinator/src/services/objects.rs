@@ -19,7 +19,7 @@ pub type Reply<T> = Result<Response<T>, Status>;
 
 /// How the API shows one kind of object.
 pub trait Shown: Stored {
-    type Message;
+    type Message: prost::Message;
 
     fn message(shared: &Shared, world: &World, object: &Self) -> Self::Message;
 
@@ -65,8 +65,10 @@ impl Shared {
         let matching = O::all(&world).filter(|object| {
             after.as_ref().is_none_or(|after| object.meta().name > *after) && is_selected(object)
         });
-        let (found, next) = page.cut(matching, world.revision, |object| object.meta().name.to_string());
-        let objects = found.into_iter().map(|object| O::message(self, &world, object)).collect();
+        let shown = matching.map(|object| (&object.meta().name, O::message(self, &world, object)));
+        let bytes = |(_, message): &(_, O::Message)| prost::Message::encoded_len(message);
+        let (found, next) = page.cut_sized(shown, world.revision, |(name, _)| name.to_string(), bytes);
+        let objects = found.into_iter().map(|(_, message)| message).collect();
         Ok(Response::new(Q::Answer::new(objects, next, world.revision)))
     }
 

@@ -184,7 +184,7 @@ pub fn check_key_hash(subject: &str, key_hash: &str) -> Result<(), Status> {
     Err(refuse(Rejection::invalid("key-hash", subject, detail)))
 }
 
-fn checked_request_id(id: &str) -> Result<Option<String>, Status> {
+pub(super) fn checked_request_id(id: &str) -> Result<Option<String>, Status> {
     if id.len() > REQUEST_ID_BYTES_MAX || !id.bytes().all(|b| b.is_ascii_graphic()) {
         let detail =
             format!("request_id: at most {REQUEST_ID_BYTES_MAX} printable ASCII characters, no blanks");

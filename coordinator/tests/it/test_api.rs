@@ -119,22 +119,11 @@ impl TestApi {
     pub async fn says(&self, vm: &str, phase: ObservedPhase, reason: &str) {
         let (_, leader) = self.cluster.leader().await;
         let vm = Vm::clone(leader.world().vm(&name(vm)).expect("a VM"));
-        let placement = vm.placement.clone().expect("placed");
-        let on = phase == ObservedPhase::Running;
-        let observed = Observed {
-            node: placement.node.clone(),
-            epoch: placement.epoch,
-            phase,
-            reason: reason.to_owned(),
-            seen_intent: vm.intent,
-            boot_generation: vm.boot_generation,
-            spec_generation: if on { vm.spec_generation } else { 0 },
-            restarts: 0,
-            since: Timestamp(0),
-            removed_disks: Default::default(),
-        };
-        let report = VmReport { uid: vm.uid(), observed: Some(observed), migration: None };
-        leader.report(&placement.node, 1, vec![report], vec![], None, None).await.expect("reported");
+        let node = &vm.placement.as_ref().expect("placed").node;
+        leader
+            .report(node, 1, vec![report_of(&vm, phase, reason)], vec![], None, None)
+            .await
+            .expect("reported");
     }
 
     /// Stops a node's heartbeats, and waits until the leader has noticed.
@@ -144,6 +133,24 @@ impl TestApi {
         let silent = |world: &pvc_model::World| !world.nodes[&name(node)].is_reachable();
         leader.worlds().wait_for(silent).await.expect("noticed");
     }
+}
+
+/// The report of a node that knows the VM's newest intent.
+pub fn report_of(vm: &Vm, phase: ObservedPhase, reason: &str) -> VmReport {
+    let placement = vm.placement.clone().expect("placed");
+    let observed = Observed {
+        node: placement.node,
+        epoch: placement.epoch,
+        phase,
+        reason: reason.to_owned(),
+        seen_intent: vm.intent,
+        boot_generation: vm.boot_generation,
+        spec_generation: if phase == ObservedPhase::Running { vm.spec_generation } else { 0 },
+        restarts: 0,
+        since: Timestamp(0),
+        removed_disks: Default::default(),
+    };
+    VmReport { uid: vm.uid(), observed: Some(observed), migration: None }
 }
 
 /// Sends a node's heartbeats to the current leader, except while the node is silenced.

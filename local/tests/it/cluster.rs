@@ -4,6 +4,8 @@
 use std::fs;
 use std::time::Duration;
 
+use pvc_process::Cmd;
+
 use crate::bench::{Bench, eventually, guest, nothing_is_left};
 use crate::{images, networks, primary};
 
@@ -27,6 +29,8 @@ async fn three_hosts_become_a_cluster_and_stay_one() {
     }
     networks::carry_a_guest(&bench).await;
     images::become_disks(&bench).await;
+    crate::copies::of_xml_vms_have_their_own_volumes(&bench).await;
+    the_python_client_works(&bench).await;
     crate::users::come_and_go(&bench).await;
     crate::users::operators_stay_out_of_admin_only_vms(&bench).await;
     crate::api_vms::mistakes_leave_nothing(&bench).await;
@@ -55,6 +59,13 @@ async fn up_survives_being_cut_off(bench: &Bench) {
     assert_eq!((raft("leader"), raft("voter")), (1, 2), "{status}");
     let connections = fs::read_to_string(bench.connections()).unwrap();
     assert!(connections.contains(&format!("default = \"{}\"", bench.name)), "{connections}");
+}
+
+async fn the_python_client_works(bench: &Bench) {
+    let python =
+        Cmd::new("make").args(["-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), "test-python-cluster"]);
+    let python = python.env("HOME", bench.home()).env("PVC_TEST_START", "1");
+    python.run(bench.limit).await.unwrap_or_else(|error| panic!("{error}"));
 }
 
 /// The number of pings that were lost during the migration, from the demo's output.

@@ -1,10 +1,12 @@
 //! Tests `pvc-local` as a user would run it, with real namespaces, libvirt and qemu. Needs root.
 
+mod access;
 mod api_vms;
 mod bench;
 mod ceph;
 mod ceph_faults;
 mod cluster;
+mod copies;
 mod firmware;
 mod images;
 mod libvirt_only;

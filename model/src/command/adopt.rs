@@ -23,8 +23,6 @@ use crate::task::TaskState;
 use crate::vm::{Observed, ObservedPhase, Placement, Power, Vm};
 use crate::world::World;
 
-/// How many VMs one decision confirms at most, so that the changes fit into one log entry.
-const STEP: usize = 200;
 const NOT_FOUND: &str =
     "it was not found on any of the cluster's nodes: start it if it certainly runs nowhere else";
 
@@ -51,11 +49,10 @@ pub(super) fn begin_recovery(
     if cluster.status.recoveries >= recoveries {
         return Ok(draft.finish());
     }
-    cluster.status.recoveries = recoveries;
-    cluster.status.incarnation += 1;
-    cluster.status.awaited = world.nodes.keys().cloned().collect();
-    put_cluster(&mut draft, cluster);
     for old in world.nodes.values() {
+        if draft.is_full() {
+            return Ok(draft.finish());
+        }
         let mut node = Node::clone(old);
         // Their copies of the state belong to another history. Their member ids are never reused.
         if node.spec.role == NodeRole::Coordinator && !members.contains(&node.status.member_id) {
@@ -73,6 +70,9 @@ pub(super) fn begin_recovery(
     }
     let running: Vec<Name> = world.running_tasks().map(|task| task.meta.name.clone()).collect();
     for task in running {
+        if draft.is_full() {
+            return Ok(draft.finish());
+        }
         draft.end_task(
             &task,
             TaskState::Failed,
@@ -81,12 +81,21 @@ pub(super) fn begin_recovery(
     }
     // Snapshots and migrations of VMs also hold volumes.
     for volume in world.volumes.values().filter(|volume| volume.status.task.is_some()) {
+        if draft.is_full() {
+            return Ok(draft.finish());
+        }
         let mut volume = crate::Volume::clone(volume);
         volume.status.task = None;
         draft.put_volume(volume);
     }
+    // Last, because the leader repeats this command, and sends no assignments, until the recovery is recorded.
+    cluster.status.recoveries = recoveries;
+    cluster.status.incarnation += 1;
+    cluster.status.awaited = world.nodes.keys().cloned().collect();
+    put_cluster(&mut draft, cluster);
     Ok(draft.finish())
 }
+
 /// A node has reported all its guests. VMs that are being looked for are placed where their guests are. The
 /// node is asked again until all its guests have been processed.
 pub(super) fn count_guests(
@@ -110,6 +119,10 @@ pub(super) fn count_guests(
     }
     let mut adopted = Vec::new();
     for guest in guests {
+        if draft.is_full() {
+            draft.changes.summary = summary(node, &adopted);
+            return Ok(draft.finish());
+        }
         let Some(vm) = draft.world.vm_by_uid(guest.uid).cloned() else { continue };
         if draft.world.is_confirmed(&vm) {
             found_twice(&mut draft, &vm, node);
@@ -120,10 +133,6 @@ pub(super) fn count_guests(
         let outdated = |placed: &Placement| placed.node != *node && placed.epoch > guest.epoch;
         if vm.placement.as_ref().is_some_and(outdated) {
             continue;
-        }
-        if adopted.len() == STEP {
-            draft.changes.summary = summary(node, &adopted);
-            return Ok(draft.finish());
         }
         adopted.push(vm.meta.name.clone());
         let adopted = adopt(&vm, node, guest, incarnation);
@@ -213,10 +222,11 @@ pub(super) fn settle(world: &World, context: &mut Context) -> Changes {
         return draft.finish();
     }
     let now = draft.context.now;
-    let lost: Vec<Vm> =
-        world.vms.values().filter(|vm| !world.is_confirmed(vm)).take(STEP).map(|vm| Vm::clone(vm)).collect();
-    for vm in lost {
-        let mut vm = confirm(vm, world.incarnation());
+    for vm in world.vms.values().filter(|vm| !world.is_confirmed(vm)) {
+        if draft.is_full() {
+            break;
+        }
+        let mut vm = confirm(Vm::clone(vm), world.incarnation());
         vm.intent += 1;
         let on = vm.desired == Power::On;
         let known = vm.placement.as_ref().map(|placement| Observed {

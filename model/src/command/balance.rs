@@ -56,6 +56,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task) {
     let mut begun = 0;
     let mut touched = BTreeSet::new();
     for step in &steps {
+        if draft.is_full() {
+            return;
+        }
         // A VM's second step can only follow its first.
         if !touched.insert(step.vm.clone()) || !slots.free(&step.from, &step.to) {
             continue;

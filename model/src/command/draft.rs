@@ -1,5 +1,9 @@
 //! A decision in progress: a copy of the world that already contains the changes so far, and the list of
 //! changes to commit.
+//!
+//! A log entry has a limited size. So a loop over many objects ends when the draft is full, and the next decision continues it.
+
+use std::collections::BTreeMap;
 
 use crate::change::{Changes, Collection, Object, ObjectKey};
 use crate::context::Context;
@@ -12,22 +16,48 @@ use crate::volume::Volume;
 use crate::world::World;
 use crate::{Meta, Revision};
 
+/// A step ends at these sizes. The rest of the entry is for the last item of the loop, and for the events.
+const STEP_BYTES: usize = 384 << 10;
+const STEP_OBJECTS: usize = 512;
+
 pub(super) struct Draft<'a> {
     pub world: World,
     pub changes: Changes,
     pub context: &'a mut Context,
+    /// The stored sizes of changed objects. They are measured only when a loop needs them.
+    sizes: BTreeMap<ObjectKey, usize>,
 }
 
 impl<'a> Draft<'a> {
     pub fn new(world: &World, summary: impl Into<String>, context: &'a mut Context) -> Self {
-        Draft { world: world.clone(), changes: Changes::new(summary), context }
+        Draft { world: world.clone(), changes: Changes::new(summary), context, sizes: BTreeMap::new() }
     }
 
     /// Continues a decision that has made these changes.
     pub fn after(world: &World, changes: Changes, context: &'a mut Context) -> Self {
         let mut world = world.clone();
         world.apply(&changes, world.revision);
-        Draft { world, changes, context }
+        Draft { world, changes, context, sizes: BTreeMap::new() }
+    }
+
+    /// Whether this step must end.
+    pub fn is_full(&mut self) -> bool {
+        // Objects that were put since the last call are the last ones.
+        for object in self.changes.puts().iter().skip(self.sizes.len()) {
+            self.sizes.insert(object.key(), (self.context.stored_bytes)(object));
+        }
+        self.sizes.len() + self.changes.deletes().len() >= STEP_OBJECTS
+            || self.sizes.values().sum::<usize>() >= STEP_BYTES
+    }
+
+    /// Deletes as many of these objects as fit into this step.
+    pub fn delete_some(&mut self, collection: Collection, names: impl IntoIterator<Item = Name>) {
+        for name in names {
+            if self.is_full() {
+                return;
+            }
+            self.delete(collection, &name);
+        }
     }
 
     /// Metadata for a new object.
@@ -52,12 +82,14 @@ impl<'a> Draft<'a> {
     }
 
     pub fn put(&mut self, object: Object) {
+        self.sizes.remove(&object.key());
         self.world.put(object.clone());
         self.changes.put(object);
     }
 
     pub fn delete(&mut self, collection: Collection, name: &Name) {
         let key = ObjectKey { collection, name: name.clone() };
+        self.sizes.remove(&key);
         self.world.delete(&key);
         self.changes.delete(key);
     }

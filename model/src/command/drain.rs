@@ -97,6 +97,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
             });
         }
     }
+    if draft.is_full() {
+        return;
+    }
     let left = guests_on(&draft.world, of);
     if left > 0 {
         let mut message = format!(

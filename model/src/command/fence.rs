@@ -118,7 +118,7 @@ pub(super) fn call_off(world: &World, name: &Name, context: &mut Context) -> Res
     Ok(draft.finish())
 }
 
-/// The first accepted proof completes the fence. The same decision places all VMs of the node again.
+/// The first accepted proof completes the fence. The same decision takes the first step of the recovery.
 pub(super) fn accept(
     world: &World,
     name: &Name,

@@ -96,6 +96,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
             release(draft, task, &vm, true);
         }
     }
+    if draft.is_full() {
+        return;
+    }
     let left = guests_on(&draft.world, of);
     if left > 0 {
         let mut message = match leaving.policy {

@@ -12,6 +12,7 @@ use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind};
 use crate::vm::{MigrationMethod, ObservedPhase, Power, Vm};
 use crate::world::World;
+use crate::written::clip;
 
 /// How many VMs a refusal or a message lists by name.
 const NAMED_MAX: usize = 5;
@@ -52,7 +53,7 @@ pub(super) fn empty(world: &World, node: &Name) -> String {
     let stays = world.vms_placed_on(node).filter(|vm| !plan::is_released(vm)).count();
     let mut message = "it is empty".to_string();
     if !stopped.is_empty() {
-        message.push_str(&format!("; shut down until it is ready: {}", stopped.join(", ")));
+        message.push_str(&format!("; shut down until it is ready: {}", clip(&stopped.join(", "), 1000)));
     }
     if stays > 0 {
         message.push_str(&format!("; {stays} VMs that are off can't be on another node"));
@@ -71,6 +72,9 @@ pub(super) fn start_moves(
 ) -> u32 {
     let mut begun = 0;
     for (vm_name, to) in &drain.moves {
+        if draft.is_full() {
+            break;
+        }
         let Some(vm) = draft.world.vms.get(vm_name).cloned() else { continue };
         let Some(from) = vm.placement.as_ref().map(|p| p.node.clone()) else { continue };
         if vm.task.is_some() || !slots.free(&from, to) {
@@ -116,7 +120,7 @@ pub(super) fn method_now(vm: &Vm) -> Option<MigrationMethod> {
 /// Shuts down a VM that fits on no other node (`at_once`) or can't be moved. Returns whether it did.
 pub(super) fn release(draft: &mut Draft<'_>, task: &Task, vm: &Name, at_once: bool) -> bool {
     let Some(vm) = draft.world.vms.get(vm).cloned() else { return false };
-    if vm.task.is_some() || vm.migration.is_some() || !draft.world.is_confirmed(&vm) {
+    if draft.is_full() || vm.task.is_some() || vm.migration.is_some() || !draft.world.is_confirmed(&vm) {
         return false;
     }
     if !at_once && Tries::of(&draft.world, &vm, task).failed() < FAILURES_MAX {
@@ -130,8 +134,11 @@ pub(super) fn release(draft: &mut Draft<'_>, task: &Task, vm: &Name, at_once: bo
     true
 }
 
-/// Places a VM that is off on another node temporarily, or back on its own node.
+/// Places a VM that is off on another node temporarily, or back on its own node. In a full draft it waits for the next step.
 pub(super) fn keep(draft: &mut Draft<'_>, vm: &Name, from: &Name, to: &Name) {
+    if draft.is_full() {
+        return;
+    }
     let Some(vm) = draft.world.vms.get(vm).cloned() else { return };
     let mut vm = Vm::clone(&vm);
     place_on(&mut vm, to);

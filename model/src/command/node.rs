@@ -1,10 +1,12 @@
 //! Adding, changing and removing nodes, and recording whether they are reachable.
 
+use super::cluster::{put_cluster, the_cluster};
 use super::draft::{Draft, check_revision};
 use super::leave;
 use crate::Revision;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
+use crate::feature;
 use crate::fence::OnReturn;
 use crate::guard::Isolation;
 use crate::leaving::OnShutdown;
@@ -39,10 +41,6 @@ pub(super) fn update(
     let draft = Draft::new(world, format!("modify node/{name}"), context);
     Ok(put_changed(draft, old, node).finish_replying(Collection::Nodes, name))
 }
-
-/// How many bytes of VMs are changed together with the removal of their node, because the size of a decision
-/// is limited. The other VMs drop the node when they are changed next.
-const FORGOTTEN_AT_ONCE: usize = 512 << 10;
 
 /// Removes a node, and also removes it from VMs that name it as their home or in their `node_limit`. If it is
 /// the only node in a limit, the limit stays, because otherwise the VM could run anywhere. Such a VM waits
@@ -79,17 +77,23 @@ pub(super) fn delete(
     }
     let mut draft = Draft::new(world, format!("remove {subject}"), context);
     draft.delete(Collection::Nodes, name);
-    let mut room = FORGOTTEN_AT_ONCE;
+    if world.level() >= feature::MIGRATION_CA {
+        let mut cluster = the_cluster(&mut draft);
+        cluster.status.removed_nodes += 1;
+        put_cluster(&mut draft, cluster);
+    }
     for old in world.vms.values() {
+        // The other VMs drop the node when they are changed next.
+        if draft.is_full() {
+            break;
+        }
         let mut vm = Vm::clone(old);
         vm.spec.home.take_if(|home| home == name);
         vm.migrated_from.take_if(|home| home == name);
         if vm.spec.node_limit.len() > 1 {
             vm.spec.node_limit.remove(name);
         }
-        let size = (2 << 10) + vm.spec.raw_xml.len();
-        if vm != **old && size <= room {
-            room -= size;
+        if vm != **old {
             draft.put_vm(vm);
         }
     }

@@ -13,7 +13,7 @@ use crate::node::Node;
 use crate::plan;
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
-use crate::vm::{Power, Vm};
+use crate::vm::Power;
 use crate::world::World;
 
 pub(super) fn ready(
@@ -85,15 +85,7 @@ pub(super) fn begin_return(draft: &mut Draft<'_>, node: &Name, of: Subject) -> N
 
 /// Starts the VMs again that were shut down because they fit on no other node.
 pub(super) fn start_released(draft: &mut Draft<'_>, node: &Name) {
-    let world = &draft.world;
-    let released = world.vms_placed_on(node).filter(|vm| plan::is_released(vm) && world.is_confirmed(vm));
-    for vm in released.cloned().collect::<Vec<_>>() {
-        let mut vm = Vm::clone(&vm);
-        vm.release = false;
-        vm.boot_generation += 1;
-        vm.intent += 1;
-        draft.put_vm(vm);
-    }
+    recovery::start_released(draft, |other| other.meta.name == *node);
 }
 
 /// Continues bringing a node's VMs back home.
@@ -107,6 +99,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
     let mut stay: Vec<(Name, String)> = Vec::new();
     let mut under_way = 0;
     for (vm_name, obstacle) in plan::returning(&draft.world, of) {
+        if draft.is_full() {
+            return;
+        }
         let Some(vm) = draft.world.vms.get(&vm_name).cloned() else { continue };
         if vm.task.is_some() || vm.migration.is_some() {
             under_way += 1;

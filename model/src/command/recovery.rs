@@ -14,23 +14,44 @@ use super::storage;
 use crate::change::Changes;
 use crate::context::Context;
 use crate::name::Name;
+use crate::node::Node;
 use crate::plan;
 use crate::task::{TaskKind, TaskState};
 use crate::vm::{MigrationPhase, Observed, ObservedPhase, Power, Vm, Waiting};
 use crate::world::World;
 
-/// How many VMs one decision gives up and places at most, so that the changes fit into one log entry.
-const STEP: usize = 300;
 const DISARMED: &str = "automatic recovery is disarmed (pvc cluster arm)";
 
 /// Called regularly by the leader. The changes are empty if there is nothing to do.
 pub(super) fn recover(world: &World, context: &mut Context) -> Changes {
     let mut draft = Draft::new(world, "", context);
     step(&mut draft);
+    // What did not fit into the decision that made their node ready.
+    let in_service =
+        |node: &Node| !node.spec.maintenance && node.status.leaving.is_none() && node.status.fence.is_none();
+    start_released(&mut draft, in_service);
     draft.finish()
 }
 
-/// Gives up the VMs on fenced nodes, then places the VMs that are waiting.
+/// Starts the VMs of these nodes again that were shut down because they fit on no other node.
+pub(super) fn start_released(draft: &mut Draft<'_>, on: impl Fn(&Node) -> bool) {
+    let world = draft.world.clone();
+    let node = |vm: &Vm| world.nodes.get(&vm.placement.as_ref()?.node);
+    let due = |vm: &Vm| world.is_confirmed(vm) && node(vm).is_some_and(|node| on(node));
+    for vm in world.released_vms().filter(|vm| due(vm)) {
+        if draft.is_full() {
+            break;
+        }
+        let mut vm = Vm::clone(vm);
+        vm.release = false;
+        vm.boot_generation += 1;
+        vm.intent += 1;
+        draft.put_vm(vm);
+    }
+}
+
+/// Gives up the VMs on fenced nodes, then places the VMs that are waiting. None is placed before all are given up, so that
+/// the highest priority gets the free memory.
 pub(super) fn step(draft: &mut Draft<'_>) {
     let given_up = give_up(draft) + storage::release(draft);
     let placed = place_waiting(draft);
@@ -52,7 +73,7 @@ fn give_up(draft: &mut Draft<'_>) -> usize {
     let world = draft.world.clone();
     let mut count = 0;
     for vm in world.vms.values().filter(|vm| world.is_confirmed(vm)) {
-        if count == STEP {
+        if draft.is_full() {
             break;
         }
         settle_migration(draft, vm);
@@ -141,6 +162,9 @@ fn place_waiting(draft: &mut Draft<'_>) -> usize {
     let world = draft.world.clone();
     let mut waiting = Vec::new();
     for vm in world.waiting_vms() {
+        if draft.is_full() {
+            return 0;
+        }
         if vm.desired == Power::On && vm.release && !vm.deleting && vm.is_proven_off() {
             waiting.push(&**vm);
         } else if !vm.release || vm.desired != Power::On || vm.deleting {
@@ -156,9 +180,14 @@ fn place_waiting(draft: &mut Draft<'_>) -> usize {
         return 0;
     }
     let plan = plan::recover(&world, waiting.into_iter());
-    for (vm, node) in plan.moves.iter().take(STEP) {
+    let mut placed = 0;
+    for (vm, node) in &plan.moves {
+        if draft.is_full() {
+            break;
+        }
         if let Some(vm) = draft.world.vms.get(vm).cloned() {
             place(draft, &vm, node);
+            placed += 1;
         }
     }
     for (vm, reason) in &plan.waiting {
@@ -166,7 +195,7 @@ fn place_waiting(draft: &mut Draft<'_>) -> usize {
             wait(draft, &vm, reason);
         }
     }
-    plan.moves.len().min(STEP)
+    placed
 }
 
 fn place(draft: &mut Draft<'_>, vm: &Vm, node: &Name) {
@@ -188,7 +217,9 @@ fn place(draft: &mut Draft<'_>, vm: &Vm, node: &Name) {
 
 /// Updates the reason for waiting.
 fn wait(draft: &mut Draft<'_>, vm: &Vm, reason: &str) {
-    let Some(waits) = vm.waits.as_ref().filter(|waits| waits.reason != reason) else { return };
+    let Some(waits) = vm.waits.as_ref().filter(|waits| waits.reason != reason && !draft.is_full()) else {
+        return;
+    };
     let waits = Waiting { reason: reason.to_owned(), since: waits.since };
     draft.put_vm(Vm { waits: Some(waits), ..vm.clone() });
 }

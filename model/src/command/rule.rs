@@ -69,33 +69,38 @@ pub(super) fn delete(world: &World, name: &Name, expected: Revision) -> Result<C
 
 /// Updates the rules after a VM was renamed.
 pub(super) fn rename_vm(draft: &mut Draft<'_>, old: &Name, new: &Name) {
-    each_naming(draft, old, |rule| {
+    for mut rule in without(&draft.world.clone(), old) {
         rule.spec.vms.insert(new.clone());
-    });
+        store(draft, rule);
+    }
 }
 
-/// Updates the rules after a VM was removed. A rule that named only this VM is removed too.
-pub(super) fn forget_vm(draft: &mut Draft<'_>, vm: &Name) {
-    each_naming(draft, vm, |_| {});
-}
-
-fn each_naming(draft: &mut Draft<'_>, vm: &Name, change: impl Fn(&mut AffinityRule)) {
-    let naming: Vec<AffinityRule> = draft
-        .world
-        .rules
-        .values()
-        .filter(|rule| rule.spec.vms.contains(vm))
-        .map(|r| AffinityRule::clone(r))
-        .collect();
-    for mut rule in naming {
-        rule.spec.vms.remove(vm);
-        change(&mut rule);
-        if rule.spec.vms.is_empty() {
-            draft.delete(Collection::Rules, &rule.meta.name);
-        } else {
-            rule.meta.updated = draft.context.now;
-            draft.put(Object::Rule(rule));
+/// Removes a VM from the rules. A rule that named only this VM is removed too. False: it needs another step.
+pub(super) fn forget_vm(draft: &mut Draft<'_>, vm: &Name) -> bool {
+    for rule in without(&draft.world.clone(), vm) {
+        if draft.is_full() {
+            return false;
         }
+        store(draft, rule);
+    }
+    true
+}
+
+/// The rules that name the VM, without that name.
+fn without(world: &World, vm: &Name) -> impl Iterator<Item = AffinityRule> {
+    world.rules.values().filter(|rule| rule.spec.vms.contains(vm)).map(|rule| {
+        let mut rule = AffinityRule::clone(rule);
+        rule.spec.vms.remove(vm);
+        rule
+    })
+}
+
+fn store(draft: &mut Draft<'_>, mut rule: AffinityRule) {
+    if rule.spec.vms.is_empty() {
+        draft.delete(Collection::Rules, &rule.meta.name);
+    } else {
+        rule.meta.updated = draft.context.now;
+        draft.put(Object::Rule(rule));
     }
 }
 

@@ -8,9 +8,6 @@ use crate::task::TaskKind;
 use crate::vm::{ObservedPhase, Vm, Waiting};
 use crate::world::World;
 
-/// How many VMs one decision takes from their nodes at most.
-const STEP: usize = 300;
-
 /// Takes such VMs from their nodes, and returns how many.
 pub(super) fn release(draft: &mut Draft<'_>) -> usize {
     let world = draft.world.clone();
@@ -25,7 +22,10 @@ pub(super) fn release(draft: &mut Draft<'_>) -> usize {
     });
     let mut table = None;
     let mut count = 0;
-    for (vm, node, reason) in stuck.take(STEP) {
+    for (vm, node, reason) in stuck {
+        if draft.is_full() {
+            break;
+        }
         let table = table.get_or_insert_with(|| Table::of(&world));
         let Ok(next) = table.choose(vm, Some(node)) else { continue };
         table.send(vm, &next);

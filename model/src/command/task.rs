@@ -68,7 +68,7 @@ pub(super) fn advance(world: &World, name: &Name) -> Result<Changes, Rejection> 
     Ok(Changes::new(format!("go on with {}", world.task(name)?.kind.as_str())))
 }
 
-/// Removes ended tasks, tokens and leases that nobody needs any more.
+/// Removes ended tasks, tokens and leases that nobody needs any more, as many as fit into one step.
 pub(super) fn prune(world: &World, context: &mut Context) -> Changes {
     let now = context.now;
     let mut draft = Draft::new(world, "forget old tasks, tokens and leases", context);
@@ -76,11 +76,8 @@ pub(super) fn prune(world: &World, context: &mut Context) -> Changes {
         world.tasks.values().filter_map(|task| task.ended.map(|at| (at, task.meta.name.clone()))).collect();
     ended.sort();
     let too_many = ended.len().saturating_sub(ENDED_TASKS_MAX);
-    for (index, (at, name)) in ended.iter().enumerate() {
-        if index < too_many || now.millis_since(*at) > ENDED_TASK_SECONDS_MAX * 1000 {
-            draft.delete(Collection::Tasks, name);
-        }
-    }
+    let old = ended.partition_point(|(at, _)| now.millis_since(*at) > ENDED_TASK_SECONDS_MAX * 1000);
+    draft.delete_some(Collection::Tasks, ended.into_iter().take(too_many.max(old)).map(|(_, name)| name));
     for token in world.tokens.values() {
         if let TokenKind::Join { spent: Some(spent), .. } = &token.kind
             && world.is_key_of(&spent.node, &spent.key_hash)
@@ -91,7 +88,7 @@ pub(super) fn prune(world: &World, context: &mut Context) -> Changes {
         }
         let spent = matches!(token.kind, TokenKind::Join { spent: Some(_), .. });
         let dead_since = if spent { token.meta.updated.min(token.expires) } else { token.expires };
-        if now.millis_since(dead_since) > DEAD_TOKEN_SECONDS_MAX * 1000 {
+        if now.millis_since(dead_since) > DEAD_TOKEN_SECONDS_MAX * 1000 && !draft.is_full() {
             draft.delete(Collection::Tokens, &token.meta.name);
         }
     }

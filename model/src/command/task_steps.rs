@@ -24,6 +24,10 @@ pub(super) fn go_on(world: &World, command: &Command, changes: Changes, context:
     }
     let mut draft = Draft::after(world, changes, context);
     for task in &due {
+        // The leader sends `AdvanceTask` for the rest.
+        if draft.is_full() {
+            break;
+        }
         step(&mut draft, task);
     }
     draft.finish()

@@ -219,7 +219,7 @@ fn remove(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
                 continue;
             }
             left += 1;
-            if volume.status.phase != VolumePhase::Deleting {
+            if volume.status.phase != VolumePhase::Deleting && !draft.is_full() {
                 let mut volume = to_be_deleted(&draft.world, &volume);
                 give_worker(&draft.world, &mut volume);
                 draft.put_volume(volume);
@@ -240,7 +240,8 @@ fn remove(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         let first = vm.spec.firmware_disk().map(|disk| &disk.volume);
         note_firmware(draft, vm.uid(), first);
     }
-    draft.end_task(name, TaskState::Succeeded, "");
-    draft.delete(Collection::Vms, &vm.meta.name);
-    forget_vm(draft, &vm.meta.name);
+    if forget_vm(draft, &vm.meta.name) {
+        draft.end_task(name, TaskState::Succeeded, "");
+        draft.delete(Collection::Vms, &vm.meta.name);
+    }
 }

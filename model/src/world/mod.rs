@@ -44,6 +44,8 @@ macro_rules! define {
             running_tasks: OrdMap<Name, ()>,
             /// VMs that have lost their node and are waiting for another.
             waiting_vms: OrdMap<Name, ()>,
+            /// VMs that are shut down until their node is ready.
+            released_vms: OrdSet<Name>,
         }
     };
     // There is only one cluster. None: it has its default settings.
@@ -83,6 +85,9 @@ impl World {
                 self.network_users.entry(vni).or_default().insert(name.clone());
             }
         }
+        if crate::plan::is_released(vm) {
+            self.released_vms.insert(name.clone());
+        }
         if vm.waits.is_some() {
             self.waiting_vms.insert(name.clone(), ());
         }
@@ -91,6 +96,7 @@ impl World {
     fn unindex_vm(&mut self, name: &Name) {
         let Some(old) = self.vms.get(name).cloned() else { return };
         self.waiting_vms.remove(name);
+        self.released_vms.remove(name);
         // During a rename, the VM may already be stored under its new name. Only entries that still refer to
         // the old name are removed.
         if self.vm_names.get(&old.meta.uid) == Some(name) {
@@ -273,6 +279,11 @@ impl World {
     /// VMs that have lost their node and are waiting for another.
     pub fn waiting_vms(&self) -> impl Iterator<Item = &Arc<Vm>> {
         self.waiting_vms.keys().filter_map(|name| self.vms.get(name))
+    }
+
+    /// VMs that are shut down until their node is ready.
+    pub fn released_vms(&self) -> impl Iterator<Item = &Arc<Vm>> {
+        self.released_vms.iter().filter_map(|name| self.vms.get(name))
     }
 
     pub fn vms_placed_on<'a>(&'a self, node: &'a Name) -> impl Iterator<Item = &'a Arc<Vm>> {

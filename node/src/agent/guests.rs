@@ -12,6 +12,7 @@ use pvc_model::network::Attachment;
 use pvc_model::nic::Nic;
 use pvc_model::vm::Observed;
 use pvc_model::volume::Volume;
+use pvc_model::written::clip;
 use pvc_model::{Name, Uid, Vm, storage};
 use tokio::time::Instant;
 
@@ -31,6 +32,10 @@ use crate::storage::DiskSource;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The leader may process a long list of guests in several steps. It asks for the list until it has all of them.
 const COUNT_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// Limits for the stalled VMs in the node's facts, which must fit into one stored object.
+const STALLED_MAX: usize = 500;
+const STALLED_CHARS_MAX: usize = 300;
 
 /// A start that takes longer than this no longer delays other starts.
 const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -82,7 +87,7 @@ impl Agent {
             guests.iter().map(|g| g.uid).filter(|u| !self.view.vms.contains_key(u)).collect();
         self.pending.clear();
         self.count = self.counted(&guests);
-        let mut vms: Vec<Vm> = self.view.vms.values().cloned().collect();
+        let mut vms: Vec<_> = self.view.vms.values().cloned().collect();
         vms.sort_by_cached_key(|vm| (Reverse(vm.spec.priority), vm.meta.name.clone()));
         self.drop_leftovers(&guests, now);
         for vm in vms {
@@ -98,8 +103,10 @@ impl Agent {
             }
         }
         self.endings.clear();
-        let trouble = |(uid, memory): (&Uid, &VmMemory)| Some((*uid, memory.trouble(now)?.to_owned()));
-        self.facts.storage.stalled = self.memories.iter().filter_map(trouble).collect();
+        let trouble = |(uid, memory): (&Uid, &VmMemory)| {
+            Some((*uid, clip(memory.trouble(now)?, STALLED_CHARS_MAX).into_owned()))
+        };
+        self.facts.storage.stalled = self.memories.iter().filter_map(trouble).take(STALLED_MAX).collect();
         requeue_at
     }
 

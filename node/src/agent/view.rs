@@ -18,7 +18,7 @@ use crate::hypervisor::GuestNic;
 #[derive(Clone, Debug, Default)]
 pub struct NodeView {
     pub revision: Revision,
-    pub vms: BTreeMap<Uid, Vm>,
+    pub vms: BTreeMap<Uid, Arc<Vm>>,
     volumes: BTreeMap<Uid, Volume>,
     pub node: Option<Node>,
     /// The cluster's incarnation.
@@ -56,7 +56,7 @@ impl NodeView {
         for uid in &told.volumes_gone {
             self.volumes.remove(uid);
         }
-        self.vms.extend(told.vms.into_iter().map(|vm| (vm.uid(), vm)));
+        self.vms.extend(told.vms.into_iter().map(|vm| (vm.uid(), Arc::new(vm))));
         self.volumes.extend(told.volumes.into_iter().map(|v| (v.meta.uid, v)));
         if told.node.is_some() {
             self.node = told.node;

@@ -131,6 +131,7 @@ impl CoordinatorPart {
             closing: closing.clone(),
         };
         tokio::spawn(pvc_coordinator::services::Usages(shared.clone()).collect());
+        tokio::spawn(pvc_coordinator::services::watch_ca_expiry(shared.clone()));
         let expelled_mark = config.data_dir.join(EXPELLED_MARK);
         Ok(CoordinatorPart { shared, peers, mark, transport, expelled_mark })
     }

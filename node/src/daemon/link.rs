@@ -33,8 +33,8 @@ const REPORT_DEADLINE: Duration = Duration::from_secs(10);
 const PRIMARY_DEADLINE: Duration = Duration::from_secs(2);
 /// The same for a report about the guard.
 const GUARD_DEADLINE: Duration = Duration::from_secs(2);
-/// Enough for the assignments of a host with thousands of VMs.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Enough for the assignments of a host with thousands of VMs of the largest size.
+const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 pub struct ClusterLink {
     cluster: Coordinators,
@@ -297,6 +297,11 @@ fn failure(status: &Status) -> LinkError {
         Code::InvalidArgument => RejectionKind::Invalid,
         Code::FailedPrecondition => RejectionKind::Precondition,
         Code::PermissionDenied | Code::Unauthenticated => RejectionKind::Denied,
+        Code::ResourceExhausted
+            if status.get_details_error_info().is_some_and(|info| info.reason == "too-large") =>
+        {
+            RejectionKind::Exhausted
+        }
         _ => return LinkError::Unavailable(status.message().to_owned()),
     };
     let details = status.get_error_details();

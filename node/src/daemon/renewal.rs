@@ -1,9 +1,10 @@
-//! Renews the node's certificate long before it expires, and updates libvirt's copies of it. If it has expired
+//! Renews the node's certificate long before it expires, and updates libvirt's certificate. If it has expired
 //! nevertheless, for example after weeks without power, it is renewed at the start. A host with the CA signs a new one
 //! itself. Any other host asks a coordinator, which recognises the node by its key.
 
+mod libvirt;
+
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,22 +13,15 @@ use parking_lot::Mutex;
 use pvc_client::{Coordinators, OwnAuthority, keep_settled};
 use pvc_coordinator::peers::Peers;
 use pvc_host::daemon_config::DaemonConfig;
-use pvc_host::libvirt_pki;
 use pvc_identity::{Ca, CaError, Credentials, CredentialsError, LeafSpec, TlsStore};
-use pvc_process::Cmd;
 use pvc_proto::internal::v1::KeepKeyRequest;
 use pvc_proto::internal::v1::join_service_client::JoinServiceClient;
 use tokio::sync::Notify;
 
-const RELOAD_DEADLINE: Duration = Duration::from_secs(30);
 /// The cluster is sent the hash of the node's key again at this interval, because a coordinator of an older version may
 /// have lost it.
 const TELL_KEY_EVERY: Duration = Duration::from_secs(600);
 const TELL_KEY_AGAIN: Duration = Duration::from_secs(30);
-/// A libvirtd that did not take the new certificate is told of it again.
-const SHARE_AGAIN: Duration = Duration::from_secs(30);
-/// There while libvirtd runs.
-const LIBVIRT_ADMIN: &str = "/run/libvirt/libvirt-admin-sock";
 
 /// The credentials to start with. A coordinator whose certificate is not valid now signs a new one for itself.
 /// Otherwise no coordinator would answer another, and there would be no cluster to ask.
@@ -86,7 +80,13 @@ pub async fn run(
     let (changed, exchanged) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let shared = Arc::new(Mutex::new(None));
     let telling = tell_key(config.node.clone(), tls.clone(), cluster.clone(), changed.clone());
-    let sharing = keep_shared(config.pki_dir.clone(), tls.clone(), exchanged.clone(), shared.clone());
+    let sharing = libvirt::keep(
+        config.pki_dir.clone(),
+        tls.clone(),
+        cluster.clone(),
+        exchanged.clone(),
+        shared.clone(),
+    );
     let used = tls.clone();
     // Hosts migrate guests to each other by libvirt's copies: what those are not yet, this host is not.
     let settled = move || {
@@ -111,27 +111,6 @@ pub async fn run(
 fn same(one: &Credentials, other: &Credentials) -> bool {
     let parts = |of: &Credentials| (of.leaf().fingerprint.clone(), of.ca_bundle_pem().to_owned());
     parts(one) == parts(other)
-}
-
-/// Keeps libvirt's copies as ours are; `shared` are those that it uses. At the start too: a daemon that died between the renewal
-/// and the copying left old copies behind.
-async fn keep_shared(
-    pki: PathBuf,
-    tls: Arc<TlsStore>,
-    exchanged: Arc<Notify>,
-    shared: Arc<Mutex<Option<Credentials>>>,
-) -> Infallible {
-    let mut is_told = true;
-    loop {
-        let credentials = tls.credentials();
-        is_told = share(&pki, &credentials, is_told).await;
-        if is_told {
-            *shared.lock() = Some(credentials);
-            exchanged.notified().await;
-        } else {
-            let _ = tokio::time::timeout(SHARE_AGAIN, exchanged.notified()).await;
-        }
-    }
 }
 
 /// Sends the cluster the hash of the node's key, so that it recognises the node even when its certificate has expired.
@@ -165,35 +144,4 @@ async fn tell_key(
         // If the certificate was renewed in the meantime, send the new key at once.
         let _ = tokio::time::timeout(next, changed.notified()).await;
     }
-}
-
-/// Gives libvirt and qemu the certificate. Guests and connections that are there do not notice. `is_told`: libvirtd knows what
-/// lies there. The answer: whether it knows it now.
-async fn share(pki: &Path, credentials: &Credentials, is_told: bool) -> bool {
-    match libvirt_pki::lay_out(pki, credentials) {
-        Ok(written) if written.is_empty() && is_told => return true,
-        Ok(_) => {}
-        Err(error) => {
-            tracing::error!(%error, "libvirt's copies of the certificate could not be written");
-            return false;
-        }
-    }
-    let reload = Cmd::new("virt-admin").args(["server-update-tls", "libvirtd"]).run(RELOAD_DEADLINE).await;
-    let Err(error) = reload else {
-        tracing::info!("libvirt has the new certificate");
-        return true;
-    };
-    // libvirtd does not start with a certificate that has ended, and systemd has given up on it by now.
-    if !Path::new("/run/systemd/system").exists() {
-        tracing::warn!(%error, "libvirt did not load the new certificate; it does when it is restarted");
-        return !Path::new(LIBVIRT_ADMIN).exists();
-    }
-    for (verb, what) in [("reset-failed", "libvirtd.service"), ("start", "libvirtd.service")] {
-        if let Err(error) = Cmd::new("systemctl").args([verb, what]).run(RELOAD_DEADLINE).await {
-            tracing::warn!(%error, "libvirtd does not start with the new certificate");
-            return false;
-        }
-    }
-    tracing::info!("libvirtd was started with the new certificate");
-    true
 }

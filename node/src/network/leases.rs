@@ -14,7 +14,8 @@ use crate::agent::SharedView;
 use crate::agent::link::{CoordinatorLink, LeasesReport, LinkError};
 
 /// Maximum number of changes in one report. The leader accepts no more.
-const BATCH_MAX: usize = 1000;
+/// So many fit into one log entry also with the longest client IDs.
+const BATCH_MAX: usize = 500;
 /// How long to wait for more changes before a report is sent. Many guests ask for addresses at once when a host starts.
 const GATHER: Duration = Duration::from_millis(10);
 const AGAIN: Duration = Duration::from_millis(500);

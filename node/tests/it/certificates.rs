@@ -161,9 +161,9 @@ async fn the_ca_is_rolled_without_a_stop() {
     assert_ne!(new, cluster.ca.cert_pem());
     for host in &cluster.hosts {
         assert_eq!(roots(host.config.identity_dir.join("ca.pem")), new, "{}", host.config.node);
-        assert_eq!(roots(host.config.pki_dir.join("CA/cacert.pem")), new, "{}", host.config.node);
-        let chain = roots(host.config.pki_dir.join("libvirt/servercert.pem"));
-        assert!(chain.ends_with(&new) && chain.matches("BEGIN").count() == 2, "{}", host.config.node);
+        let trusted = roots(host.config.pki_dir.join("CA/cacert.pem"));
+        assert!(trusted != new && trusted.matches("BEGIN").count() == 1, "only the migration CA: {trusted}");
+        assert_eq!(trusted, roots(cluster.hosts[0].config.pki_dir.join("CA/cacert.pem")));
         if let Some(folder) = &host.config.ca_dir {
             assert_eq!(roots(folder.join("root.pem")), new, "{}", host.config.node);
             assert!(!folder.join("others.key").exists(), "{} has the old key", host.config.node);

@@ -64,6 +64,7 @@ impl From<&ClusterState> for v1::ClusterState {
         v1::ClusterState {
             incarnation: state.incarnation,
             recoveries: state.recoveries,
+            removed_nodes: state.removed_nodes,
             level: state.level,
             primary: state.primary.as_ref().map(Into::into),
             awaited_nodes: state.awaited.iter().map(ToString::to_string).collect(),
@@ -128,6 +129,7 @@ impl TryFrom<&v1::Cluster> for Cluster {
             status: ClusterState {
                 incarnation: status.incarnation,
                 recoveries: status.recoveries,
+                removed_nodes: status.removed_nodes,
                 level: status.level,
                 primary: status.primary.as_ref().map(|p| primary(&at.field("primary"), p)).transpose()?,
                 awaited: awaited

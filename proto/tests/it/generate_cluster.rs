@@ -102,6 +102,7 @@ prop_compose! {
         let status = ClusterState {
             incarnation,
             recoveries,
+removed_nodes: incarnation ^ recoveries,
             awaited,
             restored,
             level,

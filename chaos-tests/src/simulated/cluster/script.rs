@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use pvc_model::Command;
+use pvc_model::Name;
 use pvc_model::phase::{VmPhase, vm_phase};
+use pvc_model::vm::VmSpec;
 use raft_store::{Checkpoint, View};
 use tokio::time::Instant;
 
@@ -14,7 +16,7 @@ use super::checks::history::{self, End};
 use super::checks::watching::Onlooker;
 use super::clients::{CallState, Clients};
 use super::faults::Nemesis;
-use super::workload::{self, VMS, name, spec};
+use super::workload::{self, VMS, any_size, name, spec};
 use crate::dice::Dice;
 use crate::invariants::Invariant;
 use crate::simulated::run::Outcome;
@@ -35,7 +37,7 @@ pub async fn play(seed: u64, verbose: bool) -> Outcome {
     let dice = Dice::new(seed, "script");
     let mut fixture = Fixture::set(&topology(&dice), seed, verbose).await;
     let guests = 1 + dice.roll(4) as usize;
-    fixture.start_guests(guests).await;
+    fixture.start_guests_of(guests, |vm| any_size(&dice, spec(vm))).await;
     let elections = [0, 0, 0, 1, 1, 2];
     for _ in 0..*dice.pick(&elections).unwrap_or(&1) {
         fixture.quiet_election(&dice).await;
@@ -104,6 +106,10 @@ impl Fixture {
 
     /// Defines and starts the first VMs, and waits until they run.
     pub async fn start_guests(&mut self, count: usize) {
+        self.start_guests_of(count, spec).await;
+    }
+
+    async fn start_guests_of(&mut self, count: usize, spec: impl Fn(&Name) -> VmSpec) {
         for vm in VMS.iter().take(count).map(|vm| name(vm)) {
             for command in [
                 Command::CreateVm { spec: spec(&vm), name: vm.clone() },

@@ -27,6 +27,24 @@ pub fn spec(vm: &Name) -> VmSpec {
     VmSpec { max_restarts: 100, shutdown_grace_seconds: 5, disks: vec![disk], ..VmSpec::new(1, 64) }
 }
 
+/// Notes that fill a VM have this many bytes: 1,024 characters of four bytes.
+const FILLER_KIB: usize = 4;
+
+/// Makes the VM's definition this large, up to 252 KiB.
+pub fn fill(spec: &mut VmSpec, kib: usize) {
+    for number in 0..kib / FILLER_KIB {
+        spec.notes.insert(format!("filler{number}"), "𝄞".repeat(1024));
+    }
+}
+
+/// Half of the VMs are large, most of these nearly as large as they may be.
+pub fn any_size(dice: &Dice, mut spec: VmSpec) -> VmSpec {
+    if dice.per_mille(500) {
+        fill(&mut spec, dice.roll(750).min(252) as usize);
+    }
+    spec
+}
+
 /// The next command. `number` is the command's number. `None` if the user only reads this time.
 pub fn next(dice: &Dice, world: &World, number: usize) -> Option<Command> {
     if dice.per_mille(120) {
@@ -34,7 +52,7 @@ pub fn next(dice: &Dice, world: &World, number: usize) -> Option<Command> {
     }
     let vm = name(VMS[dice.roll(VMS.len() as u64) as usize]);
     let Some(known) = world.vms.get(&vm) else {
-        return Some(Command::CreateVm { spec: spec(&vm), name: vm });
+        return Some(Command::CreateVm { spec: any_size(dice, spec(&vm)), name: vm });
     };
     // Most commands make sense, but users make mistakes.
     let on = (known.desired == Power::On) != dice.per_mille(100);

@@ -10,7 +10,7 @@ use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Outcome, is_due, outcome_of};
 
 const TICK: Duration = Duration::from_secs(5);
 /// Nodes that are up have counted their guests by then.
@@ -72,9 +72,7 @@ impl Adoption {
         commands.extend(self.fault(world));
         commands.push(Command::SettleUnfound);
         // Deciding is cheap. Only commands that change something are worth a log entry.
-        commands.retain(|command| {
-            self.coordinator.check(world, command, ACTOR).is_ok_and(|changes| !changes.is_empty())
-        });
+        commands.retain(|command| is_due(&self.coordinator, world, command));
         commands
     }
 }

@@ -1,13 +1,18 @@
 //! Runs one controller: a pass when the world changes, when the controller wakes itself, and on its timer.
+//! A controller that stays blocked gets a fault.
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::super::leader_context::LeaderContext;
-use super::{Controller, Outcome};
+use super::fault_name::cluster_fault;
+use super::{ACTOR, Controller, Outcome};
 
 /// The pause after a blocked pass. It doubles with each further blocked pass, up to `PAUSE_MAX`.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+const FAULT_AFTER: Duration = Duration::from_secs(60);
 
 pub type Drive = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -16,14 +21,23 @@ pub(super) async fn drive<S: LeaderContext, C: Controller>(coordinator: S, mut c
     let mut worlds = coordinator.worlds();
     let mut blocked = 0u32;
     let mut said = String::new();
+    let mut blocked_since = None;
+    let fault = format!("controller-blocked.{}", C::NAME);
     loop {
         worlds.mark_unchanged();
         match controller.reconcile().await {
             Outcome::Settled | Outcome::Progressed => {
                 blocked = 0;
                 said.clear();
+                blocked_since = None;
+                set_fault(&coordinator, &fault, None).await;
             }
             Outcome::Blocked(reason) => {
+                if blocked_since.get_or_insert_with(Instant::now).elapsed() >= FAULT_AFTER {
+                    let message = format!("the leader's work on {} is blocked: {reason}", C::NAME);
+                    set_fault(&coordinator, &fault, Some(message)).await;
+                    blocked_since = None;
+                }
                 if said != reason {
                     tracing::info!(controller = C::NAME, reason, "blocked");
                     said = reason;
@@ -47,6 +61,17 @@ pub(super) async fn drive<S: LeaderContext, C: Controller>(coordinator: S, mut c
             () = controller.woken() => {}
             () = timer => {}
         }
+    }
+}
+
+/// Raises or clears the fault. If that fails, a later pass does it.
+async fn set_fault(leader: &impl LeaderContext, name: &str, message: Option<String>) {
+    let help = "the leader keeps trying; its `pvc node log` has the details";
+    let command = cluster_fault(&leader.world(), name, message.map(|message| (message, help)));
+    if let Some(command) = command
+        && let Err(error) = leader.submit(command, ACTOR, None).await
+    {
+        tracing::debug!(%error, name, "could not change the fault");
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn fault_name(kind: &str, subject: &Name) -> Name {
 }
 
 /// The command that raises, updates or clears a fault of the whole cluster. None if the fault is correct.
-pub(super) fn cluster_fault(world: &World, name: &str, told: Option<(String, &str)>) -> Option<Command> {
+pub(crate) fn cluster_fault(world: &World, name: &str, told: Option<(String, &str)>) -> Option<Command> {
     let name: Name = name.parse().expect("a label is a name");
     let stands = world.faults.get(&name);
     match told {

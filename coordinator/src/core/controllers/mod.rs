@@ -23,6 +23,7 @@ mod network_faults;
 mod primary;
 mod prune;
 mod recovery;
+mod reports;
 mod storage_faults;
 mod tasks;
 mod unreachable_nodes;
@@ -33,6 +34,7 @@ mod voters;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::{Command, World};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -40,6 +42,7 @@ use super::coordinator::Coordinator;
 use super::error::SubmitError;
 use super::leader_context::LeaderContext;
 pub use driver::Drive;
+pub(crate) use fault_name::cluster_fault;
 
 /// The actor that is recorded for the controllers' commands.
 pub const ACTOR: &str = "pvc";
@@ -91,6 +94,7 @@ pub(super) async fn supervise(coordinator: Coordinator, stop: CancellationToken)
             drive(Box::pin(driver::drive(coordinator.clone(), primary::Primary::new(coordinator.clone()))));
             drive(Box::pin(driver::drive(coordinator.clone(), volumes::Volumes::new(coordinator.clone()))));
             drive(Box::pin(driver::drive(coordinator.clone(), prune::Prune::new(coordinator.clone()))));
+            drive(Box::pin(driver::drive(coordinator.clone(), reports::Reports(coordinator.clone()))));
             drive(Box::pin(driver::drive(coordinator.clone(), alarms::Alarms::new(coordinator.clone()))));
             drive(Box::pin(driver::drive(coordinator.clone(), voters::Voters::new(coordinator.clone()))));
             drive(Box::pin(driver::drive(coordinator.clone(), failures::Failures::new(coordinator.clone()))));
@@ -135,6 +139,11 @@ pub fn watch_over_nodes<S: LeaderContext>(leader: &S) -> [Drive; 4] {
         Box::pin(driver::drive(leader.clone(), recovery::Recovery::new(leader.clone()))),
         Box::pin(driver::drive(leader.clone(), tasks::Tasks::new(leader.clone()))),
     ]
+}
+
+/// Whether the command must be submitted: it changes something, or is refused. A refusal then blocks the controller, and so is seen.
+fn is_due(leader: &impl LeaderContext, world: &World, command: &Command) -> bool {
+    !leader.check(world, command, ACTOR).is_ok_and(|changes| changes.is_empty())
 }
 
 /// Combines the results of a controller's commands. The first failure makes the outcome `Blocked`.

@@ -8,7 +8,7 @@ use pvc_model::Command;
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Outcome, is_due, outcome_of};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -32,13 +32,12 @@ impl Controller for Prune {
         if Instant::now() < self.next {
             return Outcome::Settled;
         }
-        self.next = Instant::now() + INTERVAL;
-        let world = self.coordinator.world();
-        match self.coordinator.check(&world, &Command::Prune, ACTOR) {
-            Ok(changes) if changes.is_empty() => Outcome::Settled,
-            Ok(_) => outcome_of([self.coordinator.submit(Command::Prune, ACTOR, None).await]),
-            Err(rejection) => Outcome::Blocked(rejection.to_string()),
+        if is_due(&self.coordinator, &self.coordinator.world(), &Command::Prune) {
+            // The next step follows at once.
+            return outcome_of([self.coordinator.submit(Command::Prune, ACTOR, None).await]);
         }
+        self.next = Instant::now() + INTERVAL;
+        Outcome::Settled
     }
 
     fn timer(&self) -> Option<Duration> {

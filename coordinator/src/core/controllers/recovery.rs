@@ -9,7 +9,7 @@ use pvc_model::{Command, World};
 
 use super::super::leader_context::LeaderContext;
 use super::fault_name::cluster_fault;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Outcome, is_due, outcome_of};
 
 /// How many VMs the fault lists by name.
 const NAMED_MAX: usize = 10;
@@ -23,13 +23,10 @@ impl<S: LeaderContext> Recovery<S> {
         Recovery { coordinator }
     }
 
-    fn commands(&self, world: &World) -> Vec<Command> {
-        let recover = Command::Recover;
-        // Deciding is cheap. Only commands that change something are worth a log entry.
-        let changes = self.coordinator.check(world, &recover, ACTOR);
-        let mut commands = Vec::new();
-        if changes.is_ok_and(|changes| !changes.is_empty()) {
-            commands.push(recover);
+    fn command(&self, world: &World) -> Option<Command> {
+        if is_due(&self.coordinator, world, &Command::Recover) {
+            // VMs that wait for the next step are no fault.
+            return Some(Command::Recover);
         }
         let waiting: Vec<_> = world.waiting_vms().map(|vm| vm.meta.name.as_str()).collect();
         let told = (!waiting.is_empty()).then(|| {
@@ -44,8 +41,7 @@ impl<S: LeaderContext> Recovery<S> {
             };
             (message, "`pvc vm list --state pending` shows why; start more nodes, or free resources")
         });
-        commands.extend(cluster_fault(world, "vms-wait-for-a-node", told));
-        commands
+        cluster_fault(world, "vms-wait-for-a-node", told)
     }
 }
 
@@ -54,9 +50,8 @@ impl<S: LeaderContext> Controller for Recovery<S> {
     const NAME: &'static str = "recovery";
 
     async fn reconcile(&mut self) -> Outcome {
-        let commands = self.commands(&self.coordinator.world());
-        let submits = commands.into_iter().map(|command| self.coordinator.submit(command, ACTOR, None));
-        outcome_of(futures::future::join_all(submits).await)
+        let Some(command) = self.command(&self.coordinator.world()) else { return Outcome::Settled };
+        outcome_of([self.coordinator.submit(command, ACTOR, None).await])
     }
 
     /// Not needed: everything that this controller reads is in the world, and changes of the world wake it.

@@ -7,10 +7,12 @@ use async_trait::async_trait;
 use pvc_model::Command;
 
 use super::super::leader_context::LeaderContext;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Outcome, is_due, outcome_of};
 
 /// While any task runs, it may be waiting for time to pass.
 const TICK: Duration = Duration::from_secs(1);
+/// Steps of one pass. More would fill the pipeline's queue, and a fence would wait behind them.
+const STEPS_MAX: usize = 128;
 
 pub(super) struct Tasks<S> {
     coordinator: S,
@@ -31,10 +33,9 @@ impl<S: LeaderContext> Controller for Tasks<S> {
         let ready = world.running_tasks().filter_map(|task| {
             let command = Command::AdvanceTask { name: task.meta.name.clone() };
             // Deciding is pure and cheap. The pipeline decides again on the world that is current then.
-            let changes = self.coordinator.check(&world, &command, ACTOR).ok()?;
-            (!changes.is_empty()).then_some(command)
+            is_due(&self.coordinator, &world, &command).then_some(command)
         });
-        let submits = ready.map(|command| self.coordinator.submit(command, ACTOR, None));
+        let submits = ready.take(STEPS_MAX).map(|command| self.coordinator.submit(command, ACTOR, None));
         outcome_of(futures::future::join_all(submits).await)
     }
 

@@ -76,3 +76,17 @@ fn the_same_report_twice_changes_nothing() {
     c.sees("a", ObservedPhase::Running);
     assert_eq!(c.world.revision, revision);
 }
+
+#[test]
+fn more_tasks_than_an_entry_holds_are_pruned_in_steps() {
+    let mut c = Cluster::of(&["hv1"]);
+    c.running("a", "hv1");
+    let mut task = c.last_task();
+    for number in 0..9_999 {
+        task.meta.name = name(&format!("t{number}"));
+        c.put(crate::Object::Task(task.clone()));
+    }
+    let steps: Vec<usize> = (0..20).map(|_| c.ok(Prune)).collect();
+    assert!(steps.iter().all(|objects| *objects <= 512), "{steps:?}");
+    assert_eq!(c.world.tasks.len(), 5_000);
+}

@@ -1,0 +1,49 @@
+//! Raises the fault `ca-expiring`. It is no controller of the core, because the CA is in files.
+
+use std::time::Duration;
+
+use pvc_model::{Command, Timestamp, World};
+
+use super::shared::Shared;
+use crate::core::controllers::{ACTOR, cluster_fault};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// Half a year before certificates of one year can no longer be signed.
+const WARNING_SECONDS: u64 = 548 * 86_400;
+
+/// Runs until the server shuts down.
+pub async fn watch_ca_expiry(shared: Shared) {
+    while shared.closing.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
+        let Some(Ok(ca)) = shared.core.leading().map(|_| shared.ca()) else { continue };
+        if let Some(command) = fault(&shared.core.world(), ca.not_after(), shared.wall_now())
+            && let Err(error) = shared.core.submit(command, ACTOR, None).await
+        {
+            tracing::debug!(%error, "could not change the fault about the CA's expiry");
+        }
+    }
+}
+
+fn fault(world: &World, expiry: jiff::Timestamp, now: Timestamp) -> Option<Command> {
+    let is_near = u64::try_from(expiry.as_millisecond()).unwrap_or(0) <= now.plus_seconds(WARNING_SECONDS).0;
+    let message =
+        format!("the cluster's CA expires on {}; then no host reaches another", expiry.strftime("%F"));
+    cluster_fault(world, "ca-expiring", is_near.then_some((message, "replace it: pvc cluster ca roll")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fault_comes_eighteen_months_before_the_end() {
+        let day = |date: &str| format!("{date}T00:00Z").parse::<jiff::Timestamp>().unwrap();
+        let on =
+            |date| fault(&World::default(), day("2036-07-01"), Timestamp(day(date).as_millisecond() as u64));
+        assert!(on("2034-12-01").is_none());
+        for date in ["2035-02-01", "2037-01-01"] {
+            assert!(
+                matches!(on(date), Some(Command::RaiseFault { message, .. }) if message.contains("2036-07-01"))
+            );
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Keeps the certificate of libvirt and QEMU current. It is from the migration CA, which changes when a node is removed and when the
+//! cluster's CA is rolled. A call waits at the leader, so all hosts change within a moment.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pvc_client::Coordinators;
+use pvc_host::libvirt_pki::{self, Bundle};
+use pvc_identity::{Credentials, KeyPair, Secret, TlsStore};
+use pvc_process::Cmd;
+use pvc_proto::internal::v1::migration_service_client::MigrationServiceClient;
+use pvc_proto::internal::v1::{CertifyRequest, CertifyResponse};
+use tokio::sync::Notify;
+
+const RELOAD_DEADLINE: Duration = Duration::from_secs(30);
+/// One attempt gets a quarter of this. That must be longer than the leader waits for a change.
+const CALL_TIMEOUT: Duration = Duration::from_secs(100);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// There while libvirtd runs.
+const LIBVIRT_ADMIN: &str = "/run/libvirt/libvirt-admin-sock";
+
+/// `renewed` announces new credentials of the node. `shared` gets them when libvirt has reached the same step of a roll.
+pub(super) async fn keep(
+    pki: PathBuf,
+    tls: Arc<TlsStore>,
+    cluster: Coordinators,
+    renewed: Arc<Notify>,
+    shared: Arc<Mutex<Option<Credentials>>>,
+) -> Infallible {
+    // An earlier daemon may have died between writing the files and reloading libvirtd.
+    let mut loaded = share(&pki, &tls.credentials(), !Path::new(LIBVIRT_ADMIN).exists()).await;
+    let mut known = None;
+    loop {
+        let credentials = tls.credentials();
+        let response = tokio::select! {
+            response = fetch(&pki, &cluster, &credentials, known.take()) => response,
+            () = renewed.notified() => continue,
+        };
+        known = response.inspect_err(|error| tracing::debug!(%error, "no migration certificate")).ok();
+        loaded = share(&pki, &credentials, loaded).await;
+        // A leader of an earlier release refuses the call. The node's own certificate is the right one then.
+        let is_current = known.is_some() || matches!(Bundle::load(&pki, &credentials), Ok(None));
+        if loaded && is_current {
+            *shared.lock() = Some(credentials);
+        }
+        if known.is_none() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// Requests the certificate, and stores it if it is new.
+async fn fetch(
+    pki: &Path,
+    cluster: &Coordinators,
+    node: &Credentials,
+    known: Option<CertifyResponse>,
+) -> anyhow::Result<CertifyResponse> {
+    let stored = Bundle::load(pki, node)?;
+    // QEMU can read this key, so it is not the node's own.
+    let key =
+        stored.as_ref().map_or_else(KeyPair::generate, |own| KeyPair::from_pem(&Secret::new(&own.key)))?;
+    let name = node.leaf().identity.name().to_owned();
+    let mut request = tonic::Request::new(CertifyRequest { node: name, csr_pem: key.csr_pem()?, known });
+    request.set_timeout(CALL_TIMEOUT);
+    let response = MigrationServiceClient::new(cluster.clone()).certify(request).await?.into_inner();
+    let bundle = Bundle::new(node, &key.pem(), response.certificate_pem.clone(), response.roots_pem.clone());
+    if !bundle.certificate.is_empty() && stored.as_ref() != Some(&bundle) {
+        bundle.save(pki)?;
+    }
+    Ok(response)
+}
+
+/// Gives libvirt and qemu the certificate. Guests and connections that are there do not notice. `is_told`: libvirtd knows what
+/// lies there. The answer: whether it knows it now.
+async fn share(pki: &Path, credentials: &Credentials, is_told: bool) -> bool {
+    match libvirt_pki::lay_out(pki, credentials) {
+        Ok(written) if written.is_empty() && is_told => return true,
+        Ok(_) => {}
+        Err(error) => {
+            tracing::error!(%error, "libvirt's copies of the certificate could not be written");
+            return false;
+        }
+    }
+    let reload = Cmd::new("virt-admin").args(["server-update-tls", "libvirtd"]).run(RELOAD_DEADLINE).await;
+    let Err(error) = reload else {
+        tracing::info!("libvirt has the new certificate");
+        return true;
+    };
+    // libvirtd does not start with a certificate that has ended, and systemd has given up on it by now.
+    if !Path::new("/run/systemd/system").exists() {
+        tracing::warn!(%error, "libvirt did not load the new certificate; it does when it is restarted");
+        return !Path::new(LIBVIRT_ADMIN).exists();
+    }
+    for (verb, what) in [("reset-failed", "libvirtd.service"), ("start", "libvirtd.service")] {
+        if let Err(error) = Cmd::new("systemctl").args([verb, what]).run(RELOAD_DEADLINE).await {
+            tracing::warn!(%error, "libvirtd does not start with the new certificate");
+            return false;
+        }
+    }
+    tracing::info!("libvirtd was started with the new certificate");
+    true
+}
