@@ -14,6 +14,7 @@ mod local_pools;
 mod networks;
 mod primary;
 mod released;
+mod released_ceph;
 mod restore;
 mod translation;
 mod upstream;

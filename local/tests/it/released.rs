@@ -1,7 +1,8 @@
 //! Checks that the stored data of a released version can be used: a cluster from its disks starts, and its backup can
 //! be restored.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pvc_process::Cmd;
@@ -12,22 +13,12 @@ use crate::bench::{Bench, eventually, nothing_is_left};
 /// The stored data contains this name.
 const NAME: &str = "compat";
 
-/// The lists of `pvc`: the file with the expected output, and the command.
-const LISTS: [(&str, &[&str]); 9] = [
-    ("affinity-list", &["affinity", "list"]),
-    ("network-acl-list-1001", &["network", "acl", "list", "1001"]),
-    ("network-dhcp-list-1001", &["network", "dhcp", "list", "1001"]),
-    ("network-list", &["network", "list"]),
-    ("network-peer-list", &["network", "peer", "list"]),
-    ("node-list", &["node", "list"]),
-    ("storage-volume-list", &["storage", "volume", "list"]),
-    ("token-list", &["token", "list"]),
-    ("vm-list", &["vm", "list"]),
-];
+/// Lists that a restore into a cluster of one host leaves as they are.
+const NOT_RESTORED: [&str; 5] = ["network-list", "network-peer-list", "node-list", "token-list", "user-list"];
 
-/// Lists that a backup restores. Nodes, tokens and the fabric belong to the new cluster.
-const RESTORED: [&str; 5] =
-    ["affinity-list", "network-acl-list-1001", "network-dhcp-list-1001", "storage-volume-list", "vm-list"];
+pub fn release(format: u32) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../compat/{format}"))
+}
 
 /// Fields that depend on the present state, not on the stored data.
 const OF_NOW: [&str; 11] = [
@@ -86,13 +77,17 @@ fn missing(was: &Value, now: &Value, at: &str, found: &mut Vec<String>) {
     }
 }
 
-async fn compare(bench: &Bench, release: &Path, files: &[&str]) {
+/// Each file in `objects` is named after the command whose output it is.
+async fn compare(bench: &Bench, release: &Path, except: &[&str]) {
     let mut found = Vec::new();
-    for (file, words) in LISTS.iter().filter(|(file, _)| files.contains(file)) {
-        let was = std::fs::read(release.join(format!("objects/{file}.json"))).expect(file);
-        let was: Value = serde_json::from_slice(&was).expect(file);
-        let now = bench.pvc(&[*words, &["-o", "json"]].concat()).await;
-        missing(&was, &serde_json::from_str(&now).expect(file), file, &mut found);
+    for (list, was) in files(&release.join("objects")).filter(|(list, _)| !except.contains(&list.as_str())) {
+        let now = bench.typed(&format!("{} -o json", list.replace('-', " "))).await;
+        missing(
+            &serde_json::from_str(&was).unwrap(),
+            &serde_json::from_str(&now).unwrap(),
+            &list,
+            &mut found,
+        );
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
@@ -109,23 +104,56 @@ async fn up_when_its_addresses_are_free(bench: &Bench) {
     .await;
 }
 
+/// The name without its extension, and the content, of each file.
+fn files(folder: &Path) -> impl Iterator<Item = (String, String)> + use<> {
+    fs::read_dir(folder).unwrap().map(|entry| {
+        let path = entry.unwrap().path();
+        (path.file_stem().unwrap().to_str().unwrap().to_owned(), fs::read_to_string(path).unwrap())
+    })
+}
+
+async fn unpack(archive: PathBuf, into: &Path) {
+    Cmd::new("tar").arg("-xzf").arg(archive).arg("-C").arg(into).run(Duration::from_secs(60)).await.unwrap();
+}
+
+/// Guests find the same hardware and the same bytes.
+async fn vms_are_the_same(bench: &Bench, release: &Path) {
+    for (vm, was) in files(&release.join("domains")) {
+        let dump = bench.typed(&format!("vm dump {vm}")).await;
+        let hardware: Vec<&str> = dump.lines().filter(|line| !line.contains("<pvc:vm")).collect();
+        assert_eq!(hardware, was.lines().collect::<Vec<_>>(), "{vm}");
+    }
+    let home = bench.home().display().to_string();
+    unpack(release.join("vm-export.tar.gz"), &bench.home()).await;
+    bench.typed(&format!("vm import {home}/export --name imported")).await;
+    for line in fs::read_to_string(release.join("volumes.sha256")).unwrap().lines() {
+        let (sum, file) = line.split_once("  ").unwrap();
+        bench.typed(&format!("storage volume export {} {home}/{file}", file.trim_end_matches(".img"))).await;
+        let now = Cmd::new("sha256sum").arg(bench.home().join(file)).run(bench.limit).await.unwrap();
+        assert!(now.stdout_text().starts_with(sum), "{file}");
+    }
+    bench.typed("vm snapshot roll-back web1 first").await;
+}
+
+/// One test for all releases, because their clusters have the same name and addresses.
 #[tokio::test]
-async fn a_released_cluster_and_its_backup_are_opened_whole() {
-    let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat/1");
-    let bench = Bench::named(NAME.to_owned());
-    bench.require_pvcd();
-    let archive = release.join("local-cluster.tar.gz");
-    let unpack = Cmd::new("tar").arg("-xzf").arg(archive).arg("-C").arg(bench.state());
-    unpack.run(Duration::from_secs(60)).await.expect("unpacked");
+async fn released_clusters_and_their_backups_are_opened_whole() {
+    for format in [1, 2] {
+        let (release, bench) = (release(format), Bench::named(NAME.to_owned()));
+        bench.require_pvcd();
+        unpack(release.join("local-cluster.tar.gz"), bench.state()).await;
+        up_when_its_addresses_are_free(&bench).await;
+        compare(&bench, &release, &[]).await;
+        if format > 1 {
+            vms_are_the_same(&bench, &release).await;
+        }
+        bench.local(&["down"]).await;
 
-    up_when_its_addresses_are_free(&bench).await;
-    compare(&bench, &release, &LISTS.map(|(file, _)| file)).await;
-    bench.local(&["down"]).await;
-
-    bench.local(&["up", "--hosts", "1"]).await;
-    let backup = release.join("cluster.backup");
-    bench.pvc(&["cluster", "restore", backup.to_str().expect("text"), "-y"]).await;
-    compare(&bench, &release, &RESTORED).await;
-    bench.local(&["down"]).await;
-    nothing_is_left(&bench);
+        bench.local(&["up", "--hosts", "1"]).await;
+        let backup = release.join("cluster.backup");
+        bench.pvc(&["cluster", "restore", backup.to_str().expect("text"), "-y"]).await;
+        compare(&bench, &release, &NOT_RESTORED).await;
+        bench.local(&["down"]).await;
+        nothing_is_left(&bench);
+    }
 }
