@@ -46,7 +46,7 @@ async fn call(auth: AuthLayer, node: &str, path: &str, headers: &[(&str, &str)])
         serial: String::new(),
     };
     let caller = pvc_client::Caller { peer: Some(peer), remote_addr: "192.0.2.1:1".parse().expect("one") };
-    let mut request = Request::post(path).extension(caller);
+    let mut request = Request::post(path).extension(caller).header("content-type", "application/grpc");
     for (name, value) in headers {
         request = request.header(*name, *value);
     }

@@ -45,7 +45,10 @@ async fn everybody_is_told_who_they_are() {
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_is_well_says_so() {
     let api = TestApi::open().await;
-    api.define("web1", &[]).await;
+    // Its node has no BMC.
+    let spec = Some(v1::VmSpec { recover: Some(false), ..super::test_api::spec() });
+    let web1 = v1::CreateVmRequest { name: "web1".into(), spec, ..Default::default() };
+    api.vms().await.create_vm(admin(web1)).await.expect("defined");
     api.run("web1", "hv2").await;
     api.define("web2", &[]).await;
     let told = status(&api.info().await).await;

@@ -29,10 +29,13 @@ impl Site {
         }
         site.until("the newest level", |world| world.level() == OURS.newest).await;
         let create = |number: usize, bytes: usize| {
-            let cloud_init = CloudInit { user_data: "#".repeat(64 << 10), ..CloudInit::default() };
+            let cloud_init = CloudInit {
+                user_data: "#cloud-config\n".to_owned() + &"#".repeat(bytes),
+                ..CloudInit::default()
+            };
             let spec = VmSpec {
                 cloud_init: Some(cloud_init),
-                raw_xml: " ".repeat(bytes),
+                notes: (0..63).map(|key| (format!("note{key}"), "𝄞".repeat(1024))).collect(),
                 priority: 200 + number as u32,
                 node_limit: pinned.then(|| site.host.clone()).into_iter().collect(),
                 ..VmSpec::new(1, 64)
@@ -42,7 +45,7 @@ impl Site {
         let fits =
             |bytes: &usize| site.leader.check(&site.leader.world(), &create(0, *bytes), "test").is_ok();
         // The times in a VM vary by some bytes.
-        let largest = (0..192 << 10).rev().find(fits).expect("a size") - 12;
+        let largest = Vec::from_iter(0..8 << 10).partition_point(fits) - 12;
         for number in 0..count {
             site.submit(create(number, largest)).await;
             site.submit(Command::StartVm {

@@ -106,7 +106,7 @@ async fn missing_room_for_a_death_is_a_fault_that_goes_by_itself() {
     let stands = |world: &pvc_model::World| world.faults.contains_key(&name("capacity-short"));
     let raised = tokio::time::timeout(Duration::from_secs(60), worlds.wait_for(stands)).await;
     let message = raised.expect("in time").expect("raised").faults[&name("capacity-short")].message.clone();
-    assert_eq!(message, "if node hv1 died, vm/a would find no room on the others: 2000 MiB are short");
+    assert_eq!(message, "if node hv1 died, vm/a would find no room on the others: 2071 MiB are short");
     api.vms()
         .await
         .stop_vm(admin(v1::StopVmRequest { name: "c".into(), ..Default::default() }))
@@ -140,7 +140,7 @@ async fn a_balance_is_shown_and_carried_out() {
         info.plan_balance(admin(v1::PlanBalanceRequest::default())).await.expect("a plan").into_inner();
     let steps: Vec<_> = plan.steps.iter().map(|s| format!("{} {} {}", s.vm, s.from, s.to)).collect();
     assert_eq!(steps, ["a hv1 hv2"]);
-    assert_eq!(plan.steps[0].gain, "55.8 → 27.9 % of memory where it is, 0.0 → 27.9 % where it goes");
+    assert_eq!(plan.steps[0].gain, "59.5 → 29.7 % of memory where it is, 0.0 → 29.7 % where it goes");
     let task =
         info.balance_cluster(admin(v1::BalanceClusterRequest::default())).await.expect("begun").into_inner();
     assert_eq!((task.kind.as_str(), task.subject.as_str()), ("cluster.balance", "cluster"));

@@ -54,7 +54,7 @@ fn a_refusal_names_every_node_and_why() {
     assert_eq!(refusal.rule, "a-node-takes-vm");
     assert_eq!(
         refusal.detail,
-        "no node can run it: hv1 has 584 MiB free, the VM needs 600 MiB; \
+        "no node can run it: hv1 has 509 MiB free, the VM needs 666 MiB; \
          hv2 takes no new VMs (not schedulable); hv3 is not reachable"
     );
 }
@@ -67,7 +67,7 @@ fn a_vm_larger_than_any_node_is_refused_when_it_is_defined() {
     let refusal = cluster.run(Command::CreateVm { name: name("huge"), spec: huge }).expect_err("too large");
     assert_eq!(refusal.rule, "fits-a-node");
     assert!(refusal.detail.contains("hv1, has 3584 MiB"), "{}", refusal.detail);
-    create(&mut cluster, "fits", 3584);
+    create(&mut cluster, "fits", 3584 - 64 - 13);
     start(&mut cluster, "fits").expect("fits to the last MiB");
 }
 

@@ -129,3 +129,18 @@ fn what_does_not_fit_the_pools_is_refused() {
     assert_eq!(c.rule(with(cached("nfs"))), "cache-safe");
     c.ok(with(cached("fast")));
 }
+
+#[test]
+fn qemu_7_gets_no_scsi_disk_with_an_io_thread() {
+    let mut c = cluster();
+    let mut vm = c.vm("a");
+    (vm.spec.io_thread, vm.spec.disks[0].bus) = (true, crate::vm::DiskBus::Scsi);
+    c.put(crate::Object::Vm(vm));
+    let mut facts = c.world.nodes[&name("hv2")].status.facts.clone();
+    facts.hypervisor = "libvirt 9.0.0, QEMU 7.2.22".into();
+    c.tells_facts("hv2", facts.clone());
+    assert_eq!(c.rule(to("hv2")), "io-thread-migration");
+    facts.hypervisor = "libvirt 11.3.0, QEMU 10.0.2".into();
+    c.tells_facts("hv2", facts);
+    c.ok(to("hv2"));
+}
