@@ -31,7 +31,7 @@ pub async fn save(cx: &mut Context<'_>, volume: &str, snapshot: &str, path: &Pat
 async fn receive(cx: &mut Context<'_>, volume: &str, snapshot: &str, file: &File) -> Result<(), Failure> {
     let subject = format!("volume/{volume}");
     let unwritable = |error: std::io::Error| Failure::new(Exit::Other, &subject, error.to_string());
-    let request = DownloadVolumeRequest { name: volume.to_owned(), snapshot: snapshot.to_owned() };
+    let request = DownloadVolumeRequest { name: volume.to_owned(), snapshot: snapshot.to_owned(), offset: 0 };
     let mut pieces = cx.session()?.stream(request).await?;
     let mut bar = upload::bar(cx, "download", 0);
     while let Some(piece) = pieces.message().await? {

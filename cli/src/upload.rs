@@ -103,7 +103,14 @@ async fn pieces(
     loop {
         let (data, zero_bytes) = source.piece(offset)?;
         let last = offset + data.len() as u64 + zero_bytes == source.length;
-        let request = UploadVolumeRequest { name: volume.to_owned(), offset, data, last, zero_bytes };
+        let request = UploadVolumeRequest {
+            name: volume.to_owned(),
+            offset,
+            data: data.into(),
+            last,
+            zero_bytes,
+            ..Default::default()
+        };
         match cx.call(request).await {
             Ok(answer) if answer.received_bytes >= source.length && last => return Ok(()),
             Ok(answer) => {

@@ -85,9 +85,13 @@ pub(crate) fn connect(
     Ok(async move { endpoint.connect_with_connector(connector).await })
 }
 
+/// The largest HTTP/2 frame. With the default of 16 KiB, transfers of volumes spend their time in system calls.
+pub const FRAME_BYTES_MAX: u32 = 256 << 10;
+
 fn endpoint(address: &str, keep_alive: KeepAlive) -> Result<Endpoint, tonic::transport::Error> {
     // The scheme is "http" because the connector provides the TLS.
     Ok(Endpoint::from_shared(format!("http://{address}"))?
+        .max_frame_size(FRAME_BYTES_MAX)
         .http2_keep_alive_interval(keep_alive.interval)
         .keep_alive_timeout(keep_alive.timeout)
         .keep_alive_while_idle(true))

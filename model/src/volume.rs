@@ -64,7 +64,10 @@ pub struct Imported {
     /// Such as "qcow2".
     pub format: String,
     pub file_bytes: u64,
+    /// Empty: the file has large holes, and no SHA-256 was requested.
     pub sha256: String,
+    /// Empty: an older version imported it.
+    pub crc32: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,6 +188,13 @@ impl Volume {
     pub fn copied_from(&self) -> Option<Uid> {
         let taken = self.status.snapshots.iter().filter(|one| !one.ready && !one.deleting);
         taken.filter_map(|one| one.of_running).next()
+    }
+
+    /// The snapshot of a rollback that is under way or has failed. The content may be half old and half new.
+    pub fn unfinished_roll_back(&self) -> Option<&Name> {
+        let snapshot = &self.status.roll_back.as_ref()?.snapshot;
+        // Older versions let users delete the snapshot, and then the rollback can't be repeated.
+        self.status.snapshots.iter().any(|one| one.name == *snapshot).then_some(snapshot)
     }
 
     /// Whether its worker has pending work.

@@ -148,6 +148,8 @@ async fn converse(
     let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let food: &[u8] = cmd.stdin.as_ref().map_or(&[], |stdin| &stdin.bytes);
     let max = cmd.output_bytes_max;
+    // A slow sink must get all of the output. The deadline still applies.
+    let grace = if sink.is_some() { Duration::MAX } else { STRAGGLER_GRACE };
     let kept = &mut heard.stdout;
     let read_stdout = async {
         match sink {
@@ -171,7 +173,7 @@ async fn converse(
             group.leave();
             // Usually the pipes are closed too. If a process in the background keeps them open, this does not
             // wait for it.
-            if let Ok(talked) = timeout(STRAGGLER_GRACE, &mut talk).await {
+            if let Ok(talked) = timeout(grace, &mut talk).await {
                 talked?;
             }
             status

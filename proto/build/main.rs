@@ -53,10 +53,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".google.protobuf", "::pbjson_types")
         .extern_path(FIELD_MASK.0, FIELD_MASK.1)
         .btree_map(".")
-        // Raft's payloads are shared buffers, so that they are not copied.
+        // Raft's payloads and the data of volumes are shared buffers, so that they are not copied.
         .bytes(".pvc.internal.v1.RaftCall")
         .bytes(".pvc.internal.v1.RaftReply")
         .bytes(".pvc.internal.v1.SnapshotChunk")
+        .bytes(".pvc.internal.v1.HostUploadRequest")
+        .bytes(".pvc.v1.UploadVolumeRequest")
+        .bytes(".pvc.v1.VolumePiece")
         .compile_fds_with_config(compiler.file_descriptor_set(), names)?;
     pbjson_build::Builder::new()
         .register_descriptors(&encoded)?

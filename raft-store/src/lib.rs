@@ -49,7 +49,7 @@ mod watch;
 /// awaits one would compile openraft again, without this crate's optimisation.
 use async_recursion::async_recursion as boxed;
 
-pub use allocator::give_freed_memory_back;
+pub use allocator::{give_freed_memory_back, reuse_large_buffers};
 pub use audit::{AUDIT_MEMORY_COUNT, Audited};
 pub use backup::Backup;
 pub use engine::FsyncFigures;

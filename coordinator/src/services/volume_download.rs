@@ -36,6 +36,7 @@ pub(super) async fn read(
         pool: volume.spec.pool.to_string(),
         uid: volume.meta.uid.to_string(),
         snapshot: stored_as,
+        offset: asked.offset,
     };
     let mut failure = None;
     for node in readers(&world, volume) {

@@ -54,6 +54,8 @@ pub(super) async fn pass_on(
         data: asked.data,
         zero_bytes: asked.zero_bytes,
         last: asked.last,
+        file_bytes: asked.file_bytes,
+        crc32: asked.crc32,
     };
     let mut host = host(shared, &world, node).await?;
     in_time(node, host.upload_volume(request)).await

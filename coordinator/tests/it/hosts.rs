@@ -180,9 +180,9 @@ impl HostService for FakeHost {
         &self,
         request: Request<HostDownloadRequest>,
     ) -> Result<Response<Self::DownloadVolumeStream>, Status> {
-        let HostDownloadRequest { pool, uid, snapshot } = request.into_inner();
-        let data = format!("{pool}/{uid}@{snapshot}").into_bytes();
-        let piece = v1::VolumePiece { size_bytes: 0, offset: 0, data };
+        let HostDownloadRequest { pool, uid, snapshot, .. } = request.into_inner();
+        let data = format!("{pool}/{uid}@{snapshot}").into();
+        let piece = v1::VolumePiece { data, ..Default::default() };
         Ok(Response::new(Box::pin(tokio_stream::once(Ok(piece)))))
     }
 

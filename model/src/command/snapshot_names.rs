@@ -80,6 +80,9 @@ fn rename(
             one.stored_as = Some(one.stored_name().clone()).filter(|stored| stored != new_name);
             one.name.clone_from(new_name);
         }
+        if let Some(failed) = volume.status.roll_back.as_mut().filter(|one| one.snapshot == *snapshot) {
+            failed.snapshot.clone_from(new_name);
+        }
         draft.put_volume(volume);
     }
     Ok(draft.finish_replying(reply.collection, &reply.name))

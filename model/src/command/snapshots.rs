@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::draft::Draft;
 use super::volume::SNAPSHOTS_MAX;
-use super::volume_checks::{refuse_busy, refuse_image, require_quiet, require_ready, snapshot_not_found};
+use super::volume_checks::{
+    refuse_busy, refuse_image, require_quiet, require_ready, require_rolled_back, snapshot_not_found,
+};
 use super::worker::give_worker;
 use crate::change::{Changes, Collection};
 use crate::context::Context;
@@ -153,6 +155,7 @@ fn asked(world: &World, old: &Volume, request: &Request<'_>, id: Uid) -> Result<
             let running = running_user(world, old);
             if running.is_none() {
                 require_quiet(world, old)?;
+                require_rolled_back(old)?;
                 if memory {
                     let detail = format!("vm/{} does not run, so it has no memory", vm_name(vm));
                     return Err(Rejection::precondition("vm-must-run", subject, detail)
@@ -179,6 +182,9 @@ fn asked(world: &World, old: &Volume, request: &Request<'_>, id: Uid) -> Result<
         }
         (Act::Delete, Some(found)) => {
             refuse_cloned(world, old, snapshot)?;
+            if old.unfinished_roll_back() == Some(snapshot) {
+                require_rolled_back(old)?;
+            }
             found.deleting = true;
         }
         (Act::RollBack, Some(found)) if found.ready && !found.deleting => {
@@ -237,6 +243,7 @@ pub(super) fn refuse_copied_disks(world: &World, vm: &Vm) -> Result<(), Rejectio
             return Err(Rejection::precondition("disk-not-copied", vm.subject(), detail)
                 .help("pvc task list shows how far it is"));
         }
+        require_rolled_back(volume)?;
         refuse_copied(world, volume)
     })
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::draft::{Draft, check_revision};
 use super::volume_checks::{
     check_pool, check_size, holder, is_moving, pending_clone, refuse_busy, refuse_image, refuse_taken,
-    require_quiet, require_ready, snapshot_not_found,
+    require_quiet, require_ready, require_rolled_back, snapshot_not_found,
 };
 use super::worker::give_worker;
 use crate::Revision;
@@ -82,6 +82,7 @@ pub(super) fn make(
             }
             None => {
                 require_quiet(&draft.world, volume)?;
+                require_rolled_back(volume)?;
                 volume.status.size_bytes
             }
         };

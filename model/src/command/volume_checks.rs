@@ -116,6 +116,15 @@ pub(super) fn refuse_busy(volume: &Volume) -> Result<(), Rejection> {
         .help(format!("pvc task watch {task}, or pvc task cancel {task}")))
 }
 
+/// Refuses until a rollback that has begun has succeeded.
+pub(super) fn require_rolled_back(volume: &Volume) -> Result<(), Rejection> {
+    let Some(snapshot) = volume.unfinished_roll_back() else { return Ok(()) };
+    refuse_busy(volume)?;
+    let detail = format!("its rollback to {snapshot} failed, so its content may be half old and half new");
+    Err(Rejection::precondition("roll-back-complete", volume.subject(), detail)
+        .help(format!("repeat it: pvc storage volume snapshot roll-back {} {snapshot}", volume.meta.name)))
+}
+
 /// Refuses to change the content of an image.
 pub(super) fn refuse_image(volume: &Volume) -> Result<(), Rejection> {
     if !volume.spec.image {

@@ -270,7 +270,7 @@ impl HostService for HostCalls {
         let last = request.last;
         let piece = images::Piece {
             offset: request.offset,
-            data: request.data,
+            data: request.data.into(),
             zero_bytes: request.zero_bytes,
             last,
         };
@@ -288,7 +288,7 @@ impl HostService for HostCalls {
         &self,
         request: Request<HostDownloadRequest>,
     ) -> Result<Response<Self::DownloadVolumeStream>, Status> {
-        let HostDownloadRequest { pool, uid, snapshot } = request.into_inner();
+        let HostDownloadRequest { pool, uid, snapshot, .. } = request.into_inner();
         let refuse = |rejection| status::rejected(&rejection);
         let at = FieldPath::new("volume");
         let pool = at.field("pool").name(&pool).map_err(refuse)?;

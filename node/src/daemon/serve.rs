@@ -89,6 +89,7 @@ pub async fn start(
     tracing::info!(%address, "listening");
     let server = Server::builder()
         .accept_http1(true)
+        .max_frame_size(pvc_client::FRAME_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .add_routes(router.into())

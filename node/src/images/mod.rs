@@ -109,7 +109,7 @@ async fn fill(
     let length = std::fs::metadata(&image).map_err(|error| unreadable(&error))?.len();
     // Whole MiB, as all pools can store them.
     let size_bytes = pool.settle(staged.volume, &image, length.max(1).next_multiple_of(1 << 20)).await?;
-    let imported = Imported { format: format.name().to_owned(), file_bytes, sha256 };
+    let imported = Imported { format: format.name().to_owned(), file_bytes, sha256, crc32: String::new() };
     Ok(Some(Filled { size_bytes, imported }))
 }
 

@@ -27,7 +27,7 @@ pub async fn send(
     let (file, size, extents) = opened.await.map_err(io::Error::other)??;
     let pieces = sparse::pieces(file, extents, |offset, data| {
         let data = if sparse::is_blank(&data) { Vec::new() } else { data };
-        VolumePiece { size_bytes: 0, offset, data }
+        VolumePiece { offset, data: data.into(), ..VolumePiece::default() }
     });
     Ok((size, pieces))
 }

@@ -75,6 +75,7 @@ impl From<&VolumeStatus> for v1::VolumeStatus {
                 format: imported.format.clone(),
                 file_bytes: imported.file_bytes,
                 sha256: imported.sha256.clone(),
+                crc32: imported.crc32.clone(),
             }),
             roll_back: status.roll_back.as_ref().map(|asked| v1::RollBack {
                 snapshot: asked.snapshot.to_string(),
@@ -163,6 +164,7 @@ pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<Volu
             format: wire.format.clone(),
             file_bytes: wire.file_bytes,
             sha256: wire.sha256.clone(),
+            crc32: wire.crc32.clone(),
         }),
         roll_back: wire.roll_back.as_ref().map(|wire| roll_back(&at.field("roll_back"), wire)).transpose()?,
     })

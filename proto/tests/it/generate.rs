@@ -98,8 +98,8 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn imported()(format in text(), file_bytes in any::<u64>(), sha256 in text()) -> Imported {
-        Imported { format, file_bytes, sha256 }
+    fn imported()(format in text(), file_bytes in any::<u64>(), sha256 in text(), crc32 in text()) -> Imported {
+        Imported { format, file_bytes, sha256, crc32 }
     }
 }
 

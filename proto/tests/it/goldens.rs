@@ -131,7 +131,8 @@ fn volume() {
     volume.spec.image = true;
     volume.spec.import =
         Some(Import { url: "https://images.example/a.qcow2".into(), sha256: sha256.clone(), raw: false });
-    volume.status.imported = Some(Imported { format: "qcow2".into(), file_bytes: 1 << 20, sha256 });
+    volume.status.imported =
+        Some(Imported { format: "qcow2".into(), file_bytes: 1 << 20, sha256, crc32: String::new() });
     check("volume-image.bin", Object::Volume(volume));
 }
 

@@ -153,3 +153,29 @@ fn memory_is_saved_only_where_there_is_some() {
     let with_memory = CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: true };
     assert_eq!(c.rule(with_memory), "vm-must-run");
 }
+
+#[test]
+fn a_vm_does_not_start_until_a_failed_rollback_is_repeated() {
+    let mut c = cluster();
+    c.ok(take("s"));
+    c.work_volumes();
+    c.ok(back("s"));
+    let volume = c.world.volumes[&name("a-root")].clone();
+    let mut status = volume.status.clone();
+    let node = status.worker.clone().expect("it has a worker");
+    status.roll_back.as_mut().expect("requested").phase = RollBackPhase::Failed;
+    let report = VolumeReport { name: name("a-root"), uid: volume.meta.uid, status, deleted: false };
+    c.ok(Report { node, session: 1, vms: vec![], volumes: vec![report], facts: None });
+    c.work_volumes();
+    assert_eq!(c.last_task().state, Failed);
+
+    c.ok(RenameVmSnapshot { vm: name("a"), snapshot: name("s"), new_name: name("t") });
+    let copy = Disk { image: Some(name("a-root")), ..disk("b-root", 0) };
+    let clone = CreateVm { name: name("b"), spec: VmSpec { disks: vec![copy], ..spec() } };
+    for command in [start(), take("u"), clone, DeleteVmSnapshot { vm: name("a"), snapshot: name("t") }] {
+        assert_eq!(c.rule(command), "roll-back-complete");
+    }
+    c.ok(back("t"));
+    c.work_volumes();
+    c.ok(start());
+}

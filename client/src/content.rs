@@ -1,0 +1,87 @@
+//! What both ends of a volume's transfer compute: where a file has data, and a checksum that skips its holes.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+
+use crc32fast::Hasher;
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+
+/// The most data in one message.
+pub const PIECE_BYTES: u64 = 1 << 20;
+
+/// The length and the CRC-32 of a file so far. Unlike a cryptographic hash, it passes a hole of any size at once, and
+/// can be continued from its value. It detects accidents, not forgery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checksum {
+    pub bytes: u64,
+    crc32: u32,
+}
+
+impl Checksum {
+    /// Adds zeroes up to `offset`, and then the data.
+    pub fn add(&mut self, offset: u64, data: &[u8]) {
+        self.pad_to(offset);
+        let mut hasher = Hasher::new_with_initial(self.crc32);
+        hasher.update(data);
+        *self = Checksum { bytes: self.bytes + data.len() as u64, crc32: hasher.finalize() };
+    }
+
+    /// Adds zeroes until it has this length.
+    pub fn pad_to(&mut self, bytes: u64) {
+        if bytes > self.bytes {
+            // Zeroes only shift the register, which holds the inverted CRC.
+            let mut register = Hasher::new_with_initial(!self.crc32);
+            register.combine(&Hasher::new_with_initial_len(0, bytes - self.bytes));
+            *self = Checksum { bytes, crc32: !register.finalize() };
+        }
+    }
+
+    /// As the API has it.
+    pub fn crc32(&self) -> String {
+        format!("{:08x}", self.crc32)
+    }
+}
+
+/// Whether all bytes are zero.
+pub fn is_blank(data: &[u8]) -> bool {
+    static ZEROES: [u8; 4096] = [0; 4096];
+    data.chunks(ZEROES.len()).all(|chunk| *chunk == ZEROES[..chunk.len()])
+}
+
+/// The first allocated extent within a range of the file. Devices and some file systems have no holes.
+pub fn next_extent(file: &File, within: Range<u64>) -> io::Result<Option<Range<u64>>> {
+    let extent = match seek(file, SeekFrom::Data(within.start)) {
+        Ok(start) => start..seek(file, SeekFrom::Hole(start))?.min(within.end),
+        Err(Errno::NXIO) => return Ok(None),
+        Err(Errno::INVAL | Errno::OPNOTSUPP) => within,
+        Err(error) => return Err(error.into()),
+    };
+    Ok((!extent.is_empty()).then_some(extent))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    #[test]
+    fn holes_count_as_zeroes() {
+        let mut random = StdRng::seed_from_u64(1);
+        let (mut file, mut sum) = (Vec::new(), Checksum::default());
+        for _ in 0..100 {
+            file.resize(file.len() + random.random_range(0..5000), 0);
+            let data: Vec<u8> = (0..random.random_range(0..9)).map(|_| random.random()).collect();
+            sum.add(file.len() as u64, &data);
+            file.extend(data);
+            assert_eq!((sum.bytes, sum.crc32), (file.len() as u64, crc32fast::hash(&file)));
+        }
+        let mut large = Checksum::default();
+        large.pad_to(5 << 30);
+        assert_eq!(large.crc32(), "193838c3", "as zlib computes it");
+    }
+}
