@@ -160,6 +160,9 @@ pub struct Hypervisor {
     /// have to start.
     #[serde(default = "starts_at_once", skip_serializing_if = "is_usual_starts")]
     pub starts_at_once: usize,
+    /// Memory that VMs do not get, apart from that of Ceph. Unset: 512.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserved_memory_mib: Option<u64>,
 }
 
 /// The type of libvirt domains.

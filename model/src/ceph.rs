@@ -1,8 +1,10 @@
 //! The Ceph cluster that holds the disks of VMs: one that PVC runs, with a monitor on each coordinator, or one of the site.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use crate::bmc::Sealed;
+use crate::fence::may_run_on;
 use crate::name::{Name, Uid};
 use crate::node::{Node, NodeRole};
 use crate::task::Subject;
@@ -34,6 +36,21 @@ pub struct OsdHosts {
     pub needed: BTreeSet<Name>,
 }
 
+/// A node's report about its use of Ceph.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CephFacts {
+    /// The addresses under which Ceph may see its guests. Empty: not reported.
+    pub addresses: BTreeSet<IpAddr>,
+    /// Ceph sees the host behind NAT, where it can't be told from other hosts.
+    pub behind_nat: bool,
+    /// The Ceph user of all its guests except `old_key_vms`. Empty: not reported.
+    pub user: String,
+    /// Guests that have opened a disk as an earlier user.
+    pub old_key_vms: BTreeSet<Uid>,
+    /// The memory that its OSDs, monitor and manager may take.
+    pub memory_mib: u64,
+}
+
 impl Ceph {
     /// Whether PVC runs it.
     pub fn is_own(&self) -> bool {
@@ -63,10 +80,69 @@ impl World {
     }
 }
 
-/// Whether Ceph alone can keep a node's VMs from writing to their disks: all disks that they may write to are in its pools. Local
-/// disks do not matter, because no other host can write to them.
+/// The addresses that a storage fence of this node blocks. PVC's own Ceph is on the cluster network.
+pub fn client_addresses(world: &World, node: &Node) -> BTreeSet<IpAddr> {
+    let own = world.ceph().filter(|ceph| ceph.is_own()).and_then(|_| cluster_address(node));
+    node.status.facts.ceph.addresses.iter().copied().chain(own).collect()
+}
+
+fn cluster_address(node: &Node) -> Option<IpAddr> {
+    host_of(&node.status.address).parse().ok()
+}
+
+/// The addresses to unblock when the node runs no guest. Those that another fenced node may still use stay blocked. Earlier
+/// releases have blocked the cluster address also in a site's Ceph.
+pub fn addresses_to_unblock(world: &World, node: &Node) -> BTreeSet<IpAddr> {
+    let mut addresses = client_addresses(world, node);
+    addresses.extend(cluster_address(node));
+    for other in
+        world.nodes.values().filter(|other| other.is_denied_lease() && other.meta.name != node.meta.name)
+    {
+        addresses = &addresses - &client_addresses(world, other);
+    }
+    addresses
+}
+
+/// Why Ceph can't block exactly this node. None: it can.
+pub fn why_not_blockable(world: &World, node: &Node) -> Option<String> {
+    let addresses = client_addresses(world, node);
+    if addresses.is_empty() {
+        return Some("it has not reported the addresses under which Ceph sees it".to_owned());
+    }
+    if node.status.facts.ceph.behind_nat {
+        return Some("it reaches Ceph through NAT".to_owned());
+    }
+    world.nodes.values().filter(|other| other.meta.name != node.meta.name).find_map(|other| {
+        let shared = other.status.facts.ceph.addresses.intersection(&addresses).next()?;
+        Some(format!("node {} reaches Ceph from {shared} too", other.meta.name))
+    })
+}
+
+/// What may still log in to Ceph as an earlier user, such as "vm/web1". Empty: earlier users can be deleted.
+pub fn old_key_holders(world: &World) -> BTreeSet<String> {
+    let Some(ceph) = world.ceph() else { return BTreeSet::new() };
+    let mut holders = BTreeSet::new();
+    for (name, node) in &world.nodes {
+        if !node.is_reachable() && !world.vms.values().any(|vm| may_run_on(world, vm, name)) {
+            continue;
+        }
+        let facts = &node.status.facts.ceph;
+        holders.extend((facts.user != ceph.user).then(|| format!("node/{name}")));
+        holders.extend(facts.old_key_vms.iter().map(|uid| match world.vm_by_uid(*uid) {
+            Some(vm) => format!("vm/{}", vm.meta.name),
+            None => format!("node/{name}"),
+        }));
+    }
+    holders
+}
+
+/// Whether the storage fence can give a proof for this node: Ceph can block it, and all disks that its VMs may write to are in
+/// Ceph's pools. Local disks do not matter, because no other host can write to them.
 pub fn holds_all_disks(world: &World, node: &Name) -> bool {
     let Some(ceph) = world.ceph() else { return false };
+    if world.nodes.get(node).is_none_or(|node| why_not_blockable(world, node).is_some()) {
+        return false;
+    }
     let may_run_there = |vm: &&Vm| {
         vm.placed_on(node)
             || vm.migration.as_ref().is_some_and(|migration| migration.from == *node || migration.to == *node)

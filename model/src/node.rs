@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::Meta;
 use crate::bmc::Bmc;
+use crate::ceph::CephFacts;
 use crate::fence::{Fence, FencePhase, OnReturn};
 use crate::guard::{Guard, Isolation};
 use crate::leaving::{Leaving, OnShutdown};
@@ -113,6 +114,9 @@ pub struct NodeFacts {
     pub cpu_models: BTreeSet<String>,
     /// The image for new hosts that it has, such as "Debian 13, pvcd 0.1.0". Empty: none.
     pub new_host_image: String,
+    pub ceph: CephFacts,
+    /// Memory that its configuration reserves for the host itself. None: the default.
+    pub reserved_memory_mib: Option<u64>,
 }
 
 /// The health of a node's part of the client networks.

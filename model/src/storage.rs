@@ -1,12 +1,15 @@
 //! The state of storage as nodes report it: which pools each node can use, and which of its guests are paused
 //! because of storage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::name::{Name, Uid};
 use crate::node::Node;
 use crate::vm::{Firmware, Vm};
 use crate::world::World;
+
+/// A pool or an OSD that is fuller than this is a fault. Ceph itself warns at 85 %, and stops all writes at 95 %.
+pub const FILLING_PERCENT: u64 = 75;
 
 /// A node's report about its storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +19,8 @@ pub struct StorageHealth {
     pub pools: BTreeMap<Name, PoolState>,
     /// Guests that have been unable to start, or paused, for a while: the reason, by the VM's uid.
     pub stalled: BTreeMap<Uid, String>,
+    /// Pools outside Ceph that are fuller than [`FILLING_PERCENT`].
+    pub filling: BTreeSet<Name>,
 }
 
 /// The state of a pool on one node.

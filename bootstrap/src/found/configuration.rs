@@ -36,6 +36,7 @@ fn rendered(setup: &HostSetup) -> anyhow::Result<String> {
             uri: "qemu:///system".to_owned(),
             virt_type: setup.virt_type,
             starts_at_once: STARTS_AT_ONCE,
+            reserved_memory_mib: None,
         },
         console_dir: PathBuf::from("/var/log/pvc/guests"),
         pki_dir: own.pki.clone(),

@@ -30,7 +30,7 @@ pub enum StorageCommand {
 pub enum CephCommand {
     /// Begin a Ceph cluster on the nodes. Coordinators get its monitors; `pvc storage osd add` gives it disks
     Init,
-    /// Use a Ceph cluster that the site has already
+    /// Use a Ceph cluster that the site has already. Repeat it to change monitors, user or key
     Connect {
         /// Address of a monitor; can be given several times
         #[arg(long = "monitor", value_name = "ADDRESS", required = true)]
@@ -44,6 +44,8 @@ pub enum CephCommand {
     },
     /// Use the site's Ceph cluster no more
     Disconnect,
+    /// Replace the keys of the cluster's own Ceph, such as after a host was removed. VMs keep running
+    RotateKeys,
 }
 
 #[derive(Debug, Subcommand)]
@@ -53,6 +55,9 @@ pub enum PoolCommand {
     /// Change a storage pool
     Modify {
         name: String,
+        /// In Ceph: move the data to OSDs of this class, such as ssd; default means all OSDs
+        #[arg(long, value_name = "CLASS")]
+        class: Option<String>,
         #[command(flatten)]
         settings: PoolSettings,
     },
@@ -108,6 +113,10 @@ fn quota(text: &str) -> Result<u64, SizeError> {
     if matches!(text, "none" | "0") { Ok(0) } else { parse_bytes(text) }
 }
 
+fn memory_target(text: &str) -> Result<u64, SizeError> {
+    if text == "default" { Ok(0) } else { parse_bytes(text) }
+}
+
 fn replication(text: &str) -> Result<(u32, u32), &'static str> {
     let number = |key| text.split(',').find_map(|part| part.trim().strip_prefix(key)?.parse().ok());
     number("copies=").zip(number("mincopies=")).ok_or("it must have the form copies=3,mincopies=2")
@@ -156,6 +165,15 @@ pub enum OsdCommand {
         /// Switch it off again
         #[arg(long)]
         off: bool,
+    },
+    /// Set how much memory each OSD aims to use
+    Memory {
+        /// Such as 2G; or default: a tenth of the host's memory, from 896M to 4G
+        #[arg(value_parser = memory_target)]
+        size: u64,
+        /// Only for the OSDs of this node
+        #[arg(long)]
+        node: Option<String>,
     },
     /// Set a flag of all OSDs: noout, noin, nobackfill, norebalance, norecover, noscrub or nodeep-scrub
     Set { flag: String },

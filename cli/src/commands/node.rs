@@ -2,9 +2,9 @@
 
 use pvc_proto::v1::{
     ConfirmNodeOffRequest, DeleteNodeRequest, FenceNodeRequest, FlushNodeRequest, GetNodeRequest,
-    HandOverPrimaryRequest, Isolation, ListNodesRequest, Node, NodeRole, OnReturn, OnShutdown,
-    PlanFlushRequest, Reachability, ReadyNodeRequest, TailNodeLogRequest, UpdateNodeRequest, VmSpec,
-    WatchNodesRequest,
+    GetStorageRequest, HandOverPrimaryRequest, Isolation, ListNodesRequest, Node, NodeRole, OnReturn,
+    OnShutdown, PlanFlushRequest, Reachability, ReadyNodeRequest, TailNodeLogRequest, UpdateNodeRequest,
+    VmSpec, WatchNodesRequest,
 };
 
 use super::{bmc, enrollment, history, logs};
@@ -125,10 +125,11 @@ pub async fn run(cx: &mut Context<'_>, command: NodeCommand) -> Result<(), Failu
 const HAD_CA: &str = "\nIf it ever was a coordinator, its copy of the key of the cluster's CA stays good until the CA is replaced: \
                       pvc cluster ca roll";
 
-/// VMs whose settings name a node.
+/// VMs whose settings name a node, and its OSDs.
 struct Pointing {
     homes: Vec<String>,
     limited: Vec<String>,
+    osds: Vec<String>,
 }
 
 impl Pointing {
@@ -138,7 +139,10 @@ impl Pointing {
             let pointing = vms.iter().filter(|vm| vm.spec.as_ref().is_some_and(|spec| points(spec, node)));
             pointing.filter_map(|vm| Some(vm.meta.as_ref()?.name.clone())).collect()
         };
+        // A node can be removed also while Ceph does not answer.
+        let osds = cx.call(GetStorageRequest {}).await.map(|storage| storage.osds).unwrap_or_default();
         Ok(Pointing {
+            osds: osds.iter().filter(|osd| osd.node == node).map(|osd| osd.id.to_string()).collect(),
             homes: names(|spec, node| spec.home == node),
             limited: names(|spec, node| spec.node_limit == [node]),
         })
@@ -154,6 +158,12 @@ impl Pointing {
             let vms = self.limited.join(", ");
             text +=
                 &format!("; {vms} may run on {node} alone: change that by `pvc vm meta VM --node-limit …`");
+        }
+        if !self.osds.is_empty() {
+            text += &format!(
+                "; Ceph keeps its OSD {} until `pvc storage osd out` and `osd remove`",
+                self.osds.join(", ")
+            );
         }
         text
     }

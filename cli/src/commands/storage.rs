@@ -6,8 +6,8 @@ use pvc_proto::call::Call;
 use pvc_proto::v1::{
     ConnectCephRequest, CreateOsdRequest, CreateStoragePoolRequest, DeleteOsdRequest,
     DeleteStoragePoolRequest, DisconnectCephRequest, GetNodeDevicesRequest, GetStorageRequest,
-    InitCephRequest, LocateOsdRequest, PoolKind, PoolSpec, SetOsdFlagRequest, Storage, UpdateOsdRequest,
-    UpdateStoragePoolRequest,
+    InitCephRequest, LocateOsdRequest, PoolKind, PoolSpec, RotateCephKeysRequest, SetOsdFlagRequest,
+    SetOsdMemoryRequest, Storage, UpdateOsdRequest, UpdateStoragePoolRequest,
 };
 use tokio::time::Instant;
 
@@ -51,9 +51,20 @@ async fn ceph(cx: &mut Context<'_>, command: CephCommand) -> Result<(), Failure>
         }
         CephCommand::Connect { monitors, user, key_file } => {
             let key = input::file(&key_file)?.trim().to_owned();
-            let sentence = "the cluster uses the site's Ceph; now add a pool: pvc storage pool add NAME";
             let request = ConnectCephRequest { monitors, user, key, request_id: request_id() };
-            (cx.call(request).await?, sentence.to_owned())
+            let storage = cx.call(request).await?;
+            let has_pool = storage.pools.iter().any(|pool| pool.kind == "ceph");
+            let next = if has_pool { "" } else { "; now add a pool: pvc storage pool add NAME" };
+            (storage, format!("the cluster uses the site's Ceph{next}"))
+        }
+        CephCommand::RotateKeys => {
+            cx.confirm(
+                "storage/ceph",
+                "Ceph's monitors restart with new keys, and no VM can start meanwhile",
+            )?;
+            let sentence = "Ceph has new keys. The old key for disks is revoked when all running VMs have migrated or \
+                            restarted: pvc cluster fault list names them";
+            (patiently(cx, RotateCephKeysRequest { request_id: request_id() }).await?, sentence.to_owned())
         }
         CephCommand::Disconnect => {
             let storage = cx.call(DisconnectCephRequest { request_id: request_id() }).await?;
@@ -67,16 +78,19 @@ async fn pool(cx: &mut Context<'_>, command: PoolCommand) -> Result<(), Failure>
     match command {
         PoolCommand::Add(add) => {
             let name = add.name.clone();
+            warn_of_one_copy(cx, &name, &add.settings)?;
             let storage = patiently(cx, new_pool(add)?).await?;
             cx.done(&storage, &name, show::storage::changed(&storage, &name, "added"))
         }
-        PoolCommand::Modify { name, settings } => {
+        PoolCommand::Modify { name, class, settings } => {
+            warn_of_one_copy(cx, &name, &settings)?;
             let PoolSettings { copies, least: least_copies, quota: quota_bytes, nodes } = settings;
             let request = UpdateStoragePoolRequest {
                 name: name.clone(),
                 copies,
                 least_copies,
                 quota_bytes,
+                device_class: class.map(|class| if class == "default" { String::new() } else { class }),
                 nodes,
                 request_id: request_id(),
             };
@@ -94,10 +108,23 @@ async fn pool(cx: &mut Context<'_>, command: PoolCommand) -> Result<(), Failure>
         PoolCommand::Remove { name } => {
             cx.confirm(&format!("pool/{name}"), &format!("storage pool {name} is removed"))?;
             let request = DeleteStoragePoolRequest { name: name.clone(), request_id: request_id() };
-            let storage = cx.call(request).await?;
+            let storage = patiently(cx, request).await?;
             cx.done(&storage, &name, format!("storage pool {name} is removed"))
         }
     }
+}
+
+/// Asks on a terminal. Scripts only get a warning, because they have never needed `-y` for this.
+fn warn_of_one_copy(cx: &mut Context<'_>, pool: &str, settings: &PoolSettings) -> Result<(), Failure> {
+    if settings.copies != Some(2) || settings.least.is_some() {
+        return Ok(());
+    }
+    let risk = "--copies 2 implies --least 1: while a host is away, VMs write to a single disk, and its failure loses data";
+    if cx.io.in_terminal && !cx.global.yes {
+        return cx.confirm(&format!("pool/{pool}"), risk);
+    }
+    cx.io.note(format!("warning: {risk}"));
+    Ok(())
 }
 
 fn new_pool(add: PoolAdd) -> Result<CreateStoragePoolRequest, Failure> {
@@ -188,6 +215,15 @@ async fn osd(cx: &mut Context<'_>, command: OsdCommand) -> Result<(), Failure> {
                 &osd,
                 &id.to_string(),
                 format!("the light of {} {} in {} {light}", osd.device, osd.device_id, osd.node),
+            )
+        }
+        OsdCommand::Memory { size, node } => {
+            let storage =
+                cx.call(SetOsdMemoryRequest { target_bytes: size, node: node.unwrap_or_default() }).await?;
+            cx.done(
+                &storage,
+                "ceph",
+                "the memory target is changed; pvc node info shows what Ceph takes".to_owned(),
             )
         }
         OsdCommand::Set { flag } => set_flag(cx, flag, true).await,

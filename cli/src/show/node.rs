@@ -197,6 +197,12 @@ pub fn page(node: &Node, colour: bool) -> String {
         .row("CPUs", some(status.cpus.into()))
         .row("Processor", &status.cpu)
         .row("Memory", memory(status.memory_mib))
+        .row("Memory reserved", status.reserved_memory_mib.map(show_mib).unwrap_or_default())
+        .row("Memory for Ceph", memory(status.ceph.as_ref().map_or(0, |ceph| ceph.memory_mib)))
+        .row(
+            "Ceph sees it at",
+            status.ceph.as_ref().map(|ceph| ceph.addresses.join(", ")).unwrap_or_default(),
+        )
         .row("System UUID", &status.system_uuid);
     let page = super::bmc::rows(page, node.spec.as_ref().and_then(|spec| spec.bmc.as_ref()));
     let page = match &node.load {

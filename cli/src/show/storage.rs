@@ -17,6 +17,7 @@ const POOLS: &Columns<StoragePool> = &[
     (figures("COPIES"), |pool| count(pool.copies).into()),
     (figures("USED"), |pool| bytes(pool.used_bytes, pool).into()),
     (figures("FREE"), |pool| bytes(pool.free_bytes, pool).into()),
+    (optional("CLASS"), |pool| pool.device_class.as_str().into()),
     (optional("QUOTA"), |pool| quota(pool.quota_bytes).into()),
     (figures("VOLUMES"), |pool| pool.volumes.to_string().into()),
     (optional("PATH"), |pool| pool.path.as_str().into()),
@@ -99,7 +100,10 @@ pub fn changed(storage: &Storage, name: &str, participle: &str) -> String {
     let lacking = storage.pools.iter().filter(|pool| pool.name == name && !pool.problem.is_empty());
     let warnings: String =
         lacking.map(|pool| format!("\nit can't be used yet on {}", pool.problem)).collect();
-    format!("storage pool {name} {participle}{warnings}")
+    let classes: Vec<String> = (storage.pools.iter().filter(|pool| !pool.device_class.is_empty()))
+        .map(|pool| format!("\npool {} uses only OSDs of class {}", pool.name, pool.device_class))
+        .collect();
+    format!("storage pool {name} {participle}{warnings}{}", classes.concat())
 }
 
 /// What Ceph's state means, in words.

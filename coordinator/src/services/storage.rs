@@ -1,10 +1,11 @@
 //! `StorageService`: storage pools, and the Ceph cluster that can hold them.
 
+mod login;
 mod osds;
+mod pool_checks;
 mod pools;
 mod status;
 
-use pvc_identity::Secret;
 use pvc_model::bmc::Sealed;
 use pvc_model::ceph::Ceph as StoredCeph;
 use pvc_model::{Command, Rejection, Uid, World};
@@ -18,11 +19,14 @@ use super::hosts::in_time;
 use super::objects::Reply;
 use super::shared::{Shared, name, refuse};
 use super::vm_host::host;
-use crate::core::ceph::{Ceph, CephError, CephKeys, CephLogin, KEYS_OWNER};
+use crate::core::ceph::{Ceph, CephError, CephKeys, KEYS_OWNER};
 
 /// Flags that stop no VM.
 const FLAGS: [&str; 7] =
     ["noout", "noin", "nobackfill", "norebalance", "norecover", "noscrub", "nodeep-scrub"];
+
+/// Ceph accepts no less.
+const OSD_MEMORY: std::ops::RangeInclusive<u64> = 896 << 20..=64 << 30;
 
 pub struct Storage(pub Shared);
 
@@ -57,36 +61,29 @@ impl StorageService for Storage {
     }
 
     async fn connect_ceph(&self, request: Request<v1::ConnectCephRequest>) -> Reply<v1::Storage> {
-        let caller = Caller::of(&request)?;
-        let v1::ConnectCephRequest { monitors, user, key, request_id } = request.into_inner();
-        let invalid = |rule, detail: &str| refuse(Rejection::invalid(rule, SUBJECT, detail.to_owned()));
-        let monitors: Vec<String> = monitors.iter().map(|text| text.trim().to_owned()).collect();
-        let is_address = |text: &String| {
-            !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || ".:-[]".contains(c))
-        };
-        if monitors.is_empty() || !monitors.iter().all(is_address) {
-            return Err(invalid("must-be-set", "monitors: one or more addresses, such as 10.0.0.1"));
+        login::connect(self, &Caller::of(&request)?, request.into_inner()).await
+    }
+
+    async fn rotate_ceph_keys(&self, request: Request<v1::RotateCephKeysRequest>) -> Reply<v1::Storage> {
+        login::rotate(self, &Caller::of(&request)?, &request.get_ref().request_id).await
+    }
+
+    async fn set_osd_memory(&self, request: Request<v1::SetOsdMemoryRequest>) -> Reply<v1::Storage> {
+        let v1::SetOsdMemoryRequest { target_bytes, node } = request.into_inner();
+        if target_bytes != 0 && !OSD_MEMORY.contains(&target_bytes) {
+            return Err(refuse(Rejection::invalid(
+                "out-of-range",
+                SUBJECT,
+                "target_bytes: 896 MiB to 64 GiB",
+            )));
         }
-        let user = user.trim().trim_start_matches("client.").to_owned();
-        if user.is_empty() || !user.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
-            return Err(invalid("must-be-set", "user: a name such as pvc, for client.pvc"));
-        }
-        let keys = CephKeys { client: Secret::new(key.trim()), admin: None, monitor: None };
-        let sealed = self.seal(&keys)?;
-        let fsid = Uid::from_random(0);
-        let login =
-            CephLogin { fsid, monitors: monitors.clone(), user: Some(user.clone()), keys: sealed.clone() };
-        let fsid = Ceph::at(self.0.core.ceph(), login).fsid().await?;
-        let new = StoredCeph {
-            fsid,
-            monitors,
-            user,
-            keys: sealed,
-            founder: None,
-            pools: Default::default(),
-            hosts: Default::default(),
+        let world = self.0.core.world();
+        let node = match node.as_str() {
+            "" => None,
+            node => Some(&world.node(&name("node", "node", node)?).map_err(refuse)?.meta.name),
         };
-        self.change(&caller, Command::SetCeph(Box::new(new)), &request_id).await
+        self.own_ceph(&world)?.set_osd_memory(node, target_bytes).await?;
+        Ok(Response::new(self.look(&world).await))
     }
 
     async fn disconnect_ceph(&self, request: Request<v1::DisconnectCephRequest>) -> Reply<v1::Storage> {

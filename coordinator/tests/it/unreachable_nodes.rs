@@ -1,6 +1,8 @@
 //! Nodes that fall silent, on virtual time: probes of their hosts, many silent nodes at once, orders to a BMC
 //! that are still pending when a node is heard again, and announced silences.
 
+mod blocklist;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +27,7 @@ use super::commit_pipeline::token;
 
 /// Together with the three coordinators there are seven nodes. Three that fall silent together are a storm.
 const HYPERVISORS: [&str; 4] = ["hv4", "hv5", "hv6", "hv7"];
+const HV4_IN_CEPH: [&str; 2] = ["10.1.0.4:0/0", "10.2.0.4:0/0"];
 const STORAGE: &str = "10.1.0.4:7443";
 
 /// The addresses at which hosts answer. All others are silent.
@@ -71,8 +74,11 @@ impl House {
             if node.as_str() == "hv4" {
                 networks.insert(name("storage"), "10.1.0.4".parse().expect("an address"));
             }
-            let facts =
+            let mut facts =
                 NodeFacts { cpus: 4, memory_mib: 4096, networks, level: OURS.newest, ..NodeFacts::default() };
+            let towards_ceph =
+                |network| format!("10.{network}.0.{}", &node.as_str()[2..]).parse().expect("an address");
+            facts.ceph.addresses = [1, 2].map(towards_ceph).into();
             leader.report(node, 1, vec![], vec![], Some(facts), None).await.expect("reported");
             let address = format!("bmc-{node}:623");
             rack.add(node.as_str(), &address, "");
@@ -289,7 +295,8 @@ async fn ceph_fences_a_host_whose_bmc_is_dead() {
     house.until("fenced", async || house.phase("hv4").await == Some(FencePhase::Fenced)).await;
     assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
     let proof = house.node("hv4").await.status.fence.and_then(|fence| fence.proof).expect("a proof");
-    assert_eq!((proof.kind, house.ceph.blocked().len()), (ProofKind::Storage, 1));
+    assert_eq!(proof.kind, ProofKind::Storage);
+    assert_eq!(Vec::from_iter(house.ceph.blocked()), HV4_IN_CEPH);
     house.hear("hv4");
     house.until("back", async || house.phase("hv4").await == Some(FencePhase::Returned)).await;
     assert!(house.ceph.blocked().is_empty(), "it may write again before it gets VMs");

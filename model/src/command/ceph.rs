@@ -24,6 +24,25 @@ pub(super) fn set(world: &World, new: &Ceph, context: &mut Context) -> Result<Ch
     change(world, format!("use Ceph {}", new.fsid), context, |ceph| *ceph = Some(new.clone()))
 }
 
+/// Nodes of an earlier level can't migrate a guest that was started as another user.
+pub(super) fn set_login(
+    world: &World,
+    old_keys: &Sealed,
+    monitors: &[String],
+    user: &str,
+    keys: &Sealed,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    feature::refuse_below(world, feature::CEPH_ADDRESSES, SUBJECT, "a change of Ceph's keys")?;
+    let old = required(world)?;
+    if old.keys != *old_keys {
+        let detail = "another request has just changed its keys";
+        return Err(Rejection::precondition("keys-unchanged", SUBJECT, detail).help("try again"));
+    }
+    let new = Ceph { monitors: monitors.to_vec(), user: user.to_owned(), keys: keys.clone(), ..old.clone() };
+    change(world, format!("log in to Ceph as client.{user}"), context, |ceph| *ceph = Some(new))
+}
+
 /// Its first monitor answers.
 pub(super) fn begun(world: &World, fsid: Uid, context: &mut Context) -> Result<Changes, Rejection> {
     change(world, format!("Ceph {fsid} has begun"), context, |ceph| {

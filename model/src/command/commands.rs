@@ -381,6 +381,13 @@ pub enum Command {
     CephBegun {
         fsid: Uid,
     },
+    /// Replaces monitors, user and keys of the same Ceph cluster, if its keys are still `old_keys`.
+    SetCephLogin {
+        old_keys: Sealed,
+        monitors: Vec<String>,
+        user: String,
+        keys: Sealed,
+    },
     ForgetCeph,
     NoteOsdHosts(OsdHosts),
     AddCephPool {

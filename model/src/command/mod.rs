@@ -287,6 +287,9 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::NoteOsdHosts(hosts) => ceph::note_hosts(world, hosts, context),
         Command::SetCeph(new) => ceph::set(world, new, context),
         Command::CephBegun { fsid } => ceph::begun(world, *fsid, context),
+        Command::SetCephLogin { old_keys, monitors, user, keys } => {
+            ceph::set_login(world, old_keys, monitors, user, keys, context)
+        }
         Command::ForgetCeph => ceph::forget(world, context),
         Command::AddCephPool { name } => ceph::add_pool(world, name, context),
         Command::RemoveCephPool { name } => ceph::remove_pool(world, name, context),

@@ -26,13 +26,13 @@ impl Usage {
     fn add(&mut self, vm: &Vm) {
         self.vms += 1;
         self.vcpus += vm.spec.vcpus;
-        self.memory_mib += vm.spec.memory_mib;
+        self.memory_mib += super::needed_mib(&vm.spec);
     }
 
     fn take(&mut self, vm: &Vm) {
         self.vms = self.vms.saturating_sub(1);
         self.vcpus = self.vcpus.saturating_sub(vm.spec.vcpus);
-        self.memory_mib = self.memory_mib.saturating_sub(vm.spec.memory_mib);
+        self.memory_mib = self.memory_mib.saturating_sub(super::needed_mib(&vm.spec));
     }
 }
 
@@ -248,7 +248,7 @@ impl<'w> Table<'w> {
             return Some(broken);
         }
         let usage = self.usage_without(vm, room);
-        let needed_mib = vm.spec.memory_mib + more.memory_mib;
+        let needed_mib = super::needed_mib(&vm.spec) + more.memory_mib;
         if usage.memory_mib + needed_mib > there.usable_mib {
             let free_mib = there.usable_mib.saturating_sub(usage.memory_mib);
             return Some(Obstacle::Memory { free_mib, needed_mib });
@@ -307,5 +307,7 @@ fn closed(node: &Node) -> Option<Obstacle> {
 
 /// The memory of a node that VMs may use, in MiB.
 pub fn usable_mib(node: &Node) -> u64 {
-    node.status.facts.memory_mib.saturating_sub(HOST_RESERVE_MIB)
+    let facts = &node.status.facts;
+    let reserved = facts.reserved_memory_mib.unwrap_or(HOST_RESERVE_MIB);
+    facts.memory_mib.saturating_sub(reserved).saturating_sub(facts.ceph.memory_mib)
 }

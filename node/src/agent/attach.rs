@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use pvc_model::vm::Disk;
 use pvc_model::volume::Volume;
 use pvc_model::{Name, Uid, Vm};
 
@@ -12,35 +14,44 @@ use crate::storage::{DiskSource, StorageDriver, StorageError};
 
 /// A guest that stopped because its pool was full is resumed when this many bytes are free.
 const ROOM_TO_GO_ON: u64 = 64 << 20;
+/// In Ceph, each disk waits for an OSD map after a failover. Disks that are prepared together share one.
+const DISKS_AT_ONCE: usize = 4;
 
 /// The VM's disks on this host, in the VM's order; or the reason why it can't be started yet.
 pub async fn disks(pools: &Pools, vm: &Vm, volumes: &[Option<Volume>]) -> Result<Vec<ResolvedDisk>, String> {
-    let mut disks = Vec::new();
-    for (disk, volume) in vm.spec.disks.iter().zip(volumes) {
-        let name = &disk.volume;
-        let Some(volume) = volume else { return Err(format!("the node does not know volume {name} yet")) };
-        let source = attach(pools, volume).await.map_err(|error| match error {
-            StorageError::NoSuchVolume { pool, .. } => {
-                format!("the node does not find volume {name} in pool {pool}")
-            }
-            other => other.to_string(),
-        })?;
-        // Several VMs can read an image at a time.
-        let pool = pools.get(&volume.spec.pool).filter(|_| !volume.spec.image);
-        if let Some(pool) = pool
-            && pool.is_locked(volume.meta.uid).await.map_err(|error| error.to_string())?
-        {
-            return Err(format!(
-                "volume {name} is locked by another host or program; a storage server keeps the locks of a dead host \
+    let disks: Vec<_> = vm
+        .spec
+        .disks
+        .iter()
+        .zip(volumes)
+        .map(|(disk, volume)| prepare(pools, disk, volume.as_ref()))
+        .collect();
+    stream::iter(disks).buffered(DISKS_AT_ONCE).try_collect().await
+}
+
+async fn prepare(pools: &Pools, disk: &Disk, volume: Option<&Volume>) -> Result<ResolvedDisk, String> {
+    let name = &disk.volume;
+    let Some(volume) = volume else { return Err(format!("the node does not know volume {name} yet")) };
+    let source = attach(pools, volume).await.map_err(|error| match error {
+        StorageError::NoSuchVolume { pool, .. } => {
+            format!("the node does not find volume {name} in pool {pool}")
+        }
+        other => other.to_string(),
+    })?;
+    // Several VMs can read an image at a time.
+    let pool = pools.get(&volume.spec.pool).filter(|_| !volume.spec.image);
+    if let Some(pool) = pool
+        && pool.is_locked(volume.meta.uid).await.map_err(|error| error.to_string())?
+    {
+        return Err(format!(
+            "volume {name} is locked by another host or program; a storage server keeps the locks of a dead host \
                  for a minute or two"
-            ));
-        }
-        if let Some(pool) = pool.filter(|_| !disk.read_only) {
-            pool.take_over(volume.meta.uid).await.map_err(|error| error.to_string())?;
-        }
-        disks.push(ResolvedDisk::new(disk, source));
+        ));
     }
-    Ok(disks)
+    if let Some(pool) = pool.filter(|_| !disk.read_only) {
+        pool.take_over(volume.meta.uid).await.map_err(|error| error.to_string())?;
+    }
+    Ok(ResolvedDisk::new(disk, source))
 }
 
 /// For a migration: where each local volume is here, and where its copy is on the target. `copies` has the uids of the copies.

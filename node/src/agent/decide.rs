@@ -373,6 +373,7 @@ fn send(
                 auto_converge: true,
                 // The pools are asked for them when the migration begins.
                 disks: Vec::new(),
+                ceph: None,
                 stamp: Stamp { epoch: placement.epoch + 1, ..guest.stamp },
             };
             verdict.action = Action::Migrate { task: task.clone(), order };

@@ -4,8 +4,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use pvc_model::command::{CountedGuest, VmReport};
 use pvc_model::guard::Isolation;
 use pvc_model::network::Attachment;
@@ -21,9 +19,8 @@ use super::decide::{Action, DecisionInput, Verdict, decide};
 use super::link::{GuestCount, LinkError, WorkProgress};
 use super::memory::{Doing, Receiving, Sending, VmMemory};
 use super::{Agent, Deps, Done, RESYNC_INTERVAL, attach, nics, seeds};
-use crate::ceph::CephAccess;
 use crate::hypervisor::{
-    EndReason, Ending, Guest, GuestSpec, Hypervisor, HypervisorError, MigrateError, MigrationOrder,
+    CephTarget, EndReason, Ending, Guest, GuestSpec, HypervisorError, MigrateError, MigrationOrder,
     MigrationReport, Stamp, VirtType,
 };
 use crate::storage::DiskSource;
@@ -66,6 +63,7 @@ impl Agent {
         let now = Instant::now();
         let mut requeue_at = now + if self.view.count_guests { COUNT_AGAIN_AFTER } else { RESYNC_INTERVAL };
         self.look_at_pools(now);
+        self.survey_storage(now);
         let guests = match self.deps.hypervisor.guests().await {
             Ok(guests) => guests,
             Err(error) => {
@@ -289,8 +287,12 @@ impl Agent {
             seed: deps.settings.seed(vm).map(|path| DiskSource::RawFile { path }),
             knows_before: self.memories.get(&uid).is_some_and(|memory| memory.changes.knows_before()),
         };
+        let ceph = self.prepare_ceph(vm);
         self.works.spawn(async move {
-            let outcome = changes::put_right(deps.hypervisor.clone(), &deps.pools.now(), &wish).await;
+            let outcome = match ceph.await {
+                Ok(()) => changes::put_right(deps.hypervisor.clone(), &deps.pools.now(), &wish).await,
+                Err(problem) => Outcome { problem, ..Outcome::default() },
+            };
             Done::Guest(uid, GuestDone::Changed(wish.wanted, outcome))
         });
     }
@@ -302,12 +304,12 @@ impl Agent {
         let nics = self.view.guest_nics(&vm);
         let firmware = storage::remembers(&vm).then(|| self.firmware(&vm));
         let (seed, seed_disk) = (seeds::of(&self.view, &vm), deps.settings.seed(&vm));
-        let ceph = self.view.ceph.clone();
+        let ceph = self.prepare_ceph(&vm);
         self.works.spawn(async move {
             if let Err(why) = seeds::write(seed_disk.as_deref(), seed) {
                 return Done::Guest(uid, GuestDone::Stalled(why));
             }
-            if let Err(why) = know_ceph(&*deps.hypervisor, ceph.as_ref()).await {
+            if let Err(why) = ceph.await {
                 return Done::Guest(uid, GuestDone::Stalled(why));
             }
             let disks = match attach::disks(&deps.pools.now(), &vm, &volumes).await {
@@ -366,10 +368,10 @@ impl Agent {
         let volumes: Vec<_> =
             vm.spec.disks.iter().map(|d| (d.volume.clone(), self.view.volume(&d.volume).cloned())).collect();
         let (seed, seed_disk) = (seeds::of(&self.view, vm), deps.settings.seed(vm));
-        let ceph = self.view.ceph.clone();
+        let ceph = self.prepare_ceph(vm);
         self.works.spawn(async move {
             let mut outcome = seeds::write(seed_disk.as_deref(), seed);
-            outcome = outcome.and(know_ceph(&*deps.hypervisor, ceph.as_ref()).await);
+            outcome = outcome.and(ceph.await);
             for (name, volume) in volumes {
                 let found = match volume {
                     // The leader waits for its copy.
@@ -394,6 +396,11 @@ impl Agent {
         let copies: Option<Vec<_>> =
             vm.migration.iter().flat_map(|migration| &migration.copies).map(known).collect();
         let pools = self.deps.pools.now();
+        order.ceph = self.view.ceph.clone().map(|ceph| CephTarget {
+            secret: ceph.fsid,
+            user: ceph.user,
+            monitors: ceph.monitors,
+        });
         self.works.spawn(async move {
             match attach::copies(&pools, copies).await {
                 Ok(disks) => order.disks = disks,
@@ -522,14 +529,6 @@ impl VmMemory {
         }
         self.sending = Some((task, state));
     }
-}
-
-/// libvirt may have been restarted, so it is told before each start.
-async fn know_ceph(hypervisor: &dyn Hypervisor, ceph: Option<&CephAccess>) -> Result<(), String> {
-    let Some(ceph) = ceph.filter(|ceph| !ceph.pools.is_empty()) else { return Ok(()) };
-    let secret = STANDARD.decode(ceph.key.expose()).map_err(|error| format!("the key of Ceph: {error}"))?;
-    let known = hypervisor.know_secret(ceph.fsid, &ceph.user, &secret).await;
-    known.map_err(|error| error.to_string())
 }
 
 /// Boots the guest, or lets it go on from the memory of a snapshot.

@@ -21,6 +21,7 @@ mod live_snapshots;
 mod memory;
 mod nics;
 mod seeds;
+mod storage_facts;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod view;
@@ -44,6 +45,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::ceph;
 use crate::enrollment::StoredImage;
 use crate::hypervisor::{Ending, Hypervisor, VirtType};
 use crate::storage::pools::PoolSet;
@@ -111,6 +113,10 @@ pub struct Settings {
     /// None: this host is no coordinator.
     pub new_host_image: Option<StoredImage>,
     pub firmware: firmware::Places,
+    /// None: this host is simulated.
+    pub ceph: Option<ceph::Places>,
+    /// None: the default.
+    pub reserved_memory_mib: Option<u64>,
 }
 
 impl Settings {
@@ -128,6 +134,8 @@ impl Settings {
             networks: BTreeMap::new(),
             pool_directories: BTreeMap::new(),
             new_host_image: None,
+            ceph: None,
+            reserved_memory_mib: None,
             firmware: firmware::Places {
                 tpms: "/simulated/swtpm".into(),
                 variables: "/simulated/nvram".into(),
@@ -182,6 +190,7 @@ pub struct Agent {
     /// When to check the pools next, if no check is running.
     pools_at: Instant,
     pools_busy: bool,
+    surveyor: storage_facts::Surveyor,
     leftovers: firmware::Leftovers,
 }
 
@@ -197,6 +206,7 @@ enum Done {
     Guest(Uid, guests::GuestDone),
     Volumes(Vec<(Uid, Option<VolumeReport>)>),
     Pools(BTreeMap<Name, PoolState>),
+    Storage(Box<storage_facts::Survey>),
 }
 
 impl Agent {
@@ -222,6 +232,7 @@ impl Agent {
             counted_at: None,
             pools_at: Instant::now(),
             pools_busy: false,
+            surveyor: storage_facts::Surveyor::default(),
             leftovers: firmware::Leftovers::default(),
         };
         (agent, view_in)
@@ -256,6 +267,11 @@ impl Agent {
             let stream = self.open_stream().await?;
             let known = self.view.node.as_ref().map_or(0, |n| n.status.session);
             self.session = known + 1;
+            // The guests of the daemon before still use these addresses and keys.
+            if let Some(node) = &self.view.node {
+                self.facts.ceph.clone_from(&node.status.facts.ceph);
+                self.facts.storage.filling.clone_from(&node.status.facts.storage.filling);
+            }
             self.facts = self.look_at_host().await;
             let known = self.deps.pools.now();
             let pools = volumes::look(&known, self.known_volumes());
@@ -318,6 +334,10 @@ impl Agent {
         let pools = told.ceph.is_some() || told.pools.is_some();
         self.view.take(told);
         if pools {
+            // The pools need a new key at once. If this fails, the task for Ceph's programs repeats and reports it.
+            if let Some((access, places)) = self.view.ceph.as_ref().zip(self.deps.settings.ceph.as_ref()) {
+                drop(ceph::write_files(access, places));
+            }
             self.deps.pools.follow(self.view.ceph.as_ref(), &self.view.pools);
             self.pools_at = Instant::now();
         }
@@ -388,6 +408,7 @@ impl Agent {
     fn finish(&mut self, done: Done) {
         match done {
             Done::Guest(uid, done) => self.finish_guest(uid, done),
+            Done::Storage(survey) => self.finish_survey(*survey),
             Done::Pools(pools) => {
                 self.pools_busy = false;
                 self.facts.storage.pools = pools;
@@ -413,6 +434,7 @@ impl Agent {
             system_uuid: settings.system_uuid.clone(),
             networks: settings.networks.clone(),
             pool_directories: settings.pool_directories.clone(),
+            reserved_memory_mib: settings.reserved_memory_mib,
             level: pvc_model::feature::OURS.newest,
             new_host_image: settings.new_host_image.as_ref().map(StoredImage::described).unwrap_or_default(),
             network_health: self.deps.network_health.borrow().clone(),

@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use pvc_coordinator::core::ceph::{CephControl, CephError, CephKeys, CephLogin, KEYS_OWNER};
+use pvc_coordinator::core::ceph::{
+    CephControl, CephError, CephKeys, CephLogin, KEYS_OWNER, PoolContent, keyring,
+};
 use pvc_identity::{Secret, Vault};
 
-use super::rados::Rados;
+use super::rados::{Rados, RadosError};
 
 pub struct CephCluster {
     vault: Vault,
@@ -28,10 +30,14 @@ impl CephCluster {
         CephCluster { vault: Vault::new(ca_dir), connected: Mutex::default() }
     }
 
-    fn key(&self, login: &CephLogin) -> Result<(String, Secret), CephError> {
+    fn keys(&self, login: &CephLogin) -> Result<CephKeys, CephError> {
         let sealed = |detail: String| CephError::Sealed { detail };
         let text = self.vault.open(KEYS_OWNER, &login.keys.0).map_err(|error| sealed(error.to_string()))?;
-        let keys = CephKeys::read(&text).ok_or_else(|| sealed("they are damaged".to_owned()))?;
+        CephKeys::read(&text).ok_or_else(|| sealed("they are damaged".to_owned()))
+    }
+
+    fn key(&self, login: &CephLogin) -> Result<(String, Secret), CephError> {
+        let keys = self.keys(login)?;
         Ok(match &login.user {
             Some(user) => (format!("client.{user}"), keys.client),
             None => ("client.admin".to_owned(), keys.admin.unwrap_or(keys.client)),
@@ -45,20 +51,50 @@ impl CephCluster {
             return Ok(rados.clone());
         }
         let (user, key) = self.key(login)?;
-        let monitors = login.monitors.clone();
-        let connect = move || Rados::connect(&monitors, &user, &key);
-        let unreachable = |detail: String| CephError::Unreachable { detail };
-        let connected = tokio::task::spawn_blocking(connect).await;
-        let connected = connected.map_err(|error| unreachable(error.to_string()))?;
-        let rados = Arc::new(connected.map_err(|error| unreachable(error.to_string()))?);
+        let rados = Arc::new(self.logged_in(login, user, key, Ok).await?);
         let earlier = self.connected.lock().replace((login.clone(), rados.clone()));
         drop(tokio::task::spawn_blocking(move || drop(earlier)));
         Ok(rados)
+    }
+
+    /// Runs `work` with a new connection, on a thread that may block.
+    async fn logged_in<T: Send + 'static>(
+        &self,
+        login: &CephLogin,
+        user: String,
+        key: Secret,
+        work: impl FnOnce(Rados) -> Result<T, RadosError> + Send + 'static,
+    ) -> Result<T, CephError> {
+        let monitors = login.monitors.clone();
+        let run = move || match Rados::connect(&monitors, &user, &key) {
+            Ok(rados) => work(rados).map_err(|error| CephError::Refused { detail: error.to_string() }),
+            Err(error) if error.is_denied() => Err(CephError::Denied { user }),
+            Err(error) => Err(CephError::Unreachable { detail: error.to_string() }),
+        };
+        tokio::task::spawn_blocking(run)
+            .await
+            .map_err(|error| CephError::Unreachable { detail: error.to_string() })?
     }
 }
 
 #[async_trait]
 impl CephControl for CephCluster {
+    /// Not on the kept connection: if this host has ever been blocked, OSDs may refuse that one.
+    async fn pool_content(&self, login: &CephLogin, pool: &str) -> Result<PoolContent, CephError> {
+        let ((user, key), pool) = (self.key(login)?, pool.to_owned());
+        self.logged_in(login, user, key, move |rados| rados.pool_content(&pool)).await
+    }
+
+    async fn install_keys(&self, login: &CephLogin, user: &str) -> Result<(), CephError> {
+        let CephKeys { client, admin: Some(admin), monitor: Some(monitor), .. } = self.keys(login)? else {
+            return Err(CephError::Sealed { detail: "the monitors' key is missing".to_owned() });
+        };
+        let keys = Secret::new(keyring("admin", &admin, "allow *") + &keyring(user, &client, "profile rbd"));
+        let import =
+            move |rados: Rados| rados.command(r#"{"prefix": "auth import"}"#, keys.expose().as_bytes());
+        self.logged_in(login, "mon.".to_owned(), monitor, import).await.map(drop)
+    }
+
     async fn command(&self, login: &CephLogin, command: &str, input: &[u8]) -> Result<Vec<u8>, CephError> {
         let rados = self.connection(login).await?;
         let (command, input) = (command.to_owned(), Secret::new(String::from_utf8_lossy(input)));

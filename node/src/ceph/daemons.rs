@@ -14,7 +14,7 @@ use pvc_process::Cmd;
 
 use super::files::{keyring, replace, write};
 use super::service::Service;
-use super::{CephAccess, CephAdmin, Osds, Places};
+use super::{CephAccess, CephAdmin, Osds, Places, memory, rekey};
 use crate::agent::SharedView;
 
 const EVERY: Duration = Duration::from_secs(3);
@@ -86,6 +86,7 @@ impl CephDaemons {
             format!("--public-addr={address}"),
             format!("--cluster-addr={address}"),
             format!("--crush-location=root=default host={me}"),
+            memory::default_argument(),
         ];
         self.keep("ceph-osd", "osd", &id.to_string(), &own, places).await
     }
@@ -114,6 +115,12 @@ impl CephDaemons {
                 // One of an earlier membership may still run.
                 self.stop(&format!("mon.{me}")).await?;
                 self.make_monitor(access, admin, places, &monitor).await?;
+            }
+            Some((_, admin)) if admin.begun && rekey::is_due(&monitor, admin) => {
+                let manager = format!("mgr.{me}");
+                self.stop(&manager).await?;
+                self.stop(&format!("mon.{me}")).await?;
+                rekey::apply(&monitor, &places.data(&manager), admin).map_err(|error| error.to_string())?;
             }
             // Too few monitors stop all disks, so only the leader decides that one goes.
             _ => {}
@@ -242,7 +249,10 @@ async fn make_manager(access: &CephAccess, admin: &CephAdmin, me: &Name, data: &
         "prefix": "auth get-or-create", "entity": format!("mgr.{me}"), "format": "json",
         "caps": ["mon", "allow profile mgr", "osd", "allow *", "mds", "allow *"],
     });
-    let made = access.client_as("admin", &admin.key).ask(command).await?;
+    let client = access.client_as("admin", &admin.key);
+    // Whoever had this name before must not know the key.
+    client.ask(serde_json::json!({"prefix": "auth rm", "entity": format!("mgr.{me}")})).await?;
+    let made = client.ask(command).await?;
     let made: Vec<Made> = serde_json::from_slice(&made).map_err(|error| error.to_string())?;
     let made = made.first().ok_or("Ceph made no key for the manager")?;
     let failed = |error: std::io::Error| format!("{}: {error}", data.display());

@@ -5,26 +5,37 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use parking_lot::Mutex;
+
 use super::{CephAccess, Places};
 
 /// The name of the login for disks in the keyring. The configuration maps it to the user's real name.
 pub const CLIENT: &str = "client";
 
-/// The smallest value that Ceph accepts, and the largest that PVC sets.
-const OSD_MEMORY: std::ops::RangeInclusive<u64> = 939_524_096..=4 << 30;
+/// The agent and the task that runs Ceph's programs both write the files.
+static WRITING: Mutex<()> = Mutex::new(());
 
 /// Writes what has changed.
 pub fn write(access: &CephAccess, places: &Places) -> io::Result<()> {
+    let _alone = WRITING.lock();
     fs::create_dir_all(&places.dir)?;
     fs::create_dir_all(&places.run)?;
-    let text = config(access, places, memory_bytes());
+    let text = config(access, places);
     replace(&places.config(), &text)?;
     let client = keyring(&format!("client.{}", access.user), access.key.expose());
-    replace(&places.keyring(CLIENT), &client)?;
+    let before = fs::read_to_string(places.keyring(CLIENT)).unwrap_or_default();
+    replace(&places.keyring(CLIENT), &(client + &previous_entry(&before, &access.user)))?;
     if let Some(admin) = &access.admin {
         replace(&places.keyring("admin"), &keyring("client.admin", admin.key.expose()))?;
     }
     Ok(())
+}
+
+/// The entry of the user before this one. Work on volumes that has begun as that user still needs it.
+fn previous_entry(keyring: &str, user: &str) -> String {
+    let mut entries = keyring.split("[client.").skip(1);
+    let previous = entries.find(|entry| !entry.starts_with(&format!("{user}]")));
+    previous.map(|entry| format!("[client.{entry}")).unwrap_or_default()
 }
 
 /// A keyring with one key.
@@ -46,9 +57,8 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// With Ceph's usual times, the monitors would take 15 s to go on without a dead one. Nothing can be fenced before.
-fn config(access: &CephAccess, places: &Places, memory_bytes: u64) -> String {
-    // VMs need the memory of these hosts too.
-    let osd_memory = (memory_bytes / 10).clamp(*OSD_MEMORY.start(), *OSD_MEMORY.end());
+/// A failover then needs four OSD maps in a row, and they would hold each back for up to a second.
+fn config(access: &CephAccess, places: &Places) -> String {
     let run = places.run.display();
     format!(
         "# Written by pvcd.\n\
@@ -59,12 +69,12 @@ fn config(access: &CephAccess, places: &Places, memory_bytes: u64) -> String {
          log_file =\n\
          log_to_stderr = true\n\
          mon_cluster_log_to_file = false\n\
-         osd_memory_target = {osd_memory}\n\
          mon_client_ping_interval = 1\n\
          mon_client_ping_timeout = 3\n\
          mon_data_avail_warn = 8\n\
          mon_data_avail_crit = 3\n\
          [mon]\n\
+         paxos_propose_interval = 0.05\n\
          mon_lease = 1.5\n\
          mon_election_timeout = 1\n\
          admin_socket = {run}/$name.asok\n\
@@ -78,10 +88,4 @@ fn config(access: &CephAccess, places: &Places, memory_bytes: u64) -> String {
         fsid = access.fsid,
         monitors = access.monitors.join(","),
     )
-}
-
-fn memory_bytes() -> u64 {
-    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    total.and_then(|total| total.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()).unwrap_or(0) << 10
 }

@@ -3,14 +3,17 @@
 //! What must never happen here: a disk that holds something becomes an OSD unless a person said so; a restart of this daemon ends
 //! an OSD or a monitor.
 
+pub mod addresses;
 mod client;
 mod control;
 pub mod daemons;
 mod device;
 mod files;
 mod layers;
+pub mod memory;
 mod osd;
 mod rados;
+mod rekey;
 mod service;
 
 use std::collections::BTreeSet;

@@ -1,6 +1,8 @@
 //! A connection to Ceph's monitors, through librados. The library is loaded when it is needed, so hosts without Ceph do not need
 //! its packages.
 
+mod content;
+
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::mem::ManuallyDrop;
 use std::ptr::{null, null_mut};
@@ -22,6 +24,7 @@ type Handle = *mut c_void;
 type Create = unsafe extern "C" fn(*mut Handle, *const c_char, *const c_char, u64) -> c_int;
 type Set = unsafe extern "C" fn(Handle, *const c_char, *const c_char) -> c_int;
 type Connect = unsafe extern "C" fn(Handle) -> c_int;
+type Addresses = unsafe extern "C" fn(Handle, *mut *mut c_char) -> c_int;
 type Shutdown = unsafe extern "C" fn(Handle);
 type Free = unsafe extern "C" fn(*mut c_char);
 type Command = unsafe extern "C" fn(
@@ -48,6 +51,11 @@ pub(super) enum RadosError {
 }
 
 impl RadosError {
+    /// Whether the key is wrong, or lacks a permission.
+    pub fn is_denied(&self) -> bool {
+        matches!(self, RadosError::Failed { code, .. } if [libc::EACCES, libc::EPERM].contains(&-code))
+    }
+
     /// Whether a new connection may help.
     pub fn is_broken(&self) -> bool {
         matches!(self, RadosError::Failed { .. })
@@ -68,6 +76,24 @@ unsafe impl Sync for Rados {}
 impl Rados {
     /// Blocks for some seconds if no monitor answers. `user`: "client.admin".
     pub fn connect(monitors: &[String], user: &str, key: &Secret) -> Result<Self, RadosError> {
+        Self::connect_by(c"mon_host", &monitors.join(","), user, key)
+    }
+
+    /// The address of a new client that talks to this monitor only: "10.0.0.1:0/NONCE".
+    pub fn address_seen_by(monitor: &str, user: &str, key: &Secret) -> Result<String, RadosError> {
+        let rados = Self::connect_by(c"mon_host_override", monitor, user, key)?;
+        // SAFETY: the type is that of rados_getaddrs.
+        let get: Symbol<'_, Addresses> = unsafe { rados.library.get(b"rados_getaddrs\0")? };
+        let mut answer = null_mut();
+        // SAFETY: the handle is connected.
+        succeeded("read the own address", unsafe { get(rados.handle, &mut answer) })?;
+        // SAFETY: librados has allocated a text that ends in NUL.
+        let length = unsafe { CStr::from_ptr(answer) }.count_bytes();
+        Ok(String::from_utf8_lossy(&rados.take(answer, length)?).into_owned())
+    }
+
+    /// `option` is the setting that gets the monitors.
+    fn connect_by(option: &CStr, monitors: &str, user: &str, key: &Secret) -> Result<Self, RadosError> {
         // SAFETY: loading librados runs only its own initialisation.
         let library = unsafe { Library::new("librados.so.2")? };
         let mut rados = Rados { library: ManuallyDrop::new(library), handle: null_mut() };
@@ -79,8 +105,8 @@ impl Rados {
             unsafe { create(&mut rados.handle, c"ceph".as_ptr(), user.as_ptr(), 0) }
         };
         succeeded("prepare the connection", code)?;
-        let (monitors, key) = (text(&monitors.join(",")), text(key.expose()));
-        let own = [(c"mon_host", monitors.as_c_str()), (c"key", key.as_c_str())];
+        let (monitors, key) = (text(monitors), text(key.expose()));
+        let own = [(option, monitors.as_c_str()), (c"key", key.as_c_str())];
         for (name, value) in own.into_iter().chain(LIMITS) {
             // SAFETY: the type is that of rados_conf_set.
             let set: Symbol<'_, Set> = unsafe { rados.library.get(b"rados_conf_set\0")? };

@@ -341,6 +341,8 @@ fn host_settings(config: &DaemonConfig) -> anyhow::Result<HostSettings> {
             seeds_dir,
             migration_address: config.listen.ip().to_string(),
             starts_at_once: config.hypervisor.starts_at_once.max(1),
+            reserved_memory_mib: config.hypervisor.reserved_memory_mib,
+            ceph: Some(ceph::Places::of(&config.data_dir, &config.guard_dir)),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             kernel: system::kernel(),
             system_uuid: config.system_uuid.clone().unwrap_or_else(system::board_uuid),

@@ -173,6 +173,16 @@ pub struct MigrationOrder {
     pub stamp: Stamp,
     /// Local disks to copy: where each is here, and its blank copy on the target.
     pub disks: Vec<(DiskSource, DiskSource)>,
+    pub ceph: Option<CephTarget>,
+}
+
+/// How the target of a migration opens the disks in Ceph. User and monitors may have changed since the guest's start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CephTarget {
+    /// Only disks with this secret are meant.
+    pub secret: Uid,
+    pub user: String,
+    pub monitors: Vec<String>,
 }
 
 /// The cost of a finished migration.

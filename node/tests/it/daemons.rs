@@ -182,6 +182,7 @@ impl Cluster {
                 uri: "test:///default".to_owned(),
                 virt_type: VirtType::Qemu,
                 starts_at_once: STARTS_AT_ONCE,
+                reserved_memory_mib: None,
             },
             console_dir: folder.join("guests"),
             pki_dir: folder.join("pki"),

@@ -122,6 +122,7 @@ async fn a_guest_that_is_not_here_is_told_so() {
         auto_converge: false,
         stamp: STAMP,
         disks: Default::default(),
+        ceph: None,
     };
     for _ in 0..2 {
         let refused = libvirt.migrate(uid, &order).await.expect_err("it is not here");

@@ -2,7 +2,7 @@
 
 use pvc_model::Rejection;
 use pvc_model::bmc::Sealed;
-use pvc_model::ceph::{Ceph, OsdHosts};
+use pvc_model::ceph::{Ceph, CephFacts, OsdHosts};
 
 use super::refuse::{FieldPath, wire_name};
 use crate::v1;
@@ -36,4 +36,28 @@ pub(super) fn ceph(at: &FieldPath<'_>, wire: &v1::Ceph) -> Result<Ceph, Rejectio
             needed: at.names("needed_hosts", &wire.needed_hosts)?,
         },
     })
+}
+
+impl From<&CephFacts> for v1::NodeCeph {
+    fn from(facts: &CephFacts) -> Self {
+        v1::NodeCeph {
+            addresses: facts.addresses.iter().map(ToString::to_string).collect(),
+            behind_nat: facts.behind_nat,
+            user: facts.user.clone(),
+            old_key_vms: facts.old_key_vms.iter().map(ToString::to_string).collect(),
+            memory_mib: facts.memory_mib,
+        }
+    }
+}
+
+/// If one address can't be parsed, none counts: a fence must not block only some.
+pub(super) fn ceph_facts(wire: &v1::NodeCeph) -> CephFacts {
+    let addresses: Result<_, _> = wire.addresses.iter().map(|address| address.parse()).collect();
+    CephFacts {
+        addresses: addresses.unwrap_or_default(),
+        behind_nat: wire.behind_nat,
+        user: wire.user.clone(),
+        old_key_vms: wire.old_key_vms.iter().filter_map(|uid| uid.parse().ok()).collect(),
+        memory_mib: wire.memory_mib,
+    }
 }

@@ -1,10 +1,12 @@
 //! Nodes.
 
 use pvc_model::bmc::{Bmc, BmcAdapter, Sealed, Wiring};
+use pvc_model::ceph::CephFacts;
 use pvc_model::node::{NetworkHealth, NodeFacts, NodeRole, NodeSpec, NodeStatus, Reachability};
 use pvc_model::storage::{PoolState, StorageHealth};
 use pvc_model::{Name, Node, Rejection, World};
 
+use super::ceph::ceph_facts;
 use super::fence::{fence, on_return};
 use super::guard::{guard, isolation};
 use super::leaving::{leaving, on_shutdown};
@@ -125,6 +127,8 @@ impl From<&NodeFacts> for v1::NodeStatus {
                 .collect(),
             storage: (facts.storage != StorageHealth::default()).then(|| (&facts.storage).into()),
             new_host_image: facts.new_host_image.clone(),
+            ceph: (facts.ceph != CephFacts::default()).then(|| (&facts.ceph).into()),
+            reserved_memory_mib: facts.reserved_memory_mib,
             cpu: facts.cpu.clone(),
             cpu_models: facts.cpu_models.iter().cloned().collect(),
             ..v1::NodeStatus::default()
@@ -164,6 +168,8 @@ pub fn node_facts(wire: &v1::NodeStatus) -> NodeFacts {
             .collect(),
         storage: wire.storage.as_ref().map_or_else(StorageHealth::default, storage),
         new_host_image: wire.new_host_image.clone(),
+        ceph: wire.ceph.as_ref().map(ceph_facts).unwrap_or_default(),
+        reserved_memory_mib: wire.reserved_memory_mib,
         cpu: wire.cpu.clone(),
         cpu_models: wire.cpu_models.iter().cloned().collect(),
     }
@@ -177,6 +183,7 @@ impl From<&StorageHealth> for v1::StorageHealth {
         };
         v1::StorageHealth {
             pools: health.pools.iter().map(pool).collect(),
+            filling: health.filling.iter().map(Name::to_string).collect(),
             stalled: health.stalled.iter().map(|(uid, why)| (uid.to_string(), why.clone())).collect(),
         }
     }
@@ -190,6 +197,7 @@ fn storage(wire: &v1::StorageHealth) -> StorageHealth {
     };
     StorageHealth {
         pools: wire.pools.iter().filter_map(pool).collect(),
+        filling: wire.filling.iter().filter_map(|pool| pool.parse().ok()).collect(),
         stalled: wire
             .stalled
             .iter()
@@ -251,6 +259,7 @@ pub fn node_view(world: &World, node: &Node, leader: Option<&Name>, load: Option
     view.leader = leader == Some(&node.meta.name);
     view.primary = holds(world.primary(), &node.meta.name);
     view.load = load;
+    view.memory_usable_mib = pvc_model::plan::usable_mib(node);
     let shown = view.spec.as_mut().and_then(|spec| spec.bmc.as_mut());
     if let (Some(shown), Some(bmc)) = (shown, &node.spec.bmc) {
         shown.has_password = !bmc.password.0.is_empty();

@@ -7,6 +7,7 @@ use proptest::option;
 use proptest::prelude::*;
 use pvc_model::Node;
 use pvc_model::bmc::{Bmc, BmcAdapter, Sealed};
+use pvc_model::ceph::CephFacts;
 use pvc_model::fence::{Fence, FencePhase, OnReturn, Proof, ProofKind};
 use pvc_model::guard::{Guard, GuardKind, Isolation};
 use pvc_model::leaving::{Leaving, OnShutdown};
@@ -29,6 +30,8 @@ prop_compose! {
         pool_directories in proptest::collection::btree_map(name(), text(), 0..3),
         pools in proptest::collection::btree_map(name(), (text(), text()), 0..3),
         stalled in proptest::collection::btree_map(uid(), text(), 0..3),
+        filling in proptest::collection::btree_set(name(), 0..3),
+        (ceph, reserved_memory_mib) in (ceph_facts(), any::<Option<u64>>()),
     ) -> NodeFacts {
         let [version, hypervisor, kernel, problem, system_uuid, new_host_image] = texts;
         let network_health = NetworkHealth { problems, repairs, last_repair };
@@ -47,7 +50,9 @@ prop_compose! {
             network_health,
             machines,
             pool_directories,
-            storage: StorageHealth { pools, stalled },
+            storage: StorageHealth { pools, stalled, filling },
+            ceph,
+            reserved_memory_mib,
             new_host_image,
             cpu,
             cpu_models,
@@ -152,5 +157,15 @@ prop_compose! {
         };
         let spec = NodeSpec { role, schedulable, standby, maintenance, on_return, isolation, on_shutdown, bmc };
         Node { meta, spec, status }
+    }
+}
+
+prop_compose! {
+    fn ceph_facts()(
+        addresses in proptest::collection::btree_set(any::<std::net::IpAddr>(), 0..3),
+        (behind_nat, user, memory_mib) in (any::<bool>(), text(), any::<u64>()),
+        old_key_vms in proptest::collection::btree_set(uid(), 0..3),
+    ) -> CephFacts {
+        CephFacts { addresses, behind_nat, user, old_key_vms, memory_mib }
     }
 }

@@ -29,6 +29,8 @@ fn node() {
         session: 9,
         address: "10.0.0.1:7443".into(),
         facts: NodeFacts {
+            ceph: Default::default(),
+            reserved_memory_mib: None,
             version: "0.1.0".into(),
             cpus: 8,
             memory_mib: 16384,
@@ -107,6 +109,7 @@ fn node() {
     let state =
         |identity: &str, problem: &str| PoolState { identity: identity.into(), problem: problem.into() };
     leaving.status.facts.storage = StorageHealth {
+        filling: [].into(),
         pools: [(name("fast"), state("1f2e", "")), (name("shared"), state("", "it is not mounted"))].into(),
         stalled: [(uid(82), "volume data is not there".into())].into(),
     };
@@ -179,6 +182,7 @@ fn cluster() {
     let status = ClusterState {
         incarnation: 2,
         recoveries: 1,
+        removed_nodes: 0,
         awaited: [name("hv2"), name("hv3")].into(),
         restored: Some(Restored {
             backup: "f00d".into(),

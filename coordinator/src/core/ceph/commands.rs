@@ -9,13 +9,10 @@ use serde_json::{Value, json};
 
 use super::{CephControl, CephError, CephLogin};
 
-/// A host that was fenced stays blocked for this long if nobody frees it before.
-const BLOCKED_SECONDS: f64 = 7.0 * 24.0 * 3600.0;
-
 /// The cluster's Ceph, ready for requests.
 pub struct Ceph<'a> {
-    control: &'a dyn CephControl,
-    login: CephLogin,
+    pub(super) control: &'a dyn CephControl,
+    pub(super) login: CephLogin,
 }
 
 impl<'a> Ceph<'a> {
@@ -53,26 +50,6 @@ impl<'a> Ceph<'a> {
         answer.fsid.parse().map_err(strange)
     }
 
-    /// Nothing from this host can write any more. What it has written before stays. Its OSDs count as dead at once: otherwise
-    /// others would wait for them for 20 s, and then until nobody can read from them.
-    pub async fn block(&self, name: &Name, host: &str) -> Result<(), CephError> {
-        let addr = whole_host(host);
-        self.tell(json!({
-            "prefix": "osd blocklist", "blocklistop": "add", "addr": addr, "expire": BLOCKED_SECONDS
-        }))
-        .await?;
-        let osds = self.tree().await?.of_host(name.as_str());
-        if osds.is_empty() {
-            return Ok(());
-        }
-        if let Err(error) =
-            self.tell(json!({"prefix": "osd down", "ids": osds, "definitely_dead": true})).await
-        {
-            tracing::warn!(%name, %error, "the OSDs of a fenced host still count as alive");
-        }
-        Ok(())
-    }
-
     /// Lets OSDs and guests look for another monitor soon when theirs is dead. Otherwise they would not hear for 30 s which OSDs
     /// are dead too. Guests come before recovery and scrubbing.
     pub async fn configure(&self) -> Result<(), CephError> {
@@ -92,20 +69,15 @@ impl<'a> Ceph<'a> {
         Ok(())
     }
 
-    pub async fn unblock(&self, host: &str) -> Result<(), CephError> {
-        if !self.is_blocked(host).await? {
-            return Ok(());
-        }
-        self.tell(json!({"prefix": "osd blocklist", "blocklistop": "rm", "addr": whole_host(host)})).await
-    }
-
-    pub async fn is_blocked(&self, host: &str) -> Result<bool, CephError> {
-        #[derive(Deserialize)]
-        struct Entry {
-            addr: String,
-        }
-        let entries: Vec<Entry> = self.ask(json!({"prefix": "osd blocklist ls"})).await?;
-        Ok(entries.iter().any(|entry| entry.addr == whole_host(host)))
+    /// Sets the memory target of all OSDs, or of those on one host. 0 removes the setting.
+    pub async fn set_osd_memory(&self, host: Option<&Name>, bytes: u64) -> Result<(), CephError> {
+        let who = host.map_or("osd".to_owned(), |host| format!("osd/host:{host}"));
+        let name = "osd_memory_target";
+        self.tell(match bytes {
+            0 => json!({"prefix": "config rm", "who": who, "name": name}),
+            _ => json!({"prefix": "config set", "who": who, "name": name, "value": bytes.to_string()}),
+        })
+        .await
     }
 
     /// The hosts whose data is not copied elsewhere when they are away.
@@ -148,11 +120,6 @@ impl<'a> Ceph<'a> {
         self.tell(json!({"prefix": "mon ok-to-rm", "id": name})).await?;
         self.tell(json!({"prefix": "mon remove", "name": name})).await
     }
-}
-
-/// All ports and all programs of a host.
-fn whole_host(host: &str) -> String {
-    if host.contains(':') { format!("[{host}]:0/0") } else { format!("{host}:0/0") }
 }
 
 /// Some answers have a second part, which is left out.

@@ -1,6 +1,6 @@
 //! A small model of Ceph for tests: a blocklist, pools and health. It can be out of reach, or slow.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,10 @@ use super::{CephControl, CephError, CephLogin};
 
 #[derive(Debug, Default)]
 struct State {
-    blocked: BTreeSet<String>,
+    /// Each entry with its expiry.
+    blocked: BTreeMap<String, &'static str>,
+    /// Commands with this text are refused.
+    denied: Option<String>,
     pools: BTreeSet<String>,
     unreachable: bool,
     delay: Duration,
@@ -27,7 +30,17 @@ pub struct FakeCeph {
 impl FakeCeph {
     /// Addresses of the hosts that can't write.
     pub fn blocked(&self) -> BTreeSet<String> {
-        self.state.lock().blocked.clone()
+        self.state.lock().blocked.keys().cloned().collect()
+    }
+
+    /// Replaces the blocklist by entries that a person has made.
+    pub fn set_blocked(&self, entries: &[&str]) {
+        self.state.lock().blocked = entries.iter().map(|entry| ((*entry).to_owned(), "2030-01-01")).collect();
+    }
+
+    /// Refuses all commands that contain this text.
+    pub fn deny(&self, text: Option<&str>) {
+        self.state.lock().denied = text.map(str::to_owned);
     }
 
     pub fn set_unreachable(&self, unreachable: bool) {
@@ -43,11 +56,16 @@ impl FakeCeph {
         if state.unreachable {
             return Err(CephError::Unreachable { detail: "timed out".to_owned() });
         }
+        if state.denied.as_ref().is_some_and(|text| command.to_string().contains(text)) {
+            return Err(CephError::Refused { detail: "access denied".to_owned() });
+        }
         let text = |key: &str| command[key].as_str().unwrap_or_default().to_owned();
         Ok(match (text("prefix").as_str(), text("blocklistop").as_str()) {
-            ("osd blocklist", "add") => json!(state.blocked.insert(text("addr"))),
+            ("osd blocklist", "add") => json!(state.blocked.insert(text("addr"), "2099-07-01")),
             ("osd blocklist", _) => json!(state.blocked.remove(&text("addr"))),
-            ("osd blocklist ls", _) => state.blocked.iter().map(|addr| json!({"addr": addr})).collect(),
+            ("osd blocklist ls", _) => {
+                state.blocked.iter().map(|(addr, until)| json!({"addr": addr, "until": until})).collect()
+            }
             ("osd pool create", _) => json!(state.pools.insert(text("pool"))),
             ("osd pool delete", _) => json!(state.pools.remove(&text("pool"))),
             ("status", _) => json!({"health": {"status": "HEALTH_OK"}, "quorum_names": ["hv1"]}),
@@ -56,7 +74,7 @@ impl FakeCeph {
                 state.pools.iter().map(|pool| json!({"pool_name": pool, "size": 3, "min_size": 2})).collect()
             }
             ("df", _) => json!({"pools": []}),
-            ("osd metadata", _) => json!([]),
+            ("osd metadata" | "osd crush rule dump", _) => json!([]),
             ("mon dump", _) => json!({"mons": []}),
             ("osd dump", _) => json!({}),
             _ => json!({}),

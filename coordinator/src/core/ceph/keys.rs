@@ -1,5 +1,7 @@
 //! The keys of a Ceph cluster. PVC makes them itself, so that a new cluster can begin with them.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pvc_identity::Secret;
@@ -14,6 +16,8 @@ pub struct CephKeys {
     pub admin: Option<Secret>,
     /// For monitors among themselves.
     pub monitor: Option<Secret>,
+    /// The LUKS keys of encrypted OSDs, by their uuid.
+    pub disks: BTreeMap<String, Secret>,
 }
 
 impl CephKeys {
@@ -25,7 +29,7 @@ impl CephKeys {
             let head = [&1_u16.to_le_bytes()[..], &now_seconds.to_le_bytes(), &[0; 4], &length.to_le_bytes()];
             Secret::new(STANDARD.encode([&head.concat()[..], &random()].concat()))
         };
-        CephKeys { client: key(), admin: Some(key()), monitor: Some(key()) }
+        CephKeys { client: key(), admin: Some(key()), monitor: Some(key()), disks: BTreeMap::new() }
     }
 
     /// One text, which is encrypted as a whole.
@@ -33,7 +37,10 @@ impl CephKeys {
         let others = [("admin", &self.admin), ("monitor", &self.monitor)];
         let others = others.into_iter().filter_map(|(name, key)| Some((name, key.as_ref()?)));
         let lines = [("client", &self.client)].into_iter().chain(others);
-        Secret::new(lines.map(|(name, key)| format!("{name} {}\n", key.expose())).collect::<String>())
+        let disks = self.disks.iter().map(|(uuid, key)| format!("disk {uuid} {}\n", key.expose()));
+        Secret::new(
+            lines.map(|(name, key)| format!("{name} {}\n", key.expose())).chain(disks).collect::<String>(),
+        )
     }
 
     /// None: the text is not ours.
@@ -42,7 +49,9 @@ impl CephKeys {
             let mut lines = text.expose().lines().filter_map(|line| line.split_once(' '));
             lines.find(|(found, _)| *found == name).map(|(_, key)| Secret::new(key))
         };
-        Some(CephKeys { client: key("client")?, admin: key("admin"), monitor: key("monitor") })
+        let disks = text.expose().lines().filter_map(|line| line.strip_prefix("disk ")?.split_once(' '));
+        let disks = disks.map(|(uuid, key)| (uuid.to_owned(), Secret::new(key))).collect();
+        Some(CephKeys { client: key("client")?, admin: key("admin"), monitor: key("monitor"), disks })
     }
 }
 

@@ -1,6 +1,8 @@
 //! Control over the Ceph cluster, for the leader's controllers and services. The trait's production implementation is the
 //! adapter in `node`, which speaks librados; the one for tests is [`FakeCeph`].
 
+mod blocklist;
+mod classes;
 mod commands;
 mod fake;
 mod keys;
@@ -8,6 +10,7 @@ mod osds;
 mod pools;
 mod problems;
 mod report;
+mod users;
 
 use std::fmt;
 
@@ -15,13 +18,15 @@ use async_trait::async_trait;
 use pvc_model::bmc::Sealed;
 use pvc_model::{Uid, World};
 
+pub use blocklist::{BlockedBy, Blocklist};
 pub use commands::Ceph;
 pub use fake::FakeCeph;
 pub use keys::CephKeys;
 pub use osds::{OsdFacts, OsdKeys};
-pub use pools::{PoolFacts, PoolWish};
-pub use problems::{Problem, SLOW, problems};
+pub use pools::{PoolContent, PoolFacts, PoolWish};
+pub use problems::{Problem, SLOW, listed, problems};
 pub use report::Report;
+pub use users::{key_generation, keyring, next_user};
 
 /// The owner for whom the keys are encrypted.
 pub const KEYS_OWNER: &str = "storage/ceph";
@@ -54,6 +59,8 @@ impl CephLogin {
 pub enum CephError {
     #[error("no monitor of Ceph answers: {detail}")]
     Unreachable { detail: String },
+    #[error("Ceph does not accept the key of {user}")]
+    Denied { user: String },
     #[error("the keys of Ceph can't be decrypted: {detail}")]
     Sealed { detail: String },
     /// Ceph's own words.
@@ -68,6 +75,17 @@ pub enum CephError {
 pub trait CephControl: fmt::Debug + Send + Sync {
     /// `command`: as `ceph` sends it to the monitors, in JSON. `input`: what `ceph -i` would read.
     async fn command(&self, login: &CephLogin, command: &str, input: &[u8]) -> Result<Vec<u8>, CephError>;
+
+    /// What a pool holds. The OSDs answer this, so it is never out of date.
+    async fn pool_content(&self, _login: &CephLogin, _pool: &str) -> Result<PoolContent, CephError> {
+        Err(CephError::Refused { detail: "this connection can't read pools".to_owned() })
+    }
+
+    /// Makes PVC's own Ceph accept the keys of this login for the admin and for `user`. Logs in with the monitors' key, which
+    /// each coordinator gives to its monitor.
+    async fn install_keys(&self, _login: &CephLogin, _user: &str) -> Result<(), CephError> {
+        Err(CephError::Refused { detail: "this connection can't install keys".to_owned() })
+    }
 }
 
 /// For coordinators without Ceph.

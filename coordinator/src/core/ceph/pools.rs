@@ -17,6 +17,25 @@ pub struct PoolFacts {
     pub used_bytes: u64,
     /// 0: no limit.
     pub quota_bytes: u64,
+    pub crush_rule: u32,
+}
+
+/// What a pool holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PoolContent {
+    pub images: Vec<String>,
+    /// Some of the objects with data, in any namespace. Images in the trash appear only here.
+    pub objects: Vec<String>,
+}
+
+impl PoolContent {
+    /// False for the objects that stay when all volumes are deleted: the indexes of RBD, and PVC's own notes.
+    pub fn is_data(object: &str) -> bool {
+        let is_index = |name| {
+            matches!(name, "directory" | "info" | "children" | "trash" | "namespace" | "mirroring" | "task")
+        };
+        !object.starts_with("pvc.") && !object.strip_prefix("rbd_").is_some_and(is_index)
+    }
 }
 
 /// What a new pool shall be like.
@@ -41,6 +60,8 @@ impl Ceph<'_> {
             min_size: u32,
             #[serde(default)]
             quota_max_bytes: u64,
+            #[serde(default)]
+            crush_rule: u32,
         }
         #[derive(Deserialize)]
         struct Use {
@@ -72,6 +93,7 @@ impl Ceph<'_> {
                 free_bytes: stats.map_or(0, |stats| stats.max_avail.min(allowed)),
                 used_bytes,
                 quota_bytes: pool.quota_max_bytes,
+                crush_rule: pool.crush_rule,
             };
             (pool.pool_name, facts)
         };
@@ -86,13 +108,7 @@ impl Ceph<'_> {
             "prefix": "osd pool create", "pool": pool, "pg_num": groups, "pool_type": "replicated", "size": copies
         });
         if !wish.device_class.is_empty() {
-            let rule = format!("only-{}", wish.device_class);
-            self.tell(json!({
-                "prefix": "osd crush rule create-replicated",
-                "name": rule, "root": "default", "type": "host", "class": wish.device_class
-            }))
-            .await?;
-            create["rule"] = json!(rule);
+            create["rule"] = json!(self.rule_for(&wish.device_class).await?);
         }
         self.tell(create).await?;
         self.change_pool(name, copies, wish.least_copies, wish.quota_bytes).await?;
@@ -125,6 +141,10 @@ impl Ceph<'_> {
             .await?;
         }
         Ok(())
+    }
+
+    pub async fn pool_content(&self, name: &Name) -> Result<PoolContent, CephError> {
+        self.control.pool_content(&self.login, name.as_str()).await
     }
 
     pub async fn remove_pool(&self, name: &Name) -> Result<(), CephError> {

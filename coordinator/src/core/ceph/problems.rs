@@ -4,11 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_model::Name;
+use pvc_model::storage::FILLING_PERCENT;
 
 use super::{CephError, OsdFacts, Report};
 
-/// Ceph itself warns at 85 %, and stops all writes at 95 %.
-const FILLING_PERCENT: u64 = 75;
 /// Ceph itself warns when a request takes 30 s.
 const SLOW_MILLISECONDS: u32 = 500;
 /// The name of the problem of slow disks.
@@ -29,6 +28,11 @@ pub struct Problem {
 pub fn problems(report: &Result<Report, CephError>, pools: &BTreeSet<Name>) -> BTreeMap<String, Problem> {
     let report = match report {
         Ok(report) => report,
+        Err(error @ CephError::Denied { .. }) => {
+            let help = "after a rotation this ends within a minute; give the key of a site's Ceph to pvc storage ceph connect";
+            return [("key".to_owned(), Problem { message: error.to_string(), help, detail: String::new() })]
+                .into();
+        }
         Err(error) => {
             let message = "Ceph's monitors do not answer. VMs with disks in Ceph can't start, and running ones may stand still".to_owned();
             let help = "bring back more than half of the monitors' hosts; the VMs then go on by themselves";
@@ -57,7 +61,22 @@ pub fn problems(report: &Result<Report, CephError>, pools: &BTreeSet<Name>) -> B
     let slow = osds(report, |osd| osd.up && osd.latency_ms >= SLOW_MILLISECONDS);
     let help = "a single slow disk is probably failing: pvc storage osd replace";
     add(SLOW, slow, format!("a write takes more than {SLOW_MILLISECONDS} ms"), help);
+    let stopped =
+        "Ceph adjusts no placement groups, because some pools have a device class and these have none";
+    add(
+        "autoscaler",
+        report.pools_lacking_class(),
+        stopped.to_owned(),
+        "pvc storage pool modify POOL --class CLASS",
+    );
     found
+}
+
+/// The first few names, for a message.
+pub fn listed(names: impl IntoIterator<Item = String>) -> String {
+    let mut names = names.into_iter();
+    let first = names.by_ref().take(10).collect::<Vec<_>>().join(", ");
+    if names.next().is_some() { format!("{first} and more") } else { first }
 }
 
 fn osds(report: &Report, is_meant: impl Fn(&OsdFacts) -> bool) -> Vec<String> {

@@ -29,6 +29,8 @@ pub struct Report {
     /// How long recovery takes at its present speed. 0: nothing is copied.
     pub recovery_seconds: u64,
     pub pools: BTreeMap<String, PoolFacts>,
+    /// The device class of each pool that has one. Only in a Ceph that PVC runs.
+    pub classes: BTreeMap<String, String>,
     pub osds: Vec<OsdFacts>,
 }
 
@@ -91,6 +93,8 @@ impl Ceph<'_> {
         let (checks, data) =
             (status.health.checks.into_iter().filter(|(_, check)| !check.muted), status.pgmap);
         let to_copy = data.degraded_objects + data.misplaced_objects;
+        let pools = self.pools().await?;
+        let classes = if self.login.user.is_none() { self.classes(&pools).await? } else { BTreeMap::new() };
         Ok(Report {
             health: match status.health.status.as_str() {
                 "HEALTH_OK" => "ok",
@@ -102,7 +106,8 @@ impl Ceph<'_> {
             complete_percent: 100.0 * (1.0 - data.degraded_ratio),
             lacks_copies: data.pgs_by_state.iter().any(Groups::lack_copies),
             recovery_seconds: to_copy.checked_div(data.recovering_objects_per_sec).unwrap_or_default(),
-            pools: self.pools().await?,
+            pools,
+            classes,
             osds: self.osds().await?,
         })
     }

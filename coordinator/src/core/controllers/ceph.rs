@@ -1,15 +1,17 @@
 //! Looks after the cluster's Ceph: reports what is wrong with it, notes that it has begun, forgets the monitors of nodes that
-//! are no coordinators, and keeps it from copying the data of a host that is only away for maintenance.
+//! are no coordinators, and keeps it from copying the data of a host that is only away for maintenance. It also completes a
+//! rotation of the keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::ceph::old_key_holders;
 use pvc_model::node::NodeRole;
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
-use super::super::ceph::{Ceph, CephError, Problem, Report, SLOW, problems};
+use super::super::ceph::{Ceph, CephError, Problem, Report, SLOW, key_generation, listed, problems};
 use super::super::coordinator::Coordinator;
 use super::fault_name::fault_name;
 use super::{ACTOR, Controller, Outcome, outcome_of};
@@ -26,11 +28,47 @@ pub(super) struct CephCare {
     /// The world may change much more often than Ceph is to be asked.
     again: Instant,
     slow_since: Option<Instant>,
+    /// The user whose predecessors are known to be deleted.
+    only_user: String,
 }
 
 impl CephCare {
     pub fn new(coordinator: Coordinator) -> Self {
-        CephCare { coordinator, again: Instant::now(), slow_since: None }
+        CephCare { coordinator, again: Instant::now(), slow_since: None, only_user: String::new() }
+    }
+
+    /// Deletes earlier users when nothing needs them. Until then, returns what does. The site deletes those of its own Ceph.
+    async fn revoke_old_keys(&mut self, world: &World) -> Result<Option<Problem>, CephError> {
+        let (Some(stored), Some(ceph)) = (world.ceph(), Ceph::of(self.coordinator.ceph(), world)) else {
+            return Ok(None);
+        };
+        let problem = |holders| Problem {
+            message: format!("an earlier key of Ceph is still used by {}", listed(holders)),
+            help: "a VM gets the new key when it migrates or starts: pvc vm migrate VM, or pvc node flush NODE",
+            detail: String::new(),
+        };
+        if !stored.is_own() {
+            let has_changed = world.nodes.values().map(|node| &node.status.facts.ceph).any(|facts| {
+                !facts.old_key_vms.is_empty() || !facts.user.is_empty() && facts.user != stored.user
+            });
+            return Ok(has_changed
+                .then(|| old_key_holders(world))
+                .filter(|holders| !holders.is_empty())
+                .map(problem));
+        }
+        if self.only_user == stored.user || key_generation(&stored.user).unwrap_or(0) == 0 {
+            return Ok(None);
+        }
+        let (earlier, holders) = (ceph.users_before(&stored.user).await?, old_key_holders(world));
+        if !earlier.is_empty() && !holders.is_empty() {
+            return Ok(Some(problem(holders)));
+        }
+        for entity in earlier {
+            tracing::info!(entity, "revoking an earlier key of Ceph");
+            ceph.revoke(&entity).await?;
+        }
+        self.only_user.clone_from(&stored.user);
+        Ok(None)
     }
 
     /// What Ceph itself must know of the nodes.
@@ -60,7 +98,8 @@ impl CephCare {
             tracing::info!(monitor, "removing the monitor of a host that is no coordinator");
             ceph.remove_monitor(monitor).await?;
         }
-        Ok(())
+        // The manager creates its pool at any time.
+        ceph.align_classes(report, &BTreeSet::new()).await
     }
 }
 
@@ -96,7 +135,14 @@ impl Controller for CephCare {
         let mut commands = Vec::new();
         let mut found = BTreeMap::new();
         if let (Some(stored), Some(ceph)) = (world.ceph(), Ceph::of(self.coordinator.ceph(), &world)) {
-            let report = ceph.report().await;
+            let mut report = ceph.report().await;
+            // After a rotation, or the restore of an older backup, Ceph does not know the stored keys.
+            if matches!(report, Err(CephError::Denied { .. }))
+                && stored.is_own()
+                && ceph.install_keys(&stored.user).await.is_ok()
+            {
+                report = ceph.report().await;
+            }
             match &report {
                 Ok(_) if stored.founder.is_some() => {
                     if let Err(error) = ceph.configure().await {
@@ -118,6 +164,15 @@ impl Controller for CephCare {
                 found = problems(&report, &stored.pools);
             }
             *self.coordinator.shared.ceph_report.lock() = report.ok();
+        }
+        if self.coordinator.shared.ceph_report.lock().is_some() {
+            let failed = |error: CephError| Problem {
+                message: "an earlier key of Ceph could not be revoked yet".to_owned(),
+                help: "the cluster tries again; see pvc storage status",
+                detail: error.to_string(),
+            };
+            let problem = self.revoke_old_keys(&world).await.unwrap_or_else(|error| Some(failed(error)));
+            found.extend(problem.map(|problem| ("old-key".to_owned(), problem)));
         }
         self.slow_since = found.contains_key(SLOW).then(|| self.slow_since.unwrap_or(now));
         if self.slow_since.is_some_and(|since| now < since + SLOW_FOR) {

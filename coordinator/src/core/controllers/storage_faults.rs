@@ -6,15 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_model::storage::Pools;
+use pvc_model::storage::{FILLING_PERCENT, Pools};
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
+use super::super::ceph::listed;
 use super::super::coordinator::Coordinator;
 use super::fault_name::fault_name;
 use super::{ACTOR, Controller, Outcome, outcome_of};
 
 const POOL: &str = "pool";
+const FILLING: &str = "pool-filling";
 const VM: &str = "vm-stalled";
 const UNMARKED: &str = "it is not mounted there: its marker file is missing, and other nodes see it";
 
@@ -100,7 +102,31 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> BTreeMap<Name, 
             found.insert(fault_name(VM, vm), problem);
         }
     }
+    found.extend(filling(world));
     found
+}
+
+/// One fault for each pool that is nearly full. What a silent node has reported of a shared pool is out of date.
+fn filling(world: &World) -> impl Iterator<Item = (Name, Problem)> {
+    let mut nodes: BTreeMap<&Name, Vec<String>> = BTreeMap::new();
+    for (name, node) in &world.nodes {
+        let pools = node.status.facts.storage.filling.iter();
+        for pool in pools.filter(|pool| node.is_reachable() || world.is_local_pool(pool)) {
+            nodes.entry(pool).or_default().push(name.to_string());
+        }
+    }
+    nodes.into_iter().map(|(pool, nodes)| {
+        let place = if world.is_local_pool(pool) { format!(" on {}", listed(nodes)) } else { String::new() };
+        let problem = Problem {
+            subject: format!("pool/{pool}"),
+            message: format!(
+                "storage pool {pool} is more than {FILLING_PERCENT} % full{place}. VMs pause when it is full"
+            ),
+            help: "delete or move volumes, or enlarge it; an LVM thin pool needs room for its metadata too"
+                .to_owned(),
+        };
+        (fault_name(FILLING, pool), problem)
+    })
 }
 
 /// The faults to raise and to clear now.
@@ -108,7 +134,7 @@ fn commands(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Command> {
     let troubles = troubles(world, unmarked);
     let ours = |fault: &&Name| {
         let kind = fault.as_str().split_once('.').map(|(kind, _)| kind);
-        matches!(kind, Some(POOL | VM))
+        matches!(kind, Some(POOL | FILLING | VM))
     };
     let stale = world.faults.keys().filter(ours).filter(|fault| !troubles.contains_key(*fault));
     let mut commands: Vec<Command> = stale.map(|fault| Command::ClearFault { name: fault.clone() }).collect();
@@ -177,7 +203,14 @@ mod tests {
         let uid = world.vms[&name("a")].uid();
         let state = PoolState { identity: String::new(), problem: "it is not mounted".to_owned() };
         let stalled = [(uid, "volume root is not there".to_owned())].into();
-        say(&mut world, StorageHealth { pools: [(name("shared"), state)].into(), stalled });
+        say(
+            &mut world,
+            StorageHealth {
+                pools: [(name("shared"), state)].into(),
+                stalled,
+                filling: [name("fast")].into(),
+            },
+        );
         let raised = commands(&world, &BTreeSet::new());
         let told: Vec<_> = raised
             .iter()
@@ -189,6 +222,7 @@ mod tests {
         assert_eq!(
             told,
             [
+                ("pool-filling.fast", "storage pool fast is more than 75 % full. VMs pause when it is full"),
                 ("pool.hv1", "storage pool shared can't be used: it is not mounted"),
                 ("vm-stalled.a", "volume root is not there"),
             ]
@@ -197,6 +231,6 @@ mod tests {
         assert!(commands(&world, &BTreeSet::new()).is_empty(), "it is said once");
         say(&mut world, StorageHealth::default());
         let cleared = commands(&world, &BTreeSet::new());
-        assert!(cleared.iter().all(|c| matches!(c, Command::ClearFault { .. })) && cleared.len() == 2);
+        assert!(cleared.iter().all(|c| matches!(c, Command::ClearFault { .. })) && cleared.len() == 3);
     }
 }

@@ -8,7 +8,7 @@ use pvc_proto::v1;
 use tokio::time::{Instant, sleep};
 use tonic::{Response, Status};
 
-use super::Storage;
+use super::{Storage, pool_checks};
 use crate::core::ceph::PoolWish;
 use crate::services::caller::Caller;
 use crate::services::objects::Reply;
@@ -58,7 +58,13 @@ async fn provide_in_ceph(
             device_class: asked.device_class.trim().to_owned(),
             quota_bytes: asked.quota_bytes,
         };
-        return Ok(ceph.add_pool(pool, &wish).await?);
+        // OSDs may be added later, and so may the hosts for the default.
+        if wish.least_copies > 2 {
+            pool_checks::enough_hosts(pool, wish.least_copies, world.nodes.len()).map_err(refuse)?;
+        }
+        ceph.add_pool(pool, &wish).await?;
+        let ours = world.ceph().into_iter().flat_map(|ceph| &ceph.pools).chain([pool]).cloned().collect();
+        return Ok(ceph.align_classes(&ceph.report().await?, &ours).await?);
     }
     let pools = ceph.pools().await?;
     if pools.contains_key(pool.as_str()) {
@@ -103,14 +109,23 @@ pub(super) async fn update(
     if !world.pool_names().contains(&pool) {
         return Err(refuse(Rejection::not_found(subject).help("pvc storage pool list")));
     }
-    let for_ceph = asked.copies.or(asked.least_copies).is_some() || asked.quota_bytes.is_some();
+    let for_ceph = asked.copies.or(asked.least_copies).is_some()
+        || asked.quota_bytes.is_some()
+        || asked.device_class.is_some();
     match (world.is_ceph_pool(&pool), for_ceph, asked.nodes.is_empty()) {
         (true, _, true) => {
             let ceph = storage.own_ceph(&world)?;
-            let old = ceph.pools().await?.remove(pool.as_str()).unwrap_or_default();
+            let report = ceph.report().await?;
+            let old = report.pools.get(pool.as_str()).cloned().unwrap_or_default();
             let copies = asked.copies.unwrap_or(old.copies);
             let kept = if copies == old.copies { old.least_copies } else { 0 };
             let least = least_copies(&pool, copies, asked.least_copies.unwrap_or(kept))?;
+            let old_class = report.class_of(pool.as_str());
+            let class = asked.device_class.as_deref().map_or(old_class, str::trim);
+            pool_checks::stays_usable(&report, &pool, least, class).map_err(refuse)?;
+            if class != old_class {
+                ceph.set_class(pool.as_str(), class).await?;
+            }
             ceph.change_pool(&pool, copies, least, asked.quota_bytes.unwrap_or(old.quota_bytes)).await?;
         }
         (false, false, false) => {
@@ -121,7 +136,7 @@ pub(super) async fn update(
                 .await?;
         }
         _ => {
-            let detail = "pools in Ceph have copies and a quota, and other pools have nodes";
+            let detail = "pools in Ceph have copies, a class and a quota, and other pools have nodes";
             return Err(refuse(Rejection::invalid("setting-of-pool", subject, detail)));
         }
     }
@@ -138,8 +153,12 @@ pub(super) async fn delete(
     if !world.is_ceph_pool(&name) {
         return storage.change(caller, Command::DeletePool { name }, &asked.request_id).await;
     }
-    let answer =
-        storage.change(caller, Command::RemoveCephPool { name: name.clone() }, &asked.request_id).await?;
+    let command = Command::RemoveCephPool { name: name.clone() };
+    if let Ok(ceph) = storage.own_ceph(&world) {
+        storage.0.core.check(&world, &command, &caller.identity).map_err(refuse)?;
+        pool_checks::require_empty(&ceph, &name).await?;
+    }
+    let answer = storage.change(caller, command, &asked.request_id).await?;
     // A repeated request gets its old answer, and a new pool may have this name by now.
     let world = storage.0.core.world();
     if let Ok(ceph) = storage.own_ceph(&world)

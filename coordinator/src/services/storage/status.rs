@@ -110,6 +110,11 @@ fn rows(world: &World, pool: &Name, report: &Report, hosts: &Measured<'_>) -> Ve
             used_bytes: space
                 .map_or(in_ceph.used_bytes, |space| space.total_bytes.saturating_sub(space.free_bytes)),
             volumes: u32::try_from(volumes.count()).unwrap_or(u32::MAX),
+            device_class: if kind == "ceph" {
+                report.class_of(pool.as_str()).to_owned()
+            } else {
+                String::new()
+            },
             quota_bytes: in_ceph.quota_bytes,
             node: holder.map(Name::to_string).unwrap_or_default(),
             problem: lacks

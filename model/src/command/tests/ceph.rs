@@ -1,7 +1,7 @@
 //! The cluster's Ceph and its pools.
 
 use crate::bmc::Sealed;
-use crate::ceph::{Ceph, OsdHosts, holds_all_disks};
+use crate::ceph::{Ceph, CephFacts, OsdHosts, holds_all_disks, old_key_holders};
 use crate::command::Command::*;
 use crate::name::Uid;
 use crate::pool::{PoolKind, PoolSpec};
@@ -93,4 +93,56 @@ fn only_one_host_with_osds_is_free_for_maintenance() {
     assert!(waits(&c).contains("until all data has its copies"), "{}", waits(&c));
     c.ok(hosts(&[]));
     assert_eq!(waits(&c), "");
+}
+
+fn report(c: &mut Cluster, node: &str, change: impl FnOnce(&mut CephFacts)) {
+    let mut facts = c.world.nodes[&name(node)].status.facts.clone();
+    change(&mut facts.ceph);
+    c.tells_facts(node, facts);
+}
+
+#[test]
+fn a_sites_ceph_fences_only_nodes_with_known_addresses_of_their_own() {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.ok(SetCeph(Box::new(Ceph { monitors: vec!["10.9.0.100".into()], founder: None, ..own("hv1") })));
+    let can_fence = |c: &Cluster| holds_all_disks(&c.world, &name("hv1"));
+    let address = "10.9.0.1".parse().unwrap();
+    assert!(!can_fence(&c), "no address is known");
+    report(&mut c, "hv1", |facts| facts.addresses = [address].into());
+    assert!(can_fence(&c));
+    report(&mut c, "hv1", |facts| facts.behind_nat = true);
+    assert!(!can_fence(&c));
+    report(&mut c, "hv1", |facts| facts.behind_nat = false);
+    report(&mut c, "hv2", |facts| facts.addresses = [address].into());
+    assert!(!can_fence(&c), "hv2 would be blocked too");
+}
+
+#[test]
+fn an_old_key_is_held_until_all_nodes_and_guests_have_the_new_one() {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.ok(SetCeph(Box::new(own("hv1"))));
+    c.ok(CreateVm { name: name("a"), spec: spec() });
+    let uid = c.world.vms[&name("a")].uid();
+    let rotate = || SetCephLogin {
+        old_keys: Sealed(vec![1]),
+        monitors: vec![],
+        user: "new".into(),
+        keys: Sealed(vec![2]),
+    };
+    c.ok(rotate());
+    assert_eq!(c.rule(rotate()), "keys-unchanged");
+    report(&mut c, "hv1", |facts| (facts.user, facts.old_key_vms) = ("new".into(), [uid].into()));
+    assert_eq!(Vec::from_iter(old_key_holders(&c.world)), ["node/hv2", "vm/a"]);
+    report(&mut c, "hv1", |facts| facts.old_key_vms.clear());
+    report(&mut c, "hv2", |facts| facts.user = "new".into());
+    assert!(old_key_holders(&c.world).is_empty());
+}
+
+#[test]
+fn vms_get_no_memory_of_ceph_or_of_the_hosts_reserve() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let mut facts = c.world.nodes[&name("hv1")].status.facts.clone();
+    (facts.memory_mib, facts.reserved_memory_mib, facts.ceph.memory_mib) = (65_536, Some(2048), 40_000);
+    c.tells_facts("hv1", facts);
+    assert_eq!(crate::plan::usable_mib(&c.world.nodes[&name("hv1")]), 23_488);
 }

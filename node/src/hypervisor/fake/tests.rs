@@ -43,6 +43,7 @@ fn order() -> MigrationOrder {
         auto_converge: true,
         stamp,
         disks: Default::default(),
+        ceph: None,
     }
 }
 

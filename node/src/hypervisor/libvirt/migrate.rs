@@ -123,7 +123,8 @@ fn prepare(
         let detail = format!("could not update the metadata in its XML: {e}");
         MigrateError::Failed { detail }
     })?;
-    let (there, copied) = xml::with_copies(&there, &order.disks)
+    let (there, copied) = xml::with_ceph(&there, order.ceph.as_ref())
+        .and_then(|there| xml::with_copies(&there, &order.disks))
         .map_err(|error| MigrateError::Failed { detail: error.to_string() })?;
     let host = url_host(&order.target_address);
     let mut params = Params::new();

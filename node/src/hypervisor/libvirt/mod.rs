@@ -403,6 +403,14 @@ impl Hypervisor for Libvirt {
         let define = move |c: &Arc<Connection>| {
             let document =
                 document.map_err(|source| CallError::Said(HypervisorError::Render { uid: id, source }))?;
+            static DEFINING: Mutex<()> = Mutex::new(());
+            let _alone = DEFINING.lock();
+            // libvirt can't rename the secret of an earlier user. Running guests have their own copy of the key.
+            if let Ok(old) = Secret::lookup_by_uuid_string(c, &id.to_string())
+                && !document.contains(&old.get_usage_id()?)
+            {
+                old.undefine()?;
+            }
             Secret::define_xml(c, &document, 0)?.set_value(&secret, 0)?;
             Ok(())
         };

@@ -8,7 +8,7 @@ use pvc_model::vm::DiskBus;
 use super::tree::Element;
 use super::typed::{self, TargetNames};
 use super::{RenderError, live};
-use crate::hypervisor::{DiskCopy, LiveDisk, ResolvedDisk};
+use crate::hypervisor::{CephTarget, DiskCopy, LiveDisk, ResolvedDisk};
 use crate::storage::{DiskSource, RbdImage};
 
 /// The disks of a domain, given its live document.
@@ -91,6 +91,22 @@ pub fn with_copies(
         targets.push(found.target);
     }
     Ok((live::write(&root)?, targets))
+}
+
+/// The document for the target of a migration, with the present user and monitors of Ceph.
+pub fn with_ceph(document: &str, ceph: Option<&CephTarget>) -> Result<String, RenderError> {
+    let Some(ceph) = ceph else { return Ok(document.to_owned()) };
+    let mut root = live::parse(document)?;
+    for disk in root.find_or_add("devices").elements_mut().filter(|device| device.name() == "disk") {
+        let Some(mut element) = disk.find("source").cloned() else { continue };
+        if matches!(source(&element), Some(DiskSource::Rbd(image)) if image.secret == ceph.secret) {
+            element.find_or_add("auth").set("username", &*ceph.user);
+            element.drop_elements(|child| child.name() == "host");
+            let hosts = ceph.monitors.iter().map(|monitor| typed::monitor_element(monitor));
+            disk.replace(hosts.fold(element, Element::child));
+        }
+    }
+    live::write(&root)
 }
 
 /// What libvirt is to copy, given the domain's document.

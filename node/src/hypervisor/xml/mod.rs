@@ -20,7 +20,7 @@ use pvc_proto::domain_xml::tree;
 
 use super::{GuestSpec, Stamp, VirtType};
 
-pub use disk::{backup, disk_as_it_is, disks, drive_with_cd, new_disk, with_copies};
+pub use disk::{backup, disk_as_it_is, disks, drive_with_cd, new_disk, with_ceph, with_copies};
 pub use live::{boot_files, cpus, has_file_disk, machines, read_stamp, with_domain_type, with_stamp};
 pub use memory::{memory_snapshot, restored};
 pub use nic::{nic, nic_as_it_is, nic_with_port, nics};

@@ -257,7 +257,7 @@ pub(super) fn locate(disk: &mut Element, source: &DiskSource) {
 }
 
 /// "10.0.0.1" or "10.0.0.1:6789".
-fn monitor_element(monitor: &str) -> Element {
+pub(super) fn monitor_element(monitor: &str) -> Element {
     let host = Element::new("host");
     match monitor.rsplit_once(':').filter(|(name, _)| !name.contains(':') || name.ends_with(']')) {
         Some((name, port)) => host.with("name", name.trim_matches(['[', ']'])).with("port", port),

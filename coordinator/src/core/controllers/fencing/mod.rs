@@ -32,7 +32,7 @@ use super::super::power::BmcAccess;
 use super::unreachable_nodes::UnreachableNodes;
 use super::{ACTOR, Controller, Outcome, outcome_of};
 use bmcs::{Bmcs, Order};
-use storage::Blocks;
+use storage::{Blocked, Blocks};
 
 /// Time between two checks while any node is silent or fenced.
 const TICK: Duration = Duration::from_millis(200);
@@ -102,7 +102,7 @@ impl<S: LeaderContext> Fencing<S> {
         }
         let fenced = |name: &Name| world.nodes.get(name).is_some_and(|node| node.status.fence.is_some());
         self.bmcs.retain(world);
-        self.blocks.retain(world);
+        commands.extend(self.blocks.reconcile(world));
         self.inherited.retain(|name| fenced(name));
         self.standing.retain(|name, _| fenced(name));
         commands.extend(faults::faults(world, &self.bmcs));
@@ -185,11 +185,15 @@ impl<S: LeaderContext> Fencing<S> {
         }
         // This leader or an earlier one may have taken the disks from the node's VMs. Then they can't go on there.
         if ceph::holds_all_disks(world, name) {
-            match self.blocks.is_blocked(name, epoch) {
-                Some(false) => {}
-                Some(true) => return Some(by_storage(name, epoch)),
-                None => {
-                    self.blocks.ask(world, node, epoch, storage::Order::Look);
+            match self.blocks.blocked(world, node) {
+                Some(Blocked::No) => {}
+                Some(Blocked::Fully) => return Some(by_storage(name, epoch)),
+                Some(Blocked::Partly) if self.coordinator.quorum_acked() => {
+                    self.blocks.ask(world, node, storage::Order::Block);
+                    return None;
+                }
+                Some(Blocked::Partly) | None => {
+                    self.blocks.ask(world, node, storage::Order::Look);
                     return None;
                 }
             }
@@ -219,10 +223,10 @@ impl<S: LeaderContext> Fencing<S> {
             self.bmcs.ask(access, epoch, if braked { Order::Look } else { Order::Off });
         }
         if !spared && !braked(world, &node.meta.name) && ceph::holds_all_disks(world, &node.meta.name) {
-            if self.blocks.is_blocked(&node.meta.name, epoch) == Some(true) {
+            if self.blocks.blocked(world, node) == Some(Blocked::Fully) {
                 return Some(by_storage(&node.meta.name, epoch));
             }
-            self.blocks.ask(world, node, epoch, storage::Order::Block);
+            self.blocks.ask(world, node, storage::Order::Block);
         }
         self.by_lease(node, epoch)
     }
@@ -267,8 +271,10 @@ impl<S: LeaderContext> Fencing<S> {
         if node.is_reachable() {
             let empty = self.coordinator.heartbeats().is_empty(name, SETTLED_BEATS);
             // Ceph lets the host write again only when the VMs of before have ended there.
-            if empty && world.ceph().is_some() && self.blocks.is_blocked(name, epoch) != Some(false) {
-                self.blocks.ask(world, node, epoch, storage::Order::Free);
+            if empty && world.ceph().is_some() && self.blocks.blocked(world, node) != Some(Blocked::No) {
+                if self.blocks.is_empty(node) {
+                    self.blocks.ask(world, node, storage::Order::Free);
+                }
                 return None;
             }
             // Another proof may have come before the BMC. A pending order could then still switch the node

@@ -1,24 +1,33 @@
-//! Fences by Ceph: a silent host may write to no disk any more, whatever it does. Requests run in the background. This state may
-//! be lost at any moment: a new leader asks Ceph what earlier ones have done.
+//! Fences by Ceph: a silent host may write to no disk any more, whatever it does. Also keeps Ceph's blocklist as the fences need
+//! it. Requests run in the background. This state may be lost at any moment: a new leader asks Ceph what earlier ones have done.
+//!
+//! What must never happen here: two requests about one node run at the same time, so that an unblocking overtakes a later block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pvc_model::ceph::host_of;
-use pvc_model::{Name, Node, World};
+use pvc_model::ceph::{addresses_to_unblock, client_addresses, why_not_blockable};
+use pvc_model::fence::ProofKind;
+use pvc_model::{Command, Name, Node, Timestamp, World};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use super::super::super::ceph::{Ceph, CephError};
+use super::super::super::ceph::{BlockedBy, Blocklist, Ceph, CephError};
 use super::super::super::leader_context::LeaderContext;
+use super::super::fault_name::fault_name;
+use super::SETTLED_BEATS;
 
+const FAULT: &str = "blocklist";
 /// Ceph is asked again after this time.
 const AGAIN: Duration = Duration::from_secs(1);
+/// How often the whole blocklist is compared with the fences.
+const LIST_EVERY: Duration = Duration::from_secs(3);
 /// After this time a request counts as lost. Normally each ends much sooner.
-const CALL_PATIENCE: Duration = Duration::from_secs(30);
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
@@ -28,62 +37,85 @@ pub(super) enum Order {
     Free,
 }
 
-struct Asked {
-    epoch: u64,
-    pending: Option<(Order, Instant)>,
-    again: Instant,
-    /// Whether the host was blocked at the last answer. None: unknown.
-    blocked: Option<bool>,
+/// How many of a node's addresses are blocked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Blocked {
+    No,
+    Partly,
+    Fully,
 }
 
-struct Answer {
-    node: Name,
+/// What an answer is about. It says nothing about a later fence or other addresses.
+#[derive(Clone, PartialEq, Eq)]
+struct Target {
     epoch: u64,
-    /// Whether the host is blocked now.
-    blocked: Result<bool, CephError>,
+    addresses: BTreeSet<IpAddr>,
+}
+
+impl Target {
+    fn of(world: &World, node: &Node) -> Self {
+        Target { epoch: node.status.fences, addresses: client_addresses(world, node) }
+    }
+}
+
+/// The last request about a node.
+struct Request {
+    target: Target,
+    order: Order,
+    /// None: it is under way.
+    answer: Option<(Result<Blocked, CephError>, Instant)>,
+    /// Why Ceph has refused the last request that it answered.
+    refusal: Option<String>,
 }
 
 #[derive(Default)]
 struct Answers {
-    waiting: Mutex<Vec<Answer>>,
+    waiting: Mutex<Vec<(Name, Result<Blocked, CephError>)>>,
+    /// With the time at which it was requested.
+    list: Mutex<Option<(Blocklist, Instant)>>,
     told: Notify,
 }
 
 pub(super) struct Blocks<S> {
     coordinator: S,
-    asked: BTreeMap<Name, Asked>,
+    requests: BTreeMap<Name, Request>,
     calls: JoinSet<()>,
+    listing: JoinSet<()>,
+    list_at: Instant,
     answers: Arc<Answers>,
 }
 
 impl<S: LeaderContext> Blocks<S> {
     pub fn new(coordinator: S) -> Self {
-        Blocks { coordinator, asked: BTreeMap::new(), calls: JoinSet::new(), answers: Arc::default() }
+        Blocks {
+            coordinator,
+            requests: BTreeMap::new(),
+            calls: JoinSet::new(),
+            listing: JoinSet::new(),
+            list_at: Instant::now(),
+            answers: Arc::default(),
+        }
     }
 
     /// Sends an order, unless one is under way or was answered a moment ago.
-    pub fn ask(&mut self, world: &World, node: &Node, epoch: u64, order: Order) {
-        let (now, name) = (Instant::now(), node.meta.name.clone());
-        let fresh = || Asked { epoch, pending: None, again: now, blocked: None };
-        let asked = self.asked.entry(name.clone()).or_insert_with(fresh);
-        if asked.epoch != epoch {
-            *asked = fresh();
-        }
-        if asked.pending.is_some_and(|(_, until)| until > now) || asked.again > now {
+    pub fn ask(&mut self, world: &World, node: &Node, order: Order) {
+        let (name, target) = (node.meta.name.clone(), Target::of(world, node));
+        let last = self.requests.get(&name);
+        if last.is_some_and(|last| {
+            last.answer.as_ref().is_none_or(|(_, at)| last.target == target && at.elapsed() < AGAIN)
+        }) {
             return;
         }
-        asked.pending = Some((order, now + CALL_PATIENCE));
-        let (coordinator, answers, world) = (self.coordinator.clone(), self.answers.clone(), world.clone());
-        let host = host_of(&node.status.address).to_owned();
+        let refusal = last.and_then(|last| last.refusal.clone());
+        self.requests.insert(name.clone(), Request { target, order, answer: None, refusal });
+        let (coordinator, answers) = (self.coordinator.clone(), self.answers.clone());
+        let (world, node) = (world.clone(), node.clone());
         while self.calls.try_join_next().is_some() {}
         self.calls.spawn(async move {
-            let Some(ceph) = Ceph::of(coordinator.ceph(), &world) else { return };
-            let blocked = match order {
-                Order::Look => ceph.is_blocked(&host).await,
-                Order::Block => ceph.block(&name, &host).await.map(|()| true),
-                Order::Free => ceph.unblock(&host).await.map(|()| false),
-            };
-            answers.waiting.lock().push(Answer { node: name, epoch, blocked });
+            let answer = timeout(CALL_TIMEOUT, send(&coordinator, &world, &node, order)).await;
+            let answer =
+                answer.unwrap_or_else(|late| Err(CephError::Unreachable { detail: late.to_string() }));
+            answers.waiting.lock().push((name, answer));
             answers.told.notify_one();
         });
     }
@@ -91,37 +123,179 @@ impl<S: LeaderContext> Blocks<S> {
     /// Processes Ceph's answers.
     pub fn hear(&mut self) {
         let answers = std::mem::take(&mut *self.answers.waiting.lock());
-        for Answer { node, epoch, blocked } in answers {
-            let Some(asked) = self.asked.get_mut(&node).filter(|asked| asked.epoch == epoch) else {
-                continue;
-            };
-            let order = asked.pending.take();
-            asked.again = Instant::now() + AGAIN;
-            match blocked {
-                Ok(blocked) => asked.blocked = Some(blocked),
-                Err(error) => {
-                    tracing::warn!(%node, %error, ?order, "Ceph did not carry out a request about this node");
-                    // The order may have been carried out nevertheless.
-                    asked.blocked = None;
-                }
+        for (node, answer) in answers {
+            let Some(request) = self.requests.get_mut(&node) else { continue };
+            if let Err(error) = &answer {
+                tracing::warn!(%node, %error, order = ?request.order, "Ceph did not carry out a request about this node");
             }
+            request.refusal = match &answer {
+                Err(CephError::Refused { detail }) => Some(detail.clone()),
+                _ => None,
+            };
+            request.answer = Some((answer, Instant::now()));
         }
     }
 
-    /// Whether the host can't write any more. None: it is not known, or may change at any moment.
-    pub fn is_blocked(&self, node: &Name, epoch: u64) -> Option<bool> {
-        let asked = self.asked.get(node).filter(|asked| asked.epoch == epoch)?;
-        let settled = asked.pending.is_none_or(|(order, _)| order == Order::Look);
-        asked.blocked.filter(|_| settled)
+    /// None: it is not known, or may change at any moment. A request that failed may have been carried out.
+    pub fn blocked(&self, world: &World, node: &Node) -> Option<Blocked> {
+        let request =
+            self.requests.get(&node.meta.name).filter(|last| last.target == Target::of(world, node))?;
+        request.answer.as_ref()?.0.as_ref().ok().copied()
     }
 
-    /// Removes the state of nodes without a fence.
-    pub fn retain(&mut self, world: &World) {
-        self.asked.retain(|name, _| world.nodes.get(name).is_some_and(|node| node.status.fence.is_some()));
+    /// Whether the node certainly runs no guest. One that can't reach its hypervisor does not know.
+    pub fn is_empty(&self, node: &Node) -> bool {
+        node.is_reachable()
+            && node.status.facts.problem.is_empty()
+            && self.coordinator.heartbeats().is_empty(&node.meta.name, SETTLED_BEATS)
+    }
+
+    /// Repairs the blocklist from time to time. Returns the faults to raise and to clear.
+    pub fn reconcile(&mut self, world: &World) -> Vec<Command> {
+        self.requests.retain(|name, request| world.nodes.contains_key(name) || request.answer.is_none());
+        let mut commands = Vec::new();
+        let mut standing = BTreeSet::new();
+        if world.ceph().is_some() {
+            let Some((list, listed_at)) = self.next_list(world) else { return commands };
+            for (name, node) in &world.nodes {
+                let answer = self.requests.get(name).map(|last| (&last.answer, last.refusal.is_some()));
+                let is_outdated = answer.is_some_and(|(answer, refused)| {
+                    !refused && answer.as_ref().is_none_or(|(_, at)| *at >= listed_at)
+                });
+                let fault = fault_name(FAULT, name);
+                if !is_outdated {
+                    let Some((message, help)) = self.repair(world, node, &list) else { continue };
+                    if world.faults.get(&fault).is_none_or(|stands| stands.message != message) {
+                        commands.push(Command::RaiseFault {
+                            name: fault.clone(),
+                            subject: format!("node/{name}"),
+                            message,
+                            help,
+                        });
+                    }
+                }
+                standing.insert(fault);
+            }
+        }
+        let stale =
+            |fault: &&Name| fault.as_str().split('.').next() == Some(FAULT) && !standing.contains(*fault);
+        commands
+            .extend(world.faults.keys().filter(stale).map(|name| Command::ClearFault { name: name.clone() }));
+        commands
+    }
+
+    /// Returns each list once, and requests the next one when it is due.
+    fn next_list(&mut self, world: &World) -> Option<(Blocklist, Instant)> {
+        let now = Instant::now();
+        while self.listing.try_join_next().is_some() {}
+        if self.listing.is_empty() && now >= self.list_at {
+            self.list_at = now + LIST_EVERY;
+            let (coordinator, answers, world) =
+                (self.coordinator.clone(), self.answers.clone(), world.clone());
+            self.listing.spawn(async move {
+                let Some(ceph) = Ceph::of(coordinator.ceph(), &world) else { return };
+                // A Ceph that does not answer has a fault of its own.
+                let Ok(list) = ceph.blocklist().await else { return };
+                *answers.list.lock() = Some((list, now));
+                answers.told.notify_one();
+            });
+        }
+        self.answers.list.lock().take()
+    }
+
+    /// Adds what the node's fence lacks, or removes what is left of an earlier one. Returns what needs a person: message and help.
+    fn repair(&mut self, world: &World, node: &Node, list: &Blocklist) -> Option<(String, String)> {
+        let (name, addresses) = (&node.meta.name, client_addresses(world, node));
+        let refused = self.requests.get(name).and_then(|last| {
+            let verb = if last.order == Order::Free { "unblock" } else { "block" };
+            let message = format!("Ceph refuses to {verb} node {name}: {}", last.refusal.as_ref()?);
+            Some((
+                message,
+                "give PVC's Ceph user the monitor cap 'allow command \"osd blocklist\"'".to_owned(),
+            ))
+        });
+        if node.is_denied_lease() {
+            let proof = node.status.fence.as_ref().and_then(|fence| fence.proof.as_ref());
+            let lacks = addresses.iter().any(|address| list.get(address) != Some(&BlockedBy::Pvc));
+            if lacks
+                && proof.is_some_and(|proof| proof.kind == ProofKind::Storage)
+                && !self.is_empty(node)
+                && self.coordinator.quorum_acked()
+            {
+                self.ask(world, node, Order::Block);
+            }
+            return refused;
+        }
+        let Some((address, by)) = addresses.iter().find_map(|address| list.get_key_value(address)) else {
+            let why = why_not_blockable(world, node).filter(|_| !addresses.is_empty())?;
+            let help = "give each host an address of its own towards Ceph, without NAT";
+            return Some((format!("Ceph can't fence node {name}: {why}"), help.to_owned()));
+        };
+        let (why, help) = match by {
+            BlockedBy::Other => (
+                "no fence of this release made the entry",
+                format!("if it is not needed: ceph osd blocklist rm {address}"),
+            ),
+            BlockedBy::Pvc if !addresses_to_unblock(world, node).contains(address) => (
+                "a fenced node has the same address",
+                "when that host is off for good: pvc node remove".to_owned(),
+            ),
+            BlockedBy::Pvc if self.is_empty(node) => {
+                self.ask(world, node, Order::Free);
+                return refused;
+            }
+            BlockedBy::Pvc => (
+                "guests of an earlier fence may still run there",
+                format!("the entry goes when {name} runs no VM: stop or move them"),
+            ),
+        };
+        Some((format!("Ceph blocks node {name} at {address}: {why}"), help))
     }
 
     /// Resolves when Ceph has answered.
     pub async fn told(&self) {
         self.answers.told.notified().await;
+    }
+}
+
+async fn send(
+    leader: &impl LeaderContext,
+    world: &World,
+    node: &Node,
+    order: Order,
+) -> Result<Blocked, CephError> {
+    let Some(ceph) = Ceph::of(leader.ceph(), world) else { return Ok(Blocked::No) };
+    let (name, addresses) = (&node.meta.name, client_addresses(world, node));
+    match order {
+        Order::Look => {
+            let list = ceph.blocklist().await?;
+            Ok(match addresses.iter().filter(|address| list.contains_key(address)).count() {
+                0 => Blocked::No,
+                count if count < addresses.len() => Blocked::Partly,
+                _ => Blocked::Fully,
+            })
+        }
+        Order::Block => {
+            ceph.block(&addresses, Timestamp(leader.environment().wall_now_ms())).await?;
+            if let Err(error) = ceph.mark_osds_down(name).await {
+                tracing::warn!(%name, %error, "the OSDs of a fenced host still count as alive");
+            }
+            Ok(Blocked::Fully)
+        }
+        Order::Free => {
+            let list = ceph.blocklist().await?;
+            for address in addresses_to_unblock(world, node) {
+                // The entry of a fence may be from an earlier release.
+                if !list.get(&address).is_some_and(|by| *by == BlockedBy::Pvc || node.is_fenced()) {
+                    continue;
+                }
+                // Another leader may have fenced the node again.
+                if !leader.quorum_acked() {
+                    return Err(CephError::Unreachable { detail: "this leader has no quorum".to_owned() });
+                }
+                ceph.unblock(address).await?;
+            }
+            Ok(Blocked::No)
+        }
     }
 }
