@@ -18,6 +18,9 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
     bench.typed("storage volume resize w 128M").await;
     bench.shows("vm info w", " MiB of 128 MiB").await;
 
+    crate::released_ceph::images_are_read(&bench).await;
+    crate::released_ceph::metrics_keep_their_names(&bench).await;
+
     // Nobody else has room for the third copy.
     bench.typed("storage osd out 0").await;
     bench.refused("storage osd remove 0", "osd-expendable").await;
