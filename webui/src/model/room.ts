@@ -4,7 +4,6 @@ import { nameOf, sum } from '../text/format';
 import { isOff, nodeOf } from './states';
 
 /** The planner's limits: see docs/placement.md. */
-const HOST_RESERVE_MIB = 512;
 const QEMU_MIB = 64;
 const VCPUS_PER_CPU = 16;
 
@@ -50,11 +49,7 @@ export function freeRoom(node: Node, vms: Vm[]): Room {
   const counted = vms.filter(
     (vm) => (nodeOf(vm) === name && (vm.desired === 'POWER_ON' || !isOff(vm))) || vm.status?.migration?.to === name,
   );
-  return plus(
-    { mib: Number(node.status?.memoryMib ?? 0) - HOST_RESERVE_MIB, vcpus: (node.status?.cpus ?? 0) * VCPUS_PER_CPU },
-    counted,
-    -1,
-  );
+  return plus({ mib: Number(node.memoryUsableMib ?? 0), vcpus: (node.status?.cpus ?? 0) * VCPUS_PER_CPU }, counted, -1);
 }
 
 const TAKES_IT = /^(could take it|it is here, and could stay)$/;

@@ -1,10 +1,10 @@
 // Reports for printing: what happened, what is full soon, and who changed what.
 import { findFailures, lastRecovery } from '../model/failures';
+import { blockerOf } from '../model/fence-blocker';
 import { assignedMib, isReachable } from '../model/states';
 import { Loaded } from '../parts/feedback';
 import { Events } from '../parts/history';
 import { Commands, Heading, Panel, Tabs } from '../parts/layout';
-import { blockerOf } from '../model/fence-blocker';
 import { Table } from '../parts/table';
 import { Charts, useUsage } from '../parts/usage';
 import { useQuery } from '../state/query';

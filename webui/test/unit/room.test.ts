@@ -17,7 +17,7 @@ const rule = (kind: RuleKind): Rule[] => [{ spec: { kind, vms: ['x', 'y'] } }];
 
 /** Each node has 1,000 MiB and 16 vCPUs for VMs. The waiting VM may run only on "a". */
 async function moves(mib: number, vms: Vm[], rules: Rule[] = [], obstacle = 'has 1 MiB free, the VM needs 2 MiB') {
-  const nodes = NODES.map((name) => ({ meta: { name }, status: { memoryMib: '1512', cpus: 1 } }));
+  const nodes = NODES.map((name) => ({ meta: { name }, memoryUsableMib: '1000', status: { cpus: 1 } }));
   const explain = async (name: string) =>
     name === 'waiting'
       ? [{ topic: 'node a', text: obstacle }]
