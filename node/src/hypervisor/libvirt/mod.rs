@@ -400,6 +400,8 @@ impl Hypervisor for Libvirt {
 
     async fn know_secret(&self, id: Uid, user: &str, secret: &[u8]) -> Result<(), HypervisorError> {
         let (document, secret) = (xml::secret(id, user), secret.to_vec());
+        // Searched for in the XML, because `Secret::get_usage_id` frees a text that libvirt still owns.
+        let usage = format!("client.{user} of");
         let define = move |c: &Arc<Connection>| {
             let document =
                 document.map_err(|source| CallError::Said(HypervisorError::Render { uid: id, source }))?;
@@ -407,7 +409,7 @@ impl Hypervisor for Libvirt {
             let _alone = DEFINING.lock();
             // libvirt can't rename the secret of an earlier user. Running guests have their own copy of the key.
             if let Ok(old) = Secret::lookup_by_uuid_string(c, &id.to_string())
-                && !document.contains(&old.get_usage_id()?)
+                && !old.get_xml_desc(0)?.contains(&usage)
             {
                 old.undefine()?;
             }
