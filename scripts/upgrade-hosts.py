@@ -11,6 +11,7 @@ import json
 import pathlib
 import re
 import shutil
+import time
 from typing import Any
 
 from realhosts.host import CHECKOUT, SHARED, Host, Lab, command, wait_for
@@ -41,12 +42,11 @@ def guests(host: Host) -> set[str]:
 
 
 def repository(lab: Lab, broken: bool = False) -> None:
-    """An apt repository with the packages, and with newer ones of the same content. `broken`: also with a pvcd that does not run."""
+    """An apt repository with only newer packages of the same content. `broken`: also with a pvcd that does not run."""
     packages = lab.folder / "packages"
     packages.mkdir()
     for name in OURS:
         old = next(lab.packages.glob(f"{name}_*.deb"))
-        shutil.copy(old, packages)
         content = lab.folder / "content"
         command("dpkg-deb", "--raw-extract", old, content)
         control = content / "DEBIAN/control"
@@ -191,6 +191,24 @@ def a_version_that_does_not_run_harms_no_guest(hosts: list[Host]) -> None:
     pvc(hosts[0], "cluster", "upgrade", "--cancel")
 
 
+def the_manual_repairs_a_host_that_could_not_go_back(hosts: list[Host]) -> None:
+    watcher, host = hosts[0], hosts[1]
+    before = (version(host), guests(host))
+    refusal = host.root / "etc/apt/apt.conf.d/refuse"
+    refusal.write_text('DPkg::Pre-Install-Pkgs { "! grep -q /earlier/"; };\n')
+    task = begin(watcher, "--node", host.name)
+    wait_for("the broken version", lambda: version(host) == BROKEN, within=300)
+    time.sleep(50)
+    node = asked(watcher, "node", "info", host.name)["status"]
+    expect(node["reachability"] == "REACHABILITY_UNREACHABLE" and not node.get("fence"), f"in its turn: {node}")
+    refusal.write_text('APT::Get::Assume-Yes "true";\n')
+    section = (CHECKOUT / "docs/recover.md").read_text().split("## After an upgrade")[1].split("\n## ")[0]
+    for line in re.findall("^    (.*)", section, flags=re.MULTILINE):
+        host.run("sh", "-c", line, within=300)
+    wait_for("the upgrade ends", lambda: ended(watcher, task), within=120)
+    expect((version(host), guests(host)) == before, f"{before} {version(host)} {guests(host)}")
+
+
 def main() -> None:
     options = arguments(__doc__)
     with trial(options) as lab:
@@ -203,6 +221,7 @@ def main() -> None:
         step(the_cluster_goes_back, hosts)
         step(a_host_reboots_without_its_guests, hosts)
         step(a_version_that_does_not_run_harms_no_guest, hosts)
+        step(the_manual_repairs_a_host_that_could_not_go_back, hosts)
 
 
 if __name__ == "__main__":

@@ -220,6 +220,12 @@ impl World {
         self.cluster.as_ref()?.status.upgrade.as_ref()
     }
 
+    /// Whether an upgrade replaces the node's daemon, or has stopped there. A silent daemon is no sign of a sick host then.
+    pub fn is_upgrading(&self, node: &Name) -> bool {
+        let turn = self.open_upgrade().and_then(|upgrade| upgrade.nodes.get(node));
+        turn.is_some_and(|turn| matches!(turn.step, UpgradeStep::Installing | UpgradeStep::Settling))
+    }
+
     /// The upgrade that is under way or has stopped in between.
     pub fn open_upgrade(&self) -> Option<&Upgrade> {
         self.last_upgrade().filter(|upgrade| upgrade.phase != UpgradePhase::Over)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use pvc_model::upgrade::Versions;
 use pvc_process::{Cmd, CmdError, Output};
 
-use super::Places;
+use super::{Places, earlier};
 
 /// The Debian source package that all packages of PVC are built from.
 const SOURCE: &str = "pvc";
@@ -41,7 +41,7 @@ impl From<CmdError> for AptError {
     }
 }
 
-async fn run(places: &Places, cmd: Cmd, within: Duration) -> Result<Output, AptError> {
+pub async fn run(places: &Places, cmd: Cmd, within: Duration) -> Result<Output, AptError> {
     Ok(places.runner.run(cmd.output_bytes_max(OUTPUT_BYTES_MAX), within).await?)
 }
 
@@ -135,8 +135,11 @@ pub async fn upgrade(places: &Places) -> Result<(), AptError> {
     run(places, upgrade, INSTALLS_WITHIN).await.map(drop)
 }
 
-/// How apt finds this version: in its repositories, or among the packages that it has kept.
+/// How apt finds this version: among the packages that were kept before an upgrade, in its repositories, or in its cache.
 async fn source(places: &Places, package: &str, version: &str) -> Result<String, AptError> {
+    if let Some(kept) = earlier::find(places, package, version) {
+        return Ok(kept.to_string_lossy().into_owned());
+    }
     let exact = format!("{package}={version}");
     let asked = places.tool("apt-cache").args(["show", "--no-all-versions", &exact]).accept_codes([0, 100]);
     let known = run(places, asked, ANSWERS_WITHIN).await?;

@@ -1,6 +1,6 @@
 //! Carries out an order to install packages. This runs as `pvcd install-packages`, in a systemd unit of its own.
 
-use super::Places;
+use super::{Places, earlier};
 use std::time::Duration;
 
 use pvc_model::upgrade::{DAEMON, Versions};
@@ -36,10 +36,21 @@ async fn install(places: &Places, order: &Accepted) -> Result<(), AptError> {
     apt::repair(places).await?;
     if !order.install.is_empty() {
         tracing::info!(packages = apt::listed(&order.install), "installing");
-        apt::install(places, &order.install).await?;
+        // Going back must not replace what it installs.
+        let mut replaced = order.earlier.clone();
+        replaced.retain(|package, old| {
+            order
+                .install
+                .get(package)
+                .is_some_and(|new| new != old && earlier::find(places, package, new).is_none())
+        });
+        earlier::keep(places, &replaced).await?;
+        // apt may also fail after it has replaced the daemon.
+        let installed = apt::install(places, &order.install).await;
         if order.install.contains_key(DAEMON) && !runs(places).await {
             return Err(go_back(places, order).await);
         }
+        installed?;
     }
     if order.all {
         tracing::info!("installing the updates of all packages");

@@ -8,6 +8,7 @@
 //! What must never happen here: an order is carried out twice, or after one with a higher number.
 
 mod apt;
+mod earlier;
 mod install;
 mod kernel;
 mod orders;
@@ -26,8 +27,7 @@ use tokio::time::Instant;
 pub use install::carry_out;
 pub use orders::OrderError;
 
-/// The cluster fences a host whose daemon is silent for half a minute, and that ends its VMs. Until then, the earlier
-/// version must run again. The package waits until the daemon has started, so this is enough for one that works.
+/// The package waits until the daemon has started, so this is enough for one that works.
 const STARTS_WITHIN: Duration = Duration::from_secs(5);
 /// The package lists are not loaded again within this time.
 const FRESH: Duration = Duration::from_secs(120);

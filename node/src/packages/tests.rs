@@ -10,7 +10,14 @@ use super::*;
 /// The scripts keep their state beside themselves: `installed` and `offered` have lines of a package and a version, and
 /// `said` has all changes that were asked for.
 const TOOLS: [(&str, &str); 6] = [
-    ("dpkg-query", r#"sed 's/^\([^ ]*\) \(.*\)/pvc\tinstalled\t\1\t\2/' "$here/installed""#),
+    (
+        "dpkg-query",
+        r#"case $1 in
+  --show) sed 's/^\([^ ]*\) \(.*\)/pvc\tinstalled\t\1\t\2/' "$here/installed" ;;
+  --status) printf 'Package: %s\nStatus: install ok installed\nArchitecture: all\nVersion: %s\n' "$2" "$(sed -n "s/^$2 //p" "$here/installed")" ;;
+  --listfiles) printf '/.\n/boot\n/boot/program\n/excluded\n' ;;
+esac"#,
+    ),
     ("dpkg", r#"echo "dpkg $*" >>"$here/said""#),
     (
         "apt-cache",
@@ -27,7 +34,7 @@ esac"#,
   *install*)
     [ ! -e "$here/broken" ] || { cat "$here/broken" >&2; exit 100; }
     echo "apt-get ${*##*--allow-downgrades }" >>"$here/said"
-    for word; do case $word in *=*) case $word in -*) ;; *) sed -i "s/^${word%=*} .*/${word%=*} ${word#*=}/" "$here/installed" ;; esac ;; esac; done ;;
+    for word; do word=$(echo "$word" | sed 's|.*/earlier/\(.*\)_\(.*\).deb|\1=\2|'); case $word in *=*) case $word in -*) ;; *) sed -i "s/^${word%=*} .*/${word%=*} ${word#*=}/" "$here/installed" ;; esac ;; esac; done ;;
   *) echo "apt-get all" >>"$here/said" ;;
 esac"#,
     ),
@@ -214,13 +221,27 @@ async fn what_apt_says_is_kept() {
 #[tokio::test]
 async fn a_daemon_that_does_not_run_is_replaced_by_the_earlier_one() {
     let host = Host::new();
-    host.write("tools/offered", "pvcd 2\npvc 2\npvcd 1\npvc 1\n");
+    host.write("root/boot/program", "the program that works");
     host.write("tools/daemon", "activating");
     host.order(1, install("2")).await.expect("accepted");
     host.unit_ends().await;
     let (_, OrderState::Failed(why)) = host.state().await else { panic!("it did not fail") };
     assert!(why.contains("pvcd 2 does not run") && why.contains("installed again: pvc 1, pvcd 1"), "{why}");
     assert_eq!(host.packages.look(false).await.installed["pvcd"], "1");
+    let kept =
+        Cmd::new("dpkg-deb").arg("--fsys-tarfile").arg(host.folder.path().join("state/earlier/pvcd_1.deb"));
+    let content = kept.run(Duration::from_secs(30)).await.expect("a package");
+    assert!(content.stdout_text().contains("the program that works"));
+}
+
+#[tokio::test]
+async fn nothing_is_installed_without_a_way_back() {
+    let host = Host::new();
+    host.order(1, install("2")).await.expect("accepted");
+    host.write("state/earlier", "no directory");
+    host.unit_ends().await;
+    let (_, OrderState::Failed(why)) = host.state().await else { panic!("it did not fail") };
+    assert!(why.contains("could not be kept") && !host.said().contains("apt-get install"), "{why}");
 }
 
 #[tokio::test]

@@ -147,6 +147,8 @@ impl<S: LeaderContext> Fencing<S> {
             return None;
         }
         let liveness = self.liveness(name);
+        // If an upgrade has broken the daemon of a host that answers, a fence would only end healthy VMs.
+        let silent_for = if world.is_upgrading(name) { Duration::ZERO } else { silent_for };
         let mut reason = match verdict(is_worked_on(world, node), !world.is_armed(), liveness, silent_for) {
             Verdict::Fence(reason) => reason,
             // The guard has already stopped the guests, so waiting could not save them.
