@@ -9,12 +9,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pvc_client::{CallError, Trust, channel};
+use pvc_client::{CallError, LEADER_HINT, Trust, channel};
 use pvc_identity::{Credentials, CredentialsError, Identity, JoinToken, KeyError, KeyPair, PinnedCa, Secret};
 use pvc_proto::internal::v1::join_service_client::JoinServiceClient;
 use pvc_proto::internal::v1::{RedeemRequest, RedeemResponse};
 use pvc_proto::v1::NodeRole;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::HostSetup;
@@ -22,6 +23,7 @@ use crate::daemon_config::{Coordinator, Role};
 use crate::durable_file::{self, FileError};
 
 const REDEEM_LIMIT: Duration = Duration::from_secs(30);
+const RETRY_AFTER: Duration = Duration::from_millis(500);
 const KEY_FILE: &str = "join.key";
 
 /// The cluster's answer to the token. It is stored, so that an interrupted run can continue.
@@ -159,12 +161,14 @@ pub(super) async fn redeem(
     };
     let mut tried = Vec::new();
     for address in &request.coordinators {
-        match ask(address, &trust, &message).await {
+        match ask_leader(address, &trust, &message).await {
             Ok(answer) => {
                 setup.role = role.unwrap_or_else(|| role_of(answer.member_id));
                 return accept(setup, &key, address, answer);
             }
-            Err(Refusal::Unreachable(why)) => tried.push(format!("{address}: {why}")),
+            Err(Refusal::Unreachable(why) | Refusal::NotLeader { why, .. }) => {
+                tried.push(format!("{address}: {why}"))
+            }
             Err(Refusal::Final(refusal)) => {
                 return Err(JoinError::Refused { address: address.clone(), refusal });
             }
@@ -177,7 +181,33 @@ pub(super) async fn redeem(
 enum Refusal {
     /// Another coordinator may accept it.
     Unreachable(String),
+    /// It answers, but can't reach the leader now.
+    NotLeader {
+        why: String,
+        leader: Option<String>,
+    },
     Final(CallError),
+}
+
+/// Goes on to the leader that the coordinator names, and waits for an election.
+async fn ask_leader(
+    address: &str,
+    trust: &Trust,
+    message: &RedeemRequest,
+) -> Result<RedeemResponse, Refusal> {
+    let deadline = Instant::now() + REDEEM_LIMIT;
+    loop {
+        let leader = match ask(address, trust, message).await {
+            Err(Refusal::NotLeader { leader, .. }) if Instant::now() < deadline => leader,
+            answer => return answer,
+        };
+        if let Some(leader) = leader
+            && let answer @ (Ok(_) | Err(Refusal::Final(_))) = ask(&leader, trust, message).await
+        {
+            return answer;
+        }
+        sleep(RETRY_AFTER).await;
+    }
 }
 
 async fn ask(address: &str, trust: &Trust, message: &RedeemRequest) -> Result<RedeemResponse, Refusal> {
@@ -187,6 +217,11 @@ async fn ask(address: &str, trust: &Trust, message: &RedeemRequest) -> Result<Re
     match JoinServiceClient::new(channel).redeem(call).await {
         Ok(answer) => Ok(answer.into_inner()),
         Err(status) => Err(match status.code() {
+            Code::Unavailable if !status.details().is_empty() => {
+                let leader =
+                    status.metadata().get(LEADER_HINT).and_then(|hint| hint.to_str().ok()).map(str::to_owned);
+                Refusal::NotLeader { leader, why: CallError::from(status).to_string() }
+            }
             // tonic reports its own timeouts as `Cancelled`.
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => {
                 Refusal::Unreachable(CallError::from(status).to_string())

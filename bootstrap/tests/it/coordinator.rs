@@ -19,9 +19,12 @@ use pvc_proto::v1::NodeRole;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
+#[derive(Clone)]
 struct FakeCoordinator {
     /// Whether it chooses the role of a host that names none. Earlier versions refuse such a host.
     chooses_roles: bool,
+    /// It sends hosts to the leader at `address`.
+    follows: bool,
     ca: Arc<Ca>,
     token: String,
     address: SocketAddr,
@@ -32,6 +35,12 @@ struct FakeCoordinator {
 impl JoinService for FakeCoordinator {
     async fn redeem(&self, request: Request<RedeemRequest>) -> Result<Response<RedeemResponse>, Status> {
         let request = request.into_inner();
+        if self.follows {
+            let info = ErrorDetails::with_error_info("not-leader", "pvc", HashMap::new());
+            let mut status = Status::with_error_details(Code::Unavailable, "the leader is node hv1", info);
+            status.metadata_mut().insert(pvc_client::LEADER_HINT, self.address.to_string().parse().unwrap());
+            return Err(status);
+        }
         if request.token != self.token {
             let info = ErrorDetails::with_error_info("token-known", "pvc", HashMap::new());
             return Err(Status::with_error_details(Code::PermissionDenied, "the token is not known", info));
@@ -94,6 +103,7 @@ pub struct Running {
     pub ca: Arc<Ca>,
     pub token: JoinToken,
     pub address: SocketAddr,
+    pub follower: SocketAddr,
     /// How often the token was exchanged for a certificate.
     pub redeemed: Arc<AtomicUsize>,
 }
@@ -120,15 +130,21 @@ pub async fn coordinator_that(chooses_roles: bool) -> Running {
     let redeemed = Arc::new(AtomicUsize::new(0));
     let service = FakeCoordinator {
         chooses_roles,
+        follows: false,
         ca: ca.clone(),
         token: token.expose(),
         address,
         redeemed: redeemed.clone(),
     };
-    tokio::spawn(
-        tonic::transport::Server::builder()
-            .add_service(JoinServiceServer::new(service))
-            .serve_with_incoming(pvc_client::incoming(listener)),
-    );
-    Running { ca, token, address, redeemed }
+    let (follower, second) = listen(&ca).await;
+    for (service, listener) in
+        [(FakeCoordinator { follows: true, ..service.clone() }, second), (service, listener)]
+    {
+        tokio::spawn(
+            tonic::transport::Server::builder()
+                .add_service(JoinServiceServer::new(service))
+                .serve_with_incoming(pvc_client::incoming(listener)),
+        );
+    }
+    Running { ca, token, address, follower, redeemed }
 }

@@ -97,6 +97,15 @@ async fn joining_that_was_cut_off_anywhere_goes_on_with_the_same_key() {
 }
 
 #[tokio::test]
+async fn a_host_goes_on_from_a_follower_to_the_leader() {
+    let (dir, running) = (tempfile::tempdir().unwrap(), coordinator().await);
+    join(dir.path(), Role::Hypervisor, GivenToken(request(&running.token, &[running.follower])))
+        .await
+        .unwrap();
+    assert_eq!(running.redeemed.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test]
 async fn a_hypervisor_keeps_no_ca_key() {
     let dir = tempfile::tempdir().unwrap();
     let running = coordinator().await;
