@@ -2,10 +2,14 @@
 # Tests storage on real block devices: LVM thin pools, and OSDs with encryption and a disk for their databases. It runs in an
 # emulated machine with Debian's kernel, so no disk of this machine is touched.
 #
-#   scripts/devices.sh PROGRAMS [RELEASE]       # a folder such as target/debug; bookworm or trixie
+#   scripts/devices.sh PROGRAMS [RELEASE [PART]]       # a folder such as target/debug; bookworm or trixie; inside or recovery
 set -euo pipefail
 
 programs=${1:?the folder with the programs}
+if [ -z "${3:-}" ]; then
+  for part in inside recovery; do "$0" "$programs" "${2:-bookworm}" $part; done
+  exit
+fi
 scripts=$(cd "$(dirname "$0")" && pwd)
 root=$("$scripts/debian-root.sh" --machine "${2:-bookworm}")
 work=$(mktemp -d -p /var/tmp)
@@ -13,7 +17,7 @@ trap 'rm -rf "$work"' EXIT
 
 mkdir "$work/test"
 for program in pvc pvcd pvc-local pvc-bootstrap; do strip -o "$work/test/$program" "$programs/$program"; done
-cp "$scripts/devices-inside.sh" "$work/test/run"
+cp "$scripts/devices-$3.sh" "$work/test/run"
 mke2fs -q -t ext4 -d "$root" "$work/a" 16G
 mke2fs -q -t ext4 -d "$work/test" "$work/b" 2G
 truncate -s 6G "$work"/{c,d,e,f}

@@ -19,6 +19,7 @@ pub struct Session {
     client: Client,
     timeout: Duration,
     described: String,
+    name: Option<String>,
 }
 
 impl Session {
@@ -43,12 +44,22 @@ impl Session {
         let client =
             Client::telling(connection, on_wait).map_err(|error| Failure::of_connection(name, &error))?;
         let described = format!("{name} ({})", connection.coordinators.join(", "));
-        Ok(Session { client, timeout: timeout.unwrap_or(TIMEOUT_DEFAULT), described })
+        Ok(Session {
+            client,
+            timeout: timeout.unwrap_or(TIMEOUT_DEFAULT),
+            described,
+            name: Some(name.to_owned()),
+        })
     }
 
     /// Creates a session over an existing client.
     pub fn over(client: Client) -> Session {
-        Session { client, timeout: TIMEOUT_DEFAULT, described: "given".to_owned() }
+        Session { client, timeout: TIMEOUT_DEFAULT, described: "given".to_owned(), name: None }
+    }
+
+    /// The name of its connection.
+    pub fn name(&self) -> Option<&str> {
+        self.name.as_deref()
     }
 
     pub fn describe(&self) -> &str {

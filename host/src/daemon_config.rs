@@ -17,6 +17,10 @@ pub const FOUND_MARK: &str = "found-once";
 /// A file in the data directory. `pvcd` writes it when the other coordinators have refused this host's copy
 /// of the cluster's state for good.
 pub const EXPELLED_MARK: &str = "expelled";
+/// A file in the directory of Ceph's monitor. `pvc-bootstrap recover` writes it, and permits `pvcd` to drop the other monitors.
+pub const RECOVER_MONITOR_MARK: &str = "pvc-recover";
+/// A file beside root's certificate, if `pvcd` has created that because the host is a coordinator.
+pub const ISSUED_MARK: &str = "issued-by-pvcd";
 /// The port on which every `pvcd` listens.
 pub const PORT: u16 = 7741;
 

@@ -24,7 +24,7 @@ const KEY: &str = "root.key";
 const OTHER_KEYS: &str = "others.key";
 
 pub(crate) const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
-const KEY_END: &str = "-----END PRIVATE KEY-----";
+pub(crate) const KEY_END: &str = "-----END PRIVATE KEY-----";
 
 /// The CA's roots, the one that signs first.
 #[derive(Debug, Clone)]
@@ -91,7 +91,7 @@ impl Roots {
         }
     }
 
-    fn all_keys(&self) -> String {
+    pub(crate) fn all_keys(&self) -> String {
         self.0.iter().filter_map(|root| root.key_pem.as_ref()).map(Secret::expose).collect()
     }
 

@@ -7,8 +7,7 @@
 //! sealed = 1 ‖ nonce, 12 random bytes ‖ ChaCha20-Poly1305(key, nonce, secret; owner)
 //! ```
 //! The owner's name is authenticated too. An encrypted password that is copied to another owner can't be
-//! decrypted. With another CA, as after a restore into a new cluster, no password can be decrypted. They must
-//! then be set again.
+//! decrypted. A restore into a new cluster needs the key of the old CA to decrypt them.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +15,8 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::hkdf;
 
 use crate::ca::{Ca, CaError};
-use crate::roots::Roots;
+use crate::key::KeyPair;
+use crate::roots::{KEY_END, Roots};
 use crate::secret::Secret;
 use crate::token::random;
 
@@ -61,18 +61,23 @@ impl Vault {
     }
 
     pub fn open(&self, owner: &str, sealed: &[u8]) -> Result<Secret, VaultError> {
+        // While the CA is being rolled there are two keys, and both have sealed something.
+        Self::open_with(&Secret::new(self.roots()?.all_keys()), owner, sealed)
+    }
+
+    /// Decrypts with the private keys of any CA, in PEM form.
+    pub fn open_with(keys_pem: &Secret, owner: &str, sealed: &[u8]) -> Result<Secret, VaultError> {
         let (format, rest) = sealed.split_first().ok_or(VaultError::NotOurs)?;
         if *format != FORMAT {
             return Err(VaultError::Newer(*format));
         }
         let (nonce, body) = rest.split_first_chunk::<NONCE_LEN>().ok_or(VaultError::NotOurs)?;
-        // While the CA is being rolled there are two keys, and both have sealed something.
-        let roots = self.roots()?;
-        let keys = roots.pins().into_iter().filter_map(|pin| roots.alone(pin));
-        for ca in keys {
+        let pems = keys_pem.expose().split_inclusive(KEY_END);
+        for key in pems.filter_map(|pem| KeyPair::from_pem(&Secret::new(pem)).ok()) {
+            let key = derive(&key.into_inner().serialize_der());
             let mut body = body.to_vec();
             let nonce = Nonce::assume_unique_for_key(*nonce);
-            if let Ok(opened) = key_of(&ca?).open_in_place(nonce, Aad::from(owner.as_bytes()), &mut body) {
+            if let Ok(opened) = key.open_in_place(nonce, Aad::from(owner.as_bytes()), &mut body) {
                 return Ok(Secret::new(std::str::from_utf8(opened).map_err(|_| VaultError::NotOurs)?));
             }
         }
@@ -111,8 +116,12 @@ impl Vault {
 }
 
 fn key_of(ca: &Ca) -> LessSafeKey {
+    derive(&ca.key_der())
+}
+
+fn derive(key_der: &[u8]) -> LessSafeKey {
     let salt = hkdf::Salt::new(hkdf::HKDF_SHA256, &[]);
-    let key = salt.extract(&ca.key_der()).expand(&[LABEL], &CHACHA20_POLY1305).map(UnboundKey::from);
+    let key = salt.extract(key_der).expand(&[LABEL], &CHACHA20_POLY1305).map(UnboundKey::from);
     LessSafeKey::new(key.expect("HKDF gives that many bytes"))
 }
 

@@ -6,7 +6,7 @@
 //! ```
 //! If it is interrupted at any point, it continues when it is run again: `etc/rejoin` exists until everything is done.
 //!
-//! This module must never touch a volume, a VM or a storage pool. Pools may be mounted anywhere, even below the
+//! This module must never touch a volume, a VM, Ceph or a storage pool. Pools may be mounted anywhere, even below the
 //! daemon's data directory. Therefore that directory is never emptied; only PVC's own files are removed, each by its
 //! name.
 
@@ -18,7 +18,7 @@ use pvc_identity::Credentials;
 
 use super::joined::{GivenToken, Joined};
 use super::{ClusterPlan, HostSetup, JoinRequest, Places, load_authority, mark, plan};
-use crate::daemon_config::{Coordinator, DaemonConfig, EXPELLED_MARK, Role};
+use crate::daemon_config::{Coordinator, DaemonConfig, EXPELLED_MARK, ISSUED_MARK, Role};
 use crate::durable_file;
 use crate::libvirt_pki;
 use crate::step::{self, Step};
@@ -109,10 +109,6 @@ impl Prepared {
                 .with_context(|| format!("{} could not be moved to {}", store.display(), aside.display()))?;
         }
         remove_file(&data.join(EXPELLED_MARK))?;
-        // Ceph has removed this host's monitor and manager from its lists. New ones are made. OSDs keep their data.
-        for program in ["mon", "mgr"] {
-            remove_dir(&data.join("ceph").join(format!("{program}.{}", self.config.node)))?;
-        }
 
         let etc = &self.places.etc;
         let credentials = Credentials::load(&stage)?;
@@ -124,7 +120,12 @@ impl Prepared {
                     .save(&authority.join("root.pem"), &authority.join("root.key"))?;
             }
             // A hypervisor must not be able to sign certificates.
-            Role::Hypervisor => remove_dir(&self.places.authority())?,
+            Role::Hypervisor => {
+                remove_dir(&self.places.authority())?;
+                if self.places.admin().join(ISSUED_MARK).exists() {
+                    remove_dir(&self.places.admin())?;
+                }
+            }
         }
         credentials.save(etc)?;
         for name in ["cluster.toml", "joined.toml"] {

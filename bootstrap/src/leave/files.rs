@@ -15,7 +15,8 @@ use crate::step::{Finding, Step};
 use crate::wizard::survey::{Mount, mounts};
 
 /// What `pvcd` keeps in its data directory, besides the store.
-const STATE: [&str; 5] = ["incarnation", "floating-address", "network", "expelled", "packages"];
+const STATE: [&str; 6] =
+    ["coordinators", "incarnation", "floating-address", "network", "expelled", "packages"];
 /// What `pvcd` and its guard keep until the next boot.
 const RUN: [&str; 4] = ["guard.sock", "guard.lock", "guard.armed", "network"];
 /// What `init` and `join` write, and `pvcd` renews. The certificate goes last: with it, the other steps recognise
@@ -164,7 +165,7 @@ impl Step<Leaver> for Identity {
         // On the founder, this may be the only certificate of an administrator. Without it, nobody could manage a
         // cluster that goes on.
         let (admin, aside) = (leaver.places.admin(), leaver.admin_aside());
-        if leaver.ends_cluster {
+        if leaver.ends_cluster || admin.join(crate::daemon_config::ISSUED_MARK).exists() {
             remove(&admin)?;
         } else if admin.exists() {
             remove(&aside)?;

@@ -85,7 +85,12 @@ pub enum ClusterCommand {
         verify: bool,
     },
     /// Restore a backup into a new, empty cluster. Running VMs are found and adopted
-    Restore { file: PathBuf },
+    Restore {
+        file: PathBuf,
+        /// Copy of the old cluster's /etc/pvc/ca. It decrypts the keys of Ceph and its disks, and the BMCs' passwords
+        #[arg(long, value_name = "DIR")]
+        ca: Option<PathBuf>,
+    },
     /// Disable automatic fencing and recovery, for example during work on the network or the power supply
     Disarm {
         /// Reason, shown to other administrators

@@ -44,6 +44,12 @@ pub enum CephCommand {
     },
     /// Use the site's Ceph cluster no more
     Disconnect,
+    /// Make new monitors from the OSDs after all were lost, and take the OSDs of all nodes back
+    Rebuild {
+        /// Go on although nodes or OSDs are missing. They must never return
+        #[arg(long)]
+        force: bool,
+    },
     /// Replace the keys of the cluster's own Ceph, such as after a host was removed. VMs keep running
     RotateKeys,
 }

@@ -26,6 +26,9 @@ pub enum TokenCommand {
         /// Node name that may use the token [default: any new name]
         #[arg(long, value_name = "NAME")]
         node: Option<String>,
+        /// For a reinstalled host that takes the place of this node. Confirms that its old system is off
+        #[arg(long, requires = "node")]
+        replace: bool,
         /// Validity period, up to 7d
         #[arg(long, value_parser = parse_duration, value_name = "TIME", default_value = "1h")]
         expires: Duration,

@@ -167,7 +167,13 @@ async fn check(
 }
 
 /// Restores a backup into the cluster, which must be new and empty.
-pub async fn restore(cx: &mut Context<'_>, path: &Path) -> Result<(), Failure> {
+pub async fn restore(cx: &mut Context<'_>, path: &Path, ca: Option<&Path>) -> Result<(), Failure> {
+    let mut ca_keys = String::new();
+    if let Some(ca) = ca {
+        // The second file exists while the CA is being replaced.
+        let others = std::fs::read_to_string(ca.join("others.key")).unwrap_or_default();
+        ca_keys = format!("{}\n{others}", crate::input::file(&ca.join("root.key"))?);
+    }
     let shown = read(path).await?;
     let what = format!(
         "revision {} of cluster {} ({} VMs) is restored into this cluster",
@@ -177,13 +183,18 @@ pub async fn restore(cx: &mut Context<'_>, path: &Path) -> Result<(), Failure> {
     );
     cx.confirm("cluster", &what)?;
     let session = cx.session()?;
-    let answer = upload(session.client(), path, &shown).await?;
+    let answer = upload(session.client(), path, &shown, &ca_keys).await?;
     let said = sentence(&answer);
     cx.done(&answer, "cluster", said)
 }
 
 /// Uploads the file in pieces. A new leader tells at which offset to resume.
-async fn upload(client: &Client, path: &Path, shown: &Shown) -> Result<RestoreClusterResponse, Failure> {
+async fn upload(
+    client: &Client,
+    path: &Path,
+    shown: &Shown,
+    ca_keys: &str,
+) -> Result<RestoreClusterResponse, Failure> {
     let io = |error: std::io::Error| Failure::new(Exit::Other, path.display().to_string(), error.to_string());
     let mut offset = 0;
     let mut broken = None;
@@ -193,8 +204,13 @@ async fn upload(client: &Client, path: &Path, shown: &Shown) -> Result<RestoreCl
         let mut data = Vec::with_capacity(PIECE_BYTES);
         file.take(PIECE_BYTES as u64).read_to_end(&mut data).map_err(io)?;
         let last = offset + data.len() as u64 == shown.bytes;
-        let mut request =
-            Request::new(RestoreClusterRequest { backup: shown.checksum.clone(), offset, data, last });
+        let mut request = Request::new(RestoreClusterRequest {
+            backup: shown.checksum.clone(),
+            offset,
+            data,
+            last,
+            ca_keys: ca_keys.to_owned(),
+        });
         request.set_timeout(RESTORE_LIMIT);
         match client.call(request).await {
             Ok(answer) => {
@@ -232,5 +248,5 @@ fn sentence(answer: &RestoreClusterResponse) -> String {
             answer.awaited_nodes.join(", ")
         ));
     }
-    said
+    answer.warnings.iter().fold(said, |said, warning| format!("{said}\n{warning}"))
 }

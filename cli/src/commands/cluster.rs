@@ -6,7 +6,7 @@ use pvc_proto::v1::{
     ReleaseBrakeRequest, SetVoterRequest, TransferLeadershipRequest, UpdateClusterRequest, WhoAmIRequest,
 };
 
-use super::{authority, backup, history, upgrade};
+use super::{authority, backup, connection, history, upgrade};
 use crate::args::cluster::{AdmissionWord, BalanceWord, ClusterCommand, FaultCommand, VoterCommand};
 use crate::call::request_id;
 use crate::context::Context;
@@ -19,6 +19,7 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
     match command {
         ClusterCommand::Status => {
             let status = status(cx).await?;
+            connection::learn_coordinators(cx, &status);
             let shown = status.name.clone();
             cx.reply(&status, |colour| show::cluster::page(&status, colour), || vec![shown])
         }
@@ -76,7 +77,7 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Upgrade(args) => upgrade::run(cx, args).await,
         ClusterCommand::Backup { file, verify: true } => backup::verify(cx, &file).await,
         ClusterCommand::Backup { file, verify: false } => backup::write(cx, &file).await,
-        ClusterCommand::Restore { file } => backup::restore(cx, &file).await,
+        ClusterCommand::Restore { file, ca } => backup::restore(cx, &file, ca.as_deref()).await,
         ClusterCommand::Disarm { reason } => {
             let request = DisarmRecoveryRequest { reason, request_id: request_id() };
             let status = cx.call(request).await?;

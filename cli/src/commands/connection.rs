@@ -1,5 +1,6 @@
 //! `pvc connection` manages the connections file. It prints no secrets, and tests a connection before saving it.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -87,6 +88,22 @@ async fn add(cx: &mut Context<'_>, new: Add) -> Result<(), Failure> {
     own.connections.insert(name.clone(), connection.clone());
     own.save(&path)?;
     cx.done(&shown, &name, format!("connection/{name} added{known_as}"))
+}
+
+/// Adds the cluster's other coordinators to the user's own connection, so that it outlives the hosts that it names.
+pub fn learn_coordinators(cx: &mut Context<'_>, status: &pvc_proto::v1::ClusterStatus) {
+    let (Ok(session), Ok((path, mut own))) = (cx.session(), own()) else { return };
+    let Some(connection) = session.name().and_then(|name| own.connections.get_mut(name)) else { return };
+    let addresses = status.members.iter().map(|member| member.address.clone());
+    let new: Vec<String> = addresses.filter(|address| !connection.coordinators.contains(address)).collect();
+    // Under sudo, saving would take the file from its owner. It may also be read-only, or a link.
+    let user = std::fs::metadata("/proc/self").map(|process| process.uid()).ok();
+    let is_own = std::fs::symlink_metadata(&path)
+        .is_ok_and(|file| file.is_file() && !file.permissions().readonly() && Some(file.uid()) == user);
+    if is_own && !new.is_empty() {
+        connection.coordinators.extend(new);
+        drop(own.save(&path));
+    }
 }
 
 /// Asks the cluster for our identity. Returns ": the cluster knows us as …".

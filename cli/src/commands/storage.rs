@@ -6,8 +6,8 @@ use pvc_proto::call::Call;
 use pvc_proto::v1::{
     ConnectCephRequest, CreateOsdRequest, CreateStoragePoolRequest, DeleteOsdRequest,
     DeleteStoragePoolRequest, DisconnectCephRequest, GetNodeDevicesRequest, GetStorageRequest,
-    InitCephRequest, LocateOsdRequest, PoolKind, PoolSpec, RotateCephKeysRequest, SetOsdFlagRequest,
-    SetOsdMemoryRequest, Storage, UpdateOsdRequest, UpdateStoragePoolRequest,
+    InitCephRequest, LocateOsdRequest, PoolKind, PoolSpec, RebuildCephRequest, RotateCephKeysRequest,
+    SetOsdFlagRequest, SetOsdMemoryRequest, Storage, UpdateOsdRequest, UpdateStoragePoolRequest,
 };
 use tokio::time::Instant;
 
@@ -20,6 +20,7 @@ use crate::input;
 use crate::show;
 
 const CEPH_WITHIN: Duration = Duration::from_secs(300);
+const REBUILT_WITHIN: Duration = Duration::from_secs(3600);
 const FOUNDED_WITHIN: Duration = Duration::from_secs(60);
 /// How often to ask whether the data of an OSD has moved.
 const MOVES_EVERY: Duration = Duration::from_secs(5);
@@ -65,6 +66,16 @@ async fn ceph(cx: &mut Context<'_>, command: CephCommand) -> Result<(), Failure>
             let sentence = "Ceph has new keys. The old key for disks is revoked when all running VMs have migrated or \
                             restarted: pvc cluster fault list names them";
             (patiently(cx, RotateCephKeysRequest { request_id: request_id() }).await?, sentence.to_owned())
+        }
+        CephCommand::Rebuild { force } => {
+            if force {
+                cx.confirm("storage/ceph", "nodes and OSDs that are missing now are given up")?;
+            }
+            cx.global.timeout = cx.global.timeout.or(Some(REBUILT_WITHIN));
+            let storage = patiently(cx, RebuildCephRequest { force, request_id: request_id() }).await?;
+            let up = storage.osds.iter().filter(|osd| osd.up).count();
+            let sentence = format!("Ceph's monitors answer, and {up} of {} OSDs are up", storage.osds.len());
+            (storage, sentence)
         }
         CephCommand::Disconnect => {
             let storage = cx.call(DisconnectCephRequest { request_id: request_id() }).await?;

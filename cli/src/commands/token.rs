@@ -27,10 +27,17 @@ pub async fn run(cx: &mut Context<'_>, command: TokenCommand) -> Result<(), Fail
             note(cx, "the secret is shown only now");
             cx.reply(&reply, |_| format!("{}\n", reply.secret), || vec![token])
         }
-        TokenCommand::Join { node, expires } => {
+        TokenCommand::Join { node, replace, expires } => {
+            if let Some(node) = node.as_ref().filter(|_| replace) {
+                let what = format!(
+                    "node/{node} is fenced on your word. If its VMs still run there, their disks get two writers"
+                );
+                cx.confirm(&format!("node/{node}"), &what)?;
+            }
             let request = CreateJoinTokenRequest {
                 lifetime_seconds: expires.as_secs(),
                 node: node.clone().unwrap_or_default(),
+                replace,
                 request_id: request_id(),
             };
             let reply = cx.call(request).await?;

@@ -2,6 +2,8 @@
 //! `pvc_model::command` (`restore`) decides which objects are restored, and how. A restore consists of steps
 //! that can each be repeated: if the leader is lost in between, the next one continues with the same file.
 
+mod restore;
+
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -9,8 +11,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use pvc_identity::Secret;
 use pvc_model::cluster::Restored;
-use pvc_model::{Command, Name, Object, Rejection, RejectionKind};
+use pvc_model::{Rejection, RejectionKind};
 use pvc_proto::convert::awaited_nodes;
 use pvc_proto::v1;
 use raft_store::Backup;
@@ -23,7 +26,7 @@ use tonic::Status;
 use super::answers::{Answers, answers};
 use super::caller::Caller;
 use super::shared::{Shared, refuse};
-use crate::core::{decode, is_event};
+use super::storage::Storage;
 use crate::status;
 
 /// Size of one piece of a backup.
@@ -33,12 +36,16 @@ const CALL_BYTES_MAX: usize = 1 << 20;
 const FILE_BYTES_MAX: usize = 1 << 30;
 /// An upload that has made no progress for this long may be replaced by another one.
 const IDLE: Duration = Duration::from_secs(30);
-/// Limits for one restoring command: the number of objects, and their stored size.
-const STEP_OBJECTS: usize = 200;
-const STEP_BYTES: usize = 512 << 10;
+/// A backup is also written if Ceph does not answer.
+const CEPH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Streams a backup that contains every write acknowledged before the call.
 pub(super) async fn write(shared: &Shared) -> Result<Answers<v1::BackupPiece>, Status> {
+    // Earlier releases left the LUKS keys to the monitors alone.
+    let saved = tokio::time::timeout(CEPH_TIMEOUT, Storage(shared.clone()).save_disk_keys()).await;
+    if !matches!(saved, Ok(Ok(()))) {
+        tracing::warn!(?saved, "the backup has only those keys of encrypted OSDs that were saved before");
+    }
     let view = shared.core.store().linearizable().await;
     let view =
         view.map_err(|error| status::read(&crate::core::ReadError::NotConfirmed(error.to_string())))?;
@@ -110,9 +117,6 @@ impl Uploads {
         caller: &Caller,
         request: v1::RestoreClusterRequest,
     ) -> Result<v1::RestoreClusterResponse, Status> {
-        if let Some(restored) = restored(shared).filter(|r| r.complete && r.backup == request.backup) {
-            return Ok(done(shared, &restored));
-        }
         let Some(bytes) = self.collect(&request)? else {
             let next_offset = self.0.lock().as_ref().map_or(0, |upload| upload.bytes.len() as u64);
             return Ok(v1::RestoreClusterResponse { next_offset, ..Default::default() });
@@ -126,9 +130,10 @@ impl Uploads {
         let backup = backup
             .map_err(|error| refuse(Rejection::invalid("backup-whole", "backup", error.to_string())))?;
         drop(bytes);
-        restore(shared, caller, &request.backup, &backup).await?;
+        let old_ca = Secret::new(request.ca_keys);
+        let warnings = restore::run(shared, caller, &request.backup, &backup, &old_ca).await?;
         restored(shared)
-            .map(|restored| done(shared, &restored))
+            .map(|restored| done(shared, &restored, warnings))
             .ok_or_else(|| status::internal("a restore that left no trace"))
     }
 
@@ -179,7 +184,7 @@ fn restored(shared: &Shared) -> Option<Restored> {
     shared.core.world().cluster.as_ref()?.status.restored.clone()
 }
 
-fn done(shared: &Shared, restored: &Restored) -> v1::RestoreClusterResponse {
+fn done(shared: &Shared, restored: &Restored, warnings: Vec<String>) -> v1::RestoreClusterResponse {
     let world = shared.core.world();
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     v1::RestoreClusterResponse {
@@ -190,48 +195,6 @@ fn done(shared: &Shared, restored: &Restored) -> v1::RestoreClusterResponse {
         vms: count(world.vms.len()),
         volumes: count(world.volumes.len()),
         awaited_nodes: awaited_nodes(&world),
+        warnings,
     }
-}
-
-/// Restores the objects in several commands, between one that begins the restore and one that completes it.
-async fn restore(shared: &Shared, caller: &Caller, name: &str, backup: &Backup) -> Result<(), Status> {
-    let view = backup.view();
-    let mut nodes = std::collections::BTreeSet::<Name>::new();
-    let mut steps = vec![(Vec::new(), 0)];
-    // Events are skipped, because they belong to the history of the cluster that was backed up.
-    for (key, entry) in view.iter().filter(|(key, _)| !is_event(key)) {
-        let object = decode(key, entry).map_err(|error| {
-            let help = "restore it with the version that wrote it, or a newer one";
-            refuse(Rejection::invalid("backup-readable", key.to_string(), error.to_string()).help(help))
-        })?;
-        if let Object::Node(node) = &object {
-            nodes.insert(node.meta.name.clone());
-        }
-        if !object.collection().is_restored() {
-            continue;
-        }
-        let full = steps.last().is_none_or(|(objects, bytes): &(Vec<Object>, usize)| {
-            objects.len() >= STEP_OBJECTS || bytes + entry.value.len() > STEP_BYTES
-        });
-        if full {
-            steps.push((Vec::new(), 0));
-        }
-        if let Some((objects, bytes)) = steps.last_mut() {
-            *bytes += entry.value.len();
-            objects.push(object);
-        }
-    }
-    let begin = Command::BeginRestore {
-        backup: name.to_owned(),
-        cluster_id: backup.cluster_id().to_owned(),
-        revision: backup.revision(),
-        nodes,
-    };
-    shared.submit(caller, begin, "").await?;
-    for (objects, _) in steps {
-        shared.submit(caller, Command::RestoreObjects { backup: name.to_owned(), objects }, "").await?;
-    }
-    shared.submit(caller, Command::EndRestore { backup: name.to_owned() }, "").await?;
-    tracing::info!(who = %caller.identity, of = backup.cluster_id(), revision = backup.revision(), "restored");
-    Ok(())
 }

@@ -1,9 +1,12 @@
 //! `StorageService`: storage pools, and the Ceph cluster that can hold them.
 
+mod adoption;
 mod login;
 mod osds;
 mod pool_checks;
 mod pools;
+mod rebuild;
+mod restored;
 mod status;
 
 use pvc_model::bmc::Sealed;
@@ -47,6 +50,7 @@ impl StorageService for Storage {
         {
             return Ok(Response::new(self.look(&world).await));
         }
+        self.refuse_earlier_ceph().await?;
         let keys = self.new_keys();
         let new = StoredCeph {
             fsid: Uid::from_random(self.random()),
@@ -89,6 +93,11 @@ impl StorageService for Storage {
     async fn disconnect_ceph(&self, request: Request<v1::DisconnectCephRequest>) -> Reply<v1::Storage> {
         let caller = Caller::of(&request)?;
         self.change(&caller, Command::ForgetCeph, &request.get_ref().request_id).await
+    }
+
+    async fn rebuild_ceph(&self, request: Request<v1::RebuildCephRequest>) -> Reply<v1::Storage> {
+        rebuild::run(self, request.into_inner().force).await?;
+        Ok(Response::new(self.look(&self.0.core.world()).await))
     }
 
     async fn create_storage_pool(

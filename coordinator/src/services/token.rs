@@ -2,20 +2,27 @@
 //! in a single answer. Only its hash is stored. What must never happen here: an answer contains a secret
 //! whose hash the cluster has not stored.
 
+use std::time::Duration;
+
 use pvc_identity::{ApiToken, JoinToken};
 use pvc_model::change::Collection;
 use pvc_model::token::TokenKind;
-use pvc_model::{Command, Rejection};
+use pvc_model::{Command, Name, Rejection, RejectionKind, World};
 use pvc_proto::convert::{FieldPath, role, token_view};
 use pvc_proto::v1;
 use pvc_proto::v1::token_service_server::TokenService;
-use tonic::{Request, Response};
+use tonic::{Request, Response, Status};
 
 use super::caller::Caller;
 use super::certificate;
 use super::objects::Reply;
 use super::shared::{Shared, name, optional_name, refuse, reply_name};
+use super::voters::{self, Part};
 use crate::core::Committed;
+use crate::core::ceph::Ceph;
+
+/// A new leader notices a dead host within this time.
+const MISSED_WITHIN: Duration = Duration::from_secs(6);
 
 pub struct Tokens(pub Shared);
 
@@ -62,12 +69,28 @@ impl TokenService for Tokens {
         request: Request<v1::CreateJoinTokenRequest>,
     ) -> Reply<v1::CreateTokenResponse> {
         let fresh = JoinToken::generate(self.0.ca()?.pin());
+        let node = optional_name("node", "node", &request.get_ref().node)?;
+        if request.get_ref().replace {
+            let node = name("node", "node", &request.get_ref().node)?;
+            let lifetime_seconds = request.get_ref().lifetime_seconds;
+            let name = name("token", "id", &fresh.id)?;
+            let trial =
+                Command::CreateJoinToken { name, lifetime_seconds, node: None, secret_hash: String::new() };
+            self.0.core.check(&self.0.core.world(), &trial, "").map_err(refuse)?;
+            give_up_host(&self.0, &Caller::of(&request)?, &node).await?;
+        } else if let Some(node) = node.as_ref().filter(|node| self.0.core.world().nodes.contains_key(*node))
+        {
+            let detail = "a node of that name exists";
+            let taken =
+                Rejection::new(RejectionKind::AlreadyExists, "name-taken", format!("node/{node}"), detail);
+            return Err(refuse(taken.help("choose another name; for a reinstalled host, add --replace")));
+        }
         let command = |asked: v1::CreateJoinTokenRequest| {
             Ok(Command::CreateJoinToken {
                 // The joining host shows the whole token. The id in it identifies the token.
                 name: name("token", "id", &fresh.id)?,
                 lifetime_seconds: asked.lifetime_seconds,
-                node: optional_name("node", "node", &asked.node)?,
+                node,
                 secret_hash: fresh.secret_hash(),
             })
         };
@@ -112,6 +135,42 @@ impl TokenService for Tokens {
         let caller = Caller::of(&request)?;
         certificate::revoke(&self.0, &caller, request.into_inner()).await.map(Response::new)
     }
+}
+
+/// The user confirms that the node's host is gone. Each step is skipped if it is done, so the request can be repeated.
+async fn give_up_host(shared: &Shared, caller: &Caller, name: &Name) -> Result<(), Status> {
+    let is_missed = |world: &World| world.nodes.get(name).is_none_or(|node| !node.is_reachable());
+    drop(tokio::time::timeout(MISSED_WITHIN, shared.core.worlds().wait_for(is_missed)).await);
+    let world = shared.core.world();
+    let node = world.node(name).map_err(refuse)?;
+    if node.is_reachable() {
+        let refused =
+            Rejection::precondition("node-silent", format!("node/{name}"), "its host is still reachable");
+        return Err(refuse(refused.help("power it off first")));
+    }
+    if !node.is_fenced() {
+        let fence = Command::FenceNode { name: name.clone(), confirmed_off: true, force: false };
+        let fenced = shared.submit(caller, fence, "").await;
+        // The cluster's own fence may have been faster.
+        if !shared.core.world().node(name).map_err(refuse)?.is_fenced() {
+            fenced?;
+        }
+    }
+    if shared.core.world().awaits(name) {
+        shared.submit(caller, Command::ConfirmNodeOff { node: name.clone() }, "").await?;
+    }
+    voters::assign(shared, caller, name, Part::Hypervisor, "").await?;
+    // A single remaining host can't report dead OSDs, so Ceph would wait for them for 15 minutes.
+    let (core, name) = (shared.core.clone(), name.clone());
+    tokio::spawn(async move {
+        if world.ceph().is_some_and(|ceph| ceph.is_own())
+            && let Some(ceph) = Ceph::of(core.ceph(), &world)
+            && let Err(error) = ceph.mark_osds_down(&name).await
+        {
+            tracing::warn!(%name, %error, "the OSDs of a lost host may still count as up");
+        }
+    });
+    Ok(())
 }
 
 /// Returns the token with its secret, if this secret is the stored one. A repeated request finds the token of

@@ -3,10 +3,18 @@
 use std::collections::BTreeSet;
 
 use futures::StreamExt;
+use pvc_coordinator::core::ceph::KEYS_OWNER;
 use pvc_coordinator::services::{ClusterInfo, Rules};
-use pvc_model::Uid;
+use pvc_identity::Secret;
+use pvc_model::bmc::{Bmc, Sealed};
+use pvc_model::ceph::Ceph;
 use pvc_model::command::CountedGuest;
+use pvc_model::command::{ClusterPatch, NetworkCommand};
+use pvc_model::network::fabric::Peer;
+use pvc_model::node::NodeFacts;
 use pvc_model::phase::{VmPhase, vm_phase};
+use pvc_model::vm::{CloudInit, VmSpec};
+use pvc_model::{Command, Uid};
 use pvc_proto::v1;
 use pvc_proto::v1::cluster_service_server::ClusterService;
 use pvc_proto::v1::rule_service_server::RuleService;
@@ -32,6 +40,7 @@ fn piece(file: &[u8], offset: usize, most: usize) -> v1::RestoreClusterRequest {
         offset: offset as u64,
         data: file[offset..end].to_vec(),
         last: end == file.len(),
+        ca_keys: String::new(),
     }
 }
 
@@ -192,4 +201,118 @@ async fn what_is_not_restored_is_refused_before_anything_changes() {
     let confirm = v1::ConfirmNodeOffRequest { node: "hv1".to_owned(), ..Default::default() };
     let refused = info.confirm_node_off(admin(confirm)).await.expect_err("nobody is waited for");
     assert_eq!(rule(&refused), "node-awaited");
+}
+
+async fn at_newest_level() -> TestApi {
+    let (api, level) = (TestApi::open().await, pvc_model::feature::OURS.newest);
+    let (_, leader) = api.cluster.leader().await;
+    for node in ["hv1", "hv2", "hv3"] {
+        let facts = NodeFacts { cpus: 4, memory_mib: 4096, level, ..NodeFacts::default() };
+        leader.report(&name(node), 1, vec![], vec![], Some(facts), None).await.expect("reported");
+    }
+    leader.worlds().wait_for(|world| world.level() == level).await.expect("raised");
+    api
+}
+
+#[tokio::test(start_paused = true)]
+async fn settings_come_back_and_secrets_follow_with_the_old_ca() {
+    let old = at_newest_level().await;
+    let shared = old.leading().await;
+    let seal = |owner, text| Sealed(shared.vault.seal(owner, &Secret::new(text)).expect("sealed"));
+    let keys = "client a\nadmin b\nmonitor c\ndisk 1234 d\n";
+    let peer = Peer { name: name("router"), address: [198, 51, 100, 1].into(), asn: 64999, bfd: true };
+    let patch =
+        ClusterPatch { migrations_per_node: Some(7), name: Some("site".into()), ..Default::default() };
+    let bmc = Bmc {
+        address: "b1:623".into(),
+        user: "ADMIN".into(),
+        password: seal("node/hv1", "secret"),
+        adapter: Default::default(),
+        identity: String::new(),
+        trusted: false,
+    };
+    let ceph = Ceph {
+        fsid: Uid::from_random(1),
+        monitors: Vec::new(),
+        user: "pvc".into(),
+        keys: seal(KEYS_OWNER, keys),
+        founder: None,
+        pools: [name("vms")].into(),
+        hosts: Default::default(),
+    };
+    for command in [
+        NetworkCommand::AddPeer { peer }.into(),
+        Command::UpdateCluster { patch, expected_revision: 0 },
+        Command::UpdateNode {
+            name: name("hv1"),
+            schedulable: Some(false),
+            on_return: None,
+            isolation: None,
+            on_shutdown: None,
+            expected_revision: 0,
+        },
+        Command::SetNodeBmc { name: name("hv1"), bmc: Box::new(bmc), expected_revision: 0 },
+        Command::SetCeph(Box::new(ceph)),
+    ] {
+        shared.core.submit(command, "admin/test", None).await.expect("accepted");
+    }
+    let file = backup(&old.info().await).await;
+
+    let new = at_newest_level().await;
+    let info = new.info().await;
+    let with_ca = |of: &TestApi| {
+        let ca_keys = std::fs::read_to_string(of.ca.path().join("root.key")).expect("a key");
+        info.restore_cluster(admin(v1::RestoreClusterRequest { ca_keys, ..piece(&file, 0, 1 << 20) }))
+    };
+    assert_eq!(rule(&with_ca(&new).await.expect_err("another CA")), "ca-of-backup");
+    assert_eq!(info.shared.core.world().incarnation(), 0);
+    let warnings = restore(&info, &file, 1 << 20).await.expect("restored").warnings.join("\n");
+    assert!(warnings.contains("Ceph is not restored") && warnings.contains("BMC of node hv1"), "{warnings}");
+    with_ca(&old).await.expect("completed");
+
+    let world = info.shared.core.world();
+    assert_eq!(world.cluster.as_ref().expect("new").spec, shared.core.world().cluster.expect("old").spec);
+    let open = |owner, sealed: &Sealed| info.shared.vault.open(owner, &sealed.0).expect("for the new CA");
+    let node = &world.nodes[&name("hv1")].spec;
+    assert!(!node.schedulable && world.is_ceph_pool(&name("vms")));
+    assert_eq!(open("node/hv1", &node.bmc.as_ref().expect("a BMC").password).expose(), "secret");
+    assert_eq!(open(KEYS_OWNER, &world.ceph().expect("Ceph").keys).expose(), keys);
+}
+
+#[tokio::test(start_paused = true)]
+async fn five_hundred_vms_of_the_largest_size_are_restored() {
+    let old = at_newest_level().await;
+    let (_, leader) = old.cluster.leader().await;
+    let create = |number: usize, bytes: usize| {
+        let cloud_init = Some(CloudInit { user_data: "#".repeat(64 << 10), ..CloudInit::default() });
+        let spec = VmSpec { cloud_init, raw_xml: " ".repeat(bytes), ..VmSpec::new(1, 64) };
+        Command::CreateVm { name: name(&format!("vm{number:03}")), spec }
+    };
+    let fits = |bytes: &usize| leader.check(&leader.world(), &create(0, *bytes), "test").is_ok();
+    // The times in a VM vary by some bytes.
+    let largest = (0..192 << 10).collect::<Vec<_>>().partition_point(fits) - 13;
+    for number in 0..500 {
+        leader.submit(create(number, largest), "admin/test", None).await.expect("created");
+    }
+    let file = backup(&old.info().await).await;
+    let new = at_newest_level().await;
+    let (info, first) = (new.info().await, piece(&file, 0, 0));
+    for (number, data) in file.chunks(1 << 20).enumerate() {
+        let last = (number + 1) << 20 >= file.len();
+        let request = v1::RestoreClusterRequest {
+            offset: (number as u64) << 20,
+            data: data.to_vec(),
+            last,
+            ..first.clone()
+        };
+        assert_eq!(info.restore_cluster(admin(request)).await.expect("accepted").into_inner().done, last);
+    }
+    for node in ["hv1", "hv2", "hv3"] {
+        count(&new, node, &[]).await;
+    }
+    tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    let world = info.shared.core.world();
+    for (name, vm) in &leader.world().vms {
+        assert!(world.vms[name].spec == vm.spec && world.is_confirmed(&world.vms[name]), "{name}");
+    }
 }

@@ -11,6 +11,7 @@ use parking_lot::RwLock;
 use pvc_coordinator::services::hosts::Hosts;
 use pvc_coordinator::services::{NewHostImage, Sink};
 use pvc_model::Name;
+use pvc_proto::internal::v1 as wire;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
 use pvc_proto::internal::v1::host_service_server::{HostService, HostServiceServer};
 use pvc_proto::internal::v1::{
@@ -254,6 +255,41 @@ impl HostService for FakeHost {
         &self,
         _: Request<HostVolumeRequest>,
     ) -> Result<Response<HostVolumeUsage>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn inspect_ceph(
+        &self,
+        _: Request<wire::InspectCephRequest>,
+    ) -> Result<Response<wire::HostCeph>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn adopt_osd(
+        &self,
+        _: Request<wire::AdoptOsdRequest>,
+    ) -> Result<Response<wire::AdoptOsdResponse>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn collect_osd_maps(
+        &self,
+        _: Request<wire::CollectOsdMapsRequest>,
+    ) -> Result<Response<wire::CollectedOsdMaps>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn read_osd_maps(
+        &self,
+        _: Request<wire::ReadOsdMapsRequest>,
+    ) -> Result<Response<wire::OsdMapsPiece>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn rebuild_monitor(
+        &self,
+        _: Request<wire::OsdMapsPiece>,
+    ) -> Result<Response<wire::RebuildMonitorResponse>, Status> {
         Err(Status::unimplemented("as an older version"))
     }
 

@@ -4,13 +4,19 @@
 
 use std::collections::BTreeSet;
 
+use super::bmc;
 use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
+use super::node::new_node;
+use crate::ceph::Ceph;
 use crate::change::{Changes, Object};
-use crate::cluster::Restored;
+use crate::cluster::{Cluster, Restored};
 use crate::context::Context;
 use crate::name::Name;
+use crate::network::fabric::Fabric;
+use crate::node::{Node, NodeSpec};
 use crate::rejection::Rejection;
+use crate::user::User;
 use crate::vm::Vm;
 use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
@@ -55,21 +61,33 @@ pub(super) fn begin_restore(
     Ok(draft.finish())
 }
 
-/// Restores some of the backup's objects: those of collections that a restore includes.
+/// Restores some of the backup's objects: those of collections that a restore includes, users, and the settings of the
+/// cluster and its nodes. Settings may follow after the end, because hosts and keys may turn up later. The caller has
+/// encrypted their secrets for this cluster.
 pub(super) fn restore_objects(
     world: &World,
     backup: &str,
     objects: &[Object],
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    let restoring = world.cluster.as_ref().and_then(|cluster| cluster.restoring());
-    if restoring.is_none_or(|restored| restored.backup != backup) {
+    let restored = world.cluster.as_ref().and_then(|cluster| cluster.status.restored.as_ref());
+    let is_settings = matches!(objects, [Object::Cluster(_) | Object::Node(_)]);
+    if restored.is_none_or(|restored| restored.backup != backup || restored.complete && !is_settings) {
         let detail = "this backup is not being restored now";
         return Err(Rejection::precondition("restore-under-way", "cluster", detail));
     }
     let mut draft = Draft::new(world, "", context);
     for object in objects {
         let key = object.key();
+        match object {
+            Object::Cluster(old) => restore_cluster(&mut draft, old),
+            Object::Node(old) => restore_node(&mut draft, old),
+            // The user may have been removed since the backup.
+            Object::User(old) if world.meta(&key).is_none() => {
+                draft.put(Object::User(User { disabled: true, ..old.clone() }));
+            }
+            _ => {}
+        }
         if !key.collection.is_restored() || world.meta(&key).is_some() {
             continue;
         }
@@ -89,6 +107,56 @@ pub(super) fn restore_objects(
         });
     }
     Ok(draft.finish())
+}
+
+fn restore_cluster(draft: &mut Draft<'_>, old: &Cluster) {
+    let mut cluster = the_cluster(draft);
+    if cluster.restoring().is_some() {
+        let new = std::mem::replace(&mut cluster.spec, old.spec.clone());
+        // What only the new cluster has stays.
+        let spec = &mut cluster.spec;
+        spec.floating = spec.floating.take().or(new.floating);
+        if spec.fabric == Fabric::default() {
+            spec.fabric = new.fabric;
+        }
+        for (text, new) in [(&mut spec.name, new.name), (&mut spec.web_address, new.web_address)] {
+            if text.is_empty() {
+                *text = new;
+            }
+        }
+    }
+    if let Some(ceph) = &old.status.ceph {
+        // `pvc-bootstrap init` may have founded another one.
+        let is_spare = |new: &Ceph| new.fsid != ceph.fsid && new.pools.is_empty() && new.hosts.all.is_empty();
+        if cluster.status.ceph.as_ref().is_none_or(is_spare) {
+            cluster.status.ceph = Some(ceph.clone());
+        }
+    }
+    put_cluster(draft, cluster);
+}
+
+/// Settings that were changed since the node joined stay.
+fn restore_node(draft: &mut Draft<'_>, old: &Node) {
+    let name = &old.meta.name;
+    let Some(joined) = draft.world.nodes.get(name).cloned() else { return };
+    let mut node = Node::clone(&joined);
+    let NodeSpec { role, standby, maintenance, .. } = joined.spec;
+    let settings =
+        |of: &Node| NodeSpec { role, standby, maintenance, bmc: joined.spec.bmc.clone(), ..of.spec.clone() };
+    if joined.spec == settings(&new_node(draft, name, role, "", 0)) {
+        node.spec = settings(old);
+    }
+    // Another host may have the name now, for example in a rehearsal. Its fence must not power off the original.
+    let is_same_host = old.status.address == node.status.address
+        && old.status.facts.system_uuid == node.status.facts.system_uuid;
+    if node.spec.bmc.is_none() && is_same_host {
+        node.spec.bmc =
+            old.spec.bmc.clone().filter(|old| bmc::set(&draft.world, name, old, 0, draft.context).is_ok());
+    }
+    if node != *joined {
+        node.meta.updated = draft.context.now;
+        draft.put(Object::Node(node));
+    }
 }
 
 /// Removes unfinished work from a volume, because it is not known whether it was completed.

@@ -1,12 +1,14 @@
 //! Creating, using and revoking API tokens and join tokens.
 
+use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
+use super::guard;
 use super::node::new_node;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::enrollment::NewHost;
 use crate::name::Name;
-use crate::node::NodeRole;
+use crate::node::{Node, NodeRole, NodeSpec};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::role::Role;
 use crate::token::{Spent, Token, TokenKind};
@@ -48,7 +50,7 @@ pub(super) fn create_join(
     let subject = format!("token/{name}");
     let lifetime =
         lifetime(&subject, lifetime_seconds, JOIN_LIFETIME_DEFAULT_SECONDS, JOIN_LIFETIME_MAX_SECONDS)?;
-    if let Some(node) = node.filter(|n| world.nodes.contains_key(*n)) {
+    if let Some(node) = node.filter(|n| world.nodes.get(*n).is_some_and(|old| !is_replaceable(old))) {
         return Err(node_name_taken(node));
     }
     let kind = TokenKind::Join { node: node.cloned(), key_hash: None, spent: None };
@@ -190,10 +192,12 @@ pub(super) fn redeem(
     if only_key.as_ref().is_some_and(|only| only != key_hash) {
         return Err(refuse("token-for-key", "it is for another host".to_string()));
     }
-    if world.nodes.contains_key(node) {
+    let replaced = world.nodes.get(node);
+    let is_meant = |old: &Node| only.is_some() && only_key.is_none() && token.meta.created > old.meta.created;
+    if replaced.is_some_and(|old| !is_meant(old) || !is_replaceable(old)) {
         return Err(node_name_taken(node));
     }
-    if let Some(other) = world.nodes.values().find(|n| n.status.address == address) {
+    if let Some(other) = world.nodes.values().find(|n| n.status.address == address && n.meta.name != *node) {
         let detail = format!("node {} has the address {address}", other.meta.name);
         return Err(Rejection::precondition("node-address-unique", format!("node/{node}"), detail));
     }
@@ -206,6 +210,19 @@ pub(super) fn redeem(
         NodeRole::Hypervisor => 0,
     };
     let mut enrolled = new_node(&mut draft, node, role, address, member_id);
+    if let Some(old) = replaced {
+        // The node keeps its settings and its VMs. Its fence ends as usual, when the new host has reported.
+        let meta = crate::Meta { updated: draft.context.now, ..old.meta.clone() };
+        enrolled = Node { meta, spec: NodeSpec { role, ..old.spec.clone() }, status: old.status.clone() };
+        (enrolled.status.member_id, enrolled.status.address) = (member_id, address.to_owned());
+        guard::forget(&mut enrolled);
+        // Like a removed host, the old one must not reach libvirt on the others any more.
+        if world.level() >= crate::feature::MIGRATION_CA {
+            let mut cluster = the_cluster(&mut draft);
+            cluster.status.removed_nodes += 1;
+            put_cluster(&mut draft, cluster);
+        }
+    }
     enrolled.spec.standby = standby && role == NodeRole::Coordinator;
     enrolled.status.key_hashes = vec![key_hash.to_string()];
     draft.put(Object::Node(enrolled));
@@ -221,6 +238,11 @@ pub(super) fn redeem(
     Ok(draft.finish_replying(Collection::Nodes, node))
 }
 
+/// Whether another host may take the node's place: its own host is proven off, and is no member of Raft.
+fn is_replaceable(node: &Node) -> bool {
+    node.is_fenced() && !node.is_reachable() && node.spec.role == NodeRole::Hypervisor
+}
+
 /// The role of a host that leaves it to the cluster: the first three nodes are coordinators.
 fn open_role(world: &World) -> NodeRole {
     let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
@@ -230,5 +252,5 @@ fn open_role(world: &World) -> NodeRole {
 fn node_name_taken(node: &Name) -> Rejection {
     let subject = format!("node/{node}");
     Rejection::new(RejectionKind::AlreadyExists, "name-taken", subject, "a node of that name exists")
-        .help("choose another name; a dead node's name is free again after pvc node remove")
+        .help(format!("choose another name; for a reinstalled host: pvc token join --node {node} --replace"))
 }

@@ -4,21 +4,29 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pvc_coordinator::core::ceph::CrashState;
+use pvc_host::daemon_config::RECOVER_MONITOR_MARK;
+use pvc_host::durable_file;
+use pvc_identity::Secret;
 use pvc_model::Name;
 use pvc_model::node::NodeRole;
-use pvc_process::Cmd;
+use tokio::time::Instant;
 
-use super::files::{keyring, replace, write};
+use super::crashes::Crashes;
+use super::files::write;
+use super::monitor::{Monitor, make_manager, read_keyring};
+use super::rados::Rados;
 use super::service::Service;
-use super::{CephAccess, CephAdmin, Osds, Places, memory, rekey};
+use super::tool::failed_at;
+use super::{CephAccess, Osds, memory, rekey};
 use crate::agent::SharedView;
 
 const EVERY: Duration = Duration::from_secs(3);
-const MAKE: Duration = Duration::from_secs(60);
+/// Monitors that reach each other have a quorum within this time.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub struct Deps {
     pub me: Name,
@@ -31,11 +39,15 @@ pub struct Deps {
 pub struct CephDaemons {
     deps: Deps,
     services: BTreeMap<String, Service>,
+    /// What the monitors know about crashes, by OSD.
+    reported: BTreeMap<u32, CrashState>,
+    /// Rotates among the reports that are due, so that one that fails blocks no other.
+    turn: usize,
 }
 
 impl CephDaemons {
     pub fn new(deps: Deps) -> Self {
-        CephDaemons { deps, services: BTreeMap::new() }
+        CephDaemons { deps, services: BTreeMap::new(), reported: BTreeMap::new(), turn: 0 }
     }
 
     /// Runs until it is dropped. What it has started goes on.
@@ -57,208 +69,191 @@ impl CephDaemons {
     }
 
     async fn pass(&mut self) -> Result<(), String> {
-        let places = self.deps.osds.places.clone();
+        let (me, places) = (self.deps.me.clone(), self.deps.osds.places.clone());
+        let monitor = Monitor { me: &me, address: self.deps.address, places: &places };
         let access = self.deps.view.borrow_and_update().ceph.clone();
         self.deps.osds.access.lock().clone_from(&access);
+        // No program waits for another one that fails.
+        let mut outcome = monitor.annotate(access.as_ref());
         if let Some(access) = &access {
-            write(access, &places).map_err(|error| format!("{}: {error}", places.dir.display()))?;
+            write(access, &places).map_err(failed_at(&places.dir))?;
         }
         if !places.config().exists() {
             return Ok(());
         }
-        fs::create_dir_all(&places.run).map_err(|error| format!("{}: {error}", places.run.display()))?;
-        // No program waits for another one that fails.
-        let mut outcome = self.keep_monitor(access.as_ref(), &places).await;
+        fs::create_dir_all(&places.run).map_err(failed_at(&places.run))?;
+        if let Some(access) = access.as_ref().filter(|access| access.own) {
+            outcome = outcome.and(self.prepare_monitor(&monitor, access).await);
+        }
+        outcome = outcome.and(self.keep_monitor(&monitor, access.as_ref()).await);
         let gone = self.services.keys().filter(|name| !places.data(name).exists());
         for name in gone.cloned().collect::<Vec<_>>() {
             outcome = outcome.and(self.stop(&name).await);
         }
-        for id in self.deps.osds.numbers() {
-            outcome = outcome.and(self.keep_osd(id, &places).await.map_err(|why| format!("OSD {id}: {why}")));
+        let osds = self.deps.osds.clone();
+        let Ok(_starting) = osds.starting.try_lock() else { return outcome };
+        for id in osds.numbers() {
+            let kept = self.keep_osd(id, access.as_ref()).await;
+            outcome = outcome.and(kept.map_err(|why| format!("OSD {id}: {why}")));
+        }
+        if let Some(access) = &access {
+            self.report_crashes(access).await;
         }
         outcome
     }
 
-    async fn keep_osd(&mut self, id: u32, places: &Places) -> Result<(), String> {
-        self.deps.osds.open(id).await?;
-        let Deps { address, me, .. } = &self.deps;
-        let own = [
-            format!("--public-addr={address}"),
-            format!("--cluster-addr={address}"),
-            format!("--crush-location=root=default host={me}"),
-            memory::default_argument(),
-        ];
-        self.keep("ceph-osd", "osd", &id.to_string(), &own, places).await
+    async fn keep_osd(&mut self, id: u32, access: Option<&CephAccess>) -> Result<(), String> {
+        let (name, places) = (format!("osd.{id}"), self.deps.osds.places.clone());
+        let mut crashes = Crashes::load(&places, id);
+        if !self.service(&name).is_running().await? {
+            let now = jiff::Timestamp::now().as_second();
+            // An OSD also ends if it finds no monitor at its start.
+            if std::mem::take(&mut crashes.running)
+                && let Some(access) = access
+                && access.client().monitors().await.is_ok()
+            {
+                tracing::warn!(id, "an OSD has crashed");
+                crashes.record(now);
+            }
+            crashes.save(&places, id)?;
+            if crashes.state(now) == CrashState::Stopped {
+                return Err("it keeps crashing, and is not restarted".to_owned());
+            }
+            self.deps.osds.open(id).await?;
+            let Deps { address, me, .. } = &self.deps;
+            let own = [
+                format!("--public-addr={address}"),
+                format!("--cluster-addr={address}"),
+                format!("--crush-location=root=default host={me}"),
+                memory::default_argument(),
+            ];
+            self.service(&name).keep(&own).await?;
+        }
+        crashes.running = true;
+        crashes.save(&places, id)
     }
 
-    /// Deletes the monitor and the manager of a former coordinator, when the other monitors have forgotten it.
-    async fn retire(&mut self, access: &CephAccess, places: &Places) -> Result<(), String> {
-        let me = self.deps.me.to_string();
-        if access.client().monitors().await.map_err(|error| error.to_string())?.contains(&me) {
-            return Ok(());
+    /// Reports one change in each pass, because the monitors may be slow. Each OSD has a place in their key-value store.
+    async fn report_crashes(&mut self, access: &CephAccess) {
+        let (osds, now) = (&self.deps.osds, jiff::Timestamp::now().as_second());
+        let states = osds.numbers().into_iter().map(|id| (id, Crashes::load(&osds.places, id).state(now)));
+        let due: Vec<_> = states.filter(|(id, state)| self.reported.get(id) != Some(state)).collect();
+        self.turn = self.turn.wrapping_add(1);
+        let Some(&(id, state)) = due.get(self.turn % due.len().max(1)) else { return };
+        let Some((login, key)) = read_keyring(&osds.layers(id).0.join("keyring")) else { return };
+        let (monitors, command) = (access.monitors.clone(), state.command(id).to_string());
+        let send = move || Rados::connect(&monitors, &login, &Secret::new(key))?.command(&command, &[]);
+        if let Ok(Ok(_)) = tokio::task::spawn_blocking(send).await {
+            self.reported.insert(id, state);
         }
-        for name in [format!("mgr.{me}"), format!("mon.{me}")] {
-            self.stop(&name).await?;
-            drop(fs::remove_dir_all(places.data(&name)));
-        }
-        drop(fs::remove_file(places.keyring("admin")));
-        Ok(())
     }
 
-    /// Also the manager.
-    async fn keep_monitor(&mut self, access: Option<&CephAccess>, places: &Places) -> Result<(), String> {
-        // After a power failure the monitors must be there before any coordinator can say so.
-        let me = self.deps.me.clone();
-        let monitor = places.data(&format!("mon.{me}"));
-        match access.and_then(|access| Some((access, access.admin.as_ref()?))) {
-            Some((access, admin)) if !monitor.exists() && (admin.founds || admin.begun) => {
-                // One of an earlier membership may still run.
-                self.stop(&format!("mon.{me}")).await?;
-                self.make_monitor(access, admin, places, &monitor).await?;
-            }
-            Some((_, admin)) if admin.begun && rekey::is_due(&monitor, admin) => {
-                let manager = format!("mgr.{me}");
-                self.stop(&manager).await?;
-                self.stop(&format!("mon.{me}")).await?;
-                rekey::apply(&monitor, &places.data(&manager), admin).map_err(|error| error.to_string())?;
-            }
-            // Too few monitors stop all disks, so only the leader decides that one goes.
-            _ => {}
-        }
-        let address = self.deps.address.to_string();
-        if monitor.exists() {
-            let own = ["--public-addr".to_owned(), address.clone()];
-            self.keep("ceph-mon", "mon", me.as_str(), &own, places).await?;
-        }
-        let manager = places.data(&format!("mgr.{me}"));
-        if let Some((access, admin)) = access.and_then(|access| Some((access, access.admin.as_ref()?)))
-            && admin.begun
-            && !manager.exists()
-        {
-            make_manager(access, admin, &me, &manager).await?;
-        }
-        if manager.exists() {
-            self.keep("ceph-mgr", "mgr", me.as_str(), &[], places).await?;
-        }
+    /// Gives a coordinator a store that can join the quorum, and takes that of a hypervisor away. Too few monitors stop all
+    /// disks, so a store goes only when the leader has removed it from Ceph's list.
+    async fn prepare_monitor(&mut self, monitor: &Monitor<'_>, access: &CephAccess) -> Result<(), String> {
+        let (name, data) = (format!("mon.{}", monitor.me), monitor.data());
         let is_hypervisor =
             self.deps.view.borrow().node.as_ref().is_some_and(|node| node.spec.role == NodeRole::Hypervisor);
-        match access {
-            Some(access) if is_hypervisor && access.own && monitor.exists() => {
-                self.retire(access, places).await
+        if let Some(other) = monitor.fsid().filter(|fsid| *fsid != access.fsid.to_string()) {
+            if !monitor.is_unused() {
+                let data = data.display();
+                return Err(format!(
+                    "{data} is a monitor of Ceph {other}: restore its backup, or move it away"
+                ));
+            }
+            self.stop(&name).await?;
+            monitor.set_aside()?;
+        } else if let Some(admin) =
+            access.admin.as_ref().filter(|admin| admin.begun && rekey::is_due(&data, admin))
+        {
+            let manager = format!("mgr.{}", monitor.me);
+            self.stop(&manager).await?;
+            self.stop(&name).await?;
+            rekey::apply(&data, &monitor.places.data(&manager), admin).map_err(failed_at(&data))?;
+        } else if data.join(RECOVER_MONITOR_MARK).exists() {
+            self.recover_monitor(monitor, access).await?;
+        } else if data.exists() && (is_hypervisor || self.has_ended(&name).await?) {
+            let listed = access.client().monitors().await.map_err(|error| error.to_string())?;
+            if !listed.contains(&monitor.me.to_string()) {
+                self.stop(&name).await?;
+                if is_hypervisor {
+                    // It has all of Ceph's keys, which a hypervisor must not keep.
+                    self.remove_manager(monitor).await?;
+                    drop(fs::remove_file(monitor.places.keyring("admin")));
+                    return fs::remove_dir_all(&data).map_err(failed_at(&data));
+                }
+                monitor.set_aside()?;
+            }
+        }
+        match &access.admin {
+            Some(admin) if !data.exists() && (admin.founds || admin.begun) => {
+                // Those of an earlier membership may still run.
+                self.stop(&name).await?;
+                self.remove_manager(monitor).await?;
+                monitor.make(access, admin).await
             }
             _ => Ok(()),
         }
     }
 
-    async fn keep(
+    /// After `pvc-bootstrap recover`. The other monitors may have outlived the state of their coordinators.
+    async fn recover_monitor(&mut self, monitor: &Monitor<'_>, access: &CephAccess) -> Result<(), String> {
+        self.keep_monitor(monitor, None).await?;
+        let deadline = Instant::now() + QUORUM_TIMEOUT;
+        while access.client().monitors().await.is_err() {
+            if Instant::now() >= deadline {
+                self.stop(&format!("mon.{}", monitor.me)).await?;
+                monitor.drop_others(access).await?;
+                break;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        durable_file::remove(&monitor.data().join(RECOVER_MONITOR_MARK)).map_err(|error| error.to_string())
+    }
+
+    async fn remove_manager(&mut self, monitor: &Monitor<'_>) -> Result<(), String> {
+        let name = format!("mgr.{}", monitor.me);
+        self.stop(&name).await?;
+        drop(fs::remove_dir_all(monitor.places.data(&name)));
+        Ok(())
+    }
+
+    /// Also the manager. After a power failure they must run before any coordinator can send `access`.
+    async fn keep_monitor(
         &mut self,
-        program: &str,
-        kind: &str,
-        id: &str,
-        own: &[String],
-        places: &Places,
+        monitor: &Monitor<'_>,
+        access: Option<&CephAccess>,
     ) -> Result<(), String> {
-        let name = format!("{kind}.{id}");
-        let data = places.data(&name);
-        let marker = format!("--{kind}-data={}", data.display());
-        let mut args: Vec<String> = ["-f", "--conf"].map(str::to_owned).to_vec();
-        args.push(places.config().display().to_string());
-        args.extend(["-i".to_owned(), id.to_owned(), marker.clone()]);
-        args.push(format!("--keyring={}", data.join("keyring").display()));
-        args.extend_from_slice(own);
-        let service =
-            self.services.entry(name.clone()).or_insert_with(|| Service::new(&name, &places.run, marker));
-        service.keep(program, &args).await
+        let Monitor { me, address, places } = *monitor;
+        if !monitor.data().exists() {
+            return Ok(());
+        }
+        self.service(&format!("mon.{me}")).keep(&[format!("--public-addr={address}")]).await?;
+        let manager = places.data(&format!("mgr.{me}"));
+        if let Some((access, admin)) = access.and_then(|access| Some((access, access.admin.as_ref()?)))
+            && admin.begun
+            && !manager.exists()
+        {
+            make_manager(access, admin, me, &manager).await?;
+        }
+        if manager.exists() {
+            self.service(&format!("mgr.{me}")).keep(&[]).await?;
+        }
+        Ok(())
+    }
+
+    /// A monitor that Ceph has removed ends at each start. A new one is not listed either, but keeps running.
+    async fn has_ended(&mut self, name: &str) -> Result<bool, String> {
+        Ok(self.services.contains_key(name) && !self.service(name).is_running().await?)
+    }
+
+    fn service(&mut self, name: &str) -> &mut Service {
+        self.services.entry(name.to_owned()).or_insert_with(|| Service::new(name, &self.deps.osds.places))
     }
 
     async fn stop(&mut self, name: &str) -> Result<(), String> {
-        let places = &self.deps.osds.places;
-        let (kind, _) = name.split_once('.').unwrap_or((name, ""));
-        let marker = format!("--{kind}-data={}", places.data(name).display());
-        let mut service =
-            self.services.remove(name).unwrap_or_else(|| Service::new(name, &places.run, marker));
-        service.stop().await
+        self.service(name).stop().await?;
+        self.services.remove(name);
+        Ok(())
     }
-
-    /// The first monitor begins a cluster. Others get the list of monitors from those that there are.
-    async fn make_monitor(
-        &self,
-        access: &CephAccess,
-        admin: &CephAdmin,
-        places: &Places,
-        data: &Path,
-    ) -> Result<(), String> {
-        let failed = |error: std::io::Error| format!("{}: {error}", data.display());
-        let new = places.dir.join("mon.new");
-        drop(fs::remove_dir_all(&new));
-        fs::create_dir_all(&new).map_err(failed)?;
-        let (map, keys) = (places.dir.join("monmap"), places.dir.join("mon.new.keyring"));
-        if admin.begun {
-            let got = access
-                .client_as("admin", &admin.key)
-                .ask(serde_json::json!({"prefix": "mon getmap"}))
-                .await?;
-            fs::write(&map, got).map_err(failed)?;
-        } else {
-            drop(fs::remove_file(&map));
-            let host = match self.deps.address {
-                IpAddr::V4(address) => address.to_string(),
-                IpAddr::V6(address) => format!("[{address}]"),
-            };
-            let addresses = format!("[v2:{host}:3300,v1:{host}:6789]");
-            let fsid = access.fsid.to_string();
-            let make = Cmd::new("monmaptool")
-                .args(["--create", "--fsid", &fsid, "--addv", self.deps.me.as_str(), &addresses])
-                .arg(&map);
-            make.run(MAKE).await.map_err(|error| error.to_string())?;
-        }
-        replace(&keys, &first_keys(access, admin)).map_err(failed)?;
-        let make = Cmd::new("ceph-mon")
-            .args(["--conf".into(), places.config()])
-            .args(["--mkfs", "-i", self.deps.me.as_str()])
-            .arg(format!("--mon-data={}", new.display()))
-            .arg(format!("--monmap={}", map.display()))
-            .arg(format!("--keyring={}", keys.display()))
-            .arg(format!("--public-addr={}", self.deps.address));
-        make.run(MAKE).await.map_err(|error| error.to_string())?;
-        replace(&new.join("keyring"), &keyring("mon.", admin.monitor_key.expose())).map_err(failed)?;
-        drop(fs::remove_file(&keys));
-        fs::rename(&new, data).map_err(failed)
-    }
-}
-
-/// The keys with which a new cluster begins.
-fn first_keys(access: &CephAccess, admin: &CephAdmin) -> String {
-    let all =
-        |daemons: &[&str]| daemons.iter().map(|d| format!("\tcaps {d} = \"allow *\"\n")).collect::<String>();
-    let disks = "\tcaps mon = \"profile rbd\"\n\tcaps osd = \"profile rbd\"\n\tcaps mgr = \"profile rbd\"\n";
-    [
-        keyring("mon.", admin.monitor_key.expose()) + &all(&["mon"]),
-        keyring("client.admin", admin.key.expose()) + &all(&["mon", "osd", "mgr"]),
-        keyring(&format!("client.{}", access.user), access.key.expose()) + disks,
-    ]
-    .concat()
-}
-
-async fn make_manager(access: &CephAccess, admin: &CephAdmin, me: &Name, data: &Path) -> Result<(), String> {
-    #[derive(serde::Deserialize)]
-    struct Made {
-        key: String,
-    }
-    let command = serde_json::json!({
-        "prefix": "auth get-or-create", "entity": format!("mgr.{me}"), "format": "json",
-        "caps": ["mon", "allow profile mgr", "osd", "allow *", "mds", "allow *"],
-    });
-    let client = access.client_as("admin", &admin.key);
-    // Whoever had this name before must not know the key.
-    client.ask(serde_json::json!({"prefix": "auth rm", "entity": format!("mgr.{me}")})).await?;
-    let made = client.ask(command).await?;
-    let made: Vec<Made> = serde_json::from_slice(&made).map_err(|error| error.to_string())?;
-    let made = made.first().ok_or("Ceph made no key for the manager")?;
-    let failed = |error: std::io::Error| format!("{}: {error}", data.display());
-    let new = data.with_file_name("mgr.new");
-    drop(fs::remove_dir_all(&new));
-    fs::create_dir_all(&new).map_err(failed)?;
-    replace(&new.join("keyring"), &keyring(&format!("mgr.{me}"), &made.key)).map_err(failed)?;
-    fs::rename(&new, data).map_err(failed)
 }

@@ -16,6 +16,8 @@ use pvc_process::Cmd;
 use serde_json::json;
 
 use super::files::replace;
+use super::label::OsdDisk;
+use super::tool::{failed_at, run};
 use super::{CephAccess, OsdOrder};
 use crate::sparse;
 use crate::storage::lvm;
@@ -34,7 +36,7 @@ impl Layers {
         fs::read_link(self.0.join(name)).ok()
     }
 
-    fn text(&self, name: &str) -> Option<String> {
+    pub fn text(&self, name: &str) -> Option<String> {
         Some(fs::read_to_string(self.0.join(name)).ok()?.trim().to_owned())
     }
 
@@ -72,38 +74,82 @@ impl Layers {
                 "--pbkdf=pbkdf2",
                 "--pbkdf-force-iterations=1000",
             ]);
-            self.with_key(format.args(["--label", &uuid]).arg(disk), Some(access)).await?;
-            link(block, &Path::new("/dev/mapper").join(format!("pvc-{uuid}-{block}")))?;
+            with_key(format.args(["--label", &uuid]).arg(disk), &self.key(Some(access)).await?).await?;
+            link(block, &decrypted(&uuid, block))?;
         }
         self.open(Some(access)).await
     }
 
+    /// Records and opens the layers of an existing OSD.
+    pub async fn attach(&self, disk: &OsdDisk, key: &Secret) -> Result<(), String> {
+        let (uuid, failed) = (disk.uuid.to_string(), failed_at(&self.0));
+        let link = |name: &str, to: &Path| symlink(to, self.0.join(name)).map_err(failed);
+        replace(&self.0.join("uuid"), &uuid).map_err(failed)?;
+        link("disk", &lasting_name(&disk.device))?;
+        if let Some(database) = Database::of(&uuid).await {
+            link("db-device", &lasting_name(&database.device))?;
+            link("disk.db", &database.volume)?;
+            self.activate().await?;
+        }
+        for (block, under) in LINKS.into_iter().filter_map(|(block, disk)| Some((block, self.link(disk)?))) {
+            let opened = if disk.encrypted { decrypted(&uuid, block) } else { under.clone() };
+            if disk.encrypted && !opened.exists() {
+                decrypt(&under, &opened, key.expose().as_bytes()).await?;
+            }
+            link(block, &opened)?;
+        }
+        Ok(())
+    }
+
+    /// Records another name of the data disk.
+    pub fn point_to(&self, device: &Path) -> Result<(), String> {
+        let new = self.0.join("link.new");
+        for name in ["block", "disk"].into_iter().skip(self.is_encrypted().into()) {
+            drop(fs::remove_file(&new));
+            let linked =
+                symlink(lasting_name(device), &new).and_then(|()| fs::rename(&new, self.0.join(name)));
+            linked.map_err(failed_at(&self.0))?;
+        }
+        Ok(())
+    }
+
     /// Makes the devices that Ceph opens, unless they exist.
     pub async fn open(&self, access: Option<&CephAccess>) -> Result<(), String> {
+        self.activate().await?;
+        for (block, disk) in self.encrypted().into_iter().filter(|(block, _)| !block.exists()) {
+            decrypt(&disk, &block, &self.key(access).await?).await?;
+        }
+        Ok(())
+    }
+
+    async fn activate(&self) -> Result<(), String> {
         if let Some(database) = self.link("disk.db").filter(|database| !database.exists()) {
             lvm::run(&["lvchange", "--activate=y", &database.to_string_lossy()]).await?;
         }
-        for (block, disk) in self.encrypted().into_iter().filter(|(block, _)| !block.exists()) {
-            let open = Cmd::new("cryptsetup").args(["open", "--allow-discards"]).arg(disk);
-            self.with_key(open.arg(block.file_name().unwrap_or_default()), access).await?;
+        Ok(())
+    }
+
+    /// Removes the decrypted devices. The OSD must not run.
+    pub async fn close(&self) -> Result<(), String> {
+        for (block, _) in self.encrypted().into_iter().filter(|(block, _)| block.exists()) {
+            run(Cmd::new("cryptsetup").arg("close").arg(block), LIMIT).await?;
         }
         Ok(())
     }
 
     /// Undoes `make`, as far as it has come. The OSD must not run.
     pub async fn remove(&self) -> Result<(), String> {
-        for (block, _) in self.encrypted().into_iter().filter(|(block, _)| block.exists()) {
-            Cmd::new("cryptsetup")
-                .arg("close")
-                .arg(block)
-                .run(LIMIT)
-                .await
-                .map_err(|error| error.to_string())?;
-        }
-        if let Some(database) = self.link("disk.db").filter(|database| database.exists()) {
-            lvm::run(&["lvremove", "--yes", &database.to_string_lossy()]).await?;
+        self.close().await?;
+        if let Some(database) = self.database().await {
+            lvm::run(&["lvremove", "--yes", &database.volume.to_string_lossy()]).await?;
         }
         Ok(())
+    }
+
+    /// None: the OSD has no database volume, or its disk is gone.
+    pub async fn database(&self) -> Option<Database> {
+        self.link("disk.db")?;
+        Database::of(&self.uuid()?).await
     }
 
     /// Each decrypted device with the disk under it.
@@ -112,20 +158,57 @@ impl Layers {
         pairs.filter(|_| self.is_encrypted()).collect()
     }
 
-    async fn with_key(&self, cryptsetup: Cmd, access: Option<&CephAccess>) -> Result<(), String> {
+    async fn key(&self, access: Option<&CephAccess>) -> Result<Vec<u8>, String> {
         let access = access.ok_or("it waits for the cluster, which knows where its key is")?;
         let (uuid, lockbox) = self.uuid().zip(self.text("lockbox")).ok_or("its directory is damaged")?;
         let client = access.client_as(&format!("osd-lockbox.{uuid}"), &Secret::new(lockbox));
-        let key = client
-            .ask(json!({"prefix": "config-key get", "key": format!("dm-crypt/osd/{uuid}/luks")}))
-            .await?;
-        cryptsetup
-            .arg("--key-file=-")
-            .secret_stdin(key)
-            .run(LIMIT)
-            .await
-            .map(drop)
-            .map_err(|error| error.to_string())
+        client.ask(json!({"prefix": "config-key get", "key": format!("dm-crypt/osd/{uuid}/luks")})).await
+    }
+}
+
+fn decrypted(uuid: &str, block: &str) -> PathBuf {
+    format!("/dev/mapper/pvc-{uuid}-{block}").into()
+}
+
+async fn decrypt(disk: &Path, opened: &Path, key: &[u8]) -> Result<(), String> {
+    let open = Cmd::new("cryptsetup").args(["open", "--allow-discards"]).arg(disk);
+    with_key(open.args(opened.file_name()), key).await
+}
+
+async fn with_key(cryptsetup: Cmd, key: &[u8]) -> Result<(), String> {
+    run(cryptsetup.arg("--key-file=-").secret_stdin(key), LIMIT).await.map(drop)
+}
+
+/// The logical volume with an OSD's database.
+pub(super) struct Database {
+    volume: PathBuf,
+    pub device: PathBuf,
+    pub bytes: u64,
+    /// On its disk.
+    pub free_bytes: u64,
+    pub osd_uuid: String,
+}
+
+impl Database {
+    /// A host without LVM has none.
+    pub async fn all() -> Vec<Database> {
+        let selection = format!("vg_name=~^{GROUP_PREFIX}");
+        let rows = lvm::report("lvs", "lv_name,lv_path,lv_size,vg_free,devices", &selection).await;
+        let read = |row: &lvm::Row| {
+            Some(Database {
+                volume: lvm::value(row, "lv_path"),
+                // "/dev/sdb(0)"
+                device: row.get("devices")?.split_once('(')?.0.into(),
+                bytes: lvm::value(row, "lv_size"),
+                free_bytes: lvm::value(row, "vg_free"),
+                osd_uuid: row.get("lv_name")?.strip_prefix("osd-")?.to_owned(),
+            })
+        };
+        rows.unwrap_or_default().iter().filter_map(read).collect()
+    }
+
+    async fn of(osd_uuid: &str) -> Option<Database> {
+        Self::all().await.into_iter().find(|database| database.osd_uuid == osd_uuid)
     }
 }
 

@@ -4,17 +4,24 @@
 //! an OSD or a monitor.
 
 pub mod addresses;
+mod adopt;
 mod client;
 mod control;
+mod crashes;
 pub mod daemons;
 mod device;
 mod files;
+mod label;
 mod layers;
 pub mod memory;
+mod monitor;
 mod osd;
 mod rados;
+mod rebuild;
 mod rekey;
 mod service;
+mod successor;
+mod tool;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,9 +29,12 @@ use std::path::{Path, PathBuf};
 use pvc_identity::Secret;
 use pvc_model::{Name, Uid};
 
+pub use adopt::Adoption;
 pub use control::CephCluster;
 pub use device::{Device, devices};
 pub use files::{CLIENT, write as write_files};
+pub use label::OsdDisk;
+pub use monitor::{Monitor, read_keyring};
 pub use osd::{OsdError, OsdOrder, Osds};
 
 /// How this node reaches the cluster's Ceph.

@@ -11,9 +11,10 @@ use pvc_model::Uid;
 use pvc_process::Cmd;
 use tokio::sync::{Mutex, Notify};
 
+use super::crashes::Crashes;
 use super::device::{self, devices};
 use super::files::{keyring, replace};
-use super::layers::{Layers, database_group};
+use super::layers::{Database, Layers, database_group};
 use super::service::Service;
 use super::{CephAccess, Places};
 
@@ -22,7 +23,7 @@ const LIGHT: Duration = Duration::from_secs(8);
 /// What is cleared at the beginning of a disk that is no OSD any more.
 const CLEARED: usize = 4 << 20;
 /// The file that a complete OSD has.
-const COMPLETE: &str = "ready";
+pub(super) const COMPLETE: &str = "ready";
 
 pub struct OsdOrder {
     pub id: u32,
@@ -37,6 +38,8 @@ pub struct OsdOrder {
     pub encrypt: bool,
     pub lockbox_key: Secret,
     pub overwrite: bool,
+    /// An OSD that this one replaces, and that Ceph can do without.
+    pub dead: Option<u32>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -59,12 +62,14 @@ pub struct Osds {
     /// Wakes the part that runs them.
     pub changed: Notify,
     /// Disks are prepared one after the other.
-    preparing: Mutex<()>,
+    pub(super) preparing: Mutex<()>,
+    /// No OSD is started while another task holds this. It is taken after `preparing`.
+    pub(super) starting: Mutex<()>,
 }
 
 impl Osds {
     /// The first order can arrive before this host has learned that Ceph is founded.
-    async fn access_soon(&self) -> Result<CephAccess, OsdError> {
+    pub(super) async fn access_soon(&self) -> Result<CephAccess, OsdError> {
         for _ in 0..20 {
             if let Some(access) = self.access.lock().clone() {
                 return Ok(access);
@@ -81,6 +86,7 @@ impl Osds {
             problem: Default::default(),
             changed: Notify::new(),
             preparing: Mutex::default(),
+            starting: Mutex::default(),
         }
     }
 
@@ -94,7 +100,7 @@ impl Osds {
         entries.filter_map(number).collect()
     }
 
-    fn layers(&self, id: u32) -> Layers {
+    pub(super) fn layers(&self, id: u32) -> Layers {
         Layers(self.places.data(&format!("osd.{id}")))
     }
 
@@ -103,18 +109,10 @@ impl Osds {
         self.numbers().into_iter().find(|id| holds(device, &self.layers(*id)))
     }
 
-    /// Gives a new OSD the encryption and the database disk of an old one, unless that disk is gone.
-    pub fn imitate(&self, old: u32, order: &mut OsdOrder) {
-        let old = self.layers(old);
-        order.encrypt |= old.is_encrypted();
-        let alive = old.link("disk.db").is_some_and(|database| database.exists());
-        order.db_device = order.db_device.take().or(old.link("db-device").filter(|_| alive));
-    }
-
-    /// Makes an OSD's devices ready for its start.
-    pub async fn open(&self, id: u32) -> Result<(), String> {
-        let access = self.access.lock().clone();
-        self.layers(id).open(access.as_ref()).await
+    /// Stops an OSD without counting that as a crash. The caller holds `starting`.
+    pub(super) async fn stop(&self, id: u32) -> Result<(), String> {
+        Crashes::reset(&self.places, id);
+        Service::new(&format!("osd.{id}"), &self.places).stop().await
     }
 
     /// Returns the OSD's number. If the disk has one already: that one.
@@ -147,6 +145,7 @@ impl Osds {
             }
             require_fit(device, order.overwrite).await?;
         }
+        self.free_database(order).await?;
         for device in blank.into_iter().filter(|_| order.overwrite) {
             clear(device).await?;
         }
@@ -182,10 +181,11 @@ impl Osds {
     pub async fn remove(&self, id: u32) -> Result<(), OsdError> {
         let layers = self.layers(id);
         let data = &layers.0;
+        let starting = self.starting.lock().await;
         // From now on nobody starts it again.
         drop(fs::remove_file(data.join(COMPLETE)));
-        let marker = format!("--osd-data={}", data.display());
-        Service::new(&format!("osd.{id}"), &self.places.run, marker).stop().await?;
+        self.stop(id).await?;
+        drop(starting);
         layers.remove().await?;
         // A dead disk can't be cleared, and another disk may have its name by now.
         if let Some(device) = layers.link("disk").filter(|device| holds(device, &layers))
@@ -241,6 +241,11 @@ async fn require_fit(device: &Path, overwrite: bool) -> Result<(), OsdError> {
         } else {
             let listed = devices().await?.into_iter().find(|listed| Path::new(&listed.path) == real);
             let listed = listed.ok_or_else(|| unfit(device, "it is no whole disk", false))?;
+            let databases = Database::all().await;
+            if let Some(database) = databases.iter().find(|database| database.device == real) {
+                let why = format!("it is in use: it holds the database of OSD {}", database.osd_uuid);
+                return Err(unfit(device, why, false));
+            }
             (listed.obstacle, listed.overwritable)
         };
     if obstacle.is_empty() || overwrite && overwritable {
@@ -291,6 +296,7 @@ mod tests {
             db_device: None,
             db_bytes: 0,
             encrypt: false,
+            dead: None,
             lockbox_key: Secret::new("key"),
         };
         assert_eq!(osds.make(&order(3)).await.unwrap(), 2);

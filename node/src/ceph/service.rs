@@ -1,11 +1,13 @@
-//! Runs one of Ceph's programs so that it survives this daemon. On hosts with systemd it is a service of its own, which systemd
-//! restarts. Elsewhere, as in local clusters, this daemon starts it and finds it again.
+//! Runs one of Ceph's programs so that it survives this daemon. On hosts with systemd it is a service of its own. Elsewhere, as in
+//! local clusters, this daemon starts it and finds it again. Only this daemon restarts an OSD, because it counts the crashes.
 
 use std::path::Path;
 use std::time::Duration;
 
 use pvc_process::Cmd;
 use pvc_process::supervised::{Seen, SupervisedProcess};
+
+use super::Places;
 
 /// Without this, Ceph knows a daemon by its address and PID. An OSD that has the same PID after a quick reboot then counts as
 /// never restarted, and its peers wait for it for ever.
@@ -17,21 +19,45 @@ const STOP: Duration = Duration::from_secs(90);
 pub(super) struct Service {
     /// Such as "osd.3".
     name: String,
+    program: String,
+    args: Vec<String>,
     process: SupervisedProcess,
 }
 
 impl Service {
-    /// `marker`: an argument that only this program has.
-    pub fn new(name: &str, run_dir: &Path, marker: String) -> Self {
-        Service { name: name.to_owned(), process: SupervisedProcess::new(name, run_dir, marker) }
+    pub fn new(name: &str, places: &Places) -> Self {
+        let ((kind, id), data) = (name.split_once('.').unwrap_or((name, "")), places.data(name));
+        let marker = format!("--{kind}-data={}", data.display());
+        let config = places.config().display().to_string();
+        let keyring = format!("--keyring={}", data.join("keyring").display());
+        Service {
+            name: name.to_owned(),
+            program: format!("ceph-{kind}"),
+            args: ["-f", "--conf", &config, "-i", id, &marker, &keyring].map(str::to_owned).to_vec(),
+            process: SupervisedProcess::new(name, &places.run, marker),
+        }
     }
 
     fn unit(&self) -> String {
         format!("pvc-ceph-{}.service", self.name)
     }
 
+    pub async fn is_running(&mut self) -> Result<bool, String> {
+        if !has_systemd() {
+            return Ok(matches!(self.process.look(), Ok(Seen::Running { .. })));
+        }
+        Ok(!matches!(self.unit_state().await?.as_str(), "inactive" | "failed" | "activating"))
+    }
+
+    async fn unit_state(&self) -> Result<String, String> {
+        let state =
+            Cmd::new("systemctl").args(["is-active", &self.unit()]).accept_codes([0, 3, 4]).run(ASK).await;
+        Ok(state.map_err(|error| error.to_string())?.stdout_text().trim().to_owned())
+    }
+
     /// Starts the program unless it runs.
-    pub async fn keep(&mut self, program: &str, args: &[String]) -> Result<(), String> {
+    pub async fn keep(&mut self, more_args: &[String]) -> Result<(), String> {
+        let (program, args) = (&self.program.clone(), &[&self.args[..], more_args].concat());
         if !has_systemd() {
             return match self.process.look().map_err(|error| error.to_string())? {
                 Seen::Running { .. } => Ok(()),
@@ -41,17 +67,18 @@ impl Service {
                     .map_err(|error| error.to_string()),
             };
         }
-        let unit = self.unit();
-        let active =
-            Cmd::new("systemctl").args(["is-active", "--quiet", &unit]).accept_codes(0..=8).run(ASK).await;
-        if active.map_err(|error| error.to_string())?.code == 0 {
-            return Ok(());
+        let (unit, is_osd) = (self.unit(), program == "ceph-osd");
+        match self.unit_state().await?.as_str() {
+            "inactive" | "failed" => {}
+            // The unit of an earlier release, which systemd is about to restart.
+            "activating" if is_osd => self.stop().await?,
+            _ => return Ok(()),
         }
         // When the host shuts down, it runs until pvcd has moved the VMs and libvirt has ended the rest.
         let settings = [
             "Before=pvcd.service libvirt-guests.service",
             "After=network.target",
-            "Restart=always",
+            if is_osd { "Restart=no" } else { "Restart=always" },
             "RestartSec=5",
             "LimitNOFILE=1048576",
             "OOMScoreAdjust=-500",

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pvc_model::{Uid, Vm, Volume};
 use pvc_proto::convert::{FieldPath, package_order, vni, wire_host_packages};
+use pvc_proto::internal::v1 as wire;
 use pvc_proto::internal::v1::host_service_server::HostService;
 use pvc_proto::internal::v1::{
     HostDevicesRequest, HostDownloadRequest, HostDropOsdRequest, HostDumpVmRequest, HostGuestRequest,
@@ -25,6 +26,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::HostSettings;
 use super::guest_stream::connected;
+use super::host_ceph;
 use super::logs::LogTail;
 use super::serial_log::SerialLog;
 use super::{guest_agent, host_storage};
@@ -381,6 +383,44 @@ impl HostService for HostCalls {
 
     async fn make_osd(&self, request: Request<HostOsdRequest>) -> Result<Response<HostOsdResponse>, Status> {
         host_storage::make_osd(self.0.osds.clone(), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn inspect_ceph(
+        &self,
+        request: Request<wire::InspectCephRequest>,
+    ) -> Result<Response<wire::HostCeph>, Status> {
+        host_ceph::inspect(&self.0.osds, &self.0.settings, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn adopt_osd(
+        &self,
+        request: Request<wire::AdoptOsdRequest>,
+    ) -> Result<Response<wire::AdoptOsdResponse>, Status> {
+        host_ceph::adopt(self.0.osds.clone(), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn collect_osd_maps(
+        &self,
+        request: Request<wire::CollectOsdMapsRequest>,
+    ) -> Result<Response<wire::CollectedOsdMaps>, Status> {
+        host_ceph::collect(self.0.osds.clone(), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn read_osd_maps(
+        &self,
+        request: Request<wire::ReadOsdMapsRequest>,
+    ) -> Result<Response<wire::OsdMapsPiece>, Status> {
+        let offset = request.into_inner().offset;
+        Ok(Response::new(wire::OsdMapsPiece { offset, data: self.0.osds.read_maps(offset)? }))
+    }
+
+    async fn rebuild_monitor(
+        &self,
+        request: Request<wire::OsdMapsPiece>,
+    ) -> Result<Response<wire::RebuildMonitorResponse>, Status> {
+        host_ceph::rebuild(self.0.osds.clone(), &self.0.settings, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn drop_osd(

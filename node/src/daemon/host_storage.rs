@@ -49,9 +49,10 @@ pub(super) async fn make_osd(osds: Arc<Osds>, request: HostOsdRequest) -> Result
         db_bytes: asked.db_bytes,
         encrypt: asked.encrypt,
         overwrite: asked.overwrite,
+        dead: asked.like.filter(|_| request.like_is_dead),
     };
     if let Some(old) = asked.like {
-        osds.imitate(old, &mut order);
+        osds.imitate(old, &mut order).await;
     }
     // It continues even if the caller disconnects.
     let made = tokio::spawn(async move { osds.make(&order).await }).await;

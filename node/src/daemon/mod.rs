@@ -6,12 +6,14 @@
 
 pub mod check;
 mod config;
+mod contacts;
 mod coordinator;
 mod ending;
 mod expelled;
 mod guest_agent;
 mod guest_stream;
 mod host_auth;
+mod host_ceph;
 mod host_service;
 mod host_storage;
 mod link;
@@ -87,6 +89,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         config.coordinators.retain(|known| known.node != config.node);
         config.coordinators.extend(expelled.coordinators.iter().cloned());
     }
+    contacts::recall(&mut config);
     let tls = config::identity(&config)?;
     tracing::info!(node = %config.node, cluster = %config.cluster_id, version = env!("CARGO_PKG_VERSION"), "starting");
     if let Err(error) = realtime::lock_memory() {
@@ -178,6 +181,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         osds,
     };
     let storage = tokio::spawn(ceph::daemons::CephDaemons::new(storage).run());
+    tokio::spawn(contacts::keep(config.clone(), role_view.clone()));
     let (guard_stops, guard_stop) = watch::channel(false);
     let guard_keeper = tokio::spawn(guard::Keeper::new(guarding, guard_stop).run());
     let router = match &part {

@@ -4,11 +4,13 @@
 mod blocklist;
 mod classes;
 mod commands;
+mod crashes;
 mod fake;
 mod keys;
 mod osds;
 mod pools;
 mod problems;
+mod recovery;
 mod report;
 mod users;
 
@@ -20,11 +22,13 @@ use pvc_model::{Uid, World};
 
 pub use blocklist::{BlockedBy, Blocklist};
 pub use commands::Ceph;
+pub use crashes::CrashState;
 pub use fake::FakeCeph;
 pub use keys::CephKeys;
 pub use osds::{OsdFacts, OsdKeys};
 pub use pools::{PoolContent, PoolFacts, PoolWish};
 pub use problems::{Problem, SLOW, listed, problems};
+pub use recovery::{OSD_CAPS, OsdMap};
 pub use report::Report;
 pub use users::{key_generation, keyring, next_user};
 

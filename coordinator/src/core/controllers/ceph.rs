@@ -94,7 +94,11 @@ impl CephCare {
         let complete = coordinators.iter().all(|name| report.monitors.contains(name));
         let goes =
             |name: &&String| !coordinators.contains(name) && (complete || !report.monitors.contains(name));
-        if let Some(monitor) = ceph.monitors().await?.iter().find(goes) {
+        // After a restore, its host may not have joined yet.
+        let is_awaited = |name: &str| name.parse().is_ok_and(|name| world.awaits(&name));
+        let mut monitors = ceph.monitors().await?;
+        monitors.retain(|name| !is_awaited(name));
+        if let Some(monitor) = monitors.iter().find(goes) {
             tracing::info!(monitor, "removing the monitor of a host that is no coordinator");
             ceph.remove_monitor(monitor).await?;
         }
@@ -162,6 +166,11 @@ impl Controller for CephCare {
             }
             if stored.founder.is_none() {
                 found = problems(&report, &stored.pools);
+            }
+            if let Some(report) = report.as_ref().ok().filter(|_| stored.is_own())
+                && let Ok(Some(problem)) = ceph.crashes(&report.osds).await
+            {
+                found.insert("osd-crashed".to_owned(), problem);
             }
             *self.coordinator.shared.ceph_report.lock() = report.ok();
         }

@@ -9,24 +9,37 @@ use pvc_proto::internal::v1::{HostDropOsdRequest, HostOsdRequest};
 use pvc_proto::v1;
 use tonic::{Code, Status};
 
-use super::Storage;
+use super::{Storage, adoption};
 use crate::core::ceph::{Ceph, CephError, OsdFacts, OsdKeys};
 use crate::services::hosts::{in_time, in_time_of};
 use crate::services::shared::{name, refuse};
 use crate::services::vm_host::host;
 
 /// How long a host may take to prepare a disk.
-const HOST_WITHIN: Duration = Duration::from_secs(600);
+pub(super) const HOST_WITHIN: Duration = Duration::from_secs(600);
 
 pub(super) async fn create(storage: &Storage, asked: v1::CreateOsdRequest) -> Result<v1::Osd, Status> {
     let node = name("node", "node", &asked.node)?;
     let world = storage.0.core.world();
     let ceph = storage.own_ceph(&world)?;
     let mut there = host(&storage.0, &world, &node).await?;
+    if let Some(id) = adoption::take_back(storage, &ceph, &node, &asked).await? {
+        return Ok(v1::Osd { node: node.to_string(), ..view(&find(&ceph, id).await?) });
+    }
+    let like_is_dead = match asked.like {
+        Some(old) => ceph.can_do_without(old).await?,
+        None => false,
+    };
     let key = || storage.new_keys().client;
     let (keys, uuid) =
         (OsdKeys { login: key(), disk: key(), lockbox: key() }, Uid::from_random(storage.random()));
     let id = ceph.new_osd(uuid, &keys, asked.device_class.trim()).await?;
+    if (asked.encrypt || asked.like.is_some())
+        && let Err(error) = storage.save_disk_keys().await
+    {
+        ceph.forget_osd(id).await?;
+        return Err(error);
+    }
     let overwrite = asked.overwrite;
     let order = HostOsdRequest {
         id,
@@ -34,6 +47,7 @@ pub(super) async fn create(storage: &Storage, asked: v1::CreateOsdRequest) -> Re
         key: keys.login.expose().to_owned(),
         lockbox_key: keys.lockbox.expose().to_owned(),
         asked: Some(asked),
+        like_is_dead,
     };
     let mut made = in_time_of(HOST_WITHIN, &node, there.make_osd(order.clone())).await.map(|made| made.id);
     // The disk has an OSD already. Ceph may have forgotten that one while its host was away.

@@ -27,10 +27,17 @@ impl Storage {
         let ((mut ceph, report), hosts) = join(self.look_at_ceph(world), self.measure(world)).await;
         if let Some(ceph) = &mut ceph {
             let broken = hosts.iter().filter(|(_, host)| !host.ceph_problem.is_empty());
-            ceph.problems.extend(broken.map(|(node, host)| v1::StorageProblem {
-                message: format!("not all programs of Ceph run on {node}"),
-                help: "it needs the packages ceph-mon, ceph-mgr, ceph-osd and qemu-block-extra".to_owned(),
-                detail: host.ceph_problem.clone(),
+            ceph.problems.extend(broken.map(|(node, host)| {
+                v1::StorageProblem {
+                    message: format!("not all programs of Ceph run on {node}"),
+                    help: if host.ceph_problem.starts_with("OSD ") {
+                        "pvc storage osd add takes its disk back; pvc storage osd replace takes another one"
+                    } else {
+                        "see pvc node log; the host needs ceph-mon, ceph-mgr, ceph-osd and qemu-block-extra"
+                    }
+                    .to_owned(),
+                    detail: host.ceph_problem.clone(),
+                }
             }));
         }
         let pools =

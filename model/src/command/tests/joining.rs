@@ -212,3 +212,30 @@ fn a_removed_node_is_forgotten_by_vms() {
     c.ok(change("a", tag));
     assert_eq!(c.vm("a").spec.home, None);
 }
+
+#[test]
+fn a_new_host_replaces_a_node_only_after_its_fence_and_with_a_token_for_it() {
+    let mut c = Cluster::of(&["hv1"]);
+    let token = |id: &str, node: Option<&str>| CreateJoinToken {
+        name: name(id),
+        lifetime_seconds: 0,
+        node: node.map(name),
+        secret_hash: "hash".into(),
+    };
+    let redeem = |c: &Cluster, id: &str| c.redeem(&name(id), "hv2", "192.0.2.2:7371", NodeRole::Coordinator);
+    c.ok(token("early", Some("hv2")));
+    c.join("hv2", "192.0.2.2:7371", NodeRole::Hypervisor).expect("joins");
+    let uid = c.world.nodes[&name("hv2")].meta.uid;
+    c.now += 1;
+    c.unreachable("hv2");
+    assert_eq!(c.rule(token("own", Some("hv2"))), "name-taken", "its VMs may still run");
+    c.ok(FenceNode { name: name("hv2"), confirmed_off: true, force: false });
+    c.ok(token("any", None));
+    for other in ["early", "any"] {
+        assert_eq!(c.rule(redeem(&c, other)), "name-taken");
+    }
+    c.ok(token("own", Some("hv2")));
+    c.ok(redeem(&c, "own"));
+    let node = &c.world.nodes[&name("hv2")];
+    assert!(node.meta.uid == uid && node.is_fenced() && node.status.member_id != 0);
+}

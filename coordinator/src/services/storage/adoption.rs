@@ -1,0 +1,119 @@
+//! Takes back a disk that holds one of this cluster's OSDs, for example after its host was reinstalled.
+//!
+//! What must never happen here: such a disk is overwritten while Ceph needs its data.
+
+use std::time::Duration;
+
+use pvc_identity::Secret;
+use pvc_model::{Name, Rejection};
+use pvc_proto::internal::v1::{AdoptOsdRequest, InspectCephRequest, OsdDisk};
+use pvc_proto::v1;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::Storage;
+use super::osds::HOST_WITHIN;
+use crate::core::ceph::{Ceph, CephError};
+use crate::services::hosts::in_time_of;
+use crate::services::shared::refuse;
+use crate::services::vm_host::host;
+
+const START_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Returns the OSD on the requested disk. None: a new one may be made there.
+pub(super) async fn take_back(
+    storage: &Storage,
+    ceph: &Ceph<'_>,
+    node: &Name,
+    request: &v1::CreateOsdRequest,
+) -> Result<Option<u32>, Status> {
+    let mut there = host(&storage.0, &storage.0.core.world(), node).await?;
+    let inspect =
+        InspectCephRequest { devices: vec![request.device.clone(), request.db_device.clone()], scan: false };
+    let disks = match in_time_of(HOST_WITHIN, node, there.inspect_ceph(inspect)).await {
+        // A host with the previous release.
+        Err(error) if error.code() == Code::Unimplemented => return Ok(None),
+        answer => answer?.disks,
+    };
+    let map = ceph.osd_map().await?;
+    for disk in &disks {
+        let Some(osd) = map.find(&disk.uuid) else { continue };
+        let refused = |rule, why: &str| {
+            let detail = format!("{} holds OSD {}: {why}", disk.device, osd.id);
+            Rejection::precondition(rule, format!("node/{node}"), detail)
+        };
+        if disk.device == request.device && (disk.known || !request.overwrite) {
+            let hosts = ceph.osds().await?;
+            if osd.is_up() && hosts.iter().any(|known| known.id == osd.id && known.host != node.as_str()) {
+                return Err(refuse(refused("device-usable", "it runs on another host")));
+            }
+            // A repeated request finds the OSD that it has just made, perhaps before its first start.
+            if !(disk.known && osd.up_from == 0) && adopt(storage, ceph, node, disk, osd.id).await? {
+                wait_until_up(ceph, &[osd.id], map.epoch).await?;
+            }
+            return Ok(Some(osd.id));
+        }
+        if request.overwrite {
+            ceph.require_expendable(osd.id).await.map_err(|error| match error {
+                CephError::Refused { detail } => {
+                    let help = format!("take it back: pvc storage osd add {node} {}", disk.device);
+                    refuse(refused("osd-expendable", &detail).help(help))
+                }
+                error => error.into(),
+            })?;
+        }
+    }
+    Ok(None)
+}
+
+/// Returns false if the OSD runs already.
+pub(super) async fn adopt(
+    storage: &Storage,
+    ceph: &Ceph<'_>,
+    node: &Name,
+    disk: &OsdDisk,
+    id: u32,
+) -> Result<bool, Status> {
+    let text = |key: Secret| key.expose().to_owned();
+    let mut request = AdoptOsdRequest {
+        id,
+        disk: Some(disk.clone()),
+        key: text(ceph.osd_key(id).await?),
+        ..Default::default()
+    };
+    if disk.encrypted {
+        let mut keys = storage.saved_disk_keys()?;
+        keys.extend(ceph.disk_keys().await?);
+        let key = keys.remove(&disk.uuid).ok_or_else(|| {
+            let missing = Rejection::precondition(
+                "osd-key",
+                format!("osd/{id}"),
+                "the key of its encryption is missing",
+            );
+            refuse(missing.help("pvc cluster restore FILE --ca DIR"))
+        })?;
+        request.lockbox_key = text(ceph.lockbox(&disk.uuid, &key).await?);
+        request.disk_key = text(key);
+    }
+    let mut there = host(&storage.0, &storage.0.core.world(), node).await?;
+    Ok(in_time_of(HOST_WITHIN, node, there.adopt_osd(request)).await?.started)
+}
+
+/// Waits until the OSDs have started after `epoch`. Ceph may never have noticed that they were down.
+pub(super) async fn wait_until_up(ceph: &Ceph<'_>, ids: &[u32], epoch: u64) -> Result<(), Status> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        let map = ceph.osd_map().await.unwrap_or_default();
+        let is_up = |id| map.osds.iter().any(|osd| osd.id == id && osd.is_up() && osd.up_from > epoch);
+        let Some(id) = ids.iter().find(|id| !is_up(**id)) else { return Ok(()) };
+        if Instant::now() >= deadline {
+            let late = Rejection::precondition(
+                "osd-starts",
+                format!("osd/{id}"),
+                "it was taken back, but has not started",
+            );
+            return Err(refuse(late.help(format!("on its host: journalctl -u pvc-ceph-osd.{id}"))));
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}

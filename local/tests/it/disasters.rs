@@ -1,0 +1,185 @@
+//! Each disaster of docs/recover.md hits a cluster with Ceph under a writing guest. The page's commands must bring back every
+//! acknowledged write.
+
+use std::fs;
+
+use tokio::sync::Mutex;
+
+use crate::bench::{Bench, eventually, nothing_is_left};
+use crate::manual::DISK;
+use crate::writer::{HOSTS, SOON, Writer};
+
+/// Each test needs the whole machine.
+static MACHINE: Mutex<()> = Mutex::const_new(());
+
+/// `guest_host`: where the guest runs when `disaster` begins.
+async fn survives(letter: &str, guest_host: &str, disaster: impl AsyncFnOnce(&Bench, &Writer<'_>)) {
+    let _alone = MACHINE.lock().await;
+    let bench = &Bench::new(letter);
+    let _logs = LogsOnFailure(bench);
+    bench.local(&["up"]).await;
+    bench.typed("cluster disarm").await;
+    bench.local(&["up", "--ceph"]).await;
+    let writer = Writer::start(bench, "web1", "pool=vms").await;
+    if writer.node().await != guest_host {
+        bench.typed(&format!("vm move web1 --node {guest_host}")).await;
+    }
+    bench.typed("network peer add outside 192.0.2.1 --asn 64999").await;
+    bench.follow("Make backups").await;
+    for host in HOSTS {
+        bench.local(&["kill", host, "--what", "bmc"]).await;
+    }
+    writer.goes_on().await;
+    disaster(bench, &writer).await;
+    eventually("three monitors and the three old OSDs", SOON, async || {
+        let status = bench.try_pvc(&["-o", "json", "storage", "status"]).await.ok()?;
+        let status: serde_json::Value = serde_json::from_str(&status).ok()?;
+        let up: Vec<bool> = status["osds"].as_array()?.iter().map(|osd| osd["up"] == true).collect();
+        (up == [true; 3] && status["ceph"]["monitors"].as_array()?.len() == 3).then_some(())
+    })
+    .await;
+    writer.goes_on().await;
+    bench.shows("network peer list", "192.0.2.1").await;
+    bench.typed("storage osd set noscrub").await;
+    bench.typed("vm migrate web1").await;
+    println!("all {} writes are on the disk", writer.lost_nothing().await);
+    bench.local(&["down"]).await;
+    nothing_is_left(bench);
+}
+
+struct LogsOnFailure<'b>(&'b Bench);
+
+impl Drop for LogsOnFailure<'_> {
+    fn drop(&mut self) {
+        for host in HOSTS.into_iter().filter(|_| std::thread::panicking()) {
+            let log = fs::read_to_string(self.0.disk(host, "var-log-pvc/pvcd.log")).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            println!("--- {host}\n{}", lines[lines.len().saturating_sub(25)..].join("\n"));
+        }
+    }
+}
+
+/// The hosts lose their power, and come back with nothing but their OSD disks. The guests' logs stay for the comparison.
+async fn reinstall(bench: &Bench, hosts: &[&str]) {
+    for host in hosts {
+        bench.local(&["kill", host, "--what", "host"]).await;
+    }
+    for host in hosts {
+        for folder in ["etc-pvc", "etc-pki", "etc-libvirt", "var-lib-libvirt", "var-lib-pvc"] {
+            for path in fs::read_dir(bench.disk(host, folder)).unwrap().map(|entry| entry.unwrap().path()) {
+                if !path.ends_with("ceph-disk.img") && !path.ends_with("volumes") {
+                    if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
+                }
+            }
+        }
+        bench.local(&["start", host]).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "make test-long"]
+async fn the_founding_host_dies_and_is_reinstalled() {
+    survives("da", "hv1", async |bench, writer| {
+        bench.stop_daemon("hv1").await.unwrap();
+        bench.root("hv1", "pvc node list").await.expect("it knows the other coordinators");
+        bench.connect_as_root_of("hv3");
+        bench.typed("cluster arm").await;
+        reinstall(bench, &["hv1"]).await;
+        writer.goes_on().await;
+        bench.typed("cluster disarm").await;
+        // The page joins through hv2, which is to be a follower.
+        bench.typed("cluster leader --to hv3").await;
+        bench.follow("A host is dead").await;
+        bench.root("hv1", "pvc token list").await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "make test-long"]
+async fn two_of_three_coordinators_are_lost() {
+    survives("db", "hv2", async |bench, _| {
+        reinstall(bench, &["hv2", "hv3"]).await;
+        bench.follow("The quorum is lost").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "make test-long"]
+async fn the_state_is_lost_under_a_running_guest() {
+    survives("dc", "hv2", async |bench, writer| {
+        // The keys in the backup are outdated then.
+        bench.typed("storage ceph rotate-keys").await;
+        for host in HOSTS {
+            bench.stop_daemon(host).await.unwrap();
+        }
+        bench.follow("The cluster's state is lost").await;
+        bench.connect_as_root_of("hv2");
+        bench.shows("vm list", "running").await;
+        assert_ne!(bench.field("node info hv2", "/spec/bmc/address").await, "");
+        writer.goes_on().await;
+        let written = writer.written();
+        assert!(written.iter().all(|(_, boot)| *boot == written[0].1), "the guest was restarted");
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "make test-long"]
+async fn every_system_disk_is_lost() {
+    survives("dd", "hv3", async |bench, _| {
+        reinstall(bench, &HOSTS).await;
+        bench.follow("Every system disk is lost").await;
+        bench.connect_as_root_of("hv1");
+        let sessions = bench.root("hv1", "ceph daemon /run/pvc/ceph/mon.hv1.asok sessions").await.unwrap();
+        let sessions: Vec<serde_json::Value> = serde_json::from_str(&sessions).unwrap();
+        let lowest =
+            sessions.iter().filter_map(|session| session["global_id"].as_u64()).filter(|id| *id != 0).min();
+        assert!(lowest > Some(1 << 40), "a client may have the number of an earlier one: {lowest:?}");
+        let osd = bench.root("hv2", "pidof ceph-osd").await.unwrap();
+        bench.typed("storage ceph rebuild").await;
+        assert_eq!(bench.root("hv2", "pidof ceph-osd").await.unwrap(), osd, "a repetition changes nothing");
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "make test-long"]
+async fn an_osd_is_renamed_crashes_and_loses_its_directory() {
+    survives("de", "hv1", async |bench, _| {
+        let renamed = "/var/lib/pvc/renamed.img";
+        bench.root("hv3", &format!("mv {DISK} {renamed}")).await.unwrap();
+        let crash =
+            "ceph daemon /run/pvc/ceph/osd.2.asok status | grep -q active && kill -KILL $(pidof ceph-osd)";
+        for _ in 0..3 {
+            eventually("a running OSD", SOON, async || bench.root("hv3", crash).await.ok()).await;
+            bench.shows("cluster fault list", "ceph.osd-crashed").await;
+        }
+        bench.shows("cluster fault list", "OSD 2 on hv3 keeps crashing").await;
+        bench.root("hv3", "sleep 10; ! pidof ceph-osd && rm -r /var/lib/pvc/ceph/osd.2").await.unwrap();
+        bench.refused(&format!("storage osd add hv3 {renamed} --overwrite"), "osd-expendable").await;
+        assert!(bench.typed(&format!("storage osd add hv3 {renamed}")).await.contains("OSD 2"));
+        eventually("the end of the fault", SOON, async || {
+            (!bench.typed("cluster fault list").await.contains("osd-crashed")).then_some(())
+        })
+        .await;
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "make test-long"]
+async fn a_removed_coordinator_comes_back() {
+    survives("df", "hv1", async |bench, _| {
+        bench.local(&["kill", "hv3", "--what", "host"]).await;
+        bench.typed("cluster voter remove hv3").await;
+        let forgotten =
+            "cd /var/lib/pvc/ceph; ceph -c ceph.conf -k admin.keyring mon stat | grep -q '2 mons'";
+        eventually("two monitors", SOON, async || bench.root("hv1", forgotten).await.ok()).await;
+        bench.local(&["start", "hv3"]).await;
+        bench.root("hv3", "touch /run/pvc-local/hold-pvcd; kill -KILL $(pidof pvcd); true").await.unwrap();
+        bench.follow("A removed host comes back").await;
+    })
+    .await;
+}

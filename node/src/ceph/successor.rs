@@ -1,0 +1,44 @@
+//! What a new OSD inherits from the one that it replaces: the encryption, and the disk and the size of its database.
+
+use std::fs;
+
+use super::files::replace;
+use super::osd::COMPLETE;
+use super::tool::failed_at;
+use super::{OsdOrder, Osds};
+
+/// A file in the old OSD's directory with the size of its deleted database, so that a replacement can be repeated.
+const FREED: &str = "freed-db-bytes";
+
+impl Osds {
+    /// The database is left out if its disk is gone.
+    pub async fn imitate(&self, old: u32, order: &mut OsdOrder) {
+        let old = self.layers(old);
+        order.encrypt |= old.is_encrypted();
+        let freed = || old.link("db-device").zip(old.text(FREED)?.parse().ok());
+        let database = old.database().await.map(|database| (database.device, database.bytes));
+        if let Some((device, bytes)) = database.or_else(freed) {
+            order.db_device.get_or_insert(device);
+            if order.db_bytes == 0 {
+                order.db_bytes = bytes;
+            }
+        }
+    }
+
+    /// Deletes the database of a dead OSD, if that of its successor fits only then.
+    pub(super) async fn free_database(&self, order: &OsdOrder) -> Result<(), String> {
+        let (Some(id), Some(device)) = (order.dead, &order.db_device) else { return Ok(()) };
+        let old = self.layers(id);
+        let Some(database) = old.database().await else { return Ok(()) };
+        let lacking = order.db_bytes.saturating_sub(database.free_bytes);
+        if fs::canonicalize(device).ok() != Some(database.device) || !(1..=database.bytes).contains(&lacking)
+        {
+            return Ok(());
+        }
+        replace(&old.0.join(FREED), &database.bytes.to_string()).map_err(failed_at(&old.0))?;
+        let _starting = self.starting.lock().await;
+        drop(fs::remove_file(old.0.join(COMPLETE)));
+        self.stop(id).await?;
+        old.remove().await
+    }
+}
