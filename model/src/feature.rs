@@ -35,9 +35,6 @@ pub const CEPH: u32 = 2;
 /// From this level on, there are users and admin-only objects, and the cluster has a name and a web address.
 pub const WEB: u32 = 2;
 
-/// From this level on, volumes are streamed with checksums, and a volume records a rollback that failed.
-pub const CHECKED_VOLUMES: u32 = 3;
-
 /// From this level on, nodes report the addresses under which Ceph sees them, and Ceph's keys can be rotated.
 pub const CEPH_ADDRESSES: u32 = 3;
 

@@ -1,6 +1,7 @@
 //! The volumes behind a VM's disks: which ones it may have, and where new ones are created.
 
 use super::draft::Draft;
+use super::snapshots::refuse_copied_disks;
 use super::volume;
 use super::volume_checks::check_cache;
 use crate::name::Name;
@@ -68,6 +69,12 @@ pub(super) fn refuse_shared_volumes(world: &World, vm: &Vm) -> Result<(), Reject
 
 /// Creates the volumes that the VM's disks lack. `old`: the VM before the change.
 pub(super) fn provide(draft: &mut Draft<'_>, old: Option<&Vm>, vm: &Vm) -> Result<(), Rejection> {
+    // A running guest gets new disks at once, so they must pass the checks of a start.
+    if let Some(old) = old.filter(|old| old.desired == Power::On || !old.is_proven_off()) {
+        let mut added = vm.clone();
+        added.spec.disks.retain(|disk| !old.volume_names().any(|had| *had == disk.volume));
+        refuse_copied_disks(&draft.world, &added)?;
+    }
     for disk in &vm.spec.disks {
         let pool = pool_of(&draft.world, disk);
         check_cache(&draft.world, disk, &pool)?;

@@ -131,3 +131,18 @@ fn a_volume_is_renamed_under_a_running_vm() {
     c.work_volumes();
     assert_eq!(c.rule(rename("other", "a-root")), "name-taken");
 }
+
+#[test]
+fn a_running_vm_gets_no_disk_that_is_being_rolled_back() {
+    let mut c = running(vec![disk("root", GIB)]);
+    let spec = c.world.volumes[&name("root")].spec.clone();
+    c.ok(CreateVolume { name: name("data"), spec });
+    c.work_volumes();
+    c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s") });
+    c.work_volumes();
+    c.ok(RollBackVolume { volume: name("data"), snapshot: name("s") });
+    let spec = VmSpec { disks: vec![disk("root", GIB), disk("data", 0)], ..c.vm("a").spec };
+    assert_eq!(c.rule(with(spec.clone())), "disk-not-copied");
+    c.work_volumes();
+    c.ok(with(spec));
+}
