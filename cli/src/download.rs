@@ -1,47 +1,147 @@
 //! Saves the content of a volume in a file. Parts without data need no room there.
+//!
+//! The file gets its name only when its checksum is right. Until then it is `NAME.pvc-part`, with which the same command
+//! resumes.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt as _;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
+use indicatif::ProgressBar;
+use pvc_client::content::Checksum;
 use pvc_proto::v1::DownloadVolumeRequest;
+use tokio::time::{Instant, sleep};
 
+use crate::call::Session;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::upload;
+use crate::upload::{self, RETRY_AFTER, RETRY_FOR, Source};
 
-/// Saves the volume, or one of its snapshots, in a new file. Leaves nothing if that fails.
-pub async fn save(cx: &mut Context<'_>, volume: &str, snapshot: &str, path: &Path) -> Result<(), Failure> {
+/// Saves the volume, or one of its snapshots, in a new file.
+pub async fn save(
+    cx: &mut Context<'_>,
+    volume: &str,
+    snapshot: &str,
+    path: &Path,
+) -> Result<Checksum, Failure> {
     let shown = path.display().to_string();
-    let refuse = |error: std::io::Error| Failure::usage(&shown, error.to_string()).rule("file-must-be-new");
-    let file = File::create_new(path).map_err(refuse)?;
+    let refuse = |error: io::Error| Failure::usage(&shown, error.to_string()).rule("file-must-be-new");
+    let require_new = || match path.symlink_metadata() {
+        Ok(_) => Err(refuse(io::Error::from_raw_os_error(libc::EEXIST))),
+        Err(_) => Ok(()),
+    };
+    require_new()?;
+    let part = path.with_added_extension("pvc-part");
+    let mut download = Download {
+        session: cx.session()?,
+        request: DownloadVolumeRequest { name: volume.to_owned(), snapshot: snapshot.to_owned(), offset: 0 },
+        file: open(&part).map_err(refuse)?,
+        shown: part.display().to_string(),
+        sum: Checksum::default(),
+        progressed: None,
+        bar: upload::bar(cx, "download", 0),
+    };
     let saved = tokio::select! {
-        saved = receive(cx, volume, snapshot, &file) => saved,
+        saved = download.run() => saved,
         _ = tokio::signal::ctrl_c() => {
             Err(Failure::new(Exit::Interrupted, format!("volume/{volume}"), "the download was interrupted"))
         }
     };
-    if saved.is_err() {
-        // The error that matters is that of the download.
-        drop(std::fs::remove_file(path));
+    download.bar.finish_and_clear();
+    if let Err(failure) = saved {
+        let has_data = part.metadata().is_ok_and(|file| file.len() > 0);
+        if !has_data || !matches!(failure.exit, Exit::Interrupted | Exit::Unreachable) {
+            // The error that matters is that of the download.
+            drop(fs::remove_file(&part));
+        }
+        return Err(failure);
     }
-    saved
+    require_new()?;
+    fs::rename(&part, path).map_err(refuse)?;
+    Ok(download.sum)
 }
 
-async fn receive(cx: &mut Context<'_>, volume: &str, snapshot: &str, file: &File) -> Result<(), Failure> {
-    let subject = format!("volume/{volume}");
-    let unwritable = |error: std::io::Error| Failure::new(Exit::Other, &subject, error.to_string());
-    let request = DownloadVolumeRequest { name: volume.to_owned(), snapshot: snapshot.to_owned(), offset: 0 };
-    let mut pieces = cx.session()?.stream(request).await?;
-    let mut bar = upload::bar(cx, "download", 0);
-    while let Some(piece) = pieces.message().await? {
-        if piece.size_bytes > 0 {
-            file.set_len(piece.size_bytes).map_err(unwritable)?;
-            bar = upload::bar(cx, "download", piece.size_bytes);
+fn open(part: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    let file = options.read(true).write(true).create(true).custom_flags(libc::O_NOFOLLOW).open(part)?;
+    match file.try_lock().map_err(io::Error::from) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            Err(io::Error::other("another command is saving it"))
         }
-        file.write_all_at(&piece.data, piece.offset).map_err(unwritable)?;
-        bar.set_position(piece.offset + piece.data.len() as u64);
+        // Some file systems have no locks.
+        _ => Ok(file),
     }
-    bar.finish_and_clear();
-    file.sync_all().map_err(unwritable)
+}
+
+struct Download {
+    session: Session,
+    request: DownloadVolumeRequest,
+    file: File,
+    shown: String,
+    /// Of what the file has.
+    sum: Checksum,
+    /// When the file last grew. None: no download has begun.
+    progressed: Option<Instant>,
+    bar: ProgressBar,
+}
+
+impl Download {
+    fn failed(&self, why: impl ToString) -> Failure {
+        Failure::new(Exit::Other, &self.shown, why.to_string())
+    }
+
+    async fn run(&mut self) -> Result<(), Failure> {
+        let length = self.file.metadata().map_err(|error| self.failed(error))?.len();
+        let begun = self.file.try_clone().and_then(|file| Source::of_file(&self.shown, file));
+        self.sum = begun.map_err(|error| self.failed(error))?.checksum(self.sum, length).await?;
+        loop {
+            let resumed = self.sum.bytes > 0;
+            match self.receive().await {
+                Ok(true) => return self.file.sync_all().map_err(|error| self.failed(error)),
+                // The earlier part is of other content.
+                Ok(false) if resumed => self.sum = Checksum::default(),
+                Ok(false) => {
+                    return Err(self.failed("its checksum is not that of the volume").rule("checksum-equal"));
+                }
+                Err((failure, transient)) => {
+                    if !transient || self.progressed.is_none_or(|at| at.elapsed() > RETRY_FOR) {
+                        return Err(failure);
+                    }
+                    sleep(RETRY_AFTER).await;
+                }
+            }
+        }
+    }
+
+    /// Returns whether the file is right. A failure comes with whether another attempt may succeed.
+    async fn receive(&mut self) -> Result<bool, (Failure, bool)> {
+        let remote = |failure: Failure| {
+            // A broken connection has various codes, but names no rule.
+            let transient =
+                matches!(failure.exit, Exit::Unreachable | Exit::Conflict) || failure.rule.is_empty();
+            (failure, transient)
+        };
+        let request = DownloadVolumeRequest { offset: self.sum.bytes, ..self.request.clone() };
+        let mut pieces = self.session.stream(request).await.map_err(remote)?;
+        let first = pieces.message().await.map_err(|status| remote(status.into()))?;
+        // Older versions always begin at 0.
+        let Some(first) = first.filter(|first| first.offset == self.sum.bytes) else { return Ok(false) };
+        self.progressed.get_or_insert_with(Instant::now);
+        self.file.set_len(first.offset).map_err(|error| (self.failed(error), false))?;
+        self.bar.set_length(first.size_bytes);
+        let mut crc32 = String::new();
+        while let Some(piece) = pieces.message().await.map_err(|status| remote(status.into()))? {
+            raft_store::reuse_large_buffers();
+            self.file.write_all_at(&piece.data, piece.offset).map_err(|error| (self.failed(error), false))?;
+            self.sum.add(piece.offset, &piece.data);
+            self.progressed = Some(Instant::now());
+            self.bar.set_position(self.sum.bytes);
+            crc32 = piece.crc32;
+        }
+        self.sum.pad_to(first.size_bytes);
+        self.file.set_len(first.size_bytes).map_err(|error| (self.failed(error), false))?;
+        // Older versions send no checksum.
+        Ok(crc32 == self.sum.crc32() || crc32.is_empty() && first.offset == 0)
+    }
 }

@@ -1,129 +1,114 @@
 //! Sends a file to the cluster, piece by piece. The cluster says how much it has, so an upload can break off and go on.
+//! Each piece carries the checksum of the file so far, so only the same file can continue it.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+mod source;
+
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use pvc_client::content::Checksum;
 use pvc_proto::v1::UploadVolumeRequest;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
+use crate::call::Session;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+pub use source::Source;
 
-/// Largest piece that the API takes.
-const PIECE: usize = 1 << 20;
-/// How many bytes may be in a file for one request, if all but the first `PIECE` are zero.
-const REACH: u64 = 1 << 30;
-/// How long to try if nothing more arrives.
-const PATIENCE: Duration = Duration::from_secs(60);
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+/// How long a transfer is retried without any progress. Its host can reboot in this time.
+pub const RETRY_FOR: Duration = Duration::from_secs(600);
+pub const RETRY_AFTER: Duration = Duration::from_millis(500);
+const CONFIRM_EVERY: Duration = Duration::from_secs(3);
+/// Enough to go back to the node's last checkpoint without reading the file again.
+const POSITIONS_MAX: usize = 4096;
 
-/// A file on this computer, or a part of it.
-pub struct Source {
-    file: File,
-    begin: u64,
-    length: u64,
-    path: String,
-}
-
-impl Source {
-    /// The file has no name, so these bytes may be a secret.
-    pub fn of_bytes(name: &str, bytes: &[u8]) -> std::io::Result<Self> {
-        let file = tempfile::tempfile()?;
-        file.write_all_at(bytes, 0)?;
-        Ok(Source { file, begin: 0, length: bytes.len() as u64, path: name.to_owned() })
-    }
-
-    pub fn open(path: &Path) -> Result<Self, Failure> {
-        let shown = path.display().to_string();
-        let refuse = |detail: String| Failure::usage(&shown, detail).rule("file-must-be-readable");
-        let file = File::open(path).map_err(|error| refuse(error.to_string()))?;
-        let found = file.metadata().map_err(|error| refuse(error.to_string()))?;
-        if !found.is_file() || found.len() == 0 {
-            return Err(refuse("it is not a file with an image".to_owned()));
-        }
-        Ok(Source { file, begin: 0, length: found.len(), path: shown })
-    }
-
-    /// A member of an archive.
-    pub fn part(self, begin: u64, length: u64) -> Result<Self, Failure> {
-        if length == 0 || begin.checked_add(length).is_none_or(|end| end > self.length) {
-            return Err(Failure::usage(&self.path, "it is not complete").rule("file-must-be-readable"));
-        }
-        Ok(Source { begin, length, ..self })
-    }
-
-    fn read(&self, offset: u64) -> Result<Vec<u8>, Failure> {
-        let length = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(PIECE).min(PIECE);
-        let mut data = vec![0; length];
-        let read = self.file.read_exact_at(&mut data, self.begin + offset);
-        read.map_err(|error| Failure::usage(&self.path, error.to_string()).rule("file-must-be-readable"))?;
-        Ok(data)
-    }
-
-    /// The next data, and how many zero bytes follow them.
-    fn piece(&self, offset: u64) -> Result<(Vec<u8>, u64), Failure> {
-        let data = self.read(offset)?;
-        let begin = offset + data.len() as u64;
-        let mut end = begin;
-        while end < self.length && end - begin < REACH {
-            let next = self.read(end)?;
-            if next.iter().any(|byte| *byte != 0) {
-                break;
-            }
-            end += next.len() as u64;
-        }
-        Ok((data, end - begin))
-    }
+pub struct Upload<'a> {
+    session: Session,
+    volume: &'a str,
+    source: &'a Source,
+    /// The checksums at the last positions, in ascending order.
+    positions: VecDeque<Checksum>,
 }
 
 /// Sends the file with which the volume is filled.
-pub async fn send(cx: &mut Context<'_>, volume: &str, source: &Source) -> Result<(), Failure> {
+pub async fn send<'a>(
+    cx: &mut Context<'_>,
+    volume: &'a str,
+    source: &'a Source,
+) -> Result<Upload<'a>, Failure> {
+    let mut upload = Upload { session: cx.session()?, volume, source, positions: VecDeque::new() };
     let bar = bar(cx, "upload", source.length);
     let sent = tokio::select! {
-        sent = pieces(cx, volume, source, &bar) => sent,
+        sent = upload.send_rest(&bar) => sent,
         _ = tokio::signal::ctrl_c() => {
             Err(Failure::new(Exit::Interrupted, format!("volume/{volume}"), "the upload was interrupted"))
         }
     };
     bar.finish_and_clear();
-    sent
+    sent.map(|()| upload)
 }
 
-async fn pieces(
-    cx: &mut Context<'_>,
-    volume: &str,
-    source: &Source,
-    bar: &ProgressBar,
-) -> Result<(), Failure> {
-    let mut offset = 0;
-    let mut went_on = Instant::now();
-    loop {
-        let (data, zero_bytes) = source.piece(offset)?;
-        let last = offset + data.len() as u64 + zero_bytes == source.length;
-        let request = UploadVolumeRequest {
-            name: volume.to_owned(),
-            offset,
-            data: data.into(),
-            last,
-            zero_bytes,
-            ..Default::default()
-        };
-        match cx.call(request).await {
-            Ok(answer) if answer.received_bytes >= source.length && last => return Ok(()),
-            Ok(answer) => {
-                if answer.received_bytes > offset {
-                    went_on = Instant::now();
+impl Upload<'_> {
+    /// Sends the file again if its node dies before the volume is ready. Returns only if that is impossible.
+    pub async fn stand_by(mut self) -> Failure {
+        loop {
+            sleep(CONFIRM_EVERY).await;
+            let sent = self.send_rest(&ProgressBar::hidden()).await;
+            // Once the file has arrived, the volume's task reports what goes wrong.
+            if let Err(failure) = sent
+                && self.position().bytes < self.source.length
+            {
+                return failure;
+            }
+        }
+    }
+
+    fn position(&self) -> Checksum {
+        self.positions.back().copied().unwrap_or_default()
+    }
+
+    async fn send_rest(&mut self, bar: &ProgressBar) -> Result<(), Failure> {
+        let file_bytes = self.source.length;
+        let mut answered = Instant::now();
+        loop {
+            let mut sum = self.position();
+            let offset = sum.bytes;
+            let (data, end) = self.source.piece(offset..file_bytes)?;
+            sum.add(offset, &data);
+            let (zero_bytes, last) = (end - sum.bytes, end == file_bytes);
+            sum.pad_to(end);
+            if last {
+                self.source.require_intact(sum)?;
+            }
+            let (name, data, crc32) = (self.volume.to_owned(), data.into(), sum.crc32());
+            let request = UploadVolumeRequest { name, offset, data, last, zero_bytes, file_bytes, crc32 };
+            let received = match self.session.call(request).await {
+                Ok(answer) => answer.received_bytes,
+                Err(failure) if failure.exit == Exit::Unreachable && answered.elapsed() < RETRY_FOR => {
+                    sleep(RETRY_AFTER).await;
+                    continue;
                 }
-                offset = answer.received_bytes.min(source.length);
-                bar.set_position(offset);
+                Err(failure) => return Err(failure),
+            };
+            if received > file_bytes {
+                let (subject, detail) =
+                    (format!("volume/{}", self.volume), "the upload was begun with a larger file");
+                return Err(Failure::new(Exit::Refused, subject, detail).rule("same-file"));
             }
-            Err(failure) if failure.exit == Exit::Unreachable && went_on.elapsed() < PATIENCE => {
-                tokio::time::sleep(AGAIN_AFTER).await;
+            if received != end {
+                self.positions.retain(|position| position.bytes <= received);
+                sum = self.source.checksum(self.position(), received).await?;
             }
-            Err(failure) => return Err(failure),
+            if self.positions.len() == POSITIONS_MAX {
+                self.positions.pop_front();
+            }
+            self.positions.push_back(sum);
+            if last && received == end {
+                return Ok(());
+            }
+            answered = Instant::now();
+            bar.set_position(received);
         }
     }
 }
@@ -139,25 +124,4 @@ pub fn bar(cx: &Context<'_>, what: &str, length: u64) -> ProgressBar {
     let style = ProgressStyle::with_template(&template);
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> "));
     bar
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn zero_bytes_are_not_sent() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        let length = 20 * PIECE as u64 + 5;
-        file.as_file().set_len(length).expect("a hole");
-        file.as_file().write_all_at(b"end", 10 * PIECE as u64 + 7).expect("written");
-        let source = Source::open(file.path()).expect("opened");
-        let (mut offset, mut sent) = (0, 0);
-        while offset < length {
-            let (data, zero_bytes) = source.piece(offset).expect("read");
-            sent += data.len();
-            offset += data.len() as u64 + zero_bytes;
-        }
-        assert_eq!((offset, sent), (length, 2 * PIECE));
-    }
 }

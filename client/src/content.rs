@@ -51,15 +51,24 @@ pub fn is_blank(data: &[u8]) -> bool {
     data.chunks(ZEROES.len()).all(|chunk| *chunk == ZEROES[..chunk.len()])
 }
 
-/// The first allocated extent within a range of the file. Devices and some file systems have no holes.
+/// The first position from `from` on that is not in a hole. Devices and some file systems have no holes.
+pub fn next_data(file: &File, from: u64) -> io::Result<Option<u64>> {
+    match seek(file, SeekFrom::Data(from)) {
+        Err(Errno::NXIO) => Ok(None),
+        Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(Some(from)),
+        found => Ok(Some(found?)),
+    }
+}
+
+/// The first allocated extent within a range of the file.
 pub fn next_extent(file: &File, within: Range<u64>) -> io::Result<Option<Range<u64>>> {
-    let extent = match seek(file, SeekFrom::Data(within.start)) {
-        Ok(start) => start..seek(file, SeekFrom::Hole(start))?.min(within.end),
-        Err(Errno::NXIO) => return Ok(None),
-        Err(Errno::INVAL | Errno::OPNOTSUPP) => within,
-        Err(error) => return Err(error.into()),
+    let Some(start) = next_data(file, within.start)?.filter(|start| *start < within.end) else {
+        return Ok(None);
     };
-    Ok((!extent.is_empty()).then_some(extent))
+    match seek(file, SeekFrom::Hole(start)) {
+        Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(Some(start..within.end)),
+        end => Ok(Some(start..end?.min(within.end))),
+    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Connections from this node to other nodes. Each peer gets one channel, which is opened on first use and
-//! shared by all callers. Large transfers use a second channel. A peer is never trusted because of its
+//! shared by all callers. Large transfers use other channels. A peer is never trusted because of its
 //! address: its certificate must contain the node's name.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use pvc_proto::internal::v1::host_service_client::HostServiceClient;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::services::hosts::{HOST_MESSAGE_BYTES_MAX, Hosts};
+use crate::services::hosts::{HOST_MESSAGE_BYTES_MAX, Hosts, Transfers};
 use crate::status;
 
 /// How many channels are kept. When the limit is reached, all are closed and opened again as needed.
@@ -28,17 +28,22 @@ struct Shared {
     tls: Arc<TlsStore>,
     keep_alive: KeepAlive,
     channels: Mutex<HashMap<Way, Channel>>,
+    own: OnceLock<Arc<dyn Transfers>>,
 }
 
 /// The key of a channel: node, address and line.
 type Way = (Option<Name>, String, Line);
 
-/// Which of the two connections to a peer.
+/// Which of the connections to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Line {
     Common,
     /// For large transfers, so that urgent calls don't wait behind them.
     Bulk,
+    /// For the pieces of uploads.
+    Uploads,
+    /// A new one each time, because a slow reader stalls all streams of its connection.
+    Download,
 }
 
 /// Why a channel can't be opened.
@@ -52,7 +57,12 @@ pub enum PeerError {
 
 impl Peers {
     pub fn new(tls: Arc<TlsStore>, keep_alive: KeepAlive) -> Self {
-        Peers(Arc::new(Shared { tls, keep_alive, channels: Mutex::default() }))
+        Peers(Arc::new(Shared { tls, keep_alive, channels: Mutex::default(), own: OnceLock::new() }))
+    }
+
+    /// See [`Hosts::own`].
+    pub fn set_own(&self, host: Arc<dyn Transfers>) {
+        self.0.own.get_or_init(|| host);
     }
 
     /// Closes all channels, so that new ones are opened. Needed after a change of certificates, because a
@@ -79,6 +89,9 @@ impl Peers {
         let trust = Trust::Mutual(Arc::clone(&self.0.tls), expected);
         let channel = pvc_client::channel_with(address, &trust, self.0.keep_alive)
             .map_err(|_| PeerError::Address(address.to_owned()))?;
+        if line == Line::Download {
+            return Ok(channel);
+        }
         if channels.len() >= CHANNELS_MAX {
             channels.clear();
         }
@@ -90,8 +103,23 @@ impl Peers {
 #[async_trait]
 impl Hosts for Peers {
     async fn host(&self, node: &Name, address: &str) -> Result<HostServiceClient<Channel>, Status> {
-        let channel = Hosts::channel(self, node, address)?;
+        self.host_on(Line::Common, node, address).await
+    }
+
+    async fn host_on(
+        &self,
+        line: Line,
+        node: &Name,
+        address: &str,
+    ) -> Result<HostServiceClient<Channel>, Status> {
+        let channel = Peers::channel(self, Some(node), address, line);
+        let channel =
+            channel.map_err(|error| status::unreachable(&format!("node/{node}"), &error.to_string()))?;
         Ok(HostServiceClient::new(channel).max_decoding_message_size(HOST_MESSAGE_BYTES_MAX))
+    }
+
+    fn own(&self) -> Option<Arc<dyn Transfers>> {
+        self.0.own.get().cloned()
     }
 
     fn channel(&self, node: &Name, address: &str) -> Result<Channel, Status> {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
+use pvc_client::content::next_extent;
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use tokio::sync::mpsc;
 
@@ -20,29 +21,13 @@ pub fn length(file: &File) -> io::Result<u64> {
     Ok(seek(file, SeekFrom::End(0))?)
 }
 
-/// Whether all bytes are zero.
-pub fn is_blank(data: &[u8]) -> bool {
-    const ZEROES: [u8; 4096] = [0; 4096];
-    data.chunks(ZEROES.len()).all(|chunk| *chunk == ZEROES[..chunk.len()])
-}
-
 /// The parts within the first `size` bytes.
 pub fn extents(file: &File, size: u64) -> io::Result<Extents> {
     let mut found = Vec::new();
     let mut at = 0;
-    while at < size {
-        let begin = match seek(file, SeekFrom::Data(at)) {
-            Ok(begin) => begin,
-            // There is no data after this place.
-            Err(rustix::io::Errno::NXIO) => break,
-            // Block devices do not know their holes.
-            Err(rustix::io::Errno::INVAL) => return Ok(vec![(0, size)]),
-            Err(error) => return Err(error.into()),
-        };
-        at = seek(file, SeekFrom::Hole(begin))?.min(size);
-        if begin < size {
-            found.push((begin, at - begin));
-        }
+    while let Some(extent) = next_extent(file, at..size)? {
+        found.push((extent.start, extent.end - extent.start));
+        at = extent.end;
     }
     Ok(found)
 }

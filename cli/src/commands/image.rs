@@ -59,13 +59,16 @@ pub(super) async fn add_file(
     spec: VolumeSpec,
     wait: Wait,
 ) -> Result<(), Failure> {
-    let admin_only = spec.admin_only;
+    let (admin_only, import) = (spec.admin_only, spec.import.clone().unwrap_or_default());
     let request = CreateVolumeRequest { name: name.to_owned(), spec: Some(spec), request_id: request_id() };
     let task = match cx.call(request).await {
         Ok(task) => task,
         Err(taken) if taken.exit == Exit::Conflict => {
             let begun = get(cx, name).await?;
-            if !awaits_file(&begun, admin_only) {
+            // The options of the first command count, so others must not be ignored.
+            let first = begun.spec.clone().and_then(|spec| spec.import).unwrap_or_default();
+            let same_sum = import.sha256.is_empty() || import.sha256.eq_ignore_ascii_case(&first.sha256);
+            if !awaits_file(&begun, admin_only) || first.raw != import.raw || !same_sum {
                 return Err(taken);
             }
             let task = begun.status.unwrap_or_default().task;
@@ -73,17 +76,23 @@ pub(super) async fn add_file(
         }
         Err(failure) => return Err(failure),
     };
-    if let Err(failure) = upload::send(cx, name, file).await {
-        if failure.exit == Exit::Refused {
+    let cancel = format!("pvc task cancel {} ends it", task.meta.clone().unwrap_or_default().name);
+    let upload = match upload::send(cx, name, file).await {
+        Ok(upload) => upload,
+        Err(failure) if failure.rule == "same-file" => {
+            return Err(failure.help(format!("the first file continues the upload; {cancel}")));
+        }
+        Err(failure) if failure.exit == Exit::Refused => {
             // The file is of no use, so nothing of it stays.
             discard(cx, name).await;
             return Err(failure);
         }
-        return Err(
-            failure.help(format!("the same command continues the upload; pvc image remove {name} ends it"))
-        );
-    }
-    let filled = follow::finish(cx, task, wait).await;
+        Err(failure) => return Err(failure.help(format!("the same command continues the upload; {cancel}"))),
+    };
+    let filled = tokio::select! {
+        filled = follow::finish(cx, task, wait) => filled,
+        failure = upload.stand_by() => Err(failure),
+    };
     without_remains(cx, name, filled).await
 }
 

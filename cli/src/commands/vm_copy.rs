@@ -114,11 +114,9 @@ pub async fn export(cx: &mut Context<'_>, export: vm_copy::Export) -> Result<(),
     let exported = get(cx, &vm).await?;
     let mut vm_spec = exported.spec.clone().unwrap_or_default();
     std::fs::create_dir(&folder).map_err(refuse)?;
-    if let Err(failure) = save_disks(cx, &exported, &folder).await {
-        // Half a VM is of no use. What can't be deleted now is only in the way.
-        drop(std::fs::remove_dir_all(&folder));
-        return Err(failure);
-    }
+    // Half a VM is of no use. What can't be deleted now is only in the way.
+    let checksums =
+        save_disks(cx, &exported, &folder).await.inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?;
     // These are of this cluster, or of the time when the disks were made.
     vm_spec.home.clear();
     vm_spec.node_limit.clear();
@@ -126,21 +124,35 @@ pub async fn export(cx: &mut Context<'_>, export: vm_copy::Export) -> Result<(),
         let (image, image_snapshot, pool) = Default::default();
         *disk = Disk { image, image_snapshot, pool, create_bytes: 0, ..disk.clone() };
     }
-    std::fs::write(folder.join(format!("{vm}.yaml")), spec::written::yaml(&vm_spec)?).map_err(refuse)?;
+    std::fs::write(folder.join(format!("{vm}.yaml")), checksums + &spec::written::yaml(&vm_spec)?)
+        .map_err(refuse)?;
     cx.done(&exported, &vm, format!("vm/{vm} saved in {shown}"))
 }
 
-async fn save_disks(cx: &mut Context<'_>, vm: &Vm, folder: &Path) -> Result<(), Failure> {
+/// The size and the CRC-32 of a disk, from the comments in an exported spec. Older exports have none.
+pub(super) fn exported_checksum<'a>(yaml: &'a str, file: &str) -> Option<(u64, &'a str)> {
+    let start = format!("# {file}: ");
+    let (bytes, crc32) =
+        yaml.lines().find_map(|line| line.strip_prefix(&start)?.split_once(" bytes, CRC-32 "))?;
+    Some((bytes.parse().ok()?, crc32.trim()))
+}
+
+/// Returns the comments for [`exported_checksum`]. A file of their own could be missing in a half-copied folder.
+async fn save_disks(cx: &mut Context<'_>, vm: &Vm, folder: &Path) -> Result<String, Failure> {
     let name = vm.meta.clone().unwrap_or_default().name;
     let snapshot = vm_snapshot::for_a_copy(cx, &name, vm).await?;
-    let mut saved = Ok(());
-    for volume in volumes(&vm.spec.clone().unwrap_or_default()) {
-        let file = folder.join(image_file(&volume));
-        saved = download::save(cx, &volume, snapshot.as_deref().unwrap_or_default(), &file).await;
-        if saved.is_err() {
-            break;
+    let save = async {
+        let mut comments = String::new();
+        for volume in volumes(&vm.spec.clone().unwrap_or_default()) {
+            let file = image_file(&volume);
+            let sum =
+                download::save(cx, &volume, snapshot.as_deref().unwrap_or_default(), &folder.join(&file))
+                    .await?;
+            comments += &format!("# {file}: {} bytes, CRC-32 {}\n", sum.bytes, sum.crc32());
         }
-    }
+        Ok(comments)
+    };
+    let saved = save.await;
     vm_snapshot::after_a_copy(cx, &name, snapshot).await;
     saved
 }

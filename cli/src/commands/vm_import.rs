@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use pvc_proto::v1::{Disk, DiskBus, Import, VmSpec, VolumeSpec};
 
-use super::vm_copy::{create, forget_addresses, image_file, new_names, renamed, volumes};
+use super::vm_copy::{create, exported_checksum, forget_addresses, image_file, new_names, renamed, volumes};
 use super::{image, vm};
 use crate::args::{Wait, vm_copy};
 use crate::context::Context;
@@ -83,9 +83,13 @@ impl Saved {
 
 fn of_folder(folder: &Path) -> Result<Saved, Failure> {
     let (name, file) = saved_in(folder)?;
-    let spec = spec::read_yaml(&input::file(&file)?, &file.display().to_string())?;
+    let yaml = input::file(&file)?;
+    let spec = spec::read_yaml(&yaml, &file.display().to_string())?;
     let disk = |volume: String| {
-        let file = Source::open(&folder.join(image_file(&volume)))?;
+        let mut file = Source::open(&folder.join(image_file(&volume)))?;
+        if let Some((bytes, crc32)) = exported_checksum(&yaml, &image_file(&volume)) {
+            file = file.exported_as(bytes, crc32)?;
+        }
         Ok(SavedDisk { volume, file, import: Import { raw: true, ..Import::default() } })
     };
     let disks = volumes(&spec).into_iter().map(disk).collect::<Result<_, Failure>>()?;

@@ -25,7 +25,17 @@ where
     P: FnOnce(Sink<T>) -> F,
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
-    let (sender, receiver) = mpsc::channel(WAITING_ANSWERS_MAX);
+    buffered_answers(closing, WAITING_ANSWERS_MAX, produce)
+}
+
+/// The same with another number of answers that may wait.
+pub fn buffered_answers<T, P, F>(closing: &CancellationToken, waiting_max: usize, produce: P) -> Answers<T>
+where
+    T: Send + 'static,
+    P: FnOnce(Sink<T>) -> F,
+    F: Future<Output = Result<(), Status>> + Send + 'static,
+{
+    let (sender, receiver) = mpsc::channel(waiting_max);
     let closing = closing.clone();
     let produced = produce(Sink { sender: sender.clone() });
     tokio::spawn(async move {

@@ -3,18 +3,24 @@
 //! when this server shuts down.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_model::{Name, Rejection};
+use futures::StreamExt as _;
+use pvc_model::{Name, Rejection, World};
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
+use pvc_proto::internal::v1::{HostDownloadRequest, HostUploadRequest};
+use pvc_proto::v1::{UploadVolumeResponse, VolumePiece};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
+pub use super::answers::buffered_answers;
 use super::answers::{Answers, answers};
 use super::objects::Reply;
 use super::shared::{Shared, refuse};
+use crate::peers::Line;
 use crate::status;
 
 /// How long a host may take to answer, or to open a stream.
@@ -24,15 +30,63 @@ const LOG_LINES_MAX: u32 = 10_000;
 const LOG_LINES_DEFAULT: u32 = 100;
 /// Largest message from a host.
 pub const HOST_MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// How many pieces of a volume may wait for a slow client.
+pub const PIECES_WAITING_MAX: usize = 2;
 
 #[async_trait]
 pub trait Hosts: Send + Sync {
     /// A client for the host service of `node` at `address`. The name in the node's certificate is verified.
     async fn host(&self, node: &Name, address: &str) -> Result<HostServiceClient<Channel>, Status>;
 
+    /// The same over another connection than Raft's.
+    async fn host_on(
+        &self,
+        _line: Line,
+        node: &Name,
+        address: &str,
+    ) -> Result<HostServiceClient<Channel>, Status> {
+        self.host(node, address).await
+    }
+
     /// The way to all that `node` serves, checked likewise.
     fn channel(&self, node: &Name, _address: &str) -> Result<Channel, Status> {
         Err(status::unreachable(&format!("node/{node}"), "it can't be reached"))
+    }
+
+    /// This daemon's own host, without the way through TLS.
+    fn own(&self) -> Option<Arc<dyn Transfers>> {
+        None
+    }
+}
+
+/// The methods of a host that carry the data of volumes.
+#[async_trait]
+pub trait Transfers: Send + Sync {
+    async fn upload(&self, piece: HostUploadRequest) -> Reply<UploadVolumeResponse>;
+
+    async fn download(&self, request: HostDownloadRequest) -> Reply<Answers<VolumePiece>>;
+}
+
+#[async_trait]
+impl Transfers for HostServiceClient<Channel> {
+    async fn upload(&self, piece: HostUploadRequest) -> Reply<UploadVolumeResponse> {
+        self.clone().upload_volume(piece).await
+    }
+
+    async fn download(&self, request: HostDownloadRequest) -> Reply<Answers<VolumePiece>> {
+        Ok(self.clone().download_volume(request).await?.map(|pieces| pieces.boxed()))
+    }
+}
+
+pub(super) async fn transfers(
+    shared: &Shared,
+    world: &World,
+    node: &Name,
+    line: Line,
+) -> Result<Arc<dyn Transfers>, Status> {
+    match shared.hosts.own().filter(|_| *node == shared.node) {
+        Some(own) => Ok(own),
+        None => Ok(Arc::new(shared.hosts.host_on(line, node, &Shared::node_address(world, node)?).await?)),
     }
 }
 
@@ -69,7 +123,7 @@ pub(super) fn relay<T: Send + 'static>(shared: &Shared, node: &Name, mut stream:
 
 /// A refusal by the host is forwarded unchanged, but without the headers of its answer. An error that tonic
 /// reports about the connection has a source, and an error that the host sent has none.
-fn from_host(node: &Name, status: &Status) -> Status {
+pub(super) fn from_host(node: &Name, status: &Status) -> Status {
     match status.source() {
         Some(_) => {
             let detail = format!("the connection to its pvcd broke ({})", status.message());

@@ -1,5 +1,7 @@
 //! Passes the pieces of a file on to the node that fills the volume with it.
 
+use std::time::Duration;
+
 use pvc_model::volume::VolumePhase;
 use pvc_model::{Rejection, Volume};
 use pvc_proto::internal::v1::HostUploadRequest;
@@ -7,13 +9,16 @@ use pvc_proto::v1;
 use tonic::Status;
 
 use super::caller::Identified;
-use super::hosts::in_time;
+use super::hosts::{in_time_of, transfers};
 use super::shared::{Shared, name, refuse};
-use super::vm_host::{fresh, host};
+use super::vm_host::fresh;
+use crate::peers::Line;
 use crate::status;
 
 /// Largest piece.
 const PIECE_BYTES_MAX: usize = 1 << 20;
+/// A piece may have to wait until the volume is opened or flushed. Clients give up after 30 s.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(super) async fn pass_on(
     shared: &Shared,
@@ -25,6 +30,14 @@ pub(super) async fn pass_on(
         let detail = format!("data: at most {PIECE_BYTES_MAX} bytes, not {}", asked.data.len());
         return Err(refuse(Rejection::invalid("too-many", format!("volume/{name}"), detail)));
     }
+    if ![0, 8].contains(&asked.crc32.len()) || !asked.crc32.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return Err(refuse(Rejection::invalid(
+            "crc32-digits",
+            format!("volume/{name}"),
+            "crc32: eight hexadecimal digits",
+        )));
+    }
+    raft_store::reuse_large_buffers();
     // There are thousands of pieces, and this coordinator's own state is nearly always new enough.
     let mut world = shared.core.world();
     if !world.volumes.get(&name).is_some_and(|volume| is_expected(volume)) {
@@ -39,6 +52,17 @@ pub(super) async fn pass_on(
     match (&volume.status.phase, &volume.status.imported) {
         // The answer to the last piece was lost.
         (VolumePhase::Ready, Some(imported)) => {
+            let end = asked.offset.saturating_add(asked.data.len() as u64).saturating_add(asked.zero_bytes);
+            let comparable = !asked.crc32.is_empty() && !imported.crc32.is_empty();
+            let differs = end != imported.file_bytes
+                || comparable && !asked.crc32.eq_ignore_ascii_case(&imported.crc32);
+            if end > imported.file_bytes || asked.last && differs {
+                return Err(refuse(Rejection::precondition(
+                    "same-file",
+                    subject,
+                    "it was filled with another file",
+                )));
+            }
             return Ok(v1::UploadVolumeResponse { received_bytes: imported.file_bytes });
         }
         (VolumePhase::Failed, _) => return refused(volume.status.reason.clone()),
@@ -57,8 +81,8 @@ pub(super) async fn pass_on(
         file_bytes: asked.file_bytes,
         crc32: asked.crc32,
     };
-    let mut host = host(shared, &world, node).await?;
-    in_time(node, host.upload_volume(request)).await
+    in_time_of(PIECE_TIMEOUT, node, transfers(shared, &world, node, Line::Uploads).await?.upload(request))
+        .await
 }
 
 fn is_expected(volume: &Volume) -> bool {

@@ -117,6 +117,13 @@ async fn it_is_copied(bench: &Bench) {
     let folder = bench.home().join("img1");
     let folder = folder.to_str().unwrap();
     bench.pvc(&["vm", "export", "img1", folder]).await;
+    let file = format!("{folder}/img1-root.raw");
+    let disk = fs::read(&file).unwrap();
+    for damaged in [&disk[..8 * MIB], &[&disk[1..], &[0]].concat()] {
+        fs::write(&file, damaged).unwrap();
+        bench.refused(&format!("vm import {folder} --name img3"), "file-as-exported").await;
+    }
+    fs::write(&file, disk).unwrap();
     bench.pvc(&["vm", "import", folder, "--name", "img3"]).await;
     for copy in ["img2-root", "img3-root"] {
         eventually(copy, BOOTED, async || {

@@ -27,7 +27,7 @@ pub(crate) mod tests;
 pub mod view;
 pub mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ use pvc_model::node::{NetworkHealth, NodeFacts};
 use pvc_model::storage::PoolState;
 use pvc_model::volume::{Volume, VolumePhase, VolumeSnapshot};
 use pvc_model::{Name, Revision, Uid, Vm};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -48,6 +48,7 @@ use tokio_util::sync::CancellationToken;
 use crate::ceph;
 use crate::enrollment::StoredImage;
 use crate::hypervisor::{Ending, Hypervisor, VirtType};
+use crate::images::Uploads;
 use crate::storage::pools::PoolSet;
 use heartbeat::{HeartbeatPayload, HeartbeatRunner, Heartbeats, LoadSource};
 use incarnation::Incarnation;
@@ -70,6 +71,8 @@ const POOLS_EVERY: Duration = Duration::from_secs(5);
 const POOLS_FIRST: Duration = Duration::from_secs(2);
 /// How many volumes are worked on at the same time.
 const WORKS_MAX: usize = 4;
+/// Imports and copies between pools are counted apart, so that other work does not wait for them.
+const TRANSFERS_MAX: usize = 8;
 
 /// What the agent depends on.
 pub struct Deps {
@@ -84,7 +87,7 @@ pub struct Deps {
     pub incarnation: Incarnation,
     pub settings: Settings,
     /// Announces that the file for a volume has arrived.
-    pub uploads: Arc<Notify>,
+    pub uploads: Arc<Uploads>,
     /// The health of this host's part of the client networks.
     pub network_health: watch::Receiver<NetworkHealth>,
     /// Creates the request IDs of reports.
@@ -392,7 +395,7 @@ impl Agent {
                     Err(error) => std::panic::resume_unwind(error.into_panic()),
                 },
                 _ = wakeups.changed() => {}
-                () = self.deps.uploads.notified() => self.volumes_wait.clear(),
+                () = self.deps.uploads.unattended() => self.volumes_wait.clear(),
                 Ok(()) = network_health.changed() => {}
                 () = tokio::time::sleep_until(requeue_at) => {}
             }
@@ -481,7 +484,16 @@ impl Agent {
         }
         (self.pools_busy, self.pools_at) = (true, now + POOLS_EVERY);
         let (deps, known) = (self.deps.clone(), self.known_volumes());
-        self.works.spawn(async move { Done::Pools(volumes::look(&deps.pools.now(), known).await) });
+        let mine = self.view.volumes().filter(|volume| volumes::has_work_here(volume, &deps.me));
+        let mine: BTreeSet<Uid> = mine.map(|volume| volume.meta.uid).collect();
+        deps.uploads.retain(|volume| mine.contains(volume));
+        let pools = deps.pools.now();
+        self.works.spawn(async move {
+            for pool in pools.values() {
+                pool.sweep(&mine).await;
+            }
+            Done::Pools(volumes::look(&pools, known).await)
+        });
     }
 
     /// The volumes that must exist, by pool.
@@ -517,13 +529,32 @@ impl Agent {
                 work.cancel();
             }
         }
+        let pools = &self.facts.storage.pools;
+        let must_yield = |volume: &Volume| volumes::must_yield(volume, view, &self.deps.me, pools);
+        for (uid, work) in &self.volumes_busy {
+            if view.volumes().find(|volume| volume.meta.uid == *uid).is_none_or(must_yield) {
+                work.cancel();
+            }
+        }
+        let busy = view.volumes().filter(|v| self.volumes_busy.contains_key(&v.meta.uid));
+        let mut transfers = busy.filter(|v| volumes::is_transfer(v, view)).count();
+        let mut others = self.volumes_busy.len() - transfers;
+        let has_turn = |volume: &&Volume| {
+            let (count, max) = match volumes::is_transfer(volume, view) {
+                true => (&mut transfers, TRANSFERS_MAX),
+                false => (&mut others, WORKS_MAX),
+            };
+            *count += 1;
+            *count <= max
+        };
         let due: Vec<_> = view
             .volumes()
             .filter(|v| volumes::has_work_here(v, &self.deps.me))
             .filter(|v| !self.volumes_busy.contains_key(&v.meta.uid))
             .filter(|v| !self.volume_reports.contains_key(&v.meta.uid))
             .filter(|v| !self.volumes_wait.contains_key(&v.meta.uid))
-            .take(WORKS_MAX.saturating_sub(self.volumes_busy.len()))
+            .filter(|v| !must_yield(v))
+            .filter(has_turn)
             .cloned()
             .collect();
         // The work may now belong to another node: the leader gives away the work of a silent node, and this one may
@@ -545,7 +576,7 @@ impl Agent {
             let (forget, lease) = (self.payload.clone(), self.deps.lease.clone());
             let called_off = CancellationToken::new();
             self.volumes_busy.extend(uids.iter().map(|uid| (*uid, called_off.clone())));
-            let hypervisor = self.deps.hypervisor.clone();
+            let (hypervisor, uploads) = (self.deps.hypervisor.clone(), self.deps.uploads.clone());
             self.works.spawn(async move {
                 let progress =
                     move |p: link::WorkProgress| drop(payload.lock().progress.insert(p.task.clone(), p));
@@ -553,7 +584,10 @@ impl Agent {
                 let cancel = called_off.clone();
                 let work = async {
                     let Some(live) = live else {
-                        return vec![(uid, volumes::work(volume, view, pools, progress, cancel).await)];
+                        return vec![(
+                            uid,
+                            volumes::work(volume, view, pools, uploads, progress, cancel).await,
+                        )];
                     };
                     let work = volumes::attended(volume.status.task.clone(), progress, cancel);
                     live.take(hypervisor, pools, &work).await

@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::link::WorkProgress;
 use super::view::NodeView;
-use crate::images;
-use crate::storage::across::{Pool, clone_across};
+use crate::images::{Job, Stage, Uploads};
+use crate::storage::across::{NewVolume, clone_across};
 pub use crate::storage::pools::Pools;
 use crate::storage::{Origin, Proof, StatePart, StorageDriver, StorageError, Work};
 
@@ -81,12 +81,32 @@ pub fn has_work_here(volume: &Volume, me: &Name) -> bool {
     volume.status.worker.as_ref() == Some(me) && volume.has_work()
 }
 
+/// Whether the work on the volume may move data for hours.
+pub fn is_transfer(volume: &Volume, view: &NodeView) -> bool {
+    matches!(next_step(volume, view), Some(Step::Import(_) | Step::CloneAcross(..)))
+}
+
+/// Whether a transfer has gone to another node, or may do so at any moment: the leader takes it from a node that has
+/// reported a delay and can't use a pool. Two nodes at once would destroy each other's progress.
+pub fn must_yield(volume: &Volume, view: &NodeView, me: &Name, pools: &BTreeMap<Name, PoolState>) -> bool {
+    let lacks = |pool: &Name| pools.get(pool).is_some_and(|state| !state.problem.is_empty());
+    let lacks_a_pool = match next_step(volume, view) {
+        Some(Step::Import(_)) => lacks(&volume.spec.pool),
+        Some(Step::CloneAcross(from, _)) => lacks(&volume.spec.pool) || lacks(&from),
+        _ => return false,
+    };
+    // With a witness, the work itself may give the pool its marker.
+    !has_work_here(volume, me)
+        || lacks_a_pool && !volume.status.reason.is_empty() && volume.status.witness.is_none()
+}
+
 /// Does the next piece of work completely, and returns the volume's new status. None: nothing was to do, or it was
 /// cancelled.
 pub async fn work(
     volume: Volume,
     view: Arc<NodeView>,
     pools: Arc<Pools>,
+    uploads: Arc<Uploads>,
     progress: impl Fn(WorkProgress) + Send + Sync + 'static,
     called_off: CancellationToken,
 ) -> Option<VolumeReport> {
@@ -98,15 +118,20 @@ pub async fn work(
     };
     let task = volume.status.task.clone();
     let attended = attended(task, progress, called_off);
+    let worker = volume.status.worker.as_ref()?;
+    let new = NewVolume { pool: &volume.spec.pool, driver: &**pool, uid, worker, work: &attended };
     let mut status = volume.status.clone();
     let done: Result<(), StorageError> = match &step {
         Step::Create => create(pool.as_ref(), &volume).await.map(|size| status.size_bytes = size),
-        Step::Import(import) => match fill(&**pool, &volume, import, &view, &attended).await {
-            Ok(Some(filled)) => {
-                (status.size_bytes, status.imported) = (filled.size_bytes, Some(filled.imported));
+        Step::Import(import) => match fill(new, &volume, import, &view, &uploads).await {
+            Ok(Stage::Published { size_bytes }) => {
+                status.size_bytes = size_bytes;
                 Ok(())
             }
-            Ok(None) => return Some(waiting(&volume, "waits for the upload of its file")),
+            Ok(Stage::Verified(file)) => {
+                return Some(report(&volume, VolumeStatus { imported: Some(file), ..status }, Ok(())));
+            }
+            Ok(Stage::AwaitsUpload) => return Some(waiting(&volume, "waits for the upload of its file")),
             Err(error) => Err(error),
         },
         Step::Clone(origin) => pool
@@ -118,9 +143,8 @@ pub async fn work(
                 let why = format!("pool {from} is not configured on this node");
                 return Some(waiting(&volume, &why));
             };
-            let to = Pool { name: &volume.spec.pool, driver: &**pool };
-            match prepare_copy(&**from, to.driver, &volume).await {
-                Ok(()) => clone_across(&**from, origin, to, uid, volume.spec.size_bytes, &attended)
+            match prepare_copy(&**from, new.driver, &volume).await {
+                Ok(()) => clone_across(&**from, origin, new, volume.spec.size_bytes)
                     .await
                     .map(|size| status.size_bytes = size),
                 Err(error) => Err(error),
@@ -246,22 +270,24 @@ async fn identify(pool: &dyn StorageDriver, volume: &Volume) -> Result<(), Stora
     Ok(())
 }
 
-/// Fills a volume with a file. None: the file has not arrived yet.
+/// Fills a volume with a file.
 async fn fill(
-    pool: &dyn StorageDriver,
+    new: NewVolume<'_>,
     volume: &Volume,
     import: &Import,
     view: &NodeView,
-    work: &Work,
-) -> Result<Option<images::Filled>, StorageError> {
-    identify(pool, volume).await?;
+    uploads: &Uploads,
+) -> Result<Stage, StorageError> {
+    identify(new.driver, volume).await?;
     let nodes = view.coordinators.iter().chain(&view.hypervisors);
     let nodes = nodes.filter_map(|(_, address)| Some(address.parse::<SocketAddr>().ok()?.ip()));
     let gateways = view.networks.values().filter_map(|network| network.managed());
     let gateways = gateways.flat_map(|managed| managed.gateways()).map(|gateway| gateway.addr());
     let floating = view.floating.iter().map(|floating| floating.address.address);
     let own: Vec<IpAddr> = nodes.chain(gateways).chain(floating).collect();
-    images::import(pool, volume.meta.uid, import, &own, work).await
+    Job { new, import, recorded: volume.status.imported.as_ref(), uploads, own_addresses: &own }
+        .advance()
+        .await
 }
 
 /// What lies beside it of VMs that are no more goes first: as long as the volume is there, it is known.

@@ -150,6 +150,7 @@ impl CoordinatorPart {
 
     /// All services of this daemon, behind the coordinator's auth layer.
     pub fn router(&self, host: HostCalls, gauges: Gauges) -> Router {
+        self.peers.set_own(Arc::new(host.clone()));
         let routes = pvc_coordinator::services::routes(serve::common(host), &self.shared);
         let router = serve::with_metrics(routes, gauges);
         let auth = AuthLayer::new(self.shared.clone(), self.peers.clone());

@@ -2,6 +2,8 @@
 //! state of its networks. Only coordinators can call it; the auth layer ensures that. Nothing here starts, ends or changes a
 //! guest.
 
+mod transfers;
+
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -20,7 +22,6 @@ use pvc_proto::v1::{
     LogChunk, NodeDevices, SetVmPasswordResponse, TailNodeLogRequest, UploadVolumeResponse, VmGuest,
     VmSshKeys, VolumePiece,
 };
-use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -33,11 +34,12 @@ use super::{guest_agent, host_storage};
 use crate::agent::SharedView;
 use crate::ceph::Osds;
 use crate::hypervisor::{GuestNic, GuestSpec, Hypervisor, HypervisorError, ResolvedDisk, Stamp, VirtType};
-use crate::images::{self, TransferError};
+use crate::images::Uploads;
 use crate::network::NetworkInspector;
 use crate::packages::Packages;
+use crate::storage::DiskSource;
 use crate::storage::pools::PoolSet;
-use crate::storage::{DiskSource, Origin};
+use pvc_coordinator::services::hosts::Transfers as _;
 use pvc_coordinator::services::{Answers, answers};
 use pvc_coordinator::status;
 
@@ -80,8 +82,7 @@ pub struct Deps {
     pub inspector: NetworkInspector,
     pub packages: Packages,
     pub view: AgentView,
-    /// Wakes the agent when a file has arrived.
-    pub uploads: Arc<Notify>,
+    pub uploads: Arc<Uploads>,
     pub closing: CancellationToken,
 }
 
@@ -171,18 +172,6 @@ fn no_agent(error: &HypervisorError) -> Status {
     status::of(Code::FailedPrecondition, "agent-answers", "guest", detail, help, None)
 }
 
-fn not_transferred(volume: &str, error: &TransferError) -> Status {
-    let code = match error {
-        // The sender tries again.
-        TransferError::NotYet => Code::Unavailable,
-        TransferError::NoPool(_) | TransferError::Refused(_) | TransferError::File(_) => {
-            Code::FailedPrecondition
-        }
-    };
-    let subject = format!("volume/{volume}");
-    status::of(code, "file-usable", &subject, &error.to_string(), "see `pvc image list`", None)
-}
-
 fn unreadable(error: &std::io::Error) -> Status {
     status::unreachable("log", &format!("it can't be read: {error}"))
 }
@@ -265,23 +254,7 @@ impl HostService for HostCalls {
         &self,
         request: Request<HostUploadRequest>,
     ) -> Result<Response<UploadVolumeResponse>, Status> {
-        let request = request.into_inner();
-        let volume = self.0.view.volume(uid(&request.uid)?);
-        let volume = volume.filter(|volume| images::awaits_upload(volume, &self.0.settings.node));
-        let volume = volume.ok_or_else(|| not_transferred(&request.uid, &TransferError::NotYet))?;
-        let last = request.last;
-        let piece = images::Piece {
-            offset: request.offset,
-            data: request.data.into(),
-            zero_bytes: request.zero_bytes,
-            last,
-        };
-        let received = images::receive(&self.0.pools.now(), &volume, piece).await;
-        let received_bytes = received.map_err(|error| not_transferred(volume.meta.name.as_str(), &error))?;
-        if last {
-            self.0.uploads.notify_one();
-        }
-        Ok(Response::new(UploadVolumeResponse { received_bytes }))
+        self.upload(request.into_inner()).await
     }
 
     type DownloadVolumeStream = Answers<VolumePiece>;
@@ -290,22 +263,7 @@ impl HostService for HostCalls {
         &self,
         request: Request<HostDownloadRequest>,
     ) -> Result<Response<Self::DownloadVolumeStream>, Status> {
-        let HostDownloadRequest { pool, uid, snapshot, .. } = request.into_inner();
-        let refuse = |rejection| status::rejected(&rejection);
-        let at = FieldPath::new("volume");
-        let pool = at.field("pool").name(&pool).map_err(refuse)?;
-        let volume = at.field("uid").uid(&uid).map_err(refuse)?;
-        let snapshot = (!snapshot.is_empty()).then(|| at.field("snapshot").name(&snapshot)).transpose();
-        let origin = Origin { volume, snapshot: snapshot.map_err(refuse)? };
-        let sent = images::send(&self.0.pools.now(), &pool, &origin).await;
-        let (size_bytes, mut pieces) = sent.map_err(|error| not_transferred(&uid, &error))?;
-        Ok(Response::new(answers(&self.0.closing, move |sink| async move {
-            sink.send(VolumePiece { size_bytes, ..VolumePiece::default() }).await?;
-            while let Some(piece) = pieces.recv().await {
-                sink.send(piece.map_err(|error| not_transferred(&uid, &error.into()))?).await?;
-            }
-            Ok(())
-        })))
+        self.download(request.into_inner()).await
     }
 
     async fn ask_guest(&self, request: Request<HostGuestRequest>) -> Result<Response<VmGuest>, Status> {

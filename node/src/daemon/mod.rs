@@ -38,7 +38,7 @@ use anyhow::Context as _;
 use pvc_client::{Coordinators, KeepAlive, Options, Trust};
 use pvc_host::daemon_config::{DaemonConfig, Role};
 use pvc_identity::{ExpectedPeer, TlsStore};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::heartbeat;
@@ -53,6 +53,7 @@ use crate::guard::socket::SocketPort;
 use crate::heartbeat_thread::HeartbeatThread;
 use crate::hypervisor::Hypervisor;
 use crate::hypervisor::libvirt::{Libvirt, LibvirtConfig};
+use crate::images::Uploads;
 use crate::leave::{self, Left};
 use crate::packages::{Packages, Places};
 use crate::primary::iproute::IpRoute;
@@ -125,7 +126,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         guard: guard_port.clone(),
     });
     let agent_view = AgentView::default();
-    let uploads = Arc::new(Notify::new());
+    let uploads = Arc::new(Uploads::default());
 
     let part = match (config.role, &expelled) {
         (Role::Coordinator, None) => Some(CoordinatorPart::open(&config, &tls, &closing).await?),

@@ -1,67 +1,56 @@
-//! Turns disk images of other formats into raw ones, with qemu-img.
+//! Reads the disk in an image of any format, with QEMU's tools in the sandbox.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Deserialize;
+
 use super::format::Format;
-use super::staged::Staged;
-use super::{DISK_BYTES_MAX, bad, sandbox, unreadable};
-use crate::storage::{StorageError, Work};
+use super::{DISK_BYTES_MAX, bad, sandbox, truncation, unreadable};
+use crate::storage::StorageError;
+use crate::storage::stream::{Allocation, Device, Source, blocking};
 
-const LOOK_WITHIN: Duration = Duration::from_secs(60);
-const CONVERT_WITHIN: Duration = Duration::from_secs(6 * 3600);
+/// Some formats have a table of all blocks, which is read first.
+const INFO_TIMEOUT: Duration = Duration::from_secs(600);
 
-pub(super) async fn to_raw(
-    format: Format,
-    from: &Path,
-    staged: &Staged,
-    work: &Work,
-) -> Result<PathBuf, StorageError> {
+#[derive(Deserialize)]
+struct Extent {
+    start: u64,
+    length: u64,
+    zero: bool,
+}
+
+pub(super) async fn open(format: Format, path: &Path) -> Result<Source, StorageError> {
+    if format.is_plain() {
+        return Source::file(path.to_owned(), Arc::new(unreadable)).await;
+    }
     let what = format!("the {} image", format.name());
-    let info = sandbox::reading(from, "qemu-img").args(["info", "--output=json", "-f", format.driver()]);
-    let info = info.arg(sandbox::INPUT).run(LOOK_WITHIN).await;
-    let info = info.map_err(|error| sandbox::failed(&what, &error))?;
+    let input = ["-f", format.driver(), sandbox::INPUT];
+    let qemu_img = |command| sandbox::reading(path, "qemu-img").args([command, "--output=json"]).args(input);
+    let info = qemu_img("info").run(INFO_TIMEOUT).await.map_err(|error| sandbox::failed(&what, &error))?;
     let facts: serde_json::Value =
         serde_json::from_slice(&info.stdout).map_err(|error| bad(format!("{what}: {error}")))?;
-    if facts["virtual-size"].as_u64().is_none_or(|size| size > DISK_BYTES_MAX) {
+    let Some(size) = facts["virtual-size"].as_u64().filter(|size| *size <= DISK_BYTES_MAX) else {
         return Err(bad(format!("{what} is larger than 64 TiB")));
-    }
+    };
     if !facts["backing-filename"].is_null() {
         return Err(bad(format!("{what} has its data in another file")));
     }
-    let to = staged.image();
-    File::create(&to).map_err(|error| unreadable(&error))?;
-    let convert = sandbox::converting(from, &to, "qemu-img")
-        .args(["convert", "-p", "-S", "64k", "-f", format.driver(), "-O", "raw"])
-        .args([sandbox::INPUT, sandbox::OUTPUT]);
-    let mut tell = |piece: &[u8]| {
-        if let Some(percent) = percent(piece) {
-            (work.progress)(percent, "converting");
-        }
-        Ok(())
-    };
-    convert.run_into(CONVERT_WITHIN, &mut tell).await.map_err(|error| sandbox::failed(&what, &error))?;
-    Ok(to)
-}
+    let file = path.to_owned();
+    let checked = blocking(move || truncation::check(format, &File::open(file)?)).await;
+    checked.map_err(|error| bad(format!("{what}: {error}")))?;
 
-/// The last percentage in "    (12.34/100%)\r    (13.00/100%)\r".
-fn percent(output: &[u8]) -> Option<u8> {
-    let text = String::from_utf8_lossy(output);
-    let (before, _) = text.rsplit_once("/100%")?;
-    let (_, number) = before.rsplit_once('(')?;
-    let whole = number.split('.').next()?;
-    whole.trim().parse().ok().filter(|percent| *percent <= 100)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::percent;
-
-    #[test]
-    fn the_progress_of_qemu_img() {
-        assert_eq!(percent(b"    (0.00/100%)\r    (30.79/100%)\r"), Some(30));
-        assert_eq!(percent(b"    (100.00/100%)\r"), Some(100));
-        assert_eq!((percent(b"(x/100%)"), percent(b""), percent(b"(999/100%)")), (None, None, None));
+    let data = |extent: Extent| (!extent.zero).then_some((extent.start, extent.length));
+    let allocation = Allocation::listed_in_json(qemu_img("map"), size, data).await;
+    let allocation = allocation.map_err(|error| sandbox::failed(&what, &error))?;
+    let server =
+        |directory: &Path| sandbox::serving(path, directory, "qemu-nbd").arg("--read-only").args(input);
+    let fail = move |error| bad(format!("{what} can't be read: {error}"));
+    let device = Device::served_by(server, Arc::new(fail)).await?;
+    if device.size != size {
+        return Err(bad(format!("its disk has {} bytes, not {size}", device.size)));
     }
+    Ok(Source::new(device, Some(allocation)))
 }

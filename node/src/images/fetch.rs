@@ -4,69 +4,55 @@
 //! the cluster's hosts, or link-local addresses, behind which clouds offer their secrets. This holds for each address to
 //! which a server sends it on. The address that was checked is the one that curl connects to.
 
-use std::fs::File;
 use std::net::{IpAddr, Ipv6Addr};
-use std::time::Duration;
 
 use http::Uri;
 use pvc_process::{Cmd, CmdError, Exit};
 
-use super::staged::Staged;
-use super::{bad, sandbox, unreadable};
-use crate::storage::{StorageError, Work};
+use super::intake::Intake;
+use super::{Job, bad, sandbox};
+use crate::storage::StorageError;
 
 const FORWARDS_MAX: usize = 10;
+/// How often in a row a connection may break without any progress.
 const TRIES: usize = 5;
-const WITHIN: Duration = Duration::from_secs(12 * 3600);
-const TELL_EVERY: Duration = Duration::from_secs(1);
+/// Begins the line with the response's code and the address to which it forwards.
+const RESPONSE: &str = "response ";
 /// curl's codes for connections that broke: part of the file, timeout, nothing received, receiving failed.
 const BROKEN: [i32; 4] = [18, 28, 52, 56];
 
-pub(super) async fn fetch(
-    url: &str,
-    staged: &Staged,
-    own_addresses: &[IpAddr],
-    work: &Work,
-) -> Result<(), StorageError> {
-    let arriving = staged.arriving();
-    let telling = async {
-        loop {
-            tokio::time::sleep(TELL_EVERY).await;
-            let length = std::fs::metadata(&arriving).map_or(0, |found| found.len());
-            (work.progress)(0, &format!("{} MiB fetched", length >> 20));
+/// Starts from the beginning, because the server's file may have changed since an earlier attempt.
+pub(super) async fn fetch<'a>(job: &Job<'a>) -> Result<Intake<'a>, StorageError> {
+    let mut url = job.import.url.clone();
+    for _ in 0..FORWARDS_MAX {
+        let mut intake = Intake::new(job.new, 0, job.import.raw);
+        match get(&url, &mut intake, job.own_addresses).await? {
+            Some(next) => url = next,
+            None => return Ok(intake),
         }
-    };
-    let fetching = async {
-        let mut url = url.to_owned();
-        for _ in 0..FORWARDS_MAX {
-            match get(&url, staged, own_addresses).await? {
-                Some(next) => url = next,
-                None => return Ok(()),
-            }
-        }
-        Err(bad(format!("the server forwards more than {FORWARDS_MAX} times")))
-    };
-    let fetched = tokio::select! {
-        fetched = fetching => fetched,
-        () = telling => unreachable!("it tells for ever"),
-    };
-    fetched.and_then(|()| staged.complete().map_err(|error| unreadable(&error)))
+        intake.pause().await?;
+    }
+    Err(bad(format!("the server forwards more than {FORWARDS_MAX} times")))
 }
 
 /// Fetches the file, or returns the address to which the server forwards.
-async fn get(url: &str, staged: &Staged, own: &[IpAddr]) -> Result<Option<String>, StorageError> {
+async fn get(url: &str, intake: &mut Intake<'_>, own: &[IpAddr]) -> Result<Option<String>, StorageError> {
     let place = Place::of(url)?;
     let address = place.address(own).await?;
-    let arriving = staged.arriving();
-    File::create(&arriving).map_err(|error| unreadable(&error))?;
     let mut tries = 0;
-    let said = loop {
-        match curl(&arriving, &place, address, url, tries > 0).run(WITHIN).await {
-            Ok(output) => break output.stdout_text().into_owned(),
-            Err(error) if tries < TRIES && is_broken(&error) => tries += 1,
-            Err(error) => return Err(sandbox::failed("it can't be fetched", &error)),
+    let output = loop {
+        let offset = intake.state().written.bytes;
+        match intake.pipe(curl(&place, address, url, offset), "fetching").await? {
+            Ok(output) => break output.stderr_text().into_owned(),
+            Err(error) if is_broken(&error) && intake.state().written.bytes > offset => tries = 0,
+            Err(error) if is_broken(&error) && tries < TRIES => tries += 1,
+            Err(error) => {
+                let why = error.tail().lines().find(|line| !line.starts_with(RESPONSE));
+                return Err(bad(format!("it can't be fetched: {}", why.unwrap_or(&error.to_string()))));
+            }
         }
     };
+    let said = output.lines().find_map(|line| line.strip_prefix(RESPONSE)).unwrap_or_default();
     let (code, next) = said.trim().split_once(' ').unwrap_or((said.trim(), ""));
     match (code.starts_with('2'), next) {
         (true, _) => Ok(None),
@@ -79,9 +65,9 @@ fn is_broken(error: &CmdError) -> bool {
     matches!(error.exit(), Some(Exit::Code(code)) if BROKEN.contains(&code))
 }
 
-fn curl(to: &std::path::Path, place: &Place, address: IpAddr, url: &str, go_on: bool) -> Cmd {
+fn curl(place: &Place, address: IpAddr, url: &str, offset: u64) -> Cmd {
     let address = if address.is_ipv6() { format!("[{address}]") } else { address.to_string() };
-    let mut cmd = sandbox::fetching(to, "curl")
+    let mut cmd = sandbox::fetching("curl")
         .args(["--disable", "--silent", "--show-error", "--fail", "--noproxy", "*"])
         .args([
             "--proto",
@@ -93,12 +79,12 @@ fn curl(to: &std::path::Path, place: &Place, address: IpAddr, url: &str, go_on: 
             "--speed-time",
             "60",
         ])
-        .args(["--output", sandbox::OUTPUT, "--write-out", "%{http_code} %{redirect_url}"]);
+        .args(["--write-out", &["%{stderr}", RESPONSE, "%{http_code} %{redirect_url}\n"].concat()]);
     if place.ip().is_none() {
         cmd = cmd.args(["--resolve", &format!("{}:{}:{address}", place.host, place.port)]);
     }
-    if go_on {
-        cmd = cmd.args(["--continue-at", "-"]);
+    if offset > 0 {
+        cmd = cmd.args(["--continue-at", &offset.to_string()]);
     }
     cmd.args(["--", url])
 }

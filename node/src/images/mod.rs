@@ -1,57 +1,69 @@
 //! Fills new volumes with disk images and CD images that people bring.
 //!
 //! ```text
-//! upload ──┐
-//!          ├─▶ staged file ─▶ checksum ─▶ unpacked ─▶ raw image ─▶ volume
-//! address ─┘     (`staged`)              (`unpack`)   (`convert`)
+//! upload ──┐              ┌─ raw ──────────────────────────────┐
+//!          ├─▶ `intake` ──┤                                    ├─▶ pool ─▶ verified ─▶ reported ─▶ published
+//! address ─┘      ▲       └─ other ─▶ staged file ─▶ `convert` ┘
+//!                 └────── `unpack` ◀──────┘
 //! ```
-//! The file lies in the volume's pool. So another node can go on with it, and deleting the volume deletes it.
+//! The cluster learns what the file was before the volume is published. So a host that dies at the very end loses nothing.
 //!
 //! What must never happen here: a program that opens such a file outside the sandbox (`sandbox`), because the file may
-//! name other files of this host; a volume that is filled with half of a file.
+//! name other files of this host; a volume that is filled with half of a file, or with parts of two.
 
 mod convert;
 mod fetch;
 mod format;
+mod inbox;
+mod intake;
 mod receive;
 mod sandbox;
-mod send;
-mod staged;
+#[cfg(test)]
+mod tests;
+mod truncation;
 mod unpack;
 
-use std::fs::File;
-use std::io::Read as _;
 use std::net::IpAddr;
-use std::path::Path;
-use std::time::Duration;
+use std::path::PathBuf;
+use std::sync::Arc;
 
+use pvc_model::Name;
 use pvc_model::volume::{Import, Imported, Volume, VolumePhase};
-use pvc_model::{Name, Uid};
-use ring::digest::{Context, SHA256};
+use pvc_proto::v1;
 
-use crate::storage::directory::space_of;
-use crate::storage::{StorageDriver, StorageError, Work};
-use convert::to_raw;
+use crate::storage::StorageError;
+use crate::storage::across::NewVolume;
+use crate::storage::stream::{Digest, Source, Target as _, Writer, blocking};
 use format::{Content, Format};
-use staged::Staged;
+pub use inbox::{Refusal, Uploads};
+use intake::{Arrived, Intake, staged};
 
-pub use receive::{Piece, TransferError, receive};
-pub use send::send;
-
-/// A pool is never filled up by images, because the guests in it would stop.
-const KEEP_FREE_BYTES: u64 = 512 << 20;
-const LOOK_AT_ROOM_EVERY: Duration = Duration::from_secs(1);
 /// The largest volume: 64 TiB.
 const DISK_BYTES_MAX: u64 = 64 << 40;
 /// How often a file may be packed: a tar archive in a gzip file, with a disk in it.
 const LAYERS_MAX: usize = 3;
-const CHUNK: usize = 1 << 20;
+/// SHA-256 can't skip holes. A raw file with more of them is hashed only on request.
+const HASHED_HOLES_MAX: u64 = 256 << 20;
 
-/// The result of filling a volume.
+/// How far an import has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Filled {
-    pub size_bytes: u64,
-    pub imported: Imported,
+pub enum Stage {
+    AwaitsUpload,
+    /// It goes on when the cluster has recorded this.
+    Verified(Imported),
+    Published {
+        size_bytes: u64,
+    },
+}
+
+/// The import of one volume.
+pub struct Job<'a> {
+    pub new: NewVolume<'a>,
+    pub import: &'a Import,
+    pub recorded: Option<&'a Imported>,
+    pub uploads: &'a Uploads,
+    /// Where the cluster itself can be reached. Nothing is fetched from there.
+    pub own_addresses: &'a [IpAddr],
 }
 
 /// Whether this node takes the volume's file from a user.
@@ -64,128 +76,146 @@ fn bad(detail: impl Into<String>) -> StorageError {
     StorageError::BadFile { detail: detail.into() }
 }
 
-/// Fills a new volume. None: its file has not arrived yet. `own_addresses`: where the cluster itself can be reached;
-/// nothing is fetched from there.
-pub async fn import(
-    pool: &dyn StorageDriver,
-    uid: Uid,
-    import: &Import,
-    own_addresses: &[IpAddr],
-    work: &Work,
-) -> Result<Option<Filled>, StorageError> {
-    let staged = Staged::of(pool, uid).ok_or_else(|| bad("the pool takes no files"))?;
-    let result = tokio::select! {
-        result = fill(pool, &staged, import, own_addresses, work) => result,
-        full = until_full(pool) => Err(full),
-        () = work.cancel.cancelled() => Err(StorageError::Cancelled),
-    };
-    // What another attempt can use stays.
-    if !matches!(&result, Ok(_) | Err(StorageError::Cancelled | StorageError::PoolUnusable { .. })) {
-        staged.clear();
-    }
-    result
-}
-
-async fn fill(
-    pool: &dyn StorageDriver,
-    staged: &Staged,
-    import: &Import,
-    own_addresses: &[IpAddr],
-    work: &Work,
-) -> Result<Option<Filled>, StorageError> {
-    if !staged.is_complete() {
-        if import.url.is_empty() {
-            return staged.await_upload().map(|()| None);
-        }
-        fetch::fetch(&import.url, staged, own_addresses, work).await?;
-    }
-    let (file_bytes, sha256) = checksum(&staged.file(), work).await?;
-    if !import.sha256.is_empty() && import.sha256 != sha256 {
-        return Err(bad(format!("its SHA-256 is {sha256}, not {}", import.sha256)));
-    }
-    let (image, format) =
-        if import.raw { (staged.file(), Format::Raw) } else { unpacked(staged, work).await? };
-    let image = if format.is_plain() { image } else { to_raw(format, &image, staged, work).await? };
-    let length = std::fs::metadata(&image).map_err(|error| unreadable(&error))?.len();
-    // Whole MiB, as all pools can store them.
-    let size_bytes = pool.settle(staged.volume, &image, length.max(1).next_multiple_of(1 << 20)).await?;
-    let imported = Imported { format: format.name().to_owned(), file_bytes, sha256, crc32: String::new() };
-    Ok(Some(Filled { size_bytes, imported }))
-}
-
-/// Unpacks the file as often as necessary. Returns the disk image in it.
-async fn unpacked(staged: &Staged, work: &Work) -> Result<(std::path::PathBuf, Format), StorageError> {
-    let mut path = staged.file();
-    for layer in 0..=LAYERS_MAX {
-        let content = format::look_at(&path).map_err(bad)?;
-        let next = staged.layer(layer);
-        match content {
-            Content::Disk(format) => return Ok((path, format)),
-            Content::Packed(packing) => unpack::packed(packing, &path, &next, work).await?,
-            Content::Archive => unpack::archive(&path, &next, work).await?,
-        }
-        if layer > 0 {
-            // Errors are ignored: it is deleted with the volume's other files.
-            drop(std::fs::remove_file(&path));
-        }
-        path = next;
-    }
-    Err(bad("it is packed too many times"))
-}
-
-/// The length and the SHA-256 of a file.
-async fn checksum(path: &Path, work: &Work) -> Result<(u64, String), StorageError> {
-    let (path, work) = (path.to_owned(), work.clone());
-    let read = tokio::task::spawn_blocking(move || {
-        let mut file = File::open(path)?;
-        let total = file.metadata()?.len().max(1);
-        let (mut sum, mut chunk, mut done) = (Context::new(&SHA256), vec![0; CHUNK], 0);
-        loop {
-            let length = file.read(&mut chunk)?;
-            if length == 0 || work.cancel.is_cancelled() {
-                break;
-            }
-            sum.update(&chunk[..length]);
-            done += length as u64;
-            (work.progress)((done * 100 / total).min(100) as u8, "checking the file");
-        }
-        let digits = sum.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        Ok((done, digits))
-    });
-    match read.await {
-        Ok(read) => read.map_err(|error: std::io::Error| unreadable(&error)),
-        Err(_) => Err(StorageError::Cancelled),
-    }
-}
-
-fn unreadable(error: &std::io::Error) -> StorageError {
+fn unreadable(error: std::io::Error) -> StorageError {
     bad(format!("it can't be read: {error}"))
 }
 
-/// Ends when the pool is nearly full.
-async fn until_full(pool: &dyn StorageDriver) -> StorageError {
-    loop {
-        if let Err(full) = has_room(pool, 0).await {
-            return full;
+/// Whole MiB, as all pools can store them.
+fn volume_size(length: u64) -> u64 {
+    length.next_multiple_of(1 << 20)
+}
+
+impl Job<'_> {
+    /// Takes the import to its next stage.
+    pub async fn advance(&self) -> Result<Stage, StorageError> {
+        self.new.attempt(Box::pin(self.next_stage())).await
+    }
+
+    async fn next_stage(&self) -> Result<Stage, StorageError> {
+        let mut target = self.new.target().await?;
+        if target.published().await?.is_none() {
+            let Some(approved) = target.checkpoint().await?.and_then(|found| found.imported) else {
+                let filled = Box::pin(self.fill()).await?;
+                return Ok(filled.map_or(Stage::AwaitsUpload, |file| Stage::Verified(imported(file))));
+            };
+            // A leader of an older version does not record the CRC.
+            let is_it = |file: &Imported| {
+                (file.file_bytes, &file.sha256) == (approved.file_bytes, &approved.sha256)
+                    && (file.crc32.is_empty() || file.crc32 == approved.crc32)
+            };
+            if !self.recorded.is_some_and(is_it) {
+                return Ok(Stage::Verified(imported(approved)));
+            }
+            target.publish().await?;
+        } else if self.recorded.is_none() {
+            return Err(bad("its import was interrupted before it was recorded; import it again"));
         }
-        tokio::time::sleep(LOOK_AT_ROOM_EVERY).await;
+        Ok(Stage::Published { size_bytes: self.new.finish().await? })
+    }
+
+    /// None: the file has not arrived yet.
+    async fn fill(&self) -> Result<Option<v1::Imported>, StorageError> {
+        let Some(arrived) = self.arrive().await? else { return Ok(None) };
+        let (mut writer, format, file) = match arrived {
+            Arrived::InPool(writer) => {
+                let (written, data_bytes) = (writer.state().written, writer.state().data_bytes);
+                let hashed = !self.import.sha256.is_empty() || written.bytes - data_bytes <= HASHED_HOLES_MAX;
+                let file = receive::confirming(self, written, writer.verify(hashed, self.new.work)).await?;
+                self.check(&file)?;
+                (writer, self.plain_format(&file), file)
+            }
+            Arrived::Staged(path) => {
+                let source = Source::file(path.clone(), Arc::new(unreadable)).await?;
+                let length = source.size();
+                let file = source.digest(length, true, self.new.work).await?;
+                self.check(&file)?;
+                let extract = Box::pin(self.extract(path, &file));
+                let (writer, format) = receive::confirming(self, file.checksum, extract).await?;
+                (writer, format, file)
+            }
+        };
+        let imported = v1::Imported {
+            format: format.name().to_owned(),
+            file_bytes: file.checksum.bytes,
+            sha256: file.sha256,
+            crc32: file.checksum.crc32(),
+        };
+        writer.approve(imported.clone()).await?;
+        Ok(Some(imported))
+    }
+
+    async fn arrive(&self) -> Result<Option<Arrived>, StorageError> {
+        let file = staged(self.new, 0)?;
+        if file.published().await?.is_some() {
+            return Ok(Some(Arrived::Staged(file.path)));
+        }
+        let mut intake = Intake::resume(self.new, self.import.raw).await?;
+        if !intake.state().complete {
+            if !self.import.url.is_empty() {
+                intake = fetch::fetch(self).await?;
+            } else if !receive::receive(self, &mut intake).await? {
+                return Ok(None);
+            }
+        }
+        intake.finish().await.map(Some)
+    }
+
+    fn check(&self, file: &Digest) -> Result<(), StorageError> {
+        match &self.import.sha256 {
+            wanted if wanted.is_empty() || *wanted == file.sha256 => Ok(()),
+            wanted => Err(bad(format!("its SHA-256 is {}, not {wanted}", file.sha256))),
+        }
+    }
+
+    fn plain_format(&self, image: &Digest) -> Format {
+        let is_iso = !self.import.raw && format::look(&image.head) == Ok(Content::Disk(Format::Iso));
+        if is_iso { Format::Iso } else { Format::Raw }
+    }
+
+    /// Unpacks a staged file as often as necessary, and writes the disk in it to the pool.
+    async fn extract(&self, mut path: PathBuf, file: &Digest) -> Result<(Writer, Format), StorageError> {
+        let work = self.new.work;
+        for layer in 1..=LAYERS_MAX + 1 {
+            let looked_at = path.clone();
+            let content = match self.import.raw {
+                true => Content::Disk(Format::Raw),
+                false => blocking(move || Ok(format::look_at(&looked_at)))
+                    .await
+                    .map_err(unreadable)?
+                    .map_err(bad)?,
+            };
+            let unpack = match content {
+                Content::Disk(format) => {
+                    let source = convert::open(format, &path).await?;
+                    let mut writer = Writer::resume(self.new.target().await?, &file.sha256).await?;
+                    let size_bytes = volume_size(source.size().max(1));
+                    writer.copy(source, size_bytes, work).await?;
+                    writer.verify(false, work).await?;
+                    return Ok((writer, format));
+                }
+                _ if layer > LAYERS_MAX => break,
+                Content::Packed(packing) => unpack::packed(packing, &path),
+                Content::Archive => unpack::archive(&path).await?,
+            };
+            let mut intake = Intake::new(self.new, layer, false);
+            let unpacked = intake.pipe(unpack, "unpacking").await?;
+            unpacked.map_err(|error| sandbox::failed("it can't be unpacked", &error))?;
+            if layer > 1 {
+                // Errors are ignored: it is deleted with the volume's other files.
+                drop(tokio::fs::remove_file(&path).await);
+            }
+            match intake.finish().await? {
+                Arrived::Staged(next) => path = next,
+                Arrived::InPool(writer) => {
+                    let format = self.plain_format(&writer.verify(false, work).await?);
+                    return Ok((writer, format));
+                }
+            }
+        }
+        Err(bad("it is packed too many times"))
     }
 }
 
-/// Refuses `bytes` more where guests would soon have no room.
-async fn has_room(pool: &dyn StorageDriver, bytes: u64) -> Result<(), StorageError> {
-    // For Ceph and LVM this is the host's own disk. Their drivers check the pool when the image is complete.
-    let Some(staging) = pool.staging().map(Path::to_owned) else { return Ok(()) };
-    match tokio::task::spawn_blocking(move || space_of(&staging)).await {
-        Ok(Ok(space)) if space.free_bytes < bytes + KEEP_FREE_BYTES => {
-            let detail = format!(
-                "only {} MiB are left for it, and {} MiB must stay free for the VMs",
-                space.free_bytes >> 20,
-                KEEP_FREE_BYTES >> 20
-            );
-            Err(bad(detail))
-        }
-        // A pool that does not answer is reported by those who need it.
-        _ => Ok(()),
-    }
+fn imported(v1::Imported { format, file_bytes, sha256, crc32 }: v1::Imported) -> Imported {
+    Imported { format, file_bytes, sha256, crc32 }
 }

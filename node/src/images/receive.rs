@@ -1,45 +1,103 @@
-//! Takes the pieces of a file that a user sends.
+//! Takes the pieces of a file that a user sends, and refuses those of another file.
 
-use pvc_model::Name;
-use pvc_model::volume::Volume;
+use std::time::Duration;
 
-use super::staged::Staged;
-use super::{format, has_room};
-use crate::agent::volumes::Pools;
+use pvc_client::content::Checksum;
+use pvc_proto::internal::v1::HostUploadRequest;
+use tokio::time::timeout;
+
+use super::intake::Intake;
+use super::{DISK_BYTES_MAX, Job, Refusal, bad, format};
 use crate::storage::StorageError;
+use crate::storage::stream::Checkpoint;
 
-/// A piece of a file.
-pub struct Piece {
-    pub offset: u64,
-    pub data: Vec<u8>,
-    /// This many zero bytes follow the data.
-    pub zero_bytes: u64,
-    /// The file ends with it.
-    pub last: bool,
-}
+/// After this time without a piece, the volume is closed until the next one.
+const PAUSE_AFTER: Duration = Duration::from_secs(20);
+const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-#[derive(Debug, thiserror::Error)]
-pub enum TransferError {
-    #[error("the node does not expect the file yet")]
-    NotYet,
-    #[error("the node has no pool {0}")]
-    NoPool(Name),
-    #[error(transparent)]
-    Refused(#[from] StorageError),
-    #[error("its file can't be used: {0}")]
-    File(#[from] std::io::Error),
-}
-
-/// Returns how much of the file is there now.
-pub async fn receive(pools: &Pools, volume: &Volume, piece: Piece) -> Result<u64, TransferError> {
-    let pool = pools.get(&volume.spec.pool).ok_or_else(|| TransferError::NoPool(volume.spec.pool.clone()))?;
-    // A file that is of no use is refused before it has arrived.
-    let is_raw = volume.spec.import.as_ref().is_some_and(|import| import.raw);
-    if !is_raw && piece.offset == 0 && !piece.data.is_empty() && (piece.last || piece.data.len() >= 1 << 17) {
-        format::look(&piece.data).map_err(|detail| StorageError::BadFile { detail })?;
+/// Stores pieces as long as they come. Returns whether the file is complete.
+pub(super) async fn receive(job: &Job<'_>, intake: &mut Intake<'_>) -> Result<bool, StorageError> {
+    let (uploads, volume) = (job.uploads, job.new.uid);
+    if uploads.idle_for(volume) > GIVE_UP_AFTER {
+        return Err(bad("its upload was not continued for a day"));
     }
-    has_room(&**pool, piece.data.len() as u64).await?;
-    let staged = Staged::of(&**pool, volume.meta.uid).ok_or_else(|| super::bad("the pool takes no files"))?;
-    let added = tokio::task::spawn_blocking(move || staged.add(&piece)).await;
-    added.map_err(std::io::Error::other)??.ok_or(TransferError::NotYet)
+    if !uploads.has_piece(volume) {
+        return Ok(false);
+    }
+    while let Ok((piece, reply)) = timeout(PAUSE_AFTER, uploads.next(volume)).await {
+        let state = intake.state();
+        let mut received = state.written.bytes;
+        let end = match check(&piece, &state, job.import.raw) {
+            Ok(end) => end,
+            Err(refusal) => {
+                drop(reply.send(Err(refusal)));
+                continue;
+            }
+        };
+        if piece.offset == received && end > received {
+            intake.append(piece.data, piece.zero_bytes, piece.file_bytes).await?;
+            received = end;
+            job.new.work.report("uploading", received, piece.file_bytes);
+        }
+        if piece.last && end == received {
+            intake.complete().await?;
+            drop(reply.send(Ok(received)));
+            return Ok(true);
+        }
+        drop(reply.send(Ok(received)));
+    }
+    intake.pause().await.map(|()| false)
+}
+
+/// Answers repeated pieces of a complete file while it is worked on.
+pub(super) async fn confirming<T>(job: &Job<'_>, file: Checksum, work: impl Future<Output = T>) -> T {
+    let state = Checkpoint { written: file, complete: true, ..Checkpoint::default() };
+    tokio::pin!(work);
+    loop {
+        tokio::select! {
+            done = &mut work => return done,
+            (piece, reply) = job.uploads.next(job.new.uid) => {
+                drop(reply.send(check(&piece, &state, job.import.raw).map(|_| file.bytes)));
+            }
+        }
+    }
+}
+
+/// Returns where the piece ends.
+fn check(piece: &HostUploadRequest, state: &Checkpoint, raw: bool) -> Result<u64, Refusal> {
+    let HostUploadRequest { offset, ref data, last, file_bytes, .. } = *piece;
+    let end = offset.saturating_add(data.len() as u64).saturating_add(piece.zero_bytes);
+    if end.max(file_bytes) > DISK_BYTES_MAX {
+        return Err(Refusal::Unusable("it is larger than 64 TiB".to_owned()));
+    }
+    if file_bytes > 0 && (end > file_bytes || last && end < file_bytes) {
+        return Err(Refusal::Unusable(format!("it ends after {end} bytes, not {file_bytes}")));
+    }
+    if offset == 0 && !data.is_empty() {
+        // A file that is of no use is refused before it has arrived.
+        if !raw && state.written.bytes == 0 && (last || data.len() >= 1 << 17) {
+            format::look(data).map_err(Refusal::Unusable)?;
+        }
+        // Clients that send no checksums resume by repeating their first piece.
+        let mut first = Checksum::default();
+        first.add(0, data);
+        if first.bytes == state.first.bytes && first != state.first {
+            return Err(Refusal::OtherFile);
+        }
+    }
+    let mut sum = state.written;
+    let too_short = (last || file_bytes > 0) && end.max(file_bytes) < sum.bytes;
+    if too_short || state.complete && end.max(file_bytes) > sum.bytes {
+        return Err(Refusal::OtherFile);
+    }
+    if !piece.crc32.is_empty() {
+        if offset == sum.bytes {
+            sum.add(offset, data);
+            sum.pad_to(end);
+        }
+        if end == sum.bytes && !piece.crc32.eq_ignore_ascii_case(&sum.crc32()) {
+            return Err(Refusal::OtherFile);
+        }
+    }
+    Ok(end)
 }

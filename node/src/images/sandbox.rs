@@ -1,4 +1,4 @@
-//! Runs programs on files of strangers. They see their own libraries, the file, and the one to which they write.
+//! Runs programs on files of strangers. They see their own libraries and the file.
 //!
 //! `bwrap` (bubblewrap) makes namespaces for them. The memory is limited as well.
 
@@ -11,8 +11,6 @@ use crate::storage::StorageError;
 
 /// Where the program finds the file.
 pub const INPUT: &str = "/file";
-/// Where it writes.
-pub const OUTPUT: &str = "/result";
 const MEMORY_BYTES_MAX: u64 = 4 << 30;
 
 fn bwrap() -> Cmd {
@@ -35,15 +33,17 @@ pub fn reading(input: &Path, program: &str) -> Cmd {
     limited(bwrap().arg("--ro-bind").arg(input).arg(INPUT), program)
 }
 
-/// The program can also write to the existing file at [`OUTPUT`].
-pub fn converting(input: &Path, output: &Path, program: &str) -> Cmd {
-    limited(bwrap().arg("--ro-bind").arg(input).arg(INPUT).arg("--bind").arg(output).arg(OUTPUT), program)
+/// The program can also create a socket in this empty directory.
+pub fn serving(input: &Path, directory: &Path, program: &str) -> Cmd {
+    limited(
+        bwrap().arg("--ro-bind").arg(input).arg(INPUT).arg("--bind").args([directory, directory]),
+        program,
+    )
 }
 
-/// The program can use the network, and write to the existing file at [`OUTPUT`].
-pub fn fetching(output: &Path, program: &str) -> Cmd {
-    let cmd = bwrap().args(["--share-net", "--ro-bind-try", "/etc/ssl", "/etc/ssl"]);
-    limited(cmd.arg("--bind").arg(output).arg(OUTPUT), program)
+/// The program can use the network.
+pub fn fetching(program: &str) -> Cmd {
+    limited(bwrap().args(["--share-net", "--ro-bind-try", "/etc/ssl", "/etc/ssl"]), program)
 }
 
 /// What users are told when the program failed: its own last line.

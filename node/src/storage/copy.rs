@@ -1,12 +1,13 @@
-//! Copies disk images. If the file system can share blocks between files, the copy is made at once that way. Otherwise
+//! Copies images within a directory. If the file system can share blocks between files, the copy is made at once that way. Otherwise
 //! only written data is copied, and holes stay holes.
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
-use rustix::io::Errno;
+use pvc_client::content::{is_blank, next_extent};
+use rustix::fs::ioctl_ficlone;
 
 use super::Work;
 use crate::sparse;
@@ -42,10 +43,10 @@ pub(super) fn copy(from: &File, to: &File, size_bytes: u64, work: &Work) -> Resu
     Ok(())
 }
 
-pub(super) fn copy_data(from: &File, to: &File, length: u64, work: &Work) -> Result<(), Stop> {
+fn copy_data(from: &File, to: &File, length: u64, work: &Work) -> Result<(), Stop> {
     let mut chunk = vec![0; CHUNK];
     let mut at = 0;
-    while let Some((start, end)) = next_data(from, at, length)? {
+    while let Some(Range { start, end }) = next_extent(from, at..length)? {
         at = start;
         while at < end {
             if work.cancel.is_cancelled() {
@@ -54,9 +55,9 @@ pub(super) fn copy_data(from: &File, to: &File, length: u64, work: &Work) -> Res
             let want = usize::try_from(end - at).unwrap_or(CHUNK).min(CHUNK);
             let count = from.read_at(&mut chunk[..want], at)?;
             if count == 0 {
-                return Ok(());
+                return Err(Stop::Io(io::ErrorKind::UnexpectedEof.into()));
             }
-            if !sparse::is_blank(&chunk[..count]) {
+            if !is_blank(&chunk[..count]) {
                 to.write_all_at(&chunk[..count], at)?;
             }
             at += count as u64;
@@ -64,21 +65,6 @@ pub(super) fn copy_data(from: &File, to: &File, length: u64, work: &Work) -> Res
         }
     }
     Ok(())
-}
-
-/// The position of the next written data, starting from `at`. A file system without holes reports one large piece.
-fn next_data(file: &File, at: u64, length: u64) -> io::Result<Option<(u64, u64)>> {
-    if at >= length {
-        return Ok(None);
-    }
-    let start = match seek(file, SeekFrom::Data(at)) {
-        Ok(start) => start,
-        Err(Errno::NXIO) => return Ok(None),
-        Err(Errno::INVAL | Errno::OPNOTSUPP) => return Ok(Some((at, length))),
-        Err(error) => return Err(error.into()),
-    };
-    let end = seek(file, SeekFrom::Hole(start))?;
-    Ok(Some((start, end.min(length))))
 }
 
 #[cfg(test)]

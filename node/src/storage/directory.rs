@@ -26,9 +26,10 @@ use pvc_model::{Name, Uid};
 use tokio::sync::Semaphore;
 
 use super::copy::{Stop, copy};
+use super::stream::{Fail, FileTarget, Source, Target};
 use super::{
-    DiskSource, Origin, Proof, Space, StatePart, StorageDriver, StorageError, StoredSnapshot, StoredVolume,
-    Work, lock,
+    DiskSource, Origin, Proof, Space, Staging, StatePart, StorageDriver, StorageError, StoredSnapshot,
+    StoredVolume, Work, lock,
 };
 use crate::sparse;
 use presence::QUESTIONS_MAX;
@@ -125,6 +126,21 @@ impl DirectoryStorage {
         }
     }
 
+    fn fail(&self, action: &'static str) -> Fail {
+        let pool = self.clone();
+        Arc::new(move |error| pool.failed(action, 0)(error))
+    }
+
+    pub(super) fn file_target(&self, volume: Uid, worker: &Name) -> FileTarget {
+        FileTarget {
+            path: self.volume_path(volume),
+            prefix: format!(".{volume}.volume."),
+            worker: worker.clone(),
+            pool: Some(self.pool.clone()),
+            fail: self.fail("fill a volume"),
+        }
+    }
+
     fn size_of(&self, path: &Path) -> Result<Option<u64>, StorageError> {
         match std::fs::metadata(path) {
             Ok(found) => Ok(Some(found.len())),
@@ -207,7 +223,9 @@ pub(crate) fn space_of(directory: &Path) -> io::Result<Space> {
     if unsafe { libc::statvfs(path.as_ptr(), &mut found) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok(Space { total_bytes: found.f_blocks * found.f_frsize, free_bytes: found.f_bavail * found.f_frsize })
+    // As df counts: without the blocks that are reserved for root.
+    let blocks = found.f_blocks.saturating_sub(found.f_bfree) + found.f_bavail;
+    Ok(Space { total_bytes: blocks * found.f_frsize, free_bytes: found.f_bavail * found.f_frsize })
 }
 
 #[async_trait]
@@ -257,30 +275,13 @@ impl StorageDriver for DirectoryStorage {
         .await
     }
 
-    fn staging(&self) -> Option<&Path> {
-        Some(&self.directory)
+    fn staging(&self) -> Option<Staging> {
+        Some(Staging { directory: self.directory.to_path_buf(), on_system_disk: false })
     }
 
-    async fn settle(&self, volume: Uid, image: &Path, size_bytes: u64) -> Result<u64, StorageError> {
-        let image = image.to_owned();
-        self.run(vec![volume], move |pool| {
-            let path = pool.volume_path(volume);
-            let settled = (|| {
-                let file = OpenOptions::new().write(true).open(&image)?;
-                file.set_len(size_bytes)?;
-                file.sync_all()?;
-                match std::fs::hard_link(&image, &path) {
-                    Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                    linked => linked?,
-                }
-                File::open(&*pool.directory)?.sync_all()?;
-                Ok(std::fs::metadata(&path)?.len())
-            })();
-            let size = settled.map_err(pool.failed(format!("write {}", path.display()), size_bytes))?;
-            pool.remove_parts(&format!(".{volume}."));
-            Ok(size)
-        })
-        .await
+    async fn target(&self, volume: Uid, worker: &Name) -> Result<Box<dyn Target>, StorageError> {
+        self.ask(move |pool| pool.require(&Proof::Holds(vec![volume]))).await?;
+        Ok(Box::new(self.file_target(volume, worker)))
     }
 
     async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError> {
@@ -408,19 +409,21 @@ impl StorageDriver for DirectoryStorage {
     }
 
     async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError> {
-        let file = self.open(&Origin { volume, snapshot: None }).await?;
-        self.ask(move |pool| Ok(file.metadata().map_err(pool.failed("measure a volume", 0))?.blocks() * 512))
-            .await
-    }
-
-    async fn open(&self, origin: &Origin) -> Result<File, StorageError> {
-        let origin = origin.clone();
         self.ask(move |pool| {
-            pool.require(&Proof::Holds(vec![origin.volume]))?;
-            let path = pool.origin_path(&origin)?.0;
-            File::open(&path).map_err(pool.failed(format!("open {}", path.display()), 0))
+            pool.require(&Proof::Holds(vec![volume]))?;
+            let (path, _) = pool.origin_path(&Origin { volume, snapshot: None })?;
+            Ok(path.metadata().map_err(pool.failed("measure a volume", 0))?.blocks() * 512)
         })
         .await
+    }
+
+    async fn open(&self, origin: &Origin) -> Result<Source, StorageError> {
+        let origin = origin.clone();
+        let found = self.ask(move |pool| {
+            pool.require(&Proof::Holds(vec![origin.volume]))?;
+            pool.origin_path(&origin)
+        });
+        Source::file(found.await?.0, self.fail("read a volume")).await
     }
 
     async fn is_locked(&self, volume: Uid) -> Result<bool, StorageError> {

@@ -1,7 +1,6 @@
 //! A pool in memory that any number of hosts share. Requests take tokio's time, and fail on demand.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pvc_model::{Name, Uid};
 
+use super::stream::Source;
 use super::{
     DiskSource, Origin, Proof, Space, StatePart, StorageDriver, StorageError, StoredSnapshot, StoredVolume,
     Work,
@@ -335,7 +335,7 @@ impl StorageDriver for FakeStorage {
         .await
     }
 
-    async fn open(&self, origin: &Origin) -> Result<File, StorageError> {
+    async fn open(&self, origin: &Origin) -> Result<Source, StorageError> {
         let uid = origin.volume;
         Err(StorageError::NoSuchVolume { pool: self.pool.lock().name.clone(), uid })
     }

@@ -8,13 +8,16 @@ use serde::Deserialize;
 
 /// Deleting a large thin volume takes a while, and all other commands wait for it.
 const LIMIT: Duration = Duration::from_secs(300);
+/// The kernel frees a deleted volume block by block.
+const REMOVE_LIMIT: Duration = Duration::from_secs(6 * 3600);
 
 /// A line of a report, by the names of its columns. Sizes are in bytes.
 pub type Row = BTreeMap<String, String>;
 
 /// Returns LVM's own words if the command fails.
 pub async fn run(args: &[&str]) -> Result<Vec<u8>, String> {
-    match Cmd::new("lvm").args(args).run(LIMIT).await {
+    let limit = if args[0] == "lvremove" { REMOVE_LIMIT } else { LIMIT };
+    match Cmd::new("lvm").args(args).run(limit).await {
         Ok(output) => Ok(output.stdout),
         Err(error) if error.exit().is_some() => {
             Err(error.tail().split_whitespace().collect::<Vec<_>>().join(" "))

@@ -16,16 +16,18 @@ pub mod lvm;
 mod marker;
 pub mod pools;
 pub mod rbd;
+pub mod stream;
 pub mod thin;
 
-use std::fs::File;
-use std::os::unix::fs::MetadataExt as _;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use pvc_model::{Name, Uid};
 use tokio_util::sync::CancellationToken;
+
+use stream::{Source, Target};
 
 /// How a hypervisor reaches a disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -95,6 +97,13 @@ pub struct Space {
     pub free_bytes: u64,
 }
 
+/// The directory for files that must be unpacked or converted. Their names begin with `.UID.` and end with `.part`; the
+/// driver deletes them with the volume.
+pub struct Staging {
+    pub directory: PathBuf,
+    pub on_system_disk: bool,
+}
+
 /// The source of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
@@ -151,7 +160,7 @@ type Progress = dyn Fn(u8, &str) + Send + Sync;
 pub struct Work {
     /// Called from time to time, from any thread. Must not block.
     pub progress: Arc<Progress>,
-    /// If this is cancelled, the operation soon ends with [`StorageError::Cancelled`], and leaves nothing behind.
+    /// If this is cancelled, the operation soon ends with [`StorageError::Cancelled`].
     pub cancel: CancellationToken,
 }
 
@@ -159,6 +168,19 @@ impl Work {
     /// Without progress reports and cancellation.
     pub fn unattended() -> Self {
         Work { progress: Arc::new(|_, _| {}), cancel: CancellationToken::new() }
+    }
+
+    /// Reports a position in bytes. `total` is 0 if it is unknown.
+    pub fn report(&self, action: &str, done: u64, total: u64) {
+        match (done * 100).checked_div(total) {
+            Some(percent) => {
+                (self.progress)(
+                    percent.min(100) as u8,
+                    &format!("{action}: {} of {} MiB", done >> 20, total >> 20),
+                );
+            }
+            None => (self.progress)(0, &format!("{action}: {} MiB", done >> 20)),
+        }
     }
 }
 
@@ -173,6 +195,10 @@ pub enum StorageError {
     /// The unfinished file was deleted.
     #[error("pool {pool} is full: {need_bytes} bytes are needed, {free_bytes} are free")]
     Full { pool: Name, need_bytes: u64, free_bytes: u64 },
+    #[error("{place} is too full for it: {} MiB are free, and {} MiB must stay free", free_bytes >> 20, reserved_bytes >> 20)]
+    NoRoom { place: String, free_bytes: u64, reserved_bytes: u64 },
+    #[error("the data was written with CRC-32 {written}, but reads back with {read}")]
+    Corrupt { written: String, read: String },
     /// The file that a new volume should be filled with.
     #[error("the file can't be used: {detail}")]
     BadFile { detail: String },
@@ -216,17 +242,6 @@ pub(crate) fn remove_parts(directory: &Path, prefix: &str) {
     }
 }
 
-/// Refuses an image whose data would fill the pool.
-async fn require_room(driver: &dyn StorageDriver, pool: &Name, image: &Path) -> Result<(), StorageError> {
-    let need_bytes = std::fs::metadata(image).map_or(0, |file| file.blocks() * 512);
-    let free_bytes = driver.space().await?.free_bytes;
-    if free_bytes < need_bytes {
-        Err(StorageError::Full { pool: pool.clone(), need_bytes, free_bytes })
-    } else {
-        Ok(())
-    }
-}
-
 /// A pool of volumes.
 #[async_trait]
 pub trait StorageDriver: Send + Sync + 'static {
@@ -252,17 +267,18 @@ pub trait StorageDriver: Send + Sync + 'static {
         work: &Work,
     ) -> Result<u64, StorageError>;
 
-    /// The directory for files from which volumes are made. Their names begin with `.UID.` and end with `.part`; the
-    /// driver deletes them with the volume. None: volumes of this pool can't be made from files.
-    fn staging(&self) -> Option<&Path> {
+    /// None: volumes of this pool can't be made from files.
+    fn staging(&self) -> Option<Staging> {
         None
     }
 
-    /// Makes a volume of a raw image in [`StorageDriver::staging`], and deletes the volume's files there. Returns its
-    /// size. An existing volume is left unchanged.
-    async fn settle(&self, volume: Uid, _image: &Path, _size_bytes: u64) -> Result<u64, StorageError> {
-        Err(StorageError::BadFile { detail: format!("volume {volume} can't be made from a file") })
+    /// Where this node, the `worker`, fills a new volume.
+    async fn target(&self, volume: Uid, _worker: &Name) -> Result<Box<dyn Target>, StorageError> {
+        Err(StorageError::BadFile { detail: format!("volume {volume} can't be filled with data") })
     }
+
+    /// Deletes this host's own staged files, except those of these volumes. No other node can do that.
+    async fn sweep(&self, _keep: &BTreeSet<Uid>) {}
 
     /// Grows a volume. The new part reads as zeroes. Fails with `Shrink` if the volume is already larger. Allowed while
     /// a guest uses it; then inform the hypervisor afterwards.
@@ -320,8 +336,8 @@ pub trait StorageDriver: Send + Sync + 'static {
     /// How much room the volume's present content takes.
     async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError>;
 
-    /// A file or device with the content of a volume or a snapshot, to read.
-    async fn open(&self, origin: &Origin) -> Result<File, StorageError>;
+    /// The content of a volume or a snapshot.
+    async fn open(&self, origin: &Origin) -> Result<Source, StorageError>;
 
     /// Whether another process uses the volume, so that no guest can be started with it yet. On network storage, it may
     /// be a process of a dead host.

@@ -3,27 +3,30 @@
 //! Ceph's own `rbd` does the work: it can be ended, and fail, without this daemon. A guest that starts takes its images from
 //! everybody else first, so a late host can't go on with older work.
 
+mod parts;
 mod programs;
+mod removal;
+mod stream;
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::{Name, Uid};
 use pvc_process::Exit;
-use serde::Deserialize;
 
+use super::stream::{Source, Target};
 use super::{
-    DiskSource, Origin, Proof, RbdImage, Space, StatePart, StorageDriver, StorageError, StoredSnapshot,
-    StoredVolume, Work, remove_parts, require_room,
+    DiskSource, Origin, Proof, RbdImage, Space, Staging, StatePart, StorageDriver, StorageError,
+    StoredSnapshot, StoredVolume, Work, remove_parts,
 };
 use crate::ceph::{CephAccess, Places};
 
 /// For a question to the monitors or about one image.
 const ASK: Duration = Duration::from_secs(15);
-/// For work that may copy data.
-const LONG: Duration = Duration::from_secs(24 * 3600);
+/// For changes of an image that copy no data. They rewrite its object map, which grows with its size.
+const CHANGE: Duration = Duration::from_secs(600);
 
 const NO_ENTRY: i32 = 2;
 const EXISTS: i32 = 17;
@@ -33,22 +36,8 @@ pub struct RbdStorage {
     pool: Name,
     access: CephAccess,
     places: Places,
-    /// For files from which volumes are made.
+    /// For files that must be unpacked or converted.
     staging: PathBuf,
-}
-
-#[derive(Deserialize)]
-struct Child {
-    pool: String,
-    image: String,
-    #[serde(default)]
-    trash: bool,
-}
-
-#[derive(Deserialize)]
-struct Lock {
-    id: String,
-    locker: String,
 }
 
 impl RbdStorage {
@@ -86,22 +75,16 @@ impl StorageDriver for RbdStorage {
     }
 
     async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError> {
-        #[derive(Deserialize)]
-        struct Extent {
-            length: u64,
-            exists: String,
-        }
-        let extents: Vec<Extent> = self.ask(["diff", "--whole-object", &self.image(volume)]).await?;
-        Ok(extents.iter().filter(|extent| extent.exists == "true").map(|extent| extent.length).sum())
+        Ok(self.allocation(&self.image(volume), self.known_size(volume).await?).await?.bytes())
     }
 
     async fn create(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError> {
-        let size = format!("{size_bytes}B");
-        match self.rbd(["create", "--size", &size, &self.image(volume)], ASK).await {
-            Ok(_) => Ok(size_bytes),
-            Err(error) if error.exit() == Some(Exit::Code(EXISTS)) => self.known_size(volume).await,
-            Err(error) => Err(self.failed("create", &error)),
+        if !self.is_published(volume).await? {
+            let part = self.new_part(volume).await?;
+            self.change("create", ["create", "--size", &format!("{size_bytes}B"), &part]).await?;
+            self.publish(&part, volume).await?;
         }
+        self.known_size(volume).await
     }
 
     async fn clone_volume(
@@ -117,24 +100,16 @@ impl StorageDriver for RbdStorage {
             Some(snapshot) => self.snapshot_of(origin.volume, snapshot.as_str()),
             None => self.snapshot_of(origin.volume, &temporary),
         };
-        if self.size(volume).await?.is_none() {
+        if !self.is_published(volume).await? {
             if origin.snapshot.is_none() {
-                match self.rbd(["snap", "create", "--no-progress", &from], ASK).await {
-                    Err(error) if error.exit() != Some(Exit::Code(EXISTS)) => {
-                        return Err(self.failed("copy", &error));
-                    }
-                    _ => {}
-                }
+                self.change_unless(EXISTS, "copy", ["snap", "create", "--no-progress", &from]).await?;
             }
-            match self.rbd(["clone", &from, &self.image(volume)], ASK).await {
-                Err(error) if error.exit() != Some(Exit::Code(EXISTS)) => {
-                    return Err(self.failed("copy", &error));
-                }
-                _ => {}
-            }
+            let part = self.new_part(volume).await?;
+            self.change("copy", ["clone", &from, &part]).await?;
+            self.publish(&part, volume).await?;
         }
         if origin.snapshot.is_none() {
-            drop(self.rbd(["snap", "rm", "--no-progress", &from], ASK).await);
+            self.change_unless(NO_ENTRY, "copy", ["snap", "rm", "--no-progress", &from]).await?;
         }
         (work.progress)(100, "");
         let size = self.known_size(volume).await?;
@@ -144,26 +119,17 @@ impl StorageDriver for RbdStorage {
         Ok(size.max(size_bytes))
     }
 
-    fn staging(&self) -> Option<&Path> {
-        Some(&self.staging)
+    fn staging(&self) -> Option<Staging> {
+        Some(Staging { directory: self.staging.clone(), on_system_disk: true })
     }
 
-    async fn settle(&self, volume: Uid, image: &Path, size_bytes: u64) -> Result<u64, StorageError> {
-        let path = image.to_string_lossy().into_owned();
-        let grown = File::options().write(true).open(image).and_then(|file| file.set_len(size_bytes));
-        grown.map_err(|error| self.unusable(&format!("{path}: {error}")))?;
-        if self.size(volume).await?.is_none() {
-            require_room(self, &self.pool, image).await?;
-            // An image gets its name only when it is complete.
-            let part = format!("{}/{volume}.part", self.pool);
-            drop(self.rbd(["rm", "--no-progress", &part], ASK).await);
-            let imported = self.rbd(["import", "--no-progress", &path, &part], LONG).await;
-            imported.map_err(|error| self.failed("import", &error))?;
-            let named = self.rbd(["rename", &part, &self.image(volume)], ASK).await;
-            named.map_err(|error| self.failed("name", &error))?;
-        }
-        remove_parts(&self.staging, &format!(".{volume}."));
-        self.known_size(volume).await
+    async fn target(&self, volume: Uid, _: &Name) -> Result<Box<dyn Target>, StorageError> {
+        Ok(Box::new(stream::RbdTarget::new(self, volume)))
+    }
+
+    async fn sweep(&self, keep: &BTreeSet<Uid>) {
+        let (staging, keep) = (self.staging.clone(), keep.clone());
+        drop(tokio::task::spawn_blocking(move || removal::sweep_staging(&staging, &keep)).await);
     }
 
     async fn resize(&self, volume: Uid, want_bytes: u64) -> Result<(), StorageError> {
@@ -177,8 +143,7 @@ impl StorageDriver for RbdStorage {
             return Ok(());
         }
         let size = format!("{want_bytes}B");
-        let grown = self.rbd(["resize", "--no-progress", "--size", &size, &self.image(volume)], ASK).await;
-        grown.map(drop).map_err(|error| self.failed("grow", &error))
+        self.change("grow", ["resize", "--no-progress", "--size", &size, &self.image(volume)]).await
     }
 
     fn snapshots_at_once(&self) -> bool {
@@ -201,12 +166,16 @@ impl StorageDriver for RbdStorage {
         size_bytes: u64,
         work: &Work,
     ) -> Result<(), StorageError> {
-        let name = self.snapshot_of(volume, snapshot.as_str());
-        let back = self.work(["snap", "rollback", "--no-progress", &name], work).await;
-        back.map_err(|error| self.failed("go back to a snapshot of", &error))?;
-        if work.cancel.is_cancelled() {
-            return Err(StorageError::Cancelled);
+        let (image, name) = (self.image(volume), self.snapshot_of(volume, snapshot.as_str()));
+        self.break_locks(&image).await?;
+        // A rollback first resets the object map, and skips the objects that neither map has. After an interrupted one,
+        // objects that are newer than the snapshot would so stay for good.
+        if self.info(&image).await?.is_some_and(|info| info.has("object-map")) {
+            (work.progress)(0, "checking the object map");
+            self.work("check", ["object-map", "rebuild", "--no-progress", &image], work).await?;
         }
+        (work.progress)(50, "rolling back");
+        self.work("roll back", ["snap", "rollback", "--no-progress", &name], work).await?;
         match self.known_size(volume).await? {
             size if size < size_bytes => self.resize(volume, size_bytes).await,
             _ => Ok(()),
@@ -215,42 +184,17 @@ impl StorageDriver for RbdStorage {
 
     async fn delete_snapshot(&self, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {
         let name = self.snapshot_of(volume, snapshot.as_str());
-        match self.rbd(["snap", "rm", "--no-progress", &name], ASK).await {
-            Err(error) if error.exit() != Some(Exit::Code(NO_ENTRY)) => {
-                return Err(self.failed("remove a snapshot of", &error));
-            }
-            _ => {}
-        }
+        // Nothing would lead to these objects once the snapshot is gone.
         for part in StatePart::ALL {
             self.remove(&part.snapshot_name(volume, snapshot)).await?;
         }
-        Ok(())
+        self.change_unless(NO_ENTRY, "remove a snapshot of", ["snap", "rm", "--no-progress", &name]).await
     }
 
     async fn delete(&self, volume: Uid) -> Result<(), StorageError> {
-        let image = self.image(volume);
         remove_parts(&self.staging, &format!(".{volume}."));
-        if self.size(volume).await?.is_none() {
-            drop(self.rbd(["rm", "--no-progress", &format!("{image}.part")], LONG).await);
-            return Ok(());
-        }
-        for snapshot in self.snapshots(volume).await? {
-            self.delete_snapshot(volume, &snapshot.name).await?;
-        }
-        // Copies that still share its data get their own.
-        let children: Vec<Child> = self.ask(["children", "--all", &image]).await?;
-        for child in children.iter().filter(|child| !child.trash) {
-            let child = format!("{}/{}", child.pool, child.image);
-            let own = self.rbd(["flatten", "--no-progress", &child], LONG).await;
-            own.map_err(|error| self.failed("complete a copy of", &error))?;
-        }
-        self.rbd(["snap", "purge", "--no-progress", &image], LONG)
-            .await
-            .map_err(|e| self.failed("empty", &e))?;
-        match self.rbd(["rm", "--no-progress", &image], LONG).await {
-            Err(error) if error.exit() != Some(Exit::Code(NO_ENTRY)) => Err(self.failed("remove", &error)),
-            _ => Ok(()),
-        }
+        self.discard_parts(volume).await?;
+        self.remove_volume(volume).await
     }
 
     async fn attach(&self, volume: Uid) -> Result<DiskSource, StorageError> {
@@ -259,28 +203,16 @@ impl StorageDriver for RbdStorage {
         Ok(DiskSource::Rbd(RbdImage { name: self.image(volume), monitors, user, secret: fsid }))
     }
 
-    async fn open(&self, origin: &Origin) -> Result<File, StorageError> {
-        let from = match &origin.snapshot {
-            Some(snapshot) => self.snapshot_of(origin.volume, snapshot.as_str()),
-            None => self.image(origin.volume),
-        };
-        let file = self.staging.join(format!(".{}.{}.part", origin.volume, uuid::Uuid::new_v4().simple()));
-        let exported = self.rbd(["export", "--no-progress", &from, &file.to_string_lossy()], LONG).await;
-        let opened = File::open(&file);
-        drop(std::fs::remove_file(&file));
-        exported.map_err(|error| self.failed("read", &error))?;
-        opened.map_err(|error| self.unusable(&format!("{}: {error}", file.display())))
+    async fn open(&self, origin: &Origin) -> Result<Source, StorageError> {
+        self.known_size(origin.volume).await?;
+        match &origin.snapshot {
+            Some(snapshot) => self.source(&self.snapshot_of(origin.volume, snapshot.as_str())).await,
+            None => self.source(&self.image(origin.volume)).await,
+        }
     }
 
     async fn take_over(&self, volume: Uid) -> Result<(), StorageError> {
-        let image = self.image(volume);
-        let locks: Vec<Lock> = self.ask(["lock", "ls", &image]).await?;
-        for Lock { id, locker } in locks {
-            // Ceph refuses all that the former holder may still send.
-            let broken = self.rbd(["lock", "rm", &image, &id, &locker], ASK).await;
-            broken.map_err(|error| self.failed("take over", &error))?;
-        }
-        Ok(())
+        self.break_locks(&self.image(volume)).await
     }
 
     fn holds_variables(&self) -> bool {

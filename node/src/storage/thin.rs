@@ -1,23 +1,28 @@
 //! A pool in an LVM thin pool of this host. A volume is the logical volume `pvc-<uid>`, and a snapshot `pvc-<uid>+<name>`.
 //! Snapshots and clones take a moment. Content that is not complete is in `pvc-<uid>.part`. Other logical volumes are never changed.
 //!
-//! Uploads and the firmware state of VMs are files in a directory of the host.
+//! Files that must be converted and the firmware state of VMs are files in a directory of the host.
+
+mod allocation;
+mod target;
 
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use pvc_model::{Name, Uid};
 
-use super::copy::{Stop, copy_data};
 use super::directory::DirectoryStorage;
 use super::lvm::{self, Row, value};
+use super::stream::{Device, Fail, Source, Target};
 use super::{
-    DiskSource, Origin, Proof, Space, StatePart, StorageDriver, StorageError, StoredSnapshot, StoredVolume,
-    Work,
+    DiskSource, Origin, Proof, Space, Staging, StatePart, StorageDriver, StorageError, StoredSnapshot,
+    StoredVolume, Work,
 };
 
+#[derive(Clone)]
 pub struct ThinStorage {
     pool: Name,
     group: String,
@@ -56,6 +61,28 @@ impl ThinStorage {
         StorageError::Io { pool: self.pool.clone(), action: action.to_owned(), source }
     }
 
+    fn fail(&self, action: &'static str) -> Fail {
+        let pool = self.clone();
+        Arc::new(move |error| pool.failed(action, error))
+    }
+
+    /// Opens an active logical volume for reading. With cache=writeback, a guest's last writes were still in memory.
+    async fn flushed(&self, name: &str) -> Result<Device, StorageError> {
+        let path = self.path(name);
+        let mut device = Device::file(|| File::open(path), self.fail("read a volume")).await?;
+        device.flush().await?;
+        Ok(device)
+    }
+
+    async fn source(&self, name: &str) -> Result<Source, StorageError> {
+        let device = self.flushed(name).await?;
+        let allocation = self.allocation(name, device.size).await;
+        if let Err(error) = &allocation {
+            tracing::warn!(%error, name, "the thin pool's metadata can't be read, so holes are read too");
+        }
+        Ok(Source::new(device, allocation.ok()))
+    }
+
     async fn run(&self, args: &[&str]) -> Result<(), StorageError> {
         let done = lvm::run(args).await;
         done.map(drop).map_err(|words| self.failed(&format!("run {}", args[0]), io::Error::other(words)))
@@ -63,7 +90,7 @@ impl ThinStorage {
 
     /// The thin pool, and the logical volumes in it.
     async fn look(&self) -> Result<(Row, Vec<Row>), StorageError> {
-        let columns = "lv_name,lv_size,pool_lv,segtype,zero,data_percent,metadata_percent";
+        let columns = "lv_name,lv_size,pool_lv,segtype,zero,data_percent,metadata_percent,thin_id,lv_dm_path,vg_extent_size";
         let rows = lvm::report("lvs", columns, &format!("vg_name={}", self.group)).await;
         let mut rows = rows.map_err(|words| self.unusable(words))?;
         let has = |row: &Row, column, text: &str| value::<String>(row, column) == text;
@@ -147,15 +174,6 @@ impl ThinStorage {
     }
 }
 
-fn fill(image: &Path, device: &str) -> io::Result<()> {
-    let (from, to) = (File::open(image)?, File::options().write(true).open(device)?);
-    match copy_data(&from, &to, from.metadata()?.len(), &Work::unattended()) {
-        Ok(()) => to.sync_all(),
-        Err(Stop::Io(error)) => Err(error),
-        Err(Stop::Cancelled) => Err(io::ErrorKind::Interrupted.into()),
-    }
-}
-
 #[async_trait]
 impl StorageDriver for ThinStorage {
     async fn identify(&self, proof: &Proof) -> Result<String, StorageError> {
@@ -210,25 +228,12 @@ impl StorageDriver for ThinStorage {
         self.grow(volume, size_bytes).await
     }
 
-    fn staging(&self) -> Option<&Path> {
-        self.files.staging()
+    fn staging(&self) -> Option<Staging> {
+        Some(Staging { on_system_disk: true, ..self.files.staging()? })
     }
 
-    async fn settle(&self, volume: Uid, image: &Path, size_bytes: u64) -> Result<u64, StorageError> {
-        let name = name_of(volume, None);
-        if self.find(&name).await?.is_none() {
-            super::require_room(self, &self.pool, image).await?;
-            let part = self.part(volume).await?;
-            self.make_blank(&part, size_bytes).await?;
-            let (image, device) = (image.to_owned(), self.path(&part));
-            let filled = tokio::task::spawn_blocking(move || fill(&image, &device)).await;
-            filled
-                .map_err(|_| StorageError::Cancelled)?
-                .map_err(|error| self.failed("fill a volume", error))?;
-            self.run(&["lvrename", &self.group, &part, &name]).await?;
-        }
-        self.files.delete(volume).await?;
-        self.grow(volume, 0).await
+    async fn target(&self, volume: Uid, worker: &Name) -> Result<Box<dyn Target>, StorageError> {
+        Ok(Box::new(target::ThinTarget::new(self, volume, worker)))
     }
 
     async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError> {
@@ -240,12 +245,8 @@ impl StorageDriver for ThinStorage {
     }
 
     async fn snapshot(&self, volume: Uid, snapshot: &Name, _: &Work) -> Result<StoredSnapshot, StorageError> {
-        // With cache=writeback, the guest's last writes are still in this host's memory.
-        let device = self.open(&Origin { volume, snapshot: None }).await?;
-        tokio::fs::File::from_std(device)
-            .sync_all()
-            .await
-            .map_err(|error| self.failed("flush a volume", error))?;
+        self.device(volume, None).await?;
+        self.flushed(&name_of(volume, None)).await?;
         self.make_copy(&name_of(volume, Some(snapshot)), volume, None).await?;
         let size_bytes = value(&self.require(volume, Some(snapshot)).await?, "lv_size");
         Ok(StoredSnapshot { name: snapshot.clone(), size_bytes })
@@ -289,9 +290,9 @@ impl StorageDriver for ThinStorage {
         Ok(used(&self.require(volume, None).await?, "data_percent"))
     }
 
-    async fn open(&self, origin: &Origin) -> Result<File, StorageError> {
-        let device = self.device(origin.volume, origin.snapshot.as_ref()).await?;
-        File::open(device).map_err(|error| self.failed("open a volume", error))
+    async fn open(&self, origin: &Origin) -> Result<Source, StorageError> {
+        self.device(origin.volume, origin.snapshot.as_ref()).await?;
+        self.source(&name_of(origin.volume, origin.snapshot.as_ref())).await
     }
 
     fn holds_variables(&self) -> bool {

@@ -2,7 +2,6 @@
 //! what their running guests do with their disks: real guests would wait.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,6 +9,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pvc_model::{Name, Uid};
 use pvc_node::storage::fake::FakeStorage;
+use pvc_node::storage::stream::Source;
 use pvc_node::storage::{
     DiskSource, Origin, Proof, Space, StatePart, StorageDriver, StorageError, StoredSnapshot, StoredVolume,
     Work,
@@ -169,7 +169,7 @@ impl StorageDriver for ReachedPool {
         self.reached()?.used_bytes(volume).await
     }
 
-    async fn open(&self, origin: &Origin) -> Result<File, StorageError> {
+    async fn open(&self, origin: &Origin) -> Result<Source, StorageError> {
         self.reached()?.open(origin).await
     }
 }

@@ -7,13 +7,33 @@ use pvc_process::{Cmd, CmdError, Exit, Output};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{ASK, LONG, NO_ENTRY, RbdStorage};
+use super::{ASK, CHANGE, NO_ENTRY, RbdStorage};
 use crate::ceph::CLIENT;
+use crate::storage::stream::WHOLE_VOLUME;
 use crate::storage::{StorageError, StoredSnapshot, Work};
 
 #[derive(Deserialize)]
-struct Info {
-    size: u64,
+pub(super) struct Info {
+    pub size: u64,
+    features: Vec<String>,
+    pub parent: Option<Parent>,
+}
+
+impl Info {
+    pub fn has(&self, feature: &str) -> bool {
+        self.features.iter().any(|found| found == feature)
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Parent {
+    pub image: String,
+}
+
+#[derive(Deserialize)]
+struct Lock {
+    id: String,
+    locker: String,
 }
 
 #[derive(Deserialize)]
@@ -60,12 +80,50 @@ impl RbdStorage {
             .map_err(|error| self.unusable(&format!("rbd {}: {error}", args[0])))
     }
 
+    pub(super) async fn change<const N: usize>(
+        &self,
+        action: &str,
+        args: [&str; N],
+    ) -> Result<(), StorageError> {
+        self.change_unless(0, action, args).await
+    }
+
+    /// `done`: the exit code that means that the change was made before.
+    pub(super) async fn change_unless<const N: usize>(
+        &self,
+        done: i32,
+        action: &str,
+        args: [&str; N],
+    ) -> Result<(), StorageError> {
+        let changed = self.program("rbd").args(args).accept_codes([0, done]).run(CHANGE).await;
+        changed.map(drop).map_err(|error| self.failed(action, &error))
+    }
+
     /// Runs something that takes long. It ends early if it is cancelled.
-    pub(super) async fn work<const N: usize>(&self, args: [&str; N], work: &Work) -> Result<(), CmdError> {
+    pub(super) async fn work<const N: usize>(
+        &self,
+        action: &str,
+        args: [&str; N],
+        work: &Work,
+    ) -> Result<(), StorageError> {
         tokio::select! {
-            ended = self.rbd(args, LONG) => ended.map(drop),
-            () = work.cancel.cancelled() => Ok(()),
+            ended = self.rbd(args, WHOLE_VOLUME) => ended.map(drop).map_err(|error| self.failed(action, &error)),
+            () = work.cancel.cancelled() => Err(StorageError::Cancelled),
         }
+    }
+
+    /// Ceph then refuses all that the former holders may still send.
+    pub(super) async fn break_locks(&self, image: &str) -> Result<(), StorageError> {
+        let locks = async || self.ask::<Vec<Lock>, 3>(["lock", "ls", image]).await;
+        for Lock { id, locker } in locks().await? {
+            // The holder may have released it meanwhile.
+            if let Err(error) = self.rbd(["lock", "rm", image, &id, &locker], ASK).await
+                && !locks().await?.is_empty()
+            {
+                return Err(self.failed("take over", &error));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn unusable(&self, detail: &str) -> StorageError {
@@ -73,9 +131,11 @@ impl RbdStorage {
     }
 
     pub(super) fn failed(&self, action: &str, error: &CmdError) -> StorageError {
+        let is_transient =
+            ["timed out", "couldn't connect", "(108)"].iter().any(|words| error.tail().contains(words));
         match error.exit() {
-            // The monitors did not answer in time, or refuse the key: that may change.
-            Some(Exit::Code(_)) if !error.tail().contains("timed out") => StorageError::Io {
+            // The monitors did not answer in time, refuse the key, or have blocklisted this client: that may change.
+            Some(Exit::Code(_)) if !is_transient => StorageError::Io {
                 pool: self.pool.clone(),
                 action: format!("{action} an image"),
                 source: std::io::Error::other(error.to_string()),
@@ -84,12 +144,11 @@ impl RbdStorage {
         }
     }
 
-    pub(super) async fn size(&self, volume: Uid) -> Result<Option<u64>, StorageError> {
-        let image = self.image(volume);
-        let cmd = self.program("rbd").args(["--format", "json", "info", &image]);
+    pub(super) async fn info(&self, image: &str) -> Result<Option<Info>, StorageError> {
+        let cmd = self.program("rbd").args(["--format", "json", "info", image]);
         match cmd.run(ASK).await {
             Ok(output) => match serde_json::from_slice::<Info>(&output.stdout) {
-                Ok(info) => Ok(Some(info.size)),
+                Ok(info) => Ok(Some(info)),
                 Err(error) => Err(self.unusable(&error.to_string())),
             },
             Err(error) if error.exit() == Some(Exit::Code(NO_ENTRY)) => Ok(None),
@@ -99,7 +158,7 @@ impl RbdStorage {
 
     pub(super) async fn known_size(&self, volume: Uid) -> Result<u64, StorageError> {
         let missing = StorageError::NoSuchVolume { pool: self.pool.clone(), uid: volume };
-        self.size(volume).await?.ok_or(missing)
+        self.info(&self.image(volume)).await?.map(|info| info.size).ok_or(missing)
     }
 
     pub(super) async fn snapshots(&self, volume: Uid) -> Result<Vec<StoredSnapshot>, StorageError> {
@@ -134,10 +193,17 @@ impl RbdStorage {
     }
 
     pub(super) async fn remove(&self, name: &str) -> Result<(), StorageError> {
-        if self.read(name).await?.is_none() {
-            return Ok(());
+        self.remove_object(&self.object(name)).await
+    }
+
+    /// Works in a full pool too.
+    pub(super) async fn remove_object(&self, object: &str) -> Result<(), StorageError> {
+        let cmd = self.program("rados").args(["--pool", self.pool.as_str(), "rm", "--force-full", object]);
+        match cmd.run(ASK).await {
+            Err(error) if !error.tail().contains(&format!("{object}: (2)")) => {
+                Err(self.failed("remove", &error))
+            }
+            _ => Ok(()),
         }
-        let cmd = self.program("rados").args(["--pool", self.pool.as_str(), "rm", &self.object(name)]);
-        cmd.run(ASK).await.map(drop).map_err(|error| self.failed("remove", &error))
     }
 }

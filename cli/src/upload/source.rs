@@ -1,0 +1,147 @@
+//! Reads a file for an upload. Its holes are neither read nor sent.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::time::SystemTime;
+
+use pvc_client::content::{Checksum, PIECE_BYTES, is_blank, next_data};
+
+use crate::failure::{Exit, Failure};
+
+/// How many written zeroes are read for one request.
+const ZEROES_MAX: u64 = 256 << 20;
+
+/// A file on this computer, or a part of it.
+pub struct Source {
+    file: File,
+    begin: u64,
+    pub(super) length: u64,
+    path: String,
+    modified: SystemTime,
+    crc32: Option<String>,
+}
+
+impl Source {
+    pub fn of_file(name: &str, file: File) -> io::Result<Self> {
+        let found = file.metadata()?;
+        let (length, modified) = (found.len(), found.modified()?);
+        Ok(Source { file, begin: 0, length, path: name.to_owned(), modified, crc32: None })
+    }
+
+    /// The file has no name, so these bytes may be a secret.
+    pub fn of_bytes(name: &str, bytes: &[u8]) -> io::Result<Self> {
+        let file = tempfile::tempfile()?;
+        file.write_all_at(bytes, 0)?;
+        Source::of_file(name, file)
+    }
+
+    pub fn open(path: &Path) -> Result<Self, Failure> {
+        let shown = path.display().to_string();
+        let source = File::open(path).and_then(|file| Source::of_file(&shown, file));
+        let source = source.map_err(|error| unreadable(&shown, error))?;
+        if !path.is_file() || source.length == 0 {
+            return Err(unreadable(&shown, "it is not a file with an image"));
+        }
+        Ok(source)
+    }
+
+    /// A member of an archive.
+    pub fn part(self, begin: u64, length: u64) -> Result<Self, Failure> {
+        if length == 0 || begin.checked_add(length).is_none_or(|end| end > self.length) {
+            return Err(unreadable(&self.path, "it is not complete"));
+        }
+        Ok(Source { begin, length, ..self })
+    }
+
+    /// Refuses another size now, and another checksum before the upload ends.
+    pub fn exported_as(self, bytes: u64, crc32: &str) -> Result<Self, Failure> {
+        if self.length != bytes {
+            return Err(self.not_as_exported(format!("it has {} bytes, not {bytes}", self.length)));
+        }
+        Ok(Source { crc32: Some(crc32.to_owned()), ..self })
+    }
+
+    fn not_as_exported(&self, detail: String) -> Failure {
+        Failure::new(Exit::Refused, &self.path, detail)
+            .rule("file-as-exported")
+            .help("copy it again; if you changed it on purpose, delete its line at the top of the .yaml file")
+    }
+
+    /// `sum`: of all that was read.
+    pub(super) fn require_intact(&self, sum: Checksum) -> Result<(), Failure> {
+        let modified = self.file.metadata().and_then(|found| found.modified());
+        if modified.map_err(|error| unreadable(&self.path, error))? != self.modified {
+            let failure = Failure::new(Exit::Refused, &self.path, "it was changed during the upload");
+            return Err(failure.rule("file-unchanged"));
+        }
+        match &self.crc32 {
+            Some(wanted) if *wanted != sum.crc32() => {
+                Err(self.not_as_exported(format!("its CRC-32 is {}, not {wanted}", sum.crc32())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The first piece of a range: its data, and where the zeroes after it end.
+    pub(super) fn piece(&self, range: Range<u64>) -> Result<(Vec<u8>, u64), Failure> {
+        raft_store::reuse_large_buffers();
+        let failed = |error| unreadable(&self.path, error);
+        let mut at = range.start;
+        for _ in 0..ZEROES_MAX / PIECE_BYTES {
+            let mut data = vec![0; PIECE_BYTES.min(range.end - at) as usize];
+            self.file.read_exact_at(&mut data, self.begin + at).map_err(failed)?;
+            let next = next_data(&self.file, self.begin + at + data.len() as u64).map_err(failed)?;
+            let next = next.map_or(range.end, |next| range.end.min(next - self.begin));
+            // The node tells the format from the first piece.
+            if at == 0 || data.is_empty() || !is_blank(&data) {
+                return Ok(if at == range.start { (data, next) } else { (Vec::new(), at) });
+            }
+            at = next;
+        }
+        Ok((Vec::new(), at))
+    }
+
+    /// Continues a checksum of the file's beginning up to `end`.
+    pub async fn checksum(&self, mut sum: Checksum, end: u64) -> Result<Checksum, Failure> {
+        while sum.bytes < end {
+            let (data, next) = self.piece(sum.bytes..end)?;
+            sum.add(sum.bytes, &data);
+            sum.pad_to(next);
+            tokio::task::yield_now().await;
+        }
+        Ok(sum)
+    }
+}
+
+fn unreadable(path: &str, why: impl ToString) -> Failure {
+    Failure::usage(path, why.to_string()).rule("file-must-be-readable")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn holes_and_zeroes_are_not_sent() {
+        let file = tempfile::tempfile().unwrap();
+        let (begin, length, place) = (512, 1 << 40, (1 << 39) + 7);
+        file.write_all_at(&vec![0; 5 << 20], 0).unwrap();
+        file.write_all_at(b"data", begin + place).unwrap();
+        file.write_all_at(b"the next member", begin + length + (8 << 20)).unwrap();
+        let source = Source::of_file("disk", file).unwrap().part(begin, length).unwrap();
+        let (mut offset, mut sent) = (0, Vec::new());
+        while offset < length {
+            let (data, next) = source.piece(offset..length).unwrap();
+            sent.push(data.len() as u64);
+            offset = next;
+        }
+        assert_eq!(sent, [PIECE_BYTES, 0, PIECE_BYTES]);
+        let mut expected = Checksum::default();
+        expected.add(place, b"data");
+        expected.pad_to(length);
+        assert_eq!(source.checksum(Checksum::default(), length).await, Ok(expected));
+    }
+}

@@ -1,0 +1,91 @@
+//! The part of `HostService` that takes uploads and serves downloads.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use pvc_client::content::Checksum;
+use pvc_coordinator::services::hosts::{PIECES_WAITING_MAX, Transfers, buffered_answers};
+use pvc_coordinator::services::{Answers, Sink};
+use pvc_coordinator::status;
+use pvc_proto::convert::FieldPath;
+use pvc_proto::internal::v1::{HostDownloadRequest, HostUploadRequest};
+use pvc_proto::v1::{UploadVolumeResponse, VolumePiece};
+use tokio::time::timeout;
+use tonic::{Code, Response, Status};
+
+use super::{HostCalls, uid};
+use crate::images::{Refusal, awaits_upload};
+use crate::storage::stream::Source;
+use crate::storage::{Origin, StorageError};
+
+/// If finding a volume's extents takes longer, the stream begins meanwhile.
+const RESPOND_WITHIN: Duration = Duration::from_secs(3);
+
+#[async_trait]
+impl Transfers for HostCalls {
+    async fn upload(&self, piece: HostUploadRequest) -> Result<Response<UploadVolumeResponse>, Status> {
+        let uid = uid(&piece.uid)?;
+        let volume = || self.0.view.volume(uid);
+        let is_expected = || volume().is_some_and(|volume| awaits_upload(&volume, &self.0.settings.node));
+        let refusal = match self.0.uploads.deliver(uid, piece, is_expected).await {
+            Ok(received_bytes) => return Ok(Response::new(UploadVolumeResponse { received_bytes })),
+            Err(refusal) => refusal,
+        };
+        let (code, rule) = match refusal {
+            // The sender tries again.
+            Refusal::NotNow => (Code::Unavailable, "file-usable"),
+            Refusal::OtherFile => (Code::FailedPrecondition, "same-file"),
+            Refusal::Unusable(_) => (Code::FailedPrecondition, "file-usable"),
+        };
+        let subject = volume().map_or_else(|| format!("volume/{uid}"), |volume| volume.subject());
+        Err(status::of(code, rule, &subject, &refusal.to_string(), "see `pvc image list`", None))
+    }
+
+    async fn download(&self, request: HostDownloadRequest) -> Result<Response<Answers<VolumePiece>>, Status> {
+        let HostDownloadRequest { pool, uid, snapshot, offset } = request;
+        let refuse = |rejection| status::rejected(&rejection);
+        let at = FieldPath::new("volume");
+        let pool = at.field("pool").name(&pool).map_err(refuse)?;
+        let volume = at.field("uid").uid(&uid).map_err(refuse)?;
+        let snapshot = (!snapshot.is_empty()).then(|| at.field("snapshot").name(&snapshot)).transpose();
+        let origin = Origin { volume, snapshot: snapshot.map_err(refuse)? };
+        let Some(driver) = self.0.pools.now().get(&pool).cloned() else {
+            let detail = "it is not configured on this node".to_owned();
+            return Err(unreadable(StorageError::PoolUnusable { pool, detail }));
+        };
+        let mut opening = Box::pin(async move { driver.open(&origin).await.map_err(unreadable) });
+        let opened = timeout(RESPOND_WITHIN, &mut opening).await.ok().transpose()?;
+        Ok(Response::new(buffered_answers(&self.0.closing, PIECES_WAITING_MAX, move |sink| async move {
+            match opened {
+                Some(source) => send(source, offset, sink).await,
+                None => send(opening.await?, offset, sink).await,
+            }
+        })))
+    }
+}
+
+/// What comes before `from` is read too. So the checksum shows whether the client's part is still the volume's content.
+async fn send(mut source: Source, from: u64, sink: Sink<VolumePiece>) -> Result<(), Status> {
+    let size_bytes = source.size();
+    let from = from.min(size_bytes);
+    sink.send(VolumePiece { size_bytes, offset: from, ..VolumePiece::default() }).await?;
+    let mut sum = Checksum::default();
+    while let Some((offset, data)) = source.next().await.map_err(unreadable)? {
+        sum.add(offset, &data);
+        if sum.bytes > from {
+            let data = data.slice(from.saturating_sub(offset) as usize..);
+            sink.send(VolumePiece { offset: offset.max(from), data, ..VolumePiece::default() }).await?;
+        }
+    }
+    source.close().await;
+    sum.pad_to(size_bytes);
+    sink.send(VolumePiece { offset: size_bytes, crc32: sum.crc32(), ..VolumePiece::default() }).await
+}
+
+fn unreadable(error: StorageError) -> Status {
+    let code = match error {
+        StorageError::PoolUnusable { .. } => Code::Unavailable,
+        _ => Code::FailedPrecondition,
+    };
+    status::of(code, "file-usable", "volume", &error.to_string(), "see `pvc storage pool list`", None)
+}

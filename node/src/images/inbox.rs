@@ -1,0 +1,100 @@
+//! Hands the pieces of uploads from the host's service to the agent. Only the agent writes them, because that needs
+//! its lease.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pvc_model::Uid;
+use pvc_proto::internal::v1::HostUploadRequest;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout};
+
+const WAKE_EVERY: Duration = Duration::from_millis(200);
+
+/// Why a piece was not taken. What has arrived before stays.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("the node does not expect the file now")]
+    NotNow,
+    #[error("the upload was begun with another file")]
+    OtherFile,
+    #[error("the file can't be used: {0}")]
+    Unusable(String),
+}
+
+/// Takes how much of the file has arrived.
+pub(super) type Reply = oneshot::Sender<Result<u64, Refusal>>;
+
+struct Inbox {
+    pieces: VecDeque<(HostUploadRequest, Reply)>,
+    used: Instant,
+}
+
+#[derive(Default)]
+pub struct Uploads {
+    inboxes: Mutex<BTreeMap<Uid, Inbox>>,
+    arrived: Notify,
+    unattended: Notify,
+}
+
+impl Uploads {
+    fn with<T>(&self, volume: Uid, work: impl FnOnce(&mut Inbox) -> T) -> T {
+        let new = || Inbox { pieces: VecDeque::new(), used: Instant::now() };
+        let mut inboxes = self.inboxes.lock();
+        let inbox = inboxes.entry(volume).or_insert_with(new);
+        inbox.pieces.retain(|(_, reply)| !reply.is_closed());
+        work(inbox)
+    }
+
+    /// Returns how much of the file has arrived. It waits for the agent as long as the file `is_expected`.
+    pub async fn deliver(
+        &self,
+        volume: Uid,
+        piece: HostUploadRequest,
+        is_expected: impl Fn() -> bool,
+    ) -> Result<u64, Refusal> {
+        let (reply, mut replied) = oneshot::channel();
+        self.with(volume, |inbox| {
+            inbox.pieces.push_back((piece, reply));
+            inbox.used = Instant::now();
+        });
+        self.arrived.notify_waiters();
+        loop {
+            match timeout(WAKE_EVERY, &mut replied).await {
+                Ok(reply) => return reply.unwrap_or(Err(Refusal::NotNow)),
+                Err(_) if !is_expected() => return Err(Refusal::NotNow),
+                Err(_) if self.has_piece(volume) => self.unattended.notify_one(),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns when a piece waits for the agent to work on its volume.
+    pub async fn unattended(&self) {
+        self.unattended.notified().await;
+    }
+
+    /// Forgets all other uploads.
+    pub fn retain(&self, is_expected: impl Fn(&Uid) -> bool) {
+        self.inboxes.lock().retain(|volume, _| is_expected(volume));
+    }
+
+    pub(super) fn has_piece(&self, volume: Uid) -> bool {
+        self.with(volume, |inbox| !inbox.pieces.is_empty())
+    }
+
+    pub(super) fn idle_for(&self, volume: Uid) -> Duration {
+        self.with(volume, |inbox| inbox.used.elapsed())
+    }
+
+    pub(super) async fn next(&self, volume: Uid) -> (HostUploadRequest, Reply) {
+        loop {
+            let arrived = self.arrived.notified();
+            match self.with(volume, |inbox| inbox.pieces.pop_front()) {
+                Some(piece) => return piece,
+                None => arrived.await,
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Reads and writes at any position of a file, a block device, or an image that `qemu-nbd` serves.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use pvc_client::content::{PIECE_BYTES, next_extent};
+use pvc_process::Cmd;
+
+use super::nbd::Nbd;
+use crate::sparse;
+use crate::storage::StorageError;
+
+/// Says where an I/O error happened, and whether another attempt may succeed.
+pub type Fail = Arc<dyn Fn(io::Error) -> StorageError + Send + Sync>;
+
+/// Runs file operations on a thread that may block.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+async fn on<T: Send + 'static>(
+    file: &Arc<File>,
+    work: impl FnOnce(&File) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let file = file.clone();
+    blocking(move || work(&file)).await
+}
+
+enum Backend {
+    File(Arc<File>),
+    Nbd(Nbd),
+}
+
+/// It must not be used again after a call has failed or was dropped.
+pub struct Device {
+    backend: Backend,
+    /// When it was opened.
+    pub size: u64,
+    fail: Fail,
+}
+
+impl Device {
+    pub async fn file(
+        open: impl FnOnce() -> io::Result<File> + Send + 'static,
+        fail: Fail,
+    ) -> Result<Self, StorageError> {
+        let opened = blocking(|| open().and_then(|file| Ok((sparse::length(&file)?, file))));
+        let (size, file) = opened.await.map_err(&*fail)?;
+        Ok(Device { backend: Backend::File(Arc::new(file)), size, fail })
+    }
+
+    /// `server` makes a `qemu-nbd` command that can create its socket in the given directory.
+    pub async fn served_by(server: impl FnOnce(&Path) -> Cmd, fail: Fail) -> Result<Self, StorageError> {
+        let (nbd, size) = Nbd::start(server).await.map_err(&*fail)?;
+        Ok(Device { backend: Backend::Nbd(nbd), size, fail })
+    }
+
+    /// How much to read at once. Ceph reads the objects of one request in parallel.
+    pub(super) fn read_bytes(&self) -> u64 {
+        match self.backend {
+            Backend::File(_) => PIECE_BYTES,
+            Backend::Nbd(_) => 8 * PIECE_BYTES,
+        }
+    }
+
+    pub(super) async fn next_extent(&self, from: u64) -> Result<Option<Range<u64>>, StorageError> {
+        let rest = from..self.size;
+        match &self.backend {
+            _ if rest.is_empty() => Ok(None),
+            Backend::File(file) => on(file, |file| next_extent(file, rest)).await.map_err(&*self.fail),
+            Backend::Nbd(_) => Ok(Some(rest)),
+        }
+    }
+
+    pub async fn read(&mut self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
+        let read = match &mut self.backend {
+            Backend::File(file) => {
+                let read = move |file: &File| {
+                    let mut data = vec![0; length];
+                    file.read_exact_at(&mut data, offset).map(|()| data)
+                };
+                on(file, read).await
+            }
+            Backend::Nbd(nbd) => nbd.read(offset, length).await,
+        };
+        read.map(Bytes::from).map_err(&*self.fail)
+    }
+
+    /// A failure may show only at the next flush.
+    pub async fn write(&mut self, offset: u64, data: Bytes) -> Result<(), StorageError> {
+        let written = match &mut self.backend {
+            Backend::File(file) => on(file, move |file| file.write_all_at(&data, offset)).await,
+            Backend::Nbd(nbd) => nbd.write(offset, &data).await,
+        };
+        written.map_err(&*self.fail)
+    }
+
+    pub async fn flush(&mut self) -> Result<(), StorageError> {
+        let flushed = match &mut self.backend {
+            Backend::File(file) => on(file, File::sync_all).await,
+            Backend::Nbd(nbd) => nbd.flush().await,
+        };
+        flushed.map_err(&*self.fail)
+    }
+
+    /// Returns when nothing has the image open any more.
+    pub async fn close(self) {
+        if let Backend::Nbd(nbd) = self.backend {
+            nbd.close().await;
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! A client of the Network Block Device protocol for a `qemu-nbd` of its own. So librbd and QEMU's parsers of image
+//! formats run in another process, which can hang or crash without this daemon.
+
+use std::fs::Permissions;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::BufMut as _;
+use pvc_process::Cmd;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::WHOLE_VOLUME;
+
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// The server exits when its client leaves. If it is killed instead, Ceph counts its image as open for 30 s.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+const WRITES_IN_FLIGHT: u32 = 8;
+
+const FIXED_NEWSTYLE_NO_ZEROES: u32 = 3;
+const OPTION_EXPORT_NAME: u32 = 1;
+const REQUEST_MAGIC: u32 = 0x2560_9513;
+const REPLY_MAGIC: u32 = 0x6744_6698;
+const READ: u16 = 0;
+const WRITE: u16 = 1;
+const FLUSH: u16 = 3;
+
+pub(super) struct Nbd {
+    socket: UnixStream,
+    /// Requests without a reply. Only writes overlap, so replies need not be told apart.
+    in_flight: u32,
+    sent: u64,
+    /// Ends with the server's error message.
+    server: JoinHandle<String>,
+    in_use: DropGuard,
+}
+
+impl Nbd {
+    /// Also returns the size of the image.
+    pub async fn start(server: impl FnOnce(&Path) -> Cmd) -> io::Result<(Self, u64)> {
+        let private = Permissions::from_mode(0o700);
+        let directory = tempfile::Builder::new().prefix("pvc-nbd-").permissions(private).tempdir()?;
+        let path = directory.path().join("socket");
+        let unused = CancellationToken::new();
+        let in_use = unused.clone().drop_guard();
+        let mut server = tokio::spawn(serve(server(directory.path()).arg("--socket").arg(&path), unused));
+        let connect = async {
+            loop {
+                // A server that can't open its image closes the socket, and then says why.
+                match handshake(&path).await {
+                    Ok(connected) => return connected,
+                    Err(_) => sleep(Duration::from_millis(20)).await,
+                }
+            }
+        };
+        let (socket, size) = tokio::select! {
+            connected = timeout(START_TIMEOUT, connect) => connected?,
+            message = &mut server => return Err(io::Error::other(message?)),
+        };
+        Ok((Nbd { socket, in_flight: 0, sent: 0, server, in_use }, size))
+    }
+
+    pub async fn read(&mut self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        self.call(READ, offset, length).await?;
+        let mut data = vec![0; length];
+        self.socket.read_exact(&mut data).await?;
+        Ok(data)
+    }
+
+    pub async fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.drain_to(WRITES_IN_FLIGHT - 1).await?;
+        self.send(WRITE, offset, data.len()).await?;
+        self.socket.write_all(data).await
+    }
+
+    pub async fn flush(&mut self) -> io::Result<()> {
+        self.call(FLUSH, 0, 0).await
+    }
+
+    pub async fn close(self) {
+        drop((self.socket, self.in_use));
+        drop(self.server.await);
+    }
+
+    async fn call(&mut self, command: u16, offset: u64, length: usize) -> io::Result<()> {
+        self.drain_to(0).await?;
+        self.send(command, offset, length).await?;
+        self.drain_to(0).await
+    }
+
+    async fn send(&mut self, command: u16, offset: u64, length: usize) -> io::Result<()> {
+        let mut request = Vec::with_capacity(28);
+        request.put_u32(REQUEST_MAGIC);
+        request.put_u16(0);
+        request.put_u16(command);
+        request.put_u64(self.sent);
+        request.put_u64(offset);
+        request.put_u32(u32::try_from(length).map_err(io::Error::other)?);
+        self.sent += 1;
+        self.in_flight += 1;
+        self.socket.write_all(&request).await
+    }
+
+    async fn drain_to(&mut self, in_flight: u32) -> io::Result<()> {
+        while self.in_flight > in_flight {
+            // Magic, error number, and the request's number.
+            let reply = self.socket.read_u128().await?;
+            match ((reply >> 96) as u32, (reply >> 64) as i32) {
+                (REPLY_MAGIC, 0) => self.in_flight -= 1,
+                (REPLY_MAGIC, error) => return Err(io::Error::from_raw_os_error(error)),
+                _ => return Err(ErrorKind::InvalidData.into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn serve(cmd: Cmd, unused: CancellationToken) -> String {
+    let overdue = async {
+        unused.cancelled().await;
+        sleep(EXIT_TIMEOUT).await;
+    };
+    tokio::select! {
+        ended = cmd.run(WHOLE_VOLUME) => match ended {
+            Ok(_) => "qemu-nbd has exited".to_owned(),
+            Err(error) => error.tail().lines().last().map_or_else(|| error.to_string(), str::to_owned),
+        },
+        () = overdue => String::new(),
+    }
+}
+
+async fn handshake(path: &Path) -> io::Result<(UnixStream, u64)> {
+    let mut socket = UnixStream::connect(path).await?;
+    let mut greeting = [0; 18];
+    socket.read_exact(&mut greeting).await?;
+    if !greeting.starts_with(b"NBDMAGICIHAVEOPT") {
+        return Err(ErrorKind::InvalidData.into());
+    }
+    let mut option = Vec::new();
+    option.put_u32(FIXED_NEWSTYLE_NO_ZEROES);
+    option.put_slice(b"IHAVEOPT");
+    option.put_u32(OPTION_EXPORT_NAME);
+    option.put_u32(0);
+    socket.write_all(&option).await?;
+    let (size, _flags) = (socket.read_u64().await?, socket.read_u16().await?);
+    Ok((socket, size))
+}

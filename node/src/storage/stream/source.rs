@@ -1,0 +1,118 @@
+//! Reads the data of a volume or a file in ascending order, without holes and zeroes.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use pvc_client::content::{Checksum, PIECE_BYTES, is_blank};
+use ring::digest::{Context, SHA256};
+
+use super::{Allocation, Device, Fail};
+use crate::storage::{StorageError, Work};
+
+/// Only whole blocks of zeroes become holes.
+const BLOCK: usize = 64 << 10;
+
+/// Splits data into pieces without blocks of zeroes.
+pub(super) fn without_zeroes(offset: u64, data: &Bytes) -> VecDeque<(u64, Bytes)> {
+    let mut runs: Vec<Range<usize>> = Vec::new();
+    for (index, block) in data.chunks(BLOCK).enumerate().filter(|(_, block)| !is_blank(block)) {
+        let start = index * BLOCK;
+        match runs.last_mut() {
+            Some(run) if run.end == start && (run.len() as u64) < PIECE_BYTES => run.end += block.len(),
+            _ => runs.push(start..start + block.len()),
+        }
+    }
+    runs.into_iter().map(|run| (offset + run.start as u64, data.slice(run))).collect()
+}
+
+pub struct Source {
+    device: Device,
+    allocation: Option<Allocation>,
+    /// The unread rest of the current extent.
+    extent: Range<u64>,
+    ready: VecDeque<(u64, Bytes)>,
+}
+
+/// What a pass over a source has found.
+pub struct Digest {
+    pub checksum: Checksum,
+    /// Empty: it was not requested.
+    pub sha256: String,
+    /// The first MiB.
+    pub head: Bytes,
+}
+
+impl Source {
+    /// Without an allocation, a file is asked for its holes, and anything else is read in full.
+    pub fn new(device: Device, allocation: Option<Allocation>) -> Self {
+        Source { device, allocation, extent: 0..0, ready: VecDeque::new() }
+    }
+
+    pub async fn file(path: PathBuf, fail: Fail) -> Result<Self, StorageError> {
+        Ok(Source::new(Device::file(|| File::open(path), fail).await?, None))
+    }
+
+    pub fn size(&self) -> u64 {
+        self.device.size
+    }
+
+    pub fn seek(&mut self, offset: u64) {
+        self.extent = offset..offset;
+        self.ready.clear();
+    }
+
+    /// The next offset with its data, at most [`PIECE_BYTES`]. Where zeroes were read, a piece without data shows the
+    /// progress.
+    pub async fn next(&mut self) -> Result<Option<(u64, Bytes)>, StorageError> {
+        if let Some(piece) = self.ready.pop_front() {
+            return Ok(Some(piece));
+        }
+        if self.extent.is_empty() {
+            let next = match &self.allocation {
+                Some(allocation) => allocation.next_extent(self.extent.end),
+                None => self.device.next_extent(self.extent.end).await?,
+            };
+            let Some(next) = next else { return Ok(None) };
+            self.extent = next;
+        }
+        raft_store::reuse_large_buffers();
+        let offset = self.extent.start;
+        let length = self.device.read_bytes().min(self.extent.end - offset);
+        self.ready = without_zeroes(offset, &self.device.read(offset, length as usize).await?);
+        self.extent.start += length;
+        Ok(self.ready.pop_front().or(Some((offset + length, Bytes::new()))))
+    }
+
+    /// Reads the first `length` bytes. Only the SHA-256 takes time for holes.
+    pub async fn digest(mut self, length: u64, sha256: bool, work: &Work) -> Result<Digest, StorageError> {
+        static ZEROES: [u8; 4 * BLOCK] = [0; 4 * BLOCK];
+        let head = self.device.read(0, length.min(PIECE_BYTES) as usize).await?;
+        let (mut checksum, mut hash) = (Checksum::default(), sha256.then(|| Context::new(&SHA256)));
+        while checksum.bytes < length {
+            let piece = self.next().await?.filter(|(offset, _)| *offset < length);
+            let (offset, mut data) = piece.unwrap_or((length, Bytes::new()));
+            data.truncate((length - offset).min(PIECE_BYTES) as usize);
+            if let Some(hash) = &mut hash {
+                for at in (checksum.bytes..offset).step_by(ZEROES.len()) {
+                    hash.update(&ZEROES[..(offset - at).min(ZEROES.len() as u64) as usize]);
+                    work.report("verifying", at, length);
+                    tokio::task::yield_now().await;
+                }
+                hash.update(&data);
+            }
+            checksum.add(offset, &data);
+            work.report("verifying", checksum.bytes, length);
+        }
+        self.close().await;
+        let digits =
+            |hash: Context| hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        Ok(Digest { checksum, sha256: hash.map(digits).unwrap_or_default(), head })
+    }
+
+    pub async fn close(self) {
+        self.device.close().await;
+    }
+}
