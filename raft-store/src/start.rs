@@ -111,6 +111,7 @@ async fn start(
         alarms: Mutex::new(alarms),
         leadership: watch::Sender::new(None),
         status: watch::Sender::new(Status { id, ..Status::default() }),
+        resigned: watch::Sender::new(None),
         heard_leader: Mutex::new(None),
         closing: watch::Sender::new(false),
         proposals: Semaphore::new(options.limits.proposals),

@@ -219,8 +219,12 @@ const FIGURES_EVERY: Duration = Duration::from_millis(50);
 pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>) {
     let mut metrics = inner.raft.metrics();
     let mut server = inner.raft.server_metrics();
+    let mut resigned = inner.resigned.subscribe();
     loop {
-        let now: Metrics = metrics.borrow_watched().clone();
+        let mut now: Metrics = metrics.borrow_watched().clone();
+        if *resigned.borrow_and_update() == Some(now.current_term) && now.state == ServerState::Leader {
+            (now.state, now.current_leader) = (ServerState::Follower, None);
+        }
         let status = status_of(&now, &inner);
         let fatal = now.running_state.is_err();
         let leadership = leadership_of(&now).filter(|_| !inner.is_closing());
@@ -247,6 +251,7 @@ pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>
         let ended = tokio::select! {
             changed = figures => changed.is_err(),
             changed = server.changed() => changed.is_err(),
+            _ = resigned.changed() => false,
             _ = closing.wait_for(|closing| *closing) => false,
         };
         // Raft's last metrics contain the reason why it ended. They must still be published.

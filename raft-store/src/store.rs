@@ -50,6 +50,8 @@ pub(crate) struct Inner {
     pub alarms: Mutex<Vec<Alarm>>,
     pub leadership: watch::Sender<Option<Leadership>>,
     pub status: watch::Sender<Status>,
+    /// The last term in which this member has stepped down because its disk hangs. Raft shows that only when the disk answers.
+    pub resigned: watch::Sender<Option<u64>>,
     /// When the last message from the current leader arrived.
     pub heard_leader: Mutex<Option<Instant>>,
     pub closing: watch::Sender<bool>,
@@ -201,7 +203,12 @@ impl Store {
         let write = inner.raft.write(command).with_leader(CommittedLeader::new(term)).responder(responder);
         // On this error Raft has not accepted the proposal.
         write.await.map_err(|_| ProposeError::Stopped)?;
-        let written = written.await;
+        let mut resigned = inner.resigned.subscribe();
+        let written = tokio::select! {
+            biased;
+            written = written => written,
+            _ = resigned.wait_for(|last| *last == Some(term)) => return Err(ProposeError::Unknown("the leader's disk hangs".into())),
+        };
         match written.map_err(|_| ProposeError::Unknown("the store stopped meanwhile".into()))? {
             Ok(response) => match response.data {
                 Applied::Outcomes(outcomes) => Ok(outcomes),

@@ -28,16 +28,14 @@ pub(crate) async fn step_down(inner: Arc<Inner>, mut closing: watch::Receiver<bo
             (stored, since) = (own, Instant::now());
             continue;
         };
-        if since.elapsed() < TIMEOUT || inner.leadership.borrow().is_none() {
+        if since.elapsed() < TIMEOUT {
             continue;
         }
         tracing::error!(to = next, "the log's disk hangs: handing the leadership over");
         if inner.raft.trigger().transfer_leader(next).await.is_err() {
             return;
         }
-        // Raft waits for the disk before it shows the new leader. Until then, callers must not be accepted here.
-        inner.leadership.send_replace(None);
-        since = Instant::now();
+        inner.resigned.send_replace(Some(status.term));
     }
 }
 
