@@ -15,7 +15,7 @@ soon() {
   for _ in $(seq 120); do eval "$1" && return || sleep 5; done
   false
 }
-up() { pvc-local up --hosts 1 >/tmp/up 2>&1 || pvc-local up; }
+up() { soon "pvc-local up --hosts 1 2>&1 | tail -n 2"; }
 has_data() { rados "${login[@]}" -p data get object - | cmp - /tmp/data; }
 
 step "two encrypted OSDs whose databases fill a disk"
@@ -26,7 +26,7 @@ rm -rf /run/udev
 printf 'activation {\nudev_sync=0\nudev_rules=0\nmonitoring=0\n}\nglobal {\nlocking_dir="/tmp/lvm"\n}\n' >/etc/lvm/lvmlocal.conf
 modprobe dm-crypt
 up
-pvc storage ceph init || pvc storage ceph init
+soon "pvc storage ceph init || pvc storage status | grep 'monitors: hv1'"
 pvc storage osd add hv1 /dev/vdc /dev/vdd --db /dev/vde --db-size 2900M --encrypt
 # Both replicas are on the only host.
 ceph osd crush rule create-replicated disks default osd
