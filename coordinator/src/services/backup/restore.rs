@@ -106,8 +106,12 @@ pub(super) async fn run(
         if steps.iter().flatten().any(|object| matches!(object, Object::User(_))) {
             warnings.push("The restored users are disabled: pvc user modify NAME --enable".to_owned());
         }
-        for objects in steps {
-            put(objects).await?;
+        for mut objects in steps {
+            // A repetition continues where the last attempt stopped.
+            objects.retain(|object| world.meta(&object.key()).is_none());
+            if !objects.is_empty() {
+                put(objects).await?;
+            }
         }
         shared.submit(caller, Command::EndRestore { backup: name.to_owned() }, "").await?;
     }
