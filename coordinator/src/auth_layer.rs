@@ -29,6 +29,7 @@ use tower::ServiceExt;
 
 use crate::bodies::{in_time, while_valid};
 use crate::peers::{Line, Peers};
+use crate::raft_transport::EXPELLED;
 use crate::services::authz::{AuthContext, Credentials, FORWARDED_BY, ON_BEHALF_OF, admit, depends_on_world};
 use crate::services::certificate::{
     CALLER_CERTIFICATE, NOTED_BY, note_of, note_of_header, refuse_revoked, to_header,
@@ -265,6 +266,11 @@ async fn pass(State(auth): State<AuthLayer>, request: Request, next: Next) -> Re
     }
     let world = auth.0.shared.core.world();
     let admitted = match auth.admit(&world, request.uri().path(), &credentials(&request)) {
+        // The node may be a coordinator again, and lead. This replica learns that only from its calls, so `services::raft` decides.
+        Err(refusal) if refusal.get_details_error_info().is_some_and(|info| info.reason == EXPELLED) => {
+            let role = Some(pvc_model::Role::Node);
+            peer(&request).map(|peer| Caller::new(peer.identity.to_string(), role)).ok_or(refusal)
+        }
         Err(refusal) if depends_on_world(&refusal) => {
             let shown = Shown::of(&request);
             auth.admit_by_newest(shown).await

@@ -4,7 +4,7 @@
 //! ```text
 //! the node is known, with this member id ───▶ accepted; the store refuses callers that are no longer members
 //! the id was a member's, and is unused now ─▶ refused permanently, after a quorum has confirmed it
-//! neither is known ─────────────────────────▶ decided by the newest state. If this member can't get it:
+//! the id is not known ──────────────────────▶ decided by the newest state. If this member can't get it:
 //!                                             accepted if the caller proves its role (`raft_proof`)
 //! ```
 //!
@@ -80,6 +80,11 @@ impl Raft {
                 Ok(world) => for_good(&caller.identity, judge(&world)),
                 Err(_) => Err(refused(&caller.identity, &detail)),
             },
+            Err(Wrong::OtherId { detail, .. }) => match self.newest_without(from).await {
+                Some(world) => for_good(&caller.identity, judge(&world)),
+                None if is_proven(&self.0.vault, node, metadata) => Ok(()),
+                None => Err(status::denied(PROOF_NEEDED, &caller.identity, &detail, JOIN_ANEW)),
+            },
             Err(Wrong::Unknown) => match self.newest_without(from).await {
                 Some(world) => for_good(&caller.identity, judge(&world)),
                 None => self.check_unknown(caller, (node, from), metadata),
@@ -123,8 +128,10 @@ const JOIN_ANEW: &str = "a node that was removed must join again: pvc token join
 fn for_good(identity: &str, judged: Result<(), Wrong>) -> Result<(), Status> {
     match judged {
         Ok(()) => Ok(()),
-        Err(Wrong::Removed(detail)) => Err(expelled(identity, &detail)),
-        Err(Wrong::Sender(detail)) => Err(refused(identity, &detail)),
+        Err(Wrong::Removed(detail) | Wrong::OtherId { detail, is_hypervisor: true }) => {
+            Err(expelled(identity, &detail))
+        }
+        Err(Wrong::Sender(detail) | Wrong::OtherId { detail, .. }) => Err(refused(identity, &detail)),
         Err(Wrong::Unknown) => Err(status::denied(
             "raft-peer",
             identity,
@@ -148,6 +155,11 @@ enum Wrong {
     /// The member was removed, which is permanent.
     Removed(String),
     Sender(String),
+    /// The node has another member id here, or none. It may have joined again since.
+    OtherId {
+        detail: String,
+        is_hypervisor: bool,
+    },
     /// Neither the node nor the member id is known here.
     Unknown,
 }
@@ -156,11 +168,23 @@ enum Wrong {
 fn sender(world: &World, node: &str, from: u64, standing: Standing) -> Result<(), Wrong> {
     let object = node.parse::<Name>().ok().and_then(|name| world.nodes.get(&name));
     match object {
-        Some(object) if object.status.member_id == from => Ok(()),
-        Some(object) => Err(Wrong::Sender(format!(
-            "node {node} is member {}, but the call says that it comes from member {from}",
-            object.status.member_id
-        ))),
+        Some(object) if object.status.member_id == from && from != 0 => Ok(()),
+        Some(object) => {
+            let (detail, is_hypervisor) = match object.status.member_id {
+                0 => (format!("node {node} is no coordinator"), true),
+                id => (
+                    format!("node {node} is member {id}, but the call says that it comes from member {from}"),
+                    false,
+                ),
+            };
+            if standing != Standing::Removed && member_name(world, from).is_none() {
+                Err(Wrong::OtherId { detail, is_hypervisor })
+            } else if is_hypervisor {
+                Err(Wrong::Removed(detail))
+            } else {
+                Err(Wrong::Sender(detail))
+            }
+        }
         None => match member_name(world, from) {
             Some(owner) => Err(Wrong::Sender(format!("member {from} is node {owner}"))),
             None if standing == Standing::Removed => {
@@ -249,7 +273,8 @@ mod tests {
         world.apply(&changes, 1);
         assert_eq!(sender(&world, "hv1", 7, Standing::Member), Ok(()));
         let refused = |node, from, standing| sender(&world, node, from, standing).expect_err("refused");
-        assert!(matches!(refused("hv1", 1007, Standing::Unknown), Wrong::Sender(_)), "another number");
+        assert!(matches!(refused("hv1", 1007, Standing::Unknown), Wrong::OtherId { .. }), "a later number");
+        assert!(matches!(refused("hv1", 3, Standing::Removed), Wrong::Sender(_)), "an earlier number");
         assert!(matches!(refused("stranger", 7, Standing::Member), Wrong::Sender(_)), "another's number");
         assert!(matches!(refused("removed", 4711, Standing::Removed), Wrong::Removed(_)));
         assert_eq!(refused("new", 4711, Standing::Unknown), Wrong::Unknown, "removed, or not heard of yet");

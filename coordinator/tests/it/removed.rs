@@ -129,4 +129,11 @@ async fn a_replica_out_of_contact_hears_coordinators_and_no_others() {
     let mut copied = request(&shared, "hv8", 4711, HELLO);
     proof.add(copied.metadata_mut());
     Raft(shared.clone()).call(copied).await.expect_err("another's proof");
+
+    // A node that it knows has joined again meanwhile, with a new member id.
+    let refused = call(&shared, "hv1", 4712, HELLO).await.expect_err("it has shown nothing");
+    assert_eq!(rule(&refused), "coordinator-proven");
+    let mut rejoined = request(&shared, "hv1", 4712, HELLO);
+    self::proof(&api, "hv1").add(rejoined.metadata_mut());
+    Raft(shared.clone()).call(rejoined).await.expect("it holds the CA");
 }

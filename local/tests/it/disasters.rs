@@ -101,6 +101,10 @@ async fn two_of_three_coordinators_are_lost() {
     survives("db", "hv2", async |bench, _| {
         reinstall(bench, &["hv2", "hv3"]).await;
         bench.follow("The quorum is lost").await;
+        // The next new member begins with a snapshot in which its leader has another member id.
+        reinstall(bench, &["hv1"]).await;
+        bench.follow("A host is dead").await;
+        bench.connect_as_root_of("hv2");
     })
     .await;
 }
