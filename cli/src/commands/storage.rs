@@ -51,7 +51,7 @@ async fn ceph(cx: &mut Context<'_>, command: CephCommand) -> Result<(), Failure>
             (found(cx).await?, sentence.to_owned())
         }
         CephCommand::Connect { monitors, user, key_file } => {
-            let key = input::file(&key_file)?.trim().to_owned();
+            let key = input::read(cx, &key_file)?.text.trim().to_owned();
             let request = ConnectCephRequest { monitors, user, key, request_id: request_id() };
             let storage = cx.call(request).await?;
             let has_pool = storage.pools.iter().any(|pool| pool.kind == "ceph");
