@@ -1,5 +1,7 @@
 //! The disks of VMs in the cluster's own Ceph, and what becomes of them when a host and its BMC fail together.
 
+mod daily;
+
 use crate::bench::{Bench, eventually, nothing_is_left};
 use crate::writer::{SOON, Writer};
 use crate::{firmware, local_pools};
@@ -20,6 +22,9 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
 
     crate::released_ceph::images_are_read(&bench).await;
     crate::released_ceph::metrics_keep_their_names(&bench).await;
+
+    daily::counts_memory(&bench).await;
+    daily::protects_pools(&bench).await;
 
     // Nobody else has room for the third copy.
     bench.typed("storage osd out 0").await;
