@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help test-long test-demo test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -24,6 +24,8 @@ help:
 	@echo "                  let the host of a guest die, 20 times (RUNS), and as often with a dead BMC, and measure until it runs elsewhere"
 	@echo "make bench-network"
 	@echo "                  client networks on a local cluster with a router upstream: what guests notice of a hand-over, a death, a move"
+	@echo "make bench-volumes"
+	@echo "                  the CPU time of raw imports and exports, beside qemu-img convert"
 	@echo "make bench-micro  criterion benches of the parts, held against the last run's"
 	@echo "make figures      measure the README's figures on a local cluster"
 	@echo "make fix          format"
@@ -40,6 +42,8 @@ help:
 	@echo "                  blank server that boots from the network and becomes a node"
 	@echo "make images       Debian's own image, made from packages, becomes VMs and another image on a local cluster"
 	@echo "make ceph         whole Debian 12 and 13 hosts found one Ceph cluster; then disks, monitors and hosts die under 16 writing VMs"
+	@echo "make volumes      every operation on volumes in directories and Ceph, while the host that works on it dies"
+	@echo "make disasters    the commands of docs/recover.md, on clusters with Ceph and data"
 	@echo "make devices      LVM thin pools and encrypted OSDs on the disks of an emulated machine (RELEASE=trixie: Debian 13)"
 	@echo "make test-release the network's and the daemon's tests with the programs of the other Debian release; part of make test"
 	@echo "make test-python  the Python client's tests"
@@ -88,7 +92,7 @@ test: deps test-python
 	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web" "$(MAKE) test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
 
-LONG := test-examples test-demo repo images web api-vms hosts ceph devices chaos
+LONG := test-examples test-demo repo images web api-vms hosts ceph volumes disasters devices chaos
 test-long:
 	@scripts/test-long.sh $(TARGET)/test-long $(LONG)
 
@@ -148,6 +152,14 @@ ceph: test-hosts
 	$(AS_ROOT) scripts/ceph-site.sh $(TARGET)/debug
 	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture ceph_faults
 
+volumes: deps
+	$(COMPILE)
+	for pool in shared own vms; do $(AS_ROOT) scripts/volume-faults.py $(TARGET)/debug $$pool || exit 1; done
+
+disasters: deps
+	$(COMPILE)
+	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture --test-threads 1 disasters
+
 devices: deps
 	$(COMPILE)
 	$(AS_ROOT) scripts/devices.sh $(TARGET)/debug $(RELEASE)
@@ -184,6 +196,9 @@ bench:
 	scripts/install-deps.sh build run test bench
 	$(AS_USER) $(CARGO) build --release --locked -p raft-store-server -p pvc-node -p pvc-benches
 	$(AS_ROOT) $(TARGET)/release/pvc-bench --out $(TARGET)/bench.jsonl $(BENCH)
+
+bench-volumes: demo-build
+	$(AS_ROOT) scripts/volume-cost.py $(TARGET)/release
 
 bench-micro: deps
 	$(CARGO) bench --locked -p pvc-benches
