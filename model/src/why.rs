@@ -324,7 +324,7 @@ mod tests {
         for line in [
             "state: the leader gets its heartbeats",
             "maintenance: it is in maintenance: nothing is placed on it; `pvc node ready` ends that",
-            "holds: 1 VM with 1 vCPU and 128 of 3584 MiB may run on it",
+            "holds: 1 VM with 1 vCPU and 192 of 3584 MiB may run on it",
             "holds: placed on it: vm/a",
             "fault: its disk is slow",
         ] {

@@ -284,7 +284,8 @@ async fn five_hundred_vms_of_the_largest_size_are_restored() {
     let old = at_newest_level().await;
     let (_, leader) = old.cluster.leader().await;
     let create = |number: usize, bytes: usize| {
-        let cloud_init = Some(CloudInit { user_data: "#".repeat(64 << 10), ..CloudInit::default() });
+        let cloud_init =
+            Some(CloudInit { user_data: "#cloud-config\n".repeat(4681), ..CloudInit::default() });
         let spec = VmSpec { cloud_init, raw_xml: " ".repeat(bytes), ..VmSpec::new(1, 64) };
         Command::CreateVm { name: name(&format!("vm{number:03}")), spec }
     };

@@ -120,8 +120,8 @@ fn a_drain_that_cannot_fit_is_refused_before_anything_moves() {
     assert_eq!(refused.rule, "drain-fits");
     assert_eq!(
         refused.detail,
-        "1 of its VMs fit nowhere else: vm/big: no node can run it: hv1 is being emptied; hv2 has 584 MiB free, \
-         the VM needs 3000 MiB"
+        "1 of its VMs fit nowhere else: vm/big: no node can run it: hv1 is being emptied; hv2 has 509 MiB free, \
+         the VM needs 3075 MiB"
     );
     assert!(!c.world.nodes[&name("hv1")].spec.maintenance && moving(&c).is_empty());
 

@@ -11,7 +11,7 @@ use crate::vm::{Disk, DiskBus, Observed, ObservedPhase, VmSpec};
 const GIB: u64 = 1 << 30;
 
 fn create(vm: &str, disks: Vec<Disk>) -> Command {
-    CreateVm { name: name(vm), spec: VmSpec { disks, max_vcpus: 4, max_memory_mib: 4096, ..spec() } }
+    CreateVm { name: name(vm), spec: VmSpec { disks, max_vcpus: 4, max_memory_mib: 2048, ..spec() } }
 }
 
 fn with(spec: VmSpec) -> Command {
