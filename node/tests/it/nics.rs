@@ -49,7 +49,9 @@ async fn with_both_machines() {
     std::fs::write(home.path().join("etc/qemu.conf"), QEMU_CONF).expect("written");
     let _plug = Plug(home.path().join(format!("run/qemu/{NAME}.pid")));
     let uri = format!("qemu:///embed?root={}", home.path().display());
-    let libvirt = Libvirt::new(LibvirtConfig { uri, ..LibvirtConfig::default() });
+    // The first request makes libvirt probe each emulator, which is slow beside the other tests.
+    let deadline = std::time::Duration::from_secs(120);
+    let libvirt = Libvirt::new(LibvirtConfig { uri, deadline, ..LibvirtConfig::default() });
     for bridge in ["br7", "br8"] {
         ip(&["link", "add", bridge, "type", "bridge"]).await;
         ip(&["link", "set", bridge, "up"]).await;
