@@ -11,10 +11,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use async_trait::async_trait;
 use pvc_identity::Credentials;
+use pvc_process::Cmd;
 use tokio::time::{Instant, sleep};
 
 use super::{HostSetup, answers_as};
 use crate::durable_file;
+use crate::libvirt_pki::Bundle;
 use crate::step::{Finding, Step};
 use crate::tool;
 
@@ -129,7 +131,13 @@ struct Libvirtd;
 
 async fn libvirtd_answers(setup: &HostSetup) -> anyhow::Result<bool> {
     let credentials = Credentials::load(&setup.places.etc)?;
-    answers_as((setup.address, LIBVIRT_TLS_PORT).into(), &setup.node, &credentials).await
+    let address = (setup.address, LIBVIRT_TLS_PORT).into();
+    if answers_as(address, &setup.node, &credentials).await? {
+        return Ok(true);
+    }
+    // Once pvcd runs, libvirtd has a certificate of the migration CA. virsh connects with the same files as a migration.
+    let virsh = Cmd::new("virsh").args(["-c", &format!("qemu+tls://{address}/system"), "uri"]);
+    Ok(Bundle::load(&setup.places.pki, &credentials)?.is_some() && virsh.run(START_LIMIT).await.is_ok())
 }
 
 #[async_trait]

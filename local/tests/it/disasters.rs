@@ -25,6 +25,10 @@ async fn survives(letter: &str, guest_host: &str, disaster: impl AsyncFnOnce(&Be
         bench.typed(&format!("vm move web1 --node {guest_host}")).await;
     }
     bench.typed("network peer add outside 192.0.2.1 --asn 64999").await;
+    let (bmc, password) =
+        (bench.host(1, "bmc_address").await, bench.state().join(&bench.name).join("bmcs/hv2/password"));
+    let (bmc, password) = (bmc.as_str().unwrap(), password.display());
+    bench.typed(&format!("node bmc set hv2 --address {bmc} --user ADMIN --password-file {password}")).await;
     bench.follow("Make backups").await;
     for host in HOSTS {
         bench.local(&["kill", host, "--what", "bmc"]).await;
