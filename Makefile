@@ -89,7 +89,7 @@ test: deps test-python
 	$(LINTING) scripts/no-warnings.sh $(COMPILE)
 	$(TARGET)/debug/xtask layers
 	scripts/build-webui.sh $(TARGET)/debug
-	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web" "$(MAKE) test-release" \
+	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
 
 LONG := test-examples test-demo repo images web api-vms hosts ceph volumes disasters devices chaos
