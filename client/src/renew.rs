@@ -67,8 +67,10 @@ pub enum RenewError {
     BrokenOff(#[source] tokio::task::JoinError),
 }
 
-/// Signs a certificate with the CA on this host. None: the host has no CA. Only coordinators have it.
-pub type OwnAuthority = Box<dyn Fn(Timestamp) -> Option<Result<Credentials, CaError>> + Send + Sync>;
+/// Signs a certificate for the key of the held one, with the CA on this host. The key stays, so that the cluster still
+/// recognises a host that it has removed. None: the host has no CA. Only coordinators have it.
+pub type OwnAuthority =
+    Box<dyn Fn(&Credentials, Timestamp) -> Option<Result<Credentials, CaError>> + Send + Sync>;
 
 /// Whose certificate it is: where it is kept, where it is used, and whom its holder asks.
 pub(crate) struct Holder {
@@ -98,7 +100,7 @@ pub(crate) async fn renew_with(holder: &Holder, authority: Option<&OwnAuthority>
         }
         return exchange(holder, new).await;
     }
-    let new = match authority.and_then(|sign| sign(now)) {
+    let new = match authority.and_then(|sign| sign(&held, now)) {
         // The clock may have been wrong before. Peers check certificates by the present time, so the new one
         // begins now.
         Some(signed) => signed?,

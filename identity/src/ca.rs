@@ -268,24 +268,25 @@ impl Ca {
 
     /// Makes a new key, and signs a certificate for it.
     pub fn issue(&self, leaf: &LeafSpec, now: Timestamp) -> Result<Credentials, CaError> {
-        let key = KeyPair::generate()?;
+        self.issue_for(&KeyPair::generate()?, leaf, now)
+    }
+
+    /// Signs a certificate for a key that exists.
+    pub fn issue_for(&self, key: &KeyPair, leaf: &LeafSpec, now: Timestamp) -> Result<Credentials, CaError> {
         let chain = self.sign(&key.csr_pem()?, leaf, now)?;
         Credentials::new(chain, key.pem(), self.cert_pem.as_str())
             .map_err(|error| CaError::Unusable(Box::new(error)))
     }
 
-    /// The holder of a certificate, which may have expired. Also returns the SHA-256 hash of its public key,
-    /// like [`Ca::request_key_hash`]. This does not prove that the caller has the private key.
-    pub fn past_holder(&self, chain_pem: &str, now: Timestamp) -> Result<(PeerIdentity, String), CaError> {
+    /// The holder of a certificate, which may have expired. This does not prove that the caller has the private key.
+    pub fn past_holder(&self, chain_pem: &str, now: Timestamp) -> Result<PeerIdentity, CaError> {
         let held =
             CertificateDer::from_pem_slice(chain_pem.as_bytes()).map_err(|_| CaError::HeldUnreadable)?;
         let peer = PeerIdentity::of_certificate(&held).map_err(|_| CaError::HeldUnreadable)?;
         // Everything except the expiry must be valid. Therefore the certificate is checked as of its last
         // day.
         self.verify_held(&held, now.min(peer.not_after))?;
-        let (_, parsed) = X509Certificate::from_der(&held).map_err(|_| CaError::HeldUnreadable)?;
-        let key = &parsed.tbs_certificate.subject_pki.subject_public_key.data;
-        Ok((peer, hex(ring::digest::digest(&ring::digest::SHA256, key).as_ref())))
+        Ok(peer)
     }
 
     /// The content of a certificate of this CA, for a new certificate with the same content. The holder may

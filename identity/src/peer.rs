@@ -26,6 +26,8 @@ pub struct PeerIdentity {
     pub fingerprint: String,
     /// The certificate's serial number, as lower-case hexadecimal digits.
     pub serial: String,
+    /// The SHA-256 hash of its public key, as 64 hexadecimal digits.
+    pub key_hash: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -60,13 +62,15 @@ impl PeerIdentity {
             _ => return Err(PeerError::SeveralNames(names.len())),
         };
         let date = |seconds| Timestamp::from_second(seconds).map_err(|_| PeerError::BadDates);
+        let sha256 = |bytes: &[u8]| hex(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref());
         Ok(Self {
             cluster_id,
             identity,
             not_before: date(parsed.validity().not_before.timestamp())?,
             not_after: date(parsed.validity().not_after.timestamp())?,
-            fingerprint: hex(ring::digest::digest(&ring::digest::SHA256, cert).as_ref()),
+            fingerprint: sha256(cert),
             serial: hex(parsed.raw_serial()),
+            key_hash: sha256(&parsed.public_key().subject_public_key.data),
         })
     }
 

@@ -45,6 +45,11 @@ impl Certificate {
     }
 }
 
+/// An entry of `former_keys`. It has the name, because a node can report any key as its own.
+pub(crate) fn former_key(node: &Name, key_hash: &str) -> String {
+    format!("{node}:{key_hash}")
+}
+
 impl World {
     /// All known certificates with the names of their records.
     pub fn certificates(&self) -> impl Iterator<Item = (&Name, &Certificate)> {
@@ -92,6 +97,12 @@ impl World {
                 return made.into_values().collect();
             }
         }
+    }
+
+    /// Whether the key is that of a host that was removed or replaced. Its certificate may name a present node.
+    pub fn is_former_key(&self, node: &Name, key_hash: &str) -> bool {
+        let key = former_key(node, key_hash);
+        self.cluster.as_ref().is_some_and(|cluster| cluster.status.former_keys.contains(&key))
     }
 
     /// Whether `key_hash` belongs to a node that is a member now. A node that was removed and has joined

@@ -93,6 +93,8 @@ pub struct ClusterState {
     pub recoveries: u64,
     /// Counts the removals of nodes. Each one replaces the migration CA.
     pub removed_nodes: u64,
+    /// The keys of the last hosts that were removed or replaced, oldest first. See [`World::is_former_key`].
+    pub former_keys: Vec<String>,
     /// Nodes that have not yet reported their guests after a restore or a recovery. As long as there are any,
     /// a VM that was not found may be running on one of them.
     pub awaited: BTreeSet<Name>,

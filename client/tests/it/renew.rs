@@ -70,7 +70,8 @@ impl JoinService for Signer {
         let caller = request.extensions().get::<Caller>().and_then(|caller| caller.peer.clone());
         assert!(caller.is_none(), "a certificate that has ended is not shown");
         let request = request.into_inner();
-        let (held, key) = self.ca.past_holder(&request.certificate_pem, Timestamp::now()).unwrap();
+        let held = self.ca.past_holder(&request.certificate_pem, Timestamp::now()).unwrap();
+        let key = held.key_hash.clone();
         assert_eq!(Ca::request_key_hash(&request.csr_pem).unwrap(), key, "the very same key");
         let leaf = LeafSpec::new(held.identity);
         let certificate_pem = self.ca.sign(&request.csr_pem, &leaf, Timestamp::now()).unwrap();
@@ -243,7 +244,8 @@ async fn who_has_the_ca_signs_whatever_the_old_certificate_says() {
         let leaf = LeafSpec::new(Identity::node("hv7").unwrap());
         let scene = Scene::of(Manner::Well, &leaf, days).await;
         let ca = Arc::clone(&scene.ca);
-        let authority: OwnAuthority = Box::new(move |now| Some(ca.issue(&leaf, now)));
+        let authority: OwnAuthority =
+            Box::new(move |held, now| Some(ca.issue_for(&held.key().expect("a key"), &leaf, now)));
         let (told, mut renewed) = mpsc::unbounded_channel();
         let (dir, store) = (scene.dir.path().to_owned(), Arc::clone(&scene.store));
         let running =

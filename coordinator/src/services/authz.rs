@@ -153,7 +153,9 @@ fn identify(
     }
     let service = method.map(|m| m.service);
     let mut caller = match &peer.identity {
-        Identity::Node(name) => return node(context, service, name, credentials.on_behalf_of),
+        Identity::Node(name) => {
+            return node(context, service, name, &peer.key_hash, credentials.on_behalf_of);
+        }
         Identity::Admin(_) => Caller::new(shown, Some(Role::Admin)),
         Identity::Service(_) => match credentials.authorization {
             Some(_) if OF_HOLDERS.contains(&path) => Caller::new(shown, None),
@@ -177,6 +179,7 @@ fn node(
     context: AuthContext<'_>,
     service: Option<&str>,
     name: &str,
+    key_hash: &str,
     on_behalf_of: Option<&str>,
 ) -> Result<Caller, Status> {
     let caller = Caller::new(format!("node/{name}"), Some(Role::Node));
@@ -191,6 +194,12 @@ fn node(
             "a node that was removed comes back with a token from `pvc token join`: pvc-bootstrap rejoin";
         return Err(status::denied("node-enrolled", &caller.identity, "the cluster has no such node", help));
     };
+    // `services::raft` knows a former coordinator by its member id, and only its refusal makes that one stop.
+    if service != Some(RAFT_SERVICE) && context.world.is_former_key(&object.meta.name, key_hash) {
+        let detail = "another host has taken this node's place";
+        let help = "power this host off, and reinstall it before it joins again";
+        return Err(status::denied("node-enrolled", &caller.identity, detail, help));
+    }
     let votes = object.spec.role == NodeRole::Coordinator;
     if matches!(service, Some(RAFT_SERVICE | HOST_SERVICE)) && !votes {
         let detail = "only coordinators may call it, and this node is not one";

@@ -175,7 +175,7 @@ impl JoinService for Joins {
                 let next = Ca::request_key_hash(&request.csr_pem)
                     .map_err(|error| bad_request(&caller.identity, &error))?;
                 let held = ca.past_holder(&request.certificate_pem, self.now()?).ok();
-                let held = held.filter(|(held, _)| held.identity == leaf.identity).map(|(_, key)| key);
+                let held = held.filter(|held| held.identity == leaf.identity).map(|held| held.key_hash);
                 let node = name("node", "node", node)?;
                 self.keep_keys(&caller, node, held.into_iter().chain([next]).collect()).await?;
             }
@@ -190,7 +190,7 @@ impl JoinService for Joins {
     async fn readmit(&self, request: Request<ReadmitRequest>) -> Reply<RenewResponse> {
         let request = request.into_inner();
         let (ca, now) = (self.ca()?, self.now()?);
-        let (held, held_key) = ca
+        let held = ca
             .past_holder(&request.certificate_pem, now)
             .map_err(|error| bad_request("certificate", &error))?;
         let subject = held.identity.to_string();
@@ -207,7 +207,7 @@ impl JoinService for Joins {
         // The request proves that its sender has the key. Only the cluster knows whether that key is still
         // the node's.
         let asking = Ca::request_key_hash(&request.csr_pem).map_err(|error| bad_request(&subject, &error))?;
-        if asking != held_key || !world.is_key_of(&node, &asking) {
+        if asking != held.key_hash || !world.is_key_of(&node, &asking) {
             let detail = "its certificate has expired, and its key is not the one that the cluster knows";
             return refuse("node-key-known", detail, REJOIN);
         }

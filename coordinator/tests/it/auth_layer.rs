@@ -43,6 +43,7 @@ async fn call(auth: AuthLayer, node: &str, path: &str, headers: &[(&str, &str)])
         not_before: Timestamp::UNIX_EPOCH,
         not_after: Timestamp::MAX,
         fingerprint: String::new(),
+        key_hash: String::new(),
         serial: String::new(),
     };
     let caller = pvc_client::Caller { peer: Some(peer), remote_addr: "192.0.2.1:1".parse().expect("one") };
@@ -63,6 +64,7 @@ fn person(identity: &str, serial: &str) -> pvc_client::Caller {
         not_before: Timestamp::UNIX_EPOCH,
         not_after: Timestamp::MAX,
         fingerprint: String::new(),
+        key_hash: String::new(),
         serial: serial.to_owned(),
     };
     pvc_client::Caller { peer: Some(peer), remote_addr: "192.0.2.1:1".parse().expect("one") }

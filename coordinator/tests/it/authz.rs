@@ -4,8 +4,10 @@ use jiff::Timestamp as Date;
 use pvc_coordinator::services::Caller;
 use pvc_coordinator::services::authz::{AuthContext, Credentials, admit};
 use pvc_identity::{ApiToken, Identity, PeerIdentity};
+use pvc_model::change::Object;
+use pvc_model::feature::OURS;
 use pvc_model::node::NodeRole;
-use pvc_model::{Command, Context, Role, Timestamp, World, decide};
+use pvc_model::{Command, Context, Node, Role, Timestamp, World, decide};
 use pvc_proto::Method;
 use tonic::{Code, Status};
 
@@ -91,6 +93,7 @@ fn peer_of(cluster: &str, identity: &str, not_after_ms: u64) -> PeerIdentity {
         not_before: Date::UNIX_EPOCH,
         not_after: Date::from_millisecond(not_after_ms as i64).expect("a date"),
         fingerprint: String::new(),
+        key_hash: String::new(),
         serial: String::new(),
     }
 }
@@ -317,6 +320,46 @@ fn health_reflection_and_figures_are_for_viewers() {
                 _ => !kind.identity.is_empty(),
             };
             assert_eq!(bench.admit(path, &kind.credentials()).is_ok(), expected, "{} at {path}", kind.what);
+        }
+    }
+}
+
+#[test]
+fn the_former_host_of_a_node_is_refused() {
+    const CERTIFY: &str = "/pvc.internal.v1.MigrationService/Certify";
+    const HEARTBEAT: &str = "/pvc.internal.v1.AgentService/Heartbeat";
+    let mut bench = Bench::new();
+    for node in bench.world.nodes.clone().values() {
+        let mut node = Node::clone(node);
+        node.status.facts.level = OURS.newest;
+        bench.world.put(Object::Node(node));
+    }
+    bench.run(Command::RaiseLevel { leader: OURS });
+    for (new, old) in [("second", "key"), ("key", "second")] {
+        bench.run(Command::DeleteNode { name: name("hv2"), expected_revision: 0 });
+        let (token, secret_hash) = (name(&format!("for-{new}")), String::from(new));
+        bench.run(Command::CreateJoinToken {
+            name: token.clone(),
+            lifetime_seconds: 60,
+            node: None,
+            secret_hash: secret_hash.clone(),
+        });
+        bench.run(Command::RedeemJoinToken {
+            token,
+            secret_hash,
+            node: name("hv2"),
+            role: Some(NodeRole::Hypervisor),
+            address: "hv2:1".into(),
+            key_hash: new.into(),
+            standby: false,
+        });
+        for path in [HEARTBEAT, CERTIFY, OF_HOLDERS[0]] {
+            let call = |key: &str| {
+                let peer = PeerIdentity { key_hash: key.to_owned(), ..peer("node/hv2") };
+                bench.admit(path, &Credentials { peer: Some(&peer), ..Credentials::default() })
+            };
+            call(new).expect("the present host");
+            assert_eq!(rule(&call(old).expect_err("the former host")), "node-enrolled", "{path}");
         }
     }
 }

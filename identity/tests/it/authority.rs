@@ -122,7 +122,8 @@ fn an_old_certificate_still_tells_whose_it_was() {
     let key = KeyPair::generate().unwrap();
     let made = now - SignedDuration::from_hours(24 * 60);
     let old = ours.sign(&key.csr_pem().unwrap(), &hv1(), made).unwrap();
-    let (peer, key_hash) = ours.past_holder(&old, now).unwrap();
+    let peer = ours.past_holder(&old, now).unwrap();
+    let key_hash = peer.key_hash.clone();
     assert_eq!((peer.identity, key_hash.as_str()), (hv1().identity, key.hash().as_str()));
     assert_eq!(key_hash, Ca::request_key_hash(&key.csr_pem().unwrap()).unwrap());
     assert_eq!(peer.not_after.as_second(), (made + SignedDuration::from_hours(24 * 7)).as_second());

@@ -1,9 +1,11 @@
 //! Recording and revoking certificates of users and programs, and storing the keys that identify nodes.
 
+use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
-use crate::certificate::{Certificate, Revoked};
+use crate::certificate::{Certificate, Revoked, former_key};
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
+use crate::feature;
 use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
@@ -15,6 +17,8 @@ use crate::world::World;
 const LIFETIME_SECONDS_MAX: u64 = 366 * 24 * 3600;
 /// Serial numbers have at most 20 octets (RFC 5280, section 4.1.2.2).
 const SERIAL_DIGITS_MAX: usize = 40;
+/// Keeps the cluster's object small. An older host has an expired certificate, and only a coordinator can renew that.
+const FORMER_KEYS_MAX: usize = 256;
 
 /// Records a certificate that was signed, or that was used for a call. A known certificate stays unchanged.
 pub(super) fn note(
@@ -165,4 +169,26 @@ pub(super) fn keep_keys(
         draft.put(Object::Node(node));
     }
     Ok(draft.finish())
+}
+
+/// Shuts out the host of a node that is removed or replaced: the API refuses its keys, and libvirt gets another CA.
+pub(super) fn shut_out(draft: &mut Draft<'_>, node: &Node) {
+    if draft.world.level() < feature::MIGRATION_CA {
+        return;
+    }
+    let mut cluster = the_cluster(draft);
+    cluster.status.removed_nodes += 1;
+    let keys = &mut cluster.status.former_keys;
+    keys.extend(node.status.key_hashes.iter().map(|key_hash| former_key(&node.meta.name, key_hash)));
+    keys.drain(..keys.len().saturating_sub(FORMER_KEYS_MAX));
+    put_cluster(draft, cluster);
+}
+
+/// A host that was shut out may join again with the key that it had.
+pub(super) fn let_in(draft: &mut Draft<'_>, node: &Name, key_hash: &str) {
+    if draft.world.is_former_key(node, key_hash) {
+        let mut cluster = the_cluster(draft);
+        cluster.status.former_keys.retain(|key| *key != former_key(node, key_hash));
+        put_cluster(draft, cluster);
+    }
 }

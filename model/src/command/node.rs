@@ -1,12 +1,11 @@
 //! Adding, changing and removing nodes, and recording whether they are reachable.
 
-use super::cluster::{put_cluster, the_cluster};
+use super::certificate::shut_out;
 use super::draft::{Draft, check_revision};
 use super::leave;
 use crate::Revision;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
-use crate::feature;
 use crate::fence::OnReturn;
 use crate::guard::Isolation;
 use crate::leaving::OnShutdown;
@@ -77,11 +76,7 @@ pub(super) fn delete(
     }
     let mut draft = Draft::new(world, format!("remove {subject}"), context);
     draft.delete(Collection::Nodes, name);
-    if world.level() >= feature::MIGRATION_CA {
-        let mut cluster = the_cluster(&mut draft);
-        cluster.status.removed_nodes += 1;
-        put_cluster(&mut draft, cluster);
-    }
+    shut_out(&mut draft, node);
     for old in world.vms.values() {
         // The other VMs drop the node when they are changed next.
         if draft.is_full() {

@@ -1,6 +1,6 @@
 //! Creating, using and revoking API tokens and join tokens.
 
-use super::cluster::{put_cluster, the_cluster};
+use super::certificate::{let_in, shut_out};
 use super::draft::Draft;
 use super::guard;
 use super::node::new_node;
@@ -216,13 +216,9 @@ pub(super) fn redeem(
         enrolled = Node { meta, spec: NodeSpec { role, ..old.spec.clone() }, status: old.status.clone() };
         (enrolled.status.member_id, enrolled.status.address) = (member_id, address.to_owned());
         guard::forget(&mut enrolled);
-        // Like a removed host, the old one must not reach libvirt on the others any more.
-        if world.level() >= crate::feature::MIGRATION_CA {
-            let mut cluster = the_cluster(&mut draft);
-            cluster.status.removed_nodes += 1;
-            put_cluster(&mut draft, cluster);
-        }
+        shut_out(&mut draft, old);
     }
+    let_in(&mut draft, node, key_hash);
     enrolled.spec.standby = standby && role == NodeRole::Coordinator;
     enrolled.status.key_hashes = vec![key_hash.to_string()];
     draft.put(Object::Node(enrolled));

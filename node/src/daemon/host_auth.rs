@@ -90,6 +90,7 @@ mod tests {
             not_before: jiff::Timestamp::UNIX_EPOCH,
             not_after: jiff::Timestamp::MAX,
             fingerprint: String::new(),
+            key_hash: String::new(),
             serial: String::new(),
         }
     }

@@ -38,7 +38,7 @@ pub fn at_start(config: &DaemonConfig, held: Credentials) -> Credentials {
             "this node's certificate has expired: the host was off or disconnected for too long"
         ),
     }
-    let signed = match own_authority(config).and_then(|sign| sign(now)) {
+    let signed = match own_authority(config).and_then(|sign| sign(&held, now)) {
         None => return held,
         Some(Ok(signed)) => signed,
         Some(Err(error)) => {
@@ -60,12 +60,12 @@ pub fn at_start(config: &DaemonConfig, held: Credentials) -> Credentials {
 fn own_authority(config: &DaemonConfig) -> Option<OwnAuthority> {
     let folder = config.ca_dir.clone()?;
     let (node, address) = (config.node.clone(), config.listen.ip());
-    let sign = move |now: Timestamp| -> Result<Credentials, CaError> {
+    let sign = move |held: &Credentials, now: Timestamp| -> Result<Credentials, CaError> {
         let ca = Ca::load(&folder.join("root.pem"), &folder.join("root.key"))?;
         let leaf = LeafSpec::node(&node, [address]).map_err(CaError::ClusterId)?;
-        ca.issue(&leaf, now)
+        ca.issue_for(&held.key()?, &leaf, now)
     };
-    Some(Box::new(move |now| Some(sign(now))))
+    Some(Box::new(move |held, now| Some(sign(held, now))))
 }
 
 /// Runs until it is dropped.

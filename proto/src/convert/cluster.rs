@@ -65,6 +65,7 @@ impl From<&ClusterState> for v1::ClusterState {
             incarnation: state.incarnation,
             recoveries: state.recoveries,
             removed_nodes: state.removed_nodes,
+            former_keys: state.former_keys.clone(),
             level: state.level,
             primary: state.primary.as_ref().map(Into::into),
             awaited_nodes: state.awaited.iter().map(ToString::to_string).collect(),
@@ -130,6 +131,7 @@ impl TryFrom<&v1::Cluster> for Cluster {
                 incarnation: status.incarnation,
                 recoveries: status.recoveries,
                 removed_nodes: status.removed_nodes,
+                former_keys: status.former_keys.clone(),
                 level: status.level,
                 primary: status.primary.as_ref().map(|p| primary(&at.field("primary"), p)).transpose()?,
                 awaited: awaited

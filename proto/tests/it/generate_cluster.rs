@@ -103,6 +103,7 @@ prop_compose! {
             incarnation,
             recoveries,
 removed_nodes: incarnation ^ recoveries,
+former_keys: (0..recoveries % 3).map(|key| format!("hv1:{key}")).collect(),
             awaited,
             restored,
             level,

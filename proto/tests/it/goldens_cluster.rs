@@ -183,6 +183,7 @@ fn cluster() {
         incarnation: 2,
         recoveries: 1,
         removed_nodes: 0,
+        former_keys: Vec::new(),
         awaited: [name("hv2"), name("hv3")].into(),
         restored: Some(Restored {
             backup: "f00d".into(),
