@@ -17,12 +17,13 @@ use pvc_model::network::fabric::{Fabric, Peer};
 use pvc_model::network::host::{GatewayRole, HostPlan};
 use pvc_network::reconcile::{Health, ReconcileLoops};
 use pvc_network::{Site, Wake, frr, gateway, links};
+use pvc_process::Cmd;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
 use super::frr::{Frr, Vty};
-use super::{Netns, cable, name, site};
+use super::{Netns, SOON, cable, name, site};
 
 const MTU: u32 = 1600;
 const ROUTER: &str = "frr defaults datacenter
@@ -64,6 +65,13 @@ fn neighbours() -> String {
         format!(" neighbor 10.254.0.{host} peer-group CLUSTER\n neighbor fd54::{host} peer-group CLUSTER\n")
     };
     (1..=3).map(of).collect()
+}
+
+/// After a link failure, FRRouting 8 can keep the session of a neighbour from a range open and forget the neighbour. It then
+/// gets neither routes nor BFD.
+fn loses_neighbours_of_ranges() -> bool {
+    let version = Cmd::new("/usr/lib/frr/bgpd").arg("--version").run_blocking(SOON).expect("its version");
+    version.stdout_text().contains("version 8.")
 }
 
 pub struct Host {
@@ -233,7 +241,8 @@ impl Lab {
         let router_dir = tempfile::tempdir().expect("a directory");
         // With mixed releases, the router's neighbours are configured one by one: a router with release 10.3 then waits
         // for BFD.
-        let conf = if other.is_some() { ROUTER.replace(RANGES, &neighbours()) } else { ROUTER.to_owned() };
+        let by_address = other.is_some() || loses_neighbours_of_ranges();
+        let conf = if by_address { ROUTER.replace(RANGES, &neighbours()) } else { ROUTER.to_owned() };
         std::fs::write(router_dir.path().join("frr.conf"), conf).expect("a file");
         let router_frr = Frr::start(&router, router_dir.path()).await;
         let mut hosts = Vec::new();
@@ -298,6 +307,24 @@ impl Lab {
         let device = format!("{}-{cable}", self.hosts[host].name);
         let state = if cut { "0" } else { "3" };
         self.switch.run("bridge", &["link", "set", "dev", &device, "state", state]).expect("a bridge's port");
+    }
+}
+
+/// A failed test shows the sessions of both sides.
+impl Drop for Lab {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        let hosts = self.hosts.iter().map(|host| (host.name.as_str(), host.site.frr_run_dir.as_path()));
+        for (name, dir) in hosts.chain([("router", self.router_dir.path())]) {
+            let show = ["-c", "show bgp summary", "-c", "show bfd peers brief"];
+            let shown = Cmd::new("vtysh").arg("--vty_socket").arg(dir).args(show).run_blocking(SOON);
+            match shown {
+                Ok(output) => println!("--- {name}\n{}", output.stdout_text()),
+                Err(error) => println!("--- {name}\n{error}"),
+            }
+        }
     }
 }
 
