@@ -67,15 +67,18 @@ export const cloneVm = (vm: Vm) =>
 
 async function save(vm: string, context: Context) {
   const folder = await chooseFolder(vm);
-  const { writeSpec } = await import('../files/saved-vm');
+  const { checksumLine, writeSpec } = await import('../files/saved-vm');
   let complete = false;
   try {
     await copying(vm, async (spec, snapshot) => {
-      for (const { volume } of ownDisks(spec))
-        await download({ name: volume, snapshot }, await folder.create(`${volume}.raw`), context);
+      let checksums = '';
+      for (const { volume } of ownDisks(spec)) {
+        const raw = `${volume}.raw`;
+        checksums += checksumLine(raw, await download({ name: volume, snapshot }, await folder.create(raw), context));
+      }
       // The spec comes last, so that an incomplete export can't be imported.
       const sink = await folder.create(`${vm}.yaml`);
-      const content = new TextEncoder().encode(writeSpec(spec));
+      const content = new TextEncoder().encode(checksums + writeSpec(spec));
       await fill(sink, () => sink.write(0, content).then(() => content.length));
       complete = true;
     });
@@ -119,6 +122,7 @@ async function load(wanted: string | undefined, context: Context): Promise<Vm> {
         { name: volume, spec: { pool, import: content.import, adminOnly: spec.adminOnly } },
         content.file,
         context,
+        content.crc32,
       );
       sent.push(volume);
     }

@@ -3,13 +3,14 @@ import { parse, stringify } from 'yaml';
 import type { Import, VmSpec } from '../api/schema';
 import { MIB } from '../text/format';
 import { parseSize } from '../text/units';
+import { type Checksum, hex } from './checksum';
 import { readOva } from './ova';
 
 export interface SavedVm {
   name: string;
   spec: VmSpec;
   /** By volume. A disk without content is blank. */
-  contents: Map<string, { file: Blob; import: Import }>;
+  contents: Map<string, { file: Blob; import: Import; crc32?: string }>;
 }
 
 const SHORT_NAMES = new Map([
@@ -56,17 +57,30 @@ export function writeSpec({ home, nodeLimit, ...spec }: VmSpec): string {
   );
 }
 
+/** A comment for the top of the spec. With it, an import refuses a disk that was not copied completely. */
+export const checksumLine = (file: string, sum: Checksum) => `# ${file}: ${sum.bytes} bytes, CRC-32 ${hex(sum)}\n`;
+
+/** Older exports have none. */
+function exportedCrc32(yaml: string, file: File): string | undefined {
+  const lines = [...yaml.matchAll(/^# (\S+): (\d+) bytes, CRC-32 (\S+)/gm)];
+  const [, , size, crc32] = lines.find(([, name]) => name === file.name) ?? [];
+  if (size && Number(size) !== file.size)
+    throw new Error(`${file.name} has ${file.size} bytes, but was exported with ${size}. Copy it again.`);
+  return crc32;
+}
+
 export async function readVm(files: File[]): Promise<SavedVm> {
   const [described, ...more] = files.filter((file) => /\.(yaml|ova)$/i.test(file.name));
   if (!described || more.length) throw new Error('Choose one OVA file, or one NAME.yaml together with its disks');
   if (/\.ova$/i.test(described.name)) return readOva(described);
-  const spec = readSpec(await described.text());
+  const yaml = await described.text();
+  const spec = readSpec(yaml);
   const contents: SavedVm['contents'] = new Map();
   for (const { volume = '', cdrom } of spec.disks ?? []) {
     if (cdrom) continue;
     const file = files.find((one) => one.name === `${volume}.raw`);
     if (!file) throw new Error(`Choose the file ${volume}.raw too`);
-    contents.set(volume, { file, import: { raw: true } });
+    contents.set(volume, { file, import: { raw: true }, crc32: exportedCrc32(yaml, file) });
   }
   return { name: described.name.slice(0, -'.yaml'.length), spec, contents };
 }

@@ -160,6 +160,14 @@ test('images, exports and imports', async (context) => {
         await tab.sees(name, 'h1');
         await hasDisk(`${name}-root`);
         assert.deepEqual(await specOf(name), await specOf('web2'));
+        for (const [content, reason] of [
+          [DISK.subarray(0, 4 * MIB), /was exported with 8388608/],
+          [Buffer.from(DISK).fill(0, 4 * MIB), /CRC-32/],
+        ] as const) {
+          writeFileSync(path(`${name}/web1-root.raw`), content);
+          assert.match(String(await tab.answer(IMPORT, { Files, 'Another name': 'damaged' })), reason);
+          await cluster.lacks('storage volume list', /damaged/);
+        }
       }
     },
     async 'an OVA file gives the same VM as with pvc, unless it is damaged'() {

@@ -1,10 +1,13 @@
-// Reading archives and exported specs.
+// Reading archives and exported specs, and checksums.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import { gzipSync } from 'node:zlib';
+import { appended, EMPTY, hex, padded } from '../../src/files/checksum';
 import { readSpec, writeSpec } from '../../src/files/saved-vm';
 import { tarMembers } from '../../src/files/tar';
+import { seeded } from './random';
 
 test('archives of tar, with long names', async () => {
   const name = 'disk ä'.repeat(30);
@@ -38,4 +41,16 @@ test('a spec has units and short names, and notes stay as they are', () => {
   });
   assert.deepEqual(readSpec(writeSpec({ ...spec, home: 'hv1' })), spec);
   for (const text of ['', 'hello', 'vcpus: 1\ndisks: 3']) assert.throws(() => readSpec(text), /does not describe a VM/);
+});
+
+test("the checksum is gzip's, and holes count as zeros", () => {
+  const { below } = seeded(1);
+  let [file, sum] = [Buffer.alloc(0), EMPTY];
+  for (let round = 0; round < 100; round++) {
+    const [hole, data] = [Buffer.alloc(below(5000)), Buffer.from(Array.from({ length: below(9) }, () => below(256)))];
+    sum = appended(padded(sum, file.length + hole.length), data);
+    file = Buffer.concat([file, hole, data]);
+    assert.deepEqual(sum, { bytes: file.length, crc32: gzipSync(file).subarray(-8).readUInt32LE() });
+  }
+  assert.equal(hex(padded(EMPTY, 5 * 2 ** 30)), '193838c3');
 });
