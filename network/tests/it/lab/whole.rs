@@ -35,8 +35,7 @@ router bgp 64999
  neighbor CLUSTER remote-as 65500
  neighbor CLUSTER bfd
  neighbor CLUSTER bfd profile pvc
- bgp listen range 10.254.0.0/24 peer-group CLUSTER
- bgp listen range fd54::/64 peer-group CLUSTER
+NEIGHBOURS
  address-family ipv4 unicast
   network 198.51.100.0/24
   network 10.0.7.128/25
@@ -56,22 +55,13 @@ bfd
 exit
 ";
 
-const RANGES: &str = " bgp listen range 10.254.0.0/24 peer-group CLUSTER
- bgp listen range fd54::/64 peer-group CLUSTER
-";
-
+/// The router's neighbours are listed one by one. After a link failure, FRRouting 8.4 and 10.3 can keep the session of a
+/// neighbour from a `listen range` open, and forget the neighbour. It then gets neither routes nor BFD.
 fn neighbours() -> String {
     let of = |host: u8| {
         format!(" neighbor 10.254.0.{host} peer-group CLUSTER\n neighbor fd54::{host} peer-group CLUSTER\n")
     };
     (1..=3).map(of).collect()
-}
-
-/// After a link failure, FRRouting 8 can keep the session of a neighbour from a range open and forget the neighbour. It then
-/// gets neither routes nor BFD.
-fn loses_neighbours_of_ranges() -> bool {
-    let version = Cmd::new("/usr/lib/frr/bgpd").arg("--version").run_blocking(SOON).expect("its version");
-    version.stdout_text().contains("version 8.")
 }
 
 pub struct Host {
@@ -239,10 +229,7 @@ impl Lab {
         router.set("net.ipv4.ip_forward", "1");
         router.set("net.ipv6.conf.all.forwarding", "1");
         let router_dir = tempfile::tempdir().expect("a directory");
-        // With mixed releases, the router's neighbours are configured one by one: a router with release 10.3 then waits
-        // for BFD.
-        let by_address = other.is_some() || loses_neighbours_of_ranges();
-        let conf = if by_address { ROUTER.replace(RANGES, &neighbours()) } else { ROUTER.to_owned() };
+        let conf = ROUTER.replace("NEIGHBOURS\n", &neighbours());
         std::fs::write(router_dir.path().join("frr.conf"), conf).expect("a file");
         let router_frr = Frr::start(&router, router_dir.path()).await;
         let mut hosts = Vec::new();
