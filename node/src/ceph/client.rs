@@ -56,9 +56,6 @@ impl CephControl for Client {
             Rados::connect(&monitors, &user, &key)?.command(&command, &input)
         });
         let sent = sent.await.map_err(|error| CephError::Unreachable { detail: error.to_string() })?;
-        sent.map_err(|error| match error.is_broken() {
-            true => CephError::Unreachable { detail: error.to_string() },
-            false => CephError::Refused { detail: error.to_string() },
-        })
+        Ok(sent?)
     }
 }

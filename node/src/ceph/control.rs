@@ -102,14 +102,11 @@ impl CephControl for CephCluster {
         let send = move || rados.command(&command, input.expose().as_bytes());
         let sent = tokio::task::spawn_blocking(send).await;
         let sent = sent.map_err(|error| CephError::Unreachable { detail: error.to_string() })?;
-        sent.map_err(|error| match error.is_broken() {
-            true => {
-                let broken = self.connected.lock().take();
-                // To disconnect can take long.
-                drop(tokio::task::spawn_blocking(move || drop(broken)));
-                CephError::Unreachable { detail: error.to_string() }
-            }
-            false => CephError::Refused { detail: error.to_string() },
-        })
+        if sent.as_ref().is_err_and(RadosError::is_broken) {
+            let broken = self.connected.lock().take();
+            // To disconnect can take long.
+            drop(tokio::task::spawn_blocking(move || drop(broken)));
+        }
+        Ok(sent?)
     }
 }

@@ -8,6 +8,7 @@ use std::mem::ManuallyDrop;
 use std::ptr::{null, null_mut};
 
 use libloading::{Library, Symbol};
+use pvc_coordinator::core::ceph::CephError;
 use pvc_identity::Secret;
 
 /// Without limits, a call would wait for ever for dead monitors.
@@ -45,9 +46,22 @@ pub(super) enum RadosError {
     Library(#[from] libloading::Error),
     #[error("{what}: {}", std::io::Error::from_raw_os_error(-*.code))]
     Failed { what: &'static str, code: c_int },
+    /// The monitors have no quorum, or no manager answers. The command may still be carried out.
+    #[error("the command has timed out")]
+    TimedOut,
     /// In Ceph's own words.
     #[error("{0}")]
     Refused(String),
+}
+
+impl From<RadosError> for CephError {
+    fn from(error: RadosError) -> Self {
+        let detail = error.to_string();
+        match error {
+            RadosError::Failed { .. } | RadosError::TimedOut => CephError::Unreachable { detail },
+            RadosError::Library(_) | RadosError::Refused(_) => CephError::Refused { detail },
+        }
+    }
 }
 
 impl RadosError {
@@ -155,11 +169,7 @@ impl Rados {
         if code >= 0 {
             return Ok(answer);
         }
-        let words = String::from_utf8_lossy(&words).trim().to_owned();
-        match words.is_empty() {
-            true => Err(RadosError::Failed { what: "send a command", code }),
-            false => Err(RadosError::Refused(words)),
-        }
+        Err(failure(code, String::from_utf8_lossy(&words).trim()))
     }
 
     /// Copies a text that librados has allocated, and frees it.
@@ -190,10 +200,35 @@ impl Drop for Rados {
     }
 }
 
+/// librados has words for its own timeout too, but they are no answer of Ceph.
+fn failure(code: c_int, words: &str) -> RadosError {
+    match words {
+        "" => RadosError::Failed { what: "send a command", code },
+        _ if code == -libc::ETIMEDOUT => RadosError::TimedOut,
+        _ => RadosError::Refused(words.to_owned()),
+    }
+}
+
 fn succeeded(what: &'static str, code: c_int) -> Result<(), RadosError> {
     if code < 0 { Err(RadosError::Failed { what, code }) } else { Ok(()) }
 }
 
 fn text(text: &str) -> CString {
     CString::new(text.replace('\0', "")).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Clients repeat a request that found Ceph unreachable, and give up at a refusal.
+    #[test]
+    fn a_timeout_is_no_refusal() {
+        let error = |code: c_int, words| CephError::from(failure(-code, words));
+        assert!(matches!(error(libc::ETIMEDOUT, "timed out"), CephError::Unreachable { .. }));
+        assert_eq!(
+            error(libc::EACCES, "access denied"),
+            CephError::Refused { detail: "access denied".into() }
+        );
+    }
 }
