@@ -27,11 +27,14 @@ use crate::metrics::Metrics;
 const DEADLINE_PART: f64 = 0.9;
 
 /// Methods that wait for disks, for apt, or for many commits, and the time that they get.
-const SLOW: [&str; 7] = [
+const SLOW: [&str; 10] = [
     "CreateOsd",
     "DeleteOsd",
     "CreateStoragePool",
     "UpdateStoragePool",
+    "DeleteStoragePool",
+    "RotateCephKeys",
+    "RebuildCeph",
     "PlanUpgrade",
     "UpgradeCluster",
     "RestoreCluster",
