@@ -5,8 +5,9 @@ use std::io;
 use std::ops::Range;
 
 use crc32fast::Hasher;
+use rustix::buffer::spare_capacity;
 use rustix::fs::{SeekFrom, seek};
-use rustix::io::Errno;
+use rustix::io::{Errno, pread, retry_on_intr};
 use serde::{Deserialize, Serialize};
 
 /// The most data in one message.
@@ -49,6 +50,19 @@ impl Checksum {
 pub fn is_blank(data: &[u8]) -> bool {
     static ZEROES: [u8; 4096] = [0; 4096];
     data.chunks(ZEROES.len()).all(|chunk| *chunk == ZEROES[..chunk.len()])
+}
+
+/// Reads exactly `length` bytes, into a buffer that need not be cleared first.
+pub fn read_at(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    let mut data = Vec::with_capacity(length);
+    while data.len() < length {
+        let at = offset + data.len() as u64;
+        if retry_on_intr(|| pread(file, spare_capacity(&mut data), at))? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    data.truncate(length);
+    Ok(data)
 }
 
 /// The first position from `from` on that is not in a hole. Devices and some file systems have no holes.

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 
-use pvc_client::content::{Checksum, PIECE_BYTES, is_blank, next_data};
+use pvc_client::content::{Checksum, PIECE_BYTES, is_blank, next_data, read_at};
 
 use crate::failure::{Exit, Failure};
 
@@ -91,8 +91,8 @@ impl Source {
         let failed = |error| unreadable(&self.path, error);
         let mut at = range.start;
         for _ in 0..ZEROES_MAX / PIECE_BYTES {
-            let mut data = vec![0; PIECE_BYTES.min(range.end - at) as usize];
-            self.file.read_exact_at(&mut data, self.begin + at).map_err(failed)?;
+            let length = PIECE_BYTES.min(range.end - at) as usize;
+            let data = read_at(&self.file, self.begin + at, length).map_err(failed)?;
             let next = next_data(&self.file, self.begin + at + data.len() as u64).map_err(failed)?;
             let next = next.map_or(range.end, |next| range.end.min(next - self.begin));
             // The node tells the format from the first piece.

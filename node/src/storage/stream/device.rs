@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pvc_client::content::{PIECE_BYTES, next_extent};
+use pvc_client::content::{PIECE_BYTES, next_extent, read_at};
 use pvc_process::Cmd;
 
 use super::nbd::Nbd;
@@ -81,13 +81,7 @@ impl Device {
 
     pub async fn read(&mut self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
         let read = match &mut self.backend {
-            Backend::File(file) => {
-                let read = move |file: &File| {
-                    let mut data = vec![0; length];
-                    file.read_exact_at(&mut data, offset).map(|()| data)
-                };
-                on(file, read).await
-            }
+            Backend::File(file) => on(file, move |file| read_at(file, offset, length)).await,
             Backend::Nbd(nbd) => nbd.read(offset, length).await,
         };
         read.map(Bytes::from).map_err(&*self.fail)
