@@ -30,15 +30,32 @@ pub(super) fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), sync_dir)
 }
 
-/// Makes all files and file names below a directory durable.
+/// Makes all files and file names below a directory durable. Files may be deleted meanwhile: sled's threads do that even
+/// after its database was closed.
 pub(super) fn sync_tree(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            sync_tree(&entry.path())?;
-        } else {
-            File::open(entry.path())?.sync_all()?;
+        let synced = entry.file_type().and_then(|kind| match kind.is_dir() {
+            true => sync_tree(&entry.path()),
+            false => File::open(entry.path())?.sync_all(),
+        });
+        match synced {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            synced => synced?,
         }
     }
     sync_dir(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_listed_but_gone_is_no_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("deleted", dir.path().join("blob")).unwrap();
+        sync_tree(dir.path()).unwrap();
+        assert!(sync_tree(&dir.path().join("missing")).is_err());
+    }
 }

@@ -1,6 +1,6 @@
 //! Stores the state in sled. sled loses data without the following steps. Its files are synced before and
 //! after opening. Each checkpoint is one batch, one flush and then our own fdatasync of its file,
-//! all from one thread (`checkpoints`). A database that can't be opened or is inconsistent is set aside,
+//! all from one thread (`checkpoints`). A state with large pages is always written as a new generation. A database that can't be opened or is inconsistent is set aside,
 //! because all its content can be restored.
 
 use std::collections::BTreeMap;
@@ -29,6 +29,13 @@ const CACHE_BYTES: u64 = 8 << 20;
 const LOCK_TRIES: u32 = 1000;
 /// A checkpoint with a larger difference is written completely, because sled keeps a whole batch in memory.
 const BATCH_BYTES: usize = 16 << 20;
+/// sled keeps a page of more than 128 KiB in a file of its own, a blob. It never syncs a blob, and it deletes the one
+/// before, so a power cut could leave neither. Inside a batch a page has old and new records: each may fill half of it.
+const PAGE_BYTES_MAX: usize = 60 << 10;
+/// sled splits a page with 17 records, and merges one with 3 into its neighbour.
+const PAGE_RECORDS_MAX: usize = 20;
+/// An upper limit for the numbers and lengths in a record.
+const RECORD_OVERHEAD: usize = 64;
 /// Each step frees about five hundred pages. The largest batch replaces far fewer pages than this limit
 /// allows.
 const COLLECTOR_STEPS_MAX: u32 = 100_000;
@@ -58,13 +65,17 @@ fn head_value(state: &State) -> Vec<u8> {
 pub(super) struct Database {
     db: sled::Db,
     file: File,
+    path: PathBuf,
     generation: u64,
 }
 
 impl Database {
     /// Replaces `old`, which is the database's current content, by `new`, and makes that durable. Returns
-    /// false and does nothing if the difference is too large.
+    /// false and does nothing if the difference or a page is too large.
     pub fn advance(&self, old: &State, new: &State) -> io::Result<bool> {
+        if may_need_blobs(old) || may_need_blobs(new) || self.has_blobs()? {
+            return Ok(false);
+        }
         let mut batch = difference(old, new);
         if batch.bytes > BATCH_BYTES {
             return Ok(false);
@@ -75,6 +86,25 @@ impl Database {
         free_replaced_pages();
         Ok(true)
     }
+
+    /// Earlier releases have also left blobs of records that have shrunk since.
+    fn has_blobs(&self) -> io::Result<bool> {
+        let blobs = self.path.join("blobs");
+        Ok(blobs.exists() && fs::read_dir(blobs)?.next().is_some())
+    }
+}
+
+/// Whether any records that can share a page are too large together. A record has its key twice.
+fn may_need_blobs(state: &State) -> bool {
+    let objects = state
+        .entries
+        .iter()
+        .map(|(key, entry)| 2 * (key.collection.len() + key.name.len()) + entry.value.len());
+    let requests = state.requests.iter().map(|(id, recorded)| 2 * id.len() + recorded.reply.len());
+    let sizes: Vec<usize> = std::iter::once(head_value(state).len()).chain(objects).chain(requests).collect();
+    let is_large =
+        |page: &[usize]| page.iter().map(|size| size + RECORD_OVERHEAD).sum::<usize>() > PAGE_BYTES_MAX;
+    sizes.windows(PAGE_RECORDS_MAX.min(sizes.len())).any(is_large)
 }
 
 /// Frees the pages that sled has replaced. sled passes them to a garbage collector that the whole process
@@ -215,7 +245,7 @@ pub(super) fn open(
         Ok((db, file, state))
     });
     match opened {
-        Ok((db, file, state)) => Ok((Some(Database { db, file, generation }), Some(state), None)),
+        Ok((db, file, state)) => Ok((Some(Database { db, file, path, generation }), Some(state), None)),
         Err(error) => {
             let aside = dir.join("state.broken");
             if aside.exists() {
@@ -278,7 +308,7 @@ pub(super) fn replace(dir: &Path, old: Option<Database>, state: &State) -> io::R
         fs::remove_dir_all(old_path)?;
     }
     let (db, file) = open_db(&path)?;
-    Ok(Database { db, file, generation })
+    Ok(Database { db, file, path, generation })
 }
 
 /// A batch that counts its bytes.

@@ -12,6 +12,8 @@ use crate::network::{CLUSTER, Network, key, member, put};
 
 /// Set in the environment of a child process: the directory in which it writes.
 pub const CHILD_DIR: &str = "RAFT_STORE_CHILD_DIR";
+/// Set there too, if its values are to have another size.
+pub const CHILD_VALUE_BYTES: &str = "RAFT_STORE_CHILD_VALUE_BYTES";
 
 pub fn options(dir: &Path) -> Options {
     let mut options = Options::new(Engine::Disk { dir: dir.to_owned() }, member(1), CLUSTER);
@@ -45,6 +47,7 @@ fn write_for_ever(dir: &Path) -> ! {
     runtime.block_on(async {
         let (store, term) = open(dir).await.unwrap();
         let start = store.view().revision;
+        let bytes = std::env::var(CHILD_VALUE_BYTES).map_or(700, |bytes| bytes.parse().unwrap());
         let writers = (0..4).map(|writer| {
             let store = store.clone();
             async move {
@@ -52,7 +55,7 @@ fn write_for_ever(dir: &Path) -> ! {
                     let name = format!("k{}", count % 50);
                     let id = format!("{start}-{writer}-{count}");
                     let transaction = Transaction {
-                        puts: vec![(key(&format!("w{writer}-{name}")), Bytes::from(vec![b'x'; 700]))],
+                        puts: vec![(key(&format!("w{writer}-{name}")), Bytes::from(vec![b'x'; bytes]))],
                         request_id: Some(id.clone()),
                         ..Transaction::default()
                     };

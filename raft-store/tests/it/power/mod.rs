@@ -11,18 +11,20 @@ use std::time::Duration;
 
 use raft_store::Store;
 
-use crate::disk::{CHILD_DIR, collect_and_kill, open, spawn};
+use crate::disk::{CHILD_DIR, CHILD_VALUE_BYTES, collect_and_kill, open, spawn};
 pub use model::{Chance, Disk};
 use trace::{Event, parse, watched};
 
 /// Runs a child with the preloaded library until it has acknowledged `enough` writes. Returns its disk
 /// operations. `faults` has the faults of its disk (see trace.c).
-fn record(dir: &Path, enough: usize, faults: &str) -> Vec<Event> {
+fn record(dir: &Path, enough: usize, faults: &str, value_bytes: usize) -> Vec<Event> {
     let data = dir.join("data");
     std::fs::create_dir(&data).unwrap();
     let fault_file = dir.join("faults");
     std::fs::write(&fault_file, faults).unwrap();
-    let child = spawn("disk::child", CHILD_DIR, &data, &watched(dir, &data, Some(&fault_file), true));
+    let mut environment = watched(dir, &data, Some(&fault_file), true);
+    environment.push((CHILD_VALUE_BYTES, value_bytes.to_string()));
+    let child = spawn("disk::child", CHILD_DIR, &data, &environment);
     let acknowledged = collect_and_kill(child, enough);
     assert!(acknowledged.len() >= enough, "the child ended by itself after {}", acknowledged.len());
     parse(&std::fs::read(dir.join("trace")).unwrap())
@@ -65,13 +67,23 @@ async fn look(disk: &Disk, seed: u64) -> Cut {
 
 #[test]
 fn sixty_power_cuts_lose_nothing_acknowledged() {
+    lose_nothing(60, 700);
+}
+
+/// sled keeps large pages in files of their own.
+#[test]
+fn power_cuts_lose_no_large_values() {
+    lose_nothing(12, 20 << 10);
+}
+
+fn lose_nothing(cuts: u64, value_bytes: usize) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let events = record(dir.path(), 600, "");
+    let events = record(dir.path(), 600, "", value_bytes);
     let first_sync = events.iter().position(|e| matches!(e, Event::SyncEnd { .. })).unwrap();
     let mut chance = Chance(42);
     let mut most = 0;
-    for seed in 0..60 {
+    for seed in 0..cuts {
         let at = first_sync + usize::try_from(chance.draw((events.len() - first_sync) as u64)).unwrap();
         let cut = runtime.block_on(cut(&events, at, true, seed));
         assert_eq!(cut.error, None, "cut {seed} after {at} of {} events", events.len());
@@ -95,7 +107,7 @@ fn cut_the_next_start(writes: usize) -> usize {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
     // Slow syncs let the kill hit a checkpoint.
-    let events = record(dir.path(), writes, "slow 25 state-1/db");
+    let events = record(dir.path(), writes, "slow 25 state-1/db", 700);
     let (trace, data) = (dir.path().join("trace"), dir.path().join("data"));
     std::fs::remove_file(&trace).unwrap();
     let mut disk = Disk::default();
@@ -125,7 +137,7 @@ fn cut_the_next_start(writes: usize) -> usize {
 fn without_syncs_power_cuts_do_lose_writes() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let events = record(dir.path(), 100, "");
+    let events = record(dir.path(), 100, "", 700);
     // Everything before the first acknowledgement is kept, so that there is a store to open.
     let start = events.iter().position(|e| matches!(e, Event::Said(s) if s.contains("ack "))).unwrap();
     let mut disk = Disk::default();
