@@ -238,6 +238,7 @@ def full(hosts: Cluster, pool: str) -> None:
         volume(f"clone a {clone}")
     pvc("storage pool modify vms2 --quota 1M")
     until("a full pool", lambda: "pool is full" in run("pvc storage status"))
+    refused("import x dense --pool vms2", "too full")
     for name in "ab":
         volume(f"remove {name}")
     pvc("storage pool modify vms2 --quota none")

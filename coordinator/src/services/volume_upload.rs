@@ -67,6 +67,7 @@ pub(super) async fn pass_on(
         }
         (VolumePhase::Failed, _) => return refused(volume.status.reason.clone()),
         (VolumePhase::Creating, _) if is_expected(volume) => {}
+        (VolumePhase::Deleting, _) => return refused("its import was cancelled".to_owned()),
         _ => return refused("it does not wait for a file".to_owned()),
     }
     let Some(node) = &volume.status.worker else {

@@ -115,7 +115,7 @@ pub fn look(head: &[u8]) -> Result<Content, String> {
     if text.starts_with("<!doctype") || text.starts_with("<html") {
         return Err("it is a web page, not an image: look for the address of the file itself".to_owned());
     }
-    Err("it is neither an image of a known format nor a disk that can be started".to_owned())
+    Err("it is neither an image of a known format nor a disk that can be started; for a raw data disk: volume import --raw".to_owned())
 }
 
 fn number(head: &[u8], at: usize) -> Option<[u8; 8]> {

@@ -110,6 +110,7 @@ impl<'a> Intake<'a> {
             if self.in_pool { self.new.target().await? } else { Box::new(staged(self.new, self.layer)?) };
         let mut writer = Writer::new(target, &layer_name(self.layer));
         writer.expect(volume_size(file_bytes));
+        writer.expect_file(file_bytes);
         Ok(writer)
     }
 

@@ -65,7 +65,12 @@ pub(super) async fn confirming<T>(job: &Job<'_>, file: Checksum, work: impl Futu
 
 /// Returns where the piece ends.
 fn check(piece: &HostUploadRequest, state: &Checkpoint, raw: bool) -> Result<u64, Refusal> {
-    let HostUploadRequest { offset, ref data, last, file_bytes, .. } = *piece;
+    let HostUploadRequest { offset, ref data, last, .. } = *piece;
+    let file_bytes = match (state.file_bytes, piece.file_bytes) {
+        (0, size) | (size, 0) => size,
+        (first, now) if first == now => now,
+        _ => return Err(Refusal::OtherFile),
+    };
     let end = offset.saturating_add(data.len() as u64).saturating_add(piece.zero_bytes);
     if end.max(file_bytes) > DISK_BYTES_MAX {
         return Err(Refusal::Unusable("it is larger than 64 TiB".to_owned()));

@@ -83,14 +83,15 @@ async fn only_the_same_file_continues_an_upload() {
     let mut other = file.clone();
     other[1000] ^= 1;
     let unchecked = |piece| HostUploadRequest { crc32: String::new(), file_bytes: 0, ..piece };
-    let short = Refusal::Unusable("it ends after 3145728 bytes, not 4194304".to_owned());
+    let short = || Refusal::Unusable("it ends after 3145728 bytes, not 4194304".to_owned());
     let (pieces, expected): (Vec<_>, Vec<_>) = [
         (piece(&file, 0), Ok(1 << 20)),
         (piece(&file, 1), Ok(2 << 20)),
         (piece(&other, 2), Err(Refusal::OtherFile)),
         (unchecked(piece(&other, 0)), Err(Refusal::OtherFile)),
         (piece(&file[..MIB], 0), Err(Refusal::OtherFile)),
-        (HostUploadRequest { last: true, ..piece(&file, 2) }, Err(short)),
+        (HostUploadRequest { last: true, ..piece(&file, 2) }, Err(short())),
+        (HostUploadRequest { last: true, ..unchecked(piece(&file, 2)) }, Err(short())),
         (piece(&file, 0), Ok(2 << 20)),
         (piece(&file, 3), Ok(2 << 20)),
         (unchecked(piece(&file, 2)), Ok(3 << 20)),

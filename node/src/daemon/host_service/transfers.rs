@@ -38,7 +38,7 @@ impl Transfers for HostCalls {
             Refusal::Unusable(_) => (Code::FailedPrecondition, "file-usable"),
         };
         let subject = volume().map_or_else(|| format!("volume/{uid}"), |volume| volume.subject());
-        Err(status::of(code, rule, &subject, &refusal.to_string(), "see `pvc image list`", None))
+        Err(status::of(code, rule, &subject, &refusal.to_string(), "see `pvc storage volume list`", None))
     }
 
     async fn download(&self, request: HostDownloadRequest) -> Result<Response<Answers<VolumePiece>>, Status> {

@@ -45,6 +45,8 @@ pub struct Checkpoint {
     /// What was written, without zeroes.
     pub data_bytes: u64,
     pub capacity: u64,
+    /// The size of an uploaded file, as its first piece has announced it. 0: unknown.
+    pub file_bytes: u64,
     /// Nothing will be written any more.
     pub complete: bool,
     /// Set when an imported file has passed all checks.

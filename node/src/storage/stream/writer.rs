@@ -49,6 +49,11 @@ impl Writer {
         self.state.capacity = size_bytes;
     }
 
+    /// Records the size that an uploaded file must have.
+    pub fn expect_file(&mut self, file_bytes: u64) {
+        self.state.file_bytes = file_bytes;
+    }
+
     /// What lies between the last piece and `offset` reads as zeroes.
     pub async fn write(&mut self, offset: u64, data: Bytes) -> Result<(), StorageError> {
         assert!(!self.state.complete && offset >= self.state.written.bytes, "pieces ascend");
@@ -58,8 +63,7 @@ impl Writer {
             let bytes = data.len() as u64;
             if self.room < bytes {
                 device.flush().await?;
-                sleep(self.target.room().await?.lag).await;
-                self.room = self.target.room().await?.require(bytes)?;
+                self.require_room(bytes).await?;
             }
             device.write(offset, data).await?;
             self.room -= bytes;
@@ -89,10 +93,22 @@ impl Writer {
         if let Some(device) = self.device.take() {
             return Ok(device);
         }
-        let device = self.target.open(self.state.capacity, self.state.written.bytes > 0).await?;
+        let resume = self.state.written.bytes > 0;
+        // In a full pool, Ceph would make even the creation of the image wait.
+        if !resume && self.target.room().await?.usable() == 0 {
+            self.require_room(1).await?;
+        }
+        let device = self.target.open(self.state.capacity, resume).await?;
         self.save().await?;
         self.room = self.target.room().await?.usable();
         Ok(device)
+    }
+
+    /// Waits until the pool's figures are up to date.
+    async fn require_room(&mut self, bytes: u64) -> Result<(), StorageError> {
+        sleep(self.target.room().await?.lag).await;
+        self.room = self.target.room().await?.require(bytes)?;
+        Ok(())
     }
 
     async fn save(&mut self) -> Result<(), StorageError> {
