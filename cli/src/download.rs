@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
 use pvc_client::content::Checksum;
@@ -32,7 +32,7 @@ pub async fn save(
         Err(_) => Ok(()),
     };
     require_new()?;
-    let part = path.with_added_extension("pvc-part");
+    let part = part_of(path);
     let mut download = Download {
         session: cx.session()?,
         request: DownloadVolumeRequest { name: volume.to_owned(), snapshot: snapshot.to_owned(), offset: 0 },
@@ -51,7 +51,9 @@ pub async fn save(
     download.bar.finish_and_clear();
     if let Err(failure) = saved {
         let has_data = part.metadata().is_ok_and(|file| file.len() > 0);
-        if !has_data || !matches!(failure.exit, Exit::Interrupted | Exit::Unreachable) {
+        // A request that was refused at once says nothing about the earlier part.
+        let is_spoilt = download.progressed.is_some() && !can_resume(&failure);
+        if !has_data || is_spoilt {
             // The error that matters is that of the download.
             drop(fs::remove_file(&part));
         }
@@ -60,6 +62,16 @@ pub async fn save(
     require_new()?;
     fs::rename(&part, path).map_err(refuse)?;
     Ok(download.sum)
+}
+
+/// Whether the same command may continue after this failure.
+pub fn can_resume(failure: &Failure) -> bool {
+    matches!(failure.exit, Exit::Interrupted | Exit::Unreachable)
+}
+
+/// The name of a file until it is complete.
+pub fn part_of(path: &Path) -> PathBuf {
+    path.with_added_extension("pvc-part")
 }
 
 fn open(part: &Path) -> io::Result<File> {

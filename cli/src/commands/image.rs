@@ -143,7 +143,7 @@ async fn until_gone(cx: &mut Context<'_>, name: &str) {
 }
 
 /// A file for an admin-only volume must not go into a volume that an operator has made with its name.
-fn awaits_file(volume: &Volume, admin_only: bool) -> bool {
+pub(super) fn awaits_file(volume: &Volume, admin_only: bool) -> bool {
     let uploaded = |spec: &VolumeSpec| spec.import.as_ref().is_some_and(|import| import.url.is_empty());
     let creating = volume.status.as_ref().is_some_and(|status| status.phase() == VolumePhase::Creating);
     creating && volume.spec.as_ref().is_some_and(|spec| uploaded(spec) && spec.admin_only == admin_only)

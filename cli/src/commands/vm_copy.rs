@@ -113,10 +113,14 @@ pub async fn export(cx: &mut Context<'_>, export: vm_copy::Export) -> Result<(),
     let refuse = |error: std::io::Error| Failure::usage(&shown, error.to_string()).rule("folder-must-be-new");
     let exported = get(cx, &vm).await?;
     let mut vm_spec = exported.spec.clone().unwrap_or_default();
-    std::fs::create_dir(&folder).map_err(refuse)?;
-    // Half a VM is of no use. What can't be deleted now is only in the way.
-    let checksums =
-        save_disks(cx, &exported, &folder).await.inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?;
+    let yaml = folder.join(format!("{vm}.yaml"));
+    let is_new = begin_folder(&folder, &yaml, &vm_spec).map_err(refuse)?;
+    let checksums = save_disks(cx, &exported, &folder).await.inspect_err(|failure| {
+        if is_new && !download::can_resume(failure) {
+            // Half a VM is of no use. What can't be deleted now is only in the way.
+            drop(std::fs::remove_dir_all(&folder));
+        }
+    })?;
     // These are of this cluster, or of the time when the disks were made.
     vm_spec.home.clear();
     vm_spec.node_limit.clear();
@@ -124,9 +128,26 @@ pub async fn export(cx: &mut Context<'_>, export: vm_copy::Export) -> Result<(),
         let (image, image_snapshot, pool) = Default::default();
         *disk = Disk { image, image_snapshot, pool, create_bytes: 0, ..disk.clone() };
     }
-    std::fs::write(folder.join(format!("{vm}.yaml")), checksums + &spec::written::yaml(&vm_spec)?)
-        .map_err(refuse)?;
+    let part = download::part_of(&yaml);
+    std::fs::write(&part, checksums + &spec::written::yaml(&vm_spec)?).map_err(refuse)?;
+    std::fs::rename(part, yaml).map_err(refuse)?;
     cx.done(&exported, &vm, format!("vm/{vm} saved in {shown}"))
+}
+
+/// Makes the folder, or continues that of an interrupted export: it has the spec's part. Returns whether it is new.
+fn begin_folder(folder: &Path, yaml: &Path, vm_spec: &VmSpec) -> std::io::Result<bool> {
+    let mark = download::part_of(yaml);
+    if !mark.exists() {
+        std::fs::create_dir(folder)?;
+        return std::fs::write(mark, "").map(|()| true);
+    }
+    // The VM may have run since, so disks that were complete are compared again.
+    for file in
+        volumes(vm_spec).iter().map(|volume| folder.join(image_file(volume))).filter(|file| file.exists())
+    {
+        std::fs::rename(&file, download::part_of(&file))?;
+    }
+    Ok(false)
 }
 
 /// The size and the CRC-32 of a disk, from the comments in an exported spec. Older exports have none.

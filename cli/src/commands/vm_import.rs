@@ -45,19 +45,30 @@ pub async fn run(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Fa
         Err(missing) if missing.exit == Exit::NotFound => {}
         Err(failure) => return Err(failure),
     }
-    // Neither a file nor a blank disk takes a volume that was there before.
+    // Neither a file nor a blank disk takes a volume that was there before. An upload continues only with its own file.
     for volume in volumes(&spec) {
-        image::require_free(cx, &volume, "--name NAME gives the VM and its volumes other names").await?;
+        let has_file = disks.iter().any(|disk| disk.volume == volume);
+        if has_file
+            && image::get(cx, &volume).await.is_ok_and(|begun| image::awaits_file(&begun, spec.admin_only))
+        {
+            continue;
+        }
+        let help = "--name NAME gives the VM and its volumes other names; remove a volume that an interrupted import has left";
+        image::require_free(cx, &volume, help).await?;
     }
     let without_nic = if spec.nics.is_empty() { "; it has no NIC yet: pvc vm network add" } else { "" };
     let mut sent = Vec::new();
     let made = async {
         for SavedDisk { volume, file, import } in disks {
-            sent.push(volume.clone());
             let admin_only = spec.admin_only;
             let spec =
                 VolumeSpec { pool: pool.clone(), admin_only, import: Some(import), ..VolumeSpec::default() };
-            image::add_file(cx, &volume, &file, spec, Wait { wait: true, no_wait: false }).await?;
+            let added = image::add_file(cx, &volume, &file, spec, Wait { wait: true, no_wait: false }).await;
+            // The upload of another file is not this command's to delete.
+            if !added.as_ref().is_err_and(|failure| ["same-file", "name-taken"].contains(&&*failure.rule)) {
+                sent.push(volume);
+            }
+            added?;
         }
         create(cx, &name, spec, copy).await
     };

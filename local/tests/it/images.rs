@@ -123,7 +123,11 @@ async fn it_is_copied(bench: &Bench) {
         fs::write(&file, damaged).unwrap();
         bench.refused(&format!("vm import {folder} --name img3"), "file-as-exported").await;
     }
-    fs::write(&file, disk).unwrap();
+    // An export that was interrupted is continued, and corrects its disks. A complete one stays as it is.
+    bench.refused(&format!("vm export img1 {folder}"), "folder-must-be-new").await;
+    fs::rename(format!("{folder}/img1.yaml"), format!("{folder}/img1.yaml.pvc-part")).unwrap();
+    bench.pvc(&["vm", "export", "img1", folder]).await;
+    assert!(fs::read(&file).unwrap() == disk);
     bench.pvc(&["vm", "import", folder, "--name", "img3"]).await;
     for copy in ["img2-root", "img3-root"] {
         eventually(copy, BOOTED, async || {
