@@ -29,6 +29,9 @@ def cpu_seconds(command: str, daemon: int) -> float:
         own = os.times()
         return own.children_user + own.children_system + ticks / os.sysconf("SC_CLK_TCK")
 
+    # In a virtual machine, the first use of a page can cost more than the copy. Each command gets pages that were just freed.
+    run("cp disk warm")
+    run("rm warm")
     before = used()
     run(command)
     return used() - before
