@@ -60,7 +60,9 @@ export async function upload(
     await finish(task);
   } catch (error) {
     // The incomplete volume would block its name. If it can't be deleted, it stays in the list.
-    await call('DeleteVolume', { name }).catch(() => undefined);
+    await call('CancelTask', { name: task.meta?.name })
+      .catch(() => call('DeleteVolume', { name }))
+      .catch(() => undefined);
     throw error;
   }
   return task;

@@ -160,6 +160,7 @@ test('images, exports and imports', async (context) => {
         await tab.sees(name, 'h1');
         await hasDisk(`${name}-root`);
         assert.deepEqual(await specOf(name), await specOf('web2'));
+        await tab.visit('/vms');
         for (const [content, reason] of [
           [DISK.subarray(0, 4 * MIB), /was exported with 8388608/],
           [Buffer.from(DISK).fill(0, 4 * MIB), /CRC-32/],
