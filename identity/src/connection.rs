@@ -15,6 +15,7 @@ use tokio_rustls::TlsStream;
 
 use crate::crowd::Place;
 use crate::peer::PeerIdentity;
+use crate::read_ahead::ReadAhead;
 use crate::store::TlsStore;
 
 /// The most that is encrypted for one system call. With the default of 64 KiB, a volume's transfer wakes its receiver too often.
@@ -23,7 +24,7 @@ const SEND_BYTES_MAX: usize = 512 << 10;
 /// A TLS connection whose handshake is complete.
 #[derive(Debug)]
 pub struct TlsConnection {
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<ReadAhead<TcpStream>>,
     peer: Option<PeerIdentity>,
     remote_addr: SocketAddr,
     local_addr: SocketAddr,
@@ -58,12 +59,12 @@ impl Listening {
 }
 
 impl TlsConnection {
-    pub(crate) fn new(mut stream: TlsStream<TcpStream>) -> io::Result<Self> {
+    pub(crate) fn new(mut stream: TlsStream<ReadAhead<TcpStream>>) -> io::Result<Self> {
         match &mut stream {
             TlsStream::Client(stream) => stream.get_mut().1.set_buffer_limit(Some(SEND_BYTES_MAX)),
             TlsStream::Server(stream) => stream.get_mut().1.set_buffer_limit(Some(SEND_BYTES_MAX)),
         }
-        let (tcp, session) = stream.get_ref();
+        let (ReadAhead { socket: tcp, .. }, session) = stream.get_ref();
         let (remote_addr, local_addr) = (tcp.peer_addr()?, tcp.local_addr()?);
         // The verifier has already checked the name, so a certificate without one can't get here.
         let peer = match session.peer_certificates().and_then(|chain| chain.first()) {

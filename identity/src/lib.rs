@@ -35,6 +35,7 @@ mod listener;
 mod migration;
 mod peer;
 mod pin;
+mod read_ahead;
 mod roots;
 mod secret;
 mod store;

@@ -17,6 +17,7 @@ use tokio_stream::Stream;
 
 use crate::connection::TlsConnection;
 use crate::crowd::Crowd;
+use crate::read_ahead::ReadAhead;
 use crate::store::{Alpn, ClientAuth, TlsStore};
 use crate::verify::VerifyError;
 
@@ -152,5 +153,5 @@ async fn accept_loop(
 
 async fn handshake(acceptor: TlsAcceptor, tcp: TcpStream) -> io::Result<TlsConnection> {
     tcp.set_nodelay(true)?;
-    TlsConnection::new(acceptor.accept(tcp).await?.into())
+    TlsConnection::new(acceptor.accept(ReadAhead::new(tcp)).await?.into())
 }

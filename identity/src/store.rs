@@ -22,6 +22,7 @@ use crate::connection::TlsConnection;
 use crate::credentials::{Credentials, CredentialsError};
 use crate::peer::PeerIdentity;
 use crate::pin::CaPin;
+use crate::read_ahead::ReadAhead;
 use crate::verify::{CallerVerifier, ExpectedPeer, ServerVerifier, VerifyError};
 
 /// Whether a server requires a certificate from callers.
@@ -310,12 +311,13 @@ async fn connect(
         tcp.set_nodelay(true).map_err(dial)?;
         // The name is neither sent nor checked. rustls needs one to look up sessions, which are disabled.
         let unused_name = ServerName::from(tcp.peer_addr().map_err(dial)?.ip());
-        let stream = TlsConnector::from(config).connect(unused_name, tcp).await.map_err(|source| {
-            match VerifyError::find_in(&source, own) {
-                Some(source) => ConnectError::NotTrusted { address: address.to_owned(), source },
-                None => ConnectError::Handshake { address: address.to_owned(), source },
-            }
-        })?;
+        let stream =
+            TlsConnector::from(config).connect(unused_name, ReadAhead::new(tcp)).await.map_err(|source| {
+                match VerifyError::find_in(&source, own) {
+                    Some(source) => ConnectError::NotTrusted { address: address.to_owned(), source },
+                    None => ConnectError::Handshake { address: address.to_owned(), source },
+                }
+            })?;
         TlsConnection::new(stream.into()).map_err(dial)
     };
     tokio::time::timeout(timeout, attempt)
