@@ -94,7 +94,7 @@ mod tests {
             let mut burst = vec![0; random.random_range(1..4 * BUFFER_BYTES) >> random.random_range(0..12)];
             random.fill(&mut burst[..]);
             sender.write_all(&burst).await.unwrap();
-            let mut received = Vec::new();
+            let mut received: Vec<u8> = Vec::new();
             while received.len() < burst.len() {
                 let mut piece = vec![0; random.random_range(1..20_000)];
                 let length = reader.read(&mut piece).await.unwrap();
