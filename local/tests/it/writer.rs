@@ -32,7 +32,14 @@ impl<'b> Writer<'b> {
             "vm create {name} --disk {name}:64M,{disk} --vcpus 1 --memory 160M --start --kernel {at}/vmlinuz \
              --initrd {at}/initramfs.cpio --cmdline"
         );
-        bench.pvc(&line.split(' ').chain(["console=ttyS0 quiet pvc.write=vda"]).collect::<Vec<_>>()).await;
+        bench
+            .pvc(
+                &line
+                    .split(' ')
+                    .chain(["console=ttyS0 quiet no_timer_check pvc.write=vda"])
+                    .collect::<Vec<_>>(),
+            )
+            .await;
         let writer = Writer {
             bench,
             name: name.to_owned(),
