@@ -215,6 +215,7 @@ fn group_lives(group: u32) -> bool {
 struct Stat {
     state: char,
     group: u32,
+    threads: u32,
     start_ticks: u64,
 }
 
@@ -229,12 +230,14 @@ impl Stat {
         Some(Self {
             state: fields.next()?.chars().next()?,
             group: fields.nth(1)?.parse().ok()?,
-            start_ticks: fields.nth(16)?.parse().ok()?,
+            threads: fields.nth(14)?.parse().ok()?,
+            start_ticks: fields.nth(1)?.parse().ok()?,
         })
     }
 
+    /// The state is that of the main thread. Until the others have ended too, the process keeps its sockets.
     fn is_alive(&self) -> bool {
-        !matches!(self.state, 'Z' | 'X')
+        !matches!(self.state, 'Z' | 'X') || self.threads > 1
     }
 }
 
@@ -247,6 +250,9 @@ mod tests {
         let line = "77 (a) b (c) S 1 70 70 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 123456 9 9";
         let stat = Stat::parse(line).unwrap();
         assert_eq!((stat.state, stat.group, stat.start_ticks), ('S', 70, 123_456));
+        let zombie =
+            |threads: &str| Stat::parse(&line.replace(") S", ") Z").replace("20 0 1", threads)).unwrap();
+        assert!(zombie("20 0 2").is_alive() && !zombie("20 0 1").is_alive());
         assert!(Stat::parse("").is_none());
         assert!(Stat::parse("77 (x) S").is_none());
     }

@@ -1,7 +1,11 @@
 //! Runs a program until it ends or its deadline has passed: writes its input and reads its output.
 
 use std::borrow::Cow;
+use std::ffi::{OsStr, OsString};
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -182,10 +186,24 @@ async fn converse(
     status.map_err(Broken::Pipe)
 }
 
+/// Searches the PATH. Given a bare name and another environment, the standard library would fork instead of using `posix_spawn`,
+/// and that costs more the more memory this process has.
+fn located(program: &OsStr, environment: &[(OsString, OsString)]) -> PathBuf {
+    let path =
+        environment.iter().rev().find(|(name, _)| name == "PATH" && !program.as_bytes().contains(&b'/'));
+    let is_program = |file: &PathBuf| {
+        file.is_absolute() && file.metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o111 != 0)
+    };
+    let found =
+        path.and_then(|(_, path)| std::env::split_paths(path).map(|dir| dir.join(program)).find(is_program));
+    found.unwrap_or_else(|| program.into())
+}
+
 fn spawn(cmd: &Cmd, command: &str) -> Result<Child, CmdError> {
     let argv = cmd.argv();
-    let mut real = Command::new(&argv[0]);
-    real.args(&argv[1..])
+    let mut real = Command::new(located(&argv[0], &cmd.environment()));
+    real.arg0(&argv[0])
+        .args(&argv[1..])
         .env_clear()
         .envs(cmd.environment())
         .stdin(if cmd.stdin.is_some() { Stdio::piped() } else { Stdio::null() })
