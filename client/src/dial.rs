@@ -47,11 +47,9 @@ pub enum Trust {
 }
 
 impl Trust {
-    pub(crate) async fn connect(&self, address: &str) -> Result<TlsConnection, ConnectError> {
+    pub(crate) async fn connect(&self, address: &str, alpn: Alpn) -> Result<TlsConnection, ConnectError> {
         match self {
-            Trust::Mutual(store, expected) => {
-                store.connect(address, expected, Alpn::H2, CONNECT_TIMEOUT).await
-            }
+            Trust::Mutual(store, expected) => store.connect(address, expected, alpn, CONNECT_TIMEOUT).await,
             Trust::Pinned(ca) => ca.connect(address, CONNECT_TIMEOUT).await,
         }
     }
@@ -60,16 +58,17 @@ impl Trust {
 /// Returns a channel to one address (`host:port`). It connects when it is first used, and again after a
 /// failure. Must be called within a tokio runtime.
 pub fn channel(address: &str, trust: &Trust) -> Result<Channel, tonic::transport::Error> {
-    channel_with(address, trust, KeepAlive::CLIENT)
+    channel_with(address, trust, KeepAlive::CLIENT, Alpn::H2)
 }
 
-/// Like [`channel`], with other keep-alive times.
+/// Like [`channel`], with other keep-alive times and another protocol name.
 pub fn channel_with(
     address: &str,
     trust: &Trust,
     keep_alive: KeepAlive,
+    alpn: Alpn,
 ) -> Result<Channel, tonic::transport::Error> {
-    Ok(endpoint(address, keep_alive)?.connect_with_connector_lazy(connector(address, trust)))
+    Ok(endpoint(address, keep_alive)?.connect_with_connector_lazy(connector(address, trust, alpn)))
 }
 
 /// Connects at once. After a failure, it connects again when it is used.
@@ -81,7 +80,7 @@ pub(crate) fn connect(
     impl Future<Output = Result<Channel, tonic::transport::Error>> + Send + use<>,
     tonic::transport::Error,
 > {
-    let (endpoint, connector) = (endpoint(address, keep_alive)?, connector(address, trust));
+    let (endpoint, connector) = (endpoint(address, keep_alive)?, connector(address, trust, Alpn::H2));
     Ok(async move { endpoint.connect_with_connector(connector).await })
 }
 
@@ -100,11 +99,12 @@ fn endpoint(address: &str, keep_alive: KeepAlive) -> Result<Endpoint, tonic::tra
 fn connector(
     address: &str,
     trust: &Trust,
+    alpn: Alpn,
 ) -> impl Service<Uri, Response = TokioIo<TlsConnection>, Error = ConnectError, Future: Send> + Clone + Send + use<>
 {
     let (address, trust) = (address.to_owned(), trust.clone());
     service_fn(move |_: Uri| {
         let (address, trust) = (address.clone(), trust.clone());
-        async move { trust.connect(&address).await.map(TokioIo::new) }
+        async move { trust.connect(&address, alpn).await.map(TokioIo::new) }
     })
 }

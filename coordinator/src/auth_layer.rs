@@ -144,7 +144,8 @@ impl AuthLayer {
         let then = leading(&raft.borrow());
         let leader = shared.leader().filter(|(name, _)| *name != shared.node);
         let (name, address) = leader.ok_or_else(|| status::not_leader(None))?;
-        let channel = self.0.peers.channel(Some(&name), &address, Line::Common);
+        let line = if caller.node().is_some() { Line::Nodes } else { Line::Users };
+        let channel = self.0.peers.channel(Some(&name), &address, line);
         let channel =
             channel.map_err(|error| status::unreachable(&format!("node/{name}"), &error.to_string()))?;
         let certificate = peer(&request).and_then(to_header);
@@ -331,7 +332,7 @@ async fn enter(
     }
     let expires = caller.token(&shared.core.world()).map(|token| token.expires.0);
     let left = expires.map(|expires| Duration::from_millis(expires.saturating_sub(shared.wall_now().0)));
-    Ok(while_valid(response, caller.pass, left, shared.core.worlds()))
+    Ok(while_valid(response, caller.pass, left, shared.core.clone()))
 }
 
 fn not_me(me: &Name) -> impl Fn(&(Name, String)) -> bool + '_ {

@@ -10,11 +10,10 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use futures::{StreamExt, TryFutureExt, stream};
 use http_body_util::{BodyStream, StreamBody};
-use pvc_model::World;
-use tokio::sync::watch;
+use pvc_model::change::Collection;
 use tonic::Status;
 
-use crate::core::Pass;
+use crate::core::{Coordinator, Pass};
 use crate::status;
 
 /// The complete request must have arrived within this time.
@@ -43,17 +42,12 @@ pub fn in_time(body: Body) -> Body {
 }
 
 /// Wraps a response so that it ends as soon as `pass` is revoked. `left`: the time until its token expires.
-pub fn while_valid(
-    response: Response,
-    pass: Pass,
-    left: Option<Duration>,
-    worlds: watch::Receiver<World>,
-) -> Response {
+pub fn while_valid(response: Response, pass: Pass, left: Option<Duration>, core: Coordinator) -> Response {
     response.map(|body| {
         let revoked: Pin<Box<dyn Future<Output = Status> + Send>> = match left {
-            None => Box::pin(revoked(pass, worlds)),
+            None => Box::pin(revoked(pass, core)),
             Some(left) => {
-                Box::pin(tokio::time::timeout(left, revoked(pass, worlds)).unwrap_or_else(|_| expired()))
+                Box::pin(tokio::time::timeout(left, revoked(pass, core)).unwrap_or_else(|_| expired()))
             }
         };
         let frames = stream::unfold(Some((BodyStream::new(body), revoked)), async |state| {
@@ -72,19 +66,14 @@ fn expired() -> Status {
     status::unauthenticated("token-valid", "token", "its API token has expired", "sign in again: pvc login")
 }
 
-async fn revoked(pass: Pass, mut worlds: watch::Receiver<World>) -> Status {
-    let mut seen = None;
+async fn revoked(pass: Pass, core: Coordinator) -> Status {
+    // Revoked certificates are in this collection too.
+    let mut tokens = core.changes_of(Collection::Tokens);
     loop {
-        let tokens = worlds.borrow_and_update().tokens.clone();
-        // The usual case: the change was of something else.
-        if !seen.as_ref().is_some_and(|seen| tokens.ptr_eq(seen)) {
-            let checked = pass.check(&worlds.borrow());
-            if let Err(rejection) = checked {
-                return status::rejected(&rejection);
-            }
-            seen = Some(tokens);
+        if let Err(rejection) = pass.check(&core.world()) {
+            return status::rejected(&rejection);
         }
-        if worlds.changed().await.is_err() {
+        if tokens.changed().await.is_err() {
             return std::future::pending().await;
         }
     }

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use pvc_client::{KeepAlive, Trust};
-use pvc_identity::{ExpectedPeer, Identity, TlsStore};
+use pvc_identity::{Alpn, ExpectedPeer, Identity, TlsStore};
 use pvc_model::Name;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
 use tonic::Status;
@@ -37,13 +37,28 @@ type Way = (Option<Name>, String, Line);
 /// Which of the connections to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Line {
-    Common,
-    /// For large transfers, so that urgent calls don't wait behind them.
+    /// For forwarded calls of nodes, such as heartbeats.
+    Nodes,
+    Raft,
+    /// For Raft's large transfers, so that its urgent calls don't wait behind them.
     Bulk,
+    /// For forwarded calls of users, and calls to the host.
+    Users,
     /// For the pieces of uploads.
     Uploads,
     /// A new one each time, because a slow reader stalls all streams of its connection.
     Download,
+}
+
+impl Line {
+    /// Tells the peer on which threads to serve the connection.
+    fn alpn(self) -> Alpn {
+        match self {
+            Line::Nodes => Alpn::H2,
+            Line::Raft | Line::Bulk => Alpn::Raft,
+            Line::Users | Line::Uploads | Line::Download => Alpn::Users,
+        }
+    }
 }
 
 /// Why a channel can't be opened.
@@ -87,7 +102,7 @@ impl Peers {
             None => ExpectedPeer::AnyNode,
         };
         let trust = Trust::Mutual(Arc::clone(&self.0.tls), expected);
-        let channel = pvc_client::channel_with(address, &trust, self.0.keep_alive)
+        let channel = pvc_client::channel_with(address, &trust, self.0.keep_alive, line.alpn())
             .map_err(|_| PeerError::Address(address.to_owned()))?;
         if line == Line::Download {
             return Ok(channel);
@@ -103,7 +118,7 @@ impl Peers {
 #[async_trait]
 impl Hosts for Peers {
     async fn host(&self, node: &Name, address: &str) -> Result<HostServiceClient<Channel>, Status> {
-        self.host_on(Line::Common, node, address).await
+        self.host_on(Line::Users, node, address).await
     }
 
     async fn host_on(
@@ -123,7 +138,7 @@ impl Hosts for Peers {
     }
 
     fn channel(&self, node: &Name, address: &str) -> Result<Channel, Status> {
-        let channel = Peers::channel(self, Some(node), address, Line::Common);
+        let channel = Peers::channel(self, Some(node), address, Line::Users);
         channel.map_err(|error| status::unreachable(&format!("node/{node}"), &error.to_string()))
     }
 }

@@ -15,6 +15,7 @@ use pvc_proto::internal::v1::raft_service_client::RaftServiceClient;
 use pvc_proto::internal::v1::{RaftCall, RaftReply, SnapshotChunk};
 use raft_store::{MAX_CALL_BYTES, Member, RpcKind, Transport, TransportError};
 use tokio::io::AsyncRead;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -41,6 +42,8 @@ pub const EXPELLED: &str = "member-expelled";
 /// Carries the calls of one member.
 pub struct RaftTransport {
     peers: Peers,
+    /// Its connections run there, whoever opens them.
+    runtime: Handle,
     cluster_id: String,
     me: u64,
     /// Node names by address, from the configuration. Used until the replica knows the nodes.
@@ -51,10 +54,16 @@ pub struct RaftTransport {
 }
 
 impl RaftTransport {
-    pub fn new(peers: Peers, cluster_id: &str, me: u64, configured: HashMap<String, Name>) -> Arc<Self> {
+    pub fn new(
+        peers: Peers,
+        runtime: Handle,
+        cluster_id: &str,
+        me: u64,
+        configured: HashMap<String, Name>,
+    ) -> Arc<Self> {
         let (core, proof, expelled) = (OnceLock::new(), OnceLock::new(), watch::Sender::new(None));
         let cluster_id = cluster_id.to_owned();
-        Arc::new(RaftTransport { peers, cluster_id, me, configured, core, proof, expelled })
+        Arc::new(RaftTransport { peers, runtime, cluster_id, me, configured, core, proof, expelled })
     }
 
     /// Sets the proof with which this member shows other members that it is a coordinator.
@@ -104,6 +113,7 @@ impl RaftTransport {
     fn client(&self, target: &Member, line: Line) -> Result<RaftServiceClient<Channel>, TransportError> {
         let known = self.core.get().and_then(|core| member_name(&core.world(), target.id));
         let name = known.or_else(|| self.configured.get(&target.address).cloned());
+        let _entered = self.runtime.enter();
         let channel = self.peers.channel(name.as_ref(), &target.address, line);
         let channel = channel.map_err(|error| TransportError::Unreachable(error.to_string()))?;
         let most = MAX_CALL_BYTES + ENVELOPE_BYTES_MAX;
@@ -120,7 +130,7 @@ impl Transport for RaftTransport {
         payload: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, TransportError> {
-        let line = if payload.len() > SMALL_BYTES { Line::Bulk } else { Line::Common };
+        let line = if payload.len() > SMALL_BYTES { Line::Bulk } else { Line::Raft };
         let call = RaftCall {
             cluster_id: self.cluster_id.clone(),
             target: target.id,

@@ -123,7 +123,6 @@ pub fn assignments(error: &AssignmentsError) -> Status {
     match error {
         AssignmentsError::Rejected(rejection) => rejected(rejection),
         AssignmentsError::Read(error) => read(error),
-        AssignmentsError::Watch(stop) => watch(*stop),
     }
 }
 

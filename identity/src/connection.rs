@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,7 +17,7 @@ use tokio_rustls::TlsStream;
 use crate::crowd::Place;
 use crate::peer::PeerIdentity;
 use crate::read_ahead::ReadAhead;
-use crate::store::TlsStore;
+use crate::store::{Alpn, TlsStore};
 
 /// The most that is encrypted for one system call. With the default of 64 KiB, a volume's transfer wakes its receiver too often.
 const SEND_BYTES_MAX: usize = 512 << 10;
@@ -118,6 +119,21 @@ impl TlsConnection {
     /// The negotiated protocol, such as `h2`.
     pub fn alpn(&self) -> Option<&[u8]> {
         self.stream.get_ref().1.alpn_protocol()
+    }
+
+    /// Whether both sides have agreed on the preferred protocol of `alpn`.
+    pub fn speaks(&self, alpn: Alpn) -> bool {
+        self.alpn() == alpn.protocols().first().map(Vec::as_slice)
+    }
+
+    /// Moves the connection from the runtime that has accepted it to the calling one.
+    pub fn move_here(&mut self) -> io::Result<()> {
+        let tcp = &mut self.stream.get_mut().0.socket;
+        *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())?;
+        if let Some(caller) = &mut self.caller {
+            caller.deadline = Box::pin(tokio::time::sleep_until(caller.deadline.deadline()));
+        }
+        Ok(())
     }
 }
 

@@ -42,14 +42,25 @@ pub enum Alpn {
     H2,
     /// The HTTP gateway.
     H2OrHttp11,
+    /// The server of `pvcd`: gRPC, HTTP, and the two below.
+    Daemon,
+    /// gRPC between coordinators that carries only Raft. An older server takes it for `H2`.
+    Raft,
+    /// The same for what a coordinator does for users.
+    Users,
 }
 
 impl Alpn {
-    fn protocols(self) -> Vec<Vec<u8>> {
-        match self {
-            Self::H2 => vec![b"h2".to_vec()],
-            Self::H2OrHttp11 => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
-        }
+    /// The preferred one comes first.
+    pub(crate) fn protocols(self) -> Vec<Vec<u8>> {
+        let names: &[&str] = match self {
+            Self::H2 => &["h2"],
+            Self::H2OrHttp11 => &["h2", "http/1.1"],
+            Self::Daemon => &["pvc-raft", "pvc-users", "h2", "http/1.1"],
+            Self::Raft => &["pvc-raft", "h2"],
+            Self::Users => &["pvc-users", "h2"],
+        };
+        names.iter().map(|name| name.as_bytes().to_vec()).collect()
     }
 }
 
@@ -245,7 +256,7 @@ impl Loaded {
             )
             .map_err(TlsError::Callers)?;
             let callers = Arc::new(callers);
-            for alpn in [Alpn::H2, Alpn::H2OrHttp11] {
+            for alpn in [Alpn::H2, Alpn::H2OrHttp11, Alpn::Daemon, Alpn::Raft, Alpn::Users] {
                 let mut config = ServerConfig::builder_with_provider(Arc::clone(provider))
                     .with_protocol_versions(&[&TLS13])
                     .map_err(TlsError::Setup)?

@@ -8,7 +8,6 @@ use crate::fence::may_run_on;
 use crate::name::{Name, Uid};
 use crate::node::{Node, NodeRole};
 use crate::task::Subject;
-use crate::vm::Vm;
 use crate::world::World;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,7 +122,7 @@ pub fn old_key_holders(world: &World) -> BTreeSet<String> {
     let Some(ceph) = world.ceph() else { return BTreeSet::new() };
     let mut holders = BTreeSet::new();
     for (name, node) in &world.nodes {
-        if !node.is_reachable() && !world.vms.values().any(|vm| may_run_on(world, vm, name)) {
+        if !node.is_reachable() && !world.vms_concerning(name).any(|vm| may_run_on(world, vm, name)) {
             continue;
         }
         let facts = &node.status.facts.ceph;
@@ -143,13 +142,7 @@ pub fn holds_all_disks(world: &World, node: &Name) -> bool {
     if world.nodes.get(node).is_none_or(|node| why_not_blockable(world, node).is_some()) {
         return false;
     }
-    let may_run_there = |vm: &&Vm| {
-        vm.placed_on(node)
-            || vm.migration.as_ref().is_some_and(|migration| migration.from == *node || migration.to == *node)
-            || vm.observed.as_ref().is_some_and(|seen| seen.node == *node)
-    };
-    let mut vms = world.vms.values().map(|vm| &**vm).filter(may_run_there);
-    vms.all(|vm| {
+    world.vms_concerning(node).all(|vm| {
         let names_no_other_disk = vm.spec.raw_xml.is_empty();
         names_no_other_disk
             && vm.volume_names().filter_map(|name| world.volumes.get(name)).all(|volume| {

@@ -63,6 +63,13 @@ pub fn choose(world: &World, spec: &VmSpec) -> String {
     if !spec.cpu_model.is_empty() || !spec.raw_xml.is_empty() {
         return String::new();
     }
+    if spec.node_limit.is_empty() {
+        return world.common.cpu_model.get_or_init(|| of_allowed_nodes(world, spec)).clone();
+    }
+    of_allowed_nodes(world, spec)
+}
+
+fn of_allowed_nodes(world: &World, spec: &VmSpec) -> String {
     let may_run = |node: &&Node| {
         let allowed = spec.node_limit.is_empty() || spec.node_limit.contains(&node.meta.name);
         allowed && node.status.reachability != Reachability::NeverSeen

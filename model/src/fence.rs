@@ -100,7 +100,8 @@ impl Fence {
 /// Whether the node is in maintenance, and no guest runs there or may run there. It is then expected that it
 /// stops answering. Until it is empty, a node in maintenance is treated like any other.
 pub fn is_worked_on(world: &World, node: &Node) -> bool {
-    node.spec.maintenance && !world.vms.values().any(|vm| may_run_on(world, vm, &node.meta.name))
+    let name = &node.meta.name;
+    node.spec.maintenance && !world.vms_concerning(name).any(|vm| may_run_on(world, vm, name))
 }
 
 /// Whether the VM's guest runs or may run on the node, or is migrating to it.

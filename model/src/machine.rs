@@ -2,6 +2,7 @@
 //! QEMU supports. A guest that was started as `pc` on one host may therefore have a type that another host
 //! does not know. To avoid this, a VM gets a type with a version at its first start, and keeps it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::document;
@@ -54,14 +55,19 @@ pub fn choose(world: &World, spec: &VmSpec) -> String {
 /// The newest type of the family that all nodes support. None if a node has not reported its types, because
 /// it may run an older version of PVC.
 pub fn newest(world: &World, family: Machine) -> Option<String> {
+    let common = world.common.machines.get_or_init(|| of_all_nodes(world));
+    common.iter().find(|machine| version(family, machine).is_some()).cloned()
+}
+
+/// The newest types come first.
+fn of_all_nodes(world: &World) -> Vec<String> {
     let seen = |node: &&Node| node.status.reachability != Reachability::NeverSeen;
     let mut lists =
         world.nodes.values().map(|node| &**node).filter(seen).map(|node| &node.status.facts.machines);
-    let first: BTreeSet<&String> = lists.next()?.iter().collect();
-    let common =
-        lists.fold(first, |common, list| common.into_iter().filter(|one| list.contains(*one)).collect());
-    let versions = common.into_iter().filter_map(|machine| Some((version(family, machine)?, machine)));
-    versions.max().map(|(_, machine)| machine.clone())
+    let mut common: Vec<String> = lists.next().into_iter().flatten().cloned().collect();
+    lists.for_each(|list| common.retain(|machine| list.contains(machine)));
+    common.sort_by_cached_key(|it| Reverse(version(Machine::Pc, it).or_else(|| version(Machine::Q35, it))));
+    common
 }
 
 /// Whether a host that has reported these types certainly can't run a guest of the type `machine`.

@@ -105,19 +105,23 @@ impl FromStr for Uid {
 
     fn from_str(text: &str) -> Result<Self, UidError> {
         let bad = || UidError(text.chars().take(64).collect());
-        let groups: Vec<&str> = text.split('-').collect();
-        let lengths: Vec<usize> = groups.iter().map(|g| g.len()).collect();
-        if lengths != [8, 4, 4, 4, 12] || !groups.iter().all(|g| g.bytes().all(|b| b.is_ascii_hexdigit())) {
-            return Err(bad());
-        }
-        u128::from_str_radix(&groups.concat(), 16).map(Uid).map_err(|_| bad())
+        let add = |bits: u128, (at, byte): (usize, u8)| match at {
+            8 | 13 | 18 | 23 => (byte == b'-').then_some(bits),
+            _ => Some(bits << 4 | u128::from(char::from(byte).to_digit(16)?)),
+        };
+        let bits = if text.len() == 36 { text.bytes().enumerate().try_fold(0, add) } else { None };
+        bits.map(Uid).ok_or_else(bad)
     }
 }
 
 impl fmt::Display for Uid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hex = format!("{:032x}", self.0);
-        write!(f, "{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+        let (mut text, mut bits) = (*b"00000000-0000-0000-0000-000000000000", self.0);
+        for digit in text.iter_mut().rev().filter(|digit| **digit != b'-') {
+            *digit = b"0123456789abcdef"[bits as usize & 0xf];
+            bits >>= 4;
+        }
+        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 

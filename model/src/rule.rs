@@ -96,7 +96,7 @@ impl fmt::Display for AffinityRule {
 
 /// The present placements that break the rule: "vm/a on hv1". Empty: none.
 pub fn broken_by(world: &World, rule: &AffinityRule) -> Vec<String> {
-    let placed = world.vms.values().filter(|vm| rule.spec.applies_to(vm));
+    let placed = world.vms_of_rule(rule).into_iter();
     let runs = placed.filter_map(|vm| vm.runs_on().map(|node| (node.clone(), vm.meta.name.clone())));
     let mut seats: Vec<(Name, Name)> = runs.collect();
     seats.sort();

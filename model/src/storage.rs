@@ -1,6 +1,7 @@
 //! The state of storage as nodes report it: which pools each node can use, and which of its guests are paused
 //! because of storage.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::name::{Name, Uid};
@@ -34,53 +35,68 @@ pub struct PoolState {
 }
 
 /// The pools of the whole cluster. Collected in one pass over the nodes.
-#[derive(Clone)]
-pub struct Pools<'w> {
-    world: &'w World,
+#[derive(Debug)]
+pub(crate) struct PoolSummary {
     /// The identity that most nodes report for each pool. A node that reports another one uses another
     /// directory.
-    identities: BTreeMap<&'w Name, &'w str>,
-    /// Whether any node lacks a pool that another node has.
-    uneven: bool,
+    identities: BTreeMap<Name, String>,
+    /// Nodes that lack a pool which another node has.
+    incomplete: BTreeSet<Name>,
 }
 
-impl<'w> Pools<'w> {
-    pub fn of(world: &'w World) -> Self {
+impl PoolSummary {
+    fn of(world: &World) -> Self {
         let mut seen: BTreeMap<&Name, BTreeMap<&str, usize>> = BTreeMap::new();
-        let told = || world.nodes.values().map(|node| &node.status.facts.storage.pools);
-        for (pool, state) in told().flatten() {
+        for (pool, state) in world.nodes.values().flat_map(|node| &node.status.facts.storage.pools) {
             let counts = seen.entry(pool).or_default();
             // Each node has its own directory of a local pool.
             if !state.identity.is_empty() && !world.is_local_pool(pool) {
                 *counts.entry(&state.identity).or_default() += 1;
             }
         }
-        let most = |counts: &BTreeMap<&'w str, usize>| {
+        let most = |counts: &BTreeMap<&str, usize>| {
             // If two identities are equally frequent, always choose the same one.
-            counts
-                .iter()
-                .max_by_key(|(identity, count)| (**count, std::cmp::Reverse(**identity)))
-                .map(|c| *c.0)
+            let most = counts.iter().max_by_key(|(identity, count)| (**count, Reverse(**identity)));
+            most.map(|(identity, _)| (*identity).to_owned())
         };
         let identities: BTreeMap<_, _> =
-            seen.iter().filter_map(|(pool, counts)| Some((*pool, most(counts)?))).collect();
-        let whole = |pools: &BTreeMap<Name, PoolState>| {
-            pools.is_empty()
-                || (pools.len() == seen.len()
-                    && pools.iter().all(|(pool, state)| fault(identities.get(pool), state).is_none()))
+            seen.iter().filter_map(|(pool, counts)| Some((Name::clone(pool), most(counts)?))).collect();
+        let has_all = |node: &Node| {
+            let told = &node.status.facts.storage.pools;
+            let usable = told.iter().filter(|(pool, state)| fault(identities.get(*pool), state).is_none());
+            (told.is_empty() || usable.count() == seen.len())
+                && world.pools.values().all(|pool| pool.spec.is_on(&node.meta.name))
         };
-        let uneven = !told().all(whole) || world.pools.values().any(|pool| !pool.spec.nodes.is_empty());
-        Pools { world, identities, uneven }
+        let incomplete = world.nodes.values().filter(|node| !has_all(node));
+        PoolSummary { incomplete: incomplete.map(|node| node.meta.name.clone()).collect(), identities }
+    }
+}
+
+/// Which nodes can use which pools.
+#[derive(Clone)]
+pub struct Pools<'w> {
+    world: &'w World,
+    summary: &'w PoolSummary,
+}
+
+impl<'w> Pools<'w> {
+    pub fn of(world: &'w World) -> Self {
+        Pools { world, summary: world.common.pools.get_or_init(|| PoolSummary::of(world)) }
+    }
+
+    /// Whether the node has every pool that any node has.
+    pub fn has_all(&self, node: &Name) -> bool {
+        !self.summary.incomplete.contains(node)
     }
 
     /// Whether any node lacks a pool that another node has.
     pub fn is_uneven(&self) -> bool {
-        self.uneven
+        !self.summary.incomplete.is_empty()
     }
 
     /// Whether any node has reported a marker file in the pool.
     pub fn is_marked(&self, pool: &Name) -> bool {
-        self.identities.contains_key(pool)
+        self.summary.identities.contains_key(pool)
     }
 
     /// Why a node can't use a pool. None: it can, or it has reported nothing.
@@ -92,13 +108,13 @@ impl<'w> Pools<'w> {
         match told.get(pool) {
             None if told.is_empty() => None,
             None => Some("it is not configured there".to_owned()),
-            Some(state) => fault(self.identities.get(pool), state),
+            Some(state) => fault(self.summary.identities.get(pool), state),
         }
     }
 
     /// The first pool of the VM's volumes that a node can't use, with the reason.
     pub fn lack_of(&self, vm: &Vm, node: &Name) -> Option<(Name, String)> {
-        if !self.uneven {
+        if !self.is_uneven() {
             return None;
         }
         let node = self.world.nodes.get(node)?;
@@ -129,11 +145,11 @@ impl<'w> Pools<'w> {
     }
 }
 
-fn fault(identity: Option<&&str>, state: &PoolState) -> Option<String> {
+fn fault(identity: Option<&String>, state: &PoolState) -> Option<String> {
     if !state.problem.is_empty() {
         return Some(state.problem.clone());
     }
-    let other = identity.is_some_and(|identity| !state.identity.is_empty() && **identity != state.identity);
+    let other = identity.is_some_and(|identity| !state.identity.is_empty() && *identity != state.identity);
     other.then(|| "another directory is configured there than on most nodes".to_owned())
 }
 

@@ -75,6 +75,17 @@ pub enum TaskKind {
 }
 
 impl TaskKind {
+    /// The node to which the task moves its VM.
+    pub fn target(&self) -> Option<&Name> {
+        match self {
+            TaskKind::VmMigrate { to, .. }
+            | TaskKind::VmUnmigrate { to, .. }
+            | TaskKind::VmMove { to, .. }
+            | TaskKind::VmRebalance { to, .. } => Some(to),
+            _ => None,
+        }
+    }
+
     pub fn as_str(&self) -> &'static str {
         match self {
             TaskKind::VmStart => "vm.start",

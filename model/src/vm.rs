@@ -489,6 +489,27 @@ impl Vm {
         placed.map(|placement| &placement.node)
     }
 
+    /// The nodes whose resources the VM takes: where it runs or may run, and the target of its migration.
+    pub fn seats(&self) -> [Option<&Name>; 2] {
+        let here = self.runs_on();
+        [here, self.migration.as_ref().map(|migration| &migration.to).filter(|to| Some(*to) != here)]
+    }
+
+    /// The nodes that the VM concerns, each once: where it is placed, migrates from or to, or was observed.
+    pub fn nodes(&self) -> impl Iterator<Item = &Name> {
+        let nodes = [
+            self.placement.as_ref().map(|placement| &placement.node),
+            self.migration.as_ref().map(|migration| &migration.from),
+            self.migration.as_ref().map(|migration| &migration.to),
+            self.observed.as_ref().map(|seen| &seen.node),
+        ];
+        (0..nodes.len()).filter(move |at| !nodes[..*at].contains(&nodes[*at])).filter_map(move |at| nodes[at])
+    }
+
+    pub fn concerns(&self, node: &Name) -> bool {
+        self.nodes().any(|other| other == node)
+    }
+
     /// The report of the VM's node about the present placement. Reports about an older placement are ignored.
     pub fn current_observation(&self) -> Option<&Observed> {
         let placement = self.placement.as_ref()?;

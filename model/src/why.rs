@@ -156,7 +156,7 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
     found.push(finding("holds", text, None));
     let held = world.vms_placed_on(name).map(|vm| vm.meta.name.clone()).collect();
     found.extend(names("holds", "placed on it", held));
-    let away = world.vms.values().filter(|vm| vm.migrated_from.as_ref() == Some(name) && !vm.placed_on(name));
+    let away = world.vms_away_from(name).filter(|vm| !vm.placed_on(name));
     found.extend(names("away", "away from it, to return", away.map(|vm| vm.meta.name.clone()).collect()));
     for rule in world.rules.values().filter(|rule| rule.spec.nodes.contains(name)) {
         found.push(finding("rule", rule.to_string(), Some(rule.meta.updated)));

@@ -71,7 +71,7 @@ pub(crate) async fn read_index(inner: &Arc<Inner>, asker: Asker) -> Answer {
     };
     if first {
         // Runs in a separate task, because this reader may give up while others wait for the same answer.
-        tokio::spawn(ask_for_all(inner.clone(), asker));
+        inner.runtime.spawn(ask_for_all(inner.clone(), asker));
     }
     receiver.await.unwrap_or(Err(ReadError::Stopped))
 }

@@ -117,6 +117,7 @@ async fn start(
         proposals: Semaphore::new(options.limits.proposals),
         members: Arc::default(),
         pulls: Mutex::new(Pulls::default()),
+        runtime: tokio::runtime::Handle::current(),
         reads: Reads::default(),
         options,
     });

@@ -41,6 +41,8 @@ pub(crate) struct Inner {
     pub options: Options,
     pub identity: IdentityProto,
     pub opened: Instant,
+    /// Where the store was opened. Its tasks run there, whoever calls it.
+    pub runtime: tokio::runtime::Handle,
     pub caller: Caller,
     pub shown: Arc<Shown>,
     pub log: LogStore,

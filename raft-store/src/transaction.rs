@@ -10,7 +10,7 @@ use crate::key::Key;
 pub type Revision = u64;
 
 /// One stored object.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 pub struct Entry {
     pub value: Bytes,
     /// The revision at which the key was created. Later puts keep it. After a delete, the next put sets a new
@@ -18,6 +18,14 @@ pub struct Entry {
     pub create_revision: Revision,
     /// Revision of the last put.
     pub revision: Revision,
+}
+
+/// The difference of two states compares many entries that share their value.
+impl PartialEq for Entry {
+    fn eq(&self, other: &Self) -> bool {
+        (self.revision, self.create_revision) == (other.revision, other.create_revision)
+            && (std::ptr::eq(&*self.value, &*other.value) || self.value == other.value)
+    }
 }
 
 /// A condition that must hold when the transaction is applied. It is checked on the state at that moment,

@@ -47,8 +47,8 @@ impl View {
         collection: &'a str,
         start: &str,
     ) -> impl Iterator<Item = (&'a Key, &'a Entry)> + 'a {
-        let first = Key::first_of(collection, start);
-        self.state.entries.range(first..).take_while(move |(key, _)| &*key.collection == collection)
+        let (first, next) = (Key::first_of(collection, start), Key::first_of(&format!("{collection}\0"), ""));
+        self.state.entries.range(first..next)
     }
 
     /// All objects, by key.

@@ -3,21 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use imbl::ordmap::DiffItem;
+use imbl::OrdMap;
 use pvc_model::ceph::Ceph;
+use pvc_model::change::Collection;
 use pvc_model::node::NodeRole;
 use pvc_model::primary::{Floating, Primary};
 use pvc_model::{Name, Node, Pool, Uid, Vm, Volume, World};
-use tokio::time::Instant;
 
-use super::error::WatchStop;
-use super::network_delta::{NetworkDelta, SentNetworks};
-use super::watch::ObjectWatch;
-
-/// When only objects of other nodes change, the node gets the new revision after this delay.
-const BOOKMARK_DELAY: Duration = Duration::from_millis(500);
+use super::network_delta::{NetworkDelta, SentNetworks, changed, may_have_changed};
 
 /// The primary's role, as it is sent to nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,76 +83,19 @@ impl Assignments {
     }
 }
 
-/// The stream of messages to one node. Dropping it ends it.
-pub struct AssignmentStream {
-    node: Name,
-    watch: ObjectWatch,
-    sent: SentState,
-    bookmark: Option<(Instant, u64)>,
-    first: Option<Assignments>,
-}
-
-impl AssignmentStream {
-    /// `guests` run on the host now. Their VMs are sent wherever they are placed.
-    pub(super) fn new(node: Name, guests: BTreeSet<Uid>, world: World, watch: ObjectWatch) -> Self {
-        let (sent, first) = SentState::begin(&node, guests, &world);
-        AssignmentStream { node, watch, sent, bookmark: None, first: Some(first) }
-    }
-
-    /// Waits for the next message. An error ends the stream: the node then opens a new one, at this
-    /// coordinator or another.
-    pub async fn next(&mut self) -> Result<Assignments, WatchStop> {
-        if let Some(first) = self.first.take() {
-            return Ok(first);
-        }
-        loop {
-            let due = self.bookmark.map(|(due, _)| due);
-            let bookmark = async {
-                match due {
-                    Some(due) => tokio::time::sleep_until(due).await,
-                    None => std::future::pending().await,
-                }
-            };
-            let revision = tokio::select! {
-                biased;
-                woken = self.watch.wake() => match woken {
-                    // The changes are in the world. Only the notifications were too many.
-                    Err(WatchStop::TooSlow | WatchStop::Compacted) => return Err(WatchStop::TooSlow),
-                    woken => woken?,
-                },
-                () = bookmark => {
-                    let (_, revision) = self.bookmark.take().unwrap_or((Instant::now(), self.sent.world.revision));
-                    return Ok(self.sent.nothing(revision));
-                }
-            };
-            if revision <= self.sent.world.revision {
-                continue;
-            }
-            let world = self.watch.world_at(revision).await?;
-            let message = self.sent.step(&self.node, &world);
-            if !message.is_empty() {
-                self.bookmark = None;
-                return Ok(message);
-            }
-            let due = self.bookmark.map_or_else(|| Instant::now() + BOOKMARK_DELAY, |(due, _)| due);
-            self.bookmark = Some((due, message.revision));
-        }
-    }
-}
-
 /// What was sent to the node so far. New messages contain only the difference to it.
 #[derive(Default)]
 pub struct SentState {
     world: World,
     /// Guests that the node reported when it opened the stream.
     guests: BTreeSet<Uid>,
+    /// Those of them that the world's index of the node lacks.
+    strays: BTreeSet<Uid>,
     node: Option<Arc<Node>>,
     coordinators: Vec<(Name, String)>,
     hypervisors: Vec<(Name, String)>,
     vms: BTreeMap<Uid, Arc<Vm>>,
     volumes: BTreeMap<Uid, Arc<Volume>>,
-    /// Volumes that the node works on.
-    works_on: BTreeSet<Name>,
     /// Names of all volumes that concern the node, whether they exist or not.
     wanted: BTreeSet<Name>,
     /// Whether the node was asked to count its guests.
@@ -173,7 +110,7 @@ impl SentState {
     /// Makes the first message, with everything. `guests` run on the host now: their VMs are sent wherever
     /// they are placed.
     pub fn begin(node: &Name, guests: BTreeSet<Uid>, world: &World) -> (SentState, Assignments) {
-        let mut sent = SentState { guests, ..SentState::default() };
+        let mut sent = SentState { strays: guests.clone(), guests, ..SentState::default() };
         let mut first = sent.step(node, world);
         first.full = true;
         first.primary = Some(sent.primary.clone());
@@ -210,14 +147,42 @@ impl SentState {
         }
     }
 
-    /// Advances to `world` and returns the difference. The cost depends on the number of changes, and on the
-    /// number of the node's own VMs if any of them has changed.
+    /// Advances to `world` and returns the difference. The cost does not depend on the VMs of other nodes.
     pub fn step(&mut self, node: &Name, world: &World) -> Assignments {
         let older = std::mem::replace(&mut self.world, world.clone());
         let restoring = world.cluster.as_ref().is_some_and(|cluster| cluster.restoring().is_some());
         let counts = world.awaits(node) && !restoring;
         let news = std::mem::replace(&mut self.counts, counts) != counts;
         let mut message = Assignments { news, ..self.nothing(world.revision) };
+        if [Collection::Nodes, Collection::Cluster, Collection::Pools]
+            .iter()
+            .any(|it| world.has_changed(&older, *it))
+        {
+            self.tell_host(node, (&older, world), &mut message);
+        }
+        let mut needs_changed = false;
+        for uid in self.changed_vms(node, &older, world) {
+            let (vm, named) = (world.vm_by_uid(uid), self.guests.contains(&uid));
+            let concerns = vm.is_some_and(|vm| vm.concerns(node));
+            if named && !concerns {
+                self.strays.insert(uid);
+            } else {
+                self.strays.remove(&uid);
+            }
+            let now = vm.filter(|vm| world.is_confirmed(vm) && (named || concerns));
+            needs_changed |= self.tell_vm(uid, now, &mut message);
+        }
+        message.network = self.networks.step(node, (&older, world), self.vms.values(), needs_changed);
+        let is_wanted = |volume: &Volume| {
+            self.wanted.contains(&volume.meta.name) || volume.status.worker.as_ref() == Some(node)
+        };
+        if needs_changed || may_have_changed(&older.volumes, &world.volumes, is_wanted) {
+            self.tell_volumes(node, world, &mut message);
+        }
+        message
+    }
+
+    fn tell_host(&mut self, node: &Name, (older, world): (&World, &World), message: &mut Assignments) {
         let own = world.nodes.get(node);
         if own != self.node.as_ref() {
             self.node = own.cloned();
@@ -254,77 +219,42 @@ impl SentState {
                 message.hypervisors = Some(hypervisors);
             }
         }
-        let mut vms_changed = self.forget_unconfirmed(&older, world, &mut message);
-        let mut seen = BTreeSet::new();
-        for item in older.vms.diff(&world.vms) {
-            let (DiffItem::Add(_, vm) | DiffItem::Update { old: (_, vm), .. } | DiffItem::Remove(_, vm)) =
-                item;
-            // By uid: a renamed VM appears as one removal and one addition.
-            if !seen.insert(vm.uid()) {
-                continue;
-            }
-            let named = self.guests.contains(&vm.uid());
-            let now = world.vm_by_uid(vm.uid());
-            let now = now.filter(|vm| world.is_confirmed(vm) && (named || concerns(vm, node)));
-            vms_changed |= self.tell_vm(vm.uid(), now, &mut message);
-        }
-        message.network = self.networks.step(node, (&older, world), self.vms.values(), vms_changed);
-        let mut look_at_volumes = vms_changed;
-        for item in older.volumes.diff(&world.volumes) {
-            let (DiffItem::Add(name, _)
-            | DiffItem::Update { old: (name, _), .. }
-            | DiffItem::Remove(name, _)) = item;
-            let works = world.volumes.get(name).is_some_and(|v| v.status.worker.as_ref() == Some(node));
-            let worked = if works { self.works_on.insert(name.clone()) } else { self.works_on.remove(name) };
-            look_at_volumes |= worked || self.wanted.contains(name);
-        }
-        if look_at_volumes {
-            self.tell_volumes(world, &mut message);
-        }
-        message
     }
 
-    /// After a change of the incarnation it is not known where guests run. VMs that are not confirmed again
-    /// are withdrawn from the node.
-    fn forget_unconfirmed(&mut self, older: &World, world: &World, message: &mut Assignments) -> bool {
-        if older.incarnation() == world.incarnation() {
-            return false;
+    /// By uid, because a renamed VM is one removal and one addition. With a new incarnation, all VMs are unconfirmed.
+    fn changed_vms(&self, node: &Name, older: &World, world: &World) -> BTreeSet<Uid> {
+        let none = OrdMap::new();
+        let [before, now] = [older, world].map(|it| it.node_vms(node).map_or(&none, |there| &there.vms));
+        let mut uids: BTreeSet<Uid> = changed(before, now).map(|vm| vm.uid()).collect();
+        if world.has_changed(older, Collection::Vms) {
+            uids.extend(&self.strays);
         }
-        let lost: Vec<Uid> =
-            self.vms.values().filter(|vm| !world.is_confirmed(vm)).map(|vm| vm.uid()).collect();
-        for uid in &lost {
-            self.vms.remove(uid);
+        if older.incarnation() != world.incarnation() {
+            uids.extend(self.vms.keys());
         }
-        message.vms_gone.extend(&lost);
-        !lost.is_empty()
+        uids
     }
 
+    /// Returns whether the node may need other volumes or networks now.
     fn tell_vm(&mut self, uid: Uid, now: Option<&Arc<Vm>>, message: &mut Assignments) -> bool {
-        match now {
-            Some(vm) if self.vms.get(&uid) == Some(vm) => false,
-            Some(vm) => {
-                self.vms.insert(uid, Arc::clone(vm));
-                message.vms.push(Arc::clone(vm));
-                true
-            }
-            None => {
-                let known = self.vms.remove(&uid).is_some();
-                if known {
-                    message.vms_gone.push(uid);
-                }
-                known
-            }
+        let Some(vm) = now else {
+            let known = self.vms.remove(&uid).is_some();
+            message.vms_gone.extend(known.then_some(uid));
+            return known;
+        };
+        let old = self.vms.insert(uid, Arc::clone(vm));
+        if old.as_ref() != Some(vm) {
+            message.vms.push(Arc::clone(vm));
         }
+        old.is_none_or(|old| old.spec.nics != vm.spec.nics || !volumes_of(&old).eq(volumes_of(vm)))
     }
 
-    fn tell_volumes(&mut self, world: &World, message: &mut Assignments) {
-        let copies =
-            self.vms.values().flat_map(|vm| &vm.migration).flat_map(|migration| migration.copies.values());
-        let of_vms = self.vms.values().flat_map(|vm| vm.volume_names()).chain(copies);
-        let copied_from =
-            self.works_on.iter().filter_map(|name| world.volumes.get(name)?.spec.clone_of.as_ref());
-        self.wanted =
-            of_vms.chain(&self.works_on).chain(copied_from.map(|source| &source.volume)).cloned().collect();
+    fn tell_volumes(&mut self, node: &Name, world: &World, message: &mut Assignments) {
+        let of_vms = self.vms.values().flat_map(|vm| volumes_of(vm));
+        let of_work = world.volumes_of_worker(node).flat_map(|volume| {
+            volume.spec.clone_of.iter().map(|source| &source.volume).chain([&volume.meta.name])
+        });
+        self.wanted = of_vms.chain(of_work).cloned().collect();
         let found = self.wanted.iter().filter_map(|name| world.volumes.get(name));
         let now: BTreeMap<Uid, Arc<Volume>> =
             found.map(|volume| (volume.meta.uid, Arc::clone(volume))).collect();
@@ -340,9 +270,7 @@ fn addresses(world: &World, role: NodeRole) -> Vec<(Name, String)> {
     nodes.map(|node| (node.meta.name.clone(), node.status.address.clone())).collect()
 }
 
-/// Whether `vm` is placed on `node`, migrates to or from it, or was observed there.
-fn concerns(vm: &Vm, node: &Name) -> bool {
-    vm.placed_on(node)
-        || vm.migration.as_ref().is_some_and(|m| m.from == *node || m.to == *node)
-        || vm.observed.as_ref().is_some_and(|o| o.node == *node)
+/// Its disks, and their copies for a migration.
+fn volumes_of(vm: &Vm) -> impl Iterator<Item = &Name> {
+    vm.volume_names().chain(vm.migration.iter().flat_map(|migration| migration.copies.values()))
 }

@@ -1,8 +1,8 @@
 //! The commit pipeline: the one place where commands become changes.
 //!
 //! ```text
-//! callers ──queue (1024)──▶ take all that wait ─▶ decide each on the applied world plus this batch's
-//!                           changes ─▶ ONE raft entry, void unless the term is still ours ─▶ answers
+//! callers ──queue──▶ take the most urgent for 5 ms ─▶ decide each on the applied world plus this batch's
+//!                    changes ─▶ ONE raft entry, void unless the term is still ours ─▶ answers
 //! ```
 //!
 //! Decisions are serial, so there are no conflicts, and one fsync serves a whole batch. No caller gets an
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use pvc_model::{Command, ObjectKey, World};
 use raft_store::{Outcome, ProposeError, Store};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::batch::{Answer, Batch};
@@ -27,10 +27,11 @@ use super::error::SubmitError;
 use super::fingerprint::Fingerprint;
 use super::leader::leader_name;
 use super::pass::Pass;
+use super::queue::{QUEUE_COMMANDS_MAX, Queue};
 use super::world::WorldFeed;
 
-/// How many commands may wait. Further commands are refused as `Busy`.
-pub const QUEUE_COMMANDS_MAX: usize = 1024;
+/// A batch takes no further command after this much CPU time, so that a fence never waits long.
+const BATCH_TIME: Duration = Duration::from_millis(5);
 /// After this long without an outcome, the callers are told that the outcome is unknown.
 const PROPOSAL_DEADLINE: Duration = Duration::from_secs(5);
 /// While no command can be decided, the waiting ones are refused at this interval.
@@ -75,13 +76,15 @@ pub struct PipelineStats {
     pub rejected: AtomicU64,
     /// The largest number of commands in one entry.
     pub largest_batch: AtomicU64,
+    /// The CPU time of the longest decision, in µs.
+    pub longest_decision_us: AtomicU64,
 }
 
 pub(super) struct CommitPipeline {
     pub store: Store,
     pub feed: Arc<WorldFeed>,
     pub environment: Arc<dyn Environment>,
-    pub queue: mpsc::Receiver<Request>,
+    pub queue: Arc<Queue>,
     /// The term in which commands are decided now. The controllers run while it is set.
     pub leading: watch::Sender<Option<u64>>,
     pub stats: Arc<PipelineStats>,
@@ -115,32 +118,22 @@ impl CommitPipeline {
         }
         self.leading.send_replace(None);
         self.queue.close();
-        while let Ok(request) = self.queue.try_recv() {
-            let _ = request.answer.send(Err(SubmitError::Stopped));
-        }
     }
 
     /// Serves one term, or the time without a leading term. Never returns: the caller drops it.
     async fn serve(&mut self, term: Option<u64>) {
         let Some(term) = term else {
-            while let Some(request) = self.queue.recv().await {
-                self.refuse(request);
+            loop {
+                self.queue.filled().await;
+                self.queue.refuse_all(&SubmitError::NotLeader { leader: self.leader() });
             }
-            return std::future::pending().await;
         };
         self.catch_up().await;
         self.leading.send_replace(Some(term));
-        let mut carried = Vec::new();
         loop {
-            if carried.is_empty() {
-                let Some(request) = self.queue.recv().await else { return std::future::pending().await };
-                carried.push(request);
-            }
-            while carried.len() < QUEUE_COMMANDS_MAX {
-                let Ok(request) = self.queue.try_recv() else { break };
-                carried.push(request);
-            }
-            carried = self.batch(term, carried).await;
+            self.queue.filled().await;
+            let batch = self.decide();
+            self.conclude(term, batch).await;
         }
     }
 
@@ -165,42 +158,40 @@ impl CommitPipeline {
         }
     }
 
-    fn refuse(&self, request: Request) {
-        let _ = request.answer.send(Err(SubmitError::NotLeader { leader: self.leader() }));
-    }
-
-    fn refuse_waiting(&mut self) {
-        while let Ok(request) = self.queue.try_recv() {
-            let _ = request.answer.send(Err(SubmitError::NotLeader { leader: None }));
-        }
+    fn refuse_waiting(&self) {
+        self.queue.refuse_all(&SubmitError::NotLeader { leader: None });
     }
 
     fn leader(&self) -> Option<pvc_model::Name> {
         leader_name(&self.store, &self.feed.current())
     }
 
-    /// Decides as many commands as fit into one entry, and returns the rest.
-    async fn batch(&mut self, term: u64, requests: Vec<Request>) -> Vec<Request> {
+    /// Decides as many commands as fit into one entry.
+    fn decide(&mut self) -> Batch {
         let view = self.store.view();
         let world = self.feed.advance(&view);
         self.last_now_ms = self.last_now_ms.max(self.environment.wall_now_ms());
         let mut batch = Batch::new(world, view, self.last_now_ms);
-        let mut rest = requests.into_iter();
-        for request in rest.by_ref() {
+        let began = self.environment.cpu_time();
+        let mut now = began;
+        while now - began < BATCH_TIME
+            && batch.answers.len() < QUEUE_COMMANDS_MAX
+            && let Some(request) = self.queue.pop()
+        {
             // The caller has disconnected and may ask again. Its command is dropped, so that it is not
             // carried out without its knowledge.
             if request.answer.is_closed() {
                 continue;
             }
-            if let Some(request) = batch.take(request, self.environment.seed()) {
-                let mut carried = vec![request];
-                carried.extend(rest);
-                self.conclude(term, batch).await;
-                return carried;
+            let rest = batch.take(request, self.environment.seed());
+            let before = std::mem::replace(&mut now, self.environment.cpu_time());
+            self.stats.longest_decision_us.fetch_max((now - before).as_micros() as u64, Ordering::Relaxed);
+            if let Some(request) = rest {
+                self.queue.put_back(request);
+                break;
             }
         }
-        self.conclude(term, batch).await;
-        Vec::new()
+        batch
     }
 
     async fn conclude(&mut self, term: u64, mut batch: Batch) {

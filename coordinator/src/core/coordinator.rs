@@ -6,21 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use pvc_model::change::Collection;
 use pvc_model::command::{NetworkCommand, PrimaryReport};
-use pvc_model::feature::{LevelError, Levels, OURS};
+use pvc_model::feature::{LevelError, Levels};
 use pvc_model::guard::Guard;
-use pvc_model::health::{SYNC_LIMIT_DEFAULT, StoreHealth};
+use pvc_model::health::StoreHealth;
 use pvc_model::network::lease::LeaseReport;
 use pvc_model::{Changes, Command, Context, Name, Rejection, Timestamp, Uid, World, decide};
-use raft_store::{Pause, Store};
-use tokio::sync::{mpsc, oneshot, watch};
+use raft_store::Store;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::assignments::AssignmentStream;
+use super::assignment_stream::AssignmentStream;
 use super::batch::{check_size, stored_bytes};
-use super::ceph::{CephControl, NoCeph, Report};
-use super::commit_pipeline::{CommitPipeline, Committed, PipelineStats, QUEUE_COMMANDS_MAX, Request};
+use super::ceph::{CephControl, Report};
+use super::commit_pipeline::{CommitPipeline, Committed, PipelineStats, Request};
 use super::controllers;
 use super::environment::Environment;
 use super::error::{ReadError, SubmitError, WatchStop};
@@ -29,67 +31,16 @@ use super::health::OwnHealth;
 use super::heartbeats::{Heartbeat, HeartbeatAck, Heartbeats, Load};
 use super::leader::leader_name;
 use super::leader_context::LeaderContext;
-use super::packages::{NoPackages, Packages};
+use super::options::CoordinatorOptions;
+use super::packages::Packages;
 use super::pass::Pass;
-use super::power::{NoPower, Power};
-use super::probe::{Probe, TcpProbe};
+use super::power::Power;
+use super::probe::Probe;
+use super::queue::Queue;
 use super::reports::RefusedReport;
-use super::rule_check::{RuleCheck, TakesAll};
-use super::watch::ObjectWatch;
+use super::rule_check::RuleCheck;
+use super::watch::{Change, ObjectWatch, Watches};
 use super::world::WorldFeed;
-
-/// A follower without a leader, or with a watch that was interrupted, looks at the store again at this
-/// interval.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
-
-#[derive(Clone, Debug)]
-pub struct CoordinatorOptions {
-    /// G, the grace period: a node that was silent for longer is unreachable.
-    pub grace: Duration,
-    /// The leader acknowledges a heartbeat only if a quorum has answered a Raft heartbeat that was sent less
-    /// than this ago. Must not be longer than the shortest election timeout.
-    pub lease: Duration,
-    /// How long a linearizable read may take.
-    pub read_deadline: Duration,
-    /// How often the store was recovered from the loss of its quorum. Nodes get no assignments before the
-    /// objects record the same number.
-    pub recoveries: u64,
-    /// Above this p99 of the log's fsyncs, this coordinator's disk counts as slow.
-    pub sync_limit: Duration,
-    /// The feature levels that this build supports. Tests may set those of another build.
-    pub levels: Levels,
-    /// Checks whether the hosts of silent nodes answer.
-    pub probe: Arc<dyn Probe>,
-    /// Controls the nodes' BMCs.
-    pub power: Arc<dyn Power>,
-    /// Controls Ceph.
-    pub ceph: Arc<dyn CephControl>,
-    /// The packet filter that checks the firewall statements of users.
-    pub rules: Arc<dyn RuleCheck>,
-    /// The packages of the hosts.
-    pub packages: Arc<dyn Packages>,
-    /// Lets a simulation freeze this coordinator, as SIGSTOP does.
-    pub pause: Option<Pause>,
-}
-
-impl Default for CoordinatorOptions {
-    fn default() -> Self {
-        CoordinatorOptions {
-            grace: Duration::from_secs(3),
-            lease: raft_store::Timing::default().election_max,
-            read_deadline: Duration::from_secs(5),
-            recoveries: 0,
-            sync_limit: SYNC_LIMIT_DEFAULT,
-            levels: OURS,
-            probe: Arc::new(TcpProbe),
-            power: Arc::new(NoPower),
-            ceph: Arc::new(NoCeph),
-            rules: Arc::new(TakesAll),
-            packages: Arc::new(NoPackages),
-            pause: None,
-        }
-    }
-}
 
 /// The core of one coordinator. Clones share it.
 #[derive(Clone)]
@@ -109,7 +60,8 @@ pub(super) struct Shared {
     pub options: CoordinatorOptions,
     /// The term in which this coordinator leads and decides commands. None if it does not.
     pub leading: watch::Receiver<Option<u64>>,
-    queue: mpsc::Sender<Request>,
+    queue: Arc<Queue>,
+    watches: Watches,
     stats: Arc<PipelineStats>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -125,7 +77,7 @@ impl Coordinator {
     ) -> Result<Self, LevelError> {
         let feed = WorldFeed::new(&store.view());
         options.levels.admit(feed.current().level())?;
-        let (queue, requests) = mpsc::channel(QUEUE_COMMANDS_MAX);
+        let queue = Arc::new(Queue::default());
         let (leading, led) = watch::channel(None);
         let stats = Arc::new(PipelineStats::default());
         let stop = CancellationToken::new();
@@ -134,7 +86,7 @@ impl Coordinator {
             store: store.clone(),
             feed: Arc::clone(&feed),
             environment: Arc::clone(&environment),
-            queue: requests,
+            queue: Arc::clone(&queue),
             leading,
             stats: Arc::clone(&stats),
             last_now_ms: 0,
@@ -142,6 +94,7 @@ impl Coordinator {
         let heartbeats = Heartbeats::default();
         let shared = Shared {
             store: store.clone(),
+            watches: Watches::new(store.clone(), feed.subscribe()),
             feed,
             heartbeats,
             health: OwnHealth::new(store.clone(), options.sync_limit),
@@ -156,20 +109,22 @@ impl Coordinator {
             tasks: tasks.clone(),
         };
         let coordinator = Coordinator { shared: Arc::new(shared) };
-        let following = follow(coordinator.shared.store.clone(), Arc::clone(&coordinator.shared.feed));
+        let following = Arc::clone(&coordinator.shared.feed).follow(store);
         let measuring = coordinator.shared.health.clone().measure();
-        coordinator.spawn(pipeline.run(stop.clone()));
-        coordinator.spawn(stop.clone().run_until_cancelled_owned(following).map(|_ended| ()));
-        coordinator.spawn(stop.clone().run_until_cancelled_owned(measuring).map(|_ended| ()));
-        coordinator.spawn(controllers::supervise(coordinator.clone(), stop));
+        let here = Handle::current();
+        let decisions = coordinator.shared.options.decisions.as_ref().unwrap_or(&here);
+        coordinator.spawn(decisions, pipeline.run(stop.clone()));
+        coordinator.spawn(decisions, stop.clone().run_until_cancelled_owned(following).map(|_ended| ()));
+        coordinator.spawn(&here, stop.clone().run_until_cancelled_owned(measuring).map(|_ended| ()));
+        coordinator.spawn(&here, controllers::supervise(coordinator.clone(), stop));
         tasks.close();
         Ok(coordinator)
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    fn spawn(&self, runtime: &Handle, task: impl Future<Output = ()> + Send + 'static) {
         match &self.shared.options.pause {
-            None => drop(self.shared.tasks.spawn(task)),
-            Some(pause) => drop(self.shared.tasks.spawn(pause.hold(task))),
+            None => drop(self.shared.tasks.spawn_on(task, runtime)),
+            Some(pause) => drop(self.shared.tasks.spawn_on(pause.hold(task), runtime)),
         }
     }
 
@@ -184,6 +139,7 @@ impl Coordinator {
     /// Stops the core's tasks and waits for them. The store stays open.
     pub async fn stop(&self) {
         self.shared.stop.cancel();
+        self.shared.feed.routes.interrupted.send_replace(WatchStop::Stopped);
         self.shared.tasks.wait().await;
     }
 
@@ -210,10 +166,7 @@ impl Coordinator {
     ) -> Result<Committed, SubmitError> {
         let (answer, answered) = oneshot::channel();
         let request = Request { command, actor: actor.to_owned(), request_id, asked, pass, answer };
-        self.shared.queue.try_send(request).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => SubmitError::Busy,
-            mpsc::error::TrySendError::Closed(_) => SubmitError::Stopped,
-        })?;
+        self.shared.queue.push(request)?;
         let dropped = || SubmitError::Unknown("leadership changed in between".to_owned());
         answered.await.unwrap_or_else(|_| Err(dropped()))
     }
@@ -250,6 +203,11 @@ impl Coordinator {
     /// Notifies of each new revision.
     pub fn worlds(&self) -> watch::Receiver<World> {
         self.shared.feed.subscribe()
+    }
+
+    /// Notifies when the world has a change of this collection.
+    pub fn changes_of(&self, collection: Collection) -> watch::Receiver<()> {
+        self.shared.feed.routes.of_collection(collection)
     }
 
     /// The term in which this coordinator leads and decides. None if it does not.
@@ -434,14 +392,16 @@ impl Coordinator {
             return Err(ReadError::NotConfirmed(detail).into());
         }
         world.node(node)?;
-        let watch = self.watch(world.revision)?;
-        Ok(AssignmentStream::new(node.clone(), guests, world, watch))
+        Ok(AssignmentStream::new(node.clone(), guests, &self.shared.feed))
     }
 
-    /// Changes of all objects after `revision`.
-    pub fn watch(&self, revision: u64) -> Result<ObjectWatch, WatchStop> {
-        let watcher = self.shared.store.watch(revision)?;
-        Ok(ObjectWatch::new(watcher, self.worlds()))
+    /// The changes after `revision`. It may leave out commits that `concerns` does not select.
+    pub fn watch(
+        &self,
+        revision: u64,
+        concerns: impl Fn(&World, &[Change]) -> bool + Send + 'static,
+    ) -> Result<ObjectWatch, WatchStop> {
+        self.shared.watches.open(revision, Box::new(concerns))
     }
 }
 
@@ -452,25 +412,4 @@ pub enum AssignmentsError {
     Rejected(#[from] Rejection),
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error(transparent)]
-    Watch(#[from] WatchStop),
-}
-
-/// Keeps the world up to date with the entries that are applied here, on the leader and on followers.
-async fn follow(store: Store, feed: Arc<WorldFeed>) {
-    loop {
-        let mut watcher = match store.watch(feed.current().revision) {
-            Ok(watcher) => watcher,
-            Err(_) => {
-                // There is no leader, or a snapshot has replaced everything. The difference between the views
-                // has all changes.
-                feed.advance(&store.view());
-                tokio::time::sleep(LOOK_AGAIN).await;
-                continue;
-            }
-        };
-        while watcher.next().await.is_ok() {
-            feed.advance(&store.view());
-        }
-    }
 }

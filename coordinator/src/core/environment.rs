@@ -1,5 +1,8 @@
-//! The core's only inputs from outside: wall-clock time and randomness. The simulator has its own
-//! implementation.
+//! The core's only inputs from outside: clocks and randomness. The simulator has its own implementation.
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
 
 /// Wall clock and randomness. Monotonic time comes from tokio, which the simulator runs on virtual time.
 pub trait Environment: Send + Sync + 'static {
@@ -7,6 +10,10 @@ pub trait Environment: Send + Sync + 'static {
     fn wall_now_ms(&self) -> u64;
     /// 128 new random bits, from which identities and jitter are derived.
     fn seed(&self) -> [u64; 2];
+    /// The CPU time that this thread has used. In a simulation, computing takes no time.
+    fn cpu_time(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// The environment of a real host.
@@ -21,5 +28,9 @@ impl Environment for SystemEnvironment {
 
     fn seed(&self) -> [u64; 2] {
         rand::random()
+    }
+
+    fn cpu_time(&self) -> Duration {
+        clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
     }
 }

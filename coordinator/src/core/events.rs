@@ -2,7 +2,7 @@
 //! and costs no entry of its own. If an entry would become too large with its events, the events are left
 //! out, because the change is more important.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -10,7 +10,7 @@ use pvc_model::event::{Event, KEPT, KEPT_OF_REMOVED, ObjectEvents, removed};
 use pvc_model::{Timestamp, Uid};
 use pvc_proto::convert::{decode_event, encode_event};
 use pvc_proto::v1;
-use raft_store::{Key, View};
+use raft_store::{Entry, Key, View};
 
 const COLLECTION: &str = "events";
 
@@ -33,7 +33,21 @@ pub fn newest_events(
     limit: usize,
     subject_of: impl Fn(&str) -> Option<String>,
 ) -> Vec<v1::Event> {
-    let mut all: Vec<v1::Event> = read(view, "")
+    // Only the last written are decoded. Events of removed objects were written again, so their revisions say nothing.
+    let of_removed = prefix(removed());
+    let mut newest = BTreeMap::new();
+    for (at, (key, entry)) in view.range(COLLECTION, "").enumerate() {
+        let is_older = newest.len() == limit
+            && newest.first_key_value().is_some_and(|((oldest, _), _)| entry.revision < *oldest);
+        if !is_older && !key.name.starts_with(&of_removed) {
+            newest.insert((entry.revision, at), (key, entry));
+            if newest.len() > limit {
+                newest.pop_first();
+            }
+        }
+    }
+    let mut all: Vec<v1::Event> = read(view, &of_removed)
+        .chain(newest.into_values().filter_map(decoded))
         .map(|(key, mut event)| {
             if event.subject.is_empty() {
                 let uid = key.name.split('.').next().unwrap_or_default();
@@ -50,13 +64,17 @@ pub fn newest_events(
 }
 
 fn read<'a>(view: &'a View, prefix: &'a str) -> impl Iterator<Item = (&'a Key, v1::Event)> {
-    view.list(COLLECTION, prefix).filter_map(|(key, entry)| {
-        let event = decode_event(&entry.value);
-        let event = event
+    view.list(COLLECTION, prefix).filter_map(decoded)
+}
+
+fn decoded<'a>((key, entry): (&'a Key, &Entry)) -> Option<(&'a Key, v1::Event)> {
+    let event = decode_event(&entry.value);
+    Some((
+        key,
+        event
             .inspect_err(|error| tracing::error!(%key, %error, "skipped an event that can't be read"))
-            .ok()?;
-        Some((key, event))
-    })
+            .ok()?,
+    ))
 }
 
 /// The event numbers that one round of decisions has used.

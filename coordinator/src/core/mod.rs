@@ -4,6 +4,7 @@
 //! There must be no gRPC, no TLS and no file access here. Monotonic time comes from tokio, the wall clock and
 //! randomness come through [`Environment`], and control over the power of hosts through [`power::Power`].
 
+mod assignment_stream;
 mod assignments;
 mod batch;
 pub mod ceph;
@@ -19,18 +20,22 @@ mod heartbeats;
 mod leader;
 mod leader_context;
 mod network_delta;
+mod options;
 pub mod packages;
 mod pass;
 pub mod power;
 mod probe;
+mod queue;
 mod reports;
+mod routing;
 mod rule_check;
 mod watch;
 mod world;
 
-pub use assignments::{AssignmentStream, Assignments, CephRole, PrimaryRole, SentState};
-pub use commit_pipeline::{Committed, PipelineStats, QUEUE_COMMANDS_MAX};
-pub use coordinator::{AssignmentsError, Coordinator, CoordinatorOptions};
+pub use assignment_stream::AssignmentStream;
+pub use assignments::{Assignments, CephRole, PrimaryRole, SentState};
+pub use commit_pipeline::{Committed, PipelineStats};
+pub use coordinator::{AssignmentsError, Coordinator};
 pub use environment::{Environment, SystemEnvironment};
 pub use error::{ReadError, SubmitError, WatchStop};
 pub use events::{events_of, is_event, newest_events};
@@ -39,8 +44,10 @@ pub use heartbeats::{Heartbeat, HeartbeatAck, Heartbeats, Load, Loads, Progress}
 pub use leader::{leader_name, member_name};
 pub use leader_context::LeaderContext;
 pub use network_delta::NetworkDelta;
+pub use options::CoordinatorOptions;
 pub use pass::Pass;
 pub use probe::{Probe, TcpProbe};
+pub use queue::QUEUE_COMMANDS_MAX;
 pub use rule_check::{RuleCheck, TakesAll};
 pub use watch::{Change, Changed, ObjectWatch};
 pub use world::{DecodeError, decode};

@@ -1,23 +1,27 @@
 //! Which client networks are sent to a node. A coordinator gets all of them, because it announces and
-//! forwards them. A hypervisor gets those in which its guests have NICs.
+//! forwards them. A hypervisor gets those in which its guests have NICs, and the leases that may be theirs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use pvc_model::change::Collection;
 use pvc_model::network::fabric::Fabric;
 use pvc_model::network::lease::AddressLease;
 use pvc_model::network::{Network, Vni};
 use pvc_model::node::NodeRole;
-use pvc_model::{Name, Vm, World};
+use pvc_model::vm::Mac;
+use pvc_model::{Name, Stored, Vm, World};
+
+/// If more objects have changed, looking up a node's own is cheaper than comparing them all.
+const COMPARED_MAX: usize = 16;
 
 /// Networks, leases and the fabric, or the changes since the last message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkDelta {
     pub networks: Vec<Arc<Network>>,
     pub networks_gone: Vec<Name>,
-    /// Leases of the networks that concern the node.
     pub leases: Vec<Arc<AddressLease>>,
     pub leases_gone: Vec<Name>,
     /// Set if it has changed.
@@ -34,8 +38,8 @@ impl NetworkDelta {
 #[derive(Default)]
 pub(super) struct SentNetworks {
     all: bool,
-    /// On a hypervisor: the networks of its VMs, whether they exist or not.
-    wanted: BTreeSet<Vni>,
+    /// On a hypervisor: the NICs of its VMs, and `None` in each of their networks for clients that sent no MAC.
+    clients: BTreeSet<(Vni, Option<Mac>)>,
     networks: OrdMap<Name, Arc<Network>>,
     leases: OrdMap<Name, Arc<AddressLease>>,
     fabric: Fabric,
@@ -47,7 +51,7 @@ impl SentNetworks {
     }
 
     /// Advances from `older` to `world` and returns the difference. `vms` are the VMs that the node gets.
-    /// `vms_changed`: they are not the same as in the last call.
+    /// `vms_changed`: their NICs may have changed.
     pub fn step<'a>(
         &mut self,
         node: &Name,
@@ -58,90 +62,76 @@ impl SentNetworks {
         let all = world.nodes.get(node).is_some_and(|node| node.spec.role == NodeRole::Coordinator);
         let mut anew = std::mem::replace(&mut self.all, all) != all;
         if vms_changed || anew {
-            let nics = vms.flat_map(|vm| &vm.spec.nics);
-            let wanted = nics.filter_map(|nic| nic.attachment.network()).collect();
-            anew |= self.wanted != wanted && !all;
-            self.wanted = wanted;
+            let nics =
+                vms.flat_map(|vm| &vm.spec.nics).filter_map(|nic| Some((nic.attachment.network()?, nic.mac)));
+            let clients = nics.flat_map(|(vni, mac)| [(vni, mac), (vni, None)]).collect();
+            anew |= self.clients != clients;
+            self.clients = clients;
         }
-        let (networks, leases) = if all {
-            (world.networks.clone(), world.leases.clone())
-        } else if anew {
-            self.looked_up(world)
+        let (mut networks, mut leases) = (self.networks.clone(), self.leases.clone());
+        if all {
+            (networks, leases) = (world.networks.clone(), world.leases.clone());
         } else {
-            self.gone_on(older, world)
-        };
+            let is_wanted = |network: &Network| self.clients.contains(&(network.vni, None));
+            if anew || may_have_changed(&older.networks, &world.networks, is_wanted) {
+                let wanted = self.clients.iter().filter(|(_, mac)| mac.is_none());
+                networks = by_name(wanted.filter_map(|(vni, _)| world.networks.get(&vni.name())));
+            }
+            let is_wanted = |lease: &AddressLease| self.clients.contains(&(lease.network, lease.mac));
+            if anew || may_have_changed(&older.leases, &world.leases, is_wanted) {
+                leases =
+                    by_name(self.clients.iter().flat_map(|(vni, mac)| world.leases_of_client(*vni, *mac)));
+            }
+        }
         let mut delta = NetworkDelta::default();
         diff(&self.networks, &networks, &mut delta.networks, &mut delta.networks_gone);
         diff(&self.leases, &leases, &mut delta.leases, &mut delta.leases_gone);
         (self.networks, self.leases) = (networks, leases);
         let fabric = || world.settings().fabric;
-        if older.cluster != world.cluster && fabric() != self.fabric {
+        if world.has_changed(older, Collection::Cluster) && fabric() != self.fabric {
             self.fabric = fabric();
             delta.fabric = Some(fabric());
         }
         delta
     }
+}
 
-    /// Looks up the networks of a hypervisor's VMs, and their leases.
-    fn looked_up(&self, world: &World) -> (OrdMap<Name, Arc<Network>>, OrdMap<Name, Arc<AddressLease>>) {
-        let found = self.wanted.iter().filter_map(|vni| world.networks.get(&vni.name()));
-        let networks = found.map(|network| (network.meta.name.clone(), Arc::clone(network))).collect();
-        let leases = self.wanted.iter().flat_map(|vni| world.leases_of(*vni));
-        (networks, leases.map(|lease| (lease.meta.name.clone(), Arc::clone(lease))).collect())
-    }
+type Objects<T> = OrdMap<Name, Arc<T>>;
 
-    /// The same result as `looked_up`, from the changes alone. Each changed network or lease costs one
-    /// lookup. Unchanged ones cost nothing.
-    fn gone_on(
-        &self,
-        older: &World,
-        world: &World,
-    ) -> (OrdMap<Name, Arc<Network>>, OrdMap<Name, Arc<AddressLease>>) {
-        let (mut networks, mut leases) = (self.networks.clone(), self.leases.clone());
-        for (name, network, now) in changes(&older.networks, &world.networks) {
-            if self.wanted.contains(&network.vni) {
-                put(&mut networks, name, now);
+fn by_name<'a, T: Stored>(objects: impl Iterator<Item = &'a Arc<T>>) -> Objects<T> {
+    objects.map(|object| (object.meta().name.clone(), Arc::clone(object))).collect()
+}
+
+/// The old and the new version of each object that has changed.
+pub(super) fn changed<'a, T: Eq>(
+    older: &'a Objects<T>,
+    newer: &'a Objects<T>,
+) -> impl Iterator<Item = &'a Arc<T>> {
+    older
+        .diff(newer)
+        .flat_map(|item| match item {
+            DiffItem::Add(_, object) | DiffItem::Remove(_, object) => [Some(object), None],
+            DiffItem::Update { old, new } => [Some(old.1), Some(new.1)],
+        })
+        .flatten()
+}
+
+/// False: no wanted object has changed.
+pub(super) fn may_have_changed<T: Eq>(
+    older: &Objects<T>,
+    newer: &Objects<T>,
+    is_wanted: impl Fn(&T) -> bool,
+) -> bool {
+    changed(older, newer).enumerate().any(|(count, object)| count == COMPARED_MAX || is_wanted(object))
+}
+
+fn diff<T: Eq>(told: &Objects<T>, now: &Objects<T>, changed: &mut Vec<Arc<T>>, gone: &mut Vec<Name>) {
+    for item in told.diff(now) {
+        match item {
+            DiffItem::Add(_, object) | DiffItem::Update { new: (_, object), .. } => {
+                changed.push(Arc::clone(object))
             }
-        }
-        for (name, lease, now) in changes(&older.leases, &world.leases) {
-            if self.wanted.contains(&lease.network) {
-                put(&mut leases, name, now);
-            }
-        }
-        (networks, leases)
-    }
-}
-
-/// For each difference: the name, an object with that name, and the current object if it still exists.
-fn changes<'a, T: PartialEq>(
-    older: &'a OrdMap<Name, Arc<T>>,
-    newer: &'a OrdMap<Name, Arc<T>>,
-) -> impl Iterator<Item = (&'a Name, &'a Arc<T>, Option<&'a Arc<T>>)> {
-    older.diff(newer).map(|item| match item {
-        DiffItem::Add(name, object) | DiffItem::Update { new: (name, object), .. } => {
-            (name, object, Some(object))
-        }
-        DiffItem::Remove(name, object) => (name, object, None),
-    })
-}
-
-fn put<T>(map: &mut OrdMap<Name, Arc<T>>, name: &Name, now: Option<&Arc<T>>) {
-    match now {
-        Some(now) => drop(map.insert(name.clone(), Arc::clone(now))),
-        None => drop(map.remove(name)),
-    }
-}
-
-fn diff<T: PartialEq>(
-    told: &OrdMap<Name, Arc<T>>,
-    now: &OrdMap<Name, Arc<T>>,
-    changed: &mut Vec<Arc<T>>,
-    gone: &mut Vec<Name>,
-) {
-    for (name, _, now) in changes(told, now) {
-        match now {
-            Some(now) => changed.push(Arc::clone(now)),
-            None => gone.push(name.clone()),
+            DiffItem::Remove(name, _) => gone.push(name.clone()),
         }
     }
 }

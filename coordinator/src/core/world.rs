@@ -2,14 +2,21 @@
 //! Readers take an O(1) clone. Only this file changes the world.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use pvc_model::change::Collection;
 use pvc_model::{Name, Object, ObjectKey, World};
-use raft_store::{Entry, Key, View};
+use raft_store::{Entry, Key, Store, View};
 use tokio::sync::watch;
 
+use super::error::WatchStop;
 use super::events::is_event;
+use super::routing::Routes;
+
+/// A follower without a leader, or with a watch that was interrupted, looks at the store again at this
+/// interval.
+const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 /// An object in the store that this version can't read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,12 +55,16 @@ pub struct WorldFeed {
     /// The view from which the published world was made.
     shown: Mutex<Option<View>>,
     sender: watch::Sender<World>,
+    pub(super) routes: Routes,
 }
 
 impl WorldFeed {
     pub fn new(view: &View) -> Arc<Self> {
-        let feed =
-            Arc::new(WorldFeed { shown: Mutex::new(None), sender: watch::Sender::new(World::default()) });
+        let feed = Arc::new(WorldFeed {
+            shown: Mutex::new(None),
+            sender: watch::Sender::new(World::default()),
+            routes: Routes::new(),
+        });
         feed.advance(view);
         feed
     }
@@ -61,25 +72,48 @@ impl WorldFeed {
     /// Advances the world to `view` and returns it. A view that is older than the current one changes
     /// nothing.
     pub fn advance(&self, view: &View) -> World {
+        // Readers do not wait for the decoding of a commit that they don't need.
+        let current = self.current();
+        if current.revision >= view.revision && view.revision > 0 {
+            return current;
+        }
         let mut shown = self.shown.lock();
-        let mut world = self.sender.borrow().clone();
+        let mut world = self.current();
+        let mut changed = Vec::new();
         match &*shown {
             Some(older) if older.revision >= view.revision => return world,
-            Some(older) => {
-                for (key, _, new) in view.diff(older) {
-                    take(&mut world, &key, new.as_ref());
-                }
-            }
-            None => {
-                for (key, entry) in view.iter() {
-                    take(&mut world, key, Some(entry));
-                }
-            }
+            Some(older) => changed
+                .extend(view.diff(older).filter_map(|(key, _, new)| take(&mut world, &key, new.as_ref()))),
+            None => view.iter().for_each(|(key, entry)| drop(take(&mut world, key, Some(entry)))),
         }
         world.revision = view.revision;
         *shown = Some(view.clone());
-        self.sender.send_replace(world.clone());
+        let older = self.sender.send_replace(world.clone());
+        self.routes.wake(&older, &world, &changed);
         world
+    }
+
+    /// Keeps the world up to date with the entries that are applied here, on the leader and on followers.
+    pub(super) async fn follow(self: Arc<Self>, store: Store) {
+        loop {
+            let (stop, was_watching) = match store.watch(self.current().revision) {
+                Ok(mut watcher) => loop {
+                    match watcher.next().await {
+                        Ok(_) => drop(self.advance(&store.view())),
+                        Err(end) => break (WatchStop::from(end), true),
+                    }
+                },
+                Err(error) => (WatchStop::from(error), false),
+            };
+            // If changes were skipped, the difference between the views has all of them.
+            self.advance(&store.view());
+            if matches!(stop, WatchStop::LostLeader | WatchStop::Stopped) {
+                self.routes.interrupted.send_replace(stop);
+            }
+            if !was_watching {
+                tokio::time::sleep(LOOK_AGAIN).await;
+            }
+        }
     }
 
     pub fn current(&self) -> World {
@@ -91,16 +125,19 @@ impl WorldFeed {
     }
 }
 
-fn take(world: &mut World, key: &Key, entry: Option<&Entry>) {
+/// Returns the key of the object that has changed.
+fn take(world: &mut World, key: &Key, entry: Option<&Entry>) -> Option<ObjectKey> {
     if is_event(key) {
-        return;
+        return None;
     }
     let change = match entry {
-        Some(entry) => decode(key, entry).map(|object| world.put(object)),
-        None => object_key(key).map(|key| world.delete(&key)),
+        Some(entry) => decode(key, entry).map(|object| {
+            let key = object.key();
+            world.put(object);
+            key
+        }),
+        None => object_key(key).inspect(|key| world.delete(key)),
     };
     // Objects that a newer version wrote are skipped. The objects that can be read are still used.
-    if let Err(error) = change {
-        tracing::error!(%error, "skipped an object that can't be read");
-    }
+    change.inspect_err(|error| tracing::error!(%error, "skipped an object that can't be read")).ok()
 }

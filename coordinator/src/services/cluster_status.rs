@@ -8,7 +8,6 @@ use pvc_model::feature::{FIRST, outlook};
 use pvc_model::health::{StoreHealth, StoreTiming};
 use pvc_model::node::NodeRole;
 use pvc_model::phase::{VmPhase, vm_phase};
-use pvc_model::volume::VolumePhase;
 use pvc_model::{Fault, Node, World};
 use pvc_proto::convert::awaited_nodes;
 use pvc_proto::v1;
@@ -263,13 +262,13 @@ impl Problems {
             format!("node {node} can't be fenced, so its VMs would not restart if it died: pvc node bmc set {node}")
         });
         self.tell_some(unfenceable, "nodes can't be fenced");
-        let failed = world.vms.values().filter_map(|vm| match vm_phase(world, vm) {
+        let failed = world.failed_vms().filter_map(|vm| match vm_phase(world, vm) {
             (VmPhase::Failed, reason) => Some(format!("{} has failed: {reason}", vm.subject())),
             _ => None,
         });
         self.tell_some(failed, "VMs have failed");
-        let broken = world.volumes.values().filter(|v| v.status.phase == VolumePhase::Failed);
-        let broken = broken.map(|v| format!("volume/{} has failed: {}", v.meta.name, v.status.reason));
+        let broken =
+            world.failed_volumes().map(|v| format!("volume/{} has failed: {}", v.meta.name, v.status.reason));
         self.tell_some(broken, "volumes have failed");
     }
 }

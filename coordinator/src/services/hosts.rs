@@ -38,7 +38,7 @@ pub trait Hosts: Send + Sync {
     /// A client for the host service of `node` at `address`. The name in the node's certificate is verified.
     async fn host(&self, node: &Name, address: &str) -> Result<HostServiceClient<Channel>, Status>;
 
-    /// The same over another connection than Raft's.
+    /// The same over a connection for bulk data.
     async fn host_on(
         &self,
         _line: Line,

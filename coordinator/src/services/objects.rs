@@ -62,9 +62,7 @@ impl Shared {
         let after = page.after_name()?;
         let world = self.page_world(request.consistency(), page.revision).await?;
         let is_selected = select(&world)?;
-        let matching = O::all(&world).filter(|object| {
-            after.as_ref().is_none_or(|after| object.meta().name > *after) && is_selected(object)
-        });
+        let matching = O::after(&world, after).filter(|object| is_selected(object));
         let shown = matching.map(|object| (&object.meta().name, O::message(self, &world, object)));
         let bytes = |(_, message): &(_, O::Message)| prost::Message::encoded_len(message);
         let (found, next) = page.cut_sized(shown, world.revision, |(name, _)| name.to_string(), bytes);

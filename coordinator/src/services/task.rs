@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use pvc_model::change::Collection;
 use pvc_model::{Command, Name, Task, World};
 use pvc_proto::convert::{FieldPath, task_state};
 use pvc_proto::v1;
@@ -75,13 +76,13 @@ impl TaskService for Tasks {
 /// Sends each new state of a task until the task is finished. Only the leader knows the progress. When it
 /// loses leadership, the stream ends, and the client asks the next leader.
 async fn follow(shared: Shared, name: Name, sink: Sink<v1::Task>) -> Result<(), Status> {
-    let mut worlds = shared.core.worlds();
+    let mut tasks = shared.core.changes_of(Collection::Tasks);
     let mut progress = shared.core.heartbeats().progress_changes();
     let mut leading = shared.core.leadership();
     leading.mark_unchanged();
     let mut told = None;
     loop {
-        let world = worlds.borrow_and_update().clone();
+        let world = shared.core.world();
         let task = world.task(&name).map_err(refuse)?;
         let shown = shared.show_task(task);
         if told.as_ref() != Some(&shown) {
@@ -92,7 +93,7 @@ async fn follow(shared: Shared, name: Name, sink: Sink<v1::Task>) -> Result<(), 
             return Ok(());
         }
         let open = tokio::select! {
-            changed = worlds.changed() => changed.is_ok(),
+            changed = tasks.changed() => changed.is_ok(),
             changed = progress.changed() => changed.is_ok(),
             _ = leading.changed() => return Err(status::not_leader(shared.leader().as_ref())),
         };

@@ -46,11 +46,11 @@ impl UsageService for Usages {
 
     async fn plan_failures(&self, _: Request<v1::PlanFailuresRequest>) -> Reply<v1::FailurePlan> {
         let world = fresh(&self.0).await?;
-        // This places every VM of the cluster once.
+        // This may place every VM of the cluster once.
         let plans = tokio::task::spawn_blocking(move || plan::failures(&world)).await;
         let waits = |(vm, reason): (Name, String)| v1::WaitingVm { vm: vm.to_string(), reason };
         let nodes = plans.map_err(|_| status::stopping())?.into_iter().map(
-            |plan::Failure { node, blocker, plan }| v1::NodeFailure {
+            |plan::Failure { node, blocker, waiting }| v1::NodeFailure {
                 blocker: match blocker {
                     None => v1::FenceBlocker::Unspecified,
                     Some(Blocker::Quorum) => v1::FenceBlocker::Quorum,
@@ -60,7 +60,7 @@ impl UsageService for Usages {
                 }
                 .into(),
                 node: node.to_string(),
-                waiting: plan.waiting.into_iter().map(waits).collect(),
+                waiting: waiting.into_iter().map(waits).collect(),
             },
         );
         Ok(Response::new(v1::FailurePlan { nodes: nodes.collect() }))

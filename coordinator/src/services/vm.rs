@@ -403,9 +403,8 @@ impl Shown for Vm {
         }
         let told: BTreeSet<&Name> =
             changes.iter().filter(|c| c.key.collection == Collection::Vms).map(|c| &c.key.name).collect();
-        let shown_by_node =
-            |vm: &&Arc<Vm>| vm.placement.as_ref().is_some_and(|placement| nodes.contains(&placement.node));
-        world.vms.values().filter(shown_by_node).filter(|vm| !told.contains(&vm.meta.name)).cloned().collect()
+        let placed = nodes.into_iter().flat_map(|node| world.vms_placed_on(node));
+        placed.filter(|vm| !told.contains(&vm.meta.name)).cloned().collect()
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) fn read(
     spec: &mut v1::VmSpec,
 ) -> Result<Option<Uid>, Rejection> {
     let volume = |uid: Uid| {
-        let found = world.volumes.values().find(|volume| volume.meta.uid == uid);
+        let found = world.volumes_with_uid(uid).next();
         found.map(|volume| volume.meta.name.clone())
     };
     let known = |text: &str| text.parse::<Name>().ok();

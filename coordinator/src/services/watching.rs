@@ -1,5 +1,7 @@
 //! Watches: one stream with a list followed by changes, or with the changes after a revision.
 
+use std::sync::Arc;
+
 use pvc_model::World;
 use pvc_proto::call::WatchAnswer;
 use pvc_proto::v1::ChangeKind;
@@ -51,23 +53,34 @@ struct Step<'a> {
 /// Each message is made when it is sent, so that a slow client holds no long list in memory.
 type Messages<'a, M> = Box<dyn Iterator<Item = M> + Send + 'a>;
 type MakeMessages<M> = dyn for<'a> Fn(&'a Step<'a>) -> Messages<'a, M> + Send + Sync;
+/// Whether a commit gives any message.
+type Concerns = dyn Fn(&World, &[Change]) -> bool + Send + Sync;
 
 /// The part of a watch that is about one kind of object.
-pub struct Part<M>(Box<MakeMessages<M>>);
+pub struct Part<M> {
+    messages: Box<MakeMessages<M>>,
+    concerns: Arc<Concerns>,
+}
 
 impl<M: 'static> Part<M> {
     pub fn of<O: Shown>(
         select: impl Fn(&O) -> bool + Send + Sync + 'static,
         message: impl Fn(ChangeKind, O::Message, u64) -> M + Copy + Send + Sync + 'static,
     ) -> Self {
-        Part(Box::new(move |step| {
+        let select = Arc::new(select);
+        let selects = select.clone();
+        let concerns: Arc<Concerns> = Arc::new(move |world, changes| {
+            changes.iter().any(|change| seen(change, &*selects).is_some())
+                || O::touched(world, changes).iter().any(|object| selects(object))
+        });
+        let messages: Box<MakeMessages<M>> = Box::new(move |step| {
             let (objects, mut touched): (Vec<(ChangeKind, &O)>, _) = match step.changes {
                 None => {
                     let all = O::all(step.world).filter(|object| select(object));
                     (all.map(|object| (ChangeKind::Created, &**object)).collect(), Vec::new())
                 }
                 Some(changes) => {
-                    let changed = changes.iter().filter_map(|change| seen(change, &select));
+                    let changed = changes.iter().filter_map(|change| seen(change, &*select));
                     (changed.collect(), O::touched(step.world, changes))
                 }
             };
@@ -77,7 +90,8 @@ impl<M: 'static> Part<M> {
             };
             let touched = touched.into_iter().map(move |object| show(ChangeKind::Updated, &object));
             Box::new(objects.into_iter().map(move |(kind, object)| show(kind, object)).chain(touched))
-        }))
+        });
+        Part { messages, concerns }
     }
 }
 
@@ -93,7 +107,9 @@ async fn produce<M>(
         _ => None,
     };
     let from = listed.as_ref().map_or(start, |world| world.revision);
-    let mut watch = shared.core.watch(from).map_err(status::watch)?;
+    let of_parts: Vec<_> = parts.iter().map(|part| part.concerns.clone()).collect();
+    let concerns = move |world: &World, changes: &[Change]| of_parts.iter().any(|part| part(world, changes));
+    let mut watch = shared.core.watch(from, concerns).map_err(status::watch)?;
     if let Some(world) = listed {
         send(&parts, Step { shared: &shared, world: &world, revision: from, changes: None }, &sink).await?;
         sink.send(bookmark(from)).await?;
@@ -110,7 +126,7 @@ async fn produce<M>(
 }
 
 async fn send<M>(parts: &[Part<M>], step: Step<'_>, sink: &Sink<M>) -> Result<(), Status> {
-    for Part(messages) in parts {
+    for Part { messages, .. } in parts {
         for message in messages(&step) {
             sink.send(message).await?;
         }

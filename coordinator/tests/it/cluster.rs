@@ -1,5 +1,6 @@
 //! Three coordinators that are connected by function calls.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,6 +27,12 @@ pub struct TestEnvironment {
     salt: u64,
 }
 
+thread_local! {
+    /// The CPU time that each decision seems to take.
+    pub static COMMAND_COST: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static CPU_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
 impl Environment for TestEnvironment {
     fn wall_now_ms(&self) -> u64 {
         1_700_000_000_000 + self.start.elapsed().as_millis() as u64
@@ -33,6 +40,11 @@ impl Environment for TestEnvironment {
 
     fn seed(&self) -> [u64; 2] {
         [self.drawn.fetch_add(1, Ordering::Relaxed) + 1, self.salt]
+    }
+
+    fn cpu_time(&self) -> Duration {
+        CPU_TIME.set(CPU_TIME.get() + COMMAND_COST.get());
+        CPU_TIME.get()
     }
 }
 

@@ -110,10 +110,10 @@ async fn a_watch_resumes_without_a_hole() {
     let mut from = start;
     while seen.len() < 5 {
         // The watch is opened again after each event, at the other coordinator.
-        let mut watch = follower.watch(from).expect("a watch");
+        let mut watch = follower.watch(from, |_, _| true).expect("a watch");
         if let Changed::Objects { revision, changes, world } = watch.next().await.expect("an event") {
             assert!(world.revision >= revision);
-            seen.extend(changes.into_iter().map(|change| change.key.name.to_string()));
+            seen.extend(changes.iter().map(|change| change.key.name.to_string()));
             from = revision;
         }
     }

@@ -155,11 +155,11 @@ impl Bench {
         self.ask(CreateNetwork { vni: vni(number), spec: Box::new(spec) });
     }
 
-    fn lend(&mut self, number: u32, address: &str) {
+    fn lend(&mut self, number: u32, address: &str, mac: Option<Mac>) {
         let lease = LeaseReport {
             network: vni(number),
             address: address.parse().expect("an address"),
-            mac: Some(Mac([2, 0, 0, 0, 0, 1])),
+            mac,
             hostname: None,
             client_id: String::new(),
             iaid: None,
@@ -203,18 +203,21 @@ fn a_coordinator_has_all_and_a_hypervisor_what_its_guests_need() {
     let mut bench = Bench::new();
     bench.network(1001, 1);
     bench.network(1002, 2);
-    bench.lend(1001, "10.1.0.100");
+    let (own, other) = (Some(Mac([2, 0, 0, 0, 0, 1])), Some(Mac([2, 0, 0, 0, 0, 2])));
+    bench.lend(1001, "10.1.0.100", own);
     assert_eq!(bench.mirrors[0].has(), "1001 1002 | 10.1.0.100");
     assert_eq!(bench.hypervisor(), " | ");
     assert_eq!(bench.mirrors[1].messages, 1, "others' networks are no news to it: only the fabric was");
 
-    let nics = vec![Nic::new(Attachment::Network(vni(1001)))];
+    let nics = vec![Nic { mac: own, ..Nic::new(Attachment::Network(vni(1001))) }];
     bench.run(Command::CreateVm { name: name("web1"), spec: VmSpec { nics, ..VmSpec::new(1, 128) } });
     assert_eq!(bench.hypervisor(), " | ", "it is placed nowhere");
     bench.run(Command::StartVm { name: name("web1"), node: Some(name("hv2")) });
     assert_eq!(bench.hypervisor(), "1001 | 10.1.0.100");
-    bench.lend(1001, "10.1.0.101");
-    bench.lend(1002, "10.2.0.100");
+    bench.lend(1001, "10.1.0.101", None);
+    bench.lend(1001, "10.1.0.102", own);
+    bench.lend(1001, "10.1.0.102", other);
+    bench.lend(1002, "10.2.0.100", None);
     assert_eq!(bench.hypervisor(), "1001 | 10.1.0.100 10.1.0.101");
 
     bench.patch(

@@ -144,5 +144,8 @@ async fn a_balance_is_shown_and_carried_out() {
     let task =
         info.balance_cluster(admin(v1::BalanceClusterRequest::default())).await.expect("begun").into_inner();
     assert_eq!((task.kind.as_str(), task.subject.as_str()), ("cluster.balance", "cluster"));
+    tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    let world = api.leading().await.core.world();
+    let task = &world.tasks[&task.meta.expect("set").name.parse::<pvc_model::Name>().expect("a name")];
     assert_eq!(task.message, "1 moves are running, 0 steps are left");
 }

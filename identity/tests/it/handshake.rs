@@ -48,6 +48,24 @@ async fn members_know_each_other() {
 }
 
 #[tokio::test]
+async fn a_server_learns_what_a_connection_is_for_and_an_older_one_takes_it_too() {
+    let ca = ca("c1");
+    let caller = store(&ca, "node/hv2");
+    for (served, agreed) in [(Alpn::Daemon, Alpn::Raft), (Alpn::H2, Alpn::H2)] {
+        let options = ListenerOptions::new(ClientAuth::Required, served);
+        let mut listener =
+            TlsListener::bind("127.0.0.1:0".parse().unwrap(), store(&ca, "node/hv1"), options).await.unwrap();
+        let address = listener.local_addr().to_string();
+        let mut called = caller.connect(&address, &ExpectedPeer::AnyNode, Alpn::Raft, WAIT).await.unwrap();
+        called.write_u8(7).await.unwrap();
+        let mut accepted = listener.accept().await.unwrap();
+        assert!(accepted.speaks(agreed) && !accepted.speaks(Alpn::Users));
+        accepted.move_here().unwrap();
+        assert_eq!(accepted.read_u8().await.unwrap(), 7);
+    }
+}
+
+#[tokio::test]
 async fn another_ca_is_refused_by_both_sides() {
     let (ours, theirs) = (ca("c1"), ca("c1"));
     let addr = greeter(store(&ours, "node/hv1"), ClientAuth::Required).await;

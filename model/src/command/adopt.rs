@@ -222,7 +222,7 @@ pub(super) fn settle(world: &World, context: &mut Context) -> Changes {
         return draft.finish();
     }
     let now = draft.context.now;
-    for vm in world.vms.values().filter(|vm| !world.is_confirmed(vm)) {
+    for vm in world.unconfirmed_vms() {
         if draft.is_full() {
             break;
         }

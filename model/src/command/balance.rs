@@ -1,17 +1,54 @@
-//! Balancing the cluster: a task that moves VMs to better places until no step is worth it.
+//! Balancing the cluster: a task that moves VMs to better places until no step is worth it. A plan looks at all VMs, so no
+//! decision makes one: the leader sends it, and the decision checks each step.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::draft::Draft;
 use super::pacing::{Slots, failed_since};
 use super::relocate::begin;
 use crate::change::{Changes, Collection};
 use crate::context::Context;
-use crate::name::Uid;
+use crate::name::{Name, Uid};
 use crate::plan;
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::world::World;
+
+/// How many moves one decision begins.
+const MOVES_MAX: usize = 16;
+
+/// The steps for a running balance. They may be out of date.
+#[derive(Clone, Debug)]
+pub struct BalancePlan {
+    steps: Arc<[plan::Step]>,
+    /// No move was running when it was made. Only such a plan can end the task.
+    at_rest: bool,
+}
+
+impl BalancePlan {
+    /// Leaves out VMs that the task has failed to move.
+    pub fn of(world: &World, task: &Task) -> Self {
+        let steps = plan::balance(world, &failed_since(world, task)).into();
+        BalancePlan { steps, at_rest: Self::moving(world) == 0 }
+    }
+
+    /// Call this after each use: the plan's own moves have changed the cluster then.
+    pub fn mark_used(&mut self) {
+        self.at_rest = false;
+    }
+
+    /// The number of running moves.
+    pub fn moving(world: &World) -> usize {
+        world.running_moves().filter(|task| matches!(task.kind, TaskKind::VmRebalance { .. })).count()
+    }
+
+    /// The task that needs a plan now.
+    pub fn task(world: &World) -> Option<&Arc<Task>> {
+        let running = world.running_cluster_tasks().find(|task| task.kind == TaskKind::ClusterBalance);
+        running.filter(|task| !task.cancel_requested && world.running_node_tasks().next().is_none())
+    }
+}
 
 pub(super) fn balance(world: &World, context: &mut Context) -> Result<Changes, Rejection> {
     let running = world.running_tasks().find(|task| task.kind == TaskKind::ClusterBalance);
@@ -20,7 +57,7 @@ pub(super) fn balance(world: &World, context: &mut Context) -> Result<Changes, R
         let task = running.meta.name.clone();
         return Ok(Changes::new("").replying(crate::ObjectKey { collection: Collection::Tasks, name: task }));
     }
-    if let Some(running) = world.running_tasks().find(|task| matches!(task.subject, Subject::Node { .. })) {
+    if let Some(running) = world.running_node_tasks().next() {
         let (task, kind) = (&running.meta.name, running.kind.as_str());
         let detail =
             format!("task {task} ({kind} of {}) is running; maintenance comes first", running.subject);
@@ -33,58 +70,67 @@ pub(super) fn balance(world: &World, context: &mut Context) -> Result<Changes, R
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
-/// Continues balancing. Each step is started only if the present state allows it; moves in progress count as
-/// if they were complete. A VM that could not be moved is skipped.
+/// The steps of the task that need no plan.
 pub(super) fn step(draft: &mut Draft<'_>, task: &Task) {
     let name = &task.meta.name;
-    let under_way = |world: &World| {
-        let moves = world.running_tasks().filter(|task| matches!(task.kind, TaskKind::VmRebalance { .. }));
-        u32::try_from(moves.count()).unwrap_or(u32::MAX)
-    };
-    let moving = under_way(&draft.world);
     if task.cancel_requested {
-        let message = format!("{moving} moves that have begun will be finished");
-        return draft.end_task(name, TaskState::Cancelled, message);
+        let message = format!("{} moves that have begun will be finished", BalancePlan::moving(&draft.world));
+        draft.end_task(name, TaskState::Cancelled, message);
+    } else if draft.world.running_node_tasks().next().is_some() {
+        draft.set_stage(name, 0, "waits: maintenance comes first");
     }
-    if draft.world.running_tasks().any(|task| matches!(task.subject, Subject::Node { .. })) {
-        return draft.set_stage(name, 0, "waits: maintenance comes first");
-    }
-    let tired = failed_since(&draft.world, task);
-    let steps = plan::balance(&draft.world, &tired);
-    let mut slots = Slots::of(&draft.world);
-    let mut refused = Vec::new();
-    let mut begun = 0;
+}
+
+/// Begins the steps of the plan that the present state allows.
+pub(super) fn advance(world: &World, name: &Name, plan: &BalancePlan, context: &mut Context) -> Changes {
+    let mut draft = Draft::new(world, "go on with cluster.balance", context);
+    let Some(task) = BalancePlan::task(world).filter(|task| task.meta.name == *name) else {
+        return draft.finish();
+    };
+    let tired = failed_since(world, task);
+    let mut slots = Slots::of(world);
+    let (mut begun, mut left, mut refused) = (0, 0, None);
     let mut touched = BTreeSet::new();
-    for step in &steps {
-        if draft.is_full() {
-            return;
-        }
+    for step in plan.steps.iter().filter(|step| !tired.contains(&step.vm)) {
+        let Some(vm) = world.vms.get(&step.vm) else { continue };
         // A VM's second step can only follow its first.
-        if !touched.insert(step.vm.clone()) || !slots.free(&step.from, &step.to) {
+        let is_next = vm.placed_on(&step.from) && vm.task.is_none() && touched.insert(&step.vm);
+        if !is_next {
             continue;
         }
-        let Some(vm) = draft.world.vms.get(&step.vm).cloned() else { continue };
+        left += 1;
+        if begun == MOVES_MAX
+            || !slots.free(&step.from, &step.to)
+            || !plan::may_move(world, vm)
+            || draft.is_full()
+        {
+            continue;
+        }
         let method = vm.spec.migration_method;
         let kind = TaskKind::VmRebalance { to: step.to.clone(), method };
-        match begin(draft, &vm, &step.to, method, false, kind) {
+        match begin(&mut draft, vm, &step.to, method, false, kind) {
             Ok(_) => {
                 slots.take(&step.from, &step.to);
-                begun += 1;
+                (begun, left) = (begun + 1, left - 1);
             }
-            Err(why) => refused.push(format!("vm/{}: {}", step.vm, why.detail)),
+            Err(why) => refused = refused.or(Some(format!("vm/{}: {}", step.vm, why.detail))),
         }
     }
-    let moving = moving + begun;
-    let left = steps.len() - begun as usize;
-    if moving > 0 {
-        return draft.set_stage(name, 0, &format!("{moving} moves are running, {left} steps are left"));
+    match (BalancePlan::moving(&draft.world), refused) {
+        (0, _) if plan.at_rest && plan.steps.is_empty() => {
+            let message = match tired.len() {
+                0 => "no further move is worth the effort".to_string(),
+                count => format!("{count} VMs could not be moved; no other move is worth the effort"),
+            };
+            draft.end_task(name, TaskState::Succeeded, message);
+        }
+        (0, Some(why)) if plan.at_rest => {
+            draft.end_task(name, TaskState::Failed, format!("the remaining moves are not allowed: {why}"));
+        }
+        (0, _) => {}
+        (moving, _) => {
+            draft.set_stage(name, 0, &format!("{moving} moves are running, {left} steps are left"))
+        }
     }
-    if refused.is_empty() {
-        let message = match tired.len() {
-            0 => "no further move is worth the effort".to_string(),
-            count => format!("{count} VMs could not be moved; no other move is worth the effort"),
-        };
-        return draft.end_task(name, TaskState::Succeeded, message);
-    }
-    draft.end_task(name, TaskState::Failed, format!("the remaining moves are not allowed: {}", refused[0]));
+    draft.finish()
 }

@@ -148,8 +148,7 @@ pub(super) fn order(
 fn refuse_power_off(world: &World, name: &Name, force: bool) -> Result<(), Rejection> {
     world.node(name)?;
     let vms = world
-        .vms
-        .values()
+        .vms_concerning(name)
         .filter(|vm| vm.placed_on(name) || vm.migration.as_ref().is_some_and(|m| m.to == *name))
         .map(|vm| vm.meta.name.as_str());
     let held: Vec<&str> = vms.collect();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::adopt::CountedGuest;
+use super::balance::BalancePlan;
 use super::bmc::PowerOrder;
 use super::cluster::ClusterPatch;
 use super::enrollment::EnrollmentCommand;
@@ -543,6 +544,11 @@ pub enum Command {
     /// Takes the next step of the running upgrade. The changes are empty if it has to wait.
     AdvanceUpgrade {
         sight: Box<Sight>,
+    },
+    /// Begins the next moves of a balance, or ends it.
+    AdvanceBalance {
+        task: Name,
+        plan: BalancePlan,
     },
     /// Assigns a volume that has pending work to a reachable node.
     AssignVolumeWorker {

@@ -118,7 +118,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
     if draft.world.awaits(of) {
         return draft.set_stage(name, 0, "its VMs have not been counted yet since a restore or recovery");
     }
-    let worked = draft.world.volumes.values().filter(|v| v.status.worker.as_ref() == Some(of)).count();
+    let worked = draft.world.volumes_of_worker(of).count();
     if worked > 0 {
         return draft.set_stage(name, 1, &format!("it is creating, copying or deleting {worked} volumes"));
     }

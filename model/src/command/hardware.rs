@@ -82,7 +82,7 @@ pub(super) fn check(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), 
 /// bypass the mechanisms that protect it.
 fn refuse_volume_files(world: &World, vm: &Vm, field: &str, text: &str) -> Result<(), Rejection> {
     let named = uuids(text);
-    let volume = world.volumes.values().find(|volume| named.contains(&volume.meta.uid));
+    let volume = named.iter().find_map(|uid| world.volumes_with_uid(*uid).next());
     let Some(volume) = volume.filter(|_| !named.is_empty()) else { return Ok(()) };
     let name = &volume.meta.name;
     let detail =

@@ -74,6 +74,7 @@ mod worker;
 use snapshots::Act;
 
 pub use adopt::CountedGuest;
+pub use balance::BalancePlan;
 pub use bmc::{PowerOrder, bmc_wiring};
 pub use cluster::{ClusterPatch, FloatingPatch, replaced_fault};
 pub use commands::Command;
@@ -226,6 +227,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         }
         Command::ReadyNode { node, no_return } => ready::ready(world, node, *no_return, context),
         Command::BalanceCluster => balance::balance(world, context),
+        Command::AdvanceBalance { task, plan } => Ok(balance::advance(world, task, plan, context)),
         Command::BeginUpgrade { options, nodes, sight } => {
             upgrade::begin(world, *options, nodes, sight, context)
         }

@@ -21,7 +21,7 @@ pub(super) const FAILURES_MAX: usize = 3;
 
 pub(super) fn running_task<'w>(world: &'w World, node: &Node) -> Option<&'w Task> {
     let of_node = |task: &&Task| matches!(&task.subject, Subject::Node { uid, .. } if *uid == node.meta.uid);
-    world.running_tasks().map(AsRef::as_ref).find(of_node)
+    world.running_node_tasks().map(AsRef::as_ref).find(of_node)
 }
 
 pub(super) fn busy(subject: &str, running: &Task) -> Rejection {
@@ -43,7 +43,8 @@ pub(super) fn told(vms: &[(Name, String)]) -> String {
 
 /// Number of guests that run here or may run here, and of those that are moving here.
 pub(super) fn guests_on(world: &World, node: &Name) -> u32 {
-    u32::try_from(world.vms.values().filter(|vm| may_run_on(world, vm, node)).count()).unwrap_or(u32::MAX)
+    u32::try_from(world.vms_concerning(node).filter(|vm| may_run_on(world, vm, node)).count())
+        .unwrap_or(u32::MAX)
 }
 
 /// The message for an empty node. No guest of the cluster runs there, and none may start.

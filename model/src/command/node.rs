@@ -1,5 +1,7 @@
 //! Adding, changing and removing nodes, and recording whether they are reachable.
 
+use std::sync::Arc;
+
 use super::certificate::shut_out;
 use super::draft::{Draft, check_revision};
 use super::leave;
@@ -54,8 +56,7 @@ pub(super) fn delete(
     let subject = format!("node/{name}");
     check_revision(&subject, expected, node.meta.revision)?;
     let held: Vec<_> = world
-        .vms
-        .values()
+        .vms_concerning(name)
         .filter(|vm| vm.placed_on(name) || vm.migration.as_ref().is_some_and(|m| m.to == *name))
         .map(|vm| vm.meta.name.to_string())
         .collect();
@@ -77,7 +78,11 @@ pub(super) fn delete(
     let mut draft = Draft::new(world, format!("remove {subject}"), context);
     draft.delete(Collection::Nodes, name);
     shut_out(&mut draft, node);
-    for old in world.vms.values() {
+    let names_it = |vm: &&Arc<Vm>| {
+        [&vm.spec.home, &vm.migrated_from].iter().any(|home| home.as_ref() == Some(name))
+            || vm.spec.node_limit.contains(name)
+    };
+    for old in world.vms.values().filter(names_it) {
         // The other VMs drop the node when they are changed next.
         if draft.is_full() {
             break;

@@ -2,10 +2,9 @@
 //! repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::name::Name;
-use crate::task::{Subject, Task, TaskKind, TaskState};
+use crate::task::Task;
 use crate::vm::Vm;
 use crate::world::World;
 
@@ -23,10 +22,7 @@ pub(super) struct Tries {
 impl Tries {
     pub fn of(world: &World, vm: &Vm, since: &Task) -> Self {
         let mut tries = Tries { failed: 0, last: 0, why: String::new() };
-        let of_vm = |task: &&Arc<Task>| {
-            task.subject.uid() == vm.uid() && task.state == TaskState::Failed && task.started >= since.started
-        };
-        for task in world.tasks.values().filter(of_vm) {
+        for task in world.failed_tasks_of(vm.uid()).filter(|task| task.started >= since.started) {
             tries.failed += 1;
             let ended = task.ended.map_or(0, |at| at.0);
             if ended >= tries.last {
@@ -58,9 +54,9 @@ impl Tries {
     }
 }
 
-/// VMs with a failed move since a task began. All are found in one pass over the tasks.
+/// VMs with a failed move since a task began.
 pub(super) fn failed_since(world: &World, since: &Task) -> BTreeSet<Name> {
-    let failed = world.tasks.values().filter(|t| t.state == TaskState::Failed && t.started >= since.started);
+    let failed = world.failed_tasks().filter(|task| task.started >= since.started);
     failed.filter_map(|task| world.vm_by_uid(task.subject.uid())).map(|vm| vm.meta.name.clone()).collect()
 }
 
@@ -75,18 +71,11 @@ impl Slots {
     pub fn of(world: &World) -> Self {
         let most = world.settings().migrations_per_node;
         let mut slots = Slots { most, leaving: BTreeMap::new(), coming: BTreeMap::new() };
-        let moves = world.running_tasks().filter_map(|task| match (&task.kind, &task.subject) {
-            (
-                TaskKind::VmMigrate { to, .. }
-                | TaskKind::VmUnmigrate { to, .. }
-                | TaskKind::VmMove { to, .. }
-                | TaskKind::VmRebalance { to, .. },
-                Subject::Vm { uid, .. },
-            ) => Some((world.vm_by_uid(*uid)?.placement.as_ref()?.node.clone(), to.clone())),
-            _ => None,
-        });
-        for (from, to) in moves {
-            slots.take(&from, &to);
+        for task in world.running_moves() {
+            let from = world.vm_by_uid(task.subject.uid()).and_then(|vm| vm.placement.as_ref());
+            if let Some((from, to)) = from.zip(task.kind.target()) {
+                slots.take(&from.node, to);
+            }
         }
         slots
     }

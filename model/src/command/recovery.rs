@@ -5,7 +5,7 @@
 //! A fenced node can't write. A VM that is placed there is therefore off, whatever was last reported about
 //! it. The new epoch keeps it so: if a guest with the old epoch turns up later, its node stops it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::draft::Draft;
 use super::migration::end_at_source;
@@ -67,12 +67,12 @@ fn is_fenced(world: &World, node: &Name) -> bool {
 
 /// Gives up VMs on fenced nodes, and returns how many.
 fn give_up(draft: &mut Draft<'_>) -> usize {
-    if !draft.world.nodes.values().any(|node| node.is_fenced()) {
-        return 0;
-    }
     let world = draft.world.clone();
+    let fenced = world.nodes.values().filter(|node| node.is_fenced());
+    let vms = fenced.flat_map(|node| world.vms_concerning(&node.meta.name));
+    let vms: BTreeMap<&Name, &Vm> = vms.map(|vm| (&vm.meta.name, &**vm)).collect();
     let mut count = 0;
-    for vm in world.vms.values().filter(|vm| world.is_confirmed(vm)) {
+    for vm in vms.into_values().filter(|vm| world.is_confirmed(vm)) {
         if draft.is_full() {
             break;
         }

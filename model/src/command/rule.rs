@@ -104,10 +104,14 @@ fn store(draft: &mut Draft<'_>, mut rule: AffinityRule) {
     }
 }
 
-/// Refuses a change after which rules with the strength `Must` would contradict each other. `subject`: the
-/// object that is changed.
-pub(super) fn refuse_contradiction(world: &World, subject: &str) -> Result<(), Rejection> {
-    match plan::contradiction(world) {
+/// Refuses a change of a VM after which rules with the strength `Must` would contradict each other.
+pub(super) fn refuse_contradiction(world: &World, vm: &Name) -> Result<(), Rejection> {
+    let vm = world.vm(vm)?;
+    refuse(plan::contradiction_about(world, vm), &vm.subject())
+}
+
+fn refuse(contradiction: Option<String>, subject: &str) -> Result<(), Rejection> {
+    match contradiction {
         None => Ok(()),
         Some(detail) => Err(Rejection::precondition("rules-agree", subject, detail)
             .help("remove one of them, or make it a should rule: pvc affinity modify NAME --should")),
@@ -125,7 +129,7 @@ pub(super) fn refuse_named_node(world: &World, node: &Name) -> Result<(), Reject
 fn put(mut draft: Draft<'_>, rule: AffinityRule) -> Result<Changes, Rejection> {
     let name = rule.meta.name.clone();
     draft.put(Object::Rule(rule));
-    refuse_contradiction(&draft.world, &format!("affinity/{name}"))?;
+    refuse(plan::contradiction(&draft.world), &format!("affinity/{name}"))?;
     Ok(draft.finish_replying(Collection::Rules, &name))
 }
 

@@ -214,7 +214,7 @@ pub(super) fn refuse_cloned(world: &World, volume: &Volume, snapshot: &Name) -> 
                 source.volume == volume.meta.name && source.snapshot.as_ref() == Some(snapshot)
             })
     };
-    let Some(copy) = world.volumes.values().find(of_it) else { return Ok(()) };
+    let Some(copy) = world.busy_volumes().find(of_it) else { return Ok(()) };
     let copy = &copy.meta.name;
     let detail = format!("volume {copy} is being made from it");
     Err(Rejection::precondition("snapshot-unused", format!("{}@{snapshot}", volume.subject()), detail)
@@ -255,7 +255,7 @@ fn refuse_copied(world: &World, volume: &Volume) -> Result<(), Rejection> {
         other.status.phase == VolumePhase::Creating
             && source.is_some_and(|source| source.volume == volume.meta.name)
     };
-    let Some(copy) = world.volumes.values().find(of_it) else { return Ok(()) };
+    let Some(copy) = world.busy_volumes().find(of_it) else { return Ok(()) };
     let copy = &copy.meta.name;
     let detail = format!("volume {copy} is being made from it");
     Err(Rejection::precondition("disk-not-copied", volume.subject(), detail)
@@ -327,5 +327,5 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task) -> bool {
 }
 
 fn volumes_of_task(world: &World, task: &Name) -> Vec<Arc<Volume>> {
-    world.volumes.values().filter(|volume| volume.status.task.as_ref() == Some(task)).cloned().collect()
+    world.volumes_of_task(task).cloned().collect()
 }

@@ -15,7 +15,7 @@ pub(super) fn release(draft: &mut Draft<'_>) -> usize {
     if !world.is_armed() || !pools.is_uneven() {
         return 0;
     }
-    let stuck = world.vms.values().filter(|vm| is_waiting_there(&world, vm)).filter_map(|vm| {
+    let stuck = world.delayed_vms().filter(|vm| is_waiting_there(&world, vm)).filter_map(|vm| {
         let node = &vm.placement.as_ref()?.node;
         let (pool, why) = pools.lack_of(vm, node)?;
         Some((vm, node, format!("node {node} can't use pool {pool}: {why}")))

@@ -72,12 +72,15 @@ pub(super) fn advance(world: &World, name: &Name) -> Result<Changes, Rejection> 
 pub(super) fn prune(world: &World, context: &mut Context) -> Changes {
     let now = context.now;
     let mut draft = Draft::new(world, "forget old tasks, tokens and leases", context);
-    let mut ended: Vec<_> =
-        world.tasks.values().filter_map(|task| task.ended.map(|at| (at, task.meta.name.clone()))).collect();
-    ended.sort();
+    let mut ended: Vec<_> = world.tasks.iter().filter_map(|(name, task)| Some((task.ended?, name))).collect();
+    // A stable sort, so that tasks of the same time stay in the order of their names.
+    ended.sort_by_key(|(at, _)| *at);
     let too_many = ended.len().saturating_sub(ENDED_TASKS_MAX);
     let old = ended.partition_point(|(at, _)| now.millis_since(*at) > ENDED_TASK_SECONDS_MAX * 1000);
-    draft.delete_some(Collection::Tasks, ended.into_iter().take(too_many.max(old)).map(|(_, name)| name));
+    draft.delete_some(
+        Collection::Tasks,
+        ended.into_iter().take(too_many.max(old)).map(|(_, name)| name.clone()),
+    );
     for token in world.tokens.values() {
         if let TokenKind::Join { spent: Some(spent), .. } = &token.kind
             && world.is_key_of(&spent.node, &spent.key_hash)

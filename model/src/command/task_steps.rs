@@ -2,19 +2,24 @@
 //! decision. So no command has to think of them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::commands::Command;
 use super::draft::Draft;
 use super::volume::to_be_deleted;
 use super::worker::give_worker;
 use super::{balance, drain, leave, ready, snapshots, upgrade_steps, vm_steps, volume_move};
-use crate::change::{Changes, Object};
+use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::name::Name;
 use crate::node::Node;
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
+
+/// Limits for one decision: of all steps, and of those that plan for a whole node. The leader sends `AdvanceTask` for the rest.
+const STEPS_MAX: usize = 256;
+const NODE_STEPS_MAX: usize = 2;
 
 /// Adds the next steps of tasks to the changes of `command`.
 pub(super) fn go_on(world: &World, command: &Command, changes: Changes, context: &mut Context) -> Changes {
@@ -23,18 +28,23 @@ pub(super) fn go_on(world: &World, command: &Command, changes: Changes, context:
         return changes;
     }
     let mut draft = Draft::after(world, changes, context);
-    for task in &due {
-        // The leader sends `AdvanceTask` for the rest.
+    let mut node_steps = 0;
+    for name in due.iter().take(STEPS_MAX) {
         if draft.is_full() {
             break;
         }
-        step(&mut draft, task);
+        let of_node =
+            draft.world.tasks.get(name).is_some_and(|task| matches!(task.subject, Subject::Node { .. }));
+        node_steps += usize::from(of_node);
+        if !of_node || node_steps <= NODE_STEPS_MAX {
+            step(&mut draft, name);
+        }
     }
     draft.finish()
 }
 
-/// The tasks that the command may have moved forward. All others are left alone, because thousands may run, and
-/// a step may plan for all VMs. A task that waits for time to pass gets `AdvanceTask` from the leader.
+/// The tasks that the command has probably moved forward. All others are left alone, because thousands may run. The leader looks
+/// at them a moment later.
 fn due(world: &World, command: &Command, changes: &Changes) -> BTreeSet<Name> {
     let task_of = |object: &Object| match object {
         Object::Task(task) => (!task.is_over()).then(|| task.meta.name.clone()),
@@ -43,14 +53,31 @@ fn due(world: &World, command: &Command, changes: &Changes) -> BTreeSet<Name> {
         _ => None,
     };
     let mut due: BTreeSet<Name> = changes.puts().iter().filter_map(task_of).collect();
-    let others: fn(&Task) -> bool = match command {
+    for key in changes.deletes().iter().filter(|key| key.collection == Collection::Volumes) {
+        due.extend(world.volumes.get(&key.name).and_then(|volume| volume.status.task.clone()));
+        due.extend(world.users_of_volume(&key.name).filter_map(|vm| world.vms.get(vm)?.task.clone()));
+    }
+    let name = |task: &Arc<Task>| task.meta.name.clone();
+    match command {
         Command::AdvanceTask { name } => return BTreeSet::from([name.clone()]),
-        _ if changes.is_empty() => return due,
+        _ if changes.is_empty() => {}
+        Command::Report { node, .. } => {
+            let mut nodes = BTreeSet::from([node]);
+            for object in changes.puts() {
+                let Object::Vm(vm) = object else { continue };
+                let old = world.vm_by_uid(vm.uid()).map(AsRef::as_ref);
+                nodes.extend(old.into_iter().chain([vm]).flat_map(|vm| vm.nodes().chain(&vm.migrated_from)));
+            }
+            let is_concerned = |task: &&Arc<Task>| matches!(&task.subject, Subject::Node { name, .. } if nodes.contains(name));
+            due.extend(world.running_node_tasks().filter(is_concerned).map(name));
+        }
         // Each VM's task tells whether the VM's node is reachable.
-        Command::SetReachability { .. } => |_| true,
-        // Hosts have done something, or VMs have got new places.
-        Command::Report { .. }
-        | Command::AssignVolumeWorker { .. }
+        Command::SetReachability { node, .. } => {
+            due.extend(world.vms_concerning(node).filter_map(|vm| vm.task.clone()));
+            due.extend(world.running_node_tasks().map(name));
+        }
+        // VMs have got new places, or nodes can take them.
+        Command::AssignVolumeWorker { .. }
         | Command::FenceNode { .. }
         | Command::AcceptProof { .. }
         | Command::FenceReturned { .. }
@@ -58,21 +85,10 @@ fn due(world: &World, command: &Command, changes: &Changes) -> BTreeSet<Name> {
         | Command::ReadyNode { .. }
         | Command::NoteOsdHosts(_)
         | Command::Arm
-        | Command::Recover => waits_for_many,
-        _ => return due,
-    };
-    due.extend(world.running_tasks().filter(|task| others(task)).map(|task| task.meta.name.clone()));
-    due
-}
-
-/// Whether the task waits for more objects than the VM or the volume that names it.
-fn waits_for_many(task: &Task) -> bool {
-    match task.subject {
-        Subject::Node { .. } | Subject::Cluster { .. } => true,
-        Subject::Vm { .. } => task.kind == TaskKind::VmDelete,
-        // The volume is gone when its task ends.
-        Subject::Volume { .. } => task.kind == TaskKind::VolumeDelete,
+        | Command::Recover => due.extend(world.running_node_tasks().map(name)),
+        _ => {}
     }
+    due
 }
 
 /// The next step follows from the present objects, so it may be taken at any time, by any leader, any number of

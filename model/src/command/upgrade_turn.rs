@@ -331,7 +331,7 @@ fn roles(world: &World, sight: &Sight, name: &Name) -> Option<String> {
         return Some("the primary's role".to_owned());
     }
     let moves = |vm: &&Arc<Vm>| vm.migration.as_ref().is_some_and(|m| m.from == *name || m.to == *name);
-    world.vms.values().find(moves).map(|vm| format!("{} is migrating", vm.subject()))
+    world.vms_concerning(name).find(moves).map(|vm| format!("{} is migrating", vm.subject()))
 }
 
 /// The guests that run on the node.

@@ -69,9 +69,8 @@ pub(super) fn create(
     nic::complete_macs(&mut draft, &mut vm);
     disks::provide(&mut draft, None, &vm)?;
     volume::note_firmware(&mut draft, vm.uid(), None);
-    let subject = vm.subject();
     draft.put_vm(vm);
-    super::rule::refuse_contradiction(&draft.world, &subject)?;
+    super::rule::refuse_contradiction(&draft.world, name)?;
     Ok(draft.finish_replying(Collection::Vms, name))
 }
 
@@ -131,7 +130,7 @@ pub(super) fn update(
         let ruled = vm.spec.tags != old.spec.tags || vm.spec.node_limit != old.spec.node_limit;
         draft.put_vm(vm);
         if ruled {
-            super::rule::refuse_contradiction(&draft.world, &old.subject())?;
+            super::rule::refuse_contradiction(&draft.world, name)?;
         }
     }
     Ok(draft.finish_replying(Collection::Vms, name))

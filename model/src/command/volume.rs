@@ -238,8 +238,10 @@ pub(super) fn to_be_deleted(world: &World, old: &Volume) -> Volume {
 /// defined again, and knows itself.
 pub(super) fn note_firmware(draft: &mut Draft<'_>, vm: Uid, first_disk: Option<&Name>) {
     let is_there = |volume: &Volume| Some(&volume.meta.name) == first_disk;
-    let differs = |volume: &&Arc<Volume>| volume.status.firmware_of.contains(&vm) != is_there(volume);
-    let volumes: Vec<_> = draft.world.volumes.values().filter(differs).cloned().collect();
+    let noted = draft.world.volumes_with_firmware_of(vm).filter(|volume| !is_there(volume));
+    let first = first_disk.and_then(|name| draft.world.volumes.get(name));
+    let volumes: Vec<_> =
+        noted.chain(first.filter(|it| !it.status.firmware_of.contains(&vm))).cloned().collect();
     for volume in volumes {
         let mut volume = Volume::clone(&volume);
         if is_there(&volume) {

@@ -82,7 +82,7 @@ pub(super) fn refuse_taken(world: &World, name: &Name) -> Result<(), Rejection> 
 
 pub(super) fn pending_clone<'a>(world: &'a World, name: &Name) -> Option<&'a Name> {
     let of_it = |v: &Volume| v.spec.clone_of.as_ref().is_some_and(|c| c.volume == *name);
-    world.volumes.values().find(|v| v.status.phase == VolumePhase::Creating && of_it(v)).map(|v| &v.meta.name)
+    world.busy_volumes().find(|v| v.status.phase == VolumePhase::Creating && of_it(v)).map(|v| &v.meta.name)
 }
 
 pub(super) fn snapshot_not_found(volume: &Volume, snapshot: &Name) -> Rejection {

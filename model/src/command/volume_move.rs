@@ -106,7 +106,7 @@ pub(super) fn begin_copy(
 
 /// Whether the remains of an earlier move are still where the copy is. Deleting them would delete the new firmware state too.
 pub(super) fn awaits_deletion(world: &World, copy: &Volume) -> bool {
-    world.volumes.values().any(|old| {
+    world.busy_volumes().any(|old| {
         old.status.phase == VolumePhase::Deleting
             && (&old.spec.pool, &old.spec.node) == (&copy.spec.pool, &copy.spec.node)
             && !old.status.firmware_of.is_disjoint(&copy.status.firmware_of)
@@ -115,18 +115,16 @@ pub(super) fn awaits_deletion(world: &World, copy: &Volume) -> bool {
 
 /// The volume was deleted with its VM.
 pub(super) fn give_up(draft: &mut Draft<'_>, task: &Task) {
-    let of_it = |other: &&Arc<Volume>| other.status.task.as_ref() == Some(&task.meta.name);
     let copies: Vec<Volume> =
-        draft.world.volumes.values().filter(of_it).map(|copy| Volume::clone(copy)).collect();
+        draft.world.volumes_of_task(&task.meta.name).map(|copy| Volume::clone(copy)).collect();
     copies.into_iter().for_each(|copy| delete(draft, copy));
     draft.end_task(&task.meta.name, TaskState::Failed, "the volume is gone");
 }
 
 pub(super) fn step(draft: &mut Draft<'_>, task: &Task, volume: &Volume, pool: &Name) {
     let name = &task.meta.name;
-    let of_it =
-        |other: &&Arc<Volume>| other.status.task.as_ref() == Some(name) && other.meta.uid != volume.meta.uid;
-    let Some(copy) = draft.world.volumes.values().find(of_it).map(|copy| Volume::clone(copy)) else {
+    let of_it = |other: &&Arc<Volume>| other.meta.uid != volume.meta.uid;
+    let Some(copy) = draft.world.volumes_of_task(name).find(of_it).map(|copy| Volume::clone(copy)) else {
         return draft.end_task(name, TaskState::Failed, "the copy is gone");
     };
     match copy.status.phase {

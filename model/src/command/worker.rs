@@ -4,6 +4,7 @@ use super::draft::Draft;
 use crate::change::{Changes, Collection};
 use crate::context::Context;
 use crate::name::{Name, Uid};
+use crate::node::Node;
 use crate::rejection::Rejection;
 use crate::storage::Pools;
 use crate::volume::{RollBackPhase, Volume, VolumePhase, VolumeStatus};
@@ -44,22 +45,16 @@ pub(super) fn give_worker(world: &World, volume: &mut Volume) {
         return;
     }
     let needed = [Some(volume.spec.pool.clone()), source_pool(world, volume).cloned()];
-    let lacks = |name: &Name| {
-        let lack = |node| needed.iter().flatten().any(|pool| pools.lack(node, pool).is_some());
-        world.nodes.get(name).is_some_and(|node| lack(node))
-    };
-    let able = |name: &Name| {
-        let node = world
-            .nodes
-            .get(name)
-            .filter(|n| n.is_reachable() && !n.spec.maintenance && n.status.leaving.is_none());
-        node.is_some_and(|n| n.status.facts.problem.is_empty())
+    let lacks = |node: &Node| needed.iter().flatten().any(|pool| pools.lack(node, pool).is_some());
+    let able = |node: &&Node| {
+        let in_service = !node.spec.maintenance && node.status.leaving.is_none();
+        node.is_reachable() && in_service && node.status.facts.problem.is_empty()
     };
     // The worker has reported that it is waiting, so it is doing nothing now. Besides, creating and deleting
     // can safely be done twice.
     let waits = |name: &Name| {
         let twice = matches!(volume.status.phase, VolumePhase::Creating | VolumePhase::Deleting);
-        twice && !volume.status.reason.is_empty() && lacks(name)
+        twice && !volume.status.reason.is_empty() && world.nodes.get(name).is_some_and(|node| lacks(node))
     };
     let now = volume.status.worker.clone().filter(heard);
     let first = first_of_new_pool(world, &pools, volume);
@@ -68,13 +63,13 @@ pub(super) fn give_worker(world: &World, volume: &mut Volume) {
         // Only one node may begin a new pool. Two nodes might do it in two different directories.
         volume.status.worker = Some(beginner.clone());
     } else if now.as_ref().is_none_or(waits) {
-        let (with_pool, without): (Vec<&Name>, Vec<&Name>) =
-            world.nodes.keys().filter(|name| able(name)).partition(|name| !lacks(name));
+        let (with_pool, without): (Vec<&Node>, Vec<&Node>) =
+            world.nodes.values().map(AsRef::as_ref).filter(able).partition(|node| !lacks(node));
         // If no node has the pool, one of them gets the work and reports what is wrong.
-        let names = if with_pool.is_empty() && now.is_none() { without } else { with_pool };
+        let nodes = if with_pool.is_empty() && now.is_none() { without } else { with_pool };
         // The volume's uid decides, so that the work is spread over the nodes.
-        let pick = (volume.meta.uid.as_u128() % names.len().max(1) as u128) as usize;
-        let next = names.get(pick).map(|name| Name::clone(name));
+        let pick = (volume.meta.uid.as_u128() % nodes.len().max(1) as u128) as usize;
+        let next = nodes.get(pick).map(|node| node.meta.name.clone());
         if next.is_some() || now.is_none() {
             volume.status.worker = next;
         }

@@ -5,17 +5,19 @@
 //! and forth.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::Table;
+use super::room::Room;
 use crate::name::Name;
-use crate::task::TaskKind;
 use crate::vm::Vm;
 use crate::world::World;
 
 /// A VM moves only if its node is now fuller than the other node will be afterwards, by this much. In per
 /// mille of the memory for VMs.
 const BAND: u64 = 100;
+/// Ends a plan in which rules send VMs around in a circle.
+const STEPS_PER_VM_MAX: usize = 4;
 
 /// One step of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,33 +58,33 @@ impl std::fmt::Display for Gain {
 pub fn balance(world: &World, tired: &BTreeSet<Name>) -> Vec<Step> {
     let mut table = Table::of(world);
     // VMs that are moving count at their target.
-    for vm in world.vms.values() {
-        if let Some(to) = goes_to(world, vm) {
+    for task in world.running_moves() {
+        if let Some((vm, to)) = world.vm_by_uid(task.subject.uid()).zip(task.kind.target()) {
             table.send(vm, to);
         }
     }
-    let movable = world.vms.values().map(AsRef::as_ref).filter(|vm| may_move(world, vm));
-    let movable: Vec<&Vm> = movable.filter(|vm| !tired.contains(&vm.meta.name)).collect();
-    let mut at: BTreeMap<&Name, Name> = BTreeMap::new();
-    for vm in &movable {
-        if let Some(node) = vm.runs_on() {
-            at.insert(&vm.meta.name, node.clone());
+    let movable = |room: &Room<'_>| {
+        let vms = world.vms_placed_on(room.name).map(AsRef::as_ref);
+        vms.filter(|vm| may_move(world, vm) && !tired.contains(&vm.meta.name)).collect()
+    };
+    let movable = table.rooms.iter().map(movable).collect();
+    let mut plan = Balancing { table, movable, steps: Vec::new() };
+    loop {
+        let before = plan.steps.len();
+        if !world.rules.is_empty() {
+            plan.repair_rules();
+        }
+        if plan.steps.len() == before {
+            plan.level();
+        }
+        if plan.steps.len() == before || plan.steps.len() > STEPS_PER_VM_MAX * world.vms.len() {
+            return plan.steps;
         }
     }
-    let mut steps = Vec::new();
-    while let Some(step) = fix(&table, &movable, &at).or_else(|| level(&table, &movable, &at)) {
-        let Some(vm) = world.vms.get(&step.vm) else { break };
-        table.send(vm, &step.to);
-        if let Some(place) = at.get_mut(&step.vm) {
-            *place = step.to.clone();
-        }
-        steps.push(step);
-    }
-    steps
 }
 
 /// Whether the VM runs on a reachable node, and nothing else is being done with it.
-fn may_move(world: &World, vm: &Vm) -> bool {
+pub fn may_move(world: &World, vm: &Vm) -> bool {
     let heard = vm.runs_on().and_then(|node| world.nodes.get(node)).is_some_and(|node| node.is_reachable());
     let idle = vm.task.is_none() && vm.migration.is_none() && !vm.deleting && !vm.release;
     let runs = vm.current_observation().is_some_and(|o| o.phase == crate::vm::ObservedPhase::Running);
@@ -91,74 +93,109 @@ fn may_move(world: &World, vm: &Vm) -> bool {
     idle && heard && runs && light && vm.should_run() && world.is_confirmed(vm)
 }
 
-/// The target of a VM that is being moved.
-fn goes_to<'w>(world: &'w World, vm: &'w Vm) -> Option<&'w Name> {
-    let task = vm.task.as_ref().and_then(|task| world.tasks.get(task)).filter(|task| !task.is_over())?;
-    match &task.kind {
-        TaskKind::VmMigrate { to, .. }
-        | TaskKind::VmUnmigrate { to, .. }
-        | TaskKind::VmMove { to, .. }
-        | TaskKind::VmRebalance { to, .. } => Some(to),
-        _ => None,
+/// Nodes are indexes into the table.
+struct Balancing<'w> {
+    table: Table<'w>,
+    /// By node.
+    movable: Vec<Vec<&'w Vm>>,
+    steps: Vec<Step>,
+}
+
+impl<'w> Balancing<'w> {
+    fn add(&mut self, vm: &'w Vm, from: usize, to: usize, gain: Gain) {
+        self.movable[from].retain(|other| other.uid() != vm.uid());
+        self.movable[to].push(vm);
+        let (from, to) = (self.table.rooms[from].name.clone(), self.table.rooms[to].name.clone());
+        self.table.send(vm, &to);
+        self.steps.push(Step { vm: vm.meta.name.clone(), from, to, gain });
     }
-}
 
-/// Finds the first VM that breaks rules on its node, and a node where it breaks fewer.
-fn fix(table: &Table<'_>, movable: &[&Vm], at: &BTreeMap<&Name, Name>) -> Option<Step> {
-    let step = |vm: &&Vm| {
-        let from = at.get(&vm.meta.name)?;
-        let now = table.broken(vm, from);
-        if now == (0, 0) {
-            return None;
-        }
-        // Must rules that the VM breaks now may stay broken for a while, but it may not break others.
-        let better = table.steady_nodes().filter(|node| *node != from && table.obstacle(vm, node).is_none());
-        let better = better.map(|node| (table.broken(vm, node), node)).filter(|(then, _)| *then < now);
-        let (then, to) =
-            better.min_by_key(|(then, node)| (*then, Reverse(table.free_mib(node)), (*node).clone()))?;
-        let gain = Gain::Rules { must: now.0 - then.0, should: now.1.saturating_sub(then.1) };
-        Some(Step { vm: vm.meta.name.clone(), from: from.clone(), to: to.clone(), gain })
-    };
-    movable.iter().find_map(step)
-}
+    /// The nodes to which running VMs may be moved. Nodes that have just returned from a fence are left out.
+    fn targets(&self) -> impl Iterator<Item = usize> {
+        let rooms = self.table.rooms.iter().enumerate();
+        rooms.filter(|(_, room)| room.closed.is_none() && !room.resting).map(|(index, _)| index)
+    }
 
-/// Finds the step that evens out the memory use most, if it is worthwhile and breaks no more rules than
-/// before. VMs on their home node, and VMs that are away from it temporarily, are not moved, because users
-/// have placed them there.
-fn level(table: &Table<'_>, movable: &[&Vm], at: &BTreeMap<&Name, Name>) -> Option<Step> {
-    let mut best: Option<(u64, Step)> = None;
-    for vm in movable {
-        let Some(from) = at.get(&vm.meta.name) else { continue };
-        if vm.spec.home.as_ref() == Some(from) || vm.migrated_from.is_some() || !table.is_open(from) {
-            continue;
-        }
-        let now = table.broken(vm, from);
-        for to in table.steady_nodes().filter(|to| *to != from) {
-            let Some((gain, from_load, to_load)) = worth(table, vm, from, to) else { continue };
-            if best.as_ref().is_some_and(|(most, _)| gain <= *most)
-                || table.obstacle(vm, to).is_some()
-                || table.broken(vm, to) > now
-            {
+    /// Moves each VM that breaks rules to a node where it breaks fewer.
+    fn repair_rules(&mut self) {
+        let by_node = self.movable.iter().enumerate();
+        let mut vms: Vec<_> = by_node.flat_map(|(from, vms)| vms.iter().map(move |vm| (*vm, from))).collect();
+        vms.sort_by_key(|(vm, _)| &vm.meta.name);
+        for (vm, from) in vms {
+            let (table, guest) = (&self.table, self.table.guest(vm));
+            let now = table.broken(&guest, from);
+            if now == (0, 0) {
                 continue;
             }
-            let told = Gain::Load { from: from_load, to: to_load };
-            let step = Step { vm: vm.meta.name.clone(), from: from.clone(), to: to.clone(), gain: told };
-            best = Some((gain, step));
+            // Must rules that the VM breaks now may stay broken for a while, but it may not break others.
+            let possible =
+                self.targets().filter(|to| *to != from && table.obstacle_in(&guest, *to).is_none());
+            let best =
+                possible.map(|to| (table.broken(&guest, to), Reverse(table.rooms[to].free_mib()), to)).min();
+            if let Some((then, _, to)) = best.filter(|(then, ..)| *then < now) {
+                self.add(
+                    vm,
+                    from,
+                    to,
+                    Gain::Rules { must: now.0 - then.0, should: now.1.saturating_sub(then.1) },
+                );
+            }
         }
     }
-    best.map(|(_, step)| step)
+
+    /// Moves VMs from the fullest node to the emptiest that can take one. A node without such a move is not looked at again.
+    fn level(&mut self) {
+        let rooms = &self.table.rooms;
+        let mut sources: Vec<usize> = (0..rooms.len()).filter(|at| rooms[*at].closed.is_none()).collect();
+        let mut targets: Vec<usize> = self.targets().collect();
+        let mut loads: Vec<u64> = rooms.iter().map(|room| room.load(room.usage.memory_mib)).collect();
+        while let Some(from) = sources.iter().copied().max_by_key(|at| (loads[*at], Reverse(*at))) {
+            targets.sort_by_key(|at| (loads[*at], *at));
+            let mut emptier = targets.iter().copied().take_while(|to| loads[*to] + BAND <= loads[from]);
+            let Some((to, (vm, gain))) = emptier.find_map(|to| Some((to, self.best_move(from, to)?))) else {
+                sources.retain(|other| *other != from);
+                continue;
+            };
+            self.add(vm, from, to, gain);
+            for at in [from, to] {
+                loads[at] = self.table.rooms[at].load(self.table.rooms[at].usage.memory_mib);
+            }
+        }
+    }
+
+    /// The VM that evens out the two nodes most, and breaks no more rules than before. VMs on their home node, and VMs that are
+    /// away from it temporarily, are not moved, because users have placed them there.
+    fn best_move(&self, from: usize, to: usize) -> Option<(&'w Vm, Gain)> {
+        let table = &self.table;
+        let mut best: Option<(u64, &Vm, Gain)> = None;
+        for vm in &self.movable[from] {
+            if vm.spec.home.as_ref() == Some(table.rooms[from].name) || vm.migrated_from.is_some() {
+                continue;
+            }
+            let worth = worth(vm, &table.rooms[from], &table.rooms[to]);
+            let Some((lowered, gain)) =
+                worth.filter(|(lowered, _)| best.as_ref().is_none_or(|best| *lowered > best.0))
+            else {
+                continue;
+            };
+            let guest = table.guest(vm);
+            if table.obstacle_in(&guest, to).is_none()
+                && table.broken(&guest, to) <= table.broken(&guest, from)
+            {
+                best = Some((lowered, vm, gain));
+            }
+        }
+        best.map(|(_, vm, gain)| (vm, gain))
+    }
 }
 
-/// How much lower the memory use of the fuller of the two nodes will be, with the values of both nodes before
-/// and after. None: the step is not worthwhile. Each step makes the fuller node less full, and the other one
-/// less full than the first was before. Therefore the steps come to an end.
-fn worth(table: &Table<'_>, vm: &Vm, from: &Name, to: &Name) -> Option<(u64, [u64; 2], [u64; 2])> {
-    let (from_used, from_usable) = table.memory_of(from);
-    let (to_used, to_usable) = table.memory_of(to);
-    let load = |used: u64, usable: u64| used.saturating_mul(1000) / usable.max(1);
-    let takes = super::needed_mib(&vm.spec);
-    let from_load = [load(from_used, from_usable), load(from_used.saturating_sub(takes), from_usable)];
-    let to_load = [load(to_used, to_usable), load(to_used + takes, to_usable)];
-    let gain = from_load[0].checked_sub(from_load[1].max(to_load[1]))?;
-    (gain > 0 && to_load[1] + BAND <= from_load[0]).then_some((gain, from_load, to_load))
+/// How much lower the memory use of the fuller of the two nodes will be. None: the step is not worthwhile. Each step makes the
+/// fuller node less full, and the other one less full than the first was before. Therefore the steps come to an end.
+fn worth(vm: &Vm, from: &Room<'_>, to: &Room<'_>) -> Option<(u64, Gain)> {
+    let (takes, from_used, to_used) =
+        (super::needed_mib(&vm.spec), from.usage.memory_mib, to.usage.memory_mib);
+    let from = [from.load(from_used), from.load(from_used.saturating_sub(takes))];
+    let to = [to.load(to_used), to.load(to_used + takes)];
+    let lowered = from[0].checked_sub(from[1].max(to[1]))?;
+    (lowered > 0 && to[1] + BAND <= from[0]).then_some((lowered, Gain::Load { from, to }))
 }

@@ -16,19 +16,48 @@ type Narrowing = (String, BTreeSet<Name>);
 pub fn contradiction(world: &World) -> Option<String> {
     let must: Vec<&AffinityRule> =
         world.rules.values().map(AsRef::as_ref).filter(|rule| rule.is_must()).collect();
-    if must.is_empty() {
-        return None;
+    let members: Vec<Vec<&Vm>> = must.iter().map(|rule| world.vms_of_rule(rule)).collect();
+    check(world, &must, &members).err()
+}
+
+/// The same after a change of one VM. Usually only the VMs matter that must run together with it.
+pub fn contradiction_about(world: &World, vm: &Vm) -> Option<String> {
+    let mut vms = BTreeMap::from([(&vm.meta.name, vm)]);
+    let mut must: BTreeMap<&Name, &AffinityRule> = BTreeMap::new();
+    let mut unseen = vec![vm];
+    while let Some(vm) = unseen.pop() {
+        for rule in world.rules_about(vm).into_iter().filter(|rule| rule.is_must()) {
+            if must.insert(&rule.meta.name, rule).is_none() && rule.spec.kind == RuleKind::Together {
+                let mates = world.vms_of_rule(rule).into_iter();
+                unseen.extend(mates.filter(|mate| vms.insert(&mate.meta.name, mate).is_none()));
+            }
+        }
     }
-    let members: Vec<Vec<&Vm>> = must.iter().map(|rule| members(world, rule)).collect();
-    let bonds = Bonds::of(&must, &members);
-    for (rule, vms) in must.iter().zip(&members).filter(|(rule, _)| rule.spec.kind == RuleKind::Apart) {
+    let must: Vec<&AffinityRule> = must.into_values().collect();
+    let members =
+        |rule: &&AffinityRule| vms.values().copied().filter(|vm| rule.spec.applies_to(vm)).collect();
+    let parts = must.iter().any(|rule| rule.spec.kind == RuleKind::Apart);
+    match check(world, &must, &must.iter().map(members).collect::<Vec<_>>()) {
+        // Another VM may have only the same node left.
+        Ok(pinned) if pinned && parts => contradiction(world),
+        checked => checked.err(),
+    }
+}
+
+/// Returns whether any of the VMs has only one node left.
+fn check(world: &World, must: &[&AffinityRule], members: &[Vec<&Vm>]) -> Result<bool, String> {
+    if must.is_empty() {
+        return Ok(false);
+    }
+    let bonds = Bonds::of(must, members);
+    for (rule, vms) in must.iter().zip(members).filter(|(rule, _)| rule.spec.kind == RuleKind::Apart) {
         if let Some(found) = apart_and_bound(rule, vms, &bonds) {
-            return Some(found);
+            return Err(found);
         }
     }
     let mut narrow: BTreeMap<&Name, Vec<Narrowing>> = BTreeMap::new();
     let all: BTreeSet<Name> = world.nodes.keys().cloned().collect();
-    for (rule, vms) in must.iter().zip(&members).filter(|(rule, _)| rule.spec.is_about_nodes()) {
+    for (rule, vms) in must.iter().zip(members).filter(|(rule, _)| rule.spec.is_about_nodes()) {
         let left: BTreeSet<Name> = all.iter().filter(|node| rule.spec.admits(node)).cloned().collect();
         for vm in vms {
             narrow.entry(&vm.meta.name).or_default().push((rule.to_string(), left.clone()));
@@ -52,33 +81,26 @@ pub fn contradiction(world: &World) -> Option<String> {
             narrowings.extend(of_mate.map(|(words, left)| (format!("{words} with {by}"), left.clone())));
         }
         if let Some(found) = no_node_left(vm, &narrowings) {
-            return Some(found);
+            return Err(found);
         }
         let left = narrowings.iter().fold(all.clone(), |left, (_, more)| &left & more);
         if let (1, Some(node), Some((words, _))) = (left.len(), left.first(), narrowings.first()) {
             single.insert(vm, (node.clone(), words.clone()));
         }
     }
-    for (rule, vms) in must.iter().zip(&members).filter(|(rule, _)| rule.spec.kind == RuleKind::Apart) {
+    for (rule, vms) in must.iter().zip(members).filter(|(rule, _)| rule.spec.kind == RuleKind::Apart) {
         let mut taken: BTreeMap<&Name, (&Name, &str)> = BTreeMap::new();
         for vm in vms {
             let Some((node, words)) = single.get(&vm.meta.name) else { continue };
             if let Some((other, _)) = taken.insert(node, (&vm.meta.name, words)) {
                 let vm = &vm.meta.name;
-                return Some(format!(
+                return Err(format!(
                     "{rule} parts vm/{other} and vm/{vm}, and {words} leaves both {node} only"
                 ));
             }
         }
     }
-    None
-}
-
-fn members<'w>(world: &'w World, rule: &AffinityRule) -> Vec<&'w Vm> {
-    if rule.spec.tag.is_none() {
-        return rule.spec.vms.iter().filter_map(|vm| world.vms.get(vm)).map(AsRef::as_ref).collect();
-    }
-    world.vms.values().map(AsRef::as_ref).filter(|vm| rule.spec.applies_to(vm)).collect()
+    Ok(!single.is_empty())
 }
 
 /// Which VMs must run together, and because of which rules.

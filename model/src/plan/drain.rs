@@ -30,15 +30,11 @@ pub fn drain(world: &World, node: &Name) -> Drain {
         |node: &Node| node.status.leaving.as_ref().is_some_and(|leaving| leaving.policy == OnShutdown::Move);
     let emptied = world.nodes.iter().filter(|(_, node)| node.spec.maintenance || moves(node));
     leaving.extend(emptied.map(|(name, _)| name.clone()));
-    let mut table = Table::without(world, &leaving);
+    let mut table = Table::of(world).without(&leaving);
     let mut plan = Plan::default();
-    let to_leave = |vm: &Vm| vm.runs_on().is_some_and(|at| leaving.contains(at)) && !is_released(vm);
-    let (moving, staying): (Vec<&Vm>, Vec<&Vm>) = world
-        .vms
-        .values()
-        .map(AsRef::as_ref)
-        .filter(|vm| to_leave(vm))
-        .partition(|vm| vm.migration.is_none());
+    let running_on = |at| world.vms_placed_on(at).filter(|vm| vm.runs_on().is_some() && !is_released(vm));
+    let (moving, staying): (Vec<&Vm>, Vec<&Vm>) =
+        leaving.iter().flat_map(running_on).map(AsRef::as_ref).partition(|vm| vm.migration.is_none());
     // VMs that are moving already count at their target.
     for vm in staying {
         if let Some(migration) = &vm.migration {
@@ -73,7 +69,7 @@ pub fn is_released(vm: &Vm) -> bool {
 /// can't return now, if there is one.
 pub fn returning(world: &World, node: &Name) -> Vec<(Name, Option<String>)> {
     let mut table = Table::of(world);
-    let away = world.vms.values().filter(|vm| vm.migrated_from.as_ref() == Some(node) && !vm.placed_on(node));
+    let away = world.vms_away_from(node).filter(|vm| !vm.placed_on(node));
     let mut away: Vec<&Vm> =
         away.map(AsRef::as_ref).filter(|vm| !vm.deleting && world.is_confirmed(vm)).collect();
     away.sort_by_cached_key(|vm| super::recover::order(vm));

@@ -1,25 +1,27 @@
 //! Decides where VMs can run. Placement, moves and recovery use the same rules, and can always explain the
 //! result.
 //!
-//! [`Table`] adds up the used resources once, and reserves the room for each VM that it places. A plan for
-//! many VMs therefore needs only one pass over them. `recover` plans for all VMs of dead nodes.
+//! [`Table`] has the used resources of each node, and reserves the room for each VM that it places. `recover` plans for all VMs of dead nodes.
 
 mod balance;
 mod contradiction;
 mod drain;
 mod reason;
 mod recover;
+mod room;
 mod rules;
 mod spare;
 mod table;
 
-pub use balance::{Gain, Step, balance};
-pub use contradiction::contradiction;
+pub use balance::{Gain, Step, balance, may_move};
+pub use contradiction::{contradiction, contradiction_about};
 pub use drain::{Drain, drain, is_released, returning};
 pub use reason::{NoPlace, Obstacle};
 pub use recover::{Plan, recover};
+pub use room::{Usage, usable_mib};
+pub(crate) use spare::Demand;
 pub use spare::{Failure, Shortage, failures, shortage, unfenceable};
-pub use table::{Table, Usage, usable_mib};
+pub use table::Table;
 
 use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};

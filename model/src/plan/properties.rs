@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::fixture::{meta, node, placed, recover_from};
-use super::{Gain, Table, balance, contradiction, drain};
-use crate::change::Object;
+use super::{Gain, Table, balance, contradiction, contradiction_about, drain, shortage};
+use crate::change::{Collection, Object, ObjectKey};
 use crate::name::Name;
 use crate::rule::{AffinityRule, RuleKind, RuleSpec, Strength};
 use crate::testing::name;
@@ -33,9 +33,10 @@ prop_compose! {
         priority in 0..4u32,
         recover in prop::bool::weighted(0.9),
         limit in prop::collection::btree_set(0..NODES, 0..3),
+        home in prop::option::weighted(0.2, 0..NODES),
     ) -> (usize, bool, VmSpec) {
         let node_limit: BTreeSet<Name> = limit.into_iter().map(node_name).collect();
-        (at, on, VmSpec { priority, recover, node_limit, ..VmSpec::new(vcpus, memory_mib) })
+        (at, on, VmSpec { priority, recover, node_limit, home: home.map(node_name), ..VmSpec::new(vcpus, memory_mib) })
     }
 }
 
@@ -83,7 +84,7 @@ prop_compose! {
             world.put(Object::Rule(AffinityRule { meta: meta(&rule_name, 1 << 90 | index as u128), spec }));
             // Like the cluster, skip rules that contradict others.
             if contradiction(&world).is_some() {
-                world.rules.remove(&rule_name);
+                world.delete(&ObjectKey { collection: Collection::Rules, name: rule_name });
             }
         }
         world
@@ -209,6 +210,35 @@ proptest! {
             let usage = table.usage(node);
             let by_hand = counts.get(node).copied().unwrap_or_default();
             prop_assert_eq!((usage.memory_mib, usage.vcpus), by_hand);
+        }
+    }
+
+    #[test]
+    fn the_chosen_node_is_the_best_of_all(world in any_world()) {
+        let mut table = Table::of(&world);
+        for vm in world.vms.values() {
+            let chosen = table.choose(vm, None).ok();
+            prop_assert_eq!(&chosen, &table.best_of_all(vm));
+            chosen.iter().for_each(|node| table.send(vm, node));
+        }
+    }
+
+    #[test]
+    fn sums_hide_no_shortage(mut world in any_world(), limited in 0..3usize) {
+        for vm in world.clone().vms.values().skip(limited) {
+            let spec = VmSpec { node_limit: BTreeSet::new(), ..vm.spec.clone() };
+            world.put(Object::Vm(Vm { spec, ..Vm::clone(vm) }));
+            let planned = super::spare::worst_shortage(&world, &Table::of(&world), world.nodes.keys());
+            prop_assert_eq!(shortage(&world), planned);
+        }
+    }
+
+    #[test]
+    fn a_changed_vm_shows_every_new_contradiction(mut world in any_world(), at in 0..VMS, node in 0..NODES) {
+        if let Some(mut vm) = world.vms.get(&vm_name(at)).map(|vm| Vm::clone(vm)) {
+            vm.spec.node_limit = [node_name(node)].into();
+            world.put(Object::Vm(vm.clone()));
+            prop_assert_eq!(contradiction_about(&world, &vm).is_some(), contradiction(&world).is_some());
         }
     }
 

@@ -67,7 +67,7 @@ fn bundles<'v>(table: &Table<'_>, vms: &[&'v Vm]) -> Vec<Vec<&'v Vm>> {
     let mut bundles: Vec<Vec<&Vm>> = Vec::new();
     // Maps each rule to the group that it connects. If groups turn out to belong together, they are joined
     // into the first one.
-    let mut tied: BTreeMap<usize, usize> = BTreeMap::new();
+    let mut tied: BTreeMap<&Name, usize> = BTreeMap::new();
     for vm in vms {
         let bonds = table.bonds(vm);
         let mut mine: Vec<usize> = bonds.iter().filter_map(|rule| tied.get(rule).copied()).collect();

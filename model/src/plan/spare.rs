@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::recover::{Plan, seat_all};
-use super::{Obstacle, Table};
+use super::{Obstacle, Table, Usage};
 use crate::fence::{Blocker, blocker};
+use crate::machine;
 use crate::name::Name;
 use crate::node::Node;
 use crate::vm::{Power, Vm};
@@ -40,8 +41,7 @@ impl std::fmt::Display for Shortage {
 }
 
 fn to_recover<'w>(world: &'w World, node: &Name) -> impl Iterator<Item = &'w Vm> {
-    let vms = world.vms.values().map(AsRef::as_ref);
-    vms.filter(move |vm| vm.placed_on(node) && is_recovered(vm))
+    world.vms_placed_on(node).map(AsRef::as_ref).filter(|vm| is_recovered(vm))
 }
 
 fn is_recovered(vm: &Vm) -> bool {
@@ -54,7 +54,8 @@ pub struct Failure {
     pub node: Name,
     /// With a blocker, all its VMs wait.
     pub blocker: Option<Blocker>,
-    pub plan: Plan,
+    /// The VMs that would wait, with the reasons.
+    pub waiting: Vec<(Name, String)>,
 }
 
 /// The failure of each reachable node.
@@ -62,37 +63,103 @@ pub fn failures(world: &World) -> Vec<Failure> {
     let whole = Table::of(world);
     let failure = |node: &Node| {
         let (name, blocker) = (&node.meta.name, blocker(world, node));
-        let mut plan = Plan::default();
-        seat_all(&mut whole.without_more(name), to_recover(world, name).collect(), &mut plan);
-        if let Some(blocker) = blocker {
-            plan.waiting.extend(plan.moves.drain(..).map(|(vm, _)| (vm, format!("node {name}: {blocker}"))));
+        let (lost, mut plan) = (to_recover(world, name).collect::<Vec<_>>(), Plan::default());
+        let mut placed: Vec<&Name> = lost.iter().map(|vm| &vm.meta.name).collect();
+        if !certainly_fits(world, &whole, name) || movable(world, name).count() < lost.len() {
+            seat_all(&mut whole.clone().without([name]), lost, &mut plan);
+            placed = plan.moves.iter().map(|(vm, _)| vm).collect();
         }
-        Failure { node: name.clone(), blocker, plan }
+        if let Some(why) = blocker.map(|blocker| format!("node {name}: {blocker}")) {
+            plan.waiting.extend(placed.into_iter().map(|vm| (vm.clone(), why.clone())));
+        }
+        Failure { node: name.clone(), blocker, waiting: plan.waiting }
     };
     world.nodes.values().filter(|node| node.is_reachable()).map(|node| failure(node)).collect()
 }
 
 /// The reachable nodes whose VMs would wait because the node has no BMC and no other proof.
 pub fn unfenceable(world: &World) -> impl Iterator<Item = &Name> {
-    let vms = world.vms.values().filter(|vm| is_recovered(vm) && world.local_volumes(vm).next().is_none());
-    let busy: BTreeSet<&Name> = vms.filter_map(|vm| vm.runs_on()).collect();
     let lacks_bmc = |node: &Node| node.is_reachable() && blocker(world, node) == Some(Blocker::NoBmc);
-    busy.into_iter().filter(move |name| world.nodes.get(*name).is_some_and(|node| lacks_bmc(node)))
+    let is_busy = |name: &Name| movable(world, name).next().is_some();
+    world.nodes.iter().filter(move |(name, node)| is_busy(name) && lacks_bmc(node)).map(|(name, _)| name)
+}
+
+/// The VMs that would start elsewhere if the node died.
+fn movable<'w>(world: &'w World, node: &Name) -> impl Iterator<Item = &'w Vm> {
+    to_recover(world, node).filter(|vm| world.local_volumes(vm).next().is_none())
+}
+
+/// An upper limit for what the VMs of one node would need elsewhere.
+#[derive(Debug, Default)]
+pub(crate) struct Demand {
+    /// The number of VMs, and the size of the largest.
+    largest: Usage,
+    machines: BTreeSet<String>,
+    has_node_limit: bool,
+}
+
+impl Demand {
+    fn of(world: &World, node: &Name) -> Self {
+        let mut demand = Demand::default();
+        for vm in to_recover(world, node) {
+            let (Usage { vms, vcpus, memory_mib }, own) = (demand.largest, Usage::of(vm));
+            demand.largest = Usage {
+                vms: vms + 1,
+                vcpus: vcpus.max(own.vcpus),
+                memory_mib: memory_mib.max(own.memory_mib),
+            };
+            demand.has_node_limit |= !vm.spec.node_limit.is_empty();
+            if !demand.machines.contains(&vm.machine_type) {
+                demand.machines.insert(vm.machine_type.clone());
+            }
+        }
+        demand
+    }
+}
+
+/// Whether the node's VMs would fit on the others even if each were as large as the largest. Otherwise only a plan can tell.
+fn certainly_fits(world: &World, table: &Table<'_>, node: &Name) -> bool {
+    let Some(there) = world.node_vms(node) else { return true };
+    let Demand { largest, machines, has_node_limit } = there.demand.get_or_init(|| Demand::of(world, node));
+    let is_ruled = |vm: &Vm| world.rules_about(vm).iter().any(|rule| rule.is_must());
+    if *has_node_limit
+        || world.rules.values().any(|rule| rule.is_must()) && to_recover(world, node).any(is_ruled)
+    {
+        return false;
+    }
+    let mut left = u64::from(largest.vms);
+    let others = table.complete_rooms().filter(|room| room.name != node);
+    for room in others.filter(|room| !machines.iter().any(|one| machine::lacks(room.machines, one))) {
+        let by_vcpus = room.vcpus_max.saturating_sub(room.usage.vcpus) / largest.vcpus.max(1);
+        left = left.saturating_sub((room.free_mib() / largest.memory_mib.max(1)).min(by_vcpus.into()));
+        if left == 0 {
+            break;
+        }
+    }
+    left == 0
 }
 
 /// The node whose death would cause the largest shortage. None: the VMs of every single node would fit on the
 /// others. VMs that can't run elsewhere because of their node limit or a rule do not count, because more room
 /// would not help them.
 pub fn shortage(world: &World) -> Option<Shortage> {
-    let mut worst: Option<Shortage> = None;
     let whole = Table::of(world);
-    for (name, _) in world.nodes.iter().filter(|(_, node)| node.is_reachable()) {
-        let lost: Vec<&Vm> =
-            to_recover(world, name).filter(|vm| world.local_volumes(vm).next().is_none()).collect();
+    let nodes = world.nodes.iter().filter(|(_, node)| node.is_reachable()).map(|(name, _)| name);
+    worst_shortage(world, &whole, nodes.filter(|name| !certainly_fits(world, &whole, name)))
+}
+
+pub(super) fn worst_shortage<'w>(
+    world: &World,
+    whole: &Table<'_>,
+    nodes: impl Iterator<Item = &'w Name>,
+) -> Option<Shortage> {
+    let mut worst: Option<Shortage> = None;
+    for name in nodes {
+        let lost: Vec<&Vm> = movable(world, name).collect();
         if lost.is_empty() {
             continue;
         }
-        let mut table = whole.without_more(name);
+        let mut table = whole.clone().without([name]);
         let mut plan = Plan::default();
         seat_all(&mut table, lost, &mut plan);
         let short = |vm: &Vm| {

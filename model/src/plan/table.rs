@@ -1,114 +1,70 @@
-//! The planner's table of the resources on each node. It is calculated once, and then updated with each VM
+//! The planner's table of the resources on each node. It is made from the world's sums, and then updated with each VM
 //! that the plan places.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::rules::Rules;
-use super::{HOST_RESERVE_MIB, NoPlace, Obstacle, VCPUS_PER_CPU_MAX};
-use crate::fence::OnReturn;
+use super::room::{Order, Room, Usage};
+use super::rules::{About, Rules};
+use super::{NoPlace, Obstacle};
 use crate::machine;
 use crate::name::{Name, Uid};
-use crate::node::Node;
 use crate::storage::Pools;
 use crate::vm::Vm;
 use crate::world::World;
 
-/// The resources on a node that VMs use.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    pub vms: u32,
-    pub vcpus: u32,
-    pub memory_mib: u64,
-}
-
-impl Usage {
-    fn add(&mut self, vm: &Vm) {
-        self.vms += 1;
-        self.vcpus += vm.spec.vcpus;
-        self.memory_mib += super::needed_mib(&vm.spec);
-    }
-
-    fn take(&mut self, vm: &Vm) {
-        self.vms = self.vms.saturating_sub(1);
-        self.vcpus = self.vcpus.saturating_sub(vm.spec.vcpus);
-        self.memory_mib = self.memory_mib.saturating_sub(super::needed_mib(&vm.spec));
-    }
-}
-
-/// A node in the table.
-#[derive(Clone)]
-struct Room<'w> {
-    name: &'w Name,
-    usable_mib: u64,
-    vcpus_max: u32,
-    usage: Usage,
-    /// Why the node can take no VM at all.
-    closed: Option<Obstacle>,
-    /// The node is being emptied. The VMs that are still here will leave it.
-    leaving: bool,
-    /// The machine types that it supports. Empty: not reported.
-    machines: &'w BTreeSet<String>,
-    /// The node has just returned from a fence, and may fail again. It is used only if there is no other.
-    resting: bool,
-}
-
-/// The free resources of all nodes. Created once for a plan, in one pass over the VMs.
+/// The free resources of all nodes. Creating it takes one pass over the nodes.
 #[derive(Clone)]
 pub struct Table<'w> {
     /// Sorted by name.
-    rooms: Vec<Room<'w>>,
+    pub(super) rooms: Vec<Room<'w>>,
+    /// The nodes that take VMs.
+    open: BTreeSet<Order>,
     rules: Rules<'w>,
     pools: Pools<'w>,
     /// VMs that the plan has placed, with the index of their new node. They count there, and no longer on
     /// their old node.
-    sent: HashMap<Uid, usize>,
+    sent: BTreeMap<Uid, usize>,
 }
+
+/// A VM, with what is looked up once for all nodes.
+pub(super) struct Guest<'v, 'w> {
+    vm: &'v Vm,
+    about: About<'w>,
+    /// The nodes on which it counts.
+    seats: [Option<usize>; 2],
+    /// The resources of the VMs that would be placed together with it.
+    more: Usage,
+}
+
+/// The node with the largest value is the best.
+type Rank = (bool, Reverse<usize>, bool, u64, Reverse<u32>, Reverse<usize>);
 
 impl<'w> Table<'w> {
     pub fn of(world: &'w World) -> Self {
-        Table::without(world, &BTreeSet::new())
+        let rooms: Vec<Room<'w>> = world.nodes.values().map(|node| Room::of(world, node)).collect();
+        let open = rooms.iter().enumerate().filter(|(_, room)| room.closed.is_none());
+        let open = open.map(|(index, room)| room.order(index)).collect();
+        Table { rooms, open, rules: Rules::of(world), pools: Pools::of(world), sent: BTreeMap::new() }
     }
 
-    /// A table in which the nodes `leaving` can take no VMs.
-    pub fn without(world: &'w World, leaving: &BTreeSet<Name>) -> Self {
-        let room = |(name, node): (&'w Name, &'w std::sync::Arc<Node>)| {
-            let emptied = leaving.contains(name);
-            let closed = if emptied { Some(Obstacle::Leaving) } else { closed(node) };
-            let leaving =
-                emptied || node.spec.maintenance || node.status.leaving.is_some() || node.is_fenced();
-            let vcpus_max = node.status.facts.cpus.saturating_mul(VCPUS_PER_CPU_MAX);
-            let usage = Usage::default();
-            let machines = &node.status.facts.machines;
-            let resting = node.status.fence.is_some();
-            Room { name, usable_mib: usable_mib(node), vcpus_max, usage, closed, leaving, machines, resting }
-        };
-        let rooms = world.nodes.iter().map(room).collect();
-        let mut table =
-            Table { rooms, rules: Rules::of(world), pools: Pools::of(world), sent: HashMap::new() };
-        for vm in world.vms.values() {
-            for room in table.seats(vm).into_iter().flatten() {
-                table.seat(vm, room);
+    /// The same table, except that these nodes can take no VMs.
+    #[must_use]
+    pub fn without<'n>(mut self, leaving: impl IntoIterator<Item = &'n Name>) -> Self {
+        for node in leaving {
+            if let Some(index) = self.room(node) {
+                let room = &mut self.rooms[index];
+                self.open.remove(&room.order(index));
+                (room.closed, room.leaving) = (Some(Obstacle::Leaving), true);
             }
         }
-        table
-    }
-
-    /// The same table, except that the node `leaving` can take no VMs either.
-    #[must_use]
-    pub fn without_more(&self, leaving: &Name) -> Self {
-        let mut table = self.clone();
-        if let Some(room) = self.room(leaving) {
-            table.rooms[room].closed = Some(Obstacle::Leaving);
-            table.rooms[room].leaving = true;
-        }
-        table
+        self
     }
 
     /// Why `vm` can't run on `node`. If the VM already runs there, its own resources count as free.
     pub fn obstacle(&self, vm: &Vm, node: &Name) -> Option<Obstacle> {
         match self.room(node) {
-            Some(room) => self.obstacle_in(vm, &self.rules.about(vm), room, Usage::default()),
+            Some(room) => self.obstacle_in(&self.guest(vm), room),
             None => Some(Obstacle::Unknown),
         }
     }
@@ -122,45 +78,41 @@ impl<'w> Table<'w> {
 
     /// The best node for several VMs that must run together. The first VM decides which node is best.
     pub fn choose_for(&self, vms: &[&Vm], except: Option<&Name>) -> Result<Name, NoPlace> {
-        let abouts: Vec<BTreeSet<usize>> = vms.iter().map(|vm| self.rules.about(vm)).collect();
-        let others: Vec<Usage> = vms
-            .iter()
-            .map(|vm| {
-                let mut usage = Usage::default();
-                vms.iter().filter(|other| other.meta.uid != vm.meta.uid).for_each(|other| usage.add(other));
-                usage
-            })
-            .collect();
-        let mut best = None;
-        let mut none = NoPlace::default();
-        for (index, room) in self.rooms.iter().enumerate().filter(|(_, room)| Some(room.name) != except) {
-            let each = vms.iter().zip(&abouts).zip(&others);
-            let mut obstacles =
-                each.filter_map(|((vm, about), others)| self.obstacle_in(vm, about, index, *others));
-            if let Some(obstacle) = obstacles.next() {
-                // The reasons are needed only if no node can take the VMs.
-                if best.is_none() {
-                    none.reasons.push((room.name.clone(), obstacle));
-                }
-                continue;
-            }
-            let (Some(vm), Some(about)) = (vms.first(), abouts.first()) else { continue };
-            let rank = self.rank(vm, about, index);
-            if best.as_ref().is_none_or(|(best, _)| rank > *best) {
-                best = Some((rank, room.name));
+        let all = vms.iter().map(|vm| Usage::of(vm)).fold(Usage::default(), Usage::plus);
+        let guests: Vec<Guest<'_, 'w>> =
+            vms.iter().map(|vm| Guest { more: all.minus(Usage::of(vm)), ..self.guest(vm) }).collect();
+        let Some(first) = guests.first() else { return Err(NoPlace::default()) };
+        let except = except.and_then(|node| self.room(node));
+        let obstacle = |room: usize| guests.iter().find_map(|guest| self.obstacle_in(guest, room));
+        let ranked =
+            |room: usize| (Some(room) != except && obstacle(room).is_none()).then(|| self.rank(first, room));
+        // Only these nodes can be better for this VM than their place in the order says.
+        let home = first.vm.spec.home.as_ref().and_then(|home| self.room(home));
+        let mut best = first.seats.into_iter().chain([home]).flatten().filter_map(ranked).max();
+        for rank in self.open.iter().filter_map(|(.., room)| ranked(*room)) {
+            best = best.max(Some(rank));
+            if rank.1 == Reverse(0) {
+                break;
             }
         }
-        best.map(|(_, name)| name.clone()).ok_or(none)
+        if let Some((.., Reverse(room))) = best {
+            return Ok(self.rooms[room].name.clone());
+        }
+        let others = self.rooms.iter().enumerate().filter(|(index, _)| Some(*index) != except);
+        Err(NoPlace {
+            reasons: others.filter_map(|(at, room)| Some((room.name.clone(), obstacle(at)?))).collect(),
+        })
     }
 
     /// Counts `vm` on `node`, and no longer on its old node.
     pub fn send(&mut self, vm: &Vm, node: &Name) {
         let Some(to) = self.room(node) else { return };
-        for from in self.seats(vm).into_iter().flatten() {
-            self.rooms[from].usage.take(vm);
-            self.rules.unseat(vm, from);
+        let from = self.seats(vm);
+        for room in from.into_iter().flatten() {
+            self.count(room, vm, Usage::minus);
         }
-        self.seat(vm, to);
+        self.count(to, vm, Usage::plus);
+        self.rules.reseat(vm, from.map(|room| Some(self.rooms[room?].name)), node);
         self.sent.insert(vm.meta.uid, to);
     }
 
@@ -169,65 +121,27 @@ impl<'w> Table<'w> {
         self.room(node).map_or_else(Usage::default, |room| self.rooms[room].usage)
     }
 
-    /// The nodes to which running VMs may be moved, sorted by name. Nodes that have just returned from a
-    /// fence are left out.
-    pub(super) fn steady_nodes(&self) -> impl Iterator<Item = &'w Name> + use<'_, 'w> {
-        self.rooms.iter().filter(|room| !room.resting).map(|room| room.name)
+    /// The nodes that take VMs and have every pool, the best one first.
+    pub(super) fn complete_rooms(&self) -> impl Iterator<Item = &Room<'w>> {
+        self.open.iter().map(|(.., room)| &self.rooms[*room]).filter(|room| self.pools.has_all(room.name))
     }
 
-    /// The memory on a node that is in use, and the memory that VMs may use in total, in MiB.
-    pub(super) fn memory_of(&self, node: &Name) -> (u64, u64) {
-        self.room(node)
-            .map_or((0, 0), |room| (self.rooms[room].usage.memory_mib, self.rooms[room].usable_mib))
+    /// The names of the `Must` rules that keep `vm` together with others.
+    pub(super) fn bonds(&self, vm: &Vm) -> Vec<&'w Name> {
+        self.rules.bonds(vm)
     }
 
-    /// The free memory of a node in MiB.
-    pub(super) fn free_mib(&self, node: &Name) -> u64 {
-        let (used, usable) = self.memory_of(node);
-        usable.saturating_sub(used)
+    pub(super) fn guest<'v>(&self, vm: &'v Vm) -> Guest<'v, 'w> {
+        Guest { vm, about: self.rules.about(vm), seats: self.seats(vm), more: Usage::default() }
     }
 
-    /// Whether the node can take VMs at all.
-    pub(super) fn is_open(&self, node: &Name) -> bool {
-        self.room(node).is_some_and(|room| self.rooms[room].closed.is_none())
+    /// How many `Must` and how many `Should` rules the VM breaks, or would break, on a node.
+    pub(super) fn broken(&self, guest: &Guest<'_, 'w>, room: usize) -> (usize, usize) {
+        guest.about.broken(guest.vm, self.rooms[room].name, |node| self.is_left(node))
     }
 
-    /// How many `Must` and how many `Should` rules `vm` breaks, or would break, on `node`.
-    pub(super) fn broken(&self, vm: &Vm, node: &Name) -> (usize, usize) {
-        let Some(room) = self.room(node) else { return (0, 0) };
-        let left = |room: usize| self.rooms[room].leaving;
-        self.rules.broken(&self.rules.about(vm), vm, (room, node), left)
-    }
-
-    /// The `Must` rules that keep `vm` together with others, as indexes into the world's rules.
-    pub(super) fn bonds(&self, vm: &Vm) -> BTreeSet<usize> {
-        self.rules.bonds(vm).collect()
-    }
-
-    fn seat(&mut self, vm: &Vm, room: usize) {
-        self.rooms[room].usage.add(vm);
-        self.rules.seat(vm, room);
-    }
-
-    /// Rates a node for a VM. The node with the largest value is the best.
-    fn rank(
-        &self,
-        vm: &Vm,
-        about: &BTreeSet<usize>,
-        room: usize,
-    ) -> (bool, Reverse<usize>, bool, u64, Reverse<u32>, Reverse<usize>) {
-        let there = &self.rooms[room];
-        let usage = self.usage_without(vm, room);
-        let left = |room: usize| self.rooms[room].leaving;
-        let (_, broken) = self.rules.broken(about, vm, (room, there.name), left);
-        let home = vm.spec.home.as_ref() == Some(there.name);
-        let free = there.usable_mib.saturating_sub(usage.memory_mib);
-        (!there.resting, Reverse(broken), home, free, Reverse(usage.vms), Reverse(room))
-    }
-
-    /// `more`: the resources of the VMs that would be placed there together with `vm`.
-    fn obstacle_in(&self, vm: &Vm, about: &BTreeSet<usize>, room: usize, more: Usage) -> Option<Obstacle> {
-        let there = &self.rooms[room];
+    pub(super) fn obstacle_in(&self, guest: &Guest<'_, 'w>, room: usize) -> Option<Obstacle> {
+        let (vm, there) = (guest.vm, &self.rooms[room]);
         if !vm.spec.node_limit.is_empty() && !vm.spec.node_limit.contains(there.name) {
             return Some(Obstacle::NotInLimit);
         }
@@ -243,71 +157,62 @@ impl<'w> Table<'w> {
         if let Some((pool, why)) = self.pools.lack_of(vm, there.name) {
             return Some(Obstacle::Pool { pool, why });
         }
-        let left = |room: usize| self.rooms[room].leaving;
-        if let Some(broken) = self.rules.obstacle(about, vm, (room, there.name), left) {
+        if let Some(broken) = guest.about.obstacle(vm, there.name, |node| self.is_left(node)) {
             return Some(broken);
         }
-        let usage = self.usage_without(vm, room);
-        let needed_mib = super::needed_mib(&vm.spec) + more.memory_mib;
-        if usage.memory_mib + needed_mib > there.usable_mib {
+        let (usage, needed) = (self.usage_without(guest, room), Usage::of(vm).plus(guest.more));
+        if usage.memory_mib + needed.memory_mib > there.usable_mib {
             let free_mib = there.usable_mib.saturating_sub(usage.memory_mib);
-            return Some(Obstacle::Memory { free_mib, needed_mib });
+            return Some(Obstacle::Memory { free_mib, needed_mib: needed.memory_mib });
         }
-        if usage.vcpus + vm.spec.vcpus + more.vcpus > there.vcpus_max {
+        if usage.vcpus + needed.vcpus > there.vcpus_max {
             return Some(Obstacle::Vcpus { placed: usage.vcpus, most: there.vcpus_max });
         }
         None
     }
 
-    fn usage_without(&self, vm: &Vm, room: usize) -> Usage {
-        let mut usage = self.rooms[room].usage;
-        if self.seats(vm).contains(&Some(room)) {
-            usage.take(vm);
-        }
-        usage
-    }
-
-    /// The nodes on which the VM counts: the one where the plan has placed it, or else the one where it runs
-    /// or may run, and the target of its migration.
-    fn seats(&self, vm: &Vm) -> [Option<usize>; 2] {
-        if let Some(room) = self.sent.get(&vm.meta.uid) {
-            return [Some(*room), None];
-        }
-        let here = vm.runs_on().and_then(|node| self.room(node));
-        let coming = vm.migration.as_ref().and_then(|migration| self.room(&migration.to));
-        [here, coming.filter(|_| coming != here)]
-    }
-
-    fn room(&self, node: &Name) -> Option<usize> {
+    pub(super) fn room(&self, node: &Name) -> Option<usize> {
         self.rooms.binary_search_by(|room| room.name.cmp(node)).ok()
     }
-}
 
-/// Why the node can take no VM at all.
-fn closed(node: &Node) -> Option<Obstacle> {
-    let by_hand = node.spec.on_return == OnReturn::Manual;
-    if let Some(fence) = node.status.fence.as_ref().filter(|fence| fence.denies_lease() || by_hand) {
-        return Some(Obstacle::Fence(fence.phase));
+    fn count(&mut self, index: usize, vm: &Vm, sum: fn(Usage, Usage) -> Usage) {
+        let room = &mut self.rooms[index];
+        let is_open = self.open.remove(&room.order(index));
+        room.usage = sum(room.usage, Usage::of(vm));
+        self.open.extend(is_open.then(|| room.order(index)));
     }
-    if node.status.leaving.is_some() {
-        return Some(Obstacle::ShutDown);
-    }
-    if !node.is_reachable() {
-        return Some(Obstacle::Unreachable);
-    }
-    if node.spec.maintenance {
-        return Some(Obstacle::Maintenance);
-    }
-    if !node.spec.schedulable {
-        return Some(Obstacle::NotSchedulable);
-    }
-    let problem = &node.status.facts.problem;
-    if problem.is_empty() { None } else { Some(Obstacle::Problem(problem.clone())) }
-}
 
-/// The memory of a node that VMs may use, in MiB.
-pub fn usable_mib(node: &Node) -> u64 {
-    let facts = &node.status.facts;
-    let reserved = facts.reserved_memory_mib.unwrap_or(HOST_RESERVE_MIB);
-    facts.memory_mib.saturating_sub(reserved).saturating_sub(facts.ceph.memory_mib)
+    fn rank(&self, guest: &Guest<'_, 'w>, room: usize) -> Rank {
+        let there = &self.rooms[room];
+        let usage = self.usage_without(guest, room);
+        let (_, broken) = self.broken(guest, room);
+        let home = guest.vm.spec.home.as_ref() == Some(there.name);
+        let free = there.usable_mib.saturating_sub(usage.memory_mib);
+        (!there.resting, Reverse(broken), home, free, Reverse(usage.vms), Reverse(room))
+    }
+
+    fn is_left(&self, node: &Name) -> bool {
+        self.room(node).is_none_or(|room| self.rooms[room].leaving)
+    }
+
+    fn usage_without(&self, guest: &Guest<'_, 'w>, room: usize) -> Usage {
+        let usage = self.rooms[room].usage;
+        if guest.seats.contains(&Some(room)) { usage.minus(Usage::of(guest.vm)) } else { usage }
+    }
+
+    /// The node where the plan has placed the VM, or else [`Vm::seats`].
+    fn seats(&self, vm: &Vm) -> [Option<usize>; 2] {
+        match self.sent.get(&vm.meta.uid) {
+            Some(room) => [Some(*room), None],
+            None => vm.seats().map(|node| self.room(node?)),
+        }
+    }
+
+    /// What [`Table::choose`] must return, from a look at every node.
+    #[cfg(test)]
+    pub(super) fn best_of_all(&self, vm: &Vm) -> Option<Name> {
+        let guest = self.guest(vm);
+        let possible = (0..self.rooms.len()).filter(|room| self.obstacle_in(&guest, *room).is_none());
+        possible.max_by_key(|room| self.rank(&guest, *room)).map(|room| self.rooms[room].name.clone())
+    }
 }

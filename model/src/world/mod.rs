@@ -1,29 +1,34 @@
 //! All objects of the cluster at one revision, by name. Cloning takes constant time.
 
+mod index;
+mod lookups;
 mod stored;
+#[cfg(test)]
+mod tests;
 
+pub use index::NodeVms;
 pub use stored::Stored;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 
 use crate::Revision;
 use crate::change::{Changes, Collection, Object, ObjectKey};
 use crate::cluster::ClusterSpec;
-use crate::document::uuids;
 use crate::fence::Brake;
-use crate::mac::Mac;
-use crate::name::{Name, Uid};
+use crate::name::Name;
 use crate::network::lease::AddressLease;
 use crate::network::{Network, Vni};
 use crate::node::Node;
 use crate::primary::Primary;
 use crate::rejection::Rejection;
 use crate::rule::AffinityRule;
+use crate::storage::PoolSummary;
 use crate::task::Task;
 use crate::vm::Vm;
 use crate::volume::Volume;
+use index::{Entry, Index};
 
 macro_rules! define {
     ($($collection:ident: $object:ident($type:ty), $map:ident, $stored:literal, $noun:literal, $restore:ident;)*) => {
@@ -31,21 +36,8 @@ macro_rules! define {
         pub struct World {
             pub revision: Revision,
             $(pub $map: define!(@$map $type),)*
-            vm_names: OrdMap<Uid, Name>,
-            /// For each volume, the VMs that have it as a disk. Only images have several.
-            volume_users: OrdMap<Name, OrdSet<Name>>,
-            /// For each UUID, the VMs whose own XML contains it. The UUID of a volume is also the name of its file.
-            document_users: OrdMap<Uid, OrdSet<Name>>,
-            /// For each MAC, the VM that has a NIC with it.
-            mac_users: OrdMap<Mac, Name>,
-            /// For each network, the VMs that have a NIC in it.
-            network_users: OrdMap<Vni, OrdSet<Name>>,
-            /// The running tasks. There are few of them, but thousands of ended ones.
-            running_tasks: OrdMap<Name, ()>,
-            /// VMs that have lost their node and are waiting for another.
-            waiting_vms: OrdMap<Name, ()>,
-            /// VMs that are shut down until their node is ready.
-            released_vms: OrdSet<Name>,
+            index: Arc<Index>,
+            pub(crate) common: Arc<Common>,
         }
     };
     // There is only one cluster. None: it has its default settings.
@@ -54,89 +46,31 @@ macro_rules! define {
 }
 crate::collections!(define);
 
+/// What all nodes have in common. Each part is computed at its first use after a change of the nodes or pools.
+#[derive(Debug, Default)]
+pub(crate) struct Common {
+    pub pools: OnceLock<PoolSummary>,
+    pub machines: OnceLock<Vec<String>>,
+    pub cpu_model: OnceLock<String>,
+}
+
 impl World {
     pub fn put(&mut self, object: Object) {
-        match &object {
-            Object::Vm(vm) => {
-                self.unindex_vm(&vm.meta.name);
-                self.index_vm(vm);
-            }
-            Object::Task(task) if task.is_over() => drop(self.running_tasks.remove(&task.meta.name)),
-            Object::Task(task) => drop(self.running_tasks.insert(task.meta.name.clone(), ())),
-            _ => {}
-        }
-        self.insert(object);
-    }
-
-    fn index_vm(&mut self, vm: &Vm) {
-        let name = &vm.meta.name;
-        self.vm_names.insert(vm.meta.uid, name.clone());
-        for volume in vm.volume_names() {
-            self.volume_users.entry(volume.clone()).or_default().insert(name.clone());
-        }
-        for uid in uuids(&vm.spec.raw_xml) {
-            self.document_users.entry(uid).or_default().insert(name.clone());
-        }
-        for nic in &vm.spec.nics {
-            if let Some(mac) = nic.mac {
-                self.mac_users.insert(mac, name.clone());
-            }
-            if let Some(vni) = nic.attachment.network() {
-                self.network_users.entry(vni).or_default().insert(name.clone());
-            }
-        }
-        if crate::plan::is_released(vm) {
-            self.released_vms.insert(name.clone());
-        }
-        if vm.waits.is_some() {
-            self.waiting_vms.insert(name.clone(), ());
-        }
-    }
-
-    fn unindex_vm(&mut self, name: &Name) {
-        let Some(old) = self.vms.get(name).cloned() else { return };
-        self.waiting_vms.remove(name);
-        self.released_vms.remove(name);
-        // During a rename, the VM may already be stored under its new name. Only entries that still refer to
-        // the old name are removed.
-        if self.vm_names.get(&old.meta.uid) == Some(name) {
-            self.vm_names.remove(&old.meta.uid);
-        }
-        for volume in old.volume_names() {
-            let users = self.volume_users.entry(volume.clone()).or_default();
-            users.remove(name);
-            if users.is_empty() {
-                self.volume_users.remove(volume);
-            }
-        }
-        for uid in uuids(&old.spec.raw_xml) {
-            let users = self.document_users.entry(uid).or_default();
-            users.remove(name);
-            if users.is_empty() {
-                self.document_users.remove(&uid);
-            }
-        }
-        for nic in &old.spec.nics {
-            if let Some(mac) = nic.mac.filter(|mac| self.mac_users.get(mac) == Some(name)) {
-                self.mac_users.remove(&mac);
-            }
-            if let Some(vni) = nic.attachment.network() {
-                let users = self.network_users.entry(vni).or_default();
-                users.remove(name);
-                if users.is_empty() {
-                    self.network_users.remove(&vni);
-                }
-            }
-        }
+        self.change(&object.key(), |world| world.insert(object));
     }
 
     pub fn delete(&mut self, key: &ObjectKey) {
-        match key.collection {
-            Collection::Vms => self.unindex_vm(&key.name),
-            Collection::Tasks => drop(self.running_tasks.remove(&key.name)),
-            _ => {}
+        self.change(key, |world| world.remove(key));
+    }
+
+    fn change(&mut self, key: &ObjectKey, change: impl FnOnce(&mut World)) {
+        let old = Entry::of(self, key);
+        change(self);
+        let new = Entry::of(self, key);
+        Arc::make_mut(&mut self.index).update(&key.name, &old, &new);
+        if matches!(key.collection, Collection::Nodes | Collection::Pools) {
+            self.common = Arc::default();
         }
-        self.remove(key);
     }
 
     /// Applies `changes`, which were or will be committed at `revision`.
@@ -163,10 +97,6 @@ impl World {
 
     pub fn vm(&self, name: &Name) -> Result<&Arc<Vm>, Rejection> {
         self.get(name)
-    }
-
-    pub fn vm_by_uid(&self, uid: Uid) -> Option<&Arc<Vm>> {
-        self.vm_names.get(&uid).and_then(|name| self.vms.get(name))
     }
 
     pub fn volume(&self, name: &Name) -> Result<&Arc<Volume>, Rejection> {
@@ -235,58 +165,5 @@ impl World {
     /// Whether the cluster is waiting for this node to report its guests.
     pub fn awaits(&self, node: &Name) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.status.awaited.contains(node))
-    }
-
-    /// The VM that has this volume as a disk, or another one that may write to it.
-    pub fn volume_user(&self, volume: &Name) -> Option<&Name> {
-        self.users_of_volume(volume).next()
-    }
-
-    /// All VMs that may write to this volume: first those that have it as a disk, then those whose own XML
-    /// names its file. Such XML is refused now, but older versions have stored it.
-    pub fn users_of_volume(&self, volume: &Name) -> impl Iterator<Item = &Name> {
-        let by_disk = self.volume_users.get(volume);
-        let uid = self.volumes.get(volume).map(|volume| volume.meta.uid);
-        let by_document = uid.and_then(|uid| self.document_users.get(&uid)).into_iter().flatten();
-        let has_disk = move |name: &Name| by_disk.is_some_and(|users| users.contains(name));
-        by_disk.into_iter().flatten().chain(by_document.filter(move |name| !has_disk(name)))
-    }
-
-    /// The volumes that the VM may write to: its disks, and those whose files its own XML names.
-    pub fn volumes_of<'a>(&'a self, vm: &'a Vm) -> impl Iterator<Item = &'a Arc<Volume>> {
-        let named = uuids(&vm.spec.raw_xml);
-        let has = move |name: &Name| vm.volume_names().any(|volume| volume == name);
-        let by_disk = vm.volume_names().filter_map(|volume| self.volumes.get(volume));
-        // Most VMs have no XML of their own. Only for the others, all volumes must be searched.
-        let all = (!named.is_empty()).then(|| self.volumes.values()).into_iter().flatten();
-        by_disk.chain(all.filter(move |volume| named.contains(&volume.meta.uid) && !has(&volume.meta.name)))
-    }
-
-    /// The VM that has a NIC with this MAC.
-    pub fn mac_user(&self, mac: Mac) -> Option<&Name> {
-        self.mac_users.get(&mac)
-    }
-
-    /// VMs that have a NIC in this network, sorted by name.
-    pub fn network_users(&self, network: Vni) -> Vec<Name> {
-        self.network_users.get(&network).map(|users| users.iter().cloned().collect()).unwrap_or_default()
-    }
-
-    pub fn running_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
-        self.running_tasks.keys().filter_map(|name| self.tasks.get(name))
-    }
-
-    /// VMs that have lost their node and are waiting for another.
-    pub fn waiting_vms(&self) -> impl Iterator<Item = &Arc<Vm>> {
-        self.waiting_vms.keys().filter_map(|name| self.vms.get(name))
-    }
-
-    /// VMs that are shut down until their node is ready.
-    pub fn released_vms(&self) -> impl Iterator<Item = &Arc<Vm>> {
-        self.released_vms.iter().filter_map(|name| self.vms.get(name))
-    }
-
-    pub fn vms_placed_on<'a>(&'a self, node: &'a Name) -> impl Iterator<Item = &'a Arc<Vm>> {
-        self.vms.values().filter(move |vm| vm.placed_on(node))
     }
 }

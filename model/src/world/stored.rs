@@ -1,5 +1,6 @@
 //! The maps of [`World`]: one for each collection, all used in the same way.
 
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -14,9 +15,11 @@ trait Shelf<T: Send + Sync> {
     fn put(&mut self, name: Name, object: Arc<T>);
     fn delete(&mut self, name: &Name);
     fn find(&self, name: &Name) -> Option<&Arc<T>>;
-    fn all<'a>(&'a self) -> impl Iterator<Item = &'a Arc<T>> + Send
+    fn after<'a>(&'a self, name: Option<Name>) -> impl Iterator<Item = &'a Arc<T>> + Send
     where
         T: 'a;
+    /// Whether one is an unchanged clone of the other.
+    fn is(&self, other: &Self) -> bool;
 }
 
 impl<T: Send + Sync> Shelf<T> for OrdMap<Name, Arc<T>> {
@@ -32,11 +35,15 @@ impl<T: Send + Sync> Shelf<T> for OrdMap<Name, Arc<T>> {
         self.get(name)
     }
 
-    fn all<'a>(&'a self) -> impl Iterator<Item = &'a Arc<T>> + Send
+    fn after<'a>(&'a self, name: Option<Name>) -> impl Iterator<Item = &'a Arc<T>> + Send
     where
         T: 'a,
     {
-        self.values()
+        self.range::<_, Name>((name.map_or(Unbounded, Excluded), Unbounded)).map(|(_, object)| object)
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        self.ptr_eq(other)
     }
 }
 
@@ -54,11 +61,15 @@ impl<T: Send + Sync> Shelf<T> for Option<Arc<T>> {
         self.as_ref()
     }
 
-    fn all<'a>(&'a self) -> impl Iterator<Item = &'a Arc<T>> + Send
+    fn after<'a>(&'a self, name: Option<Name>) -> impl Iterator<Item = &'a Arc<T>> + Send
     where
         T: 'a,
     {
-        self.iter()
+        self.iter().filter(move |_| name.is_none())
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        self.as_ref().map(Arc::as_ptr) == other.as_ref().map(Arc::as_ptr)
     }
 }
 
@@ -69,7 +80,11 @@ pub trait Stored: Sized + Send + Sync + 'static {
     fn meta(&self) -> &Meta;
     fn find<'w>(world: &'w World, name: &Name) -> Option<&'w Arc<Self>>;
     /// All objects, sorted by name.
-    fn all(world: &World) -> impl Iterator<Item = &Arc<Self>> + Send;
+    fn all(world: &World) -> impl Iterator<Item = &Arc<Self>> + Send {
+        Self::after(world, None)
+    }
+    /// Those whose names come after this one.
+    fn after(world: &World, name: Option<Name>) -> impl Iterator<Item = &Arc<Self>> + Send;
     /// The object, if it is of this type.
     fn of(object: &Object) -> Option<&Self>;
 }
@@ -86,6 +101,13 @@ macro_rules! define {
             pub(super) fn remove(&mut self, key: &ObjectKey) {
                 match key.collection {
                     $(Collection::$collection => Shelf::delete(&mut self.$map, &key.name),)*
+                }
+            }
+
+            /// Whether the collection may have changed since `older`. This takes constant time.
+            pub fn has_changed(&self, older: &World, collection: Collection) -> bool {
+                match collection {
+                    $(Collection::$collection => !Shelf::is(&self.$map, &older.$map),)*
                 }
             }
 
@@ -108,8 +130,8 @@ macro_rules! define {
                 Shelf::find(&world.$map, name)
             }
 
-            fn all(world: &World) -> impl Iterator<Item = &Arc<Self>> + Send {
-                Shelf::all(&world.$map)
+            fn after(world: &World, name: Option<Name>) -> impl Iterator<Item = &Arc<Self>> + Send {
+                Shelf::after(&world.$map, name)
             }
 
             fn of(object: &Object) -> Option<&Self> {

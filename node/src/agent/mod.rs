@@ -8,6 +8,7 @@
 //! guest because this daemon starts, stops, or can't reach any coordinator.
 
 mod attach;
+mod bookmarks;
 mod changes;
 pub mod decide;
 mod disks;
@@ -367,6 +368,8 @@ impl Agent {
                 facts_at = Instant::now() + Duration::from_secs(60);
             }
             self.facts.network_health.clone_from(&network_health.borrow_and_update());
+            let lease = self.deps.lease.clone();
+            let was_covered = lease.covers(self.view.revision);
             let requeue_at = self.reconcile().await;
             if let Err(LinkError::Rejected(refusal)) = self.report().await {
                 if refusal.rule == "stale-session" {
@@ -378,9 +381,16 @@ impl Agent {
             // The view does not know a guest that is here: open the stream again, with the guest's UID.
             let ask_again =
                 !self.unknown_guests.is_empty() && known_guests_asked.elapsed() > Duration::from_secs(30);
+            // Otherwise something may wait for a newer revision alone.
+            let is_settled = was_covered
+                && lease.covers(self.view.revision)
+                && self.pending.is_empty()
+                && self.volume_reports.is_empty()
+                && self.reported_at.is_none_or(|(revision, _)| revision <= self.view.revision)
+                && !self.view.count_guests;
             tokio::select! {
                 biased;
-                told = stream.next(), if !ask_again => match told.and_then(|told| self.take(told)) {
+                told = bookmarks::skip(&mut **stream, &mut self.view, &self.view_out, is_settled), if !ask_again => match told.and_then(|told| self.take(told)) {
                     Ok(()) => {}
                     Err(error) => {
                         tracing::info!(%error, "the stream of assignments has ended; opening it again");

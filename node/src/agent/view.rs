@@ -33,8 +33,8 @@ pub struct NodeView {
     pub hypervisors: Vec<(Name, String)>,
     /// Client networks: all of them on a coordinator, those of its guests on a hypervisor.
     pub networks: BTreeMap<Name, Arc<Network>>,
-    /// The DHCP leases in these networks.
-    pub leases: BTreeMap<Name, Arc<AddressLease>>,
+    /// The DHCP leases in these networks. Shared, because a coordinator has thousands, and each message makes a copy of the view.
+    pub leases: Arc<BTreeMap<Name, Arc<AddressLease>>>,
     pub fabric: Fabric,
     /// None: the cluster uses no Ceph.
     pub ceph: Option<CephAccess>,
@@ -74,11 +74,13 @@ impl NodeView {
             self.networks.remove(name);
         }
         for name in &told.leases_gone {
-            self.leases.remove(name);
+            Arc::make_mut(&mut self.leases).remove(name);
         }
         let by_name = told.networks.into_iter().map(|network| (network.meta.name.clone(), Arc::new(network)));
         self.networks.extend(by_name);
-        self.leases.extend(told.leases.into_iter().map(|lease| (lease.meta.name.clone(), Arc::new(lease))));
+        for lease in told.leases {
+            Arc::make_mut(&mut self.leases).insert(lease.meta.name.clone(), Arc::new(lease));
+        }
         if let Some(ceph) = told.ceph {
             self.ceph = ceph;
         }

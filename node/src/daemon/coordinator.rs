@@ -42,6 +42,7 @@ use super::host_service::HostCalls;
 use super::metrics::Gauges;
 use super::rule_check::Nft;
 use super::serve;
+use super::threads::Threads;
 use crate::ceph::CephCluster;
 use crate::enrollment::{self, StoredImage};
 use crate::power::BmcPower;
@@ -65,6 +66,7 @@ impl CoordinatorPart {
     pub async fn open(
         config: &DaemonConfig,
         tls: &Arc<TlsStore>,
+        threads: &Threads,
         closing: &CancellationToken,
     ) -> anyhow::Result<Self> {
         let node: Name = config.node.parse().context("node")?;
@@ -90,11 +92,12 @@ impl CoordinatorPart {
             .filter_map(|c| Some((c.address.to_string(), c.node.parse().ok()?)))
             .collect();
         let store_id = store_id(&config.cluster_id, config.recoveries);
-        let transport = RaftTransport::new(peers.clone(), &store_id, config.member_id, names);
+        let transport =
+            RaftTransport::new(peers.clone(), threads.raft.clone(), &store_id, config.member_id, names);
         transport.prove_by(Proof::new(Vault::new(&ca_dir), node.clone()));
         let me = Member::new(config.member_id, config.listen.to_string());
         let options = store_options(config, Options::new(Engine::Disk { dir }, me, &store_id));
-        let store = match Store::open(options, transport.clone()).await {
+        let store = match threads.raft.spawn(Store::open(options, transport.clone())).await? {
             Ok(store) => store,
             Err(error @ (OpenError::LogMissing { .. } | OpenError::LogDamaged { .. })) => {
                 return Err(error).with_context(|| lost_voter(&node));
@@ -109,6 +112,8 @@ impl CoordinatorPart {
             ceph: Arc::new(CephCluster::new(&ca_dir)),
             rules: Arc::new(Nft),
             packages: Arc::new(DaemonPackages(Arc::new(peers.clone()))),
+            decisions: Some(threads.decisions.clone()),
+            background: Some(threads.api.clone()),
             ..CoordinatorOptions::default()
         };
         let core = match Coordinator::start(store.clone(), Arc::new(SystemEnvironment), options) {
@@ -130,8 +135,8 @@ impl CoordinatorPart {
             image: Arc::new(StoredImage::of(config)),
             closing: closing.clone(),
         };
-        tokio::spawn(pvc_coordinator::services::Usages(shared.clone()).collect());
-        tokio::spawn(pvc_coordinator::services::watch_ca_expiry(shared.clone()));
+        threads.api.spawn(pvc_coordinator::services::Usages(shared.clone()).collect());
+        threads.api.spawn(pvc_coordinator::services::watch_ca_expiry(shared.clone()));
         let expelled_mark = config.data_dir.join(EXPELLED_MARK);
         Ok(CoordinatorPart { shared, peers, mark, transport, expelled_mark })
     }

@@ -179,6 +179,8 @@ fn coordinator(figures: &mut Figures<'_>, core: &Coordinator) {
         ceph(figures, core.ceph_report());
     }
     let pipeline = core.pipeline_stats();
+    let longest = pipeline.longest_decision_us.load(std::sync::atomic::Ordering::Relaxed);
+    figures.gauge("decision_longest_us", "CPU time of the longest decision since the start of pvcd", longest);
     figures.counter("lane_rounds", "Entries proposed by the commit pipeline", &pipeline.batches);
     figures.counter("lane_commands", "Commands decided", &pipeline.commands);
     figures.counter("lane_committed", "Commands committed", &pipeline.committed);

@@ -27,6 +27,7 @@ mod serve;
 pub mod starts;
 mod system;
 mod systemd;
+mod threads;
 mod usage;
 
 use std::net::IpAddr;
@@ -66,6 +67,7 @@ use host_service::{AgentView, HostCalls};
 use link::ClusterLink;
 use logs::LogTail;
 use starts::Starts;
+use threads::Threads;
 
 /// An agent that the cluster has refused is started again after this time, because an administrator may have solved the
 /// problem.
@@ -128,8 +130,9 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     let agent_view = AgentView::default();
     let uploads = Arc::new(Uploads::default());
 
+    let threads = Threads::start(config.role == Role::Coordinator).context("could not start threads")?;
     let part = match (config.role, &expelled) {
-        (Role::Coordinator, None) => Some(CoordinatorPart::open(&config, &tls, &closing).await?),
+        (Role::Coordinator, None) => Some(CoordinatorPart::open(&config, &tls, &threads, &closing).await?),
         (Role::Coordinator, Some(expelled)) => {
             tracing::error!("{}", expelled::told(&config.node, &expelled.said));
             None
@@ -189,8 +192,10 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         Some(part) => part.router(host, gauges),
         None => serve::host_router(host, gauges, known, tls.cluster_id()),
     };
-    let server = serve::start(config.listen, tls.clone(), router.clone(), stop.clone()).await?;
-    let floating = serve::floating(floating, config.listen, tls.clone(), router, stop.clone());
+    let server =
+        serve::start(config.listen, tls.clone(), router.clone(), threads.clone(), stop.clone()).await?;
+    let floating =
+        serve::floating(floating, config.listen, tls.clone(), router, threads.clone(), stop.clone());
     let floating = tokio::spawn(floating);
     let keeper = tokio::spawn(keeper.run());
     if let Some(part) = &part {

@@ -7,12 +7,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use axum::Router;
 use axum::routing::get;
-use pvc_client::incoming;
-use pvc_identity::{Alpn, ClientAuth, ListenerOptions, TlsListener, TlsStore};
+use pvc_client::ServerConnection;
+use pvc_identity::{Alpn, ClientAuth, ListenerOptions, TlsConnection, TlsListener, TlsStore};
 use pvc_proto::internal::v1::host_service_server::HostServiceServer;
 use sd_notify::NotifyState;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Server;
@@ -20,6 +22,7 @@ use tonic::transport::Server;
 use super::host_auth::{self, KnownCoordinators};
 use super::host_service::HostCalls;
 use super::metrics::Gauges;
+use super::threads::Threads;
 
 /// How long to wait for a port that an earlier daemon still uses.
 const BIND_PATIENCE: Duration = Duration::from_secs(10);
@@ -62,7 +65,7 @@ pub fn host_router(host: HostCalls, gauges: Gauges, known: KnownCoordinators, cl
 
 /// A running server.
 pub struct Serving {
-    task: JoinHandle<()>,
+    tasks: JoinSet<()>,
 }
 
 /// Listens and serves until `stop`.
@@ -70,12 +73,13 @@ pub async fn start(
     address: SocketAddr,
     tls: Arc<TlsStore>,
     router: Router,
+    threads: Threads,
     stop: CancellationToken,
 ) -> anyhow::Result<Serving> {
-    let options = ListenerOptions::new(ClientAuth::Optional, Alpn::H2OrHttp11);
+    let options = ListenerOptions::new(ClientAuth::Optional, Alpn::Daemon);
     let since = tokio::time::Instant::now();
-    let listener = loop {
-        match TlsListener::bind(address, tls.clone(), options.clone()).await {
+    let mut listener = loop {
+        match threads.listener.spawn(TlsListener::bind(address, tls.clone(), options.clone())).await? {
             Ok(listener) => break listener,
             Err(error) if since.elapsed() > BIND_PATIENCE => {
                 return Err(error).with_context(|| format!("could not listen on {address}"));
@@ -87,19 +91,38 @@ pub async fn start(
         }
     };
     tracing::info!(%address, "listening");
+    let mut tasks = JoinSet::new();
+    let servers = threads.servers().map(|runtime| {
+        // The listener limits the number of connections.
+        let (sender, connections) = mpsc::unbounded_channel();
+        tasks.spawn_on(serve(connections, router.clone(), stop.clone()), runtime);
+        sender
+    });
+    let distribute = async move {
+        while let Some(Ok(connection)) = stop.run_until_cancelled(listener.accept()).await {
+            drop(servers[Threads::server_of(&connection)].send(connection));
+        }
+    };
+    tasks.spawn_on(distribute, &threads.listener);
+    Ok(Serving { tasks })
+}
+
+async fn serve(connections: mpsc::UnboundedReceiver<TlsConnection>, router: Router, stop: CancellationToken) {
+    let incoming = UnboundedReceiverStream::new(connections).filter_map(|mut connection| {
+        let moved =
+            connection.move_here().inspect_err(|error| tracing::warn!(%error, "closed a new connection"));
+        moved.ok().map(|()| std::io::Result::Ok(ServerConnection(connection)))
+    });
     let server = Server::builder()
         .accept_http1(true)
         .max_frame_size(pvc_client::FRAME_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .add_routes(router.into())
-        .serve_with_incoming_shutdown(incoming(listener), stop.cancelled_owned());
-    let task = tokio::spawn(async move {
-        if let Err(error) = server.await {
-            tracing::error!(%error, "the server has ended");
-        }
-    });
-    Ok(Serving { task })
+        .serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
+    if let Err(error) = server.await {
+        tracing::error!(%error, "the server has ended");
+    }
 }
 
 /// Also serves on the floating address while this host has it.
@@ -108,6 +131,7 @@ pub async fn floating(
     own: SocketAddr,
     tls: Arc<TlsStore>,
     router: Router,
+    threads: Threads,
     stop: CancellationToken,
 ) {
     loop {
@@ -117,7 +141,7 @@ pub async fn floating(
             None => None,
             Some(address) => {
                 let address = SocketAddr::new(address, own.port());
-                let started = start(address, tls.clone(), router.clone(), until.clone());
+                let started = start(address, tls.clone(), router.clone(), threads.clone(), until.clone());
                 tokio::select! {
                     started = started => match started {
                         Ok(serving) => Some(serving),
@@ -136,10 +160,8 @@ pub async fn floating(
         };
         let gone = shown.changed().await.is_err();
         until.cancel();
-        if let Some(serving) = serving {
-            // Callers that used the removed address can't be answered any more, so don't wait for their calls.
-            serving.task.abort();
-        }
+        // Callers that used the removed address can't be answered any more, so don't wait for their calls.
+        drop(serving);
         if gone {
             return;
         }
@@ -149,9 +171,9 @@ pub async fn floating(
 impl Serving {
     /// Waits a limited time for running calls.
     pub async fn finish(mut self) {
-        if tokio::time::timeout(DRAIN, &mut self.task).await.is_err() {
+        let ended = async { while self.tasks.join_next().await.is_some() {} };
+        if tokio::time::timeout(DRAIN, ended).await.is_err() {
             tracing::info!("some calls were still running, and were ended");
-            self.task.abort();
         }
     }
 }

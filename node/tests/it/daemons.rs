@@ -33,6 +33,8 @@ pub struct Host {
     pub folder: PathBuf,
     /// Where its daemon looks for the system bus. There is none unless a test provides it.
     pub bus: PathBuf,
+    /// The network namespace of its daemon. None: this process's.
+    pub netns: Option<String>,
     daemon: Option<Daemon>,
 }
 
@@ -43,6 +45,7 @@ impl Host {
         std::fs::write(&config, toml::to_string(&self.config).expect("TOML")).expect("written");
         let bus = format!("unix:path={}", self.bus.display());
         let cmd = Cmd::new(program).arg("--config").arg(&config).env("DBUS_SYSTEM_BUS_ADDRESS", bus);
+        let cmd = self.netns.iter().fold(cmd, |cmd, netns| cmd.in_netns(netns));
         let daemon = cmd.spawn_daemon(&DaemonLogs::joined(self.log_path())).expect("started");
         self.daemon = Some(daemon);
     }
@@ -111,6 +114,8 @@ pub struct Cluster {
     pub cluster_id: String,
     pub ca: Ca,
     pub hosts: Vec<Host>,
+    /// Changes the settings of each new host.
+    adjust: fn(&mut Host),
 }
 
 fn free_address() -> SocketAddr {
@@ -127,10 +132,14 @@ pub fn issue(ca: &Ca, leaf: LeafSpec) -> Credentials {
 impl Cluster {
     /// Founds a cluster of one coordinator, hv1.
     pub async fn founded() -> Cluster {
+        Cluster::founded_with(|_| {}).await
+    }
+
+    async fn founded_with(adjust: fn(&mut Host)) -> Cluster {
         let folder = tempfile::tempdir().expect("a folder");
         let cluster_id = uuid::Uuid::new_v4().to_string();
         let ca = Ca::create(&cluster_id, Timestamp::now()).expect("a CA");
-        let mut cluster = Cluster { folder, cluster_id, ca, hosts: Vec::new() };
+        let mut cluster = Cluster { folder, cluster_id, ca, hosts: Vec::new(), adjust };
         let mut host = cluster.host("hv1", Role::Coordinator, 1);
         let etc = host.config.identity_dir.clone();
         issue(&cluster.ca, LeafSpec::node("hv1", []).expect("a node")).save(&etc).expect("saved");
@@ -144,7 +153,11 @@ impl Cluster {
 
     /// Founds hv1 and joins hv2 and hv3; all three vote.
     pub async fn of_three() -> Cluster {
-        let mut cluster = Cluster::founded().await;
+        Cluster::of_three_with(|_| {}).await
+    }
+
+    pub async fn of_three_with(adjust: fn(&mut Host)) -> Cluster {
+        let mut cluster = Cluster::founded_with(adjust).await;
         for name in ["hv2", "hv3"] {
             cluster.join(name, Role::Coordinator).await;
         }
@@ -195,7 +208,9 @@ impl Cluster {
             storage: vec![Storage { pool: "shared".to_owned(), directory: shared }],
         };
         let bus = folder.join("bus");
-        Host { config, folder, bus, daemon: None }
+        let mut host = Host { config, folder, bus, netns: None, daemon: None };
+        (self.adjust)(&mut host);
+        host
     }
 
     /// An administrator's client, which knows every coordinator.

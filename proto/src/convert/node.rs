@@ -251,11 +251,9 @@ pub fn node_view(world: &World, node: &Node, leader: Option<&Name>, load: Option
     if let Some(status) = &mut view.status {
         status.key_hashes.clear();
     }
-    for vm in world.vms_placed_on(&node.meta.name) {
-        view.vms_placed += 1;
-        view.vcpus_placed += vm.spec.vcpus;
-        view.memory_placed_mib += vm.spec.memory_mib;
-    }
+    let placed = world.node_vms(&node.meta.name).map(|there| there.placed).unwrap_or_default();
+    (view.vms_placed, view.vcpus_placed, view.memory_placed_mib) =
+        (placed.vms, placed.vcpus, placed.memory_mib);
     view.leader = leader == Some(&node.meta.name);
     view.primary = holds(world.primary(), &node.meta.name);
     view.load = load;

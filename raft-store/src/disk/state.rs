@@ -330,7 +330,12 @@ impl SizedBatch {
     }
 
     fn apply_if_full(&mut self, db: &sled::Db) -> io::Result<()> {
-        if self.bytes < 1 << 20 { Ok(()) } else { self.apply(db) }
+        if self.bytes >= 1 << 20 {
+            self.apply(db)?;
+            // They are many times as large as the batch.
+            free_replaced_pages();
+        }
+        Ok(())
     }
 
     fn apply(&mut self, db: &sled::Db) -> io::Result<()> {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
@@ -43,7 +44,7 @@ impl Adoption {
         if self.waits_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE {
             return None;
         }
-        let vms = world.vms.values().filter(|vm| !world.is_confirmed(vm)).count();
+        let vms = world.unconfirmed_vms().count();
         let told: Vec<&str> = awaited.iter().take(TOLD_MAX).map(Name::as_str).collect();
         let more = awaited.len() - told.len();
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
@@ -80,6 +81,9 @@ impl Adoption {
 #[async_trait]
 impl Controller for Adoption {
     const NAME: &'static str = "adoption";
+    const READS: &'static [Collection] =
+        &[Collection::Nodes, Collection::Cluster, Collection::Faults, Collection::Vms];
+    const COOLDOWN: Duration = Duration::from_millis(100);
 
     async fn reconcile(&mut self) -> Outcome {
         let commands = self.commands(&self.coordinator.world());

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::health::{Condition, Following, Trend, readings};
 use pvc_model::node::NodeRole;
 use pvc_model::{Command, Name, World};
@@ -103,6 +104,7 @@ impl Alarms {
 #[async_trait]
 impl Controller for Alarms {
     const NAME: &'static str = "alarms";
+    const READS: &'static [Collection] = &[];
 
     async fn reconcile(&mut self) -> Outcome {
         // Two checks in quick succession can't show whether a voter makes progress.

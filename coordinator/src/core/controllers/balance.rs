@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::task::Subject;
 use pvc_model::{Command, World, cluster, plan};
 use tokio::time::Instant;
@@ -44,6 +45,8 @@ fn is_calm(world: &World) -> bool {
 #[async_trait]
 impl Controller for Balance {
     const NAME: &'static str = "balance";
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Cluster, Collection::Tasks];
+    const COOLDOWN: Duration = Duration::from_millis(100);
 
     async fn reconcile(&mut self) -> Outcome {
         let world = self.coordinator.world();

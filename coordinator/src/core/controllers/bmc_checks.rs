@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt as _;
 use pvc_model::bmc::Wiring;
+use pvc_model::change::Collection;
 use pvc_model::command::bmc_wiring;
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
@@ -191,6 +192,7 @@ fn judge(world: &World, access: &BmcAccess, answer: Result<String, PowerError>) 
 #[async_trait]
 impl Controller for BmcChecks {
     const NAME: &'static str = "bmc-checks";
+    const READS: &'static [Collection] = &[];
 
     async fn reconcile(&mut self) -> Outcome {
         if Instant::now() < self.next {

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::cluster::Admission;
 use pvc_model::{Command, Name, plan};
 use tokio::time::Instant;
@@ -35,6 +36,8 @@ fn fault() -> Name {
 #[async_trait]
 impl Controller for Capacity {
     const NAME: &'static str = "capacity";
+    const READS: &'static [Collection] = Collection::ALL;
+    const COOLDOWN: Duration = Duration::from_secs(1);
 
     async fn reconcile(&mut self) -> Outcome {
         let world = self.coordinator.world();

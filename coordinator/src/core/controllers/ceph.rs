@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::ceph::old_key_holders;
+use pvc_model::change::Collection;
 use pvc_model::node::NodeRole;
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
@@ -129,6 +130,7 @@ fn faults(world: &World, problems: BTreeMap<String, Problem>) -> Vec<Command> {
 #[async_trait]
 impl Controller for CephCare {
     const NAME: &'static str = "ceph";
+    const READS: &'static [Collection] = &[Collection::Cluster];
 
     async fn reconcile(&mut self) -> Outcome {
         let (world, now) = (self.coordinator.world(), Instant::now());

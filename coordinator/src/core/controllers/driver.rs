@@ -1,8 +1,9 @@
-//! Runs one controller: a pass when the world changes, when the controller wakes itself, and on its timer.
+//! Runs one controller: a pass when what it reads changes, when the controller wakes itself, and on its timer.
 //! A controller that stays blocked gets a fault.
 
 use std::time::Duration;
 
+use tokio::sync::watch::error::RecvError;
 use tokio::time::Instant;
 
 use super::super::leader_context::LeaderContext;
@@ -24,8 +25,10 @@ pub(super) async fn drive<S: LeaderContext, C: Controller>(coordinator: S, mut c
     let mut blocked_since = None;
     let fault = format!("controller-blocked.{}", C::NAME);
     loop {
-        worlds.mark_unchanged();
-        match controller.reconcile().await {
+        let mut seen = worlds.borrow_and_update().clone();
+        let outcome = controller.reconcile().await;
+        let cooldown = if outcome == Outcome::Settled { C::COOLDOWN } else { Duration::ZERO };
+        match outcome {
             Outcome::Settled | Outcome::Progressed => {
                 blocked = 0;
                 said.clear();
@@ -55,9 +58,22 @@ pub(super) async fn drive<S: LeaderContext, C: Controller>(coordinator: S, mut c
                 None => std::future::pending().await,
             }
         };
+        let changed = async {
+            if !cooldown.is_zero() {
+                tokio::time::sleep(cooldown).await;
+            }
+            loop {
+                worlds.changed().await?;
+                // It keeps no old world, because that would keep all replaced objects.
+                let older = std::mem::replace(&mut seen, worlds.borrow_and_update().clone());
+                if C::READS.iter().any(|collection| seen.has_changed(&older, *collection)) {
+                    return Ok::<_, RecvError>(());
+                }
+            }
+        };
         tokio::select! {
             biased;
-            changed = worlds.changed() => if changed.is_err() { return },
+            changed = changed => if changed.is_err() { return },
             () = controller.woken() => {}
             () = timer => {}
         }

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::phase::{VmPhase, vm_phase};
-use pvc_model::vm::ObservedPhase;
-use pvc_model::volume::VolumePhase;
 use pvc_model::{Command, World};
 
 use super::super::coordinator::Coordinator;
@@ -29,15 +28,12 @@ impl Failures {
 }
 
 fn commands(world: &World) -> Vec<Command> {
-    // Computing a VM's phase is expensive, so only VMs that were observed as failed are examined.
-    let may_have = |seen: &pvc_model::vm::Observed| seen.phase == ObservedPhase::Failed;
-    let vms = world.vms.values().filter(|vm| vm.current_observation().is_some_and(may_have));
-    let vms = vms.filter_map(|vm| match vm_phase(world, vm) {
+    let vms = world.failed_vms().filter_map(|vm| match vm_phase(world, vm) {
         (VmPhase::Failed, reason) => Some(format!("{} ({reason})", vm.meta.name)),
         _ => None,
     });
-    let volumes = world.volumes.values().filter(|volume| volume.status.phase == VolumePhase::Failed);
-    let volumes = volumes.map(|volume| format!("{} ({})", volume.meta.name, volume.status.reason));
+    let volumes =
+        world.failed_volumes().map(|volume| format!("{} ({})", volume.meta.name, volume.status.reason));
     let help = "see `pvc why vm NAME`; when the cause is repaired: pvc vm start NAME";
     let vms = told(vms.collect(), "VMs").map(|message| (message, help));
     let help = "see `pvc storage volume info NAME`; a volume that can't be repaired can be removed";
@@ -60,6 +56,9 @@ fn told(failed: Vec<String>, what: &str) -> Option<String> {
 #[async_trait]
 impl Controller for Failures {
     const NAME: &'static str = "failures";
+    const READS: &'static [Collection] =
+        &[Collection::Vms, Collection::Volumes, Collection::Nodes, Collection::Cluster, Collection::Faults];
+    const COOLDOWN: Duration = Duration::from_millis(250);
 
     async fn reconcile(&mut self) -> Outcome {
         let commands = commands(&self.coordinator.world());

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::guard::Isolation;
 use pvc_model::{Command, Name, Node, World};
 use tokio::time::Instant;
@@ -60,6 +61,7 @@ impl Guards {
 #[async_trait]
 impl Controller for Guards {
     const NAME: &'static str = "guards";
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Faults];
 
     async fn reconcile(&mut self) -> Outcome {
         let commands = self.commands(&self.coordinator.world());

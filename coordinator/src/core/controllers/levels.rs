@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::Command;
+use pvc_model::change::Collection;
 use pvc_model::feature::raise_to;
 
 use super::super::coordinator::Coordinator;
@@ -23,6 +24,7 @@ impl Levels {
 #[async_trait]
 impl Controller for Levels {
     const NAME: &'static str = "levels";
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Cluster];
 
     async fn reconcile(&mut self) -> Outcome {
         let leader = self.coordinator.levels();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::node::Reachability;
 use pvc_model::{Command, Fault, Name, Node, World};
 use tokio::time::Instant;
@@ -118,6 +119,7 @@ impl<S: LeaderContext> Liveness<S> {
 #[async_trait]
 impl<S: LeaderContext> Controller for Liveness<S> {
     const NAME: &'static str = "liveness";
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Faults];
 
     async fn reconcile(&mut self) -> Outcome {
         let now = Instant::now();

@@ -9,6 +9,7 @@
 mod adoption;
 mod alarms;
 mod balance;
+mod balancing;
 mod bmc_checks;
 mod capacity;
 mod ceph;
@@ -34,7 +35,9 @@ mod voters;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::{Command, World};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -61,6 +64,10 @@ pub enum Outcome {
 #[async_trait]
 pub trait Controller: Send + Sync {
     const NAME: &'static str;
+    /// A change of these collections wakes the controller.
+    const READS: &'static [Collection];
+    /// After a pass that found nothing to do, changes wake it only after this time. For passes that would cost too much at every commit.
+    const COOLDOWN: Duration = Duration::ZERO;
 
     /// One pass: reads the world, acts and reports. The future is dropped before it completes when leadership
     /// is lost.
@@ -84,38 +91,23 @@ pub(super) async fn supervise(coordinator: Coordinator, stop: CancellationToken)
         let over = stop.child_token();
         if term.is_some() {
             coordinator.heartbeats().arm();
-            let drive = |future: Drive| {
-                running.spawn(over.clone().run_until_cancelled_owned(coordinator.held(future)))
-            };
-            for future in watch_over_nodes(&coordinator) {
-                drive(future);
+            let here = Handle::current();
+            let options = &coordinator.shared.options;
+            let [decisions, background] =
+                [&options.decisions, &options.background].map(|it| it.as_ref().unwrap_or(&here));
+            let [liveness, fencing, recovery, tasks] = watch_over_nodes(&coordinator);
+            let primary = driven(&coordinator, primary::Primary::new);
+            let first = [
+                (liveness, &here),
+                (fencing, &here),
+                (recovery, decisions),
+                (tasks, background),
+                (primary, &here),
+            ];
+            let others = housekeeping(&coordinator).into_iter().map(|drive| (drive, background));
+            for (drive, runtime) in first.into_iter().chain(others) {
+                running.spawn_on(over.clone().run_until_cancelled_owned(coordinator.held(drive)), runtime);
             }
-            drive(Box::pin(driver::drive(coordinator.clone(), guards::Guards::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), primary::Primary::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), volumes::Volumes::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), prune::Prune::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), reports::Reports(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), alarms::Alarms::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), voters::Voters::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), failures::Failures::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(
-                coordinator.clone(),
-                network_faults::NetworkFaults::new(coordinator.clone()),
-            )));
-            drive(Box::pin(driver::drive(
-                coordinator.clone(),
-                storage_faults::StorageFaults::new(coordinator.clone()),
-            )));
-            drive(Box::pin(driver::drive(coordinator.clone(), ceph::CephCare::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), levels::Levels::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(
-                coordinator.clone(),
-                bmc_checks::BmcChecks::new(coordinator.clone()),
-            )));
-            drive(Box::pin(driver::drive(coordinator.clone(), capacity::Capacity::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), balance::Balance::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), adoption::Adoption::new(coordinator.clone()))));
-            drive(Box::pin(driver::drive(coordinator.clone(), upgrade::Upgrades::new(coordinator.clone()))));
         }
         running.close();
         let ended = tokio::select! {
@@ -134,11 +126,37 @@ pub(super) async fn supervise(coordinator: Coordinator, stop: CancellationToken)
 /// caller must arm the heartbeats first when it begins to lead.
 pub fn watch_over_nodes<S: LeaderContext>(leader: &S) -> [Drive; 4] {
     [
-        Box::pin(driver::drive(leader.clone(), liveness::Liveness::new(leader.clone()))),
-        Box::pin(driver::drive(leader.clone(), fencing::Fencing::new(leader.clone()))),
-        Box::pin(driver::drive(leader.clone(), recovery::Recovery::new(leader.clone()))),
-        Box::pin(driver::drive(leader.clone(), tasks::Tasks::new(leader.clone()))),
+        driven(leader, liveness::Liveness::new),
+        driven(leader, fencing::Fencing::new),
+        driven(leader, recovery::Recovery::new),
+        driven(leader, tasks::Tasks::new),
     ]
+}
+
+fn housekeeping(leader: &Coordinator) -> Vec<Drive> {
+    vec![
+        driven(leader, guards::Guards::new),
+        driven(leader, volumes::Volumes),
+        driven(leader, prune::Prune::new),
+        driven(leader, reports::Reports),
+        driven(leader, alarms::Alarms::new),
+        driven(leader, voters::Voters::new),
+        driven(leader, failures::Failures::new),
+        driven(leader, network_faults::NetworkFaults::new),
+        driven(leader, storage_faults::StorageFaults::new),
+        driven(leader, ceph::CephCare::new),
+        driven(leader, levels::Levels::new),
+        driven(leader, bmc_checks::BmcChecks::new),
+        driven(leader, capacity::Capacity::new),
+        driven(leader, balance::Balance::new),
+        driven(leader, balancing::Balancing::new),
+        driven(leader, adoption::Adoption::new),
+        driven(leader, upgrade::Upgrades::new),
+    ]
+}
+
+fn driven<S: LeaderContext, C: Controller + 'static>(leader: &S, new: fn(S) -> C) -> Drive {
+    Box::pin(driver::drive(leader.clone(), new(leader.clone())))
 }
 
 /// Whether the command must be submitted: it changes something, or is refused. A refusal then blocks the controller, and so is seen.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::{Command, Name, World};
 
 use super::super::coordinator::Coordinator;
@@ -56,6 +57,7 @@ fn commands(world: &World) -> Vec<Command> {
 #[async_trait]
 impl Controller for NetworkFaults {
     const NAME: &'static str = "network-faults";
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Faults];
 
     async fn reconcile(&mut self) -> Outcome {
         let commands = commands(&self.coordinator.world());

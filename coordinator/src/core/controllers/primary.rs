@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::command::Ending;
 use pvc_model::primary::{Candidate, LEASE, Primary as Role, PrimaryPhase, choose, votes};
 use pvc_model::{Command, Name, World};
@@ -154,6 +155,7 @@ impl Primary {
 #[async_trait]
 impl Controller for Primary {
     const NAME: &'static str = "primary";
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Cluster];
 
     async fn reconcile(&mut self) -> Outcome {
         let now = Instant::now();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::Command;
+use pvc_model::change::Collection;
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
@@ -26,6 +27,7 @@ impl Prune {
 #[async_trait]
 impl Controller for Prune {
     const NAME: &'static str = "prune";
+    const READS: &'static [Collection] = &[];
 
     async fn reconcile(&mut self) -> Outcome {
         // Changes of the world are ignored, because objects expire with time and not with changes.

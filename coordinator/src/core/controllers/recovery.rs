@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::{Command, World};
 
 use super::super::leader_context::LeaderContext;
@@ -48,6 +49,8 @@ impl<S: LeaderContext> Recovery<S> {
 #[async_trait]
 impl<S: LeaderContext> Controller for Recovery<S> {
     const NAME: &'static str = "recovery";
+    const READS: &'static [Collection] = Collection::ALL;
+    const COOLDOWN: Duration = Duration::from_millis(10);
 
     async fn reconcile(&mut self) -> Outcome {
         let Some(command) = self.command(&self.coordinator.world()) else { return Outcome::Settled };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 
 use super::super::coordinator::Coordinator;
 use super::{Controller, Outcome};
@@ -12,6 +13,7 @@ pub(super) struct Reports(pub Coordinator);
 #[async_trait]
 impl Controller for Reports {
     const NAME: &'static str = "reports";
+    const READS: &'static [Collection] = &[];
 
     async fn reconcile(&mut self) -> Outcome {
         self.0.shared.refused_report.reason().map_or(Outcome::Settled, Outcome::Blocked)

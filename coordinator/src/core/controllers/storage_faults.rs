@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::storage::{FILLING_PERCENT, Pools};
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
@@ -149,6 +150,9 @@ fn commands(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Command> {
 #[async_trait]
 impl Controller for StorageFaults {
     const NAME: &'static str = "storage-faults";
+    const READS: &'static [Collection] =
+        &[Collection::Vms, Collection::Nodes, Collection::Pools, Collection::Cluster, Collection::Faults];
+    const COOLDOWN: Duration = Duration::from_millis(250);
 
     async fn reconcile(&mut self) -> Outcome {
         let world = self.coordinator.world();

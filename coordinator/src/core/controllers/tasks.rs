@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::Command;
+use pvc_model::change::Collection;
 
 use super::super::leader_context::LeaderContext;
 use super::{ACTOR, Controller, Outcome, is_due, outcome_of};
 
 /// While any task runs, it may be waiting for time to pass.
 const TICK: Duration = Duration::from_secs(1);
-/// Steps of one pass. More would fill the pipeline's queue, and a fence would wait behind them.
+/// Steps of one pass. More would fill the pipeline's queue, and reports would wait behind them.
 const STEPS_MAX: usize = 128;
 
 pub(super) struct Tasks<S> {
@@ -27,6 +28,8 @@ impl<S: LeaderContext> Tasks<S> {
 #[async_trait]
 impl<S: LeaderContext> Controller for Tasks<S> {
     const NAME: &'static str = "tasks";
+    const READS: &'static [Collection] = Collection::ALL;
+    const COOLDOWN: Duration = Duration::from_millis(100);
 
     async fn reconcile(&mut self) -> Outcome {
         let world = self.coordinator.world();
@@ -35,7 +38,8 @@ impl<S: LeaderContext> Controller for Tasks<S> {
             // Deciding is pure and cheap. The pipeline decides again on the world that is current then.
             is_due(&self.coordinator, &world, &command).then_some(command)
         });
-        let submits = ready.take(STEPS_MAX).map(|command| self.coordinator.submit(command, ACTOR, None));
+        let submits: Vec<_> =
+            ready.take(STEPS_MAX).map(|command| self.coordinator.submit(command, ACTOR, None)).collect();
         outcome_of(futures::future::join_all(submits).await)
     }
 

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::upgrade::{Sight, UpgradePhase, UpgradeStep, asked, due_order};
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
@@ -108,6 +109,8 @@ impl Upgrades {
 #[async_trait]
 impl Controller for Upgrades {
     const NAME: &'static str = "upgrade";
+    const READS: &'static [Collection] = &[Collection::Cluster, Collection::Tasks];
+    const COOLDOWN: Duration = Duration::from_millis(100);
 
     async fn reconcile(&mut self) -> Outcome {
         if !self.is_running() || self.looked.is_some_and(|at| at.elapsed() < TICK) {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::command::replaced_fault;
 use pvc_model::node::{NodeRole, Reachability};
 use pvc_model::voting::{SILENT, Verdict, VotingMember, replacement};
@@ -156,6 +157,7 @@ impl Voters {
 #[async_trait]
 impl Controller for Voters {
     const NAME: &'static str = "voters";
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Cluster, Collection::Faults];
 
     async fn reconcile(&mut self) -> Outcome {
         let world = self.coordinator.world();

@@ -1,6 +1,7 @@
 //! DHCP leases. The primary reports them, users can remove them, and they are deleted when they are no longer
 //! useful.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::super::draft::{Draft, refuse_stale};
@@ -56,13 +57,15 @@ pub(super) fn report_leases(
             draft.delete(Collection::Leases, name);
         }
     }
+    let mut counts = BTreeMap::new();
     for report in put {
-        take(&mut draft, report);
+        take(&mut draft, report, &mut counts);
     }
     Ok(draft.finish())
 }
 
-fn take(draft: &mut Draft<'_>, report: &LeaseReport) {
+/// `counts`: the number of leases in each network that has got a new one.
+fn take(draft: &mut Draft<'_>, report: &LeaseReport, counts: &mut BTreeMap<Vni, usize>) {
     let name = AddressLease::name(report.network, report.address);
     // The network may have been removed or changed since. Then it no longer has this address.
     let Some(network) = draft.world.networks.get(&report.network.name()).cloned() else { return };
@@ -75,8 +78,13 @@ fn take(draft: &mut Draft<'_>, report: &LeaseReport) {
     if known.is_some_and(|old| hardly_longer(old.expires, report.expires, draft.context.now)) {
         return;
     }
-    if old.is_none() && draft.world.leases_of(report.network).count() >= LEASES_OF_NETWORK_MAX {
-        return;
+    if old.is_none() {
+        let count =
+            counts.entry(report.network).or_insert_with(|| draft.world.leases_of(report.network).count());
+        if *count >= LEASES_OF_NETWORK_MAX {
+            return;
+        }
+        *count += 1;
     }
     let mut meta = match &old {
         Some(old) => old.meta.clone(),
@@ -124,11 +132,14 @@ pub(super) fn delete_lease(world: &World, name: &Name, context: &mut Context) ->
 
 /// Deletes leases that expired long ago, and leases whose network was removed or has other subnets now.
 pub(in crate::command) fn prune_leases(draft: &mut Draft<'_>) {
+    if draft.is_full() {
+        return;
+    }
     let now = draft.context.now;
     let over = |lease: &AddressLease| now.millis_since(lease.expires) > KEPT_AFTER_SECONDS * 1000;
-    let networks = &draft.world.networks;
+    let networks: BTreeMap<Vni, _> = draft.world.networks.values().map(|it| (it.vni, it)).collect();
     let stray = |lease: &AddressLease| {
-        networks.get(&lease.network.name()).is_none_or(|network| !has_room_for(network, lease.address))
+        networks.get(&lease.network).is_none_or(|network| !has_room_for(network, lease.address))
     };
     let useless = draft.world.leases.values().filter(|lease| over(lease) || stray(lease));
     forget(draft, useless.take(FORGOTTEN_AT_ONCE).map(|lease| lease.meta.name.clone()).collect());

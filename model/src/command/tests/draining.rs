@@ -1,5 +1,5 @@
 use crate::command::Command::*;
-use crate::command::{ClusterPatch, MigrationEvent, SpecPatch};
+use crate::command::{BalancePlan, ClusterPatch, MigrationEvent, SpecPatch};
 use crate::name::Name;
 use crate::task::{Task, TaskKind, TaskState};
 use crate::testing::{Cluster, name, spec};
@@ -22,6 +22,12 @@ fn node_task(c: &Cluster) -> Task {
         matches!(t.kind, TaskKind::NodeFlush { .. } | TaskKind::NodeReady { .. } | TaskKind::ClusterBalance)
     });
     Task::clone(of_nodes.max_by_key(|t| (t.started, t.meta.revision)).expect("there is one"))
+}
+
+/// The leader's command with a new plan for the running balance.
+fn planned(c: &Cluster) -> crate::Command {
+    let task = BalancePlan::task(&c.world).expect("a balance runs");
+    AdvanceBalance { task: task.meta.name.clone(), plan: BalancePlan::of(&c.world, task) }
 }
 
 /// The VMs that are migrating now.
@@ -264,8 +270,7 @@ fn nothing_starts_after_which_a_death_could_not_be_borne() {
     c.ok(patch(crate::cluster::Admission::Off));
 }
 
-#[test]
-fn balancing_ends_where_no_step_is_worth_it() {
+fn unbalanced() -> Cluster {
     let mut c = Cluster::of(&["hv1", "hv2"]);
     for vm in ["a", "b", "c", "d"] {
         let mut middling = spec();
@@ -274,9 +279,38 @@ fn balancing_ends_where_no_step_is_worth_it() {
         c.running_as_made(vm, "hv1");
     }
     c.ok(BalanceCluster);
+    c
+}
+
+#[test]
+fn a_plan_that_is_out_of_date_moves_only_what_it_still_may() {
+    let mut c = unbalanced();
+    let first = planned(&c);
+    c.ok(StopVm { name: name("a") });
+    c.ok(first.clone());
+    assert_eq!(moving(&c), ["b"]);
+    let beside_a_move = planned(&c);
+    fail(&mut c, "b");
+    c.ok(first);
+    c.ok(beside_a_move);
+    assert!(!moving(&c).contains(&"b".to_owned()), "a failed move is not repeated");
+    let last = planned(&c);
+    let task = node_task(&c);
+    assert_eq!(task.state, TaskState::Running);
+    c.ok(CancelTask { name: task.meta.name });
+    assert_eq!(c.ok(last), 0);
+}
+
+#[test]
+fn balancing_ends_where_no_step_is_worth_it() {
+    let mut c = unbalanced();
+    c.ok(planned(&c));
     assert_eq!(moving(&c), ["a", "b"]);
+    let beside_moves = planned(&c);
     arrive(&mut c, "a");
     arrive(&mut c, "b");
+    assert_eq!(c.ok(beside_moves), 0, "VMs that were moving could need another step");
+    c.ok(planned(&c));
     let task = node_task(&c);
     assert_eq!(
         (task.state, task.message.as_str()),
@@ -287,6 +321,7 @@ fn balancing_ends_where_no_step_is_worth_it() {
     assert_eq!(c.vm("a").spec.home, None);
     c.now += 1;
     c.ok(BalanceCluster);
+    c.ok(planned(&c));
     assert_eq!(node_task(&c).state, TaskState::Succeeded);
     assert!(moving(&c).is_empty());
 }

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::fence::{
     Fence, FencePhase, HEALTHY_FOR, HostLiveness, OnReturn, ProofKind, Verdict, is_worked_on, verdict,
 };
@@ -322,6 +323,7 @@ fn wanted(node: &Node) -> bool {
 #[async_trait]
 impl<S: LeaderContext> Controller for Fencing<S> {
     const NAME: &'static str = "fencing";
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Faults, Collection::Cluster];
 
     async fn reconcile(&mut self) -> Outcome {
         let world = self.coordinator.world();

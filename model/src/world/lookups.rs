@@ -1,0 +1,187 @@
+//! Finds objects by the indexes. Each lookup costs as much as its result, which is sorted by name.
+
+use std::sync::Arc;
+
+use super::index::{Group, NodeVms};
+use super::{Stored, World};
+use crate::document::uuids;
+use crate::mac::Mac;
+use crate::name::{Name, Uid};
+use crate::network::Vni;
+use crate::network::lease::AddressLease;
+use crate::rule::AffinityRule;
+use crate::task::Task;
+use crate::vm::Vm;
+use crate::volume::Volume;
+
+/// Objects that a lookup has found.
+pub trait Found<'w, T: 'w>: Iterator<Item = &'w Arc<T>> {}
+
+impl<'w, T: 'w, I: Iterator<Item = &'w Arc<T>>> Found<'w, T> for I {}
+
+impl World {
+    fn group<T: Stored>(&self, group: Group) -> impl Found<'_, T> + use<'_, T> {
+        self.index.members(group).filter_map(|name| T::find(self, name))
+    }
+
+    pub fn vm_by_uid(&self, uid: Uid) -> Option<&Arc<Vm>> {
+        self.index.vm_names.get(&uid).and_then(|name| self.vms.get(name))
+    }
+
+    /// None: no VM concerns the node.
+    pub fn node_vms(&self, node: &Name) -> Option<&NodeVms> {
+        self.index.nodes.get(node)
+    }
+
+    /// See [`Vm::nodes`].
+    pub fn vms_concerning<'w>(&'w self, node: &Name) -> impl Found<'w, Vm> + use<'w> {
+        self.node_vms(node).into_iter().flat_map(|there| there.vms.values())
+    }
+
+    pub fn vms_placed_on<'w>(&'w self, node: &Name) -> impl Found<'w, Vm> + use<'w> {
+        let name = node.clone();
+        self.vms_concerning(node).filter(move |vm| vm.placed_on(&name))
+    }
+
+    /// VMs that will return to this node.
+    pub fn vms_away_from<'w>(&'w self, node: &Name) -> impl Found<'w, Vm> + use<'w> {
+        self.group(Group::VmsAwayFrom(node.clone()))
+    }
+
+    /// VMs that have lost their node and are waiting for another.
+    pub fn waiting_vms(&self) -> impl Found<'_, Vm> {
+        self.group(Group::WaitingVms)
+    }
+
+    /// VMs that are shut down until their node is ready.
+    pub fn released_vms(&self) -> impl Found<'_, Vm> {
+        self.group(Group::ReleasedVms)
+    }
+
+    /// VMs whose node has reported that it gave up starting them.
+    pub fn failed_vms(&self) -> impl Found<'_, Vm> {
+        self.group(Group::FailedVms)
+    }
+
+    /// VMs whose node has reported that it will start them later.
+    pub fn delayed_vms(&self) -> impl Found<'_, Vm> {
+        self.group(Group::DelayedVms)
+    }
+
+    /// VMs that are being looked for ([`World::is_confirmed`]). Those that were found longest ago come first.
+    pub fn unconfirmed_vms(&self) -> impl Found<'_, Vm> {
+        let present = Group::VmsConfirmedIn(self.incarnation());
+        let earlier =
+            self.index.from(Group::VmsConfirmedIn(0)).take_while(move |(group, _)| **group < present);
+        earlier.filter_map(|(_, name)| self.vms.get(name))
+    }
+
+    /// The VM that has a NIC with this MAC.
+    pub fn mac_user(&self, mac: Mac) -> Option<&Name> {
+        self.index.mac_users.get(&mac)
+    }
+
+    /// VMs that have a NIC in this network.
+    pub fn network_users(&self, network: Vni) -> Vec<Name> {
+        self.index.members(Group::VmsInNetwork(network)).cloned().collect()
+    }
+
+    /// The VM that has this volume as a disk, or another one that may write to it.
+    pub fn volume_user(&self, volume: &Name) -> Option<&Name> {
+        self.users_of_volume(volume).next()
+    }
+
+    /// All VMs that may write to this volume: first those that have it as a disk, then those whose own XML
+    /// names its file. Such XML is refused now, but older versions have stored it.
+    pub fn users_of_volume(&self, volume: &Name) -> impl Iterator<Item = &Name> + use<'_> {
+        let mut users: Vec<&Name> = self.index.members(Group::VmsWithVolume(volume.clone())).collect();
+        let uid = self.volumes.get(volume).map(|volume| volume.meta.uid);
+        let by_document = uid.into_iter().flat_map(|uid| self.index.members(Group::VmsNaming(uid)));
+        users.extend(by_document.filter(|name| users.binary_search(name).is_err()).collect::<Vec<_>>());
+        users.into_iter()
+    }
+
+    /// The volumes that the VM may write to: its disks, and then those whose files its own XML names.
+    pub fn volumes_of<'w>(&'w self, vm: &'w Vm) -> impl Found<'w, Volume> {
+        let by_disk = vm.volume_names().filter_map(|volume| self.volumes.get(volume));
+        let named = uuids(&vm.spec.raw_xml).into_iter().flat_map(|uid| self.volumes_with_uid(uid));
+        by_disk
+            .chain(named.filter(|volume: &&Arc<Volume>| !vm.volume_names().any(|it| *it == volume.meta.name)))
+    }
+
+    pub fn volumes_with_uid(&self, uid: Uid) -> impl Found<'_, Volume> {
+        self.group(Group::VolumeWithUid(uid))
+    }
+
+    pub fn volumes_of_worker<'w>(&'w self, node: &Name) -> impl Found<'w, Volume> + use<'w> {
+        self.group(Group::VolumesOfWorker(node.clone()))
+    }
+
+    pub fn volumes_of_task<'w>(&'w self, task: &Name) -> impl Found<'w, Volume> + use<'w> {
+        self.group(Group::VolumesOfTask(task.clone()))
+    }
+
+    /// Volumes beside which the firmware of this VM has left its state.
+    pub fn volumes_with_firmware_of(&self, vm: Uid) -> impl Found<'_, Volume> {
+        self.group(Group::VolumesWithFirmwareOf(vm))
+    }
+
+    /// See [`Volume::has_work`].
+    pub fn busy_volumes(&self) -> impl Found<'_, Volume> {
+        self.group(Group::BusyVolumes)
+    }
+
+    pub fn failed_volumes(&self) -> impl Found<'_, Volume> {
+        self.group(Group::FailedVolumes)
+    }
+
+    pub fn running_tasks(&self) -> impl Found<'_, Task> {
+        self.group(Group::RunningTasks)
+    }
+
+    /// Running tasks that move one VM to another node.
+    pub fn running_moves(&self) -> impl Found<'_, Task> {
+        self.group(Group::RunningMoves)
+    }
+
+    /// Running tasks whose subject is a node.
+    pub fn running_node_tasks(&self) -> impl Found<'_, Task> {
+        self.group(Group::RunningNodeTasks)
+    }
+
+    /// Running tasks whose subject is the cluster.
+    pub fn running_cluster_tasks(&self) -> impl Found<'_, Task> {
+        self.group(Group::RunningClusterTasks)
+    }
+
+    pub fn failed_tasks(&self) -> impl Found<'_, Task> {
+        self.group(Group::FailedTasks)
+    }
+
+    pub fn failed_tasks_of(&self, subject: Uid) -> impl Found<'_, Task> {
+        self.group(Group::FailedTasksOf(subject))
+    }
+
+    /// The DHCP leases of one client in a network. None: of all clients that have not sent their MAC.
+    pub fn leases_of_client(&self, network: Vni, mac: Option<Mac>) -> impl Found<'_, AddressLease> {
+        self.group(Group::LeasesOf(network, mac))
+    }
+
+    pub fn rules_about(&self, vm: &Vm) -> Vec<&AffinityRule> {
+        if self.rules.is_empty() {
+            return Vec::new();
+        }
+        let groups = vm.spec.tags.iter().cloned().map(Group::RulesOfTag);
+        let groups = groups.chain([Group::RulesOfVm(vm.meta.name.clone())]);
+        let mut rules: Vec<&AffinityRule> = groups.flat_map(|it| self.group(it)).map(AsRef::as_ref).collect();
+        rules.sort_by_key(|rule| &rule.meta.name);
+        rules.dedup_by_key(|rule| rule.meta.uid);
+        rules
+    }
+
+    pub fn vms_of_rule(&self, rule: &AffinityRule) -> Vec<&Vm> {
+        let named = rule.spec.vms.iter().filter_map(|name| self.vms.get(name));
+        let tagged = rule.spec.tag.iter().flat_map(|tag| self.group::<Vm>(Group::VmsWithTag(tag.clone())));
+        named.chain(tagged).map(AsRef::as_ref).collect()
+    }
+}

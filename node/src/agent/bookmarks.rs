@@ -1,0 +1,56 @@
+//! A busy cluster sends each node two bookmarks a second. They must cause no call to the hypervisor.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::link::{AssignmentStream, Assignments, LinkError};
+use super::view::NodeView;
+
+/// The next assignments. If the agent `is_settled`, bookmarks only advance the view. Cancel-safe.
+pub(super) async fn skip(
+    stream: &mut dyn AssignmentStream,
+    view: &mut NodeView,
+    view_out: &watch::Sender<Arc<NodeView>>,
+    is_settled: bool,
+) -> Result<Assignments, LinkError> {
+    loop {
+        let told = stream.next().await?;
+        if !is_settled || !told.is_bookmark(view.incarnation) {
+            return Ok(told);
+        }
+        view.revision = told.revision;
+        view_out.send_replace(Arc::new(view.clone()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Messages(std::vec::IntoIter<Assignments>);
+
+    #[async_trait::async_trait]
+    impl AssignmentStream for Messages {
+        async fn next(&mut self) -> Result<Assignments, LinkError> {
+            Ok(self.0.next().expect("another message"))
+        }
+    }
+
+    #[tokio::test]
+    async fn only_news_reach_a_settled_agent() {
+        let bookmark = |revision| Assignments { revision, ..Assignments::default() };
+        let messages = vec![
+            bookmark(1),
+            bookmark(2),
+            Assignments { count_guests: true, ..bookmark(3) },
+            Assignments { incarnation: 1, ..bookmark(4) },
+        ];
+        let (mut stream, mut view) = (Messages(messages.into_iter()), NodeView::default());
+        let shown = watch::Sender::default();
+        for (is_settled, returned, passed) in [(false, 1, 0), (true, 3, 2), (true, 4, 2)] {
+            let told = skip(&mut stream, &mut view, &shown, is_settled).await.expect("a message");
+            assert_eq!((told.revision, view.revision, shown.borrow().revision), (returned, passed, passed));
+        }
+    }
+}
