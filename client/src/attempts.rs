@@ -11,7 +11,7 @@ use futures::stream::FuturesUnordered;
 use http::request::Parts;
 use http_body_util::{BodyExt, Full};
 use pvc_identity::ConnectError;
-use pvc_proto::{Method, method};
+use pvc_proto::{Method, ServedBy, method};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::body::Body;
 use tonic::transport::Channel;
@@ -142,7 +142,15 @@ impl Shared {
                 }
                 continue;
             };
-            match self.attempt((address, channel), parts, payload, method, deadline).await {
+            // Calls with much data are served by any coordinator. A probe would wait behind that data.
+            let is_for_leader = matches!(payload, Payload::Message(_))
+                && method.is_some_and(|m| m.served_by == ServedBy::Leader);
+            let attempt = tokio::select! {
+                biased;
+                attempt = self.attempt((address, channel), parts, payload, method, deadline) => attempt,
+                () = self.taken_over(address, parts), if is_for_leader => Err(Trouble::Silent),
+            };
+            match attempt {
                 Ok(response) => {
                     self.answered(address);
                     return Ok(response);

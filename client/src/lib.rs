@@ -18,6 +18,7 @@ mod failover;
 mod renew;
 mod server;
 mod streaming_body;
+mod takeover;
 mod watch;
 
 pub use beside::{Silent, ask_beside};

@@ -4,4 +4,5 @@ mod broken_stream;
 mod fail_over;
 mod follow_task;
 mod renew;
+mod takeover;
 mod tls;
