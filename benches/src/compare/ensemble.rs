@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use pvc_identity::{Ca, Credentials, LeafSpec};
 use pvc_process::{Cmd, Daemon, DaemonLogs};
 use raft_store_server::hosts;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::target::Clients;
-use crate::daemons::{Cluster, Host};
+use crate::daemons::{Cluster, Host, issue};
 
 const GRACE: Duration = Duration::from_secs(15);
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -28,6 +29,8 @@ fn address(host: usize) -> std::net::Ipv4Addr {
 pub enum System {
     Zookeeper,
     Etcd,
+    /// etcd with mutual TLS for clients and peers
+    EtcdTls,
     /// The store alone, by `raft-store-server`
     #[value(name = "ours")]
     Bare,
@@ -40,6 +43,7 @@ impl fmt::Display for System {
         f.pad(match self {
             System::Zookeeper => "zookeeper",
             System::Etcd => "etcd",
+            System::EtcdTls => "etcd-tls",
             System::Bare => "ours",
             System::Pvcd => "pvcd",
         })
@@ -51,7 +55,9 @@ impl System {
         match self {
             System::Zookeeper => 2181,
             System::Etcd => 2379,
-            System::Bare | System::Pvcd => 7000,
+            System::EtcdTls => 2479,
+            System::Bare => 7000,
+            System::Pvcd => 7741,
         }
     }
 }
@@ -63,6 +69,8 @@ pub struct Ensemble {
     servers: [Option<Daemon>; HOSTS],
     /// Used with `Pvcd`, instead of the servers.
     cluster: Option<Cluster>,
+    /// Used with `EtcdTls`, by servers and clients alike.
+    credentials: Option<Credentials>,
 }
 
 impl Ensemble {
@@ -72,7 +80,15 @@ impl Ensemble {
         for host in 1..=HOSTS {
             std::fs::create_dir_all(dir.join(host.to_string()))?;
         }
-        Ok(Ensemble { system, dir, bare: bare.to_owned(), servers: [None, None, None], cluster: None })
+        let credentials = (system == System::EtcdTls).then(|| credentials(&dir)).transpose()?;
+        Ok(Ensemble {
+            system,
+            dir,
+            bare: bare.to_owned(),
+            servers: [None, None, None],
+            cluster: None,
+            credentials,
+        })
     }
 
     /// How clients connect to the ensemble.
@@ -82,14 +98,12 @@ impl Ensemble {
             system: self.system,
             endpoints: (1..=HOSTS).map(|host| self.endpoint(host)).collect(),
             trust,
+            credentials: self.credentials.clone(),
         }
     }
 
     pub fn endpoint(&self, host: usize) -> String {
-        match &self.cluster {
-            Some(cluster) => cluster.hosts[host - 1].address(),
-            None => format!("{}:{}", address(host), self.system.port()),
-        }
+        format!("{}:{}", address(host), self.system.port())
     }
 
     pub fn pids(&self) -> Vec<u32> {
@@ -130,7 +144,7 @@ impl Ensemble {
             // The daemons' directories go here. This can be set only once. The second time it has the same
             // value already.
             let _ = tempfile::env::override_temp_dir(&self.dir);
-            self.cluster = Some(Cluster::of_three().await);
+            self.cluster = Some(Cluster::of_three_with(onto_its_host).await);
             return self.ready().await;
         }
         self.start()?;
@@ -157,16 +171,30 @@ impl Ensemble {
                     .args(["-Xmx1000m", "-cp", jar, "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
                     .arg(config)
             }
-            System::Etcd => {
-                let (client, peer) =
-                    (format!("http://{}:2379", address(host)), format!("http://{}:2380", address(host)));
+            System::Etcd | System::EtcdTls => {
+                let scheme = if self.credentials.is_some() { "https" } else { "http" };
+                let url = |host: usize, port: u16| format!("{scheme}://{}:{port}", address(host));
+                let port = self.system.port();
+                let (client, peer) = (url(host, port), url(host, port + 1));
                 let cluster: Vec<String> =
-                    (1..=HOSTS).map(|h| format!("n{h}=http://{}:2380", address(h))).collect();
+                    (1..=HOSTS).map(|h| format!("n{h}={}", url(h, port + 1))).collect();
+                let tls = |side: &str| {
+                    let file = |option: &str, name: &str| {
+                        format!("--{side}{option}={}", self.dir.join(name).display())
+                    };
+                    let files = [
+                        file("cert-file", "node.pem"),
+                        file("key-file", "node.key"),
+                        file("trusted-ca-file", "ca.pem"),
+                    ];
+                    files.into_iter().chain([format!("--{side}client-cert-auth")])
+                };
                 Cmd::new("etcd")
                     .args(["--name", &format!("n{host}"), "--log-level", "error", "--logger", "zap"])
                     .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
                     .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
                     .args(["--initial-cluster", &cluster.join(","), "--initial-cluster-state", "new"])
+                    .args(tls("").chain(tls("peer-")).filter(|_| self.credentials.is_some()))
                     .arg("--data-dir")
                     .arg(&data)
             }
@@ -196,9 +224,15 @@ impl Ensemble {
                 match tried.await {
                     Ok(Ok(_)) => break,
                     Ok(Err(error)) if Instant::now() > until => {
-                        return Err(error).context("it does not get ready");
+                        return Err(error).context(format!(
+                            "{} does not get ready:\n{}",
+                            self.system,
+                            self.said()
+                        ));
                     }
-                    Err(_) if Instant::now() > until => anyhow::bail!("{} does not get ready", self.system),
+                    Err(_) if Instant::now() > until => {
+                        anyhow::bail!("{} does not get ready:\n{}", self.system, self.said())
+                    }
                     _ => sleep(Duration::from_millis(20)).await,
                 }
             }
@@ -233,8 +267,8 @@ impl Ensemble {
                 });
                 Ok(asked.await??.contains("Mode: leader"))
             }
-            System::Etcd => {
-                let mut client = etcd_client::Client::connect([self.endpoint(host)], None).await?;
+            System::Etcd | System::EtcdTls => {
+                let mut client = self.clients().etcd(&self.endpoint(host)).await?;
                 let status = timeout(DEADLINE, client.status()).await??;
                 Ok(status.header().is_some_and(|header| header.member_id() == status.leader()))
             }
@@ -296,7 +330,8 @@ impl Ensemble {
     /// The servers' output, for error messages.
     pub fn said(&self) -> String {
         let logs = (1..=HOSTS).map(|host| self.dir.join(host.to_string()).join("out"));
-        logs.filter_map(|path| std::fs::read_to_string(path).ok()).collect::<Vec<_>>().join("\n")
+        let logs = logs.filter_map(|path| std::fs::read_to_string(path).ok());
+        logs.chain(self.cluster.as_ref().map(Cluster::logs)).collect::<Vec<_>>().join("\n")
     }
 }
 
@@ -307,6 +342,20 @@ impl Drop for Ensemble {
             let _ = server.id().signal(libc::SIGKILL);
         }
     }
+}
+
+fn onto_its_host(host: &mut Host) {
+    let number = host.config.node.trim_start_matches("hv").parse().expect("hv and a number");
+    host.config.listen = (hosts::address(number), System::Pvcd.port()).into();
+    host.netns = Some(hosts::name(number));
+}
+
+/// A certificate of the same kind as those of `pvcd`, for all hosts. It is saved in `dir`.
+fn credentials(dir: &Path) -> Result<Credentials> {
+    let ca = Ca::create(&uuid::Uuid::new_v4().to_string(), jiff::Timestamp::now())?;
+    let credentials = issue(&ca, LeafSpec::node("etcd", (1..=HOSTS).map(|host| address(host).into()))?);
+    credentials.save(dir)?;
+    Ok(credentials)
 }
 
 /// The values are from ZooKeeper's own sample configuration. `maxClientCnxns` is an exception: its default of

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ensemble::Ensemble;
-use super::load::value;
+use super::load::new_value;
 use super::target::Clients;
 
 const WRITERS_PER_SERVER: usize = 8;
@@ -73,7 +73,6 @@ pub async fn strike(ensemble: &mut Ensemble, blow: Blow) -> Result<f64> {
 
 /// One writer, which always uses the same server. Never returns.
 async fn write(clients: Clients, n: usize, acknowledged: mpsc::UnboundedSender<(Instant, Instant)>) {
-    let value = value(n as u64);
     let mut conn = None;
     sleep(Duration::from_millis(13 * n as u64)).await;
     loop {
@@ -86,7 +85,7 @@ async fn write(clients: Clients, n: usize, acknowledged: mpsc::UnboundedSender<(
         };
         let begun = Instant::now();
         let deadline = Duration::from_millis(60 + 8 * n as u64);
-        match timeout(deadline, client.put(&format!("k{n}"), &value)).await {
+        match timeout(deadline, client.put(&format!("k{n}"), &new_value())).await {
             Ok(Ok(())) => {
                 if acknowledged.send((begun, Instant::now())).is_err() {
                     return;

@@ -6,11 +6,14 @@ use std::path::Path;
 
 /// The CPU seconds that a process has used. 0 if it has ended.
 pub fn cpu_seconds(pid: u32) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
-    let field = |at: usize| fields.get(at).and_then(|f| f.parse::<f64>().ok()).unwrap_or(0.0);
-    // utime and stime are fields 14 and 15 in proc(5), in ticks of 1/100 s.
-    (field(11) + field(12)) / 100.0
+    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    // SAFETY: the pointers are to live values of the right types.
+    unsafe {
+        if libc::clock_getcpuclockid(pid.cast_signed(), &raw mut clock) == 0 {
+            libc::clock_gettime(clock, &raw mut time);
+        }
+    }
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
 pub fn own_cpu_seconds() -> f64 {

@@ -1,4 +1,4 @@
-//! The performance goals: ratios to the better one of ZooKeeper and etcd in the same run.
+//! The performance goals: ratios to ZooKeeper and etcd in the same run.
 
 use super::ensemble::System;
 use super::figures::median;
@@ -11,6 +11,8 @@ pub enum Figure {
     PerSecond(Op, usize),
     P50(Op, usize),
     P99(Op, usize),
+    ServerCpu(Op, usize),
+    ClientCpu(Op, usize),
     FanOut(usize),
     Killed,
     Cut,
@@ -29,17 +31,15 @@ impl Figure {
 
     fn in_sample(self, sample: &Sample) -> Option<f64> {
         match (self, sample) {
-            (Figure::PerSecond(op, n), Sample::Load { op: o, clients, cell, .. })
-                if (op, n) == (*o, *clients) =>
-            {
-                Some(cell.per_second)
-            }
-            (Figure::P50(op, n), Sample::Load { op: o, clients, cell, .. }) if (op, n) == (*o, *clients) => {
-                Some(cell.p50_us as f64 / 1e3)
-            }
-            (Figure::P99(op, n), Sample::Load { op: o, clients, cell, .. }) if (op, n) == (*o, *clients) => {
-                Some(cell.p99_us as f64 / 1e3)
-            }
+            (_, Sample::Load { op, clients, cell, .. }) => [
+                (Figure::PerSecond(*op, *clients), cell.per_second),
+                (Figure::P50(*op, *clients), cell.p50_us as f64 / 1e3),
+                (Figure::P99(*op, *clients), cell.p99_us as f64 / 1e3),
+                (Figure::ServerCpu(*op, *clients), cell.server_us_per_call()),
+                (Figure::ClientCpu(*op, *clients), cell.client_us_per_call()),
+            ]
+            .into_iter()
+            .find_map(|(figure, value)| (figure == self).then_some(value)),
             (Figure::FanOut(n), Sample::FanOut { watchers, fan_out, .. }) if n == *watchers => {
                 Some(fan_out.last_p50_us / 1e3)
             }
@@ -73,6 +73,8 @@ impl Figure {
             Figure::PerSecond(o, n) => format!("{}/s, {}", op(o), clients(n)),
             Figure::P50(o, n) => format!("{} p50 ms, {}", op(o), clients(n)),
             Figure::P99(o, n) => format!("{} p99 ms, {}", op(o), clients(n)),
+            Figure::ServerCpu(o, n) => format!("{} CPU µs of servers, {}", op(o), clients(n)),
+            Figure::ClientCpu(o, n) => format!("{} CPU µs of client, {}", op(o), clients(n)),
             Figure::FanOut(n) => format!("write to the last of {n} watchers, ms"),
             Figure::Killed => "leader killed to next write, ms".into(),
             Figure::Cut => "leader cut off to next write, ms".into(),
@@ -84,30 +86,48 @@ impl Figure {
     }
 }
 
-/// One goal: the ratio of our figure to the better one of the others.
+/// One goal: the ratio of our figure to the best of the others.
 #[derive(Debug, Clone, Copy)]
 pub struct Goal {
+    pub ours: System,
+    pub others: &'static [System],
     pub figure: Figure,
     pub ratio: f64,
 }
 
-pub const GOALS: [Goal; 15] = [
-    Goal { figure: Figure::PerSecond(Op::Put, 1), ratio: 1.0 },
-    Goal { figure: Figure::PerSecond(Op::Put, 16), ratio: 1.5 },
-    Goal { figure: Figure::PerSecond(Op::Put, 64), ratio: 2.0 },
-    Goal { figure: Figure::PerSecond(Op::Put, 256), ratio: 2.0 },
-    Goal { figure: Figure::PerSecond(Op::Lin, 1), ratio: 2.0 },
-    Goal { figure: Figure::PerSecond(Op::Lin, 16), ratio: 2.0 },
-    Goal { figure: Figure::PerSecond(Op::Lin, 64), ratio: 2.0 },
-    Goal { figure: Figure::PerSecond(Op::Lin, 256), ratio: 2.0 },
-    Goal { figure: Figure::FanOut(100), ratio: 0.5 },
-    Goal { figure: Figure::FanOut(1000), ratio: 0.5 },
-    Goal { figure: Figure::Killed, ratio: 0.7 },
-    Goal { figure: Figure::Cut, ratio: 0.7 },
-    Goal { figure: Figure::Memory(When::Idle), ratio: 0.5 },
-    Goal { figure: Figure::Memory(When::Filled), ratio: 0.5 },
-    Goal { figure: Figure::Disk(When::Filled), ratio: 1.0 },
+/// The store alone has no TLS.
+pub const WITHOUT_TLS: &[System] = &[System::Zookeeper, System::Etcd];
+pub const CLIENTS: [usize; 4] = [1, 16, 64, 256];
+
+const OF_STORE: [(Figure, f64); 15] = [
+    (Figure::PerSecond(Op::Put, 1), 1.0),
+    (Figure::PerSecond(Op::Put, 16), 1.5),
+    (Figure::PerSecond(Op::Put, 64), 2.0),
+    (Figure::PerSecond(Op::Put, 256), 2.0),
+    (Figure::PerSecond(Op::Lin, 1), 2.0),
+    (Figure::PerSecond(Op::Lin, 16), 2.0),
+    (Figure::PerSecond(Op::Lin, 64), 2.0),
+    (Figure::PerSecond(Op::Lin, 256), 2.0),
+    (Figure::FanOut(100), 0.5),
+    (Figure::FanOut(1000), 0.5),
+    (Figure::Killed, 0.7),
+    (Figure::Cut, 0.7),
+    (Figure::Memory(When::Idle), 0.5),
+    (Figure::Memory(When::Filled), 0.5),
+    (Figure::Disk(When::Filled), 1.0),
 ];
+
+pub fn goals() -> Vec<Goal> {
+    let of_store =
+        OF_STORE.map(|(figure, ratio)| Goal { ours: System::Bare, others: WITHOUT_TLS, figure, ratio });
+    let mut goals = of_store.to_vec();
+    let of_pvcd = |others, figure, ratio| Goal { ours: System::Pvcd, others, figure, ratio };
+    for figure in [Op::Put, Op::Lin].into_iter().flat_map(|op| CLIENTS.map(|n| Figure::PerSecond(op, n))) {
+        goals.extend([of_pvcd(&[System::EtcdTls], figure, 1.25), of_pvcd(&[System::Zookeeper], figure, 1.0)]);
+    }
+    goals.extend([100, 1000].map(|n| of_pvcd(&[System::EtcdTls, System::Zookeeper], Figure::FanOut(n), 1.0)));
+    goals
+}
 
 /// Our figure in relation to the better one of the others.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -119,13 +139,10 @@ pub struct Ratio {
     pub most: f64,
 }
 
-/// The systems for comparison.
-const OTHERS: [System; 2] = [System::Zookeeper, System::Etcd];
-
 /// None if a system has no such figure.
-pub fn ratio(figure: Figure, ours: System, all: &[Measured]) -> Option<Ratio> {
+pub fn ratio(figure: Figure, ours: System, others: &[System], all: &[Measured]) -> Option<Ratio> {
     let ours = figure.of(ours, all);
-    let others = OTHERS.map(|system| figure.of(system, all));
+    let others: Vec<Vec<f64>> = others.iter().map(|system| figure.of(*system, all)).collect();
     let better = |a: f64, b: f64| if figure.more_is_better() { a.max(b) } else { a.min(b) };
     let medians: Option<Vec<f64>> = others.iter().map(|values| median(values)).collect();
     let best = medians?.into_iter().reduce(better)?;
@@ -159,13 +176,13 @@ mod tests {
     fn ours_is_held_against_the_better_of_the_others() {
         let mut all = killed(System::Zookeeper, &[600.0, 700.0, 650.0]);
         all.extend(killed(System::Etcd, &[1200.0, 500.0, 1100.0]));
-        assert_eq!(ratio(Figure::Killed, System::Bare, &all), None);
+        assert_eq!(ratio(Figure::Killed, System::Bare, WITHOUT_TLS, &all), None);
         all.extend(killed(System::Bare, &[325.0, 325.0, 325.0]));
-        let found = ratio(Figure::Killed, System::Bare, &all).unwrap();
+        let found = ratio(Figure::Killed, System::Bare, WITHOUT_TLS, &all).unwrap();
         assert_eq!(found, Ratio { ratio: 0.5, least: 0.5, most: 0.65 }.with_least(325.0 / 650.0));
-        let goal = Goal { figure: Figure::Killed, ratio: 0.7 };
+        let goal = Goal { figure: Figure::Killed, ratio: 0.7, ..goals()[0] };
         assert!(goal.is_met(found.ratio) && !goal.is_met(0.71));
-        let goal = Goal { figure: Figure::PerSecond(Op::Put, 1), ratio: 1.0 };
+        let goal = Goal { figure: Figure::PerSecond(Op::Put, 1), ratio: 1.0, ..goal };
         assert!(goal.is_met(1.0) && !goal.is_met(0.99));
     }
 

@@ -1,6 +1,7 @@
 //! Closed-loop load: a number of clients, each with its own connection, make one call after the other on
 //! random keys for some time.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -38,12 +39,23 @@ pub struct Cell {
     pub other_cpu_percent: f64,
 }
 
+impl Cell {
+    /// Of the three servers together.
+    pub fn server_us_per_call(&self) -> f64 {
+        self.server_cpu_percent * 1e4 / self.per_second
+    }
+
+    pub fn client_us_per_call(&self) -> f64 {
+        self.client_cpu_percent * 1e4 / self.per_second
+    }
+}
+
 /// Fast, reproducible random numbers (xorshift64).
 pub struct Dice(u64);
 
 impl Dice {
     pub fn new(seed: u64) -> Dice {
-        Dice(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
+        Dice((seed << 1 | 1).wrapping_mul(0x9E37_79B9_7F4A_7C15))
     }
 
     pub fn roll(&mut self) -> u64 {
@@ -60,9 +72,15 @@ pub fn value(seed: u64) -> Vec<u8> {
     (0..VALUE_BYTES).map(|_| (dice.roll() >> 32) as u8).collect()
 }
 
-/// Creates the keys `k0` to `k{count - 1}`. Returns the number of keys per second.
-pub async fn fill(ensemble: &Ensemble, count: u64, clients: usize) -> Result<f64> {
-    let next = Arc::new(AtomicU64::new(0));
+/// Differs from all earlier values. `pvcd` commits nothing for a value that it has already.
+pub fn new_value() -> Vec<u8> {
+    static NEXT: AtomicU64 = AtomicU64::new(1 << 32);
+    value(NEXT.fetch_add(1, Ordering::Relaxed))
+}
+
+/// Creates the keys with these numbers. Returns the number of keys per second.
+pub async fn fill(ensemble: &Ensemble, keys: Range<u64>, clients: usize) -> Result<f64> {
+    let next = Arc::new(AtomicU64::new(keys.start));
     let start = Instant::now();
     let mut all = JoinSet::new();
     let connect = ensemble.clients();
@@ -72,7 +90,7 @@ pub async fn fill(ensemble: &Ensemble, count: u64, clients: usize) -> Result<f64
         all.spawn(async move {
             loop {
                 let key = next.fetch_add(1, Ordering::Relaxed);
-                if key >= count {
+                if key >= keys.end {
                     return anyhow::Ok(());
                 }
                 conn.create(&format!("k{key}"), &value(key + 1)).await?;
@@ -82,7 +100,7 @@ pub async fn fill(ensemble: &Ensemble, count: u64, clients: usize) -> Result<f64
     while let Some(done) = all.join_next().await {
         done??;
     }
-    Ok(count as f64 / start.elapsed().as_secs_f64())
+    Ok((keys.end - keys.start) as f64 / start.elapsed().as_secs_f64())
 }
 
 struct Tally {
@@ -98,7 +116,7 @@ impl Tally {
     }
 }
 
-/// Lets `clients` clients do `op` on `keys` keys for `time`, after a warm-up.
+/// Lets `clients` clients do `op` on `keys` keys for `time`, after a warm-up. Writers connect to the leader, readers to all servers.
 pub async fn run(
     ensemble: &Ensemble,
     op: Op,
@@ -110,19 +128,19 @@ pub async fn run(
     let connect = ensemble.clients();
     let (stop, counting) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let mut all = JoinSet::new();
+    let leader = ensemble.leader().await? - 1;
     for client in 0..clients {
-        let mut conn = connect.connect(client).await?;
+        let mut conn = connect.connect(if op == Op::Put { leader } else { leader + client }).await?;
         let (stop, counting) = (stop.clone(), counting.clone());
         all.spawn(async move {
             let mut tally = Tally::new()?;
             let mut dice = Dice::new(client as u64 + 1);
-            let value = value(client as u64 + 77);
             while !stop.load(Ordering::Relaxed) {
                 let key = format!("k{}", dice.roll() % keys);
                 let counted = counting.load(Ordering::Relaxed);
                 let start = Instant::now();
                 let done = match op {
-                    Op::Put => conn.put(&key, &value).await,
+                    Op::Put => conn.put(&key, &new_value()).await,
                     Op::Lin => conn.get_lin(&key).await.and_then(whole),
                     Op::Local => conn.get_local(&key).await.map(drop),
                 };

@@ -5,9 +5,12 @@ use comfy_table::{CellAlignment, Table};
 
 use super::ensemble::System;
 use super::figures::median;
-use super::goals::{Figure, GOALS, ratio};
+use super::goals::{self, CLIENTS, Figure, ratio};
 use super::load::Op;
 use super::run::{Measured, Plan, SYSTEMS, Sample, When};
+
+/// More clients must not get less done. Equal runs differ by this much.
+const STEADY: f64 = 0.9;
 
 fn short(value: f64) -> String {
     match value {
@@ -37,6 +40,8 @@ fn figures(plan: &Plan) -> Vec<Figure> {
                 Figure::PerSecond(op, *clients),
                 Figure::P50(op, *clients),
                 Figure::P99(op, *clients),
+                Figure::ServerCpu(op, *clients),
+                Figure::ClientCpu(op, *clients),
             ]);
         }
     }
@@ -57,7 +62,6 @@ pub fn everything(plan: &Plan, all: &[Measured]) -> String {
     table.load_style(ASCII_MARKDOWN);
     let mut head = vec!["median (least-most)".to_owned()];
     head.extend(SYSTEMS.iter().map(ToString::to_string));
-    head.extend(OURS.map(|system| format!("{system} / better")));
     table.set_header(head);
     for figure in figures(plan) {
         if OURS.iter().all(|system| figure.of(*system, all).is_empty()) {
@@ -65,12 +69,9 @@ pub fn everything(plan: &Plan, all: &[Measured]) -> String {
         }
         let mut row = vec![figure.name()];
         row.extend(SYSTEMS.iter().map(|system| of(figure, *system, all)));
-        row.extend(OURS.map(|system| {
-            ratio(figure, system, all).map_or_else(|| "-".into(), |ratio| format!("{:.2}", ratio.ratio))
-        }));
         table.add_row(row);
     }
-    for at in 1..=SYSTEMS.len() + OURS.len() {
+    for at in 1..=SYSTEMS.len() {
         if let Some(column) = table.column_mut(at) {
             column.set_cell_alignment(CellAlignment::Right);
         }
@@ -82,20 +83,36 @@ pub fn everything(plan: &Plan, all: &[Measured]) -> String {
 pub fn goals(all: &[Measured]) -> (String, bool) {
     let mut table = Table::new();
     table.load_style(ASCII_MARKDOWN);
-    table.set_header(["to the better of ZooKeeper and etcd", "", "wanted", "measured", "rounds", ""]);
+    table.set_header(["ratio", "of", "wanted", "measured", "rounds", ""]);
     let mut met = true;
-    for (system, goal) in OURS.iter().flat_map(|system| GOALS.iter().map(move |goal| (*system, goal))) {
-        let Some(found) = ratio(goal.figure, system, all) else { continue };
+    for goal in goals::goals() {
+        let Some(found) = ratio(goal.figure, goal.ours, goal.others, all) else { continue };
+        let others: Vec<String> = goal.others.iter().map(ToString::to_string).collect();
         let wanted = if goal.figure.more_is_better() { "at least" } else { "at most" };
         let ok = goal.is_met(found.ratio);
         met &= ok;
         table.add_row([
             goal.figure.name(),
-            system.to_string(),
-            format!("{wanted} {:.1}", goal.ratio),
+            format!("{} to {}", goal.ours, others.join(" and ")),
+            format!("{wanted} {:.2}", goal.ratio),
             format!("{:.2}", found.ratio),
             format!("{:.2}-{:.2}", found.least, found.most),
             if ok { "met".into() } else { "MISSED".to_owned() },
+        ]);
+    }
+    for (op, pair) in
+        [Op::Put, Op::Lin].into_iter().flat_map(|op| CLIENTS.windows(2).map(move |pair| (op, pair)))
+    {
+        let of = |clients: usize| median(&Figure::PerSecond(op, clients).of(System::Pvcd, all));
+        let Some(gain) = of(pair[1]).zip(of(pair[0])).map(|(more, fewer)| more / fewer) else { continue };
+        met &= gain >= STEADY;
+        table.add_row([
+            Figure::PerSecond(op, pair[1]).name(),
+            format!("pvcd to itself with {}", pair[0]),
+            format!("at least {STEADY:.2}"),
+            format!("{gain:.2}"),
+            String::new(),
+            if gain >= STEADY { "met".into() } else { "MISSED".to_owned() },
         ]);
     }
     for measured in all {

@@ -14,12 +14,10 @@ use super::figures::{allocated_mib, resident_mib};
 use super::load::{self, Cell, Op};
 use super::watch::{self, FanOut};
 
-/// The number of keys that exist before the load begins.
+/// The number of keys for the figures of memory and disk.
 pub const KEYS: u64 = 100_000;
-/// The number of keys that the load reads and writes.
+/// The number of keys that every system has during the load.
 const HOT_KEYS: u64 = 10_000;
-/// The same for VMs.
-const HOT_VMS: u64 = 1_000;
 const WARM: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -128,11 +126,8 @@ pub struct Measured {
 }
 
 /// The systems that can be compared.
-pub const SYSTEMS: [System; 4] = [System::Zookeeper, System::Etcd, System::Bare, System::Pvcd];
-
-fn hot_keys(system: System) -> u64 {
-    if system == System::Pvcd { HOT_VMS } else { HOT_KEYS }
-}
+pub const SYSTEMS: [System; 5] =
+    [System::Zookeeper, System::Etcd, System::EtcdTls, System::Bare, System::Pvcd];
 
 /// Runs the plan. Each measurement is passed to `tell` at once.
 pub async fn run(plan: &Plan, tell: &mut dyn FnMut(Measured)) -> Result<()> {
@@ -143,11 +138,17 @@ pub async fn run(plan: &Plan, tell: &mut dyn FnMut(Measured)) -> Result<()> {
     }
     for ensemble in &mut all {
         note(&format!("{}: founding", ensemble.system));
-        let founded = ensemble.found().await;
-        founded.with_context(|| format!("{}; it said: {}", ensemble.system, ensemble.said()))?;
+        ensemble.found().await.with_context(|| ensemble.system.to_string())?;
     }
     let has = |part| plan.parts.contains(&part);
-    fill(plan, &mut all, tell).await?;
+    for ensemble in &all {
+        if has(Part::Fill) {
+            sleep(Duration::from_secs(3)).await;
+            sizes(ensemble, When::Idle, tell);
+        }
+        note(&format!("{}: {HOT_KEYS} keys", ensemble.system));
+        load::fill(ensemble, 0..HOT_KEYS, 256).await?;
+    }
     if has(Part::Load) {
         measure_load(plan, &all, tell).await?;
     }
@@ -166,10 +167,6 @@ pub async fn run(plan: &Plan, tell: &mut dyn FnMut(Measured)) -> Result<()> {
     for (part, blow) in [(Part::Kill, Blow::Kill), (Part::Cut, Blow::Cut)] {
         for round in 0..if has(part) { plan.blows } else { 0 } {
             for ensemble in &mut all {
-                // The daemons use this process's own network, so they can't be disconnected.
-                if ensemble.system == System::Pvcd && blow == Blow::Cut {
-                    continue;
-                }
                 note(&format!("blow {}: {}'s leader, {blow:?}", round + 1, ensemble.system));
                 let ms = failover::strike(ensemble, blow).await?;
                 let sample = match blow {
@@ -180,8 +177,11 @@ pub async fn run(plan: &Plan, tell: &mut dyn FnMut(Measured)) -> Result<()> {
             }
         }
     }
+    if has(Part::Fill) || has(Part::Restart) {
+        fill(&all, tell).await?;
+    }
     for round in 0..if has(Part::Restart) { plan.rounds } else { 0 } {
-        for ensemble in &mut all {
+        for ensemble in all.iter_mut().filter(|ensemble| ensemble.system != System::Pvcd) {
             note(&format!("restart {}: {}", round + 1, ensemble.system));
             ensemble.stop().await?;
             let start = Instant::now();
@@ -217,25 +217,14 @@ fn each<'e>(all: &'e [Ensemble], counts: &[usize]) -> impl Iterator<Item = (&'e 
     counts.iter().flat_map(move |count| all.iter().map(|e| (e, *count))).collect::<Vec<_>>().into_iter()
 }
 
-async fn fill(plan: &Plan, all: &mut [Ensemble], tell: &mut dyn FnMut(Measured)) -> Result<()> {
-    let measured = plan.parts.contains(&Part::Fill) || plan.parts.contains(&Part::Restart);
-    for ensemble in all {
-        let system = ensemble.system;
-        if measured {
-            sleep(Duration::from_secs(3)).await;
-            sizes(ensemble, When::Idle, tell);
-        }
-        // A VM is more than a key, so the time and space for many VMs can't be compared with the other
-        // systems.
-        let measured = measured && system != System::Pvcd;
-        let count = if measured { KEYS } else { hot_keys(system) };
-        note(&format!("{system}: {count} keys"));
-        let per_second = load::fill(ensemble, count, 256).await?;
-        if measured {
-            tell(Measured { system, sample: Sample::Fill { per_second } });
-            sleep(Duration::from_secs(5)).await;
-            sizes(ensemble, When::Filled, tell);
-        }
+/// A VM is more than a key, so `pvcd` is left out. `pvc-scale` measures it with many VMs.
+async fn fill(all: &[Ensemble], tell: &mut dyn FnMut(Measured)) -> Result<()> {
+    for ensemble in all.iter().filter(|ensemble| ensemble.system != System::Pvcd) {
+        note(&format!("{}: {KEYS} keys", ensemble.system));
+        let per_second = load::fill(ensemble, HOT_KEYS..KEYS, 256).await?;
+        tell(Measured { system: ensemble.system, sample: Sample::Fill { per_second } });
+        sleep(Duration::from_secs(5)).await;
+        sizes(ensemble, When::Filled, tell);
     }
     Ok(())
 }
@@ -252,15 +241,13 @@ async fn measure_load(plan: &Plan, all: &[Ensemble], tell: &mut dyn FnMut(Measur
     for ensemble in all {
         note(&format!("{}: warming up", ensemble.system));
         for op in [Op::Put, Op::Lin, Op::Local] {
-            load::run(ensemble, op, 64, hot_keys(ensemble.system), Duration::ZERO, Duration::from_secs(2))
-                .await?;
+            load::run(ensemble, op, 64, HOT_KEYS, Duration::ZERO, Duration::from_secs(2)).await?;
         }
     }
     for round in 0..plan.rounds {
         for op in [Op::Put, Op::Lin, Op::Local] {
             for (ensemble, clients) in each(all, &plan.clients) {
-                let cell =
-                    load::run(ensemble, op, clients, hot_keys(ensemble.system), WARM, plan.time).await?;
+                let cell = load::run(ensemble, op, clients, HOT_KEYS, WARM, plan.time).await?;
                 let system = ensemble.system;
                 note(&format!(
                     "round {}: {system:9} {op:?} by {clients:3}: {:.0}/s, p50 {} us, servers {} %, generator {} %, others {} %{}",

@@ -7,7 +7,9 @@ use anyhow::{Result, anyhow, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use etcd_client::{Certificate, ConnectOptions, Identity, TlsOptions};
 use pvc_client::Trust;
+use pvc_identity::Credentials;
 
 use super::ensemble::System;
 
@@ -42,9 +44,24 @@ pub struct Clients {
     pub endpoints: Vec<String>,
     /// The credentials for `pvcd`.
     pub trust: Option<Trust>,
+    /// Those for etcd with TLS.
+    pub credentials: Option<Credentials>,
 }
 
 impl Clients {
+    pub async fn etcd(&self, endpoint: &str) -> Result<etcd_client::Client> {
+        let mut options = ConnectOptions::new().with_connect_timeout(CONNECT);
+        if let Some(credentials) = &self.credentials {
+            let identity = Identity::from_pem(credentials.cert_chain_pem(), credentials.key_pem().expose());
+            options = options.with_tls(
+                TlsOptions::new()
+                    .ca_certificate(Certificate::from_pem(credentials.ca_bundle_pem()))
+                    .identity(identity),
+            );
+        }
+        Ok(etcd_client::Client::connect([endpoint], Some(options)).await?)
+    }
+
     /// Connects a client to the server with the index `at`, which wraps around at the end of the list.
     /// Clients of our systems send their writes to the leader that a server names, like our client library.
     pub async fn connect(&self, at: usize) -> Result<Box<dyn Conn>> {
@@ -52,7 +69,7 @@ impl Clients {
         let endpoint = &self.endpoints[at];
         Ok(match self.system {
             System::Zookeeper => Box::new(zookeeper::Conn::new(endpoint).await?),
-            System::Etcd => Box::new(etcd::Conn::new(endpoint).await?),
+            System::Etcd | System::EtcdTls => Box::new(etcd::Conn(self.etcd(endpoint).await?)),
             System::Bare => Box::new(bare::Conn::new(endpoint).await?),
             System::Pvcd => {
                 let trust = self.trust.as_ref().ok_or_else(|| anyhow!("no credentials"))?;
@@ -66,16 +83,11 @@ impl Clients {
 
 mod etcd {
     use super::*;
-    use etcd_client::{Client, ConnectOptions, GetOptions, WatchStream};
+    use etcd_client::{Client, GetOptions, WatchStream};
 
-    pub struct Conn(Client);
+    pub struct Conn(pub Client);
 
     impl Conn {
-        pub async fn new(endpoint: &str) -> Result<Self> {
-            let options = ConnectOptions::new().with_connect_timeout(CONNECT);
-            Ok(Conn(Client::connect([endpoint], Some(options)).await?))
-        }
-
         async fn get(&mut self, key: &str, options: Option<GetOptions>) -> Result<usize> {
             Ok(self.0.get(key, options).await?.kvs().first().map_or(0, |kv| kv.value().len()))
         }

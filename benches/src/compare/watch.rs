@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ensemble::Ensemble;
-use super::load::value;
+use super::load::new_value;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -23,8 +23,8 @@ pub struct FanOut {
 
 pub async fn run(ensemble: &Ensemble, watchers: usize, writes: usize) -> Result<FanOut> {
     let clients = ensemble.clients();
-    let mut writer = clients.connect(0).await?;
-    writer.create("watched", &value(1)).await?;
+    let mut writer = clients.connect(ensemble.leader().await? - 1).await?;
+    writer.create("watched", &new_value()).await?;
     let (told, mut heard) = mpsc::unbounded_channel();
     let mut all = JoinSet::new();
     for at in 0..watchers {
@@ -42,8 +42,8 @@ pub async fn run(ensemble: &Ensemble, watchers: usize, writes: usize) -> Result<
     sleep(Duration::from_millis(500)).await;
     while heard.try_recv().is_ok() {}
     let (mut write, mut first, mut last) = (Vec::new(), Vec::new(), Vec::new());
-    for round in 0..writes {
-        let value = value(round as u64 + 2);
+    for _ in 0..writes {
+        let value = new_value();
         let start = Instant::now();
         writer.put("watched", &value).await?;
         write.push(start.elapsed());
