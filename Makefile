@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -20,8 +20,9 @@ help:
 	@echo "                  cuts of whole clusters (PVC_POWER_CUTS), the store's tests with Raft's self-validation, all"
 	@echo "                  scenarios and stories, and a million simulated hours of nodes (PVC_AGE_HOURS: more than an hour)"
 	@echo "make bench        the store beside Debian's ZooKeeper and etcd; says what it installs. Ends with an error where a goal is missed"
+	@echo "make scale        the leader's cost with up to 200 simulated hosts and 20,000 VMs, beside release 0.1.0 (SIZES: HOSTSxVMS ...)"
 	@echo "make bench-failover"
-	@echo "                  let the host of a guest die, 20 times (RUNS), and as often with a dead BMC, and measure until it runs elsewhere"
+	@echo "                  let the host of a guest die, 20 times (RUNS), as often with a dead BMC, and 10 times with Ceph, and measure until it runs elsewhere"
 	@echo "make bench-network"
 	@echo "                  client networks on a local cluster with a router upstream: what guests notice of a hand-over, a death, a move"
 	@echo "make bench-volumes"
@@ -160,9 +161,9 @@ disasters: deps
 	$(COMPILE)
 	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture --test-threads 1 disasters
 
-devices: deps
-	$(COMPILE)
-	$(AS_ROOT) scripts/devices.sh $(TARGET)/debug $(RELEASE)
+# An emulated machine is too slow for a debug build.
+devices: deps demo-build
+	$(AS_ROOT) scripts/devices.sh $(TARGET)/release $(RELEASE)
 
 api-vms: deps
 	$(COMPILE)
@@ -197,6 +198,16 @@ bench:
 	$(AS_USER) $(CARGO) build --release --locked -p raft-store-server -p pvc-node -p pvc-benches
 	$(AS_ROOT) $(TARGET)/release/pvc-bench --out $(TARGET)/bench.jsonl $(BENCH)
 
+BASELINE := $(TARGET)/baseline/target/release/pvcd
+$(BASELINE):
+	mkdir -p $(TARGET)/baseline
+	git archive 6a78632 | tar -x -C $(TARGET)/baseline
+	cd $(TARGET)/baseline && $(CARGO) build --release --locked --target-dir target -p pvc-node
+
+scale: deps $(BASELINE)
+	$(CARGO) build --release --locked -p pvc-node -p pvc-benches
+	$(TARGET)/release/pvc-scale --baseline $(BASELINE) $(SIZES)
+
 bench-volumes: demo-build
 	$(AS_ROOT) scripts/volume-cost.py $(TARGET)/release
 
@@ -205,6 +216,7 @@ bench-micro: deps
 
 # RUNS: how many hosts die, and how many with their BMCs
 bench-failover: demo-build
+	scripts/install-deps.sh test
 	$(AS_USER) $(TARGET)/release/pvc-local guest build $(TARGET)/guest
 	$(AS_ROOT) scripts/failover.py --runs $(or $(RUNS),20) --guest $(TARGET)/guest
 

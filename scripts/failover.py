@@ -1,14 +1,14 @@
 #!/usr/bin/python3
 """Measures how long a guest is gone when its host dies, on a local cluster of its own, which it removes again.
 
-    scripts/failover.py [--runs N] [--dead-runs N] [--name NAME] [--guest DIR] [--profile PROFILE]
-                        [--logs DIR]
+    scripts/failover.py [--runs N] [--dead-runs N] [--ceph-runs N] [--name NAME] [--guest DIR]
+                        [--profile PROFILE] [--logs DIR]
 
 Needs root and what `make demo` has built. Each run cuts the power of the host that the guest runs on and waits for the
 guest's first words on its console elsewhere: first with the host's BMC alive, then with one that dies before its host,
-where all hosts are set to stop their guests when they are cut off. From outside `pvcd` the processes of all hosts are
-looked at all the while: a guest that runs twice ends the measurement. Prints a table of each; ends with 1 where a target
-is missed, and with 2 where a guest ran twice.
+where all hosts are set to stop their guests when they are cut off, and last with a dead BMC and a disk in Ceph. From
+outside `pvcd` the processes of all hosts are looked at all the while: a guest that runs twice ends the measurement. Prints
+a table of each; ends with 1 where a target is missed, and with 2 where a guest ran twice.
 """
 
 import argparse
@@ -22,8 +22,9 @@ import sys
 import threading
 import time
 
-TARGETS = (("half of all runs", 0.50, 6.0), ("99 of 100 runs", 0.99, 10.0))
+TARGETS = (("half of all runs", 0.50, 3.5), ("99 of 100 runs", 0.99, 10.0))
 DEAD_BMC_TARGETS = (("half of all runs", 0.50, 20.0),)
+CEPH_TARGETS = (("half of all runs", 0.50, 7.0),)
 PATIENCE_SECONDS = 90
 VM = "demo1"
 # The part of a command line by which qemu's processes are recognized.
@@ -34,6 +35,7 @@ def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--runs", type=int, default=20)
     parser.add_argument("--dead-runs", type=int, help="with a dead BMC; as many as --runs unless it is said")
+    parser.add_argument("--ceph-runs", type=int, default=10, help="with a dead BMC and Ceph")
     parser.add_argument("--name", default="failover")
     parser.add_argument("--profile", default="release", help="which build of the programs")
     parser.add_argument("--guest", default="target/guest")
@@ -147,11 +149,33 @@ def guarded(cluster):
     return nodes and all("guard" in node["status"] for node in nodes)
 
 
-def run(cluster, dead_bmc):
-    """One death; the seconds of each part, measured from it."""
+def start_on_ceph(cluster, options):
+    """A new cluster, with a guest that writes to a disk in Ceph."""
+    cluster.local("down", check=False)
+    cluster.local("up", "--ceph")
+    shutil.copytree(options.guest, f"{options.state}/{cluster.name}/shared/guest")
+    guest = "/var/lib/pvc/volumes/shared/guest"
+    create = f"vm create {VM} --disk {VM}:64M,pool=vms --vcpus 1 --memory 160M --start"
+    boot = f"--kernel {guest}/vmlinuz --initrd {guest}/initramfs.cpio"
+    cluster.pvc(*create.split(), *boot.split(), "--cmdline", "console=ttyS0 quiet no_timer_check pvc.write=vda")
+    wait_for("its first words", lambda: last_words(cluster))
+
+
+def ceph_is_healthy(cluster):
+    """Ceph remembers slow heartbeats for a quarter of an hour."""
+    lines = cluster.pvc("storage", "status").splitlines()
+    return lines and all("OSD_SLOW_PING" in line for line in lines if line.startswith("- "))
+
+
+def run(cluster, wanted_proof):
+    """One death; the seconds of each part, measured from it. For any proof but `power`, the BMC dies first."""
     host = placed_on(cluster.vm())
-    if dead_bmc:
+    dead_bmc = wanted_proof != "power"
+    if wanted_proof == "lease":
         wait_for("all guards are armed", lambda: guarded(cluster))
+    if wanted_proof == "storage":
+        wait_for("Ceph is healthy", lambda: ceph_is_healthy(cluster))
+    if dead_bmc:
         cluster.local("kill", host, "--what", "bmc")
     died = time.time()
     cluster.local("kill", host, "--what", "host")
@@ -174,7 +198,7 @@ def run(cluster, dead_bmc):
         "speaks": spoke - died,
     }
     proof = fenced["fence"]["proof"]["kind"].removeprefix("PROOF_KIND_").lower()
-    if dead_bmc and proof != "lease":
+    if dead_bmc and proof != wanted_proof:
         raise SystemExit(f"{host} is fenced by {proof}, and its BMC is dead")
     told = ", ".join(f"{name} {value:.2f}" for name, value in parts.items())
     print(
@@ -202,7 +226,7 @@ def table(what, runs, targets):
     for name, share, target in targets:
         measured = quantile([parts["runs"] for parts in runs], share)
         word = "met" if measured <= target else "MISSED"
-        print(f"{name} within {target:.0f} s: {measured:.2f} s, {word}")
+        print(f"{name} within {target:g} s: {measured:.2f} s, {word}")
         missed |= measured > target
     return missed
 
@@ -211,23 +235,39 @@ def main():
     options = arguments()
     dead_runs = options.runs if options.dead_runs is None else options.dead_runs
     cluster = Cluster(options.name, options.profile)
-    try:
-        cluster.local("demo", "--guest", options.guest)
+    watches = []
+
+    def watched(count, proof):
+        if not count:
+            return []
         watch = Watch(cluster.vm()["meta"]["uid"])
+        watches.append(watch)
         watch.start()
-        runs = [run(cluster, dead_bmc=False) for _ in range(options.runs)]
+        parts = [run(cluster, proof) for _ in range(count)]
+        watch.over.set()
+        return parts
+
+    try:
+        if options.runs or dead_runs:
+            cluster.local("demo", "--guest", options.guest)
+        runs = watched(options.runs, "power")
         if dead_runs:
             rely_on_guards(cluster)
-        dead = [run(cluster, dead_bmc=True) for _ in range(dead_runs)]
-        watch.over.set()
+        dead = watched(dead_runs, "lease")
+        if options.ceph_runs:
+            cluster.keep_logs(options.state, f"{options.logs}/without-ceph")
+            start_on_ceph(cluster, options)
+        ceph = watched(options.ceph_runs, "storage")
     finally:
         cluster.keep_logs(options.state, options.logs)
         cluster.local("down", check=False)
     print("Without KVM the guest's own boot takes some 5 s of `speaks`; the targets are for `runs`.")
     missed = bool(runs) and table("its BMC alive", runs, TARGETS)
     missed |= bool(dead) and table("its BMC dead too", dead, DEAD_BMC_TARGETS)
-    print(f"looked {watch.looks} times for a guest that runs twice: {watch.twice} times found")
-    if watch.twice:
+    missed |= bool(ceph) and table("its BMC dead too, its disk in Ceph", ceph, CEPH_TARGETS)
+    looks, twice = sum(watch.looks for watch in watches), sum(watch.twice for watch in watches)
+    print(f"looked {looks} times for a guest that runs twice: {twice} times found")
+    if twice:
         return 2
     return int(missed)
 

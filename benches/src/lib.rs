@@ -1,15 +1,27 @@
-//! Benchmarks. `compare` compares the store with ZooKeeper and etcd, on one disk and in one run. `benches/`
+//! Benchmarks. `compare` compares the store with ZooKeeper and etcd, on one disk and in one run. `scale` measures large clusters. `benches/`
 //! has the criterion benchmarks of the store's parts. Absolute times are never asserted, because other
 //! programs run on the machine too. The only goals are ratios.
 
 pub mod compare;
+pub mod scale;
+
+use std::path::PathBuf;
+use std::sync::OnceLock;
 
 /// Real daemons on the loopback interface, from `node`'s own tests.
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../../node/tests/it/daemons.rs"]
 mod daemons;
 
+static DAEMON: OnceLock<PathBuf> = OnceLock::new();
+
+/// From now on, clusters run this `pvcd`.
+pub fn use_daemon(pvcd: PathBuf) {
+    DAEMON.get_or_init(|| pvcd);
+}
+
 /// The path of another program of this workspace, which is in the same directory as this one.
-pub fn program(name: &str) -> std::path::PathBuf {
-    std::env::current_exe().map_or_else(|_| name.into(), |own| own.with_file_name(name))
+pub fn program(name: &str) -> PathBuf {
+    let beside = || std::env::current_exe().map_or_else(|_| name.into(), |own| own.with_file_name(name));
+    DAEMON.get().filter(|_| name == "pvcd").cloned().unwrap_or_else(beside)
 }

@@ -1,0 +1,63 @@
+//! `pvc-scale`: measures how the leader's cost grows with the cluster.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+use clap::Parser;
+use pvc_benches::scale::measure::{self, Size};
+use pvc_benches::scale::report::{self, LARGE};
+
+/// Runs three coordinators with simulated hypervisors on the loopback device, and prints the CPU time of the leader. Ends with 1
+/// where a goal is missed.
+#[derive(Parser)]
+#[command(version)]
+struct Args {
+    /// HOSTSxVMS
+    #[arg(value_parser = size, default_values = ["3x100", "20x2000", "100x10000", "200x20000"])]
+    sizes: Vec<Size>,
+    /// The pvcd of release 0.1.0. It is measured at 100x10000, and goals become factors
+    #[arg(long)]
+    baseline: Option<PathBuf>,
+}
+
+fn size(text: &str) -> Result<Size> {
+    let (hosts, vms) = text.split_once('x').context("for example 20x2000")?;
+    let size = Size { hosts: hosts.parse()?, vms: vms.parse()? };
+    anyhow::ensure!((3..=220).contains(&size.hosts), "3 to 220 hosts");
+    anyhow::ensure!(
+        (30..=size.hosts * 150).contains(&size.vms),
+        "at least 30 VMs, and at most 150 for each host"
+    );
+    Ok(size)
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<ExitCode> {
+    let args = Args::parse();
+    pvc_client::raise_file_limit();
+    let measure = async |size: Size, balances| {
+        eprintln!("scale: {} hosts, {} VMs", size.hosts, size.vms);
+        tokio::select! {
+            figures = measure::run(size, balances) => figures,
+            _ = tokio::signal::ctrl_c() => anyhow::bail!("interrupted"),
+        }
+    };
+    let mut runs = BTreeMap::new();
+    for size in args.sizes {
+        runs.insert(size, measure(size, true).await?);
+    }
+    let mut baseline = None;
+    if let Some(pvcd) = args.baseline {
+        pvc_benches::use_daemon(pvcd.canonicalize().with_context(|| pvcd.display().to_string())?);
+        baseline = measure(LARGE, false)
+            .await
+            .inspect_err(|error| eprintln!("scale: the baseline failed: {error:#}"))
+            .ok();
+    }
+    let (table, missed) = report::report(&runs, baseline.as_ref());
+    println!("{table}");
+    missed.iter().for_each(|goal| println!("MISSED: {goal}"));
+    Ok(if missed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
