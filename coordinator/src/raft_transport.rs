@@ -42,7 +42,7 @@ pub const EXPELLED: &str = "member-expelled";
 /// Carries the calls of one member.
 pub struct RaftTransport {
     peers: Peers,
-    /// Its connections run there, whoever opens them.
+    /// The runtime that drives Raft's connections, also when another runtime opens them.
     runtime: Handle,
     cluster_id: String,
     me: u64,

@@ -62,9 +62,10 @@ impl PoolSummary {
         let identities: BTreeMap<_, _> =
             seen.iter().filter_map(|(pool, counts)| Some((Name::clone(pool), most(counts)?))).collect();
         let has_all = |node: &Node| {
-            let told = &node.status.facts.storage.pools;
-            let usable = told.iter().filter(|(pool, state)| fault(identities.get(*pool), state).is_none());
-            (told.is_empty() || usable.count() == seen.len())
+            let reported = &node.status.facts.storage.pools;
+            let usable =
+                reported.iter().filter(|(pool, state)| fault(identities.get(*pool), state).is_none());
+            (reported.is_empty() || usable.count() == seen.len())
                 && world.pools.values().all(|pool| pool.spec.is_on(&node.meta.name))
         };
         let incomplete = world.nodes.values().filter(|node| !has_all(node));

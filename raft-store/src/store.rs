@@ -41,7 +41,7 @@ pub(crate) struct Inner {
     pub options: Options,
     pub identity: IdentityProto,
     pub opened: Instant,
-    /// Where the store was opened. Its tasks run there, whoever calls it.
+    /// The runtime in which the store was opened. The store spawns its tasks on it, not on the caller's.
     pub runtime: tokio::runtime::Handle,
     pub caller: Caller,
     pub shown: Arc<Shown>,

@@ -125,8 +125,8 @@ pub(super) fn may_have_changed<T: Eq>(
     changed(older, newer).enumerate().any(|(count, object)| count == COMPARED_MAX || is_wanted(object))
 }
 
-fn diff<T: Eq>(told: &Objects<T>, now: &Objects<T>, changed: &mut Vec<Arc<T>>, gone: &mut Vec<Name>) {
-    for item in told.diff(now) {
+fn diff<T: Eq>(sent: &Objects<T>, now: &Objects<T>, changed: &mut Vec<Arc<T>>, gone: &mut Vec<Name>) {
+    for item in sent.diff(now) {
         match item {
             DiffItem::Add(_, object) | DiffItem::Update { new: (_, object), .. } => {
                 changed.push(Arc::clone(object))

@@ -15,11 +15,11 @@ pub(super) async fn skip(
     is_settled: bool,
 ) -> Result<Assignments, LinkError> {
     loop {
-        let told = stream.next().await?;
-        if !is_settled || !told.is_bookmark(view.incarnation) {
-            return Ok(told);
+        let assignments = stream.next().await?;
+        if !is_settled || !assignments.is_bookmark(view.incarnation) {
+            return Ok(assignments);
         }
-        view.revision = told.revision;
+        view.revision = assignments.revision;
         view_out.send_replace(Arc::new(view.clone()));
     }
 }
@@ -49,8 +49,11 @@ mod tests {
         let (mut stream, mut view) = (Messages(messages.into_iter()), NodeView::default());
         let shown = watch::Sender::default();
         for (is_settled, returned, passed) in [(false, 1, 0), (true, 3, 2), (true, 4, 2)] {
-            let told = skip(&mut stream, &mut view, &shown, is_settled).await.expect("a message");
-            assert_eq!((told.revision, view.revision, shown.borrow().revision), (returned, passed, passed));
+            let assignments = skip(&mut stream, &mut view, &shown, is_settled).await.expect("a message");
+            assert_eq!(
+                (assignments.revision, view.revision, shown.borrow().revision),
+                (returned, passed, passed)
+            );
         }
     }
 }
