@@ -99,7 +99,8 @@ test-long:
 
 # The demo under another name, so that a cluster of `make demo` stays.
 DEMO := $(AS_ROOT) $(TARGET)/release/pvc-local --name tdemo
-test-demo: webui guest
+test-demo: webui
+	$(AS_USER) $(TARGET)/release/pvc-local guest build $(TARGET)/guest
 	trap '$(DEMO) down' EXIT; $(DEMO) demo --guest $(TARGET)/guest
 
 # Tests of the first packages need the processors all the time, those of the others wait for programs and for time to pass. So they

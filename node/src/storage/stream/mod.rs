@@ -10,6 +10,7 @@
 
 mod allocation;
 mod device;
+mod direct;
 mod file;
 mod nbd;
 mod source;
