@@ -29,6 +29,8 @@ use crate::streaming_body::Unread;
 const HEAD_START: Duration = Duration::from_millis(250);
 /// After this time, a waiting user is informed.
 const WAIT_UNTOLD: Duration = Duration::from_secs(1);
+/// Larger requests are pieces of uploads.
+const PROBED_BYTES_MAX: usize = 64 << 10;
 
 /// The body of a request, which is sent with every attempt.
 enum Payload {
@@ -142,13 +144,16 @@ impl Shared {
                 }
                 continue;
             };
-            // Calls with much data are served by any coordinator. A probe would wait behind that data.
-            let is_for_leader = matches!(payload, Payload::Message(_))
-                && method.is_some_and(|m| m.served_by == ServedBy::Leader);
+            // A probe waits behind the data of its connection, so a slow follower can look dead. A call leaves one only once.
+            let may_leave = match (payload, method) {
+                (Payload::Message(_), Some(method)) if method.served_by == ServedBy::Leader => true,
+                (Payload::Message(bytes), _) => bytes.len() <= PROBED_BYTES_MAX && attempts.is_first(),
+                (Payload::Stream(_), _) => false,
+            };
             let attempt = tokio::select! {
                 biased;
                 attempt = self.attempt((address, channel), parts, payload, method, deadline) => attempt,
-                () = self.taken_over(address, parts), if is_for_leader => Err(Trouble::Silent),
+                () = self.taken_over(address, parts), if may_leave => Err(Trouble::Silent),
             };
             match attempt {
                 Ok(response) => {

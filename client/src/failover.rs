@@ -55,6 +55,11 @@ impl FailoverAttempts {
         order
     }
 
+    /// Whether no coordinator has failed yet.
+    pub fn is_first(&self) -> bool {
+        self.last.is_empty()
+    }
+
     pub fn note(&mut self, address: &str, trouble: Trouble) {
         self.tried.push(address.to_owned());
         self.last.retain(|(other, _)| other != address);

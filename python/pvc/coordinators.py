@@ -17,9 +17,8 @@ import grpc
 from pvc.connections import Connection
 from pvc.errors import CallError, call_error, of_rpc
 from pvc.method import Method
+from pvc.takeover import LEADER_HINT, Takeover
 
-# Metadata key of an answer that contains the leader's address (host:port).
-LEADER_HINT = "pvc-leader"
 # The DNS name in every node's certificate. This is the only way to identify a server that grpcio supports. It checks
 # only that the certificate has this name and is signed by the cluster's own CA. Administrators' certificates do not
 # have this name.
@@ -27,11 +26,14 @@ TLS_NAME = "pvc-coordinator"
 # Maximum number of known coordinators, including those learned from leader hints.
 KNOWN_MAX = 16
 BACK_OFF_FIRST = 0.1
-BACK_OFF_MAX = 2.0
+# An election takes up to a second.
+BACK_OFF_MAX = 0.4
 # An attempt gets this part of the remaining time, but at least ATTEMPT_MIN seconds.
 ATTEMPT_PART = 0.25
 ATTEMPT_MIN = 2.0
 ANSWER_BYTES_MAX = 256 << 20
+# Larger requests are pieces of uploads. A probe would wait behind them.
+PROBED_BYTES_MAX = 64 << 10
 
 # The texts with which grpcio 1.51 to 1.85 reports a refused certificate. If a future release uses other texts, such a
 # server is treated like an unreachable one and contacted again until the deadline.
@@ -63,6 +65,7 @@ class Coordinators:
         self._channels = dict.fromkeys(connection.coordinators)
         self._good: str | None = None
         self._leader: str | None = None
+        self._takeover = Takeover(self._channel, lambda: self._order(leader=False), self._metadata, self._learn)
 
     @property
     def leader(self) -> str | None:
@@ -78,11 +81,24 @@ class Coordinators:
 
     def unary(self, method: Method, request: Any, timeout: float) -> Any:
         """Sends a request and returns the answer. Repeats the request until the time is up."""
+        # A slow follower can look dead, so a call leaves one only once.
+        may_leave = method.leader or request.ByteSize() <= PROBED_BYTES_MAX
 
-        def attempt(channel: grpc.Channel, seconds: float) -> Any:
-            call = channel.unary_unary(method.path, method.request.SerializeToString, method.answer.FromString)
-            answer, done = call.with_call(request, timeout=seconds, metadata=self._metadata)
-            self._learn(done.initial_metadata(), done.trailing_metadata())
+        def attempt(address: str, seconds: float) -> Any:
+            nonlocal may_leave
+            channel = self._channel(address)
+            send = channel.unary_unary(method.path, method.request.SerializeToString, method.answer.FromString)
+            call = send.future(request, timeout=seconds, metadata=self._metadata)
+            try:
+                if may_leave:
+                    may_leave = method.leader
+                    self._takeover.cancel_if_dead(call, address)
+                answer = call.result()
+            except grpc.FutureCancelledError:
+                raise call from None
+            finally:
+                call.cancel()
+            self._learn(call.initial_metadata(), call.trailing_metadata())
             return answer
 
         return self._tour(method.leader, timeout, attempt)
@@ -90,7 +106,8 @@ class Coordinators:
     def stream(self, method: Method, request: Any, timeout: float, lasting: float | None = None) -> grpc.Call:
         """Opens a stream of answers, and returns the call. It must begin within `timeout`, and end within `lasting`."""
 
-        def attempt(channel: grpc.Channel, seconds: float) -> Any:
+        def attempt(address: str, seconds: float) -> Any:
+            channel = self._channel(address)
             call = channel.unary_stream(method.path, method.request.SerializeToString, method.answer.FromString)
             return self._opened(call(request, timeout=lasting, metadata=self._metadata), seconds)
 
@@ -101,7 +118,8 @@ class Coordinators:
         that can be reached gets them.
         """
 
-        def attempt(channel: grpc.Channel, seconds: float) -> Any:
+        def attempt(address: str, seconds: float) -> Any:
+            channel = self._channel(address)
             try:
                 grpc.channel_ready_future(channel).result(seconds)
             except grpc.FutureTimeoutError:
@@ -128,7 +146,7 @@ class Coordinators:
         return call
 
     def _tour(
-        self, leader: bool, budget: float, attempt: Callable[[grpc.Channel, float], Any], once: bool = False
+        self, leader: bool, budget: float, attempt: Callable[[str, float], Any], once: bool = False
     ) -> Any:
         deadline = time.monotonic() + budget
         asked: set[str] = set()
@@ -147,7 +165,7 @@ class Coordinators:
                 continue
             left = deadline - time.monotonic()
             try:
-                answer = attempt(self._channel(address), min(left, max(left * ATTEMPT_PART, ATTEMPT_MIN)))
+                answer = attempt(address, min(left, max(left * ATTEMPT_PART, ATTEMPT_MIN)))
             except grpc.RpcError as error:
                 self._learn(error.initial_metadata(), error.trailing_metadata())
                 trouble = _Trouble.of(error)
@@ -214,7 +232,7 @@ class _Trouble:
         code, detail = error.code(), error.details() or ""
         if code is grpc.StatusCode.DEADLINE_EXCEEDED:
             return cls(code, "did not answer")
-        # The timer of an attempt has cancelled the call. If the user cancels a call, nobody waits for this result.
+        # A timer or a takeover has cancelled the call. If the user cancels a call, nobody waits for this result.
         if code is grpc.StatusCode.CANCELLED:
             return cls(grpc.StatusCode.DEADLINE_EXCEEDED, "did not answer")
         if code is not grpc.StatusCode.UNAVAILABLE:

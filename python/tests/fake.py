@@ -91,6 +91,9 @@ class Coordinator(
         mutual = cluster.token is None
         self.credentials = grpc.ssl_server_credentials([(key, certificate)], cluster.authority.ca, mutual)
         self.port = 0
+        # Seconds before it answers: by method, or for all of them under None.
+        self.delays = {}
+        self.stopped = threading.Event()
         self.start()
 
     @property
@@ -108,12 +111,14 @@ class Coordinator(
         self.server.start()
 
     def stop(self):
+        self.stopped.set()
         self.cluster.tell(CUT)
         self.server.stop(None).wait()
 
     def heard(self, method, context):
         with self.cluster.lock:
             self.cluster.calls.append((self.name, method))
+        self.stopped.wait(self.delays.get(method, self.delays.get(None, 0)))
         shown = dict(context.invocation_metadata()).get("authorization")
         if self.cluster.token and shown != f"Bearer {self.cluster.token}":
             refuse(context, grpc.StatusCode.UNAUTHENTICATED, "token-valid", "authorization", "this is not an API token")

@@ -2,6 +2,7 @@
 
 import socket
 import threading
+import time
 import unittest
 
 import pvc
@@ -23,6 +24,23 @@ class FailOver(WithCluster):
             address = "127.0.0.1:%d" % silent.getsockname()[1]
             client = self.client([address, self.cluster.addresses[2]])
             self.assertEqual(client.who_am_i().answered_by, "hv3")
+
+    def test_a_coordinator_without_power_is_left_before_the_attempt_ends(self):
+        reader, writer = self.client(timeout=200), self.client(timeout=200)
+        reader.who_am_i()
+        writer.create_vm("web1")
+        self.cluster.coordinators[0].delays = {None: 60}
+        self.cluster.leader = self.cluster.coordinators[2]
+        began = time.monotonic()
+        self.assertEqual(reader.who_am_i().answered_by, "hv2")
+        writer.create_vm("web2")
+        self.assertLess(time.monotonic() - began, 15)
+        self.assertEqual(self.cluster.names("CreateVm"), ["hv1", "hv1", "hv3"])
+
+    def test_a_slow_call_and_a_stalled_leader_are_waited_for(self):
+        first, second, _ = self.cluster.coordinators
+        for self.cluster.leader, first.delays in (second, {"WhoAmI": 2.5}), (first, {None: 2.5}):
+            self.assertEqual(self.client(timeout=60).who_am_i().answered_by, "hv1")
 
     def test_the_leader_is_followed(self):
         self.cluster.leader = self.cluster.coordinators[2]

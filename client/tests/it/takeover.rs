@@ -1,4 +1,4 @@
-//! A call leaves a leader that has lost its power, but not one that is slow.
+//! A call leaves a coordinator that has lost its power, but not one that is slow.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ async fn serve(ca: &Ca, name: &'static str, leader: &str, delays: [u64; 2]) -> S
 }
 
 /// Who has answered, and when.
-async fn call(first_delays: [u64; 2], is_replaced: bool) -> (String, Duration) {
+async fn call(first_delays: [u64; 2], is_replaced: bool, is_read: bool) -> (String, Duration) {
     let ca = tls::ca();
     let first = serve(&ca, "hv1", "", first_delays).await;
     let leader = if is_replaced { serve(&ca, "hv3", "", [0, 0]).await } else { first.clone() };
@@ -35,13 +35,23 @@ async fn call(first_delays: [u64; 2], is_replaced: bool) -> (String, Duration) {
     let trust = Trust::Mutual(tls::store(&ca, Identity::admin("root").unwrap()), ExpectedPeer::AnyNode);
     let client = Client::over(Coordinators::new(&addresses, trust, Options::default()));
     let began = Instant::now();
-    let status = client.tokens().revoke_token(v1::RevokeTokenRequest::default()).await.unwrap_err();
+    let status = match is_read {
+        true => client.vms().get_vm(v1::GetVmRequest::default()).await.unwrap_err(),
+        false => client.tokens().revoke_token(v1::RevokeTokenRequest::default()).await.unwrap_err(),
+    };
     (status.message().to_owned(), began.elapsed())
 }
 
 #[tokio::test]
-async fn only_a_silent_leader_with_a_successor_is_left() {
-    let (dead, slow, stalled) = tokio::join!(call([60, 60], true), call([0, 3], true), call([3, 3], false));
-    assert_eq!([dead.0, slow.0, stalled.0], ["hv3", "hv1", "hv1"]);
-    assert!(dead.1 < slow.1, "{:?}", dead.1);
+async fn only_a_silent_coordinator_that_does_not_lead_is_left() {
+    let check = async |is_read, successor| {
+        let (dead, slow, stalled) = tokio::join!(
+            call([60, 60], true, is_read),
+            call([0, 3], true, is_read),
+            call([3, 3], false, is_read)
+        );
+        assert_eq!([dead.0, slow.0, stalled.0], [successor, "hv1", "hv1"]);
+        assert!(dead.1 < slow.1, "{:?}", dead.1);
+    };
+    tokio::join!(check(false, "hv3"), check(true, "hv2"));
 }
