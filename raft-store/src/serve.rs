@@ -67,7 +67,7 @@ impl Store {
                 let request = crate::rpc::append_request_from(body)?;
                 let answer = raft.append_entries(request).await.map_err(stopped)?;
                 if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-                    self.inner.heard_leader();
+                    self.inner.heard_leader(from);
                 }
                 crate::rpc::append_response(&answer).encode_to_vec()
             }
@@ -120,7 +120,7 @@ impl Store {
         let body = self.accept(from, RpcKind::Append, header)?;
         let header: SnapshotHeaderProto = decode("snapshot header", body)?;
         let vote: Vote = header.vote.ok_or_else(|| RpcError::Malformed("no vote".into()))?.into();
-        self.inner.heard_leader();
+        self.inner.heard_leader(from);
         let state = crate::snapshot::read(reader).await.map_err(|e| RpcError::Malformed(e.to_string()))?;
         if *state.cluster_id != *self.inner.options.cluster_id {
             let (here, called) = (self.inner.options.cluster_id.clone(), state.cluster_id.to_string());
@@ -133,7 +133,7 @@ impl Store {
         let snapshot = Snapshot { meta, snapshot: state.into() };
         let answer = self.inner.raft.install_full_snapshot(vote, snapshot).await;
         let answer = answer.map_err(|_| RpcError::Stopped)?;
-        self.inner.heard_leader();
+        self.inner.heard_leader(from);
         Ok(VoteProto::from(&answer.vote).encode_to_vec().into())
     }
 

@@ -54,8 +54,8 @@ pub(crate) struct Inner {
     pub status: watch::Sender<Status>,
     /// The last term in which this member has stepped down because its disk hangs. Raft shows that only when the disk answers.
     pub resigned: watch::Sender<Option<u64>>,
-    /// When the last message from the current leader arrived.
-    pub heard_leader: Mutex<Option<Instant>>,
+    /// The last leader that has sent a message, and when that arrived.
+    pub heard_leader: Mutex<Option<(MemberId, Instant)>>,
     pub closing: watch::Sender<bool>,
     pub proposals: Semaphore,
     /// Held during a change of members, because only one may be in progress.
@@ -134,15 +134,15 @@ impl Inner {
         if leads {
             self.quorum_acked_within(lost_after)
         } else {
-            self.heard_leader.lock().is_some_and(|heard| heard.elapsed() <= lost_after)
+            self.heard_leader.lock().is_some_and(|(_, heard)| heard.elapsed() <= lost_after)
         }
     }
 
     /// Records that a message from the leader has arrived.
-    pub fn heard_leader(&self) {
+    pub fn heard_leader(&self, leader: MemberId) {
         let now = Instant::now();
-        let before = self.heard_leader.lock().replace(now);
-        if before.is_none_or(|before| now - before > self.options.timing.heartbeat * 2) {
+        let before = self.heard_leader.lock().replace((leader, now));
+        if before.is_none_or(|(_, before)| now - before > self.options.timing.heartbeat * 2) {
             self.shown.hub.reopen();
         }
     }
@@ -305,6 +305,11 @@ impl Store {
     /// at most that old.
     pub fn in_contact(&self) -> bool {
         self.inner.in_contact()
+    }
+
+    /// The last leader that this member has followed, and the age of its last message.
+    pub fn last_followed(&self) -> Option<(MemberId, Duration)> {
+        self.inner.heard_leader.lock().map(|(leader, heard)| (leader, heard.elapsed()))
     }
 
     /// Whether this member leads, or has recently heard from a leader other than `id`.

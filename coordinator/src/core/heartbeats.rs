@@ -70,6 +70,10 @@ pub struct HeartbeatAck {
 /// leader received them itself.
 const HEARSAY_COUNTS_FOR: Duration = Duration::from_secs(3);
 
+/// How much of a former leader's silence before this term counts. It is the grace period less a node's lease, so that its lease
+/// has expired in any case.
+const SILENCE_BEFORE_TERM_MAX: Duration = Duration::from_millis(500);
+
 #[derive(Debug)]
 struct Heard {
     at: Instant,
@@ -84,6 +88,8 @@ struct Heard {
 #[derive(Debug)]
 struct Inner {
     armed: Instant,
+    /// The node of the former leader, and how long it had been silent when this term began.
+    predecessor: Option<(Name, Duration)>,
     heard: HashMap<Name, Heard>,
     /// For each node, when its last heartbeat arrived that may have been acknowledged in this term.
     acknowledged: HashMap<Name, Instant>,
@@ -115,6 +121,7 @@ impl Default for Heartbeats {
         let now = Instant::now();
         let inner = Inner {
             armed: now,
+            predecessor: None,
             heard: HashMap::new(),
             acknowledged: HashMap::new(),
             term_began: now,
@@ -139,6 +146,7 @@ impl Heartbeats {
         let mut inner = self.inner.lock();
         inner.armed = Instant::now();
         inner.term_began = inner.armed;
+        inner.predecessor = None;
         inner.heard.clear();
         inner.acknowledged.clear();
         inner.progress.clear();
@@ -146,10 +154,16 @@ impl Heartbeats {
         inner.hearsay.clear();
     }
 
+    /// To call after [`Heartbeats::arm`]: the former leader ran on this node, and has sent nothing through Raft for this long.
+    pub fn succeed(&self, node: Name, silent_for: Duration) {
+        self.inner.lock().predecessor = Some((node, silent_for.min(SILENCE_BEFORE_TERM_MAX)));
+    }
+
     /// To call after this process was frozen: the nodes are not to blame for the silence. Every node gets the
     /// full grace period from now on. Recorded heartbeats are kept.
     pub fn rearm(&self) {
-        self.inner.lock().armed = Instant::now();
+        let mut inner = self.inner.lock();
+        (inner.armed, inner.predecessor) = (Instant::now(), None);
     }
 
     /// Records that a heartbeat has arrived that may be acknowledged. From now on it counts as acknowledged.
@@ -226,7 +240,7 @@ impl Heartbeats {
         if inner.withheld.as_ref() == Some(node) {
             return true;
         }
-        let silent = inner.silence_of(node) >= silent_for;
+        let silent = inner.silence_in_term(node) >= silent_for;
         if silent {
             inner.withheld = Some(node.clone());
         }
@@ -244,8 +258,20 @@ impl Heartbeats {
     }
 
     /// Time since the node's last heartbeat, or since the start of the term if there was none.
+    pub fn silence_in_term(&self, node: &Name) -> Duration {
+        self.inner.lock().silence_in_term(node)
+    }
+
+    /// Like [`Heartbeats::silence_in_term`], with the silence of the former leader that has caused the election.
     pub fn silence_of(&self, node: &Name) -> Duration {
-        self.inner.lock().silence_of(node)
+        let inner = self.inner.lock();
+        let before = match &inner.predecessor {
+            Some((predecessor, silence)) if predecessor == node && !inner.heard.contains_key(node) => {
+                *silence
+            }
+            _ => Duration::ZERO,
+        };
+        before + inner.silence_in_term(node)
     }
 
     /// Time since the node's last heartbeat that was acknowledged. An earlier leader may have acknowledged
@@ -336,7 +362,7 @@ impl Heartbeats {
 }
 
 impl Inner {
-    fn silence_of(&self, node: &Name) -> Duration {
+    fn silence_in_term(&self, node: &Name) -> Duration {
         let last = self.heard.get(node).map_or(self.armed, |heard| heard.at.max(self.armed));
         last.elapsed()
     }

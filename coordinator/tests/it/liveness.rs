@@ -52,6 +52,30 @@ async fn an_election_makes_nobody_unreachable() {
     assert_eq!(leader.world().nodes[&name("hv9")], before);
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_election_counts_towards_the_silence_of_the_former_leader_alone() {
+    let cluster = Cluster::three().await;
+    cluster.enrol("hv9", NodeRole::Hypervisor).await;
+    let (id, leader) = cluster.leader().await;
+    let former = leader.leader().expect("it leads");
+    tokio::join!(beats(&leader, former.as_str(), 1, 4), beats(&leader, "hv9", 1, 4));
+    let _store = cluster.cut(id);
+    let successor = loop {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        let mut others = cluster.coordinators.iter().filter(|(other, _)| **other != id);
+        if let Some((_, successor)) = others.find(|(_, other)| other.leading().is_some()) {
+            break successor;
+        }
+    };
+    use Reachability::{Reachable, Unreachable};
+    for (pause, expected) in
+        [(2450, [Reachable; 2]), (150, [Unreachable, Reachable]), (500, [Unreachable; 2])]
+    {
+        tokio::time::sleep(Duration::from_millis(pause)).await;
+        assert_eq!([former.as_str(), "hv9"].map(|node| reachability(successor, node)), expected);
+    }
+}
+
 /// A decision that had to wait because the pipeline was busy must not be carried out after the node was heard
 /// again.
 #[tokio::test(start_paused = true)]

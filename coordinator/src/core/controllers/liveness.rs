@@ -2,6 +2,7 @@
 //!
 //! A node's silence is measured on this process's monotonic clock. It starts at the node's last heartbeat or
 //! at the start of this leader's term, whichever is later. Therefore an election makes no node unreachable.
+//! Only the former leader's silence starts a little earlier, because Raft has shown it.
 //! If this process itself was frozen, every node gets the full grace period again.
 
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use super::super::leader_context::LeaderContext;
 use super::fault_name::fault_name;
 use super::{ACTOR, Controller, Outcome, outcome_of};
 
-/// How often the silence of nodes is checked.
+/// How often at least the silence of nodes is checked.
 const TICK: Duration = Duration::from_millis(250);
 /// If a tick is late by more than this, this process was frozen or starved, and the nodes are not to blame.
 const STALL: Duration = Duration::from_secs(1);
@@ -150,7 +151,12 @@ impl<S: LeaderContext> Controller for Liveness<S> {
     }
 
     fn timer(&self) -> Option<Duration> {
-        Some(TICK)
+        let world = self.coordinator.world();
+        let reachable =
+            world.nodes.values().filter(|node| node.status.reachability == Reachability::Reachable);
+        let longest = reachable.map(|node| self.coordinator.heartbeats().silence_of(&node.meta.name)).max();
+        let left = self.coordinator.grace().saturating_sub(longest.unwrap_or_default());
+        Some(TICK.min(left + Duration::from_millis(1)))
     }
 
     async fn woken(&self) {

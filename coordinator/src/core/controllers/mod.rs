@@ -43,6 +43,7 @@ use tokio_util::task::TaskTracker;
 
 use super::coordinator::Coordinator;
 use super::error::SubmitError;
+use super::leader::member_name;
 use super::leader_context::LeaderContext;
 pub use driver::Drive;
 pub(crate) use fault_name::cluster_fault;
@@ -90,7 +91,7 @@ pub(super) async fn supervise(coordinator: Coordinator, stop: CancellationToken)
         let running = TaskTracker::new();
         let over = stop.child_token();
         if term.is_some() {
-            coordinator.heartbeats().arm();
+            arm_heartbeats(&coordinator);
             let here = Handle::current();
             let options = &coordinator.shared.options;
             let [decisions, background] =
@@ -119,6 +120,17 @@ pub(super) async fn supervise(coordinator: Coordinator, stop: CancellationToken)
         if ended {
             return;
         }
+    }
+}
+
+fn arm_heartbeats(leader: &Coordinator) {
+    leader.heartbeats().arm();
+    // An older message is from a leader that has been replaced before.
+    if let Some((id, silent_for)) = leader.store().last_followed()
+        && silent_for < leader.grace()
+        && let Some(node) = member_name(&leader.world(), id)
+    {
+        leader.heartbeats().succeed(node, silent_for);
     }
 }
 

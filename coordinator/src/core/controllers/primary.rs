@@ -111,7 +111,7 @@ impl Primary {
             let reason = format!("{} is no longer a voting coordinator", role.node);
             return Some(Self::elect(node, Some(role), Ending::Alive, reason));
         }
-        let silent = self.coordinator.heartbeats().silence_of(&role.node);
+        let silent = self.coordinator.heartbeats().silence_in_term(&role.node);
         if silent >= lapsed_after || self.uncertain == Some(role.epoch) {
             // If there is no successor, the holder keeps the role, and its heartbeats are acknowledged again.
             let node = choose(world, &self.candidates(world, Some(&role.node)))?;
@@ -129,7 +129,7 @@ impl Primary {
         let wait = match &role.phase {
             PrimaryPhase::Holding => own,
             PrimaryPhase::HandingOver { to } => {
-                let silent = self.coordinator.heartbeats().silence_of(to) >= lapsed_after;
+                let silent = self.coordinator.heartbeats().silence_in_term(to) >= lapsed_after;
                 let left = look(READY_WITHIN, since);
                 if silent || left.is_zero() {
                     let why = if silent { "fell silent" } else { "was not ready in time" };
