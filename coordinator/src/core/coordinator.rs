@@ -26,6 +26,7 @@ use super::commit_pipeline::{CommitPipeline, Committed, PipelineStats, Request};
 use super::controllers;
 use super::environment::Environment;
 use super::error::{ReadError, SubmitError, WatchStop};
+use super::events::newest_events;
 use super::fingerprint::Fingerprint;
 use super::health::OwnHealth;
 use super::heartbeats::{Heartbeat, HeartbeatAck, Heartbeats, Load};
@@ -198,6 +199,16 @@ impl Coordinator {
             Ok(Err(error)) => Err(ReadError::NotConfirmed(error.to_string())),
             Err(_) => Err(ReadError::NotConfirmed("nobody answered in time".to_owned())),
         }
+    }
+
+    /// The newest events of all objects, and their revision. `subject_of` names the object with a uid.
+    pub fn newest_events(
+        &self,
+        limit: usize,
+        subject_of: impl Fn(&str) -> Option<String>,
+    ) -> (Vec<pvc_proto::v1::Event>, u64) {
+        let (view, newest) = self.shared.feed.newest_events(limit);
+        (newest_events(&view, &newest, limit, subject_of), view.revision)
     }
 
     /// Notifies of each new revision.

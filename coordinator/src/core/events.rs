@@ -2,7 +2,8 @@
 //! and costs no entry of its own. If an entry would become too large with its events, the events are left
 //! out, because the change is more important.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -10,7 +11,7 @@ use pvc_model::event::{Event, KEPT, KEPT_OF_REMOVED, ObjectEvents, removed};
 use pvc_model::{Timestamp, Uid};
 use pvc_proto::convert::{decode_event, encode_event};
 use pvc_proto::v1;
-use raft_store::{Entry, Key, View};
+use raft_store::{Entry, Key, Revision, View};
 
 const COLLECTION: &str = "events";
 
@@ -26,28 +27,39 @@ pub fn events_of(view: &View, uid: Uid) -> Vec<v1::Event> {
     found
 }
 
-/// The newest events of all objects, including removed ones, newest first. Older releases stored events
-/// without the name of their object: `subject_of` finds it from the uid.
-pub fn newest_events(
+/// The keys of events, in the order in which they were written. Events of removed objects are left out: they were written again,
+/// so their revisions say nothing.
+#[derive(Debug, Default)]
+pub(super) struct EventIndex(BTreeSet<(Revision, Key)>);
+
+impl EventIndex {
+    pub fn update(&mut self, key: &Key, old: Option<&Entry>, new: Option<&Entry>) {
+        static OF_REMOVED: LazyLock<String> = LazyLock::new(|| prefix(removed()));
+        if let Some(old) = old {
+            self.0.remove(&(old.revision, key.clone()));
+        }
+        if let Some(new) = new.filter(|_| !key.name.starts_with(&*OF_REMOVED)) {
+            self.0.insert((new.revision, key.clone()));
+        }
+    }
+
+    /// Newest first.
+    pub fn newest(&self, limit: usize) -> Vec<Key> {
+        self.0.iter().rev().take(limit).map(|(_, key)| key.clone()).collect()
+    }
+}
+
+/// The newest events of all objects, including removed ones, newest first. `newest`: from the view's [`EventIndex`]. Older
+/// releases stored events without the name of their object: `subject_of` finds it from the uid.
+pub(super) fn newest_events(
     view: &View,
+    newest: &[Key],
     limit: usize,
     subject_of: impl Fn(&str) -> Option<String>,
 ) -> Vec<v1::Event> {
-    // Only the last written are decoded. Events of removed objects were written again, so their revisions say nothing.
     let of_removed = prefix(removed());
-    let mut newest = BTreeMap::new();
-    for (at, (key, entry)) in view.range(COLLECTION, "").enumerate() {
-        let is_older = newest.len() == limit
-            && newest.first_key_value().is_some_and(|((oldest, _), _)| entry.revision < *oldest);
-        if !is_older && !key.name.starts_with(&of_removed) {
-            newest.insert((entry.revision, at), (key, entry));
-            if newest.len() > limit {
-                newest.pop_first();
-            }
-        }
-    }
     let mut all: Vec<v1::Event> = read(view, &of_removed)
-        .chain(newest.into_values().filter_map(decoded))
+        .chain(newest.iter().rev().filter_map(|key| decoded((key, view.get(key)?))))
         .map(|(key, mut event)| {
             if event.subject.is_empty() {
                 let uid = key.name.split('.').next().unwrap_or_default();

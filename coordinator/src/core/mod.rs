@@ -38,7 +38,7 @@ pub use commit_pipeline::{Committed, PipelineStats};
 pub use coordinator::{AssignmentsError, Coordinator};
 pub use environment::{Environment, SystemEnvironment};
 pub use error::{ReadError, SubmitError, WatchStop};
-pub use events::{events_of, is_event, newest_events};
+pub use events::{events_of, is_event};
 pub use fingerprint::Fingerprint;
 pub use heartbeats::{Heartbeat, HeartbeatAck, Heartbeats, Load, Loads, Progress};
 pub use leader::{leader_name, member_name};

@@ -11,7 +11,7 @@ use raft_store::{Entry, Key, Store, View};
 use tokio::sync::watch;
 
 use super::error::WatchStop;
-use super::events::is_event;
+use super::events::{EventIndex, is_event};
 use super::routing::Routes;
 
 /// A follower without a leader, or with a watch that was interrupted, looks at the store again at this
@@ -52,8 +52,8 @@ pub fn decode(key: &Key, entry: &Entry) -> Result<Object, DecodeError> {
 /// Publishes the world at each revision that this coordinator has applied.
 #[derive(Debug)]
 pub struct WorldFeed {
-    /// The view from which the published world was made.
-    shown: Mutex<Option<View>>,
+    /// The view from which the published world was made, and its events.
+    shown: Mutex<(Option<View>, EventIndex)>,
     sender: watch::Sender<World>,
     pub(super) routes: Routes,
 }
@@ -61,7 +61,7 @@ pub struct WorldFeed {
 impl WorldFeed {
     pub fn new(view: &View) -> Arc<Self> {
         let feed = Arc::new(WorldFeed {
-            shown: Mutex::new(None),
+            shown: Mutex::default(),
             sender: watch::Sender::new(World::default()),
             routes: Routes::new(),
         });
@@ -77,14 +77,24 @@ impl WorldFeed {
         if current.revision >= view.revision && view.revision > 0 {
             return current;
         }
-        let mut shown = self.shown.lock();
+        let (shown, events) = &mut *self.shown.lock();
         let mut world = self.current();
+        if shown.as_ref().is_some_and(|older| older.revision >= view.revision) {
+            return world;
+        }
+        let mut update = |key: &Key, old: Option<&Entry>, new: Option<&Entry>| {
+            if is_event(key) {
+                events.update(key, old, new);
+                return None;
+            }
+            take(&mut world, key, new)
+        };
         let mut changed = Vec::new();
         match &*shown {
-            Some(older) if older.revision >= view.revision => return world,
-            Some(older) => changed
-                .extend(view.diff(older).filter_map(|(key, _, new)| take(&mut world, &key, new.as_ref()))),
-            None => view.iter().for_each(|(key, entry)| drop(take(&mut world, key, Some(entry)))),
+            Some(older) => changed.extend(
+                view.diff(older).filter_map(|(key, old, new)| update(&key, old.as_ref(), new.as_ref())),
+            ),
+            None => view.iter().for_each(|(key, entry)| drop(update(key, None, Some(entry)))),
         }
         world.revision = view.revision;
         *shown = Some(view.clone());
@@ -116,6 +126,12 @@ impl WorldFeed {
         }
     }
 
+    /// The view of the current world, and the keys of its newest events.
+    pub(super) fn newest_events(&self, limit: usize) -> (View, Vec<Key>) {
+        let (view, events) = &*self.shown.lock();
+        (view.clone().expect("a feed begins with a view"), events.newest(limit))
+    }
+
     pub fn current(&self) -> World {
         self.sender.borrow().clone()
     }
@@ -127,9 +143,6 @@ impl WorldFeed {
 
 /// Returns the key of the object that has changed.
 fn take(world: &mut World, key: &Key, entry: Option<&Entry>) -> Option<ObjectKey> {
-    if is_event(key) {
-        return None;
-    }
     let change = match entry {
         Some(entry) => decode(key, entry).map(|object| {
             let key = object.key();

@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 
 use super::objects::Reply;
 use super::shared::{Shared, name, refuse};
-use crate::core::{events_of, newest_events};
+use crate::core::events_of;
 
 /// How many events a request for all objects returns if it sets no limit.
 const NEWEST: usize = 1000;
@@ -27,7 +27,10 @@ impl EventService for Events {
             limit => limit as usize,
         };
         let mut events = match subject(&world, &request.subject)? {
-            Subject::All => newest_events(&view, limit, |uid| name_of(&world, uid)),
+            Subject::All => {
+                let (events, revision) = self.0.core.newest_events(limit, |uid| name_of(&world, uid));
+                return Ok(Response::new(v1::ListEventsResponse { events, revision }));
+            }
             Subject::Object(uid) => events_of(&view, uid),
             Subject::Missing(missing) => {
                 let mut events = events_of(&view, removed());

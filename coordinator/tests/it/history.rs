@@ -68,6 +68,7 @@ async fn the_oldest_go_and_the_others_outlive_the_vm() {
     let newest = format!("vCPUs {} to {}; memory", 1 + (KEPT + 3) % 2, 1 + (KEPT + 4) % 2);
     assert!(told[0].text.starts_with(&newest), "{}", told[0].text);
     assert!(told.iter().all(|event| event.text.contains("; memory")), "the first has gone");
+    assert_eq!(events(&api, "", 3).await, told[..3]);
     let before = stored(&api);
     vms.delete_vm(admin(v1::DeleteVmRequest { name: "web1".into(), ..Default::default() }))
         .await
@@ -78,6 +79,8 @@ async fn the_oldest_go_and_the_others_outlive_the_vm() {
     let everything = events(&api, "", 0).await;
     assert_eq!((everything[0].subject.as_str(), everything[0].text.as_str()), ("vm/web1", "removed"));
     assert!(everything.iter().any(|event| event.subject == "node/hv1"));
+    let limit = everything.len() as u32 - 1;
+    assert_eq!(events(&api, "", limit).await, everything[..limit as usize], "deleted events take no place");
     let world = api.cluster.coordinators.values().next().expect("one").linearizable_world().await;
     assert!(world.expect("read").vms.is_empty());
     assert!(stored(&api) <= before + 1, "they were moved, not copied");
