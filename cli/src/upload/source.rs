@@ -13,6 +13,8 @@ use crate::failure::{Exit, Failure};
 
 /// How many written zeroes are read for one request.
 const ZEROES_MAX: u64 = 256 << 20;
+/// A piece ends with the last of these blocks that is not blank.
+const BLOCK: usize = 4096;
 
 /// A file on this computer, or a part of it.
 pub struct Source {
@@ -92,11 +94,16 @@ impl Source {
         let mut at = range.start;
         for _ in 0..ZEROES_MAX / PIECE_BYTES {
             let length = PIECE_BYTES.min(range.end - at) as usize;
-            let data = read_at(&self.file, self.begin + at, length).map_err(failed)?;
+            let mut data = read_at(&self.file, self.begin + at, length).map_err(failed)?;
             let next = next_data(&self.file, self.begin + at + data.len() as u64).map_err(failed)?;
             let next = next.map_or(range.end, |next| range.end.min(next - self.begin));
             // The node tells the format from the first piece.
-            if at == 0 || data.is_empty() || !is_blank(&data) {
+            if at > 0 {
+                let blocks =
+                    data.chunks(BLOCK).rposition(|block| !is_blank(block)).map_or(0, |last| last + 1);
+                data.truncate(blocks * BLOCK);
+            }
+            if length == 0 || !data.is_empty() {
                 return Ok(if at == range.start { (data, next) } else { (Vec::new(), at) });
             }
             at = next;
@@ -138,7 +145,7 @@ mod tests {
             sent.push(data.len() as u64);
             offset = next;
         }
-        assert_eq!(sent, [PIECE_BYTES, 0, PIECE_BYTES]);
+        assert_eq!(sent, [PIECE_BYTES, 0, BLOCK as u64]);
         let mut expected = Checksum::default();
         expected.add(place, b"data");
         expected.pad_to(length);
