@@ -169,7 +169,7 @@ async fn an_osd_is_renamed_crashes_and_loses_its_directory() {
         bench.refused(&format!("storage osd add hv3 {renamed} --overwrite"), "osd-expendable").await;
         assert!(bench.typed(&format!("storage osd add hv3 {renamed}")).await.contains("OSD 2"));
         eventually("the end of the fault", SOON, async || {
-            (!bench.typed("cluster fault list").await.contains("osd-crashed")).then_some(())
+            (!bench.typed("cluster fault list").await.contains("OSD 2 on hv3")).then_some(())
         })
         .await;
     })
