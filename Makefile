@@ -180,7 +180,7 @@ hosts: test-hosts
 
 chaos: deps
 	$(CARGO) build --release --locked -p raft-store-server -p pvc-chaos-tests
-	$(CARGO) run --release --locked -p pvc-chaos-tests -- seeds \
+	$(TARGET)/release/pvc-sim seeds \
 		--from $(or $(PVC_SIM_FROM),60) --count $(or $(PVC_SIM_SEEDS),20000) --jobs $(shell nproc)
 	$(TARGET)/release/pvc-sim scenarios --jobs $(shell nproc)
 	for seed in 1 2 3; do $(TARGET)/release/pvc-sim stories | \
@@ -245,6 +245,7 @@ python: deps
 test-python: python
 	$(PYTHON) -m pyflakes scripts python/*.py python/tests $(filter-out %_pb2.py,$(wildcard python/pvc/*.py))
 	cd python && $(PYTHON) -m mypy
+	cd python && $(PYTHON) -m mypy --follow-imports=silent ../scripts/volume-*.py ../scripts/host-costs.py ../scripts/realhosts/volumes.py
 	cd python && ../$(AS_USER) $(PYTHON) -m unittest discover -t . -s tests
 
 test-python-cluster: python
