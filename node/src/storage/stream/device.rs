@@ -3,15 +3,14 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pvc_client::content::next_extent;
+use pvc_client::content::{PIECE_BYTES, next_extent, read_at};
 use pvc_process::Cmd;
-use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::direct;
 use super::nbd::Nbd;
 use crate::sparse;
 use crate::storage::StorageError;
@@ -23,41 +22,19 @@ pub type Fail = Arc<dyn Fn(io::Error) -> StorageError + Send + Sync>;
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    spawn_blocking(work).await.map_err(io::Error::other)?
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-struct OpenFile {
-    file: Arc<File>,
-    /// The disk writes one piece while the next one arrives.
-    writing: Option<JoinHandle<io::Result<()>>>,
-}
-
-impl OpenFile {
-    /// Waits for the last write.
-    async fn idle(&mut self) -> io::Result<Arc<File>> {
-        if let Some(writing) = self.writing.take() {
-            writing.await.map_err(io::Error::other)??;
-        }
-        Ok(self.file.clone())
-    }
-
-    async fn run<T: Send + 'static>(
-        &mut self,
-        work: impl FnOnce(&File) -> io::Result<T> + Send + 'static,
-    ) -> io::Result<T> {
-        let file = self.idle().await?;
-        blocking(move || work(&file)).await
-    }
-
-    async fn write(&mut self, offset: u64, data: Bytes) -> io::Result<()> {
-        let file = self.idle().await?;
-        self.writing = Some(spawn_blocking(move || direct::write_at(&file, offset, &data)));
-        Ok(())
-    }
+async fn on<T: Send + 'static>(
+    file: &Arc<File>,
+    work: impl FnOnce(&File) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let file = file.clone();
+    blocking(move || work(&file)).await
 }
 
 enum Backend {
-    File(OpenFile),
+    File(Arc<File>),
     Nbd(Nbd),
 }
 
@@ -76,7 +53,7 @@ impl Device {
     ) -> Result<Self, StorageError> {
         let opened = blocking(|| open().and_then(|file| Ok((sparse::length(&file)?, file))));
         let (size, file) = opened.await.map_err(&*fail)?;
-        Ok(Device { backend: Backend::File(OpenFile { file: Arc::new(file), writing: None }), size, fail })
+        Ok(Device { backend: Backend::File(Arc::new(file)), size, fail })
     }
 
     /// `server` makes a `qemu-nbd` command that can create its socket in the given directory.
@@ -85,27 +62,35 @@ impl Device {
         Ok(Device { backend: Backend::Nbd(nbd), size, fail })
     }
 
-    pub(super) async fn next_extent(&mut self, from: u64) -> Result<Option<Range<u64>>, StorageError> {
+    /// How much to read at once. Ceph reads the objects of one request in parallel.
+    pub(super) fn read_bytes(&self) -> u64 {
+        match self.backend {
+            Backend::File(_) => PIECE_BYTES,
+            Backend::Nbd(_) => 8 * PIECE_BYTES,
+        }
+    }
+
+    pub(super) async fn next_extent(&self, from: u64) -> Result<Option<Range<u64>>, StorageError> {
         let rest = from..self.size;
-        match &mut self.backend {
+        match &self.backend {
             _ if rest.is_empty() => Ok(None),
-            Backend::File(file) => file.run(|file| next_extent(file, rest)).await.map_err(&*self.fail),
+            Backend::File(file) => on(file, |file| next_extent(file, rest)).await.map_err(&*self.fail),
             Backend::Nbd(_) => Ok(Some(rest)),
         }
     }
 
     pub async fn read(&mut self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
         let read = match &mut self.backend {
-            Backend::File(file) => file.run(move |file| direct::read_at(file, offset, length)).await,
-            Backend::Nbd(nbd) => nbd.read(offset, length).await.map(Bytes::from),
+            Backend::File(file) => on(file, move |file| read_at(file, offset, length)).await,
+            Backend::Nbd(nbd) => nbd.read(offset, length).await,
         };
-        read.map_err(&*self.fail)
+        read.map(Bytes::from).map_err(&*self.fail)
     }
 
     /// A failure may show only at the next flush.
     pub async fn write(&mut self, offset: u64, data: Bytes) -> Result<(), StorageError> {
         let written = match &mut self.backend {
-            Backend::File(file) => file.write(offset, data).await,
+            Backend::File(file) => on(file, move |file| file.write_all_at(&data, offset)).await,
             Backend::Nbd(nbd) => nbd.write(offset, &data).await,
         };
         written.map_err(&*self.fail)
@@ -113,7 +98,7 @@ impl Device {
 
     pub async fn flush(&mut self) -> Result<(), StorageError> {
         let flushed = match &mut self.backend {
-            Backend::File(file) => file.run(File::sync_all).await,
+            Backend::File(file) => on(file, File::sync_all).await,
             Backend::Nbd(nbd) => nbd.flush().await,
         };
         flushed.map_err(&*self.fail)
@@ -121,10 +106,8 @@ impl Device {
 
     /// Returns when nothing has the image open any more.
     pub async fn close(self) {
-        match self.backend {
-            // Only a flush reports errors.
-            Backend::File(mut file) => drop(file.idle().await),
-            Backend::Nbd(nbd) => nbd.close().await,
+        if let Backend::Nbd(nbd) = self.backend {
+            nbd.close().await;
         }
     }
 }

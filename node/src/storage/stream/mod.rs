@@ -10,7 +10,6 @@
 
 mod allocation;
 mod device;
-mod direct;
 mod file;
 mod nbd;
 mod source;

@@ -14,8 +14,6 @@ use crate::storage::{StorageError, Work};
 
 /// Only whole blocks of zeroes become holes.
 const BLOCK: usize = 64 << 10;
-/// How much is read at once. Disks and Ceph work on the parts of one request in parallel.
-const READ_BYTES: u64 = 8 * PIECE_BYTES;
 
 /// Splits data into pieces without blocks of zeroes.
 pub(super) fn without_zeroes(offset: u64, data: &Bytes) -> VecDeque<(u64, Bytes)> {
@@ -82,7 +80,7 @@ impl Source {
         }
         raft_store::reuse_large_buffers();
         let offset = self.extent.start;
-        let length = READ_BYTES.min(self.extent.end - offset);
+        let length = self.device.read_bytes().min(self.extent.end - offset);
         self.ready = without_zeroes(offset, &self.device.read(offset, length as usize).await?);
         self.extent.start += length;
         Ok(self.ready.pop_front().or(Some((offset + length, Bytes::new()))))
