@@ -165,7 +165,11 @@ impl Vty {
         let mut answer = Vec::new();
         let mut buffer = [0; 65536];
         while answer.len() < 4 || !answer[..answer.len() - 1].ends_with(&[0; 3]) {
-            let length = self.0.read(&mut buffer).expect("it answers");
+            let length = match self.0.read(&mut buffer) {
+                // A read with a timeout is not restarted after a signal.
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+                read => read.expect("it answers"),
+            };
             assert!(length > 0, "the daemon is gone");
             answer.extend_from_slice(&buffer[..length]);
         }
