@@ -30,6 +30,9 @@ async fn states(lab: &Lab) {
         })
     };
     until("BFD watches all", || read().0.peers.iter().all(|peer| peer.alive == Some(true))).await;
+    // Packets are flooded before the route arrives, so a ping does not prove it.
+    let remote = "52:54:00:00:07:05".parse().expect("an address");
+    until("the route to the hypervisor's guest", || read().1.contains_key(&remote)).await;
     let (state, places) = read();
     let told: Vec<String> = state
         .peers
