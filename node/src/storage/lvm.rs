@@ -17,8 +17,7 @@ pub type Row = BTreeMap<String, String>;
 /// Returns LVM's own words if the command fails.
 pub async fn run(args: &[&str]) -> Result<Vec<u8>, String> {
     let limit = if args[0] == "lvremove" { REMOVE_LIMIT } else { LIMIT };
-    // raft-engine's files are inherited. LVM's warnings about them would crowd its reason out of the message.
-    match Cmd::new("lvm").env("LVM_SUPPRESS_FD_WARNINGS", "1").args(args).run(limit).await {
+    match Cmd::new("lvm").args(args).run(limit).await {
         Ok(output) => Ok(output.stdout),
         Err(error) if error.exit().is_some() => {
             Err(error.tail().split_whitespace().collect::<Vec<_>>().join(" "))

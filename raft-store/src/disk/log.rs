@@ -10,14 +10,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use protobuf::well_known_types::BytesValue;
-use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
+use raft_engine::{Config, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
 use crate::codec::{IdentityProto, LogHeadProto, decode};
 use crate::member::MemberId;
 use crate::open::{Checkpoint, OpenError};
 use crate::panics::{catch_panic, catch_panic_with_threads};
 
+use super::log_files::LogFiles;
 use super::seal::{self, Seal};
+
+pub(super) type Engine = raft_engine::Engine<LogFiles>;
 
 /// raft-engine can store many logs. This is the id of ours.
 pub(super) const GROUP: u64 = 1;
@@ -119,7 +122,7 @@ fn open_now(dir: &Path, member: MemberId, checkpoint: &Checkpoint) -> Result<Log
         lock.unlock().map_err(io)?;
     }
     // raft-engine panics on some damage.
-    match catch_panic_with_threads(|| Engine::open(config)) {
+    match catch_panic_with_threads(|| Engine::open_with_file_system(config, Arc::new(LogFiles))) {
         Some(Ok(engine)) => Ok(Log { engine: Arc::new(engine), dir: dir.to_owned(), member }),
         Some(Err(raft_engine::Error::Io(source))) => match super::scan::older(dir) {
             Ok(Some(detail)) => Err(damaged(detail)),
@@ -221,7 +224,7 @@ pub(super) fn read(engine: &Engine, from: u64, to: u64) -> io::Result<Vec<Bytes>
     (from..to).zip(entries).map(right).collect()
 }
 
-/// A clear text for an error of the log. raft-engine names only the system call.
+/// A clear text for an error of the log.
 pub(super) fn plain(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {

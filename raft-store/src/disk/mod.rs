@@ -13,6 +13,7 @@ mod durable;
 mod footprint;
 pub(crate) mod hung;
 mod log;
+mod log_files;
 mod scan;
 mod seal;
 mod state;

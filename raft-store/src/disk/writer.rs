@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use prost::Message as _;
 use protobuf::well_known_types::BytesValue;
-use raft_engine::{Command, Engine, LogBatch};
+use raft_engine::{Command, LogBatch};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ use crate::codec::LogHeadProto;
 use crate::engine::{IoFigures, LogDone, LogEngine, LogWrite};
 use crate::panics::catch_panic;
 
-use super::log::{CHANGE, GROUP, HEAD, Log, RawEntry, plain, raw, read};
+use super::log::{CHANGE, Engine, GROUP, HEAD, Log, RawEntry, plain, raw, read};
 use super::seal::Seal;
 
 /// Approximate limit for the size of one batch.

@@ -161,6 +161,21 @@ async fn a_restart_finds_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(clippy::disallowed_methods, reason = "the store does not depend on pvc-process")]
+async fn started_programs_inherit_no_file() {
+    let dir = tempfile::tempdir().unwrap();
+    // The files are created in the first round, and opened in the second.
+    for _ in 0..2 {
+        let (store, term) = open(dir.path()).await.unwrap();
+        write(&store, term, "a", "1").await;
+        let output = std::process::Command::new("ls").args(["-l", "/proc/self/fd"]).output().unwrap();
+        let files = String::from_utf8(output.stdout).unwrap();
+        assert!(files.contains("pipe:") && !files.contains(dir.path().to_str().unwrap()), "{files}");
+        store.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_that_is_damaged_or_gone_is_rebuilt() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path());
