@@ -15,6 +15,9 @@ use super::nbd::Nbd;
 use crate::sparse;
 use crate::storage::StorageError;
 
+/// This much stays in the processor's cache between its reading and its use.
+const CACHED_BYTES: usize = 128 << 10;
+
 /// Says where an I/O error happened, and whether another attempt may succeed.
 pub type Fail = Arc<dyn Fn(io::Error) -> StorageError + Send + Sync>;
 
@@ -85,6 +88,26 @@ impl Device {
             Backend::Nbd(nbd) => nbd.read(offset, length).await,
         };
         read.map(Bytes::from).map_err(&*self.fail)
+    }
+
+    /// Passes the bytes of a range to `add`, in order.
+    pub(super) async fn fold<T: Send + 'static>(
+        &mut self,
+        range: Range<u64>,
+        mut state: T,
+        add: fn(&mut T, &[u8]),
+    ) -> Result<T, StorageError> {
+        let Backend::File(file) = &self.backend else {
+            add(&mut state, &self.read(range.start, (range.end - range.start) as usize).await?);
+            return Ok(state);
+        };
+        let folded = on(file, move |file| {
+            for at in range.clone().step_by(CACHED_BYTES) {
+                add(&mut state, &read_at(file, at, CACHED_BYTES.min((range.end - at) as usize))?);
+            }
+            Ok(state)
+        });
+        folded.await.map_err(&*self.fail)
     }
 
     /// A failure may show only at the next flush.

@@ -14,6 +14,7 @@ use crate::storage::{StorageError, Work};
 
 /// Only whole blocks of zeroes become holes.
 const BLOCK: usize = 64 << 10;
+const DIGEST_STEP_BYTES: u64 = 8 * PIECE_BYTES;
 
 /// Splits data into pieces without blocks of zeroes.
 pub(super) fn without_zeroes(offset: u64, data: &Bytes) -> VecDeque<(u64, Bytes)> {
@@ -45,6 +46,20 @@ pub struct Digest {
     pub head: Bytes,
 }
 
+struct Sums {
+    checksum: Checksum,
+    hash: Option<Context>,
+}
+
+impl Sums {
+    fn add(&mut self, data: &[u8]) {
+        self.checksum.add(self.checksum.bytes, data);
+        if let Some(hash) = &mut self.hash {
+            hash.update(data);
+        }
+    }
+}
+
 impl Source {
     /// Without an allocation, a file is asked for its holes, and anything else is read in full.
     pub fn new(device: Device, allocation: Option<Allocation>) -> Self {
@@ -70,13 +85,8 @@ impl Source {
         if let Some(piece) = self.ready.pop_front() {
             return Ok(Some(piece));
         }
-        if self.extent.is_empty() {
-            let next = match &self.allocation {
-                Some(allocation) => allocation.next_extent(self.extent.end),
-                None => self.device.next_extent(self.extent.end).await?,
-            };
-            let Some(next) = next else { return Ok(None) };
-            self.extent = next;
+        if !self.find_data().await? {
+            return Ok(None);
         }
         raft_store::reuse_large_buffers();
         let offset = self.extent.start;
@@ -86,30 +96,43 @@ impl Source {
         Ok(self.ready.pop_front().or(Some((offset + length, Bytes::new()))))
     }
 
+    /// Moves on to the next extent when the current one is read. False: there is none.
+    async fn find_data(&mut self) -> Result<bool, StorageError> {
+        if self.extent.is_empty() {
+            let next = match &self.allocation {
+                Some(allocation) => allocation.next_extent(self.extent.end),
+                None => self.device.next_extent(self.extent.end).await?,
+            };
+            let Some(next) = next else { return Ok(false) };
+            self.extent = next;
+        }
+        Ok(true)
+    }
+
     /// Reads the first `length` bytes. Only the SHA-256 takes time for holes.
     pub async fn digest(mut self, length: u64, sha256: bool, work: &Work) -> Result<Digest, StorageError> {
         static ZEROES: [u8; 4 * BLOCK] = [0; 4 * BLOCK];
         let head = self.device.read(0, length.min(PIECE_BYTES) as usize).await?;
-        let (mut checksum, mut hash) = (Checksum::default(), sha256.then(|| Context::new(&SHA256)));
-        while checksum.bytes < length {
-            let piece = self.next().await?.filter(|(offset, _)| *offset < length);
-            let (offset, mut data) = piece.unwrap_or((length, Bytes::new()));
-            data.truncate((length - offset).min(PIECE_BYTES) as usize);
-            if let Some(hash) = &mut hash {
-                for at in (checksum.bytes..offset).step_by(ZEROES.len()) {
-                    hash.update(&ZEROES[..(offset - at).min(ZEROES.len() as u64) as usize]);
-                    work.report("verifying", at, length);
-                    tokio::task::yield_now().await;
-                }
-                hash.update(&data);
+        let mut sums = Sums { checksum: Checksum::default(), hash: sha256.then(|| Context::new(&SHA256)) };
+        while sums.checksum.bytes < length {
+            let start = if self.find_data().await? { self.extent.start.min(length) } else { length };
+            while sha256 && sums.checksum.bytes < start {
+                sums.add(&ZEROES[..(start - sums.checksum.bytes).min(ZEROES.len() as u64) as usize]);
+                work.report("verifying", sums.checksum.bytes, length);
+                tokio::task::yield_now().await;
             }
-            checksum.add(offset, &data);
-            work.report("verifying", checksum.bytes, length);
+            sums.checksum.pad_to(start);
+            if start < length {
+                raft_store::reuse_large_buffers();
+                self.extent.start = self.extent.end.min(start + DIGEST_STEP_BYTES).min(length);
+                sums = self.device.fold(start..self.extent.start, sums, Sums::add).await?;
+            }
+            work.report("verifying", sums.checksum.bytes, length);
         }
         self.close().await;
         let digits =
             |hash: Context| hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-        Ok(Digest { checksum, sha256: hash.map(digits).unwrap_or_default(), head })
+        Ok(Digest { checksum: sums.checksum, sha256: sums.hash.map(digits).unwrap_or_default(), head })
     }
 
     pub async fn close(self) {
