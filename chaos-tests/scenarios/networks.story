@@ -57,7 +57,7 @@ bmc network of hv1, hv2, hv3 is joined
 within 30s: a runs elsewhere than hv4
 finally: well
 
-# The storage's network is lost at one host: its guest stays, new ones don't start there, and say why
+# The storage's network is lost at one host: its guest stays, and a new one says why it starts elsewhere
 cluster 3 coordinators 2 hypervisors with bmcs
 guests a on hv4, b on hv5, c off
 always: a, b stay; nobody was switched off
@@ -65,8 +65,8 @@ wait 5s
 storage of hv4 is cut
 admins: start c on hv4
 within 20s: c shows "network does not answer"
+within 20s: c runs elsewhere than hv4
 storage of hv4 is joined
-within 90s: c runs on hv4
 finally: well
 
 # The storage's network is lost at the target of a migration: the guest runs on where it is

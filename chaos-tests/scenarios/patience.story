@@ -8,7 +8,7 @@ guests a on hv4
 always: a stays
 leadership moves to hv1
 within 60s: hv1 leads
-admin: hand over the primary to hv2
+admins: hand over the primary to hv2
 within 30s: hv2 is the primary
 cut hv3, hv4, hv5 from hv1, hv2 one way
 leadership moves to hv3

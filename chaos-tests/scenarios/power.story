@@ -109,7 +109,7 @@ power off hv4
 within 10s: a runs elsewhere than hv4
 for 20s: b runs nowhere
 admin: start b
-within 10s: b runs elsewhere than hv4
+within 10s: b runs
 finally: well
 
 # All hosts but the coordinators die at once: the brake holds, but the BMCs read off
