@@ -31,6 +31,8 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// A caller that does not answer for longer than this counts as gone.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default HTTP/2 window of 1 MiB is just too small for a piece of an upload, which would wait a round trip for more.
+const WINDOW_BYTES: u32 = 2 << 20;
 
 /// The services of every node.
 pub fn common(host: HostCalls) -> Routes {
@@ -116,6 +118,8 @@ async fn serve(connections: mpsc::UnboundedReceiver<TlsConnection>, router: Rout
     let server = Server::builder()
         .accept_http1(true)
         .max_frame_size(pvc_client::FRAME_BYTES_MAX)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .add_routes(router.into())
