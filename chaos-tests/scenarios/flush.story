@@ -52,7 +52,7 @@ repeat 4 times:
 finally: well
 
 # {victim} loses its power while it is emptied: its guests are recovered as from any other host
-each victim: hv4 => hv4 | hv1 => hv1 | the leader => hv1
+each victim: hv4 | hv1
 cluster 3 coordinators 2 hypervisors with bmcs
 guests a on hv4, b on hv4, c on hv1, d on hv1, e on hv5
 leadership moves to hv1
@@ -63,10 +63,10 @@ admin: flush hv1
 admin: flush hv4
 when the flush of hv1 is under way: power off {victim}
 within 15s: a, b, c, d run
-within 60s: {end of victim} is fenced
-within 60s: {end of victim} is returned
-for 90s: {end of victim} is returned; {end of victim} is maintained
-admin: ready {end of victim}
+within 60s: {victim} is fenced
+within 60s: {victim} is returned
+for 90s: {victim} is returned; {victim} is maintained
+admin: ready {victim}
 finally: well
 
 # A host is cut off while it is emptied: it is fenced, for guests are still on it
