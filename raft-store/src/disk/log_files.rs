@@ -114,6 +114,7 @@ impl WriteExt for Cursor {
 
     fn allocate(&mut self, offset: usize, length: usize) -> io::Result<()> {
         let signed = |number: usize| libc::off_t::try_from(number).map_err(io::Error::other);
+        // Not by rustix: the tests of power cuts see only calls of the C library.
         // SAFETY: the descriptor is open, and `fallocate` takes no pointers.
         if unsafe { libc::fallocate(self.file.0.as_raw_fd(), 0, signed(offset)?, signed(length)?) } == 0 {
             return Ok(());
