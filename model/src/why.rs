@@ -132,7 +132,12 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
         Reachability::Unreachable => "it is silent",
     };
     let mut found = vec![finding("state", heard, Some(node.status.since))];
-    found.extend(node.status.fence.as_ref().map(|of| fence(of, node.spec.on_return)));
+    found.extend(
+        node.status
+            .fence
+            .as_ref()
+            .map(|of| fence(of, node.spec.maintenance || node.spec.on_return == OnReturn::Manual)),
+    );
     found.extend(isolation(node));
     if node.spec.maintenance {
         let text = "it is in maintenance: nothing is placed on it; `pvc node ready` ends that";
@@ -201,7 +206,7 @@ fn leaving(leaving: &Leaving) -> Finding {
 }
 
 /// The fence and its proof.
-fn fence(fence: &Fence, on_return: OnReturn) -> Finding {
+fn fence(fence: &Fence, waits_for_admin: bool) -> Finding {
     let proof = match &fence.proof {
         None => "no proof yet".to_string(),
         Some(proof) => format!("proof: {}, by {}", proof.kind.as_str(), proof.by),
@@ -209,7 +214,7 @@ fn fence(fence: &Fence, on_return: OnReturn) -> Finding {
     let now = match fence.phase {
         FencePhase::Fencing => "is being fenced: it gets no lease",
         FencePhase::Fenced => "is fenced: its VMs may run elsewhere",
-        FencePhase::Returned if on_return == OnReturn::Manual => {
+        FencePhase::Returned if waits_for_admin => {
             "is back from a fence and accepts no VM until an administrator runs `pvc node ready`"
         }
         FencePhase::Returned => {
