@@ -3,6 +3,7 @@
 use std::error::Error as StdError;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,9 +22,11 @@ use tower::{Service, ServiceExt};
 
 use crate::beside::ask_beside;
 use crate::coordinators::{NO_COORDINATOR, Shared};
+use crate::dial::KeepAlive;
 use crate::error::with_sources;
 use crate::failover::{FailoverAttempts, Trouble, attempt_time, parse_grpc_timeout};
 use crate::streaming_body::Unread;
+use crate::takeover::Leave;
 
 /// If a connection is not open after this time, one to the next coordinator is opened in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -31,6 +34,8 @@ const HEAD_START: Duration = Duration::from_millis(250);
 const WAIT_UNTOLD: Duration = Duration::from_secs(1);
 /// Larger requests are pieces of uploads.
 const PROBED_BYTES_MAX: usize = 64 << 10;
+const BUSY_PAUSE_FIRST: Duration = Duration::from_millis(200);
+const BUSY_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The body of a request, which is sent with every attempt.
 enum Payload {
@@ -56,14 +61,28 @@ impl Shared {
             Some(method) if !method.client_streaming => Payload::Message(body.collect().await?.to_bytes()),
             Some(_) | None => Payload::Stream(Unread::new(body)),
         };
+        let busy = AtomicBool::new(false);
         let asked = async {
-            match (&payload, self.beside) {
-                (Payload::Message(_), Some(head_start)) => {
-                    self.race(&parts, &payload, method, budget, head_start).await
+            let (deadline, mut pause) = (Instant::now() + budget, BUSY_PAUSE_FIRST);
+            let mut left = budget;
+            loop {
+                let response = match (&payload, self.beside) {
+                    (Payload::Message(_), Some(head_start)) => {
+                        self.race(&parts, &payload, method, left, head_start).await?
+                    }
+                    (Payload::Message(_) | Payload::Stream(_), _) => {
+                        self.ask_in_turn(&parts, &payload, method, left).await?
+                    }
+                };
+                let may_retry = self.retry_busy && matches!(payload, Payload::Message(_));
+                // The last attempt needs time too.
+                if !may_retry || !is_busy(&response) || Instant::now() + pause * 2 >= deadline {
+                    return Ok(response);
                 }
-                (Payload::Message(_) | Payload::Stream(_), _) => {
-                    self.ask_in_turn(&parts, &payload, method, budget).await
-                }
+                busy.store(true, Ordering::Relaxed);
+                sleep(pause.mul_f64(0.5 + 0.5 * rand::random::<f64>())).await;
+                pause = BUSY_PAUSE_MAX.min(pause * 2);
+                left = deadline.saturating_duration_since(Instant::now());
             }
         };
         let Some(on_wait) = self.on_wait.as_ref().filter(|_| budget > WAIT_UNTOLD * 2) else {
@@ -73,7 +92,10 @@ impl Shared {
         if let Ok(answer) = timeout_at(Instant::now() + WAIT_UNTOLD, &mut asked).await {
             return answer;
         }
-        (on_wait.0)(&self.waits_for(budget));
+        (on_wait.0)(&match busy.load(Ordering::Relaxed) {
+            true => format!("waiting for the cluster, up to {} s: it is busy", budget.as_secs()),
+            false => self.waits_for(budget),
+        });
         asked.await
     }
 
@@ -144,20 +166,28 @@ impl Shared {
                 }
                 continue;
             };
-            // A probe waits behind the data of its connection, so a slow follower can look dead. A call leaves one only once.
-            let may_leave = match (payload, method) {
-                (Payload::Message(_), Some(method)) if method.served_by == ServedBy::Leader => true,
-                (Payload::Message(bytes), _) => bytes.len() <= PROBED_BYTES_MAX && attempts.is_first(),
-                (Payload::Stream(_), _) => false,
+            // A slow follower can look dead, so a call leaves one only once.
+            let leave = match (payload, method) {
+                (Payload::Message(_), Some(method)) if method.served_by == ServedBy::Leader => Leave::Any,
+                (Payload::Message(bytes), _) if bytes.len() <= PROBED_BYTES_MAX && attempts.is_first() => {
+                    Leave::Any
+                }
+                (Payload::Message(_) | Payload::Stream(_), _) => Leave::FormerLeader,
             };
             let attempt = tokio::select! {
                 biased;
                 attempt = self.attempt((address, channel), parts, payload, method, deadline) => attempt,
-                () = self.taken_over(address, parts), if may_leave => Err(Trouble::Silent),
+                () = self.clone().taken_over(address.clone(), leave) => Err(Trouble::Silent),
             };
             match attempt {
                 Ok(response) => {
                     self.answered(address);
+                    // The frequent pings of nodes need no help.
+                    if self.keep_alive == KeepAlive::CLIENT
+                        && method.is_some_and(|method| method.server_streaming)
+                    {
+                        return Ok(response.map(|answers| self.until_taken_over(answers, address)));
+                    }
                     return Ok(response);
                 }
                 Err(trouble) => self.note(&mut attempts, address, trouble),
@@ -255,6 +285,13 @@ impl Shared {
 fn is_no_coordinator(status: &Status) -> bool {
     status.code() == Code::PermissionDenied
         && status.get_details_error_info().is_some_and(|info| info.reason == NO_COORDINATOR)
+}
+
+/// Whether an overloaded leader has refused the call. It has changed nothing then.
+fn is_busy(response: &http::Response<Body>) -> bool {
+    let status =
+        Status::from_header_map(response.headers()).filter(|status| status.code() == Code::ResourceExhausted);
+    status.and_then(|status| status.get_details_error_info()).is_some_and(|info| info.reason == "busy")
 }
 
 fn refuse_unavailable(status: Option<Status>, may_retry: bool) -> Result<(), Trouble> {

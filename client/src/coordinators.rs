@@ -5,6 +5,7 @@
 //! If the request of a call is a single message, it is kept and can be sent again. Writes contain a request
 //! id, so that the cluster executes them only once. A stream from the client is sent only once.
 
+use std::collections::HashMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use crate::attempts::broken;
 use crate::beside::Silent;
 use crate::dial::{KeepAlive, Trust, connect};
 use crate::failover::{FailoverAttempts, Trouble};
+use crate::takeover::{Leave, Probing};
 
 /// Metadata in an answer: the leader's address as host:port.
 pub const LEADER_HINT: &str = "pvc-leader";
@@ -47,6 +49,8 @@ pub struct Options {
     /// If a coordinator has not answered after this time, the next one is asked in parallel. Use this only if
     /// all calls may be executed twice. None: the next one is asked only after the previous one was given up.
     pub beside: Option<Duration>,
+    /// A call that an overloaded cluster refuses is repeated until its time limit. Otherwise the caller gets the refusal.
+    pub retry_busy: bool,
 }
 
 impl Default for Options {
@@ -57,6 +61,7 @@ impl Default for Options {
             keep_alive: KeepAlive::CLIENT,
             on_wait: None,
             beside: None,
+            retry_busy: true,
         }
     }
 }
@@ -81,9 +86,11 @@ pub(crate) struct Shared {
     trust: Trust,
     pub(crate) token: Option<HeaderValue>,
     pub(crate) deadline: Duration,
-    keep_alive: KeepAlive,
+    pub(crate) keep_alive: KeepAlive,
     pub(crate) on_wait: Option<OnWait>,
     pub(crate) beside: Option<Duration>,
+    pub(crate) retry_busy: bool,
+    pub(crate) probing: Mutex<HashMap<(String, Leave), Probing>>,
     known: Mutex<Known>,
 }
 
@@ -110,8 +117,19 @@ impl Coordinators {
         });
         let coordinators = addresses.iter().map(|address| (address.clone(), None)).collect();
         let known = Mutex::new(Known { coordinators, ..Known::default() });
-        let Options { deadline, keep_alive, on_wait, beside, .. } = options;
-        Coordinators(Arc::new(Shared { trust, token, deadline, keep_alive, on_wait, beside, known }))
+        let Options { deadline, keep_alive, on_wait, beside, retry_busy, .. } = options;
+        let probing = Mutex::default();
+        Coordinators(Arc::new(Shared {
+            trust,
+            token,
+            deadline,
+            keep_alive,
+            on_wait,
+            beside,
+            retry_busy,
+            probing,
+            known,
+        }))
     }
 
     /// Replaces the list of coordinators, for example after a change of the cluster's members.
@@ -249,6 +267,10 @@ impl Shared {
         }
         known.silent.sort(&mut order);
         order
+    }
+
+    pub(crate) fn is_leader(&self, address: &str) -> bool {
+        self.known.lock().leader.as_deref() == Some(address)
     }
 
     pub(crate) fn learn_leader(&self, headers: &http::HeaderMap) {

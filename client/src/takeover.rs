@@ -1,58 +1,125 @@
 //! Ends a call whose coordinator has lost its power. Such a connection shows no error, and the call may simply be slow. So the
 //! call is given up only if its coordinator answers nothing else either, while another one names a different leader.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::select_ok;
-use http::Uri;
-use http::request::Parts;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, WeakShared, select_ok};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, TE};
+use http_body::Frame;
 use http_body_util::Full;
 use pvc_proto::call::StreamCall;
 use pvc_proto::v1::WatchTaskRequest;
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 
 use crate::coordinators::{LEADER_HINT, Shared};
+use crate::failover::{FailoverAttempts, Trouble};
 
-/// How long a call runs before its coordinator is probed, and how long a probe may take.
+/// How long a call runs before its coordinator is probed, how long a probe may take, and the pause between probes.
 const PROBE_AFTER: Duration = Duration::from_millis(750);
-const PROBE_AGAIN_MAX: Duration = Duration::from_secs(5);
 /// A gRPC message without fields.
 const EMPTY: Bytes = Bytes::from_static(&[0; 5]);
 
+/// Which silent coordinators a call leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Leave {
+    Any,
+    /// Only one that was the leader. A probe waits behind the data of its connection, so a slow follower can look dead.
+    FormerLeader,
+}
+
+/// The probes of one coordinator. All calls that wait for it share them, so that they add no load to a busy cluster.
+pub(crate) type Probing = WeakShared<BoxFuture<'static, ()>>;
+
 impl Shared {
-    /// Resolves when another coordinator has taken over from the one at `address`. `parts`: of the call, with its credentials.
-    pub(crate) async fn taken_over(self: &Arc<Self>, address: &str, parts: &Parts) {
-        let mut pause = PROBE_AFTER;
+    /// Resolves when another coordinator has taken over from the one at `address`.
+    pub(crate) async fn taken_over(self: Arc<Self>, address: String, leave: Leave) {
+        let led = self.is_leader(&address);
+        sleep(PROBE_AFTER).await;
+        let key = (address.clone(), leave);
+        let probing = {
+            let mut all = self.probing.lock();
+            all.retain(|_, probing| probing.upgrade().is_some_and(|probing| probing.peek().is_none()));
+            all.get(&key).and_then(WeakShared::upgrade).unwrap_or_else(|| {
+                let new = self.clone().probe(address, leave, led).boxed().shared();
+                all.extend(new.downgrade().map(|new| (key, new)));
+                new
+            })
+        };
+        probing.await;
+    }
+
+    /// Makes a stream of answers fail when its coordinator is replaced as the leader.
+    pub(crate) fn until_taken_over(self: &Arc<Self>, answers: Body, address: &str) -> Body {
+        let (shared, address) = (self.clone(), address.to_owned());
+        let failure = async move {
+            shared.clone().taken_over(address.clone(), Leave::FormerLeader).await;
+            shared.note(&mut FailoverAttempts::default(), &address, Trouble::Silent);
+            Status::unavailable(format!("{address} does not answer, and is no longer the leader"))
+        };
+        Body::new(Guarded { answers, failure: failure.boxed() })
+    }
+
+    async fn probe(self: Arc<Self>, address: String, leave: Leave, mut led: bool) {
         loop {
-            sleep(pause).await;
-            if timeout(PROBE_AFTER, self.leader_of(address, parts)).await.is_ok() {
-                pause = PROBE_AGAIN_MAX.min(pause * 2);
-                continue;
-            }
-            let others = self.order(None).into_iter().filter(|other| other != address);
-            let names_another = |other: String| {
-                Box::pin(async move {
-                    self.leader_of(&other, parts).await.filter(|leader| leader != address).ok_or(())
-                })
-            };
-            let probes: Vec<_> = others.map(names_another).collect();
-            if !probes.is_empty() && matches!(timeout(PROBE_AFTER, select_ok(probes)).await, Ok(Ok(_))) {
+            if let Ok(leader) = timeout(PROBE_AFTER, self.leader_of(&address)).await {
+                led = leader.map_or(led, |leader| leader == address);
+                sleep(PROBE_AFTER).await;
+            } else if (led || leave == Leave::Any) && self.has_successor(&address).await {
                 return;
             }
-            pause = PROBE_AFTER / 3;
         }
     }
 
-    /// The leader refuses a watch of no task at once, and its refusal names it.
-    async fn leader_of(&self, address: &str, parts: &Parts) -> Option<String> {
-        let mut request = http::Request::from_parts(parts.clone(), Body::new(Full::new(EMPTY)));
-        *request.uri_mut() = Uri::from_static(WatchTaskRequest::PATH);
+    async fn has_successor(&self, address: &str) -> bool {
+        let others = self.order(None).into_iter().filter(|other| other != address);
+        let names_another = |other: String| {
+            Box::pin(async move { self.leader_of(&other).await.filter(|leader| leader != address).ok_or(()) })
+        };
+        let probes: Vec<_> = others.map(names_another).collect();
+        !probes.is_empty() && matches!(timeout(PROBE_AFTER, select_ok(probes)).await, Ok(Ok(_)))
+    }
+
+    /// A watch of no task is refused at once, and the refusal names the leader.
+    async fn leader_of(&self, address: &str) -> Option<String> {
+        let mut request = http::Request::post(WatchTaskRequest::PATH)
+            .header(CONTENT_TYPE, "application/grpc")
+            .header(TE, "trailers");
+        if let Some(token) = &self.token {
+            request = request.header(AUTHORIZATION, token);
+        }
+        let request = request.body(Body::new(Full::new(EMPTY))).ok()?;
         let response = self.channel(address).await.ok()?.oneshot(request).await.ok()?;
         self.learn_leader(response.headers());
         Some(response.headers().get(LEADER_HINT)?.to_str().ok()?.to_owned())
+    }
+}
+
+struct Guarded {
+    answers: Body,
+    failure: BoxFuture<'static, Status>,
+}
+
+impl http_body::Body for Guarded {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if let Poll::Ready(frame) = Pin::new(&mut self.answers).poll_frame(cx) {
+            return Poll::Ready(frame);
+        }
+        let failure = ready!(self.failure.poll_unpin(cx));
+        self.answers = Body::empty();
+        Poll::Ready(Some(Err(failure)))
     }
 }

@@ -66,7 +66,9 @@ pub fn coordinators(
         other @ (Identity::Node(_) | Identity::Admin(_)) => return Err(NotAService(other)),
     }
     let trust = Trust::Mutual(Arc::clone(store), ExpectedPeer::AnyNode);
-    let options = Options { deadline: answer_timeout.mul_f64(DEADLINE_PART), ..Options::default() };
+    // HTTP clients get a 429 and retry by themselves.
+    let options =
+        Options { deadline: answer_timeout.mul_f64(DEADLINE_PART), retry_busy: false, ..Options::default() };
     Ok(Coordinators::new(addresses, trust, options))
 }
 

@@ -140,6 +140,9 @@ class _Stream:
         except grpc.RpcError as error:
             if self._over:
                 raise StopIteration from None
+            if self._call.cancelled():
+                detail = "the stream was cut: its coordinator does not answer, or the client was closed"
+                raise call_error(grpc.StatusCode.UNAVAILABLE, detail) from None
             raise of_rpc(error) from None
 
     def __enter__(self) -> _Stream:

@@ -28,6 +28,9 @@ KNOWN_MAX = 16
 BACK_OFF_FIRST = 0.1
 # An election takes up to a second.
 BACK_OFF_MAX = 0.4
+# Before a call is repeated that an overloaded cluster has refused.
+BUSY_PAUSE_FIRST = 0.2
+BUSY_PAUSE_MAX = 2.0
 # An attempt gets this part of the remaining time, but at least ATTEMPT_MIN seconds.
 ATTEMPT_PART = 0.25
 ATTEMPT_MIN = 2.0
@@ -65,7 +68,7 @@ class Coordinators:
         self._channels = dict.fromkeys(connection.coordinators)
         self._good: str | None = None
         self._leader: str | None = None
-        self._takeover = Takeover(self._channel, lambda: self._order(leader=False), self._metadata, self._learn)
+        self._takeover = Takeover(self._channel, lambda: self._order(leader=False), self._metadata, self._succeeded)
 
     @property
     def leader(self) -> str | None:
@@ -90,9 +93,8 @@ class Coordinators:
             send = channel.unary_unary(method.path, method.request.SerializeToString, method.answer.FromString)
             call = send.future(request, timeout=seconds, metadata=self._metadata)
             try:
-                if may_leave:
-                    may_leave = method.leader
-                    self._takeover.cancel_if_dead(call, address)
+                self._takeover.cancel_if_dead(call, address, None if may_leave else self._leader == address)
+                may_leave = method.leader
                 answer = call.result()
             except grpc.FutureCancelledError:
                 raise call from None
@@ -109,7 +111,9 @@ class Coordinators:
         def attempt(address: str, seconds: float) -> Any:
             channel = self._channel(address)
             call = channel.unary_stream(method.path, method.request.SerializeToString, method.answer.FromString)
-            return self._opened(call(request, timeout=lasting, metadata=self._metadata), seconds)
+            opened = self._opened(call(request, timeout=lasting, metadata=self._metadata), seconds)
+            self._takeover.guard_stream(opened, address, self._leader == address)
+            return opened
 
         return self._tour(method.leader, timeout, attempt)
 
@@ -151,7 +155,7 @@ class Coordinators:
         deadline = time.monotonic() + budget
         asked: set[str] = set()
         troubles: dict[str, _Trouble] = {}
-        rounds = 0
+        rounds, busy_pause = 0, BUSY_PAUSE_FIRST
         while True:
             address = next((one for one in self._order(leader) if one not in asked), None)
             if address is None:
@@ -170,7 +174,13 @@ class Coordinators:
                 self._learn(error.initial_metadata(), error.trailing_metadata())
                 trouble = _Trouble.of(error)
                 if trouble is None:
-                    raise of_rpc(error) from None
+                    refusal = of_rpc(error)
+                    # The last attempt needs time too.
+                    if refusal.rule != "busy" or once or time.monotonic() + 2 * busy_pause >= deadline:
+                        raise refusal from None
+                    time.sleep(busy_pause * random.uniform(0.5, 1))
+                    busy_pause = min(BUSY_PAUSE_MAX, busy_pause * 2)
+                    continue
                 spent = once
             else:
                 if answer is not None:
@@ -206,6 +216,15 @@ class Coordinators:
             self._good = None
         if self._leader == address:
             self._leader = None
+
+    def _succeeded(self, address: str, metadata: Iterable[tuple[str, str]]) -> None:
+        """The metadata names a leader other than this silent coordinator."""
+        self._forget(address)
+        self._learn(metadata)
+        with self._lock:
+            # It is called last from now on.
+            if address in self._channels:
+                self._channels[address] = self._channels.pop(address)
 
     def _learn(self, *metadata: Iterable[tuple[str, str]] | None) -> None:
         for key, value in (pair for pairs in metadata for pair in pairs or ()):

@@ -4,17 +4,19 @@ So the call is given up only if its coordinator answers nothing else either, whi
 
 from __future__ import annotations
 
+import contextlib
 import queue
 import threading
+import time
+import weakref
 from collections.abc import Callable, Iterable
 
 import grpc
 
 # Metadata key of an answer that contains the leader's address (host:port).
 LEADER_HINT = "pvc-leader"
-# How long a call runs before its coordinator is probed, and how long a probe may take.
+# How long a call runs before its coordinator is probed, how long a probe may take, and the pause between probes.
 PROBE_AFTER = 0.75
-PROBE_AGAIN_MAX = 5.0
 # The leader refuses a watch of no task at once, and its refusal names it.
 PROBE = "/pvc.v1.TaskService/WatchTask"
 
@@ -22,39 +24,59 @@ Metadata = Iterable[tuple[str, str]]
 
 
 class Takeover:
-    """`addresses` lists the coordinators. `learn` is given the metadata that names another leader."""
+    """`addresses` lists the coordinators. `learn` is given the silent one, and metadata that names another leader."""
 
     def __init__(
         self,
         channel: Callable[[str], grpc.Channel],
         addresses: Callable[[], list[str]],
         credentials: Metadata,
-        learn: Callable[[Metadata], None],
+        learn: Callable[[str, Metadata], None],
     ) -> None:
         self._channel = channel
         self._addresses = addresses
         self._credentials = credentials
         self._learn = learn
 
-    def cancel_if_dead(self, call: grpc.Future, address: str) -> None:
-        """Returns when the call to this address has ended."""
+    def cancel_if_dead(self, call: grpc.Future, address: str, led: bool | None) -> None:
+        """Returns when the call to this address has ended.
+
+        `led`: whether this coordinator is the leader. Unless it is None, only a former leader is left.
+        """
         ended = threading.Event()
         call.add_done_callback(lambda _: ended.set())
+        self._guard(call, address, led, ended.wait)
+
+    def guard_stream(self, call: grpc.Future, address: str, led: bool) -> None:
+        """The same in the background. A stream that its caller drops is still closed."""
+        weak = weakref.proxy(call)
+
+        def has_ended(seconds: float) -> bool:
+            time.sleep(seconds)
+            return bool(weak.done())
+
+        def guard() -> None:
+            # The stream was dropped, or the client was closed.
+            with contextlib.suppress(ReferenceError, ValueError):
+                self._guard(weak, address, led, has_ended)
+
+        threading.Thread(target=guard, daemon=True).start()
+
+    def _guard(self, call: grpc.Future, address: str, led: bool | None, has_ended: Callable[[float], bool]) -> None:
         pause = PROBE_AFTER
-        while not ended.wait(pause):
-            if self._is_alive(address, call):
-                pause = min(PROBE_AGAIN_MAX, pause * 2)
-            elif self._has_successor(address):
+        while not has_ended(pause):
+            probe = self._probe(address)
+            is_silent = probe.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+            pause = 0 if is_silent else PROBE_AFTER
+            if not is_silent:
+                leader = dict(_metadata(probe)).get(LEADER_HINT)
+                led = led if led is None or leader is None else leader == address
+            elif led is not False and not call.done() and self._has_successor(address):
                 call.cancel()
                 return
-            else:
-                pause = PROBE_AFTER / 3
 
     def _probe(self, address: str) -> grpc.Future:
         return self._channel(address).unary_unary(PROBE).future(b"", timeout=PROBE_AFTER, metadata=self._credentials)
-
-    def _is_alive(self, address: str, call: grpc.Future) -> bool:
-        return self._probe(address).code() is not grpc.StatusCode.DEADLINE_EXCEEDED or call.done()
 
     def _has_successor(self, address: str) -> bool:
         probes = [self._probe(other) for other in self._addresses() if other != address]
@@ -62,9 +84,12 @@ class Takeover:
         for probe in probes:
             probe.add_done_callback(ended.put)
         for _ in probes:
-            probe = ended.get()
-            metadata = [*(probe.initial_metadata() or ()), *(probe.trailing_metadata() or ())]
+            metadata = _metadata(ended.get())
             if dict(metadata).get(LEADER_HINT, address) != address:
-                self._learn(metadata)
+                self._learn(address, metadata)
                 return True
         return False
+
+
+def _metadata(call: grpc.Call) -> Metadata:
+    return [*(call.initial_metadata() or ()), *(call.trailing_metadata() or ())]

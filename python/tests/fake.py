@@ -36,6 +36,8 @@ class Cluster:
         self.watchers = []
         # How many answers to writes are lost after the write was made.
         self.lose_answers = 0
+        # How many writes are refused because the cluster is overloaded.
+        self.busy = 0
         # Called for each watch that is opened. May refuse it.
         self.on_watch = None
         self.coordinators = [Coordinator(self, f"hv{at + 1}") for at in range(size)]
@@ -153,6 +155,9 @@ class Coordinator(
         self.heard("CreateVm", context)
         self.lead(context)
         with self.cluster.lock:
+            if self.cluster.busy:
+                self.cluster.busy -= 1
+                refuse(context, grpc.StatusCode.RESOURCE_EXHAUSTED, "busy", "cluster", "too many commands are waiting")
             if request.request_id in self.cluster.done:
                 return self.cluster.done[request.request_id]
             if request.name in self.cluster.vms:
@@ -181,6 +186,8 @@ class Coordinator(
     def WatchTask(self, request, context):
         self.heard("WatchTask", context)
         self.lead(context)
+        if not request.name:
+            context.send_initial_metadata((("pvc-leader", self.address),))
         if request.name not in self.cluster.tasks:
             there_is_none(context, request.name)
         for state in list(self.cluster.tasks[request.name]):

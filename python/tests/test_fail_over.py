@@ -87,6 +87,33 @@ class FailOver(WithCluster):
         self.assertEqual(made.meta.revision, self.cluster.vms["web1"].meta.revision)
         self.assertEqual(len(self.cluster.done), 1)
 
+    def test_a_busy_leader_is_called_again_until_the_timeout(self):
+        self.cluster.busy = 2
+        self.client().create_vm("web1")
+        self.assertEqual(self.cluster.names("CreateVm"), ["hv1"] * 3)
+        self.cluster.busy = 100
+        with self.assertRaises(pvc.Exhausted):
+            self.client().create_vm("web2", timeout=3)
+
+    def test_a_stream_leaves_only_a_silent_coordinator_that_was_the_leader(self):
+        first, second, third = self.cluster.coordinators
+        self.cluster.put("web1")
+        self.cluster.leader = second
+        with self.client().watch_vms() as of_follower, self.client([third.address, second.address]) as client:
+            client.create_vm("web2")
+            of_leader = client.watch_vms()
+            next(of_follower), next(of_leader)
+            threading.Thread(target=list, args=(of_follower,), daemon=True).start()
+            threading.Thread(target=list, args=(of_leader,), daemon=True).start()
+            first.delays = second.delays = {None: 60}
+            self.cluster.leader = third
+            deadline = time.monotonic() + 30
+            while "hv3" not in self.cluster.names("WatchVms") and time.monotonic() < deadline:
+                time.sleep(0.1)
+            time.sleep(1)
+            of_leader.cancel()
+        self.assertEqual(self.cluster.names("WatchVms"), ["hv1", "hv2", "hv3"])
+
     def test_a_refusal_is_final(self):
         client = self.client()
         with self.assertRaises(pvc.NotFound):

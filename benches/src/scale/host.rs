@@ -75,7 +75,7 @@ impl Host {
             Agent::new(Coordinators::new(
                 &addresses,
                 trust,
-                Options { keep_alive, beside, ..Options::default() },
+                Options { keep_alive, beside, retry_busy: false, ..Options::default() },
             ))
         };
         let mut orders = agent(KeepAlive::ASSIGNMENTS, None);

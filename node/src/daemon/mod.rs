@@ -376,7 +376,7 @@ fn coordinators(
         addresses.push(config.listen.to_string());
     }
     let trust = Trust::Mutual(tls.clone(), ExpectedPeer::AnyNode);
-    let options = Options { keep_alive, beside, ..Options::default() };
+    let options = Options { keep_alive, beside, retry_busy: false, ..Options::default() };
     Coordinators::new(&addresses, trust, options)
 }
 

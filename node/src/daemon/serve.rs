@@ -33,6 +33,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default HTTP/2 window of 1 MiB is just too small for a piece of an upload, which would wait a round trip for more.
 const WINDOW_BYTES: u32 = 2 << 20;
+/// A connection is closed when this many calls were cancelled before the server saw them. Clients of a busy server cancel many.
+const CANCELLED_CALLS_MAX: usize = 256;
 
 /// The services of every node.
 pub fn common(host: HostCalls) -> Routes {
@@ -120,6 +122,7 @@ async fn serve(connections: mpsc::UnboundedReceiver<TlsConnection>, router: Rout
         .max_frame_size(pvc_client::FRAME_BYTES_MAX)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
+        .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .add_routes(router.into())
