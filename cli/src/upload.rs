@@ -9,7 +9,9 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use pvc_client::content::Checksum;
 use pvc_proto::v1::UploadVolumeRequest;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
+use tokio_stream::wrappers::ReceiverStream;
 
 use crate::call::Session;
 use crate::context::Context;
@@ -22,6 +24,9 @@ pub const RETRY_AFTER: Duration = Duration::from_millis(500);
 const CONFIRM_EVERY: Duration = Duration::from_secs(3);
 /// Enough to go back to the node's last checkpoint without reading the file again.
 const POSITIONS_MAX: usize = 4096;
+const PIECES_UNDER_WAY: usize = 3;
+/// Coordinators of version 0.1 take no stream.
+const STREAM_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 pub struct Upload<'a> {
     session: Session,
@@ -68,21 +73,33 @@ impl Upload<'_> {
         self.positions.back().copied().unwrap_or_default()
     }
 
+    fn advance(&mut self, to: Checksum) {
+        if self.positions.len() == POSITIONS_MAX {
+            self.positions.pop_front();
+        }
+        self.positions.push_back(to);
+    }
+
+    /// The piece that follows `sum`, and the checksum at its end.
+    fn piece_after(&self, mut sum: Checksum) -> Result<(UploadVolumeRequest, Checksum), Failure> {
+        let (offset, file_bytes) = (sum.bytes, self.source.length);
+        let (data, end) = self.source.piece(offset..file_bytes)?;
+        sum.add(offset, &data);
+        let (zero_bytes, last) = (end - sum.bytes, end == file_bytes);
+        sum.pad_to(end);
+        if last {
+            self.source.require_intact(sum)?;
+        }
+        let (name, data, crc32) = (self.volume.to_owned(), data.into(), sum.crc32());
+        Ok((UploadVolumeRequest { name, offset, data, last, zero_bytes, file_bytes, crc32 }, sum))
+    }
+
+    /// Single calls find the position, report refusals and end the file. A stream carries the pieces in between.
     async fn send_rest(&mut self, bar: &ProgressBar) -> Result<(), Failure> {
-        let file_bytes = self.source.length;
-        let mut answered = Instant::now();
+        let (mut answered, mut next_stream) = (Instant::now(), Instant::now());
         loop {
-            let mut sum = self.position();
-            let offset = sum.bytes;
-            let (data, end) = self.source.piece(offset..file_bytes)?;
-            sum.add(offset, &data);
-            let (zero_bytes, last) = (end - sum.bytes, end == file_bytes);
-            sum.pad_to(end);
-            if last {
-                self.source.require_intact(sum)?;
-            }
-            let (name, data, crc32) = (self.volume.to_owned(), data.into(), sum.crc32());
-            let request = UploadVolumeRequest { name, offset, data, last, zero_bytes, file_bytes, crc32 };
+            let (request, mut sum) = self.piece_after(self.position())?;
+            let (end, last) = (sum.bytes, request.last);
             let received = match self.session.call(request).await {
                 Ok(answer) => answer.received_bytes,
                 Err(failure) if failure.exit == Exit::Unreachable && answered.elapsed() < RETRY_FOR => {
@@ -91,7 +108,7 @@ impl Upload<'_> {
                 }
                 Err(failure) => return Err(failure),
             };
-            if received > file_bytes {
+            if received > self.source.length {
                 let (subject, detail) =
                     (format!("volume/{}", self.volume), "the upload was begun with a larger file");
                 return Err(Failure::new(Exit::Refused, subject, detail).rule("same-file"));
@@ -100,15 +117,38 @@ impl Upload<'_> {
                 self.positions.retain(|position| position.bytes <= received);
                 sum = self.source.checksum(self.position(), received).await?;
             }
-            if self.positions.len() == POSITIONS_MAX {
-                self.positions.pop_front();
-            }
-            self.positions.push_back(sum);
+            self.advance(sum);
             if last && received == end {
                 return Ok(());
             }
-            answered = Instant::now();
             bar.set_position(received);
+            if received == end && next_stream <= Instant::now() {
+                next_stream = Instant::now() + STREAM_AGAIN_AFTER;
+                self.stream(bar).await?;
+            }
+            answered = Instant::now();
+        }
+    }
+
+    /// Returns before the last piece, or as soon as the cluster does not take a piece.
+    async fn stream(&mut self, bar: &ProgressBar) -> Result<(), Failure> {
+        let (pieces, outgoing) = mpsc::channel(PIECES_UNDER_WAY);
+        let opened =
+            self.session.client().volumes().stream_volume_upload(ReceiverStream::new(outgoing)).await;
+        let Ok(mut answers) = opened.map(tonic::Response::into_inner) else { return Ok(()) };
+        let (mut under_way, mut at_last) = (VecDeque::new(), false);
+        loop {
+            while !at_last && under_way.len() < PIECES_UNDER_WAY {
+                let (piece, sum) = self.piece_after(under_way.back().copied().unwrap_or(self.position()))?;
+                at_last = piece.last || pieces.send(piece).await.is_err();
+                under_way.extend((!at_last).then_some(sum));
+            }
+            let Some(sum) = under_way.pop_front() else { return Ok(()) };
+            match answers.message().await {
+                Ok(Some(answer)) if answer.received_bytes == sum.bytes => self.advance(sum),
+                _ => return Ok(()),
+            }
+            bar.set_position(sum.bytes);
         }
     }
 }

@@ -25,6 +25,7 @@ pub mod server;
 mod session;
 pub mod stream;
 pub mod token;
+mod upload;
 pub mod upstream;
 
 pub use config::{Config, ConfigError};

@@ -8,7 +8,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use http::header::{
     CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT, X_CONTENT_TYPE_OPTIONS,
 };
@@ -27,7 +27,7 @@ use crate::metrics::Metrics;
 use crate::rest::{self, Routes};
 use crate::server::Peer;
 use crate::upstream::Upstream;
-use crate::{config, pages, ready, session, token};
+use crate::{config, pages, ready, session, token, upload};
 
 /// The limits of one gateway. Requests beyond them are refused with 413 or 503, never queued.
 #[derive(Debug, Clone, Copy)]
@@ -70,6 +70,7 @@ pub struct Gateway {
     pub(crate) requests: Arc<Semaphore>,
     pub(crate) askers: Arc<Crowd>,
     pub(crate) streams: Arc<Semaphore>,
+    pub(crate) uploads: Arc<Semaphore>,
     /// Ends streams and consoles when the gateway stops, because they have no end of their own.
     pub(crate) shutdown: CancellationToken,
     pub(crate) metrics: Metrics,
@@ -91,6 +92,7 @@ impl Gateway {
             requests: Arc::new(Semaphore::new(limits.requests)),
             askers: Crowd::new(limits.requests_per_address),
             streams: Arc::new(Semaphore::new(limits.streams)),
+            uploads: Arc::new(Semaphore::new(upload::UPLOADS_MAX)),
             shutdown,
             metrics,
             webui: Path::new(config::WEBUI).into(),
@@ -113,6 +115,7 @@ pub const HAND_WRITTEN: &[(&str, Option<&str>)] = &[
     (session::PATH, Some("pvc.v1.UserService.SignOut")),
     (console::PATH, Some("pvc.v1.VmService.Console")),
     (console::SCREEN_PATH, Some("pvc.v1.VmService.Screen")),
+    (upload::PATH, Some("pvc.v1.VolumeService.StreamVolumeUpload")),
 ];
 
 /// The whole HTTP service.
@@ -125,6 +128,7 @@ pub fn build(gateway: Gateway) -> Router {
         .route(console::PATH, get(console::console))
         .route(console::SCREEN_PATH, get(console::screen))
         .route(session::PATH, post(session::begin).delete(session::end))
+        .route(upload::PATH, put(upload::upload).fallback(method_or_page))
         .fallback(method_or_page)
         .method_not_allowed_fallback(no_such_method)
         .layer(CompressionLayer::new().quality(CompressionLevel::Precise(3)).compress_when(worthwhile))

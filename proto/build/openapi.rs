@@ -238,6 +238,22 @@ fn add_hand_written(document: &mut Value) {
     paths["/api/v1/vms/{name}/screen"] =
         websocket("Screen", "The screen, keyboard and mouse of a VM", screen);
     let text = json!({"type": "string"});
+    let received = json!({"$ref": "#/components/schemas/pvc.v1.UploadVolumeResponse"});
+    paths["/api/v1/volumes/{name}/content"]["put"] = json!({
+        "operationId": "StreamVolumeUpload", "tags": ["Volume"], "x-pvc-role": "operator",
+        "summary": "Sends the file with which a new volume is filled",
+        "description": "The request needs a Content-Length. After an interruption, the same request continues the upload.",
+        "parameters": [{"name": "name", "in": "path", "required": true, "schema": text}],
+        "requestBody": {"required": true, "content": {"application/octet-stream": {}}},
+        "responses": {
+            "200": {
+                "description": "The file has arrived. The volume's task checks it.",
+                "content": {"application/json": {"schema": received}}
+            },
+            "400": error("400"), "401": error("401"), "403": error("403"), "404": error("404"),
+            "409": error("409"), "503": error("503"), "504": error("504")
+        }
+    });
     let proof = json!({"type": "object", "properties": {"token": text, "name": text, "password": text}});
     let who = json!({"$ref": "#/components/schemas/pvc.v1.WhoAmIResponse"});
     paths["/api/v1/session"] = json!({

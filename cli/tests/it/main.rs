@@ -15,3 +15,4 @@ mod modify;
 mod networks;
 mod nodes;
 mod tasks;
+mod upload;

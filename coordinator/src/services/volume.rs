@@ -154,6 +154,19 @@ impl VolumeService for Volumes {
         ))
     }
 
+    type StreamVolumeUploadStream = Answers<v1::UploadVolumeResponse>;
+
+    async fn stream_volume_upload(
+        &self,
+        request: Request<tonic::Streaming<v1::UploadVolumeRequest>>,
+    ) -> Reply<Self::StreamVolumeUploadStream> {
+        Ok(Response::new(volume_upload::stream(
+            self.0.clone(),
+            Identified::of(&request)?,
+            request.into_inner(),
+        )))
+    }
+
     type DownloadVolumeStream = Answers<v1::VolumePiece>;
 
     async fn download_volume(

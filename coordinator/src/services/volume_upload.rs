@@ -6,8 +6,10 @@ use pvc_model::volume::VolumePhase;
 use pvc_model::{Rejection, Volume};
 use pvc_proto::internal::v1::HostUploadRequest;
 use pvc_proto::v1;
-use tonic::Status;
+use tokio::time::timeout;
+use tonic::{Status, Streaming};
 
+use super::answers::{Answers, answers};
 use super::caller::Identified;
 use super::hosts::{in_time_of, transfers};
 use super::shared::{Shared, name, refuse};
@@ -19,6 +21,22 @@ use crate::status;
 const PIECE_BYTES_MAX: usize = 1 << 20;
 /// A piece may have to wait until the volume is opened or flushed. Clients give up after 30 s.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(25);
+const NEXT_PIECE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Passes the pieces on one after the other. The following ones wait in the connection's window.
+pub(super) fn stream(
+    shared: Shared,
+    caller: Identified,
+    mut pieces: Streaming<v1::UploadVolumeRequest>,
+) -> Answers<v1::UploadVolumeResponse> {
+    answers(&shared.closing.clone(), move |sink| async move {
+        let idle = |_| Status::deadline_exceeded("no piece has arrived for a minute");
+        while let Some(piece) = timeout(NEXT_PIECE_TIMEOUT, pieces.message()).await.map_err(idle)?? {
+            sink.send(pass_on(&shared, &caller, piece).await?).await?;
+        }
+        Ok(())
+    })
+}
 
 pub(super) async fn pass_on(
     shared: &Shared,

@@ -14,7 +14,10 @@ async fn every_route_of_the_document_answers() {
     let mut asked = 0;
     for (path, operations) in document["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys() {
-            if ["/console", "/screen", "/session"].iter().any(|own_test| path.ends_with(own_test)) {
+            let is_upload = method == "put" && path.ends_with("/content");
+            if is_upload
+                || ["/console", "/screen", "/session"].iter().any(|own_test| path.ends_with(own_test))
+            {
                 continue;
             }
             // Ids are numbers; all other variables are names.

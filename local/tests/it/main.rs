@@ -19,6 +19,7 @@ mod released;
 mod released_ceph;
 mod restore;
 mod translation;
+mod uploads;
 mod upstream;
 mod users;
 mod writer;

@@ -14,6 +14,7 @@ mod libvirt;
 mod nics;
 mod power;
 mod shutdown;
+mod uploads;
 
 /// The path of a program of this package.
 fn program(name: &str) -> PathBuf {

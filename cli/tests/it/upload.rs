@@ -1,0 +1,123 @@
+//! Tests how `pvc` sends a file to coordinators that take a stream, break it, or know none.
+
+use std::convert::Infallible;
+use std::future::ready;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use pvc_proto::v1::{CreateVolumeRequest, Meta, Task, UploadVolumeRequest, UploadVolumeResponse};
+use tonic::body::Body;
+use tonic::server::{Grpc, NamedService};
+use tonic::{Request, Response, Status, Streaming};
+use tonic_prost::ProstCodec;
+use tower::{Service, service_fn};
+
+use crate::coordinator::serve_with;
+use crate::home::Home;
+
+const MIB: usize = 1 << 20;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Streams {
+    Work,
+    Unknown,
+    /// After 3 MiB, the stream breaks.
+    Break,
+    /// After 3 MiB, the node dies, and has only 1 MiB afterwards.
+    LoseData,
+}
+
+struct Received {
+    streams: Streams,
+    file: Vec<u8>,
+    single_calls: usize,
+}
+
+impl Received {
+    fn take(&mut self, piece: &UploadVolumeRequest, streamed: bool) -> Result<UploadVolumeResponse, Status> {
+        self.single_calls += usize::from(!streamed);
+        match self.streams {
+            Streams::Break if streamed && self.file.len() == 3 * MIB => {
+                return Err(Status::unavailable("cut"));
+            }
+            Streams::LoseData if self.file.len() == 3 * MIB => {
+                self.streams = Streams::Work;
+                self.file.truncate(MIB);
+            }
+            _ => {}
+        }
+        if piece.offset == self.file.len() as u64 {
+            self.file.extend(&piece.data);
+        }
+        Ok(UploadVolumeResponse { received_bytes: self.file.len() as u64 })
+    }
+}
+
+#[derive(Clone)]
+struct OneVolume(Arc<Mutex<Received>>);
+
+impl NamedService for OneVolume {
+    const NAME: &'static str = "pvc.v1.VolumeService";
+}
+
+impl Service<http::Request<Body>> for OneVolume {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let create = service_fn(|_: Request<CreateVolumeRequest>| {
+            let meta = Meta { name: "t1".into(), ..Meta::default() };
+            ready(Ok::<_, Status>(Response::new(Task { meta: Some(meta), ..Task::default() })))
+        });
+        let received = self.0.clone();
+        let single = service_fn(move |piece: Request<UploadVolumeRequest>| {
+            ready(received.lock().take(piece.get_ref(), false).map(Response::new))
+        });
+        let received = self.0.clone();
+        let stream = service_fn(move |pieces: Request<Streaming<UploadVolumeRequest>>| {
+            let received = received.clone();
+            let answers = pieces.into_inner().map(move |piece| received.lock().take(&piece?, true));
+            ready(Ok::<_, Status>(Response::new(answers)))
+        });
+        let has_streams = self.0.lock().streams != Streams::Unknown;
+        Box::pin(async move {
+            Ok(match request.uri().path().rsplit('/').next() {
+                Some("CreateVolume") => Grpc::new(ProstCodec::default()).unary(create, request).await,
+                Some("UploadVolume") => Grpc::new(ProstCodec::default()).unary(single, request).await,
+                Some("StreamVolumeUpload") if has_streams => {
+                    Grpc::new(ProstCodec::default()).streaming(stream, request).await
+                }
+                _ => Status::unimplemented("").into_http(),
+            })
+        })
+    }
+}
+
+#[tokio::test]
+async fn the_whole_file_arrives_and_only_its_ends_need_single_calls() {
+    let file: String = (0..MIB).map(|line| format!("{line:07}\n")).collect();
+    for (streams, single_calls) in [
+        (Streams::Work, 2..=2),
+        (Streams::Unknown, 8..=8),
+        (Streams::Break, 3..=6),
+        (Streams::LoseData, 3..=9),
+    ] {
+        let home = Home::new();
+        let received = Arc::new(Mutex::new(Received { streams, file: Vec::new(), single_calls: 0 }));
+        let server = tonic::transport::Server::builder().add_service(OneVolume(received.clone()));
+        home.connect(&serve_with(&home, server).await).await;
+        let ran = home.pvc(&["image", "add", "a", &home.write("disk", &file), "--no-wait"]).await;
+        assert_eq!(ran.exit, 0, "{ran:?}");
+        let received = received.lock();
+        assert!(received.file == file.as_bytes());
+        assert!(single_calls.contains(&received.single_calls), "{}", received.single_calls);
+    }
+}

@@ -1,0 +1,67 @@
+//! Uploads as a stream.
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use pvc_client::content::Checksum;
+use pvc_proto::v1;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use crate::daemons::{Cluster, PATIENCE};
+
+const PIECE: usize = 1 << 20;
+
+fn pieces(file: &[u8]) -> Vec<v1::UploadVolumeRequest> {
+    let mut sum = Checksum::default();
+    let piece = |data: &[u8]| {
+        let offset = sum.bytes;
+        sum.add(offset, data);
+        v1::UploadVolumeRequest {
+            name: "a".to_owned(),
+            offset,
+            data: data.to_vec().into(),
+            last: sum.bytes == file.len() as u64,
+            zero_bytes: 0,
+            file_bytes: file.len() as u64,
+            crc32: sum.crc32(),
+        }
+    };
+    file.chunks(PIECE).map(piece).collect()
+}
+
+/// Sends all pieces without waiting. Returns the answers, in pieces.
+async fn send(cluster: &Cluster, pieces: &[v1::UploadVolumeRequest]) -> Vec<Result<usize, Code>> {
+    let answers = cluster.admin().volumes().stream_volume_upload(stream::iter(pieces.to_vec())).await;
+    let brief = |answer: Result<v1::UploadVolumeResponse, Status>| {
+        answer.map(|answer| answer.received_bytes as usize / PIECE).map_err(|status| status.code())
+    };
+    timeout(PATIENCE, answers.expect("a stream").into_inner().map(brief).collect()).await.expect("in time")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_ends_at_a_piece_of_another_file_and_the_right_one_continues() {
+    let cluster = Cluster::founded().await;
+    let admin = cluster.admin();
+    cluster.reached(&admin, "hv1").await;
+    let import = Some(v1::Import { raw: true, ..Default::default() });
+    let spec = Some(v1::VolumeSpec { pool: "shared".to_owned(), import, ..Default::default() });
+    let create = v1::CreateVolumeRequest { name: "a".to_owned(), spec, ..Default::default() };
+    let task = admin.volumes().create_volume(create).await.expect("created").into_inner();
+    let file: Vec<u8> = (0..5 * PIECE).map(|at| (at % 251) as u8).collect();
+    let (right, other) = (pieces(&file), pieces(&vec![1; 5 * PIECE]));
+    // A single call is repeated until the node expects the file.
+    admin.volumes().upload_volume(right[0].clone()).await.expect("taken");
+
+    let mixed = [right[1].clone(), other[2].clone(), right[2].clone()];
+    assert_eq!(send(&cluster, &mixed).await, [Ok(2), Err(Code::FailedPrecondition)]);
+    assert_eq!(send(&cluster, &right[3..4]).await, [Ok(2)], "a gap is not filled");
+    assert_eq!(send(&cluster, &right[1..]).await, [Ok(2), Ok(3), Ok(4), Ok(5)]);
+
+    let name = task.meta.expect("named").name;
+    let ended =
+        timeout(PATIENCE, admin.follow_task(&name, |_| ())).await.expect("in time").expect("followed");
+    assert_eq!(ended.state(), v1::TaskState::Succeeded, "{ended:?}");
+    let download = v1::DownloadVolumeRequest { name: "a".to_owned(), ..Default::default() };
+    let content = admin.volumes().download_volume(download).await.expect("a stream").into_inner();
+    let content: Vec<u8> = content.map_ok(|piece| piece.data.to_vec()).try_concat().await.expect("read");
+    assert!(content == file);
+}
