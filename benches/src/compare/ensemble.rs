@@ -12,6 +12,7 @@ use raft_store_server::hosts;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::target::Clients;
+use super::zookeeper;
 use crate::daemons::{Cluster, Host, issue};
 
 const GRACE: Duration = Duration::from_secs(15);
@@ -20,7 +21,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 
 pub const HOSTS: usize = 3;
 
-fn address(host: usize) -> std::net::Ipv4Addr {
+pub(super) fn address(host: usize) -> std::net::Ipv4Addr {
     hosts::address(host as u8)
 }
 
@@ -28,6 +29,8 @@ fn address(host: usize) -> std::net::Ipv4Addr {
 #[serde(rename_all = "lowercase")]
 pub enum System {
     Zookeeper,
+    /// ZooKeeper with mutual TLS for clients and peers
+    ZookeeperTls,
     Etcd,
     /// etcd with mutual TLS for clients and peers
     EtcdTls,
@@ -42,6 +45,7 @@ impl fmt::Display for System {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             System::Zookeeper => "zookeeper",
+            System::ZookeeperTls => "zookeeper-tls",
             System::Etcd => "etcd",
             System::EtcdTls => "etcd-tls",
             System::Bare => "ours",
@@ -54,6 +58,7 @@ impl System {
     pub fn port(self) -> u16 {
         match self {
             System::Zookeeper => 2181,
+            System::ZookeeperTls => 2281,
             System::Etcd => 2379,
             System::EtcdTls => 2479,
             System::Bare => 7000,
@@ -69,7 +74,7 @@ pub struct Ensemble {
     servers: [Option<Daemon>; HOSTS],
     /// Used with `Pvcd`, instead of the servers.
     cluster: Option<Cluster>,
-    /// Used with `EtcdTls`, by servers and clients alike.
+    /// Used with `EtcdTls` and `ZookeeperTls`, by servers and clients alike.
     credentials: Option<Credentials>,
 }
 
@@ -80,7 +85,9 @@ impl Ensemble {
         for host in 1..=HOSTS {
             std::fs::create_dir_all(dir.join(host.to_string()))?;
         }
-        let credentials = (system == System::EtcdTls).then(|| credentials(&dir)).transpose()?;
+        let credentials = matches!(system, System::EtcdTls | System::ZookeeperTls)
+            .then(|| credentials(&dir))
+            .transpose()?;
         Ok(Ensemble {
             system,
             dir,
@@ -161,14 +168,20 @@ impl Ensemble {
         let data = self.data(host);
         std::fs::create_dir_all(&data)?;
         let cmd = match self.system {
-            System::Zookeeper => {
+            System::Zookeeper | System::ZookeeperTls => {
                 std::fs::write(data.join("myid"), host.to_string())?;
                 let config = dir.join("zoo.cfg");
-                std::fs::write(&config, zookeeper_config(&data, host))?;
-                // The same heap limit as in ZooKeeper's own start script.
-                let jar = "/usr/share/java/zookeeper.jar";
+                std::fs::write(&config, zookeeper::config(&data, address(host), self.credentials.as_ref())?)?;
+                // The same heap limit as in ZooKeeper's own start script. Debian's jar does not name what TLS needs of Netty.
+                let jars = ["zookeeper", "netty-codec", "netty-resolver"]
+                    .map(|jar| format!("/usr/share/java/{jar}.jar"));
                 Cmd::new("java")
-                    .args(["-Xmx1000m", "-cp", jar, "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
+                    .args([
+                        "-Xmx1000m",
+                        "-cp",
+                        &jars.join(":"),
+                        "org.apache.zookeeper.server.quorum.QuorumPeerMain",
+                    ])
                     .arg(config)
             }
             System::Etcd | System::EtcdTls => {
@@ -256,10 +269,12 @@ impl Ensemble {
 
     async fn leads(&self, host: usize) -> Result<bool> {
         match self.system {
-            System::Zookeeper => {
+            System::Zookeeper | System::ZookeeperTls => {
                 use tokio::io::{AsyncReadExt, AsyncWriteExt};
                 let asked = timeout(DEADLINE, async {
-                    let mut stream = tokio::net::TcpStream::connect(self.endpoint(host)).await?;
+                    let mut stream =
+                        tokio::net::TcpStream::connect((address(host), zookeeper::plain_port(self.system)))
+                            .await?;
                     stream.write_all(b"srvr").await?;
                     let mut text = String::new();
                     stream.read_to_string(&mut text).await?;
@@ -356,16 +371,4 @@ fn credentials(dir: &Path) -> Result<Credentials> {
     let credentials = issue(&ca, LeafSpec::node("etcd", (1..=HOSTS).map(|host| address(host).into()))?);
     credentials.save(dir)?;
     Ok(credentials)
-}
-
-/// The values are from ZooKeeper's own sample configuration. `maxClientCnxns` is an exception: its default of
-/// 60 would refuse some clients, because all of them have the same address.
-fn zookeeper_config(data: &Path, host: usize) -> String {
-    let servers: String = (1..=HOSTS).map(|h| format!("server.{h}={}:2888:3888\n", address(h))).collect();
-    format!(
-        "tickTime=2000\ninitLimit=10\nsyncLimit=5\ndataDir={}\nclientPort=2181\nclientPortAddress={}\n\
-         maxClientCnxns=0\nadmin.enableServer=false\n4lw.commands.whitelist=srvr\n{servers}",
-        data.display(),
-        address(host),
-    )
 }

@@ -123,9 +123,14 @@ pub fn goals() -> Vec<Goal> {
     let mut goals = of_store.to_vec();
     let of_pvcd = |others, figure, ratio| Goal { ours: System::Pvcd, others, figure, ratio };
     for figure in [Op::Put, Op::Lin].into_iter().flat_map(|op| CLIENTS.map(|n| Figure::PerSecond(op, n))) {
-        goals.extend([of_pvcd(&[System::EtcdTls], figure, 1.25), of_pvcd(&[System::Zookeeper], figure, 1.0)]);
+        goals.extend([
+            of_pvcd(&[System::EtcdTls], figure, 1.25),
+            of_pvcd(&[System::ZookeeperTls], figure, 1.0),
+        ]);
     }
-    goals.extend([100, 1000].map(|n| of_pvcd(&[System::EtcdTls, System::Zookeeper], Figure::FanOut(n), 1.0)));
+    goals.extend(
+        [100, 1000].map(|n| of_pvcd(&[System::EtcdTls, System::ZookeeperTls], Figure::FanOut(n), 1.0)),
+    );
     goals
 }
 

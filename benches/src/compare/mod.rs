@@ -10,4 +10,6 @@ pub mod report;
 pub mod run;
 pub mod target;
 mod target_pvcd;
+mod tunnel;
 pub mod watch;
+mod zookeeper;

@@ -126,8 +126,8 @@ pub struct Measured {
 }
 
 /// The systems that can be compared.
-pub const SYSTEMS: [System; 5] =
-    [System::Zookeeper, System::Etcd, System::EtcdTls, System::Bare, System::Pvcd];
+pub const SYSTEMS: [System; 6] =
+    [System::Zookeeper, System::ZookeeperTls, System::Etcd, System::EtcdTls, System::Bare, System::Pvcd];
 
 /// Runs the plan. Each measurement is passed to `tell` at once.
 pub async fn run(plan: &Plan, tell: &mut dyn FnMut(Measured)) -> Result<()> {

@@ -44,7 +44,7 @@ pub struct Clients {
     pub endpoints: Vec<String>,
     /// The credentials for `pvcd`.
     pub trust: Option<Trust>,
-    /// Those for etcd with TLS.
+    /// Those for etcd and ZooKeeper with TLS.
     pub credentials: Option<Credentials>,
 }
 
@@ -68,7 +68,9 @@ impl Clients {
         let at = at % self.endpoints.len();
         let endpoint = &self.endpoints[at];
         Ok(match self.system {
-            System::Zookeeper => Box::new(zookeeper::Conn::new(endpoint).await?),
+            System::Zookeeper | System::ZookeeperTls => {
+                Box::new(zookeeper::Conn::new(endpoint, self.credentials.as_ref()).await?)
+            }
             System::Etcd | System::EtcdTls => Box::new(etcd::Conn(self.etcd(endpoint).await?)),
             System::Bare => Box::new(bare::Conn::new(endpoint).await?),
             System::Pvcd => {
@@ -138,17 +140,24 @@ mod zookeeper {
     use super::*;
     use zookeeper_client::{Acls, AddWatchMode, Client, CreateMode, Error, PersistentWatcher};
 
-    pub struct Conn(Client);
+    use crate::compare::tunnel::Tunnel;
+
+    pub struct Conn(Client, #[expect(dead_code, reason = "it is kept open")] Option<Tunnel>);
 
     impl Conn {
-        pub async fn new(endpoint: &str) -> Result<Self> {
+        pub async fn new(endpoint: &str, credentials: Option<&Credentials>) -> Result<Self> {
+            let tunnel = match credentials {
+                Some(credentials) => Some(Tunnel::to(endpoint, credentials).await?),
+                None => None,
+            };
+            let endpoint = tunnel.as_ref().map_or(endpoint, |tunnel| &tunnel.address);
             let client = Client::connector()
                 .with_session_timeout(Duration::from_secs(20))
                 .with_connection_timeout(CONNECT)
                 .with_fail_eagerly()
                 .connect(endpoint)
                 .await?;
-            Ok(Conn(client))
+            Ok(Conn(client, tunnel))
         }
     }
 
@@ -181,12 +190,12 @@ mod zookeeper {
 
         async fn watch(self: Box<Self>, key: &str) -> Result<Box<dyn super::Watching>> {
             let watcher = self.0.watch(&format!("/{key}"), AddWatchMode::Persistent).await?;
-            Ok(Box::new(Watching(watcher, self.0)))
+            Ok(Box::new(Watching(watcher, *self)))
         }
     }
 
     /// The session exists as long as its client.
-    struct Watching(PersistentWatcher, #[expect(dead_code, reason = "keeps the session")] Client);
+    struct Watching(PersistentWatcher, #[expect(dead_code, reason = "keeps the session")] Conn);
 
     #[async_trait]
     impl super::Watching for Watching {
