@@ -14,7 +14,7 @@ use http_body::Frame;
 use http_body_util::Full;
 use pvc_proto::call::StreamCall;
 use pvc_proto::v1::WatchTaskRequest;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt as _;
@@ -24,6 +24,8 @@ use crate::failover::{FailoverAttempts, Trouble};
 
 /// How long a call runs before its coordinator is probed, how long a probe may take, and the pause between probes.
 const PROBE_AFTER: Duration = Duration::from_millis(750);
+/// Where only a former leader is left, a follower is probed just to learn whether it leads by now.
+const PROBE_FOLLOWER_EVERY: Duration = Duration::from_secs(10);
 /// A gRPC message without fields.
 const EMPTY: Bytes = Bytes::from_static(&[0; 5]);
 
@@ -72,6 +74,11 @@ impl Shared {
             if let Ok(leader) = timeout(PROBE_AFTER, self.leader_of(&address)).await {
                 led = leader.map_or(led, |leader| leader == address);
                 sleep(PROBE_AFTER).await;
+                let began = Instant::now();
+                while leave == Leave::FormerLeader && !led && began.elapsed() < PROBE_FOLLOWER_EVERY {
+                    sleep(PROBE_AFTER).await;
+                    led = self.is_leader(&address);
+                }
             } else if (led || leave == Leave::Any) && self.has_successor(&address).await {
                 return;
             }

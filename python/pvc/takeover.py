@@ -17,6 +17,8 @@ import grpc
 LEADER_HINT = "pvc-leader"
 # How long a call runs before its coordinator is probed, how long a probe may take, and the pause between probes.
 PROBE_AFTER = 0.75
+# Where only a former leader is left, a follower is probed just to learn whether it leads by now.
+PROBE_FOLLOWER_EVERY = 10.0
 # The leader refuses a watch of no task at once, and its refusal names it.
 PROBE = "/pvc.v1.TaskService/WatchTask"
 
@@ -67,10 +69,11 @@ class Takeover:
         while not has_ended(pause):
             probe = self._probe(address)
             is_silent = probe.code() is grpc.StatusCode.DEADLINE_EXCEEDED
-            pause = 0 if is_silent else PROBE_AFTER
+            pause = 0
             if not is_silent:
                 leader = dict(_metadata(probe)).get(LEADER_HINT)
                 led = led if led is None or leader is None else leader == address
+                pause = PROBE_FOLLOWER_EVERY if led is False else PROBE_AFTER
             elif led is not False and not call.done() and self._has_successor(address):
                 call.cancel()
                 return
