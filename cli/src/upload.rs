@@ -31,6 +31,7 @@ const STREAM_AGAIN_AFTER: Duration = Duration::from_secs(10);
 pub struct Upload<'a> {
     session: Session,
     volume: &'a str,
+    uid: String,
     source: &'a Source,
     /// The checksums at the last positions, in ascending order.
     positions: VecDeque<Checksum>,
@@ -40,9 +41,10 @@ pub struct Upload<'a> {
 pub async fn send<'a>(
     cx: &mut Context<'_>,
     volume: &'a str,
+    uid: String,
     source: &'a Source,
 ) -> Result<Upload<'a>, Failure> {
-    let mut upload = Upload { session: cx.session()?, volume, source, positions: VecDeque::new() };
+    let mut upload = Upload { session: cx.session()?, volume, uid, source, positions: VecDeque::new() };
     let bar = bar(cx, "upload", source.length);
     let sent = tokio::select! {
         sent = upload.send_rest(&bar) => sent,
@@ -91,7 +93,19 @@ impl Upload<'_> {
             self.source.require_intact(sum)?;
         }
         let (name, data, crc32) = (self.volume.to_owned(), data.into(), sum.crc32());
-        Ok((UploadVolumeRequest { name, offset, data, last, zero_bytes, file_bytes, crc32 }, sum))
+        Ok((
+            UploadVolumeRequest {
+                name,
+                offset,
+                data,
+                last,
+                zero_bytes,
+                file_bytes,
+                crc32,
+                uid: self.uid.clone(),
+            },
+            sum,
+        ))
     }
 
     /// Single calls find the position, report refusals and end the file. A stream carries the pieces in between.

@@ -8,6 +8,7 @@ use axum::body::{Body, BodyDataStream};
 use axum::extract::{Path, Request, State};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
+use http::StatusCode;
 use http::header::CONTENT_LENGTH;
 use pvc_client::content::{Checksum, PIECE_BYTES};
 use pvc_proto::v1::volume_service_client::VolumeServiceClient;
@@ -36,10 +37,14 @@ pub async fn upload(
     let file_bytes = length.filter(|length| *length > 0).ok_or_else(|| {
         Failure::invalid("body-length", "the body is the file, and Content-Length must be its size")
     })?;
-    let empty = UploadVolumeRequest { name, file_bytes, ..UploadVolumeRequest::default() };
+    let mut empty = UploadVolumeRequest { name, file_bytes, ..UploadVolumeRequest::default() };
     let mut volumes = VolumeServiceClient::new(gateway.upstream.clone());
-    let position = volumes.upload_volume(with_token(empty.clone(), &token)?).await;
-    let from = position.map_err(|status| Failure::of(&status))?.into_inner().received_bytes.min(file_bytes);
+    let failed = |status| Failure::of(&status);
+    let position =
+        volumes.upload_volume(with_token(empty.clone(), &token)?).await.map_err(failed)?.into_inner();
+    let from = position.received_bytes.min(file_bytes);
+    empty.uid = position.uid;
+    let query = with_token(empty.clone(), &token)?;
     let _permit = (gateway.uploads.try_acquire())
         .map_err(|_| Failure::unavailable("uploads-under-way", "this gateway has too many uploads"))?;
 
@@ -60,7 +65,6 @@ pub async fn upload(
         }
     };
     let confirm = async {
-        let failed = |status| Failure::of(&status);
         let call = with_token(ReceiverStream::new(outgoing), &token)?;
         let mut answers = volumes.stream_volume_upload(call).await.map_err(failed)?.into_inner();
         let mut end = from;
@@ -76,7 +80,14 @@ pub async fn upload(
             }
         }
     };
-    tokio::try_join!(send, confirm).map(|((), answer)| Json(answer))
+    match tokio::try_join!(send, confirm) {
+        Ok(((), answer)) => Ok(Json(answer)),
+        // If the volume has failed, only the next call learns why.
+        Err(failure) if failure.http() == StatusCode::SERVICE_UNAVAILABLE => {
+            Err(volumes.upload_volume(query).await.map_or_else(failed, |_| failure))
+        }
+        Err(failure) => Err(failure),
+    }
 }
 
 /// The body of a request, in pieces.

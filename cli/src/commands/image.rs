@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pvc_proto::v1::{
     CancelTaskRequest, CreateVolumeRequest, DeleteVolumeRequest, GetTaskRequest, GetVolumeRequest, Import,
-    ListVolumesRequest, Volume, VolumePhase, VolumeSpec, WatchVolumesRequest,
+    ListVolumesRequest, Task, Volume, VolumePhase, VolumeSpec, WatchVolumesRequest,
 };
 
 use super::{image_build, vm};
@@ -26,8 +26,11 @@ pub async fn run(cx: &mut Context<'_>, command: ImageCommand) -> Result<(), Fail
             let is_web = |scheme: &str| source.to_lowercase().starts_with(scheme);
             if is_web("http://") || is_web("https://") {
                 let spec = spec_of(pool, Import { url: source, ..import });
-                let created = create(cx, name.clone(), spec, wait).await;
-                return without_remains(cx, &name, created).await;
+                let request =
+                    CreateVolumeRequest { name: name.clone(), spec: Some(spec), request_id: request_id() };
+                let task = cx.call(request).await?;
+                let (uid, made) = (task.subject_uid.clone(), follow::finish(cx, task, wait).await);
+                return without_remains(cx, &name, &uid, made).await;
             }
             add_file(cx, &name, &upload::Source::open(Path::new(&source))?, spec_of(pool, import), wait).await
         }
@@ -59,41 +62,79 @@ pub(super) async fn add_file(
     spec: VolumeSpec,
     wait: Wait,
 ) -> Result<(), Failure> {
-    let (admin_only, import) = (spec.admin_only, spec.import.clone().unwrap_or_default());
-    let request = CreateVolumeRequest { name: name.to_owned(), spec: Some(spec), request_id: request_id() };
-    let task = match cx.call(request).await {
-        Ok(task) => task,
-        Err(taken) if taken.exit == Exit::Conflict => {
-            let begun = get(cx, name).await?;
-            // The options of the first command count, so others must not be ignored.
-            let first = begun.spec.clone().and_then(|spec| spec.import).unwrap_or_default();
-            let same_sum = import.sha256.is_empty() || import.sha256.eq_ignore_ascii_case(&first.sha256);
-            if !awaits_file(&begun, admin_only) || first.raw != import.raw || !same_sum {
-                return Err(taken);
-            }
-            let task = begun.status.unwrap_or_default().task;
-            cx.call(GetTaskRequest { name: task, consistency: 0 }).await?
-        }
-        Err(failure) => return Err(failure),
+    let task = begin_upload(cx, name, spec).await?;
+    fill(cx, name, task, file, wait).await
+}
+
+/// Creates the volume, or finds the one of an interrupted command. Returns its task.
+pub(super) async fn begin_upload(
+    cx: &mut Context<'_>,
+    name: &str,
+    spec: VolumeSpec,
+) -> Result<Task, Failure> {
+    let request =
+        CreateVolumeRequest { name: name.to_owned(), spec: Some(spec.clone()), request_id: request_id() };
+    let taken = match cx.call(request).await {
+        Err(taken) if taken.exit == Exit::Conflict => taken,
+        created => return created,
     };
+    let begun = get(cx, name).await?;
+    if !awaits_file(&begun, spec.admin_only) {
+        return Err(taken);
+    }
+    let task = begun.status.unwrap_or_default().task;
+    if let Some(option) = other_option(&begun.spec.unwrap_or_default(), &spec) {
+        let detail = format!("an upload to it was begun with another {option}");
+        let help = format!("the first command continues it; pvc task cancel {task} ends it");
+        return Err(Failure::new(Exit::Conflict, format!("volume/{name}"), detail)
+            .rule("name-taken")
+            .help(help));
+    }
+    cx.call(GetTaskRequest { name: task, consistency: 0 }).await
+}
+
+/// The options of the first command count, so those of a later one must not contradict them.
+fn other_option(first: &VolumeSpec, later: &VolumeSpec) -> Option<&'static str> {
+    let differs = |first: &str, later: &str| !later.is_empty() && !later.eq_ignore_ascii_case(first);
+    let [first_file, later_file] = [first, later].map(|spec| spec.import.clone().unwrap_or_default());
+    let options = [
+        (first.image != later.image, "command"),
+        (differs(&first.pool, &later.pool), "--pool"),
+        (differs(&first.node, &later.node), "--node"),
+        (first_file.raw != later_file.raw, "--raw"),
+        (differs(&first_file.sha256, &later_file.sha256), "--sha256"),
+    ];
+    options.into_iter().find_map(|(is_other, option)| is_other.then_some(option))
+}
+
+/// Sends the file for the task of [`begin_upload`].
+pub(super) async fn fill(
+    cx: &mut Context<'_>,
+    name: &str,
+    task: Task,
+    file: &upload::Source,
+    wait: Wait,
+) -> Result<(), Failure> {
     let cancel = format!("pvc task cancel {} ends it", task.meta.clone().unwrap_or_default().name);
-    let upload = match upload::send(cx, name, file).await {
+    let uid = task.subject_uid.clone();
+    let upload = match upload::send(cx, name, uid.clone(), file).await {
         Ok(upload) => upload,
         Err(failure) if failure.rule == "same-file" => {
             return Err(failure.help(format!("the first file continues the upload; {cancel}")));
         }
         Err(failure) if failure.exit == Exit::Refused => {
             // The file is of no use, so nothing of it stays.
-            discard(cx, name).await;
-            return Err(failure);
+            discard(cx, name, &uid).await;
+            return Err(if failure.rule == "upload-expected" { failure.help("") } else { failure });
         }
+        Err(failure) if failure.exit == Exit::NotFound => return Err(failure),
         Err(failure) => return Err(failure.help(format!("the same command continues the upload; {cancel}"))),
     };
     let filled = tokio::select! {
         filled = follow::finish(cx, task, wait) => filled,
         failure = upload.stand_by() => Err(failure),
     };
-    without_remains(cx, name, filled).await
+    without_remains(cx, name, &uid, filled).await
 }
 
 /// Refuses a name that a volume or an image has.
@@ -110,16 +151,24 @@ pub(super) async fn require_free(cx: &mut Context<'_>, name: &str, help: &str) -
 }
 
 /// Deletes an image that could not be made, so that the user can try again with another file.
-async fn without_remains(cx: &mut Context<'_>, name: &str, made: Result<(), Failure>) -> Result<(), Failure> {
+async fn without_remains(
+    cx: &mut Context<'_>,
+    name: &str,
+    uid: &str,
+    made: Result<(), Failure>,
+) -> Result<(), Failure> {
     if made.as_ref().is_err_and(|failure| failure.exit == Exit::TaskFailed) {
-        discard(cx, name).await;
+        discard(cx, name, uid).await;
     }
     made
 }
 
 /// Deletes a volume that is not complete, or was made in vain. If this fails, the user can still remove it.
-pub(super) async fn discard(cx: &mut Context<'_>, name: &str) {
+pub(super) async fn discard(cx: &mut Context<'_>, name: &str, uid: &str) {
     let Ok(volume) = get(cx, name).await else { return };
+    if volume.meta.is_none_or(|meta| meta.uid != uid) {
+        return;
+    }
     let status = volume.status.unwrap_or_default();
     let begun = if status.phase() == VolumePhase::Creating && !status.task.is_empty() {
         cx.call(CancelTaskRequest { name: status.task, request_id: request_id() }).await
@@ -220,5 +269,20 @@ mod tests {
             Volume { spec: Some(spec_of(String::new(), Import::default())), status, ..Volume::default() };
         assert!(awaits_file(&begun, false));
         assert!(!awaits_file(&begun, true));
+    }
+
+    #[test]
+    fn only_the_same_options_continue_an_upload() {
+        let plain = VolumeSpec { import: Some(Import::default()), ..VolumeSpec::default() };
+        let first = VolumeSpec { pool: "own".into(), node: "hv1".into(), ..plain.clone() };
+        for (later, option) in [
+            (plain.clone(), None),
+            (first.clone(), None),
+            (VolumeSpec { image: true, ..plain.clone() }, Some("command")),
+            (VolumeSpec { pool: "shared".into(), ..plain.clone() }, Some("--pool")),
+            (VolumeSpec { node: "hv2".into(), ..first.clone() }, Some("--node")),
+        ] {
+            assert_eq!(other_option(&first, &later), option);
+        }
     }
 }

@@ -63,10 +63,12 @@ pub async fn run(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Fa
             let admin_only = spec.admin_only;
             let spec =
                 VolumeSpec { pool: pool.clone(), admin_only, import: Some(import), ..VolumeSpec::default() };
-            let added = image::add_file(cx, &volume, &file, spec, Wait { wait: true, no_wait: false }).await;
+            let task = image::begin_upload(cx, &volume, spec).await?;
+            let uid = task.subject_uid.clone();
+            let added = image::fill(cx, &volume, task, &file, Wait { wait: true, no_wait: false }).await;
             // The upload of another file is not this command's to delete.
-            if !added.as_ref().is_err_and(|failure| ["same-file", "name-taken"].contains(&&*failure.rule)) {
-                sent.push(volume);
+            if !added.as_ref().is_err_and(|failure| failure.rule == "same-file") {
+                sent.push((volume, uid));
             }
             added?;
         }
@@ -74,8 +76,8 @@ pub async fn run(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Fa
     };
     let made = made.await;
     if made.is_err() {
-        for volume in sent {
-            image::discard(cx, &volume).await;
+        for (volume, uid) in sent {
+            image::discard(cx, &volume, &uid).await;
         }
     }
     cx.done(&made?, &name, format!("vm/{name} made from {}{without_nic}", source.display()))

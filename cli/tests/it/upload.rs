@@ -38,6 +38,7 @@ struct Received {
 
 impl Received {
     fn take(&mut self, piece: &UploadVolumeRequest, streamed: bool) -> Result<UploadVolumeResponse, Status> {
+        assert_eq!(piece.uid, "u1");
         self.single_calls += usize::from(!streamed);
         match self.streams {
             Streams::Break if streamed && self.file.len() == 3 * MIB => {
@@ -52,7 +53,7 @@ impl Received {
         if piece.offset == self.file.len() as u64 {
             self.file.extend(&piece.data);
         }
-        Ok(UploadVolumeResponse { received_bytes: self.file.len() as u64 })
+        Ok(UploadVolumeResponse { received_bytes: self.file.len() as u64, ..Default::default() })
     }
 }
 
@@ -75,7 +76,11 @@ impl Service<http::Request<Body>> for OneVolume {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let create = service_fn(|_: Request<CreateVolumeRequest>| {
             let meta = Meta { name: "t1".into(), ..Meta::default() };
-            ready(Ok::<_, Status>(Response::new(Task { meta: Some(meta), ..Task::default() })))
+            ready(Ok::<_, Status>(Response::new(Task {
+                meta: Some(meta),
+                subject_uid: "u1".into(),
+                ..Task::default()
+            })))
         });
         let received = self.0.clone();
         let single = service_fn(move |piece: Request<UploadVolumeRequest>| {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pvc_model::volume::VolumePhase;
-use pvc_model::{Rejection, Volume};
+use pvc_model::{Rejection, RejectionKind, Volume};
 use pvc_proto::internal::v1::HostUploadRequest;
 use pvc_proto::v1;
 use tokio::time::timeout;
@@ -58,11 +58,16 @@ pub(super) async fn pass_on(
     raft_store::reuse_large_buffers();
     // There are thousands of pieces, and this coordinator's own state is nearly always new enough.
     let mut world = shared.core.world();
-    if !world.volumes.get(&name).is_some_and(|volume| is_expected(volume)) {
+    let is_meant = |volume: &Volume| asked.uid.is_empty() || asked.uid.parse() == Ok(volume.meta.uid);
+    if !world.volumes.get(&name).is_some_and(|volume| is_expected(volume) && is_meant(volume)) {
         world = fresh(shared).await?;
     }
     let volume = caller.volume(&world, &name).map_err(refuse)?;
-    let subject = volume.subject();
+    let (subject, uid) = (volume.subject(), volume.meta.uid.to_string());
+    if !is_meant(volume) {
+        let detail = "the volume of this upload was removed, and another one has its name now";
+        return Err(refuse(Rejection::new(RejectionKind::NotFound, "same-volume", subject, detail)));
+    }
     let refused = |detail: String| {
         let help = format!("pvc storage volume info {name}");
         Err(refuse(Rejection::precondition("upload-expected", subject.clone(), detail).help(help)))
@@ -81,7 +86,7 @@ pub(super) async fn pass_on(
                     "it was filled with another file",
                 )));
             }
-            return Ok(v1::UploadVolumeResponse { received_bytes: imported.file_bytes });
+            return Ok(v1::UploadVolumeResponse { received_bytes: imported.file_bytes, uid });
         }
         (VolumePhase::Failed, _) => return refused(volume.status.reason.clone()),
         (VolumePhase::Creating, _) if is_expected(volume) => {}
@@ -92,7 +97,7 @@ pub(super) async fn pass_on(
         return Err(status::unreachable(&subject, "no node can take its file now"));
     };
     let request = HostUploadRequest {
-        uid: volume.meta.uid.to_string(),
+        uid: uid.clone(),
         offset: asked.offset,
         data: asked.data,
         zero_bytes: asked.zero_bytes,
@@ -100,8 +105,8 @@ pub(super) async fn pass_on(
         file_bytes: asked.file_bytes,
         crc32: asked.crc32,
     };
-    in_time_of(PIECE_TIMEOUT, node, transfers(shared, &world, node, Line::Uploads).await?.upload(request))
-        .await
+    let host = transfers(shared, &world, node, Line::Uploads).await?;
+    Ok(v1::UploadVolumeResponse { uid, ..in_time_of(PIECE_TIMEOUT, node, host.upload(request)).await? })
 }
 
 fn is_expected(volume: &Volume) -> bool {

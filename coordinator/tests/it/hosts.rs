@@ -171,7 +171,8 @@ impl HostService for FakeHost {
         request: Request<HostUploadRequest>,
     ) -> Result<Response<v1::UploadVolumeResponse>, Status> {
         let piece = request.into_inner();
-        Ok(Response::new(v1::UploadVolumeResponse { received_bytes: piece.offset + piece.data.len() as u64 }))
+        let received_bytes = piece.offset + piece.data.len() as u64;
+        Ok(Response::new(v1::UploadVolumeResponse { received_bytes, ..Default::default() }))
     }
 
     type DownloadVolumeStream = Answers<v1::VolumePiece>;

@@ -23,6 +23,7 @@ fn pieces(file: &[u8]) -> Vec<v1::UploadVolumeRequest> {
             zero_bytes: 0,
             file_bytes: file.len() as u64,
             crc32: sum.crc32(),
+            uid: String::new(),
         }
     };
     file.chunks(PIECE).map(piece).collect()
@@ -51,6 +52,8 @@ async fn a_stream_ends_at_a_piece_of_another_file_and_the_right_one_continues() 
     // A single call is repeated until the node expects the file.
     admin.volumes().upload_volume(right[0].clone()).await.expect("taken");
 
+    let of_namesake = v1::UploadVolumeRequest { uid: uuid::Uuid::new_v4().to_string(), ..right[1].clone() };
+    assert_eq!(send(&cluster, &[of_namesake]).await, [Err(Code::NotFound)]);
     let mixed = [right[1].clone(), other[2].clone(), right[2].clone()];
     assert_eq!(send(&cluster, &mixed).await, [Ok(2), Err(Code::FailedPrecondition)]);
     assert_eq!(send(&cluster, &right[3..4]).await, [Ok(2)], "a gap is not filled");

@@ -40,6 +40,7 @@ export async function upload(
   if (!file?.size) throw new Error('The file is empty');
   const { name } = request;
   const task = await call('CreateVolume', request);
+  const uid = task.subjectUid;
   try {
     for (let sent = EMPTY, failures = 0; sent.bytes < file.size; ) {
       const { sum, content } = await pieceOf(file, sent);
@@ -47,7 +48,7 @@ export async function upload(
       if (last && crc32 && crc32 !== hex(sum))
         throw new Error(`The file for ${name} is damaged: its CRC-32 is ${hex(sum)}, not ${crc32}. Copy it again.`);
       try {
-        const place = { offset: String(sent.bytes), last, fileBytes: String(file.size) };
+        const place = { uid, offset: String(sent.bytes), last, fileBytes: String(file.size) };
         const answer = await call('UploadVolume', { name, ...place, ...content, crc32: hex(sum) }, signal);
         sent = await checksumTo(file, sum, Number(answer.receivedBytes ?? 0));
         failures = 0;
@@ -61,7 +62,9 @@ export async function upload(
   } catch (error) {
     // The incomplete volume would block its name. If it can't be deleted, it stays in the list.
     await call('CancelTask', { name: task.meta?.name })
-      .catch(() => call('DeleteVolume', { name }))
+      .catch(async () => {
+        if ((await call('GetVolume', { name })).meta?.uid === uid) await call('DeleteVolume', { name });
+      })
       .catch(() => undefined);
     throw error;
   }

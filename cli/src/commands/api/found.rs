@@ -173,7 +173,7 @@ pub async fn remove_unused(cx: &mut Context<'_>, network: bool) -> Result<(), Fa
         let name = name(volume.meta.as_ref());
         let instance = name.strip_suffix("-root").or(name.strip_suffix("-settings"));
         if volume.spec.as_ref().is_some_and(|spec| spec.admin_only) && instance.is_some_and(is_unused) {
-            image::discard(cx, name).await;
+            image::discard(cx, name, &volume.meta.clone().unwrap_or_default().uid).await;
         }
     }
     if found.vms.is_empty() && found.rule.is_some_and(|rule| rule.spec == Some(rule_spec())) {

@@ -28,7 +28,9 @@ impl Transfers for HostCalls {
         let volume = || self.0.view.volume(uid);
         let is_expected = || volume().is_some_and(|volume| awaits_upload(&volume, &self.0.settings.node));
         let refusal = match self.0.uploads.deliver(uid, piece, is_expected).await {
-            Ok(received_bytes) => return Ok(Response::new(UploadVolumeResponse { received_bytes })),
+            Ok(received_bytes) => {
+                return Ok(Response::new(UploadVolumeResponse { received_bytes, ..Default::default() }));
+            }
             Err(refusal) => refusal,
         };
         let (code, rule) = match refusal {
