@@ -60,13 +60,7 @@ impl Shared {
 
     /// Makes a stream of answers fail when its coordinator is replaced as the leader.
     pub(crate) fn until_taken_over(self: &Arc<Self>, answers: Body, address: &str) -> Body {
-        let (shared, address) = (self.clone(), address.to_owned());
-        let failure = async move {
-            shared.clone().taken_over(address.clone(), Leave::FormerLeader).await;
-            shared.note(&mut FailoverAttempts::default(), &address, Trouble::Silent);
-            Status::unavailable(format!("{address} does not answer, and is no longer the leader"))
-        };
-        Body::new(Guarded { answers, failure: failure.boxed() })
+        Body::new(Guarded { answers, shared: self.clone(), address: address.to_owned(), taken_over: None })
     }
 
     async fn probe(self: Arc<Self>, address: String, leave: Leave, mut led: bool) {
@@ -111,7 +105,10 @@ impl Shared {
 
 struct Guarded {
     answers: Body,
-    failure: BoxFuture<'static, Status>,
+    shared: Arc<Shared>,
+    address: String,
+    /// Begins anew after each answer, so that a busy stream needs no probes.
+    taken_over: Option<BoxFuture<'static, ()>>,
 }
 
 impl http_body::Body for Guarded {
@@ -122,11 +119,17 @@ impl http_body::Body for Guarded {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if let Poll::Ready(frame) = Pin::new(&mut self.answers).poll_frame(cx) {
+        let Guarded { answers, shared, address, taken_over } = &mut *self;
+        if let Poll::Ready(frame) = Pin::new(&mut *answers).poll_frame(cx) {
+            *taken_over = None;
             return Poll::Ready(frame);
         }
-        let failure = ready!(self.failure.poll_unpin(cx));
-        self.answers = Body::empty();
-        Poll::Ready(Some(Err(failure)))
+        let begin = || shared.clone().taken_over(address.clone(), Leave::FormerLeader).boxed();
+        ready!(taken_over.get_or_insert_with(begin).poll_unpin(cx));
+        *answers = Body::empty();
+        shared.note(&mut FailoverAttempts::default(), address, Trouble::Silent);
+        Poll::Ready(Some(Err(Status::unavailable(format!(
+            "{address} does not answer, and is no longer the leader"
+        )))))
     }
 }

@@ -283,8 +283,10 @@ async fn pass(State(auth): State<AuthLayer>, request: Request, next: Next) -> Re
         Err(status) => Err(status),
     };
     let mut response = result.unwrap_or_else(refusal);
-    if method.is_some_and(|method| method.served_by == ServedBy::Leader)
-        && let Some((_, address)) = auth.0.shared.leader()
+    // The client of a stream leaves a dead leader sooner than a silent follower.
+    if method.is_some_and(|method| {
+        method.served_by == ServedBy::Leader || method.public && method.server_streaming
+    }) && let Some((_, address)) = auth.0.shared.leader()
         && let Ok(hint) = HeaderValue::try_from(address)
     {
         response.headers_mut().insert(LEADER_HINT, hint);
