@@ -60,7 +60,9 @@ impl World {
     }
 
     pub fn is_revoked(&self, identity: &str, serial: &str, issued: Timestamp) -> bool {
-        self.certificates().any(|(_, known)| known.revokes(identity, serial, issued))
+        let revoked = || self.certificates().map(|(_, known)| known).filter(|known| known.revoked.is_some());
+        let revoked = self.revoked.get_or_init(|| revoked().cloned().collect());
+        revoked.iter().any(|known| known.revokes(identity, serial, issued))
     }
 
     /// What this user or program has created for others and is still valid: API tokens, unused join tokens,

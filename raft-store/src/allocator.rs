@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 /// Buffers larger than this are returned to the system when they are freed.
 const GIVEN_BACK_BYTES: libc::c_int = 256 << 10;
 /// The number of heaps that threads share. glibc's default is eight per core, and each one keeps its own free
-/// memory.
-const ARENAS: libc::c_int = 2;
+/// memory. With too few, calls allocate in the gaps between stored objects, and a list takes twice as long.
+const ARENAS: libc::c_int = 16;
 /// glibc's default for the free memory that a heap keeps.
 const KEPT_BYTES: libc::c_int = 128 << 10;
 /// Both limits while bulk data is transferred.

@@ -58,7 +58,7 @@ impl From<&Key> for KeyProto {
 
 impl From<KeyProto> for Key {
     fn from(form: KeyProto) -> Self {
-        Key { collection: form.collection.into(), name: form.name.into() }
+        Key { collection: form.collection.as_str().into(), name: form.name.into() }
     }
 }
 

@@ -1,19 +1,61 @@
 //! The key of an object: `(collection, name)`. It is cheap to clone, and ordered by collection and then by
 //! name. `Key::new` enforces the limits. Keys that are read from a log or a snapshot are not checked.
 
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use crate::limits::LimitError;
 
 /// Longest name of an object or a collection, in characters (as a label of RFC 1123).
 pub const MAX_NAME: usize = 63;
 
-/// Identifies one object. Cloning copies two reference counts.
+/// The name of a collection. There are few, and each is in memory once, so most comparisons need not read it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Collection(&'static str);
+
+impl From<&str> for Collection {
+    fn from(name: &str) -> Self {
+        static KNOWN: RwLock<BTreeSet<&'static str>> = RwLock::new(BTreeSet::new());
+        if let Some(known) = KNOWN.read().get(name) {
+            return Collection(known);
+        }
+        let mut all = KNOWN.write();
+        let known = all.get(name).copied().unwrap_or_else(|| String::leak(name.to_owned()));
+        all.insert(known);
+        Collection(known)
+    }
+}
+
+impl Deref for Collection {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        self.0
+    }
+}
+
+impl Ord for Collection {
+    fn cmp(&self, other: &Self) -> Ordering {
+        if std::ptr::eq(self.0, other.0) { Ordering::Equal } else { self.0.cmp(other.0) }
+    }
+}
+
+impl PartialOrd for Collection {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// Identifies one object. Cloning copies a reference count.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// The kind of object: `[a-z_]{1,63}`.
-    pub collection: Arc<str>,
+    pub collection: Collection,
     /// The name within the collection: labels of RFC 1123 joined by dots, at most 63 characters in total.
     pub name: Arc<str>,
 }
@@ -40,7 +82,7 @@ impl Key {
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.collection, self.name)
+        write!(f, "{}/{}", &*self.collection, self.name)
     }
 }
 

@@ -53,7 +53,7 @@ pub use allocator::{give_freed_memory_back, reuse_large_buffers};
 pub use audit::{AUDIT_MEMORY_COUNT, Audited};
 pub use backup::Backup;
 pub use engine::FsyncFigures;
-pub use key::{Key, MAX_NAME};
+pub use key::{Collection, Key, MAX_NAME};
 pub use limits::{LimitError, Limits};
 pub use member::{Member, MemberId, Standing};
 pub use members::MembersError;

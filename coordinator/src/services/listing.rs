@@ -96,7 +96,7 @@ impl Page {
         mut matching: impl Iterator<Item = T>,
         revision: u64,
         key: impl Fn(&T) -> String,
-        bytes: impl Fn(&T) -> usize,
+        mut bytes: impl FnMut(&T) -> usize,
     ) -> (Vec<T>, String) {
         let (mut page, mut total) = (Vec::new(), 0);
         while page.len() < self.size

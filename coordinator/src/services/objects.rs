@@ -62,11 +62,16 @@ impl Shared {
         let after = page.after_name()?;
         let world = self.page_world(request.consistency(), page.revision).await?;
         let is_selected = select(&world)?;
-        let matching = O::after(&world, after).filter(|object| is_selected(object));
-        let shown = matching.map(|object| (&object.meta().name, O::message(self, &world, object)));
-        let bytes = |(_, message): &(_, O::Message)| prost::Message::encoded_len(message);
-        let (found, next) = page.cut_sized(shown, world.revision, |(name, _)| name.to_string(), bytes);
-        let objects = found.into_iter().map(|(_, message)| message).collect();
+        let matching: Vec<_> =
+            O::after(&world, after).filter(|object| is_selected(object)).take(page.size + 1).collect();
+        // Messages are large, so they are put into their final place at once.
+        let mut objects = Vec::with_capacity(matching.len());
+        let show = |object: &&Arc<O>| {
+            objects.push(O::message(self, &world, object));
+            objects.last().map_or(0, prost::Message::encoded_len)
+        };
+        let name = |object: &&Arc<O>| object.meta().name.to_string();
+        let (_, next) = page.cut_sized(matching.into_iter(), world.revision, name, show);
         Ok(Response::new(Q::Answer::new(objects, next, world.revision)))
     }
 

@@ -38,6 +38,8 @@ macro_rules! define {
             $(pub $map: define!(@$map $type),)*
             index: Arc<Index>,
             pub(crate) common: Arc<Common>,
+            /// Every call checks them. Computed at the first use after a change of the tokens.
+            pub(crate) revoked: Arc<OnceLock<Vec<crate::certificate::Certificate>>>,
         }
     };
     // There is only one cluster. None: it has its default settings.
@@ -70,6 +72,9 @@ impl World {
         Arc::make_mut(&mut self.index).update(&key.name, &old, &new);
         if matches!(key.collection, Collection::Nodes | Collection::Pools) {
             self.common = Arc::default();
+        }
+        if key.collection == Collection::Tokens {
+            self.revoked = Arc::default();
         }
     }
 

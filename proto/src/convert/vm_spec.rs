@@ -221,7 +221,12 @@ pub(super) fn each<W, T, C: FromIterator<T>>(
     values: &[W],
     read: impl Fn(usize, &W) -> Result<T, Rejection>,
 ) -> Result<C, Rejection> {
-    values.iter().enumerate().map(|(index, value)| read(index, value)).collect()
+    // Collecting results would reserve room for four, in each of thousands of VMs.
+    let mut all = Vec::with_capacity(values.len());
+    for (index, value) in values.iter().enumerate() {
+        all.push(read(index, value)?);
+    }
+    Ok(all.into_iter().collect())
 }
 
 fn disk(at: &FieldPath<'_>, wire: &v1::Disk, bus: DiskBus) -> Result<Disk, Rejection> {
