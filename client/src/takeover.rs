@@ -48,6 +48,7 @@ impl Shared {
         let key = (address.clone(), leave);
         let probing = {
             let mut all = self.probing.lock();
+            // A stream that nobody polls can keep a finished probe alive. Its result is stale.
             all.retain(|_, probing| probing.upgrade().is_some_and(|probing| probing.peek().is_none()));
             all.get(&key).and_then(WeakShared::upgrade).unwrap_or_else(|| {
                 let new = self.clone().probe(address, leave, led).boxed().shared();
@@ -107,7 +108,7 @@ struct Guarded {
     answers: Body,
     shared: Arc<Shared>,
     address: String,
-    /// Begins anew after each answer, so that a busy stream needs no probes.
+    /// Reset after each response frame, so that only idle streams are probed.
     taken_over: Option<BoxFuture<'static, ()>>,
 }
 
