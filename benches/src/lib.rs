@@ -6,22 +6,23 @@ pub mod compare;
 pub mod scale;
 
 use std::path::PathBuf;
-use std::sync::OnceLock;
+
+use parking_lot::Mutex;
 
 /// Real daemons on the loopback interface, from `node`'s own tests.
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../../node/tests/it/daemons.rs"]
 mod daemons;
 
-static DAEMON: OnceLock<PathBuf> = OnceLock::new();
+static DAEMON: Mutex<Option<PathBuf>> = Mutex::new(None);
 
-/// From now on, clusters run this `pvcd`.
+/// From now on, hosts start this `pvcd`.
 pub fn use_daemon(pvcd: PathBuf) {
-    DAEMON.get_or_init(|| pvcd);
+    *DAEMON.lock() = Some(pvcd);
 }
 
 /// The path of another program of this workspace, which is in the same directory as this one.
 pub fn program(name: &str) -> PathBuf {
     let beside = || std::env::current_exe().map_or_else(|_| name.into(), |own| own.with_file_name(name));
-    DAEMON.get().filter(|_| name == "pvcd").cloned().unwrap_or_else(beside)
+    DAEMON.lock().clone().filter(|_| name == "pvcd").unwrap_or_else(beside)
 }

@@ -2,15 +2,17 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
+
+use ecow::EcoString;
 
 /// The longest name, in characters. A host label may have at most 63 (RFC 1123, section 2.1).
 pub const NAME_LENGTH_MAX: usize = 63;
 
 /// The name of an object: one or more RFC 1123 labels joined by dots. It has 1 to 63 characters of `a-z 0-9
-/// -` and `.`, and each label begins and ends with a letter or a digit.
+/// -` and `.`, and each label begins and ends with a letter or a digit. Short names are inline, so maps compare and copy them without
+/// reading the heap.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Name(Arc<str>);
+pub struct Name(EcoString);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {

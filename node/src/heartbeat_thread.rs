@@ -3,10 +3,11 @@
 //! like a dead one. After each acknowledged heartbeat, this thread also pets the host's guard.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::heartbeat::{HeartbeatHandle, HeartbeatRunner, Heartbeats};
+use crate::agent::heartbeat::{HEARTBEAT_INTERVAL, HeartbeatHandle, HeartbeatRunner, Heartbeats};
 use crate::agent::link::CoordinatorLink;
 use crate::guard::GuardPort;
 use crate::guard::petting::pet;
@@ -26,7 +27,7 @@ impl HeartbeatRunner for HeartbeatThread {
         let until = over.clone();
         let petting = pet(self.guard.clone(), heartbeats.lease.clone());
         let beating = async {
-            tokio::join!(heartbeats.run(), petting);
+            tokio::join!(heartbeats.run(|| until_tick(SystemTime::now())), petting);
         };
         let begun = std::thread::Builder::new().name("heartbeats".to_owned()).spawn(move || {
             if let Err(error) = realtime::prefer_this_thread() {
@@ -47,10 +48,15 @@ impl HeartbeatRunner for HeartbeatThread {
     }
 }
 
+/// The time until the wall clock's next multiple of the interval. Hosts then send their heartbeats together, and the leader
+/// wakes once for all of them. A wrong clock costs only that saving.
+fn until_tick(now: SystemTime) -> Duration {
+    let past = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() % HEARTBEAT_INTERVAL.as_nanos();
+    HEARTBEAT_INTERVAL - Duration::from_nanos(past as u64)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use async_trait::async_trait;
     use parking_lot::Mutex;
 
@@ -105,6 +111,13 @@ mod tests {
         fn now(&self) -> SinceBoot {
             since_boot()
         }
+    }
+
+    #[test]
+    fn no_clock_delays_a_heartbeat_beyond_the_interval() {
+        let at = |ms| until_tick(UNIX_EPOCH + Duration::from_millis(ms)).as_millis();
+        assert_eq!([at(1_800_000_000_000), at(1_800_000_000_001), at(1_800_000_000_999)], [500, 499, 1]);
+        assert_eq!(until_tick(UNIX_EPOCH - Duration::from_millis(1)), HEARTBEAT_INTERVAL);
     }
 
     /// The agent's whole runtime is blocked for longer than a lease lasts.

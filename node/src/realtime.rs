@@ -3,7 +3,7 @@
 
 use std::io;
 
-use rustix::mm::{MlockAllFlags, mlockall};
+use rustix::mm::{MlockAllFlags, mlockall, munlockall};
 use rustix::process::{Resource, getrlimit};
 
 /// The lowest real-time priority: higher than that of every ordinary thread, lower than that of the kernel's own
@@ -30,6 +30,14 @@ pub fn lock_memory() -> Result<(), RealtimeError> {
     }
     let lock = MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT;
     mlockall(lock).map_err(|error| RealtimeError::Lock(error.into()))
+}
+
+/// Returns the free pages of the heap to the system. The kernel refuses that for locked pages, so they are unlocked meanwhile.
+pub fn trim_locked_heap() -> Result<(), RealtimeError> {
+    munlockall().map_err(|error| RealtimeError::Lock(error.into()))?;
+    // SAFETY: `malloc_trim` has no preconditions.
+    unsafe { libc::malloc_trim(0) };
+    lock_memory()
 }
 
 fn is_unlimited() -> bool {

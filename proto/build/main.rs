@@ -13,6 +13,7 @@ mod comments;
 mod forward;
 #[cfg(feature = "rest")]
 mod openapi;
+mod positions;
 #[cfg(feature = "rest")]
 mod rest;
 
@@ -43,7 +44,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         compiler.open_file(file)?;
     }
     let encoded = compiler.encode_file_descriptor_set();
-    std::fs::write(out.join("descriptors.bin"), &encoded)?;
+    std::fs::write(out.join("descriptors.bin"), positions::strip(&encoded)?)?;
     std::fs::write(out.join("calls.rs"), calls::render(&DescriptorPool::decode(encoded.as_slice())?))?;
 
     let mut names = tonic_prost_build::Config::new();

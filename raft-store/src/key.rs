@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 
+use ecow::EcoString;
 use parking_lot::RwLock;
 
 use crate::limits::LimitError;
@@ -51,13 +51,13 @@ impl PartialOrd for Collection {
     }
 }
 
-/// Identifies one object. Cloning copies a reference count.
+/// Identifies one object. Cloning allocates nothing.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// The kind of object: `[a-z_]{1,63}`.
     pub collection: Collection,
     /// The name within the collection: labels of RFC 1123 joined by dots, at most 63 characters in total.
-    pub name: Arc<str>,
+    pub name: EcoString,
 }
 
 impl Key {

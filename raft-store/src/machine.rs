@@ -16,7 +16,7 @@ use crate::raft::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::state::State;
 use crate::transaction::Revision;
 use crate::view::View;
-use crate::watch::Hub;
+use crate::watch::{Event, Hub};
 
 /// A snapshot in memory: an immutable state. It is encoded while it is sent, and was decoded when it was
 /// received.
@@ -57,9 +57,17 @@ impl Shown {
         self.view.read().clone()
     }
 
-    fn show(&self, state: &State) {
-        *self.view.write() = View::new(Arc::new(state.clone()));
-        self.applied.send_replace(state.revision());
+    /// `events`: the changes since the present view, if they are known.
+    fn show(&self, state: &State, events: Option<Arc<[Event]>>) {
+        let state = Arc::new(state.clone());
+        let view = match events {
+            Some(events) => self.view.read().next(state, events),
+            None => View::new(state),
+        };
+        let revision = view.revision;
+        // The old view is freed after the lock.
+        let _old = std::mem::replace(&mut *self.view.write(), view);
+        self.applied.send_replace(revision);
     }
 
     /// Writes a checkpoint of the current view, unless the last checkpoint is as new.
@@ -124,7 +132,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let (entry, responder) = item?;
             let step = self.state.apply(&entry)?;
             self.shown.audit.lock().add(step.audited);
-            self.shown.show(&self.state);
+            self.shown.show(&self.state, step.changes.as_ref().map(|changes| changes.events.clone()));
             self.shown.hub.publish(self.state.revision(), step.changes);
             if let Some(responder) = responder {
                 responder.send(step.applied);
@@ -140,7 +148,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
         self.shown.checkpoint(snapshot.clone(), true).await?;
         self.state = (*snapshot).clone();
-        self.shown.show(&self.state);
+        self.shown.show(&self.state, None);
         self.shown.hub.reset(self.state.revision());
         Ok(())
     }

@@ -10,6 +10,7 @@ use crate::key::Key;
 use crate::member::{Member, MemberId};
 use crate::state::State;
 use crate::transaction::{Entry, Revision};
+use crate::watch::Event;
 
 #[derive(Debug, Clone)]
 pub struct View {
@@ -17,6 +18,8 @@ pub struct View {
     /// The index of the last entry in this view. A watch from this revision misses nothing and repeats
     /// nothing.
     pub revision: Revision,
+    /// The revision before the last entry, and the changes of that entry.
+    last: Option<(Revision, Arc<[Event]>)>,
 }
 
 /// One difference between two views: the key, its old value and its new value.
@@ -24,7 +27,12 @@ pub type Difference = (Key, Option<Entry>, Option<Entry>);
 
 impl View {
     pub(crate) fn new(state: Arc<State>) -> View {
-        View { revision: state.revision(), state }
+        View { revision: state.revision(), state, last: None }
+    }
+
+    /// The view after one more entry, which has made the changes `events`.
+    pub(crate) fn next(&self, state: Arc<State>, events: Arc<[Event]>) -> View {
+        View { last: Some((self.revision, events)), ..View::new(state) }
     }
 
     pub fn get(&self, key: &Key) -> Option<&Entry> {
@@ -73,13 +81,18 @@ impl View {
     /// The changes since `older`, sorted by key. The cost depends on the number of changes, not on the size
     /// of the state.
     pub fn diff<'a>(&'a self, older: &'a View) -> impl Iterator<Item = Difference> + 'a {
-        older.state.entries.diff(&self.state.entries).map(|item| match item {
+        let known = self.last.as_ref().filter(|(before, _)| *before == older.revision);
+        // Comparing the trees costs about as much as applying the entry did.
+        let compared = known.is_none().then(|| older.state.entries.diff(&self.state.entries));
+        let compared = compared.into_iter().flatten().map(|item| match item {
             DiffItem::Add(key, new) => (key.clone(), None, Some(new.clone())),
             DiffItem::Update { old: (key, old), new: (_, new) } => {
                 (key.clone(), Some(old.clone()), Some(new.clone()))
             }
             DiffItem::Remove(key, old) => (key.clone(), Some(old.clone()), None),
-        })
+        });
+        let known = known.into_iter().flat_map(|(_, events)| events.iter().cloned());
+        known.map(|Event { key, old, new }| (key, old, new)).chain(compared)
     }
 
     /// The members according to the entries that are applied here.

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result};
 use clap::Parser;
 use pvc_benches::scale::measure::{self, Size};
 use pvc_benches::scale::report::{self, LARGE};
+use pvc_benches::scale::{Release, upgrade};
 
 /// Runs three coordinators with simulated hypervisors on the loopback device, and prints the CPU time of the leader. Ends with 1
 /// where a goal is missed.
@@ -17,7 +18,7 @@ struct Args {
     /// HOSTSxVMS
     #[arg(value_parser = size, default_values = ["3x100", "20x2000", "100x10000", "200x20000"])]
     sizes: Vec<Size>,
-    /// The pvcd of release 0.1.0. It is measured at 100x10000, and goals become factors
+    /// The pvcd of release 0.1.0. It is measured at 100x10000, and goals become factors. A cluster of it is also upgraded
     #[arg(long)]
     baseline: Option<PathBuf>,
 }
@@ -33,30 +34,38 @@ fn size(text: &str) -> Result<Size> {
     Ok(size)
 }
 
+async fn until_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::select! {
+        result = work => result,
+        _ = tokio::signal::ctrl_c() => anyhow::bail!("interrupted"),
+    }
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<ExitCode> {
     let args = Args::parse();
     pvc_client::raise_file_limit();
-    let measure = async |size: Size, balances| {
+    let measure = async |size: Size, release| {
         eprintln!("scale: {} hosts, {} VMs", size.hosts, size.vms);
-        tokio::select! {
-            figures = measure::run(size, balances) => figures,
-            _ = tokio::signal::ctrl_c() => anyhow::bail!("interrupted"),
-        }
+        until_interrupted(measure::run(size, release)).await
     };
     let mut runs = BTreeMap::new();
     for size in args.sizes {
-        runs.insert(size, measure(size, true).await?);
+        runs.insert(size, measure(size, Release::Current).await?);
     }
-    let mut baseline = None;
-    if let Some(pvcd) = args.baseline {
-        pvc_benches::use_daemon(pvcd.canonicalize().with_context(|| pvcd.display().to_string())?);
-        baseline = measure(LARGE, false)
-            .await
-            .inspect_err(|error| eprintln!("scale: the baseline failed: {error:#}"))
-            .ok();
+    let (mut baseline, mut upgraded) = (None, Ok(()));
+    if let Some(old) = args.baseline {
+        let old = old.canonicalize().with_context(|| old.display().to_string())?;
+        eprintln!("scale: an upgrade from the baseline");
+        upgraded = until_interrupted(upgrade::run(&old, &pvc_benches::program("pvcd"))).await;
+        if runs.contains_key(&LARGE) {
+            pvc_benches::use_daemon(old);
+            let measured = measure(LARGE, Release::Baseline).await;
+            baseline = measured.inspect_err(|error| eprintln!("scale: the baseline failed: {error:#}")).ok();
+        }
     }
-    let (table, missed) = report::report(&runs, baseline.as_ref());
+    let (table, mut missed) = report::report(&runs, baseline.as_ref());
+    missed.extend(upgraded.err().map(|error| format!("the upgrade from the baseline: {error:#}")));
     println!("{table}");
     missed.iter().for_each(|goal| println!("MISSED: {goal}"));
     Ok(if missed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

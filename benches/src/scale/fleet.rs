@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Request};
 use tower::ServiceExt as _;
 
+use super::Release;
 use super::host::Host;
 use crate::daemons::Cluster;
 
@@ -59,7 +60,7 @@ pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> Result<bool>) -> 
 
 impl Fleet {
     /// The coordinators take no VMs.
-    pub async fn of(hosts: usize) -> Result<Fleet> {
+    pub async fn of(hosts: usize, release: Release) -> Result<Fleet> {
         let cluster = Cluster::of_three().await;
         let mut fleet = Fleet { admin: cluster.admin(), cluster, hosts: Vec::new() };
         for host in &fleet.cluster.hosts {
@@ -91,7 +92,7 @@ impl Fleet {
         }
         let facts = fleet.facts().await?;
         for number in 0..hosts {
-            fleet.hosts.push(Host::join(&fleet.cluster, number, facts.clone()).await?);
+            fleet.hosts.push(Host::join(&fleet.cluster, number, facts.clone(), release).await?);
         }
         until("all hosts are reachable", async || {
             Ok(fleet.status().await?.nodes_reachable as usize == hosts + 3)

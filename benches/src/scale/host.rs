@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 use tonic::{Request, Response, Status};
 
+use super::Release;
 use crate::daemons::Cluster;
 
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
@@ -54,7 +55,12 @@ pub struct Host {
 }
 
 impl Host {
-    pub async fn join(cluster: &Cluster, number: usize, facts: v1::NodeStatus) -> Result<Host> {
+    pub async fn join(
+        cluster: &Cluster,
+        number: usize,
+        facts: v1::NodeStatus,
+        release: Release,
+    ) -> Result<Host> {
         let name = format!("sim{number:04}");
         let address = Ipv4Addr::from_bits(Ipv4Addr::new(127, 1, 0, 1).to_bits() + number as u32);
         let socket = tokio::net::TcpListener::bind(SocketAddr::from((address, 0))).await?;
@@ -86,7 +92,7 @@ impl Host {
 
         let shared = Arc::new(Shared { name, state: Mutex::default(), due: Notify::new() });
         let mut tasks = JoinSet::new();
-        tasks.spawn(shared.clone().beat(agent(KeepAlive::NODE, Some(HEARTBEAT_HEAD_START))));
+        tasks.spawn(shared.clone().beat(agent(KeepAlive::NODE, Some(HEARTBEAT_HEAD_START)), release));
         tasks.spawn(shared.clone().listen(orders.clone()));
         tasks.spawn(shared.clone().report(orders));
         tasks.spawn(shared.clone().serve_usage(listener));
@@ -107,17 +113,23 @@ impl Host {
 }
 
 impl Shared {
-    async fn beat(self: Arc<Self>, agent: Agent) {
-        let mut ticks = tokio::time::interval(HEARTBEAT_EVERY);
+    async fn beat(self: Arc<Self>, agent: Agent, release: Release) {
+        // Unlike those of 0.1.0, agents send them at multiples of the interval on the wall clock.
+        let past = Timestamp::now().as_microsecond().unsigned_abs() % HEARTBEAT_EVERY.as_micros() as u64;
+        let past = Duration::from_micros(if release == Release::Current { past } else { 0 });
+        let mut ticks = tokio::time::interval_at(Instant::now() - past, HEARTBEAT_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let (mut calls, mut lease_ends, mut sequence) = (JoinSet::new(), None, 0);
         loop {
             tokio::select! {
                 biased;
                 Some(Ok(Some(sent))) = calls.join_next() => lease_ends = lease_ends.max(Some(sent + LEASE)),
-                _ = ticks.tick() => {
+                due = ticks.tick() => {
                     let now = Instant::now();
-                    self.state.lock().lost_leases += u64::from(lease_ends.take_if(|ends| *ends < now).is_some());
+                    if lease_ends.take_if(|ends| *ends < now).is_some() {
+                        eprintln!("scale: {} has lost its lease; its own timer was {:.0?} late", self.name, now - due);
+                        self.state.lock().lost_leases += 1;
+                    }
                     sequence += 1;
                     let (node, vms_running) = (self.name.clone(), self.state.lock().running.len() as u32);
                     let beat = wire::HeartbeatRequest { node, session: 1, sequence, vms_running, ..Default::default() };

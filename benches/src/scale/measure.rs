@@ -11,6 +11,7 @@ use pvc_proto::v1;
 use tokio::time::{Instant, sleep};
 use tonic::Request;
 
+use super::Release;
 use super::fleet::{Fleet, until, vm_name};
 use crate::compare::figures::{cpu_seconds, median, resident_mib};
 
@@ -72,10 +73,9 @@ impl Meter {
     }
 }
 
-/// `balances`: false for a version that can't finish a large balance.
-pub async fn run(size: Size, balances: bool) -> Result<Figures> {
-    let mut fleet = Fleet::of(size.hosts).await?;
-    let measured = measure(&mut fleet, size, balances).await;
+pub async fn run(size: Size, release: Release) -> Result<Figures> {
+    let mut fleet = Fleet::of(size.hosts, release).await?;
+    let measured = measure(&mut fleet, size, release == Release::Current).await;
     measured.with_context(|| {
         let logs = fleet.cluster.logs();
         let problems: Vec<&str> = logs.lines().filter(|line| !line.contains("INFO")).collect();

@@ -300,14 +300,12 @@ impl Coordinator {
     /// Resolves when the cluster has a feature level that this build does not support. The coordinator must
     /// then stop.
     pub async fn outdated(&self) -> LevelError {
-        let mut worlds = self.worlds();
         loop {
-            if let Err(error) = self.levels().admit(worlds.borrow_and_update().level()) {
+            let change = self.next_change(&[Collection::Cluster]);
+            if let Err(error) = self.levels().admit(self.world().level()) {
                 return error;
             }
-            if worlds.changed().await.is_err() {
-                return std::future::pending().await;
-            }
+            change.await;
         }
     }
 

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use pvc_model::change::Collection;
 use pvc_model::node::NodeRole;
 use pvc_model::{Changes, Command, Context, Name, Rejection, Timestamp, World, decide};
-use tokio::sync::watch;
 
 use super::ceph::{CephControl, NoCeph};
 use super::commit_pipeline::Committed;
@@ -24,8 +24,8 @@ pub trait LeaderContext: Clone + Send + Sync + 'static {
     /// The world as this coordinator has applied it.
     fn world(&self) -> World;
 
-    /// Notifies of each new revision.
-    fn worlds(&self) -> watch::Receiver<World>;
+    /// Resolves when one of the collections has changed since this call.
+    fn next_change(&self, collections: &'static [Collection]) -> impl Future<Output = ()> + Send;
 
     /// The leader's node, as far as this coordinator knows.
     fn leader(&self) -> Option<Name>;
@@ -131,8 +131,8 @@ impl LeaderContext for Coordinator {
         Coordinator::world(self)
     }
 
-    fn worlds(&self) -> watch::Receiver<World> {
-        Coordinator::worlds(self)
+    fn next_change(&self, collections: &'static [Collection]) -> impl Future<Output = ()> + Send {
+        self.shared.feed.routes.next_change(collections)
     }
 
     fn leader(&self) -> Option<Name> {

@@ -1,14 +1,15 @@
-//! Wakes those whom a commit concerns: the assignment streams of nodes, and tasks that wait for one collection.
+//! Wakes those whom a commit concerns: the assignment streams of nodes, controllers, and tasks that wait for one collection.
 //!
 //! A stream that is not woken here finds the change with its next bookmark. So a missing rule costs time, never an order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pvc_model::change::Collection;
 use pvc_model::node::NodeRole;
 use pvc_model::{Name, ObjectKey, World};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::error::WatchStop;
 
@@ -16,6 +17,7 @@ use super::error::WatchStop;
 pub(super) struct Routes {
     nodes: Mutex<BTreeMap<Name, watch::Sender<()>>>,
     collections: BTreeMap<Collection, watch::Sender<()>>,
+    readers: Mutex<Vec<(&'static [Collection], oneshot::Sender<()>)>>,
     /// Notifies each time that this coordinator is found to be out of date, with the reason.
     pub interrupted: watch::Sender<WatchStop>,
 }
@@ -26,6 +28,7 @@ impl Routes {
         Routes {
             nodes: Mutex::default(),
             collections,
+            readers: Mutex::default(),
             interrupted: watch::Sender::new(WatchStop::LostLeader),
         }
     }
@@ -40,12 +43,23 @@ impl Routes {
         self.collections[&collection].subscribe()
     }
 
+    /// Resolves when one of the collections has changed since this call.
+    pub fn next_change(&self, collections: &'static [Collection]) -> impl Future<Output = ()> + use<> {
+        let (sender, changed) = oneshot::channel();
+        let mut readers = self.readers.lock();
+        readers.retain(|(_, sender)| !sender.is_closed());
+        readers.push((collections, sender));
+        changed.map(drop)
+    }
+
     /// `keys` have changed between the two worlds.
     pub fn wake(&self, older: &World, world: &World, keys: &[ObjectKey]) {
-        for (_, sender) in
-            self.collections.iter().filter(|(collection, _)| world.has_changed(older, **collection))
-        {
+        let has_changed = |collection: &Collection| world.has_changed(older, *collection);
+        for (_, sender) in self.collections.iter().filter(|(collection, _)| has_changed(collection)) {
             sender.send_replace(());
+        }
+        for (_, sender) in self.readers.lock().extract_if(.., |(reads, _)| reads.iter().any(has_changed)) {
+            let _ = sender.send(());
         }
         let senders = self.nodes.lock();
         if senders.is_empty() {
@@ -88,4 +102,29 @@ fn add_nodes<'w>(world: &'w World, key: &ObjectKey, nodes: &mut BTreeSet<&'w Nam
         | Collection::NewHosts => {}
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::{Command, Context, Timestamp, decide};
+
+    use super::*;
+
+    #[test]
+    fn a_commit_wakes_only_the_readers_of_its_collections() {
+        let (routes, older) = (Routes::new(), World::default());
+        let (name, text) = ("full".parse().expect("a name"), String::new);
+        let raise =
+            Command::RaiseFault { name, subject: "cluster".into(), message: "full".into(), help: text() };
+        let changes = decide(&older, &raise, &mut Context::new(Timestamp(0), "pvc", [1, 2])).expect("raised");
+        let mut world = older.clone();
+        world.apply(&changes, 1);
+
+        let of_faults = routes.next_change(&[Collection::Vms, Collection::Faults]);
+        let of_vms = routes.next_change(&[Collection::Vms]);
+        routes.wake(&older, &world, &[]);
+        assert_eq!((of_faults.now_or_never(), of_vms.now_or_never()), (Some(()), None));
+        assert_eq!(routes.next_change(&[Collection::Faults]).now_or_never(), None, "it came too late");
+        assert_eq!(routes.readers.lock().len(), 1, "readers that have left are forgotten");
+    }
 }

@@ -3,7 +3,7 @@
 
 use std::pin::Pin;
 
-use futures::Stream;
+use futures::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +35,7 @@ where
     P: FnOnce(Sink<T>) -> F,
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
+    // Boxed, because a channel has room for 32 items even while it is empty.
     let (sender, receiver) = mpsc::channel(waiting_max);
     let closing = closing.clone();
     let produced = produce(Sink { sender: sender.clone() });
@@ -46,19 +47,19 @@ where
             result = produced => result,
         };
         if let Err(status) = result {
-            let _ = sender.send(Err(status)).await;
+            let _ = sender.send(Box::new(Err(status))).await;
         }
     });
-    Box::pin(ReceiverStream::new(receiver))
+    Box::pin(ReceiverStream::new(receiver).map(|answer| *answer))
 }
 
 /// The sending side of a stream. Sending waits for a slow client.
 pub struct Sink<T> {
-    sender: mpsc::Sender<Result<T, Status>>,
+    sender: mpsc::Sender<Box<Result<T, Status>>>,
 }
 
 impl<T> Sink<T> {
     pub async fn send(&self, answer: T) -> Result<(), Status> {
-        self.sender.send(Ok(answer)).await.map_err(|_| Status::cancelled("the client has gone"))
+        self.sender.send(Box::new(Ok(answer))).await.map_err(|_| Status::cancelled("the client has gone"))
     }
 }

@@ -84,6 +84,7 @@ pub use network::{LEASES_OF_NETWORK_MAX, NETWORKS_MAX, NetworkCommand};
 pub use new_host::{HostReport, InstallStage};
 pub use primary::{Ending, PrimaryReport};
 pub use report::VmReport;
+pub use task::ENDED_TASKS_MAX;
 pub use user::UserCommand;
 pub use vm::{NOTES_MAX, SpecEdit, SpecPatch, TAGS_MAX};
 pub use volume::SNAPSHOTS_MAX;

@@ -88,19 +88,20 @@ pub struct InTask;
 
 impl HeartbeatRunner for InTask {
     fn begin(&self, heartbeats: Heartbeats) -> HeartbeatHandle {
-        HeartbeatHandle::new(AbortOnDropHandle::new(tokio::spawn(heartbeats.run())))
+        HeartbeatHandle::new(AbortOnDropHandle::new(tokio::spawn(heartbeats.run(|| HEARTBEAT_INTERVAL))))
     }
 }
 
 impl Heartbeats {
-    /// Runs until it is dropped. Heartbeats overlap, so a slow answer does not delay the next one.
-    pub async fn run(self) {
-        let mut ticker = tokio::time::interval(HEARTBEAT_INTERVAL);
-        ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    /// Runs until it is dropped. Heartbeats overlap, so a slow answer does not delay the next one. `until_next`: the time
+    /// until the next heartbeat, at most [`HEARTBEAT_INTERVAL`].
+    pub async fn run(self, until_next: fn() -> Duration) {
         let mut under_way = tokio::task::JoinSet::new();
         let mut sequence = 0;
+        let mut due = Instant::now();
         loop {
-            ticker.tick().await;
+            tokio::time::sleep_until(due).await;
+            due = Instant::now() + until_next();
             while under_way.try_join_next().is_some() {}
             // At most three unanswered heartbeats are under way.
             if under_way.len() >= 3 {

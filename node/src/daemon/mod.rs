@@ -18,6 +18,7 @@ mod host_service;
 mod host_storage;
 mod link;
 pub mod logs;
+mod memory;
 mod metrics;
 mod networks;
 mod renewal;
@@ -59,7 +60,6 @@ use crate::leave::{self, Left};
 use crate::packages::{Packages, Places};
 use crate::primary::iproute::IpRoute;
 use crate::primary::{self, Keeper, Record, RoleRequest};
-use crate::realtime;
 use crate::storage::pools::{HostPlaces, PoolSet};
 use coordinator::CoordinatorPart;
 use host_auth::KnownCoordinators;
@@ -95,9 +95,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     contacts::recall(&mut config);
     let tls = config::identity(&config)?;
     tracing::info!(node = %config.node, cluster = %config.cluster_id, version = env!("CARGO_PKG_VERSION"), "starting");
-    if let Err(error) = realtime::lock_memory() {
-        tracing::warn!(%error, "this daemon may be swapped out, and then react late");
-    }
+    memory::lock();
     let stop = CancellationToken::new();
     let closing = CancellationToken::new();
 

@@ -32,11 +32,10 @@ impl ChangedFields {
             return Some(ChangedFields { values: values.reflected(), paths: mask.paths.clone() });
         }
         let values = wire.reflected();
-        let fields = v1::VmSpec::described();
-        let paths = fields.fields().map(|field| field.name().to_owned());
-        let paths: Vec<String> = paths
-            .filter(|name| values.has_field_by_name(name) || (name == "node_limit" && wire.set_node_limit))
-            .collect();
+        let spec = v1::VmSpec::described();
+        let given = values.fields().filter_map(|(field, _)| spec.get_field_by_name(field.name()));
+        let mut paths: Vec<String> = given.map(|field| field.name().to_owned()).collect();
+        paths.extend((wire.set_node_limit && wire.node_limit.is_empty()).then(|| "node_limit".to_owned()));
         (!paths.is_empty()).then_some(ChangedFields { values, paths })
     }
 
@@ -97,16 +96,16 @@ pub fn spec_patch(at: &FieldPath<'_>, wire: &v1::UpdateVmRequest) -> Result<Spec
 /// A whole spec or a mask together with other changes is refused, because it would be unclear which of them
 /// applies.
 fn refuse_several_ways(at: &FieldPath<'_>, wire: &v1::UpdateVmRequest) -> Result<(), Rejection> {
-    let request = wire.reflected();
-    let changes = request.fields().filter(|(field, _)| !NO_CHANGES.contains(&field.name())).count();
+    let changes =
+        || wire.reflected().fields().filter(|(field, _)| !NO_CHANGES.contains(&field.name())).count();
     let refuse = |field, rule, detail: &str| Err(at.field(field).refuse(rule, detail));
     match (&wire.changed_spec, &wire.update_mask) {
-        (None, None) if wire.spec.is_some() && changes > 1 => {
+        (None, None) if wire.spec.is_some() && changes() > 1 => {
             let detail = "stands for the whole spec, and can't be given with single changes";
             refuse("spec", "one-way-to-change", detail)
         }
         (None, None) => Ok(()),
-        (Some(_), Some(mask)) if !mask.paths.is_empty() && changes == 2 => Ok(()),
+        (Some(_), Some(mask)) if !mask.paths.is_empty() && changes() == 2 => Ok(()),
         (Some(_), Some(mask)) if !mask.paths.is_empty() => {
             refuse("update_mask", "one-way-to-change", "can't be given with other changes")
         }

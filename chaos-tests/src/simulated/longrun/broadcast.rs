@@ -33,6 +33,7 @@ impl<T: Clone> Broadcast<T> {
     pub fn subscribe(&self) -> watch::Receiver<T> {
         let mut state = self.state.lock();
         let (reader, news) = watch::channel(state.newest.clone());
+        state.readers.retain(|reader| !reader.is_closed());
         state.readers.push(reader);
         news
     }

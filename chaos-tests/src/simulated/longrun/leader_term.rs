@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 use pvc_coordinator::core::controllers::watch_over_nodes;
 use pvc_coordinator::core::power::Power;
 use pvc_coordinator::core::{Committed, Environment, Heartbeats, LeaderContext, Probe, SubmitError};
+use pvc_model::change::Collection;
 use pvc_model::fence::ProofKind;
 use pvc_model::node::Reachability;
 use pvc_model::{Command, Context, Name, Timestamp, World};
 use raft_store::Pause;
-use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -178,8 +178,10 @@ impl LeaderContext for LeaderTerm {
         self.0.world.newest()
     }
 
-    fn worlds(&self) -> watch::Receiver<World> {
-        self.0.world.subscribe()
+    fn next_change(&self, collections: &'static [Collection]) -> impl Future<Output = ()> + Send {
+        let (mut worlds, older) = (self.0.world.subscribe(), self.world());
+        let has_changed = move |world: &World| collections.iter().any(|it| world.has_changed(&older, *it));
+        async move { drop(worlds.wait_for(has_changed).await) }
     }
 
     fn leader(&self) -> Option<Name> {

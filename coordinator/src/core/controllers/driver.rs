@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use tokio::sync::watch::error::RecvError;
 use tokio::time::Instant;
 
 use super::super::leader_context::LeaderContext;
@@ -19,13 +18,12 @@ pub type Drive = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Never returns; dropped when the term ends.
 pub(super) async fn drive<S: LeaderContext, C: Controller>(coordinator: S, mut controller: C) {
-    let mut worlds = coordinator.worlds();
     let mut blocked = 0u32;
     let mut said = String::new();
     let mut blocked_since = None;
     let fault = format!("controller-blocked.{}", C::NAME);
     loop {
-        let mut seen = worlds.borrow_and_update().clone();
+        let change = coordinator.next_change(C::READS);
         let outcome = controller.reconcile().await;
         let cooldown = if outcome == Outcome::Settled { C::COOLDOWN } else { Duration::ZERO };
         match outcome {
@@ -62,18 +60,11 @@ pub(super) async fn drive<S: LeaderContext, C: Controller>(coordinator: S, mut c
             if !cooldown.is_zero() {
                 tokio::time::sleep(cooldown).await;
             }
-            loop {
-                worlds.changed().await?;
-                // It keeps no old world, because that would keep all replaced objects.
-                let older = std::mem::replace(&mut seen, worlds.borrow_and_update().clone());
-                if C::READS.iter().any(|collection| seen.has_changed(&older, *collection)) {
-                    return Ok::<_, RecvError>(());
-                }
-            }
+            change.await;
         };
         tokio::select! {
             biased;
-            changed = changed => if changed.is_err() { return },
+            () = changed => {}
             () = controller.woken() => {}
             () = timer => {}
         }

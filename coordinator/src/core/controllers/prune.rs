@@ -6,12 +6,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use pvc_model::Command;
 use pvc_model::change::Collection;
+use pvc_model::command::ENDED_TASKS_MAX;
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
 use super::{ACTOR, Controller, Outcome, is_due, outcome_of};
 
 const INTERVAL: Duration = Duration::from_secs(60);
+/// With this many tasks, pruning does not wait for the interval. A burst of tasks would otherwise leave gaps in the heap.
+const TASKS_MAX: usize = ENDED_TASKS_MAX + 500;
 
 pub(super) struct Prune {
     coordinator: Coordinator,
@@ -27,14 +30,15 @@ impl Prune {
 #[async_trait]
 impl Controller for Prune {
     const NAME: &'static str = "prune";
-    const READS: &'static [Collection] = &[];
+    const READS: &'static [Collection] = &[Collection::Tasks];
+    const COOLDOWN: Duration = Duration::from_millis(500);
 
     async fn reconcile(&mut self) -> Outcome {
-        // Changes of the world are ignored, because objects expire with time and not with changes.
-        if Instant::now() < self.next {
+        let world = self.coordinator.world();
+        if Instant::now() < self.next && world.tasks.len() < TASKS_MAX {
             return Outcome::Settled;
         }
-        if is_due(&self.coordinator, &self.coordinator.world(), &Command::Prune) {
+        if is_due(&self.coordinator, &world, &Command::Prune) {
             // The next step follows at once.
             return outcome_of([self.coordinator.submit(Command::Prune, ACTOR, None).await]);
         }
