@@ -18,7 +18,8 @@ use crate::{Meta, Revision};
 
 /// A step ends at these sizes. The rest of the entry is for the last item of the loop, and for the events.
 const STEP_BYTES: usize = 384 << 10;
-const STEP_OBJECTS: usize = 512;
+/// Also bounds the time for which a fence waits behind a step.
+const STEP_OBJECTS: usize = 64;
 
 pub(super) struct Draft<'a> {
     pub world: World,

@@ -123,8 +123,11 @@ impl World {
     pub fn leases_of(&self, vni: Vni) -> impl Iterator<Item = &Arc<AddressLease>> {
         // In the order of names, the lease of 0.0.0.0 comes before all others of the network.
         let first = AddressLease::name(vni, std::net::Ipv4Addr::UNSPECIFIED.into());
-        let of_it = move |lease: &&Arc<AddressLease>| lease.network == vni;
-        self.leases.range(first..).map(|(_, lease)| lease).take_while(of_it)
+        // The names decide, so that counting the leases does not read them.
+        let prefix = format!("{vni}-");
+        let of_it =
+            self.leases.range(first..).take_while(move |(name, _)| name.as_str().starts_with(&prefix));
+        of_it.map(|(_, lease)| lease)
     }
 
     pub fn task(&self, name: &Name) -> Result<&Arc<Task>, Rejection> {

@@ -87,6 +87,6 @@ fn more_tasks_than_an_entry_holds_are_pruned_in_steps() {
         c.put(crate::Object::Task(task.clone()));
     }
     let steps: Vec<usize> = (0..20).map(|_| c.ok(Prune)).collect();
-    assert!(steps.iter().all(|objects| *objects <= 512), "{steps:?}");
+    assert!(steps.iter().all(|objects| *objects <= 64), "{steps:?}");
     assert_eq!(c.world.tasks.len(), 5_000);
 }
