@@ -227,14 +227,14 @@ fn a_recovery_looks_for_all_guests_and_takes_the_lost_ones_votes() {
 #[test]
 fn many_guests_are_adopted_in_steps() {
     let mut c = Cluster::of(&["hv1"]);
-    for number in 0..1100 {
+    for number in 0..150 {
         c.create(&format!("vm{number}"));
     }
     c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
-    let all: Vec<_> = (0..1100).map(|number| guest(&c, &format!("vm{number}"), 1)).collect();
+    let all: Vec<_> = (0..150).map(|number| guest(&c, &format!("vm{number}"), 1)).collect();
     for _ in 0..3 {
         assert!(c.world.awaits(&name("hv1")));
-        assert!(count(&mut c, "hv1", &all) <= 513);
+        assert!(count(&mut c, "hv1", &all) <= 65);
     }
     assert!(!c.world.awaits(&name("hv1")));
     assert!(c.world.vms.values().all(|vm| vm.should_run()));

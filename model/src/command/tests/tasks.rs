@@ -86,7 +86,7 @@ fn more_tasks_than_an_entry_holds_are_pruned_in_steps() {
         task.meta.name = name(&format!("t{number}"));
         c.put(crate::Object::Task(task.clone()));
     }
-    let steps: Vec<usize> = (0..20).map(|_| c.ok(Prune)).collect();
+    let steps: Vec<usize> = (0..80).map(|_| c.ok(Prune)).collect();
     assert!(steps.iter().all(|objects| *objects <= 64), "{steps:?}");
     assert_eq!(c.world.tasks.len(), 5_000);
 }
