@@ -13,6 +13,7 @@
 
 pub mod config;
 pub mod console;
+mod download;
 pub mod failure;
 mod form;
 pub mod listener;

@@ -27,7 +27,7 @@ use crate::metrics::Metrics;
 use crate::rest::{self, Routes};
 use crate::server::Peer;
 use crate::upstream::Upstream;
-use crate::{config, pages, ready, session, token, upload};
+use crate::{config, download, pages, ready, session, token, upload};
 
 /// The limits of one gateway. Requests beyond them are refused with 413 or 503, never queued.
 #[derive(Debug, Clone, Copy)]
@@ -128,7 +128,7 @@ pub fn build(gateway: Gateway) -> Router {
         .route(console::PATH, get(console::console))
         .route(console::SCREEN_PATH, get(console::screen))
         .route(session::PATH, post(session::begin).delete(session::end))
-        .route(upload::PATH, put(upload::upload).fallback(method_or_page))
+        .route(upload::PATH, put(upload::upload).get(download::download).fallback(method_or_page))
         .fallback(method_or_page)
         .method_not_allowed_fallback(no_such_method)
         .layer(CompressionLayer::new().quality(CompressionLevel::Precise(3)).compress_when(worthwhile))

@@ -17,7 +17,10 @@ use pvc_gateway::{Gateway, Limits, Metrics, listener::Encryption, metrics, serve
 use pvc_identity::{
     Alpn, Ca, ClientAuth, Credentials, Identity, KeyPair, LeafSpec, ListenerOptions, TlsListener, TlsStore,
 };
-use pvc_proto::v1::{ConsoleInput, ConsoleOutput, GetVmRequest, Meta, UpdateVmRequest, Vm, VmChange, VmSpec};
+use pvc_proto::v1::{
+    ConsoleInput, ConsoleOutput, DownloadVolumeRequest, GetVmRequest, Meta, UpdateVmRequest, Vm, VmChange,
+    VmSpec, VolumePiece,
+};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::codegen::StdError;
@@ -119,6 +122,11 @@ async fn answer(request: Request<Body>) -> Response<tonic::body::Body> {
             let name = if asked.name == "whoami" { token } else { asked.name };
             get_vm(&name).await
         }
+        "DownloadVolume" => {
+            let mut bytes = body.collect().await.unwrap().to_bytes();
+            bytes.advance(5);
+            download(&prost_decode(bytes))
+        }
         // The answer has the request's new values, and the names of the changed fields as tags.
         "UpdateVm" => {
             let mut bytes = body.collect().await.unwrap().to_bytes();
@@ -162,6 +170,22 @@ async fn get_vm(name: &str) -> Response<tonic::body::Body> {
             stream(vec![message(&Vm { meta: Some(meta), ..Default::default() })])
         }
     }
+}
+
+/// The content of every volume.
+pub const VOLUME: &str = "\0\0abc\0\0\0de\0\0";
+
+/// The volume "changed" ends with an error, and "damaged" with another checksum.
+fn download(request: &DownloadVolumeRequest) -> Response<tonic::body::Body> {
+    let mut sum = pvc_client::content::Checksum::default();
+    sum.add(u64::from(request.name == "damaged"), VOLUME.as_bytes());
+    let first = VolumePiece { size_bytes: VOLUME.len() as u64, offset: request.offset, ..Default::default() };
+    let data = VOLUME.bytes().zip(0..).filter(|(byte, offset)| *byte != 0 && *offset >= request.offset);
+    let data =
+        data.map(|(byte, offset)| VolumePiece { offset, data: vec![byte].into(), ..Default::default() });
+    let last = VolumePiece { crc32: sum.crc32(), ..Default::default() };
+    let pieces = [first].into_iter().chain(data).chain([last]).map(|piece| message(&piece)).collect();
+    with_status(pieces, if request.name == "changed" { "10" } else { "0" })
 }
 
 /// Returns two changes, then an error.

@@ -4,6 +4,7 @@ mod browsers;
 mod coordinators;
 mod document;
 mod door;
+mod downloads;
 mod fake;
 mod http;
 mod requests;
