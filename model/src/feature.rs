@@ -41,6 +41,9 @@ pub const CEPH_ADDRESSES: u32 = 3;
 /// From this level on, libvirt and QEMU use certificates of the migration CA, which only nodes get.
 pub const MIGRATION_CA: u32 = 3;
 
+/// From this level on, the cluster clones VMs in a task.
+pub const VM_CLONE: u32 = 3;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 3 };

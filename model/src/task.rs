@@ -31,6 +31,11 @@ pub enum TaskKind {
         method: crate::vm::MigrationMethod,
     },
     VmDelete,
+    /// The subject is the clone.
+    VmClone {
+        source: Name,
+        start: bool,
+    },
     VolumeCreate,
     VolumeResize,
     VolumeMove {
@@ -98,6 +103,7 @@ impl TaskKind {
             TaskKind::VmMove { .. } => "vm.move",
             TaskKind::VmRebalance { .. } => "vm.rebalance",
             TaskKind::VmDelete => "vm.remove",
+            TaskKind::VmClone { .. } => "vm.clone",
             TaskKind::VolumeCreate => "volume.create",
             TaskKind::VolumeResize => "volume.resize",
             TaskKind::VolumeMove { .. } => "volume.move",
@@ -133,6 +139,8 @@ impl TaskKind {
             | TaskKind::VmMove { method: Shutdown, .. }
             | TaskKind::VmRebalance { method: Shutdown, .. } => &["shut down", "start"],
             TaskKind::VmDelete => &["release", "delete volumes"],
+            TaskKind::VmClone { start: false, .. } => &["snapshot", "copy"],
+            TaskKind::VmClone { start: true, .. } => &["snapshot", "copy", "start"],
             TaskKind::VolumeCreate => &["create"],
             TaskKind::VolumeResize => &["resize"],
             TaskKind::VolumeMove { .. } => &["copy"],

@@ -118,7 +118,9 @@ impl AdminCommand {
                 Command::MigrateVm { name: name(vm)?, node: Some(name(node)?), method: None }
             }
             ["unmigrate", vm] => Command::UnmigrateVm { name: name(vm)?, method: None },
-            ["move", vm, "to", node] => Command::MoveVm { name: name(vm)?, node: name(node)?, method: None },
+            ["move", vm, "to", node] => {
+                Command::MoveVm { name: name(vm)?, node: Some(name(node)?), method: None }
+            }
             ["cancel", "the", "balancing"] => return Ok(AdminCommand::CancelBalancing),
             ["cancel", subject] => return Ok(AdminCommand::CancelTaskOf(name(subject)?)),
             ["priority", vm, priority] => return Ok(AdminCommand::Priority(name(vm)?, number(priority)?)),

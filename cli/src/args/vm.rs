@@ -15,7 +15,7 @@ use crate::spec::size::parse_mib;
 
 #[derive(Debug, Subcommand)]
 pub enum VmCommand {
-    /// Create a VM from an image or a CD, and start it
+    /// Create a VM from an image or a CD. --start starts it
     #[command(after_help = CREATE_EXAMPLES)]
     Create(Box<Create>),
     /// Define a VM without starting it

@@ -15,6 +15,11 @@ pub struct Clone {
     /// Start the copy
     #[arg(long)]
     pub start: bool,
+    /// NIC of the copy, as for `vm create`, instead of those of the source. Can be repeated
+    #[arg(long = "nic", value_name = "network=NETWORK")]
+    pub nics: Vec<String>,
+    #[command(flatten)]
+    pub wait: Wait,
 }
 
 #[derive(Clone, Debug, Args)]

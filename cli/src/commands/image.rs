@@ -63,7 +63,7 @@ pub(super) async fn add_file(
     wait: Wait,
 ) -> Result<(), Failure> {
     let task = begin_upload(cx, name, spec).await?;
-    fill(cx, name, task, file, wait).await
+    fill(cx, name, task, file, Some(wait)).await
 }
 
 /// Creates the volume, or finds the one of an interrupted command. Returns its task.
@@ -108,12 +108,13 @@ fn other_option(first: &VolumeSpec, later: &VolumeSpec) -> Option<&'static str> 
 }
 
 /// Sends the file for the task of [`begin_upload`].
+/// Without `wait`, it is a step of another command: it waits, and prints no result.
 pub(super) async fn fill(
     cx: &mut Context<'_>,
     name: &str,
     task: Task,
     file: &upload::Source,
-    wait: Wait,
+    wait: Option<Wait>,
 ) -> Result<(), Failure> {
     let cancel = format!("pvc task cancel {} ends it", task.meta.clone().unwrap_or_default().name);
     let uid = task.subject_uid.clone();
@@ -131,7 +132,12 @@ pub(super) async fn fill(
         Err(failure) => return Err(failure.help(format!("the same command continues the upload; {cancel}"))),
     };
     let filled = tokio::select! {
-        filled = follow::finish(cx, task, wait) => filled,
+        filled = async {
+            match wait {
+                Some(wait) => follow::finish(cx, task, wait).await,
+                None => follow::succeeded(cx, task).await,
+            }
+        } => filled,
         failure = upload.stand_by() => Err(failure),
     };
     without_remains(cx, name, &uid, filled).await

@@ -96,6 +96,9 @@ fn put_into(
         vm.disks.retain(|disk| disk.volume != spec::guest::root_volume(NAME));
     }
     spec::flags::apply(&settings.spec, vm)?;
+    if let Some(cloud_init) = vm.cloud_init.as_mut().filter(|_| !settings.guest.ssh_key.is_empty()) {
+        cloud_init.ssh_keys.clear();
+    }
     spec::guest::apply(cx, NAME, &settings.guest, vm)?;
     Ok(profile)
 }

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::Duration;
 
-use pvc_proto::v1::{CreateVmRequest, Disk, StartVmRequest, Vm, VmCopy, VmSpec, VolumePhase};
+use pvc_proto::v1::{CloneVmRequest, CreateVmRequest, Disk, Vm, VmCopy, VmSpec};
 
 use super::vm::get;
-use super::{vm_snapshot, volume};
-use crate::args::{Wait, vm_copy};
+use super::vm_snapshot;
+use crate::args::vm_copy;
 use crate::call::request_id;
 use crate::context::Context;
 use crate::download;
@@ -17,48 +16,22 @@ use crate::follow;
 use crate::spec;
 
 pub async fn clone(cx: &mut Context<'_>, clone: vm_copy::Clone) -> Result<(), Failure> {
-    let vm_copy::Clone { vm, new_name, start } = clone;
-    let original = get(cx, &vm).await?;
-    let snapshot = vm_snapshot::for_a_copy(cx, &vm, &original).await?;
-    let copied = copy(cx, &vm, &new_name, original.spec.unwrap_or_default(), snapshot.as_deref()).await;
-    vm_snapshot::after_a_copy(cx, &vm, snapshot).await;
-    let copy = copied?;
-    if !start {
-        let sentence = format!("vm/{new_name} made from vm/{vm}; its disks are copied before it starts");
-        return cx.done(&copy, &new_name, sentence);
-    }
-    let request = StartVmRequest { name: new_name, node: String::new(), request_id: request_id() };
+    let vm_copy::Clone { vm, new_name, start, nics, wait } = clone;
+    let nics = nics.iter().map(|nic| spec::nic::nic(nic)).collect::<Result<_, _>>()?;
+    let request = CloneVmRequest {
+        name: vm.clone(),
+        new_name: new_name.clone(),
+        start,
+        nics,
+        request_id: request_id(),
+    };
     let task = cx.call(request).await?;
-    follow::finish(cx, task, Wait { wait: true, no_wait: false }).await
-}
-
-/// Makes the new VM. With a snapshot, returns when all disks are copied.
-async fn copy(
-    cx: &mut Context<'_>,
-    vm: &str,
-    new_name: &str,
-    mut vm_spec: VmSpec,
-    snapshot: Option<&str>,
-) -> Result<Vm, Failure> {
-    let names = new_names(&vm_spec, vm, new_name);
-    for disk in vm_spec.disks.iter_mut().filter(|disk| !disk.cdrom) {
-        disk.pool = volume::get(cx, &disk.volume).await?.spec.unwrap_or_default().pool;
-        disk.create_bytes = 0;
-        let copy = renamed(&disk.volume, vm, new_name);
-        disk.image = std::mem::replace(&mut disk.volume, copy);
-        disk.image_snapshot = snapshot.unwrap_or_default().to_owned();
+    if start || wait.no_wait {
+        return follow::finish(cx, task, wait).await;
     }
-    forget_addresses(&mut vm_spec);
-    let copies = volumes(&vm_spec);
-    let made = create(cx, new_name, vm_spec, Some(names)).await?;
-    if snapshot.is_some() {
-        for name in copies {
-            while volume::get(cx, &name).await?.status.is_some_and(|s| s.phase() == VolumePhase::Creating) {
-                tokio::time::sleep(Duration::from_millis(300)).await;
-            }
-        }
-    }
-    Ok(made)
+    follow::succeeded(cx, task).await?;
+    let clone = get(cx, &new_name).await?;
+    cx.done(&clone, &new_name, format!("vm/{new_name} cloned from vm/{vm}"))
 }
 
 /// The name for a copy of a volume: "web2-root" for "web1-root".

@@ -1,7 +1,6 @@
 //! `pvc vm disk` and `pvc vm cd`.
 
-use pvc_proto::FieldMask;
-use pvc_proto::v1::{Disk, UpdateVmRequest, Vm, VmSpec};
+use pvc_proto::v1::{Disk, UpdateVmRequest};
 
 use super::vm::get;
 use super::vm_edit::{send, when};
@@ -21,22 +20,19 @@ pub async fn disk(cx: &mut Context<'_>, command: DiskCommand) -> Result<(), Fail
         }
         DiskCommand::Add { vm, disk, expected } => {
             let disk = spec::flags::disk(&disk)?;
-            let sentence = format!("vm/{vm} has the disk {} now", disk.volume);
-            let add = |disks: &mut Vec<Disk>| {
-                disks.push(disk);
-                Ok(())
-            };
-            change(cx, vm, expected.expected_revision, sentence, add).await
+            let sentence = format!("vm/{vm}: disk {} attached", disk.volume);
+            change(
+                cx,
+                UpdateVmRequest { add_disks: vec![disk], ..of(vm, expected.expected_revision) },
+                sentence,
+            )
+            .await
         }
         DiskCommand::Remove { vm, volume, expected } => {
-            let sentence = format!("vm/{vm} gives up the disk {volume}; the volume stays");
-            let missing = not_there(&vm, format!("it has no disk {volume}"));
-            let remove = |disks: &mut Vec<Disk>| {
-                let before = disks.len();
-                disks.retain(|disk| disk.cdrom || disk.volume != volume);
-                if disks.len() == before { Err(missing) } else { Ok(()) }
-            };
-            change(cx, vm, expected.expected_revision, sentence, remove).await
+            let sentence = format!("vm/{vm}: disk {volume} detached; the volume stays");
+            let request =
+                UpdateVmRequest { remove_disks: vec![volume], ..of(vm, expected.expected_revision) };
+            change(cx, request, sentence).await
         }
     }
 }
@@ -44,51 +40,34 @@ pub async fn disk(cx: &mut Context<'_>, command: DiskCommand) -> Result<(), Fail
 pub async fn cd(cx: &mut Context<'_>, command: CdCommand) -> Result<(), Failure> {
     match command {
         CdCommand::Insert { vm, image } => {
-            let sentence = format!("vm/{vm} has the CD {image} now");
-            let insert = |disks: &mut Vec<Disk>| {
-                disks.push(Disk { volume: image, cdrom: true, read_only: true, ..Disk::default() });
-                Ok(())
-            };
-            change(cx, vm, 0, sentence, insert).await
+            let sentence = format!("vm/{vm}: CD {image} inserted");
+            let cd = Disk { volume: image, cdrom: true, read_only: true, ..Disk::default() };
+            change(cx, UpdateVmRequest { add_disks: vec![cd], ..of(vm, 0) }, sentence).await
         }
         CdCommand::Eject { vm, image } => {
-            let what = image.as_ref().map_or("no CD".to_owned(), |image| format!("no CD {image}"));
-            let sentence = format!("vm/{vm} has {what} any more");
-            let missing = not_there(&vm, format!("it has {what}"));
-            let eject = |disks: &mut Vec<Disk>| {
-                let before = disks.len();
-                disks.retain(|disk| !disk.cdrom || image.as_ref().is_some_and(|image| *image != disk.volume));
-                if disks.len() == before { Err(missing) } else { Ok(()) }
-            };
-            change(cx, vm, 0, sentence, eject).await
+            let what = image.as_ref().map_or("all CDs".to_owned(), |image| format!("CD {image}"));
+            let sentence = format!("vm/{vm}: {what} ejected");
+            let (eject_all_cds, eject_cds) = (image.is_none(), Vec::from_iter(image));
+            change(cx, UpdateVmRequest { eject_all_cds, eject_cds, ..of(vm, 0) }, sentence).await
         }
     }
 }
 
-fn not_there(vm: &str, detail: String) -> Failure {
-    Failure::new(Exit::NotFound, format!("vm/{vm}"), detail).help(format!("pvc vm disk list {vm}"))
+fn of(name: String, expected_revision: u64) -> UpdateVmRequest {
+    UpdateVmRequest { name, expected_revision, ..UpdateVmRequest::default() }
 }
 
-/// Changes the list of disks. The update fails if someone else has changed the VM since it was read.
-async fn change(
-    cx: &mut Context<'_>,
-    name: String,
-    expected_revision: u64,
-    sentence: String,
-    change: impl FnOnce(&mut Vec<Disk>) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let vm: Vm = get(cx, &name).await?;
-    let mut disks = vm.spec.unwrap_or_default().disks;
-    change(&mut disks)?;
-    let revision = vm.meta.map_or(0, |meta| meta.revision);
-    let request = UpdateVmRequest {
-        name: name.clone(),
-        changed_spec: Some(VmSpec { disks, ..VmSpec::default() }),
-        update_mask: Some(FieldMask { paths: vec!["disks".to_owned()] }),
-        expected_revision: if expected_revision == 0 { revision } else { expected_revision },
-        ..UpdateVmRequest::default()
-    };
-    let vm = send(cx, request).await?;
-    let sentence = sentence + &when(&name, &vm);
-    cx.done(&vm, &name, sentence)
+async fn change(cx: &mut Context<'_>, request: UpdateVmRequest, sentence: String) -> Result<(), Failure> {
+    let (name, vm) = (&request.name, send(cx, request.clone()).await?);
+    let disks = vm.spec.as_ref().map_or(&[][..], |spec| &spec.disks);
+    let has = |volume: &String| disks.iter().any(|disk| disk.volume == *volume);
+    // A leader of 0.1.0 ignores these fields.
+    if !request.add_disks.iter().all(|disk| has(&disk.volume))
+        || request.remove_disks.iter().chain(&request.eject_cds).any(has)
+        || request.eject_all_cds && disks.iter().any(|disk| disk.cdrom)
+    {
+        let detail = "the leader has an older version, and has not changed its disks";
+        return Err(Failure::new(Exit::Other, format!("vm/{name}"), detail).help("finish the upgrade first"));
+    }
+    cx.done(&vm, name, sentence + &when(name, &vm))
 }

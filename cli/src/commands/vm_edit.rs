@@ -181,8 +181,9 @@ pub async fn modify(cx: &mut Context<'_>, modify: Modify) -> Result<(), Failure>
         request.expected_revision = old.meta.as_ref().map_or(0, |meta| meta.revision);
     }
     let checked = send(cx, UpdateVmRequest { validate_only: true, ..request.clone() }).await?;
+    let is_same = (&old.spec, old.spec_generation) == (&checked.spec, checked.spec_generation);
     let changes = between(&old.spec.unwrap_or_default(), &checked.spec.clone().unwrap_or_default())?;
-    if modify.dry_run {
+    if modify.dry_run || is_same {
         let sentence = match changes.is_empty() {
             true => format!("vm/{} already has these settings", modify.vm),
             false => format!("vm/{} could be changed:{}", modify.vm, lines(&changes)),

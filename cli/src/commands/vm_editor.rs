@@ -48,9 +48,10 @@ pub async fn edit(cx: &mut Context<'_>, name: String) -> Result<(), Failure> {
     let modified = vm_edit::modify(cx, modify).await;
     modified.map_err(|failure| match file.keep() {
         // What was typed must not be lost.
-        Ok((_, path)) if failure.help.is_empty() => {
-            failure.help(format!("your text is in {}", path.display()))
+        Ok((_, path)) => {
+            let help = format!("{}\nyour text is in {}", failure.help, path.display());
+            failure.help(help.trim_start())
         }
-        _ => failure,
+        Err(_) => failure,
     })
 }

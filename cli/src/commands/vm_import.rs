@@ -6,7 +6,7 @@ use pvc_proto::v1::{Disk, DiskBus, Import, VmSpec, VolumeSpec};
 
 use super::vm_copy::{create, exported_checksum, forget_addresses, image_file, new_names, renamed, volumes};
 use super::{image, vm};
-use crate::args::{Wait, vm_copy};
+use crate::args::vm_copy;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::upload::Source;
@@ -65,7 +65,7 @@ pub async fn run(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Fa
                 VolumeSpec { pool: pool.clone(), admin_only, import: Some(import), ..VolumeSpec::default() };
             let task = image::begin_upload(cx, &volume, spec).await?;
             let uid = task.subject_uid.clone();
-            let added = image::fill(cx, &volume, task, &file, Wait { wait: true, no_wait: false }).await;
+            let added = image::fill(cx, &volume, task, &file, None).await;
             // The upload of another file is not this command's to delete.
             if !added.as_ref().is_err_and(|failure| failure.rule == "same-file") {
                 sent.push((volume, uid));

@@ -44,9 +44,10 @@ pub async fn run(cx: &mut Context<'_>, command: SnapshotCommand) -> Result<(), F
     follow::finish(cx, task, wait).await
 }
 
-/// A snapshot of a running VM, for the time in which something is copied from it. None: the VM is off, and needs none.
+/// A snapshot of a running VM, for the time in which something is copied from it. None: it needs none.
 pub async fn for_a_copy(cx: &mut Context<'_>, name: &str, vm: &Vm) -> Result<Option<String>, Failure> {
-    if show::vm::phase(vm) == VmPhase::Stopped {
+    let has_disk = vm.spec.iter().flat_map(|spec| &spec.disks).any(|disk| !disk.cdrom);
+    if !has_disk || show::vm::phase(vm) == VmPhase::Stopped {
         return Ok(None);
     }
     let request_id = request_id();
@@ -54,9 +55,7 @@ pub async fn for_a_copy(cx: &mut Context<'_>, name: &str, vm: &Vm) -> Result<Opt
     let (vm, memory) = (name.to_owned(), false);
     let task =
         cx.call(CreateVmSnapshotRequest { vm, snapshot: snapshot.clone(), memory, request_id }).await?;
-    let name = task.meta.unwrap_or_default().name;
-    let task = follow::to_its_end(cx, &name).await?;
-    follow::outcome(cx, &task)?;
+    follow::succeeded(cx, task).await?;
     Ok(Some(snapshot))
 }
 

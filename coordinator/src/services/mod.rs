@@ -41,6 +41,7 @@ mod upgrade;
 mod usage;
 mod user;
 mod vm;
+mod vm_clone;
 mod vm_document;
 mod vm_host;
 mod vm_update;

@@ -23,7 +23,7 @@ use super::listing::name_filter;
 use super::objects::{Reply, Shown};
 use super::shared::{Shared, name, optional_name, refuse, reply_name};
 use super::vm_host::Device;
-use super::{vm_document, vm_host, vm_update};
+use super::{vm_clone, vm_document, vm_host, vm_update};
 use crate::core::Change;
 
 pub struct Vms(pub Shared);
@@ -196,6 +196,12 @@ impl VmService for Vms {
         self.change(&caller, command, &request.request_id, request.validate_only).await
     }
 
+    async fn clone_vm(&self, request: Request<v1::CloneVmRequest>) -> Reply<v1::Task> {
+        let caller = Caller::of(&request)?;
+        let world = self.0.world(v1::Consistency::Linearizable.into()).await?;
+        self.0.start(request, |request| vm_clone::command(&self.0, &world, &caller, &request)).await
+    }
+
     async fn update_vm(&self, request: Request<v1::UpdateVmRequest>) -> Result<Response<v1::Vm>, Status> {
         let caller = Caller::of(&request)?;
         let request = request.into_inner();
@@ -284,7 +290,7 @@ impl VmService for Vms {
         let command = |asked: v1::MoveVmRequest| {
             let vm = vm(&asked.name)?;
             let method = method(&vm, asked.method)?;
-            Ok(Command::MoveVm { name: vm, node: name("node", "node", &asked.node)?, method })
+            Ok(Command::MoveVm { name: vm, node: node(&asked.node)?, method })
         };
         self.0.start(request, command).await
     }

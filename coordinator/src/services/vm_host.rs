@@ -234,7 +234,7 @@ pub(super) async fn seed(shared: &Shared, vm: &Name) -> Result<v1::VmSeed, Statu
     let network = |vni: pvc_model::network::Vni| world.networks.get(&vni.name()).map(|network| &**network);
     let seed = pvc_seed::of_vm(vm, network).map_err(|error| status::internal(&error.to_string()))?;
     let Some(seed) = seed else {
-        let help = format!("pvc vm modify {} --ssh-key FILE gives it one", vm.meta.name);
+        let help = format!("pvc vm modify {} --field cloud_init.user=NAME gives it one", vm.meta.name);
         return Err(refuse(
             Rejection::precondition("vm-has-seed", vm.subject(), "it has no seed disk").help(help),
         ));

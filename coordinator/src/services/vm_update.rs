@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pvc_model::command::SpecEdit;
 use pvc_model::vm::VmSpec;
 use pvc_model::{Command, Rejection, Vm, World};
-use pvc_proto::convert::{ChangedFields, FieldPath, spec_patch, vm_spec};
+use pvc_proto::convert::{ChangedFields, DiskChanges, FieldPath, spec_patch, vm_spec};
 use pvc_proto::v1;
 use tonic::Status;
 
@@ -17,7 +17,8 @@ use super::vm_document;
 /// New values for some fields of a spec, and who asks for them.
 #[derive(Debug)]
 struct Edit {
-    fields: ChangedFields,
+    fields: Option<ChangedFields>,
+    disks: DiskChanges,
     caller: Caller,
 }
 
@@ -26,7 +27,11 @@ impl SpecEdit for Edit {
         let subject = vm.subject();
         let root = FieldPath::new(&subject);
         let at = root.field("spec");
-        let mut spec = self.fields.put_into(&at, &vm.spec)?;
+        let mut spec = match &self.fields {
+            Some(fields) => fields.put_into(&at, &vm.spec)?,
+            None => v1::VmSpec::from(&vm.spec),
+        };
+        self.disks.put_into(&vm.meta.name, &mut spec.disks)?;
         vm_document::read(world, &self.caller, &subject, Some(&vm.spec), &mut spec)?;
         vm_spec(&at, &spec)
     }
@@ -48,8 +53,9 @@ pub(super) fn command(
         vm_document::read(world, caller, &subject, old, spec).map_err(refuse)?;
     }
     let mut patch = spec_patch(&FieldPath::new(&subject), &request).map_err(refuse)?;
-    if let Some(fields) = ChangedFields::of(&request) {
-        patch.edit = Some(Arc::new(Edit { fields, caller: caller.clone() }));
+    let (fields, disks) = (ChangedFields::of(&request), DiskChanges::of(&request));
+    if fields.is_some() || !disks.is_empty() {
+        patch.edit = Some(Arc::new(Edit { fields, disks, caller: caller.clone() }));
     }
     Ok(Command::UpdateVm { name, patch: Box::new(patch), expected_revision: request.expected_revision })
 }

@@ -35,6 +35,7 @@ mod tokens;
 mod unreachable_nodes;
 mod upgrade;
 mod upgrading;
+mod vm_clones;
 mod vm_documents;
 mod vm_hosts;
 mod vm_updates;

@@ -280,7 +280,7 @@ async fn a_vm_lives_through_all_its_commands() {
     assert_eq!(refused(vms.unmigrate_vm(admin(bad)).await).1, "unknown-value");
     let home = v1::UnmigrateVmRequest { name: name(), ..Default::default() };
     assert_eq!(refused(vms.unmigrate_vm(admin(home)).await).1, "vm-must-be-away");
-    let nowhere = v1::MoveVmRequest { name: name(), ..Default::default() };
+    let nowhere = v1::MoveVmRequest { name: name(), node: "No where".into(), ..Default::default() };
     assert_eq!(refused(vms.move_vm(admin(nowhere)).await).1, "bad-name");
 
     api.define("web2", &[]).await;

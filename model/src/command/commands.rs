@@ -48,6 +48,13 @@ pub enum Command {
         spec: VmSpec,
         uid: Uid,
     },
+    /// `spec`: from [`spec_of_clone`](super::spec_of_clone).
+    CloneVm {
+        source: Name,
+        name: Name,
+        spec: VmSpec,
+        start: bool,
+    },
     UpdateVm {
         name: Name,
         patch: Box<SpecPatch>,
@@ -100,7 +107,8 @@ pub enum Command {
     },
     MoveVm {
         name: Name,
-        node: Name,
+        /// None: the scheduler chooses.
+        node: Option<Name>,
         method: Option<MigrationMethod>,
     },
 
@@ -563,6 +571,7 @@ impl Command {
     pub fn vm(&self) -> Option<&Name> {
         match self {
             Command::UpdateVm { name, .. }
+            | Command::CloneVm { source: name, .. }
             | Command::RenameVm { name, .. }
             | Command::DeleteVm { name, .. }
             | Command::DeleteVmAndAllVolumes { name, .. }

@@ -65,6 +65,7 @@ mod upgrade_steps;
 mod upgrade_turn;
 mod user;
 mod vm;
+mod vm_clone;
 mod vm_steps;
 mod volume;
 mod volume_checks;
@@ -87,6 +88,7 @@ pub use report::VmReport;
 pub use task::ENDED_TASKS_MAX;
 pub use user::UserCommand;
 pub use vm::{NOTES_MAX, SpecEdit, SpecPatch, TAGS_MAX};
+pub use vm_clone::spec_of_clone;
 pub use volume::SNAPSHOTS_MAX;
 pub use volume_checks::{require_quiet, stored_snapshot};
 pub use worker::VolumeReport;
@@ -103,10 +105,12 @@ use volume::OnRemoval;
 pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result<Changes, Rejection> {
     if let Some(vm) = command.vm() {
         adopt::refuse_unconfirmed(world, vm)?;
+        vm_clone::refuse_unfinished(world, vm)?;
     }
     match command {
         Command::CreateVm { name, .. }
         | Command::ImportVm { name, .. }
+        | Command::CloneVm { name, .. }
         | Command::CreateVolume { name, .. } => {
             restore::refuse_while_restoring(world, name.as_str())?;
         }
@@ -160,6 +164,9 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::SettleUnfound => Ok(adopt::settle(world, context)),
         Command::CreateVm { name, spec } => vm::create(world, name, spec, None, context),
         Command::ImportVm { name, spec, uid } => vm::create(world, name, spec, Some(*uid), context),
+        Command::CloneVm { source, name, spec, start } => {
+            vm_clone::request(world, (source, name), spec, *start, context)
+        }
         Command::UpdateVm { name, patch, expected_revision } => {
             vm::update(world, name, patch, *expected_revision, context)
         }
@@ -184,7 +191,9 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
             relocate::migrate(world, name, node.as_ref(), *method, context)
         }
         Command::UnmigrateVm { name, method } => relocate::unmigrate(world, name, *method, context),
-        Command::MoveVm { name, node, method } => relocate::move_vm(world, name, node, *method, context),
+        Command::MoveVm { name, node, method } => {
+            relocate::move_vm(world, name, node.as_ref(), *method, context)
+        }
         Command::CreateVolume { name, spec } => volume::create(world, name, spec, context),
         Command::MoveVolume { name, pool, expected_revision } => {
             volume_move::request(world, name, pool, *expected_revision, context)

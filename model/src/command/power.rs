@@ -36,6 +36,11 @@ pub(super) fn start(
         return Err(Rejection::precondition("vm-must-be-off", old.subject(), detail)
             .help(format!("pvc vm info {name}, or pvc vm restart {name}")));
     }
+    run_task(world, started(world, old, node)?, TaskKind::VmStart, "start", context)
+}
+
+/// The VM with the order to start.
+pub(super) fn started(world: &World, old: &Vm, node: Option<&Name>) -> Result<Vm, Rejection> {
     refuse_shared_volumes(world, old)?;
     refuse_copied_disks(world, old)?;
     let mut vm = Vm::clone(old);
@@ -48,7 +53,7 @@ pub(super) fn start(
     vm.boot_generation += 1;
     vm.intent += 1;
     refuse_shortage(world, &vm)?;
-    run_task(world, vm, TaskKind::VmStart, "start", context)
+    Ok(vm)
 }
 
 /// Chooses a machine type if the VM has none yet. A VM keeps the type of its first start, because to its
@@ -206,9 +211,13 @@ fn refuse_off(vm: &Vm) -> Result<(), Rejection> {
     if vm.desired == Power::On {
         return Ok(());
     }
-    let word = if vm.is_proven_off() { "it is already off" } else { "it is already shutting down" };
-    Err(Rejection::precondition("vm-must-run", vm.subject(), word)
-        .help(format!("pvc vm stop {} switches it off at once", vm.meta.name)))
+    let (name, refuse) =
+        (&vm.meta.name, |detail| Rejection::precondition("vm-must-run", vm.subject(), detail));
+    Err(if vm.is_proven_off() {
+        refuse("it is already off").help(format!("pvc vm info {name}"))
+    } else {
+        refuse("it is already shutting down").help(format!("pvc vm stop {name} powers it off at once"))
+    })
 }
 
 /// Refuses if the guest is migrating. It then exists on two hosts, and must be on one again before its power

@@ -27,11 +27,7 @@ pub(super) fn migrate(
         return Err(Rejection::precondition("vm-must-run", vm.subject(), detail)
             .help(format!("pvc vm start {name}, or pvc vm move {name} -t NODE")));
     }
-    let here = vm.placement.as_ref().map(|p| &p.node);
-    let to = match node {
-        Some(node) => node.clone(),
-        None => plan::place(world, vm, here)?,
-    };
+    let to = target(world, vm, node)?;
     let method = method.unwrap_or(vm.spec.migration_method);
     let kind = TaskKind::VmMigrate { to: to.clone(), method };
     relocate(world, name, &to, method, false, kind, context)
@@ -56,14 +52,23 @@ pub(super) fn unmigrate(
 pub(super) fn move_vm(
     world: &World,
     name: &Name,
-    node: &Name,
+    node: Option<&Name>,
     method: Option<MigrationMethod>,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
     let vm = world.vm(name)?;
     let method = method.unwrap_or(vm.spec.migration_method);
-    let kind = TaskKind::VmMove { to: node.clone(), method };
-    relocate(world, name, node, method, true, kind, context)
+    let to = target(world, vm, node)?;
+    let kind = TaskKind::VmMove { to: to.clone(), method };
+    relocate(world, name, &to, method, true, kind, context)
+}
+
+/// The requested node, or the best other one.
+fn target(world: &World, vm: &Vm, requested: Option<&Name>) -> Result<Name, Rejection> {
+    match requested {
+        Some(node) => Ok(node.clone()),
+        None => plan::place(world, vm, vm.placement.as_ref().map(|placement| &placement.node)),
+    }
 }
 
 fn relocate(

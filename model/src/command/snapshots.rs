@@ -127,14 +127,35 @@ fn begin(
     let summary = format!("{} snapshot {subject}@{snapshot}", act.in_words());
     let mut draft = Draft::new(world, summary, context);
     let task = draft.start_task(act.task(&subject, snapshot.clone()), subject);
+    request_all(&mut draft, &task, volumes, request)?;
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// Takes a snapshot of a VM's disks as a step of another task, which must release them afterwards.
+pub(super) fn take_for(
+    draft: &mut Draft<'_>,
+    task: &Name,
+    vm: &Vm,
+    volumes: &[&Arc<Volume>],
+    snapshot: &Name,
+) -> Result<(), Rejection> {
+    request_all(draft, task, volumes, &Request { act: Act::Take, snapshot, vm: Some(vm), memory: false })
+}
+
+fn request_all(
+    draft: &mut Draft<'_>,
+    task: &Name,
+    volumes: &[&Arc<Volume>],
+    request: &Request<'_>,
+) -> Result<(), Rejection> {
     let id = draft.context.draw_uid();
     for old in volumes {
-        let mut volume = asked(world, old, request, id)?;
+        let mut volume = asked(&draft.world, old, request, id)?;
         volume.status.task = Some(task.clone());
         give_worker(&draft.world, &mut volume);
         draft.put_volume(volume);
     }
-    Ok(draft.finish_replying(Collection::Tasks, &task))
+    Ok(())
 }
 
 /// The volume with the request for its worker.

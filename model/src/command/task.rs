@@ -33,6 +33,7 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         | TaskKind::VmUnmigrate { .. }
         | TaskKind::VmMove { .. }
         | TaskKind::VmRebalance { .. }
+        | TaskKind::VmClone { .. }
         | TaskKind::NodeFlush { .. }
         | TaskKind::NodeShutdown { .. }
         | TaskKind::NodeReady { .. }

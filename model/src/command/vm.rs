@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::draft::{Draft, check_revision};
 use super::placement::place_on;
+use super::volume_checks::{is_moving, refuse_pending_clone};
 use super::{disks, hardware, nic, volume};
 use crate::Revision;
 use crate::change::{Changes, Collection};
@@ -57,21 +58,28 @@ pub(super) fn create(
     uid: Option<Uid>,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    let subject = format!("vm/{name}");
-    if world.vms.contains_key(name) {
-        return Err(name_taken(&subject));
-    }
-    let mut draft = Draft::new(world, format!("define {subject}"), context);
-    let mut meta = draft.new_meta(name.clone());
-    meta.uid = uid.filter(|uid| world.vm_by_uid(*uid).is_none()).unwrap_or(meta.uid);
-    let mut vm = Vm::new(meta, spec.clone(), world.incarnation());
-    check_spec(&draft.world, None, &vm)?;
-    nic::complete_macs(&mut draft, &mut vm);
-    disks::provide(&mut draft, None, &vm)?;
-    volume::note_firmware(&mut draft, vm.uid(), None);
-    draft.put_vm(vm);
-    super::rule::refuse_contradiction(&draft.world, name)?;
+    let mut draft = Draft::new(world, format!("define vm/{name}"), context);
+    define(&mut draft, name, spec, uid)?;
     Ok(draft.finish_replying(Collection::Vms, name))
+}
+
+/// Stores a new VM, and the volumes that it lacks. It gets `uid` if that is free.
+pub(super) fn define(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    spec: &VmSpec,
+    uid: Option<Uid>,
+) -> Result<(), Rejection> {
+    refuse_taken(&draft.world, name)?;
+    let mut meta = draft.new_meta(name.clone());
+    meta.uid = uid.filter(|uid| draft.world.vm_by_uid(*uid).is_none()).unwrap_or(meta.uid);
+    let mut vm = Vm::new(meta, spec.clone(), draft.world.incarnation());
+    check_spec(&draft.world, None, &vm)?;
+    nic::complete_macs(draft, &mut vm);
+    disks::provide(draft, None, &vm)?;
+    volume::note_firmware(draft, vm.uid(), None);
+    draft.put_vm(vm);
+    super::rule::refuse_contradiction(&draft.world, name)
 }
 
 pub(super) fn update(
@@ -216,9 +224,7 @@ pub(super) fn rename(
         );
     }
     let new_subject = format!("vm/{new_name}");
-    if world.vms.contains_key(new_name) {
-        return Err(name_taken(&new_subject));
-    }
+    refuse_taken(world, new_name)?;
     require_off(old, "renamed")?;
     refuse_busy(old)?;
     let mut vm = Vm::clone(old);
@@ -259,6 +265,10 @@ pub(super) fn delete(
     }
     if volumes == volume::OnRemoval::GoWhereMadeWithIt {
         volume::detach_others(&draft.world, &mut vm);
+    }
+    if delete_volumes {
+        let mut own = world.volumes_of(&vm).filter(|volume| !volume.spec.image && !is_moving(world, volume));
+        own.try_for_each(|volume| refuse_pending_clone(world, volume))?;
     }
     vm.task = Some(task.clone());
     draft.put_vm(vm);
@@ -319,9 +329,17 @@ fn check_spec(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Reject
     plan::check_fits_some_node(world, &subject, spec)
 }
 
-fn name_taken(subject: &str) -> Rejection {
-    Rejection::new(RejectionKind::AlreadyExists, "name-taken", subject, "a VM of that name exists")
-        .help("choose another name, or see `pvc vm list`")
+pub(super) fn refuse_taken(world: &World, name: &Name) -> Result<(), Rejection> {
+    if !world.vms.contains_key(name) {
+        return Ok(());
+    }
+    Err(Rejection::new(
+        RejectionKind::AlreadyExists,
+        "name-taken",
+        format!("vm/{name}"),
+        "a VM of that name exists",
+    )
+    .help("choose another name, or see `pvc vm list`"))
 }
 
 pub(super) fn refuse_deleting(vm: &Vm) -> Result<(), Rejection> {

@@ -1,12 +1,12 @@
 //! The next step of a task that works on a VM.
 
-use super::disk_copies;
 use super::draft::Draft;
 use super::migration::end_at_source;
 use super::placement::{place_on, remember_home, settle_home};
 use super::rule::forget_vm;
 use super::volume::{note_firmware, to_be_deleted};
 use super::worker::give_worker;
+use super::{disk_copies, vm_clone};
 use crate::change::Collection;
 use crate::name::Name;
 use crate::phase::{VmPhase, vm_phase};
@@ -29,6 +29,8 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         TaskKind::VmMove { to, method } => relocate(draft, task, vm, to, *method, true),
         TaskKind::VmRebalance { to, method } => relocate(draft, task, vm, to, *method, false),
         TaskKind::VmDelete => remove(draft, task, vm),
+        TaskKind::VmClone { .. } if vm.desired == Power::On => start(draft, task, vm),
+        TaskKind::VmClone { start, .. } => vm_clone::step(draft, task, vm, *start),
         // `snapshots` takes the steps of these.
         TaskKind::VmSnapshotCreate { .. }
         | TaskKind::VmSnapshotDelete { .. }
@@ -87,7 +89,7 @@ fn start(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     match boot(draft, vm) {
         Boot::Running => draft.end_task(name, TaskState::Succeeded, ""),
         Boot::Failed(reason) => draft.end_task(name, TaskState::Failed, reason),
-        Boot::Waiting(why) => draft.set_stage(name, 1, &why),
+        Boot::Waiting(why) => draft.set_stage(name, task.kind.stages().len() as u32 - 1, &why),
     }
 }
 

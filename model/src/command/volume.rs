@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use super::draft::{Draft, check_revision};
 use super::volume_checks::{
-    check_pool, check_size, holder, is_moving, pending_clone, refuse_busy, refuse_image, refuse_taken,
-    require_quiet, require_ready, require_rolled_back, snapshot_not_found,
+    check_pool, check_size, clone_of_snapshot, holder, is_moving, refuse_busy, refuse_image,
+    refuse_pending_clone, refuse_taken, require_quiet, require_ready, require_rolled_back,
+    snapshot_not_found,
 };
 use super::worker::give_worker;
 use crate::Revision;
@@ -76,8 +77,9 @@ pub(super) fn make(
         }
         let source_bytes = match &source.snapshot {
             Some(wanted) => {
-                let found =
-                    volume.status.snapshots.iter().find(|s| s.name == *wanted && s.ready && !s.deleting);
+                let clone = clone_of_snapshot(&draft.world, wanted);
+                let found = volume.status.snapshots.iter().find(|s| s.name == *wanted && !s.deleting);
+                let found = found.filter(|s| if clone.is_some() { clone == made_with } else { s.ready });
                 found.ok_or_else(|| snapshot_not_found(volume, wanted))?.size_bytes
             }
             None => {
@@ -168,10 +170,7 @@ pub(super) fn rename(
     refuse_taken(world, new_name)?;
     require_ready(old)?;
     refuse_busy(old)?;
-    if let Some(copy) = pending_clone(world, name) {
-        let detail = format!("volume {copy} is being cloned from it");
-        return Err(Rejection::precondition("volume-unused", subject, detail));
-    }
+    refuse_pending_clone(world, old)?;
     let users: Vec<Arc<Vm>> =
         world.users_of_volume(name).filter_map(|user| world.vms.get(user)).cloned().collect();
     if let Some(user) = users.iter().find(|user| !user.spec.raw_xml.is_empty()) {
@@ -215,10 +214,7 @@ pub(super) fn delete(
         return Err(Rejection::precondition("volume-unused", subject, detail)
             .help(format!("pvc vm remove {user} removes the VM with its volumes")));
     }
-    if let Some(clone) = pending_clone(world, name) {
-        let detail = format!("volume {clone} is being cloned from it");
-        return Err(Rejection::precondition("volume-unused", subject, detail));
-    }
+    refuse_pending_clone(world, old)?;
     refuse_busy(old)?;
     let volume = to_be_deleted(world, old);
     Ok(with_work(world, volume, format!("delete {subject}"), TaskKind::VolumeDelete, context))

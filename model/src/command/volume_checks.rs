@@ -1,6 +1,6 @@
 //! What must be true of a volume before something is done to it.
 
-use crate::name::Name;
+use crate::name::{Name, Uid};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
 use crate::task::TaskKind;
@@ -13,6 +13,8 @@ pub const SIZE_MIN: u64 = 1 << 20;
 
 /// The largest volume: 64 TiB.
 pub const SIZE_MAX: u64 = 64 << 40;
+
+const CLONE_SNAPSHOT: &str = "copy-";
 
 /// Refuses a pool if it is certain that no node has it.
 pub(super) fn check_pool(world: &World, subject: &str, pool: &Name) -> Result<(), Rejection> {
@@ -80,7 +82,26 @@ pub(super) fn refuse_taken(world: &World, name: &Name) -> Result<(), Rejection> 
         .help("see `pvc storage volume list`"))
 }
 
-pub(super) fn pending_clone<'a>(world: &'a World, name: &Name) -> Option<&'a Name> {
+/// Refuses while another volume is being made from this one.
+pub(super) fn refuse_pending_clone(world: &World, volume: &Volume) -> Result<(), Rejection> {
+    let Some(copy) = pending_clone(world, &volume.meta.name) else { return Ok(()) };
+    let detail = format!("volume {copy} is being cloned from it");
+    Err(Rejection::precondition("volume-unused", volume.subject(), detail))
+}
+
+/// The name of the temporary snapshot of a task that clones a VM.
+pub(super) fn clone_snapshot(task: &Name) -> Name {
+    format!("{CLONE_SNAPSHOT}{task}").parse().expect("a task's name is short")
+}
+
+/// The VM that is being cloned from this snapshot. Nothing else may be copied from it, because it is deleted afterwards.
+pub(super) fn clone_of_snapshot(world: &World, snapshot: &Name) -> Option<Uid> {
+    let task: Name = snapshot.as_str().strip_prefix(CLONE_SNAPSHOT)?.parse().ok()?;
+    let task = world.tasks.get(&task).filter(|task| !task.is_over())?;
+    matches!(task.kind, TaskKind::VmClone { .. }).then(|| task.subject.uid())
+}
+
+fn pending_clone<'a>(world: &'a World, name: &Name) -> Option<&'a Name> {
     let of_it = |v: &Volume| v.spec.clone_of.as_ref().is_some_and(|c| c.volume == *name);
     world.busy_volumes().find(|v| v.status.phase == VolumePhase::Creating && of_it(v)).map(|v| &v.meta.name)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::draft::{Draft, check_revision};
 use super::volume::{make, to_be_deleted};
 use super::volume_checks::{
-    check_cache, check_pool, pending_clone, refuse_busy, require_ready, require_users_off,
+    check_cache, check_pool, refuse_busy, refuse_pending_clone, require_ready, require_users_off,
 };
 use super::worker::give_worker;
 use crate::Revision;
@@ -47,10 +47,7 @@ pub(super) fn request(
         return Err(Rejection::precondition("no-snapshots", subject, detail)
             .help(format!("pvc storage volume snapshot list {name}")));
     }
-    if let Some(copy) = pending_clone(world, name) {
-        let detail = format!("volume {copy} is being cloned from it");
-        return Err(Rejection::precondition("volume-unused", subject, detail));
-    }
+    refuse_pending_clone(world, old)?;
     let mut users = world.users_of_volume(name).filter_map(|user| world.vms.get(user));
     if let Some(user) = users.find(|user| !user.spec.raw_xml.is_empty()) {
         let detail = format!("vm/{} may name it in its own XML", user.meta.name);

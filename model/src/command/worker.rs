@@ -26,7 +26,7 @@ pub(super) fn give_worker(world: &World, volume: &mut Volume) {
     // A node that has begun keeps the work as long as it is reachable, whatever other problems it has. Only a
     // node that is not reachable has certainly stopped.
     let heard = |name: &Name| world.nodes.get(name).is_some_and(|n| n.is_reachable());
-    if !volume.has_work() {
+    if !volume.has_work() || awaits_snapshot(world, volume) {
         (volume.status.worker, volume.status.witness) = (None, None);
         return;
     }
@@ -81,6 +81,14 @@ pub(super) fn give_worker(world: &World, volume: &mut Volume) {
 fn source<'w>(world: &'w World, volume: &Volume) -> Option<&'w Volume> {
     let source = volume.spec.clone_of.as_ref().filter(|_| volume.status.phase == VolumePhase::Creating)?;
     world.volumes.get(&source.volume).map(AsRef::as_ref)
+}
+
+/// Whether the snapshot from which a new volume is copied is still being taken.
+fn awaits_snapshot(world: &World, volume: &Volume) -> bool {
+    let snapshot = volume.spec.clone_of.as_ref().and_then(|origin| origin.snapshot.as_ref());
+    source(world, volume).zip(snapshot).is_some_and(|(source, snapshot)| {
+        !source.status.snapshots.iter().any(|one| one.name == *snapshot && one.ready)
+    })
 }
 
 /// The pool that a new volume is copied from, if it is another one.

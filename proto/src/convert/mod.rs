@@ -13,6 +13,7 @@ mod acl;
 mod authority;
 mod ceph;
 mod cluster;
+mod disk_changes;
 mod enrollment;
 mod event;
 mod fabric;
@@ -48,6 +49,7 @@ mod why;
 
 pub use acl::{acl, acl_rule, asked_acl, asked_acl_rule};
 pub use cluster::{awaited_nodes, cluster_patch};
+pub use disk_changes::DiskChanges;
 pub use enrollment::{
     enrollment_addresses, enrollment_view, hardware, install_order, install_problem, install_stage,
     new_host_view,

@@ -57,6 +57,9 @@ fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
         | TaskKind::VmRollBack { snapshot } => {
             vec![("snapshot", snapshot.to_string())]
         }
+        TaskKind::VmClone { source, start } => {
+            vec![("source", source.to_string()), ("start", start.to_string())]
+        }
         TaskKind::VolumeMove { pool } => vec![("pool", pool.to_string())],
         TaskKind::NodeFlush { vms, stop_unmovable } => {
             vec![("vms", vms.to_string()), ("stop_unmovable", stop_unmovable.to_string())]
@@ -103,7 +106,7 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
             |_| arguments.field("vms").refuse("unknown-value", format!("must be a number, not {text:?}"));
         text.parse::<u32>().map_err(bad)
     };
-    let stop_unmovable = wire.arguments.get("stop_unmovable").is_some_and(|yes| yes == "true");
+    let flag = |key: &str| wire.arguments.get(key).is_some_and(|yes| yes == "true");
     Ok(match wire.kind.as_str() {
         "vm.start" => TaskKind::VmStart,
         "vm.shutdown" => TaskKind::VmShutdown,
@@ -114,12 +117,13 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
         "vm.unmigrate" => TaskKind::VmUnmigrate { to: name("to")?, method: method()? },
         "vm.move" => TaskKind::VmMove { to: name("to")?, method: method()? },
         "vm.rebalance" => TaskKind::VmRebalance { to: name("to")?, method: method()? },
-        "node.flush" => TaskKind::NodeFlush { vms: vms()?, stop_unmovable },
+        "node.flush" => TaskKind::NodeFlush { vms: vms()?, stop_unmovable: flag("stop_unmovable") },
         "node.shutdown" => TaskKind::NodeShutdown { vms: vms()? },
         "node.ready" => TaskKind::NodeReady { vms: vms()? },
         "cluster.balance" => TaskKind::ClusterBalance,
         "cluster.upgrade" => TaskKind::ClusterUpgrade,
         "vm.remove" => TaskKind::VmDelete,
+        "vm.clone" => TaskKind::VmClone { source: name("source")?, start: flag("start") },
         "volume.create" => TaskKind::VolumeCreate,
         "volume.resize" => TaskKind::VolumeResize,
         "volume.move" => TaskKind::VolumeMove { pool: name("pool")? },

@@ -166,6 +166,7 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
         (any::<u32>(), any::<bool>())
             .prop_map(|(vms, stop_unmovable)| TaskKind::NodeFlush { vms, stop_unmovable }),
         any::<u32>().prop_map(|vms| TaskKind::NodeReady { vms }),
+        (name(), any::<bool>()).prop_map(|(source, start)| TaskKind::VmClone { source, start }),
         name().prop_map(|pool| TaskKind::VolumeMove { pool }),
         any::<u32>().prop_map(|vms| TaskKind::NodeShutdown { vms }),
         name().prop_map(|snapshot| TaskKind::VolumeSnapshotCreate { snapshot }),

@@ -1,8 +1,7 @@
 // Actions that copy whole VMs with their disks: clone, export and import.
-import { call, finish, patiently } from '../api/call';
+import { call, finish } from '../api/call';
 import { hasStatus } from '../api/error';
 import type { Vm, VmSpec } from '../api/schema';
-import { pause } from '../api/streams';
 import { chooseFolder, fill, savingNote } from '../files/sink';
 import { download, upload } from '../files/volume';
 import { isOff } from '../model/states';
@@ -10,7 +9,7 @@ import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Context } from './action';
 import { poolChoices } from './choices';
-import { file, NO_FLAG, named, text } from './field';
+import { check, file, NO_FLAG, named, text } from './field';
 import { track } from './perform';
 import { openVm } from './vm-create';
 import { chosenNics, nicFields } from './vm-lists';
@@ -40,29 +39,12 @@ async function copying<T>(vm: string, copy: (spec: VmSpec, snapshot?: string) =>
   }
 }
 
-const clone = (vm: string, name: string) =>
-  copying(vm, async (spec, snapshot) => {
-    const names = copyOf(spec, vm, name);
-    const get = (volume?: string) => patiently(() => call('GetVolume', { name: volume }));
-    for (const disk of ownDisks(spec)) {
-      const image = disk.volume ?? '';
-      const pool = (await get(image)).spec?.pool;
-      Object.assign(disk, { volume: renamed(image, vm, name), image, pool, imageSnapshot: snapshot, createBytes: '0' });
-    }
-    const copy = await call('CreateVm', { name, spec: { ...spec, nics: freshNics(spec) }, copy: names });
-    for (const disk of snapshot ? ownDisks(spec) : []) {
-      while ((await get(disk.volume)).status?.phase === 'VOLUME_PHASE_CREATING') await pause(500);
-    }
-    return copy;
-  });
-
 export const cloneVm = (vm: Vm) =>
-  action('Clone', 'CreateVm', {}, pvc`vm clone ${nameOf(vm)}`, {
+  action('Clone', 'CloneVm', { name: nameOf(vm) }, pvc`vm clone ${nameOf(vm)}`, {
     subject: `vm/${nameOf(vm)}`,
-    confirm: 'The clone gets copies of all disks, and new MAC addresses. Keep this tab open until it is done.',
-    fields: [named('name')],
-    run: ({ name = '' }) => clone(nameOf(vm), name),
-    next: openVm,
+    confirm: 'The clone gets copies of all disks, and new MAC addresses.',
+    fields: [named('newName', 'Name'), check('start', 'Start the clone', '--start')],
+    next: ({ newName = '' }) => openVm({ name: newName }),
   });
 
 async function save(vm: string, context: Context) {

@@ -23,15 +23,6 @@ import {
 const bus = enumeration('DISK_BUS', 'virtio scsi sata')('_bus', 'Bus', NO_FLAG);
 const models = { ...advanced, ...oneOf('virtio e1000e rtl8139') };
 
-async function changeDisks(name: string, change: (disks: Disk[]) => Disk[]) {
-  const { spec, meta } = await call('GetVm', { name });
-  return call('UpdateVm', {
-    name,
-    spec: { ...spec, disks: change(spec?.disks ?? []) },
-    expectedRevision: meta?.revision,
-  });
-}
-
 const diskText = ({ _volume, _size, _pool, _bus, _readOnly, _iops, _rate }: Values) =>
   [
     _volume || 'VOLUME',
@@ -72,12 +63,12 @@ export const deviceActions = (name: string) => ({
       integer('_iops', 'Operations per second, at most', NO_FLAG, advanced),
       size('_rate', 'Bytes per second, at most', NO_FLAG, { ...advanced, hint: 'Such as 100M.' }),
     ],
-    run: (_, { values }) => changeDisks(name, (disks) => [...disks, diskOf(values)]),
+    run: (_, { values }) => call('UpdateVm', { name, addDisks: [diskOf(values)] }),
   }),
   insertCd: action('Insert CD', 'UpdateVm', { name }, pvc`vm cd insert ${name}`, {
     fields: [text('_image', 'Image', ARGUMENT, { ...required, choices: imageChoices(true) })],
     run: (_, { values }) =>
-      changeDisks(name, (disks) => [...disks, { volume: values._image, cdrom: true, readOnly: true }]),
+      call('UpdateVm', { name, addDisks: [{ volume: values._image, cdrom: true, readOnly: true }] }),
   }),
   addNic: action('Add NIC', 'UpdateVm', { name }, pvc`vm network add ${name}`, {
     fields: [
@@ -93,16 +84,13 @@ export const deviceActions = (name: string) => ({
   }),
 });
 
-export const detachDisk = (name: string, { volume, cdrom }: Disk) =>
+export const detachDisk = (name: string, { volume = '', cdrom }: Disk) =>
   action(
     cdrom ? 'Eject' : 'Detach',
     'UpdateVm',
-    { name },
+    cdrom ? { name, ejectCds: [volume] } : { name, removeDisks: [volume] },
     cdrom ? pvc`vm cd eject ${name} ${volume}` : pvc`vm disk remove ${name} ${volume}`,
-    {
-      confirm: `${name} can no longer use ${volume}. The data stays.`,
-      run: () => changeDisks(name, (disks) => disks.filter((disk) => disk.volume !== volume)),
-    },
+    { confirm: `${name} can no longer use ${volume}. The data stays.` },
   );
 
 export const nicActions = (name: string, nic: Nic) => ({

@@ -206,7 +206,7 @@ pub fn words(order: &AdminCommand) -> Result<Words, String> {
         }
         Command::UnmigrateVm { name, .. } => unwaited(words_of(["vm", "unmigrate", name.as_str()])),
         Command::MoveVm { name, node, .. } => {
-            unwaited(words_of(["vm", "move", name.as_str(), "-t", node.as_str()]))
+            unwaited([words_of(["vm", "move", name.as_str()]), on(node)].concat())
         }
         Command::CreateRule { name, spec } => {
             let kind = match spec.kind {

@@ -82,7 +82,7 @@ fn while_on(dice: &Dice, world: &World, vm: Name) -> Option<Command> {
     Some(match dice.roll(100) {
         0..35 if away && dice.per_mille(400) => Command::UnmigrateVm { name: vm, method },
         0..35 => Command::MigrateVm { name: vm, node: dice.per_mille(700).then_some(node), method },
-        35..55 => Command::MoveVm { name: vm, node, method },
+        35..55 => Command::MoveVm { name: vm, node: Some(node), method },
         55..68 => Command::RestartVm { name: vm, grace_seconds: 1 + dice.roll(5) as u32 },
         68..84 => Command::ShutdownVm { name: vm, grace_seconds: 1 + dice.roll(5) as u32 },
         84..95 => Command::StopVm { name: vm },
@@ -94,7 +94,7 @@ fn while_off(dice: &Dice, world: &World, vm: Name) -> Option<Command> {
     let node = any_node(dice, world)?;
     Some(match dice.roll(100) {
         0..62 => Command::StartVm { name: vm, node: dice.per_mille(400).then_some(node) },
-        62..74 => Command::MoveVm { name: vm, node, method: None },
+        62..74 => Command::MoveVm { name: vm, node: Some(node), method: None },
         74..92 => Command::DeleteVm { name: vm, delete_volumes: dice.per_mille(800), expected_revision: 0 },
         _ => {
             let new_name = name(VMS[dice.roll(VMS.len() as u64) as usize]);

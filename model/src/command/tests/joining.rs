@@ -104,7 +104,7 @@ fn only_an_empty_hypervisor_is_removed() {
     assert_eq!(c.rule(remove("hv1")), "node-must-not-vote");
     c.ok(StopVm { name: name("a") });
     c.sees("a", crate::vm::ObservedPhase::Stopped);
-    c.ok(MoveVm { name: name("a"), node: name("hv1"), method: None });
+    c.ok(MoveVm { name: name("a"), node: Some(name("hv1")), method: None });
     c.ok(remove("hv2"));
     assert_eq!(c.map(), "hv1: a");
 }

@@ -26,7 +26,7 @@ fn cluster() -> Cluster {
 }
 
 fn to(node: &str) -> Command {
-    MoveVm { name: name("a"), node: name(node), method: None }
+    MoveVm { name: name("a"), node: Some(name(node)), method: None }
 }
 
 fn data(c: &Cluster) -> (String, Uid) {
@@ -95,7 +95,7 @@ fn a_vm_never_runs_without_its_disk() {
     let mut c = cluster();
     assert_eq!(c.rule(to("hv3")), "target-takes-vm", "it lacks the pool");
     let method = Some(MigrationMethod::Shutdown);
-    assert_eq!(c.rule(MoveVm { name: name("a"), node: name("hv2"), method }), "volume-on-node");
+    assert_eq!(c.rule(MoveVm { name: name("a"), node: Some(name("hv2")), method }), "volume-on-node");
     c.ok(CreateVolumeSnapshot { volume: name("root"), snapshot: name("s") });
     c.work_volumes();
     assert_eq!(c.rule(to("hv2")), "target-takes-vm", "the snapshot would be lost");

@@ -4,6 +4,7 @@ mod adopting;
 mod bmc;
 mod ceph;
 mod certificates;
+mod cloning;
 mod documents;
 mod draining;
 mod enrolling;

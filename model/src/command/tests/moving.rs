@@ -15,7 +15,7 @@ fn migrate(to: &str) -> Command {
 }
 
 fn move_to(to: &str) -> Command {
-    MoveVm { name: name("a"), node: name(to), method: None }
+    MoveVm { name: name("a"), node: Some(name(to)), method: None }
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_target_that_never_gets_ready_is_given_up() {
 #[test]
 fn by_shutdown() {
     let mut c = cluster();
-    c.ok(MoveVm { name: name("a"), node: name("hv3"), method: Some(MigrationMethod::Shutdown) });
+    c.ok(MoveVm { name: name("a"), node: Some(name("hv3")), method: Some(MigrationMethod::Shutdown) });
     assert!(c.vm("a").release);
     assert_eq!(c.map(), "hv1: a | hv2: | hv3:");
     c.sees("a", ObservedPhase::ShuttingDown);
@@ -208,7 +208,7 @@ fn a_failed_vm_is_moved_and_tried_there() {
         let mut c = cluster();
         c.sees("a", ObservedPhase::Failed);
         assert_eq!(c.rule(DeleteNode { name: name("hv1"), expected_revision: 0 }), "node-must-be-empty");
-        c.ok(MoveVm { name: name("a"), node: name("hv2"), method });
+        c.ok(MoveVm { name: name("a"), node: Some(name("hv2")), method });
         c.sees("a", ObservedPhase::Stopped);
         assert_eq!(c.map(), "hv1: | hv2: a | hv3:");
         assert!(c.vm("a").should_run());
@@ -226,4 +226,12 @@ fn a_failed_vm_leaves_a_node_that_is_emptied() {
     c.ok(FlushNode { node: name("hv1"), stop_unmovable: false });
     c.sees("a", ObservedPhase::Stopped);
     assert!(!c.vm("a").placed_on(&name("hv1")), "{}", c.map());
+}
+
+#[test]
+fn a_move_without_a_target_goes_to_another_node() {
+    let mut c = Cluster::of(&["hv1", "hv2"]);
+    c.running("a", "hv1");
+    c.ok(MoveVm { name: name("a"), node: None, method: None });
+    assert_eq!(c.last_task().kind.target(), Some(&name("hv2")));
 }

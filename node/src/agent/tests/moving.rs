@@ -38,7 +38,7 @@ async fn live_there_and_back() {
 #[tokio::test(start_paused = true)]
 async fn by_shutdown_and_start() {
     let lab = lab().await;
-    lab.ok(MoveVm { name: name("a"), node: name("hv3"), method: Some(MigrationMethod::Shutdown) });
+    lab.ok(MoveVm { name: name("a"), node: Some(name("hv3")), method: Some(MigrationMethod::Shutdown) });
     lab.pass(8.0).await;
     lab.assert_task(TaskState::Succeeded);
     assert_eq!((lab.writer("a").as_str(), lab.boots("a")), ("hv3", 2));

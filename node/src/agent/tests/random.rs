@@ -41,7 +41,7 @@ fn command(dice: &mut Dice, lab: &Lab) -> Command {
         5 => StopVm { name: vm },
         6 => RestartVm { name: vm, grace_seconds: 5 },
         7 => MigrateVm { name: vm, node: Some(node), method },
-        8 => MoveVm { name: vm, node, method },
+        8 => MoveVm { name: vm, node: Some(node), method },
         _ => CancelTask { name: lab.leader.world().tasks.keys().next_back().cloned().unwrap_or(vm) },
     }
 }
