@@ -5,7 +5,11 @@ mod circles;
 mod dist;
 #[cfg(feature = "dist")]
 mod guides;
+#[cfg(all(test, feature = "dist"))]
+mod hints;
 mod layers;
+#[cfg(test)]
+mod links;
 #[cfg(all(test, feature = "dist"))]
 mod released;
 
