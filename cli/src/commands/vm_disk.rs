@@ -29,7 +29,9 @@ pub async fn disk(cx: &mut Context<'_>, command: DiskCommand) -> Result<(), Fail
             .await
         }
         DiskCommand::Remove { vm, volume, expected } => {
-            let sentence = format!("vm/{vm}: disk {volume} detached; the volume stays");
+            let sentence = format!(
+                "vm/{vm}: disk {volume} removed; the volume stays, and is free when the guest has released it"
+            );
             let request =
                 UpdateVmRequest { remove_disks: vec![volume], ..of(vm, expected.expected_revision) };
             change(cx, request, sentence).await

@@ -183,6 +183,11 @@ fn asked(world: &World, old: &Volume, request: &Request<'_>, id: Uid) -> Result<
                         .help("take the snapshot without --memory"));
                 }
             }
+            // The node would copy this disk later than the VM's other disks.
+            if let Some(other) = snapshots.iter().find(|one| one.deleting && running.is_some()) {
+                let detail = format!("its snapshot {} is still being deleted", other.name);
+                return Err(Rejection::precondition("volume-busy", old.subject(), detail).help("try again"));
+            }
             if snapshots.len() >= SNAPSHOTS_MAX {
                 let detail = format!("a volume has at most {SNAPSHOTS_MAX} snapshots");
                 return Err(Rejection::new(RejectionKind::Exhausted, "snapshots-at-most", subject, detail)

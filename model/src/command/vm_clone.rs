@@ -126,6 +126,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, clone: &Vm, start: bool) 
     }
     for copy in &copies {
         release_source(draft, name, copy, copy.status.phase == VolumePhase::Ready);
+        // Now it gets a worker.
         change(draft, copy, |_| {});
     }
     if let Some(reason) = copies.iter().find_map(|copy| unfinished(&draft.world, name, &copy.meta.name)) {
@@ -157,7 +158,10 @@ fn undo(draft: &mut Draft<'_>, task: &Task, clone: &Vm, failure: &str) {
         let deleted = to_be_deleted(&draft.world, copy);
         change(draft, copy, |copy| *copy = deleted);
     }
-    if !copies.is_empty() || !forget_vm(draft, &clone.meta.name) {
+    let mut sources =
+        clone.spec.disks.iter().filter_map(|disk| draft.world.volumes.get(disk.image.as_ref()?));
+    let has_snapshot = sources.any(|source| deletes_snapshot(&draft.world, name, source));
+    if !copies.is_empty() || has_snapshot || !forget_vm(draft, &clone.meta.name) {
         return draft.set_stage(name, task.stage, failure);
     }
     match failure {
@@ -191,9 +195,15 @@ fn unfinished(world: &World, task: &Name, copy: &Name) -> Option<String> {
     if copy.status.phase != VolumePhase::Ready {
         return Some(waits_for(copy));
     }
-    let source = source(world, copy).filter(|source| own_snapshot(source, task).is_some())?;
-    let worker = world.nodes.get(source.status.worker.as_ref()?)?;
-    (worker.is_reachable() && source.status.reason.is_empty()).then(String::new)
+    deletes_snapshot(world, task, source(world, copy)?).then(String::new)
+}
+
+/// Whether the task's snapshot still exists, and a node can delete it now.
+fn deletes_snapshot(world: &World, task: &Name, source: &Volume) -> bool {
+    let worker = source.status.worker.as_ref().and_then(|worker| world.nodes.get(worker));
+    own_snapshot(source, task).is_some()
+        && source.status.reason.is_empty()
+        && worker.is_some_and(|worker| worker.is_reachable())
 }
 
 fn waits_for(volume: &Volume) -> String {

@@ -210,6 +210,12 @@ pub(super) fn delete(
             return Err(Rejection::precondition("volume-unused", subject, detail)
                 .help(format!("pvc vm info {user} shows the drive")));
         }
+        if world.vms[user].leaving_disks.iter().any(|disk| disk.volume == *name) {
+            let detail = format!("the guest of vm/{user} has not released it yet");
+            return Err(
+                Rejection::precondition("volume-unused", subject, detail).help(format!("pvc vm info {user}"))
+            );
+        }
         let detail = format!("it is a disk of vm/{user}");
         return Err(Rejection::precondition("volume-unused", subject, detail)
             .help(format!("pvc vm remove {user} removes the VM with its volumes")));

@@ -330,8 +330,9 @@ impl StorageDriver for DirectoryStorage {
         let name = snapshot.clone();
         self.run(vec![volume], move |pool| {
             let path = pool.snapshot_path(volume, &name);
-            let (source, size_bytes) = pool.origin_path(&Origin { volume, snapshot: None })?;
-            let need_bytes = std::fs::metadata(&source).map_or(0, |file| file.blocks() * 512);
+            let (_, size_bytes) = pool.origin_path(&Origin { volume, snapshot: None })?;
+            // QEMU allocates the holes too. A full pool would block the writes of other guests.
+            let need_bytes = size_bytes;
             let free_bytes = space_of(&pool.directory).map_or(need_bytes, |space| space.free_bytes);
             if free_bytes < need_bytes {
                 return Err(StorageError::Full { pool: pool.pool.clone(), need_bytes, free_bytes });

@@ -29,6 +29,8 @@ const CACHE_BYTES: u64 = 8 << 20;
 const LOCK_TRIES: u32 = 1000;
 /// A checkpoint with a larger difference is written completely, because sled keeps a whole batch in memory.
 const BATCH_BYTES: usize = 16 << 20;
+/// Counted for each record of a batch. sled copies the record's page, and keeps the old one until the batch has ended.
+const PAGE_COPY_BYTES: usize = 1 << 10;
 /// sled keeps a page of more than 128 KiB in a file of its own, a blob. It never syncs a blob, and it deletes the one
 /// before, so a power cut could leave neither. Inside a batch a page has old and new records: each may fill half of it.
 const PAGE_BYTES_MAX: usize = 60 << 10;
@@ -320,12 +322,12 @@ struct SizedBatch {
 
 impl SizedBatch {
     fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        self.bytes += key.len() + value.len();
+        self.bytes += key.len() + value.len() + PAGE_COPY_BYTES;
         self.batch.insert(key, value);
     }
 
     fn remove(&mut self, key: Vec<u8>) {
-        self.bytes += key.len();
+        self.bytes += key.len() + PAGE_COPY_BYTES;
         self.batch.remove(key);
     }
 

@@ -123,7 +123,9 @@ fn a_cancellation_after_any_step_leaves_nothing() {
             let id = begin(&mut c, "b", true);
             (0..steps).for_each(|_| assert!(work(&mut c, &id)));
             c.ok(CancelTask { name: id.clone() });
-            while work(&mut c, &id) {}
+            while task(&c, &id).state == Running {
+                assert!(work(&mut c, &id));
+            }
             assert_eq!(task(&c, &id).state, Cancelled, "after {steps} steps");
             assert_only(&c, &["a"], &["a-root", "data"]);
         }
@@ -185,4 +187,15 @@ fn taken_and_long_names_are_refused_before_anything_is_made() {
     assert_eq!(c.rule(clone(&c, "b", false)), "name-taken");
     let refusal = spec_of_clone(&c.world, &c.vm("a"), &name(&"x".repeat(60))).expect_err("too long");
     assert_eq!(refusal.rule, "volume-name");
+}
+
+#[test]
+fn disks_are_not_copied_at_different_times_because_one_still_deletes_a_snapshot() {
+    let mut c = cluster(true);
+    let id = begin(&mut c, "b", false);
+    c.ok(CancelTask { name: id.clone() });
+    assert!(work(&mut c, &id));
+    assert_eq!(c.rule(clone(&c, "c", false)), "volume-busy");
+    while work(&mut c, &id) {}
+    begin(&mut c, "c", false);
 }
