@@ -132,9 +132,9 @@ mod tests {
     const BETWEEN_CHECKPOINTS: u64 = 1_000;
     const MIB: u64 = 1 << 20;
 
-    fn resident_bytes() -> u64 {
+    fn status_bytes(field: &str) -> u64 {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
     }
 
@@ -161,25 +161,58 @@ mod tests {
             }
             // By then, all buffers have reached their full size.
             if count == writes / 3 || count == writes - 1 {
-                println!("resident {}", resident_bytes());
+                println!("resident {}", status_bytes("VmRSS:"));
             }
         }
     }
 
-    /// `PVC_CHECKPOINTED_WRITES` sets the number of writes.
+    /// The code of another child process. One checkpoint has all the requests.
     #[test]
+    fn child_with_a_burst() {
+        let Ok(writes) = std::env::var(CHILD) else { return };
+        let dir = tempfile::tempdir().unwrap();
+        let writer = Writer::start(dir.path(), None, None, Arc::default()).unwrap();
+        let mut state = State::new("cluster");
+        writer.checkpoint(Arc::new(state.clone()), false).blocking_recv().unwrap().unwrap();
+        for count in 0..writes.parse().unwrap() {
+            let form = RequestProto {
+                id: format!("{count:036}"),
+                revision: count,
+                at_ms: count,
+                reply: "ok".into(),
+            };
+            state.insert(Record::Request(form)).unwrap();
+        }
+        let before = status_bytes("VmRSS:");
+        writer.checkpoint(Arc::new(state), false).blocking_recv().unwrap().unwrap();
+        println!("growth {}", (status_bytes("VmHWM:") - before) / MIB);
+    }
+
     #[expect(
         clippy::disallowed_methods,
         reason = "the test runs this binary again, to have its memory for itself"
     )]
-    fn checkpoints_of_many_small_writes_take_no_more_and_more_memory() {
-        let writes = std::env::var("PVC_CHECKPOINTED_WRITES").unwrap_or_else(|_| "45000".into());
+    fn output_of(child: &str, writes: &str) -> String {
         let output = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["disk::checkpoints::tests::child", "--exact", "--nocapture"])
-            .env(CHILD, &writes)
+            .args([&format!("disk::checkpoints::tests::{child}"), "--exact", "--nocapture"])
+            .env(CHILD, writes)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stdout);
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    #[test]
+    fn a_checkpoint_after_a_burst_takes_little_memory() {
+        let output = output_of("child_with_a_burst", "60000");
+        let growth = output.lines().find_map(|line| line.split_once("growth ")?.1.parse::<u64>().ok());
+        assert!(growth.is_some_and(|mib| mib < 100), "{output}");
+    }
+
+    /// `PVC_CHECKPOINTED_WRITES` sets the number of writes.
+    #[test]
+    fn checkpoints_of_many_small_writes_take_no_more_and_more_memory() {
+        let writes = std::env::var("PVC_CHECKPOINTED_WRITES").unwrap_or_else(|_| "45000".into());
+        let said = output_of("child", &writes);
         let resident = said.lines().filter_map(|line| line.split_once("resident ")?.1.parse::<u64>().ok());
         let [early, late] = resident.collect::<Vec<_>>()[..] else { panic!("{said}") };
         println!("{} MiB after a third of {writes} writes, {} MiB in the end", early / MIB, late / MIB);
