@@ -212,9 +212,9 @@ mod tests {
     #[test]
     fn checkpoints_of_many_small_writes_take_no_more_and_more_memory() {
         let writes = std::env::var("PVC_CHECKPOINTED_WRITES").unwrap_or_else(|_| "45000".into());
-        let said = output_of("child", &writes);
-        let resident = said.lines().filter_map(|line| line.split_once("resident ")?.1.parse::<u64>().ok());
-        let [early, late] = resident.collect::<Vec<_>>()[..] else { panic!("{said}") };
+        let output = output_of("child", &writes);
+        let resident = output.lines().filter_map(|line| line.split_once("resident ")?.1.parse::<u64>().ok());
+        let [early, late] = resident.collect::<Vec<_>>()[..] else { panic!("{output}") };
         println!("{} MiB after a third of {writes} writes, {} MiB in the end", early / MIB, late / MIB);
         assert!(late < early + 24 * MIB, "{} MiB, then {} MiB", early / MIB, late / MIB);
     }
