@@ -10,9 +10,15 @@ trap 'echo "failed in line $LINENO"; tail -n 15 $host/var-log-pvc/pvcd.log | cut
 step() { printf '%4d s  %s\n' "$SECONDS" "$*"; }
 pvc() { command pvc --yes --timeout 40m "$@" 2>&1 | cat; }
 ceph() { command ceph "${login[@]}" "$@"; }
-refused() { output=$(pvc "${@:2}") && return 1 || { echo "$output" && grep -q "$1" <<<"$output"; }; }
+refused() {
+  if output=$(pvc "${@:2}"); then return 1; fi
+  echo "$output" && grep -q "$1" <<<"$output"
+}
 soon() {
-  for _ in $(seq 120); do eval "$1" && return || sleep 5; done
+  for _ in $(seq 120); do
+    if eval "$1"; then return 0; fi
+    sleep 5
+  done
   false
 }
 up() { soon "pvc-local up --hosts 1 2>&1 | tail -n 2"; }

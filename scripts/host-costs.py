@@ -122,19 +122,23 @@ def fabric(programs: Path) -> None:
     names = ["bgpd", "bfdd", "zebra"]
     heading("a coordinator", names)
     for hypervisors in (1, HYPERVISORS):
-        with cluster(programs, f"--hosts {1 + hypervisors} --voters 1") as hosts:
-            add_network()
-            # A hypervisor has only the networks of its guests.
-            pvc("vm create one --vcpus 1 --memory 32M --disk one:64M --nic network=lan --node-limit hv2 --start")
-            daemon = hosts.daemons()["hv1"]
-            until("all sessions", lambda: len(routes_by_session(hosts, "hv1")) == hypervisors)
-            idle(f"hypervisors: {hypervisors}", daemon, names)
-            with work(f"reflecting {ADDRESSES} MAC addresses", daemon, names):
-                learn_addresses(hosts, "hv2")
-                until("all routes", lambda: sum(routes_by_session(hosts, "hv1")) > ADDRESSES)
-                last = f"hv{1 + hypervisors}"
-                until("their reflection", lambda: last == "hv2" or sum(routes_by_session(hosts, last)) > ADDRESSES)
-            idle("… with them", daemon, names)
+        fabric_with(programs, hypervisors, names)
+
+
+def fabric_with(programs: Path, hypervisors: int, names: list[str]) -> None:
+    with cluster(programs, f"--hosts {1 + hypervisors} --voters 1") as hosts:
+        add_network()
+        # A hypervisor has only the networks of its guests.
+        pvc("vm create one --vcpus 1 --memory 32M --disk one:64M --nic network=lan --node-limit hv2 --start")
+        daemon = hosts.daemons()["hv1"]
+        until("all sessions", lambda: len(routes_by_session(hosts, "hv1")) == hypervisors)
+        idle(f"hypervisors: {hypervisors}", daemon, names)
+        with work(f"reflecting {ADDRESSES} MAC addresses", daemon, names):
+            learn_addresses(hosts, "hv2")
+            until("all routes", lambda: sum(routes_by_session(hosts, "hv1")) > ADDRESSES)
+            last = f"hv{1 + hypervisors}"
+            until("their reflection", lambda: last == "hv2" or sum(routes_by_session(hosts, last)) > ADDRESSES)
+        idle("… with them", daemon, names)
 
 
 def routes_by_session(hosts: Cluster, host: str) -> list[int]:

@@ -55,7 +55,8 @@ def main() -> None:
         for disk in sys.argv[2:] or DISKS:
             size, data = map(int, disk.split(":"))
             make_disk("disk", size * MIB, data // 10, 10 * MIB)
-            base, *ours = (float(statistics.median(runs)) for runs in zip(*(measure(daemon) for _ in range(3))))
+            rounds = [measure(daemon) for _ in range(3)]
+            base, *ours = (float(statistics.median(runs)) for runs in zip(*rounds, strict=True))
             cells = " | ".join(f"{seconds:.2f} s ({seconds / base:.1f}×)" for seconds in ours)
             peak = counter(daemon, "status", "VmHWM") >> 10
             print(f"| {size} | {data} | {base:.2f} s | {cells} | {peak} MiB |", flush=True)

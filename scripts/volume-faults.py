@@ -99,15 +99,23 @@ def interrupt(hosts: Cluster, pool: str, name: str) -> None:
     is_inside = first_object_goes(hosts, 10) if removes else lambda: True
     throttle(hosts, pool, 4 * MIB * streams)
     daemons = hosts.daemons()
+
+    def busy() -> list[str]:
+        return [host for host, pid in daemons.items() if re.search(sign, activity(pid), re.MULTILINE)]
+
+    def moved(host: str) -> int:
+        return counter(daemons[host], "io", "rchar") + counter(daemons[host], "io", "wchar")
+
     with running(operation.command.format(**pools)) as command:
-        busy = lambda: [host for host, pid in daemons.items() if re.search(sign, activity(pid), re.MULTILINE)]
         host = until("the work", busy, 0.002 if pool in ("shared", "own") else 0.02)[0]
         if streams and pool == "vms":
             time.sleep(3)
         elif streams:
-            moved = lambda: counter(daemons[host], "io", "rchar") + counter(daemons[host], "io", "wchar")
-            before = moved()
-            is_inside = lambda: moved() > before + MIB
+            before = moved(host)
+
+            def is_inside() -> bool:
+                return moved(host) > before + MIB
+
         until("its middle", is_inside, 0.002)
         assert not sign or command.poll() is None, "it has ended too early"
         hosts.crash(host, daemons[host])
@@ -205,7 +213,9 @@ def throttled(hosts: Cluster, pool: str) -> None:
         assert not hosts.files()
         return set(re.findall(r"rbd_data\S+", hosts.ceph("rados ls -p vms")))
 
-    worker = lambda: "".join(one["status"]["worker"] for one in volumes())
+    def worker() -> str:
+        return "".join(one["status"]["worker"] for one in volumes())
+
     make_disk("slow", 128 * MIB, 128, MIB)
     volume("import a slow --pool vms2")
     throttle(hosts, pool, MIB)
