@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -12,9 +12,10 @@ AS_USER := scripts/as-user.sh
 help:
 	@echo "make demo         a cluster of three hosts on this machine, with a VM in it; says what it installs before it does"
 	@echo "make demo-down    clear that cluster away"
-	@echo "make test         install what is missing, then fmt, clippy, the layers and all tests"
+	@echo "make test         install what is missing, then the checks and the tests that take minutes"
 	@echo "make test-long    what make test leaves out, for some hours; continues where it stopped (LONG: only these targets)"
-	@echo "make check        the checks without the tests: what to run after a change; never writes"
+	@echo "make check        fmt, clippy, the layers and lint: what to run after a change; changes no source"
+	@echo "make lint         ruff, mypy and shellcheck on all scripts but those in scripts/lint-exempt.txt"
 	@echo "make chaos        20,000 more simulated clusters (PVC_SIM_SEEDS: how many; PVC_SIM_FROM: the first seed), 10,000 of the"
 	@echo "                  store alone (PVC_STORE_SEEDS), ten minutes of it in real processes (PVC_PROCESSES_SECONDS), 600 power"
 	@echo "                  cuts of whole clusters (PVC_POWER_CUTS), the store's tests with Raft's self-validation, all"
@@ -75,17 +76,28 @@ demo-down:
 deps:
 	scripts/install-deps.sh build run test ceph web
 
-check: deps
+check: deps lint
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 	$(CARGO) xtask layers
+
+# Debian 12 has no ruff, so it comes from PyPI.
+RUFF_VERSION := 0.17.5
+RUFF_VENV := $(TARGET)/ruff-$(RUFF_VERSION)
+$(RUFF_VENV)/bin/ruff: | deps
+	@echo "will install with pip, into $(RUFF_VENV): ruff $(RUFF_VERSION)"
+	$(AS_USER) $(PYTHON) -m venv $(RUFF_VENV)
+	$(AS_USER) $(RUFF_VENV)/bin/pip install --quiet --disable-pip-version-check --only-binary :all: ruff==$(RUFF_VERSION)
+
+lint: python $(RUFF_VENV)/bin/ruff
+	scripts/lint.sh $(RUFF_VENV)/bin/ruff $(PYTHON)
 
 # cargo's runner that runs the tests of the packages in PVC_PACKAGES. The documentation has no tests.
 ONLY_PACKAGES := $(CURDIR)/scripts/only-packages.sh
 # Clippy's driver compiles too, so that lints and test programs come from one compilation.
 LINTING := RUSTC_WORKSPACE_WRAPPER=clippy-driver
 COMPILE := $(CARGO) build --workspace --all-targets --all-features --locked
-test: deps test-python
+test: deps lint test-python
 	$(CARGO) fmt --all --check
 	$(LINTING) scripts/no-warnings.sh $(COMPILE)
 	$(TARGET)/debug/xtask layers
@@ -245,7 +257,6 @@ python: deps
 test-python: python
 	$(PYTHON) -m pyflakes scripts python/*.py python/tests $(filter-out %_pb2.py,$(wildcard python/pvc/*.py))
 	cd python && $(PYTHON) -m mypy
-	cd python && $(PYTHON) -m mypy --follow-imports=silent ../scripts/volume-*.py ../scripts/host-costs.py ../scripts/realhosts/volumes.py
 	cd python && ../$(AS_USER) $(PYTHON) -m unittest discover -t . -s tests
 
 test-python-cluster: python
