@@ -7,7 +7,7 @@ use crate::leaving::{Leaving, OnShutdown};
 use crate::name::Name;
 use crate::node::{Node, Reachability};
 use crate::phase::{VmPhase, vm_phase};
-use crate::plan::{self, Table};
+use crate::plan::{self, Obstacle, Table};
 use crate::rule::{Strength, broken_by};
 use crate::task::{Task, TaskState};
 use crate::time::Timestamp;
@@ -27,10 +27,21 @@ pub struct Finding {
     pub text: String,
     /// When it began, if known.
     pub at: Option<Timestamp>,
+    /// Set if the sentence says whether a node can run the VM.
+    pub reason: Option<PlacementReason>,
+}
+
+/// Whether a node can run a VM.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlacementReason {
+    pub node: Name,
+    /// The VM is placed on this node.
+    pub current: bool,
+    pub obstacle: Option<Obstacle>,
 }
 
 fn finding(topic: impl Into<String>, text: impl Into<String>, at: Option<Timestamp>) -> Finding {
-    Finding { topic: topic.into(), text: text.into(), at }
+    Finding { topic: topic.into(), text: text.into(), at, reason: None }
 }
 
 /// Explains the state of a VM and its placement.
@@ -45,13 +56,15 @@ pub fn of_vm(world: &World, vm: &Vm) -> Vec<Finding> {
     let table = Table::of(world);
     for node in world.nodes.keys() {
         let here = vm.placed_on(node);
-        let text = match table.obstacle(vm, node) {
+        let obstacle = table.obstacle(vm, node);
+        let text = match &obstacle {
             None if here => "it is here, and could stay".to_string(),
             None => "could take it".to_string(),
             Some(why) if here => format!("it is here; but as a new place, the node {why}"),
             Some(why) => why.to_string(),
         };
-        found.push(finding(format!("node {node}"), text, None));
+        let reason = Some(PlacementReason { node: node.clone(), current: here, obstacle });
+        found.push(Finding { reason, ..finding(format!("node {node}"), text, None) });
     }
     for rule in world.rules.values().filter(|rule| rule.spec.applies_to(vm)) {
         let strength = if rule.spec.strength == Strength::Must { "must" } else { "should" };
@@ -301,6 +314,15 @@ mod tests {
                 "rule: affinity/r (apart), must: kept".into(),
                 "recovery: when its node is dead it is started elsewhere; priority 100".into(),
                 format!("task: {task} (vm.start, requested by admin/test) has succeeded"),
+            ]
+        );
+        let reason = |node, current, obstacle| PlacementReason { node: name(node), current, obstacle };
+        assert_eq!(
+            found.into_iter().filter_map(|one| one.reason).collect::<Vec<_>>(),
+            [
+                reason("hv1", true, None),
+                reason("hv2", false, Some(Obstacle::Apart { rule: name("r"), vm: name("b") })),
+                reason("hv3", false, Some(Obstacle::Unreachable)),
             ]
         );
     }

@@ -27,6 +27,7 @@ mod tests {
             topic: topic.into(),
             text: text.into(),
             time: seconds.map(|seconds| pbjson_types::Timestamp { seconds, nanos: 0 }),
+            reason: None,
         };
         let findings = vec![
             finding("state", "it runs", Some(1_763_892_000)),

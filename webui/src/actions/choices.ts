@@ -34,11 +34,12 @@ export async function poolChoices(): Promise<Choice[]> {
 export const targetChoices = (names: string[]) => async (): Promise<Choice[]> => {
   if (names.length > 1) return nodeChoices();
   const { findings = [] } = await call('ExplainVm', { name: names[0] });
-  return findings
-    .filter((one) => one.topic?.startsWith('node '))
-    .map(({ topic = '', text = '' }) => {
-      const value = topic.slice('node '.length);
-      if (text.startsWith('it is here, and')) return { value, label: `${value} (its present node)` };
-      return { value, obstacle: text === 'could take it' ? undefined : text };
-    });
+  const choices = findings.flatMap(({ reason, text }): Choice[] => {
+    if (!reason?.node) return [];
+    const { node: value, current, obstacle } = reason;
+    if (obstacle !== 'PLACEMENT_OBSTACLE_NONE') return [{ value, obstacle: text }];
+    return [current ? { value, label: `${value} (its present node)` } : { value }];
+  });
+  // During an upgrade, a coordinator of an earlier release may answer without reasons.
+  return choices.length ? choices : nodeChoices();
 };

@@ -38,13 +38,11 @@ export function History({ subject, limit, version }: { subject?: string; limit?:
 
 /** Nodes about which the same is said share one line. */
 function joinNodes(findings: Finding[]): Finding[] {
-  const ofNodes = findings.filter(({ topic }) => topic?.startsWith('node '));
+  const ofNodes = findings.filter(({ reason }) => reason);
   return findings.flatMap((finding) => {
     if (!ofNodes.includes(finding)) return finding;
     const same = ofNodes.filter(({ text }) => text === finding.text);
-    return same[0] === finding
-      ? { ...finding, topic: some(same.map(({ topic = '' }) => topic.slice('node '.length))) }
-      : [];
+    return same[0] === finding ? { ...finding, topic: some(same.map(({ reason }) => reason?.node ?? '')) } : [];
   });
 }
 
