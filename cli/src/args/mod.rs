@@ -8,6 +8,7 @@ pub mod bmc;
 pub mod certificate;
 pub mod cluster;
 pub mod connection;
+pub mod connectivity;
 pub mod enrollment;
 pub mod guest;
 pub mod image;

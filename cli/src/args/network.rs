@@ -48,6 +48,8 @@ pub enum NetworkCommand {
         /// Draw only this network, given by number or description
         network: Option<String>,
     },
+    /// Show whether routing and firewall allow a connection between two VMs or addresses. Sends no packet
+    Check(super::connectivity::ConnectivityArgs),
     /// Manage DHCP reservations: a fixed address and host name for a NIC
     #[command(subcommand)]
     Dhcp(DhcpCommand),

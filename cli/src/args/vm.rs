@@ -134,6 +134,8 @@ pub enum VmCommand {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Show which live migrations would free enough memory and vCPUs for a VM. Changes nothing
+    Fit { vm: String },
     /// Move a VM to another node temporarily. Its home node stays the same
     Migrate {
         #[command(flatten)]

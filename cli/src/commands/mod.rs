@@ -19,6 +19,7 @@ mod network_acl;
 mod network_parts;
 mod network_translation;
 mod node;
+mod planning;
 mod profile;
 mod storage;
 mod task;

@@ -41,6 +41,7 @@ pub async fn run(cx: &mut Context<'_>, command: NetworkCommand) -> Result<(), Fa
             history::run(cx, format!("network/{network}"), last).await
         }
         NetworkCommand::Topology { network } => topology(cx, network.as_deref()).await,
+        NetworkCommand::Check(args) => super::planning::connectivity(cx, args).await,
         NetworkCommand::Dhcp(command) => network_parts::dhcp(cx, command).await,
         NetworkCommand::Lease(command) => network_parts::lease(cx, command).await,
         NetworkCommand::Acl(command) => network_acl::run(cx, *command).await,

@@ -56,6 +56,7 @@ pub async fn run(cx: &mut Context<'_>, command: VmCommand) -> Result<(), Failure
             let reply = cx.call(DumpVmRequest { name: vm.clone() }).await?;
             cx.reply(&reply, |_| format!("{}\n", reply.xml.trim_end()), || vec![vm])
         }
+        VmCommand::Fit { vm } => super::planning::fit(cx, vm).await,
         VmCommand::History { vm, newest } => history::run(cx, format!("vm/{vm}"), newest).await,
         VmCommand::Rename { vm, new_name, expected } => {
             let request = RenameVmRequest {

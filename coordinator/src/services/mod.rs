@@ -28,6 +28,7 @@ mod node;
 mod node_bmc;
 mod objects;
 mod passwords;
+mod planning;
 mod primary;
 mod profile;
 mod raft;
@@ -64,6 +65,7 @@ pub use install::Installs;
 pub use join::Joins;
 pub use network::Networks;
 pub use node::Nodes;
+pub use planning::Planning;
 pub use profile::Profiles;
 pub use raft::Raft;
 pub use rule::Rules;
@@ -87,6 +89,7 @@ use pvc_proto::v1::enrollment_service_server::EnrollmentServiceServer;
 use pvc_proto::v1::event_service_server::EventServiceServer;
 use pvc_proto::v1::network_service_server::NetworkServiceServer;
 use pvc_proto::v1::node_service_server::NodeServiceServer;
+use pvc_proto::v1::planning_service_server::PlanningServiceServer;
 use pvc_proto::v1::profile_service_server::ProfileServiceServer;
 use pvc_proto::v1::rule_service_server::RuleServiceServer;
 use pvc_proto::v1::storage_service_server::StorageServiceServer;
@@ -126,6 +129,7 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(NodeServiceServer::new(Nodes(shared.clone())))
         .add_service(VolumeServiceServer::new(Volumes(shared.clone())))
         .add_service(StorageServiceServer::new(Storage(shared.clone())))
+        .add_service(PlanningServiceServer::new(Planning(shared.clone())))
         .add_service(ProfileServiceServer::new(Profiles(shared.clone())))
         .add_service(RuleServiceServer::new(Rules(shared.clone())))
         .add_service(TaskServiceServer::new(Tasks(shared.clone())))

@@ -22,6 +22,7 @@ mod network_delta;
 mod networks;
 mod overload;
 mod placing;
+mod planning;
 mod primary;
 mod profiles;
 mod quiet;

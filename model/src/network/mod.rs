@@ -10,6 +10,7 @@ pub mod check;
 pub mod check_acl;
 pub mod check_translation;
 pub mod conflict;
+pub mod connectivity;
 pub mod fabric;
 pub mod host;
 pub mod lease;

@@ -83,14 +83,18 @@ pub fn balance(world: &World, tired: &BTreeSet<Name>) -> Vec<Step> {
     }
 }
 
-/// Whether the VM runs on a reachable node, and nothing else is being done with it.
+/// Whether balancing may move the VM.
 pub fn may_move(world: &World, vm: &Vm) -> bool {
+    // Copying disks costs more than a better balance is worth.
+    is_settled(world, vm) && world.local_volumes(vm).next().is_none()
+}
+
+/// Whether the VM runs on a reachable node, and nothing else is being done with it.
+pub(super) fn is_settled(world: &World, vm: &Vm) -> bool {
     let heard = vm.runs_on().and_then(|node| world.nodes.get(node)).is_some_and(|node| node.is_reachable());
     let idle = vm.task.is_none() && vm.migration.is_none() && !vm.deleting && !vm.release;
     let runs = vm.current_observation().is_some_and(|o| o.phase == crate::vm::ObservedPhase::Running);
-    // Copying disks costs more than a better balance is worth.
-    let light = world.local_volumes(vm).next().is_none();
-    idle && heard && runs && light && vm.should_run() && world.is_confirmed(vm)
+    idle && heard && runs && vm.should_run() && world.is_confirmed(vm)
 }
 
 /// Nodes are indexes into the table.

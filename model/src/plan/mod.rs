@@ -6,6 +6,7 @@
 mod balance;
 mod contradiction;
 mod drain;
+mod fit;
 mod reason;
 mod recover;
 mod room;
@@ -16,6 +17,7 @@ mod table;
 pub use balance::{Gain, Step, balance, may_move};
 pub use contradiction::{contradiction, contradiction_about};
 pub use drain::{Drain, drain, is_released, returning};
+pub use fit::{Fit, PlannedMigration, Shortfall, fit};
 pub use reason::{NoPlace, Obstacle};
 pub use recover::{Plan, recover};
 pub use room::{Usage, usable_mib};

@@ -171,6 +171,13 @@ impl<'w> Table<'w> {
         None
     }
 
+    /// The memory and the vCPUs that a node lacks for `vm`.
+    pub(super) fn missing(&self, vm: &Vm, node: usize) -> Usage {
+        let there = &self.rooms[node];
+        let needed = self.usage_without(&self.guest(vm), node).plus(Usage::of(vm));
+        needed.minus(Usage { vms: needed.vms, vcpus: there.vcpus_max, memory_mib: there.usable_mib })
+    }
+
     pub(super) fn room(&self, node: &Name) -> Option<usize> {
         self.rooms.binary_search_by(|room| room.name.cmp(node)).ok()
     }

@@ -2,6 +2,7 @@
 //! namespaces can't be created.
 
 mod changing;
+mod connectivity;
 mod frames;
 mod gateway;
 mod goldens;

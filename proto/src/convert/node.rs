@@ -258,6 +258,8 @@ pub fn node_view(world: &World, node: &Node, leader: Option<&Name>, load: Option
     view.primary = holds(world.primary(), &node.meta.name);
     view.load = load;
     view.memory_usable_mib = pvc_model::plan::usable_mib(node);
+    let used_mib = world.node_vms(&node.meta.name).map_or(0, |there| there.usage.memory_mib);
+    view.memory_free_mib = view.memory_usable_mib.saturating_sub(used_mib);
     let shown = view.spec.as_mut().and_then(|spec| spec.bmc.as_mut());
     if let (Some(shown), Some(bmc)) = (shown, &node.spec.bmc) {
         shown.has_password = !bmc.password.0.is_empty();

@@ -1,4 +1,4 @@
-// IPv4 and IPv6 addresses, and whether a subnet contains them.
+// Reads IPv4 and IPv6 addresses.
 
 export interface Ip {
   text: string;
@@ -17,11 +17,4 @@ export function parseIp(text = ''): Ip | undefined {
   const groups = tail ? [...head, ...Array(Math.max(1, 8 - head.length - tail.length)).fill('0'), ...tail] : head;
   if (extra || groups.length !== 8 || !groups.every((group) => /^[\da-f]{1,4}$/i.test(group))) return undefined;
   return { text, bits: 128, value: joined(groups, '0x', 16n) };
-}
-
-/** `subnet` can also be a single address. */
-export function contains(subnet: string | undefined, ip: Ip): boolean {
-  const [address, length = ip.bits] = (subnet ?? '').split('/');
-  const base = parseIp(address);
-  return base?.bits === ip.bits && (base.value ^ ip.value) >> BigInt(ip.bits - Number(length)) === 0n;
 }

@@ -4,7 +4,6 @@ import { networkActions, removeFromNetwork, reserve } from '../actions/networks'
 import { firewallActions, firewallRuleActions, showPorts } from '../actions/rules';
 import type { AclRule, Network } from '../api/schema';
 import { parseIp } from '../model/ip';
-import { rulesInOrder } from '../model/reach';
 import { Button, Buttons } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
 import { History } from '../parts/history';
@@ -145,6 +144,11 @@ function Dhcp({ network, name }: Props) {
 }
 
 const RULES_SHOWN = 6;
+/** The rules of one direction, in the order in which they are checked. */
+const rulesInOrder = ({ acl = [] }: Network, direction: 'in' | 'out') =>
+  acl
+    .filter((rule) => word(rule.direction, 'ACL_DIRECTION') === direction)
+    .sort((a, b) => (a.order ?? 0) - (b.order ?? 0) || ((a.name ?? '') < (b.name ?? '') ? -1 : 1));
 const allRules = (network: Network) => [...rulesInOrder(network, 'in'), ...rulesInOrder(network, 'out')];
 const matchOf = ({ raw, protocol, ports, sources, destinations }: AclRule) =>
   raw ||

@@ -3,10 +3,9 @@
 import { nodeActions } from '../actions/nodes';
 import type { Node, NodeFailure, Vm } from '../api/schema';
 import { blockerOf } from '../model/fence-blocker';
-import { freeRoom } from '../model/room';
 import { assignedMib, isDown, isOff, isReachable, nodeState, vmState } from '../model/states';
 import { useQuery } from '../state/query';
-import { cluster, nodes, vms, vmsOnNode } from '../state/store';
+import { cluster, nodes, vmsOnNode } from '../state/store';
 import { capital, clock, count, mebibytes, nameOf, some } from '../text/format';
 import { Button } from './buttons';
 import { Panel, Subject, Tags } from './layout';
@@ -34,7 +33,7 @@ function Block({ vm }: { vm: Vm }) {
   );
 }
 
-function Row({ node, failure }: { node: Node; failure?: NodeFailure }) {
+function Row({ node, free, failure }: { node: Node; free: number; failure?: NodeFailure }) {
   const name = nameOf(node);
   const state = nodeState(node);
   const troubled = (vm: Vm) => Number(vmState(vm).tone !== 'ok');
@@ -42,7 +41,6 @@ function Row({ node, failure }: { node: Node; failure?: NodeFailure }) {
     .filter((vm) => !isOff(vm))
     .sort((a, b) => troubled(b) - troubled(a) || Number(b.spec?.memoryMib) - Number(a.spec?.memoryMib));
   const rest = placed.slice(BLOCKS);
-  const free = Math.max(0, freeRoom(node, vms.all).mib);
   const waiting = failure?.waiting ?? [];
   const risk = blockerOf(failure) || (waiting.length > 0 && `${count(waiting.length, 'VM')} would wait`);
   return (
@@ -87,6 +85,10 @@ const LEGEND = { running: '', 'not on its home node': 'away', changing: 'tone-bu
 
 export function MemoryMap() {
   const plan = useQuery('PlanFailures', {}, 15).data?.nodes;
+  // The watch does not report changes of the free memory.
+  const listed = useQuery('ListNodes', {}).data?.nodes;
+  const freeMib = (node: Node) =>
+    Number((listed?.find((one) => nameOf(one) === nameOf(node)) ?? node).memoryFreeMib ?? 0);
   const legend = (
     <div class="legend wide-only">
       {Object.entries(LEGEND).map(([label, look]) => (
@@ -107,7 +109,12 @@ export function MemoryMap() {
           <span class="wide-only">May it fail?</span>
         </li>
         {nodes.all.map((node) => (
-          <Row key={nameOf(node)} node={node} failure={plan?.find((one) => one.node === nameOf(node))} />
+          <Row
+            key={nameOf(node)}
+            node={node}
+            free={freeMib(node)}
+            failure={plan?.find((one) => one.node === nameOf(node))}
+          />
         ))}
       </ul>
     </Panel>

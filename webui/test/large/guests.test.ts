@@ -83,7 +83,7 @@ test('running guests', async (context) => {
     },
     async '"Can they talk?" says what packets do'() {
       await tab.visit('/networks');
-      await agree('db', '7', /Yes.*no rule matches/);
+      await agree('db', '7', /Yes.*No inbound rule/);
       await agree(OUTSIDE, 'ping', /Yes.*Outside/);
       await agree('10.1.0.1', 'ping', /Yes.*gateway/);
       await agree('10.2.0.1', 'ping', /No\..*own gateway/);
@@ -91,22 +91,22 @@ test('running guests', async (context) => {
       await agree(coordinator, '7741', /No\..*own gateway/);
       for (const host of ['11', '12']) await agree(coordinator.replace(/\d+$/, host), '7741', /Yes.*API/, 'vault');
       for (const to of ['db', OUTSIDE, coordinator]) await agree(to, 'ping', /No\..*management/, 'vault');
-      await agree('vault', '7', /Yes.*own lets it in/);
+      await agree('vault', '7', /Yes.*inbound rule of network own/);
       await cluster.typed('network acl add back closed --in --drop --order 100');
       await cluster.typed(
         'network acl add back web --in --accept --protocol tcp --port 70-90 --from 10.1.0.8/30 --order 20',
       );
-      await agree('db', '80', /Yes.*Rule web/);
-      await agree('db', '7', /No\..*closed of back drops/);
+      await agree('db', '80', /Yes.*rule web/);
+      await agree('db', '7', /No\..*closed of network back drops/);
       await agree('db', 'ping', /No\..*closed/);
       const address = coordinator.replace(/\d+$/, '60');
       await cluster.typed(`network forward add back site --port 8080 --address ${address} --to 10.2.0.10:80`);
-      await agree(address, '8080', /Yes.*forwarded.*port 80.*Rule web/);
+      await agree(address, '8080', /Yes.*forwarded.*port 80.*rule web/);
       await agree(address, 'ping', /No\./);
       await cluster.typed('network acl add front quiet --out --reject');
-      await agree('db', '80', /No\..*quiet of front rejects/);
+      await agree('db', '80', /No\..*quiet of network front rejects/);
       await agree(OUTSIDE, 'ping', /No\..*quiet/);
-      await agree('cache', '7', /Yes.*Both are in front/);
+      await agree('cache', '7', /Yes.*Both are in network front/);
       await tab.checkAccessibility();
     },
     // These VMs have no system, so they use almost none of their memory.
