@@ -10,6 +10,7 @@ use crate::failure::Failure;
 
 /// Size limit for files. It is larger than the largest object that the cluster stores.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// A text and its origin, which error messages name.
 #[derive(Debug)]
@@ -74,15 +75,37 @@ pub fn password(
     Ok(line)
 }
 
+/// A file that is compressed with gzip, as user-data often is, is decompressed.
 fn whole(input: impl Read, origin: &str) -> Result<String, Failure> {
+    let mut bytes = limited(input, origin)?;
+    if bytes.starts_with(&GZIP_MAGIC) {
+        bytes = limited(flate2::read::MultiGzDecoder::new(bytes.as_slice()), origin)?;
+    }
+    text(&bytes).map_err(|error| unreadable(origin, &error))
+}
+
+fn limited(input: impl Read, origin: &str) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| unreadable(origin, &error))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(Failure::usage(origin, "it is larger than 1 MiB").rule("file-must-be-small"));
     }
-    text(&bytes).map_err(|error| unreadable(origin, &error))
+    Ok(bytes)
 }
 
 fn unreadable(origin: &str, error: &dyn std::fmt::Display) -> Failure {
     Failure::usage(origin, error.to_string()).rule("file-must-be-readable")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gzip_is_decompressed_up_to_the_limit() {
+        let read =
+            |text: &str| whole(flate2::read::GzEncoder::new(text.as_bytes(), Default::default()), "file");
+        assert_eq!(read("#cloud-config\n").expect("it is small"), "#cloud-config\n");
+        assert_eq!(read(&"#".repeat(2 << 20)).expect_err("it is large").rule, "file-must-be-small");
+    }
 }

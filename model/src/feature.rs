@@ -38,6 +38,9 @@ pub const WEB: u32 = 2;
 /// From this level on, nodes report the addresses under which Ceph sees them, and Ceph's keys can be rotated.
 pub const CEPH_ADDRESSES: u32 = 3;
 
+/// From this level on, user-data can be for cloudbase-init, Talos or Ignition. Earlier builds can't read such a VM.
+pub const OTHER_USER_DATA: u32 = 3;
+
 /// From this level on, libvirt and QEMU use certificates of the migration CA, which only nodes get.
 pub const MIGRATION_CA: u32 = 3;
 

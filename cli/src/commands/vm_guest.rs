@@ -43,14 +43,10 @@ pub async fn set_password(cx: &mut Context<'_>, given: Password) -> Result<(), F
 }
 
 pub async fn ssh_keys(cx: &mut Context<'_>, given: SshKeys) -> Result<(), Failure> {
-    let read = |files: &[String]| {
-        files
-            .iter()
-            .map(|file| spec::guest::keys(file))
-            .collect::<Result<Vec<_>, _>>()
-            .map(|keys| keys.concat())
-    };
-    let (add, remove) = (read(&given.add)?, read(&given.remove)?);
+    let add =
+        given.add.iter().map(|file| spec::guest::new_keys(file)).collect::<Result<Vec<_>, _>>()?.concat();
+    let remove =
+        given.remove.iter().map(|file| spec::guest::keys(file)).collect::<Result<Vec<_>, _>>()?.concat();
     let reply =
         cx.call(ChangeVmSshKeysRequest { name: given.vm.clone(), user: given.user, add, remove }).await?;
     let lines: String = reply.keys.iter().map(|key| format!("{}\n", shown_lines(key))).collect();

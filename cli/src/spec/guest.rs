@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use pvc_proto::convert::{self, DuplicateKeys, FieldPath};
 use pvc_proto::v1::{CloudInit, Disk, Firmware, VmSpec};
 
-use super::located;
 use crate::args::guest::{FirmwareWord, GuestFlags, OsWord};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -66,14 +66,14 @@ fn cloud_init(cx: &mut Context<'_>, flags: &GuestFlags, spec: &mut VmSpec) -> Re
     }
     let mut told: CloudInit = spec.cloud_init.take().unwrap_or_default();
     for given in &flags.ssh_key {
-        told.ssh_keys.extend(keys(given)?);
+        told.ssh_keys.extend(new_keys(given)?);
     }
     if let Some(user) = &flags.user {
         told.user.clone_from(user);
     }
     if let Some(path) = &flags.user_data {
         let given = input::read(cx, path)?;
-        if given.text.trim_start_matches('\u{feff}').starts_with("#cloud-config") {
+        if convert::is_cloud_config(&given.text) {
             check_yaml(&given)?;
         }
         told.user_data = given.text;
@@ -85,6 +85,20 @@ fn cloud_init(cx: &mut Context<'_>, flags: &GuestFlags, spec: &mut VmSpec) -> Re
     }
     spec.cloud_init = Some(told);
     Ok(())
+}
+
+/// Like [`keys`], for keys with which somebody will log in. The cluster checks them too, but can't name the file.
+pub fn new_keys(given: &str) -> Result<Vec<String>, Failure> {
+    let keys = keys(given)?;
+    if keys.is_empty() {
+        return Err(Failure::usage(given, "there is no key in this file").rule("bad-ssh-key"));
+    }
+    for (index, key) in keys.iter().enumerate() {
+        convert::check_new_ssh_key(&FieldPath::new(given), key).map_err(|refusal| {
+            Failure::usage(given, format!("key {} {}", index + 1, refusal.detail)).rule(refusal.rule).help(refusal.help)
+        })?;
+    }
+    Ok(keys)
 }
 
 /// The keys in a file, or the key itself.
@@ -109,12 +123,9 @@ fn home(path: &str) -> std::path::PathBuf {
 
 /// cloud-init ignores a whole document if one line of it is wrong, and says so only in the guest.
 fn check_yaml(given: &Given) -> Result<(), Failure> {
-    located::read(&given.text).map(drop).map_err(|wrong| {
-        let subject = match wrong.place {
-            Some(place) => format!("{}: line {}, column {}", given.origin, place.line, place.column),
-            None => given.origin.clone(),
-        };
-        Failure::usage(subject, wrong.detail).rule("file-must-be-yaml")
+    convert::check_yaml(&given.text, DuplicateKeys::Refuse).map_err(|error| {
+        let subject = format!("{}: line {}, column {}", given.origin, error.line, error.column);
+        Failure::usage(subject, error.detail).rule("file-must-be-yaml")
     })
 }
 
@@ -131,5 +142,13 @@ mod tests {
         assert_eq!(keys("ssh-ed25519 AAAA ada").expect("it is one"), ["ssh-ed25519 AAAA ada"]);
         std::fs::write(&file, "-----BEGIN OPENSSH PRIVATE KEY-----\n").expect("written");
         assert_eq!(keys(&path).expect_err("it is secret").rule, "key-must-be-public");
+    }
+
+    #[test]
+    fn new_keys_must_exist_and_be_complete() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        for given in [&*file.path().to_string_lossy(), "ssh-ed25519 AAAA ada"] {
+            assert_eq!(new_keys(given).expect_err("nobody could log in").rule, "bad-ssh-key");
+        }
     }
 }

@@ -8,6 +8,9 @@ use pvc_process::Cmd;
 
 use crate::bench::{Bench, eventually};
 
+const SSH_KEY: &str =
+    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ada@desk";
+
 const BOOTED: Duration = Duration::from_secs(90);
 const MARK: &[u8] = b"this came with the image";
 const MIB: usize = 1 << 20;
@@ -24,7 +27,7 @@ pub async fn become_disks(bench: &Bench) {
     let at = |name: &str| format!("/var/lib/pvc/volumes/shared/guest/{name}");
     let (kernel, initrd) = (at("vmlinuz"), at("initramfs.cpio"));
     let boot = ["--kernel", &kernel, "--initrd", &initrd, "--cmdline", "console=ttyS0 quiet"];
-    let made = ["--image", "system", "--size", "16M", "--ssh-key", "ssh-ed25519 AAAAC3 ada@desk"];
+    let made = ["--image", "system", "--size", "16M", "--ssh-key", SSH_KEY];
     let small = ["--vcpus", "1", "--max-vcpus", "4", "--sockets", "2", "--memory", "160M", "--start"];
     let create = [&["vm", "create", "img1"][..], &made, &boot, &small].concat();
     bench.pvc(&create).await;
@@ -187,8 +190,5 @@ async fn it_reads_its_seed(bench: &Bench) {
         log.contains("seed meta-data:").then_some(log)
     })
     .await;
-    assert!(
-        said.contains("local-hostname: 'img1'") && said.contains("ssh-ed25519 AAAAC3 ada@desk"),
-        "{said}"
-    );
+    assert!(said.contains("local-hostname: 'img1'") && said.contains(SSH_KEY), "{said}");
 }

@@ -37,6 +37,7 @@ mod report;
 mod role;
 mod rule;
 mod seed;
+mod seed_checks;
 mod stored;
 mod task;
 mod token;
@@ -74,6 +75,9 @@ pub use report::{counted_guest, vm_report, volume_report};
 pub use role::role;
 pub use rule::{rule_spec, rule_view};
 pub use seed::ssh_keys;
+pub use seed_checks::{
+    DuplicateKeys, YamlError, check_new_cloud_init, check_new_ssh_key, check_yaml, is_cloud_config,
+};
 pub use stored::{DecodeError, decode_object, encode_object};
 pub use task::{task_state, task_view};
 pub use token::{certificate_view, token_view};
