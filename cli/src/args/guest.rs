@@ -66,11 +66,11 @@ pub struct GuestFlags {
     /// Make the VM's first disk from this image
     #[arg(long, value_name = "IMAGE")]
     pub image: Option<String>,
-    /// Size of the disk from --image, such as 20G [default: the image's]
-    #[arg(long, value_name = "SIZE", value_parser = parse_bytes, requires = "image")]
+    /// Size of the disk from --image or from the image of a profile, such as 20G [default: the image's]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub size: Option<u64>,
-    /// Storage pool for the disk from --image [default: the image's]
-    #[arg(long, value_name = "POOL", requires = "image")]
+    /// Storage pool for that disk [default: the image's]
+    #[arg(long, value_name = "POOL")]
     pub pool: Option<String>,
     /// Put this CD image into a drive. The VM starts from it as long as its first disk is empty. Can be repeated
     #[arg(long, value_name = "IMAGE")]

@@ -99,6 +99,7 @@ fn put_into(
     if let Some(cloud_init) = vm.cloud_init.as_mut().filter(|_| !settings.guest.ssh_key.is_empty()) {
         cloud_init.ssh_keys.clear();
     }
+    spec::guest::require_image(&settings.guest)?;
     spec::guest::apply(cx, NAME, &settings.guest, vm)?;
     Ok(profile)
 }

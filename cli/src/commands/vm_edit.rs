@@ -115,6 +115,7 @@ async fn defined(cx: &mut Context<'_>, define: &Define) -> Result<(Vm, String), 
     spec::flags::apply(&define.spec, &mut vm_spec)?;
     spec::guest::apply(cx, &define.vm, &define.guest, &mut vm_spec)?;
     if define.profiles.is_empty() {
+        spec::guest::require_image(&define.guest)?;
         spec::require(&vm_spec, &origin)?;
     }
     let variables = define.variables.iter().map(|text| {

@@ -15,12 +15,22 @@ pub fn root_volume(vm: &str) -> String {
     format!("{vm}-root")
 }
 
+/// Refuses options for the disk from an image if there is no image.
+pub fn require_image(flags: &GuestFlags) -> Result<(), Failure> {
+    let given = flags.size.map(|_| "--size").or(flags.pool.as_ref().map(|_| "--pool"));
+    match given.filter(|_| flags.image.is_none()) {
+        Some(flag) => Err(Failure::usage(flag, "it needs --image").help("a blank disk: --disk VOLUME:SIZE")),
+        None => Ok(()),
+    }
+}
+
 /// Applies the given options to the spec of the VM.
 pub fn apply(cx: &mut Context<'_>, vm: &str, flags: &GuestFlags, spec: &mut VmSpec) -> Result<(), Failure> {
-    if let Some(image) = &flags.image {
+    // Without an image, the cluster applies the size and the pool to the root disk of the profiles.
+    if flags.image.is_some() || flags.size.is_some() || flags.pool.is_some() {
         let root = Disk {
             volume: root_volume(vm),
-            image: image.clone(),
+            image: flags.image.clone().unwrap_or_default(),
             pool: flags.pool.clone().unwrap_or_default(),
             create_bytes: flags.size.unwrap_or_default(),
             ..Disk::default()
@@ -95,7 +105,9 @@ pub fn new_keys(given: &str) -> Result<Vec<String>, Failure> {
     }
     for (index, key) in keys.iter().enumerate() {
         convert::check_new_ssh_key(&FieldPath::new(given), key).map_err(|refusal| {
-            Failure::usage(given, format!("key {} {}", index + 1, refusal.detail)).rule(refusal.rule).help(refusal.help)
+            Failure::usage(given, format!("key {} {}", index + 1, refusal.detail))
+                .rule(refusal.rule)
+                .help(refusal.help)
         })?;
     }
     Ok(keys)

@@ -7,6 +7,8 @@ use pvc_model::profile::{NAME_VARIABLE, Profile};
 use pvc_model::{Name, Rejection};
 
 use super::refuse::FieldPath;
+use super::seed::cloud_init;
+use super::seed_checks::check_documents;
 use crate::call::Reflected as _;
 use crate::v1;
 
@@ -26,16 +28,53 @@ pub fn with_profiles(
     let subject = format!("vm/{vm}");
     let root = FieldPath::new(&subject);
     let variables = variables(&root.field("variables"), vm, profiles, given)?;
-    let mut merged = DynamicMessage::new(v1::VmSpec::described());
+    let unreadable = |error| root.field("spec").refuse("unreadable", error);
+    let mut merged = v1::VmSpec::default();
     for profile in profiles {
         let wire: v1::VmSpec = serde_json::from_str(&profile.spec.vm).unwrap_or_default();
         let mut settings = wire.reflected();
         let at = format!("profile/{}", profile.meta.name);
         fill_message(&FieldPath::new(&at).field("vm"), &mut settings, &variables)?;
-        put_over(&mut merged, &settings);
+        merged = overridden(vm, &merged, settings.transcode_to().map_err(unreadable)?).map_err(unreadable)?;
     }
-    put_over(&mut merged, &own.reflected());
-    merged.transcode_to().map_err(|error| root.field("spec").refuse("unreadable", error))
+    let merged = overridden(vm, &merged, own.clone()).map_err(unreadable)?;
+    if let Some(wire) = &merged.cloud_init {
+        let spec = root.field("spec");
+        let at = spec.field("cloud_init");
+        let help = "if a variable's value causes this, put the variable in quotes in the profile";
+        check_documents(&at, &cloud_init(&at, wire)?).map_err(|refusal| refusal.help(help))?;
+    }
+    Ok(merged)
+}
+
+fn overridden(vm: &Name, base: &v1::VmSpec, mut over: v1::VmSpec) -> Result<v1::VmSpec, prost::DecodeError> {
+    keep_root_disk(vm, &base.disks, &mut over.disks);
+    let mut merged = base.reflected();
+    put_over(&mut merged, &over.reflected());
+    merged.transcode_to()
+}
+
+/// A list of disks replaces an earlier one, except for its root disk: a first disk that is made from an image. The
+/// later list replaces that one only by beginning with an image too, or by attaching an existing volume of its name. A
+/// disk of its name with a size or a pool changes it.
+fn keep_root_disk(vm: &Name, earlier: &[v1::Disk], later: &mut Vec<v1::Disk>) {
+    let Some(root) = earlier.first().filter(|disk| !disk.image.is_empty()) else { return };
+    if later.first().is_none_or(|disk| !disk.image.is_empty()) {
+        return;
+    }
+    let names = [root.volume.clone(), format!("{vm}-root")];
+    let mut root = root.reflected();
+    if let Some(index) = later.iter().position(|disk| names.contains(&disk.volume)) {
+        let disk = &later[index];
+        if !disk.image.is_empty() || (disk.create_bytes == 0 && disk.pool.is_empty()) {
+            return;
+        }
+        put_over(&mut root, &v1::Disk { volume: String::new(), ..later.remove(index) }.reflected());
+        if later.is_empty() {
+            later.extend_from_slice(&earlier[1..]);
+        }
+    }
+    later.splice(..0, root.transcode_to().ok());
 }
 
 /// All variables with their values.
@@ -204,5 +243,39 @@ mod tests {
         let odd = v1::VmSpec { home: "${nowhere}".into(), ..v1::VmSpec::default() };
         let odd = profile("odd", &odd, &[], &[]);
         assert_eq!(with_profiles(&vm, &[&odd], &map(&[]), &own).expect_err("refused").rule, "variable-known");
+    }
+
+    #[test]
+    fn the_root_disk_of_a_profile_stays_beside_other_disks() {
+        let disk = |volume: &str, image: &str, create_bytes| v1::Disk {
+            volume: volume.into(),
+            image: image.into(),
+            create_bytes,
+            ..v1::Disk::default()
+        };
+        let with_disks = |disks| v1::VmSpec { disks, ..v1::VmSpec::default() };
+        let web = with_disks(vec![disk("${name}-sys", "debian", 1), disk("${name}-logs", "", 2)]);
+        let web = profile("web", &web, &[], &[]);
+        let vm: Name = "a".parse().expect("a name");
+        let merged = |own| with_profiles(&vm, &[&web], &map(&[]), &with_disks(own)).expect("merged").disks;
+        let (root, data) = (disk("a-sys", "debian", 1), disk("data", "", 5));
+        assert_eq!(merged(vec![]), [root.clone(), disk("a-logs", "", 2)]);
+        assert_eq!(merged(vec![data.clone()]), [root, data.clone()]);
+        assert_eq!(merged(vec![disk("a-root", "", 8)]), [disk("a-sys", "debian", 8), disk("a-logs", "", 2)]);
+        assert_eq!(merged(vec![disk("a-root", "", 8), data.clone()]), [disk("a-sys", "debian", 8), data]);
+        for own in [disk("a-root", "ubuntu", 0), disk("a-root", "", 0)] {
+            assert_eq!(merged(vec![own.clone()]), [own]);
+        }
+    }
+
+    #[test]
+    fn a_value_must_not_break_the_cloud_config() {
+        let cloud_init =
+            v1::CloudInit { user_data: "#cloud-config\nmotd: ${text}\n".into(), ..Default::default() };
+        let spec = v1::VmSpec { cloud_init: Some(cloud_init), ..v1::VmSpec::default() };
+        let (web, vm) = (profile("web", &spec, &[], &["text"]), "a".parse().expect("a name"));
+        let merged = |text| with_profiles(&vm, &[&web], &map(&[("text", text)]), &v1::VmSpec::default());
+        assert!(merged("only for tests").is_ok());
+        assert_eq!(merged("Note: only for tests").expect_err("refused").rule, "must-be-yaml");
     }
 }
