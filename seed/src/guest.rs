@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use pvc_model::network::{Network, Vni};
+use pvc_model::network::{Network, Subnet, Vni};
 use pvc_model::nic;
 use pvc_model::vm::Vm;
 use serde::Serialize;
@@ -41,41 +41,44 @@ pub fn of_vm<'n>(vm: &Vm, network: impl Fn(Vni) -> Option<&'n Network>) -> Resul
     }))
 }
 
-/// A NIC asks DHCP, unless its network is the cluster's and has none. Then it gets the addresses that its spec lists.
+/// In a subnet of the cluster without DHCP, a NIC gets the addresses that its spec lists, and what DHCP would have
+/// provided. Everywhere else it configures itself.
 fn nic<'n>(index: usize, nic: &nic::Nic, network: impl Fn(Vni) -> Option<&'n Network>) -> Option<Nic> {
-    let mut found = Nic {
-        mac: nic.mac?,
-        name: format!("eth{index}"),
-        addresses: Vec::new(),
-        routers: Vec::new(),
-        name_servers: Vec::new(),
+    let mut config = Nic::new(nic.mac?, format!("eth{index}"));
+    let network = nic.attachment.network().and_then(network);
+    let Some((network, managed)) = network.zip(network.and_then(Network::managed)) else {
+        return Some(Nic { dhcp4: true, ..config });
     };
-    let managed = nic.attachment.network().and_then(network).and_then(Network::managed);
-    let Some(managed) = managed.filter(|managed| managed.subnets().all(|subnet| subnet.dhcp.is_none()))
-    else {
-        return Some(found);
-    };
-    for subnet in managed.subnets() {
+    for subnet in managed.subnets().filter(|subnet| subnet.dhcp.is_none()) {
         let inside = nic.addresses.iter().filter(|address| subnet.subnet.contains(*address));
         let with_prefix = inside.filter_map(|address| IpNet::new(*address, subnet.subnet.prefix_len()).ok());
-        let before = found.addresses.len();
-        found.addresses.extend(with_prefix);
-        if found.addresses.len() > before {
-            found.routers.extend(subnet.gateway);
+        let before = config.addresses.len();
+        config.addresses.extend(with_prefix);
+        if config.addresses.len() > before {
+            config.routers.extend(subnet.gateway);
         }
     }
-    let gateways: Vec<IpAddr> = managed.gateways().map(|gateway| gateway.addr()).collect();
-    if !found.addresses.is_empty() {
+    let has_dhcp = |subnet: &Option<Subnet>| subnet.as_ref().is_some_and(|subnet| subnet.dhcp.is_some());
+    let is_fixed = !config.addresses.is_empty();
+    let is_ipv6_only = managed.ipv4.is_none() && managed.ipv6.is_some();
+    // A VM of the network may be its DHCP server.
+    config.dhcp4 = has_dhcp(&managed.ipv4) || !(is_fixed || is_ipv6_only);
+    config.dhcp6 = has_dhcp(&managed.ipv6);
+    config.slaac = is_ipv6_only && !is_fixed && !config.dhcp6;
+    if is_fixed {
+        let gateways: Vec<IpAddr> = managed.gateways().map(|gateway| gateway.addr()).collect();
         let own = &managed.name_servers;
-        found.name_servers = if own.is_empty() { gateways } else { own.clone() };
+        config.name_servers = if own.is_empty() { gateways } else { own.clone() };
+        config.search_domains = vec![managed.domain.clone()];
+        config.mtu = network.spec.mtu;
     }
-    Some(found)
+    Some(config)
 }
 
 #[cfg(test)]
 mod tests {
     use pvc_model::Meta;
-    use pvc_model::network::{Attachment, Managed, NetworkKind, NetworkSpec, Subnet};
+    use pvc_model::network::{Attachment, DhcpRange, Managed, NetworkKind, NetworkSpec};
     use pvc_model::vm::{CloudInit, VmSpec};
 
     use super::*;
@@ -142,5 +145,41 @@ mod tests {
             assert!(told.contains(part), "{part}: {told}");
         }
         assert!(seed.vendor_data.expect("a user").contains("ada"));
+    }
+
+    #[test]
+    fn each_address_family_is_configured_as_its_subnet_demands() {
+        let subnet = |text: &str, dhcp: bool| {
+            let subnet: IpNet = text.parse().expect("a subnet");
+            let range = DhcpRange { first: subnet.addr(), last: subnet.broadcast(), lease_seconds: 3600 };
+            Subnet { subnet, gateway: subnet.hosts().nth(1), dhcp: dhcp.then_some(range) }
+        };
+        // For IPv4 and IPv6: None is no subnet, otherwise whether it has DHCP.
+        let config = |ipv4: Option<bool>, ipv6: Option<bool>| {
+            let mut network = network();
+            network.spec.mtu = Some(1400);
+            let NetworkKind::Managed(managed) = &mut network.spec.kind else { unreachable!() };
+            managed.ipv4 = ipv4.map(|dhcp| subnet("10.1.0.0/24", dhcp));
+            managed.ipv6 = ipv6.map(|dhcp| subnet("fd01::/64", dhcp));
+            let mut spec = nic::Nic::new(Attachment::Network(network.vni));
+            spec.mac = "52:54:00:00:00:01".parse().ok();
+            spec.addresses = vec!["10.1.0.20".parse().expect("an address")];
+            nic(0, &spec, |_| Some(&network)).expect("it has a MAC")
+        };
+        for (ipv4, ipv6, dhcp4, dhcp6, slaac, is_fixed) in [
+            (None, None, true, false, false, false),
+            (Some(true), None, true, false, false, false),
+            (Some(true), Some(true), true, true, false, false),
+            (Some(false), Some(true), false, true, false, true),
+            (None, Some(true), false, true, false, false),
+            (None, Some(false), false, false, true, false),
+        ] {
+            let nic = config(ipv4, ipv6);
+            let actual = (nic.dhcp4, nic.dhcp6, nic.slaac, !nic.addresses.is_empty());
+            assert_eq!(actual, (dhcp4, dhcp6, slaac, is_fixed), "{ipv4:?} {ipv6:?}");
+        }
+        let fixed = config(Some(false), None);
+        assert_eq!((fixed.mtu, fixed.search_domains), (Some(1400), vec!["lan.example".to_owned()]));
+        assert_eq!(config(Some(true), None).mtu, None, "DHCP provides it");
     }
 }

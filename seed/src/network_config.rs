@@ -3,10 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::Not;
 
 use ipnet::IpNet;
 use pvc_model::vm::Mac;
 use serde::Serialize;
+
+/// The metric that Linux gives to an IPv6 route without one. For IPv4 it is 0.
+const DEFAULT_METRIC: usize = 1024;
 
 /// A NIC and what it gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,11 +18,35 @@ pub struct Nic {
     pub mac: Mac,
     /// The name that it gets, such as "eth0".
     pub name: String,
-    /// Addresses with the lengths of their networks' prefixes. Empty: it asks DHCP.
+    /// Addresses with the lengths of their networks' prefixes.
     pub addresses: Vec<IpNet>,
     /// Where everything outside of these networks goes, for IPv4 and for IPv6.
     pub routers: Vec<IpAddr>,
     pub name_servers: Vec<IpAddr>,
+    pub search_domains: Vec<String>,
+    pub mtu: Option<u32>,
+    pub dhcp4: bool,
+    pub dhcp6: bool,
+    /// It makes its IPv6 address from router advertisements.
+    pub slaac: bool,
+}
+
+impl Nic {
+    /// A NIC that gets nothing yet.
+    pub fn new(mac: Mac, name: String) -> Self {
+        Nic {
+            mac,
+            name,
+            addresses: Vec::new(),
+            routers: Vec::new(),
+            name_servers: Vec::new(),
+            search_domains: Vec::new(),
+            mtu: None,
+            dhcp4: false,
+            dhcp6: false,
+            slaac: false,
+        }
+    }
 }
 
 /// The network of a machine.
@@ -34,6 +62,12 @@ struct Ethernet {
     r#match: Match,
     set_name: String,
     dhcp4: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    dhcp6: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    accept_ra: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mtu: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -51,33 +85,49 @@ struct Match {
 struct Route {
     to: &'static str,
     via: IpAddr,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metric: Option<usize>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct NameServers {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<IpAddr>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    search: Vec<String>,
 }
 
 impl NetworkConfig {
-    /// Each NIC needs a name of its own.
+    /// Each NIC needs a name of its own. The default route of an earlier NIC is preferred.
     pub fn new(nics: &[Nic]) -> Self {
-        let ethernets = nics.iter().map(|nic| (nic.name.clone(), Ethernet::from(nic)));
-        Self { version: 2, ethernets: ethernets.collect() }
+        let ethernet = |(index, nic): (usize, &Nic)| (nic.name.clone(), Ethernet::new(nic, &nics[..index]));
+        Self { version: 2, ethernets: nics.iter().enumerate().map(ethernet).collect() }
     }
 }
 
-impl From<&Nic> for Ethernet {
-    fn from(nic: &Nic) -> Self {
-        // Old releases do not know `to: default`, and new ones give up `gateway4`.
-        let route = |via: &IpAddr| Route { to: if via.is_ipv4() { "0.0.0.0/0" } else { "::/0" }, via: *via };
+impl Ethernet {
+    fn new(nic: &Nic, earlier: &[Nic]) -> Self {
+        let route = |via: &IpAddr| {
+            let routers = earlier.iter().flat_map(|nic| &nic.routers);
+            let rank = routers.filter(|router| router.is_ipv4() == via.is_ipv4()).count();
+            // Old releases do not know `to: default`, and new ones give up `gateway4`.
+            let to = if via.is_ipv4() { "0.0.0.0/0" } else { "::/0" };
+            Route { to, via: *via, metric: (rank > 0).then_some(DEFAULT_METRIC + rank) }
+        };
+        let has_dns = !nic.name_servers.is_empty() || !nic.search_domains.is_empty();
         Self {
             r#match: Match { macaddress: nic.mac.to_string() },
             set_name: nic.name.clone(),
-            dhcp4: nic.addresses.is_empty(),
+            dhcp4: nic.dhcp4,
+            dhcp6: nic.dhcp6,
+            accept_ra: nic.slaac,
+            mtu: nic.mtu,
             addresses: nic.addresses.iter().map(ToString::to_string).collect(),
             routes: nic.routers.iter().map(route).collect(),
-            nameservers: (!nic.name_servers.is_empty())
-                .then(|| NameServers { addresses: nic.name_servers.clone() }),
+            nameservers: has_dns.then(|| NameServers {
+                addresses: nic.name_servers.clone(),
+                search: nic.search_domains.clone(),
+            }),
         }
     }
 }

@@ -65,11 +65,10 @@ pub fn image(
         runcmd: vec![JOIN],
     };
     let nic = Nic {
-        mac: boot.mac,
-        name: "eth0".to_owned(),
         addresses: vec![future.address],
         routers: boot.router.into_iter().collect(),
         name_servers: boot.dns.clone(),
+        ..Nic::new(boot.mac, "eth0".to_owned())
     };
     // Each installation has its own key, so cloud-init never takes it for an earlier one.
     let instance = format!("pvc-{}", &joining.key.hash()[..16]);

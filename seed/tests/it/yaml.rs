@@ -20,35 +20,50 @@ fn read(text: &str) -> serde_json::Value {
 
 #[test]
 fn the_network_is_written_as_cloud_init_wants_it() {
-    let nic = Nic {
-        mac: "52:54:00:12:34:56".parse().unwrap(),
-        name: "eth0".to_owned(),
+    let nic =
+        |index: u8| Nic::new(format!("52:54:00:12:34:5{index}").parse().unwrap(), format!("eth{index}"));
+    let fixed = Nic {
         addresses: vec!["10.0.0.50/24".parse().unwrap()],
         routers: vec!["10.0.0.1".parse().unwrap()],
         name_servers: vec!["10.0.0.2".parse().unwrap(), "fd00::2".parse().unwrap()],
+        search_domains: vec!["lan.example".to_owned()],
+        mtu: Some(1400),
+        ..nic(0)
     };
-    let asks = Nic {
-        mac: "52:54:00:12:34:57".parse().unwrap(),
-        name: "eth1".to_owned(),
-        addresses: vec![],
-        routers: vec![],
-        name_servers: vec![],
-    };
+    let dhcp = Nic { dhcp4: true, dhcp6: true, ..nic(1) };
+    let routers = vec!["10.2.0.1".parse().unwrap(), "fd02::1".parse().unwrap()];
+    let second_router = Nic { routers, slaac: true, ..nic(2) };
     let expected = serde_json::json!({
         "version": 2,
         "ethernets": {
             "eth0": {
-                "match": { "macaddress": "52:54:00:12:34:56" },
+                "match": { "macaddress": "52:54:00:12:34:50" },
                 "set-name": "eth0",
                 "dhcp4": false,
+                "mtu": 1400,
                 "addresses": ["10.0.0.50/24"],
                 "routes": [{ "to": "0.0.0.0/0", "via": "10.0.0.1" }],
-                "nameservers": { "addresses": ["10.0.0.2", "fd00::2"] },
+                "nameservers": { "addresses": ["10.0.0.2", "fd00::2"], "search": ["lan.example"] },
             },
-            "eth1": { "match": { "macaddress": "52:54:00:12:34:57" }, "set-name": "eth1", "dhcp4": true },
+            "eth1": {
+                "match": { "macaddress": "52:54:00:12:34:51" },
+                "set-name": "eth1",
+                "dhcp4": true,
+                "dhcp6": true,
+            },
+            "eth2": {
+                "match": { "macaddress": "52:54:00:12:34:52" },
+                "set-name": "eth2",
+                "dhcp4": false,
+                "accept-ra": true,
+                "routes": [
+                    { "to": "0.0.0.0/0", "via": "10.2.0.1", "metric": 1025 },
+                    { "to": "::/0", "via": "fd02::1" },
+                ],
+            },
         },
     });
-    assert_eq!(read(&yaml(&NetworkConfig::new(&[nic, asks])).unwrap()), expected);
+    assert_eq!(read(&yaml(&NetworkConfig::new(&[fixed, dhcp, second_router])).unwrap()), expected);
 }
 
 proptest! {
