@@ -1,6 +1,6 @@
 //! Converts refusals and failures to gRPC statuses. Nothing else does that. Each status has a
 //! `google.rpc.ErrorInfo` (domain "pvc", reason = the rule, metadata: subject, detail, help), which clients
-//! can display. The message alone is also complete.
+//! can display. The message has only the subject and the detail.
 
 use std::collections::HashMap;
 use std::time::Duration;

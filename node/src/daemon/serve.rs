@@ -41,11 +41,6 @@ pub fn common(host: HostCalls) -> Routes {
     let (reporter, health) = tonic_health::server::health_reporter();
     // A daemon that answers is healthy. Whether the cluster has a leader is part of the cluster's status.
     drop(reporter);
-    let reflection = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(pvc_proto::DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
     let routes = Routes::new(health).add_service(HostServiceServer::new(host));
     // Many tools, grpcio's own among them, know only the older protocol.
     match (reflection().build_v1(), reflection().build_v1alpha()) {
@@ -55,6 +50,14 @@ pub fn common(host: HostCalls) -> Routes {
             routes
         }
     }
+}
+
+fn reflection() -> tonic_reflection::server::Builder<'static> {
+    tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(pvc_proto::DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        // The details of errors, such as google.rpc.ErrorInfo. No .proto file of PVC imports them.
+        .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
 }
 
 /// Adds `/metrics`.
@@ -210,5 +213,28 @@ fn notify(state: &[NotifyState<'_>]) {
     // Without systemd this does nothing, and that is no error.
     if let Err(error) = sd_notify::notify(state) {
         tracing::debug!(%error, "could not notify systemd");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic_reflection::pb::v1::ServerReflectionRequest;
+    use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
+    use tonic_reflection::pb::v1::server_reflection_request::MessageRequest::{
+        FileByFilename, FileContainingSymbol,
+    };
+
+    #[tokio::test]
+    async fn reflection_has_the_details_of_errors_with_their_imports() {
+        let mut client = ServerReflectionClient::new(super::reflection().build_v1().unwrap());
+        for query in [
+            FileContainingSymbol("google.rpc.ErrorInfo".into()),
+            FileByFilename("google/protobuf/duration.proto".into()),
+        ] {
+            let request = ServerReflectionRequest { host: String::new(), message_request: Some(query) };
+            let mut replies =
+                client.server_reflection_info(tokio_stream::once(request)).await.unwrap().into_inner();
+            assert!(replies.message().await.unwrap().is_some());
+        }
     }
 }
