@@ -2,10 +2,10 @@
 //!
 //! After an interruption, a file therefore has either its old or its new content, and never a part of it.
 
-use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use pvc_atomic_file::{AtomicFile, sync_directory_of};
 
 /// An operation on a file or directory has failed.
 #[derive(Debug, thiserror::Error)]
@@ -36,27 +36,8 @@ pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), FileError> {
 /// Like [`write`], but gives the file to the group with this number. At no time does another group have the
 /// rights in `mode`.
 pub fn write_for_group(path: &Path, bytes: &[u8], mode: u32, group: Option<u32>) -> Result<(), FileError> {
-    let fail = |source| FileError::new("write", path, source);
-    let directory = path.parent().ok_or_else(|| fail(io::ErrorKind::InvalidInput.into()))?;
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(format!(".new-{}", std::process::id()));
-    let beside = PathBuf::from(beside);
-    let done = (|| {
-        let mut file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
-        if group.is_some() {
-            fchown(&file, None, group)?;
-        }
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&beside, path)?;
-        File::open(directory)?.sync_all()
-    })();
-    if done.is_err() {
-        let _ = fs::remove_file(&beside);
-    }
-    done.map_err(fail)
+    let file = AtomicFile::durable(mode).owner(None, group);
+    file.write(path, bytes).map_err(|source| FileError::new("write", path, source))
 }
 
 /// Removes a file, durably. Succeeds if the file does not exist.
@@ -66,8 +47,7 @@ pub fn remove(path: &Path) -> Result<(), FileError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         removed => removed.map_err(fail)?,
     }
-    let directory = path.parent().ok_or_else(|| fail(io::ErrorKind::InvalidInput.into()))?;
-    File::open(directory).and_then(|directory| directory.sync_all()).map_err(fail)
+    sync_directory_of(path).map_err(fail)
 }
 
 /// Reads a complete text file.
@@ -96,6 +76,8 @@ pub fn make_directory(path: &Path, mode: u32) -> Result<(), FileError> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     #[test]

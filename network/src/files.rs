@@ -2,17 +2,14 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
+
+use pvc_atomic_file::AtomicFile;
 
 /// Writes a file atomically. Everybody can read it.
 pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    // Programs that read whole directories ignore names that begin with a dot.
-    let new = path.with_file_name(format!(".{name}.new"));
-    fs::write(&new, bytes)?;
-    fs::set_permissions(&new, fs::Permissions::from_mode(0o644))?;
-    fs::rename(&new, path)
+    AtomicFile::unsynced(0o644).write(path, bytes)
 }
 
 /// The same, but only if the content differs. Returns whether it did.

@@ -12,18 +12,19 @@ use crate::circles;
 const CRATES: &[(&str, &str, &[&str])] = &[
     ("model", "pvc-model", &[]),
     ("raft-store", "raft-store", &[]),
-    ("identity", "pvc-identity", &[]),
+    ("atomic-file", "pvc-atomic-file", &[]),
+    ("identity", "pvc-identity", &["pvc-atomic-file"]),
     ("process", "pvc-process", &[]),
-    ("host", "pvc-host", &["pvc-identity"]),
+    ("host", "pvc-host", &["pvc-atomic-file", "pvc-identity"]),
     ("proto", "pvc-proto", &["pvc-model"]),
     ("seed", "pvc-seed", &["pvc-model"]),
-    ("client", "pvc-client", &["pvc-model", "pvc-proto", "pvc-identity"]),
+    ("client", "pvc-client", &["pvc-atomic-file", "pvc-model", "pvc-proto", "pvc-identity"]),
     (
         "coordinator",
         "pvc-coordinator",
         &["pvc-model", "pvc-proto", "pvc-identity", "pvc-client", "pvc-seed", "raft-store"],
     ),
-    ("network", "pvc-network", &["pvc-model", "pvc-process"]),
+    ("network", "pvc-network", &["pvc-atomic-file", "pvc-model", "pvc-process"]),
     (
         "node",
         "pvc-node",

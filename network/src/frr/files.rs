@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use pvc_atomic_file::AtomicFile;
 use pvc_process::{Cmd, CmdError};
 
 use super::render::MARK;
@@ -98,11 +99,7 @@ pub(super) fn want_daemons(site: &Site) -> io::Result<bool> {
 
 fn put(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let owner = fs::metadata(dir)?;
-    let new = dir.join(format!(".{name}.pvc"));
-    fs::write(&new, text)?;
-    fs::set_permissions(&new, fs::Permissions::from_mode(MODE))?;
-    chown(&new, Some(owner.uid()), Some(owner.gid()))?;
-    fs::rename(&new, dir.join(name))
+    AtomicFile::durable(MODE).owner(Some(owner.uid()), Some(owner.gid())).write(&dir.join(name), text)
 }
 
 fn or_empty(read: io::Result<String>) -> io::Result<String> {
