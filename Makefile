@@ -164,7 +164,7 @@ test-hosts: test-packages
 ceph: test-hosts
 	$(AS_ROOT) scripts/ceph-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/ceph-hosts
 	$(AS_ROOT) scripts/ceph-site.sh $(TARGET)/debug
-	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture --test-threads 1 ceph_faults ceph::daily
+	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture --test-threads 1 ceph_faults ceph::daily ceph::replace
 
 volumes: deps
 	$(COMPILE)

@@ -26,7 +26,7 @@ step "a VM"
 in_cluster vm create one --image debian-13 --nic network=lan --memory 1G --start --wait
 in_cluster vm info one | grep -A3 '^Guest'
 in_cluster vm list --addresses | grep '10\.99\.0\.'
-key="ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA ada@desk"
+key="ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJcK31leYTkeKfXHYWe0fyDwcIp0fFlFlhSkKBmX9mQh ada@desk"
 in_cluster vm ssh-keys one debian --add "$key" | grep -F "$key"
 left=$(in_cluster vm ssh-keys one debian --remove "$key")
 [ -z "$left" ]

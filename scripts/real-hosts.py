@@ -169,7 +169,7 @@ def a_guest_moves_between_releases(first, second, guest):
         pvc(first, "vm", "move", "web1", "--node", target.name)
         expect(place(first, "web1") == target.name, f"the guest is not on {target.name}")
     history = pvc(first, "vm", "history", "web1")
-    expect(not re.search("crash|failed|ended by itself", history), history)
+    expect(not re.search("crash|failed|ended on its own", history), history)
 
 
 def newer(lab):

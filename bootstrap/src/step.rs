@@ -41,7 +41,7 @@ pub trait Step<C: Send + Sync>: Send + Sync {
 /// Why a list of steps stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
-    #[error("step \"{step}\" could not check the present state")]
+    #[error("step \"{step}\" could not check the current state")]
     Check {
         step: &'static str,
         #[source]

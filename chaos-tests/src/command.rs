@@ -229,7 +229,7 @@ pub fn carry_out(sim: &Sim) -> Result<()> {
         }
         What::Local { which, dry_run, programs, guest, name, patience } => {
             let beside = std::env::current_exe().context("where is this program?")?;
-            let beside = beside.parent().context("it is in no folder")?.to_owned();
+            let beside = beside.parent().context("it is in no directory")?.to_owned();
             let place = hosts::Place {
                 programs: programs.clone().unwrap_or(beside),
                 guest: std::path::absolute(guest)?,

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
 use pvc_client::content::Checksum;
-use pvc_proto::v1::DownloadVolumeRequest;
+use pvc_proto::v1::{DownloadExportFileRequest, DownloadVolumeRequest};
 use tokio::time::{Instant, sleep};
 
 use crate::call::Session;
@@ -18,13 +18,15 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::upload::{self, RETRY_AFTER, RETRY_FOR, Source};
 
-/// Saves the volume, or one of its snapshots, in a new file.
-pub async fn save(
-    cx: &mut Context<'_>,
-    volume: &str,
-    snapshot: &str,
-    path: &Path,
-) -> Result<Checksum, Failure> {
+/// What is downloaded.
+#[derive(Clone)]
+pub enum Origin {
+    Volume(DownloadVolumeRequest),
+    Export(DownloadExportFileRequest),
+}
+
+/// Saves it in a new file.
+pub async fn save(cx: &mut Context<'_>, origin: Origin, path: &Path) -> Result<Checksum, Failure> {
     let shown = path.display().to_string();
     let refuse = |error: io::Error| Failure::usage(&shown, error.to_string()).rule("file-must-be-new");
     let require_new = || match path.symlink_metadata() {
@@ -35,7 +37,7 @@ pub async fn save(
     let part = part_of(path);
     let mut download = Download {
         session: cx.session()?,
-        request: DownloadVolumeRequest { name: volume.to_owned(), snapshot: snapshot.to_owned(), offset: 0 },
+        origin,
         file: open(&part).map_err(refuse)?,
         shown: part.display().to_string(),
         sum: Checksum::default(),
@@ -45,7 +47,7 @@ pub async fn save(
     let saved = tokio::select! {
         saved = download.run() => saved,
         _ = tokio::signal::ctrl_c() => {
-            Err(Failure::new(Exit::Interrupted, format!("volume/{volume}"), "the download was interrupted"))
+            Err(Failure::new(Exit::Interrupted, &shown, "the download was interrupted"))
         }
     };
     download.bar.finish_and_clear();
@@ -88,7 +90,7 @@ fn open(part: &Path) -> io::Result<File> {
 
 struct Download {
     session: Session,
-    request: DownloadVolumeRequest,
+    origin: Origin,
     file: File,
     shown: String,
     /// Of what the file has.
@@ -134,8 +136,14 @@ impl Download {
                 matches!(failure.exit, Exit::Unreachable | Exit::Conflict) || failure.rule.is_empty();
             (failure, transient)
         };
-        let request = DownloadVolumeRequest { offset: self.sum.bytes, ..self.request.clone() };
-        let mut pieces = self.session.stream(request).await.map_err(remote)?;
+        let offset = self.sum.bytes;
+        let pieces = match self.origin.clone() {
+            Origin::Volume(request) => self.session.stream(DownloadVolumeRequest { offset, ..request }).await,
+            Origin::Export(request) => {
+                self.session.stream(DownloadExportFileRequest { offset, ..request }).await
+            }
+        };
+        let mut pieces = pieces.map_err(remote)?;
         let first = pieces.message().await.map_err(|status| remote(status.into()))?;
         // Older versions always begin at 0.
         let Some(first) = first.filter(|first| first.offset == self.sum.bytes) else { return Ok(false) };

@@ -5,9 +5,10 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use pvc_proto::v1::{Task, TaskState};
+use pvc_proto::v1::{CancelTaskRequest, Task, TaskState};
 
 use crate::args::{Output, Wait};
+use crate::call::request_id;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::output::safe::shown;
@@ -27,6 +28,27 @@ pub async fn finish(cx: &mut Context<'_>, task: Task, wait: Wait) -> Result<(), 
 pub async fn succeeded(cx: &mut Context<'_>, task: Task) -> Result<(), Failure> {
     let task = to_its_end(cx, name(task.meta.as_ref())).await?;
     if task.state() == TaskState::Succeeded { Ok(()) } else { outcome(cx, &task) }
+}
+
+/// Cancels a task whose client can't do its part, and waits until it has cleaned up. Returns the cause: the task's own
+/// failure, otherwise `failure`.
+pub async fn cancelled(cx: &mut Context<'_>, task_name: &str, failure: Failure) -> Failure {
+    // It may have ended already. If the cluster is unreachable, the task ends by its timeout.
+    let cancelled = cx.call(CancelTaskRequest { name: task_name.to_owned(), request_id: request_id() }).await;
+    if failure.exit == Exit::Interrupted || cancelled.is_err_and(|refusal| refusal.exit == Exit::Unreachable)
+    {
+        return failure;
+    }
+    match to_its_end(cx, task_name).await {
+        Ok(task) if task.state() == TaskState::Failed => outcome(cx, &task).err().unwrap_or(failure),
+        _ => failure,
+    }
+}
+
+/// Follows a task until it is at this stage. Any end before is a failure.
+pub async fn until_stage(cx: &mut Context<'_>, task_name: &str, stage: &str) -> Result<(), Failure> {
+    let task = until(cx, task_name, |task| task.stage == stage).await?;
+    if task.state() == TaskState::Running { Ok(()) } else { outcome(cx, &task) }
 }
 
 fn started(cx: &mut Context<'_>, task: &Task) -> Result<(), Failure> {
@@ -65,15 +87,28 @@ pub fn outcome(cx: &mut Context<'_>, task: &Task) -> Result<(), Failure> {
 
 /// Follows a task until it ends or the user interrupts.
 pub async fn to_its_end(cx: &mut Context<'_>, task_name: &str) -> Result<Task, Failure> {
+    until(cx, task_name, |_| false).await
+}
+
+async fn until(
+    cx: &mut Context<'_>,
+    task_name: &str,
+    is_reached: impl Fn(&Task) -> bool,
+) -> Result<Task, Failure> {
+    let (sender, mut reached) = tokio::sync::mpsc::channel(1);
     let client = cx.session()?.client().clone();
     let mut meter = Meter::new(cx);
     let seen = |task: &Task| {
-        if task.state() == TaskState::Running {
+        if is_reached(task) {
+            // One is enough.
+            drop(sender.try_send(task.clone()));
+        } else if task.state() == TaskState::Running {
             meter.show(cx, task);
         }
     };
     let ended = tokio::select! {
         ended = client.follow_task(task_name, seen) => Some(ended),
+        task = reached.recv() => task.map(Ok),
         _ = tokio::signal::ctrl_c() => None,
     };
     meter.end();

@@ -1,26 +1,51 @@
-//! Waits for what a VM writes on its serial console, such as that cloud-init has finished.
+//! Waits until cloud-init has finished in a VM, or for a line on its serial console.
 
 use std::time::Duration;
 
-use pvc_proto::v1::TailVmLogRequest;
-use tokio::time::timeout;
+use pvc_proto::v1::{GetVmRequest, TailVmLogRequest};
+use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 
 /// A slow host may need this long to install packages.
 const PATIENCE: Duration = Duration::from_secs(30 * 60);
-/// What cloud-init writes on the serial console at its end, unless its user-data have another `final_message`.
-const BEGINNING: &str = "Cloud-init v.";
-const END: &str = "finished at";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the end of a sentence that begins "vm/web1 runs on hv1".
 pub async fn set_up(cx: &mut Context<'_>, vm: &str) -> Result<String, Failure> {
     if !cx.global.quiet {
         cx.io.note(format!("vm/{vm} runs; waiting until cloud-init has finished"));
     }
-    line(cx, vm, PATIENCE, "cloud-init has finished", |line| says_end(line).then_some(())).await?;
-    Ok(", and cloud-init has finished".to_owned())
+    let failure =
+        |exit, detail: &str| Failure::new(exit, format!("vm/{vm}"), detail).help(format!("pvc vm log {vm}"));
+    let finished = async {
+        loop {
+            let found = cx.call(GetVmRequest { name: vm.to_owned(), consistency: 0 }).await?;
+            match found.status.unwrap_or_default().cloud_init {
+                None => {
+                    return Err(failure(
+                        Exit::Other,
+                        "it has no seed disk, or the cluster's upgrade is not complete",
+                    )
+                    .rule("console-says-end"));
+                }
+                Some(status) if status.failed => {
+                    let detail =
+                        format!("cloud-init has failed. The last lines of the console:\n{}", status.output);
+                    return Err(failure(Exit::TaskFailed, &detail).rule("cloud-init-succeeds"));
+                }
+                Some(status) if status.finished => return Ok(", and cloud-init has finished".to_owned()),
+                Some(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    };
+    tokio::select! {
+        finished = timeout(PATIENCE, finished) => finished.unwrap_or_else(|_| {
+            Err(failure(Exit::Other, "cloud-init has not finished within 30 minutes").rule("console-says-end"))
+        }),
+        _ = tokio::signal::ctrl_c() => Err(failure(Exit::Interrupted, "no longer waited for; it continues").rule("console-says-end")),
+    }
 }
 
 /// Waits for a line on the VM's serial console, and returns what `find` makes of it. `what`: what the line says.
@@ -54,25 +79,6 @@ pub async fn line<T>(
         heard = timeout(patience, heard) => heard.unwrap_or_else(|_| {
             Err(failure(Exit::Other, format!("its serial console does not say that {what}")))
         }),
-        _ = tokio::signal::ctrl_c() => Err(failure(Exit::Interrupted, "no longer waited for; it goes on".to_owned())),
-    }
-}
-
-/// Whether cloud-init says in this line that it has finished.
-pub fn says_end(line: &str) -> bool {
-    line.split_once(BEGINNING).is_some_and(|(_, rest)| rest.contains(END))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::says_end;
-
-    #[test]
-    fn the_end_of_cloud_init() {
-        let end = "[   33.1] cloud-init[512]: Cloud-init v. 25.1.4 finished at Thu, 24 Dec 2026 00:10:01 +0000. Datasource …";
-        assert!(says_end(end));
-        assert!(!says_end(
-            "Cloud-init v. 25.1.4 running 'modules:final' at Thu, 24 Dec 2026 00:10:00 +0000."
-        ));
+        _ = tokio::signal::ctrl_c() => Err(failure(Exit::Interrupted, "no longer waited for; it continues".to_owned())),
     }
 }

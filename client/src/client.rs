@@ -126,7 +126,7 @@ impl Client {
                     Ok(None) => break,
                     Err(status) if is_final(status.code()) => return Err(status.into()),
                     Err(status) => {
-                        tracing::debug!(%status, task = name, "a task's stream broke off");
+                        tracing::debug!(%status, task = name, "a task's stream was interrupted");
                         break;
                     }
                 }

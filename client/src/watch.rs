@@ -109,7 +109,7 @@ where
                 return Some((Err(error), state));
             }
             state.must_reset = state.safe == 0;
-            tracing::debug!(%error, revision = state.safe, "a watch broke off");
+            tracing::debug!(%error, revision = state.safe, "a watch was interrupted");
             let full = BACK_OFF_FIRST.saturating_mul(1 << state.failures.min(8)).min(BACK_OFF_MAX);
             state.failures += 1;
             tokio::time::sleep(full.mul_f64(0.5 + 0.5 * rand::random::<f64>())).await;

@@ -1,4 +1,4 @@
-//! Gives the content of a volume as a plain body, with zeroes for its holes.
+//! Gives the content of a volume, or a file of an export, as a plain body, with zeroes for its holes.
 //!
 //! What must never happen here: a body is complete although the download has failed. So the last byte waits for the checksum.
 
@@ -10,8 +10,9 @@ use futures::{StreamExt as _, stream};
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use pvc_client::content::Checksum;
+use pvc_proto::v1::saved_vm_service_client::SavedVmServiceClient;
 use pvc_proto::v1::volume_service_client::VolumeServiceClient;
-use pvc_proto::v1::{DownloadVolumeRequest, VolumePiece};
+use pvc_proto::v1::{DownloadExportFileRequest, DownloadVolumeRequest, VolumePiece};
 use serde::Deserialize;
 use tonic::{Status, Streaming};
 
@@ -30,35 +31,65 @@ struct Options {
     snapshot: String,
 }
 
-/// Callers who do not ask for bytes get the messages of `DownloadVolume`.
+pub const EXPORT_PATH: &str = "/api/v1/tasks/{task}/files/{file}";
+
+enum Source {
+    Volume(String),
+    /// The task, and its file.
+    Export(String, String),
+}
+
 pub async fn download(gateway: State<Gateway>, Path(name): Path<String>, request: Request) -> Response {
+    serve(gateway, Source::Volume(name), request).await
+}
+
+pub async fn export_file(
+    gateway: State<Gateway>,
+    Path((task, file)): Path<(String, String)>,
+    request: Request,
+) -> Response {
+    serve(gateway, Source::Export(task, file), request).await
+}
+
+/// Callers who do not ask for bytes get the method's messages.
+async fn serve(gateway: State<Gateway>, source: Source, request: Request) -> Response {
     let accepted = request.headers().get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     if !accepted.flat_map(|list| list.split([',', ';'])).any(|kind| kind.trim().eq_ignore_ascii_case(BYTES)) {
         return rest::handle(gateway, request).await;
     }
-    answer(&gateway, name, request).await.into_response()
+    answer(&gateway, source, request).await.into_response()
 }
 
-async fn answer(gateway: &Gateway, name: String, request: Request) -> Result<Response, Failure> {
+async fn answer(gateway: &Gateway, source: Source, request: Request) -> Result<Response, Failure> {
     let token = token::of_headers(request.headers())?;
     let _places = admit(gateway, &request)?;
     let Query(Options { snapshot }) = Query::try_from_uri(request.uri())
         .map_err(|_| Failure::invalid(RULE_FORM, "the only parameter of this download is snapshot"))?;
-    // The present content may have changed since the first part was read.
-    let offset = range_start(request.headers()).filter(|_| !snapshot.is_empty()).unwrap_or(0);
+    // The current content of a volume may have changed since the first part was read.
+    let is_fixed = !snapshot.is_empty() || matches!(source, Source::Export(..));
+    let offset = range_start(request.headers()).filter(|_| is_fixed).unwrap_or(0);
     let permit = (gateway.streams.clone().try_acquire_owned())
         .map_err(|_| Failure::unavailable("streams-open", "too many streams are open at this gateway"))?;
 
-    let call = with_token(DownloadVolumeRequest { name, snapshot, offset }, &token)?;
+    let upstream = gateway.upstream.clone();
+    let pieces = match source {
+        Source::Volume(name) => {
+            let call = with_token(DownloadVolumeRequest { name, snapshot, offset }, &token)?;
+            VolumeServiceClient::new(upstream).download_volume(call).await
+        }
+        Source::Export(task, file) => {
+            let call = with_token(DownloadExportFileRequest { task, file, offset }, &token)?;
+            SavedVmServiceClient::new(upstream).download_export_file(call).await
+        }
+    };
     let begin = async {
-        let mut volumes = VolumeServiceClient::new(gateway.upstream.clone());
-        let mut pieces = volumes.download_volume(call).await?.into_inner();
+        let mut pieces = pieces?.into_inner();
         Ok((next(&mut pieces).await?, pieces))
     };
     let (first, pieces) = begin.await.map_err(|status| Failure::of(&status))?;
     let size = first.size_bytes;
     let content_range = |range: String| [(CONTENT_RANGE, format!("bytes {range}/{size}"))];
-    if offset >= size {
+    if offset >= size.max(1) {
         return Ok((StatusCode::RANGE_NOT_SATISFIABLE, content_range("*".to_owned())).into_response());
     }
     // A node of 0.1.0 ignores the offset.
@@ -141,7 +172,7 @@ impl Content {
             if piece.offset < self.position
                 || piece.offset.saturating_add(piece.data.len() as u64) > self.size
             {
-                return Err(Status::data_loss("a piece is out of order"));
+                return Err(Status::data_loss("a chunk is out of order"));
             }
             self.sum.iter_mut().for_each(|sum| sum.add(piece.offset, &piece.data));
             return Ok(piece);

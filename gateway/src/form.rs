@@ -29,7 +29,7 @@ pub fn forgotten(verb: &Method, path: &str, body: &[u8]) -> Option<String> {
         Err(_) => !body.trim_ascii().is_empty(),
     };
     let said = format!(
-        "the body has no list `{field}`, which replaces the present one; to remove all entries, send \
+        "the body has no list `{field}`, which replaces the current one; to remove all entries, send \
          \"{field}\": []"
     );
     (!is_named).then_some(said)

@@ -26,24 +26,12 @@ use crate::metrics::Metrics;
 /// is exceeded.
 const DEADLINE_PART: f64 = 0.9;
 
-/// Methods that wait for disks, for apt, or for many commits, and the time that they get.
-const SLOW: [&str; 10] = [
-    "CreateOsd",
-    "DeleteOsd",
-    "CreateStoragePool",
-    "UpdateStoragePool",
-    "DeleteStoragePool",
-    "RotateCephKeys",
-    "RebuildCeph",
-    "PlanUpgrade",
-    "UpgradeCluster",
-    "RestoreCluster",
-];
+/// The time for methods with the option `slow`.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long a caller waits for this method. None: as long as usual.
 pub fn longer_timeout(method: &pvc_proto::Method) -> Option<Duration> {
-    SLOW.contains(&method.name).then_some(SLOW_TIMEOUT)
+    method.slow.then_some(SLOW_TIMEOUT)
 }
 
 /// The certificate of a node or a user has permissions of its own, which every caller of the gateway would get.
@@ -132,11 +120,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slow_methods_exist() {
-        assert_eq!(
-            pvc_proto::methods().iter().filter(|method| method.public).filter_map(longer_timeout).count(),
-            SLOW.len()
-        );
+    fn only_slow_methods_get_more_time() {
+        let timeout = |path| longer_timeout(pvc_proto::method(path).unwrap());
+        assert_eq!(timeout("/pvc.v1.StorageService/CreateOsd"), Some(SLOW_TIMEOUT));
+        assert_eq!(timeout("/pvc.v1.StorageService/ReplaceOsd"), None);
     }
 
     #[test]

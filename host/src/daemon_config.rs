@@ -167,6 +167,9 @@ pub struct Hypervisor {
     /// Memory that VMs do not get, apart from that of Ceph. Unset: 512.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_memory_mib: Option<u64>,
+    /// The HTTP proxy through which images are fetched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_proxy: Option<String>,
 }
 
 /// The type of libvirt domains.

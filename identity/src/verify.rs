@@ -120,7 +120,7 @@ fn why_expired(now: Timestamp, ended: Timestamp, own: Option<&PeerIdentity>) -> 
         // This host's certificate was signed after the other one had expired. So that much time has really
         // passed.
         Some(own) if own.issued() > ended && own.not_after > now => {
-            "Its host was off or disconnected for long; pvcd renews the certificate there by itself"
+            "Its host was off or disconnected for long; pvcd renews the certificate there automatically"
         }
         Some(own) if own.not_after <= now => {
             "By this clock this host's own certificate has expired as well: the clock is ahead, or all hosts were off \

@@ -40,7 +40,7 @@ pub enum BmcError {
     },
     #[error("the BMC of host {host} survived SIGKILL for {} s", DIE_LIMIT.as_secs())]
     Undead { host: HostName },
-    #[error("the folder {0} has a quotation mark in its name, which ipmi_sim can't be told")]
+    #[error("the directory {0} has a quotation mark in its name, which ipmi_sim can't be told")]
     Quote(PathBuf),
     #[error(transparent)]
     State(#[from] StateError),

@@ -18,6 +18,7 @@ macro_rules! collections {
             Nodes:    Node($crate::node::Node),                  nodes,    "nodes",    "node",     left;
             Vms:      Vm($crate::vm::Vm),                        vms,      "vms",      "vm",       restored;
             Volumes:  Volume($crate::volume::Volume),            volumes,  "volumes",  "volume",   restored;
+            VmSnapshots: VmSnapshot($crate::snapshot::VmSnapshot), vm_snapshots, "vm_snapshots", "vm-snapshot", restored;
             Tasks:    Task($crate::task::Task),                  tasks,    "tasks",    "task",     left;
             Tokens:   Token($crate::token::Token),               tokens,   "tokens",   "token",    left;
             Users:    User($crate::user::User),                  users,    "users",    "user",     left;

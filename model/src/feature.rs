@@ -44,8 +44,17 @@ pub const OTHER_USER_DATA: u32 = 3;
 /// From this level on, libvirt and QEMU use certificates of the migration CA, which only nodes get.
 pub const MIGRATION_CA: u32 = 3;
 
-/// From this level on, the cluster clones VMs in a task.
-pub const VM_CLONE: u32 = 3;
+/// From this level on, the cluster clones, exports and imports VMs, builds images and replaces OSDs in tasks.
+pub const SERVER_TASKS: u32 = 3;
+
+/// From this level on, VMs store PCI addresses, serial numbers, a generation ID and the result of cloud-init.
+pub const VM_IDENTITY: u32 = 3;
+
+/// From this level on, a snapshot has a time and a description, and that of a VM has its settings.
+pub const VM_SNAPSHOTS: u32 = 3;
+
+/// From this level on, a disk moves to another pool, and gets other I/O limits, while its VM runs.
+pub const LIVE_DISKS: u32 = 3;
 
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.

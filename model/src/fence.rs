@@ -194,11 +194,13 @@ pub fn verdict(given_up: bool, disarmed: bool, liveness: HostLiveness, silent_fo
     match liveness {
         HostLiveness::Heard => Verdict::Lives,
         HostLiveness::Silent => {
-            Verdict::Fence("it is silent, and its host does not answer at any address".to_owned())
+            Verdict::Fence("it is unreachable, and its host does not answer at any address".to_owned())
         }
         HostLiveness::Answers | HostLiveness::Unknown if silent_for >= DAEMON_PATIENCE => {
             let seconds = DAEMON_PATIENCE.as_secs();
-            Verdict::Fence(format!("its daemon has been silent for {seconds} s, though its host answers"))
+            Verdict::Fence(format!(
+                "its daemon has been unreachable for {seconds} s, though its host answers"
+            ))
         }
         HostLiveness::Answers => Verdict::Patience,
         HostLiveness::Unknown => Verdict::Ask,

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use crate::mac::Mac;
 use crate::network::Attachment;
+use crate::pci::PciAddress;
 
 /// The largest number of NICs of a VM. Each needs a slot on the guest's PCI bus, which has 32.
 pub const NICS_MAX: usize = 16;
@@ -30,6 +31,8 @@ pub struct Nic {
     pub addresses: Vec<IpAddr>,
     /// With virtio: how many vCPUs can work on its traffic at the same time. 0: one.
     pub queues: u32,
+    /// None: the guest has not had the NIC yet.
+    pub pci_address: Option<PciAddress>,
 }
 
 impl Nic {
@@ -45,6 +48,7 @@ impl Nic {
             spoof_check: true,
             addresses: Vec::new(),
             queues: 0,
+            pci_address: None,
         }
     }
 }
@@ -53,17 +57,22 @@ impl Nic {
 pub enum NicModel {
     Virtio,
     E1000e,
+    E1000,
+    Vmxnet3,
     Rtl8139,
 }
 
 impl NicModel {
-    pub const ALL: [NicModel; 3] = [NicModel::Virtio, NicModel::E1000e, NicModel::Rtl8139];
+    pub const ALL: [NicModel; 5] =
+        [NicModel::Virtio, NicModel::E1000e, NicModel::E1000, NicModel::Vmxnet3, NicModel::Rtl8139];
 
     /// The name that users and libvirt use.
     pub fn as_str(self) -> &'static str {
         match self {
             NicModel::Virtio => "virtio",
             NicModel::E1000e => "e1000e",
+            NicModel::E1000 => "e1000",
+            NicModel::Vmxnet3 => "vmxnet3",
             NicModel::Rtl8139 => "rtl8139",
         }
     }

@@ -36,6 +36,25 @@ pub enum TaskKind {
         source: Name,
         start: bool,
     },
+    /// `off_at`: the boot generation of a VM that is read while it is off. None: a snapshot is read.
+    VmExport {
+        files: Vec<TaskFile>,
+        off_at: Option<u64>,
+    },
+    VmImport {
+        files: Vec<TaskFile>,
+    },
+    /// The subject is the VM that runs the script. `keep`: it stays if the script fails.
+    ImageBuild {
+        image: Name,
+        keep: bool,
+    },
+    /// The leader works with Ceph, and reports each step.
+    OsdReplace {
+        id: u32,
+        device: String,
+        overwrite: bool,
+    },
     VolumeCreate,
     VolumeResize,
     VolumeMove {
@@ -61,6 +80,10 @@ pub enum TaskKind {
     VmRollBack {
         snapshot: Name,
     },
+    /// Powers the VM off before, and starts it afterwards.
+    VmRollBackAndStart {
+        snapshot: Name,
+    },
     /// `vms`: number of guests that had to leave the node.
     NodeFlush {
         vms: u32,
@@ -79,7 +102,28 @@ pub enum TaskKind {
     ClusterUpgrade,
 }
 
+/// A file of an export or an import.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TaskFile {
+    pub name: String,
+    /// The volume whose content it is. None: it has firmware state, of the kind that its name ends with.
+    pub volume: Option<(Name, Uid)>,
+    /// 0: unknown.
+    pub size_bytes: u64,
+    /// Empty: unknown.
+    pub crc32: String,
+    /// Only in imports.
+    pub arrived: bool,
+}
+
 impl TaskKind {
+    pub fn files(&self) -> &[TaskFile] {
+        match self {
+            TaskKind::VmExport { files, .. } | TaskKind::VmImport { files } => files,
+            _ => &[],
+        }
+    }
+
     /// The node to which the task moves its VM.
     pub fn target(&self) -> Option<&Name> {
         match self {
@@ -104,6 +148,11 @@ impl TaskKind {
             TaskKind::VmRebalance { .. } => "vm.rebalance",
             TaskKind::VmDelete => "vm.remove",
             TaskKind::VmClone { .. } => "vm.clone",
+            TaskKind::VmExport { .. } => "vm.export",
+            TaskKind::VmImport { .. } => "vm.import",
+            TaskKind::ImageBuild { .. } => "image.build",
+            TaskKind::OsdReplace { .. } => "osd.replace",
+            TaskKind::VmRollBackAndStart { .. } => "vm.roll-back-and-start",
             TaskKind::VolumeCreate => "volume.create",
             TaskKind::VolumeResize => "volume.resize",
             TaskKind::VolumeMove { .. } => "volume.move",
@@ -141,6 +190,11 @@ impl TaskKind {
             TaskKind::VmDelete => &["release", "delete volumes"],
             TaskKind::VmClone { start: false, .. } => &["snapshot", "copy"],
             TaskKind::VmClone { start: true, .. } => &["snapshot", "copy", "start"],
+            TaskKind::VmExport { .. } => &["snapshot", "download", "clean up"],
+            TaskKind::VmImport { .. } => &["upload"],
+            TaskKind::ImageBuild { .. } => &["run script", "shut down", "clean up"],
+            TaskKind::OsdReplace { .. } => &["add", "move data"],
+            TaskKind::VmRollBackAndStart { .. } => &["power off", "copy", "start"],
             TaskKind::VolumeCreate => &["create"],
             TaskKind::VolumeResize => &["resize"],
             TaskKind::VolumeMove { .. } => &["copy"],

@@ -214,7 +214,7 @@ impl Cluster {
             since: Timestamp(0),
             removed_disks: Default::default(),
         };
-        let report = VmReport { uid: vm.uid(), observed: Some(observed), migration: None };
+        let report = VmReport { observed: Some(observed), ..VmReport::new(vm.uid()) };
         self.ok(Command::Report {
             session: self.session(&placement.node),
             node: placement.node,
@@ -239,7 +239,7 @@ impl Cluster {
             error: "no memory".into(),
             cost: "paused for 84 ms".into(),
         };
-        let report = VmReport { uid: vm.uid(), observed: None, migration: Some(word) };
+        let report = VmReport { migration: Some(word), ..VmReport::new(vm.uid()) };
         self.ok(Command::Report {
             node: name(node),
             session: self.session(&name(node)),

@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::disk_move::DiskMove;
 pub use crate::mac::{Mac, MacError};
 use crate::name::Name;
 pub use crate::nic::{Nic, NicChange, NicModel, Rate};
+use crate::pci::{PciAddress, PciAddresses};
 use crate::time::Timestamp;
 use crate::{Meta, Uid};
 
@@ -44,7 +46,14 @@ pub struct Disk {
     pub limits: IoLimits,
     /// None: `Writeback` in Ceph, otherwise `Direct`.
     pub cache: Option<DiskCache>,
+    /// Empty in disks of older releases: see [`Disk::serial_number`].
+    pub serial: String,
+    /// None: the guest has not had the disk yet, or it is not a virtio disk.
+    pub pci_address: Option<PciAddress>,
 }
+
+/// QEMU cuts off the rest of a serial number.
+pub const SERIAL_CHARS_MAX: usize = 20;
 
 /// Whether the host caches a disk. What the guest has flushed is safe in both cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +93,23 @@ impl Disk {
             cdrom: false,
             limits: IoLimits::default(),
             cache: None,
+            serial: String::new(),
+            pci_address: None,
+        }
+    }
+
+    /// What the guest sees. Older releases took it from the volume's name.
+    pub fn serial_number(&self) -> String {
+        match self.serial.as_str() {
+            "" => self.volume.as_str().chars().take(SERIAL_CHARS_MAX).collect(),
+            serial => serial.to_owned(),
+        }
+    }
+
+    /// Call this before the disk's volume gets another name.
+    pub fn pin_serial(&mut self) {
+        if !self.cdrom {
+            self.serial = self.serial_number();
         }
     }
 
@@ -128,6 +154,8 @@ pub struct CloudInit {
     pub network_config: String,
     /// A higher number makes the operating system set itself up again.
     pub generation: u32,
+    /// The guest gets it with `generation`. Empty: the UUID.
+    pub instance_id: String,
 }
 
 /// Where the firmware looks for an operating system.
@@ -199,6 +227,10 @@ pub struct VmSpec {
     pub threads: u32,
     /// Only admins may use or change the VM. This never changes.
     pub admin_only: bool,
+    /// None: the guest has no such device, as in VMs of older releases.
+    pub generation_id: Option<Uid>,
+    /// Of the devices other than disks and NICs: "scsi0", "balloon".
+    pub pci_addresses: PciAddresses,
 }
 
 /// The default priority of a VM.
@@ -238,6 +270,8 @@ impl VmSpec {
             sockets: 0,
             threads: 0,
             admin_only: false,
+            generation_id: None,
+            pci_addresses: PciAddresses::new(),
         }
     }
 
@@ -411,6 +445,17 @@ pub struct Vm {
     pub cpu_model: String,
     /// Disks that its spec no longer has, but perhaps its guest.
     pub leaving_disks: Vec<LeavingDisk>,
+    pub disk_move: Option<DiskMove>,
+    /// None: cloud-init has not finished its first run.
+    pub cloud_init_result: Option<CloudInitResult>,
+}
+
+/// How the first run of cloud-init has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CloudInitResult {
+    Succeeded,
+    /// With the last lines of the serial console.
+    Failed(String),
 }
 
 /// Why a VM that lost its node is not running yet, and since when.
@@ -453,6 +498,8 @@ impl Vm {
             machine_type: String::new(),
             cpu_model: String::new(),
             leaving_disks: Vec::new(),
+            disk_move: None,
+            cloud_init_result: None,
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::Meta;
 use crate::name::{Name, Uid};
+use crate::time::Timestamp;
 use crate::vm::Vm;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +92,16 @@ pub struct VolumeSnapshot {
     pub state_of: Option<Uid>,
     /// The memory of that VM lies there too.
     pub memory: bool,
+    /// None: an older release took it.
+    pub label: Option<SnapshotLabel>,
+}
+
+/// When, by whom and why a snapshot was taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotLabel {
+    pub time: Timestamp,
+    pub author: String,
+    pub description: String,
 }
 
 impl VolumeSnapshot {
@@ -105,6 +116,7 @@ impl VolumeSnapshot {
             of_running: None,
             state_of: None,
             memory: false,
+            label: None,
         }
     }
 
@@ -195,6 +207,14 @@ impl Volume {
         let snapshot = &self.status.roll_back.as_ref()?.snapshot;
         // Older versions let users delete the snapshot, and then the rollback can't be repeated.
         self.status.snapshots.iter().any(|one| one.name == *snapshot).then_some(snapshot)
+    }
+
+    /// What its pending work waits for. Empty: nothing.
+    pub fn delay(&self) -> String {
+        match self.status.worker {
+            Some(_) => self.status.reason.clone(),
+            None => "waits for a node that can do it".to_owned(),
+        }
     }
 
     /// Whether its worker has pending work.

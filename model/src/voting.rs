@@ -53,15 +53,15 @@ pub fn replacement(
     let Some(dead) = dead.max_by_key(|member| (member.silent_for, std::cmp::Reverse(&member.node))) else {
         return Verdict::Keep;
     };
-    let held = |why: String| Verdict::Held(format!("voter {} is silent, and is kept: {why}", dead.node));
+    let held = |why: String| Verdict::Held(format!("voter {} is unreachable, and is kept: {why}", dead.node));
     let voters = members.iter().filter(|member| member.votes).count();
     let heard = members.iter().filter(|member| member.votes && member.silent_for < SILENT).count();
     if heard * 2 <= voters {
-        return held(format!("only {heard} of {voters} voters are heard, which is no quorum"));
+        return held(format!("only {heard} of {voters} voters are reachable, which is no quorum"));
     }
     if silent_nodes >= 2 && silent_nodes * 3 >= all_nodes {
         let many =
-            format!("{silent_nodes} of {all_nodes} nodes are silent, which looks like our own network");
+            format!("{silent_nodes} of {all_nodes} nodes are unreachable, which looks like our own network");
         return held(many);
     }
     let standbys = members.iter().filter(|member| !member.votes && member.standby);

@@ -142,7 +142,7 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
     let heard = match node.status.reachability {
         Reachability::NeverSeen => "it has joined, but was never reachable",
         Reachability::Reachable => "the leader gets its heartbeats",
-        Reachability::Unreachable => "it is silent",
+        Reachability::Unreachable => "it is unreachable",
     };
     let mut found = vec![finding("state", heard, Some(node.status.since))];
     found.extend(

@@ -26,7 +26,7 @@ pub enum Command {
     /// Check the configuration and start nothing. Finds unknown keys, invalid values, and devices and directories that
     /// this host lacks. Prints the line of each problem; exits with 1 if there is any
     Check,
-    /// Carry out the leader's order to install packages. pvcd starts this by itself
+    /// Carry out the leader's order to install packages. pvcd starts this automatically
     #[command(hide = true)]
     InstallPackages {
         /// Directory with the order
@@ -37,7 +37,7 @@ pub enum Command {
 
 #[derive(Debug, Arguments)]
 pub struct Guard {
-    /// Directory for the guard's socket and state; must be on a file system that is lost when the host is switched off
+    /// Directory for the guard's socket and state; must be on a file system that is lost when the host is powered off
     #[arg(long, value_name = "DIRECTORY", default_value_os_t = pvc_host::daemon_config::guard_dir())]
     pub run_dir: PathBuf,
     /// Where libvirt stores the state of its guests

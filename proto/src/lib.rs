@@ -30,6 +30,7 @@ pub mod convert;
 mod descriptors;
 mod field_mask;
 pub mod method;
+pub mod spec_file;
 
 pub use descriptors::{DESCRIPTORS, descriptors};
 pub use field_mask::FieldMask;

@@ -42,6 +42,8 @@ pub struct Method {
     pub served_by: ServedBy,
     /// Callers without a certificate or a token may call it.
     pub anonymous: bool,
+    /// It may take minutes.
+    pub slow: bool,
     pub client_streaming: bool,
     pub server_streaming: bool,
     /// Part of the public API (package `pvc.v1`).
@@ -120,6 +122,7 @@ fn read_method(
         role,
         served_by,
         anonymous: authz.get_field_by_name("anonymous").and_then(|v| v.as_bool()).unwrap_or(false),
+        slow: pool.get_extension_by_name("pvc.v1.slow").is_some_and(|slow| options.has_extension(&slow)),
         client_streaming: method.is_client_streaming(),
         server_streaming: method.is_server_streaming(),
         public: service.package_name() == "pvc.v1",

@@ -69,7 +69,7 @@ impl Pulls {
             }
             (open.offset, open.piece) = (offset, piece.freeze());
         } else if offset != open.offset {
-            return Err(RpcError::Refused("the pull skipped a piece; start again".into()));
+            return Err(RpcError::Refused("the pull skipped a chunk; start again".into()));
         }
         let bytes = open.piece.clone();
         if bytes.is_empty() {

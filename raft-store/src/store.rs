@@ -99,9 +99,9 @@ pub enum ReadError {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FoundError {
-    #[error("this member's data already belongs to a founded cluster")]
+    #[error("this member's data already belongs to an existing cluster")]
     AlreadyFounded,
-    #[error("founding failed: {0}")]
+    #[error("initialization failed: {0}")]
     Failed(String),
 }
 

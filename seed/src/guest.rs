@@ -22,7 +22,11 @@ struct VendorData<'a> {
 /// None: the VM has no seed disk. `network` finds a client network. The same VM always gets the same seed.
 pub fn of_vm<'n>(vm: &Vm, network: impl Fn(Vni) -> Option<&'n Network>) -> Result<Option<Seed>, SeedError> {
     let Some(told) = &vm.spec.cloud_init else { return Ok(None) };
-    let instance = format!("{}-{}", vm.uid(), told.generation);
+    let instance = match (told.instance_id.as_str(), told.generation) {
+        ("", generation) => format!("{}-{generation}", vm.uid()),
+        (given, 0) => given.to_owned(),
+        (given, generation) => format!("{given}-{generation}"),
+    };
     let meta_data = MetaData::new(&instance, vm.meta.name.as_str()).with_keys(&told.ssh_keys);
     let nics: Vec<Nic> =
         vm.spec.nics.iter().enumerate().filter_map(|(index, nic)| self::nic(index, nic, &network)).collect();

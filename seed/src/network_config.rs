@@ -62,6 +62,9 @@ struct Ethernet {
     r#match: Match,
     set_name: String,
     dhcp4: bool,
+    /// By default it is derived from /etc/machine-id, which clones share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dhcp_identifier: Option<&'static str>,
     #[serde(skip_serializing_if = "Not::not")]
     dhcp6: bool,
     #[serde(skip_serializing_if = "Not::not")]
@@ -119,6 +122,7 @@ impl Ethernet {
             r#match: Match { macaddress: nic.mac.to_string() },
             set_name: nic.name.clone(),
             dhcp4: nic.dhcp4,
+            dhcp_identifier: nic.dhcp4.then_some("mac"),
             dhcp6: nic.dhcp6,
             accept_ra: nic.slaac,
             mtu: nic.mtu,

@@ -29,6 +29,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         "node",
         "pvc-node",
         &[
+            "pvc-atomic-file",
             "pvc-model",
             "pvc-proto",
             "pvc-identity",

@@ -78,7 +78,7 @@ fn judge_virtualization(wanted: VirtType, cpuinfo: &str, has_kvm: bool, architec
         Check::new(NAME, Level::Error, says)
             .help(format!("{help}. Or use plain emulation, which is very slow: --virt-type qemu"))
     };
-    let firmware = "switch on virtualization (Intel VT-x, AMD SVM) in the firmware settings; if this host is a VM \
+    let firmware = "enable virtualization (Intel VT-x, AMD SVM) in the firmware settings; if this host is a VM \
                     itself, its hypervisor must allow nested virtualization";
     match (wanted, has_kvm) {
         (VirtType::Qemu, _) => Check::ok(NAME, "not used: VMs run by plain emulation, which is slow"),
@@ -89,7 +89,7 @@ fn judge_virtualization(wanted: VirtType, cpuinfo: &str, has_kvm: bool, architec
             missing(says, &format!("`modprobe {module}`; if that fails, {firmware}"))
         }
         (VirtType::Kvm, false) if architecture == "x86_64" => {
-            missing("the processor does not offer virtualization, or it is switched off", firmware)
+            missing("the processor does not offer virtualization, or it is disabled", firmware)
         }
         (VirtType::Kvm, false) => missing("there is no /dev/kvm", "see `dmesg | grep -i kvm`"),
     }
@@ -164,7 +164,7 @@ mod tests {
         let unloaded = judge("processor : 0\nflags\t\t: fpu svm sse\n", false);
         assert!(unloaded.help.starts_with("`modprobe kvm_amd`") && unloaded.level == Level::Error);
         let off = judge("flags : fpu vmx_not\n", false);
-        assert!(off.says.contains("switched off") && off.help.contains("--virt-type qemu"), "{off:?}");
+        assert!(off.says.contains("disabled") && off.help.contains("--virt-type qemu"), "{off:?}");
         assert_eq!(judge_virtualization(VirtType::Qemu, "", false, "x86_64").level, Level::Ok);
     }
 

@@ -53,7 +53,7 @@ pub async fn libvirt() -> Option<Check> {
     let listens = tool::run("systemctl", &["is-active", UNITS[1]], LIMIT).await.is_ok();
     Some(match listens {
         true => Check::ok(NAME, "it listens for other hosts"),
-        false => Check::new(NAME, Level::Todo, "its socket for other hosts gets switched on"),
+        false => Check::new(NAME, Level::Todo, "its socket for other hosts gets enabled"),
     })
 }
 
@@ -65,7 +65,7 @@ pub fn frr() -> Check {
                 .help("`apt-get install frr`, then run this again")
         }
         Some(true) => Check::ok(NAME, "it has BGP and BFD"),
-        Some(false) => Check::new(NAME, Level::Todo, "BGP and BFD get switched on in /etc/frr/daemons"),
+        Some(false) => Check::new(NAME, Level::Todo, "BGP and BFD get enabled in /etc/frr/daemons"),
     }
 }
 

@@ -62,7 +62,7 @@ impl VmImageArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "`pvc api deploy` runs this by itself. The image has this host's Debian release and its pvc-api."
+    after_help = "`pvc api deploy` runs this automatically. The image has this host's Debian release and its pvc-api."
 )]
 pub struct ApiImageArgs {
     /// File for the image

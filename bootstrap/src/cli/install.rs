@@ -24,7 +24,7 @@ pub async fn run() -> anyhow::Result<()> {
     install::bring_up(&boot, &machine.sys, &screen).await?;
     install::install(&boot, &machine, &screen, ASK_EVERY).await?;
     tokio::time::sleep(LAST_WORDS).await;
-    restart().context("could not restart this server: switch it off and on")
+    restart().context("could not restart this server: power it off and on")
 }
 
 /// Restarts the machine at once. All that matters is on the disk already.

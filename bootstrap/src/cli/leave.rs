@@ -76,7 +76,7 @@ impl LeaveArgs {
         if admin.exists() && !self.without_cluster {
             let admin = admin.display();
             tell(&format!(
-                "The certificate of the cluster's first administrator is now in {admin}. Move that folder to the computer \
+                "The certificate of the cluster's first administrator is now in {admin}. Move that directory to the computer \
                  from which you manage the cluster: `pvc connection add --help`."
             ));
         }

@@ -37,6 +37,7 @@ fn rendered(setup: &HostSetup) -> anyhow::Result<String> {
             virt_type: setup.virt_type,
             starts_at_once: STARTS_AT_ONCE,
             reserved_memory_mib: None,
+            image_proxy: None,
         },
         console_dir: PathBuf::from("/var/log/pvc/guests"),
         pki_dir: own.pki.clone(),

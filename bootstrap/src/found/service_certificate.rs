@@ -70,7 +70,7 @@ impl ServiceCertificate {
         let held = credentials.leaf();
         if held.identity != wanted.identity || held.cluster_id != ca.cluster_id() {
             bail!(
-                "{} already holds the certificate of {} of cluster {}; choose another folder",
+                "{} already holds the certificate of {} of cluster {}; choose another directory",
                 self.out.display(),
                 held.identity,
                 held.cluster_id

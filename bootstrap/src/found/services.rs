@@ -114,7 +114,7 @@ impl Step<HostSetup> for DropIns {
     async fn act(&self, _: &mut HostSetup) -> anyhow::Result<()> {
         for (name, text) in DROP_INS {
             let path = PathBuf::from("/etc/systemd").join(name);
-            durable_file::make_directory(path.parent().context("a path with folders")?, 0o755)?;
+            durable_file::make_directory(path.parent().context("a path with directories")?, 0o755)?;
             durable_file::write(&path, text.as_bytes(), 0o644)?;
         }
         systemctl(&["daemon-reload"]).await?;

@@ -54,7 +54,7 @@ const DISK_MODULES: [&str; 11] = [
 pub(super) fn kernel(root: &Path) -> Result<String, ImageError> {
     let folder = root.join("boot");
     let read = fs::read_dir(&folder).and_then(|entries| entries.collect::<Result<Vec<_>, _>>());
-    let entries = read.map_err(|source| FileError::new("read the folder", &folder, source))?;
+    let entries = read.map_err(|source| FileError::new("read the directory", &folder, source))?;
     let version =
         |entry: &fs::DirEntry| entry.file_name().to_str()?.strip_prefix("vmlinuz-").map(str::to_owned);
     let kernels: Vec<String> = entries.iter().filter_map(version).collect();
@@ -130,7 +130,7 @@ pub(super) async fn bios_core(root: &Path, filesystem: &Uuid) -> Result<BiosCore
     let modules = root.join("boot/grub/i386-pc");
     durable_file::make_directory(&modules, 0o755)?;
     let from = root.join(BIOS_MODULES);
-    let fail = |source| FileError::new("read the folder", &from, source);
+    let fail = |source| FileError::new("read the directory", &from, source);
     for entry in fs::read_dir(&from).map_err(fail)? {
         let path = entry.map_err(fail)?.path();
         if let Some(name) = path.file_name()

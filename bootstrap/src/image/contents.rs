@@ -104,7 +104,7 @@ fn boot_menu(kernel: &str, filesystem: &Uuid) -> String {
 }
 
 fn remove_host_keys(folder: &Path) -> Result<(), ImageError> {
-    let fail = |source| FileError::new("read the folder", folder, source);
+    let fail = |source| FileError::new("read the directory", folder, source);
     for entry in fs::read_dir(folder).map_err(fail)? {
         let entry = entry.map_err(fail)?;
         if entry.file_name().as_encoded_bytes().starts_with(b"ssh_host_") {

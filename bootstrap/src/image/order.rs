@@ -159,7 +159,7 @@ fn is_installed(program: &str) -> bool {
 /// The files of `pvcd` and `pvc`. Other packages in the folder are ignored.
 fn packages_in(folder: &Path) -> Result<Vec<PathBuf>, ImageError> {
     let read = fs::read_dir(folder).and_then(|entries| entries.collect::<Result<Vec<_>, _>>());
-    let entries = read.map_err(|source| FileError::new("read the folder", folder, source))?;
+    let entries = read.map_err(|source| FileError::new("read the directory", folder, source))?;
     let find = |package: &str| {
         let is_it = |name: &str| name.starts_with(&format!("{package}_")) && name.ends_with("_amd64.deb");
         let found = entries.iter().filter(|entry| entry.file_name().to_str().is_some_and(is_it));
@@ -168,7 +168,7 @@ fn packages_in(folder: &Path) -> Result<Vec<PathBuf>, ImageError> {
         let shown = folder.display();
         let file = newest.ok_or_else(|| {
             ImageError::Lacks(format!(
-                "there is no {package}_*_amd64.deb in {shown}: use --packages with the folder of PVC's \
+                "there is no {package}_*_amd64.deb in {shown}: use --packages with the directory of PVC's \
                  packages, such as target/packages after `make deb`"
             ))
         })?;

@@ -46,7 +46,7 @@ async fn uri_of(package: &str) -> Result<String, ImageError> {
     let uri = asked.split('\'').nth(1).map(str::to_owned);
     uri.ok_or_else(|| {
         ImageError::Lacks(format!(
-            "apt has no source for the package {package}: use --packages with the folder of PVC's packages, or add \
+            "apt has no source for the package {package}: use --packages with the directory of PVC's packages, or add \
              their repository to apt's sources"
         ))
     })

@@ -115,7 +115,7 @@ fn spare(node: &str, status: &ClusterStatus) -> anyhow::Result<String> {
     }
     Ok(match others.len() {
         2 => {
-            "Two coordinators stay. If one of them dies, the cluster stands still: let another one join soon."
+            "Two coordinators stay. If one of them dies, the cluster loses its quorum: let another one join soon."
                 .to_owned()
         }
         _ => String::new(),

@@ -94,7 +94,7 @@ impl Wizard {
         if checks::worst(&found) == Level::Error {
             tell(checks::table(&found, Level::Error).trim_end());
             if !self.manner.force && !self.manner.complete {
-                bail!("this host is not ready, and nothing was changed; --force goes on all the same");
+                bail!("this host is not ready, and nothing was changed; --force continues all the same");
             }
         }
         self.checks.extend(found);

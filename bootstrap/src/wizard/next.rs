@@ -47,7 +47,7 @@ pub async fn after_founding(setup: &HostSetup, answers: &Answers, survey: &Surve
             None => Err(anyhow::anyhow!("its password is needed")),
         };
         text += &match set {
-            Ok(()) => format!("\nThe cluster can switch this host off by its BMC at {address}.\n"),
+            Ok(()) => format!("\nThe cluster can power this host off by its BMC at {address}.\n"),
             Err(error) => bmc_command(&setup.node, address, user, &format!("{error:#}")),
         };
     } else {
@@ -97,7 +97,7 @@ pub async fn store_name(setup: &HostSetup) -> anyhow::Result<()> {
 /// Lets the new cluster found Ceph, and returns the commands that give it disks.
 pub async fn found_ceph(setup: &HostSetup) -> String {
     match call_new_cluster(setup, InitCephRequest { request_id: request_id() }).await {
-        Err(error) => format!("\nCeph was not founded ({error:#}): pvc storage ceph init"),
+        Err(error) => format!("\nCeph was not created ({error:#}): pvc storage ceph init"),
         Ok(_) => "\nCeph needs its packages and a disk on each of three hosts, and then a pool:\n\
                   \x20   apt install ceph-mon ceph-mgr ceph-osd qemu-block-extra\n\
                   \x20   pvc storage osd add NODE DEVICE\n\
@@ -118,7 +118,7 @@ pub async fn after_joining(setup: &HostSetup, survey: &Survey) -> String {
     } else if !known {
         let _ = write!(
             text,
-            "\nLet the cluster switch this host off when it is dead:\n\
+            "\nLet the cluster power this host off when it is dead:\n\
              \x20   pvc node bmc set {} --address ADDRESS --user USER",
             setup.node
         );
@@ -128,7 +128,7 @@ pub async fn after_joining(setup: &HostSetup, survey: &Survey) -> String {
 
 fn bmc_command(node: &str, address: &str, user: &str, why: &str) -> String {
     format!(
-        "\nThe BMC is not set yet ({why}). With it, the cluster can switch this host off when it is dead:\n\
+        "\nThe BMC is not set yet ({why}). With it, the cluster can power this host off when it is dead:\n\
          \x20   pvc node bmc set {node} --address {address} --user {user}\n"
     )
 }

@@ -145,7 +145,7 @@ fn bmc(survey: &Survey, console: Option<&mut Console>) -> anyhow::Result<Bmc> {
     let found = found.unwrap_or(Bmc::Nothing);
     let Some(console) = console else { return Ok(found) };
     console.tell(
-        "\nWith this host's BMC (IPMI), the cluster can switch the host off when it is dead, and restart its VMs.",
+        "\nWith this host's BMC (IPMI), the cluster can power the host off when it is dead, and restart its VMs.",
     );
     Ok(console.ask("BMC as USER@ADDRESS, or none", Some(&found.to_string()), str::parse)?)
 }

@@ -134,7 +134,7 @@ pub fn find(wanted: Option<&str>) -> anyhow::Result<Vec<Scenario>> {
         scenarios.retain(|s| if exact { s.title == title } else { s.title.contains(title) });
     }
     if scenarios.is_empty() {
-        anyhow::bail!("there is no scenario {}", wanted.unwrap_or("in the folder"));
+        anyhow::bail!("there is no scenario {}", wanted.unwrap_or("in the directory"));
     }
     Ok(scenarios)
 }

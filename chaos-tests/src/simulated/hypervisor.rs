@@ -8,8 +8,9 @@ use pvc_model::Uid;
 use pvc_model::vm::Mac;
 use pvc_node::hypervisor::fake::FakeHypervisor;
 use pvc_node::hypervisor::{
-    Console, DiskCopy, Ending, Guest, GuestNic, GuestSpec, HostFacts, Hypervisor, HypervisorError, LiveDisk,
-    LiveNic, MigrateError, MigrationOrder, MigrationProgress, MigrationReport, NicPort, ResolvedDisk, Stamp,
+    Console, DiskCopy, DiskMirror, Ending, Guest, GuestNic, GuestSpec, HostFacts, Hypervisor,
+    HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress, MigrationReport,
+    MirrorProgress, NicPort, ResolvedDisk, Stamp,
 };
 use pvc_node::storage::{DiskSource, Work};
 use raft_store::Pause;
@@ -76,6 +77,14 @@ impl Hypervisor for Watched {
 
     async fn detach_disk(&self, uid: Uid, disk: &DiskSource) -> Result<(), HypervisorError> {
         self.pause.hold(self.inner.detach_disk(uid, disk)).await
+    }
+
+    async fn mirror_disk(&self, uid: Uid, mirror: &DiskMirror) -> Result<MirrorProgress, HypervisorError> {
+        self.pause.hold(self.inner.mirror_disk(uid, mirror)).await
+    }
+
+    async fn limit_disk(&self, uid: Uid, disk: &ResolvedDisk) -> Result<(), HypervisorError> {
+        self.pause.hold(self.inner.limit_disk(uid, disk)).await
     }
 
     async fn go_on_from(&self, spec: &GuestSpec, memory: &Path) -> Result<(), HypervisorError> {

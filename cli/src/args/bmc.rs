@@ -6,7 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 #[derive(Debug, Subcommand)]
 pub enum BmcCommand {
-    /// Set the BMC that can switch a node off when the node does not answer. The BMC is contacted first, as a test
+    /// Set the BMC that can power a node off when the node does not answer. The BMC is contacted first, as a test
     Set(BmcSet),
     /// Show a node's BMC, its identity and the power state. Switches nothing
     Check { node: String },

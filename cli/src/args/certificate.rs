@@ -14,9 +14,9 @@ pub enum CertificateCommand {
         /// Show only the certificates of this identity, such as admin/alice
         identity: Option<String>,
     },
-    /// Create a certificate for another administrator, in a folder for pvc connection add --credentials
+    /// Create a certificate for another administrator, in a directory for pvc connection add --credentials
     #[command(after_help = "Example:\n  pvc certificate create alice --out ./alice\n\n\
-        The private key is made here and leaves this host only with the folder.")]
+        The private key is made here and leaves this host only with the directory.")]
     Create {
         /// The administrator's name. Can contain letters, digits and . _ @ -
         name: String,
@@ -27,7 +27,7 @@ pub enum CertificateCommand {
         #[arg(long, value_parser = parse_duration, value_name = "TIME", default_value = "365d")]
         expires: Duration,
     },
-    /// Renew your own certificate in its folder: before it expires, or when the cluster's CA is being replaced
+    /// Renew your own certificate in its directory: before it expires, or when the cluster's CA is being replaced
     Renew,
     /// Revoke one certificate, or all certificates of an administrator or service
     #[command(
@@ -40,7 +40,7 @@ pub enum CertificateCommand {
         /// admin/NAME, service/NAME, or a serial number from pvc certificate list
         who: String,
         /// Also revoke what this administrator or service has created for others
-        #[arg(long)]
+        #[arg(long = "revoke-issued", alias = "made")]
         made: bool,
     },
 }

@@ -39,10 +39,10 @@ pub enum ClusterCommand {
         /// Where `pvc ui` finds the web interface, such as https://pvc.example.org:7370
         #[arg(long, value_name = "URL")]
         web_address: Option<String>,
-        /// Replace a voter with a standby after it has been silent for this time: 5s to 1d, or `never`
+        /// Replace a voter with a standby after it has been unreachable for this time: 5s to 1d, or `never`
         #[arg(long, value_name = "TIME", value_parser = parse_replace_after)]
         replace_voter_after: Option<u32>,
-        /// What to do about the start of a VM that leaves too little room to recover from the death of any one node
+        /// What to do about the start of a VM that leaves too little capacity to recover from the death of any one node
         #[arg(long, value_enum)]
         admission: Option<AdmissionWord>,
         /// Maximum number of simultaneous migrations from one node, and to one node: 1 to 16
@@ -74,7 +74,7 @@ pub enum ClusterCommand {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Install new packages on all nodes, one after the other. VMs run on
+    /// Install new packages on all nodes, one after the other. VMs keep running
     Upgrade(UpgradeArgs),
     /// Write a backup of the cluster's whole state to a file, and verify it
     Backup {
@@ -99,7 +99,7 @@ pub enum ClusterCommand {
     },
     /// Enable automatic fencing and recovery again
     Arm,
-    /// Confirm that nodes which became silent together are dead. They are fenced, and their VMs start elsewhere
+    /// Confirm that nodes which became unreachable together are dead. They are fenced, and their VMs start elsewhere
     ReleaseBrake,
     /// Manage the nodes that vote: 1, 3 or 5 of them
     #[command(subcommand)]

@@ -21,7 +21,7 @@ pub enum EnrollmentCommand {
         #[command(flatten)]
         order: Order,
     },
-    /// Accept a server before it is switched on. It is recognised by its MAC address, so use this only where nobody else
+    /// Accept a server before it is powered on. It is recognised by its MAC address, so use this only where nobody else
     /// can use that address
     Expect {
         /// MAC address of the network device that it boots from

@@ -11,8 +11,8 @@ use crate::spec::size::{parse_bytes, parse_mib};
 pub enum ImageCommand {
     /// Add an image from a file or from the web
     ///
-    /// Takes disk images (qcow2, raw, vmdk, vhdx, vhd, vdi) and CD images (iso), also packed by gzip, xz, zstd or bzip2, and
-    /// archives with one disk (ova, tar). If the upload breaks off, the same command continues it.
+    /// Takes disk images (qcow2, raw, vmdk, vhdx, vhd, vdi) and CD images (iso), also compressed by gzip, xz, zstd or bzip2, and
+    /// archives with one disk (ova, tar). If the upload is interrupted, the same command continues it.
     #[command(after_help = ADD_EXAMPLES)]
     Add {
         name: String,
@@ -31,7 +31,8 @@ pub enum ImageCommand {
     List(ImageList),
     /// Show the details of an image
     Info { name: String },
-    /// Make an image of a VM that is off, or of a volume
+    /// Create an image of a VM that is off, or of a volume
+    #[command(name = "create", alias = "make")]
     Make {
         name: String,
         #[command(flatten)]

@@ -62,7 +62,7 @@ pub enum NetworkCommand {
     /// Manage port forwards, which lead from a port outside to a VM
     #[command(subcommand)]
     Forward(ForwardCommand),
-    /// Manage addresses outside that belong to one VM each
+    /// Manage external IPs that belong to one VM each
     #[command(subcommand)]
     Address(AddressCommand),
     /// Manage upstream routers, to which the client networks are announced

@@ -8,7 +8,7 @@ use super::network::Expected;
 
 #[derive(Debug, Subcommand)]
 pub enum ForwardCommand {
-    /// Forward a port of the floating address, or of another address outside, to a VM
+    /// Forward a port of the floating address, or of another external IP, to a VM
     #[command(after_help = "Examples:
   pvc network forward add lan web --port 443 --to 10.1.0.10:8443
   pvc network forward add lan dns --protocol udp --port 53 --address 192.0.2.60 --to 10.1.0.11")]
@@ -48,7 +48,7 @@ pub enum ForwardCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum AddressCommand {
-    /// Give a VM an address outside, for connections to it and from it
+    /// Give a VM an external IP, for connections to it and from it
     #[command(after_help = "Example:\n  pvc network address add lan 192.0.2.50 --to 10.1.0.10")]
     Add {
         /// Number or description of the network
@@ -61,7 +61,7 @@ pub enum AddressCommand {
         #[command(flatten)]
         expected: Expected,
     },
-    /// Take an address outside back from its VM
+    /// Take an external IP back from its VM
     Remove {
         /// Number or description of the network
         network: String,
@@ -69,7 +69,7 @@ pub enum AddressCommand {
         #[command(flatten)]
         expected: Expected,
     },
-    /// List the addresses outside of a network's VMs
+    /// List the external IPs of a network's VMs
     List {
         /// Number or description of the network
         network: String,

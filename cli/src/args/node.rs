@@ -87,10 +87,10 @@ pub enum NodeCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Manage the BMC that can switch a node off when the node does not answer
+    /// Manage the BMC that can power a node off when the node does not answer
     #[command(subcommand)]
     Bmc(BmcCommand),
-    /// Switch a node on or off through its BMC, like its power button, or show the power state
+    /// Power a node on or off through its BMC, like its power button, or show the power state
     Power {
         node: String,
         #[arg(value_enum)]

@@ -78,7 +78,7 @@ pub enum PoolCommand {
 pub struct PoolAdd {
     /// In a Ceph cluster of the site, a pool of this name must exist
     pub name: String,
-    /// Placement groups to begin with. Ceph adjusts their number by itself
+    /// Placement groups to begin with. Ceph adjusts their number automatically
     pub placement_groups: Option<u32>,
     /// Use this directory, which all hosts share, instead of Ceph
     #[arg(long, value_name = "DIRECTORY", group = "outside")]
@@ -92,7 +92,7 @@ pub struct PoolAdd {
     /// In Ceph: keep the data only on OSDs of this class, such as ssd
     #[arg(short = 't', long, alias = "tier", value_name = "CLASS")]
     pub class: Option<String>,
-    /// --copies and --least, as the Python PVC writes them
+    /// --replicas and --least, as the Python PVC writes them
     #[arg(long, value_name = "copies=3,mincopies=2", value_parser = replication, conflicts_with_all = ["copies", "least"])]
     pub replcfg: Option<(u32, u32)>,
     #[command(flatten)]
@@ -101,8 +101,8 @@ pub struct PoolAdd {
 
 #[derive(Debug, Args)]
 pub struct PoolSettings {
-    /// In Ceph: number of copies of all data, each on another host [default: 3]
-    #[arg(long)]
+    /// In Ceph: number of replicas of all data, each on another host [default: 3]
+    #[arg(long = "replicas", alias = "copies", value_name = "COUNT")]
     pub copies: Option<u32>,
     /// In Ceph: VMs wait while there are fewer copies than this [default: 2, or 1 for fewer than 3 copies]
     #[arg(long, value_name = "COPIES")]
@@ -160,6 +160,8 @@ pub enum OsdCommand {
         /// Destroy what the disk holds
         #[arg(long)]
         overwrite: bool,
+        #[command(flatten)]
+        wait: super::Wait,
     },
     /// List the OSDs
     List,
@@ -168,7 +170,7 @@ pub enum OsdCommand {
     /// Let the light of an OSD's disk blink
     Locate {
         id: u32,
-        /// Switch it off again
+        /// Turn it off again
         #[arg(long)]
         off: bool,
     },
@@ -241,7 +243,7 @@ pub enum VolumeCommand {
     Info { name: String },
     /// Rename a volume, also while a VM uses it
     Rename { name: String, new_name: String },
-    /// Move a volume to another storage pool. Its VM must be off
+    /// Move a volume to another storage pool, also while its VM runs
     Move {
         name: String,
         pool: String,
@@ -301,6 +303,9 @@ pub enum SnapshotCommand {
     Add {
         volume: String,
         snapshot: String,
+        /// One line about the snapshot
+        #[arg(long, value_name = "TEXT")]
+        description: Option<String>,
         #[command(flatten)]
         wait: Wait,
     },
@@ -311,8 +316,8 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Give a volume the content of a snapshot again. The VM that uses the volume must be off
-    #[command(alias = "rollback")]
+    /// Roll a volume back to a snapshot. The VM that uses the volume must be off
+    #[command(name = "rollback", alias = "roll-back")]
     RollBack {
         volume: String,
         snapshot: String,

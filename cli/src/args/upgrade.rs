@@ -13,7 +13,7 @@ pub struct UpgradeArgs {
     #[arg(long = "continue", group = "action")]
     pub resume: bool,
     /// Install the earlier version again, on each node that has got a newer one
-    #[arg(long, group = "action")]
+    #[arg(long = "rollback", alias = "back", group = "action")]
     pub back: bool,
     /// Cancel the upgrade. The node that is being upgraded is finished first
     #[arg(long, group = "action")]

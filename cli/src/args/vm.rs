@@ -42,7 +42,7 @@ pub enum VmCommand {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Shut a VM down through its power button. It is switched off if it does not stop within the grace period
+    /// Shut a VM down through its power button. It is powered off if it does not stop within the grace period
     Shutdown {
         #[command(flatten)]
         vms: Vms,
@@ -51,7 +51,7 @@ pub enum VmCommand {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Switch a VM off immediately. It may lose data
+    /// Power a VM off immediately. It may lose data
     Stop {
         #[command(flatten)]
         vms: Vms,
@@ -71,7 +71,7 @@ pub enum VmCommand {
     Disable {
         #[command(flatten)]
         vms: Vms,
-        /// Switch the VM off immediately. It may lose data
+        /// Power the VM off immediately. It may lose data
         #[arg(long, conflicts_with = "grace")]
         force: bool,
         #[command(flatten)]
@@ -183,9 +183,9 @@ pub enum VmCommand {
     Snapshot(vm_copy::SnapshotCommand),
     /// Copy a VM with its disks, also while it runs
     Clone(vm_copy::Clone),
-    /// Save a VM in a new folder, with its disks
+    /// Save a VM in a new directory, with its disks
     Export(vm_copy::Export),
-    /// Create a VM from a folder that `export` has made, or from an OVA file
+    /// Create a VM from a directory that `export` has made, or from an OVA file
     Import(vm_copy::Import),
     /// Set the password of a user in a VM. The VM needs the package qemu-guest-agent
     Password(Password),
@@ -247,12 +247,15 @@ pub struct Define {
     pub spec: SpecFlags,
     #[command(flatten)]
     pub guest: GuestFlags,
-    /// Profile whose settings the VM gets, unless they are given here. Can be repeated: later ones overrule earlier ones
+    /// Profile whose settings the VM gets, unless they are given here. Can be repeated: later ones override earlier ones
     #[arg(long = "profile", value_name = "PROFILE")]
     pub profiles: Vec<String>,
     /// Value of a variable of the profiles. Can be repeated
     #[arg(long = "var", value_name = "NAME=VALUE", requires = "profiles")]
     pub variables: Vec<String>,
+    /// UUID of the VM, which its guest sees too [default: that of the XML, or a new one]
+    #[arg(long)]
+    pub uuid: Option<String>,
     /// Check the request but change nothing
     #[arg(long)]
     pub dry_run: bool,
@@ -281,11 +284,11 @@ pub struct SpecFlags {
     #[arg(long, value_name = "SIZE", value_parser = parse_mib)]
     pub memory: Option<u64>,
     /// Disk. VOLUME uses an existing volume, VOLUME:SIZE creates it if missing. Optional: ,bus=scsi ,pool=NAME ,ro
-    /// ,image=IMAGE ,cdrom ,iops=COUNT and ,rate=SIZE per second
+    /// ,image=IMAGE ,cdrom ,serial= ,pci= ,iops=COUNT and ,rate=SIZE per second
     #[arg(long = "disk", value_name = "VOLUME[:SIZE]")]
     pub disks: Vec<String>,
     /// NIC (at most 16): network=NUMBER, network=upstream, cluster or storage, or bridge=NAME. Optional: ,mac= ,model=
-    /// ,link=up|down ,rate-in= ,rate-out= ,spoof-check=on|off ,address=IP ,queues=COUNT
+    /// ,link=up|down ,rate-in= ,rate-out= ,spoof-check=on|off ,address=IP ,queues=COUNT ,pci=
     #[arg(long = "nic", value_name = "network=NETWORK")]
     pub nics: Vec<String>,
     /// Tag. Can be repeated; a VM has at most 64 tags
@@ -315,13 +318,13 @@ pub struct SpecFlags {
     /// Maximum pause during a live migration, in ms
     #[arg(long = "max-downtime", value_name = "MS")]
     pub max_downtime: Option<u32>,
-    /// Time that the VM gets to shut down before it is switched off: seconds, or with a unit, such as 3m
+    /// Time that the VM gets to shut down before it is powered off: seconds, or with a unit, such as 3m
     #[arg(long = "shutdown-grace", value_name = "TIME", value_parser = parse_duration)]
     pub shutdown_grace: Option<Duration>,
     /// Number of restarts within ten minutes before a crashing VM is no longer restarted
     #[arg(long = "max-restarts", value_name = "COUNT")]
     pub max_restarts: Option<u32>,
-    /// Priority when there is not enough room for all VMs: the highest is placed first. 0 to 1000 [default: 100]
+    /// Priority when there is not enough capacity for all VMs: the highest is placed first. 0 to 1000 [default: 100]
     #[arg(long, value_name = "NUMBER")]
     pub priority: Option<u32>,
     /// Do not restart the VM elsewhere automatically when its node is dead

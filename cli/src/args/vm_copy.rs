@@ -26,18 +26,18 @@ pub struct Clone {
 pub struct Export {
     /// VM to save. If it runs, its disks are saved as they are at one moment
     pub vm: String,
-    /// New folder, for the VM's spec (NAME.yaml) and its disks as raw images
+    /// New directory, for the VM's spec (NAME.yaml), its disks as raw images, its UEFI variables and its TPM state
     pub folder: PathBuf,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct Import {
-    /// Folder that `pvc vm export` has made, or an OVA file
+    /// Directory that `pvc vm export` has made, or an OVA file
     pub source: PathBuf,
     /// NIC of the VM, as for `vm create`, instead of the saved ones. A VM from an OVA has only these. Can be repeated
     #[arg(long = "nic", value_name = "network=NETWORK")]
     pub nics: Vec<String>,
-    /// Another name for the VM. Its volumes are renamed too, and its NICs get new MAC addresses
+    /// Another name for the VM. It is then a copy, with new volume names, MAC addresses and UUID
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// Storage pool for the disks
@@ -47,23 +47,30 @@ pub struct Import {
 
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Take a snapshot of all disks of a VM, also while it runs
+    /// Take a snapshot of the disks and settings of a VM, also while it runs
     Add {
         vm: String,
         snapshot: String,
-        /// Save the memory of the running VM too. It stands still meanwhile. After `roll-back`, the VM goes on at this moment when
+        /// Save the memory of the running VM too. It is paused meanwhile. After a rollback, the VM resumes at this moment when
         /// it is started
         #[arg(long)]
         memory: bool,
+        /// One line about the snapshot
+        #[arg(long, value_name = "TEXT")]
+        description: Option<String>,
         #[command(flatten)]
         wait: Wait,
     },
     /// List the snapshots of a VM
     List { vm: String },
-    /// Give all disks of a VM that is off the content of a snapshot again. Snapshots stay
+    /// Roll a VM back to the disks and settings of a snapshot. Snapshots stay
+    #[command(name = "rollback", alias = "roll-back")]
     RollBack {
         vm: String,
         snapshot: String,
+        /// Power the VM off before, if it runs, and start it afterwards. Otherwise it must be off
+        #[arg(long)]
+        start: bool,
         #[command(flatten)]
         wait: Wait,
     },

@@ -13,7 +13,7 @@ pub enum DiskCommand {
     Add {
         vm: String,
         /// VOLUME uses an existing volume, VOLUME:SIZE creates it if missing. Optional: ,bus=scsi ,pool=NAME ,ro
-        /// ,image=IMAGE
+        /// ,image=IMAGE ,serial= ,pci=
         #[arg(value_name = "VOLUME[:SIZE]")]
         disk: String,
         #[command(flatten)]

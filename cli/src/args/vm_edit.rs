@@ -76,7 +76,7 @@ pub struct Meta {
     /// Maximum pause during a live migration, in ms
     #[arg(short = 'd', long, value_name = "MS")]
     pub max_downtime: Option<u32>,
-    /// Priority when there is not enough room for all VMs: the highest is placed first. 0 to 1000
+    /// Priority when there is not enough capacity for all VMs: the highest is placed first. 0 to 1000
     #[arg(long, value_name = "NUMBER")]
     pub priority: Option<u32>,
     /// Whether to restart the VM elsewhere when its node is dead

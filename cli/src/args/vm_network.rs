@@ -51,7 +51,10 @@ pub struct NicAdd {
     /// MAC address [default: chosen by the cluster]
     #[arg(long, value_name = "MAC")]
     pub mac: Option<String>,
-    /// NIC model: virtio, e1000e or rtl8139 [default: virtio]
+    /// PCI address in the guest, such as 00:12 [default: the first free one]
+    #[arg(long, value_name = "BUS:SLOT")]
+    pub pci: Option<String>,
+    /// NIC model: virtio, e1000e, e1000, vmxnet3 or rtl8139 [default: virtio]
     #[arg(long, value_name = "MODEL")]
     pub model: Option<String>,
     /// Add the NIC with its link down, as if its cable were unplugged
@@ -94,7 +97,7 @@ pub struct NicModify {
     /// Set the link up or down, as if its cable were plugged in or unplugged
     #[arg(long, value_enum)]
     pub link: Option<LinkWord>,
-    /// NIC model: virtio, e1000e or rtl8139. Takes effect at the next start
+    /// NIC model: virtio, e1000e, e1000, vmxnet3 or rtl8139. Takes effect at the next start
     #[arg(long, value_name = "MODEL")]
     pub model: Option<String>,
     /// Limit for traffic to the VM, such as 100M or 100M/200M/1M; or none

@@ -37,10 +37,10 @@ async fn status(cx: &mut Context<'_>) -> Result<Authority, Failure> {
 
 async fn roll(cx: &mut Context<'_>) -> Result<(), Failure> {
     let mut now = status(cx).await?;
-    let mut begin = now.step() == AuthorityStep::Unspecified;
-    if begin {
+    if now.step() == AuthorityStep::Unspecified {
         let what = "the cluster's CA gets a new root certificate, and every host a new certificate; nothing is interrupted. At the end, people and programs that have not renewed their certificates are refused";
         cx.confirm("cluster/ca", what)?;
+        now = cx.call(RollAuthorityRequest { begin: true, end: false, request_id: request_id() }).await?;
     }
     let (mut end, mut renewed, mut told) = (false, false, String::new());
     loop {
@@ -56,8 +56,7 @@ async fn roll(cx: &mut Context<'_>) -> Result<(), Failure> {
                 }
             }
         }
-        let is_up_to_people =
-            now.step() == AuthorityStep::Sign && now.waits_for.is_empty() && !now.ending.is_empty();
+        let is_up_to_people = now.step() == AuthorityStep::Sign && now.waits_for.is_empty();
         if is_up_to_people && !end {
             now = after_services_have_renewed(cx).await?;
             let list = show::authority::ending(&now.ending);
@@ -70,8 +69,11 @@ async fn roll(cx: &mut Context<'_>) -> Result<(), Failure> {
             }
             end = true;
         }
-        now = cx.call(RollAuthorityRequest { begin, end, request_id: request_id() }).await?;
-        begin = false;
+        // The cluster takes all other steps by itself.
+        now = match is_up_to_people {
+            true => cx.call(RollAuthorityRequest { begin: false, end, request_id: request_id() }).await?,
+            false => status(cx).await?,
+        };
         if now.step() == AuthorityStep::Unspecified {
             return cx.done(&now, &now.root, format!("the cluster's CA has a new root, {}", now.root));
         }
@@ -103,7 +105,7 @@ pub async fn renew_own(cx: &mut Context<'_>) -> Result<Timestamp, Failure> {
     let (name, connection) = Connections::load()?.choose(cx.global.connection.as_deref())?;
     let failed = |detail: String| Failure::new(Exit::Other, format!("connection/{name}"), detail);
     let Some(folder) = &connection.credentials else {
-        let detail = "it has no folder with a certificate";
+        let detail = "it has no directory with a certificate";
         return Err(
             failed(detail.to_owned()).help("create another: pvc certificate create NAME --out FOLDER")
         );

@@ -32,7 +32,7 @@ pub async fn run(cx: &mut Context<'_>, command: CertificateCommand) -> Result<()
         }
         CertificateCommand::Revoke { who, made } if who.contains('/') => revoke_all(cx, &who, made).await,
         CertificateCommand::Revoke { made: true, who } => {
-            let detail = "--made: this works only with a name, because it revokes everything that this person or service has created";
+            let detail = "--revoke-issued: this works only with a name, because it revokes everything that this person or service has created";
             Err(Failure::usage(format!("certificate/{who}"), detail).help("use the name, as in admin/alice"))
         }
         CertificateCommand::Revoke { who, .. } => {
@@ -79,7 +79,7 @@ async fn revoke_all(cx: &mut Context<'_>, who: &str, mut with_made: bool) -> Res
         String::new()
     } else {
         format!(
-            "\nWhat {who} has created is still valid:\n{made}To revoke it: pvc certificate revoke {who} --made"
+            "\nWhat {who} has created is still valid:\n{made}To revoke it: pvc certificate revoke {who} --revoke-issued"
         )
     };
     cx.done(&reply, who, format!("{who} revoked{left}"))
@@ -102,9 +102,9 @@ fn made_lines(known: &ListCertificatesResponse) -> String {
 async fn create(cx: &mut Context<'_>, name: &str, out: &Path, seconds: u64) -> Result<(), Failure> {
     let subject = out.display().to_string();
     if out.join("node.pem").exists() {
-        return Err(Failure::usage(subject, "--out: the folder already holds a certificate")
+        return Err(Failure::usage(subject, "--out: the directory already holds a certificate")
             .rule("folder-must-be-free")
-            .help("choose another folder"));
+            .help("choose another directory"));
     }
     let failed = |detail: String| Failure::new(Exit::Other, &subject, detail);
     // Create the folder before the certificate is signed. Otherwise a valid certificate could exist that is stored
@@ -113,7 +113,7 @@ async fn create(cx: &mut Context<'_>, name: &str, out: &Path, seconds: u64) -> R
         .recursive(true)
         .mode(0o700)
         .create(out)
-        .map_err(|error| failed(format!("--out: the folder can't be created: {error}")))?;
+        .map_err(|error| failed(format!("--out: the directory can't be created: {error}")))?;
     let key = KeyPair::generate().map_err(|error| failed(error.to_string()))?;
     let csr_pem = key.csr_pem().map_err(|error| failed(error.to_string()))?;
     let request = CreateCertificateRequest {
@@ -130,7 +130,7 @@ async fn create(cx: &mut Context<'_>, name: &str, out: &Path, seconds: u64) -> R
     let until = time(reply.certificate.as_ref().and_then(|made| made.expire_time.as_ref()));
     let sentence = format!(
         "admin/{name} has a certificate until {until}, in {subject}\n\
-         Bring the folder to its owner, who uses it by: pvc connection add NAME --address HOST:PORT --credentials FOLDER"
+         Bring the directory to its owner, who uses it by: pvc connection add NAME --address HOST:PORT --credentials FOLDER"
     );
     cx.done(&reply, name, sentence)
 }

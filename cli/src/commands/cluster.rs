@@ -89,7 +89,7 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
         }
         ClusterCommand::Arm => {
             let status = cx.call(ArmRecoveryRequest { request_id: request_id() }).await?;
-            cx.done(&status, "cluster", "silent nodes are fenced and their VMs recovered".to_owned())
+            cx.done(&status, "cluster", "unreachable nodes are fenced and their VMs recovered".to_owned())
         }
         ClusterCommand::ReleaseBrake => {
             let held = status(cx).await?.brake.unwrap_or_default().nodes.join(", ");

@@ -10,8 +10,6 @@ mod cluster;
 mod connection;
 mod enrollment;
 mod history;
-mod image;
-mod image_build;
 mod login;
 mod logs;
 mod network;
@@ -29,16 +27,6 @@ mod upgrade;
 mod usage;
 mod user;
 mod vm;
-mod vm_copy;
-mod vm_disk;
-mod vm_edit;
-mod vm_editor;
-mod vm_guest;
-mod vm_import;
-mod vm_network;
-mod vm_power;
-mod vm_snapshot;
-mod volume;
 mod watch;
 mod why;
 
@@ -131,7 +119,7 @@ pub async fn run(cx: &mut Context<'_>, command: Command) -> Result<(), Failure> 
         Command::Cluster(command) => cluster::run(cx, command).await,
         Command::Node(command) => node::run(cx, command).await,
         Command::Vm(command) => vm::run(cx, *command).await,
-        Command::Image(command) => image::run(cx, command).await,
+        Command::Image(command) => storage::image::run(cx, command).await,
         Command::Profile(command) => profile::run(cx, command).await,
         Command::Affinity(command) => affinity::run(cx, command).await,
         Command::Network(command) => network::run(cx, *command).await,

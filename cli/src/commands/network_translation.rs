@@ -77,7 +77,7 @@ pub async fn address(cx: &mut Context<'_>, command: AddressCommand) -> Result<()
                 request_id: request_id(),
             };
             let reply = cx.call(request).await?;
-            done(cx, &reply, &format!("outside address {address} removed"))
+            done(cx, &reply, &format!("external IP {address} removed"))
         }
         AddressCommand::List { network } => {
             let network = get(cx, &network).await?;

@@ -123,7 +123,7 @@ pub async fn run(cx: &mut Context<'_>, command: NodeCommand) -> Result<(), Failu
 /// A warning for every removed node. A coordinator loses its role before it is removed, so the cluster no longer knows
 /// whether the node was one.
 const HAD_CA: &str = "\nIf it ever was a coordinator, its copy of the key of the cluster's CA stays good until the CA is replaced: \
-                      pvc cluster ca roll";
+                      pvc cluster ca rotate";
 
 /// VMs whose settings name a node, and its OSDs.
 struct Pointing {

@@ -62,7 +62,7 @@ pub enum UserCommand {
     Remove {
         name: String,
         /// Also revoke the tokens and certificates that the user has created
-        #[arg(long)]
+        #[arg(long = "revoke-issued", alias = "made")]
         made: bool,
     },
     /// Change your own password

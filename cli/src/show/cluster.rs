@@ -43,7 +43,7 @@ pub fn page(status: &ClusterStatus, colour: bool) -> String {
             );
             if !member.leader {
                 line.push_str(&format!(
-                    ", {} behind, silent for {:.1} s",
+                    ", {} behind, unreachable for {:.1} s",
                     member.behind, member.silent_seconds
                 ));
             }
@@ -210,7 +210,7 @@ fn placement(status: &ClusterStatus) -> String {
         Admission::Refuse => "no VM starts without spare capacity for a node's death",
     };
     let balance = match settings.balance() {
-        Balance::Automatic => "balanced by itself",
+        Balance::Automatic => "balanced automatically",
         Balance::Manual | Balance::Unspecified => "balanced by people",
     };
     let migrations = if settings.migrations_per_node == 0 { 2 } else { settings.migrations_per_node };
@@ -229,8 +229,8 @@ pub fn balance(plan: &BalancePlan, colour: bool) -> String {
 /// What happens to a voter that dies.
 fn silent_voters(status: &ClusterStatus) -> String {
     match status.settings.as_ref().map_or(0, |settings| settings.replace_voter_after_seconds) {
-        0 => "a silent voter is replaced by people only".to_owned(),
-        seconds => format!("a voter is replaced by a standby when it was silent for {seconds} s"),
+        0 => "an unreachable voter is replaced by people only".to_owned(),
+        seconds => format!("a voter is replaced by a standby when it was unreachable for {seconds} s"),
     }
 }
 

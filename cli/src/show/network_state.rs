@@ -36,7 +36,7 @@ fn seen(host: &HostNetworkState, managed: bool) -> Vec<String> {
     }
     lines.extend(host.peers.iter().map(session));
     if !host.outside_addresses.is_empty() {
-        lines.push(format!("outside addresses {}", host.outside_addresses.join(", ")));
+        lines.push(format!("external IPs {}", host.outside_addresses.join(", ")));
     }
     if !host.resolvers.is_empty() {
         lines.push(format!("asks {} for names outside the cluster", host.resolvers.join(", ")));

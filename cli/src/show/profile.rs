@@ -6,7 +6,7 @@ use super::words::name;
 use crate::failure::Failure;
 use crate::output::safe::shown_lines;
 use crate::output::table::{self, Columns, optional, text};
-use crate::spec::written;
+use crate::spec;
 
 const COLUMNS: &Columns<Profile> = &[
     (text("NAME"), |profile| name(profile.meta.as_ref()).into()),
@@ -30,5 +30,5 @@ pub fn table(profiles: &[&Profile], colour: bool) -> String {
 
 /// The profile as a file that `pvc profile add --file` reads.
 pub fn page(profile: &Profile) -> Result<String, Failure> {
-    Ok(shown_lines(&written::yaml(&spec(profile))?).into_owned())
+    Ok(shown_lines(&spec::write_yaml(&spec(profile))?).into_owned())
 }

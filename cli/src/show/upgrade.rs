@@ -34,7 +34,7 @@ fn state(last: &Upgrade) -> String {
     match last.phase() {
         UpgradePhase::Running => format!("an upgrade to {version} is running: pvc task watch {}", last.task),
         UpgradePhase::Stopped => format!(
-            "the upgrade to {version} has stopped: {}. Go on with --continue, --back or --cancel",
+            "the upgrade to {version} has stopped: {}. Go on with --continue, --rollback or --cancel",
             last.reason
         ),
         UpgradePhase::Over | UpgradePhase::Unspecified => format!("the last upgrade, to {version}, is over"),
@@ -50,7 +50,7 @@ pub fn question(asked: &UpgradePlan, reboot: bool, all_packages: bool) -> String
     });
     text.push_str(match reboot {
         true => "Each host reboots. Its VMs move away first, and return afterwards.\n",
-        false => "VMs run on.\n",
+        false => "VMs keep running.\n",
     });
     text
 }
@@ -83,7 +83,7 @@ mod tests {
 NODE  INSTALLED  AVAILABLE  OTHER UPDATES  IN THE WAY
 hv3   -          -                      0  it does not answer
 hv1   0.1.0      0.2.0                  0  -
-the upgrade to pvcd 0.2.0 has stopped: node hv2: no space left. Go on with --continue, --back or --cancel
+the upgrade to pvcd 0.2.0 has stopped: node hv2: no space left. Go on with --continue, --rollback or --cancel
 ";
         assert_eq!(plan(&asked, false), expected);
         assert!(question(&asked, true, false).ends_with("Its VMs move away first, and return afterwards.\n"));

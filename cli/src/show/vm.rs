@@ -158,7 +158,15 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
         .row("Firmware", firmware(&spec))
         .row("Operating system", if spec.os == "windows" { "windows" } else { "" })
         .row("Screen", if spec.no_screen { "none" } else { "" })
-        .row("Cloud-init", if spec.cloud_init.is_some() { "yes; see pvc vm seed" } else { "" })
+        .row(
+            "Cloud-init",
+            match (&spec.cloud_init, &status.cloud_init) {
+                (None, _) => "",
+                (_, Some(run)) if run.failed => "has failed; see pvc vm log",
+                (_, Some(run)) if run.finished => "has finished; see pvc vm seed",
+                _ => "yes; see pvc vm seed",
+            },
+        )
         .row("Boot order", spec.boot_order.join(", "))
         .row("Admin-only", if spec.admin_only { "yes" } else { "" })
         .row("I/O thread", if spec.io_thread { "yes" } else { "" })

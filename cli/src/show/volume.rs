@@ -1,6 +1,6 @@
 //! Volumes and their snapshots.
 
-use pvc_proto::v1::{Volume, VolumePhase, VolumeSnapshot, VolumeUsage};
+use pvc_proto::v1::{VmSnapshot, Volume, VolumePhase, VolumeSnapshot, VolumeUsage};
 
 use super::words::{choice, name, time};
 use crate::output::Tone;
@@ -32,9 +32,27 @@ const IMAGES: &Columns<Volume> = &[
 ];
 const SNAPSHOTS: &Columns<VolumeSnapshot> = &[
     (text("NAME"), |snapshot| snapshot.name.as_str().into()),
-    (text("STATE"), |snapshot| Cell::toned(snapshot_state(snapshot).0, snapshot_state(snapshot).1)),
+    (text("STATE"), |snapshot| state_cell(snapshot.deleting, snapshot.ready)),
     (figures("SIZE"), |snapshot| show_bytes(snapshot.size_bytes).into()),
+    (optional("CREATED"), |snapshot| time(snapshot.create_time.as_ref()).into()),
+    (optional("AUTHOR"), |snapshot| snapshot.author.as_str().into()),
+    (optional("DESCRIPTION"), |snapshot| snapshot.description.as_str().into()),
     (optional("NOTE"), |snapshot| if snapshot.memory { "with memory" } else { "" }.into()),
+];
+const VM_SNAPSHOTS: &Columns<VmSnapshot> = &[
+    (text("NAME"), |snapshot| snapshot.name.as_str().into()),
+    (text("STATE"), |snapshot| match snapshot.missing_volumes.is_empty() {
+        true => state_cell(snapshot.deleting, snapshot.ready),
+        false => Cell::toned("incomplete", Tone::Bad),
+    }),
+    (figures("SIZE"), |snapshot| show_bytes(snapshot.size_bytes).into()),
+    (optional("CREATED"), |snapshot| time(snapshot.create_time.as_ref()).into()),
+    (optional("AUTHOR"), |snapshot| snapshot.author.as_str().into()),
+    (optional("DESCRIPTION"), |snapshot| snapshot.description.as_str().into()),
+    (optional("NOTE"), |snapshot| match &snapshot.missing_volumes[..] {
+        [] => if snapshot.memory { "with memory" } else { "" }.into(),
+        missing => format!("lacks {}", missing.join(", ")).into(),
+    }),
 ];
 
 fn phase(volume: &Volume) -> VolumePhase {
@@ -122,8 +140,13 @@ pub fn page(volume: &Volume, used: &str, colour: bool) -> String {
         .finish()
 }
 
-fn snapshot_state(snapshot: &VolumeSnapshot) -> (&'static str, Tone) {
-    match (snapshot.deleting, snapshot.ready) {
+fn state_cell(deleting: bool, ready: bool) -> Cell {
+    let (state, tone) = snapshot_state(deleting, ready);
+    Cell::toned(state, tone)
+}
+
+fn snapshot_state(deleting: bool, ready: bool) -> (&'static str, Tone) {
+    match (deleting, ready) {
         (true, _) => ("deleting", Tone::Busy),
         (false, true) => ("ready", Tone::Good),
         (false, false) => ("creating", Tone::Busy),
@@ -131,7 +154,23 @@ fn snapshot_state(snapshot: &VolumeSnapshot) -> (&'static str, Tone) {
 }
 
 fn snapshot_line(snapshot: &VolumeSnapshot) -> String {
-    format!("{} ({}, {})", snapshot.name, show_bytes(snapshot.size_bytes), snapshot_state(snapshot).0)
+    format!(
+        "{} ({}, {})",
+        snapshot.name,
+        show_bytes(snapshot.size_bytes),
+        snapshot_state(snapshot.deleting, snapshot.ready).0
+    )
+}
+
+pub fn vm_snapshots(snapshots: &[VmSnapshot], colour: bool) -> String {
+    table::table(VM_SNAPSHOTS, snapshots, colour)
+}
+
+/// " (2026-12-24 10:00, before the upgrade)". Empty: neither is known.
+pub fn taken(snapshot: &VmSnapshot) -> String {
+    let parts = [time(snapshot.create_time.as_ref()), snapshot.description.clone()];
+    let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(", ")) }
 }
 
 /// The snapshots of one volume.

@@ -99,6 +99,8 @@ pub fn disk(text: &str) -> Result<Disk, Failure> {
                 } as i32;
             }
             Some(("pool", pool)) => disk.pool = pool.to_owned(),
+            Some(("serial", serial)) => disk.serial = serial.to_owned(),
+            Some(("pci", address)) => disk.pci_address = address.to_owned(),
             Some(("cache", cache)) => disk.cache = cache.to_owned(),
             Some(("image", image)) => disk.image = image.to_owned(),
             Some(("iops", text)) => {
@@ -117,7 +119,7 @@ pub fn disk(text: &str) -> Result<Disk, Failure> {
     Ok(disk)
 }
 
-const DISK_FORM: &str = "--disk VOLUME[:SIZE][,bus=virtio|scsi|sata][,pool=POOL][,ro][,image=IMAGE][,cdrom][,iops=COUNT][,rate=SIZE][,cache=none|writeback]";
+const DISK_FORM: &str = "--disk VOLUME[:SIZE][,bus=virtio|scsi|sata][,pool=POOL][,ro][,image=IMAGE][,cdrom][,iops=COUNT][,rate=SIZE][,cache=none|writeback][,serial=SERIAL][,pci=BUS:SLOT]";
 
 #[cfg(test)]
 mod tests {

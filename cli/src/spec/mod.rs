@@ -5,13 +5,12 @@ pub mod changes;
 pub mod fields;
 pub mod flags;
 pub mod guest;
-pub mod located;
 pub mod nic;
-pub mod schema;
 pub mod size;
-pub mod written;
 pub mod xml;
 
+use pvc_proto::call::Reflected;
+pub use pvc_proto::spec_file::{located, schema};
 use pvc_proto::v1::VmSpec;
 use serde_json::{Map, Value as Json};
 
@@ -71,6 +70,12 @@ pub fn read_form(text: &str, origin: &str, form: &Form) -> Result<Map<String, Js
         Json::Object(fields) => Ok(fields),
         _ => Err(internal(format!("{} is not an object", form.message))),
     }
+}
+
+/// The message as [`read_form`] reads it.
+pub fn write_yaml(message: &impl Reflected) -> Result<String, Failure> {
+    pvc_proto::spec_file::written::yaml(message)
+        .map_err(|error| Failure::new(Exit::Other, "yaml", error.to_string()))
 }
 
 /// Checks for the fields that every spec needs before the cluster is called. `origin` is the spec's source for error
@@ -156,7 +161,8 @@ priority: 900
             "web1.yaml: line 2, column 1: unknown field \"memry\"; did you mean \"memory\"? [spec-must-fit]; \
              fields: vcpus, memory, disks, nics, tags, meta, boot, migration_method, \
              migration_max_downtime_ms, node_limit, home, restart, raw_xml, cpu_model, machine, \
-             shutdown_grace_seconds, recover, priority, firmware, tpm, os, cloud_init, no_screen, max_vcpus, max_memory_mib, boot_order, io_thread, sockets, threads, admin_only",
+             shutdown_grace_seconds, recover, priority, firmware, tpm, os, cloud_init, no_screen, max_vcpus, max_memory_mib, boot_order, io_thread, sockets, threads, admin_only, \
+             generation_id, pci_addresses",
         );
     }
 
@@ -165,12 +171,12 @@ priority: 900
         refused(
             "vcpus: 2\nnics:\n  - brige: vmbr0\n",
             "web1.yaml: line 3, column 5: unknown field \"brige\"; did you mean \"bridge\"? [spec-must-fit]; \
-             fields: bridge, mac, model, network, link_down, rate_in, rate_out, trusted, addresses, queues",
+             fields: bridge, mac, model, network, link_down, rate_in, rate_out, trusted, addresses, queues, pci_address",
         );
         refused(
             "nics: [{wat: 1}]\n",
             "web1.yaml: line 1, column 9: unknown field \"wat\" [spec-must-fit]; fields: bridge, mac, model, \
-             network, link_down, rate_in, rate_out, trusted, addresses, queues",
+             network, link_down, rate_in, rate_out, trusted, addresses, queues, pci_address",
         );
     }
 

@@ -1,13 +1,12 @@
 //! Parses and formats NICs and their rate limits.
 
-use pvc_model::written::{Decimal, clip};
+pub use pvc_proto::spec_file::rate::{RateError, parse_rate};
 use pvc_proto::v1::{Nic, NicRate};
 
-use super::size::parse_bytes;
 use crate::failure::Failure;
 
 const NIC_FORM: &str = "--nic network=NETWORK|upstream|cluster|storage or bridge=NAME, then [,mac=MAC]\
-    [,model=virtio|e1000e|rtl8139][,link=up|down][,rate-in=RATE][,rate-out=RATE][,spoof-check=on|off][,address=IP]…[,queues=COUNT]";
+    [,model=virtio|e1000e|e1000|vmxnet3|rtl8139][,pci=BUS:SLOT][,link=up|down][,rate-in=RATE][,rate-out=RATE][,spoof-check=on|off][,address=IP]…[,queues=COUNT]";
 
 /// Parses network=NETWORK or bridge=NAME, followed by optional settings.
 pub fn nic(text: &str) -> Result<Nic, Failure> {
@@ -25,6 +24,7 @@ pub fn nic(text: &str) -> Result<Nic, Failure> {
             "network" => nic.network = value.to_owned(),
             "bridge" => nic.bridge = value.to_owned(),
             "mac" => nic.mac = value.to_owned(),
+            "pci" => nic.pci_address = value.to_owned(),
             "model" => nic.model = value.to_owned(),
             "link" => nic.link_down = one_of(["up", "down"])?,
             "rate-in" => nic.rate_in = rate()?,
@@ -48,62 +48,9 @@ pub fn attachment(nic: &Nic) -> &str {
     if nic.network.is_empty() { &nic.bridge } else { &nic.network }
 }
 
-/// An invalid rate. The message repeats the input and describes the format.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "bad rate \"{}\": bits/s with K, M or G, at least 8K, as in 100M; then a peak, and a burst in bytes, as in 100M/200M/1M",
-    clip(.given, 48)
-)]
-pub struct RateError {
-    given: String,
-}
-
-/// The lowest rate limit that can be enforced, in kbit/s.
-const KBIT_MIN: u32 = 8;
-
-/// Parses AVERAGE[/PEAK[/BURST]]. The rates are in bits/s with decimal units, as usual for networks.
-pub fn parse_rate(text: &str) -> Result<NicRate, RateError> {
-    let refuse = || RateError { given: text.to_owned() };
-    // Remove the slash in units such as "100 Mbit/s".
-    let plain = text.replace("/s", "");
-    let mut parts = plain.split('/');
-    let average = parts.next().and_then(kbit).ok_or_else(refuse)?;
-    let peak = parts.next().map(|part| kbit(part).ok_or_else(refuse)).transpose()?;
-    let burst = parts.next().map(|part| kib(part).ok_or_else(refuse)).transpose()?;
-    if parts.next().is_some() {
-        return Err(refuse());
-    }
-    Ok(NicRate {
-        average_kbit: average,
-        peak_kbit: peak.unwrap_or_default(),
-        burst_kib: burst.unwrap_or_default(),
-    })
-}
-
 /// Like `parse_rate`, but also accepts `none` for no limit.
 pub fn parse_rate_or_none(text: &str) -> Result<NicRate, RateError> {
     if text == "none" { Ok(NicRate::default()) } else { parse_rate(text) }
-}
-
-/// Parses a rate and returns it in kbit/s, the API's unit.
-fn kbit(text: &str) -> Option<u32> {
-    let (number, unit) = Decimal::split(text.trim())?;
-    // A capital B means bytes, which is not allowed here.
-    let unit = (!unit.ends_with('B')).then(|| unit.to_lowercase())?;
-    let unit = ["bits", "bit", "bps", "b"].iter().find_map(|bits| unit.strip_suffix(bits)).unwrap_or(&unit);
-    let unit = match unit {
-        "" => 1,
-        "k" => 1000,
-        "m" => 1_000_000,
-        "g" => 1_000_000_000,
-        _ => return None,
-    };
-    u32::try_from(number.times_rounded_up(unit, 1000)?).ok().filter(|kbit| *kbit >= KBIT_MIN)
-}
-
-fn kib(text: &str) -> Option<u32> {
-    let bytes = parse_bytes(text).ok()?;
-    u32::try_from(bytes.div_ceil(1024)).ok().filter(|kib| *kib > 0)
 }
 
 /// Formats a rate so that `parse_rate` can read it. Empty if there is no limit.

@@ -58,12 +58,17 @@ impl Source {
         Ok(Source { begin, length, ..self })
     }
 
-    /// Refuses another size now, and another checksum before the upload ends.
-    pub fn exported_as(self, bytes: u64, crc32: &str) -> Result<Self, Failure> {
-        if self.length != bytes {
-            return Err(self.not_as_exported(format!("it has {} bytes, not {bytes}", self.length)));
+    /// Refuses another checksum before the upload ends. Empty: any will do.
+    pub fn exported_with(self, crc32: &str) -> Self {
+        Source { crc32: Some(crc32.to_owned()).filter(|crc32| !crc32.is_empty()), ..self }
+    }
+
+    /// The content of a small file.
+    pub fn read_all(&self, bytes_max: u64) -> Result<Vec<u8>, Failure> {
+        if self.length > bytes_max {
+            return Err(unreadable(&self.path, format!("it has more than {bytes_max} bytes")));
         }
-        Ok(Source { crc32: Some(crc32.to_owned()), ..self })
+        read_at(&self.file, self.begin, self.length as usize).map_err(|error| unreadable(&self.path, error))
     }
 
     fn not_as_exported(&self, detail: String) -> Failure {

@@ -14,5 +14,6 @@ mod maintenance;
 mod modify;
 mod networks;
 mod nodes;
+mod one_request;
 mod tasks;
 mod upload;

@@ -196,9 +196,10 @@ pub(super) fn check_size(command: &Command, changes: &Changes) -> Result<(), Rej
 
 fn puts(command: &Command, changes: &Changes) -> Result<Vec<(raft_store::Key, Bytes)>, Rejection> {
     let limit = match command {
-        Command::CreateVm { .. } | Command::ImportVm { .. } | Command::UpdateVm { .. } => {
-            DEFINITION_BYTES_MAX
-        }
+        Command::CreateVm { .. }
+        | Command::RedefineVm { .. }
+        | Command::CreateVmWithUid { .. }
+        | Command::UpdateVm { .. } => DEFINITION_BYTES_MAX,
         _ => VALUE_BYTES_MAX,
     };
     let too_large = |subject: String, detail: String| {

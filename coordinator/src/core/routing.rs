@@ -99,6 +99,7 @@ fn add_nodes<'w>(world: &'w World, key: &ObjectKey, nodes: &mut BTreeSet<&'w Nam
         | Collection::Faults
         | Collection::Rules
         | Collection::Profiles
+        | Collection::VmSnapshots
         | Collection::NewHosts => {}
     }
     true

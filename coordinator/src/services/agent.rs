@@ -13,9 +13,9 @@ use pvc_proto::convert::{
 use pvc_proto::internal::v1::agent_service_server::AgentService;
 use pvc_proto::internal::v1::{
     Assignments, CephAccess, Coordinator, HeardNode, HeartbeatRequest, HeartbeatResponse, Hypervisors,
-    LeaveNodeRequest, LeaveNodeResponse, LoadOfNode, NodePools, ReportGuardRequest, ReportGuardResponse,
-    ReportLeasesRequest, ReportLeasesResponse, ReportPrimaryRequest, ReportPrimaryResponse, ReportRequest,
-    ReportResponse, WatchAssignmentsRequest, WorkProgress,
+    LeaveNodeRequest, LeaveNodeResponse, LoadOfNode, NodePools, RenewTransferRequest, RenewTransferResponse,
+    ReportGuardRequest, ReportGuardResponse, ReportLeasesRequest, ReportLeasesResponse, ReportPrimaryRequest,
+    ReportPrimaryResponse, ReportRequest, ReportResponse, WatchAssignmentsRequest, WorkProgress,
 };
 use tonic::{Request, Response, Status};
 
@@ -35,6 +35,12 @@ pub struct Agents(pub Shared);
 
 #[tonic::async_trait]
 impl AgentService for Agents {
+    async fn renew_transfer(&self, request: Request<RenewTransferRequest>) -> Reply<RenewTransferResponse> {
+        let task = name("task", "task", &request.get_ref().task)?;
+        self.0.submit(&Caller::of(&request)?, pvc_model::Command::RenewTransfer { task }, "").await?;
+        Ok(Response::new(RenewTransferResponse {}))
+    }
+
     async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> Reply<HeartbeatResponse> {
         let caller = Caller::of(&request)?;
         let request = request.into_inner();
@@ -228,6 +234,7 @@ fn message(told: &core::Assignments) -> Assignments {
         coordinators: told.coordinators.iter().flatten().map(coordinator).collect(),
         incarnation: told.incarnation,
         count_guests: told.count_guests,
+        level: told.world.level(),
         primary: told
             .primary
             .as_ref()

@@ -124,7 +124,7 @@ pub async fn take(shared: &Shared, caller: &Caller, request: TakeAuthorityReques
     if as_rolled(brought.clone(), Some(roll)).is_none_or(|as_rolled| as_rolled.pins() != brought.pins())
         || brought.alone(new).is_none()
     {
-        return refused("this does not fit the present step of the CA's replacement");
+        return refused("this does not fit the current step of the CA's replacement");
     }
     shared.vault.keep(&brought).map_err(|error| unusable(shared, &error))
 }

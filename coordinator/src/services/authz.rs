@@ -140,7 +140,7 @@ fn identify(
         return Err(status::denied("same-cluster", &shown, &detail, "use this cluster's certificate"));
     }
     if u64::try_from(peer.not_after.as_millisecond()).unwrap_or(0) <= context.now.0 {
-        let help = "pvcd renews a node's certificate by itself; for a person, create another one: pvc certificate create NAME --out FOLDER";
+        let help = "pvcd renews a node's certificate automatically; for a person, create another one: pvc certificate create NAME --out FOLDER";
         return Err(status::unauthenticated(
             "certificate-valid",
             &shown,

@@ -27,7 +27,7 @@ fn fault(world: &World, expiry: jiff::Timestamp, now: Timestamp) -> Option<Comma
     let is_near = u64::try_from(expiry.as_millisecond()).unwrap_or(0) <= now.plus_seconds(WARNING_SECONDS).0;
     let message =
         format!("the cluster's CA expires on {}; then no host reaches another", expiry.strftime("%F"));
-    cluster_fault(world, "ca-expiring", is_near.then_some((message, "replace it: pvc cluster ca roll")))
+    cluster_fault(world, "ca-expiring", is_near.then_some((message, "replace it: pvc cluster ca rotate")))
 }
 
 #[cfg(test)]

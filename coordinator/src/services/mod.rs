@@ -32,6 +32,7 @@ mod planning;
 mod primary;
 mod profile;
 mod raft;
+mod renewal;
 mod roll;
 mod rule;
 mod shared;
@@ -42,13 +43,6 @@ mod upgrade;
 mod usage;
 mod user;
 mod vm;
-mod vm_clone;
-mod vm_document;
-mod vm_host;
-mod vm_update;
-mod volume;
-mod volume_download;
-mod volume_upload;
 mod voters;
 mod watch_all;
 mod watching;
@@ -68,15 +62,20 @@ pub use node::Nodes;
 pub use planning::Planning;
 pub use profile::Profiles;
 pub use raft::Raft;
+pub use renewal::Renewals;
+pub use roll::drive_ca_rotation;
 pub use rule::Rules;
 pub use shared::{NewHostImage, Shared};
 pub use storage::Storage;
+pub use storage::osd_replace::drive_osd_replacements;
+pub use storage::volume::Volumes;
 pub use task::Tasks;
 pub use token::Tokens;
 pub use usage::Usages;
 pub use user::Users;
 pub use vm::Vms;
-pub use volume::Volumes;
+pub use vm::image_build::Images;
+pub use vm::saved::SavedVms;
 pub use watch_all::Watches;
 
 use pvc_proto::internal::v1::agent_service_server::AgentServiceServer;
@@ -87,11 +86,13 @@ use pvc_proto::internal::v1::raft_service_server::RaftServiceServer;
 use pvc_proto::v1::cluster_service_server::ClusterServiceServer;
 use pvc_proto::v1::enrollment_service_server::EnrollmentServiceServer;
 use pvc_proto::v1::event_service_server::EventServiceServer;
+use pvc_proto::v1::image_service_server::ImageServiceServer;
 use pvc_proto::v1::network_service_server::NetworkServiceServer;
 use pvc_proto::v1::node_service_server::NodeServiceServer;
 use pvc_proto::v1::planning_service_server::PlanningServiceServer;
 use pvc_proto::v1::profile_service_server::ProfileServiceServer;
 use pvc_proto::v1::rule_service_server::RuleServiceServer;
+use pvc_proto::v1::saved_vm_service_server::SavedVmServiceServer;
 use pvc_proto::v1::storage_service_server::StorageServiceServer;
 use pvc_proto::v1::task_service_server::TaskServiceServer;
 use pvc_proto::v1::token_service_server::TokenServiceServer;
@@ -123,6 +124,8 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(EnrollmentServiceServer::new(Enrollments(shared.clone())))
         .add_service(MigrationServiceServer::new(migration::Migrations(shared.clone())))
         .add_service(vms)
+        .add_service(SavedVmServiceServer::new(SavedVms(shared.clone())))
+        .add_service(ImageServiceServer::new(Images(shared.clone())))
         .add_service(
             NetworkServiceServer::new(Networks(shared.clone())).max_encoding_message_size(ANSWER_BYTES_MAX),
         )

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use super::hosts::in_time;
 use super::shared::{Shared, refuse};
-use super::vm_host::host;
+use super::vm::host::host;
 
 /// How long to wait for a host. The host itself limits each of its checks to three seconds.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Rolls the cluster's CA to a new root, a step at each call and only where every host has done its part:
+//! Rolls the cluster's CA to a new root. The leader takes each step when every host has done its part:
 //!
 //! ```text
 //! Trust   all coordinators have the new root's key, and all hosts trust both roots
@@ -10,13 +10,14 @@
 //! the old key would open it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use pvc_identity::{Ca, Roots};
 use pvc_model::authority::{Roll, RollOrder, RollStep};
 use pvc_model::bmc::Sealed;
 use pvc_model::certificate::Certificate;
 use pvc_model::node::NodeRole;
-use pvc_model::{Command, Name, Node, Timestamp, World};
+use pvc_model::{Command, Name, Node, Role, Timestamp, World};
 use pvc_proto::convert::wire_time;
 use pvc_proto::internal::v1::TakeAuthorityRequest;
 use pvc_proto::internal::v1::join_service_client::JoinServiceClient;
@@ -28,8 +29,13 @@ use super::caller::Caller;
 use super::certificate::{self, NOTED_BY};
 use super::shared::Shared;
 use crate::core::ceph::KEYS_OWNER;
+use crate::core::controllers::ACTOR;
 use crate::core::power::BmcAccess;
 use crate::status;
+
+const STEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Without a request, the old root stays this long, so that whoever has begun the rotation can renew their certificate.
+const RENEWAL_SECONDS: u64 = 300;
 
 /// How the CA is, and what its roll waits for.
 pub async fn get(shared: &Shared) -> Result<v1::Authority, Status> {
@@ -38,12 +44,44 @@ pub async fn get(shared: &Shared) -> Result<v1::Authority, Status> {
     view(shared, &world, waits)
 }
 
+/// Takes the steps that need nobody's consent, while this coordinator leads. Runs until the server shuts down.
+pub async fn drive_ca_rotation(shared: Shared) {
+    let caller = Caller::new(ACTOR.to_owned(), Some(Role::Admin));
+    while shared.closing.run_until_cancelled(tokio::time::sleep(STEP_INTERVAL)).await.is_some() {
+        let world = shared.core.world();
+        let Some(roll) = world.roll().filter(|_| shared.core.leading().is_some()) else { continue };
+        let is_recent =
+            roll.signs_since.is_some_and(|since| shared.wall_now() < since.plus_seconds(RENEWAL_SECONDS));
+        if roll.step == RollStep::Sign
+            && (is_recent || !ending(&shared, &world).is_empty())
+            && waits_for(&shared, &world, roll).is_empty()
+        {
+            continue;
+        }
+        let may_end = !is_recent;
+        if let Err(status) = step(&shared, &caller, &v1::RollAuthorityRequest::default(), may_end).await {
+            tracing::debug!(%status, "the rotation of the CA has not continued");
+        }
+    }
+}
+
 /// Takes the roll as far as it goes now.
 pub async fn go_on(
     shared: &Shared,
     caller: &Caller,
     request: &v1::RollAuthorityRequest,
 ) -> Result<v1::Authority, Status> {
+    step(shared, caller, request, true).await
+}
+
+/// `may_end`: the old root may go if no known certificate needs it.
+async fn step(
+    shared: &Shared,
+    caller: &Caller,
+    request: &v1::RollAuthorityRequest,
+    may_end: bool,
+) -> Result<v1::Authority, Status> {
+    let _alone = shared.rotation.lock().await;
     let world = newest(shared).await?;
     let Some(roll) = world.roll() else {
         if request.begin {
@@ -62,12 +100,12 @@ pub async fn go_on(
     }
     if roll.step == RollStep::Sign {
         seal_anew(shared, caller, &world).await?;
-        if !request.end && !ending(shared, &world).is_empty() {
+        if !(request.end || may_end && ending(shared, &world).is_empty()) {
             return view(shared, &world, waits);
         }
     }
     shared.submit(caller, Command::RollAuthority(RollOrder::After(roll.step)), "").await?;
-    tracing::info!(after = ?roll.step, by = %caller.identity, "the roll of the CA goes on");
+    tracing::info!(after = ?roll.step, by = %caller.identity, "the rotation of the CA continues");
     get(shared).await
 }
 
@@ -147,7 +185,7 @@ fn waits_for(shared: &Shared, world: &World, roll: &Roll) -> Vec<String> {
     let lacks = |name: &Name| {
         let Some(held) = shared.holders.of(name) else {
             return Some(
-                "has not reported yet which roots it trusts: it is silent, or its pvcd is of an earlier version",
+                "has not reported yet which roots it trusts: it is unreachable, or its pvcd is of an earlier version",
             );
         };
         match roll.step {

@@ -10,7 +10,7 @@ use pvc_model::change::Collection;
 use pvc_model::name::NAME_LENGTH_MAX;
 use pvc_model::written::clip;
 use pvc_model::{Command, Name, Node, Rejection, Task, Timestamp, World};
-use pvc_proto::convert::{FieldPath, task_view};
+use pvc_proto::convert::{FieldPath, snapshot_description, task_view};
 use pvc_proto::internal::v1::ImagePiece;
 use pvc_proto::v1;
 use tokio_util::sync::CancellationToken;
@@ -47,6 +47,9 @@ pub struct Shared {
     pub hosts: Arc<dyn Hosts>,
     /// What nodes have reported about their certificates.
     pub holders: Holders,
+    pub renewals: super::Renewals,
+    /// Held during a step of the CA's rotation.
+    pub rotation: Arc<tokio::sync::Mutex<()>>,
     pub usage: crate::usage::Measurements,
     pub image: Arc<dyn NewHostImage>,
     /// Cancelled when the server shuts down. All streams end then.
@@ -168,6 +171,11 @@ pub fn refuse(rejection: Rejection) -> Status {
 pub fn name(kind: &str, field: &str, text: &str) -> Result<Name, Status> {
     let subject = format!("{kind}/{}", clip(text, NAME_LENGTH_MAX));
     FieldPath::new(&subject).field(field).name(text).map_err(refuse)
+}
+
+/// Parses the description of a snapshot.
+pub fn description(text: &str) -> Result<String, Status> {
+    snapshot_description(&FieldPath::new("snapshot").field("description"), text).map_err(refuse)
 }
 
 /// Parses a name that may be empty.

@@ -16,7 +16,7 @@ use super::hosts::in_time;
 use super::objects::Reply;
 use super::shared::{Shared, refuse};
 use super::storage::Storage;
-use super::vm_host::{fresh, host};
+use super::vm::host::{fresh, host};
 use crate::status;
 use crate::usage::sum;
 

@@ -20,7 +20,7 @@ use super::objects::{Reply, Shown};
 use super::passwords::Passwords;
 use super::shared::{Shared, name, refuse};
 use super::token;
-use super::vm_host::fresh;
+use super::vm::host::fresh;
 use crate::status;
 
 pub struct Users {

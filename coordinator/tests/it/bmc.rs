@@ -153,8 +153,8 @@ async fn power_is_switched_by_hand_and_not_from_under_a_vm() {
     let audit = v1::ListAuditRequest { page_size: 3, ..Default::default() };
     let audit = api.info().await.list_audit(admin(audit)).await.expect("an audit").into_inner();
     let told: Vec<&str> = audit.entries.iter().map(|entry| entry.summary.as_str()).collect();
-    let off = "switch node/hv2 off by its BMC";
-    assert_eq!(told, ["switch node/hv2 off and on again by its BMC", "switch node/hv2 on by its BMC", off]);
+    let off = "power node/hv2 off by its BMC";
+    assert_eq!(told, ["power node/hv2 off and on again by its BMC", "power node/hv2 on by its BMC", off]);
 
     rack.fail("b2:623", BmcFault::Stuck);
     assert_eq!(refused(power("hv2", v1::PowerAction::Off, true).await).1, "power-read-back");

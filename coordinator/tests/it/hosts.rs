@@ -15,10 +15,11 @@ use pvc_proto::internal::v1 as wire;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
 use pvc_proto::internal::v1::host_service_server::{HostService, HostServiceServer};
 use pvc_proto::internal::v1::{
-    HostDevicesRequest, HostDownloadRequest, HostDropOsdRequest, HostDumpVmRequest, HostGuestRequest,
-    HostNetworkRequest, HostOsdRequest, HostOsdResponse, HostPackageOrder, HostPackageOrderResponse,
-    HostPackages, HostPackagesRequest, HostPasswordRequest, HostPools, HostPoolsRequest, HostUploadRequest,
-    HostUsage, HostUsageRequest, HostVmLogRequest, HostVolumeRequest, HostVolumeUsage, ImagePiece,
+    HostDevicesRequest, HostDownloadRequest, HostDropOsdRequest, HostDumpVmRequest, HostFirmware,
+    HostFirmwareRequest, HostGuestRequest, HostNetworkRequest, HostOsdRequest, HostOsdResponse,
+    HostPackageOrder, HostPackageOrderResponse, HostPackages, HostPackagesRequest, HostPasswordRequest,
+    HostPools, HostPoolsRequest, HostUploadRequest, HostUsage, HostUsageRequest, HostVmLogRequest,
+    HostVolumeRequest, HostVolumeUsage, ImagePiece,
 };
 use pvc_proto::v1;
 use tokio::io::DuplexStream;
@@ -120,6 +121,17 @@ impl HostService for FakeHost {
     ) -> Result<Response<Self::TailVmLogStream>, Status> {
         let HostVmLogRequest { uid, lines, follow } = request.into_inner();
         Ok(Response::new(log(format!("{lines} lines of {uid} on {}", self.node), follow)))
+    }
+
+    async fn read_firmware(&self, _: Request<HostFirmwareRequest>) -> Result<Response<HostFirmware>, Status> {
+        Err(Status::unimplemented("no pools"))
+    }
+
+    async fn write_firmware(
+        &self,
+        _: Request<HostFirmwareRequest>,
+    ) -> Result<Response<HostFirmware>, Status> {
+        Err(Status::unimplemented("no pools"))
     }
 
     type TailNodeLogStream = Answers<v1::LogChunk>;

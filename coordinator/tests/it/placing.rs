@@ -106,7 +106,7 @@ async fn missing_room_for_a_death_is_a_fault_that_goes_by_itself() {
     let stands = |world: &pvc_model::World| world.faults.contains_key(&name("capacity-short"));
     let raised = tokio::time::timeout(Duration::from_secs(60), worlds.wait_for(stands)).await;
     let message = raised.expect("in time").expect("raised").faults[&name("capacity-short")].message.clone();
-    assert_eq!(message, "if node hv1 died, vm/a would find no room on the others: 2071 MiB are short");
+    assert_eq!(message, "if node hv1 died, vm/a would find no capacity on the others: 2071 MiB are short");
     api.vms()
         .await
         .stop_vm(admin(v1::StopVmRequest { name: "c".into(), ..Default::default() }))

@@ -39,6 +39,8 @@ impl Scene {
             vault: Vault::new(ca.path()),
             hosts: Arc::new(FakeHosts::default()),
             holders: Holders::default(),
+            renewals: Default::default(),
+            rotation: Default::default(),
             image: Arc::new(NoImage),
             closing: CancellationToken::new(),
             usage: Default::default(),

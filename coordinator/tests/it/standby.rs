@@ -53,12 +53,12 @@ async fn a_dead_follower_is_replaced_and_stands_by_when_it_is_back() {
     cluster.kill(dead).await;
     let took = vote(&cluster, &without(&voters, dead, standby)).await;
     assert!(took < REPLACED_WITHIN, "{took:?}");
-    assert!(took > Duration::from_secs(14), "not before it was silent for 15 s: {took:?}");
+    assert!(took > Duration::from_secs(14), "not before it was unreachable for 15 s: {took:?}");
     let world = leader.world();
     assert!(world.nodes[&node].spec.standby && !world.nodes[&name("hv4")].spec.standby);
     let fault = &world.faults[&replaced_fault(&node)];
     assert!(fault.message.contains("hv4") && !fault.help.is_empty(), "{fault:?}");
-    let told = |entry: &raft_store::Audited| entry.summary.contains("replace the silent voter");
+    let told = |entry: &raft_store::Audited| entry.summary.contains("replace the unreachable voter");
     assert!(leader.store().audit(0, 50).iter().any(told), "it is in the audit");
 
     // The dead voter comes back with its data. It becomes a standby and gets all entries, and there is no

@@ -71,6 +71,8 @@ impl TestApi {
             vault: Vault::new(self.ca.path()),
             hosts: self.hosts.clone(),
             holders: Holders::default(),
+            renewals: Default::default(),
+            rotation: Default::default(),
             image: Arc::new(NoImage),
             closing: self.closing.clone(),
             usage: Default::default(),
@@ -150,7 +152,7 @@ pub fn report_of(vm: &Vm, phase: ObservedPhase, reason: &str) -> VmReport {
         since: Timestamp(0),
         removed_disks: Default::default(),
     };
-    VmReport { uid: vm.uid(), observed: Some(observed), migration: None }
+    VmReport { observed: Some(observed), ..VmReport::new(vm.uid()) }
 }
 
 /// Sends a node's heartbeats to the current leader, except while the node is silenced.

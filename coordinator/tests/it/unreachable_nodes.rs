@@ -188,7 +188,7 @@ async fn those_that_are_merely_quiet_count_in_the_brake() {
     house.silence(&["hv5", "hv6", "hv7"]);
     house.until("a brake", async || house.cluster.leader().await.1.world().brake().is_some()).await;
     sleep(Duration::from_secs(20)).await;
-    assert_eq!(house.offs(), Vec::<String>::new(), "none of them is switched off");
+    assert_eq!(house.offs(), Vec::<String>::new(), "none of them is powered off");
     let world = house.cluster.leader().await.1.world();
     assert_eq!(world.brake().map(|brake| brake.nodes.len()), Some(3));
 }

@@ -70,7 +70,7 @@ async fn play(
     let took = began.elapsed();
     let client = cluster::client(dir, &state)?;
     tell.pvc(&["node", "list"]);
-    tell.line("each host has a BMC, which can switch it off when nothing else answers");
+    tell.line("each host has a BMC, which can power it off when nothing else answers");
     tell.pvc(&[
         "node",
         "bmc",

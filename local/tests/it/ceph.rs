@@ -1,10 +1,11 @@
 //! The disks of VMs in the cluster's own Ceph, and what becomes of them when a host and its BMC fail together.
 
 mod daily;
+mod replace;
 
 use crate::bench::{Bench, eventually, nothing_is_left};
 use crate::writer::{SOON, Writer};
-use crate::{firmware, local_pools};
+use crate::{disk_moves, firmware, local_pools};
 
 #[tokio::test]
 async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
@@ -14,6 +15,7 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
     // On a busy machine, a host can be silent for seconds before its turn has come.
     bench.typed("cluster disarm").await;
     local_pools::move_with_their_vms(&bench).await;
+    disk_moves::lose_no_write(&bench).await;
     firmware::follows_its_vm(&bench).await;
     let writer = Writer::start(&bench, "w", "pool=vms").await;
     bench.typed("vm snapshot add w s").await;

@@ -29,6 +29,7 @@ async fn three_hosts_become_a_cluster_and_stay_one() {
     }
     networks::carry_a_guest(&bench).await;
     images::become_disks(&bench).await;
+    crate::identity::is_kept(&bench).await;
     crate::copies::of_xml_vms_have_their_own_volumes(&bench).await;
     the_python_client_works(&bench).await;
     crate::users::come_and_go(&bench).await;

@@ -9,7 +9,7 @@ use crate::writer::SOON;
 const UNUSED: usize = 0x4_0800;
 const MARK: &[u8] = b"of this VM";
 
-/// From a local pool to another host, and from there into Ceph.
+/// From a local pool to another host, through a shared pool into Ceph, and through a rollback.
 pub async fn follows_its_vm(bench: &Bench) {
     bench
         .typed(
@@ -31,7 +31,10 @@ pub async fn follows_its_vm(bench: &Bench) {
     variables[UNUSED..][..MARK.len()].copy_from_slice(MARK);
     fs::write(in_pool("hv2", "nvram"), variables).unwrap();
 
+    bench.typed("storage volume move win shared").await;
     bench.typed("storage volume move win vms").await;
+    bench.typed("vm snapshot add win moved").await;
+    bench.typed("vm snapshot rollback win moved").await;
     bench.typed("vm start win -t hv3").await;
     let on_host = |path: String| bench.disk("hv3", &format!("var-lib-libvirt/{path}"));
     let variables = on_host(format!("qemu/nvram/{uid}.nvram"));

@@ -183,15 +183,14 @@ async fn guests_and_the_outside_reach_each_other() {
     while site.all_work().await {
         assert!(begun.elapsed() < SOON, "its host is off");
     }
-    site.work_again("the primary's host was switched off", begun).await;
+    site.work_again("the primary's host was powered off", begun).await;
     bench.local(&["power", "hv2", "on"]).await;
     eventually("all hosts", SOON, async || (bench.reachable().await == 3).then_some(())).await;
     assert_eq!(site.holders().await.len(), 1);
 
     drop(cable);
     bench.pvc(&["network", "remove", NETWORK, "-y"]).await;
-    eventually("the outside address is gone", SOON, async || site.holders().await.is_empty().then_some(()))
-        .await;
+    eventually("the external IP is gone", SOON, async || site.holders().await.is_empty().then_some(())).await;
     bench.local(&["down"]).await;
 }
 

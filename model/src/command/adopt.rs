@@ -79,6 +79,14 @@ pub(super) fn begin_recovery(
             "the cluster was recovered in the meantime; check its state, and try again",
         );
     }
+    // The guest may have switched since, so both copies of its disk stay.
+    for vm in world.vms.values().filter(|vm| vm.disk_move.is_some()) {
+        if draft.is_full() {
+            return Ok(draft.finish());
+        }
+        let vm = Vm { disk_move: None, ..Vm::clone(&draft.world.vms[&vm.meta.name]) };
+        draft.put_vm(vm);
+    }
     // Snapshots and migrations of VMs also hold volumes.
     for volume in world.volumes.values().filter(|volume| volume.status.task.is_some()) {
         if draft.is_full() {
@@ -199,7 +207,7 @@ pub(super) fn confirm_off(world: &World, node: &Name, context: &mut Context) -> 
         return Err(Rejection::precondition("node-awaited", subject, detail).help("see `pvc cluster status`"));
     }
     if world.nodes.get(node).is_some_and(|node| node.is_reachable()) {
-        let detail = "it is reachable, and reports by itself what runs on it";
+        let detail = "it is reachable, and reports what runs on it";
         return Err(Rejection::precondition("node-silent", subject, detail));
     }
     let mut draft = Draft::new(world, format!("confirm that nothing runs on {subject}"), context);

@@ -28,7 +28,7 @@ fn begin(
     if under_way.is_some_and(|roll| roll.step != RollStep::Trust) {
         let detail = "the new root already signs";
         return Err(
-            Rejection::precondition("ca-roll-under-way", "cluster/ca", detail).help("pvc cluster ca roll")
+            Rejection::precondition("ca-roll-under-way", "cluster/ca", detail).help("pvc cluster ca rotate")
         );
     }
     let mut draft = Draft::new(world, "begin to roll the CA to a new root", context);
@@ -51,7 +51,7 @@ fn continue_roll(world: &World, after: RollStep, context: &mut Context) -> Resul
     let (next, summary) = match after {
         RollStep::Trust => (RollStep::Sign, "let the CA's new root sign"),
         RollStep::Sign => (RollStep::End, "remove the CA's old root"),
-        RollStep::End | RollStep::Over => (RollStep::Over, "end the roll of the CA"),
+        RollStep::End | RollStep::Over => (RollStep::Over, "end the rotation of the CA"),
     };
     let mut draft = Draft::new(world, summary, context);
     let now = draft.context.now;

@@ -132,9 +132,9 @@ pub(super) fn order(
         refuse_power_off(world, name, force)?;
     }
     let what = match order {
-        PowerOrder::On => "switch node/NAME on",
-        PowerOrder::Off => "switch node/NAME off",
-        PowerOrder::Cycle => "switch node/NAME off and on again",
+        PowerOrder::On => "power node/NAME on",
+        PowerOrder::Off => "power node/NAME off",
+        PowerOrder::Cycle => "power node/NAME off and on again",
     };
     let mut draft = Draft::new(world, what.replace("NAME", name.as_str()) + " by its BMC", context);
     let mut node = Node::clone(node);

@@ -50,7 +50,7 @@ impl FloatingPatch {
                     socket.is_ok_and(|socket| socket.ip() == address.address)
                 };
                 if let Some(network) = outside_user(world, address.address) {
-                    let detail = format!("{} is an outside address of {}", address.address, network.called());
+                    let detail = format!("{} is an external IP of {}", address.address, network.called());
                     return Err(Rejection::invalid("floating-address-free", SUBJECT, detail)
                         .help("choose an address that no network uses"));
                 }
@@ -185,12 +185,12 @@ pub(super) fn replace_voter(
         let detail = format!("node {dead} must be a voter, and node {by} a standby");
         return Err(Rejection::precondition("standby-replaces-voter", format!("node/{by}"), detail));
     }
-    let summary = format!("replace the silent voter node/{dead} by the standby node/{by}");
+    let summary = format!("replace the unreachable voter node/{dead} by the standby node/{by}");
     let mut draft = Draft::new(world, summary, context);
     mark(&mut draft, old_dead, true);
     mark(&mut draft, old_by, false);
     let fault = replaced_fault(dead);
-    let message = format!("voter {dead} was silent for too long: the standby {by} votes in its place");
+    let message = format!("voter {dead} was unreachable for too long: the standby {by} votes in its place");
     let help = format!(
         "start {dead} again: if it still has its data, it becomes a standby. If not, make it a new member: `pvc node remove {dead}`, `pvc token join`, then on it `pvc-bootstrap rejoin`"
     );

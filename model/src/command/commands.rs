@@ -10,8 +10,10 @@ use super::enrollment::EnrollmentCommand;
 use super::network::NetworkCommand;
 use super::primary::{Ending, PrimaryReport};
 use super::report::VmReport;
-use super::vm::SpecPatch;
-use super::worker::VolumeReport;
+use super::storage::osd_replace::OsdProgress;
+use super::storage::worker::VolumeReport;
+use super::vm::define::SpecPatch;
+use super::vm::import::ImportPlan;
 use crate::Revision;
 use crate::authority::RollOrder;
 use crate::bmc::{Bmc, Sealed};
@@ -43,7 +45,13 @@ pub enum Command {
     },
     /// Creates a VM that existed elsewhere, or that is defined again. It keeps its UUID unless another VM has
     /// it.
-    ImportVm {
+    RedefineVm {
+        name: Name,
+        spec: VmSpec,
+        uid: Uid,
+    },
+    /// Refused if another VM has the UUID.
+    CreateVmWithUid {
         name: Name,
         spec: VmSpec,
         uid: Uid,
@@ -54,6 +62,28 @@ pub enum Command {
         name: Name,
         spec: VmSpec,
         start: bool,
+    },
+    ExportVm {
+        name: Name,
+    },
+    FinishExport {
+        task: Name,
+    },
+    ImportVm(Box<ImportPlan>),
+    /// A host has stored this file of an import.
+    FirmwareArrived {
+        task: Name,
+        file: String,
+    },
+    /// A coordinator relays data of this export or import.
+    RenewTransfer {
+        task: Name,
+    },
+    /// `spec`: of the VM that runs the script. Its first disk is the new volume `name`.
+    BuildImage {
+        name: Name,
+        spec: VmSpec,
+        keep: bool,
     },
     UpdateVm {
         name: Name,
@@ -136,9 +166,19 @@ pub enum Command {
         name: Name,
         expected_revision: Revision,
     },
+    ReplaceOsd {
+        id: u32,
+        device: String,
+        overwrite: bool,
+    },
+    AdvanceOsdReplacement {
+        task: Name,
+        progress: OsdProgress,
+    },
     CreateVolumeSnapshot {
         volume: Name,
         snapshot: Name,
+        description: String,
     },
     DeleteVolumeSnapshot {
         volume: Name,
@@ -153,18 +193,22 @@ pub enum Command {
         snapshot: Name,
         new_name: Name,
     },
-    /// Of all disks of the VM. So are the next three.
     CreateVmSnapshot {
         vm: Name,
         snapshot: Name,
         /// Of its memory too.
         memory: bool,
+        description: String,
     },
     DeleteVmSnapshot {
         vm: Name,
         snapshot: Name,
     },
     RollBackVm {
+        vm: Name,
+        snapshot: Name,
+    },
+    RollBackAndStartVm {
         vm: Name,
         snapshot: Name,
     },
@@ -572,6 +616,9 @@ impl Command {
         match self {
             Command::UpdateVm { name, .. }
             | Command::CloneVm { source: name, .. }
+            | Command::ExportVm { name }
+            | Command::RollBackVm { vm: name, .. }
+            | Command::RollBackAndStartVm { vm: name, .. }
             | Command::RenameVm { name, .. }
             | Command::DeleteVm { name, .. }
             | Command::DeleteVmAndAllVolumes { name, .. }

@@ -172,6 +172,15 @@ impl<'a> Draft<'a> {
         self.put_task(task);
     }
 
+    /// Makes all changes of `change`, or none.
+    pub fn attempt(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Result<(), Rejection>,
+    ) -> Result<(), Rejection> {
+        let before = (self.world.clone(), self.changes.clone(), self.sizes.clone());
+        change(self).inspect_err(|_| (self.world, self.changes, self.sizes) = before)
+    }
+
     pub fn finish(self) -> Changes {
         self.changes
     }

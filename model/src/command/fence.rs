@@ -76,7 +76,7 @@ pub(super) fn by_person(
     if node.is_reachable() && confirmed_off {
         let detail = "it is reachable, so it is not off: its VMs may write to their disks";
         return Err(Rejection::precondition("fence-silent", subject(name), detail)
-            .help(format!("switch it off first; or `pvc node fence {name} --force`, which cuts its power")));
+            .help(format!("power it off first; or `pvc node fence {name} --force`, which cuts its power")));
     }
     if node.is_reachable() && !force {
         let detail = "it is reachable: fencing it kills its VMs";

@@ -12,9 +12,10 @@
 
 use std::collections::BTreeSet;
 
-use super::disk_copies::{self, Newest};
 use super::draft::Draft;
 use super::placement::{place_on, remember_home, settle_home};
+use super::storage::disk_copies;
+use super::storage::disk_copies::Newest;
 use crate::name::Name;
 use crate::task::{TaskKind, TaskState};
 use crate::vm::{MigrationPhase, Observed, ObservedPhase, Power, Vm};

@@ -10,50 +10,39 @@
 //! task_steps                            lets tasks go on after each command
 //! upgrade_steps, upgrade_turn, upgrade  upgrades of all nodes
 //! report, node, drain, leave, fence …   whole nodes, and many VMs
-//! power, relocate, recovery             whether and where a VM runs
-//! vm, volume, network, cluster, rule …  single objects
+//! relocate, recovery                    where a VM runs
+//! vm/, storage/, network/, rule …       single objects
 //! draft                                 the world with the changes so far
 //! ```
 
-mod admin_only;
 mod adopt;
 mod authority;
 mod balance;
 mod bmc;
-mod ceph;
 mod certificate;
 mod cluster;
 mod commands;
-mod disk_copies;
-mod disks;
 mod draft;
 mod drain;
 mod enrollment;
 mod fault;
 mod fence;
 mod guard;
-mod hardware;
 mod leave;
 mod migration;
 mod moves;
 mod network;
 mod new_host;
-mod nic;
 mod node;
 mod pacing;
 mod placement;
-mod pool;
-mod power;
 mod primary;
-mod profile;
 mod ready;
 mod recovery;
 mod relocate;
 mod report;
 mod restore;
 mod rule;
-mod snapshot_names;
-mod snapshots;
 mod storage;
 mod task;
 mod task_steps;
@@ -65,14 +54,8 @@ mod upgrade_steps;
 mod upgrade_turn;
 mod user;
 mod vm;
-mod vm_clone;
-mod vm_steps;
-mod volume;
-mod volume_checks;
-mod volume_move;
-mod worker;
 
-use snapshots::Act;
+use storage::snapshots::{Act, Request};
 
 pub use adopt::CountedGuest;
 pub use balance::BalancePlan;
@@ -84,36 +67,44 @@ pub use migration::{MigrationEvent, MigrationReport};
 pub use network::{LEASES_OF_NETWORK_MAX, NETWORKS_MAX, NetworkCommand};
 pub use new_host::{HostReport, InstallStage};
 pub use primary::{Ending, PrimaryReport};
-pub use report::VmReport;
+pub use report::{GuestFacts, VmReport};
+pub use storage::osd_replace::OsdProgress;
+pub use storage::volume::SNAPSHOTS_MAX;
+pub use storage::volume_checks::{require_quiet, stored_snapshot, task_snapshot};
+pub use storage::worker::VolumeReport;
 pub use task::ENDED_TASKS_MAX;
 pub use user::UserCommand;
-pub use vm::{NOTES_MAX, SpecEdit, SpecPatch, TAGS_MAX};
-pub use vm_clone::spec_of_clone;
-pub use volume::SNAPSHOTS_MAX;
-pub use volume_checks::{require_quiet, stored_snapshot};
-pub use worker::VolumeReport;
+pub use vm::clone::{name_of_copy, spec_of_clone};
+pub use vm::define::{NOTES_MAX, SpecEdit, SpecPatch, TAGS_MAX};
+pub use vm::export::{RENEWAL_SECONDS, disk_file, exported_vm};
+pub use vm::identity::prepare_copy;
+pub use vm::image_build::BUILD_END;
+pub use vm::import::{ImportPlan, imported_vm};
 
 use crate::change::Changes;
 use crate::context::Context;
 use crate::rejection::Rejection;
 use crate::world::World;
 use draft::refuse_stale;
-use volume::OnRemoval;
+use storage::volume::OnRemoval;
 
 /// Decides about a command. This is a pure function: the same world, command and context always give the same
 /// result.
 pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result<Changes, Rejection> {
     if let Some(vm) = command.vm() {
         adopt::refuse_unconfirmed(world, vm)?;
-        vm_clone::refuse_unfinished(world, vm)?;
+        vm::unfinished::refuse(world, vm)?;
     }
     match command {
         Command::CreateVm { name, .. }
-        | Command::ImportVm { name, .. }
+        | Command::RedefineVm { name, .. }
+        | Command::CreateVmWithUid { name, .. }
         | Command::CloneVm { name, .. }
+        | Command::BuildImage { name, .. }
         | Command::CreateVolume { name, .. } => {
             restore::refuse_while_restoring(world, name.as_str())?;
         }
+        Command::ImportVm(plan) => restore::refuse_while_restoring(world, plan.name.as_str())?,
         _ => {}
     }
     let changes = decide_alone(world, command, context)?;
@@ -121,7 +112,7 @@ pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result
     let is_maintenance =
         matches!(command, Command::FlushNode { .. } | Command::ReadyNode { .. } | Command::BalanceCluster);
     if context.below_admin && !is_maintenance {
-        admin_only::refuse_changes(world, &changes)?;
+        vm::admin_only::refuse_changes(world, &changes)?;
     }
     Ok(task_steps::go_on(world, command, changes, context))
 }
@@ -162,30 +153,46 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         }
         Command::RaiseLevel { leader } => Ok(cluster::raise_level(world, *leader, context)),
         Command::SettleUnfound => Ok(adopt::settle(world, context)),
-        Command::CreateVm { name, spec } => vm::create(world, name, spec, None, context),
-        Command::ImportVm { name, spec, uid } => vm::create(world, name, spec, Some(*uid), context),
+        Command::CreateVm { name, spec } => vm::define::create(world, name, spec, None, context),
+        Command::RedefineVm { name, spec, uid } => vm::define::create(world, name, spec, Some(*uid), context),
+        Command::CreateVmWithUid { name, spec, uid } => {
+            vm::define::refuse_taken_uid(world, name, *uid)?;
+            vm::define::create(world, name, spec, Some(*uid), context)
+        }
         Command::CloneVm { source, name, spec, start } => {
-            vm_clone::request(world, (source, name), spec, *start, context)
+            vm::clone::request(world, (source, name), spec, *start, context)
+        }
+        Command::ExportVm { name } => vm::export::request(world, name, context),
+        Command::FinishExport { task } => vm::export::finish(world, task, context),
+        Command::RenewTransfer { task } => vm::export::renew(world, task, context),
+        Command::ImportVm(plan) => vm::import::request(world, plan, context),
+        Command::FirmwareArrived { task, file } => vm::import::firmware_arrived(world, task, file, context),
+        Command::BuildImage { name, spec, keep } => {
+            vm::image_build::request(world, name, spec, *keep, context)
         }
         Command::UpdateVm { name, patch, expected_revision } => {
-            vm::update(world, name, patch, *expected_revision, context)
+            vm::define::update(world, name, patch, *expected_revision, context)
         }
         Command::RenameVm { name, new_name, expected_revision } => {
-            vm::rename(world, name, new_name, *expected_revision, context)
+            vm::define::rename(world, name, new_name, *expected_revision, context)
         }
         Command::DeleteVm { name, delete_volumes, expected_revision } => {
             let volumes = if *delete_volumes { OnRemoval::GoWhereMadeWithIt } else { OnRemoval::Stay };
-            vm::delete(world, name, volumes, *expected_revision, context)
+            vm::define::delete(world, name, volumes, *expected_revision, context)
         }
         Command::DeleteVmAndAllVolumes { name, expected_revision } => {
-            vm::delete(world, name, OnRemoval::Go, *expected_revision, context)
+            vm::define::delete(world, name, OnRemoval::Go, *expected_revision, context)
         }
-        Command::StartVm { name, node } => power::start(world, name, node.as_ref(), context),
-        Command::ShutdownVm { name, grace_seconds } => power::shutdown(world, name, *grace_seconds, context),
-        Command::StopVm { name } => power::stop(world, name, context),
-        Command::RestartVm { name, grace_seconds } => power::restart(world, name, *grace_seconds, context),
+        Command::StartVm { name, node } => vm::power::start(world, name, node.as_ref(), context),
+        Command::ShutdownVm { name, grace_seconds } => {
+            vm::power::shutdown(world, name, *grace_seconds, context)
+        }
+        Command::StopVm { name } => vm::power::stop(world, name, context),
+        Command::RestartVm { name, grace_seconds } => {
+            vm::power::restart(world, name, *grace_seconds, context)
+        }
         Command::DisableVm { name, grace_seconds, force } => {
-            power::disable(world, name, *grace_seconds, *force, context)
+            vm::power::disable(world, name, *grace_seconds, *force, context)
         }
         Command::MigrateVm { name, node, method } => {
             relocate::migrate(world, name, node.as_ref(), *method, context)
@@ -194,42 +201,51 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::MoveVm { name, node, method } => {
             relocate::move_vm(world, name, node.as_ref(), *method, context)
         }
-        Command::CreateVolume { name, spec } => volume::create(world, name, spec, context),
+        Command::CreateVolume { name, spec } => storage::volume::create(world, name, spec, context),
         Command::MoveVolume { name, pool, expected_revision } => {
-            volume_move::request(world, name, pool, *expected_revision, context)
+            storage::volume_move::request(world, name, pool, *expected_revision, context)
         }
         Command::RenameVolume { name, new_name, expected_revision } => {
-            volume::rename(world, name, new_name, *expected_revision, context)
+            storage::volume::rename(world, name, new_name, *expected_revision, context)
         }
         Command::ResizeVolume { name, size_bytes, expected_revision } => {
-            volume::resize(world, name, *size_bytes, *expected_revision, context)
+            storage::volume::resize(world, name, *size_bytes, *expected_revision, context)
         }
         Command::DeleteVolume { name, expected_revision } => {
-            volume::delete(world, name, *expected_revision, context)
+            storage::volume::delete(world, name, *expected_revision, context)
         }
-        Command::CreateVolumeSnapshot { volume, snapshot } => {
-            snapshots::of_volume(world, volume, Act::Take, snapshot, context)
+        Command::ReplaceOsd { id, device, overwrite } => {
+            storage::osd_replace::request(world, *id, device, *overwrite, context)
+        }
+        Command::AdvanceOsdReplacement { task, progress } => {
+            Ok(storage::osd_replace::advance(world, task, progress, context))
+        }
+        Command::CreateVolumeSnapshot { volume, snapshot, description } => {
+            let request = Request { description, ..Request::new(Act::Take, snapshot, None) };
+            storage::snapshots::of_volume(world, volume, &request, context)
         }
         Command::DeleteVolumeSnapshot { volume, snapshot } => {
-            snapshots::of_volume(world, volume, Act::Delete, snapshot, context)
+            storage::snapshots::of_volume(world, volume, &Request::new(Act::Delete, snapshot, None), context)
         }
-        Command::RollBackVolume { volume, snapshot } => {
-            snapshots::of_volume(world, volume, Act::RollBack, snapshot, context)
-        }
+        Command::RollBackVolume { volume, snapshot } => storage::snapshots::of_volume(
+            world,
+            volume,
+            &Request::new(Act::RollBack, snapshot, None),
+            context,
+        ),
         Command::RenameVolumeSnapshot { volume, snapshot, new_name } => {
-            snapshot_names::of_volume(world, volume, snapshot, new_name, context)
+            storage::snapshot_names::of_volume(world, volume, snapshot, new_name, context)
         }
-        Command::CreateVmSnapshot { vm, snapshot, memory } => {
-            snapshots::of_vm(world, vm, Act::Take, snapshot, *memory, context)
+        Command::CreateVmSnapshot { vm, snapshot, memory, description } => {
+            vm::snapshots::take(world, (vm, snapshot), *memory, description, context)
         }
-        Command::DeleteVmSnapshot { vm, snapshot } => {
-            snapshots::of_vm(world, vm, Act::Delete, snapshot, false, context)
-        }
-        Command::RollBackVm { vm, snapshot } => {
-            snapshots::of_vm(world, vm, Act::RollBack, snapshot, false, context)
+        Command::DeleteVmSnapshot { vm, snapshot } => vm::snapshots::delete(world, vm, snapshot, context),
+        Command::RollBackVm { vm, snapshot } => vm::snapshots::roll_back(world, vm, snapshot, context),
+        Command::RollBackAndStartVm { vm, snapshot } => {
+            vm::snapshots::roll_back_and_start(world, vm, snapshot, context)
         }
         Command::RenameVmSnapshot { vm, snapshot, new_name } => {
-            snapshot_names::of_vm(world, vm, snapshot, new_name, context)
+            storage::snapshot_names::of_vm(world, vm, snapshot, new_name, context)
         }
         Command::FlushNode { node, stop_unmovable } => drain::flush(world, node, *stop_unmovable, context),
         Command::LeaveNode { node, session, within_seconds } => {
@@ -249,12 +265,12 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
             rule::update(world, name, spec, *expected_revision, context)
         }
         Command::DeleteRule { name, expected_revision } => rule::delete(world, name, *expected_revision),
-        Command::CreateProfile { name, spec } => profile::create(world, name, spec, context),
+        Command::CreateProfile { name, spec } => vm::profile::create(world, name, spec, context),
         Command::UpdateProfile { name, spec, expected_revision } => {
-            profile::update(world, name, spec, *expected_revision, context)
+            vm::profile::update(world, name, spec, *expected_revision, context)
         }
         Command::DeleteProfile { name, expected_revision } => {
-            profile::delete(world, name, *expected_revision)
+            vm::profile::delete(world, name, *expected_revision)
         }
         Command::Network(command) => network::decide(world, command, context),
         Command::Enrollment(command) => enrollment::decide(world, command, context),
@@ -293,19 +309,19 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         }
         Command::RollAuthority(order) => authority::roll(world, order, context),
         Command::SealBmcAnew { node, old, new } => authority::seal_anew(world, node, old, new, context),
-        Command::CreatePool { name, spec } => pool::create(world, name, spec, context),
-        Command::SetPoolNodes { name, nodes } => pool::set_nodes(world, name, nodes, context),
-        Command::DeletePool { name } => pool::delete(world, name, context),
-        Command::NoteOsdHosts(hosts) => ceph::note_hosts(world, hosts, context),
-        Command::SetCeph(new) => ceph::set(world, new, context),
-        Command::CephBegun { fsid } => ceph::begun(world, *fsid, context),
+        Command::CreatePool { name, spec } => storage::pool::create(world, name, spec, context),
+        Command::SetPoolNodes { name, nodes } => storage::pool::set_nodes(world, name, nodes, context),
+        Command::DeletePool { name } => storage::pool::delete(world, name, context),
+        Command::NoteOsdHosts(hosts) => storage::ceph::note_hosts(world, hosts, context),
+        Command::SetCeph(new) => storage::ceph::set(world, new, context),
+        Command::CephBegun { fsid } => storage::ceph::begun(world, *fsid, context),
         Command::SetCephLogin { old_keys, monitors, user, keys } => {
-            ceph::set_login(world, old_keys, monitors, user, keys, context)
+            storage::ceph::set_login(world, old_keys, monitors, user, keys, context)
         }
-        Command::ForgetCeph => ceph::forget(world, context),
-        Command::AddCephPool { name } => ceph::add_pool(world, name, context),
-        Command::RemoveCephPool { name } => ceph::remove_pool(world, name, context),
-        Command::SealCephAnew { old, new } => ceph::seal_anew(world, old, new, context),
+        Command::ForgetCeph => storage::ceph::forget(world, context),
+        Command::AddCephPool { name } => storage::ceph::add_pool(world, name, context),
+        Command::RemoveCephPool { name } => storage::ceph::remove_pool(world, name, context),
+        Command::SealCephAnew { old, new } => storage::ceph::seal_anew(world, old, new, context),
         Command::KeepNodeKeys { node, key_hashes } => {
             certificate::keep_keys(world, node, key_hashes, context)
         }
@@ -346,7 +362,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         }
         Command::ClearFault { name } => Ok(fault::clear(world, name)),
         Command::AdvanceTask { name } => task::advance(world, name),
-        Command::AssignVolumeWorker { name } => worker::assign_worker(world, name, context),
+        Command::AssignVolumeWorker { name } => storage::worker::assign_worker(world, name, context),
         Command::Prune => Ok(task::prune(world, context)),
     }
 }

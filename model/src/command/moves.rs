@@ -78,7 +78,7 @@ pub(super) fn start_moves(
         }
         let Some(vm) = draft.world.vms.get(vm_name).cloned() else { continue };
         let Some(from) = vm.placement.as_ref().map(|p| p.node.clone()) else { continue };
-        if vm.task.is_some() || !slots.free(&from, to) {
+        if vm.task.is_some() || vm.disk_move.is_some() || !slots.free(&from, to) {
             continue;
         }
         let Some(method) = method_now(&vm) else { continue };
@@ -121,7 +121,8 @@ pub(super) fn method_now(vm: &Vm) -> Option<MigrationMethod> {
 /// Shuts down a VM that fits on no other node (`at_once`) or can't be moved. Returns whether it did.
 pub(super) fn release(draft: &mut Draft<'_>, task: &Task, vm: &Name, at_once: bool) -> bool {
     let Some(vm) = draft.world.vms.get(vm).cloned() else { return false };
-    if draft.is_full() || vm.task.is_some() || vm.migration.is_some() || !draft.world.is_confirmed(&vm) {
+    let is_busy = vm.task.is_some() || vm.migration.is_some() || vm.disk_move.is_some();
+    if draft.is_full() || is_busy || !draft.world.is_confirmed(&vm) {
         return false;
     }
     if !at_once && Tries::of(&draft.world, &vm, task).failed() < FAILURES_MAX {

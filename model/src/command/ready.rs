@@ -103,7 +103,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
             return;
         }
         let Some(vm) = draft.world.vms.get(&vm_name).cloned() else { continue };
-        if vm.task.is_some() || vm.migration.is_some() {
+        if vm.task.is_some() || vm.migration.is_some() || vm.disk_move.is_some() {
             under_way += 1;
             continue;
         }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::draft::Draft;
 use super::migration::end_at_source;
 use super::placement::{place_on, remember_home, settle_home};
-use super::storage;
+use super::storage::unusable_pools;
 use crate::change::Changes;
 use crate::context::Context;
 use crate::name::Name;
@@ -53,7 +53,7 @@ pub(super) fn start_released(draft: &mut Draft<'_>, on: impl Fn(&Node) -> bool) 
 /// Gives up the VMs on fenced nodes, then places the VMs that are waiting. None is placed before all are given up, so that
 /// the highest priority gets the free memory.
 pub(super) fn step(draft: &mut Draft<'_>) {
-    let given_up = give_up(draft) + storage::release(draft);
+    let given_up = give_up(draft) + unusable_pools::release(draft);
     let placed = place_waiting(draft);
     if draft.changes.summary.is_empty() && given_up + placed > 0 {
         draft.changes.summary =

@@ -1,10 +1,10 @@
 //! Moving a VM to another node: temporarily (`migrate`, `unmigrate`) or permanently (`move`).
 
 use super::adopt::refuse_unconfirmed;
-use super::disk_copies;
 use super::draft::Draft;
 use super::placement::{place_on, settle_home};
-use super::vm::{refuse_busy, refuse_deleting, require_off};
+use super::storage::disk_copies;
+use super::vm::define::{refuse_busy, refuse_deleting, require_off};
 use crate::change::{Changes, Collection};
 use crate::context::Context;
 use crate::name::Name;

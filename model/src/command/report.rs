@@ -2,15 +2,18 @@
 
 use super::draft::{Draft, refuse_stale};
 use super::migration::{self, MigrationReport};
-use super::worker::{self, VolumeReport};
+use super::storage::worker::VolumeReport;
+use super::storage::{disk_move, worker};
 use super::{guard, leave};
 use crate::change::{Changes, Object};
 use crate::context::Context;
-use crate::feature::FIRST;
+use crate::disk_move::DiskMoveReport;
+use crate::feature::{self, FIRST};
 use crate::name::{Name, Uid};
 use crate::node::{Node, NodeFacts};
+use crate::pci::{self, PciAddresses};
 use crate::rejection::Rejection;
-use crate::vm::{Observed, Vm};
+use crate::vm::{CloudInitResult, Observed, Vm};
 use crate::world::World;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -20,6 +23,39 @@ pub struct VmReport {
     pub observed: Option<Observed>,
     /// From the source and the target of a migration.
     pub migration: Option<MigrationReport>,
+    /// From the node where the VM is placed.
+    pub facts: Option<GuestFacts>,
+    /// From the node where the VM is placed.
+    pub disk_move: Option<DiskMoveReport>,
+}
+
+impl VmReport {
+    pub fn new(uid: Uid) -> Self {
+        VmReport { uid, observed: None, migration: None, facts: None, disk_move: None }
+    }
+}
+
+/// What a node has learned from a running guest.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct GuestFacts {
+    /// The VM's `spec_generation` that the node knew. The addresses may not fit a later spec.
+    pub spec_generation: u64,
+    pub pci_addresses: PciAddresses,
+    pub cloud_init: Option<CloudInitResult>,
+}
+
+impl GuestFacts {
+    /// The VM with these facts. None: it has them.
+    pub fn added_to(&self, vm: &Vm) -> Option<Vm> {
+        let is_current = self.spec_generation == vm.spec_generation && !self.pci_addresses.is_empty();
+        let spec = is_current.then(|| pci::recorded(&vm.spec, &self.pci_addresses)).flatten();
+        let result = self.cloud_init.as_ref().filter(|_| vm.cloud_init_result.is_none());
+        (spec.is_some() || result.is_some()).then(|| Vm {
+            spec: spec.unwrap_or_else(|| vm.spec.clone()),
+            cloud_init_result: result.or(vm.cloud_init_result.as_ref()).cloned(),
+            ..vm.clone()
+        })
+    }
 }
 
 pub(super) fn report(
@@ -74,9 +110,20 @@ pub(super) fn report(
     for report in vms {
         // For a VM that is still being looked for, only the complete report of a node's guests counts.
         let vm = draft.world.vm_by_uid(report.uid).filter(|vm| draft.world.is_confirmed(vm)).cloned();
-        let Some(vm) = vm else { continue };
+        let Some(mut vm) = vm else { continue };
+        let facts =
+            report.facts.as_ref().filter(|_| vm.placed_on(node) && world.level() >= feature::VM_IDENTITY);
+        if let Some(new) = facts.and_then(|facts| facts.added_to(&vm)) {
+            vm = new.clone().into();
+            draft.put_vm(new);
+        }
         if let Some(observed) = &report.observed {
             observe(&mut draft, &vm, node, observed);
+        }
+        if let Some((progress, vm)) =
+            report.disk_move.as_ref().zip(draft.world.vm_by_uid(report.uid).cloned())
+        {
+            disk_move::report(&mut draft, &vm, node, progress);
         }
         if let Some(word) = &report.migration {
             let vm = draft.world.vm_by_uid(report.uid).cloned().unwrap_or(vm);

@@ -1,6 +1,7 @@
 //! Cancelling, advancing and removing tasks.
 
 use super::draft::Draft;
+use super::vm::{export, image_build};
 use super::{enrollment, network};
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
@@ -24,8 +25,17 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         return Err(Rejection::precondition("task-must-run", subject, "it has already ended")
             .help(format!("pvc task info {name}")));
     }
+    if context.below_admin && matches!(old.kind, TaskKind::OsdReplace { .. }) {
+        return Err(Rejection::admin_only(subject));
+    }
     let cancellable = match &old.kind {
+        // Its outcome is decided.
+        TaskKind::VmExport { .. } => old.stage < export::CLEANUP_STAGE || old.cancel_requested,
+        TaskKind::ImageBuild { .. } => old.stage < image_build::CLEANUP_STAGE || old.cancel_requested,
         TaskKind::VmStart
+        | TaskKind::VmImport { .. }
+        | TaskKind::VmRollBackAndStart { .. }
+        | TaskKind::OsdReplace { .. }
         | TaskKind::VmShutdown
         | TaskKind::VmStop
         | TaskKind::VmDisable

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use super::commands::Command;
 use super::draft::Draft;
-use super::volume::to_be_deleted;
-use super::worker::give_worker;
-use super::{balance, drain, leave, ready, snapshots, upgrade_steps, vm_steps, volume_move};
+use super::storage::volume::to_be_deleted;
+use super::storage::worker::{change, give_worker};
+use super::storage::{disk_move, snapshots, volume_move};
+use super::vm::steps;
+use super::{balance, drain, leave, ready, upgrade_steps};
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::name::Name;
@@ -48,7 +50,7 @@ pub(super) fn go_on(world: &World, command: &Command, changes: Changes, context:
 fn due(world: &World, command: &Command, changes: &Changes) -> BTreeSet<Name> {
     let task_of = |object: &Object| match object {
         Object::Task(task) => (!task.is_over()).then(|| task.meta.name.clone()),
-        Object::Vm(vm) => vm.task.clone(),
+        Object::Vm(vm) => vm.task.clone().or_else(|| Some(vm.disk_move.as_ref()?.task.clone())),
         Object::Volume(volume) => volume.status.task.clone(),
         _ => None,
     };
@@ -100,10 +102,21 @@ fn step(draft: &mut Draft<'_>, name: &Name) {
     if snapshots::step(draft, &task) {
         return;
     }
+    match &task.kind {
+        // It deletes its snapshot even if the VM is gone.
+        TaskKind::VmExport { off_at, .. } => return super::vm::export::step(draft, &task, *off_at),
+        TaskKind::OsdReplace { .. } => return,
+        TaskKind::VolumeMove { .. } if disk_move::step(draft, &task) => return,
+        _ => {}
+    }
     match &task.subject {
         Subject::Vm { uid, .. } => match draft.world.vm_by_uid(*uid).cloned() {
-            Some(vm) => vm_steps::step(draft, &task, &vm),
-            None => draft.end_task(name, TaskState::Failed, "the VM is gone"),
+            Some(vm) => steps::step(draft, &task, &vm),
+            None => {
+                let held: Vec<_> = draft.world.volumes_of_task(name).cloned().collect();
+                held.iter().for_each(|volume| change(draft, volume, |volume| volume.status.task = None));
+                draft.end_task(name, TaskState::Failed, "the VM is gone");
+            }
         },
         Subject::Volume { uid, name: volume } => {
             let found = draft.world.volumes.get(volume).filter(|v| v.meta.uid == *uid).cloned();
@@ -167,9 +180,5 @@ fn volume_task(draft: &mut Draft<'_>, task: &Task, volume: Option<&Volume>) {
         draft.put_volume(volume);
         return draft.end_task(name, TaskState::Cancelled, "the volume is deleted");
     }
-    let why = match &status.worker {
-        Some(_) => status.reason.clone(),
-        None => "waits for a node that can do it".to_string(),
-    };
-    draft.set_stage(name, 0, &why);
+    draft.set_stage(name, 0, &volume.delay());
 }

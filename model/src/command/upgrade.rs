@@ -40,7 +40,7 @@ pub(super) fn begin(
                 Err(refuse("upgrade-open", "another upgrade is running", help))
             }
             UpgradePhase::Stopped | UpgradePhase::Over => {
-                let help = "pvc cluster upgrade --continue, --back or --cancel";
+                let help = "pvc cluster upgrade --continue, --rollback or --cancel";
                 Err(refuse("upgrade-open", format!("the last upgrade has stopped: {}", open.reason), help))
             }
         };
@@ -134,7 +134,7 @@ pub(super) fn resume(world: &World, back: bool, context: &mut Context) -> Result
         refuse_raised(world, last)?;
     }
     let what =
-        if back || last.back { "go back to the earlier version of pvcd" } else { "continue the upgrade" };
+        if back || last.back { "roll back to the earlier version of pvcd" } else { "continue the upgrade" };
     let mut draft = Draft::new(world, what, context);
     clear_fault(&mut draft);
     let mut upgrade = Upgrade {

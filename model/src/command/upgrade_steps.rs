@@ -67,7 +67,7 @@ fn stop(draft: &mut Draft<'_>, upgrade: &mut Upgrade, obstacle: &Obstacle, cance
         return draft.end_task(&upgrade.task, TaskState::Cancelled, upgrade.reason.clone());
     }
     upgrade.phase = UpgradePhase::Stopped;
-    let help = format!("{}; then pvc cluster upgrade --continue, --back or --cancel", obstacle.help);
+    let help = format!("{}; then pvc cluster upgrade --continue, --rollback or --cancel", obstacle.help);
     draft.end_task(&upgrade.task, TaskState::Failed, format!("{}. What helps: {help}", upgrade.reason));
     let fault: Name = STOPPED.parse().expect("a label is a name");
     raise(draft, &fault, "cluster", format!("the upgrade has stopped: {}", upgrade.reason), help);

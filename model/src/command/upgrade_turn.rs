@@ -359,6 +359,6 @@ fn ended(world: &World, own: &NodeUpgrade) -> Option<Obstacle> {
     let restarted =
         |guest: &Guest, vm: &Vm| vm.current_observation().is_some_and(|seen| seen.restarts > guest.restarts);
     let (_, vm) = untouched(world, own).find(|(guest, vm)| restarted(guest, vm))?;
-    let why = format!("{} ended by itself during the upgrade", vm.subject());
+    let why = format!("{} ended on its own during the upgrade", vm.subject());
     Some(Obstacle::new(why, format!("pvc vm history {}", vm.meta.name)))
 }

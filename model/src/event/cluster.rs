@@ -25,7 +25,7 @@ pub(super) fn events(old: Option<&Cluster>, new: &Cluster) -> Vec<Said> {
     }
     match (&was.brake, &is.brake) {
         (None, Some(brake)) => {
-            let text = format!("the storm brake holds: {} fell silent together", list(&brake.nodes));
+            let text = format!("the storm brake holds: {} became unreachable together", list(&brake.nodes));
             events.push(said("fence", text));
         }
         (Some(_), None) => events.push(said("fence", "the storm brake has ended")),

@@ -23,7 +23,7 @@ pub(super) fn differences<const N: usize>(old: [Field; N], new: [Field; N]) -> V
     differ.map(|((what, was), (_, is))| format!("{what} {} to {}", clipped(&was), clipped(&is))).collect()
 }
 
-pub(super) fn disk(disk: &Disk) -> [Field; 5] {
+pub(super) fn disk(disk: &Disk) -> [Field; 6] {
     // `create_bytes`, `pool` and `image` matter only until the volume has been created.
     let Disk {
         volume: _,
@@ -36,6 +36,8 @@ pub(super) fn disk(disk: &Disk) -> [Field; 5] {
         cdrom,
         limits,
         cache,
+        serial: _,
+        pci_address: _,
     } = disk;
     let drive = if *cdrom { "CD-ROM" } else { "disk" };
     let limits = match (limits.operations_per_second, limits.bytes_per_second) {
@@ -44,6 +46,7 @@ pub(super) fn disk(disk: &Disk) -> [Field; 5] {
     };
     [
         ("bus", word(bus)),
+        ("serial number", disk.serial_number()),
         ("read-only", on(*read_only).to_owned()),
         ("drive", drive.to_owned()),
         ("limits", limits),
@@ -52,7 +55,18 @@ pub(super) fn disk(disk: &Disk) -> [Field; 5] {
 }
 
 pub(super) fn nic(nic: &Nic) -> [Field; 8] {
-    let Nic { attachment, mac: _, model, link_up, rate_in, rate_out, spoof_check, addresses, queues } = nic;
+    let Nic {
+        attachment,
+        mac: _,
+        model,
+        link_up,
+        rate_in,
+        rate_out,
+        spoof_check,
+        addresses,
+        queues,
+        pci_address: _,
+    } = nic;
     [
         ("network", place(attachment)),
         ("model", model.as_str().to_owned()),
@@ -108,7 +122,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 12] {
     [
         ("name", format!("{name:?}")),
         ("web address", format!("{web_address:?}")),
-        ("replacement of a silent voter", replaced),
+        ("replacement of an unreachable voter", replaced),
         ("admission control", word(admission)),
         ("migrations per node", migrations_per_node.to_string()),
         ("balancing", word(balance)),

@@ -5,6 +5,7 @@
 mod cluster;
 mod enrollment;
 mod fields;
+pub mod incident;
 mod network;
 mod node;
 mod profile;
@@ -88,8 +89,8 @@ pub fn happened(before: &World, after: &World, changes: &Changes) -> Vec<ObjectE
         Object::NewHost(new) => Some(told(before, new, enrollment::events)),
         Object::User(new) => Some(told(before, new, token::user_events)),
         Object::Token(new) => Some(told(before, new, token::events)),
-        // Tasks, faults and leases have no events of their own.
-        Object::Task(_) | Object::Fault(_) | Object::Lease(_) => None,
+        // These have no events of their own.
+        Object::VmSnapshot(_) | Object::Task(_) | Object::Fault(_) | Object::Lease(_) => None,
     });
     let gone = changes.deletes().iter().filter_map(|key| gone(before, after, key));
     put.chain(gone).filter(|told| told.gone || !told.said.is_empty()).collect()
@@ -111,7 +112,11 @@ fn gone(before: &World, after: &World, key: &ObjectKey) -> Option<ObjectEvents> 
     // Tasks and faults are short-lived, leases are many, and the cluster never goes.
     if matches!(
         key.collection,
-        Collection::Tasks | Collection::Faults | Collection::Cluster | Collection::Leases
+        Collection::Tasks
+            | Collection::VmSnapshots
+            | Collection::Faults
+            | Collection::Cluster
+            | Collection::Leases
     ) {
         return None;
     }

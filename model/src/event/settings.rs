@@ -48,6 +48,9 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
         sockets,
         threads,
         admin_only: _,
+        // The cluster sets these.
+        generation_id: _,
+        pci_addresses: _,
     } = new;
     let mut list = List::default();
     list.value("vCPUs", old.vcpus, *vcpus, "");

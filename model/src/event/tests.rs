@@ -68,12 +68,19 @@ fn a_fence_is_told_of_the_node_and_of_its_vms() {
     let hv2 = uid_of(&c, "hv2");
     c.events_of(hv2);
     c.unreachable("hv2");
-    c.ok(Command::BeginFence { node: name("hv2"), reason: "it is silent".into() });
+    c.ok(Command::BeginFence { node: name("hv2"), reason: "it is unreachable".into() });
     c.ok(Command::AcceptProof { node: name("hv2"), epoch: 1, kind: ProofKind::Power });
     let told = c.events_of(hv2);
-    assert_eq!(told[..2], ["contact: it fell silent", "fence: its fence began: it is silent"]);
+    assert_eq!(told[..2], ["contact: it became unreachable", "fence: its fence began: it is unreachable"]);
     assert!(told[2].starts_with("fence: it is fenced, proven by power ("), "{told:?}");
     assert_eq!(vm(&mut c, "a")[..1], ["placement: it is placed on hv1, after hv2, which was fenced"]);
+    use super::incident::Incident::{self, FenceBegan, Fenced, Recovered, Unreachable};
+    let incidents =
+        told[..3].iter().filter_map(|it| it.split_once(": ")).map(|(topic, text)| Incident::of(topic, text));
+    assert!(incidents.eq([Unreachable, FenceBegan, Fenced].map(Some)));
+    let recovered = Incident::of("placement", "it is placed on hv1, after hv2, which was fenced");
+    assert_eq!(recovered, Some(Recovered { from: "hv2", to: "hv1" }));
+    assert_eq!(Incident::of("placement", "it is placed on hv1, after hv2"), None);
     assert_eq!(
         c.world.node(&name("hv2")).unwrap().status.fence.as_ref().map(|f| f.phase),
         Some(FencePhase::Fenced)
@@ -87,7 +94,7 @@ fn a_vm_that_finds_no_place_is_told_so() {
     vm(&mut c, "a");
     c.unreachable("hv1");
     c.unreachable("hv2");
-    c.ok(Command::BeginFence { node: name("hv2"), reason: "it is silent".into() });
+    c.ok(Command::BeginFence { node: name("hv2"), reason: "it is unreachable".into() });
     c.ok(Command::AcceptProof { node: name("hv2"), epoch: 1, kind: ProofKind::Power });
     let told = vm(&mut c, "a");
     assert!(told[0].starts_with("placement: it waits: no node can run it: hv"), "{told:?}");
@@ -109,7 +116,7 @@ fn the_cluster_tells_of_its_brake() {
     let mut c = cluster();
     c.ok(Command::SetBrake { nodes: [name("hv2"), name("hv3")].into() });
     let uid = c.world.cluster.as_ref().unwrap().meta.uid;
-    assert_eq!(c.events_of(uid), ["fence: the storm brake holds: hv2, hv3 fell silent together"]);
+    assert_eq!(c.events_of(uid), ["fence: the storm brake holds: hv2, hv3 became unreachable together"]);
     c.ok(Command::SetBrake { nodes: [].into() });
     assert_eq!(c.events_of(uid), ["fence: the storm brake has ended"]);
 }

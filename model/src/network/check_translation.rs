@@ -32,10 +32,10 @@ pub fn check_translation(subject: &str, managed: &Managed) -> Result<(), Rejecti
         }
         let detail = "address translation needs an IPv4 subnet with a gateway";
         return Err(Rejection::invalid("translation-needs-gateway", subject, detail).help(
-            "set --subnet and --gateway, or remove the NAT, the port forwards and the outside addresses first",
+            "set --subnet and --gateway, or remove the NAT, the port forwards and the external IPs first",
         ));
     };
-    for (what, count) in [("port forwards", forwards.len()), ("outside addresses", addresses.len())] {
+    for (what, count) in [("port forwards", forwards.len()), ("external IPs", addresses.len())] {
         if count > TRANSLATIONS_MAX {
             let detail = format!("a network has at most {TRANSLATIONS_MAX} {what}, not {count}");
             return Err(Rejection::new(RejectionKind::Exhausted, "translations-at-most", subject, detail));
@@ -60,9 +60,9 @@ pub fn check_translation(subject: &str, managed: &Managed) -> Result<(), Rejecti
     }
     let mut guests = BTreeMap::new();
     for one in addresses {
-        target(format!("the outside address {}", one.address), one.to)?;
+        target(format!("the external IP {}", one.address), one.to)?;
         if let Some(other) = guests.insert(one.to, one.address) {
-            let detail = format!("{} can't have two outside addresses, {other} and {}", one.to, one.address);
+            let detail = format!("{} can't have two external IPs, {other} and {}", one.to, one.address);
             return Err(Rejection::new(RejectionKind::AlreadyExists, "guest-once", subject, detail)
                 .help("remove one of them first, or add a port forward: pvc network forward add"));
         }
@@ -216,7 +216,7 @@ fn refuse_address_of_others(world: &World, subject: &str, address: Ipv4Addr) -> 
     let server = || serves.then(|| "is the address of a name server that the cluster uses".to_owned());
     match whose.or_else(inside).or_else(bmc).or_else(server) {
         Some(whose) => {
-            let detail = format!("the outside address {address} {whose}");
+            let detail = format!("the external IP {address} {whose}");
             Err(Rejection::precondition("outside-address-free", subject, detail)
                 .help("choose an address of the site that no machine has"))
         }

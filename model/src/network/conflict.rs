@@ -49,9 +49,9 @@ pub fn refuse_conflicts(world: &World, network: &Network) -> Result<(), Rejectio
             Some((held.find(|address| mine.subnet.contains(&IpAddr::V4(*address)))?, one.called()))
         });
         if let Some((address, whose)) = outside {
-            let detail = format!("{} holds {address}, an outside address of {whose}", mine.subnet);
+            let detail = format!("{} holds {address}, an external IP of {whose}", mine.subnet);
             return Err(Rejection::precondition("subnet-of-hosts", subject, detail)
-                .help("outside addresses are those of the site, beside the subnets of client networks"));
+                .help("external IPs are those of the site, beside the subnets of client networks"));
         }
         if let Some((address, whose)) = address_inside(world, mine.subnet) {
             let detail = format!("{} holds {address}, {whose}", mine.subnet);

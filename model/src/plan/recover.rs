@@ -98,6 +98,6 @@ fn held_back(world: &World, vm: &Vm) -> Option<String> {
         return Some(UNFOUND.to_string());
     }
     let name = &vm.meta.name;
-    let by_hand = format!("it is not recovered by itself; `pvc vm start {name}` starts it elsewhere");
+    let by_hand = format!("it is not recovered automatically; `pvc vm start {name}` starts it elsewhere");
     (!vm.spec.recover).then_some(by_hand)
 }

@@ -34,7 +34,7 @@ impl std::fmt::Display for Shortage {
         let named = named.join(", ");
         write!(
             f,
-            "if node {} died, {named}{more} would find no room on the others: {} MiB are short",
+            "if node {} died, {named}{more} would find no capacity on the others: {} MiB are short",
             self.node, self.memory_mib
         )
     }

@@ -131,7 +131,7 @@ fn what_waits_says_why() {
         [
             "a: no node can run it: hv1 is fenced; hv2 has 2048 MiB free, the VM needs 3072 MiB; \
              hv3 takes no new VMs (not schedulable); hv4 is not reachable",
-            "b: it is not recovered by itself; `pvc vm start b` starts it elsewhere",
+            "b: it is not recovered automatically; `pvc vm start b` starts it elsewhere",
         ]
     );
 }
@@ -292,7 +292,7 @@ fn a_shortage_names_the_node_and_who_would_wait() {
     assert_eq!(short("hv1 8G: a=2G | hv2 8G: b=2G"), None);
     assert_eq!(
         short("hv1 8G: a=5G b=1G | hv2 8G: c=3G"),
-        Some("if node hv2 died, vm/c would find no room on the others: 3072 MiB are short".into())
+        Some("if node hv2 died, vm/c would find no capacity on the others: 3072 MiB are short".into())
     );
     // These VMs do not count: they are limited to their node, have `recover` switched off, or are in a
     // cluster with a single node.

@@ -13,12 +13,12 @@ const FENCES_WITHIN: u64 = 180_000;
 /// Why no node may be upgraded now. None: the cluster is calm.
 fn unrest(world: &World, sight: &Sight) -> Option<Obstacle> {
     if world.brake().is_some() {
-        let why = "several nodes fell silent together, so the cluster fences none";
+        let why = "several nodes became unreachable together, so the cluster fences none";
         return Some(Obstacle::new(why, "pvc cluster fault list"));
     }
     if !world.is_armed() {
         let why =
-            "automatic recovery is switched off: the VMs of a host that dies would not be started elsewhere";
+            "automatic recovery is disabled: the VMs of a host that dies would not be started elsewhere";
         return Some(Obstacle::new(why, "pvc cluster arm"));
     }
     if let Some(awaited) = world.nodes.keys().find(|name| world.awaits(name)) {

@@ -71,7 +71,11 @@ fn act(c: &mut Cluster, (action, vm, other): (u8, usize, usize)) {
         (15, _) => Command::ReadyNode { node, no_return: false },
         (16, _) if other == 0 => Command::BeginRecovery { recoveries: c.world.revision, members: [1].into() },
         (17, _) => Command::FenceNode { name: node, confirmed_off: true, force: true },
-        (18, _) => Command::CreateVolumeSnapshot { volume: name(&format!("{text}{other}")), snapshot: vm },
+        (18, _) => Command::CreateVolumeSnapshot {
+            volume: name(&format!("{text}{other}")),
+            snapshot: vm,
+            description: String::new(),
+        },
         (19, Some(known)) => {
             let address = [10, 0, 0, other as u8].into();
             let meta = Meta { name: AddressLease::name(network(), address), ..known.meta.clone() };

@@ -135,7 +135,7 @@ mod tests {
     fn settings_of_people_s_own_count_in_both_folders_or_none() {
         let dir = tempfile::tempdir().unwrap();
         let site = site(dir.path());
-        assert_eq!(snippets(&site).unwrap(), "", "no folder is no error");
+        assert_eq!(snippets(&site).unwrap(), "", "no directory is no error");
         fs::create_dir(dir.path().join("frr.d")).unwrap();
         fs::write(dir.path().join("frr.d/10-old.conf"), "old\n").unwrap();
         assert!(snippets(&site).unwrap().ends_with("10-old.conf\nold\n"));

@@ -109,7 +109,7 @@ impl Outside {
             }
             if is_router(address) {
                 problems.push(format!(
-                    "{address} is the address of this host's router: choose another outside address"
+                    "{address} is the address of this host's router: choose another external IP"
                 ));
                 continue;
             }
@@ -131,7 +131,7 @@ impl Outside {
             }
         }
         if let Err(error) = self.announce(&ours, !added.is_empty(), &site) {
-            problems.push(format!("the outside addresses can't be announced: {error}"));
+            problems.push(format!("the external IPs can't be announced: {error}"));
         }
         (done, problems)
     }

@@ -16,7 +16,7 @@ pub(super) async fn skip(
 ) -> Result<Assignments, LinkError> {
     loop {
         let assignments = stream.next().await?;
-        if !is_settled || !assignments.is_bookmark(view.incarnation) {
+        if !is_settled || !assignments.is_bookmark(view.incarnation) || assignments.level != view.level {
             return Ok(assignments);
         }
         view.revision = assignments.revision;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pvc_model::vm::Disk;
+use pvc_model::vm::{Disk, DiskBus};
 use pvc_model::{Name, Uid, Vm, Volume};
 use tokio::time::Instant;
 
@@ -70,6 +70,11 @@ impl ChangeMemory {
         differs && !waits && !guest.outgoing && guest.state == GuestState::Running
     }
 
+    /// Whether the guest has other disks, and no attempt to change them has failed.
+    pub fn is_pending(&self, wanted: &Wanted) -> bool {
+        self.problem.is_empty() && self.has.as_ref().is_some_and(|has| has.disks != wanted.disks)
+    }
+
     /// The guest is started with this. Only the hypervisor's word counts for removed disks.
     pub fn started(&mut self, with: Option<Wanted>) {
         *self = ChangeMemory { has: with, ..ChangeMemory::default() };
@@ -92,7 +97,7 @@ impl ChangeMemory {
     }
 
     pub fn changed(&mut self, wanted: Wanted, outcome: Outcome, now: Instant) {
-        let Outcome { problem, removed } = outcome;
+        let Outcome { problem, removed, .. } = outcome;
         self.again_at = (!problem.is_empty()).then(|| now + TRY_AGAIN);
         self.removed = removed;
         if problem.is_empty() {
@@ -112,6 +117,7 @@ pub(super) struct Outcome {
     /// What failed. Empty: the guest is as wanted.
     pub problem: String,
     pub removed: BTreeSet<Uid>,
+    pub has_new_devices: bool,
 }
 
 /// What the work on a guest needs.
@@ -121,6 +127,8 @@ pub(super) struct Wish {
     /// The volumes of its disks, present and leaving ones.
     pub volumes: BTreeMap<Name, Volume>,
     pub seed: Option<DiskSource>,
+    /// The XML has the limits of its disks.
+    pub has_own_xml: bool,
     /// Whether this daemon knows what the guest was to have before.
     pub knows_before: bool,
 }
@@ -136,12 +144,13 @@ impl Wish {
 /// Changes the guest, as far as possible.
 pub(super) async fn put_right(hypervisor: Arc<dyn Hypervisor>, pools: &Pools, wish: &Wish) -> Outcome {
     let (removed, mut problems) = release(&*hypervisor, pools, wish).await;
-    problems.extend(give_disks(&*hypervisor, pools, wish).await.err());
+    let mut has_new_devices = false;
+    problems.extend(give_disks(&*hypervisor, pools, wish, &mut has_new_devices).await.err());
     if let Some((vcpus, memory_mib)) = wish.wanted.size {
         let resized = hypervisor.resize(wish.uid, vcpus, memory_mib).await;
         problems.extend(resized.err().map(|error| error.to_string()));
     }
-    Outcome { problem: problems.join("; "), removed }
+    Outcome { problem: problems.join("; "), removed, has_new_devices }
 }
 
 /// Takes the removed disks. Returns the removals that are complete, and what prevents the others.
@@ -187,7 +196,12 @@ async fn release(hypervisor: &dyn Hypervisor, pools: &Pools, wish: &Wish) -> (BT
     (removed, problems)
 }
 
-async fn give_disks(hypervisor: &dyn Hypervisor, pools: &Pools, wish: &Wish) -> Result<(), String> {
+async fn give_disks(
+    hypervisor: &dyn Hypervisor,
+    pools: &Pools,
+    wish: &Wish,
+    attached: &mut bool,
+) -> Result<(), String> {
     let uid = wish.uid;
     let has = match hypervisor.disks(uid).await {
         Ok(has) => has,
@@ -201,9 +215,15 @@ async fn give_disks(hypervisor: &dyn Hypervisor, pools: &Pools, wish: &Wish) -> 
     let mut problems = Vec::new();
     for step in disks::steps(&resolved, &has, wish.seed.as_ref(), wish.knows_before) {
         let done = match &step {
+            disks::Step::Attach(disk) if disk.bus == DiskBus::Sata => {
+                problems
+                    .push(format!("it has no free SATA drive, and gets {} at its next start", disk.volume));
+                continue;
+            }
             disks::Step::Attach(disk) => hypervisor.attach_disk(uid, disk).await,
             disks::Step::Change(drive, cd) => hypervisor.change_cd(uid, drive, cd.as_ref()).await,
         };
+        *attached |= done.is_ok() && matches!(step, disks::Step::Attach(_));
         tracing::info!(%uid, ?step, ok = done.is_ok(), "changing the disks of a running guest");
         problems.extend(done.err().map(|error| error.to_string()));
     }
@@ -211,8 +231,11 @@ async fn give_disks(hypervisor: &dyn Hypervisor, pools: &Pools, wish: &Wish) -> 
     for ((disk, size), resolved) in
         wish.wanted.disks.iter().zip(&resolved).filter(|((disk, _), _)| !disk.cdrom)
     {
-        let grown = hypervisor.disk_grown(uid, &resolved.source, *size).await;
-        problems.extend(grown.err().map(|error| format!("disk {}: {error}", disk.volume)));
+        let mut changed = hypervisor.disk_grown(uid, &resolved.source, *size).await;
+        if !wish.has_own_xml {
+            changed = changed.and(hypervisor.limit_disk(uid, resolved).await);
+        }
+        problems.extend(changed.err().map(|error| format!("disk {}: {error}", disk.volume)));
     }
     if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
 }

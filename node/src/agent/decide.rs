@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use pvc_model::command::{MigrationEvent, MigrationReport};
+use pvc_model::disk_move::DiskMovePhase;
 use pvc_model::network::Attachment;
 use pvc_model::vm::{Migration, MigrationPhase, Observed, ObservedPhase, Placement};
 use pvc_model::{Name, Timestamp, Vm};
@@ -26,6 +27,9 @@ const UNCERTAIN_FOR: Duration = Duration::from_secs(30);
 
 /// A guest that stands still is let go on again after this long.
 const GO_ON_AGAIN: Duration = Duration::from_secs(5);
+
+/// How often the copy of a moving disk is polled.
+const DISK_MOVE_POLL: Duration = Duration::from_secs(1);
 
 /// How often a bridge that is being created is looked for. No event reports that it exists.
 const BRIDGE_LOOK: Duration = Duration::from_millis(250);
@@ -83,6 +87,8 @@ pub enum Action {
     Nics,
     /// Give the guest what the VM has got meanwhile, and take the disks that were removed.
     Change,
+    /// Take the next step of this phase of its disk's move.
+    MoveDisk(DiskMovePhase),
     /// Check whether this host could receive the guest.
     CheckReceiving {
         task: Name,
@@ -141,8 +147,14 @@ fn keep(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mut 
         verdict.action = Action::PowerOff;
         return verdict;
     }
+    let move_step = disk_move_step(vm, input, memory);
     if !vm.should_run() || guest.stamp.boot_generation < vm.boot_generation {
-        return go_off(vm, placement, input, memory);
+        let verdict = go_off(vm, placement, input, memory);
+        // A guest that the move has paused would not see its power button.
+        return match move_step.filter(|_| verdict.action == Action::Nothing) {
+            Some(action) => Verdict { action, requeue_at: Some(input.now + DISK_MOVE_POLL), ..verdict },
+            None => verdict,
+        };
     }
     memory.going_off = None;
     memory.saw_running(input.now);
@@ -151,6 +163,16 @@ fn keep(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mut 
     }
     if verdict.action == Action::Nothing && memory.nics.is_due(vm, guest, input.now) {
         verdict.action = Action::Nics;
+    }
+    if vm.disk_move.as_ref().is_some_and(|now| now.phase != DiskMovePhase::Preparing) {
+        // Nothing else may change its disks, or resume it.
+        if verdict.action == Action::Nothing {
+            let tpm = memory.firmware.is_due(vm, input.now).then_some(Action::SaveTpm { last: false });
+            verdict.action = tpm.or(move_step).unwrap_or(Action::Nothing);
+        }
+        verdict.requeue_at = Some(input.now + DISK_MOVE_POLL);
+        verdict.observed = say(ObservedPhase::Running, "", memory);
+        return verdict;
     }
     // Only the holder of the lease may open a disk.
     let change_due = input.lease_valid && memory.changes.is_due(input.wanted.as_ref(), guest, input.now);
@@ -184,6 +206,18 @@ fn keep(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mut 
     verdict
 }
 
+/// None: the node waits for the leader.
+fn disk_move_step(vm: &Vm, input: &DecisionInput<'_>, memory: &VmMemory) -> Option<Action> {
+    let now = vm.disk_move.as_ref()?;
+    let result = memory.disk_moved.as_ref().filter(|it| it.task == now.task && it.phase == now.phase);
+    let is_due = match now.phase {
+        DiskMovePhase::Preparing => false,
+        DiskMovePhase::Copying => result.is_none() && input.lease_valid,
+        DiskMovePhase::Switching | DiskMovePhase::Aborting => result.is_none_or(|it| !it.error.is_empty()),
+    };
+    is_due.then_some(Action::MoveDisk(now.phase))
+}
+
 /// Why the guest's processors stand still, and when to resume them (`again_at`). None: they run.
 fn stands_still(
     vm: &Vm,
@@ -200,7 +234,7 @@ fn stands_still(
         GuestState::Asleep => "it has suspended itself; `pvc vm start` wakes it",
         GuestState::DiskError => {
             "it is paused, because one of its disks can't be written: the storage pool is full or fails; it \
-             resumes by itself when there is room"
+             resumes automatically when there is free space"
         }
     };
     let never = input.now + Duration::from_secs(24 * 3600);
@@ -241,6 +275,7 @@ fn absent(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mu
     memory.going_off = None;
     memory.standing = None;
     memory.nics.forget();
+    memory.facts.pci = None;
     memory.changes.started(None);
     let firmware = memory.firmware.owing(vm, input.lease_valid, input.now);
     if let Some(owing) = firmware.as_ref().filter(|owing| owing.holds) {
@@ -265,7 +300,7 @@ fn absent(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mu
         memory.running_since = None;
     }
     if memory.running_since.is_some() {
-        let why = input.ending.clone().unwrap_or_else(|| "the guest ended by itself".to_string());
+        let why = input.ending.clone().unwrap_or_else(|| "the guest ended on its own".to_string());
         memory.failed(input.now, &why, vm.spec.max_restarts);
     }
     if memory.gave_up {
@@ -278,7 +313,9 @@ fn absent(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mu
         return verdict;
     }
     let bridge_wait = bridge_wait(input, memory);
-    if !input.volumes_wait.is_empty() {
+    if vm.disk_move.is_some() {
+        verdict.observed = say(ObservedPhase::Pending, "waits for the end of its disk's move", memory);
+    } else if !input.volumes_wait.is_empty() {
         verdict.observed = say(ObservedPhase::Pending, &input.volumes_wait, memory);
     } else if let Some(wait) = bridge_wait {
         verdict.observed = say(ObservedPhase::Pending, &wait.why, memory);

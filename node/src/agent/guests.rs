@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pvc_model::command::{CountedGuest, VmReport};
+use pvc_model::disk_move::DiskMoveReport;
 use pvc_model::guard::Isolation;
 use pvc_model::network::Attachment;
 use pvc_model::nic::Nic;
 use pvc_model::vm::Observed;
 use pvc_model::volume::Volume;
 use pvc_model::written::clip;
-use pvc_model::{Name, Uid, Vm, storage};
+use pvc_model::{Name, Uid, Vm, feature, pci, storage};
 use tokio::time::Instant;
 
 use super::changes::{self, Outcome, Wanted};
@@ -19,6 +20,7 @@ use super::decide::{Action, DecisionInput, Verdict, decide};
 use super::link::{GuestCount, LinkError, WorkProgress};
 use super::memory::{Doing, Receiving, Sending, VmMemory};
 use super::{Agent, Deps, Done, RESYNC_INTERVAL, attach, nics, seeds};
+use crate::hypervisor::xml::{self, LivePci};
 use crate::hypervisor::{
     CephTarget, EndReason, Ending, Guest, GuestSpec, HypervisorError, MigrateError, MigrationOrder,
     MigrationReport, Stamp, VirtType,
@@ -52,8 +54,9 @@ pub(super) enum GuestDone {
     Looked(Name, Result<(), String>),
     /// The guest was changed to this.
     Changed(Wanted, Outcome),
+    DiskMoved(DiskMoveReport),
     /// The guest's NICs were compared with these. The text says what is still wrong with them.
-    Nics(Vec<Nic>, String),
+    Nics(Vec<Nic>, String, Option<LivePci>),
 }
 
 impl Agent {
@@ -95,7 +98,7 @@ impl Agent {
             if let Some(at) = verdict.requeue_at {
                 requeue_at = requeue_at.min(at);
             }
-            self.note(&vm, &verdict);
+            self.note(&vm, guest, &verdict);
             if let Some(at) = self.act(&vm, guest, verdict.action, now) {
                 requeue_at = requeue_at.min(at);
             }
@@ -169,11 +172,18 @@ impl Agent {
     }
 
     /// Adds what is new to the next report.
-    fn note(&mut self, vm: &Vm, verdict: &Verdict) {
+    fn note(&mut self, vm: &Vm, guest: Option<&Guest>, verdict: &Verdict) {
         let news = verdict.observed.as_ref().filter(|seen| differs(vm.current_observation(), seen));
-        if news.is_some() || verdict.word.is_some() {
-            let report = VmReport { uid: vm.uid(), observed: news.cloned(), migration: verdict.word.clone() };
-            self.pending.push(report);
+        let memory = self.memories.entry(vm.uid()).or_default();
+        let own = guest.filter(|_| vm.placed_on(&self.deps.me));
+        let facts = own.and_then(|guest| memory.facts.news(&self.view, &self.deps.settings, vm, guest));
+        let is_current = |it: &DiskMoveReport| {
+            vm.disk_move.as_ref().is_some_and(|now| (&now.task, now.phase) == (&it.task, it.phase))
+        };
+        let disk_move = memory.disk_moved.clone().filter(is_current);
+        if news.is_some() || verdict.word.is_some() || facts.is_some() || disk_move.is_some() {
+            let (observed, migration) = (news.cloned(), verdict.word.clone());
+            self.pending.push(VmReport { uid: vm.uid(), observed, migration, facts, disk_move });
         }
     }
 
@@ -219,8 +229,8 @@ impl Agent {
             Action::PowerOff => {
                 memory.doing = Some(Doing::Other);
                 let epoch = guest.map(|g| g.stamp.epoch);
-                tracing::info!(vm = %vm.meta.name, ?epoch, "switching off");
-                self.works.spawn(async move { tell(uid, "switch off", hypervisor.power_off(uid).await) });
+                tracing::info!(vm = %vm.meta.name, ?epoch, "powering off");
+                self.works.spawn(async move { tell(uid, "power off", hypervisor.power_off(uid).await) });
             }
             Action::Stamp(stamp) => {
                 memory.doing = Some(Doing::Other);
@@ -245,6 +255,10 @@ impl Agent {
                     self.spawn_change(vm, wanted);
                 }
             }
+            Action::MoveDisk(_) => {
+                memory.doing = Some(Doing::Other);
+                self.spawn_disk_move(vm);
+            }
             Action::CheckReceiving { task } => {
                 memory.doing = Some(Doing::Other);
                 self.spawn_check(vm, task);
@@ -261,6 +275,15 @@ impl Agent {
         }
     }
 
+    /// Whether the running guest is about to get other disks. A snapshot waits for that.
+    pub(super) fn awaits_disks(&self, guest: Uid) -> bool {
+        let (Some(vm), Some(memory)) = (self.view.vms.get(&guest), self.memories.get(&guest)) else {
+            return false;
+        };
+        let runs = memory.running_since.is_some() && memory.standing.is_none();
+        runs && changes::wanted(&self.view, vm, 0).is_some_and(|wanted| memory.changes.is_pending(&wanted))
+    }
+
     /// The attachment of the first of the VM's NICs whose bridge is missing on this host.
     fn missing_bridge(&self, vm: &Vm) -> Option<Attachment> {
         let mut attachments = vm.spec.nics.iter().map(|nic| &nic.attachment);
@@ -270,9 +293,14 @@ impl Agent {
     fn spawn_nics(&mut self, vm: &Vm) {
         let (uid, hypervisor) = (vm.uid(), self.deps.hypervisor.clone());
         let (wanted, nics) = (self.view.guest_nics(vm), vm.spec.nics.clone());
+        let is_first = self.memories.get(&uid).is_some_and(|memory| memory.nics.is_first_check());
+        let reads_pci = is_first || pci::is_incomplete(&vm.spec) || vm.spec.pci_addresses.is_empty();
+        let reads_pci = reads_pci && self.view.level >= feature::VM_IDENTITY;
         self.works.spawn(async move {
-            let problem = nics::put_right(hypervisor, uid, &wanted).await;
-            Done::Guest(uid, GuestDone::Nics(nics, problem))
+            let problem = nics::put_right(hypervisor.clone(), uid, &wanted).await;
+            let document = if reads_pci { hypervisor.xml(uid).await.ok() } else { None };
+            let addresses = document.and_then(|document| xml::pci_addresses(&document).ok());
+            Done::Guest(uid, GuestDone::Nics(nics, problem, addresses))
         });
     }
 
@@ -284,6 +312,7 @@ impl Agent {
             uid,
             wanted,
             volumes: volumes.collect(),
+            has_own_xml: !vm.spec.raw_xml.is_empty(),
             seed: deps.settings.seed(vm).map(|path| DiskSource::RawFile { path }),
             knows_before: self.memories.get(&uid).is_some_and(|memory| memory.changes.knows_before()),
         };
@@ -368,8 +397,13 @@ impl Agent {
         let volumes: Vec<_> =
             vm.spec.disks.iter().map(|d| (d.volume.clone(), self.view.volume(&d.volume).cloned())).collect();
         let (seed, seed_disk) = (seeds::of(&self.view, vm), deps.settings.seed(vm));
+        let is_outdated =
+            vm.current_observation().is_some_and(|seen| seen.spec_generation != vm.spec_generation);
         let ceph = self.prepare_ceph(vm);
         self.works.spawn(async move {
+            if seed_disk.is_none() && is_outdated {
+                seeds::write_blank(&deps.settings.seeds_dir, uid);
+            }
             let mut outcome = seeds::write(seed_disk.as_deref(), seed);
             outcome = outcome.and(ceph.await);
             for (name, volume) in volumes {
@@ -469,9 +503,17 @@ impl Agent {
             }
             GuestDone::Changed(wanted, outcome) => {
                 memory.doing = None;
+                // The next check of the NICs reads the addresses of new disks.
+                if outcome.has_new_devices {
+                    memory.nics.forget();
+                }
                 memory.changes.changed(wanted, outcome, now);
             }
-            GuestDone::Nics(wanted, problem) => memory.nics.looked(wanted, problem, now),
+            GuestDone::Nics(wanted, problem, addresses) => {
+                memory.nics.looked(wanted, problem, now);
+                memory.facts.pci = addresses;
+            }
+            GuestDone::DiskMoved(report) => (memory.doing, memory.disk_moved) = (None, Some(report)),
             GuestDone::Sent(task, outcome) => memory.finish_sending(task, outcome),
         }
     }
@@ -549,7 +591,7 @@ async fn start(
     drop(tokio::fs::remove_file(&memory).await);
     match went_on {
         Err(error @ (HypervisorError::Refused { .. } | HypervisorError::Render { .. })) => {
-            tracing::warn!(vm = %vm.meta.name, %error, "the guest can't go on from the memory of its snapshot; booting it");
+            tracing::warn!(vm = %vm.meta.name, %error, "the guest can't resume from the memory of its snapshot; booting it");
             deps.hypervisor.start(spec).await
         }
         went_on => went_on,
@@ -579,7 +621,7 @@ fn differs(stored: Option<&Observed>, seen: &Observed) -> bool {
 fn in_words(ending: &Ending) -> &'static str {
     match ending.reason {
         EndReason::ShutDown => "the guest turned itself off",
-        EndReason::PoweredOff => "someone switched the guest off on its host",
+        EndReason::PoweredOff => "someone powered the guest off on its host",
         EndReason::Crashed => "the guest crashed",
         EndReason::EmulatorDied => "the guest's emulator died",
         EndReason::MovedAway => "the guest moved away",

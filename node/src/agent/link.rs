@@ -78,6 +78,8 @@ pub struct Assignments {
     pub incarnation: u64,
     /// The node is asked to report all its guests.
     pub count_guests: bool,
+    /// The cluster's feature level.
+    pub level: u32,
     /// The primary and its address. None: unchanged, or no primary if `full` is set.
     pub primary: Option<PrimaryRole>,
     /// Client networks that concern the node, and their DHCP leases.

@@ -1,5 +1,7 @@
 //! Takes snapshots of disks that a running guest uses. All disks of one request are copied as they are at one moment, or none.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use pvc_model::command::VolumeReport;
@@ -10,7 +12,8 @@ use super::attach;
 use super::view::NodeView;
 use super::volumes::{self, Pools};
 use crate::hypervisor::{DiskCopy, Hypervisor};
-use crate::storage::{StorageError, StoredSnapshot, Work};
+use crate::images::scratch;
+use crate::storage::{DiskSource, StorageDriver, StorageError, StoredSnapshot, Work};
 
 /// The disks of one guest that get the same snapshot, perhaps with its memory.
 #[derive(Clone, Debug)]
@@ -83,12 +86,19 @@ impl LiveSnapshot {
         pools: &Pools,
         work: &Work,
     ) -> Result<Vec<StoredSnapshot>, StorageError> {
-        let at_once =
-            self.volumes.iter().map(|volume| Ok(attach::pool_of(pools, volume)?.snapshots_at_once()));
-        let at_once: Vec<bool> = at_once.collect::<Result<_, StorageError>>()?;
-        if at_once.iter().all(|at_once| *at_once) {
-            return self.copy_at_once(hypervisor, pools, work).await;
+        let has_memory = self.volumes.iter().filter_map(|volume| self.of_volume(volume)).any(|it| it.memory);
+        let mut at_once = true;
+        for volume in &self.volumes {
+            let pool = attach::pool_of(pools, volume)?;
+            // The memory is saved together with a copy of the disks.
+            let must_copy = has_memory && pool.memory_file(volume.meta.uid, &self.name).is_ok();
+            at_once = at_once && !must_copy && pool.snapshots_at_once(volume.meta.uid).await;
         }
+        if at_once {
+            return self.copy_at_once(hypervisor, pools).await;
+        }
+        let mut files = Vec::new();
+        let mut needed: BTreeMap<&Name, u64> = BTreeMap::new();
         let mut copies = Vec::new();
         let mut memory = None;
         for volume in &self.volumes {
@@ -97,7 +107,10 @@ impl LiveSnapshot {
             let pool = attach::pool_of(pools, volume)?;
             // An earlier attempt may have finished some of them, at another moment.
             pool.delete_snapshot(uid, name).await?;
-            copies.push(DiskCopy { disk, to: pool.begin_copy(uid, name).await? });
+            let file = pool.begin_copy(uid, name).await?;
+            copies
+                .push(target(pool, volume, disk, &file, needed.entry(&volume.spec.pool).or_default()).await?);
+            files.push(file);
             let snapshot = self.of_volume(volume);
             if snapshot.is_some_and(|snapshot| snapshot.memory) {
                 memory = Some(pool.memory_file(uid, name)?);
@@ -112,9 +125,12 @@ impl LiveSnapshot {
         }
         copied.map_err(|error| StorageError::NotCopied { detail: error.to_string() })?;
         let mut taken = Vec::new();
-        for (volume, copy) in self.volumes.iter().zip(&copies) {
+        for ((volume, copy), file) in self.volumes.iter().zip(&copies).zip(&files) {
+            if copy.qcow2_bytes.is_some() {
+                scratch::flatten(&copy.to, file, work).await?;
+            }
             let pool = attach::pool_of(pools, volume)?;
-            taken.push(pool.end_copy(volume.meta.uid, self.stored_name(volume), &copy.to).await?);
+            taken.push(pool.end_copy(volume.meta.uid, self.stored_name(volume), file).await?);
         }
         Ok(taken)
     }
@@ -126,7 +142,6 @@ impl LiveSnapshot {
         &self,
         hypervisor: &dyn Hypervisor,
         pools: &Pools,
-        work: &Work,
     ) -> Result<Vec<StoredSnapshot>, StorageError> {
         if self.volumes.iter().filter_map(|volume| self.of_volume(volume)).any(|snapshot| snapshot.memory) {
             let detail = "the memory of VMs can only be saved in a directory".to_owned();
@@ -147,16 +162,45 @@ impl LiveSnapshot {
         let copied = async {
             for volume in &self.volumes {
                 let pool = attach::pool_of(pools, volume)?;
-                taken.push(pool.snapshot(volume.meta.uid, self.stored_name(volume), work).await?);
+                taken.push(pool.snapshot_at_once(volume.meta.uid, self.stored_name(volume)).await?);
             }
             Ok(())
         };
         let copied: Result<(), StorageError> = copied.await;
         if let Err(error) = hypervisor.release(self.guest).await {
-            tracing::error!(guest = %self.guest, %error, "a guest stands still after its snapshot");
+            tracing::error!(guest = %self.guest, %error, "a guest stays paused after its snapshot");
         }
         copied.map(|()| taken)
     }
+}
+
+/// Where QEMU copies the disk to, so that it ends up in the blank `file`. `needed`: the bytes that the pool's other disks take.
+async fn target(
+    pool: &dyn StorageDriver,
+    volume: &Volume,
+    disk: DiskSource,
+    file: &Path,
+    needed: &mut u64,
+) -> Result<DiskCopy, StorageError> {
+    let raw = DiskCopy { disk, to: file.to_owned(), qcow2_bytes: None };
+    if pool.staging().is_none() {
+        return Ok(raw);
+    }
+    // By way of qcow2, the data is there twice for a while.
+    let (size_bytes, twice) = (volume.status.size_bytes, 2 * pool.used_bytes(volume.meta.uid).await?);
+    *needed += size_bytes.min(twice);
+    let free_bytes = pool.space().await?.free_bytes;
+    // A full pool would block the writes of other guests.
+    if free_bytes < *needed {
+        return Err(StorageError::Full { pool: volume.spec.pool.clone(), need_bytes: *needed, free_bytes });
+    }
+    if twice >= size_bytes {
+        return Ok(raw);
+    }
+    // The pool deletes it with the unfinished file, whose name it begins with.
+    let to = file.with_extension("qcow2.part");
+    scratch::create(&to, size_bytes).await?;
+    Ok(DiskCopy { to, qcow2_bytes: Some(size_bytes), ..raw })
 }
 
 fn request(volume: &Volume) -> Option<(Uid, &Name)> {

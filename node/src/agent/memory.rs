@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
+use pvc_model::disk_move::DiskMoveReport;
 use pvc_model::vm::ObservedPhase;
 use pvc_model::{Name, Timestamp, Vm};
 use tokio::time::Instant;
 
 use super::changes::ChangeMemory;
 use super::decide::Action;
+use super::facts::FactsMemory;
 use super::firmware::FirmwareMemory;
 use super::nics::NicMemory;
 
@@ -97,8 +99,11 @@ pub struct VmMemory {
     arrived: Option<(Name, Instant)>,
     /// The migration's task, and when its guest was first seen here without a source.
     orphaned: Option<(Name, Instant)>,
+    /// The result of the last phase of a disk's move.
+    pub disk_moved: Option<DiskMoveReport>,
     pub(super) nics: NicMemory,
     pub(super) changes: ChangeMemory,
+    pub(super) facts: FactsMemory,
     /// The VM can't be started because its disks are not available.
     pub stalled: Option<Stalled>,
     /// The guest's processors stand still.
@@ -119,6 +124,7 @@ impl VmMemory {
         }
         if !same_vm {
             self.firmware = FirmwareMemory::default();
+            self.facts = FactsMemory::default();
         }
         let first_look = !same_vm || self.boot_generation == 0;
         self.created = vm.meta.created;

@@ -11,7 +11,9 @@ mod attach;
 mod bookmarks;
 mod changes;
 pub mod decide;
+mod disk_moves;
 mod disks;
+mod facts;
 pub mod firmware;
 mod guests;
 pub mod heartbeat;
@@ -121,6 +123,7 @@ pub struct Settings {
     pub ceph: Option<ceph::Places>,
     /// None: the default.
     pub reserved_memory_mib: Option<u64>,
+    pub image_proxy: Option<String>,
 }
 
 impl Settings {
@@ -140,6 +143,7 @@ impl Settings {
             new_host_image: None,
             ceph: None,
             reserved_memory_mib: None,
+            image_proxy: None,
             firmware: firmware::Places {
                 tpms: "/simulated/swtpm".into(),
                 variables: "/simulated/nvram".into(),
@@ -564,6 +568,7 @@ impl Agent {
             .filter(|v| !self.volume_reports.contains_key(&v.meta.uid))
             .filter(|v| !self.volumes_wait.contains_key(&v.meta.uid))
             .filter(|v| !must_yield(v))
+            .filter(|v| !v.copied_from().is_some_and(|guest| self.awaits_disks(guest)))
             .filter(has_turn)
             .cloned()
             .collect();
@@ -587,6 +592,7 @@ impl Agent {
             let called_off = CancellationToken::new();
             self.volumes_busy.extend(uids.iter().map(|uid| (*uid, called_off.clone())));
             let (hypervisor, uploads) = (self.deps.hypervisor.clone(), self.deps.uploads.clone());
+            let proxy = self.deps.settings.image_proxy.clone();
             self.works.spawn(async move {
                 let progress =
                     move |p: link::WorkProgress| drop(payload.lock().progress.insert(p.task.clone(), p));
@@ -596,7 +602,7 @@ impl Agent {
                     let Some(live) = live else {
                         return vec![(
                             uid,
-                            volumes::work(volume, view, pools, uploads, progress, cancel).await,
+                            volumes::work(volume, view, pools, uploads, proxy, progress, cancel).await,
                         )];
                     };
                     let work = volumes::attended(volume.status.task.clone(), progress, cancel);

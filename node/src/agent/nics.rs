@@ -47,6 +47,10 @@ impl NicMemory {
         due && !self.busy && !guest.outgoing && guest.state == GuestState::Running
     }
 
+    pub fn is_first_check(&self) -> bool {
+        self.last.is_none()
+    }
+
     /// The guest has ended. The next one starts with the wanted NICs.
     pub fn forget(&mut self) {
         *self = NicMemory { busy: self.busy, ..NicMemory::default() };

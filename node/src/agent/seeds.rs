@@ -13,6 +13,8 @@ use pvc_seed::Seed;
 
 use super::view::NodeView;
 
+const BLANK_BYTES: usize = 64 << 10;
+
 pub(super) fn path(dir: &Path, vm: Uid) -> PathBuf {
     dir.join(format!("{vm}.iso"))
 }
@@ -28,15 +30,21 @@ pub(super) fn write(path: Option<&Path>, seed: Result<Option<Seed>, String>) -> 
     let (Some(path), Some(seed)) = (path, seed?) else { return Ok(()) };
     let failed = |error: &dyn std::fmt::Display| format!("the seed disk can't be written: {error}");
     let image = seed.image(pvc_seed::BYTES_MAX).map_err(|error| failed(&error))?;
+    replace(path, &image).map_err(|error| failed(&error))
+}
+
+/// For a guest that arrives with a seed disk which its VM no longer has.
+pub(super) fn write_blank(dir: &Path, vm: Uid) {
+    // If the guest needs the file, the migration reports that it is missing.
+    drop(replace(&path(dir, vm), &[0; BLANK_BYTES]));
+}
+
+fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let new = path.with_extension("new");
-    let written = (|| {
-        drop(fs::remove_file(&new));
-        // libvirt gives it to QEMU's user.
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-        file.write_all(&image)?;
-        fs::rename(&new, path)
-    })();
-    written.map_err(|error| failed(&error))
+    drop(fs::remove_file(&new));
+    // libvirt gives it to QEMU's user.
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?.write_all(content)?;
+    fs::rename(&new, path)
 }
 
 pub(super) fn remove(dir: &Path, vm: Uid) {

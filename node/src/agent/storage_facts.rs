@@ -109,8 +109,11 @@ impl Agent {
     /// Must succeed before the VM's guest opens a disk. libvirt gets the key each time, because it forgets it when it restarts.
     pub(super) fn prepare_ceph(&mut self, vm: &Vm) -> impl Future<Output = Result<(), String>> + use<> {
         let ceph = self.view.ceph.clone().filter(|ceph| !ceph.pools.is_empty());
-        let mut pools =
-            vm.volume_names().filter_map(|name| self.view.volume(name)).map(|volume| &volume.spec.pool);
+        let mut pools = vm
+            .volume_names()
+            .filter_map(|name| self.view.volume(name))
+            .map(|volume| &volume.spec.pool)
+            .chain(vm.disk_move.iter().map(|it| &it.to.pool));
         let uses_ceph = ceph.as_ref().is_some_and(|ceph| pools.any(|pool| ceph.pools.contains(pool)));
         // While the cluster knows no address, it relies on none.
         let stored = self.view.node.as_ref().map(|node| &node.status.facts.ceph.addresses);

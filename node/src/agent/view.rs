@@ -25,6 +25,8 @@ pub struct NodeView {
     pub incarnation: u64,
     /// The node is asked to report all its guests.
     pub count_guests: bool,
+    /// The cluster's feature level. 0: a coordinator of an older release does not send it.
+    pub level: u32,
     pub primary: Option<Primary>,
     pub floating: Option<Floating>,
     /// All coordinators with the addresses of their daemons.
@@ -93,6 +95,7 @@ impl NodeView {
         self.revision = told.revision;
         self.incarnation = told.incarnation;
         self.count_guests = told.count_guests;
+        self.level = told.level;
     }
 
     pub fn volume(&self, name: &Name) -> Option<&Volume> {

@@ -107,6 +107,7 @@ pub async fn work(
     view: Arc<NodeView>,
     pools: Arc<Pools>,
     uploads: Arc<Uploads>,
+    proxy: Option<String>,
     progress: impl Fn(WorkProgress) + Send + Sync + 'static,
     called_off: CancellationToken,
 ) -> Option<VolumeReport> {
@@ -123,7 +124,7 @@ pub async fn work(
     let mut status = volume.status.clone();
     let done: Result<(), StorageError> = match &step {
         Step::Create => create(pool.as_ref(), &volume).await.map(|size| status.size_bytes = size),
-        Step::Import(import) => match fill(new, &volume, import, &view, &uploads).await {
+        Step::Import(import) => match fill(new, &volume, import, &view, &uploads, proxy.as_deref()).await {
             Ok(Stage::Published { size_bytes }) => {
                 status.size_bytes = size_bytes;
                 Ok(())
@@ -154,7 +155,7 @@ pub async fn work(
             let want = volume.spec.size_bytes;
             pool.resize(uid, want).await.map(|()| status.size_bytes = want)
         }
-        Step::Snapshot(wanted) => snapshot(&**pool, uid, wanted, &attended).await.map(|size_bytes| {
+        Step::Snapshot(wanted) => snapshot(&pools, &**pool, uid, wanted, &attended).await.map(|size_bytes| {
             let mine = status.snapshots.iter_mut().filter(|one| one.name == wanted.name);
             mine.for_each(|one| *one = VolumeSnapshot { ready: true, size_bytes, ..one.clone() });
         }),
@@ -210,15 +211,41 @@ pub(super) fn attended(
 
 /// Returns its size.
 async fn snapshot(
+    pools: &Pools,
     pool: &dyn StorageDriver,
     volume: Uid,
     wanted: &VolumeSnapshot,
     work: &Work,
 ) -> Result<u64, StorageError> {
     if let Some(vm) = wanted.state_of {
+        gather_state(pools, pool, vm).await?;
         pool.save_state(vm, volume, wanted.stored_name()).await?;
     }
     Ok(pool.snapshot(volume, wanted.stored_name(), work).await?.size_bytes)
+}
+
+/// Until its next start, the firmware state of a VM is still where an earlier first disk was. A rollback to a snapshot without it
+/// would delete it.
+async fn gather_state(pools: &Pools, pool: &dyn StorageDriver, vm: Uid) -> Result<(), StorageError> {
+    if !pool.states(vm).await?.is_empty() {
+        return Ok(());
+    }
+    for other in pools.values() {
+        if other.states(vm).await.is_ok_and(|parts| !parts.is_empty()) {
+            copy_state(&**other, pool, vm).await?;
+            return other.delete_state(vm).await;
+        }
+    }
+    Ok(())
+}
+
+async fn copy_state(from: &dyn StorageDriver, to: &dyn StorageDriver, vm: Uid) -> Result<(), StorageError> {
+    for part in StatePart::ALL {
+        if let Some(state) = from.state(vm, part).await? {
+            to.keep_state(vm, part, state).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn roll_back(
@@ -240,7 +267,7 @@ async fn create(pool: &dyn StorageDriver, volume: &Volume) -> Result<u64, Storag
     pool.create(volume.meta.uid, volume.spec.size_bytes).await
 }
 
-/// The first disk of a VM takes the firmware state with it when it leaves a local pool.
+/// The first disk of a VM takes the firmware state with it.
 async fn prepare_copy(
     from: &dyn StorageDriver,
     to: &dyn StorageDriver,
@@ -248,11 +275,7 @@ async fn prepare_copy(
 ) -> Result<(), StorageError> {
     identify(to, copy).await?;
     for vm in &copy.status.firmware_of {
-        for part in StatePart::ALL {
-            if let Some(state) = from.state(*vm, part).await? {
-                to.keep_state(*vm, part, state).await?;
-            }
-        }
+        copy_state(from, to, *vm).await?;
     }
     Ok(())
 }
@@ -277,6 +300,7 @@ async fn fill(
     import: &Import,
     view: &NodeView,
     uploads: &Uploads,
+    proxy: Option<&str>,
 ) -> Result<Stage, StorageError> {
     identify(new.driver, volume).await?;
     let nodes = view.coordinators.iter().chain(&view.hypervisors);
@@ -285,7 +309,7 @@ async fn fill(
     let gateways = gateways.flat_map(|managed| managed.gateways()).map(|gateway| gateway.addr());
     let floating = view.floating.iter().map(|floating| floating.address.address);
     let own: Vec<IpAddr> = nodes.chain(gateways).chain(floating).collect();
-    Job { new, import, recorded: volume.status.imported.as_ref(), uploads, own_addresses: &own }
+    Job { new, import, recorded: volume.status.imported.as_ref(), uploads, own_addresses: &own, proxy }
         .advance()
         .await
 }

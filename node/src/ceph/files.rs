@@ -1,11 +1,10 @@
 //! Ceph's configuration and keys on this host. Its programs read them.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use std::{fs, io};
 
 use parking_lot::Mutex;
+use pvc_atomic_file::AtomicFile;
 
 use super::{CephAccess, Places};
 
@@ -48,12 +47,7 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     if fs::read_to_string(path).is_ok_and(|there| there == text) {
         return Ok(());
     }
-    let new = path.with_extension("new");
-    drop(fs::remove_file(&new));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&new, path)
+    AtomicFile::durable(0o600).write(path, text)
 }
 
 /// With Ceph's usual times, the monitors would take 15 s to go on without a dead one. Nothing can be fenced before.

@@ -240,7 +240,7 @@ async fn require_fit(device: &Path, overwrite: bool) -> Result<(), OsdError> {
             (content.map(|content| format!("it holds data ({content})")).unwrap_or_default(), true)
         } else {
             let listed = devices().await?.into_iter().find(|listed| Path::new(&listed.path) == real);
-            let listed = listed.ok_or_else(|| unfit(device, "it is no whole disk", false))?;
+            let listed = listed.ok_or_else(|| unfit(device, "it is not a whole disk", false))?;
             let databases = Database::all().await;
             if let Some(database) = databases.iter().find(|database| database.device == real) {
                 let why = format!("it is in use: it holds the database of OSD {}", database.osd_uuid);

@@ -131,12 +131,16 @@ impl CoordinatorPart {
             vault: Vault::new(&ca_dir),
             hosts: Arc::new(peers.clone()),
             holders: Holders::default(),
+            renewals: Default::default(),
+            rotation: Default::default(),
             usage: Default::default(),
             image: Arc::new(StoredImage::of(config)),
             closing: closing.clone(),
         };
         threads.api.spawn(pvc_coordinator::services::Usages(shared.clone()).collect());
         threads.api.spawn(pvc_coordinator::services::watch_ca_expiry(shared.clone()));
+        threads.api.spawn(pvc_coordinator::services::drive_ca_rotation(shared.clone()));
+        threads.api.spawn(pvc_coordinator::services::drive_osd_replacements(shared.clone()));
         let expelled_mark = config.data_dir.join(EXPELLED_MARK);
         Ok(CoordinatorPart { shared, peers, mark, transport, expelled_mark })
     }

@@ -2,6 +2,7 @@
 //! state of its networks. Only coordinators can call it; the auth layer ensures that. Nothing here starts, ends or changes a
 //! guest.
 
+mod firmware;
 mod transfers;
 
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use pvc_proto::convert::{FieldPath, package_order, vni, wire_host_packages};
 use pvc_proto::internal::v1 as wire;
 use pvc_proto::internal::v1::host_service_server::HostService;
 use pvc_proto::internal::v1::{
-    HostDevicesRequest, HostDownloadRequest, HostDropOsdRequest, HostDumpVmRequest, HostGuestRequest,
-    HostNetworkRequest, HostOsdRequest, HostOsdResponse, HostPackageOrder, HostPackageOrderResponse,
-    HostPackages, HostPackagesRequest, HostPasswordRequest, HostPools, HostPoolsRequest, HostUploadRequest,
-    HostUsage, HostUsageRequest, HostVmLogRequest, HostVolumeRequest, HostVolumeUsage,
+    HostDevicesRequest, HostDownloadRequest, HostDropOsdRequest, HostDumpVmRequest, HostFirmware,
+    HostFirmwareRequest, HostGuestRequest, HostNetworkRequest, HostOsdRequest, HostOsdResponse,
+    HostPackageOrder, HostPackageOrderResponse, HostPackages, HostPackagesRequest, HostPasswordRequest,
+    HostPools, HostPoolsRequest, HostUploadRequest, HostUsage, HostUsageRequest, HostVmLogRequest,
+    HostVolumeRequest, HostVolumeUsage,
 };
 use pvc_proto::v1::{
     ChangeVmSshKeysRequest, ConsoleInput, ConsoleOutput, DumpVmResponse, HostNetworkState, LocateOsdRequest,
@@ -255,6 +257,23 @@ impl HostService for HostCalls {
         request: Request<HostUploadRequest>,
     ) -> Result<Response<UploadVolumeResponse>, Status> {
         self.upload(request.into_inner()).await
+    }
+
+    async fn read_firmware(
+        &self,
+        request: Request<HostFirmwareRequest>,
+    ) -> Result<Response<HostFirmware>, Status> {
+        Ok(Response::new(HostFirmware {
+            data: firmware::read(&self.0.pools.now(), request.get_ref()).await?,
+        }))
+    }
+
+    async fn write_firmware(
+        &self,
+        request: Request<HostFirmwareRequest>,
+    ) -> Result<Response<HostFirmware>, Status> {
+        firmware::write(&self.0.pools.now(), request.into_inner()).await?;
+        Ok(Response::new(HostFirmware::default()))
     }
 
     type DownloadVolumeStream = Answers<VolumePiece>;

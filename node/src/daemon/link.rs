@@ -246,6 +246,7 @@ fn assignments(told: &wire::Assignments) -> Result<Assignments, Rejection> {
             .transpose()?,
         incarnation: told.incarnation,
         count_guests: told.count_guests,
+        level: told.level,
         primary: told
             .primary
             .as_ref()

@@ -97,7 +97,7 @@ fn usage(figures: &mut Figures<'_>, shared: &Shared) {
     ];
     let of_pools: &[UsageMetric] = &[
         ("used_bytes", "Data in a pool", |usage| usage.storage_used_bytes),
-        ("size_bytes", "Data and free room of a pool", |usage| usage.storage_bytes),
+        ("size_bytes", "Data and free space of a pool", |usage| usage.storage_bytes),
     ];
     for (kind, metrics) in [("vm", of_machines), ("node", of_machines), ("pool", of_pools)] {
         let measured = shared.usage.latest(kind, shared.wall_now());

@@ -348,6 +348,7 @@ fn host_settings(config: &DaemonConfig) -> anyhow::Result<HostSettings> {
             console_dir,
             seeds_dir,
             migration_address: config.listen.ip().to_string(),
+            image_proxy: config.hypervisor.image_proxy.clone(),
             starts_at_once: config.hypervisor.starts_at_once.max(1),
             reserved_memory_mib: config.hypervisor.reserved_memory_mib,
             ceph: Some(ceph::Places::of(&config.data_dir, &config.guard_dir)),

@@ -64,7 +64,7 @@ impl Networks {
         self.stopping.send_replace(true);
         let gone = self.outside.wait_for(|held| !held);
         if tokio::time::timeout(LET_GO_WITHIN, gone).await.is_err() {
-            tracing::error!("the outside addresses of client networks could not be removed in time");
+            tracing::error!("the external IPs of client networks could not be removed in time");
         }
         self.tasks.abort_all();
     }
@@ -108,7 +108,7 @@ pub(super) async fn start(
     } else {
         // Nobody would ever remove what an earlier daemon has left.
         outside = watch::channel(false).1;
-        tracing::warn!("client networks are switched off on this host (enabled = false in [network])");
+        tracing::warn!("client networks are disabled on this host (enabled = false in [network])");
     }
     let inspector = NetworkInspector { site, plan: plan.clone() };
     tasks.spawn(LeaseReporter { me, link, view }.run(events));

@@ -6,6 +6,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use pvc_atomic_file::AtomicFile;
 use serde::{Deserialize, Serialize};
 
 use super::SinceBoot;
@@ -50,9 +51,7 @@ impl Memory {
             };
         };
         let text = serde_json::to_vec(&Armed { boot: self.boot.clone(), until })?;
-        let beside = self.path.with_extension("new");
-        fs::write(&beside, text)?;
-        fs::rename(&beside, &self.path)
+        AtomicFile::unsynced(0o644).write(&self.path, text)
     }
 }
 

@@ -16,6 +16,8 @@ pub mod xml;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
+use pvc_model::disk_move::DiskMovePhase;
+use pvc_model::pci::PciAddress;
 use pvc_model::vm::{Disk, DiskBus, DiskCache, IoLimits, Mac};
 use pvc_model::{Name, Uid};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -95,6 +97,24 @@ pub struct ResolvedDisk {
     pub cdrom: bool,
     pub limits: IoLimits,
     pub cache: Option<DiskCache>,
+    pub serial: String,
+    pub pci_address: Option<PciAddress>,
+}
+
+/// The move of a disk to a blank volume of the same size.
+#[derive(Clone, Debug)]
+pub struct DiskMirror {
+    pub task: Name,
+    pub phase: DiskMovePhase,
+    pub from: DiskSource,
+    pub to: DiskSource,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MirrorProgress {
+    Percent(u8),
+    /// The phase is complete. After `Copying` the guest is paused, and both volumes are equal.
+    Done,
 }
 
 impl ResolvedDisk {
@@ -108,6 +128,8 @@ impl ResolvedDisk {
             cdrom: disk.cdrom,
             limits: disk.limits,
             cache: disk.cache,
+            serial: disk.serial_number(),
+            pci_address: disk.pci_address,
         }
     }
 }
@@ -127,6 +149,8 @@ pub struct LiveDisk {
 pub struct DiskCopy {
     pub disk: DiskSource,
     pub to: PathBuf,
+    /// The file is a qcow2 image of a disk of this size. None: it is raw.
+    pub qcow2_bytes: Option<u64>,
 }
 
 /// How the guests' processors are executed.
@@ -363,6 +387,12 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// Asks the guest to release a disk. Succeeds if the guest does not have it. The disk is gone only when
     /// [`Hypervisor::disks`] no longer shows it: the guest's operating system must release it, and may never do so.
     async fn detach_disk(&self, uid: Uid, disk: &DiskSource) -> Result<(), HypervisorError>;
+
+    /// Takes the next step of the mirror's phase. It may be repeated, also by a new daemon.
+    async fn mirror_disk(&self, uid: Uid, mirror: &DiskMirror) -> Result<MirrorProgress, HypervisorError>;
+
+    /// Sets the I/O limits of a disk, if the guest has it.
+    async fn limit_disk(&self, uid: Uid, disk: &ResolvedDisk) -> Result<(), HypervisorError>;
 
     /// Copies disks of a running guest to files, all as they are at one moment. The files exist, with the size of their
     /// disks. `memory`: a new file for the guest's memory of the same moment; the guest stands still while it is written. If

@@ -2,6 +2,7 @@
 
 use pvc_model::network::host::port_device;
 use pvc_model::nic::{Nic, NicModel, Rate};
+use pvc_model::pci::PciAddress;
 use pvc_model::vm::Mac;
 
 /// What can change about a NIC while its guest runs.
@@ -26,6 +27,7 @@ pub struct GuestNic {
     pub queues: u32,
     /// Largest packet. None: that of the bridge.
     pub mtu: Option<u32>,
+    pub pci_address: Option<PciAddress>,
 }
 
 /// A NIC that a guest has.
@@ -47,7 +49,7 @@ impl GuestNic {
             rate_in: nic.rate_in.map(in_kilobytes),
             rate_out: nic.rate_out.map(in_kilobytes),
         };
-        Some(GuestNic { port, model: nic.model, queues: nic.queues, mtu })
+        Some(GuestNic { port, model: nic.model, queues: nic.queues, mtu, pci_address: nic.pci_address })
     }
 }
 

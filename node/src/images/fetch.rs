@@ -2,7 +2,8 @@
 //!
 //! Users of the cluster choose the addresses, and the node asks for them from inside the site. So it never asks itself,
 //! the cluster's hosts, or link-local addresses, behind which clouds offer their secrets. This holds for each address to
-//! which a server sends it on. The address that was checked is the one that curl connects to.
+//! which a server sends it on. The address that was checked is the one that curl connects to, unless a proxy
+//! looks the name up again.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -26,7 +27,7 @@ pub(super) async fn fetch<'a>(job: &Job<'a>) -> Result<Intake<'a>, StorageError>
     let mut url = job.import.url.clone();
     for _ in 0..FORWARDS_MAX {
         let mut intake = Intake::new(job.new, 0, job.import.raw);
-        match get(&url, &mut intake, job.own_addresses).await? {
+        match get(&url, &mut intake, job).await? {
             Some(next) => url = next,
             None => return Ok(intake),
         }
@@ -36,13 +37,12 @@ pub(super) async fn fetch<'a>(job: &Job<'a>) -> Result<Intake<'a>, StorageError>
 }
 
 /// Fetches the file, or returns the address to which the server forwards.
-async fn get(url: &str, intake: &mut Intake<'_>, own: &[IpAddr]) -> Result<Option<String>, StorageError> {
-    let place = Place::of(url)?;
-    let address = place.address(own).await?;
+async fn get(url: &str, intake: &mut Intake<'_>, job: &Job<'_>) -> Result<Option<String>, StorageError> {
+    let route = route(url, job.proxy, job.own_addresses).await?;
     let mut tries = 0;
     let output = loop {
         let offset = intake.state().written.bytes;
-        match intake.pipe(curl(&place, address, url, offset), "fetching").await? {
+        match intake.pipe(curl(&route, url, offset), "fetching").await? {
             Ok(output) => break output.stderr_text().into_owned(),
             Err(error) if is_broken(&error) && intake.state().written.bytes > offset => tries = 0,
             Err(error) if is_broken(&error) && tries < TRIES => tries += 1,
@@ -65,10 +65,38 @@ fn is_broken(error: &CmdError) -> bool {
     matches!(error.exit(), Some(Exit::Code(code)) if BROKEN.contains(&code))
 }
 
-fn curl(place: &Place, address: IpAddr, url: &str, offset: u64) -> Cmd {
-    let address = if address.is_ipv6() { format!("[{address}]") } else { address.to_string() };
+/// curl's options for where it connects. It can't look names up in its sandbox.
+async fn route(url: &str, proxy: Option<&str>, own: &[IpAddr]) -> Result<Vec<String>, StorageError> {
+    let server = Place::of(url)?;
+    let addresses = server.addresses().await;
+    if let Some(address) = addresses.iter().flatten().find(|address| is_refused(**address, own)) {
+        return Err(bad(format!(
+            "nothing is fetched from {address}: it belongs to this cluster or its hosts"
+        )));
+    }
+    let (first_hop, addresses) = match proxy {
+        None => (server, addresses?),
+        // Behind a proxy, hosts often can't look up outside names.
+        Some(proxy) => {
+            let proxy = Place::of(proxy)
+                .map_err(|_| bad("image_proxy in pvcd.toml must be like http://proxy:3128"))?;
+            let addresses = proxy.addresses().await?;
+            (proxy, addresses)
+        }
+    };
+    let mut options = vec!["--proxy".to_owned(), proxy.unwrap_or_default().to_owned()];
+    if first_hop.ip().is_none() {
+        let address = addresses.first().ok_or_else(|| bad(format!("{} has no address", first_hop.host)))?;
+        let address = if address.is_ipv6() { format!("[{address}]") } else { address.to_string() };
+        options.extend(["--resolve".to_owned(), format!("{}:{}:{address}", first_hop.host, first_hop.port)]);
+    }
+    Ok(options)
+}
+
+fn curl(route: &[String], url: &str, offset: u64) -> Cmd {
     let mut cmd = sandbox::fetching("curl")
-        .args(["--disable", "--silent", "--show-error", "--fail", "--noproxy", "*"])
+        .args(["--disable", "--silent", "--show-error", "--fail", "--noproxy", ""])
+        .args(route)
         .args([
             "--proto",
             "=http,https",
@@ -80,9 +108,6 @@ fn curl(place: &Place, address: IpAddr, url: &str, offset: u64) -> Cmd {
             "60",
         ])
         .args(["--write-out", &["%{stderr}", RESPONSE, "%{http_code} %{redirect_url}\n"].concat()]);
-    if place.ip().is_none() {
-        cmd = cmd.args(["--resolve", &format!("{}:{}:{address}", place.host, place.port)]);
-    }
     if offset > 0 {
         cmd = cmd.args(["--continue-at", &offset.to_string()]);
     }
@@ -114,23 +139,13 @@ impl Place {
         self.host.trim_start_matches('[').trim_end_matches(']').parse().ok()
     }
 
-    /// Where the server is. Refuses it if any of its addresses is not allowed.
-    async fn address(&self, own: &[IpAddr]) -> Result<IpAddr, StorageError> {
-        let host = &self.host;
-        let addresses: Vec<IpAddr> = match self.ip() {
-            Some(address) => vec![address],
-            None => {
-                let found = tokio::net::lookup_host((host.as_str(), self.port)).await;
-                let found = found.map_err(|error| bad(format!("{host} has no address: {error}")))?;
-                found.map(|address| address.ip()).collect()
-            }
-        };
-        if let Some(address) = addresses.iter().find(|address| is_refused(**address, own)) {
-            let detail =
-                format!("nothing is fetched from {address}: it belongs to this cluster or its hosts");
-            return Err(bad(detail));
+    async fn addresses(&self) -> Result<Vec<IpAddr>, StorageError> {
+        if let Some(address) = self.ip() {
+            return Ok(vec![address]);
         }
-        addresses.first().copied().ok_or_else(|| bad(format!("{host} has no address")))
+        let found = tokio::net::lookup_host((self.host.as_str(), self.port)).await;
+        let found = found.map_err(|error| bad(format!("{} has no address: {error}", self.host)))?;
+        Ok(found.map(|address| address.ip()).collect())
     }
 }
 
@@ -193,6 +208,28 @@ mod tests {
         for allowed in ["192.0.2.8", "10.0.0.1", "2001:db8::1", "fd00::1", "64:ff9b::10.0.0.1"] {
             assert!(!is_refused(allowed.parse().expect("an address"), &own), "{allowed}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_proxy_gets_the_request_unless_the_server_is_refused() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let proxy = format!("http://{}", listener.local_addr().expect("bound"));
+        assert!(route("http://127.0.0.1/a", Some(&proxy), &[]).await.is_err());
+        let url = "http://192.0.2.1/a.img";
+        let options = route(url, Some(&proxy), &[]).await.expect("allowed");
+        let serve = async {
+            let (mut stream, _) = listener.accept().await.expect("curl connects");
+            let mut request = vec![0; 4096];
+            let length = stream.read(&mut request).await.expect("a request");
+            assert!(request[..length].starts_with(format!("GET {url} ").as_bytes()));
+            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ndisk").await.expect("sent");
+        };
+        let timeout = std::time::Duration::from_secs(30);
+        let fetch = curl(&options, url, 0);
+        let (output, served) = tokio::join!(fetch.run(timeout), tokio::time::timeout(timeout, serve));
+        assert_eq!(output.expect("fetched").stdout_text(), "disk");
+        served.expect("the proxy was used");
     }
 
     #[test]

@@ -108,7 +108,10 @@ pub fn look(head: &[u8]) -> Result<Content, String> {
     }
     // A boot sector, or a file system without one: ext4, XFS, Btrfs.
     let raw = [(510, &b"\x55\xaa"[..]), (1080, b"\x53\xef"), (0, b"XFSB"), (65_600, b"_BHRfS_M")];
-    if raw.iter().any(|(offset, mark)| at(*offset, mark)) {
+    // Data disks: LUKS, LVM, swap, or nothing yet.
+    let data = [(0, &b"LUKS\xba\xbe"[..]), (512, b"LABELONE"), (4086, b"SWAPSPACE2")];
+    let is_blank = head.len() as u64 >= HEAD_BYTES && head.iter().all(|byte| *byte == 0);
+    if is_blank || raw.iter().chain(&data).any(|(offset, mark)| at(*offset, mark)) {
         return Ok(Content::Disk(Format::Raw));
     }
     let text = String::from_utf8_lossy(&head[..head.len().min(512)]).trim_start().to_lowercase();

@@ -18,6 +18,7 @@ mod inbox;
 mod intake;
 mod receive;
 mod sandbox;
+pub mod scratch;
 #[cfg(test)]
 mod tests;
 mod truncation;
@@ -64,6 +65,8 @@ pub struct Job<'a> {
     pub uploads: &'a Uploads,
     /// Where the cluster itself can be reached. Nothing is fetched from there.
     pub own_addresses: &'a [IpAddr],
+    /// The URL of an HTTP proxy.
+    pub proxy: Option<&'a str>,
 }
 
 /// Whether this node takes the volume's file from a user.
@@ -199,7 +202,7 @@ impl Job<'_> {
             };
             let mut intake = Intake::new(self.new, layer, false);
             let unpacked = intake.pipe(unpack, "unpacking").await?;
-            unpacked.map_err(|error| sandbox::failed("it can't be unpacked", &error))?;
+            unpacked.map_err(|error| sandbox::failed("it can't be decompressed", &error))?;
             if layer > 1 {
                 // Errors are ignored: it is deleted with the volume's other files.
                 drop(tokio::fs::remove_file(&path).await);
@@ -212,7 +215,7 @@ impl Job<'_> {
                 }
             }
         }
-        Err(bad("it is packed too many times"))
+        Err(bad("it is compressed too many times"))
     }
 }
 

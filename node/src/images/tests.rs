@@ -50,7 +50,8 @@ async fn import(pieces: Vec<HostUploadRequest>) -> (Vec<Result<u64, Refusal>>, R
     let agent = async {
         let mut recorded = None;
         loop {
-            let job = Job { new, import, recorded: recorded.as_ref(), uploads, own_addresses: &[] };
+            let job =
+                Job { new, import, recorded: recorded.as_ref(), uploads, own_addresses: &[], proxy: None };
             let stage = job.advance().await.map_err(|error| error.to_string())?;
             if stage != Stage::AwaitsUpload {
                 assert_eq!(job.advance().await.unwrap(), stage, "its report may get lost");

@@ -56,7 +56,7 @@ struct Host {
 
 impl Host {
     fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let at = |path: &str| folder.path().join(path);
         for directory in ["tools", "root/run/systemd/system", "root/proc/sys/kernel/random", "root/boot"] {
             std::fs::create_dir_all(at(directory)).expect("a directory");

@@ -11,6 +11,7 @@
 
 mod content;
 mod presence;
+mod reflink;
 mod state;
 
 use std::fs::{File, OpenOptions};
@@ -326,17 +327,20 @@ impl StorageDriver for DirectoryStorage {
         .await
     }
 
+    async fn snapshots_at_once(&self, volume: Uid) -> bool {
+        self.run(vec![volume], move |pool| pool.can_reflink(volume)).await.unwrap_or(false)
+    }
+
+    async fn snapshot_at_once(&self, volume: Uid, snapshot: &Name) -> Result<StoredSnapshot, StorageError> {
+        let name = snapshot.clone();
+        self.run(vec![volume], move |pool| pool.reflink(volume, name)).await
+    }
+
     async fn begin_copy(&self, volume: Uid, snapshot: &Name) -> Result<PathBuf, StorageError> {
         let name = snapshot.clone();
         self.run(vec![volume], move |pool| {
             let path = pool.snapshot_path(volume, &name);
             let (_, size_bytes) = pool.origin_path(&Origin { volume, snapshot: None })?;
-            // QEMU allocates the holes too. A full pool would block the writes of other guests.
-            let need_bytes = size_bytes;
-            let free_bytes = space_of(&pool.directory).map_or(need_bytes, |space| space.free_bytes);
-            if free_bytes < need_bytes {
-                return Err(StorageError::Full { pool: pool.pool.clone(), need_bytes, free_bytes });
-            }
             let part = pool.part_path(&path);
             let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part);
             let made = made.and_then(|file| file.set_len(size_bytes));
@@ -442,6 +446,16 @@ impl StorageDriver for DirectoryStorage {
 
     async fn state(&self, vm: Uid, part: StatePart) -> Result<Option<Vec<u8>>, StorageError> {
         self.ask(move |pool| pool.read_state(&part.file_name(vm))).await
+    }
+
+    async fn snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        let name = part.snapshot_name(volume, snapshot);
+        self.ask(move |pool| pool.read_state(&name)).await
     }
 
     async fn keep_state(&self, vm: Uid, part: StatePart, content: Vec<u8>) -> Result<(), StorageError> {

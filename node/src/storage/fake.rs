@@ -158,6 +158,15 @@ impl StorageDriver for FakeStorage {
         self.run(None, |pool| Ok(pool.states.get(&part.file_name(vm)).cloned())).await
     }
 
+    async fn snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        self.run(None, |pool| Ok(pool.states.get(&part.snapshot_name(volume, snapshot)).cloned())).await
+    }
+
     async fn keep_state(&self, vm: Uid, part: StatePart, content: Vec<u8>) -> Result<(), StorageError> {
         self.run(None, |pool| {
             pool.states.insert(part.file_name(vm), content);

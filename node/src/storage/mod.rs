@@ -350,9 +350,14 @@ pub trait StorageDriver: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Whether snapshots take only a moment, and can be taken while a guest writes.
-    fn snapshots_at_once(&self) -> bool {
+    /// Whether a snapshot of the volume takes only a moment, so that its guest can be paused for it.
+    async fn snapshots_at_once(&self, _volume: Uid) -> bool {
         false
+    }
+
+    /// [`StorageDriver::snapshot`] for such a volume. It fails rather than copy the data.
+    async fn snapshot_at_once(&self, volume: Uid, snapshot: &Name) -> Result<StoredSnapshot, StorageError> {
+        self.snapshot(volume, snapshot, &Work::unattended()).await
     }
 
     /// Whether the hypervisor can write a VM's UEFI variables directly in the pool.
@@ -371,6 +376,14 @@ pub trait StorageDriver: Send + Sync + 'static {
 
     /// What a VM's firmware remembers; None: nothing yet.
     async fn state(&self, vm: Uid, part: StatePart) -> Result<Option<Vec<u8>>, StorageError>;
+
+    /// What [`StorageDriver::save_state`] has saved. None: nothing.
+    async fn snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+    ) -> Result<Option<Vec<u8>>, StorageError>;
 
     /// Atomically replaces a part of the VM's firmware state.
     async fn keep_state(&self, vm: Uid, part: StatePart, content: Vec<u8>) -> Result<(), StorageError>;

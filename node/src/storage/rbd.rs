@@ -146,7 +146,7 @@ impl StorageDriver for RbdStorage {
         self.change("grow", ["resize", "--no-progress", "--size", &size, &self.image(volume)]).await
     }
 
-    fn snapshots_at_once(&self) -> bool {
+    async fn snapshots_at_once(&self, _: Uid) -> bool {
         true
     }
 
@@ -221,6 +221,15 @@ impl StorageDriver for RbdStorage {
 
     async fn state(&self, vm: Uid, part: StatePart) -> Result<Option<Vec<u8>>, StorageError> {
         self.read(&part.file_name(vm)).await
+    }
+
+    async fn snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        self.read(&part.snapshot_name(volume, snapshot)).await
     }
 
     async fn keep_state(&self, vm: Uid, part: StatePart, content: Vec<u8>) -> Result<(), StorageError> {

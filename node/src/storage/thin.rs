@@ -240,7 +240,7 @@ impl StorageDriver for ThinStorage {
         self.grow(volume, size_bytes).await.map(drop)
     }
 
-    fn snapshots_at_once(&self) -> bool {
+    async fn snapshots_at_once(&self, _: Uid) -> bool {
         true
     }
 
@@ -301,6 +301,15 @@ impl StorageDriver for ThinStorage {
 
     async fn state(&self, vm: Uid, part: StatePart) -> Result<Option<Vec<u8>>, StorageError> {
         self.files.state(vm, part).await
+    }
+
+    async fn snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        self.files.snapshot_state(volume, snapshot, part).await
     }
 
     async fn keep_state(&self, vm: Uid, part: StatePart, content: Vec<u8>) -> Result<(), StorageError> {

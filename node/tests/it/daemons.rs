@@ -196,6 +196,7 @@ impl Cluster {
                 virt_type: VirtType::Qemu,
                 starts_at_once: STARTS_AT_ONCE,
                 reserved_memory_mib: None,
+                image_proxy: None,
             },
             console_dir: folder.join("guests"),
             pki_dir: folder.join("pki"),

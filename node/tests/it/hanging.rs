@@ -64,6 +64,7 @@ async fn a_share_that_hangs_does_not_keep_the_daemon_from_ending() {
     let snapshot = v1::CreateVolumeSnapshotRequest {
         volume: "data".to_owned(),
         snapshot: "now".to_owned(),
+        description: String::new(),
         request_id: pvc_client::request_id(),
     };
     admin.volumes().create_volume_snapshot(snapshot).await.expect("accepted");

@@ -14,6 +14,7 @@ mod authority;
 mod ceph;
 mod cluster;
 mod disk_changes;
+mod disk_move;
 mod enrollment;
 mod event;
 mod fabric;
@@ -21,6 +22,7 @@ mod fault;
 mod fence;
 mod guard;
 mod health;
+mod identity;
 mod lease;
 mod leaving;
 mod meta;
@@ -38,6 +40,7 @@ mod role;
 mod rule;
 mod seed;
 mod seed_checks;
+mod snapshot;
 mod stored;
 mod task;
 mod token;
@@ -78,6 +81,7 @@ pub use seed::ssh_keys;
 pub use seed_checks::{
     DuplicateKeys, YamlError, check_new_cloud_init, check_new_ssh_key, check_yaml, is_cloud_config,
 };
+pub use snapshot::{snapshot_description, snapshot_view};
 pub use stored::{DecodeError, decode_object, encode_object};
 pub use task::{task_state, task_view};
 pub use token::{certificate_view, token_view};
@@ -86,5 +90,5 @@ pub use upgrade::{host_packages, package_order, wire_host_packages, wire_package
 pub use vm::{observed, power_filter, vm_phase_filter, vm_view};
 pub use vm_spec::{migration_method, optional_migration_method, vm_spec};
 pub use vm_update::{ChangedFields, spec_patch};
-pub use volume::{volume_spec, volume_status, volume_view};
+pub use volume::{optional_uid, volume_spec, volume_status, volume_view};
 pub use why::explanation;

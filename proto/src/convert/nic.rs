@@ -7,6 +7,7 @@ use pvc_model::network::{Attachment, HostNetwork, VNI_MAX};
 use pvc_model::nic::{ADDRESSES_MAX, Nic, NicChange, NicModel, QUEUES_MAX, Rate};
 use pvc_model::vm::Mac;
 
+use super::identity::{optional_address, wire_address};
 use super::refuse::FieldPath;
 use crate::v1;
 
@@ -29,6 +30,7 @@ impl From<&Nic> for v1::Nic {
             trusted: !nic.spoof_check,
             addresses: nic.addresses.iter().map(IpAddr::to_string).collect(),
             queues: nic.queues,
+            pci_address: wire_address(nic.pci_address),
         }
     }
 }
@@ -72,6 +74,7 @@ pub(super) fn nic(at: &FieldPath<'_>, wire: &v1::Nic) -> Result<Nic, Rejection> 
         spoof_check: !wire.trusted,
         addresses: addresses(at, &wire.addresses)?,
         queues: at.field("queues").within(wire.queues, 0..=QUEUES_MAX)?,
+        pci_address: optional_address(&at.field("pci_address"), &wire.pci_address)?,
     })
 }
 
@@ -142,7 +145,8 @@ fn model(at: &FieldPath<'_>, text: &str) -> Result<Option<NicModel>, Rejection> 
     }
     let known = NicModel::ALL.into_iter().find(|model| model.as_str() == text);
     known.map(Some).ok_or_else(|| {
-        let detail = format!("must be \"virtio\", \"e1000e\" or \"rtl8139\", not {text:?}");
+        let detail =
+            format!("must be \"virtio\", \"e1000e\", \"e1000\", \"vmxnet3\" or \"rtl8139\", not {text:?}");
         at.refuse("unknown-value", detail)
     })
 }

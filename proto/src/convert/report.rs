@@ -3,6 +3,8 @@
 use pvc_model::Rejection;
 use pvc_model::command::{CountedGuest, MigrationEvent, MigrationReport, VmReport, VolumeReport};
 
+use super::disk_move::disk_move_report;
+use super::identity::guest_facts;
 use super::refuse::{FieldPath, WireEnum, wire_enum};
 use super::vm::observed;
 use super::volume::volume_status;
@@ -22,6 +24,8 @@ impl From<&VmReport> for wire::VmReport {
                 error: m.error.clone(),
                 cost: m.cost.clone(),
             }),
+            facts: report.facts.as_ref().map(Into::into),
+            disk_move: report.disk_move.as_ref().map(Into::into),
         }
     }
 }
@@ -53,6 +57,12 @@ pub fn vm_report(at: &FieldPath<'_>, report: &wire::VmReport) -> Result<VmReport
         uid: at.field("uid").uid(&report.uid)?,
         observed: report.observed.as_ref().map(|o| observed(&at.field("observed"), o)).transpose()?,
         migration: migration.transpose()?,
+        disk_move: report
+            .disk_move
+            .as_ref()
+            .map(|it| disk_move_report(&at.field("disk_move"), it))
+            .transpose()?,
+        facts: report.facts.as_ref().map(|facts| guest_facts(&at.field("facts"), facts)).transpose()?,
     })
 }
 

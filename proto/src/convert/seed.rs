@@ -20,8 +20,9 @@ const WINDOWS_BEGINNINGS: [&str; 4] = ["#ps1", "rem cmd", "<powershell>", "<scri
 
 impl From<&CloudInit> for v1::CloudInit {
     fn from(cloud_init: &CloudInit) -> Self {
-        let CloudInit { ssh_keys, user, user_data, network_config, generation } = cloud_init.clone();
-        v1::CloudInit { ssh_keys, user, user_data, network_config, generation }
+        let CloudInit { ssh_keys, user, user_data, network_config, generation, instance_id } =
+            cloud_init.clone();
+        v1::CloudInit { ssh_keys, user, user_data, network_config, generation, instance_id }
     }
 }
 
@@ -37,7 +38,19 @@ pub(super) fn cloud_init(at: &FieldPath<'_>, wire: &v1::CloudInit) -> Result<Clo
         user_data: user_data(&at.field("user_data"), text("user_data", &wire.user_data)?)?,
         network_config: text("network_config", &wire.network_config)?,
         generation: wire.generation,
+        instance_id: instance_id(&at.field("instance_id"), &wire.instance_id)?,
     })
+}
+
+/// cloud-init uses it as the name of a directory.
+fn instance_id(at: &FieldPath<'_>, text: &str) -> Result<String, Rejection> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    if text.len() > 64 || text.starts_with('.') || !text.chars().all(is_allowed) {
+        return Err(
+            at.refuse("bad-instance-id", "must have at most 64 letters, digits and ._-, and no dot first")
+        );
+    }
+    Ok(text.to_owned())
 }
 
 /// Reads a list of public SSH keys.

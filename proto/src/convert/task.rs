@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use pvc_model::task::{Subject, TaskKind, TaskState};
+use pvc_model::task::{Subject, TaskFile, TaskKind, TaskState};
 use pvc_model::vm::MigrationMethod;
 use pvc_model::{Name, Rejection, Task};
 
 use super::meta::{meta, subject};
 use super::refuse::{FieldPath, WireEnum, wire_enum, wire_time};
+use super::vm_spec::each;
+use super::volume::optional_uid;
 use crate::v1;
 
 wire_enum!(v1::TaskState, TaskState, { Running, Succeeded, Failed, Cancelled });
@@ -37,8 +39,25 @@ impl From<&Task> for v1::Task {
             cancel_requested: task.cancel_requested,
             percent: None,
             progress: String::new(),
+            files: task.kind.files().iter().map(Into::into).collect(),
         }
     }
+}
+
+impl From<&TaskFile> for v1::TaskFile {
+    fn from(file: &TaskFile) -> Self {
+        let volume = file.volume.as_ref().map(|(name, uid)| (name.to_string(), uid.to_string()));
+        let (volume, volume_uid) = volume.unwrap_or_default();
+        let TaskFile { name, size_bytes, crc32, arrived, .. } = file.clone();
+        v1::TaskFile { name, volume, volume_uid, size_bytes, crc32, arrived }
+    }
+}
+
+fn file(at: &FieldPath<'_>, wire: &v1::TaskFile) -> Result<TaskFile, Rejection> {
+    let v1::TaskFile { name, volume, volume_uid, size_bytes, crc32, arrived } = wire.clone();
+    let volume =
+        at.field("volume").optional_name(&volume)?.zip(optional_uid(&at.field("volume_uid"), &volume_uid)?);
+    Ok(TaskFile { name, volume, size_bytes, crc32, arrived })
 }
 
 fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
@@ -54,11 +73,21 @@ fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
         | TaskKind::VolumeRollBack { snapshot }
         | TaskKind::VmSnapshotCreate { snapshot }
         | TaskKind::VmSnapshotDelete { snapshot }
+        | TaskKind::VmRollBackAndStart { snapshot }
         | TaskKind::VmRollBack { snapshot } => {
             vec![("snapshot", snapshot.to_string())]
         }
         TaskKind::VmClone { source, start } => {
             vec![("source", source.to_string()), ("start", start.to_string())]
+        }
+        TaskKind::VmExport { off_at, .. } => {
+            off_at.iter().map(|generation| ("off_at", generation.to_string())).collect()
+        }
+        TaskKind::ImageBuild { image, keep } => {
+            vec![("image", image.to_string()), ("keep", keep.to_string())]
+        }
+        TaskKind::OsdReplace { id, device, overwrite } => {
+            vec![("osd", id.to_string()), ("device", device.clone()), ("overwrite", overwrite.to_string())]
         }
         TaskKind::VolumeMove { pool } => vec![("pool", pool.to_string())],
         TaskKind::NodeFlush { vms, stop_unmovable } => {
@@ -71,6 +100,7 @@ fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
         | TaskKind::VmRestart
         | TaskKind::VmDisable
         | TaskKind::VmDelete
+        | TaskKind::VmImport { .. }
         | TaskKind::VolumeCreate
         | TaskKind::VolumeResize
         | TaskKind::VolumeDelete
@@ -100,12 +130,8 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
             Err(arguments.field("method").refuse("unknown-value", detail))
         }
     };
-    let vms = || {
-        let text = wire.arguments.get("vms").map_or("", String::as_str);
-        let bad =
-            |_| arguments.field("vms").refuse("unknown-value", format!("must be a number, not {text:?}"));
-        text.parse::<u32>().map_err(bad)
-    };
+    let vms = || number(&arguments, wire, "vms");
+    let files = || each(&wire.files, |index, wire| file(&at.item("files", index), wire));
     let flag = |key: &str| wire.arguments.get(key).is_some_and(|yes| yes == "true");
     Ok(match wire.kind.as_str() {
         "vm.start" => TaskKind::VmStart,
@@ -124,6 +150,18 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
         "cluster.upgrade" => TaskKind::ClusterUpgrade,
         "vm.remove" => TaskKind::VmDelete,
         "vm.clone" => TaskKind::VmClone { source: name("source")?, start: flag("start") },
+        "vm.export" => {
+            let off_at = wire.arguments.contains_key("off_at").then(|| number(&arguments, wire, "off_at"));
+            TaskKind::VmExport { files: files()?, off_at: off_at.transpose()? }
+        }
+        "vm.import" => TaskKind::VmImport { files: files()? },
+        "image.build" => TaskKind::ImageBuild { image: name("image")?, keep: flag("keep") },
+        "osd.replace" => TaskKind::OsdReplace {
+            id: number(&arguments, wire, "osd")?,
+            device: wire.arguments.get("device").cloned().unwrap_or_default(),
+            overwrite: flag("overwrite"),
+        },
+        "vm.roll-back-and-start" => TaskKind::VmRollBackAndStart { snapshot: name("snapshot")? },
         "volume.create" => TaskKind::VolumeCreate,
         "volume.resize" => TaskKind::VolumeResize,
         "volume.move" => TaskKind::VolumeMove { pool: name("pool")? },
@@ -136,6 +174,16 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
         "vm.roll-back" => TaskKind::VmRollBack { snapshot: name("snapshot")? },
         other => return Err(at.field("kind").refuse("unknown-value", format!("no task is a {other:?}"))),
     })
+}
+
+fn number<T: std::str::FromStr>(
+    arguments: &FieldPath<'_>,
+    wire: &v1::Task,
+    key: &str,
+) -> Result<T, Rejection> {
+    let text = wire.arguments.get(key).map_or("", String::as_str);
+    text.parse()
+        .map_err(|_| arguments.field(key).refuse("unknown-value", format!("must be a number, not {text:?}")))
 }
 
 fn task_subject(at: &FieldPath<'_>, wire: &v1::Task) -> Result<Subject, Rejection> {

@@ -6,6 +6,8 @@ use pvc_model::vm::{
 };
 use pvc_model::{Rejection, Timestamp, Uid, Vm, World};
 
+use super::disk_move::disk_move;
+use super::identity::cloud_init_result;
 use super::meta::{meta, subject};
 use super::refuse::{FieldPath, WireEnum, wire_enum, wire_name, wire_time};
 use super::vm_spec::{each, vm_spec};
@@ -45,6 +47,8 @@ impl From<&Vm> for v1::Vm {
                 }),
                 machine_type: vm.machine_type.clone(),
                 cpu_model: vm.cpu_model.clone(),
+                cloud_init: vm.cloud_init_result.as_ref().map(Into::into),
+                disk_move: vm.disk_move.as_ref().map(Into::into),
                 ..v1::VmStatus::default()
             }),
             boot_generation: vm.boot_generation,
@@ -190,6 +194,8 @@ impl TryFrom<&v1::Vm> for Vm {
             waits: status.waits.as_ref().map(|w| waiting(&part("waits"), w)).transpose()?,
             machine_type: status.machine_type.clone(),
             cpu_model: status.cpu_model.clone(),
+            cloud_init_result: cloud_init_result(status.cloud_init.as_ref()),
+            disk_move: status.disk_move.as_ref().map(|it| disk_move(&part("disk_move"), it)).transpose()?,
             leaving_disks: each(&wire.leaving_disks, |i, disk| {
                 leaving_disk(&root.item("leaving_disks", i), disk)
             })?,
@@ -206,6 +212,9 @@ pub fn vm_view(world: &World, vm: &Vm) -> v1::Vm {
     let status = view.status.get_or_insert_default();
     status.set_phase(phase.into());
     status.reason = reason;
+    if vm.spec.cloud_init.is_some() && world.level() >= pvc_model::feature::VM_IDENTITY {
+        status.cloud_init.get_or_insert_default();
+    }
     // 0 means that no guest runs. The next start then applies the whole spec.
     status.restart_pending =
         now.is_some_and(|o| o.spec_generation != 0 && o.spec_generation != vm.spec_generation);

@@ -10,10 +10,11 @@ use pvc_model::vm::{
     PRIORITY_DEFAULT, VmSpec,
 };
 
+use super::identity::{optional_address, other_addresses, serial, wire_address, wire_addresses};
 use super::nic::nic;
 use super::refuse::{FieldPath, WireEnum, wire_enum, wire_name};
 use super::seed::cloud_init;
-use super::volume::POOL_DEFAULT;
+use super::volume::{POOL_DEFAULT, optional_uid};
 use crate::v1;
 
 wire_enum!(v1::DiskBus, DiskBus, { Virtio, Scsi, Sata });
@@ -88,6 +89,8 @@ impl From<&VmSpec> for v1::VmSpec {
             admin_only: spec.admin_only,
             sockets: spec.sockets,
             threads: spec.threads,
+            generation_id: spec.generation_id.map(|id| id.to_string()).unwrap_or_default(),
+            pci_addresses: wire_addresses(&spec.pci_addresses),
         }
     }
 }
@@ -106,6 +109,8 @@ impl From<&Disk> for v1::Disk {
             cache: disk.cache.map_or("", DiskCache::as_str).to_owned(),
             max_iops: disk.limits.operations_per_second,
             max_bytes_per_second: disk.limits.bytes_per_second,
+            serial: disk.serial.clone(),
+            pci_address: wire_address(disk.pci_address),
         }
     }
 }
@@ -167,6 +172,8 @@ pub fn vm_spec(at: &FieldPath<'_>, wire: &v1::VmSpec) -> Result<VmSpec, Rejectio
         admin_only: wire.admin_only,
         sockets: at.field("sockets").within(wire.sockets, 0..=*VCPUS.end())?,
         threads: at.field("threads").within(wire.threads, 0..=8)?,
+        generation_id: optional_uid(&at.field("generation_id"), &wire.generation_id)?,
+        pci_addresses: other_addresses(&at.field("pci_addresses"), &wire.pci_addresses)?,
     })
 }
 
@@ -250,6 +257,8 @@ fn disk(at: &FieldPath<'_>, wire: &v1::Disk, bus: DiskBus) -> Result<Disk, Rejec
             operations_per_second: wire.max_iops,
             bytes_per_second: wire.max_bytes_per_second,
         },
+        serial: serial(&at.field("serial"), &wire.serial)?,
+        pci_address: optional_address(&at.field("pci_address"), &wire.pci_address)?,
     })
 }
 

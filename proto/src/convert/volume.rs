@@ -1,13 +1,13 @@
 //! Volumes.
 
 use pvc_model::volume::{
-    CloneSource, Import, Imported, RollBack, RollBackPhase, VolumePhase, VolumeSnapshot, VolumeSpec,
-    VolumeStatus,
+    CloneSource, Import, Imported, RollBack, RollBackPhase, SnapshotLabel, VolumePhase, VolumeSnapshot,
+    VolumeSpec, VolumeStatus,
 };
 use pvc_model::{Rejection, Uid, Volume, World};
 
 use super::meta::{meta, subject};
-use super::refuse::{FieldPath, WireEnum, wire_enum, wire_name};
+use super::refuse::{FieldPath, WireEnum, wire_enum, wire_name, wire_time};
 use crate::v1;
 
 wire_enum!(v1::VolumePhase, VolumePhase, { Creating, Ready, Deleting, Failed });
@@ -49,9 +49,9 @@ impl From<&VolumeSpec> for v1::VolumeSpec {
     }
 }
 
-impl From<&VolumeStatus> for v1::VolumeStatus {
-    fn from(status: &VolumeStatus) -> Self {
-        let snapshot = |s: &VolumeSnapshot| v1::VolumeSnapshot {
+impl From<&VolumeSnapshot> for v1::VolumeSnapshot {
+    fn from(s: &VolumeSnapshot) -> Self {
+        v1::VolumeSnapshot {
             name: s.name.to_string(),
             size_bytes: s.size_bytes,
             ready: s.ready,
@@ -60,12 +60,20 @@ impl From<&VolumeStatus> for v1::VolumeStatus {
             stored_as: wire_name(s.stored_as.as_ref()),
             state_of: wire_uid(s.state_of),
             memory: s.memory,
-        };
+            create_time: s.label.as_ref().map(|label| wire_time(label.time)),
+            author: s.label.as_ref().map(|label| label.author.clone()).unwrap_or_default(),
+            description: s.label.as_ref().map(|label| label.description.clone()).unwrap_or_default(),
+        }
+    }
+}
+
+impl From<&VolumeStatus> for v1::VolumeStatus {
+    fn from(status: &VolumeStatus) -> Self {
         v1::VolumeStatus {
             phase: v1::VolumePhase::from(status.phase).into(),
             reason: status.reason.clone(),
             size_bytes: status.size_bytes,
-            snapshots: status.snapshots.iter().map(snapshot).collect(),
+            snapshots: status.snapshots.iter().map(Into::into).collect(),
             worker: wire_name(status.worker.as_ref()),
             task: wire_name(status.task.as_ref()),
             made_with: wire_uid(status.made_with),
@@ -137,6 +145,7 @@ fn import(at: &FieldPath<'_>, wire: &v1::Import) -> Result<Import, Rejection> {
 pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<VolumeStatus, Rejection> {
     let snapshot = |(index, s): (usize, &v1::VolumeSnapshot)| {
         let at = at.item("snapshots", index);
+        let time = s.create_time.as_ref().map(|time| at.field("create_time").time(Some(time))).transpose()?;
         Ok(VolumeSnapshot {
             name: at.field("name").name(&s.name)?,
             size_bytes: s.size_bytes,
@@ -146,6 +155,11 @@ pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<Volu
             stored_as: at.field("stored_as").optional_name(&s.stored_as)?,
             state_of: optional_uid(&at.field("state_of"), &s.state_of)?,
             memory: s.memory,
+            label: time.map(|time| SnapshotLabel {
+                time,
+                author: s.author.clone(),
+                description: s.description.clone(),
+            }),
         })
     };
     let vm = |(index, uid): (usize, &String)| optional_uid(&at.item("firmware_of", index), uid);
@@ -183,7 +197,7 @@ fn wire_uid(uid: Option<Uid>) -> String {
     uid.map(|uid| uid.to_string()).unwrap_or_default()
 }
 
-fn optional_uid(at: &FieldPath<'_>, text: &str) -> Result<Option<Uid>, Rejection> {
+pub fn optional_uid(at: &FieldPath<'_>, text: &str) -> Result<Option<Uid>, Rejection> {
     if text.is_empty() { Ok(None) } else { at.uid(text).map(Some) }
 }
 

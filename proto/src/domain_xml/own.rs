@@ -92,9 +92,9 @@ pub(super) fn nics(
         let Some((network, bridge)) = attachment_of(interface) else { continue };
         let attribute = |child: &str, key: &str| interface.find(child)?.attribute(key).map(str::to_owned);
         let model = attribute("model", "type").unwrap_or_else(|| "virtio".to_owned());
-        if !["virtio", "e1000e", "rtl8139"].contains(&model.as_str()) {
+        if !pvc_model::nic::NicModel::ALL.iter().any(|known| known.as_str() == model) {
             let detail = format!(
-                "line {}: a NIC on one of the cluster's networks is virtio, e1000e or rtl8139, not {model:?}",
+                "line {}: a NIC on one of the cluster's networks is virtio, e1000e, e1000, vmxnet3 or rtl8139, not {model:?}",
                 interface.line()
             );
             return Err(at.refuse("nic-model", detail));
@@ -175,7 +175,7 @@ pub(super) fn refuse_pool_files(
                 "line {line}: <{name}> names {file}, where PVC keeps its volumes; only disks that are volumes may do so"
             );
             return Err(at.refuse("volume-as-disk", detail).help(
-                "make it a volume, or move the file to another folder; folders below the pool's directory are free",
+                "make it a volume, or move the file to another directory; directories below the pool's directory are free",
             ));
         }
     }
@@ -186,7 +186,7 @@ pub(super) fn refuse_pool_files(
         shared.or_else(|| values.into_iter().find_map(|v| named(v, true, |path| context.holds_pool(path))));
     if let Some(directory) = shared {
         let detail = format!("line {line}: <{name}> shares {directory}, and with it the volumes of all VMs");
-        return Err(at.refuse("volume-as-disk", detail).help("share a folder that holds no storage pool"));
+        return Err(at.refuse("volume-as-disk", detail).help("share a directory that holds no storage pool"));
     }
     element.elements().try_for_each(|child| refuse_pool_files(at, child, context))
 }

@@ -217,8 +217,8 @@ mod taking {
         );
         assert!(spec.raw_xml.contains("slot=\"0x01\""), "{}", spec.raw_xml);
         assert_eq!(taken.needs_admin, [""; 0]);
-        let e1000 = nic("vmbr1001", 1, "").replace("virtio", "e1000");
-        assert!(refused(&e1000).ends_with("not \"e1000\" [nic-model]"));
+        let pcnet = nic("vmbr1001", 1, "").replace("virtio", "pcnet");
+        assert!(refused(&pcnet).ends_with("not \"pcnet\" [nic-model]"));
     }
 
     #[test]

@@ -7,16 +7,16 @@ use proptest::option;
 use proptest::prelude::*;
 use pvc_model::certificate::{Certificate, Revoked};
 use pvc_model::rule::{AffinityRule, RuleKind, RuleSpec, Strength};
-use pvc_model::task::{Subject, TaskKind, TaskState};
+use pvc_model::task::{Subject, TaskFile, TaskKind, TaskState};
 use pvc_model::token::{Spent, TokenKind};
 use pvc_model::volume::{
-    CloneSource, Import, Imported, RollBack, RollBackPhase, VolumePhase, VolumeSnapshot, VolumeSpec,
-    VolumeStatus,
+    CloneSource, Import, Imported, RollBack, RollBackPhase, SnapshotLabel, VolumePhase, VolumeSnapshot,
+    VolumeSpec, VolumeStatus,
 };
 use pvc_model::{Fault, Meta, Name, Object, Role, Task, Timestamp, Token, Uid, Volume};
 
 use crate::generate_node::node;
-use crate::generate_vm::{method, pool, profile, vm};
+use crate::generate_vm::{method, pool, profile, vm, vm_snapshot};
 use crate::{generate_cluster, generate_network, generate_new_host};
 
 pub fn object() -> impl Strategy<Value = Object> {
@@ -29,6 +29,7 @@ pub fn object() -> impl Strategy<Value = Object> {
         fault().prop_map(Object::Fault),
         generate_cluster::cluster().prop_map(Object::Cluster),
         rule().prop_map(Object::Rule),
+        vm_snapshot().prop_map(Object::VmSnapshot).boxed(),
         pool().prop_map(Object::Pool).boxed(),
         profile().prop_map(Object::Profile).boxed(),
         generate_new_host::new_host().prop_map(Object::NewHost),
@@ -75,20 +76,41 @@ fn clone_source() -> impl Strategy<Value = CloneSource> {
     (name(), option::of(name())).prop_map(|(volume, snapshot)| CloneSource { volume, snapshot })
 }
 
+fn files() -> impl Strategy<Value = Vec<TaskFile>> {
+    let file = (text(), option::of((name(), uid())), any::<u64>(), text(), any::<bool>());
+    vec(
+        file.prop_map(|(name, volume, size_bytes, crc32, arrived)| TaskFile {
+            name,
+            volume,
+            size_bytes,
+            crc32,
+            arrived,
+        }),
+        0..3,
+    )
+}
+
 fn snapshot() -> impl Strategy<Value = VolumeSnapshot> {
     let flags = any::<[bool; 3]>();
-    (name(), option::of(name()), any::<u64>(), flags, option::of(uid()), option::of(uid())).prop_map(
-        |(name, stored_as, size_bytes, [ready, deleting, memory], of_running, state_of)| VolumeSnapshot {
-            name,
-            stored_as,
-            size_bytes,
-            ready,
-            deleting,
-            of_running,
-            state_of,
-            memory,
-        },
-    )
+    let label = (time(), text(), text()).prop_map(|(time, author, description)| SnapshotLabel {
+        time,
+        author,
+        description,
+    });
+    (name(), option::of(name()), any::<u64>(), flags, option::of(uid()), option::of(uid()), option::of(label))
+        .prop_map(|(name, stored_as, size_bytes, [ready, deleting, memory], of_running, state_of, label)| {
+            VolumeSnapshot {
+                name,
+                stored_as,
+                size_bytes,
+                ready,
+                deleting,
+                of_running,
+                state_of,
+                memory,
+                label,
+            }
+        })
 }
 
 prop_compose! {
@@ -167,6 +189,15 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
             .prop_map(|(vms, stop_unmovable)| TaskKind::NodeFlush { vms, stop_unmovable }),
         any::<u32>().prop_map(|vms| TaskKind::NodeReady { vms }),
         (name(), any::<bool>()).prop_map(|(source, start)| TaskKind::VmClone { source, start }),
+        (files(), option::of(any::<u64>())).prop_map(|(files, off_at)| TaskKind::VmExport { files, off_at }),
+        files().prop_map(|files| TaskKind::VmImport { files }),
+        (name(), any::<bool>()).prop_map(|(image, keep)| TaskKind::ImageBuild { image, keep }),
+        (any::<u32>(), text(), any::<bool>()).prop_map(|(id, device, overwrite)| TaskKind::OsdReplace {
+            id,
+            device,
+            overwrite
+        }),
+        name().prop_map(|snapshot| TaskKind::VmRollBackAndStart { snapshot }),
         name().prop_map(|pool| TaskKind::VolumeMove { pool }),
         any::<u32>().prop_map(|vms| TaskKind::NodeShutdown { vms }),
         name().prop_map(|snapshot| TaskKind::VolumeSnapshotCreate { snapshot }),

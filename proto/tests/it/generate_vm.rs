@@ -7,17 +7,33 @@ use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::subsequence;
+use pvc_model::disk_move::{DiskMove, DiskMovePhase, Location};
 use pvc_model::network::{Attachment, HostNetwork, VNI_MAX, Vni};
+use pvc_model::pci::PciAddress;
 use pvc_model::pool::{Pool, PoolKind, PoolSpec};
 use pvc_model::profile::ProfileSpec;
+use pvc_model::snapshot::VmSnapshot;
 use pvc_model::vm::{
-    BootDevice, CloudInit, DirectBoot, Disk, DiskBus, DiskCache, Firmware, GuestOs, IoLimits, LeavingDisk,
-    Mac, Machine, Migration, MigrationMethod, MigrationPhase, Nic, NicModel, Observed, ObservedPhase,
-    Placement, Power, Rate, VmSpec, Waiting,
+    BootDevice, CloudInit, CloudInitResult, DirectBoot, Disk, DiskBus, DiskCache, Firmware, GuestOs,
+    IoLimits, LeavingDisk, Mac, Machine, Migration, MigrationMethod, MigrationPhase, Nic, NicModel, Observed,
+    ObservedPhase, Placement, Power, Rate, VmSpec, Waiting,
 };
 use pvc_model::{Profile, Vm};
 
 use crate::generate::{meta, name, names, one_of, text, time, uid};
+
+fn pci_address() -> impl Strategy<Value = PciAddress> {
+    (any::<u8>(), 0..32u8).prop_map(|(bus, slot)| PciAddress { bus, slot })
+}
+
+prop_compose! {
+    pub fn vm_snapshot()(
+        (meta, name, spec) in (meta(), name(), vm_spec()),
+        (machine_type, volumes, has_parts) in (text(), btree_map(name(), uid(), 0..3), vec(name(), 0..3)),
+    ) -> VmSnapshot {
+        VmSnapshot { meta, name, spec, machine_type, volumes, has_parts }
+    }
+}
 
 prop_compose! {
     fn disk()(
@@ -29,9 +45,10 @@ prop_compose! {
         (image, image_snapshot, cdrom) in (option::of(name()), option::of(name()), any::<bool>()),
         (operations_per_second, bytes_per_second) in any::<(u32, u64)>(),
         cache in option::of(one_of(&[DiskCache::Direct, DiskCache::Writeback])),
+        (serial, pci_address) in ("[A-Za-z0-9._+-]{0,20}", option::of(pci_address())),
     ) -> Disk {
         let limits = IoLimits { operations_per_second, bytes_per_second };
-        Disk { volume, bus, read_only, create_bytes, pool, image, image_snapshot, cdrom, limits, cache }
+        Disk { volume, bus, read_only, create_bytes, pool, image, image_snapshot, cdrom, limits, cache, serial, pci_address }
     }
 }
 
@@ -69,6 +86,7 @@ prop_compose! {
         (rate_in, rate_out) in (option::of(rate()), option::of(rate())),
         addresses in btree_set(own_address(), 0..4),
         queues in 0..=64u32,
+        pci_address in option::of(pci_address()),
     ) -> Nic {
         let unicast = |mut bytes: [u8; 6]| {
             bytes[0] &= 0xfe;
@@ -76,7 +94,7 @@ prop_compose! {
         };
         let addresses = addresses.into_iter().collect();
         let mac = mac.map(unicast);
-        Nic { attachment, mac, model, link_up, rate_in, rate_out, spoof_check, addresses, queues }
+        Nic { attachment, mac, model, link_up, rate_in, rate_out, spoof_check, addresses, queues, pci_address }
     }
 }
 
@@ -115,6 +133,7 @@ prop_compose! {
         (admin_only, tpm, screen, io_thread, cloud_init) in (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>(), option::of(cloud_init())),
         (max_vcpus, max_memory_mib, sockets, threads) in (0..=512u32, 0..=16_777_216u64, 0..=512u32, 0..=8u32),
         boot_order in subsequence(vec![BootDevice::Network, BootDevice::Disk, BootDevice::Cdrom], 0..=3),
+        (generation_id, pci_addresses) in (option::of(uid()), btree_map("[a-z0-9-]{1,16}", pci_address(), 0..3)),
     ) -> VmSpec {
         let (vcpus, memory_mib) = sizes;
         let (disks, nics, boot) = devices;
@@ -125,7 +144,7 @@ prop_compose! {
             vcpus, memory_mib, disks, nics, tags, notes, boot, migration_method, migration_max_downtime_ms,
             node_limit, home, max_restarts, raw_xml, cpu_model, machine, shutdown_grace_seconds,
             recover, priority, firmware, tpm, os, cloud_init, screen, max_vcpus, max_memory_mib, boot_order,
-            io_thread, sockets, threads, admin_only,
+            io_thread, sockets, threads, admin_only, generation_id, pci_addresses,
         }
     }
 }
@@ -137,8 +156,9 @@ prop_compose! {
         user_data in "(#cloud-config\n\\PC{0,40})?",
         network_config in "(version: 2\n[a-z]{0,20})?",
         generation in any::<u32>(),
+        instance_id in "(i-[a-z0-9]{1,20})?",
     ) -> CloudInit {
-        CloudInit { ssh_keys, user, user_data, network_config, generation }
+        CloudInit { ssh_keys, user, user_data, network_config, generation, instance_id }
     }
 }
 
@@ -205,15 +225,16 @@ prop_compose! {
         flags in any::<[bool; 3]>(),
         off_grace_seconds in any::<u32>(),
         task in option::of(name()),
-        (waits, machine_type, cpu_model) in (option::of(waiting()), text(), text()),
+        (waits, machine_type, cpu_model, disk_move) in (option::of(waiting()), text(), text(), option::of(disk_move())),
         leaving_disks in vec((name(), uid()).prop_map(|(volume, removal)| LeavingDisk { volume, removal }), 0..3),
+        cloud_init_result in option::of(option::of(text()).prop_map(|output| output.map_or(CloudInitResult::Succeeded, CloudInitResult::Failed))),
     ) -> Vm {
         let [boot_generation, spec_generation, intent, confirmed] = numbers;
         let [release, deleting, delete_volumes] = flags;
         Vm {
             meta, spec, desired, placement, observed, migration, migrated_from, boot_generation,
             spec_generation, intent, release, off_grace_seconds, task, deleting, delete_volumes, confirmed,
-            waits, machine_type, cpu_model, leaving_disks,
+            waits, machine_type, cpu_model, leaving_disks, cloud_init_result, disk_move,
         }
     }
 }
@@ -242,4 +263,21 @@ prop_compose! {
         let path = if kind == PoolKind::LvmThin { path } else { format!("/{path}") };
         Pool { meta, spec: PoolSpec { kind, path, nodes } }
     }
+}
+
+fn disk_move() -> impl Strategy<Value = DiskMove> {
+    use DiskMovePhase::{Aborting, Copying, Preparing, Switching};
+    let location = || (name(), uid()).prop_map(|(pool, uid)| Location { pool, uid });
+    let phase = proptest::sample::select(vec![Preparing, Copying, Switching, Aborting]);
+    (name(), name(), any::<u64>(), location(), location(), phase, text()).prop_map(
+        |(task, volume, epoch, from, to, phase, error)| DiskMove {
+            task,
+            volume,
+            epoch,
+            from,
+            to,
+            phase,
+            error,
+        },
+    )
 }

@@ -30,6 +30,8 @@ fn vm_spec() -> VmSpec {
             cdrom: false,
             limits: IoLimits::default(),
             cache: Default::default(),
+            serial: String::new(),
+            pci_address: None,
         }],
         nics: vec![Nic {
             mac: Some("52:54:00:12:34:56".parse().unwrap()),
@@ -66,6 +68,8 @@ fn vm_spec() -> VmSpec {
         sockets: 0,
         threads: 0,
         admin_only: false,
+        generation_id: None,
+        pci_addresses: Default::default(),
     }
 }
 
@@ -115,6 +119,8 @@ fn vm() {
         machine_type: String::new(),
         cpu_model: String::new(),
         leaving_disks: Vec::new(),
+        disk_move: None,
+        cloud_init_result: None,
     };
     check("vm.bin", Object::Vm(vm.clone()));
     vm.spec.recover = false;
@@ -152,6 +158,7 @@ fn vm() {
             user_data: "#cloud-config\npackages: [nginx]\n".into(),
             network_config: "version: 2\n".into(),
             generation: 2,
+            instance_id: String::new(),
         }),
         screen: false,
         ..vm.spec
@@ -165,7 +172,22 @@ fn vm() {
     vm.leaving_disks = vec![LeavingDisk { volume: name("web1-old"), removal: Uid::from_random(7) }];
     let removed_disks = BTreeSet::from([Uid::from_random(7)]);
     vm.observed = vm.observed.map(|seen| Observed { removed_disks, ..seen });
-    check("vm-running.bin", Object::Vm(vm));
+    check("vm-running.bin", Object::Vm(vm.clone()));
+    (vm.spec.disks[0].serial, vm.spec.disks[0].pci_address) = ("web1-root".into(), "05:00".parse().ok());
+    (vm.spec.nics[0].model, vm.spec.nics[0].pci_address) = (NicModel::Vmxnet3, "16:01".parse().ok());
+    vm.spec.pci_addresses = [("balloon".to_owned(), "06:00".parse().unwrap())].into();
+    vm.spec.generation_id = Some(Uid::from_random(8));
+    vm.cloud_init_result = Some(pvc_model::vm::CloudInitResult::Failed("no such package".into()));
+    check("vm-identity.bin", Object::Vm(vm.clone()));
+    let snapshot = pvc_model::snapshot::VmSnapshot {
+        meta: meta("key"),
+        name: name("before"),
+        spec: vm.spec,
+        machine_type: vm.machine_type,
+        volumes: [(name("web1-root"), Uid::from_random(9))].into(),
+        has_parts: vec![name("web1-root")],
+    };
+    check("vm_snapshot.bin", Object::VmSnapshot(snapshot));
 }
 
 #[test]

@@ -14,5 +14,6 @@ mod networks;
 mod refused;
 mod released;
 mod round_trip;
+mod spec_reference;
 mod views;
 mod vm_updates;

@@ -34,6 +34,8 @@ fn defaults_are_filled_in() {
         cdrom: false,
         limits: Default::default(),
         cache: Default::default(),
+        serial: Default::default(),
+        pci_address: None,
     };
     assert_eq!(spec.disks, [disk]);
     assert_eq!((spec.nics[0].mac, spec.nics[0].model), (None, NicModel::Virtio));
@@ -88,7 +90,7 @@ fn specs_that_are_refused() {
     );
     check(
         &|s| s.nics = vec![v1::Nic { bridge: "br0".into(), model: "ne2k".into(), ..Default::default() }],
-        "spec.nics[0].model: must be \"virtio\", \"e1000e\" or \"rtl8139\", not \"ne2k\" [unknown-value]",
+        "spec.nics[0].model: must be \"virtio\", \"e1000e\", \"e1000\", \"vmxnet3\" or \"rtl8139\", not \"ne2k\" [unknown-value]",
     );
     check(
         &|s| s.machine = "vax".into(),

@@ -60,6 +60,12 @@ fn reports_arrive_as_they_were_sent() {
             error: "none".into(),
             cost: "paused for 84 ms".into(),
         }),
+        facts: None,
+        disk_move: Some(pvc_model::disk_move::DiskMoveReport {
+            task: "t-2".parse().unwrap(),
+            phase: pvc_model::disk_move::DiskMovePhase::Copying,
+            error: "full".into(),
+        }),
     };
     assert_eq!(convert::vm_report(&at, &(&vm).into()), Ok(vm));
     let status = v1::VolumeStatus {

@@ -49,6 +49,7 @@ fn the_network_is_written_as_cloud_init_wants_it() {
                 "match": { "macaddress": "52:54:00:12:34:51" },
                 "set-name": "eth1",
                 "dhcp4": true,
+                "dhcp-identifier": "mac",
                 "dhcp6": true,
             },
             "eth2": {

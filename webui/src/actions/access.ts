@@ -46,7 +46,7 @@ export const accessActions = {
   }),
   certificate: action('Sign certificate', 'CreateCertificate', {}, pvc`certificate create --out credentials`, {
     confirm:
-      'The certificate has the role admin. A connection of pvc needs a folder with your key as node.key, and the two files that you get here.',
+      'The certificate has the role admin. A connection of pvc needs a directory with your key as node.key, and the two files that you get here.',
     fields: [
       named('name'),
       lifetime,
@@ -70,7 +70,7 @@ export function userActions(user: User) {
     }),
     remove: action('Remove', 'DeleteUser', { name }, pvc`user remove ${name}`, {
       confirm: `${name} is signed out and can no longer sign in.`,
-      fields: [check('made', 'Also revoke the tokens and certificates that this user has created', '--made')],
+      fields: [check('made', 'Also revoke the tokens and certificates that this user has created', '--revoke-issued')],
     }),
   };
 }
@@ -93,7 +93,7 @@ export const certificateActions = ({ identity, serial }: Certificate) => ({
     {
       confirm: `All certificates of ${identity} are refused from now on.`,
       typed: identity,
-      fields: [check('made', 'Also the tokens and certificates that it has created', '--made')],
+      fields: [check('made', 'Also the tokens and certificates that it has created', '--revoke-issued')],
     },
   ),
 });

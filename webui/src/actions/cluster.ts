@@ -14,7 +14,7 @@ export const editCluster = (current: ClusterSpec = {}) =>
       text('name', 'Name', '--name', { cleared: '' }),
       text('webAddress', 'Web address', '--web-address', { cleared: '' }),
       enumeration('ADMISSION', 'off warn refuse')('admission', 'Admission control', '--admission', {
-        hint: 'For starts that leave no room for the failure of a node.',
+        hint: 'For starts that leave no capacity for the failure of a node.',
       }),
       enumeration('BALANCE', 'manual automatic')('balance', 'Balancing', '--balance'),
       integer('migrationsPerNode', 'Migrations per node', '--migrations-per-node'),
@@ -35,11 +35,11 @@ export const clusterActions = {
         ({ vm, from, to, gain }) => `${vm} moves from ${from} to ${to}: ${gain}`,
       ),
   }),
-  disarm: action('Switch recovery off', 'DisarmRecovery', {}, pvc`cluster disarm`, {
+  disarm: action('Disable recovery', 'DisarmRecovery', {}, pvc`cluster disarm`, {
     confirm: 'If a node fails, it is not fenced and its VMs stay off.',
     fields: [text('reason', 'Reason', '--reason')],
   }),
-  arm: action('Switch recovery on', 'ArmRecovery', {}, pvc`cluster arm`, {
+  arm: action('Enable recovery', 'ArmRecovery', {}, pvc`cluster arm`, {
     confirm: 'Nodes that have failed meanwhile are fenced now.',
   }),
   releaseBrake: action('Fence these nodes', 'ReleaseBrake', {}, pvc`cluster release-brake`, {
@@ -49,7 +49,7 @@ export const clusterActions = {
   backup: action('Download backup', 'BackupCluster', {}, pvc`cluster backup pvc.backup`, { run: downloadBackup }),
   restore: action('Restore backup', 'RestoreCluster', {}, pvc`cluster restore`, {
     confirm:
-      'This cluster must be new and empty. Switch the old one off first. If the restore is interrupted, repeat it with the same file.',
+      'This cluster must be new and empty. Power the old one off first. If the restore is interrupted, repeat it with the same file.',
     fields: [file('_file', 'File', ARGUMENT)],
     typed: 'restore',
     run: (_, context) => restoreBackup(context),
@@ -70,7 +70,7 @@ export const upgradeActions = {
   resume: action('Continue', 'UpgradeCluster', { action: 'UPGRADE_ACTION_CONTINUE' }, pvc`cluster upgrade --continue`, {
     confirm: 'The stopped upgrade continues. Nodes that are off are skipped.',
   }),
-  back: action('Roll back', 'UpgradeCluster', { action: 'UPGRADE_ACTION_BACK' }, pvc`cluster upgrade --back`, {
+  back: action('Roll back', 'UpgradeCluster', { action: 'UPGRADE_ACTION_BACK' }, pvc`cluster upgrade --rollback`, {
     confirm: 'The upgraded nodes get their earlier version again.',
   }),
   cancel: action(

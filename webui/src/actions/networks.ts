@@ -118,7 +118,7 @@ export function networkActions(object: Network) {
         ],
       },
     ),
-    address: action('Add outside address', 'AddOutsideAddress', { network }, pvc`network address add ${network}`, {
+    address: action('Add external IP', 'AddOutsideAddress', { network }, pvc`network address add ${network}`, {
       fields: [
         named('outsideAddress.address', 'Outside address'),
         text('outsideAddress.to', 'Guest address', '--to', required),

@@ -5,7 +5,7 @@ import { action } from './action';
 import { ARGUMENT, enumeration, integer, list, NO_FLAG, named, oneOf, required, secret, size, text } from './field';
 
 const CEPH_POOL = [
-  integer('copies', 'Copies', '--copies'),
+  integer('copies', 'Copies', '--replicas'),
   integer('leastCopies', 'Minimum copies', '--least'),
   size('quotaBytes', 'Quota', '--quota', { empty: '0' }),
 ];

@@ -1,43 +1,18 @@
 // Actions that copy whole VMs with their disks: clone, export and import.
-import { call, finish } from '../api/call';
-import { hasStatus } from '../api/error';
-import type { Vm, VmSpec } from '../api/schema';
-import { chooseFolder, fill, savingNote } from '../files/sink';
-import { download, upload } from '../files/volume';
-import { isOff } from '../model/states';
+import { call, finish, patiently, stream } from '../api/call';
+import type { ImportVmRequest, Task, TaskFile, Vm } from '../api/schema';
+import { toBase64 } from '../api/streams';
+import { hex } from '../files/checksum';
+import { openSavedVm } from '../files/saved-vm';
+import { chooseFolder, type Folder, fill, type Sink, savingNote } from '../files/sink';
+import { download, send } from '../files/volume';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Context } from './action';
 import { poolChoices } from './choices';
 import { check, file, NO_FLAG, named, text } from './field';
-import { track } from './perform';
 import { openVm } from './vm-create';
 import { chosenNics, nicFields } from './vm-lists';
-
-const ownDisks = (spec: VmSpec) => (spec.disks ?? []).filter((disk) => !disk.cdrom);
-/** Two VMs can't have the same addresses. */
-const freshNics = (spec: VmSpec) => spec.nics?.map((nic) => ({ ...nic, mac: '', addresses: [] }));
-/** "web2-root" for "web1-root". */
-const renamed = (volume: string, vm: string, name: string) =>
-  `${volume}-`.startsWith(`${vm}-`) ? name + volume.slice(vm.length) : `${name}-${volume}`;
-/** With these names, the cluster adapts the VM's own XML. */
-const copyOf = (spec: VmSpec, vm: string, name: string) => ({
-  volumes: Object.fromEntries(ownDisks(spec).map(({ volume = '' }) => [volume, renamed(volume, vm, name)])),
-});
-
-/** The disks of a running VM are copied from a temporary snapshot. */
-async function copying<T>(vm: string, copy: (spec: VmSpec, snapshot?: string) => Promise<T>): Promise<T> {
-  const source = await call('GetVm', { name: vm });
-  const { spec = {} } = source;
-  if (isOff(source) || !ownDisks(spec).length) return copy(spec);
-  const snapshot = `copy-${Date.now()}`;
-  await finish(await call('CreateVmSnapshot', { vm, snapshot }));
-  try {
-    return await copy(spec, snapshot);
-  } finally {
-    track(await call('DeleteVmSnapshot', { vm, snapshot }));
-  }
-}
 
 export const cloneVm = (vm: Vm) =>
   action('Clone', 'CloneVm', { name: nameOf(vm) }, pvc`vm clone ${nameOf(vm)}`, {
@@ -47,86 +22,91 @@ export const cloneVm = (vm: Vm) =>
     next: ({ newName = '' }) => openVm({ name: newName }),
   });
 
-async function save(vm: string, context: Context) {
+/** Does this page's part of a task. If that fails, the task is cancelled, and removes what it has made. */
+async function transfer(task: Task, work: () => Promise<void>): Promise<Task> {
+  try {
+    await work();
+  } catch (error) {
+    // If it has ended, or the cluster is unreachable, the first error is the one to show.
+    await call('CancelTask', { name: nameOf(task) })
+      .then((cancelled) => finish(cancelled))
+      .catch(() => undefined);
+    throw error;
+  }
+  await finish(task);
+  return call('GetTask', { name: nameOf(task) });
+}
+
+/** Creates the file with its first data. Firmware that has never run has none. */
+function unlessEmpty(folder: Folder, name: string): Sink {
+  let sink: Sink | undefined;
+  return {
+    async write(offset, data) {
+      sink ??= await folder.create(name);
+      await sink.write(offset, data);
+    },
+    close: async (size) => sink?.close(size),
+    abort: async () => sink?.abort(),
+  };
+}
+
+async function save(vm: string, context: Context): Promise<Task> {
   const folder = await chooseFolder(vm);
-  const { checksumLine, writeSpec } = await import('../files/saved-vm');
   let complete = false;
   try {
-    await copying(vm, async (spec, snapshot) => {
-      let checksums = '';
-      for (const { volume } of ownDisks(spec)) {
-        const raw = `${volume}.raw`;
-        checksums += checksumLine(raw, await download({ name: volume, snapshot }, await folder.create(raw), context));
+    const started = await call('ExportVm', { name: vm });
+    const task = nameOf(started);
+    return await transfer(started, async () => {
+      await finish(started, 'download');
+      const files: TaskFile[] = [];
+      for (const { name = '', volume } of started.files ?? []) {
+        const sink = volume ? await folder.create(name) : unlessEmpty(folder, name);
+        const sum = await download(
+          name,
+          stream('DownloadExportFile', { task, file: name }, context.signal),
+          sink,
+          context,
+        );
+        files.push({ name, sizeBytes: String(sum.bytes), crc32: hex(sum) });
       }
-      // The spec comes last, so that an incomplete export can't be imported.
-      const sink = await folder.create(`${vm}.yaml`);
-      const content = new TextEncoder().encode(checksums + writeSpec(spec));
+      const descriptor = await call('FinishExport', { task, files });
+      const sink = await folder.create(descriptor.name ?? '');
+      const content = new TextEncoder().encode(descriptor.content);
       await fill(sink, () => sink.write(0, content).then(() => content.length));
       complete = true;
     });
   } finally {
     if (!complete) await folder.discard();
   }
-  return {};
 }
 
 export const exportVm = (vm: Vm) =>
-  action('Export', 'DownloadVolume', {}, pvc`vm export ${nameOf(vm)} ${nameOf(vm)}`, {
+  action('Export', 'ExportVm', { name: nameOf(vm) }, pvc`vm export ${nameOf(vm)} ${nameOf(vm)}`, {
     subject: `vm/${nameOf(vm)}`,
     title: `Export ${nameOf(vm)}`,
-    confirm: `This saves the settings and one file for each disk, without UEFI variables and TPM state. The VM may run. ${savingNote()}`,
+    confirm: `This saves the settings, UEFI variables, TPM state, and one file for each disk. The VM may run. ${savingNote()}`,
     run: (_, context) => save(nameOf(vm), context),
   });
 
-async function load(wanted: string | undefined, context: Context): Promise<Vm> {
-  const { readVm } = await import('../files/saved-vm');
-  const { name: old, spec, contents } = await readVm(context.files ?? []);
-  const name = wanted || old;
-  const copy = wanted ? copyOf(spec, old, name) : undefined;
-  const pool = context.values._pool;
-  const nics = chosenNics(context.values);
-  spec.nics = nics.length ? nics : wanted ? freshNics(spec) : spec.nics;
-  // A taken name or a missing network is found before the upload.
-  await call('CreateVm', {
-    name,
-    spec: { ...spec, disks: spec.disks?.filter((disk) => disk.cdrom), rawXml: undefined },
-    validateOnly: true,
-  });
-  const sent: string[] = [];
-  try {
-    for (const disk of ownDisks(spec)) {
-      const content = contents.get(disk.volume ?? '');
-      const volume = wanted ? renamed(disk.volume ?? '', old, name) : (disk.volume ?? '');
-      Object.assign(disk, { volume, pool });
-      await requireFree(volume);
-      if (!content) continue;
-      await upload(
-        { name: volume, spec: { pool, import: content.import, adminOnly: spec.adminOnly } },
-        content.file,
-        context,
-        content.crc32,
-      );
-      sent.push(volume);
+async function load(options: ImportVmRequest, context: Context): Promise<Task> {
+  const { request, files } = await openSavedVm(context.files ?? []);
+  const task = await call('ImportVm', { ...options, ...request, nics: chosenNics(context.values) });
+  return transfer(task, async () => {
+    for (const { name = '', volume, volumeUid, crc32, arrived } of task.files ?? []) {
+      const content = files.get(name);
+      if (arrived || !content) continue;
+      if (volume) await send(volume, volumeUid, content, context, crc32);
+      else {
+        const data = toBase64(new Uint8Array(await content.arrayBuffer()));
+        await patiently(() => call('UploadFirmwareFile', { task: nameOf(task), file: name, data }), context.signal);
+      }
     }
-    context.signal?.throwIfAborted();
-    return await call('CreateVm', { name, spec, copy });
-  } catch (error) {
-    // A volume that can't be deleted stays in the list.
-    await Promise.allSettled(sent.map((volume) => call('DeleteVolume', { name: volume })));
-    throw error;
-  }
-}
-
-async function requireFree(name: string) {
-  const found = await call('GetVolume', { name }).catch((error) => {
-    if (!hasStatus(error, 404)) throw error;
   });
-  if (found) throw new Error(`The volume ${name} exists. Give the VM another name.`);
 }
 
 export const importVm = action(
   'Import VM',
-  'CreateVm',
+  'ImportVm',
   {},
   ({ _files = '' }) => pvc`vm import ${/\.ova$/i.test(_files) ? _files : 'FOLDER'}`,
   {
@@ -134,10 +114,10 @@ export const importVm = action(
     fields: [
       file('_files', 'Files', NO_FLAG, { input: 'files', hint: 'An OVA file, or all files of an export.' }),
       text('name', 'Another name', '--name', { hint: 'It also gets new MAC addresses then.' }),
-      text('_pool', 'Storage pool', '--pool', { choices: poolChoices }),
+      text('pool', 'Storage pool', '--pool', { choices: poolChoices }),
       ...nicFields('Instead of the saved NICs. A VM from an OVA has only these.'),
     ],
-    run: ({ name }, context) => load(name, context),
-    next: (_, vm) => `/vms/${nameOf(vm)}`,
+    run: load,
+    next: (_, task) => `/vms/${task.subject?.replace('vm/', '')}`,
   },
 );

@@ -3,7 +3,6 @@
 import { call } from '../api/call';
 import type { Profile, Vm, VmSpec } from '../api/schema';
 import { hasRole } from '../state/session';
-import { profiles } from '../state/store';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Path, type Values } from './action';
@@ -94,11 +93,7 @@ export function createVm(from: { image?: string; cd?: string; profile?: string }
       ],
       async run(request, { values }) {
         const spec = withDevices(request.spec, request.name ?? '', values);
-        const names = chosenProfiles(values);
-        const inherited = names.map((name) => profiles.get(name)?.spec?.vm);
-        if (!inherited.some((one) => one?.vcpus)) spec.vcpus ??= 2;
-        if (!inherited.some((one) => Number(one?.memoryMib))) spec.memoryMib ??= '2048';
-        const whole = { ...request, profiles: names, spec };
+        const whole = { ...request, profiles: chosenProfiles(values), spec, applyDefaults: true };
         if (created?.request !== JSON.stringify(whole)) {
           created = { request: JSON.stringify(whole), vm: await call('CreateVm', whole) };
         }

@@ -21,7 +21,7 @@ import {
 } from './field';
 
 const bus = enumeration('DISK_BUS', 'virtio scsi sata')('_bus', 'Bus', NO_FLAG);
-const models = { ...advanced, ...oneOf('virtio e1000e rtl8139') };
+const models = { ...advanced, ...oneOf('virtio e1000e e1000 vmxnet3 rtl8139') };
 
 const diskText = ({ _volume, _size, _pool, _bus, _readOnly, _iops, _rate }: Values) =>
   [

@@ -18,7 +18,7 @@ export const profileFields = (initial?: string) =>
     text(`_profile${place}`, numbered('Profile', place), '--profile', {
       choices: profileChoices,
       after: previous('_profile', place),
-      ...(place > 1 ? { hint: 'It overrules those before it.' } : { initial }),
+      ...(place > 1 ? { hint: 'It overrides those before it.' } : { initial }),
     }),
   );
 

@@ -69,7 +69,7 @@ export function vmPowerActions(names: string[]) {
       'StopVm',
       {},
       pvc`vm stop ${names}`,
-      about('Power off', 'The guest is switched off at once. Unsaved data is lost.'),
+      about('Power off', 'The guest is powered off at once. Unsaved data is lost.'),
     ),
     disable: action('Disable', 'DisableVm', {}, pvc`vm disable ${names}`, {
       ...about('Disable', 'The guest is shut down and marked as off on purpose.'),

@@ -31,7 +31,7 @@ const SETTINGS = specAt('changedSpec', [
   memory('memoryMib', 'Memory', 'memory=', required),
   integer('priority', 'Priority', 'priority=', {
     zeroIsUnset: false,
-    hint: '0 to 1000. Higher priorities get room first.',
+    hint: '0 to 1000. Higher priorities are placed first.',
   }),
   list('tags', 'Tags', 'tags='),
   text('home', 'Home node', 'home=', { choices: nodeChoices }),

@@ -1,4 +1,5 @@
 // Actions for volumes and images.
+import { stream } from '../api/call';
 import type { Volume } from '../api/schema';
 import { chooseFile, savingNote } from '../files/sink';
 import { download, upload } from '../files/volume';
@@ -66,7 +67,7 @@ export function volumeActions(volume: Volume) {
       'Make image',
       'CreateVolume',
       { spec: { ...copy, image: true } },
-      pvc`image make --from-volume ${name}`,
+      pvc`image create --from-volume ${name}`,
       { subject: `volume/${name}`, fields: [named('name')], next: () => '/images' },
     ),
     rename: action('Rename', 'RenameVolume', { name }, command('rename'), {
@@ -75,14 +76,19 @@ export function volumeActions(volume: Volume) {
     }),
     move: action('Move to pool', 'MoveVolume', { name }, command('move'), {
       title: `Move ${name}`,
-      confirm: `It is in the pool ${volume.spec?.pool} now. A VM that uses it must be off.`,
+      confirm: `It is in the pool ${volume.spec?.pool} now. A VM that uses it keeps running.`,
       fields: [text('pool', 'Storage pool', ARGUMENT, { ...required, choices: poolChoices })],
     }),
     download: action('Download', 'DownloadVolume', { name }, pvc`storage volume export ${name} ${`${name}.raw`}`, {
       confirm: `A VM that uses the volume must be off, unless you choose a snapshot. ${savingNote()}`,
       fields: [text('snapshot', 'Snapshot', '--snapshot', snapshots)],
       async run(request, context) {
-        await download(request, await chooseFile(`${name}.raw`), context);
+        await download(
+          name,
+          stream('DownloadVolume', request, context.signal),
+          await chooseFile(`${name}.raw`),
+          context,
+        );
         return {};
       },
     }),

@@ -95,10 +95,11 @@ export async function patiently<T>(attempt: () => Promise<T>, signal?: AbortSign
   }
 }
 
-/** Waits for the end of a task. Throws unless it succeeds. */
-export async function finish(started: Task): Promise<void> {
+/** Waits for the end of a task, or until it is at `stage`. Throws if it fails or is cancelled. */
+export async function finish(started: Task, stage?: string): Promise<void> {
   let task = started;
   while (task.state === 'TASK_STATE_RUNNING') {
+    if (stage && task.stage === stage) return;
     await pause(300);
     task = await patiently(() => call('GetTask', { name: started.meta?.name }));
   }

@@ -88,7 +88,7 @@ export async function chooseFolder(name: string): Promise<Folder> {
   const existing = await parent.getDirectoryHandle(name).catch((error: Error) => {
     if (error.name !== 'NotFoundError') throw error;
   });
-  if (existing) throw new Error(`There is a folder ${name} already. Choose another place.`);
+  if (existing) throw new Error(`There is a directory ${name} already. Choose another place.`);
   const folder = await parent.getDirectoryHandle(name, { create: true });
   return {
     create: async (file) => direct(await folder.getFileHandle(file, { create: true })),

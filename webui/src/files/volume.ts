@@ -1,9 +1,9 @@
 // Uploads and downloads the content of volumes.
 
 import type { Context } from '../actions/action';
-import { call, finish, type RequestOf, stream } from '../api/call';
+import { call, finish } from '../api/call';
 import { hasStatus } from '../api/error';
-import type { CreateVolumeRequest, Task } from '../api/schema';
+import type { CreateVolumeRequest, Task, VolumePiece } from '../api/schema';
 import { fromBase64, pause, toBase64 } from '../api/streams';
 import { bytes, MIB } from '../text/format';
 import { appended, type Checksum, EMPTY, hex, padded } from './checksum';
@@ -30,34 +30,34 @@ async function checksumTo(file: Blob, known: Checksum, end: number): Promise<Che
   return sum;
 }
 
-/** `crc32`: what the file had when it was exported. */
-export async function upload(
-  request: CreateVolumeRequest,
-  file: Blob | undefined,
-  { progress, signal }: Context,
-  crc32?: string,
-): Promise<Task> {
+/** Sends the file that a new volume waits for. `crc32`: what it had when it was exported. */
+export async function send(name: string, uid: string | undefined, file: Blob, context: Context, crc32?: string) {
+  const { progress, signal } = context;
+  for (let sent = EMPTY, failures = 0; sent.bytes < file.size; ) {
+    const { sum, content } = await pieceOf(file, sent);
+    const last = sum.bytes === file.size;
+    if (last && crc32 && crc32 !== hex(sum))
+      throw new Error(`The file for ${name} is damaged: its CRC-32 is ${hex(sum)}, not ${crc32}. Copy it again.`);
+    try {
+      const place = { uid, offset: String(sent.bytes), last, fileBytes: String(file.size) };
+      const answer = await call('UploadVolume', { name, ...place, ...content, crc32: hex(sum) }, signal);
+      sent = await checksumTo(file, sum, Number(answer.receivedBytes ?? 0));
+      failures = 0;
+    } catch (error) {
+      if (signal?.aborted || !hasStatus(error, 0, 409, 503, 504) || ++failures === ATTEMPTS) throw error;
+      await pause(1000);
+    }
+    progress(`${name}: ${bytes(sent.bytes)} of ${bytes(file.size)}`);
+  }
+}
+
+export async function upload(request: CreateVolumeRequest, file: Blob | undefined, context: Context): Promise<Task> {
   if (!file?.size) throw new Error('The file is empty');
-  const { name } = request;
+  const { name = '' } = request;
   const task = await call('CreateVolume', request);
   const uid = task.subjectUid;
   try {
-    for (let sent = EMPTY, failures = 0; sent.bytes < file.size; ) {
-      const { sum, content } = await pieceOf(file, sent);
-      const last = sum.bytes === file.size;
-      if (last && crc32 && crc32 !== hex(sum))
-        throw new Error(`The file for ${name} is damaged: its CRC-32 is ${hex(sum)}, not ${crc32}. Copy it again.`);
-      try {
-        const place = { uid, offset: String(sent.bytes), last, fileBytes: String(file.size) };
-        const answer = await call('UploadVolume', { name, ...place, ...content, crc32: hex(sum) }, signal);
-        sent = await checksumTo(file, sum, Number(answer.receivedBytes ?? 0));
-        failures = 0;
-      } catch (error) {
-        if (signal?.aborted || !hasStatus(error, 0, 409, 503, 504) || ++failures === ATTEMPTS) throw error;
-        await pause(1000);
-      }
-      progress(`${name}: ${bytes(sent.bytes)} of ${bytes(file.size)}`);
-    }
+    await send(name, uid, file, context);
     await finish(task);
   } catch (error) {
     // The incomplete volume would block its name. If it can't be deleted, it stays in the list.
@@ -73,25 +73,26 @@ export async function upload(
 
 /** Writes a volume as a raw image. The stream leaves out the parts without data. */
 export async function download(
-  request: RequestOf<'DownloadVolume'>,
+  name: string,
+  pieces: AsyncIterable<VolumePiece>,
   sink: Sink,
-  { progress, signal }: Context,
+  { progress }: Context,
 ): Promise<Checksum> {
   let sum = EMPTY;
   await fill(sink, async () => {
     let size = 0;
     let crc32: string | undefined;
-    for await (const piece of stream('DownloadVolume', request, signal)) {
+    for await (const piece of pieces) {
       const [offset, data] = [Number(piece.offset ?? 0), fromBase64(piece.data)];
       size ||= Number(piece.sizeBytes ?? 0);
       crc32 = piece.crc32;
       if (data.length) await sink.write(offset, data);
       sum = appended(padded(sum, offset), data);
-      progress(`${request.name}: ${bytes(offset)} of ${bytes(size)}`);
+      progress(`${name}: ${bytes(offset)} of ${bytes(size)}`);
     }
     sum = padded(sum, size);
     // Hosts of version 0.1 send none.
-    if (crc32 && crc32 !== hex(sum)) throw new Error(`The download of ${request.name} is damaged. Nothing was saved.`);
+    if (crc32 && crc32 !== hex(sum)) throw new Error(`The download of ${name} is damaged. Nothing was saved.`);
     return size;
   });
   return sum;

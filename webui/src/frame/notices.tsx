@@ -57,7 +57,7 @@ export function Notices() {
       {disarmed && (
         <div class="notice">
           <p class="grow">
-            Automatic recovery was switched off by {disarmed.by} ({clock(disarmed.since)}). {disarmed.reason}
+            Automatic recovery was disabled by {disarmed.by} ({clock(disarmed.since)}). {disarmed.reason}
           </p>
           <Button action={clusterActions.arm} />
         </div>

@@ -1,5 +1,4 @@
 // Finds in the cluster's events which nodes were fenced, and where their VMs went.
-// It depends on the wording of events in model/src/event. The browser test notices if that changes.
 import type { Event, Vm } from '../api/schema';
 import { count, milliseconds, number } from '../text/format';
 import { isRunning } from './states';
@@ -30,14 +29,14 @@ export function findFailures(events: Event[] = []): Failure[] {
   const ordered = [...events]
     .reverse()
     .sort((a, b) => milliseconds(a.time) - milliseconds(b.time) || isVm(a) - isVm(b));
-  for (const { subject = '', text = '', topic, time } of ordered) {
+  for (const { subject = '', incident, fromNode, toNode: to, topic, time } of ordered) {
     const [kind, name = ''] = subject.split('/');
     if (kind === 'node') {
       const open = failures.find((one) => one.node === name && !one.fenced);
-      if (text === 'it fell silent') silent.set(name, time);
-      else if (text === 'it is reachable again') silent.delete(name);
-      else if (text.startsWith('its fence was cancelled') && open) failures.splice(failures.indexOf(open), 1);
-      else if (/^(its fence began|it is fenced)/.test(text)) {
+      if (incident === 'INCIDENT_UNREACHABLE') silent.set(name, time);
+      else if (incident === 'INCIDENT_REACHABLE') silent.delete(name);
+      else if (incident === 'INCIDENT_FENCE_CANCELLED' && open) failures.splice(failures.indexOf(open), 1);
+      else if (incident === 'INCIDENT_FENCE_BEGAN' || incident === 'INCIDENT_FENCED') {
         const failure: Failure = open ?? {
           node: name,
           time: silent.get(name) ?? time,
@@ -45,17 +44,16 @@ export function findFailures(events: Event[] = []): Failure[] {
           recoveries: [],
         };
         if (!open) failures.unshift(failure);
-        if (text.startsWith('it is fenced')) failure.fenced = time;
+        if (incident === 'INCIDENT_FENCED') failure.fenced = time;
       }
     } else if (kind === 'vm') {
-      const [, to, from] = /^it is placed on (\S+), after (\S+), which was fenced/.exec(text) ?? [];
       const pending = recovering.get(name);
       if (to) {
         const recovery = { vm: name, to };
-        failures.find((one) => one.node === from)?.recoveries.push(recovery);
+        failures.find((one) => one.node === fromNode)?.recoveries.push(recovery);
         recovering.set(name, recovery);
       } else if (topic === 'power') recovering.delete(name);
-      else if (pending && text.startsWith('it runs on')) pending.running ??= time;
+      else if (pending && incident === 'INCIDENT_RUNNING') pending.running ??= time;
     }
   }
   return failures;

@@ -101,7 +101,7 @@ export function Certificates() {
               of={{
                 Fingerprint: root,
                 Expires: dateTime(expireTime),
-                'Step of the replacement': step && STEPS[step],
+                'Step of the rotation': step && STEPS[step],
                 'Waiting for': waitsFor?.join('; '),
                 'Not renewed yet': holders(ending),
               }}

@@ -70,7 +70,7 @@ function Summary() {
               {settings &&
                 (disarmed
                   ? 'It is off. The VMs of a failed node stay off.'
-                  : 'It is on. Switch it off before work on the network or the power supply.')}
+                  : 'It is on. Power it off before work on the network or the power supply.')}
             </p>
           </Panel>
           <Panel title="Backup" tools={<Buttons actions={[clusterActions.backup, clusterActions.restore]} />}>

@@ -233,7 +233,7 @@ function Nat({ network, name }: Props) {
         <Table
           rows={network.outsideAddresses}
           id={(one) => one.address}
-          empty="No guest has an outside address."
+          empty="No guest has an external IP."
           actions={(one) => [remove.address(one.address)]}
           columns={(column) => ({ Outside: column.mono((one) => one.address), Guest: column.mono((one) => one.to) })}
         />

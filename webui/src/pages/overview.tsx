@@ -20,7 +20,7 @@ const troubledVms = () => vms.all.filter((vm) => ['warn', 'bad'].includes(vmStat
 
 function Statement({ down, failures }: { down: Node[]; failures: Failure[] }) {
   const [node] = down;
-  if (leaderMissing.value || staleSince.value) return <>The present state of the cluster is not known.</>;
+  if (leaderMissing.value || staleSince.value) return <>The current state of the cluster is not known.</>;
   if (down.length > 1) {
     const silent = down.every((one) => one.status?.fence?.proof) ? 'down' : 'unreachable';
     const affected = [...new Set(down.flatMap((one) => affectedBy(one, failureOf(one, failures))))];

@@ -122,8 +122,8 @@ function Capacity() {
     return (
       failure &&
       (failure.waiting?.length
-        ? `no room for ${some(failure.waiting.map((one) => one.vm ?? ''))}`
-        : 'the other nodes have room')
+        ? `no capacity for ${some(failure.waiting.map((one) => one.vm ?? ''))}`
+        : 'the other nodes have capacity')
     );
   }
   return (

@@ -80,15 +80,16 @@ export function Nics({ vm }: Props) {
   );
 }
 
-export const VmSnapshots = ({ vm }: Props) => (
-  <>
-    <Snapshots
-      owner={{ vm: nameOf(vm) }}
-      volumes={(vm.spec?.disks ?? []).flatMap((disk) => (!disk.cdrom && volumes.get(disk.volume)) || [])}
-    />
-    <Commands lines={[pvc`vm snapshot list ${nameOf(vm)}`]} />
-  </>
-);
+export function VmSnapshots({ vm }: Props) {
+  const revisions = (vm.spec?.disks ?? []).map((disk) => volumes.get(disk.volume)?.meta?.revision).join();
+  const query = useQuery('ListVmSnapshots', { vm: nameOf(vm) }, 5, revisions);
+  return (
+    <>
+      <Loaded query={query}>{({ snapshots }) => <Snapshots owner={{ vm: nameOf(vm) }} snapshots={snapshots} />}</Loaded>
+      <Commands lines={[pvc`vm snapshot list ${nameOf(vm)}`]} />
+    </>
+  );
+}
 
 export function Settings({ vm }: Props) {
   const { spec = {}, status, meta } = vm;

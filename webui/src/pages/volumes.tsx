@@ -101,7 +101,7 @@ export function VolumePage({ name }: { name: string }) {
         </Panel>
         <History subject={`volume/${name}`} version={meta?.revision} />
       </div>
-      {!spec?.image && <Snapshots owner={{ volume: name }} volumes={[volume]} />}
+      {!spec?.image && <Snapshots owner={{ volume: name }} snapshots={volume.status?.snapshots} />}
       <Commands lines={[pvc`storage volume info ${name}`]} />
     </>
   );

@@ -1,38 +1,33 @@
-// The snapshots of a volume, or of all disks of a VM.
+// The snapshots of a volume or of a VM.
 import { type Owner, snapshotActions, takeSnapshot } from '../actions/snapshots';
-import type { Volume } from '../api/schema';
-import { bytes, sum, yesNo } from '../text/format';
+import type { VmSnapshot } from '../api/schema';
+import { bytes, some, yesNo } from '../text/format';
 import { Button } from './buttons';
 import { Panel } from './layout';
 import { Table } from './table';
 
-export function Snapshots({ owner, volumes }: { owner: Owner; volumes: Volume[] }) {
-  const all = volumes.flatMap((volume) => volume.status?.snapshots ?? []);
-  const rows = [...new Set(all.map((one) => one.name ?? ''))].map((name) => ({
-    name,
-    parts: all.filter((one) => one.name === name),
-  }));
-  return (
-    <Panel title="Snapshots" tools={<Button action={takeSnapshot(owner)} />}>
-      <Table
-        rows={rows}
-        id={(row) => row.name}
-        empty="There are no snapshots."
-        actions={(row) => snapshotActions(owner, row.name)}
-        columns={(column) => ({
-          Name: (row) => row.name,
-          State: column.state(({ parts }) =>
-            parts.some((one) => one.deleting)
-              ? { text: 'deleting', tone: 'busy' }
-              : parts.every((one) => one.ready)
-                ? { text: 'ready', tone: 'ok' }
-                : { text: 'creating', tone: 'busy' },
-          ),
-          Volumes: ({ parts }) => `${parts.length} of ${volumes.length}`,
-          'With memory': ({ parts }) => yesNo(parts.some((one) => one.memory)),
-          Size: column.amount(({ parts }) => sum(parts, (one) => one.sizeBytes), bytes),
-        })}
-      />
-    </Panel>
-  );
-}
+export const Snapshots = ({ owner, snapshots = [] }: { owner: Owner; snapshots?: VmSnapshot[] }) => (
+  <Panel title="Snapshots" tools={<Button action={takeSnapshot(owner)} />}>
+    <Table
+      rows={snapshots}
+      id={(row) => row.name ?? ''}
+      empty="There are no snapshots."
+      actions={(row) => snapshotActions(owner, row)}
+      columns={(column) => ({
+        Name: (row) => row.name,
+        State: column.state(({ deleting, ready, missingVolumes }) =>
+          missingVolumes?.length
+            ? { text: `lacks ${some(missingVolumes)}`, tone: 'bad' }
+            : deleting || !ready
+              ? { text: deleting ? 'deleting' : 'creating', tone: 'busy' }
+              : { text: 'ready', tone: 'ok' },
+        ),
+        Created: column.time((row) => row.createTime),
+        Author: (row) => row.author,
+        Description: column.long((row) => row.description),
+        'With memory': (row) => yesNo(row.memory),
+        Size: column.amount((row) => row.sizeBytes, bytes),
+      })}
+    />
+  </Panel>
+);

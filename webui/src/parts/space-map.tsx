@@ -27,7 +27,7 @@ export function SpaceMap() {
   ].filter((block) => block.size);
   if (!blocks.length) return null;
   return (
-    <Panel title="What takes the room">
+    <Panel title="What takes the space">
       <div class="in field">
         <div class="strip" aria-hidden="true">
           {blocks.map(({ label, size, href }) => (

@@ -41,9 +41,9 @@ export async function changeVms() {
     'Inbound limit in kbit/s': '',
   });
   await act(takeSnapshot({ vm: 'db1' }), { Name: 'first' });
-  await act(snapshotActions({ vm: 'db1' }, 'first').rename, { 'New name': 'clean' });
-  await act(snapshotActions({ vm: 'db1' }, 'clean').rollBack);
-  await act(snapshotActions({ volume: 'data' }, 'clean').remove);
+  await act(snapshotActions({ vm: 'db1' }, { name: 'first' }).rename, { 'New name': 'clean' });
+  await act(snapshotActions({ vm: 'db1' }, { name: 'clean' }).rollBack);
+  await act(snapshotActions({ volume: 'data' }, { name: 'clean' }).remove);
   await act(detachDisk('db1', { volume: 'data' }));
   await act(data.remove);
   await act(cloneVm(await vm()), { Name: 'db2' });

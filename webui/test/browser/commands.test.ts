@@ -44,7 +44,10 @@ const ACTIONS: Action[] = [
   rules.firewallRuleActions(object, {}),
   rules.affinityActions(object),
   [rules.createAffinity, addOsd()],
-  ...[{ vm: 'X' }, { volume: 'X' }].map((owner) => ({ take: takeSnapshot(owner), ...snapshotActions(owner, 'X') })),
+  ...[{ vm: 'X' }, { volume: 'X' }].map((owner) => ({
+    take: takeSnapshot(owner),
+    ...snapshotActions(owner, { name: 'X' }),
+  })),
   storage.storageActions,
   storage.poolActions({ name: 'X', kind: 'ceph' }),
   osdActions({}),

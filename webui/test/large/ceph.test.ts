@@ -71,13 +71,15 @@ test('Ceph', async (context) => {
     async 'a disk that data needs is not removed, and a file has no light'() {
       assert.match(String(await tab.answer(['Actions for osd.0', 'Remove'])), /osd-expendable/);
       await tab.press('Actions for osd.0');
-      await tab.press('Switch light on');
+      await tab.press('Turn light on');
       await tab.sees(/led|light/, 'dialog [role=alert]');
       await page.keyboard.press('Escape');
     },
     async 'a disk is replaced, but not by itself'() {
       const replace = ['Actions for osd.0', 'Replace'];
-      assert.match(String(await tab.answer(replace, { 'New device': '/var/lib/pvc/first.img' })), /its own disk/);
+      await tab.act(replace, { 'New device': '/var/lib/pvc/first.img' });
+      await tab.sees('its own disk', '[role=alert]');
+      await tab.press('Dismiss');
       await osdsAre('0,1,2');
       await tab.act(replace, { 'New device': await newDisk('hv1', 'second') });
       await osdsAre('1,2,3');

@@ -61,7 +61,9 @@ test('images, exports and imports', async (context) => {
   async function specOf(name: string) {
     const { spec } = await cluster.json<Vm>(`vm info ${name}`);
     return JSON.parse(
-      JSON.stringify(spec, (key, value) => (key === 'mac' ? undefined : value)).replaceAll(`${name}-`, ''),
+      JSON.stringify(spec, (key, value) =>
+        ['mac', 'serial', 'generationId'].includes(key) ? undefined : value,
+      ).replaceAll(`${name}-`, ''),
     );
   }
   async function hasDisk(volume: string) {
@@ -136,7 +138,7 @@ test('images, exports and imports', async (context) => {
       );
       await tab.visit('/vms/web1');
       await tab.act(['More actions', 'Export']);
-      assert.match(String(await tab.answer(['More actions', 'Export'])), /folder web1 already/);
+      assert.match(String(await tab.answer(['More actions', 'Export'])), /directory web1 already/);
       await cluster.lacks('vm snapshot list web1', /copy-/);
       mkdirSync(path('by-browser'));
       for (const name of ['web1.yaml', 'web1-root.raw', 'web1-data.raw'])
@@ -151,10 +153,16 @@ test('images, exports and imports', async (context) => {
           .map((file) => path(`${name}/${file}`))
           .join('\n');
         await tab.visit('/vms');
-        assert.match(String(await tab.answer(IMPORT, { Files: path(`${name}/web1.yaml`) })), /web1-root.raw too/);
+        assert.match(
+          String(await tab.answer(IMPORT, { Files: path(`${name}/web1.yaml`) })),
+          /"web1-root.raw" is missing/,
+        );
         assert.match(String(await tab.answer(IMPORT, { Files })), /vm\/web1/);
         await cluster.typed(`storage volume add x${name}-data 1M`);
-        assert.match(String(await tab.answer(IMPORT, { Files, 'Another name': `x${name}` })), /-data exists/);
+        assert.match(
+          String(await tab.answer(IMPORT, { Files, 'Another name': `x${name}` })),
+          /-data: a volume of that name exists/,
+        );
         await cluster.shows(`storage volume list x${name} -o name`, /^\S+-data\n$/);
         await tab.act(IMPORT, { Files, 'Another name': name });
         await tab.sees(name, 'h1');
@@ -162,7 +170,7 @@ test('images, exports and imports', async (context) => {
         assert.deepEqual(await specOf(name), await specOf('web2'));
         await tab.visit('/vms');
         for (const [content, reason] of [
-          [DISK.subarray(0, 4 * MIB), /was exported with 8388608/],
+          [DISK.subarray(0, 4 * MIB), /4194304 bytes, not 8388608/],
           [Buffer.from(DISK).fill(0, 4 * MIB), /CRC-32/],
         ] as const) {
           writeFileSync(path(`${name}/web1-root.raw`), content);

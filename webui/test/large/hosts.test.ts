@@ -56,14 +56,15 @@ test('hosts and certificates', async (context) => {
       const authority = () => cluster.json<Authority>('cluster ca status');
       const before = await authority();
       await cluster.typed(`certificate create bob --out ${cluster.folder}/bob`);
-      await tab.act(['Replace the root']);
+      await tab.act(['Rotate the root']);
+      await tab.sees(/^2 of 3/, 'dd');
       await cluster.typed('certificate renew');
       await tab.sees(/^admin\/bob$/, 'dd');
       await tab.act(['Remove the old root']);
       const { root = '' } = await authority();
       assert.notEqual(root, before.root);
       await tab.sees(root, 'dd');
-      await tab.button('Replace the root').waitFor();
+      await tab.button('Rotate the root').waitFor();
     },
     async 'leader, primary and voters change'() {
       await tab.visit('/cluster');

@@ -1,22 +1,22 @@
 // Finding node failures in events, and describing them.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Vm } from '../../src/api/schema';
+import type { Event, Vm } from '../../src/api/schema';
 import { findFailures, outcome } from '../../src/model/failures';
 
 const at = (second: number) => new Date(second * 1000).toISOString();
-const events = (...all: [number, string, string][]) =>
-  all.map(([second, subject, text]) => ({ time: at(second), subject, text })).reverse();
+const events = (...all: [number, string, Event['incident'], Event?][]) =>
+  all.map(([second, subject, incident, more]) => ({ time: at(second), subject, incident, ...more })).reverse();
 
 test('a recovery ends when the VM first runs again', () => {
   const failures = findFailures(
     events(
-      [1, 'node/hv2', 'it fell silent'],
-      [2, 'node/hv2', 'its fence began'],
-      [3, 'vm/a', 'it is placed on hv1, after hv2, which was fenced'],
-      [3, 'node/hv2', 'it is fenced, proven by power (pvc)'],
-      [5, 'vm/a', 'it runs on hv1'],
-      [9, 'vm/a', 'it runs on hv1'],
+      [1, 'node/hv2', 'INCIDENT_UNREACHABLE'],
+      [2, 'node/hv2', 'INCIDENT_FENCE_BEGAN'],
+      [3, 'vm/a', 'INCIDENT_RECOVERED', { fromNode: 'hv2', toNode: 'hv1' }],
+      [3, 'node/hv2', 'INCIDENT_FENCED'],
+      [5, 'vm/a', 'INCIDENT_RUNNING'],
+      [9, 'vm/a', 'INCIDENT_RUNNING'],
     ),
   );
   assert.deepEqual(failures, [
@@ -32,9 +32,7 @@ test('a recovery ends when the VM first runs again', () => {
 
 test('a cancelled fence is no failure', () => {
   assert.deepEqual(
-    findFailures(
-      events([1, 'node/hv2', 'its fence began'], [2, 'node/hv2', 'its fence was cancelled: it is reachable']),
-    ),
+    findFailures(events([1, 'node/hv2', 'INCIDENT_FENCE_BEGAN'], [2, 'node/hv2', 'INCIDENT_FENCE_CANCELLED'])),
     [],
   );
 });

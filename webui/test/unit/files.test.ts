@@ -5,7 +5,6 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { gzipSync } from 'node:zlib';
 import { appended, EMPTY, hex, padded } from '../../src/files/checksum';
-import { readSpec, writeSpec } from '../../src/files/saved-vm';
 import { tarMembers } from '../../src/files/tar';
 import { seeded } from './random';
 
@@ -26,21 +25,6 @@ test('archives of tar, with long names', async () => {
     await assert.rejects(tarMembers(archive.slice(0, 1600)), /not complete/);
   }
   await assert.rejects(tarMembers(new Blob(['some text '.repeat(100)])), /no tar archive/);
-});
-
-test('a spec has units and short names, and notes stay as they are', () => {
-  const spec = readSpec(
-    "vcpus: 1\nmemory: 2G\nfirmware: secure-boot\nmeta: {size: '1.10', a_b: c}\ndisks:\n- {volume: a, read_only: true}",
-  );
-  assert.deepEqual(spec, {
-    vcpus: 1,
-    memoryMib: '2048',
-    firmware: 'FIRMWARE_SECURE_BOOT',
-    meta: { size: '1.10', a_b: 'c' },
-    disks: [{ volume: 'a', readOnly: true }],
-  });
-  assert.deepEqual(readSpec(writeSpec({ ...spec, home: 'hv1' })), spec);
-  for (const text of ['', 'hello', 'vcpus: 1\ndisks: 3']) assert.throws(() => readSpec(text), /does not describe a VM/);
 });
 
 test("the checksum is gzip's, and holes count as zeros", () => {

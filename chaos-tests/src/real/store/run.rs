@@ -50,7 +50,7 @@ struct Fixture {
 
 /// Runs the test on this thread, which must already be in its own network namespace.
 pub async fn play(order: &Order) -> Result<()> {
-    let folder = tempfile::tempdir().context("a folder for the members")?;
+    let folder = tempfile::tempdir().context("a directory for the members")?;
     let links = HostLinks::make(MACHINES).await?;
     let members = Arc::new(Members::new(order.program.clone(), folder.path().to_owned(), MACHINES));
     members.found(MEMBERS).await?;

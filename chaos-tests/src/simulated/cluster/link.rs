@@ -244,6 +244,7 @@ impl Serving {
 
 pub(crate) fn translate(told: core::Assignments) -> Assignments {
     Assignments {
+        level: told.world.level(),
         revision: told.revision,
         full: told.full,
         vms: told.vms.iter().map(|vm| (**vm).clone()).collect(),

@@ -170,6 +170,8 @@ async fn second_start(fixture: &Fixture) {
     let volume = &world.volumes[&vm.spec.disks[0].volume];
     let Ok(source) = fixture.cluster.sim.pool.attach(volume.meta.uid).await else { return };
     let disk = ResolvedDisk {
+        serial: String::new(),
+        pci_address: None,
         volume: volume.meta.name.clone(),
         source,
         bus: DiskBus::Virtio,

@@ -64,6 +64,15 @@ impl StorageDriver for ReachedPool {
         self.reached()?.state(vm, part).await
     }
 
+    async fn snapshot_state(
+        &self,
+        volume: Uid,
+        snapshot: &Name,
+        part: StatePart,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        self.reached()?.snapshot_state(volume, snapshot, part).await
+    }
+
     async fn keep_state(&self, vm: Uid, part: StatePart, content: Vec<u8>) -> Result<(), StorageError> {
         self.reached()?.keep_state(vm, part, content).await
     }

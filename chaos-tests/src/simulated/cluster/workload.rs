@@ -133,7 +133,7 @@ fn volume_work(dice: &Dice, world: &World) -> Option<Command> {
     let size_bytes = volume.spec.size_bytes;
     Some(match dice.roll(8) {
         0 => Command::ResizeVolume { name, size_bytes: size_bytes + (1 << 20), expected_revision: 0 },
-        1 => Command::CreateVolumeSnapshot { volume: name, snapshot },
+        1 => Command::CreateVolumeSnapshot { volume: name, snapshot, description: String::new() },
         2 => Command::DeleteVolumeSnapshot { volume: name, snapshot },
         3 => Command::DeleteVolume { name, expected_revision: 0 },
         4 => attach(dice, world)?,

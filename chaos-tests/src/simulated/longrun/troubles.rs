@@ -90,7 +90,7 @@ impl Life {
             self.violated(Invariant::NoFalseFence, detail);
         }
         if trouble == Storm && after.1 != before.1 {
-            let detail = "hosts that fell silent together were switched off".to_owned();
+            let detail = "hosts that became unreachable together were switched off".to_owned();
             self.violated(Invariant::NoFalseFence, detail);
         }
     }

@@ -47,6 +47,8 @@ async fn guest(sim: &SimContext, uid: u128, volume: u128) -> GuestSpec {
         cdrom: false,
         limits: Default::default(),
         cache: Default::default(),
+        serial: Default::default(),
+        pci_address: None,
     };
     GuestSpec {
         uid: Uid::from_random(uid),

@@ -16,7 +16,7 @@ use super::settings::Settings;
 use super::{Deploy, NAME, VMS, store_web_address};
 use crate::args::{Output, Wait};
 use crate::call::request_id;
-use crate::commands::{image, image_build};
+use crate::commands::storage::{image, image_build};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::upload::Source;

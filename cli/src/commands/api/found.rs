@@ -13,7 +13,8 @@ use pvc_proto::v1::{
 use super::network::{self, Addresses};
 use super::{NAME, VMS};
 use crate::call::request_id;
-use crate::commands::{image, vm};
+use crate::commands::storage::image;
+use crate::commands::vm;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::show::words::name;

@@ -34,8 +34,8 @@ pub fn problems(report: &Result<Report, CephError>, pools: &BTreeSet<Name>) -> B
                 .into();
         }
         Err(error) => {
-            let message = "Ceph's monitors do not answer. VMs with disks in Ceph can't start, and running ones may stand still".to_owned();
-            let help = "bring back more than half of the monitors' hosts; the VMs then go on by themselves";
+            let message = "Ceph's monitors do not answer. VMs with disks in Ceph can't start, and running ones may block".to_owned();
+            let help = "bring back more than half of the monitors' hosts; the VMs then resume automatically";
             return [("unreachable".to_owned(), Problem { message, help, detail: error.to_string() })].into();
         }
     };
@@ -97,30 +97,30 @@ fn explained(report: &Report, check: &str, words: &str) -> Problem {
         ),
         "OSD_HOST_DOWN" => ("all disks of a host are away", "they come back with their host: pvc node list"),
         "PG_DEGRADED" => (
-            "some data has fewer copies than it should. VMs go on",
-            "Ceph makes the copies by itself if it has a host for each; switch no other host off until then",
+            "some data has fewer copies than it should. VMs keep running",
+            "Ceph makes the copies automatically if it has a host for each; power no other host off until then",
         ),
         "PG_AVAILABILITY" => (
-            "some data has too few copies to be used. VMs that need it stand still",
-            "bring the missing disks or hosts back; the VMs then go on by themselves",
+            "some data has too few copies to be used. VMs that need it block",
+            "bring the missing disks or hosts back; the VMs then resume automatically",
         ),
         "MON_DOWN" => (
             "a monitor is away. Ceph works as long as more than half of them run",
             "it comes back with its host",
         ),
         "MGR_DOWN" => {
-            ("no manager runs, so Ceph's figures are old. VMs go on", "it comes back with its host")
+            ("no manager runs, so Ceph's figures are old. VMs keep running", "it comes back with its host")
         }
         "MON_CLOCK_SKEW" => ("the clocks of the monitors' hosts differ", "synchronise them: timedatectl"),
         "MON_DISK_LOW" | "MON_DISK_CRIT" => {
-            ("the system disk of a monitor's host is nearly full", "make room in /var/lib/pvc there")
+            ("the system disk of a monitor's host is nearly full", "free space in /var/lib/pvc there")
         }
         "OSD_NEARFULL" | "OSD_BACKFILLFULL" => {
-            ("a disk is nearly full. At 95 %, VMs that write stand still", MORE_ROOM)
+            ("a disk is nearly full. At 95 %, VMs that write block", MORE_ROOM)
         }
         "POOL_NEARFULL" | "POOL_BACKFILLFULL" => ("a pool is nearly full", MORE_ROOM),
-        "OSD_FULL" => ("a disk is full. VMs that write stand still until there is room", MORE_ROOM),
-        "POOL_FULL" => ("a pool is full. VMs that write stand still until there is room", MORE_ROOM),
+        "OSD_FULL" => ("a disk is full. VMs that write block until there is free space", MORE_ROOM),
+        "POOL_FULL" => ("a pool is full. VMs that write block until there is free space", MORE_ROOM),
         "SLOW_OPS" => (
             "some requests have waited for more than 30 s",
             "look for a slow disk or a broken link: pvc storage osd list",

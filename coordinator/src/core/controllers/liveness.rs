@@ -107,7 +107,7 @@ impl<S: LeaderContext> Liveness<S> {
                 format!("repair the network between {node} and the coordinators"),
             ),
             None => (
-                format!("node {node} has been silent for more than {grace:?}"),
+                format!("node {node} has been unreachable for more than {grace:?}"),
                 format!(
                     "check its power and network, then its daemon; `pvc why node {node}` shows what happens \
                      to its VMs"
@@ -128,7 +128,7 @@ impl<S: LeaderContext> Controller for Liveness<S> {
         if now - self.last > TICK + STALL {
             tracing::warn!(
                 stood_still = ?(now - self.last),
-                "this process was paused; no node counts as silent for that time"
+                "this process was paused; no node counts as unreachable for that time"
             );
             heartbeats.rearm();
         }

@@ -116,7 +116,7 @@ impl Primary {
             // If there is no successor, the holder keeps the role, and its heartbeats are acknowledged again.
             let node = choose(world, &self.candidates(world, Some(&role.node)))?;
             if self.coordinator.heartbeats().withhold(&role.node, lapsed_after) {
-                let reason = format!("{} was silent for {:.1} s", role.node, silent.as_secs_f64());
+                let reason = format!("{} was unreachable for {:.1} s", role.node, silent.as_secs_f64());
                 tracing::warn!(%node, was = %role.node, reason, "replacing the primary");
                 return Some(Self::elect(node, Some(role), Ending::Lapsed, reason));
             }
@@ -162,7 +162,7 @@ impl Controller for Primary {
         if now - self.last > TICK + STALL {
             tracing::warn!(
                 stood_still = ?(now - self.last),
-                "this process was paused; the primary does not count as silent for that time"
+                "this process was paused; the primary does not count as unreachable for that time"
             );
             self.coordinator.heartbeats().rearm();
         }

@@ -98,7 +98,8 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> BTreeMap<Name, 
                 continue;
             };
             let vm = &vm.meta.name;
-            let help = format!("the VM continues by itself when the cause is gone; see `pvc why vm {vm}`");
+            let help =
+                format!("the VM continues automatically when the cause is gone; see `pvc why vm {vm}`");
             let problem = Problem { subject: format!("vm/{vm}"), message: why.clone(), help };
             found.insert(fault_name(VM, vm), problem);
         }
@@ -123,7 +124,7 @@ fn filling(world: &World) -> impl Iterator<Item = (Name, Problem)> {
             message: format!(
                 "storage pool {pool} is more than {FILLING_PERCENT} % full{place}. VMs pause when it is full"
             ),
-            help: "delete or move volumes, or enlarge it; an LVM thin pool needs room for its metadata too"
+            help: "delete or move volumes, or enlarge it; an LVM thin pool needs free space for its metadata too"
                 .to_owned(),
         };
         (fault_name(FILLING, pool), problem)

@@ -172,12 +172,12 @@ impl Controller for Voters {
         match self.verdict(&world, &status) {
             Verdict::Keep => self.held.clear(),
             Verdict::Held(why) if self.held != why => {
-                tracing::warn!(why, "a silent voter is not replaced");
+                tracing::warn!(why, "an unreachable voter is not replaced");
                 self.held = why;
             }
             Verdict::Held(_) => {}
             Verdict::Replace { dead, by } => {
-                tracing::warn!(%dead, %by, "a silent voter is replaced by a standby");
+                tracing::warn!(%dead, %by, "an unreachable voter is replaced by a standby");
                 commands.push(Command::ReplaceVoter { dead, by });
             }
         }

@@ -16,7 +16,7 @@ use super::osds::HOST_WITHIN;
 use crate::core::ceph::{Ceph, CephError};
 use crate::services::hosts::in_time_of;
 use crate::services::shared::refuse;
-use crate::services::vm_host::host;
+use crate::services::vm::host::host;
 
 const START_TIMEOUT: Duration = Duration::from_secs(240);
 

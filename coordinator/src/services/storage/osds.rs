@@ -13,7 +13,7 @@ use super::{Storage, adoption};
 use crate::core::ceph::{Ceph, CephError, OsdFacts, OsdKeys};
 use crate::services::hosts::{in_time, in_time_of};
 use crate::services::shared::{name, refuse};
-use crate::services::vm_host::host;
+use crate::services::vm::host::host;
 
 /// How long a host may take to prepare a disk.
 pub(super) const HOST_WITHIN: Duration = Duration::from_secs(600);
@@ -118,7 +118,7 @@ pub(super) async fn delete(
     Ok(v1::DeleteOsdResponse {})
 }
 
-async fn find(ceph: &Ceph<'_>, id: u32) -> Result<OsdFacts, Status> {
+pub(super) async fn find(ceph: &Ceph<'_>, id: u32) -> Result<OsdFacts, Status> {
     let found = ceph.osds().await?.into_iter().find(|osd| osd.id == id);
     found.ok_or_else(|| refuse(Rejection::not_found(format!("osd/{id}")).help("pvc storage osd list")))
 }

@@ -14,7 +14,7 @@ pub(super) fn stays_usable(report: &Report, pool: &Name, least: u32, class: &str
     }
     enough_hosts(pool, least, report.hosts_with(class))?;
     if least > old.least_copies && old.used_bytes > 0 && (least > old.copies || report.lacks_copies) {
-        let detail = format!("its VMs would stand still until Ceph has made {least} copies of all data");
+        let detail = format!("its VMs would block until Ceph has made {least} copies of all data");
         return Err(Rejection::precondition("copies-exist", format!("pool/{pool}"), detail).help(format!(
             "keep --least {} until `pvc storage status` shows that all copies exist",
             old.least_copies

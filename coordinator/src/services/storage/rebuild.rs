@@ -23,13 +23,13 @@ use super::{SUBJECT, Storage, adoption};
 use crate::core::ceph::Ceph;
 use crate::services::hosts::in_time_of;
 use crate::services::shared::refuse;
-use crate::services::vm_host::host;
+use crate::services::vm::host::host;
 use crate::status;
 
 /// A host reads all its OSDs, one after the other.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(3600);
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(120);
-const FORCE: &str = "bring them back; --force goes on without them, and then they must never return";
+const FORCE: &str = "bring them back; --force continues without them, and then they must never return";
 
 static REBUILDING: Mutex<()> = Mutex::const_new(());
 

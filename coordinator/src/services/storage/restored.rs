@@ -17,7 +17,7 @@ use crate::core::ceph::{Ceph, CephError, CephKeys, CephLogin, KEYS_OWNER};
 use crate::services::caller::Caller;
 use crate::services::hosts::in_time_of;
 use crate::services::shared::refuse;
-use crate::services::vm_host::host;
+use crate::services::vm::host::host;
 use crate::status;
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(30);

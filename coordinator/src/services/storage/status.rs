@@ -15,8 +15,8 @@ use super::{Storage, osds};
 use crate::core::ceph::{Problem, Report, problems};
 use crate::services::hosts::{in_time, in_time_of};
 use crate::services::shared::{Shared, name, refuse};
-use crate::services::vm_host::{fresh, host};
-use crate::services::volume_download::{no_reader, readers};
+use crate::services::storage::volume_download::{no_reader, readers};
+use crate::services::vm::host::{fresh, host};
 
 const HOSTS_WITHIN: Duration = Duration::from_secs(3);
 
@@ -48,7 +48,7 @@ impl Storage {
     async fn look_at_ceph(&self, world: &World) -> (Option<v1::CephStatus>, Report) {
         let (Some(stored), Ok(ceph)) = (world.ceph(), self.ceph(world)) else { return Default::default() };
         let (found, report) = if stored.founder.is_some() {
-            let message = "it is being founded".to_owned();
+            let message = "it is being created".to_owned();
             (
                 vec![Problem { message, help: "this takes a few seconds", detail: String::new() }],
                 Report::default(),

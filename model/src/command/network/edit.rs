@@ -1,9 +1,9 @@
 //! Changing a client network: what all such commands have in common.
 
-use super::super::draft::{Draft, check_revision};
 use super::lease;
 use crate::Revision;
 use crate::change::{Changes, Collection, Object};
+use crate::command::draft::{Draft, check_revision};
 use crate::context::Context;
 use crate::name::Name;
 use crate::network::check::check_network;

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::super::cluster::{name, put_cluster, the_cluster};
-use super::super::draft::{Draft, check_revision};
 use crate::Revision;
 use crate::change::{Changes, Collection};
+use crate::command::cluster::{name, put_cluster, the_cluster};
+use crate::command::draft::{Draft, check_revision};
 use crate::context::Context;
 use crate::name::Name;
 use crate::network::check::is_host;
@@ -148,7 +148,7 @@ fn check_peer(world: &World, fabric: &Fabric, peer: &Peer) -> Result<(), Rejecti
         let inside = network_with(world, peer.address).map(|network| format!("is in {}", network.called()));
         let outside = || {
             let network = outside_user(world, peer.address)?;
-            Some(format!("is an outside address of {}", network.called()))
+            Some(format!("is an external IP of {}", network.called()))
         };
         inside.or_else(outside)
     };

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::super::draft::{Draft, refuse_stale};
 use crate::change::{Changes, Collection, Object};
+use crate::command::draft::{Draft, refuse_stale};
 use crate::context::Context;
 use crate::mac::Mac;
 use crate::name::Name;

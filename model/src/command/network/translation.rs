@@ -68,7 +68,7 @@ pub(super) fn add_outside_address(
     expected: Revision,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    let verb = format!("give {} the outside address {} in", mapping.to, mapping.address);
+    let verb = format!("give {} the external IP {} in", mapping.to, mapping.address);
     change(world, network, expected, &verb, context, |network| {
         let addresses = &mut translation(network)?.addresses;
         if !addresses.contains(mapping) {
@@ -86,22 +86,15 @@ pub(super) fn remove_outside_address(
     expected: Revision,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    change(
-        world,
-        network,
-        expected,
-        &format!("remove the outside address {address} of"),
-        context,
-        |network| {
-            let addresses = &mut translation(network)?.addresses;
-            let before = addresses.len();
-            addresses.retain(|one| one.address != address);
-            if addresses.len() == before {
-                return Err(missing(network, format!("it has no outside address {address}"), "address"));
-            }
-            Ok(())
-        },
-    )
+    change(world, network, expected, &format!("remove the external IP {address} of"), context, |network| {
+        let addresses = &mut translation(network)?.addresses;
+        let before = addresses.len();
+        addresses.retain(|one| one.address != address);
+        if addresses.len() == before {
+            return Err(missing(network, format!("it has no external IP {address}"), "address"));
+        }
+        Ok(())
+    })
 }
 
 fn translation(network: &mut Network) -> Result<&mut Translation, Rejection> {

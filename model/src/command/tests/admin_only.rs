@@ -17,7 +17,7 @@ fn cluster() -> Cluster {
     for (vm, admin_only) in [("safe", true), ("open", false)] {
         c.ok(CreateVm { name: name(vm), spec: VmSpec { admin_only, disks: vec![disk(vm, GIB)], ..spec() } });
         c.work_volumes();
-        c.ok(CreateVolumeSnapshot { volume: name(vm), snapshot: name("old") });
+        c.ok(CreateVolumeSnapshot { volume: name(vm), snapshot: name("old"), description: String::new() });
         c.work_volumes();
     }
     c
@@ -50,7 +50,12 @@ fn operators_change_only_the_others() {
             RenameVm { name: name(it), new_name: name("new"), expected_revision: 0 },
             DeleteVm { name: name(it), delete_volumes: false, expected_revision: 0 },
             CreateVm { name: name("new"), spec: VmSpec { disks: Vec::new(), ..c.vm(it).spec } },
-            CreateVmSnapshot { vm: name(it), snapshot: name("new"), memory: false },
+            CreateVmSnapshot {
+                vm: name(it),
+                snapshot: name("new"),
+                memory: false,
+                description: String::new(),
+            },
             RollBackVolume { volume: name(it), snapshot: name("old") },
             DeleteVolumeSnapshot { volume: name(it), snapshot: name("old") },
             ResizeVolume { name: name(it), size_bytes: 2 * GIB, expected_revision: 0 },

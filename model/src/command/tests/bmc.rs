@@ -1,7 +1,7 @@
 //! Tests which BMC settings a node accepts, and when a user may switch off its power.
 
-use super::super::{Command, PowerOrder};
 use crate::bmc::{Bmc, BmcAdapter, Sealed};
+use crate::command::{Command, PowerOrder};
 use crate::node::NodeFacts;
 use crate::rejection::Rejection;
 use crate::testing::{Cluster, name};

@@ -53,7 +53,10 @@ fn a_volume_that_stored_xml_names_is_protected() {
         ..crate::volume::VolumeSpec::new(name("shared"), 0)
     };
     assert_eq!(c.rule(CreateVolume { name: name("d2"), spec }), "vm-must-be-off");
-    assert_eq!(c.rule(CreateVolumeSnapshot { volume: name("d1"), snapshot: name("s") }), "vm-must-be-off");
+    assert_eq!(
+        c.rule(CreateVolumeSnapshot { volume: name("d1"), snapshot: name("s"), description: String::new() }),
+        "vm-must-be-off"
+    );
     // The guest can write to the volume until it is off, even if its XML was changed in the meantime.
     let without = VmSpec { raw_xml: "<domain/>".to_owned(), ..c.vm("old").spec };
     let without = SpecPatch { spec: Some(without), ..SpecPatch::default() };
@@ -128,7 +131,7 @@ fn what_no_hypervisor_takes_is_refused() {
 fn an_import_keeps_its_uuid_unless_that_is_taken() {
     let mut c = cluster();
     let uid = crate::Uid::from_random(77);
-    let import = |vm: &str| ImportVm { name: name(vm), spec: spec(), uid };
+    let import = |vm: &str| RedefineVm { name: name(vm), spec: spec(), uid };
     c.ok(import("a"));
     c.ok(import("b"));
     assert_eq!(c.vm("a").uid(), uid);

@@ -259,7 +259,10 @@ fn nothing_starts_after_which_a_death_could_not_be_borne() {
     c.running_as_made("a", "hv1");
     let refused = c.run(StartVm { name: name("b"), node: None }).expect_err("hv1's death could not be borne");
     assert_eq!(refused.rule, "one-node-may-die");
-    assert_eq!(refused.detail, "if node hv1 died, vm/a would find no room on the others: 2071 MiB are short");
+    assert_eq!(
+        refused.detail,
+        "if node hv1 died, vm/a would find no capacity on the others: 2071 MiB are short"
+    );
     // A VM with `recover` switched off needs no room on other nodes.
     for vm in ["a", "b"] {
         let spec = VmSpec { recover: false, ..c.vm(vm).spec };

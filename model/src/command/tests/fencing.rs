@@ -9,7 +9,7 @@ use crate::testing::{Cluster, name};
 use crate::vm::{MigrationMethod, ObservedPhase, Power};
 
 fn begin(node: &str) -> Command {
-    Command::BeginFence { node: name(node), reason: "it is silent".into() }
+    Command::BeginFence { node: name(node), reason: "it is unreachable".into() }
 }
 
 fn accept(node: &str, epoch: u64) -> Command {

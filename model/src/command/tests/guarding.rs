@@ -28,7 +28,7 @@ fn word(session: u64, after: u64, guard: Option<Guard>) -> Command {
 }
 
 fn begin() -> Command {
-    Command::BeginFence { node: name("hv2"), reason: "it is silent".into() }
+    Command::BeginFence { node: name("hv2"), reason: "it is unreachable".into() }
 }
 
 fn lapsed(epoch: u64) -> Command {

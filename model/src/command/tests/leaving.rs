@@ -225,7 +225,7 @@ fn one_that_did_not_get_ready_is_fenced_like_any_other() {
     c.sees("a", ObservedPhase::Stopped);
     c.unreachable("hv1");
     assert!(!c.world.nodes[&name("hv1")].is_excused(std::time::Duration::from_secs(3)));
-    c.ok(BeginFence { node: name("hv1"), reason: "it is silent".into() });
+    c.ok(BeginFence { node: name("hv1"), reason: "it is unreachable".into() });
     c.ok(AcceptProof { node: name("hv1"), epoch: 1, kind: crate::fence::ProofKind::Power });
     assert_eq!(c.world.vms_placed_on(&name("hv1")).count(), 0, "{}", c.map());
     assert!(c.vm("a").should_run() && c.vm("b").should_run());

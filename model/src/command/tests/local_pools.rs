@@ -96,7 +96,7 @@ fn a_vm_never_runs_without_its_disk() {
     assert_eq!(c.rule(to("hv3")), "target-takes-vm", "it lacks the pool");
     let method = Some(MigrationMethod::Shutdown);
     assert_eq!(c.rule(MoveVm { name: name("a"), node: Some(name("hv2")), method }), "volume-on-node");
-    c.ok(CreateVolumeSnapshot { volume: name("root"), snapshot: name("s") });
+    c.ok(CreateVolumeSnapshot { volume: name("root"), snapshot: name("s"), description: String::new() });
     c.work_volumes();
     assert_eq!(c.rule(to("hv2")), "target-takes-vm", "the snapshot would be lost");
     c.ok(StopVm { name: name("a") });

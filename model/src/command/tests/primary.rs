@@ -15,7 +15,7 @@ fn three() -> Cluster {
 }
 
 fn elect(node: &str, epoch: u64, ending: Ending) -> crate::Command {
-    ElectPrimary { node: name(node), epoch, ending, reason: "hv1 is silent".into() }
+    ElectPrimary { node: name(node), epoch, ending, reason: "hv1 is unreachable".into() }
 }
 
 fn report(node: &str, epoch: u64, report: PrimaryReport) -> crate::Command {

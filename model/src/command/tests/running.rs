@@ -32,7 +32,7 @@ fn released(c: &mut Cluster, removed_disks: BTreeSet<crate::Uid>) {
     let vm = c.vm("a");
     let seen = vm.observed.clone().expect("it was seen");
     let observed = Some(Observed { removed_disks, ..seen });
-    let report = VmReport { uid: vm.uid(), observed, migration: None };
+    let report = VmReport { observed, ..VmReport::new(vm.uid()) };
     c.ok(Report { node: name("hv1"), session: 1, vms: vec![report], volumes: vec![], facts: None });
 }
 
@@ -101,7 +101,7 @@ fn what_a_guest_and_its_qemu_can_take_is_counted() {
 fn the_guests_own_node_takes_the_snapshot_while_it_runs() {
     let mut c = running(vec![disk("root", GIB), disk("data", GIB)]);
     let uid = c.vm("a").uid();
-    c.ok(CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: true });
+    c.ok(CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: true, description: String::new() });
     let saved = |volume: &str| {
         let snapshot = &c.world.volumes[&name(volume)].status.snapshots[0];
         (snapshot.state_of, snapshot.memory)
@@ -138,7 +138,7 @@ fn a_running_vm_gets_no_disk_that_is_being_rolled_back() {
     let spec = c.world.volumes[&name("root")].spec.clone();
     c.ok(CreateVolume { name: name("data"), spec });
     c.work_volumes();
-    c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s") });
+    c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() });
     c.work_volumes();
     c.ok(RollBackVolume { volume: name("data"), snapshot: name("s") });
     let spec = VmSpec { disks: vec![disk("root", GIB), disk("data", 0)], ..c.vm("a").spec };

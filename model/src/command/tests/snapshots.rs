@@ -19,7 +19,7 @@ fn cluster() -> Cluster {
 }
 
 fn take(snapshot: &str) -> Command {
-    CreateVmSnapshot { vm: name("a"), snapshot: name(snapshot), memory: false }
+    CreateVmSnapshot { vm: name("a"), snapshot: name(snapshot), memory: false, description: String::new() }
 }
 
 fn back(snapshot: &str) -> Command {
@@ -150,7 +150,8 @@ fn a_cancelled_snapshot_leaves_nothing() {
 #[test]
 fn memory_is_saved_only_where_there_is_some() {
     let mut c = cluster();
-    let with_memory = CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: true };
+    let with_memory =
+        CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: true, description: String::new() };
     assert_eq!(c.rule(with_memory), "vm-must-run");
 }
 

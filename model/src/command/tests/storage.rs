@@ -278,7 +278,7 @@ fn what_firmware_remembers_goes_with_the_first_disk_of_a_vm_that_was_undefined()
     let a = undefine(&mut c, "a");
     assert_eq!((beside(&c, "root"), beside(&c, "data")), ([a].into(), [].into()));
     // Defined again with its UUID, it has it back.
-    c.ok(ImportVm { name: name("a"), spec: spec.clone(), uid: a });
+    c.ok(RedefineVm { name: name("a"), spec: spec.clone(), uid: a });
     assert_eq!(beside(&c, "root"), [].into());
     undefine(&mut c, "a");
     c.ok(CreateVm { name: name("b"), spec });

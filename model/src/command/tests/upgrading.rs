@@ -397,7 +397,7 @@ fn it_stops_when_a_guest_has_ended() {
     s.c.put(crate::Object::Vm(vm));
     s.run();
     let reason = &s.c.world.last_upgrade().unwrap().reason;
-    assert_eq!(reason, "node hv4: vm/a ended by itself during the upgrade");
+    assert_eq!(reason, "node hv4: vm/a ended on its own during the upgrade");
     s.c.ok(ResumeUpgrade { back: false });
     s.run();
     assert_eq!(s.versions(), "2 2 2 2 2");

@@ -159,5 +159,5 @@ fn a_copy_never_takes_an_older_volume_of_its_name() {
     let uid = c.vm("b").uid();
     c.ok(DeleteVm { name: name("b"), delete_volumes: false, expected_revision: 0 });
     assert_eq!(c.rule(CreateVm { name: name("b"), spec: copy.clone() }), "name-taken");
-    c.ok(ImportVm { name: name("b"), spec: copy, uid });
+    c.ok(RedefineVm { name: name("b"), spec: copy, uid });
 }

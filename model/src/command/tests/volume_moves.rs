@@ -39,8 +39,8 @@ fn a_moved_volume_has_its_name_and_the_old_data_is_deleted() {
     assert_eq!((left.status.phase, left.spec.pool.as_str()), (VolumePhase::Deleting, "shared"));
     c.work_volumes();
     assert_eq!(c.world.volumes.len(), 1);
-    c.running_as_made("a", "hv1");
-    assert_eq!(c.rule(to("shared")), "vm-must-be-off");
+    c.ok(StartVm { name: name("a"), node: None });
+    assert_eq!(c.rule(to("shared")), "vm-must-be-off", "its guest does not run yet");
 }
 
 #[test]

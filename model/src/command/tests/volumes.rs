@@ -62,7 +62,7 @@ fn a_worker_that_is_heard_keeps_its_work() {
     assert_eq!(worker(&c), first, "it may be in the midst of it");
     c.unreachable(first.as_str());
     c.ok(AssignVolumeWorker { name: name("d") });
-    assert_ne!(worker(&c), first, "a silent node has stopped, as its lease has lapsed");
+    assert_ne!(worker(&c), first, "an unreachable node has stopped, as its lease has lapsed");
 }
 
 #[test]
@@ -81,14 +81,17 @@ fn cloned_from_a_quiet_volume_or_a_snapshot() {
     with_disk.disks = vec![disk("d", GIB)];
     c.ok(CreateVm { name: name("a"), spec: with_disk });
     c.work_volumes();
-    c.ok(CreateVolumeSnapshot { volume: name("d"), snapshot: name("s1") });
+    c.ok(CreateVolumeSnapshot { volume: name("d"), snapshot: name("s1"), description: String::new() });
     c.work_volumes();
     c.ok(StartVm { name: name("a"), node: None });
     assert_eq!(c.rule(clone("e", "d", None)), "vm-must-be-off");
     assert_eq!(c.rule(clone("e", "d", Some("s2"))), "must-exist");
     c.ok(clone("e", "d", Some("s1")));
     assert_eq!(c.world.volumes[&name("e")].spec.size_bytes, GIB, "at least as large as what it is made from");
-    assert_eq!(c.rule(CreateVolumeSnapshot { volume: name("d"), snapshot: name("s2") }), "vm-must-be-off");
+    assert_eq!(
+        c.rule(CreateVolumeSnapshot { volume: name("d"), snapshot: name("s2"), description: String::new() }),
+        "vm-must-be-off"
+    );
     assert_eq!(c.rule(delete("d")), "volume-unused");
 }
 
@@ -108,7 +111,7 @@ fn snapshots_come_and_go() {
     let mut c = Cluster::of(&["hv1"]);
     c.ok(create("d", GIB));
     c.work_volumes();
-    let take = CreateVolumeSnapshot { volume: name("d"), snapshot: name("s") };
+    let take = CreateVolumeSnapshot { volume: name("d"), snapshot: name("s"), description: String::new() };
     let drop_it = DeleteVolumeSnapshot { volume: name("d"), snapshot: name("s") };
     assert_eq!(c.rule(drop_it.clone()), "must-exist");
     c.ok(take.clone());

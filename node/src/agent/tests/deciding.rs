@@ -40,7 +40,7 @@ fn on_its_way() -> (Vm, Name) {
         since: Timestamp(0),
         removed_disks: Default::default(),
     };
-    let report = VmReport { uid: vm.uid(), observed: Some(seen), migration: None };
+    let report = VmReport { observed: Some(seen), ..VmReport::new(vm.uid()) };
     ok(Report { node: name("hv1"), session: 1, vms: vec![report], volumes: vec![], facts: None });
     ok(MigrateVm { name: name("a"), node: Some(name("hv2")), method: None });
     let vm = Vm::clone(&leader.world().vms[&name("a")]);

@@ -24,6 +24,8 @@ fn with_tpm() -> VmSpec {
         cdrom: false,
         limits: Default::default(),
         cache: Default::default(),
+        serial: Default::default(),
+        pci_address: None,
     };
     VmSpec { disks: vec![disk], tpm: true, ..spec() }
 }

@@ -75,7 +75,12 @@ async fn a_running_guest_grows_to_its_limits() {
 #[tokio::test(start_paused = true)]
 async fn snapshots_of_a_running_guest_are_whole_or_none() {
     let mut lab = lab().await;
-    let take = |snapshot: &str| CreateVmSnapshot { vm: name("a"), snapshot: name(snapshot), memory: false };
+    let take = |snapshot: &str| CreateVmSnapshot {
+        vm: name("a"),
+        snapshot: name(snapshot),
+        memory: false,
+        description: String::new(),
+    };
     let ready = |lab: &Lab| {
         let world = lab.leader.world();
         let snapshots = world.volumes.values().flat_map(|volume| volume.status.snapshots.clone());

@@ -21,6 +21,8 @@ fn with_disk() -> VmSpec {
         cdrom: false,
         limits: Default::default(),
         cache: Default::default(),
+        serial: Default::default(),
+        pci_address: None,
     };
     VmSpec { disks: vec![disk], ..spec() }
 }

@@ -20,7 +20,7 @@ async fn made_grown_snapshot_cloned_deleted() {
     lab.ok(ResizeVolume { name: name("d"), size_bytes: 2 * GIB, expected_revision: 0 });
     lab.pass(3.0).await;
     lab.assert_task(TaskState::Succeeded);
-    lab.ok(CreateVolumeSnapshot { volume: name("d"), snapshot: name("s") });
+    lab.ok(CreateVolumeSnapshot { volume: name("d"), snapshot: name("s"), description: String::new() });
     lab.pass(3.0).await;
     lab.assert_task(TaskState::Succeeded);
     let source = CloneSource { volume: name("d"), snapshot: Some(name("s")) };
@@ -94,6 +94,8 @@ async fn a_vm_waits_for_its_volumes() {
         cdrom: false,
         limits: Default::default(),
         cache: Default::default(),
+        serial: Default::default(),
+        pci_address: None,
     }];
     lab.ok(CreateVm { name: name("a"), spec: with_disk });
     lab.ok(StartVm { name: name("a"), node: None });
@@ -114,7 +116,7 @@ async fn a_node_without_its_lease_works_on_no_volume() {
     lab.pool.faults(|f| f.copy = std::time::Duration::from_secs(20));
     lab.ok(CreateVolume { name: name("d"), spec: blank(GIB) });
     lab.pass(2.0).await;
-    lab.ok(CreateVolumeSnapshot { volume: name("d"), snapshot: name("s") });
+    lab.ok(CreateVolumeSnapshot { volume: name("d"), snapshot: name("s"), description: String::new() });
     lab.pass(2.0).await;
     // The node is cut off during the copy. Another node may get the work now.
     lab.leader.cut("hv1");

@@ -84,7 +84,7 @@ async fn send(mut source: Source, from: u64, sink: Sink<VolumePiece>) -> Result<
     sink.send(VolumePiece { offset: size_bytes, crc32: sum.crc32(), ..VolumePiece::default() }).await
 }
 
-fn unreadable(error: StorageError) -> Status {
+pub(super) fn unreadable(error: StorageError) -> Status {
     let code = match error {
         StorageError::PoolUnusable { .. } => Code::Unavailable,
         _ => Code::FailedPrecondition,

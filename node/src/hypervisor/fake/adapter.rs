@@ -12,9 +12,9 @@ use super::nics::no_bridge;
 use super::world::{Host, State, TransferEnd};
 use super::{FakeHypervisor, FakeWorld};
 use crate::hypervisor::{
-    Console, DiskCopy, EndReason, Ending, Guest, GuestNic, GuestSpec, GuestState, HostFacts, Hypervisor,
-    HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress, MigrationReport,
-    NicPort, ResolvedDisk, Stamp,
+    Console, DiskCopy, DiskMirror, EndReason, Ending, Guest, GuestNic, GuestSpec, GuestState, HostFacts,
+    Hypervisor, HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress,
+    MigrationReport, MirrorProgress, NicPort, ResolvedDisk, Stamp,
 };
 use crate::storage::{DiskSource, Work};
 
@@ -160,6 +160,16 @@ impl Hypervisor for FakeHypervisor {
     async fn detach_disk(&self, uid: Uid, disk: &DiskSource) -> Result<(), HypervisorError> {
         self.reach("detach a disk").await?;
         self.world.look(|s| s.detach_disk(&self.host, uid, disk))
+    }
+
+    /// Its volumes have no content to copy.
+    async fn mirror_disk(&self, uid: Uid, mirror: &DiskMirror) -> Result<MirrorProgress, HypervisorError> {
+        self.reach("move the disk").await?;
+        self.world.look(|s| s.mirror_disk(&self.host, uid, mirror))
+    }
+
+    async fn limit_disk(&self, _: Uid, _: &ResolvedDisk) -> Result<(), HypervisorError> {
+        self.reach("limit a disk").await
     }
 
     /// Its guests have no memory that could be saved.

@@ -1,9 +1,10 @@
 //! Disks of the simulated guests. A drive is named by its place in the guest's list of disks.
 
+use pvc_model::disk_move::DiskMovePhase;
 use pvc_model::{Name, Uid};
 
 use super::world::State;
-use crate::hypervisor::{HypervisorError, LiveDisk, ResolvedDisk};
+use crate::hypervisor::{DiskMirror, GuestState, HypervisorError, LiveDisk, MirrorProgress, ResolvedDisk};
 use crate::storage::DiskSource;
 
 impl State {
@@ -26,6 +27,23 @@ impl State {
         let clings = self.hosts.get(host).is_some_and(|host| host.faults.clinging_guests);
         self.disks_of(host, uid)?.retain(|disk| clings || disk.source != *source);
         Ok(())
+    }
+
+    pub fn mirror_disk(
+        &mut self,
+        host: &Name,
+        uid: Uid,
+        mirror: &DiskMirror,
+    ) -> Result<MirrorProgress, HypervisorError> {
+        let disk = self.disks_of(host, uid)?.iter_mut().find(|disk| disk.source == mirror.from);
+        if let Some(disk) = disk.filter(|_| mirror.phase == DiskMovePhase::Switching) {
+            disk.source = mirror.to.clone();
+        }
+        self.stand(
+            uid,
+            if mirror.phase == DiskMovePhase::Copying { GuestState::Paused } else { GuestState::Running },
+        );
+        Ok(MirrorProgress::Done)
     }
 
     pub fn change_cd(

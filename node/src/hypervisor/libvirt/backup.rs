@@ -105,6 +105,11 @@ fn begin(domain: &Domain, uid: Uid, copies: &[DiskCopy], memory: Option<&Path>) 
     for copy in copies {
         let path = copy.disk.file().ok_or_else(|| refused("it is in Ceph, which copies it itself"))?;
         let size = domain.get_block_info(&path.to_string_lossy(), 0)?.capacity;
+        match copy.qcow2_bytes {
+            Some(bytes) if bytes == size => continue,
+            Some(_) => return Err(refused("a disk is being resized; try again")),
+            None => {}
+        }
         if let Err(error) = File::options().write(true).open(&copy.to).and_then(|file| file.set_len(size)) {
             let detail = format!("{}: {error}", copy.to.display());
             return Err(CallError::Said(HypervisorError::Refused { request: REQUEST, detail }));
@@ -121,7 +126,7 @@ fn begin(domain: &Domain, uid: Uid, copies: &[DiskCopy], memory: Option<&Path>) 
             begun
         }
         Some(_) if !runs(domain)? => {
-            Err(refused("the guest stands still, and only running guests can be copied with memory"))
+            Err(refused("the guest is paused, and only running guests can be copied with memory"))
         }
         Some(file) => {
             // The guest stands still from the moment of its memory to that of its disks.

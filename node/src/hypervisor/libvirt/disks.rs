@@ -1,5 +1,7 @@
 //! Adds disks to a running guest, removes them, and changes its CDs. Only the running domain is changed, as for NICs.
 
+use std::ffi::CString;
+
 use pvc_model::Uid;
 use virt::domain::Domain;
 use virt::sys;
@@ -26,6 +28,27 @@ pub(super) fn detach(domain: &Domain, uid: Uid, disk: &DiskSource) -> Result<(),
         domain.detach_device_flags(&device, LIVE)?;
     }
     Ok(())
+}
+
+pub(super) fn limit(domain: &Domain, uid: Uid, disk: &ResolvedDisk) -> Result<(), CallError> {
+    let found = described(uid, xml::disk_limits(&domain.get_xml_desc(0)?, &disk.source))?;
+    let Some((target, _)) = found.filter(|(_, limits)| *limits != disk.limits) else { return Ok(()) };
+    let target = CString::new(target).unwrap_or_default();
+    let (mut params, mut count, mut capacity) = (std::ptr::null_mut(), 0, 0);
+    let limits = [
+        (c"total_bytes_sec", disk.limits.bytes_per_second),
+        (c"total_iops_sec", disk.limits.operations_per_second.into()),
+    ];
+    // SAFETY: libvirt allocates the parameters, and they are freed after their last use. The texts end in NUL.
+    unsafe {
+        for (name, limit) in limits {
+            sys::virTypedParamsAddULLong(&mut params, &mut count, &mut capacity, name.as_ptr(), limit);
+        }
+        let set = sys::virDomainSetBlockIoTune(domain.as_ptr(), target.as_ptr(), params, count, LIVE);
+        let result = if set < 0 { Err(virt::error::Error::last_error().into()) } else { Ok(()) };
+        sys::virTypedParamsFree(params, count);
+        result
+    }
 }
 
 pub(super) fn change_cd(

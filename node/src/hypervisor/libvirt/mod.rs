@@ -17,6 +17,7 @@ mod jobs;
 mod listing;
 mod memory;
 mod migrate;
+mod mirror;
 mod nics;
 mod screen;
 mod size;
@@ -44,9 +45,9 @@ use self::events::Notices;
 use self::jobs::Job;
 use self::threads::{CallError, Terms, Threads};
 use super::{
-    Console, DiskCopy, Ending, Guest, GuestNic, GuestSpec, GuestState, HostFacts, Hypervisor,
+    Console, DiskCopy, DiskMirror, Ending, Guest, GuestNic, GuestSpec, GuestState, HostFacts, Hypervisor,
     HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress, MigrationReport,
-    NicPort, ResolvedDisk, Stamp, xml,
+    MirrorProgress, NicPort, ResolvedDisk, Stamp, xml,
 };
 use crate::storage::{DiskSource, Work};
 
@@ -366,6 +367,21 @@ impl Hypervisor for Libvirt {
         self.change_disks("detach a disk", uid, detach).await
     }
 
+    async fn mirror_disk(&self, uid: Uid, mirror: &DiskMirror) -> Result<MirrorProgress, HypervisorError> {
+        // A call that has timed out may still pause the guest. The next one waits for it.
+        let (mirror, lock) = (mirror.clone(), self.lock_of(uid).write_owned().await);
+        let advance = move |c: &Arc<Connection>| {
+            let _lock = lock;
+            mirror::advance(&find(c, uid)?, uid, &mirror)
+        };
+        self.threads.run(mirror::REQUEST, self.terms(self.config.long_deadline, true), advance).await
+    }
+
+    async fn limit_disk(&self, uid: Uid, disk: &ResolvedDisk) -> Result<(), HypervisorError> {
+        let disk = disk.clone();
+        self.change_guest("limit a disk", uid, move |domain| disks::limit(domain, uid, &disk)).await
+    }
+
     async fn copy_disks(
         &self,
         uid: Uid,
@@ -474,12 +490,14 @@ impl Hypervisor for Libvirt {
     }
 
     async fn cancel_migration(&self, uid: Uid) -> Result<(), HypervisorError> {
+        // libvirt may miss the end of a cancelled disk copy, and then shows no job. Another abort wakes it.
+        let is_leaving = self.notices.is_leaving(uid);
         let abort = move |c: &Arc<Connection>| {
             let domain = match find(c, uid) {
                 Err(CallError::Said(HypervisorError::NoSuchGuest { .. })) => return Ok(()),
                 found => found?,
             };
-            if !matches!(jobs::query(&domain)?, Job::Outgoing(_)) {
+            if !is_leaving && !matches!(jobs::query(&domain)?, Job::Outgoing(_)) {
                 return Ok(());
             }
             match jobs::abort(&domain) {

@@ -15,7 +15,7 @@ pub(super) fn set(domain: &Domain, vcpus: u32, memory_mib: u64) -> Result<(), Ca
         domain.set_vcpus_flags(vcpus, LIVE)?;
         // Debian does not use new processors by itself. The guest agent switches them on, if there is one.
         if let Err(error) = domain.set_vcpus_flags(vcpus, LIVE | sys::VIR_DOMAIN_VCPU_GUEST) {
-            tracing::info!(%error, "the guest's operating system must switch its new processors on by itself");
+            tracing::info!(%error, "the guest's operating system must bring its new processors online");
         }
     }
     let memory_kib = (memory_mib * 1024).min(domain.get_max_memory()?);

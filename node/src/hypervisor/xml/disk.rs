@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use pvc_model::Uid;
-use pvc_model::vm::DiskBus;
+use pvc_model::vm::{DiskBus, IoLimits};
 
 use super::tree::Element;
 use super::typed::{self, TargetNames};
@@ -67,11 +67,54 @@ pub fn new_disk(document: &str, disk: &ResolvedDisk) -> Result<Vec<String>, Rend
 
 /// The disk with this source, as libvirt shows it. None: the guest does not have it.
 pub fn disk_as_it_is(document: &str, source: &DiskSource) -> Result<Option<String>, RenderError> {
+    find(document, source)?.map(|(_, disk)| live::write(&disk)).transpose()
+}
+
+/// The name in the guest, and the element, of the disk with this source.
+fn find(document: &str, source: &DiskSource) -> Result<Option<(String, Element)>, RenderError> {
     let root = live::parse(document)?;
-    let mut devices = root.find("devices").into_iter().flat_map(Element::elements);
-    let is_it =
-        |e: &&Element| e.name() == "disk" && read(e).is_some_and(|disk| disk.source.as_ref() == Some(source));
-    devices.find(is_it).map(live::write).transpose()
+    let devices = root.find("devices").into_iter().flat_map(Element::elements);
+    let mut disks = devices.filter(|e| e.name() == "disk").filter_map(|e| Some((read(e)?, e)));
+    let found = disks.find(|(disk, _)| disk.source.as_ref() == Some(source));
+    Ok(found.map(|(disk, element)| (disk.target, element.clone())))
+}
+
+/// The disk's name in the guest, and its limits.
+pub fn disk_limits(document: &str, source: &DiskSource) -> Result<Option<(String, IoLimits)>, RenderError> {
+    Ok(find(document, source)?.map(|(target, disk)| {
+        let text = |name| {
+            disk.find("iotune").and_then(|it| it.find(name)).map(Element::own_text).unwrap_or_default()
+        };
+        let limits = IoLimits {
+            operations_per_second: text("total_iops_sec").parse().unwrap_or(0),
+            bytes_per_second: text("total_bytes_sec").parse().unwrap_or(0),
+        };
+        (target, limits)
+    }))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MirrorJob {
+    None,
+    Running,
+    /// The copy is complete, and gets every new write.
+    Ready,
+}
+
+/// The disk's name in the guest, and the state of its mirror.
+pub fn mirror_job(document: &str, source: &DiskSource) -> Result<Option<(String, MirrorJob)>, RenderError> {
+    Ok(find(document, source)?.map(|(target, disk)| match disk.find("mirror") {
+        None => (target, MirrorJob::None),
+        Some(mirror) if mirror.attribute("ready") == Some("yes") => (target, MirrorJob::Ready),
+        Some(_) => (target, MirrorJob::Running),
+    }))
+}
+
+/// What a disk is mirrored to. libvirt gives it the disk's cache mode.
+pub fn mirror_target(source: &DiskSource) -> Result<String, RenderError> {
+    let mut disk = Element::new("disk");
+    typed::locate(&mut disk, source);
+    live::write(&disk)
 }
 
 /// The document for the target of a migration, where these disks are at other places. Also returns their names in the guest.
@@ -120,7 +163,10 @@ pub fn backup(document: &str, copies: &[DiskCopy]) -> Result<String, RenderError
             Some(copy) => element
                 .with("backup", "yes")
                 .with("type", "file")
-                .child(Element::new("driver").with("type", "raw"))
+                .child(
+                    Element::new("driver")
+                        .with("type", if copy.qcow2_bytes.is_some() { "qcow2" } else { "raw" }),
+                )
                 .child(Element::new("target").with("file", copy.to.to_string_lossy())),
         });
     }

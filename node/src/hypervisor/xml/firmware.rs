@@ -63,6 +63,8 @@ mod tests {
             cdrom: false,
             limits: Default::default(),
             cache: Default::default(),
+            serial: String::new(),
+            pci_address: None,
         };
         GuestSpec {
             uid: pvc_model::Uid::from_random(1),

@@ -39,6 +39,13 @@ pub(super) fn os(guest: &GuestSpec) -> Element {
     }
 }
 
+/// An element without a value would change at every start.
+pub(super) fn set_generation_id(domain: &mut Element, guest: &GuestSpec) {
+    if let Some(id) = guest.spec.generation_id {
+        domain.replace(Element::new("genid").text(&id.to_string()));
+    }
+}
+
 /// UEFI can start from the network by itself, a BIOS only with the ROM of a network card. The ROMs of two Debian releases may
 /// have different sizes, and then such a VM can't migrate between them. So only VMs that need a ROM have one.
 pub(super) fn needs_network_rom(guest: &GuestSpec) -> bool {
@@ -56,7 +63,7 @@ pub(super) fn features(guest: &GuestSpec) -> Element {
         return features;
     }
     let on = |name| Element::new(name).with("state", "on");
-    let hyperv = ["relaxed", "vapic", "vpindex", "synic", "stimer", "frequencies"];
+    let hyperv = ["relaxed", "vapic", "vpindex", "synic", "stimer", "frequencies", "tlbflush", "ipi"];
     let hyperv = hyperv.into_iter().fold(Element::new("hyperv"), |hyperv, name| hyperv.child(on(name)));
     features.child(hyperv.child(on("spinlocks").with("retries", "8191")))
 }

@@ -9,6 +9,7 @@ mod live;
 mod machine;
 mod memory;
 mod nic;
+mod pci;
 mod raw;
 mod secret;
 #[cfg(test)]
@@ -20,10 +21,14 @@ use pvc_proto::domain_xml::tree;
 
 use super::{GuestSpec, Stamp, VirtType};
 
-pub use disk::{backup, disk_as_it_is, disks, drive_with_cd, new_disk, with_ceph, with_copies};
+pub use disk::{
+    MirrorJob, backup, disk_as_it_is, disk_limits, disks, drive_with_cd, mirror_job, mirror_target, new_disk,
+    with_ceph, with_copies,
+};
 pub use live::{boot_files, cpus, has_file_disk, machines, read_stamp, with_domain_type, with_stamp};
 pub use memory::{memory_snapshot, restored};
 pub use nic::{nic, nic_as_it_is, nic_with_port, nics};
+pub use pci::{LivePci, pci_addresses};
 pub use secret::secret;
 
 /// Namespace of PVC's element in a domain's metadata.

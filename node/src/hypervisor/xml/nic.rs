@@ -4,7 +4,7 @@ use pvc_model::nic::{NicModel, Rate};
 use pvc_model::vm::Mac;
 
 use super::tree::Element;
-use super::{RenderError, live};
+use super::{RenderError, live, pci};
 use crate::hypervisor::{GuestNic, LiveNic, NicPort};
 
 /// The XML element of a guest's NIC. Its device gets a fixed name, by which the host recognises it. libvirt keeps any
@@ -23,6 +23,7 @@ pub(super) fn interface(nic: &GuestNic) -> Element {
     if nic.queues > 1 && nic.model == NicModel::Virtio {
         interface = interface.child(Element::new("driver").with("queues", nic.queues.to_string()));
     }
+    pci::pin(&mut interface, nic.pci_address);
     set_port(&mut interface, &nic.port);
     interface
 }
@@ -66,7 +67,7 @@ pub(super) fn has_mac(element: &Element, mac: Mac) -> bool {
     element.name() == "interface" && mac_of(element) == Some(mac)
 }
 
-fn mac_of(interface: &Element) -> Option<Mac> {
+pub(super) fn mac_of(interface: &Element) -> Option<Mac> {
     interface.find("mac")?.attribute("address")?.parse().ok()
 }
 

@@ -7,7 +7,7 @@ use pvc_model::vm::DiskBus;
 
 use super::nic::{has_mac, interface};
 use super::tree::{self, Element};
-use super::{RenderError, domain_type, firmware, machine, typed};
+use super::{RenderError, domain_type, firmware, machine, pci, typed};
 use crate::hypervisor::{GuestNic, GuestSpec, VirtType};
 
 pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
@@ -42,6 +42,8 @@ pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
     devices.replace(typed::serial(guest));
     *devices = devices.clone().child(typed::console());
     firmware::own(&mut domain, guest);
+    pci::pin_others(&mut domain, &guest.spec);
+    machine::set_generation_id(&mut domain, guest);
     Ok(tree::text_of(&domain)?)
 }
 
@@ -54,7 +56,8 @@ fn nic_as_said(nic: &GuestNic, said: Option<&Element>) -> Element {
     let mut element = interface(nic);
     for kept in said.into_iter().flat_map(Element::elements) {
         let keeps = match kept.name() {
-            "address" | "boot" | "acpi" => true,
+            "address" => nic.pci_address.is_none(),
+            "boot" | "acpi" => true,
             "driver" => said.as_ref().is_some_and(same_model),
             _ => false,
         };
@@ -119,6 +122,9 @@ fn disks(guest: &GuestSpec, devices: &mut Element) -> Result<(), RenderError> {
         let resolved = guest.disks.iter().find(|d| d.volume == *volume.as_str());
         let resolved = resolved.ok_or(RenderError::UnknownVolume { volume })?;
         typed::locate(disk, &resolved.source);
+        if disk.find("target").is_some_and(|target| target.attribute("bus") == Some("virtio")) {
+            pci::pin(disk, resolved.pci_address);
+        }
         named.push(resolved.volume.clone());
     }
     let target = |e: &Element| Some(e.find("target")?.attribute("dev")?.to_owned());

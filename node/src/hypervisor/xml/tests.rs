@@ -38,6 +38,8 @@ pub(super) fn guest(disks: &[(&str, DiskBus)]) -> GuestSpec {
         cdrom: false,
         limits: Default::default(),
         cache: Default::default(),
+        serial: Default::default(),
+        pci_address: None,
     };
     let file = |d: &Disk| DiskSource::RawFile { path: format!("/srv/vms/{}.raw", d.volume).into() };
     let resolved = |d: &Disk| ResolvedDisk::new(d, file(d));

@@ -8,7 +8,7 @@ use quick_xml::Writer;
 
 use super::nic::interface;
 use super::tree::Element;
-use super::{METADATA_NAMESPACE, METADATA_PREFIX, RenderError, domain_type, firmware, machine};
+use super::{METADATA_NAMESPACE, METADATA_PREFIX, RenderError, domain_type, firmware, machine, pci};
 use crate::hypervisor::{GuestSpec, ResolvedDisk, Stamp};
 use crate::storage::DiskSource;
 
@@ -40,6 +40,8 @@ pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
         .child(Element::new("on_crash").text("destroy"))
         .child(devices(guest));
     firmware::own(&mut domain, guest);
+    pci::pin_others(&mut domain, &guest.spec);
+    machine::set_generation_id(&mut domain, guest);
     let mut writer = Writer::new_with_indent(Vec::new(), b' ', 2);
     domain.write(&mut writer)?;
     Ok(String::from_utf8_lossy(&writer.into_inner()).into_owned())
@@ -176,9 +178,6 @@ pub(super) fn console() -> Element {
     Element::new("console").with("type", "pty").child(target)
 }
 
-/// QEMU cuts off the rest.
-const SERIAL_CHARS_MAX: usize = 20;
-
 pub(super) fn disk(resolved: &ResolvedDisk, target: &str, io_thread: bool) -> Element {
     let device = if resolved.cdrom { "cdrom" } else { "disk" };
     let mut disk = Element::new("disk").with("device", device);
@@ -204,8 +203,8 @@ pub(super) fn disk(resolved: &ResolvedDisk, target: &str, io_thread: bool) -> El
         driver.set("iothread", "1");
     }
     // In Linux: /dev/disk/by-id/virtio-web1-data.
-    let serial: String = resolved.volume.as_str().chars().take(SERIAL_CHARS_MAX).collect();
-    disk = disk.child(Element::new("serial").text(&serial));
+    disk = disk.child(Element::new("serial").text(&resolved.serial));
+    pci::pin(&mut disk, resolved.pci_address);
     let IoLimits { operations_per_second, bytes_per_second } = resolved.limits;
     let limits = [("total_bytes_sec", bytes_per_second), ("total_iops_sec", operations_per_second.into())];
     let limits: Vec<Element> = limits

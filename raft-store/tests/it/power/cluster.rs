@@ -210,7 +210,7 @@ fn record(work: &Path, enough: usize) -> Vec<Event> {
     std::fs::create_dir(&data).unwrap();
     let child = spawn("power::cluster::child", CHILD, &data, &watched(work, &data, None, true));
     let acknowledged = collect_and_kill(child, enough);
-    assert!(acknowledged.len() >= enough, "the child ended by itself after {}", acknowledged.len());
+    assert!(acknowledged.len() >= enough, "the child ended on its own after {}", acknowledged.len());
     parse(&std::fs::read(work.join("trace")).unwrap())
 }
 

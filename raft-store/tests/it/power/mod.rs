@@ -26,7 +26,7 @@ fn record(dir: &Path, enough: usize, faults: &str, value_bytes: usize) -> Vec<Ev
     environment.push((CHILD_VALUE_BYTES, value_bytes.to_string()));
     let child = spawn("disk::child", CHILD_DIR, &data, &environment);
     let acknowledged = collect_and_kill(child, enough);
-    assert!(acknowledged.len() >= enough, "the child ended by itself after {}", acknowledged.len());
+    assert!(acknowledged.len() >= enough, "the child ended on its own after {}", acknowledged.len());
     parse(&std::fs::read(dir.join("trace")).unwrap())
 }
 

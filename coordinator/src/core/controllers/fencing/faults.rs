@@ -20,8 +20,8 @@ pub(super) fn faults<S: LeaderContext>(world: &World, bmcs: &Bmcs<S>) -> Vec<Com
             let nodes: Vec<&str> = brake.nodes.iter().map(Name::as_str).collect();
             (
                 format!(
-                    "{} fell silent together: this is probably a network failure, so none of them is \
-                     switched off",
+                    "{} became unreachable together: this is probably a network failure, so none of them is \
+                     powered off",
                     nodes.join(", ")
                 ),
                 "repair the network; or, if they are dead: pvc cluster release-brake",
@@ -60,7 +60,7 @@ fn stuck<S: LeaderContext>(world: &World, bmcs: &Bmcs<S>) -> Vec<Command> {
         let told = match (&fencing, &node.spec.bmc) {
             (None, _) => None,
             (Some(_), _) if node.relied_guard().is_some() => None,
-            (Some(_), None) => Some("it has no BMC that could switch it off".to_owned()),
+            (Some(_), None) => Some("it has no BMC that could power it off".to_owned()),
             (Some(_), Some(_)) => bmcs.failure(name),
         };
         let stands = world.faults.get(&fault);

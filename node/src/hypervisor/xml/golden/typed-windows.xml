@@ -27,6 +27,8 @@
       <synic state="on"/>
       <stimer state="on"/>
       <frequencies state="on"/>
+      <tlbflush state="on"/>
+      <ipi state="on"/>
       <spinlocks state="on" retries="8191"/>
     </hyperv>
   </features>

@@ -1,0 +1,300 @@
+//! `pvc storage`, apart from volumes.
+
+pub(super) mod image;
+pub(super) mod image_build;
+pub(super) mod volume;
+
+use std::time::Duration;
+
+use pvc_proto::call::Call;
+use pvc_proto::v1::{
+    ConnectCephRequest, CreateOsdRequest, CreateStoragePoolRequest, DeleteOsdRequest,
+    DeleteStoragePoolRequest, DisconnectCephRequest, GetNodeDevicesRequest, GetStorageRequest,
+    InitCephRequest, LocateOsdRequest, PoolKind, PoolSpec, RebuildCephRequest, ReplaceOsdRequest,
+    RotateCephKeysRequest, SetOsdFlagRequest, SetOsdMemoryRequest, Storage, UpdateOsdRequest,
+    UpdateStoragePoolRequest,
+};
+use tokio::time::Instant;
+
+use crate::args::Wait;
+use crate::args::storage::{CephCommand, OsdCommand, PoolAdd, PoolCommand, PoolSettings, StorageCommand};
+use crate::call::request_id;
+use crate::context::Context;
+use crate::failure::{Exit, Failure};
+use crate::follow;
+use crate::input;
+use crate::show;
+
+const CEPH_WITHIN: Duration = Duration::from_secs(300);
+const REBUILT_WITHIN: Duration = Duration::from_secs(3600);
+const FOUNDED_WITHIN: Duration = Duration::from_secs(60);
+
+pub async fn run(cx: &mut Context<'_>, command: StorageCommand) -> Result<(), Failure> {
+    match command {
+        StorageCommand::Status => {
+            let storage = cx.call(GetStorageRequest {}).await?;
+            cx.reply(&storage, |colour| show::storage::page(&storage, colour), || pool_names(&storage))
+        }
+        StorageCommand::Volume(command) => volume::run(cx, command).await,
+        StorageCommand::Pool(command) => pool(cx, command).await,
+        StorageCommand::Osd(command) => osd(cx, command).await,
+        StorageCommand::Ceph(command) => ceph(cx, command).await,
+    }
+}
+
+fn pool_names(storage: &Storage) -> Vec<String> {
+    let mut names: Vec<String> = storage.pools.iter().map(|pool| pool.name.clone()).collect();
+    names.dedup();
+    names
+}
+
+async fn ceph(cx: &mut Context<'_>, command: CephCommand) -> Result<(), Failure> {
+    let (storage, sentence) = match command {
+        CephCommand::Init => {
+            let sentence = "Ceph runs; it needs disks: pvc storage osd add NODE DEVICE";
+            (found(cx).await?, sentence.to_owned())
+        }
+        CephCommand::Connect { monitors, user, key_file } => {
+            let key = input::read(cx, &key_file)?.text.trim().to_owned();
+            let request = ConnectCephRequest { monitors, user, key, request_id: request_id() };
+            let storage = cx.call(request).await?;
+            let has_pool = storage.pools.iter().any(|pool| pool.kind == "ceph");
+            let next = if has_pool { "" } else { "; now add a pool: pvc storage pool add NAME" };
+            (storage, format!("the cluster uses the site's Ceph{next}"))
+        }
+        CephCommand::RotateKeys => {
+            cx.confirm(
+                "storage/ceph",
+                "Ceph's monitors restart with new keys, and no VM can start meanwhile",
+            )?;
+            let sentence = "Ceph has new keys. The old key for disks is revoked when all running VMs have migrated or \
+                            restarted: pvc cluster fault list names them";
+            (patiently(cx, RotateCephKeysRequest { request_id: request_id() }).await?, sentence.to_owned())
+        }
+        CephCommand::Rebuild { force } => {
+            if force {
+                cx.confirm("storage/ceph", "nodes and OSDs that are missing now are abandoned")?;
+            }
+            cx.global.timeout = cx.global.timeout.or(Some(REBUILT_WITHIN));
+            let storage = patiently(cx, RebuildCephRequest { force, request_id: request_id() }).await?;
+            let up = storage.osds.iter().filter(|osd| osd.up).count();
+            let sentence = format!("Ceph's monitors answer, and {up} of {} OSDs are up", storage.osds.len());
+            (storage, sentence)
+        }
+        CephCommand::Disconnect => {
+            let storage = cx.call(DisconnectCephRequest { request_id: request_id() }).await?;
+            (storage, "the cluster uses no Ceph any more".to_owned())
+        }
+    };
+    cx.done(&storage, "ceph", sentence)
+}
+
+async fn pool(cx: &mut Context<'_>, command: PoolCommand) -> Result<(), Failure> {
+    match command {
+        PoolCommand::Add(add) => {
+            let name = add.name.clone();
+            warn_of_one_copy(cx, &name, &add.settings)?;
+            let storage = patiently(cx, new_pool(add)?).await?;
+            cx.done(&storage, &name, show::storage::changed(&storage, &name, "added"))
+        }
+        PoolCommand::Modify { name, class, settings } => {
+            warn_of_one_copy(cx, &name, &settings)?;
+            let PoolSettings { copies, least: least_copies, quota: quota_bytes, nodes } = settings;
+            let request = UpdateStoragePoolRequest {
+                name: name.clone(),
+                copies,
+                least_copies,
+                quota_bytes,
+                device_class: class.map(|class| if class == "default" { String::new() } else { class }),
+                nodes,
+                request_id: request_id(),
+            };
+            let storage = patiently(cx, request).await?;
+            cx.done(&storage, &name, show::storage::changed(&storage, &name, "changed"))
+        }
+        PoolCommand::List => {
+            let storage = cx.call(GetStorageRequest {}).await?;
+            cx.reply(
+                &storage.pools,
+                |colour| show::storage::pools(&storage.pools, colour),
+                || pool_names(&storage),
+            )
+        }
+        PoolCommand::Remove { name } => {
+            cx.confirm(&format!("pool/{name}"), &format!("storage pool {name} is removed"))?;
+            let request = DeleteStoragePoolRequest { name: name.clone(), request_id: request_id() };
+            let storage = patiently(cx, request).await?;
+            cx.done(&storage, &name, format!("storage pool {name} is removed"))
+        }
+    }
+}
+
+/// Asks on a terminal. Scripts only get a warning, because they have never needed `-y` for this.
+fn warn_of_one_copy(cx: &mut Context<'_>, pool: &str, settings: &PoolSettings) -> Result<(), Failure> {
+    if settings.copies != Some(2) || settings.least.is_some() {
+        return Ok(());
+    }
+    let risk = "--replicas 2 implies --least 1: while a host is away, VMs write to a single disk, and its failure loses data";
+    if cx.io.in_terminal && !cx.global.yes {
+        return cx.confirm(&format!("pool/{pool}"), risk);
+    }
+    cx.io.note(format!("warning: {risk}"));
+    Ok(())
+}
+
+fn new_pool(add: PoolAdd) -> Result<CreateStoragePoolRequest, Failure> {
+    let PoolSettings { copies, least, quota, nodes } = add.settings;
+    let places = [
+        (PoolKind::Directory, add.directory),
+        (PoolKind::LocalDirectory, add.local_directory),
+        (PoolKind::LvmThin, add.lvm_thin),
+    ];
+    let place = places.into_iter().find_map(|(kind, path)| Some((kind, path?)));
+    if place.is_none() && !nodes.is_empty() {
+        return Err(Failure::usage("--nodes", "all nodes can use a pool in Ceph"));
+    }
+    let (copies, least_copies) =
+        add.replcfg.unwrap_or((copies.unwrap_or_default(), least.unwrap_or_default()));
+    Ok(CreateStoragePoolRequest {
+        name: add.name,
+        copies,
+        least_copies,
+        request_id: request_id(),
+        device_class: add.class.filter(|class| class != "default").unwrap_or_default(),
+        quota_bytes: quota.unwrap_or_default(),
+        spec: place.map(|(kind, path)| PoolSpec { kind: kind.into(), path, nodes }),
+        placement_groups: add.placement_groups.unwrap_or_default(),
+    })
+}
+
+/// Ceph and disks take longer than the usual time limit of a call.
+async fn patiently<Q: Call>(cx: &mut Context<'_>, request: Q) -> Result<Q::Answer, Failure> {
+    cx.global.timeout = cx.global.timeout.or(Some(CEPH_WITHIN));
+    cx.reconnect();
+    cx.call(request).await
+}
+
+/// Returns when the first monitor answers.
+async fn found(cx: &mut Context<'_>) -> Result<Storage, Failure> {
+    let mut storage = cx.call(InitCephRequest { request_id: request_id() }).await?;
+    let until = Instant::now() + FOUNDED_WITHIN;
+    while let Some(ceph) = storage.ceph.as_ref().filter(|ceph| ceph.health.is_empty()) {
+        if Instant::now() >= until {
+            let why = ceph.problems.last().cloned().unwrap_or_default();
+            let detail = format!("no monitor answers yet: {} {}", why.message, why.detail);
+            let help = format!("{}; the cluster keeps trying", why.help);
+            return Err(Failure::new(Exit::TaskFailed, "storage/ceph", detail.trim_end()).help(help));
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        storage = cx.call(GetStorageRequest {}).await?;
+    }
+    Ok(storage)
+}
+
+async fn set_flag(cx: &mut Context<'_>, flag: String, on: bool) -> Result<(), Failure> {
+    let storage = cx.call(SetOsdFlagRequest { flag: flag.clone(), on }).await?;
+    cx.done(&storage, &flag, format!("{flag} is {}", if on { "set" } else { "cleared" }))
+}
+
+async fn osd(cx: &mut Context<'_>, command: OsdCommand) -> Result<(), Failure> {
+    match command {
+        OsdCommand::Add { node, devices, overwrite, db, db_size, encrypt, class } => {
+            let order = |device| CreateOsdRequest {
+                node: node.clone(),
+                device,
+                overwrite,
+                request_id: request_id(),
+                device_class: class.clone().unwrap_or_default(),
+                db_device: db.clone().unwrap_or_default(),
+                db_bytes: db_size.unwrap_or_default(),
+                encrypt,
+                like: None,
+            };
+            add(cx, devices.into_iter().map(order).collect()).await.map(drop)
+        }
+        OsdCommand::Replace { id, device, overwrite, wait } => replace(cx, id, device, overwrite, wait).await,
+        OsdCommand::List => {
+            let osds = cx.call(GetStorageRequest {}).await?.osds;
+            let names = || osds.iter().map(|osd| osd.id.to_string()).collect();
+            cx.reply(&osds, |colour| show::storage::osds(&osds, colour), names)
+        }
+        OsdCommand::Devices { node } => {
+            let devices = cx.call(GetNodeDevicesRequest { node }).await?.devices;
+            let names = || devices.iter().map(|device| device.path.clone()).collect();
+            cx.reply(&devices, |colour| show::storage::devices(&devices, colour), names)
+        }
+        OsdCommand::Locate { id, off } => {
+            let osd = cx.call(LocateOsdRequest { id, on: !off }).await?;
+            let light = if off { "is off" } else { "blinks" };
+            cx.done(
+                &osd,
+                &id.to_string(),
+                format!("the light of {} {} in {} {light}", osd.device, osd.device_id, osd.node),
+            )
+        }
+        OsdCommand::Memory { size, node } => {
+            let storage =
+                cx.call(SetOsdMemoryRequest { target_bytes: size, node: node.unwrap_or_default() }).await?;
+            cx.done(
+                &storage,
+                "ceph",
+                "the memory target is changed; pvc node info shows what Ceph takes".to_owned(),
+            )
+        }
+        OsdCommand::Set { flag } => set_flag(cx, flag, true).await,
+        OsdCommand::Unset { flag } => set_flag(cx, flag, false).await,
+        OsdCommand::Out { id } => set_in(cx, id, false).await,
+        OsdCommand::In { id } => set_in(cx, id, true).await,
+        OsdCommand::Remove { id } => {
+            cx.confirm(&format!("osd/{id}"), &format!("OSD {id} is removed, and its disk is cleared"))?;
+            let removed = patiently(cx, DeleteOsdRequest { id, request_id: request_id() }).await?;
+            cx.done(&removed, &id.to_string(), format!("OSD {id} is removed"))
+        }
+    }
+}
+
+async fn add(cx: &mut Context<'_>, orders: Vec<CreateOsdRequest>) -> Result<Vec<u32>, Failure> {
+    if let Some(first) = orders.first().filter(|order| order.overwrite) {
+        let devices = orders
+            .iter()
+            .map(|order| order.device.as_str())
+            .chain(Some(first.db_device.as_str()).filter(|db| !db.is_empty()))
+            .collect::<Vec<_>>()
+            .join(" and ");
+        let subject = format!("node/{}", first.node);
+        cx.confirm(&subject, &format!("all data on {devices} of {subject} is destroyed"))?;
+    }
+    let mut made = Vec::new();
+    for order in orders {
+        let sentence = format!("{} of node/{} is", order.device, order.node);
+        let osd = patiently(cx, order).await?;
+        cx.done(&osd, &osd.id.to_string(), format!("{sentence} OSD {}", osd.id))?;
+        made.push(osd.id);
+    }
+    Ok(made)
+}
+
+/// Whenever it is interrupted, all data has as many copies as before.
+async fn replace(
+    cx: &mut Context<'_>,
+    id: u32,
+    device: String,
+    overwrite: bool,
+    wait: Wait,
+) -> Result<(), Failure> {
+    cx.confirm(
+        &format!("osd/{id}"),
+        &format!("OSD {id} is removed when its data has moved, and its disk is cleared"),
+    )?;
+    let task = cx.call(ReplaceOsdRequest { id, device, overwrite, request_id: request_id() }).await?;
+    follow::finish(cx, task, wait).await
+}
+
+async fn set_in(cx: &mut Context<'_>, id: u32, is_in: bool) -> Result<(), Failure> {
+    let osd = cx.call(UpdateOsdRequest { id, takes_data: is_in, request_id: request_id() }).await?;
+    let sentence = match is_in {
+        true => format!("OSD {id} gets data again"),
+        false => format!("the data of OSD {id} moves to others: pvc storage status shows how far it is"),
+    };
+    cx.done(&osd, &id.to_string(), sentence)
+}

@@ -1,0 +1,75 @@
+//! `pvc vm disk` and `pvc vm cd`.
+
+use pvc_proto::v1::{Disk, UpdateVmRequest};
+
+use super::edit::{send, when};
+use super::get;
+use crate::args::vm_disk::{CdCommand, DiskCommand};
+use crate::context::Context;
+use crate::failure::{Exit, Failure};
+use crate::show;
+use crate::spec;
+
+pub async fn disk(cx: &mut Context<'_>, command: DiskCommand) -> Result<(), Failure> {
+    match command {
+        DiskCommand::List { vm } => {
+            let reply = get(cx, &vm).await?;
+            let vm_spec = reply.spec.clone().unwrap_or_default();
+            let lines = show::vm::disks(&vm_spec).iter().map(|line| format!("{line}\n")).collect();
+            cx.reply(&reply, |_| lines, || vm_spec.disks.iter().map(|disk| disk.volume.clone()).collect())
+        }
+        DiskCommand::Add { vm, disk, expected } => {
+            let disk = spec::flags::disk(&disk)?;
+            let sentence = format!("vm/{vm}: disk {} attached", disk.volume);
+            change(
+                cx,
+                UpdateVmRequest { add_disks: vec![disk], ..of(vm, expected.expected_revision) },
+                sentence,
+            )
+            .await
+        }
+        DiskCommand::Remove { vm, volume, expected } => {
+            let sentence = format!(
+                "vm/{vm}: disk {volume} removed; the volume stays, and is free when the guest has released it"
+            );
+            let request =
+                UpdateVmRequest { remove_disks: vec![volume], ..of(vm, expected.expected_revision) };
+            change(cx, request, sentence).await
+        }
+    }
+}
+
+pub async fn cd(cx: &mut Context<'_>, command: CdCommand) -> Result<(), Failure> {
+    match command {
+        CdCommand::Insert { vm, image } => {
+            let sentence = format!("vm/{vm}: CD {image} inserted");
+            let cd = Disk { volume: image, cdrom: true, read_only: true, ..Disk::default() };
+            change(cx, UpdateVmRequest { add_disks: vec![cd], ..of(vm, 0) }, sentence).await
+        }
+        CdCommand::Eject { vm, image } => {
+            let what = image.as_ref().map_or("all CDs".to_owned(), |image| format!("CD {image}"));
+            let sentence = format!("vm/{vm}: {what} ejected");
+            let (eject_all_cds, eject_cds) = (image.is_none(), Vec::from_iter(image));
+            change(cx, UpdateVmRequest { eject_all_cds, eject_cds, ..of(vm, 0) }, sentence).await
+        }
+    }
+}
+
+fn of(name: String, expected_revision: u64) -> UpdateVmRequest {
+    UpdateVmRequest { name, expected_revision, ..UpdateVmRequest::default() }
+}
+
+async fn change(cx: &mut Context<'_>, request: UpdateVmRequest, sentence: String) -> Result<(), Failure> {
+    let (name, vm) = (&request.name, send(cx, request.clone()).await?);
+    let disks = vm.spec.as_ref().map_or(&[][..], |spec| &spec.disks);
+    let has = |volume: &String| disks.iter().any(|disk| disk.volume == *volume);
+    // A leader of 0.1.0 ignores these fields.
+    if !request.add_disks.iter().all(|disk| has(&disk.volume))
+        || request.remove_disks.iter().chain(&request.eject_cds).any(has)
+        || request.eject_all_cds && disks.iter().any(|disk| disk.cdrom)
+    {
+        let detail = "the leader has an older version, and has not changed its disks";
+        return Err(Failure::new(Exit::Other, format!("vm/{name}"), detail).help("finish the upgrade first"));
+    }
+    cx.done(&vm, name, sentence + &when(name, &vm))
+}

@@ -1,0 +1,125 @@
+//! Does the work of the tasks that replace OSDs, on the leader. Each step can be repeated by the next leader.
+//!
+//! What must never happen here: another OSD is removed that has got the number of the old one. Such an OSD is marked in.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use pvc_model::command::OsdProgress;
+use pvc_model::task::{TaskKind, TaskState};
+use pvc_model::{Command, Name, Task};
+use pvc_proto::v1;
+use tokio::task::JoinHandle;
+use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
+
+use super::{Storage, osds};
+use crate::core::controllers::ACTOR;
+use crate::services::shared::Shared;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+const ADD_STAGE: u32 = 0;
+const MOVE_STAGE: u32 = 1;
+
+/// Runs until the server shuts down.
+pub async fn drive_osd_replacements(shared: Shared) {
+    let mut steps: BTreeMap<Name, JoinHandle<()>> = BTreeMap::new();
+    while shared.closing.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
+        steps.retain(|_, step| !step.is_finished());
+        let world = shared.core.world();
+        let tasks =
+            world.running_cluster_tasks().filter(|task| matches!(task.kind, TaskKind::OsdReplace { .. }));
+        for name in tasks.filter(|_| shared.core.leading().is_some()).map(|task| &task.meta.name) {
+            // Preparing a disk takes minutes, and must not delay other tasks.
+            steps
+                .entry(name.clone())
+                .or_insert_with(|| tokio::spawn(step(Storage(shared.clone()), name.clone())));
+        }
+    }
+}
+
+async fn step(storage: Storage, name: Name) {
+    let Ok(world) = storage.0.core.linearizable_world().await else { return };
+    let Some(task) = world.tasks.get(&name).filter(|task| !task.is_over()) else { return };
+    let progress = work(&storage, task).await.unwrap_or_else(|status| {
+        let details = status.get_error_details();
+        let detail = details.error_info().and_then(|info| info.metadata.get("detail").cloned());
+        let help =
+            details.error_info().and_then(|info| info.metadata.get("help")).filter(|help| !help.is_empty());
+        let detail = detail.unwrap_or_else(|| status.message().to_owned());
+        match status.code() {
+            Code::Unavailable if task.cancel_requested && task.stage == ADD_STAGE => {
+                OsdProgress::Ended(TaskState::Cancelled, detail)
+            }
+            Code::Unavailable => OsdProgress::At(task.stage, detail),
+            _ => OsdProgress::Ended(
+                TaskState::Failed,
+                help.map_or_else(|| detail.clone(), |help| format!("{detail}; {help}")),
+            ),
+        }
+    });
+    let command = Command::AdvanceOsdReplacement { task: name, progress };
+    if let Err(error) = storage.0.core.submit(command, ACTOR, None).await {
+        tracing::debug!(%error, "the progress of an OSD's replacement was not stored");
+    }
+}
+
+async fn work(storage: &Storage, task: &Task) -> Result<OsdProgress, Status> {
+    let TaskKind::OsdReplace { id, device, overwrite } = task.kind.clone() else {
+        return Err(Status::internal("another task"));
+    };
+    let ended = |state, message: String| Ok(OsdProgress::Ended(state, message));
+    let ceph = storage.own_ceph(&storage.0.core.world())?;
+    let old = match osds::find(&ceph, id).await {
+        // The last leader has removed it.
+        Err(status) if status.code() == Code::NotFound && task.stage == MOVE_STAGE => {
+            return ended(TaskState::Succeeded, format!("OSD {id} is removed"));
+        }
+        found => found?,
+    };
+    if task.cancel_requested {
+        // Before this stage, somebody else has marked it out.
+        if task.stage == MOVE_STAGE {
+            ceph.set_osd_in(id, true).await?;
+        }
+        return ended(
+            TaskState::Cancelled,
+            format!("OSD {id} stays; pvc storage osd list shows the new one, if it was added"),
+        );
+    }
+    if task.stage == ADD_STAGE {
+        let (node, device_class) = (old.host, old.device_class);
+        let request = v1::CreateOsdRequest {
+            node,
+            device,
+            overwrite,
+            device_class,
+            like: Some(id),
+            ..Default::default()
+        };
+        let new = osds::create(storage, request).await?.id;
+        if new == id {
+            return ended(TaskState::Failed, format!("OSD {id} can't be replaced by its own disk"));
+        }
+        ceph.set_osd_in(id, false).await?;
+        return Ok(OsdProgress::At(MOVE_STAGE, format!("OSD {new} is added")));
+    }
+    if old.is_in {
+        return ended(TaskState::Failed, format!("OSD {id} is marked in again, so it stays"));
+    }
+    match osds::delete(storage, v1::DeleteOsdRequest { id, ..Default::default() }).await {
+        Ok(_) => ended(TaskState::Succeeded, format!("OSD {id} is removed")),
+        Err(status)
+            if status
+                .get_error_details()
+                .error_info()
+                .is_some_and(|info| info.reason == "osd-expendable") =>
+        {
+            Ok(OsdProgress::At(
+                MOVE_STAGE,
+                format!("the data of OSD {id} moves: pvc storage status shows how far it is"),
+            ))
+        }
+        Err(status) => Err(status),
+    }
+}

@@ -1,0 +1,99 @@
+//! The descriptor of an exported VM: its spec as YAML. Comments at the top have what a spec can't say, so the file is also a spec.
+//!
+//! ```text
+//! # uuid: 0b9909d7-3867-4956-a296-fd91f2589233
+//! # machine type: pc-q35-7.2
+//! # web1-root.raw: 10737418240 bytes, CRC-32 1c291ca3
+//! vcpus: 2
+//! ```
+//! A file of their own could be missing in a half-copied directory. Exports of older releases lack some or all of them.
+
+use pvc_model::task::TaskFile;
+use pvc_model::{Uid, Vm};
+use pvc_proto::spec_file::schema::Mismatch;
+use pvc_proto::{spec_file, v1};
+
+const UUID: &str = "# uuid: ";
+const MACHINE_TYPE: &str = "# machine type: ";
+const CHECKSUM: &str = " bytes, CRC-32 ";
+
+#[derive(Debug, PartialEq)]
+pub struct Descriptor {
+    pub spec: v1::VmSpec,
+    pub uid: Option<Uid>,
+    pub machine_type: String,
+    /// The files whose size and checksum are known.
+    pub files: Vec<TaskFile>,
+}
+
+impl Descriptor {
+    /// Leaves out what belongs to this cluster, or to the time when the disks were created.
+    pub fn of(vm: &Vm, files: Vec<TaskFile>) -> Self {
+        let mut spec = v1::VmSpec { home: String::new(), node_limit: Vec::new(), ..(&vm.spec).into() };
+        for disk in &mut spec.disks {
+            let (image, image_snapshot, pool) = Default::default();
+            *disk = v1::Disk { image, image_snapshot, pool, create_bytes: 0, ..disk.clone() };
+        }
+        Descriptor { spec, uid: Some(vm.uid()), machine_type: vm.machine_type.clone(), files }
+    }
+
+    pub fn write(&self) -> Result<String, String> {
+        let uid = self.uid.map(|uid| format!("{UUID}{uid}\n"));
+        let machine =
+            (!self.machine_type.is_empty()).then(|| format!("{MACHINE_TYPE}{}\n", self.machine_type));
+        let files = self
+            .files
+            .iter()
+            .map(|file| format!("# {}: {}{CHECKSUM}{}\n", file.name, file.size_bytes, file.crc32));
+        let spec = spec_file::written::yaml(&self.spec).map_err(|error| error.to_string())?;
+        Ok(uid.into_iter().chain(machine).chain(files).chain([spec]).collect())
+    }
+
+    pub fn read(text: &str) -> Result<Self, Mismatch> {
+        let text = text.trim_start_matches('\u{feff}');
+        let value = |start| text.lines().find_map(|line| line.strip_prefix(start)).map(str::trim);
+        let file = |line: &str| {
+            let (name, rest) = line.strip_prefix("# ")?.split_once(": ")?;
+            let (bytes, crc32) = rest.split_once(CHECKSUM)?;
+            let (name, crc32) = (name.to_owned(), crc32.trim().to_lowercase());
+            Some(TaskFile { name, size_bytes: bytes.parse().ok()?, crc32, ..TaskFile::default() })
+        };
+        Ok(Descriptor {
+            spec: spec_file::read(text)?,
+            uid: value(UUID).and_then(|uid| uid.parse().ok()),
+            machine_type: value(MACHINE_TYPE).unwrap_or_default().to_owned(),
+            files: text.lines().filter_map(file).collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(7), failure_persistence: None, ..Default::default() })]
+
+        /// Users' text may look like the comments.
+        #[test]
+        fn what_is_written_is_read_again(
+            lines in prop::collection::vec("# uuid: x|# a.raw: 5 bytes, CRC-32 00000000|[ -~]{0,20}", 0..4),
+            size_bytes: u64, bits: u128, crlf: bool,
+        ) {
+            let meta = [("note".to_owned(), lines.join("\n").trim().to_owned())].into();
+            let file = TaskFile { name: "b.raw".into(), size_bytes, crc32: "1c291ca3".into(), ..TaskFile::default() };
+            let descriptor = Descriptor {
+                spec: v1::VmSpec { vcpus: 1, memory_mib: 128, meta, ..Default::default() },
+                uid: Some(Uid::from_random(bits)),
+                machine_type: "pc-q35-7.2".to_owned(),
+                files: vec![file],
+            };
+            let text = descriptor.write().unwrap();
+            let text = if crlf { format!("\u{feff}{}", text.replace('\n', "\r\n")) } else { text };
+            prop_assert_eq!(Descriptor::read(&text).unwrap(), descriptor);
+        }
+    }
+}

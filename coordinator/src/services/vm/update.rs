@@ -1,0 +1,63 @@
+//! `UpdateVm`: turns the request into a command.
+
+use std::sync::Arc;
+
+use pvc_model::command::SpecEdit;
+use pvc_model::vm::VmSpec;
+use pvc_model::{Command, Rejection, Vm, World};
+use pvc_proto::convert::{ChangedFields, DiskChanges, FieldPath, check_new_cloud_init, spec_patch, vm_spec};
+use pvc_proto::v1;
+use tonic::Status;
+
+use super::document;
+use super::{numbered, vm};
+use crate::services::caller::Caller;
+use crate::services::shared::refuse;
+
+/// New values for some fields of a spec, and who asks for them.
+#[derive(Debug)]
+struct Edit {
+    fields: Option<ChangedFields>,
+    disks: DiskChanges,
+    caller: Caller,
+}
+
+impl SpecEdit for Edit {
+    fn apply(&self, world: &World, vm: &Vm) -> Result<VmSpec, Rejection> {
+        let subject = vm.subject();
+        let root = FieldPath::new(&subject);
+        let at = root.field("spec");
+        let mut spec = match &self.fields {
+            Some(fields) => fields.put_into(&at, &vm.spec)?,
+            None => v1::VmSpec::from(&vm.spec),
+        };
+        self.disks.put_into(&vm.meta.name, &mut spec.disks)?;
+        document::read(world, &self.caller, &subject, Some(&vm.spec), &mut spec)?;
+        check_new_cloud_init(world, &subject, Some(&vm.spec), &spec)?;
+        vm_spec(&at, &spec)
+    }
+}
+
+pub(in crate::services) fn command(
+    world: &World,
+    caller: &Caller,
+    request: &v1::UpdateVmRequest,
+) -> Result<Command, Status> {
+    let mut request = request.clone();
+    let specs = request.spec.iter_mut().chain(&mut request.changed_spec);
+    let nics = specs.flat_map(|spec| &mut spec.nics).chain(&mut request.add_nics).map(|nic| &mut nic.network);
+    numbered(world, nics.chain(request.change_nics.iter_mut().map(|nic| &mut nic.network)));
+    let name = vm(&request.name)?;
+    let subject = format!("vm/{name}");
+    if let Some(spec) = &mut request.spec {
+        let old = world.vms.get(&name).map(|vm| &vm.spec);
+        document::read(world, caller, &subject, old, spec).map_err(refuse)?;
+        check_new_cloud_init(world, &subject, old, spec).map_err(refuse)?;
+    }
+    let mut patch = spec_patch(&FieldPath::new(&subject), &request).map_err(refuse)?;
+    let (fields, disks) = (ChangedFields::of(&request), DiskChanges::of(&request));
+    if fields.is_some() || !disks.is_empty() {
+        patch.edit = Some(Arc::new(Edit { fields, disks, caller: caller.clone() }));
+    }
+    Ok(Command::UpdateVm { name, patch: Box::new(patch), expected_revision: request.expected_revision })
+}

@@ -1,0 +1,94 @@
+//! A copy that takes a volume's place, in a move to another pool or a migration with local disks.
+
+use std::sync::Arc;
+
+use super::volume::{make, to_be_deleted};
+use super::worker::give_worker;
+use crate::command::draft::Draft;
+use crate::name::Name;
+use crate::rejection::Rejection;
+use crate::vm::Vm;
+use crate::volume::{Volume, VolumePhase, VolumeSpec};
+use crate::world::World;
+
+pub(super) fn copy_name(task: &Name) -> Name {
+    format!("moving-{task}").parse().expect("a task's name is short")
+}
+
+/// Stores the copy that is to take the volume's place. Both are busy until the task ends.
+pub(in crate::command) fn begin_copy(
+    draft: &mut Draft<'_>,
+    task: &Name,
+    volume: &Volume,
+    name: &Name,
+    spec: &VolumeSpec,
+) -> Result<(), Rejection> {
+    make(draft, name, &VolumeSpec { admin_only: volume.spec.admin_only, ..spec.clone() }, None)?;
+    let (mut volume, mut copy) = (volume.clone(), Volume::clone(&draft.world.volumes[name]));
+    // The firmware state moves with the first disk. Snapshots need it there, and other nodes can't fetch it from a local pool.
+    let user = draft.world.volume_user(&volume.meta.name).and_then(|user| draft.world.vms.get(user));
+    let has_state = |vm: &&Arc<Vm>| {
+        vm.spec.firmware_disk().is_some_and(|disk| disk.volume == volume.meta.name)
+            && (volume.spec.node.is_some() || crate::storage::remembers(vm))
+    };
+    copy.status.firmware_of.extend(user.filter(has_state).map(|vm| vm.uid()));
+    if spec.clone_of.is_some() {
+        copy.status.firmware_of.extend(&volume.status.firmware_of);
+    }
+    (volume.status.task, copy.status.task) = (Some(task.clone()), Some(task.clone()));
+    draft.put_volume(volume);
+    draft.put_volume(copy);
+    Ok(())
+}
+
+/// Whether the remains of an earlier move are still where the copy is. Deleting them would delete the new firmware state too.
+pub(in crate::command) fn awaits_deletion(world: &World, copy: &Volume) -> bool {
+    world.busy_volumes().any(|old| {
+        old.status.phase == VolumePhase::Deleting
+            && (&old.spec.pool, &old.spec.node) == (&copy.spec.pool, &copy.spec.node)
+            && !old.status.firmware_of.is_disjoint(&copy.status.firmware_of)
+    })
+}
+
+/// The copy's data becomes the volume's, and the old data is deleted.
+pub(in crate::command) fn replace_data(draft: &mut Draft<'_>, volume: &Volume, copy: Volume) {
+    let (moved, left) = exchange(volume, copy);
+    draft.put_volume(moved);
+    delete(draft, left);
+}
+
+/// Both volumes with each other's data.
+pub(super) fn exchange(volume: &Volume, copy: Volume) -> (Volume, Volume) {
+    let mut moved = volume.clone();
+    moved.meta.uid = copy.meta.uid;
+    moved.spec.pool.clone_from(&copy.spec.pool);
+    moved.spec.node.clone_from(&copy.spec.node);
+    moved.status.size_bytes = copy.status.size_bytes;
+    moved.status.task = None;
+    moved.status.reason.clear();
+    let mut left = copy;
+    left.meta.uid = volume.meta.uid;
+    left.spec = VolumeSpec { clone_of: None, ..volume.spec.clone() };
+    left.status.size_bytes = volume.status.size_bytes;
+    (moved, left)
+}
+
+pub(super) fn set_pool_of_disks(draft: &mut Draft<'_>, volume: &Name, pool: &Name) {
+    let users: Vec<Arc<Vm>> =
+        draft.world.users_of_volume(volume).filter_map(|user| draft.world.vms.get(user)).cloned().collect();
+    for user in users {
+        let mut vm = Vm::clone(&user);
+        let disks = vm.spec.disks.iter_mut().filter(|disk| disk.volume == *volume);
+        disks.for_each(|disk| disk.pool.clone_from(pool));
+        draft.put_vm(vm);
+    }
+}
+
+/// Deletes a copy or old data, with the firmware state beside it.
+pub(in crate::command) fn delete(draft: &mut Draft<'_>, old: Volume) {
+    let mut volume = to_be_deleted(&draft.world, &old);
+    volume.status.firmware_of = old.status.firmware_of;
+    volume.status.task = None;
+    give_worker(&draft.world, &mut volume);
+    draft.put_volume(volume);
+}

@@ -1,0 +1,361 @@
+//! Snapshots of one volume or of several at once: taking one, deleting it, rolling back to it.
+
+use std::sync::Arc;
+
+use super::volume::SNAPSHOTS_MAX;
+use super::volume_checks::{
+    refuse_busy, refuse_image, require_quiet, require_ready, require_rolled_back, snapshot_exists,
+    snapshot_not_found,
+};
+use super::worker::give_worker;
+use crate::change::{Changes, Collection};
+use crate::command::draft::Draft;
+use crate::context::Context;
+use crate::feature;
+use crate::name::{Name, Uid};
+use crate::rejection::{Rejection, RejectionKind};
+use crate::snapshot::VmSnapshot;
+use crate::storage;
+use crate::task::{Subject, Task, TaskKind, TaskState};
+use crate::vm::{ObservedPhase, Vm};
+use crate::volume::{RollBack, RollBackPhase, SnapshotLabel, Volume, VolumePhase, VolumeSnapshot};
+use crate::world::World;
+
+/// What happens with a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::command) enum Act {
+    Take,
+    Delete,
+    RollBack,
+}
+
+impl Act {
+    /// None: the task has nothing to do with snapshots.
+    fn of(kind: &TaskKind) -> Option<(Self, &Name)> {
+        match kind {
+            TaskKind::VolumeSnapshotCreate { snapshot } | TaskKind::VmSnapshotCreate { snapshot } => {
+                Some((Act::Take, snapshot))
+            }
+            TaskKind::VolumeSnapshotDelete { snapshot } | TaskKind::VmSnapshotDelete { snapshot } => {
+                Some((Act::Delete, snapshot))
+            }
+            TaskKind::VolumeRollBack { snapshot } | TaskKind::VmRollBack { snapshot } => {
+                Some((Act::RollBack, snapshot))
+            }
+            _ => None,
+        }
+    }
+
+    fn task(self, subject: &Subject, snapshot: Name) -> TaskKind {
+        match (self, matches!(subject, Subject::Vm { .. })) {
+            (Act::Take, true) => TaskKind::VmSnapshotCreate { snapshot },
+            (Act::Take, false) => TaskKind::VolumeSnapshotCreate { snapshot },
+            (Act::Delete, true) => TaskKind::VmSnapshotDelete { snapshot },
+            (Act::Delete, false) => TaskKind::VolumeSnapshotDelete { snapshot },
+            (Act::RollBack, true) => TaskKind::VmRollBack { snapshot },
+            (Act::RollBack, false) => TaskKind::VolumeRollBack { snapshot },
+        }
+    }
+
+    fn in_words(self) -> &'static str {
+        match self {
+            Act::Take => "take",
+            Act::Delete => "delete",
+            Act::RollBack => "roll back to",
+        }
+    }
+}
+
+/// What to do with a snapshot of some volumes.
+pub(in crate::command) struct Request<'a> {
+    pub act: Act,
+    pub snapshot: &'a Name,
+    /// None: it concerns a single volume.
+    pub vm: Option<&'a Vm>,
+    /// Save the VM's memory too.
+    pub memory: bool,
+    pub description: &'a str,
+}
+
+impl<'a> Request<'a> {
+    pub fn new(act: Act, snapshot: &'a Name, vm: Option<&'a Vm>) -> Self {
+        Request { act, snapshot, vm, memory: false, description: "" }
+    }
+}
+
+pub(in crate::command) fn of_volume(
+    world: &World,
+    name: &Name,
+    request: &Request<'_>,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let old = world.volume(name)?;
+    let subject = Subject::Volume { uid: old.meta.uid, name: name.clone() };
+    let (mut draft, task) = begin(world, subject, request, context);
+    request_all(&mut draft, &task, &[old], request)?;
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// A draft with the task for this request.
+pub(in crate::command) fn begin<'c>(
+    world: &World,
+    subject: Subject,
+    request: &Request<'_>,
+    context: &'c mut Context,
+) -> (Draft<'c>, Name) {
+    let Request { act, snapshot, .. } = *request;
+    let summary = format!("{} snapshot {subject}@{snapshot}", act.in_words());
+    let mut draft = Draft::new(world, summary, context);
+    let task = draft.start_task(act.task(&subject, snapshot.clone()), subject);
+    (draft, task)
+}
+
+/// All volumes are changed by one decision, so their snapshots fit together. They belong to the task until it releases them.
+pub(in crate::command) fn request_all(
+    draft: &mut Draft<'_>,
+    task: &Name,
+    volumes: &[&Arc<Volume>],
+    request: &Request<'_>,
+) -> Result<(), Rejection> {
+    let id = draft.context.draw_uid();
+    let (time, author) = (draft.context.now, draft.context.actor.clone());
+    let label = SnapshotLabel { time, author, description: request.description.to_owned() };
+    let label = Some(label).filter(|_| draft.world.level() >= feature::VM_SNAPSHOTS);
+    if !request.description.is_empty() {
+        let subject = format!("snapshot/{}", request.snapshot);
+        feature::refuse_below(&draft.world, feature::VM_SNAPSHOTS, &subject, "a description")?;
+    }
+    for old in volumes {
+        let mut volume = asked(&draft.world, old, request, id, label.clone())?;
+        volume.status.task = Some(task.clone());
+        give_worker(&draft.world, &mut volume);
+        draft.put_volume(volume);
+    }
+    Ok(())
+}
+
+/// The volume with the request for its worker.
+fn asked(
+    world: &World,
+    old: &Volume,
+    request: &Request<'_>,
+    id: Uid,
+    label: Option<SnapshotLabel>,
+) -> Result<Volume, Rejection> {
+    refuse_busy(old)?;
+    let Request { act, snapshot, vm, memory, .. } = *request;
+    let subject = format!("{}@{snapshot}", old.subject());
+    let mut volume = Volume::clone(old);
+    if act == Act::Take && !old.has_work() && old.status.roll_back.is_none() {
+        // That of an earlier failure.
+        volume.status.reason.clear();
+    }
+    let snapshots = &mut volume.status.snapshots;
+    let found = snapshots.iter_mut().find(|one| one.name == *snapshot);
+    match (act, found) {
+        (Act::Take, Some(_)) => return Err(snapshot_exists(subject)),
+        (Act::Take, None) => {
+            require_ready(old)?;
+            let running = running_user(world, old);
+            if running.is_none() {
+                require_quiet(world, old)?;
+                require_rolled_back(old)?;
+                if memory {
+                    let detail = format!("vm/{} does not run, so it has no memory", vm_name(vm));
+                    return Err(Rejection::precondition("vm-must-run", subject, detail)
+                        .help("take the snapshot without --memory"));
+                }
+            }
+            // The node would copy this disk later than the VM's other disks.
+            if let Some(other) = snapshots.iter().find(|one| one.deleting && running.is_some()) {
+                let detail = format!("its snapshot {} is still being deleted", other.name);
+                return Err(Rejection::precondition("volume-busy", old.subject(), detail).help("try again"));
+            }
+            if snapshots.len() >= SNAPSHOTS_MAX {
+                let detail = format!("a volume has at most {SNAPSHOTS_MAX} snapshots");
+                return Err(Rejection::new(RejectionKind::Exhausted, "snapshots-at-most", subject, detail)
+                    .help("remove one: pvc storage volume snapshot remove"));
+            }
+            let is_first =
+                |vm: &&Vm| vm.spec.firmware_disk().is_some_and(|disk| disk.volume == old.meta.name);
+            let with_state = vm.filter(is_first).filter(|vm| memory || storage::remembers(vm));
+            // A snapshot that was renamed may still have this name in the pool.
+            let stored = snapshots.iter().any(|one| one.stored_name() == snapshot);
+            snapshots.push(VolumeSnapshot {
+                stored_as: stored.then(|| id.to_string().parse().expect("a uid is a name")),
+                of_running: running.map(|vm| vm.uid()),
+                state_of: with_state.map(Vm::uid),
+                memory: memory && with_state.is_some(),
+                label,
+                ..VolumeSnapshot::new(snapshot.clone(), old.status.size_bytes)
+            });
+        }
+        (Act::Delete, Some(found)) => {
+            refuse_cloned(world, old, snapshot)?;
+            if old.unfinished_roll_back() == Some(snapshot) {
+                require_rolled_back(old)?;
+            }
+            found.deleting = true;
+        }
+        (Act::RollBack, Some(found)) if found.ready && !found.deleting => {
+            feature::refuse_below(world, feature::IMAGES, &subject, "going back to a snapshot")?;
+            require_ready(old)?;
+            refuse_image(old)?;
+            require_quiet(world, old)?;
+            refuse_copied(world, old)?;
+            let state_of = found.state_of.filter(|uid| vm.is_some_and(|vm| vm.uid() == *uid));
+            let phase = RollBackPhase::Asked;
+            volume.status.roll_back = Some(RollBack { snapshot: snapshot.clone(), id, state_of, phase });
+        }
+        (Act::Delete | Act::RollBack, _) => return Err(snapshot_not_found(old, snapshot)),
+    }
+    Ok(volume)
+}
+
+fn vm_name(vm: Option<&Vm>) -> String {
+    vm.map(|vm| vm.meta.name.to_string()).unwrap_or_default()
+}
+
+/// Refuses while a volume is being made from this snapshot.
+pub(in crate::command) fn refuse_cloned(
+    world: &World,
+    volume: &Volume,
+    snapshot: &Name,
+) -> Result<(), Rejection> {
+    let of_it = |other: &&Arc<Volume>| {
+        other.status.phase == VolumePhase::Creating
+            && other.spec.clone_of.as_ref().is_some_and(|source| {
+                source.volume == volume.meta.name && source.snapshot.as_ref() == Some(snapshot)
+            })
+    };
+    let Some(copy) = world.busy_volumes().find(of_it) else { return Ok(()) };
+    let copy = &copy.meta.name;
+    let detail = format!("volume {copy} is being made from it");
+    Err(Rejection::precondition("snapshot-unused", format!("{}@{snapshot}", volume.subject()), detail)
+        .help(format!("pvc storage volume info {copy}")))
+}
+
+/// The VM whose guest runs with this volume as a disk, if the guest's host can copy the disk meanwhile.
+pub(super) fn running_user<'w>(world: &'w World, volume: &Volume) -> Option<&'w Arc<Vm>> {
+    let mut users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
+    let vm = users.next().filter(|_| users.next().is_none() && world.level() >= feature::IMAGES)?;
+    let runs = vm.current_observation().is_some_and(|seen| seen.phase == ObservedPhase::Running);
+    let has_disk = vm.spec.disks.iter().any(|disk| disk.volume == volume.meta.name);
+    let moves = vm.migration.is_some() || vm.disk_move.is_some();
+    (runs && has_disk && vm.should_run() && !moves && !volume.spec.image).then_some(vm)
+}
+
+/// Refuses to start a VM while one of its disks is copied: the copy would be half old and half new.
+pub(in crate::command) fn refuse_copied_disks(world: &World, vm: &Vm) -> Result<(), Rejection> {
+    world.volumes_of(vm).filter(|volume| !volume.spec.image).try_for_each(|volume| {
+        let status = &volume.status;
+        let is_taken =
+            status.snapshots.iter().any(|one| !one.ready && !one.deleting && one.of_running.is_none());
+        let goes_back = status.roll_back.as_ref().is_some_and(|one| one.phase == RollBackPhase::Asked);
+        if is_taken || goes_back {
+            let what = if goes_back { "going back to a snapshot" } else { "copied to a snapshot" };
+            let detail = format!("its disk {} is being {what}", volume.meta.name);
+            return Err(Rejection::precondition("disk-not-copied", vm.subject(), detail)
+                .help("pvc task list shows how far it is"));
+        }
+        require_rolled_back(volume)?;
+        refuse_copied(world, volume)
+    })
+}
+
+/// Refuses while another volume is being made from the present content of this one.
+fn refuse_copied(world: &World, volume: &Volume) -> Result<(), Rejection> {
+    let of_it = |other: &&Arc<Volume>| {
+        let source = other.spec.clone_of.as_ref().filter(|source| source.snapshot.is_none());
+        other.status.phase == VolumePhase::Creating
+            && source.is_some_and(|source| source.volume == volume.meta.name)
+    };
+    let Some(copy) = world.busy_volumes().find(of_it) else { return Ok(()) };
+    let copy = &copy.meta.name;
+    let detail = format!("volume {copy} is being made from it");
+    Err(Rejection::precondition("disk-not-copied", volume.subject(), detail)
+        .help(format!("pvc storage volume info {copy}")))
+}
+
+/// How far one volume is.
+enum Progress {
+    Done,
+    Failed(String),
+    Waits(String),
+}
+
+fn progress(volume: &Volume, act: Act, snapshot: &Name) -> Progress {
+    let status = &volume.status;
+    let found = status.snapshots.iter().find(|one| one.name == *snapshot);
+    let waits = || Progress::Waits(volume.delay());
+    match (act, found) {
+        (Act::Take, None) => Progress::Failed(status.reason.clone()),
+        (Act::Take, Some(found)) if found.ready => Progress::Done,
+        (Act::Delete, None) => Progress::Done,
+        (Act::Take | Act::Delete, Some(_)) => waits(),
+        (Act::RollBack, _) => match status.roll_back.as_ref().map(|one| one.phase) {
+            None | Some(RollBackPhase::Done) => Progress::Done,
+            Some(RollBackPhase::Failed) => Progress::Failed(status.reason.clone()),
+            Some(RollBackPhase::Asked) => waits(),
+        },
+    }
+}
+
+/// The next step of a task about snapshots. Returns false if it is another task.
+pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task) -> bool {
+    let Some((act, snapshot)) = Act::of(&task.kind) else { return false };
+    if let Some((state, message)) = advance(draft, task, act, snapshot) {
+        if state != TaskState::Succeeded && act == Act::Take {
+            let record = VmSnapshot::key(task.subject.uid(), &task.meta.name);
+            if draft.world.vm_snapshots.contains_key(&record) {
+                draft.delete(Collection::VmSnapshots, &record);
+            }
+        }
+        draft.end_task(&task.meta.name, state, message);
+    }
+    true
+}
+
+/// Releases the task's volumes when all have done their work, and returns the outcome. None: the task waits.
+pub(in crate::command) fn advance(
+    draft: &mut Draft<'_>,
+    task: &Task,
+    act: Act,
+    snapshot: &Name,
+) -> Option<(TaskState, String)> {
+    let name = &task.meta.name;
+    let volumes = volumes_of_task(&draft.world, name);
+    let mut failure = volumes.is_empty().then(|| "the volume is gone".to_owned());
+    let mut cancelled = false;
+    for volume in &volumes {
+        match progress(volume, act, snapshot) {
+            Progress::Done => {}
+            Progress::Failed(why) => failure = failure.or(Some(why)),
+            Progress::Waits(_) if task.cancel_requested && act == Act::Take => cancelled = true,
+            Progress::Waits(why) => {
+                draft.set_stage(name, task.stage, &why);
+                return None;
+            }
+        }
+    }
+    for volume in volumes {
+        let mut volume = Volume::clone(&volume);
+        volume.status.task = None;
+        if act == Act::Take && (cancelled || failure.is_some()) {
+            // A snapshot of only some of the disks is of no use.
+            let taken = volume.status.snapshots.iter_mut().filter(|one| one.name == *snapshot);
+            taken.for_each(|one| one.deleting = true);
+            give_worker(&draft.world, &mut volume);
+        }
+        draft.put_volume(volume);
+    }
+    Some(match failure {
+        Some(why) => (TaskState::Failed, why),
+        None if cancelled => (TaskState::Cancelled, "what was copied is deleted".to_owned()),
+        None => (TaskState::Succeeded, String::new()),
+    })
+}
+
+fn volumes_of_task(world: &World, task: &Name) -> Vec<Arc<Volume>> {
+    world.volumes_of_task(task).cloned().collect()
+}

@@ -1,0 +1,49 @@
+//! The snapshot that a task takes of a running VM to copy from it, and deletes afterwards.
+
+use std::sync::Arc;
+
+use super::snapshots::{Act, Request, request_all};
+use super::volume_checks::{require_quiet, task_snapshot};
+use super::worker;
+use crate::command::draft::Draft;
+use crate::name::Name;
+use crate::rejection::Rejection;
+use crate::vm::Vm;
+use crate::volume::{Volume, VolumeSnapshot};
+use crate::world::World;
+
+/// Returns its name. None: nothing writes to the volumes, so they need none.
+pub(in crate::command) fn take(
+    draft: &mut Draft<'_>,
+    task: &Name,
+    vm: &Vm,
+    volumes: &[&Arc<Volume>],
+) -> Result<Option<Name>, Rejection> {
+    if volumes.iter().all(|volume| require_quiet(&draft.world, volume).is_ok()) {
+        return Ok(None);
+    }
+    let snapshot = task_snapshot(task);
+    request_all(draft, task, volumes, &Request::new(Act::Take, &snapshot, Some(vm)))?;
+    Ok(Some(snapshot))
+}
+
+pub(in crate::command) fn find<'v>(volume: &'v Volume, task: &Name) -> Option<&'v VolumeSnapshot> {
+    volume.snapshot(&task_snapshot(task))
+}
+
+/// The volume is busy only while the snapshot is taken.
+pub(in crate::command) fn release(draft: &mut Draft<'_>, task: &Name, volume: &Volume, delete: bool) {
+    worker::change(draft, volume, |volume| {
+        volume.status.task.take_if(|holder| holder == task);
+        let own = volume.status.snapshots.iter_mut().filter(|it| it.name == task_snapshot(task));
+        own.for_each(|snapshot| snapshot.deleting |= delete);
+    });
+}
+
+/// Whether the snapshot still exists, and a node can delete it now.
+pub(in crate::command) fn is_being_deleted(world: &World, task: &Name, volume: &Volume) -> bool {
+    let worker = volume.status.worker.as_ref().and_then(|worker| world.nodes.get(worker));
+    find(volume, task).is_some()
+        && volume.status.reason.is_empty()
+        && worker.is_some_and(|worker| worker.is_reachable())
+}

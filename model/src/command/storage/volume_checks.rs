@@ -1,0 +1,199 @@
+//! What must be true of a volume before something is done to it.
+
+use crate::name::{Name, Uid};
+use crate::rejection::{Rejection, RejectionKind};
+use crate::storage::Pools;
+use crate::task::TaskKind;
+use crate::vm::{Disk, DiskCache};
+use crate::volume::{Volume, VolumePhase, VolumeSnapshot, VolumeSpec};
+use crate::world::World;
+
+/// The smallest volume: 1 MiB.
+pub const SIZE_MIN: u64 = 1 << 20;
+
+/// The largest volume: 64 TiB.
+pub const SIZE_MAX: u64 = 64 << 40;
+
+const TASK_SNAPSHOT: &str = "copy-";
+
+/// Refuses a pool if it is certain that no node has it.
+pub(in crate::command) fn check_pool(world: &World, subject: &str, pool: &Name) -> Result<(), Rejection> {
+    if world.is_ceph_pool(pool) || world.pools.contains_key(pool) {
+        return Ok(());
+    }
+    let Some(known) = Pools::of(world).instead_of(pool) else { return Ok(()) };
+    let known: Vec<&str> = known.into_iter().map(Name::as_str).collect();
+    let detail = format!("no node has a storage pool {pool}; there is {}", known.join(", "));
+    Err(Rejection::precondition("pool-must-exist", subject, detail)
+        .help("name one of those, or add one: pvc storage pool add"))
+}
+
+/// In a shared directory, the cache of a fenced host could reach the disk after another host has started the VM.
+pub(in crate::command) fn check_cache(world: &World, disk: &Disk, pool: &Name) -> Result<(), Rejection> {
+    if disk.cache != Some(DiskCache::Writeback) || world.is_ceph_pool(pool) || world.is_local_pool(pool) {
+        return Ok(());
+    }
+    let detail = format!("cache=writeback is not safe in pool {pool}, which is a shared directory");
+    Err(Rejection::precondition("cache-safe", format!("volume/{}", disk.volume), detail))
+}
+
+/// The node for a new volume. None: its pool is not local.
+pub(in crate::command) fn holder(
+    world: &World,
+    subject: &str,
+    spec: &VolumeSpec,
+) -> Result<Option<Name>, Rejection> {
+    let refuse = |detail: String| Rejection::precondition("volume-on-node", subject, detail);
+    let Some(pool) = world.pools.get(&spec.pool).filter(|pool| pool.spec.is_local()) else {
+        let detail = format!("pool {} is not local, so its volumes have no node", spec.pool);
+        return if spec.node.is_some() { Err(refuse(detail)) } else { Ok(None) };
+    };
+    let source =
+        spec.clone_of.as_ref().and_then(|source| world.volumes.get(&source.volume)?.spec.node.as_ref());
+    if let Some(source) = source.filter(|source| spec.node.as_ref().is_some_and(|node| node != *source)) {
+        return Err(refuse(format!("its source is on node {source}, and can be copied only there")));
+    }
+    if let Some(node) = spec.node.as_ref().or(source) {
+        world.node(node)?;
+        let detail = format!("node {node} does not have pool {}", spec.pool);
+        return if pool.spec.is_on(node) { Ok(Some(node.clone())) } else { Err(refuse(detail)) };
+    }
+    // Always the first node: volumes that are made one after the other can then be disks of one VM.
+    let pools = Pools::of(world);
+    let mut able = world.nodes.values().filter(|node| node.is_reachable() && !node.spec.maintenance);
+    let first = able.find(|node| pools.lack(node, &spec.pool).is_none());
+    let first = first.ok_or_else(|| {
+        refuse(format!("no node can use pool {} now", spec.pool)).help("pvc storage pool list")
+    })?;
+    Ok(Some(first.meta.name.clone()))
+}
+
+pub(in crate::command) fn check_size(subject: &str, size_bytes: u64) -> Result<(), Rejection> {
+    if !(SIZE_MIN..=SIZE_MAX).contains(&size_bytes) || !size_bytes.is_multiple_of(512) {
+        let detail =
+            format!("a volume has 1 MiB to 64 TiB, in whole sectors of 512 bytes, not {size_bytes} bytes");
+        return Err(Rejection::invalid("volume-size", subject, detail));
+    }
+    Ok(())
+}
+
+pub(in crate::command) fn refuse_taken(world: &World, name: &Name) -> Result<(), Rejection> {
+    if !world.volumes.contains_key(name) {
+        return Ok(());
+    }
+    let (subject, detail) = (format!("volume/{name}"), "a volume of that name exists");
+    Err(Rejection::new(RejectionKind::AlreadyExists, "name-taken", subject, detail)
+        .help("see `pvc storage volume list`"))
+}
+
+/// Refuses while another volume is being made from this one.
+pub(in crate::command) fn refuse_pending_clone(world: &World, volume: &Volume) -> Result<(), Rejection> {
+    let Some(copy) = pending_clone(world, &volume.meta.name) else { return Ok(()) };
+    let detail = format!("volume {copy} is being cloned from it");
+    Err(Rejection::precondition("volume-unused", volume.subject(), detail))
+}
+
+/// The name of the temporary snapshot of a task that clones or exports a VM.
+pub fn task_snapshot(task: &Name) -> Name {
+    format!("{TASK_SNAPSHOT}{task}").parse().expect("a task's name is short")
+}
+
+/// The running task that has taken this snapshot for itself.
+pub(in crate::command) fn task_of_snapshot(world: &World, snapshot: &Name) -> Option<Name> {
+    let task: Name = snapshot.as_str().strip_prefix(TASK_SNAPSHOT)?.parse().ok()?;
+    world.tasks.get(&task).is_some_and(|task| !task.is_over()).then_some(task)
+}
+
+/// The VM that is being cloned from this snapshot. Nothing else may be copied from it, because it is deleted afterwards.
+pub(in crate::command) fn clone_of_snapshot(world: &World, snapshot: &Name) -> Option<Uid> {
+    let task = &world.tasks[&task_of_snapshot(world, snapshot)?];
+    match task.kind {
+        TaskKind::VmClone { .. } => Some(task.subject.uid()),
+        // No VM has this uid.
+        TaskKind::VmExport { .. } => Some(task.meta.uid),
+        _ => None,
+    }
+}
+
+fn pending_clone<'a>(world: &'a World, name: &Name) -> Option<&'a Name> {
+    let of_it = |v: &Volume| v.spec.clone_of.as_ref().is_some_and(|c| c.volume == *name);
+    world.busy_volumes().find(|v| v.status.phase == VolumePhase::Creating && of_it(v)).map(|v| &v.meta.name)
+}
+
+pub(in crate::command) fn snapshot_not_found(volume: &Volume, snapshot: &Name) -> Rejection {
+    let subject = format!("{}@{snapshot}", volume.subject());
+    Rejection::new(RejectionKind::NotFound, "must-exist", subject, "there is no such snapshot")
+        .help(format!("pvc storage volume info {}", volume.meta.name))
+}
+
+pub(in crate::command) fn snapshot_exists(subject: String) -> Rejection {
+    Rejection::new(RejectionKind::AlreadyExists, "name-taken", subject, "a snapshot of that name exists")
+}
+
+/// The name in the pool of a finished snapshot.
+pub fn stored_snapshot<'v>(volume: &'v Volume, snapshot: &Name) -> Result<&'v Name, Rejection> {
+    let found = volume.status.snapshots.iter().find(|one| one.name == *snapshot && one.ready);
+    found.map(VolumeSnapshot::stored_name).ok_or_else(|| snapshot_not_found(volume, snapshot))
+}
+
+pub(in crate::command) fn require_ready(volume: &Volume) -> Result<(), Rejection> {
+    let why = match volume.status.phase {
+        VolumePhase::Ready => return Ok(()),
+        VolumePhase::Creating => "it is still being created".to_string(),
+        VolumePhase::Deleting => "it is being deleted".to_string(),
+        VolumePhase::Failed => format!("it could not be created: {}", volume.status.reason),
+    };
+    Err(Rejection::precondition("volume-ready", volume.subject(), why)
+        .help(format!("pvc storage volume info {}", volume.meta.name)))
+}
+
+pub(in crate::command) fn refuse_busy(volume: &Volume) -> Result<(), Rejection> {
+    let Some(task) = &volume.status.task else {
+        return Ok(());
+    };
+    Err(Rejection::precondition("volume-busy", volume.subject(), format!("task {task} is changing it"))
+        .help(format!("pvc task watch {task}, or pvc task cancel {task}")))
+}
+
+/// Refuses until a rollback that has begun has succeeded.
+pub(in crate::command) fn require_rolled_back(volume: &Volume) -> Result<(), Rejection> {
+    let Some(snapshot) = volume.unfinished_roll_back() else { return Ok(()) };
+    refuse_busy(volume)?;
+    let detail = format!("its rollback to {snapshot} failed, so its content may be half old and half new");
+    Err(Rejection::precondition("roll-back-complete", volume.subject(), detail)
+        .help(format!("repeat it: pvc storage volume snapshot rollback {} {snapshot}", volume.meta.name)))
+}
+
+/// Refuses to change the content of an image.
+pub(in crate::command) fn refuse_image(volume: &Volume) -> Result<(), Rejection> {
+    if !volume.spec.image {
+        return Ok(());
+    }
+    let name = &volume.meta.name;
+    Err(Rejection::precondition("image-unchanged", volume.subject(), "it is an image, which never changes")
+        .help(format!("make a copy of it: pvc storage volume clone {name} NEW-VOLUME")))
+}
+
+/// Refuses unless it is proven that no VM writes to the volume.
+pub fn require_quiet(world: &World, volume: &Volume) -> Result<(), Rejection> {
+    if volume.spec.image { Ok(()) } else { require_users_off(world, volume) }
+}
+
+pub(in crate::command) fn require_users_off(world: &World, volume: &Volume) -> Result<(), Rejection> {
+    let mut users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
+    match users.find(|vm| vm.desired == crate::vm::Power::On || !vm.is_proven_off()) {
+        Some(vm) => {
+            crate::disk_move::refuse(vm)?;
+            let name = &vm.meta.name;
+            let detail = format!("vm/{name} uses it as a disk, and must be off for this");
+            Err(Rejection::precondition("vm-must-be-off", volume.subject(), detail)
+                .help(format!("pvc vm shutdown {name}")))
+        }
+        None => Ok(()),
+    }
+}
+
+pub(in crate::command) fn is_moving(world: &World, volume: &Volume) -> bool {
+    let task = volume.status.task.as_ref().and_then(|task| world.tasks.get(task));
+    task.is_some_and(|task| matches!(task.kind, TaskKind::VolumeMove { .. }))
+}

@@ -1,0 +1,114 @@
+//! A disk moves to another pool while its VM runs.
+
+use crate::command::Command::*;
+use crate::command::{SpecPatch, VmReport};
+use crate::disk_move::DiskMovePhase::{self, Aborting, Copying, Switching};
+use crate::disk_move::DiskMoveReport;
+use crate::task::TaskState::{self, Cancelled, Failed, Running, Succeeded};
+use crate::testing::{Cluster, disk, name, spec};
+use crate::vm::{ObservedPhase, VmSpec};
+use crate::{Name, Uid};
+
+struct Move {
+    c: Cluster,
+    task: Name,
+    old: Uid,
+}
+
+impl Move {
+    fn copying() -> Self {
+        let mut c = Cluster::newest(&["hv1", "hv2"]);
+        let disks = vec![disk("root", 1 << 30), disk("data", 1 << 30)];
+        c.ok(CreateVm { name: name("a"), spec: VmSpec { disks, ..spec() } });
+        c.work_volumes();
+        c.running_as_made("a", "hv1");
+        let old = c.world.volumes[&name("data")].meta.uid;
+        c.ok(MoveVolume { name: name("data"), pool: name("fast"), expected_revision: 0 });
+        let task = c.last_task().meta.name.clone();
+        c.work_volumes();
+        Move { c, task, old }
+    }
+
+    fn report(&mut self, node: &str, phase: DiskMovePhase, error: &str) {
+        let disk_move = Some(DiskMoveReport { task: self.task.clone(), phase, error: error.into() });
+        let report = VmReport { disk_move, ..VmReport::new(self.c.vm("a").uid()) };
+        let session = self.c.world.nodes[&name(node)].status.session;
+        self.c.ok(Report { node: name(node), session, vms: vec![report], volumes: vec![], facts: None });
+    }
+
+    fn phase(&self) -> Option<DiskMovePhase> {
+        self.c.vm("a").disk_move.map(|now| now.phase)
+    }
+
+    /// The task has ended so, and only the data in this pool is left.
+    fn ends(mut self, state: TaskState, pool: &str) {
+        self.c.work_volumes();
+        assert_eq!((self.c.world.tasks[&self.task].state, self.phase()), (state, None));
+        let volume = &self.c.world.volumes[&name("data")];
+        assert_eq!((volume.spec.pool.as_str(), volume.meta.uid == self.old), (pool, pool == "shared"));
+        assert_eq!((self.c.vm("a").spec.disks[1].pool.as_str(), &volume.status.task), (pool, &None));
+        assert_eq!(self.c.world.volumes.len(), 2);
+    }
+}
+
+#[test]
+fn the_old_data_stays_until_the_guest_has_switched() {
+    let mut it = Move::copying();
+    it.report("hv2", Copying, "");
+    it.report("hv1", Switching, "");
+    assert_eq!(it.phase(), Some(Copying), "only its node counts, and only in this phase");
+    it.report("hv1", Copying, "");
+    // Too late.
+    it.report("hv1", Copying, "it has failed");
+    it.c.ok(CancelTask { name: it.task.clone() });
+    it.report("hv1", Switching, "libvirt refuses");
+    it.c.work_volumes();
+    assert_eq!((it.phase(), it.c.world.tasks[&it.task].state), (Some(Switching), Running));
+    assert!(it.c.world.volumes.values().any(|volume| volume.meta.uid == it.old));
+    it.report("hv1", Switching, "");
+    it.ends(Succeeded, "fast");
+}
+
+#[test]
+fn a_failed_or_cancelled_copy_is_deleted_when_the_guest_has_released_it() {
+    for state in [Failed, Cancelled] {
+        let mut it = Move::copying();
+        match state {
+            Failed => it.report("hv1", Copying, "the pool is full"),
+            _ => drop(it.c.ok(CancelTask { name: it.task.clone() })),
+        }
+        it.report("hv1", Copying, "");
+        it.c.work_volumes();
+        assert_eq!((it.phase(), it.c.world.volumes.len()), (Some(Aborting), 3));
+        it.report("hv1", Aborting, "");
+        it.ends(state, "shared");
+    }
+}
+
+#[test]
+fn a_guest_that_ends_gets_the_data_that_the_cluster_has_chosen() {
+    for (is_synced, state, pool) in [(false, Failed, "shared"), (true, Succeeded, "fast")] {
+        let mut it = Move::copying();
+        if is_synced {
+            it.report("hv1", Copying, "");
+        }
+        it.c.sees("a", ObservedPhase::Backoff);
+        it.report("hv1", Copying, "");
+        it.ends(state, pool);
+    }
+}
+
+#[test]
+fn nothing_else_changes_its_disks_meanwhile() {
+    let mut it = Move::copying();
+    let mut spec = it.c.vm("a").spec;
+    spec.disks.pop();
+    let patch = Box::new(SpecPatch { spec: Some(spec), ..SpecPatch::default() });
+    for command in [
+        UpdateVm { name: name("a"), patch, expected_revision: 0 },
+        MoveVolume { name: name("root"), pool: name("fast"), expected_revision: 0 },
+        MigrateVm { name: name("a"), node: Some(name("hv2")), method: None },
+    ] {
+        assert_eq!(it.c.rule(command), "vm-busy");
+    }
+}

@@ -1,0 +1,162 @@
+//! Serial numbers, PCI addresses and the generation ID.
+
+use crate::Command;
+use crate::command::Command::*;
+use crate::command::{GuestFacts, SpecPatch, VmReport, spec_of_clone};
+use crate::network::Attachment;
+use crate::pci::{self, PciAddress};
+use crate::testing::{Cluster, disk, name, spec};
+use crate::vm::{Disk, DiskBus, Firmware, Machine, Nic, NicModel, ObservedPhase, VmSpec};
+
+const MIB: u64 = 1 << 20;
+
+fn nic() -> Nic {
+    Nic::new(Attachment::Bridge("br0".into()))
+}
+
+fn at(text: &str) -> PciAddress {
+    text.parse().unwrap()
+}
+
+fn replace(spec: VmSpec) -> Command {
+    UpdateVm {
+        name: name("a"),
+        patch: Box::new(SpecPatch { spec: Some(spec), ..Default::default() }),
+        expected_revision: 0,
+    }
+}
+
+fn serials(spec: &VmSpec) -> Vec<String> {
+    spec.disks.iter().map(Disk::serial_number).collect()
+}
+
+fn addresses(c: &Cluster) -> Vec<String> {
+    let spec = c.vm("a").spec;
+    pci::of_nics_and_disks(&spec)
+        .chain(spec.pci_addresses.clone())
+        .map(|(_, address)| address.to_string())
+        .collect()
+}
+
+/// The node reports the guest's NIC, disk and balloon at these addresses. Returns the number of changed objects.
+fn report(c: &mut Cluster, spec_generation: u64, slots: [&str; 3]) -> usize {
+    let vm = c.vm("a");
+    let keys =
+        [pci::nic_key(vm.spec.nics[0].mac.unwrap()), pci::disk_key(&name("root")), "balloon".to_owned()];
+    let facts = GuestFacts {
+        spec_generation,
+        pci_addresses: keys.into_iter().zip(slots.map(at)).collect(),
+        cloud_init: None,
+    };
+    let vms = vec![VmReport { facts: Some(facts), ..VmReport::new(vm.uid()) }];
+    c.ok(Report { node: name("hv1"), session: 1, vms, volumes: vec![], facts: None })
+}
+
+fn plain() -> VmSpec {
+    VmSpec { disks: vec![disk("root", MIB)], nics: vec![nic()], ..spec() }
+}
+
+fn running(mut c: Cluster) -> Cluster {
+    c.ok(CreateVm { name: name("a"), spec: plain() });
+    c.work_volumes();
+    c.running_as_made("a", "hv1");
+    c
+}
+
+#[test]
+fn the_first_addresses_are_stored_and_stay() {
+    let mut c = running(Cluster::newest(&["hv1"]));
+    assert_eq!(report(&mut c, 7, ["00:03", "00:06", "00:07"]), 0, "the node knew another spec");
+    assert_eq!(report(&mut c, 1, ["00:0a", "00:06", "00:07"]), 1);
+    assert_eq!(report(&mut c, 1, ["00:03", "00:04", "00:05"]), 0);
+    let before = c.vm("a");
+    assert_eq!(c.ok(replace(plain())), 0, "a spec without them changes nothing");
+    assert_eq!(c.ok(replace(before.spec.clone())), 0);
+    assert_eq!(addresses(&c), ["00:0a", "00:06", "00:07"]);
+    assert_eq!(before.spec_generation, 1, "no restart is pending");
+}
+
+#[test]
+fn a_cluster_that_is_being_upgraded_stores_none_of_it() {
+    let mut c = running(Cluster::of(&["hv1"]));
+    assert_eq!(report(&mut c, 1, ["00:03", "00:06", "00:07"]), 0);
+    assert_eq!((c.vm("a").spec.generation_id, c.vm("a").spec.disks[0].serial.as_str()), (None, ""));
+    let nics = vec![Nic { model: NicModel::Vmxnet3, ..nic() }];
+    assert_eq!(c.rule(CreateVm { name: name("b"), spec: VmSpec { nics, ..spec() } }), "feature-level");
+}
+
+#[test]
+fn given_addresses_are_checked_and_displace_the_machines_own_devices() {
+    let mut c = running(Cluster::newest(&["hv1"]));
+    report(&mut c, 1, ["00:03", "00:06", "00:07"]);
+    let with_nic_at = |text| VmSpec { nics: vec![Nic { pci_address: Some(at(text)), ..nic() }], ..plain() };
+    for (text, rule) in [("00:06", "pci-address-once"), ("00:01", "pci-address"), ("03:00", "pci-address")] {
+        assert_eq!(c.rule(replace(with_nic_at(text))), rule, "{text}");
+    }
+    c.ok(replace(with_nic_at("00:07")));
+    assert_eq!((addresses(&c), c.vm("a").spec_generation), (vec!["00:07".into(), "00:06".into()], 2));
+    assert_eq!(report(&mut c, 2, ["00:03", "00:06", "00:07"]), 0, "the balloon moves at the next start");
+}
+
+#[test]
+fn another_machine_or_bus_gets_new_addresses() {
+    let mut c = running(Cluster::newest(&["hv1"]));
+    report(&mut c, 1, ["00:03", "00:06", "00:07"]);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let mut spec = c.vm("a").spec;
+    spec.disks[0].bus = DiskBus::Scsi;
+    c.ok(replace(spec));
+    assert_eq!(addresses(&c), ["00:03", "00:07"]);
+    c.ok(replace(VmSpec { machine: Machine::Q35, ..c.vm("a").spec }));
+    assert_eq!(addresses(&c), [""; 0]);
+}
+
+#[test]
+fn serial_numbers_are_unique_and_survive_renames_and_clones() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let disks = vec![disk("a-postgres-primary-1-root", MIB), disk("a-postgres-primary-1-data", MIB)];
+    c.ok(CreateVm { name: name("a"), spec: VmSpec { disks, ..spec() } });
+    c.work_volumes();
+    let expected = ["a-postgres-primary-1", "a-postgres-primary-2"];
+    c.ok(RenameVolume {
+        name: name("a-postgres-primary-1-data"),
+        new_name: name("data"),
+        expected_revision: 0,
+    });
+    let spec = spec_of_clone(&c.world, &c.vm("a"), &name("b")).unwrap();
+    c.ok(CloneVm { source: name("a"), name: name("b"), spec, start: false });
+    let (a, b) = (c.vm("a").spec, c.vm("b").spec);
+    assert!(serials(&a) == expected && serials(&b) == expected, "{a:?} {b:?}");
+    assert!(b.generation_id.is_some() && a.generation_id != b.generation_id);
+    let mut twice = a;
+    twice.disks[1].serial = expected[0].into();
+    assert_eq!(c.rule(replace(twice)), "serial-once");
+}
+
+#[test]
+fn a_vm_of_an_older_release_keeps_what_its_guest_sees() {
+    let mut c = running(Cluster::newest(&["hv1"]));
+    let mut old = c.vm("a");
+    (old.spec.generation_id, old.spec.disks[0].serial) = (None, String::new());
+    c.put(crate::Object::Vm(old));
+    c.ok(replace(VmSpec { priority: 7, ..plain() }));
+    c.ok(RenameVolume { name: name("root"), new_name: name("system"), expected_revision: 0 });
+    let vm = c.vm("a");
+    assert_eq!(
+        (serials(&vm.spec), vm.spec.generation_id, vm.spec_generation),
+        (vec!["root".into()], None, 1)
+    );
+}
+
+#[test]
+fn a_given_uuid_must_be_free_and_secure_boot_needs_new_variables() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let (uid, uefi) =
+        (crate::Uid::from_random(5), VmSpec { firmware: Firmware::Uefi, machine: Machine::Q35, ..spec() });
+    c.ok(CreateVmWithUid { name: name("a"), spec: uefi.clone(), uid });
+    assert_eq!(c.vm("a").uid(), uid);
+    assert_eq!(c.rule(CreateVmWithUid { name: name("b"), spec: spec(), uid }), "uuid-taken");
+    c.running_as_made("a", "hv1");
+    assert_eq!(c.rule(replace(VmSpec { firmware: Firmware::SecureBoot, ..uefi })), "secure-boot-keys");
+}

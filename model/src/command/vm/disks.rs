@@ -1,0 +1,154 @@
+//! The volumes behind a VM's disks: which ones it may have, and where new ones are created.
+
+use crate::command::draft::Draft;
+use crate::command::storage::snapshots::refuse_copied_disks;
+use crate::command::storage::volume;
+use crate::command::storage::volume_checks::check_cache;
+use crate::name::Name;
+use crate::rejection::{Rejection, RejectionKind};
+use crate::vm::{Disk, Power, Vm};
+use crate::volume::{CloneSource, VolumeSpec};
+use crate::world::World;
+use crate::{plan, pool};
+
+pub(in crate::command) fn check(world: &World, vm: &Vm, disk: &Disk) -> Result<(), Rejection> {
+    let subject = vm.subject();
+    let Some(volume) = world.volumes.get(&disk.volume) else {
+        if let Some(image) = &disk.image {
+            return world.volume(image).map(drop);
+        }
+        if disk.create_bytes > 0 && !disk.cdrom {
+            return Ok(());
+        }
+        let detail = format!("volume {} does not exist", disk.volume);
+        return Err(Rejection::precondition("volume-must-exist", subject, detail)
+            .help(format!("pvc storage volume add {} SIZE, or give the disk a size", disk.volume)));
+    };
+    if volume.status.phase == crate::volume::VolumePhase::Deleting {
+        let detail = format!("volume {} is being deleted", disk.volume);
+        return Err(Rejection::precondition("volume-must-exist", subject, detail));
+    }
+    if volume.spec.image {
+        if disk.cdrom || disk.read_only {
+            return Ok(());
+        }
+        let detail = format!("volume {} is an image, to which VMs do not write", disk.volume);
+        return Err(Rejection::precondition("image-unchanged", subject, detail)
+            .help(format!("--image {} gives the VM a copy of it", disk.volume)));
+    }
+    if vm.leaving_disks.iter().any(|leaving| leaving.volume == disk.volume) {
+        let detail = format!("volume {} is still being removed from its running guest", disk.volume);
+        return Err(Rejection::precondition("disk-removed-first", subject, detail)
+            .help(format!("pvc vm info {} shows why it takes so long", vm.meta.name)));
+    }
+    let other = |user: &&Name| world.vms.get(*user).is_some_and(|user| user.uid() != vm.uid());
+    match world.users_of_volume(&disk.volume).find(other) {
+        Some(user) => {
+            let detail = format!("volume {} is a disk of vm/{user}", disk.volume);
+            Err(Rejection::precondition("volume-one-user", subject, detail)
+                .help("clone it: pvc storage volume clone"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// An older version may have allowed two VMs to have the same volume. They must never run at the same time.
+pub(in crate::command) fn refuse_shared_volumes(world: &World, vm: &Vm) -> Result<(), Rejection> {
+    for volume in world.volumes_of(vm).filter(|volume| !volume.spec.image) {
+        let users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
+        let mut others = users.filter(|user| user.uid() != vm.uid());
+        if let Some(other) = others.find(|user| user.desired == Power::On || !user.is_proven_off()) {
+            let (volume, other) = (&volume.meta.name, &other.meta.name);
+            let detail = format!("vm/{other} runs, and may write to volume {volume} too");
+            return Err(Rejection::precondition("volume-one-user", vm.subject(), detail)
+                .help(format!("pvc vm shutdown {other}")));
+        }
+    }
+    Ok(())
+}
+
+/// Creates the volumes that the VM's disks lack. `old`: the VM before the change.
+pub(in crate::command) fn provide(draft: &mut Draft<'_>, old: Option<&Vm>, vm: &Vm) -> Result<(), Rejection> {
+    // A running guest gets new disks at once, so they must pass the checks of a start.
+    if let Some(old) = old.filter(|old| old.desired == Power::On || !old.is_proven_off()) {
+        let mut added = vm.clone();
+        added.spec.disks.retain(|disk| !old.volume_names().any(|had| *had == disk.volume));
+        refuse_copied_disks(&draft.world, &added)?;
+    }
+    for disk in &vm.spec.disks {
+        let pool = pool_of(&draft.world, disk);
+        check_cache(&draft.world, disk, &pool)?;
+        refuse_leftover(&draft.world, old, vm, disk)?;
+        if !draft.world.volumes.contains_key(&disk.volume) {
+            let node = draft.world.is_local_pool(&pool).then(|| node_for(&draft.world, vm)).transpose()?;
+            let clone_of = disk
+                .image
+                .clone()
+                .map(|volume| CloneSource { volume, snapshot: disk.image_snapshot.clone() });
+            let admin_only = vm.spec.admin_only;
+            let spec = VolumeSpec { node, clone_of, admin_only, ..VolumeSpec::new(pool, disk.create_bytes) };
+            volume::make(draft, &disk.volume, &spec, Some(vm.uid()))?;
+        }
+    }
+    if old.is_some_and(|old| old.spec.disks == vm.spec.disks) {
+        Ok(())
+    } else {
+        check_local(&draft.world, vm)
+    }
+}
+
+/// A disk that is to be a copy never gets an older volume that only has its name.
+fn refuse_leftover(world: &World, old: Option<&Vm>, vm: &Vm, disk: &Disk) -> Result<(), Rejection> {
+    let (Some(source), Some(volume)) = (&disk.image, world.volumes.get(&disk.volume)) else { return Ok(()) };
+    let name = &disk.volume;
+    let is_its_own = match old {
+        Some(old) => old.volume_names().any(|had| had == name),
+        // The same VM is defined again from its XML.
+        None => volume.status.made_with == Some(vm.uid()),
+    };
+    if is_its_own {
+        return Ok(());
+    }
+    let detail = format!("volume {name} exists already, so it can't become a copy of {source}");
+    Err(Rejection::new(RejectionKind::AlreadyExists, "name-taken", vm.subject(), detail).help(format!(
+        "choose another name, or rename or remove the volume; to use its data, give the disk without an image: --disk {name}"
+    )))
+}
+
+/// The pool in which the disk's volume is or will be.
+fn pool_of(world: &World, disk: &Disk) -> Name {
+    let image = disk.image.as_ref().filter(|_| disk.pool.as_str() == pool::DEFAULT);
+    let known = world.volumes.get(&disk.volume).or_else(|| world.volumes.get(image?));
+    known.map_or_else(|| world.meant_pool(&disk.pool), |volume| volume.spec.pool.clone())
+}
+
+/// The node for a new local volume: where the VM's other local data is, or where it runs or would start.
+fn node_for(world: &World, vm: &Vm) -> Result<Name, Rejection> {
+    let data =
+        |disk: &Disk| world.volumes.get(&disk.volume).or_else(|| world.volumes.get(disk.image.as_ref()?));
+    let beside = vm.spec.disks.iter().find_map(|disk| data(disk)?.spec.node.as_ref());
+    if let Some(node) = beside.or(vm.runs_on()) {
+        return Ok(node.clone());
+    }
+    let mut vm = vm.clone();
+    vm.spec.disks.iter_mut().for_each(|disk| disk.pool = pool_of(world, disk));
+    plan::place(world, &vm, None)
+}
+
+/// All local volumes of a VM are on one node, and it runs there.
+fn check_local(world: &World, vm: &Vm) -> Result<(), Rejection> {
+    let refuse = |detail: String| Err(Rejection::precondition("volume-on-node", vm.subject(), detail));
+    let mut place = vm.runs_on();
+    for (name, node) in
+        world.local_volumes(vm).filter_map(|one| Some((&one.meta.name, one.spec.node.as_ref()?)))
+    {
+        if vm.migration.is_some() || vm.release && vm.task.is_some() {
+            return refuse(format!("volume {name} is local, so the disks can't change while the VM moves"));
+        }
+        let place = *place.get_or_insert(node);
+        if place != node {
+            return refuse(format!("volume {name} is on node {node}, and the VM is on node {place}"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,211 @@
+//! Exports a VM. The client downloads the files; the task owns the snapshot that they are read from.
+//!
+//! ```text
+//! a snapshot, if the VM runs ─▶ the client downloads, and finishes the export ─▶ the snapshot is deleted
+//! ```
+//! What must never happen here: an export is finished although its files are of different moments.
+
+use std::sync::Arc;
+
+use super::define;
+use crate::change::{Changes, Collection};
+use crate::command::draft::Draft;
+use crate::command::storage::temporary;
+use crate::command::storage::volume_checks::{refuse_busy, require_ready, require_rolled_back};
+use crate::context::Context;
+use crate::name::Name;
+use crate::rejection::Rejection;
+use crate::task::{Subject, Task, TaskFile, TaskKind, TaskState};
+use crate::vm::{Firmware, Vm};
+use crate::volume::{Volume, VolumePhase};
+use crate::world::World;
+use crate::{feature, storage};
+
+const SNAPSHOT_STAGE: u32 = 0;
+const DOWNLOAD_STAGE: u32 = 1;
+pub(in crate::command) const CLEANUP_STAGE: u32 = 2;
+/// A client retries a download for ten minutes.
+const IDLE_MINUTES_MAX: u64 = 15;
+/// A task that transfers data is stored again after this many seconds, so that it does not count as abandoned.
+pub const RENEWAL_SECONDS: u64 = 60;
+
+pub fn disk_file(volume: &Name) -> String {
+    format!("{volume}.raw")
+}
+
+/// The kinds of firmware state that the VM may have. They are the endings of its files.
+fn firmware_kinds(vm: &Vm) -> Vec<&'static str> {
+    let (xml, has_state) = (&vm.spec.raw_xml, storage::remembers(vm) && vm.spec.firmware_disk().is_some());
+    let kinds = [
+        ("nvram", vm.spec.firmware != Firmware::Bios || !xml.is_empty()),
+        ("tpm12", xml.contains("<tpm")),
+        ("tpm2", vm.spec.tpm || xml.contains("<tpm")),
+    ];
+    kinds.into_iter().filter_map(|(kind, has)| (has && has_state).then_some(kind)).collect()
+}
+
+fn disks<'w>(world: &'w World, vm: &Vm) -> impl Iterator<Item = &'w Arc<Volume>> {
+    vm.spec.disks.iter().filter(|disk| !disk.cdrom).filter_map(|disk| world.volumes.get(&disk.volume))
+}
+
+pub(in crate::command) fn request(
+    world: &World,
+    name: &Name,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let vm = world.vm(name)?;
+    feature::refuse_below(world, feature::SERVER_TASKS, &vm.subject(), "an export of a VM")?;
+    define::refuse_deleting(vm)?;
+    let mut files = Vec::new();
+    for volume in disks(world, vm) {
+        require_ready(volume)?;
+        refuse_busy(volume)?;
+        require_rolled_back(volume)?;
+        let (name, size_bytes) = (&volume.meta.name, volume.status.size_bytes);
+        let volume = Some((name.clone(), volume.meta.uid));
+        files.push(TaskFile { name: disk_file(name), volume, size_bytes, ..TaskFile::default() });
+    }
+    let firmware = |kind| TaskFile { name: format!("{name}.{kind}"), ..TaskFile::default() };
+    files.extend(firmware_kinds(vm).into_iter().map(firmware));
+
+    let mut draft = Draft::new(world, format!("export {}", vm.subject()), context);
+    let subject = Subject::Vm { uid: vm.uid(), name: name.clone() };
+    let task = draft.start_task(TaskKind::VmExport { files: files.clone(), off_at: None }, subject);
+    let writable: Vec<_> = world.writable_disks(vm).collect();
+    if temporary::take(&mut draft, &task, vm, &writable)?.is_none() {
+        let kind = TaskKind::VmExport { files, off_at: Some(vm.boot_generation) };
+        draft.put_task(Task { kind, ..Task::clone(&draft.world.tasks[&task]) });
+    }
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// The VM of an export whose files can be read now.
+pub fn exported_vm<'w>(world: &'w World, task: &Task) -> Result<&'w Vm, Rejection> {
+    let refuse =
+        |rule, detail: &str| Rejection::precondition(rule, format!("task/{}", task.meta.name), detail);
+    let TaskKind::VmExport { off_at, .. } = &task.kind else {
+        return Err(refuse("export-running", "it is not an export"));
+    };
+    if task.is_over() || task.cancel_requested || task.stage == CLEANUP_STAGE {
+        let detail = match task.message.as_str() {
+            _ if task.cancel_requested => "it was cancelled",
+            "" => "it has ended",
+            message => message,
+        };
+        return Err(refuse("export-running", detail));
+    }
+    if task.stage == SNAPSHOT_STAGE {
+        return Err(
+            refuse("export-ready", "its snapshot is being taken").help("wait for the stage \"download\"")
+        );
+    }
+    unchanged(world, task, *off_at).map_err(|failure| refuse("export-running", &failure))
+}
+
+/// The VM, if its disks are those of the export.
+fn unchanged<'w>(world: &'w World, task: &Task, off_at: Option<u64>) -> Result<&'w Vm, String> {
+    let vm = world.vm_by_uid(task.subject.uid()).filter(|vm| !vm.deleting).ok_or("the VM was removed")?;
+    let exported = task.kind.files().iter().filter_map(|file| file.volume.clone());
+    if !disks(world, vm).map(|volume| (volume.meta.name.clone(), volume.meta.uid)).eq(exported) {
+        return Err("its disks were changed during the export".to_owned());
+    }
+    for volume in world.writable_disks(vm) {
+        let name = &volume.meta.name;
+        match off_at {
+            Some(generation) if generation != vm.boot_generation => {
+                return Err("the VM was started during the export".to_owned());
+            }
+            Some(_) if volume.meta.updated > task.started || volume.status.roll_back.is_some() => {
+                return Err(format!("volume {name} was changed during the export"));
+            }
+            None if temporary::find(volume, &task.meta.name).is_none_or(|snapshot| snapshot.deleting) => {
+                let reason =
+                    if volume.status.reason.is_empty() { "it was deleted" } else { &volume.status.reason };
+                return Err(format!("the snapshot of volume {name} has failed: {reason}"));
+            }
+            Some(_) | None => {}
+        }
+    }
+    Ok(vm)
+}
+
+pub(in crate::command) fn finish(
+    world: &World,
+    name: &Name,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let vm = exported_vm(world, world.task(name)?)?;
+    let mut draft = Draft::new(world, format!("finish the export of {}", vm.subject()), context);
+    draft.set_stage(name, CLEANUP_STAGE, "");
+    Ok(draft.finish_replying(Collection::Tasks, name))
+}
+
+/// Data of an export or an import is being transferred.
+pub(in crate::command) fn renew(
+    world: &World,
+    name: &Name,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let task = world.task(name)?;
+    let is_due = context.now.millis_since(task.meta.updated) >= RENEWAL_SECONDS * 500;
+    let mut draft = Draft::new(world, "", context);
+    if is_due && !task.is_over() {
+        draft.put_task(Task::clone(task));
+    }
+    Ok(draft.finish())
+}
+
+pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, off_at: Option<u64>) {
+    let name = &task.meta.name;
+    if task.stage == CLEANUP_STAGE {
+        return clean_up(draft, task, &task.message);
+    }
+    if task.cancel_requested {
+        return clean_up(draft, task, "");
+    }
+    if let Err(failure) = unchanged(&draft.world, task, off_at) {
+        return clean_up(draft, task, &failure);
+    }
+    let volumes = volumes(&draft.world, task);
+    if let Some(volume) =
+        volumes.iter().find(|volume| temporary::find(volume, name).is_some_and(|it| !it.ready))
+    {
+        return draft.set_stage(name, SNAPSHOT_STAGE, &volume.delay());
+    }
+    if task.stage == SNAPSHOT_STAGE {
+        volumes.iter().for_each(|volume| temporary::release(draft, name, volume, false));
+        return draft.set_stage(name, DOWNLOAD_STAGE, "");
+    }
+    if draft.context.now.millis_since(task.meta.updated) > IDLE_MINUTES_MAX * 60_000 {
+        clean_up(draft, task, &format!("nothing was downloaded for {IDLE_MINUTES_MAX} minutes"));
+    }
+}
+
+/// Deletes the snapshot and ends the task. Meanwhile, its message keeps the failure.
+fn clean_up(draft: &mut Draft<'_>, task: &Task, failure: &str) {
+    let name = &task.meta.name;
+    for volume in volumes(&draft.world, task) {
+        temporary::release(draft, name, &volume, true);
+    }
+    if volumes(&draft.world, task)
+        .iter()
+        .any(|volume| temporary::is_being_deleted(&draft.world, name, volume))
+    {
+        return draft.set_stage(name, CLEANUP_STAGE, failure);
+    }
+    let state = match failure {
+        "" if task.cancel_requested => TaskState::Cancelled,
+        "" => TaskState::Succeeded,
+        _ => TaskState::Failed,
+    };
+    draft.end_task(name, state, failure);
+}
+
+/// The exported volumes that still exist, whatever their names are now.
+fn volumes(world: &World, task: &Task) -> Vec<Arc<Volume>> {
+    let uids = task.kind.files().iter().filter_map(|file| Some(file.volume.as_ref()?.1));
+    uids.flat_map(|uid| world.volumes_with_uid(uid))
+        .filter(|volume| volume.status.phase == VolumePhase::Ready)
+        .cloned()
+        .collect()
+}

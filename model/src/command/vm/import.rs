@@ -1,0 +1,190 @@
+//! Imports a VM. The first decision defines it with its volumes, so their names are reserved; then the client uploads the files.
+//! Until all have arrived and are verified, a failure or a cancellation removes the VM and the volumes.
+
+use super::{define, unfinished};
+use crate::change::{Changes, Collection};
+use crate::command::draft::Draft;
+use crate::command::storage::{volume, volume_checks, worker};
+use crate::context::Context;
+use crate::name::{Name, Uid};
+use crate::rejection::Rejection;
+use crate::task::{Subject, Task, TaskFile, TaskKind, TaskState};
+use crate::vm::{Vm, VmSpec};
+use crate::volume::{Import, VolumePhase, VolumeSpec};
+use crate::world::World;
+use crate::{feature, machine};
+
+/// An interrupted import can be continued the next day.
+const IDLE_HOURS_MAX: u64 = 24;
+
+/// A VM, and the files that it needs.
+#[derive(Clone, Debug)]
+pub struct ImportPlan {
+    pub name: Name,
+    /// The VM gets it if it is free.
+    pub uid: Option<Uid>,
+    pub spec: VmSpec,
+    pub machine_type: String,
+    /// Each with the volume that it fills. None: it has firmware state.
+    pub files: Vec<(TaskFile, Option<(Name, Import)>)>,
+}
+
+pub(in crate::command) fn request(
+    world: &World,
+    plan: &ImportPlan,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let ImportPlan { name, spec, .. } = plan;
+    feature::refuse_below(world, feature::SERVER_TASKS, &format!("vm/{name}"), "an import of a VM")?;
+    let mut draft = Draft::new(world, format!("import vm/{name}"), context);
+    if let Some(task) = begun(world, plan) {
+        // This also checks that the caller may change the VM.
+        draft.put_task(task.clone());
+        return Ok(draft.finish_replying(Collection::Tasks, &task.meta.name));
+    }
+    let help = |refusal: Rejection| match world.vms.get(name).and_then(|vm| vm.task.as_ref()) {
+        Some(task) => refusal.help(format!("pvc task info {task} shows what is changing it")),
+        None => refusal.help("--name NAME gives the VM and its volumes other names"),
+    };
+    define::refuse_taken(world, name).map_err(help)?;
+    // Neither a file nor a blank disk takes a volume that was there before.
+    let mut disks = spec.disks.iter().filter(|disk| !disk.cdrom);
+    disks.try_for_each(|disk| volume_checks::refuse_taken(world, &disk.volume)).map_err(help)?;
+
+    let uid =
+        plan.uid.filter(|uid| world.vm_by_uid(*uid).is_none()).unwrap_or_else(|| draft.context.draw_uid());
+    let mut files = Vec::new();
+    for (file, content) in &plan.files {
+        let disk =
+            content.as_ref().and_then(|(volume, _)| spec.disks.iter().find(|disk| disk.volume == *volume));
+        let mut file = file.clone();
+        if let Some(((volume, import), disk)) = content.as_ref().zip(disk) {
+            let (import, admin_only) = (Some(import.clone()), spec.admin_only);
+            volume::make(
+                &mut draft,
+                volume,
+                &VolumeSpec { import, admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) },
+                Some(uid),
+            )?;
+            file.volume = Some((volume.clone(), draft.world.volumes[volume].meta.uid));
+        }
+        files.push(file);
+    }
+    define::define(&mut draft, name, spec, Some(uid))?;
+    draft.put_vm(Vm { machine_type: known_machine(world, plan), ..Vm::clone(&draft.world.vms[name]) });
+    let task = draft.start_task(TaskKind::VmImport { files }, Subject::Vm { uid, name: name.clone() });
+    unfinished::claim(&mut draft, world, &task, name);
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// Empty: a node lacks the machine type of the export, so the first start chooses one.
+fn known_machine(world: &World, plan: &ImportPlan) -> String {
+    let family = machine::Wanted::of(&plan.spec).family();
+    let fits = family.is_some() && machine::Wanted::Exactly(&plan.machine_type).family() == family;
+    let is_known =
+        world.nodes.values().all(|node| !machine::lacks(&node.status.facts.machines, &plan.machine_type));
+    if fits && is_known { plan.machine_type.clone() } else { String::new() }
+}
+
+/// The running import of the same files into the same pools.
+fn begun<'w>(world: &'w World, plan: &ImportPlan) -> Option<&'w Task> {
+    let vm = world.vms.get(&plan.name)?;
+    let task =
+        world.tasks.get(vm.task.as_ref()?).filter(|task| matches!(task.kind, TaskKind::VmImport { .. }))?;
+    let key = |file: &TaskFile| (file.name.clone(), file.size_bytes, file.crc32.clone());
+    let places = |spec: &VmSpec| {
+        let disks: Vec<_> = spec.disks.iter().map(|disk| (disk.volume.clone(), disk.pool.clone())).collect();
+        (disks, spec.nics.iter().map(|nic| nic.attachment.clone()).collect::<Vec<_>>(), spec.admin_only)
+    };
+    let is_same = task.kind.files().iter().map(key).eq(plan.files.iter().map(|(file, _)| key(file)))
+        && places(&vm.spec) == places(&plan.spec);
+    (is_same && !task.cancel_requested && !unfinished::is_undone(world, vm)).then_some(&**task)
+}
+
+/// The VM of an import that takes files.
+pub fn imported_vm<'w>(world: &'w World, task: &Task) -> Result<&'w Vm, Rejection> {
+    let runs = matches!(task.kind, TaskKind::VmImport { .. }) && !task.is_over() && !task.cancel_requested;
+    let vm = world.vm_by_uid(task.subject.uid()).filter(|vm| runs && !unfinished::is_undone(world, vm));
+    vm.map(AsRef::as_ref).ok_or_else(|| {
+        Rejection::precondition(
+            "upload-expected",
+            format!("task/{}", task.meta.name),
+            "it does not wait for a file",
+        )
+        .help(format!("pvc task info {}", task.meta.name))
+    })
+}
+
+/// A host has stored this file with firmware state.
+pub(in crate::command) fn firmware_arrived(
+    world: &World,
+    name: &Name,
+    file: &str,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let mut task = Task::clone(world.task(name)?);
+    let vm = imported_vm(world, &task)?;
+    let mut draft = Draft::new(world, format!("import {file} of {}", vm.subject()), context);
+    if let TaskKind::VmImport { files } = &mut task.kind {
+        files.iter_mut().filter(|it| it.name == file && it.volume.is_none()).for_each(|it| it.arrived = true);
+    }
+    draft.put_task(task);
+    Ok(draft.finish_replying(Collection::Tasks, name))
+}
+
+pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
+    let (name, volumes) = (&task.meta.name, unfinished::volumes(&draft.world, task, vm));
+    if unfinished::is_undone(&draft.world, vm) {
+        return unfinished::undo(draft, task, vm, &task.message, false);
+    }
+    if task.cancel_requested {
+        return unfinished::undo(draft, task, vm, "", false);
+    }
+    let is_idle = draft.context.now.millis_since(task.meta.updated) > IDLE_HOURS_MAX * 3_600_000;
+    let abandoned = || is_idle.then(|| format!("nothing was uploaded for {IDLE_HOURS_MAX} hours"));
+    let failed = volumes.iter().find(|volume| volume.status.phase == VolumePhase::Failed);
+    let failed = failed.map(|volume| format!("volume {}: {}", volume.meta.name, volume.status.reason));
+    let files = task.kind.files();
+    if let Some(failure) =
+        failed.or_else(|| files.iter().find_map(|file| damage(&draft.world, file))).or_else(abandoned)
+    {
+        return unfinished::undo(draft, task, vm, &failure, false);
+    }
+    let is_ready = |volume: &Name| draft.world.volumes[volume].status.phase == VolumePhase::Ready;
+    let has_arrived =
+        |file: &TaskFile| file.volume.as_ref().map_or(file.arrived, |(volume, _)| is_ready(volume));
+    let now: Vec<TaskFile> =
+        files.iter().map(|file| TaskFile { arrived: has_arrived(file), ..file.clone() }).collect();
+    let awaited = now.iter().find(|file| !file.arrived).map(|file| format!("waits for {}", file.name));
+    if now != files {
+        draft.put_task(Task { kind: TaskKind::VmImport { files: now }, ..task.clone() });
+    }
+    let unready = volumes.iter().find(|volume| volume.status.phase != VolumePhase::Ready);
+    if let Some(reason) =
+        unready.map(|volume| format!("volume {}: {}", volume.meta.name, volume.delay())).or(awaited)
+    {
+        return draft.set_stage(name, 0, reason.trim_end_matches([':', ' ']));
+    }
+    for volume in &volumes {
+        worker::change(draft, volume, |volume| volume.status.task = None);
+    }
+    draft.end_task(name, TaskState::Succeeded, "");
+}
+
+/// How the uploaded file differs from the exported one.
+fn damage(world: &World, file: &TaskFile) -> Option<String> {
+    let imported = world.volumes.get(&file.volume.as_ref()?.0)?.status.imported.as_ref()?;
+    file.difference(imported.file_bytes, &imported.crc32)
+}
+
+impl TaskFile {
+    /// How a file with this size and CRC-32 differs from the expected one. An empty `crc32` is not compared.
+    pub fn difference(&self, size_bytes: u64, crc32: &str) -> Option<String> {
+        let name = &self.name;
+        if self.size_bytes > 0 && size_bytes != self.size_bytes {
+            return Some(format!("{name} has {size_bytes} bytes, not {}", self.size_bytes));
+        }
+        let differs = !self.crc32.is_empty() && !crc32.is_empty() && !crc32.eq_ignore_ascii_case(&self.crc32);
+        differs.then(|| format!("{name} is damaged: its CRC-32 is {crc32}, not {}", self.crc32))
+    }
+}

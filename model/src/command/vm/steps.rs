@@ -1,0 +1,253 @@
+//! The next step of a task that works on a VM.
+
+use super::{clone, image_build, import, snapshots, unfinished};
+use crate::command::draft::Draft;
+use crate::command::migration::end_at_source;
+use crate::command::placement::{place_on, remember_home, settle_home};
+use crate::command::storage::disk_copies;
+use crate::command::storage::volume::{note_firmware, to_be_deleted};
+use crate::command::storage::worker::give_worker;
+use crate::name::Name;
+use crate::phase::{VmPhase, vm_phase};
+use crate::storage;
+use crate::task::{Task, TaskKind, TaskState};
+use crate::vm::{MigrationMethod, MigrationPhase, ObservedPhase, Power, Vm};
+use crate::volume::VolumePhase;
+
+/// How many seconds the target of a migration may take to prepare.
+const PREPARE_SECONDS_MAX: u64 = 60;
+
+pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
+    match &task.kind {
+        TaskKind::VmStart => start(draft, task, vm),
+        TaskKind::VmShutdown | TaskKind::VmStop | TaskKind::VmDisable => go_off(draft, task, vm),
+        TaskKind::VmRestart => restart(draft, task, vm),
+        TaskKind::VmMigrate { to, method } | TaskKind::VmUnmigrate { to, method } => {
+            relocate(draft, task, vm, to, *method, false);
+        }
+        TaskKind::VmMove { to, method } => relocate(draft, task, vm, to, *method, true),
+        TaskKind::VmRebalance { to, method } => relocate(draft, task, vm, to, *method, false),
+        TaskKind::VmDelete => remove(draft, task, vm),
+        TaskKind::VmClone { .. } if vm.desired == Power::On => start(draft, task, vm),
+        TaskKind::VmClone { start, .. } => clone::step(draft, task, vm, *start),
+        TaskKind::VmImport { .. } => import::step(draft, task, vm),
+        TaskKind::ImageBuild { image, keep } => image_build::step(draft, task, vm, image, *keep),
+        TaskKind::VmRollBackAndStart { .. } if task.stage == snapshots::START_STAGE => start(draft, task, vm),
+        TaskKind::VmRollBackAndStart { snapshot } => snapshots::step(draft, task, vm, snapshot),
+        // `task_steps` takes the steps of these.
+        TaskKind::VmSnapshotCreate { .. }
+        | TaskKind::VmExport { .. }
+        | TaskKind::OsdReplace { .. }
+        | TaskKind::VmSnapshotDelete { .. }
+        | TaskKind::VmRollBack { .. }
+        | TaskKind::VolumeRollBack { .. }
+        | TaskKind::VolumeCreate
+        | TaskKind::VolumeResize
+        | TaskKind::VolumeMove { .. }
+        | TaskKind::VolumeDelete
+        | TaskKind::VolumeSnapshotCreate { .. }
+        | TaskKind::VolumeSnapshotDelete { .. }
+        | TaskKind::NodeFlush { .. }
+        | TaskKind::NodeShutdown { .. }
+        | TaskKind::NodeReady { .. }
+        | TaskKind::ClusterBalance
+        | TaskKind::ClusterUpgrade => {
+            draft.end_task(&task.meta.name, TaskState::Failed, "no VM's task on a VM: a defect");
+        }
+    }
+}
+
+/// The state of the guest's start at the present boot generation.
+enum Boot {
+    Running,
+    Failed(String),
+    Waiting(String),
+}
+
+fn boot(draft: &Draft<'_>, vm: &Vm) -> Boot {
+    if let Some(seen) = vm.current_observation().filter(|o| o.boot_generation >= vm.boot_generation) {
+        match seen.phase {
+            ObservedPhase::Running => return Boot::Running,
+            ObservedPhase::Failed => return Boot::Failed(seen.reason.clone()),
+            ObservedPhase::Stopped
+            | ObservedPhase::Pending
+            | ObservedPhase::Starting
+            | ObservedPhase::ShuttingDown
+            | ObservedPhase::Backoff => {}
+        }
+    }
+    let (phase, reason) = vm_phase(&draft.world, vm);
+    let worth_telling = matches!(phase, VmPhase::Pending | VmPhase::Backoff | VmPhase::Unknown);
+    Boot::Waiting(if worth_telling { reason } else { String::new() })
+}
+
+fn start(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
+    let name = &task.meta.name;
+    if task.cancel_requested {
+        let mut vm = vm.clone();
+        vm.desired = Power::Off;
+        vm.off_grace_seconds = 0;
+        vm.intent += 1;
+        draft.put_vm(vm);
+        return draft.end_task(name, TaskState::Cancelled, "it is powered off");
+    }
+    match boot(draft, vm) {
+        Boot::Running => draft.end_task(name, TaskState::Succeeded, ""),
+        Boot::Failed(reason) => draft.end_task(name, TaskState::Failed, reason),
+        Boot::Waiting(why) => draft.set_stage(name, task.kind.stages().len() as u32 - 1, &why),
+    }
+}
+
+fn restart(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
+    let name = &task.meta.name;
+    match boot(draft, vm) {
+        Boot::Running => draft.end_task(name, TaskState::Succeeded, ""),
+        Boot::Failed(reason) => draft.end_task(name, TaskState::Failed, reason),
+        Boot::Waiting(why) => {
+            let old_guest_on = vm.current_observation().is_some_and(|o| {
+                o.boot_generation < vm.boot_generation
+                    && matches!(o.phase, ObservedPhase::Running | ObservedPhase::ShuttingDown)
+            });
+            draft.set_stage(name, u32::from(!old_guest_on), &why);
+        }
+    }
+}
+
+fn go_off(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
+    let name = &task.meta.name;
+    if vm.is_proven_off() {
+        return draft.end_task(name, TaskState::Succeeded, "");
+    }
+    if task.cancel_requested {
+        let mut vm = vm.clone();
+        vm.desired = Power::On;
+        vm.intent += 1;
+        draft.put_vm(vm);
+        return draft.end_task(name, TaskState::Cancelled, "it stays on");
+    }
+    let (phase, reason) = vm_phase(&draft.world, vm);
+    let why = if phase == VmPhase::Unknown { reason } else { String::new() };
+    draft.set_stage(name, 0, &why);
+}
+
+fn relocate(
+    draft: &mut Draft<'_>,
+    task: &Task,
+    vm: &Vm,
+    to: &Name,
+    method: MigrationMethod,
+    permanent: bool,
+) {
+    match method {
+        MigrationMethod::Live => live(draft, task, vm),
+        MigrationMethod::Shutdown => by_shutdown(draft, task, vm, to, permanent),
+    }
+}
+
+/// Reports of the two nodes drive a live migration. This function only handles timeouts and cancellation.
+fn live(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
+    let name = &task.meta.name;
+    let Some(migration) = vm.migration.as_ref().filter(|m| m.task == *name) else {
+        return draft.end_task(name, TaskState::Failed, "the migration is gone");
+    };
+    match migration.phase {
+        MigrationPhase::Preparing if task.cancel_requested => {
+            end_at_source(draft, vm, TaskState::Cancelled, "before anything was moved");
+        }
+        MigrationPhase::Preparing => {
+            let waited_ms = draft.context.now.millis_since(task.stage_since);
+            if let Some(why) = disk_copies::failure(&draft.world, migration) {
+                end_at_source(draft, vm, TaskState::Failed, &why);
+            } else if waited_ms > PREPARE_SECONDS_MAX * 1000 {
+                let why = format!("node {} was not ready within {PREPARE_SECONDS_MAX} s", migration.to);
+                end_at_source(draft, vm, TaskState::Failed, &why);
+            }
+        }
+        MigrationPhase::Transferring if task.cancel_requested && !migration.cancel => {
+            let mut vm = vm.clone();
+            if let Some(migration) = vm.migration.as_mut() {
+                migration.cancel = true;
+            }
+            vm.intent += 1;
+            draft.put_vm(vm);
+        }
+        MigrationPhase::Transferring => {}
+    }
+}
+
+fn by_shutdown(draft: &mut Draft<'_>, task: &Task, vm: &Vm, to: &Name, permanent: bool) {
+    let name = &task.meta.name;
+    if vm.release {
+        if task.cancel_requested {
+            let mut vm = vm.clone();
+            vm.release = false;
+            vm.intent += 1;
+            draft.put_vm(vm);
+            return draft.end_task(name, TaskState::Cancelled, "it stays where it is");
+        }
+        if !vm.is_proven_off() {
+            return draft.set_stage(name, 0, "");
+        }
+        let mut vm = vm.clone();
+        let from = vm.placement.as_ref().map(|p| p.node.clone());
+        vm.release = false;
+        vm.boot_generation += 1;
+        place_on(&mut vm, to);
+        let for_a_while = !permanent && !matches!(task.kind, TaskKind::VmRebalance { .. });
+        if let Some(from) = from.filter(|_| for_a_while && vm.migrated_from.as_ref() != Some(to)) {
+            remember_home(&mut vm, &from);
+        }
+        settle_home(&mut vm, to, permanent);
+        draft.put_vm(vm);
+        return draft.set_stage(name, 1, "");
+    }
+    match boot(draft, vm) {
+        Boot::Running => draft.end_task(name, TaskState::Succeeded, ""),
+        Boot::Failed(reason) => draft.end_task(name, TaskState::Failed, reason),
+        Boot::Waiting(why) => draft.set_stage(name, 1, &why),
+    }
+}
+
+/// Deletes the volumes first and then the VM, so that the VM's name stays taken while one of its volumes is
+/// left.
+fn remove(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
+    let name = &task.meta.name;
+    let mut left = 0;
+    if vm.delete_volumes {
+        for disk in &vm.spec.disks {
+            let Some(volume) = draft.world.volumes.get(&disk.volume).cloned() else {
+                continue;
+            };
+            if volume.spec.image {
+                continue;
+            }
+            if draft.world.users_of_volume(&disk.volume).any(|user| *user != vm.meta.name) {
+                // The XML of another VM also names the volume's file. The volume now belongs to that VM.
+                continue;
+            }
+            left += 1;
+            if volume.status.phase != VolumePhase::Deleting && !draft.is_full() {
+                let mut volume = to_be_deleted(&draft.world, &volume);
+                give_worker(&draft.world, &mut volume);
+                draft.put_volume(volume);
+            }
+        }
+    }
+    if left > 0 {
+        return draft.set_stage(name, 1, &format!("{left} of {} volumes left", vm.spec.disks.len()));
+    }
+    let node = vm.placement.as_ref().and_then(|placement| draft.world.nodes.get(&placement.node));
+    // If the node is not reachable, its files of the VM stay there. No other VM ever uses them, because they
+    // are named by the VM's uid.
+    let forgets = vm.delete_volumes && storage::remembers(vm);
+    if forgets && !vm.is_proven_off() && node.is_some_and(|node| node.is_reachable()) {
+        return draft.set_stage(name, 1, "its node is deleting its UEFI variables and its TPM state");
+    }
+    if !vm.delete_volumes && storage::remembers(vm) {
+        let first = vm.spec.firmware_disk().map(|disk| &disk.volume);
+        note_firmware(draft, vm.uid(), first);
+    }
+    if unfinished::delete_vm(draft, vm) {
+        draft.end_task(name, TaskState::Succeeded, "");
+    }
+}

@@ -1,0 +1,89 @@
+//! VMs that belong to a task until their disks are complete: clones and imports.
+
+use std::sync::Arc;
+
+use super::define;
+use crate::change::Collection;
+use crate::command::draft::Draft;
+use crate::command::rule::forget_vm;
+use crate::command::storage::volume::to_be_deleted;
+use crate::command::storage::worker;
+use crate::name::Name;
+use crate::rejection::Rejection;
+use crate::task::{Task, TaskKind, TaskState};
+use crate::vm::{Power, Vm};
+use crate::volume::{Volume, VolumePhase};
+use crate::world::World;
+
+/// Refuses all commands about such a VM.
+pub(in crate::command) fn refuse(world: &World, name: &Name) -> Result<(), Rejection> {
+    let Some(vm) = world.vms.get(name).filter(|vm| vm.desired != Power::On) else { return Ok(()) };
+    match vm.task.as_ref().and_then(|task| world.tasks.get(task)).map(|task| &task.kind) {
+        Some(TaskKind::VmClone { .. } | TaskKind::VmImport { .. }) => define::refuse_busy(vm),
+        _ => Ok(()),
+    }
+}
+
+/// Gives the new VM and its new volumes to the task. `before`: the world without them.
+pub(in crate::command) fn claim(draft: &mut Draft<'_>, before: &World, task: &Name, name: &Name) {
+    let vm = Vm { task: Some(task.clone()), ..Vm::clone(&draft.world.vms[name]) };
+    let new: Vec<_> = draft
+        .world
+        .volumes_of(&vm)
+        .filter(|it| !before.volumes.contains_key(&it.meta.name))
+        .cloned()
+        .collect();
+    for volume in new {
+        worker::change(draft, &volume, |volume| volume.status.task = Some(task.clone()));
+    }
+    draft.put_vm(vm);
+}
+
+/// The volumes that the task has made for the VM.
+pub(in crate::command) fn volumes(world: &World, task: &Task, vm: &Vm) -> Vec<Arc<Volume>> {
+    world
+        .volumes_of(vm)
+        .filter(|volume| volume.status.task.as_ref() == Some(&task.meta.name))
+        .cloned()
+        .collect()
+}
+
+/// Whether [`undo`] has begun.
+pub(in crate::command) fn is_undone(world: &World, vm: &Vm) -> bool {
+    let is_deleted =
+        |name| world.volumes.get(name).is_none_or(|volume| volume.status.phase == VolumePhase::Deleting);
+    vm.volume_names().any(is_deleted)
+}
+
+/// Deletes the volumes and then the VM, and ends the task. Meanwhile, its message keeps the failure, which is empty after a
+/// cancellation. `waits`: something else of the task is still being deleted.
+pub(in crate::command) fn undo(draft: &mut Draft<'_>, task: &Task, vm: &Vm, failure: &str, waits: bool) {
+    let (name, volumes) = (&task.meta.name, volumes(&draft.world, task, vm));
+    for volume in volumes.iter().filter(|volume| volume.status.phase != VolumePhase::Deleting) {
+        let mut deleted = to_be_deleted(&draft.world, volume);
+        let has_firmware = task.kind.files().iter().any(|file| file.volume.is_none());
+        if has_firmware && vm.spec.firmware_disk().is_some_and(|disk| disk.volume == volume.meta.name) {
+            deleted.status.firmware_of.insert(vm.uid());
+        }
+        worker::change(draft, volume, |volume| *volume = deleted);
+    }
+    if !volumes.is_empty() || waits || !delete_vm(draft, vm) {
+        return draft.set_stage(name, task.stage, failure);
+    }
+    match failure {
+        "" => draft.end_task(name, TaskState::Cancelled, "the new VM is removed"),
+        _ => draft.end_task(name, TaskState::Failed, failure),
+    }
+}
+
+/// Deletes a VM with the settings of its snapshots, and takes it out of the affinity rules. False: this needs another step.
+pub(in crate::command) fn delete_vm(draft: &mut Draft<'_>, vm: &Vm) -> bool {
+    let records: Vec<Name> =
+        draft.world.snapshot_records(vm.uid()).map(|record| record.meta.name.clone()).collect();
+    draft.delete_some(Collection::VmSnapshots, records);
+    let is_free = draft.world.snapshot_records(vm.uid()).next().is_none() && forget_vm(draft, &vm.meta.name);
+    if is_free {
+        draft.delete(Collection::Vms, &vm.meta.name);
+    }
+    is_free
+}

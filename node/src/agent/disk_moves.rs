@@ -1,0 +1,60 @@
+//! Carries out the phases of a disk's move to another pool, and reports each.
+
+use pvc_model::disk_move::{DiskMove, DiskMovePhase, DiskMoveReport, Location};
+use pvc_model::{Uid, Vm};
+
+use super::guests::GuestDone;
+use super::link::WorkProgress;
+use super::{Agent, Deps, Done};
+use crate::hypervisor::{DiskMirror, HypervisorError, MirrorProgress};
+use crate::storage::DiskSource;
+
+impl Agent {
+    pub(super) fn spawn_disk_move(&mut self, vm: &Vm) {
+        let (uid, deps, payload) = (vm.uid(), self.deps.clone(), self.payload.clone());
+        let (disk_move, ceph) = (vm.disk_move.clone(), self.prepare_ceph(vm));
+        self.works.spawn(async move {
+            let Some(disk_move) = disk_move else { return Done::Guest(uid, GuestDone::Other) };
+            let (task, phase) = (disk_move.task.clone(), disk_move.phase);
+            // The cluster learns a new address under which Ceph sees this node in a moment.
+            let progress = match ceph.await {
+                Err(text) if phase == DiskMovePhase::Copying => Ok(Some((0, text))),
+                _ => advance(&deps, uid, &disk_move).await,
+            };
+            if let Ok(Some((percent, text))) = progress {
+                payload.lock().progress.insert(task.clone(), WorkProgress { task, percent, text });
+                return Done::Guest(uid, GuestDone::Other);
+            }
+            payload.lock().progress.remove(&task);
+            let error = progress.err().unwrap_or_default();
+            Done::Guest(uid, GuestDone::DiskMoved(DiskMoveReport { task, phase, error }))
+        });
+    }
+}
+
+/// Returns the percentage and what it waits for. None: the phase is complete.
+async fn advance(deps: &Deps, guest: Uid, disk_move: &DiskMove) -> Result<Option<(u8, String)>, String> {
+    let from = source(deps, &disk_move.from).await?;
+    // The target's pool may be what has failed.
+    let to = match disk_move.phase {
+        DiskMovePhase::Aborting => from.clone(),
+        _ => source(deps, &disk_move.to).await?,
+    };
+    let mirror = DiskMirror { task: disk_move.task.clone(), phase: disk_move.phase, from, to };
+    match deps.hypervisor.mirror_disk(guest, &mirror).await {
+        Ok(MirrorProgress::Done) => Ok(None),
+        Ok(MirrorProgress::Percent(percent)) => Ok(Some((percent, String::new()))),
+        // QEMU continues while libvirt restarts.
+        Err(error @ (HypervisorError::Deadline { .. } | HypervisorError::Unreachable { .. })) => {
+            Ok(Some((0, error.to_string())))
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+async fn source(deps: &Deps, at: &Location) -> Result<DiskSource, String> {
+    let pools = deps.pools.now();
+    let pool =
+        pools.get(&at.pool).ok_or_else(|| format!("pool {} is not configured on this node", at.pool))?;
+    pool.attach(at.uid).await.map_err(|error| error.to_string())
+}

@@ -1,0 +1,135 @@
+//! Mirrors a disk of a running guest to another volume, and switches to it. Each call reads from the domain how far this is, so
+//! that a new daemon continues.
+
+use std::ffi::{CString, c_int};
+use std::time::Duration;
+
+use pvc_model::Uid;
+use pvc_model::disk_move::DiskMovePhase;
+use virt::domain::Domain;
+use virt::error::Error;
+use virt::sys;
+
+use super::threads::CallError;
+use crate::hypervisor::xml::{self, MirrorJob};
+use crate::hypervisor::{DiskMirror, HypervisorError, MirrorProgress};
+
+pub(super) const REQUEST: &str = "move the disk";
+/// The mark has the task whose mirror was started, and whether it has paused the guest.
+const MARK: &str = "urn:parallelvirtualcluster:mirror:1";
+const ELEMENT: c_int = sys::VIR_DOMAIN_METADATA_ELEMENT as c_int;
+const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
+/// libvirt learns of a failed job by an event.
+const EVENT_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<MirrorProgress, CallError> {
+    let read = || {
+        let document = domain.get_xml_desc(0)?;
+        xml::mirror_job(&document, &mirror.from)
+            .map_err(|source| CallError::Said(HypervisorError::Render { uid, source }))
+    };
+    let mark = domain.get_metadata(ELEMENT, Some(MARK), LIVE).unwrap_or_default();
+    let mark = if mark.contains(&format!("\"{}\"", mirror.task)) { mark } else { String::new() };
+    let disk = read()?;
+    match (mirror.phase, disk) {
+        (DiskMovePhase::Preparing, _) => return Ok(MirrorProgress::Percent(0)),
+        (DiskMovePhase::Copying, None) => return Err(refused("the guest does not have it")),
+        // A second start would overwrite a copy that the cluster may just have chosen.
+        (DiskMovePhase::Copying, Some((_, MirrorJob::None))) if !mark.is_empty() => {
+            return Err(refused("QEMU did not finish the copy; the storage pool may be full"));
+        }
+        (DiskMovePhase::Copying, Some((target, MirrorJob::None))) => {
+            set_mark(domain, mirror, "")?;
+            start(domain, uid, &target, mirror)?;
+            return Ok(MirrorProgress::Percent(0));
+        }
+        (DiskMovePhase::Copying, Some((target, MirrorJob::Running))) => {
+            let (done, all) = position(domain, &target)?;
+            let percent = (u128::from(done) * 100).checked_div(all.into()).unwrap_or(0);
+            return Ok(MirrorProgress::Percent(percent.min(99) as u8));
+        }
+        (DiskMovePhase::Copying, Some((target, MirrorJob::Ready))) => {
+            // The guest's flushes don't reach the copy, but a pause flushes both.
+            if domain.get_state()?.0 == sys::VIR_DOMAIN_RUNNING {
+                set_mark(domain, mirror, " paused=\"yes\"")?;
+                domain.suspend()?;
+            }
+            std::thread::sleep(EVENT_DELAY);
+            let (done, all) = position(domain, &target)?;
+            let is_equal = done == all && matches!(read()?, Some((_, MirrorJob::Ready)));
+            return Ok(if is_equal { MirrorProgress::Done } else { MirrorProgress::Percent(99) });
+        }
+        // It must not write to the old data again. It restarts with the copy, which is complete.
+        (DiskMovePhase::Switching, Some((_, MirrorJob::None))) => {
+            domain.destroy()?;
+            return Ok(MirrorProgress::Done);
+        }
+        (DiskMovePhase::Switching, Some((target, _))) => {
+            end(domain, &target, sys::VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT)?;
+            if read()?.is_some() {
+                return Err(refused("QEMU has not switched to the copy"));
+            }
+        }
+        (DiskMovePhase::Aborting, Some((target, MirrorJob::Running | MirrorJob::Ready))) => {
+            end(domain, &target, 0)?
+        }
+        (DiskMovePhase::Switching | DiskMovePhase::Aborting, _) => {}
+    }
+    if mark.contains("paused=") && domain.get_state()?.0 == sys::VIR_DOMAIN_PAUSED {
+        domain.resume()?;
+    }
+    domain.set_metadata(ELEMENT, None, None, Some(MARK), LIVE)?;
+    Ok(MirrorProgress::Done)
+}
+
+fn start(domain: &Domain, uid: Uid, target: &str, mirror: &DiskMirror) -> Result<(), CallError> {
+    let copy = xml::mirror_target(&mirror.to)
+        .map_err(|source| CallError::Said(HypervisorError::Render { uid, source }))?;
+    let (target, copy) = (CString::new(target).unwrap_or_default(), CString::new(copy).unwrap_or_default());
+    // With synchronous writes, the copy ends however fast the guest writes.
+    let flags = sys::VIR_DOMAIN_BLOCK_COPY_REUSE_EXT
+        | sys::VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
+        | sys::VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES;
+    // SAFETY: the domain is alive, and both texts end in NUL. There are no parameters.
+    check(unsafe {
+        sys::virDomainBlockCopy(
+            domain.as_ptr(),
+            target.as_ptr(),
+            copy.as_ptr(),
+            std::ptr::null_mut(),
+            0,
+            flags,
+        )
+    })
+}
+
+/// Returns when the job has ended.
+fn end(domain: &Domain, target: &str, flags: u32) -> Result<(), CallError> {
+    let target = CString::new(target).unwrap_or_default();
+    // SAFETY: the domain is alive, and the text ends in NUL.
+    check(unsafe { sys::virDomainBlockJobAbort(domain.as_ptr(), target.as_ptr(), flags) })
+}
+
+/// The bytes that are copied, and all bytes.
+fn position(domain: &Domain, target: &str) -> Result<(u64, u64), CallError> {
+    let target = CString::new(target).unwrap_or_default();
+    let mut info = sys::virDomainBlockJobInfo { type_: 0, bandwidth: 0, cur: 0, end: 0 };
+    // SAFETY: the domain is alive, the text ends in NUL, and `info` outlives the call.
+    let found = unsafe { sys::virDomainGetBlockJobInfo(domain.as_ptr(), target.as_ptr(), &mut info, 0) };
+    check(found)?;
+    Ok(if found == 0 { (0, 1) } else { (info.cur, info.end) })
+}
+
+fn set_mark(domain: &Domain, mirror: &DiskMirror, attributes: &str) -> Result<(), CallError> {
+    let text = format!("<mirror task=\"{}\"{attributes}/>", mirror.task);
+    domain.set_metadata(ELEMENT, Some(&text), Some("pvcmirror"), Some(MARK), LIVE)?;
+    Ok(())
+}
+
+fn check(result: c_int) -> Result<(), CallError> {
+    if result < 0 { Err(Error::last_error().into()) } else { Ok(()) }
+}
+
+fn refused(detail: &str) -> CallError {
+    CallError::Said(HypervisorError::Refused { request: REQUEST, detail: detail.to_owned() })
+}
