@@ -106,8 +106,9 @@ async fn guests_reach_each_other_and_the_world_whoever_carries_the_gateway() {
     for subnet in ["10.255.0.0/24", "10.254.0.0/24"] {
         assert!(ways(&lab, "ipv4", subnet).is_empty(), "{subnet}");
     }
-    let learnt = lab.hosts[1].vty("bgpd").json("show bgp ipv4 unicast json");
-    assert!(learnt["routes"]["198.51.100.0/24"].is_array(), "{learnt}");
+    let routes = || lab.hosts[1].vty("bgpd").json("show bgp ipv4 unicast json");
+    until("the router's route has arrived", || routes()["routes"]["198.51.100.0/24"].is_array()).await;
+    let learnt = routes();
     assert!(learnt["routes"]["10.0.7.128/25"].is_null(), "{learnt}");
 
     // Guests on the hypervisor, on a standby coordinator and on the primary.
