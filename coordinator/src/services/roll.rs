@@ -34,7 +34,7 @@ use crate::core::power::BmcAccess;
 use crate::status;
 
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Without a request, the old root stays this long, so that whoever has begun the rotation can renew their certificate.
+/// Grace period before the old root is removed automatically. The caller renews its own certificate in this time.
 const RENEWAL_SECONDS: u64 = 300;
 
 /// How the CA is, and what its roll waits for.

@@ -94,7 +94,7 @@ pub(super) fn pin_others(domain: &mut Element, spec: &VmSpec) {
 }
 
 /// The controllers that libvirt would add by itself. A bridge stays when its last device has gone, because the guest would
-/// number the later buses anew.
+/// renumber the later buses.
 fn controllers(spec: &VmSpec) -> Vec<Element> {
     let controller = |kind: &str, index: u8| {
         Element::new("controller").with("type", kind).with("index", index.to_string())
