@@ -3,6 +3,7 @@
 //! writes its UEFI variables directly in the pool if that is a directory. Otherwise they take the same way as the TPM's state.
 //! While the VM is off, only the pool has its state.
 
+mod gather;
 mod leftovers;
 mod memory;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use ring::digest::{SHA256, digest};
 use super::volumes::Pools;
 use crate::storage::{StatePart, StorageDriver, StorageError};
 
+pub(super) use gather::gather;
 pub(super) use leftovers::Leftovers;
 pub(super) use memory::FirmwareMemory;
 
@@ -121,36 +123,20 @@ impl Firmware {
         written.map_err(|error| self.failed("copy its TPM state to this host", error))
     }
 
-    /// Its first disk may have been in another pool: what its firmware remembers goes where the disk is now.
     async fn follow_disk(&self, pool: &dyn StorageDriver) -> Result<(), StorageError> {
-        let here = pool.states(self.vm).await?;
-        // The TPM's state is moved last.
-        if here.iter().any(|part| !self.has_tpm || *part != StatePart::Variables) {
-            return Ok(());
-        }
-        for other in &self.other_pools {
-            let moved = async {
-                let there = other.states(self.vm).await?;
-                for part in there.iter().filter(|part| !here.contains(part)) {
-                    if let Some(state) = other.state(self.vm, *part).await? {
-                        pool.keep_state(self.vm, *part, state).await?;
-                    }
-                }
-                if there.is_empty() { Ok(()) } else { other.delete_state(self.vm).await }
-            };
-            match moved.await {
-                Ok(()) => {}
-                // With an empty TPM the guest could not read its own disk.
-                Err(error) if self.has_tpm && self.was_started => return Err(error),
-                Err(error) => {
-                    tracing::warn!(
-                        vm = %self.name, %error,
-                        "the VM's UEFI variables could not be moved to the pool of its first disk"
-                    )
-                }
+        let others: Vec<&dyn StorageDriver> = self.other_pools.iter().map(|other| &**other).collect();
+        match gather(self.vm, self.has_tpm, pool, others).await {
+            Ok(()) => Ok(()),
+            // With an empty TPM the guest could not read its own disk.
+            Err(error) if self.has_tpm && self.was_started => Err(error),
+            Err(error) => {
+                tracing::warn!(
+                    vm = %self.name, %error,
+                    "the VM's UEFI variables could not be moved to the pool of its first disk"
+                );
+                Ok(())
             }
         }
-        Ok(())
     }
 
     /// Brings what is on the host into the pool, where it is newer.

@@ -11,6 +11,7 @@ use pvc_model::{Name, Uid};
 
 use tokio_util::sync::CancellationToken;
 
+use super::firmware;
 use super::link::WorkProgress;
 use super::view::NodeView;
 use crate::images::{Job, Stage, Uploads};
@@ -155,10 +156,12 @@ pub async fn work(
             let want = volume.spec.size_bytes;
             pool.resize(uid, want).await.map(|()| status.size_bytes = want)
         }
-        Step::Snapshot(wanted) => snapshot(&pools, &**pool, uid, wanted, &attended).await.map(|size_bytes| {
-            let mine = status.snapshots.iter_mut().filter(|one| one.name == wanted.name);
-            mine.for_each(|one| *one = VolumeSnapshot { ready: true, size_bytes, ..one.clone() });
-        }),
+        Step::Snapshot(wanted) => {
+            snapshot(&pools, &**pool, &volume, wanted, &attended).await.map(|size_bytes| {
+                let mine = status.snapshots.iter_mut().filter(|one| one.name == wanted.name);
+                mine.for_each(|one| *one = VolumeSnapshot { ready: true, size_bytes, ..one.clone() });
+            })
+        }
         Step::DeleteSnapshot(old) => pool
             .delete_snapshot(uid, old.stored_name())
             .await
@@ -213,30 +216,22 @@ pub(super) fn attended(
 async fn snapshot(
     pools: &Pools,
     pool: &dyn StorageDriver,
-    volume: Uid,
+    volume: &Volume,
     wanted: &VolumeSnapshot,
     work: &Work,
 ) -> Result<u64, StorageError> {
     if let Some(vm) = wanted.state_of {
-        gather_state(pools, pool, vm).await?;
-        pool.save_state(vm, volume, wanted.stored_name()).await?;
-    }
-    Ok(pool.snapshot(volume, wanted.stored_name(), work).await?.size_bytes)
-}
-
-/// Until its next start, the firmware state of a VM is still where an earlier first disk was. A rollback to a snapshot without it
-/// would delete it.
-async fn gather_state(pools: &Pools, pool: &dyn StorageDriver, vm: Uid) -> Result<(), StorageError> {
-    if !pool.states(vm).await?.is_empty() {
-        return Ok(());
-    }
-    for other in pools.values() {
-        if other.states(vm).await.is_ok_and(|parts| !parts.is_empty()) {
-            copy_state(&**other, pool, vm).await?;
-            return other.delete_state(vm).await;
+        let others = pools.iter().filter(|(name, _)| **name != volume.spec.pool);
+        let others: Vec<&dyn StorageDriver> = others.map(|(_, other)| &**other).collect();
+        // A rollback to a snapshot without the firmware state would delete that state.
+        if let Err(error) = firmware::gather(vm, true, pool, others).await
+            && pool.states(vm).await?.is_empty()
+        {
+            return Err(error);
         }
+        pool.save_state(vm, volume.meta.uid, wanted.stored_name()).await?;
     }
-    Ok(())
+    Ok(pool.snapshot(volume.meta.uid, wanted.stored_name(), work).await?.size_bytes)
 }
 
 async fn copy_state(from: &dyn StorageDriver, to: &dyn StorageDriver, vm: Uid) -> Result<(), StorageError> {

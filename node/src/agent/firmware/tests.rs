@@ -169,6 +169,20 @@ async fn what_firmware_remembers_follows_the_first_disk_into_another_pool() {
 }
 
 #[tokio::test]
+async fn an_interrupted_move_of_the_state_is_continued_past_a_pool_that_is_away() {
+    let (site, vm) = (Site::new().await, Uid::from_random(1));
+    let (new, old) = (site.pool(0), site.pool(1));
+    for (pool, part) in [(&old, StatePart::Variables), (&old, StatePart::Tpm2), (&new, StatePart::Variables)]
+    {
+        pool.keep_state(vm, part, b"kept".to_vec()).await.expect("kept");
+    }
+    let away = DirectoryStorage::new("away".parse().expect("a name"), site.hosts[0].path().join("away"));
+    gather(vm, true, &new, [&away as &dyn StorageDriver, &old]).await.expect_err("one pool is away");
+    assert_eq!(new.state(vm, StatePart::Tpm2).await.expect("read").as_deref(), Some(&b"kept"[..]));
+    assert_eq!(site.files(1).len(), 0);
+}
+
+#[tokio::test]
 async fn old_variables_are_taken_over_only_where_they_are_this_vms() {
     let site = Site::new().await;
     let old = site.hosts[0].path().join("web1_VARS.fd");
