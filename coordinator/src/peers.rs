@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -11,6 +12,7 @@ use pvc_client::{KeepAlive, Trust};
 use pvc_identity::{Alpn, ExpectedPeer, Identity, TlsStore};
 use pvc_model::Name;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -19,6 +21,10 @@ use crate::status;
 
 /// How many channels are kept. When the limit is reached, all are closed and opened again as needed.
 const CHANNELS_MAX: usize = 4096;
+/// A channel that nobody has requested for this long is dropped, because its pings cost CPU time. Its open streams continue.
+const UNUSED_MAX: Duration = Duration::from_secs(60);
+/// The timeout of a poll finds a dead host sooner than these pings.
+const POLLS: KeepAlive = KeepAlive { interval: Duration::from_secs(20), timeout: Duration::from_secs(5) };
 
 /// Opens and keeps the channels to other nodes. Clones share them.
 #[derive(Clone)]
@@ -27,7 +33,8 @@ pub struct Peers(Arc<Shared>);
 struct Shared {
     tls: Arc<TlsStore>,
     keep_alive: KeepAlive,
-    channels: Mutex<HashMap<Way, Channel>>,
+    /// With the time of the last request for each.
+    channels: Mutex<HashMap<Way, (Channel, Instant)>>,
     own: OnceLock<Arc<dyn Transfers>>,
 }
 
@@ -44,6 +51,8 @@ pub enum Line {
     Bulk,
     /// For forwarded calls of users, and calls to the host.
     Users,
+    /// For the regular measurements of all hosts.
+    Polls,
     /// For the pieces of uploads.
     Uploads,
     /// A new one each time, because a slow reader stalls all streams of its connection.
@@ -56,7 +65,7 @@ impl Line {
         match self {
             Line::Nodes => Alpn::H2,
             Line::Raft | Line::Bulk => Alpn::Raft,
-            Line::Users | Line::Uploads | Line::Download => Alpn::Users,
+            Line::Users | Line::Polls | Line::Uploads | Line::Download => Alpn::Users,
         }
     }
 }
@@ -91,7 +100,8 @@ impl Peers {
     pub fn channel(&self, node: Option<&Name>, address: &str, line: Line) -> Result<Channel, PeerError> {
         let key = (node.cloned(), address.to_owned(), line);
         let mut channels = self.0.channels.lock();
-        if let Some(channel) = channels.get(&key) {
+        if let Some((channel, used)) = channels.get_mut(&key) {
+            *used = Instant::now();
             return Ok(channel.clone());
         }
         let expected = match node {
@@ -102,7 +112,8 @@ impl Peers {
             None => ExpectedPeer::AnyNode,
         };
         let trust = Trust::Mutual(Arc::clone(&self.0.tls), expected);
-        let channel = pvc_client::channel_with(address, &trust, self.0.keep_alive, line.alpn())
+        let keep_alive = if line == Line::Polls { POLLS } else { self.0.keep_alive };
+        let channel = pvc_client::channel_with(address, &trust, keep_alive, line.alpn())
             .map_err(|_| PeerError::Address(address.to_owned()))?;
         if line == Line::Download {
             return Ok(channel);
@@ -110,7 +121,7 @@ impl Peers {
         if channels.len() >= CHANNELS_MAX {
             channels.clear();
         }
-        channels.insert(key, channel.clone());
+        channels.insert(key, (channel.clone(), Instant::now()));
         Ok(channel)
     }
 }
@@ -131,6 +142,11 @@ impl Hosts for Peers {
         let channel =
             channel.map_err(|error| status::unreachable(&format!("node/{node}"), &error.to_string()))?;
         Ok(HostServiceClient::new(channel).max_decoding_message_size(HOST_MESSAGE_BYTES_MAX))
+    }
+
+    fn drop_unused(&self) {
+        let is_needed = |line: &Line| matches!(line, Line::Nodes | Line::Raft);
+        self.0.channels.lock().retain(|(.., line), (_, used)| is_needed(line) || used.elapsed() < UNUSED_MAX);
     }
 
     fn own(&self) -> Option<Arc<dyn Transfers>> {

@@ -50,12 +50,14 @@ pub fn submit(error: &SubmitError, leader: Option<&(Name, String)>) -> Status {
             let help = "repeat the call with the same request ID";
             of(Code::Unavailable, "outcome-unknown", "cluster", &detail, help, Some(RETRY_DELAY))
         }
-        SubmitError::Busy => {
-            let detail = "too many commands are waiting";
-            of(Code::ResourceExhausted, "busy", "cluster", detail, "try again", Some(RETRY_DELAY))
-        }
+        SubmitError::Busy => busy("too many commands are waiting"),
         SubmitError::Stopped => stopping(),
     }
+}
+
+/// A refusal under overload. Clients repeat the call.
+pub fn busy(detail: &str) -> Status {
+    of(Code::ResourceExhausted, "busy", "cluster", detail, "try again", Some(RETRY_DELAY))
 }
 
 /// The status of a coordinator that does not lead and did not forward the call.

@@ -1,7 +1,7 @@
 //! A day of measurements of VMs, nodes and pools. They are in this coordinator's memory, never in the store: 13 KiB for each
 //! subject. No decision depends on them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ const FORECAST_SLOTS_MIN: u32 = 12;
 const FORECAST_SLOTS_MAX: f64 = 3650.0 * SLOTS as f64;
 const FIGURES: usize = 10;
 const STORAGE_USED: usize = 0;
+const STORAGE: usize = 1;
 
 fn figures(usage: &mut Usage) -> [&mut f64; FIGURES] {
     [
@@ -54,7 +55,7 @@ struct Slot {
 
 #[derive(Default)]
 struct Series {
-    latest: Usage,
+    latest: [f64; FIGURES],
     measured_ms: u64,
     slots: VecDeque<Slot>,
     /// How many measurements the last slot has.
@@ -77,7 +78,7 @@ impl Series {
             *average += (*value as f32 - *average) / self.count;
         }
         self.slots.push_back(slot);
-        (self.latest, self.measured_ms) = (usage, now.0);
+        (self.latest, self.measured_ms) = (figures(&mut usage).map(|value| *value), now.0);
     }
 
     /// Continues the line from the first slot to the last.
@@ -85,7 +86,7 @@ impl Series {
         let (first, last) = (self.slots.front()?, self.slots.back()?);
         let span = last.number - first.number;
         let growth = f64::from(last.averages[STORAGE_USED] - first.averages[STORAGE_USED]);
-        let left = (self.latest.storage_bytes - self.latest.storage_used_bytes) * f64::from(span) / growth;
+        let left = (self.latest[STORAGE] - self.latest[STORAGE_USED]) * f64::from(span) / growth;
         let is_known = span >= FORECAST_SLOTS_MIN && growth > 0.0 && left < FORECAST_SLOTS_MAX;
         is_known.then(|| Timestamp(self.measured_ms + (left * SLOT_MS as f64) as u64))
     }
@@ -93,46 +94,50 @@ impl Series {
 
 /// Clones share the measurements.
 #[derive(Clone, Default)]
-pub struct Measurements(Arc<Mutex<BTreeMap<String, Series>>>);
+pub struct Measurements(Arc<Mutex<HashMap<String, Series>>>);
 
 impl Measurements {
     pub fn add(&self, subject: String, now: Timestamp, usage: Usage) {
         self.0.lock().entry(subject).or_default().add(now, usage);
     }
 
-    /// Forgets subjects that no longer exist, or were not measured for a day.
+    /// Forgets subjects that no longer exist, or were not measured for a day. Those that were measured since `now` are kept unchecked.
     pub fn prune(&self, now: Timestamp, exists: impl Fn(&str) -> bool) {
         let since = now.0.saturating_sub(u64::from(SLOTS) * SLOT_MS);
-        self.0.lock().retain(|subject, series| series.measured_ms >= since && exists(subject));
+        self.0.lock().retain(|subject, series| {
+            series.measured_ms >= now.0 || series.measured_ms >= since && exists(subject)
+        });
     }
 
     /// The present usage of `prefix` and of the subjects below it. An empty prefix selects all.
     pub fn latest(&self, prefix: &str, now: Timestamp) -> Vec<Usage> {
         let is_below = |rest: &str| prefix.is_empty() || rest.is_empty() || rest.starts_with('/');
-        let all = self.0.lock();
-        all.iter()
+        let mut found: Vec<Usage> = (self.0.lock().iter())
             .filter(|(subject, _)| subject.strip_prefix(prefix).is_some_and(is_below))
             .filter(|(_, series)| series.measured_ms + FRESH_MS > now.0)
             .map(|(subject, series)| Usage {
-                subject: subject.clone(),
-                time: Some(wire_time(Timestamp(series.measured_ms))),
                 full_time: series.full_at().map(wire_time),
-                ..series.latest
+                ..usage(subject, series.measured_ms, series.latest)
             })
-            .collect()
+            .collect();
+        found.sort_unstable_by(|a, b| a.subject.cmp(&b.subject));
+        found
     }
 
     pub fn history(&self, subject: &str) -> Vec<Usage> {
-        let show = |slot: &Slot| {
-            let time = Some(wire_time(Timestamp(u64::from(slot.number) * SLOT_MS)));
-            let mut usage = Usage { subject: subject.to_owned(), time, ..Usage::default() };
-            for (value, average) in figures(&mut usage).into_iter().zip(slot.averages) {
-                *value = average.into();
-            }
-            usage
-        };
+        let show =
+            |slot: &Slot| usage(subject, u64::from(slot.number) * SLOT_MS, slot.averages.map(f64::from));
         self.0.lock().get(subject).map(|series| series.slots.iter().map(show).collect()).unwrap_or_default()
     }
+}
+
+fn usage(subject: &str, time_ms: u64, values: [f64; FIGURES]) -> Usage {
+    let mut usage =
+        Usage { subject: subject.to_owned(), time: Some(wire_time(Timestamp(time_ms))), ..Usage::default() };
+    for (figure, value) in figures(&mut usage).into_iter().zip(values) {
+        *figure = value;
+    }
+    usage
 }
 
 #[cfg(test)]

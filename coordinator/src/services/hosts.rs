@@ -38,7 +38,7 @@ pub trait Hosts: Send + Sync {
     /// A client for the host service of `node` at `address`. The name in the node's certificate is verified.
     async fn host(&self, node: &Name, address: &str) -> Result<HostServiceClient<Channel>, Status>;
 
-    /// The same over a connection for bulk data.
+    /// The same over another connection.
     async fn host_on(
         &self,
         _line: Line,
@@ -52,6 +52,9 @@ pub trait Hosts: Send + Sync {
     fn channel(&self, node: &Name, _address: &str) -> Result<Channel, Status> {
         Err(status::unreachable(&format!("node/{node}"), "it can't be reached"))
     }
+
+    /// Closes the connections that were not used for a while.
+    fn drop_unused(&self) {}
 
     /// This daemon's own host, without the way through TLS.
     fn own(&self) -> Option<Arc<dyn Transfers>> {

@@ -1,10 +1,14 @@
-//! Lists: filters by regular expression, and pages.
+//! Lists: filters by regular expression, pages, and the queue in which lists wait.
+
+use std::sync::Arc;
 
 use pvc_model::{Name, Rejection};
 use regex::{Regex, RegexBuilder};
+use tokio::sync::{Mutex, Semaphore};
 use tonic::Status;
 
 use super::shared::refuse;
+use crate::status;
 
 /// The largest page, which is also the size if the request has none.
 pub const PAGE_SIZE_MAX: usize = 1000;
@@ -14,6 +18,28 @@ const PAGE_BYTES: usize = 32 << 20;
 const FILTER_BYTES_MAX: usize = 256;
 /// Memory limit for a compiled filter.
 const FILTER_COMPILED_BYTES_MAX: usize = 1 << 18;
+
+/// A full page of VMs takes about 5 ms, so the last list waits for a second or two.
+const LISTS_WAITING_MAX: usize = 256;
+
+/// One page is built at a time, so that lists leave the other threads to other calls. Clones share the queue.
+#[derive(Clone)]
+pub struct ListQueue(Arc<(Semaphore, Mutex<()>)>);
+
+impl Default for ListQueue {
+    fn default() -> Self {
+        ListQueue(Arc::new((Semaphore::new(LISTS_WAITING_MAX), Mutex::new(()))))
+    }
+}
+
+impl ListQueue {
+    pub(super) async fn run<T>(&self, build: impl FnOnce() -> T) -> Result<T, Status> {
+        let (places, building) = &*self.0;
+        let _place = places.try_acquire().map_err(|_| status::busy("too many lists are waiting"))?;
+        let _building = building.lock().await;
+        Ok(build())
+    }
+}
 
 /// A filter for names. None: all names match.
 pub fn name_filter(pattern: &str) -> Result<Option<Regex>, Status> {
@@ -124,6 +150,20 @@ mod tests {
         assert!(message("web[").contains("unclosed character class"), "{}", message("web["));
         assert!(message(&"a".repeat(300)).contains("at most 256 bytes"));
         assert!(message("(a{500}){500}").contains("too complex"));
+    }
+
+    #[tokio::test]
+    async fn a_full_queue_refuses_at_once_and_serves_the_rest() {
+        let queue = ListQueue::default();
+        let building = queue.0.1.lock().await;
+        let mut lists: Vec<_> = (0..LISTS_WAITING_MAX).map(|_| Box::pin(queue.run(|| ()))).collect();
+        for list in &mut lists {
+            assert!(futures::poll!(tokio::task::unconstrained(list)).is_pending());
+        }
+        assert_eq!(queue.run(|| ()).await.expect_err("refused").code(), tonic::Code::ResourceExhausted);
+        drop(building);
+        assert!(futures::future::join_all(lists).await.iter().all(Result::is_ok));
+        queue.run(|| ()).await.expect("there is room again");
     }
 
     #[test]

@@ -78,11 +78,13 @@ pub use vm::image_build::Images;
 pub use vm::saved::SavedVms;
 pub use watch_all::Watches;
 
+use pvc_proto::call::Call as _;
 use pvc_proto::internal::v1::agent_service_server::AgentServiceServer;
 use pvc_proto::internal::v1::install_service_server::InstallServiceServer;
 use pvc_proto::internal::v1::join_service_server::JoinServiceServer;
 use pvc_proto::internal::v1::migration_service_server::MigrationServiceServer;
 use pvc_proto::internal::v1::raft_service_server::RaftServiceServer;
+use pvc_proto::v1::ListVmsRequest;
 use pvc_proto::v1::cluster_service_server::ClusterServiceServer;
 use pvc_proto::v1::enrollment_service_server::EnrollmentServiceServer;
 use pvc_proto::v1::event_service_server::EventServiceServer;
@@ -111,6 +113,8 @@ const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// Adds the coordinator's services to `routes`.
 pub fn routes(routes: Routes, shared: &Shared) -> Routes {
+    let list_vms = vm::list::route(shared.clone());
+    let routes = Routes::from(routes.into_axum_router().route(ListVmsRequest::PATH, list_vms));
     let most = MAX_CALL_BYTES + ENVELOPE_BYTES_MAX;
     let raft = RaftServiceServer::new(Raft(shared.clone()))
         .max_decoding_message_size(most)

@@ -58,21 +58,37 @@ impl Shared {
         O: Shown,
         F: Fn(&O) -> bool,
     {
+        let sized = |message: O::Message| (prost::Message::encoded_len(&message), message);
+        let (objects, next, revision) = self.page(request, select, sized).await?;
+        Ok(Response::new(Q::Answer::new(objects, next, revision)))
+    }
+
+    /// The items of a page, the token of the next one, and the revision. `item` also returns the item's bytes in the answer.
+    pub(super) async fn page<O: Shown, F: Fn(&O) -> bool, T>(
+        &self,
+        request: impl ListRequest,
+        select: impl FnOnce(&World) -> Result<F, Status> + Send,
+        mut item: impl FnMut(O::Message) -> (usize, T) + Send,
+    ) -> Result<(Vec<T>, String, u64), Status> {
         let page = Page::parse(request.page_size(), request.page_token())?;
         let after = page.after_name()?;
         let world = self.page_world(request.consistency(), page.revision).await?;
-        let is_selected = select(&world)?;
-        let matching: Vec<_> =
-            O::after(&world, after).filter(|object| is_selected(object)).take(page.size + 1).collect();
-        // Messages are large, so they are put into their final place at once.
-        let mut objects = Vec::with_capacity(matching.len());
-        let show = |object: &&Arc<O>| {
-            objects.push(O::message(self, &world, object));
-            objects.last().map_or(0, prost::Message::encoded_len)
+        let build = || {
+            let is_selected = select(&world)?;
+            let matching: Vec<_> =
+                O::after(&world, after).filter(|object| is_selected(object)).take(page.size + 1).collect();
+            // Messages are large, so they are put into their final place at once.
+            let mut items = Vec::with_capacity(matching.len());
+            let show = |object: &&Arc<O>| {
+                let (bytes, item) = item(O::message(self, &world, object));
+                items.push(item);
+                bytes
+            };
+            let name = |object: &&Arc<O>| object.meta().name.to_string();
+            let (_, next) = page.cut_sized(matching.into_iter(), world.revision, name, show);
+            Ok((items, next, world.revision))
         };
-        let name = |object: &&Arc<O>| object.meta().name.to_string();
-        let (_, next) = page.cut_sized(matching.into_iter(), world.revision, name, show);
-        Ok(Response::new(Q::Answer::new(objects, next, world.revision)))
+        self.lists.run(build).await?
     }
 
     pub async fn get<O: Shown>(&self, text: &str, consistency: i32) -> Reply<O::Message> {

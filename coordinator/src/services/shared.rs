@@ -51,6 +51,7 @@ pub struct Shared {
     /// Held during a step of the CA's rotation.
     pub rotation: Arc<tokio::sync::Mutex<()>>,
     pub usage: crate::usage::Measurements,
+    pub lists: super::listing::ListQueue,
     pub image: Arc<dyn NewHostImage>,
     /// Cancelled when the server shuts down. All streams end then.
     pub closing: CancellationToken,

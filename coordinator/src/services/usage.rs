@@ -16,7 +16,8 @@ use super::hosts::in_time;
 use super::objects::Reply;
 use super::shared::{Shared, refuse};
 use super::storage::Storage;
-use super::vm::host::{fresh, host};
+use super::vm::host::{fresh, host_on};
+use crate::peers::Line;
 use crate::status;
 use crate::usage::sum;
 
@@ -95,17 +96,21 @@ impl Usages {
     }
 
     async fn measure_hosts(&self, world: &World) {
+        let began = self.0.wall_now();
         let reachable = world.nodes.values().filter(|node| node.is_reachable());
         let asked: Vec<_> = reachable.map(|node| self.measure_host(world, &node.meta.name)).collect();
         let nodes: Vec<Usage> = join_all(asked).await.into_iter().flatten().collect();
         if !nodes.is_empty() {
             self.add("cluster".to_owned(), sum(nodes));
         }
-        self.0.usage.prune(self.0.wall_now(), |subject| exists(world, subject));
+        self.0.usage.prune(began, |subject| exists(world, subject));
+        self.0.hosts.drop_unused();
     }
 
     async fn measure_host(&self, world: &World, node: &Name) -> Option<Usage> {
-        let call = async { host(&self.0, world, node).await?.measure_usage(HostUsageRequest {}).await };
+        let call = async {
+            host_on(&self.0, Line::Polls, world, node).await?.measure_usage(HostUsageRequest {}).await
+        };
         let measured = in_time(node, call).await.ok()?;
         for (uid, usage) in measured.vms {
             let vm = uid.parse().ok().and_then(|uid| world.vm_by_uid(uid));
@@ -125,7 +130,7 @@ impl Usages {
     }
 
     async fn measure_pools(&self, world: &World) {
-        for pool in Storage(self.0.clone()).look(world).await.pools {
+        for pool in Storage(self.0.clone()).look_over(Line::Polls, world).await.pools {
             let storage_used_bytes = pool.used_bytes as f64;
             let storage_bytes = storage_used_bytes + pool.free_bytes as f64;
             if storage_bytes > 0.0 {

@@ -44,6 +44,7 @@ impl Scene {
             image: Arc::new(NoImage),
             closing: CancellationToken::new(),
             usage: Default::default(),
+            lists: Default::default(),
         };
         Scene { shared, ca, _cluster: cluster }
     }

@@ -76,6 +76,7 @@ impl TestApi {
             image: Arc::new(NoImage),
             closing: self.closing.clone(),
             usage: Default::default(),
+            lists: Default::default(),
         }
     }
 

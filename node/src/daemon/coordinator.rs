@@ -134,6 +134,7 @@ impl CoordinatorPart {
             renewals: Default::default(),
             rotation: Default::default(),
             usage: Default::default(),
+            lists: Default::default(),
             image: Arc::new(StoredImage::of(config)),
             closing: closing.clone(),
         };

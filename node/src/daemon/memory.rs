@@ -48,7 +48,7 @@ impl Usage {
     fn has_burst_ended(&mut self, bytes: u64) -> bool {
         let still_grows = bytes > self.last + GROWTH_MIN / 4;
         (self.lowest, self.last) = (self.lowest.min(bytes), bytes);
-        !still_grows && bytes - self.lowest >= GROWTH_MIN.max(self.lowest / 8)
+        !still_grows && bytes - self.lowest >= GROWTH_MIN.max(self.lowest / 16)
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
         };
         assert_eq!(due(&[40, 60, 90, 91]), [false, false, true]);
         assert_eq!(due(&[40, 45, 45]), [false, false]);
-        assert_eq!(due(&[200, 220, 220]), [false, false], "a long list in a large cluster");
+        assert_eq!(due(&[200, 210, 210]), [false, false], "a long list in a large cluster");
         assert_eq!(due(&[60, 40, 50, 50]), [false, false, true]);
     }
 }

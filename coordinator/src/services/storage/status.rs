@@ -13,10 +13,11 @@ use tonic::Status;
 
 use super::{Storage, osds};
 use crate::core::ceph::{Problem, Report, problems};
+use crate::peers::Line;
 use crate::services::hosts::{in_time, in_time_of};
 use crate::services::shared::{Shared, name, refuse};
 use crate::services::storage::volume_download::{no_reader, readers};
-use crate::services::vm::host::{fresh, host};
+use crate::services::vm::host::{fresh, host, host_on};
 
 const HOSTS_WITHIN: Duration = Duration::from_secs(3);
 
@@ -24,7 +25,11 @@ type Measured<'w> = BTreeMap<&'w Name, HostPools>;
 
 impl Storage {
     pub(crate) async fn look(&self, world: &World) -> v1::Storage {
-        let ((mut ceph, report), hosts) = join(self.look_at_ceph(world), self.measure(world)).await;
+        self.look_over(Line::Users, world).await
+    }
+
+    pub(crate) async fn look_over(&self, line: Line, world: &World) -> v1::Storage {
+        let ((mut ceph, report), hosts) = join(self.look_at_ceph(world), self.measure(line, world)).await;
         if let Some(ceph) = &mut ceph {
             let broken = hosts.iter().filter(|(_, host)| !host.ceph_problem.is_empty());
             ceph.problems.extend(broken.map(|(node, host)| {
@@ -72,9 +77,10 @@ impl Storage {
     }
 
     /// Hosts that do not answer are left out.
-    async fn measure<'w>(&self, world: &'w World) -> Measured<'w> {
+    async fn measure<'w>(&self, line: Line, world: &'w World) -> Measured<'w> {
         let ask = |node: &'w Name| async move {
-            let call = async { host(&self.0, world, node).await?.measure_pools(HostPoolsRequest {}).await };
+            let call =
+                async { host_on(&self.0, line, world, node).await?.measure_pools(HostPoolsRequest {}).await };
             Some((node, in_time_of(HOSTS_WITHIN, node, call).await.ok()?))
         };
         let asked: Vec<_> = world

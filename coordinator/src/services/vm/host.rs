@@ -15,6 +15,7 @@ use tokio_stream::StreamExt;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
+use crate::peers::Line;
 use crate::services::answers::Answers;
 use crate::services::caller::Identified;
 use crate::services::hosts::{in_time, log_lines, relay};
@@ -260,6 +261,14 @@ pub(in crate::services) async fn host(
     world: &World,
     node: &Name,
 ) -> Result<HostServiceClient<Channel>, Status> {
-    let address = Shared::node_address(world, node)?;
-    shared.hosts.host(node, &address).await
+    host_on(shared, Line::Users, world, node).await
+}
+
+pub(in crate::services) async fn host_on(
+    shared: &Shared,
+    line: Line,
+    world: &World,
+    node: &Name,
+) -> Result<HostServiceClient<Channel>, Status> {
+    shared.hosts.host_on(line, node, &Shared::node_address(world, node)?).await
 }

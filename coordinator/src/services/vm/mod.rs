@@ -5,6 +5,7 @@ pub(super) mod create;
 pub(super) mod document;
 pub(super) mod host;
 pub(super) mod image_build;
+pub(super) mod list;
 pub(super) mod saved;
 pub(super) mod update;
 
@@ -14,23 +15,19 @@ use std::sync::Arc;
 use pvc_model::change::Collection;
 use pvc_model::network::HostNetwork;
 use pvc_model::node::Reachability;
-use pvc_model::phase::vm_phase;
 use pvc_model::{Command, Name, Node, Object, Vm, World};
-use pvc_proto::convert::{
-    FieldPath, explanation, optional_migration_method, power_filter, snapshot_view, vm_phase_filter, vm_view,
-};
+use pvc_proto::convert::{FieldPath, explanation, optional_migration_method, snapshot_view, vm_view};
 use pvc_proto::v1;
 use pvc_proto::v1::vm_service_server::VmService;
-use regex::Regex;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answers::Answers;
 use super::caller::{Caller, Identified};
-use super::listing::name_filter;
 use super::objects::{Reply, Shown};
 use super::shared::{Shared, description, name, optional_name, refuse, reply_name};
 use crate::core::Change;
 use host::Device;
+use list::Filter;
 
 pub struct Vms(pub Shared);
 
@@ -95,26 +92,6 @@ fn method(vm: &Name, number: i32) -> Result<Option<pvc_model::vm::MigrationMetho
     optional_migration_method(&FieldPath::new(&subject).field("method"), number).map_err(refuse)
 }
 
-/// The filter of a list or a watch.
-struct Filter {
-    name: Option<Regex>,
-    node: Option<Name>,
-    tags: BTreeSet<Name>,
-}
-
-impl Filter {
-    fn parse(name: &str, on: &str, tags: &[String]) -> Result<Self, Status> {
-        let tags = FieldPath::new("request").names("tags", tags).map_err(refuse)?;
-        Ok(Filter { name: name_filter(name)?, node: node(on)?, tags })
-    }
-
-    fn matches(&self, vm: &Vm) -> bool {
-        self.name.as_ref().is_none_or(|filter| filter.is_match(vm.meta.name.as_str()))
-            && self.node.as_ref().is_none_or(|node| vm.placed_on(node))
-            && self.tags.is_subset(&vm.spec.tags)
-    }
-}
-
 /// Replaces descriptions of networks by their numbers. Text that is neither is refused when the spec is
 /// parsed.
 pub(super) fn numbered<'a>(world: &World, networks: impl Iterator<Item = &'a mut String>) {
@@ -128,22 +105,7 @@ pub(super) fn numbered<'a>(world: &World, networks: impl Iterator<Item = &'a mut
 #[tonic::async_trait]
 impl VmService for Vms {
     async fn list_vms(&self, request: Request<v1::ListVmsRequest>) -> Reply<v1::ListVmsResponse> {
-        let asked = request.into_inner();
-        let filter = Filter::parse(&asked.name_filter, &asked.node, &asked.tags)?;
-        let at = FieldPath::new("request");
-        let phase = vm_phase_filter(&at.field("phase"), asked.phase).map_err(refuse)?;
-        let desired = power_filter(&at.field("desired"), asked.desired).map_err(refuse)?;
-        let negate = asked.negate;
-        let select = |world: &World| {
-            let world = world.clone();
-            let fits = move |vm: &Vm| {
-                filter.matches(vm)
-                    && phase.is_none_or(|phase| vm_phase(&world, vm).0 == phase)
-                    && desired.is_none_or(|desired| vm.desired == desired)
-            };
-            Ok(move |vm: &Vm| fits(vm) != negate)
-        };
-        self.0.list(asked, select).await
+        list::decoded(&self.0, request.into_inner()).await.map(Response::new)
     }
 
     async fn get_vm(&self, request: Request<v1::GetVmRequest>) -> Reply<v1::Vm> {
