@@ -174,6 +174,8 @@ impl Osds {
             .args(["--osd-objectstore", "bluestore"])
             .arg(format!("--osd-data={}", data.display()))
             .arg(format!("--keyring={}", data.join("keyring").display()));
+        // The OSD looks complete before this program has released its files.
+        let _starting = self.starting.lock().await;
         make.run(MAKE).await.map(drop).map_err(|error| error.to_string())
     }
 
