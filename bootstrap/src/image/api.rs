@@ -26,9 +26,10 @@ pub struct ApiFiles {
 }
 
 impl ApiFiles {
-    /// `pvc-api` is expected beside this program.
+    /// `pvc-api` is beside this program in a build directory. Its package has it in another place.
     pub fn find(webui: PathBuf) -> Result<Self, ImageError> {
-        let program = std::env::current_exe().unwrap_or_default().with_file_name("pvc-api");
+        let beside = std::env::current_exe().unwrap_or_default().with_file_name("pvc-api");
+        let program = if beside.exists() { beside } else { "/usr/bin/pvc-api".into() };
         if let Some(missing) = [&program, &webui.join("index.html")].into_iter().find(|file| !file.exists()) {
             let missing = missing.display();
             return Err(ImageError::Lacks(format!(
