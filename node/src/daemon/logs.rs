@@ -12,6 +12,8 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::journal::Journal;
+
 /// The maximum number of lines in memory, and their maximum size in bytes.
 const LINES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 4 << 20;
@@ -113,7 +115,10 @@ pub fn start() -> LogTail {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(LEVELS_DEFAULT));
     let kept = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_writer(tail.clone());
     // systemd sets this variable if it has connected our stderr with the journal.
-    let journal = std::env::var_os("JOURNAL_STREAM").and_then(|_| tracing_journald::layer().ok());
+    let journal = std::env::var_os("JOURNAL_STREAM").and_then(|_| Journal::connect().ok()).map(|journal| {
+        let plain = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_level(false);
+        plain.without_time().with_writer(journal)
+    });
     let shown = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_writer(io::stderr);
     let stderr = journal.is_none().then_some(shown);
     tracing_subscriber::registry().with(filter).with(kept).with(journal).with(stderr).init();

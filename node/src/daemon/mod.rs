@@ -16,6 +16,7 @@ mod host_auth;
 mod host_ceph;
 mod host_service;
 mod host_storage;
+mod journal;
 mod link;
 pub mod logs;
 mod memory;
