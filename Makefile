@@ -270,11 +270,12 @@ clean:
 	$(CARGO) clean
 
 # The packages run on the Debian release that they are built on, and on newer ones.
+DEBS := $(TARGET)/packages
 deb:
 	scripts/install-deps.sh build test web
-	mkdir -p $(TARGET)/packages
-	$(AS_USER) fakeroot debian/rules clean binary DEBS=$(TARGET)/packages
-	@ls $(TARGET)/packages
+	mkdir -p $(DEBS)
+	$(AS_USER) fakeroot debian/rules clean binary DEBS=$(DEBS)
+	@ls $(DEBS)/*.deb
 
 # SIGN_WITH: a key of gpg, to sign it
 repo: deb
