@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help sushy-tools tutorial scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -89,6 +89,14 @@ $(RUFF_VENV)/bin/ruff: | deps
 	$(AS_USER) $(PYTHON) -m venv $(RUFF_VENV)
 	$(AS_USER) $(RUFF_VENV)/bin/pip install --quiet --disable-pip-version-check --only-binary :all: ruff==$(RUFF_VERSION)
 
+# An independent Redfish server for the tests. Debian 12 has no package of it.
+SUSHY := $(TARGET)/sushy-tools
+sushy-tools: $(SUSHY)/bin/sushy-emulator
+$(SUSHY)/bin/sushy-emulator: | deps
+	@echo "will install with pip, into $(SUSHY): sushy-tools"
+	$(AS_USER) $(PYTHON) -m venv $(SUSHY)
+	$(AS_USER) $(SUSHY)/bin/pip install --quiet --disable-pip-version-check --only-binary :all: sushy-tools==2.2.0
+
 lint: python $(RUFF_VENV)/bin/ruff
 	scripts/lint.sh $(RUFF_VENV)/bin/ruff $(PYTHON)
 
@@ -97,7 +105,7 @@ ONLY_PACKAGES := $(CURDIR)/scripts/only-packages.sh
 # Clippy's driver compiles too, so that lints and test programs come from one compilation.
 LINTING := RUSTC_WORKSPACE_WRAPPER=clippy-driver
 COMPILE := $(CARGO) build --workspace --all-targets --all-features --locked
-test: deps lint test-python
+test: deps lint sushy-tools test-python
 	$(CARGO) fmt --all --check
 	$(LINTING) scripts/no-warnings.sh $(COMPILE)
 	$(TARGET)/debug/xtask layers
@@ -131,14 +139,15 @@ test-others:
 	PVC_PACKAGES="!$(COMPUTING) $(STORE) $(ON_HOSTS)" $(TEST_ONLY)
 
 # The machine's own release is tested by `test`. The same test programs run here, so that nothing is compiled. Unit tests use no
-# programs of Debian.
+# programs of Debian. The Redfish server is installed for the machine's own Python.
 OTHER_RELEASE := $(shell grep -qs trixie /etc/os-release && echo bookworm || echo trixie)
 test-release: deps
 	$(AS_ROOT) scripts/debian-root.sh bookworm
 	$(AS_ROOT) scripts/debian-root.sh trixie
 	$(AS_ROOT) scripts/in-release.sh $(OTHER_RELEASE) sh -c 'apt-get update -qq && $(TARGET)/debug/pvc-local guest build /run/guest'
 	PVC_PACKAGES="$(ON_HOSTS)" $(CARGO) test --workspace --all-features --locked --test '*' \
-		--config 'target."cfg(unix)".runner = "$(ONLY_PACKAGES) $(if $(AS_ROOT),sudo -E) $(CURDIR)/scripts/in-release.sh $(OTHER_RELEASE)"'
+		--config 'target."cfg(unix)".runner = "$(ONLY_PACKAGES) $(if $(AS_ROOT),sudo -E) $(CURDIR)/scripts/in-release.sh $(OTHER_RELEASE)"' \
+		-- --skip redfish::
 
 NPM := env "PATH=$(PATH)" PVC_PROGRAMS=$(abspath $(TARGET))/debug npm --prefix webui --silent
 test-web:

@@ -98,9 +98,15 @@ pub async fn start(dir: &ClusterDir, state: &ClusterState, host: HostName) -> Re
 
 /// Kills a host's BMC to simulate a defect. Returns false if it was not running.
 pub async fn kill(dir: &ClusterDir, host: HostName) -> Result<bool, BmcError> {
-    let Some(process) = running(dir, host) else { return Ok(false) };
-    process.signal(libc::SIGKILL);
-    let left = processes::wait_gone(vec![process], DIE_LIMIT).await;
+    let servers: Vec<Process> =
+        running(dir, host).into_iter().chain(crate::redfish::running(dir, host)).collect();
+    if servers.is_empty() {
+        return Ok(false);
+    }
+    for server in &servers {
+        server.signal(libc::SIGKILL);
+    }
+    let left = processes::wait_gone(servers, DIE_LIMIT).await;
     if left.is_empty() { Ok(true) } else { Err(BmcError::Undead { host }) }
 }
 
@@ -203,7 +209,12 @@ impl Order {
 }
 
 /// Starts a separate process that carries out the command.
-fn hand_on(dir: &ClusterDir, state: &ClusterState, host: HostName, order: Order) -> Result<(), BmcError> {
+pub(crate) fn hand_on(
+    dir: &ClusterDir,
+    state: &ClusterState,
+    host: HostName,
+    order: Order,
+) -> Result<(), BmcError> {
     // We inherit ipmi_sim's open sockets. If a new host inherited them too, it would block the port of the next BMC.
     // SAFETY: marks descriptors that nothing here knows of; none is closed before a program is started
     unsafe { libc::close_range(3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC as libc::c_int) };

@@ -43,6 +43,7 @@ mod init;
 mod mountpoints;
 mod power;
 mod processes;
+mod redfish;
 mod services;
 mod supervisor;
 

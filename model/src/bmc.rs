@@ -14,11 +14,16 @@ pub const PORT_DEFAULT: u16 = 623;
 pub const USER_BYTES_MAX: usize = 16;
 pub const PASSWORD_BYTES_MAX: usize = 20;
 const HOST_BYTES_MAX: usize = 253;
+/// The address of a BMC that speaks Redfish begins with this.
+pub const REDFISH: &str = "https://";
+const REDFISH_PORT: u16 = 443;
+/// The limit for the name of a user and for a password with Redfish.
+pub const REDFISH_BYTES_MAX: usize = 255;
 
 /// How to reach a node's BMC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bmc {
-    /// host:port, in the form that [`address`] returns.
+    /// host:port or https://host:port, in the form that [`address`] returns.
     pub address: String,
     pub user: String,
     pub password: Sealed,
@@ -28,6 +33,8 @@ pub struct Bmc {
     pub identity: String,
     /// An administrator has confirmed that the BMC belongs to this node, although their identities differ.
     pub trusted: bool,
+    /// With Redfish: the SHA-256 hash of the public key in the BMC's certificate, in base64. No other server gets the password.
+    pub tls_key: String,
 }
 
 /// The program that talks to a BMC.
@@ -40,6 +47,8 @@ pub enum BmcAdapter {
     Native,
     /// The program ipmitool. It also supports cipher suite 17.
     Ipmitool,
+    /// HTTPS instead of IPMI.
+    Redfish,
 }
 
 /// An encrypted password that only coordinators can decrypt. It is never printed.
@@ -64,6 +73,10 @@ pub enum Wiring {
 }
 
 impl Bmc {
+    pub fn is_redfish(&self) -> bool {
+        self.adapter == BmcAdapter::Redfish
+    }
+
     /// `found`: the identity that the BMC reports now, or reported when it was set.
     pub fn wiring(&self, found: &str, system_uuid: &str) -> Wiring {
         match wiring(found, system_uuid) {
@@ -115,6 +128,25 @@ fn bytes(text: &str) -> Option<[u8; 16]> {
 /// address could pass for two BMCs. An IPv6 address with a port needs brackets. The text of an error
 /// continues a sentence that begins with "the address".
 pub fn address(text: &str) -> Result<String, &'static str> {
+    with_port(text, PORT_DEFAULT)
+}
+
+/// Whether a user's text is the address of a BMC that speaks Redfish.
+pub fn is_url(text: &str) -> bool {
+    text.get(..REDFISH.len()).is_some_and(|scheme| scheme.eq_ignore_ascii_case(REDFISH))
+}
+
+/// Like [`address`], for Redfish. The scheme may be missing, and the path of the service's root may follow.
+pub fn url(text: &str) -> Result<String, &'static str> {
+    let rest = if is_url(text) { &text[REDFISH.len()..] } else { text }.trim_end_matches('/');
+    if rest.contains("://") {
+        return Err("must begin with https://");
+    }
+    let rest = rest.strip_suffix("/redfish/v1").unwrap_or(rest);
+    Ok(format!("{REDFISH}{}", with_port(rest, REDFISH_PORT)?))
+}
+
+fn with_port(text: &str, default: u16) -> Result<String, &'static str> {
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => match rest.split_once(']').ok_or("has a bracket that is not closed")? {
             (host, "") => (host, None),
@@ -125,7 +157,7 @@ pub fn address(text: &str) -> Result<String, &'static str> {
     };
     let bracketed = text.starts_with('[');
     let port = match port.map(str::parse::<u16>) {
-        None => PORT_DEFAULT,
+        None => default,
         Some(Ok(port)) if port > 0 => port,
         Some(_) => return Err("has an invalid port: it must be 1 to 65535"),
     };
@@ -204,6 +236,24 @@ mod tests {
             "ä",
         ] {
             assert!(address(bad).is_err(), "{bad:?} is no address");
+        }
+    }
+
+    #[test]
+    fn a_url_has_one_spelling() {
+        for text in ["bmc1", "HTTPS://BMC1/", "https://bmc1:443/redfish/v1/"] {
+            assert_eq!(url(text).as_deref(), Ok("https://bmc1:443"), "{text}");
+        }
+        assert_eq!(url("https://[fd00::21]:8443").as_deref(), Ok("https://[fd00::21]:8443"));
+        for bad in [
+            "http://bmc1",
+            "https://",
+            "https://root@bmc1",
+            "https://bmc1/other",
+            "https://bmc1\n",
+            "httpsä://b",
+        ] {
+            assert!(url(bad).is_err(), "{bad:?}");
         }
     }
 

@@ -56,6 +56,12 @@ pub const VM_SNAPSHOTS: u32 = 3;
 /// From this level on, a disk moves to another pool, and gets other I/O limits, while its VM runs.
 pub const LIVE_DISKS: u32 = 3;
 
+/// From this level on, BMCs can speak Redfish.
+pub const REDFISH: u32 = 3;
+
+/// From this level on, the whole cluster can be shut down.
+pub const CLUSTER_SHUTDOWN: u32 = 3;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 3 };

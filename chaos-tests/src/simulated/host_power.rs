@@ -103,6 +103,7 @@ pub fn enrol_bmc(place: Place) -> Command {
         adapter: BmcAdapter::Auto,
         identity: bmc_identity(place),
         trusted: false,
+        tls_key: String::new(),
     };
     Command::SetNodeBmc { name: place.node(), bmc: Box::new(bmc), expected_revision: 0 }
 }

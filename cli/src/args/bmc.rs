@@ -17,7 +17,7 @@ pub enum BmcCommand {
 #[derive(Debug, Args)]
 pub struct BmcSet {
     pub node: String,
-    /// Address of the BMC: HOST or HOST:PORT. Put an IPv6 address with a port in brackets [default port: 623]
+    /// Address of the BMC: HOST or HOST:PORT for IPMI, https://HOST for Redfish. Put an IPv6 address with a port in brackets
     #[arg(long, value_name = "HOST[:PORT]")]
     pub address: String,
     /// User name on the BMC. The privilege level OPERATOR is sufficient
@@ -29,7 +29,7 @@ pub struct BmcSet {
     /// Read the password from the first line of stdin
     #[arg(long)]
     pub password_stdin: bool,
-    /// Client for the BMC: the built-in one, the program ipmitool, or whichever works
+    /// Client for the BMC: for IPMI the built-in one or the program ipmitool, Redfish, or whichever works
     #[arg(long, value_enum, default_value_t = AdapterWord::Auto)]
     pub adapter: AdapterWord,
     /// Accept the BMC as this node's, even if the BMC and the node report different identities
@@ -45,6 +45,7 @@ pub enum AdapterWord {
     Auto,
     Native,
     Ipmitool,
+    Redfish,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

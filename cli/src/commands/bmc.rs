@@ -37,6 +37,7 @@ async fn set(cx: &mut Context<'_>, set: BmcSet) -> Result<(), Failure> {
         AdapterWord::Auto => BmcAdapter::Auto,
         AdapterWord::Native => BmcAdapter::Native,
         AdapterWord::Ipmitool => BmcAdapter::Ipmitool,
+        AdapterWord::Redfish => BmcAdapter::Redfish,
     };
     let request = SetNodeBmcRequest {
         name: set.node.clone(),

@@ -44,6 +44,7 @@ pub fn rows(page: Page, bmc: Option<&Bmc>) -> Page {
     let password = if bmc.has_password { "with a password" } else { "without a password" };
     page.row("BMC", format!("{} at {}, {password} (adapter {adapter})", bmc.user, bmc.address))
         .row("BMC identity", &bmc.identity)
+        .row("BMC TLS key", &bmc.tls_key)
         .toned("BMC wiring", wiring(bmc.wiring()), tone(bmc.wiring()))
         .row("BMC trusted", if bmc.trusted { "confirmed by an administrator" } else { "" })
 }

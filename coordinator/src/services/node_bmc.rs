@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use pvc_identity::Secret;
-use pvc_model::bmc::{self, Bmc, PASSWORD_BYTES_MAX, Sealed};
+use pvc_model::bmc::{self, Bmc, BmcAdapter, PASSWORD_BYTES_MAX, REDFISH_BYTES_MAX, Sealed};
 use pvc_model::change::Collection;
 use pvc_model::command::{PowerOrder, bmc_wiring};
 use pvc_model::{Command, Name, Rejection, World};
@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use super::caller::Caller;
 use super::shared::{Shared, name, refuse, reply_name};
-use crate::core::power::{BmcAccess, PowerError, PowerState};
+use crate::core::power::{BmcAccess, Power, PowerError, PowerState};
 use crate::status;
 
 pub async fn set(
@@ -26,25 +26,35 @@ pub async fn set(
     let node = name("node", "name", &request.name)?;
     let subject = format!("node/{node}");
     let adapter = bmc_adapter(&FieldPath::new(&subject).field("adapter"), request.adapter).map_err(refuse)?;
-    let password = password(&subject, request.password)?;
+    let is_url = adapter == BmcAdapter::Auto && bmc::is_url(&request.address);
+    let adapter = if is_url { BmcAdapter::Redfish } else { adapter };
+    let password = password(&subject, request.password, adapter)?;
     let command = |bmc: &Bmc| Command::SetNodeBmc {
         name: node.clone(),
         bmc: Box::new(bmc.clone()),
         expected_revision: request.expected_revision,
     };
-    let mut bmc = Bmc {
-        address: request.address,
-        user: request.user,
-        password: Sealed::default(),
-        adapter,
-        identity: String::new(),
-        trusted: request.trust_wiring,
-    };
-    // Refuse first what would be refused for any answer of the BMC.
     let world = shared.core.world();
-    shared.core.check(&world, &command(&bmc), &caller.identity).map_err(refuse)?;
-    bmc.address = bmc::address(&bmc.address).map_err(|_| status::internal("an address that was checked"))?;
-    let mut access = BmcAccess { node: node.clone(), bmc };
+    let system_uuid =
+        world.nodes.get(&node).map(|node| node.status.facts.system_uuid.clone()).unwrap_or_default();
+    // Refuses first what would be refused for any answer of the BMC. Among the systems of a chassis, the node's UUID selects one.
+    let checked = |adapter, password| {
+        let is_redfish = adapter == BmcAdapter::Redfish;
+        let mut bmc = Bmc {
+            address: request.address.clone(),
+            user: request.user.clone(),
+            password,
+            adapter,
+            identity: if is_redfish { system_uuid.clone() } else { String::new() },
+            trusted: request.trust_wiring,
+            tls_key: String::new(),
+        };
+        shared.core.check(&world, &command(&bmc), &caller.identity).map_err(refuse)?;
+        let address = if is_redfish { bmc::url(&bmc.address) } else { bmc::address(&bmc.address) };
+        bmc.address = address.map_err(|_| status::internal("an address that was checked"))?;
+        Ok::<_, Status>(BmcAccess { node: node.clone(), bmc })
+    };
+    let mut access = checked(adapter, Sealed::default())?;
     let sealed = shared.vault.seal(&access.owner(), &password);
     access.bmc.password = Sealed(sealed.map_err(|error| {
         tracing::error!(%error, "a BMC's password can't be encrypted");
@@ -52,11 +62,30 @@ pub async fn set(
         let help = "copy /etc/pvc/ca from another coordinator";
         status::of(Code::FailedPrecondition, "ca-usable", &subject, &detail, help, None)
     })?);
-    let found = shared.core.power().identity(&access).await;
-    access.bmc.identity = found.map_err(|error| refused(&subject, &error))?;
+    let (power, has_port) = (shared.core.power(), access.bmc.address.ends_with(&request.address));
+    let redfish = checked(BmcAdapter::Redfish, access.bmc.password.clone()).ok();
+    let access = match (identified(power, access).await, redfish) {
+        // IPMI over LAN is often switched off.
+        (Err(ipmi @ (PowerError::Unreachable { .. } | PowerError::Timeout { .. })), Some(redfish))
+            if adapter == BmcAdapter::Auto && !has_port =>
+        {
+            identified(power, redfish).await.map_err(|error| if error.is_wrong() { error } else { ipmi })
+        }
+        (found, _) => found,
+    };
+    let access = access.map_err(|error| refused(&subject, &error))?;
     let committed = shared.submit(caller, command(&access.bmc), &request.request_id).await?;
     let node = committed.world.node(reply_name(&committed, Collection::Nodes)?).map_err(refuse)?;
     Ok(shared.show_node(&committed.world, node))
+}
+
+/// Completes the settings with what the BMC reports about itself.
+async fn identified(power: &dyn Power, mut access: BmcAccess) -> Result<BmcAccess, PowerError> {
+    if access.bmc.is_redfish() {
+        access.bmc.tls_key = power.tls_key(&access.bmc.address).await?;
+    }
+    access.bmc.identity = power.identity(&access).await?;
+    Ok(access)
 }
 
 pub async fn clear(
@@ -142,10 +171,13 @@ fn access(world: &World, node: &Name) -> Result<BmcAccess, Status> {
     })
 }
 
-fn password(subject: &str, password: String) -> Result<Secret, Status> {
-    if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.chars().any(char::is_control) {
-        let detail =
-            format!("password: must have 1 to {PASSWORD_BYTES_MAX} bytes, as IPMI has it, and be one line");
+fn password(subject: &str, password: String, adapter: BmcAdapter) -> Result<Secret, Status> {
+    let (most, protocol) = match adapter {
+        BmcAdapter::Redfish => (REDFISH_BYTES_MAX, "Redfish"),
+        _ => (PASSWORD_BYTES_MAX, "IPMI"),
+    };
+    if password.is_empty() || password.len() > most || password.chars().any(char::is_control) {
+        let detail = format!("password: with {protocol} it must have 1 to {most} bytes, and be one line");
         return Err(refuse(Rejection::invalid("bmc-password", subject, detail)));
     }
     Ok(Secret::new(password))
@@ -155,14 +187,18 @@ fn password(subject: &str, password: String) -> Result<Secret, Status> {
 /// result would be the same there.
 fn refused(subject: &str, error: &PowerError) -> Status {
     let (rule, help) = match error {
-        PowerError::Unreachable { .. } | PowerError::Timeout { .. } => {
-            ("bmc-answers", "can the coordinators reach its network, and is IPMI over LAN enabled?")
-        }
+        PowerError::Unreachable { .. } | PowerError::Timeout { .. } => (
+            "bmc-answers",
+            "can the coordinators reach its network, and is IPMI over LAN enabled, or Redfish?",
+        ),
         PowerError::WrongPassword { .. } => ("bmc-password", "set it again: pvc node bmc set"),
         PowerError::Sealed { .. } => ("bmc-password-opens", "set it again: pvc node bmc set"),
         PowerError::Refused { .. } => ("bmc-willing", ""),
         PowerError::AnotherIdentity { .. } => {
             ("bmc-same-identity", "if it was replaced, set it again: pvc node bmc set")
+        }
+        PowerError::AnotherKey { .. } => {
+            ("bmc-same-key", "if its certificate was replaced, set it again: pvc node bmc set")
         }
         PowerError::NotReadBack { .. } => ("power-read-back", "check the host itself"),
         PowerError::NotSpoken { .. } => {

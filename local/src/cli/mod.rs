@@ -15,7 +15,7 @@ use crate::cut::Cut;
 use crate::names::{ClusterName, HostName, Net};
 use crate::processes::Process;
 use crate::state::{ClusterDir, DEFAULT_ROOT};
-use crate::{bmc, ceph, demo, guest, init, power, status, teardown, up, web};
+use crate::{bmc, ceph, demo, guest, init, power, redfish, status, teardown, up, web};
 use faults::{PowerTo, Target, Victim};
 
 /// Run whole PVC clusters on this machine. Hosts are namespaces, each with its own libvirtd and pvcd.
@@ -137,6 +137,15 @@ enum Command {
         #[command(subcommand)]
         command: GuestCommand,
     },
+    /// Let a host's BMC speak Redfish too, and print the command that makes the cluster use it
+    Redfish { host: HostName },
+    /// Internal: a BMC's Redfish server
+    #[command(name = "__redfish", hide = true)]
+    RedfishServer {
+        #[arg(long)]
+        host: HostName,
+        certificate: PathBuf,
+    },
     /// Internal: a BMC's request to its host's board
     #[command(name = "__bmc", hide = true)]
     Bmc {
@@ -225,6 +234,16 @@ impl Command {
                 print!("{}", bmc::board_asked(dir, &dir.load()?, host, &words)?);
                 Ok(())
             }
+            Command::Redfish { host } => {
+                let (address, file) = (redfish::start(dir, host)?, bmc::password_file(dir, host));
+                println!(
+                    "pvc node bmc set {host} --address {address} --user {} --password-file {}",
+                    bmc::USER,
+                    file.display()
+                );
+                Ok(())
+            }
+            Command::RedfishServer { host, certificate } => redfish::serve(dir, host, certificate).await,
             Command::Board { host, order } => Ok(bmc::carry_out(dir, host, order).await?),
             Command::Guest { command: GuestCommand::Build { outdir } } => build_guest(&outdir).await,
             Command::Init { .. } => bail!("a first process is started before the runtime"),

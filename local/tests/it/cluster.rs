@@ -36,6 +36,7 @@ async fn three_hosts_become_a_cluster_and_stay_one() {
     crate::users::operators_stay_out_of_admin_only_vms(&bench).await;
     crate::api_vms::mistakes_leave_nothing(&bench).await;
     crate::users::see_what_is_used(&bench).await;
+    crate::redfish::fences(&bench, "hv3").await;
     // A fence that is late would switch one host off while the next step kills another.
     bench.typed("cluster disarm").await;
     primary::moves_as_it_should(&bench).await;

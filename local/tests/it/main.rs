@@ -18,6 +18,7 @@ mod manual;
 mod networks;
 mod primary;
 mod recipes;
+mod redfish;
 mod released;
 mod released_ceph;
 mod restore;

@@ -2,9 +2,10 @@
 
 use super::draft::{Draft, check_revision};
 use crate::Revision;
-use crate::bmc::{self, Bmc, USER_BYTES_MAX, Wiring};
+use crate::bmc::{self, Bmc, REDFISH_BYTES_MAX, USER_BYTES_MAX, Wiring};
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
+use crate::feature;
 use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
@@ -50,18 +51,29 @@ pub(super) fn clear(
 fn checked(world: &World, node: &Node, bmc: &Bmc) -> Result<Bmc, Rejection> {
     let name = &node.meta.name;
     let subject = || format!("node/{name}");
-    let address = bmc::address(&bmc.address).map_err(|wrong| {
+    let (address, user_max) = if bmc.is_redfish() {
+        feature::refuse_below(world, feature::REDFISH, &subject(), "Redfish")?;
+        (bmc::url(&bmc.address), REDFISH_BYTES_MAX)
+    } else if bmc::is_url(&bmc.address) {
+        (Err("is for Redfish, but the adapter is for IPMI"), USER_BYTES_MAX)
+    } else {
+        (bmc::address(&bmc.address), USER_BYTES_MAX)
+    };
+    let address = address.map_err(|wrong| {
         Rejection::invalid("bmc-address", subject(), format!("the address {:?} {wrong}", bmc.address))
     })?;
-    let plain = |byte: u8| byte.is_ascii_graphic();
-    if bmc.user.is_empty() || bmc.user.len() > USER_BYTES_MAX || !bmc.user.bytes().all(plain) {
-        let detail =
-            format!("the BMC's user must have 1 to {USER_BYTES_MAX} printable characters, without spaces");
+    // In HTTP, a colon ends the name.
+    let plain = |byte: u8| byte.is_ascii_graphic() && !(bmc.is_redfish() && byte == b':');
+    if bmc.user.is_empty() || bmc.user.len() > user_max || !bmc.user.bytes().all(plain) {
+        let detail = format!("the BMC's user must have 1 to {user_max} printable characters, without spaces");
         return Err(Rejection::invalid("bmc-user", subject(), detail));
     }
     let mut others = world.nodes.values().filter(|other| other.meta.name != *name);
-    let same_address =
-        others.find(|other| other.spec.bmc.as_ref().is_some_and(|theirs| theirs.address == address));
+    // The blades of one chassis have one Redfish address, and differ in their identities.
+    let is_other_blade =
+        |theirs: &Bmc| bmc.is_redfish() && bmc::wiring(&bmc.identity, &theirs.identity) == Wiring::Wrong;
+    let is_same = |theirs: &Bmc| theirs.address == address && !is_other_blade(theirs);
+    let same_address = others.find(|other| other.spec.bmc.as_ref().is_some_and(is_same));
     if let Some(other) = same_address {
         let detail = format!("{address} is already the BMC of node {}", other.meta.name);
         return Err(Rejection::precondition("bmc-address-unique", subject(), detail)

@@ -135,14 +135,15 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 12] {
     ]
 }
 
-pub(super) fn bmc(bmc: &Bmc) -> [Field; 5] {
-    let Bmc { address, user, password: _, adapter, identity, trusted } = bmc;
+pub(super) fn bmc(bmc: &Bmc) -> [Field; 6] {
+    let Bmc { address, user, password: _, adapter, identity, trusted, tls_key } = bmc;
     [
         ("address", address.clone()),
         ("user", user.clone()),
         ("adapter", word(adapter)),
         ("identity", identity.clone()),
         ("trusted", on(*trusted).to_owned()),
+        ("TLS key", tls_key.clone()),
     ]
 }
 

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! BmcPower ── selects the client, and remembers it for each address
+//!    ├─ redfish: status, reset, read back, identity   over https
 //!    └─ ipmi: status, order, read back, identity      over an IpmiTransport
 //!          ├─ native:   ipmi-rs, in this process
 //!          └─ ipmitool: the program
@@ -10,9 +11,11 @@
 //!
 //! What must never happen here: a password in an argument, a log or an error.
 
+mod https;
 mod ipmi;
 mod ipmitool;
 mod native;
+mod redfish;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,10 +33,12 @@ use pvc_process::{RealRunner, Runner};
 use ipmi::{IpmiTransport, Limits, TransportError};
 use ipmitool::{Interface, Ipmitool};
 use native::Native;
+use redfish::{Redfish, Refusals};
 
 /// Time limits of a whole call, however many clients are tried.
 const ASK_LIMIT: Duration = Duration::from_secs(15);
 const SWITCH_LIMIT: Duration = Duration::from_secs(25);
+const REDFISH_SWITCH_LIMIT: Duration = redfish::READ_BACK.saturating_add(SWITCH_LIMIT);
 
 /// A BMC with its decrypted password. It exists only during a call.
 struct Target {
@@ -57,6 +62,7 @@ pub struct BmcPower {
     limits: Limits,
     /// The client that has worked for an address and adapter. So a fence loses no time with the other clients.
     known: Mutex<BTreeMap<(String, BmcAdapter), Client>>,
+    refusals: Refusals,
 }
 
 impl BmcPower {
@@ -67,6 +73,7 @@ impl BmcPower {
             runner: Arc::new(RealRunner),
             limits: Limits::default(),
             known: Mutex::default(),
+            refusals: Refusals::default(),
         }
     }
 
@@ -74,6 +81,10 @@ impl BmcPower {
         let opened = self.vault.open(&access.owner(), &access.bmc.password.0);
         let password = opened.map_err(|error| PowerError::Sealed { detail: error.to_string() })?;
         Ok(Target { address: access.bmc.address.clone(), user: access.bmc.user.clone(), password })
+    }
+
+    fn redfish<'a>(&'a self, access: &'a BmcAccess) -> Result<Redfish<'a>, PowerError> {
+        Ok(Redfish { target: self.target(access)?, bmc: &access.bmc, refusals: &self.refusals })
     }
 
     fn transport(&self, client: Client, target: &Arc<Target>) -> Box<dyn IpmiTransport> {
@@ -129,6 +140,13 @@ impl BmcPower {
     }
 
     async fn switch(&self, access: &BmcAccess, to: PowerState) -> Result<(), PowerError> {
+        if access.bmc.is_redfish() {
+            return within(REDFISH_SWITCH_LIMIT, access, self.redfish(access)?.switch(to)).await;
+        }
+        within(SWITCH_LIMIT, access, self.switch_by_ipmi(access, to)).await
+    }
+
+    async fn switch_by_ipmi(&self, access: &BmcAccess, to: PowerState) -> Result<(), PowerError> {
         let (mut transport, before) = self.reach(access).await?;
         let switched = async {
             self.check_identity(access, &mut *transport).await?;
@@ -161,6 +179,7 @@ fn clients(adapter: BmcAdapter, known: Option<Client>) -> Vec<Client> {
     let mut clients = match adapter {
         BmcAdapter::Native => vec![Client::Native],
         BmcAdapter::Ipmitool => programs().to_vec(),
+        BmcAdapter::Redfish => Vec::new(),
         BmcAdapter::Auto => [&[Client::Native][..], &programs()].concat(),
     };
     clients.sort_by_key(|client| known != Some(*client));
@@ -186,6 +205,9 @@ impl fmt::Debug for BmcPower {
 impl Power for BmcPower {
     async fn status(&self, access: &BmcAccess) -> Result<PowerState, PowerError> {
         within(ASK_LIMIT, access, async {
+            if access.bmc.is_redfish() {
+                return self.redfish(access)?.status().await;
+            }
             let (mut transport, state) = self.reach(access).await?;
             transport.close().await;
             Ok(state)
@@ -194,20 +216,27 @@ impl Power for BmcPower {
     }
 
     async fn off(&self, access: &BmcAccess) -> Result<(), PowerError> {
-        within(SWITCH_LIMIT, access, self.switch(access, PowerState::Off)).await
+        self.switch(access, PowerState::Off).await
     }
 
     async fn on(&self, access: &BmcAccess) -> Result<(), PowerError> {
-        within(SWITCH_LIMIT, access, self.switch(access, PowerState::On)).await
+        self.switch(access, PowerState::On).await
     }
 
     async fn identity(&self, access: &BmcAccess) -> Result<String, PowerError> {
         within(ASK_LIMIT, access, async {
+            if access.bmc.is_redfish() {
+                return self.redfish(access)?.identity().await;
+            }
             let (mut transport, _) = self.reach(access).await?;
             let told = ipmi::identity(&mut *transport).await;
             transport.close().await;
             told.map_err(|error| error.at(&access.bmc.address))
         })
         .await
+    }
+
+    async fn tls_key(&self, address: &str) -> Result<String, PowerError> {
+        https::key_of(address).await
     }
 }

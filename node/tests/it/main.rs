@@ -13,6 +13,7 @@ mod ipmi_sim;
 mod libvirt;
 mod nics;
 mod power;
+mod redfish;
 mod shutdown;
 mod uploads;
 

@@ -16,7 +16,7 @@ use super::refuse::{FieldPath, WireEnum, wire_enum, wire_time};
 use crate::v1;
 
 wire_enum!(v1::NodeRole, NodeRole, { Coordinator, Hypervisor });
-wire_enum!(v1::BmcAdapter, BmcAdapter, { Auto, Native, Ipmitool });
+wire_enum!(v1::BmcAdapter, BmcAdapter, { Auto, Native, Ipmitool, Redfish });
 wire_enum!(v1::Wiring, Wiring, { Verified, NotVerified, Wrong });
 wire_enum!(v1::Reachability, Reachability, { NeverSeen, Reachable, Unreachable });
 
@@ -63,6 +63,7 @@ impl From<&Bmc> for v1::Bmc {
             adapter: v1::BmcAdapter::from(bmc.adapter).into(),
             identity: bmc.identity.clone(),
             trusted: bmc.trusted,
+            tls_key: bmc.tls_key.clone(),
             sealed_password: bmc.password.0.clone(),
             ..v1::Bmc::default()
         }
@@ -77,6 +78,7 @@ fn bmc(at: &FieldPath<'_>, wire: &v1::Bmc) -> Result<Bmc, Rejection> {
         adapter: BmcAdapter::from_wire(wire.adapter, &at.field("adapter"))?,
         identity: wire.identity.clone(),
         trusted: wire.trusted,
+        tls_key: wire.tls_key.clone(),
     })
 }
 

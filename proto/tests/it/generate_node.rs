@@ -64,10 +64,11 @@ prop_compose! {
     fn bmc()(
         [address, user, identity] in [text(), text(), text()],
         password in vec(any::<u8>(), 0..64),
-        adapter in one_of(&[BmcAdapter::Auto, BmcAdapter::Native, BmcAdapter::Ipmitool]),
+        adapter in one_of(&[BmcAdapter::Auto, BmcAdapter::Native, BmcAdapter::Ipmitool, BmcAdapter::Redfish]),
         trusted in any::<bool>(),
+        tls_key in "[a-z]{0,8}",
     ) -> Bmc {
-        Bmc { address, user, password: Sealed(password), adapter, identity, trusted }
+        Bmc { address, user, password: Sealed(password), adapter, identity, trusted, tls_key }
     }
 }
 

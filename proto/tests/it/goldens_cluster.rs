@@ -77,6 +77,7 @@ fn node() {
         adapter: BmcAdapter::Ipmitool,
         identity: "33221100-5544-7766-8899-aabbccddeeff".into(),
         trusted: true,
+        tls_key: String::new(),
     });
     check("node-bmc.bin", Object::Node(node.clone()));
     node.spec.maintenance = true;

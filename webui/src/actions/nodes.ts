@@ -67,7 +67,7 @@ export function nodeActions(node: Node) {
         text('address', 'Address', '--address', { ...required, initial: node.spec?.bmc?.address }),
         text('user', 'User', '--user', { ...required, initial: node.spec?.bmc?.user }),
         secret('password', 'Password', NO_FLAG),
-        enumeration('BMC_ADAPTER', 'auto native ipmitool')('adapter', 'Adapter', '--adapter'),
+        enumeration('BMC_ADAPTER', 'auto native ipmitool redfish')('adapter', 'Adapter', '--adapter'),
         check('trustWiring', 'Accept it even if it reports another identity than the host', '--trust-wiring'),
       ],
     }),

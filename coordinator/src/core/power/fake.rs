@@ -244,6 +244,7 @@ mod tests {
             adapter: BmcAdapter::Auto,
             identity: identity.into(),
             trusted: false,
+            tls_key: String::new(),
         };
         BmcAccess { node: "hv1".parse().expect("a name"), bmc }
     }

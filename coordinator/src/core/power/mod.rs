@@ -67,6 +67,8 @@ pub enum PowerError {
         "the BMC at {address} is not the enrolled one: it reports the system GUID {found}, not {expected}"
     )]
     AnotherIdentity { address: String, expected: String, found: String },
+    #[error("the BMC at {address} has another TLS key than when it was set, so it did not get the password")]
+    AnotherKey { address: String },
     #[error("the BMC at {address} accepted the command, but still reports \"{reads}\" after {} s", after.as_secs())]
     NotReadBack { address: String, reads: PowerState, after: Duration },
     /// Neither adapter can communicate with the BMC.
@@ -81,7 +83,10 @@ impl PowerError {
     pub fn is_wrong(&self) -> bool {
         matches!(
             self,
-            PowerError::WrongPassword { .. } | PowerError::AnotherIdentity { .. } | PowerError::Sealed { .. }
+            PowerError::WrongPassword { .. }
+                | PowerError::AnotherIdentity { .. }
+                | PowerError::AnotherKey { .. }
+                | PowerError::Sealed { .. }
         )
     }
 }
@@ -100,6 +105,11 @@ pub trait Power: fmt::Debug + Send + Sync {
     /// The system GUID that the BMC reports, in the form of `pvc_model::bmc::identity`. Empty if the BMC
     /// can't report one.
     async fn identity(&self, access: &BmcAccess) -> Result<String, PowerError>;
+
+    /// The value for [`Bmc::tls_key`] of the server at a Redfish address. It gets no password.
+    async fn tls_key(&self, address: &str) -> Result<String, PowerError> {
+        Err(PowerError::Unreachable { address: address.to_owned() })
+    }
 }
 
 /// For coordinators that can't reach any BMC.

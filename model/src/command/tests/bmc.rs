@@ -18,6 +18,7 @@ fn bmc(address: &str, identity: &str) -> Bmc {
         adapter: BmcAdapter::Auto,
         identity: identity.into(),
         trusted: false,
+        tls_key: String::new(),
     }
 }
 
