@@ -52,6 +52,10 @@ pub struct Leaving {
     pub within_seconds: u32,
     /// No guest runs there, and none may start before the node is back.
     pub empty: bool,
+    /// The node has not announced it: the whole cluster is being shut down.
+    pub with_cluster: bool,
+    /// The daemon of `session` must power its host off.
+    pub power_off: bool,
 }
 
 impl Leaving {
@@ -80,6 +84,8 @@ mod tests {
             session: 1,
             within_seconds: 900,
             empty,
+            with_cluster: false,
+            power_off: false,
         };
         let s = Duration::from_secs;
         for policy in [OnShutdown::Move, OnShutdown::Stop] {

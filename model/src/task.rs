@@ -98,6 +98,9 @@ pub enum TaskKind {
         vms: u32,
     },
     ClusterBalance,
+    ClusterShutdown {
+        grace_seconds: u32,
+    },
     /// Upgrades the packages of the nodes. The cluster's `upgrade` has its state.
     ClusterUpgrade,
 }
@@ -167,6 +170,7 @@ impl TaskKind {
             TaskKind::NodeShutdown { .. } => "node.shutdown",
             TaskKind::NodeReady { .. } => "node.ready",
             TaskKind::ClusterBalance => "cluster.balance",
+            TaskKind::ClusterShutdown { .. } => "cluster.shutdown",
             TaskKind::ClusterUpgrade => "cluster.upgrade",
         }
     }
@@ -207,6 +211,7 @@ impl TaskKind {
             }
             TaskKind::NodeReady { .. } => &["bring VMs back"],
             TaskKind::ClusterBalance => &["move VMs"],
+            TaskKind::ClusterShutdown { .. } => &["shut VMs down", "power hosts off"],
             TaskKind::ClusterUpgrade => &["upgrade nodes"],
         }
     }

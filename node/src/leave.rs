@@ -8,17 +8,22 @@ use std::time::Duration;
 
 use pvc_model::Name;
 use pvc_model::leaving::{Leaving, OnShutdown};
+use pvc_process::Cmd;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::agent::SharedView;
 use crate::agent::lease::Lease;
 use crate::agent::link::{CoordinatorLink, LinkError};
+use crate::agent::view::NodeView;
 
 /// How long the shutdown is delayed at most. systemd forces a reboot half an hour after it was requested.
 pub const HOLD_UP: Duration = Duration::from_secs(900);
 /// If no leader has been reachable for this long, the daemon stops waiting.
 const LEADERLESS: Duration = Duration::from_secs(60);
 const AGAIN: Duration = Duration::from_secs(1);
+/// The other coordinators need the quorum to get their orders, and the client to see the end of the task.
+const POWER_OFF_DELAY: Duration = Duration::from_secs(3);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What `leave` depends on.
 pub struct Deps {
@@ -46,6 +51,10 @@ pub enum Left {
 /// Reports the shutdown and waits. Always returns within a bounded time.
 pub async fn leave(mut deps: Deps) -> Left {
     let until = Instant::now() + deps.within;
+    // In a shutdown of the cluster, there may be no leader any more.
+    if let Some(leaving) = order_to_power_off(&deps.view.borrow()) {
+        return over(leaving).unwrap_or(Left::NotInTime);
+    }
     if let Err(why) = announce(&deps).await {
         return Left::Unheard(why);
     }
@@ -70,6 +79,30 @@ pub async fn leave(mut deps: Deps) -> Left {
             // The agent has ended, so nothing will change. Wait for the time limit.
             sleep(AGAIN).await;
         }
+    }
+}
+
+fn order_to_power_off(view: &NodeView) -> Option<&Leaving> {
+    let leaving = view.node.as_ref()?.status.leaving.as_ref();
+    leaving.filter(|leaving| leaving.power_off && leaving.session == view.session)
+}
+
+/// Powers the host off when a shutdown of the cluster orders that.
+pub async fn power_off_when_ordered(mut view: SharedView, is_service: bool) {
+    if view.wait_for(|view| order_to_power_off(view).is_some()).await.is_err() {
+        return;
+    }
+    if !is_service {
+        return tracing::error!(
+            "the cluster shuts down, but this host stays on: systemd has not started this daemon"
+        );
+    }
+    tracing::warn!("the cluster shuts down; powering this host off");
+    sleep(POWER_OFF_DELAY).await;
+    if let Err(error) =
+        Cmd::new("systemctl").args(["poweroff", "--check-inhibitors=no"]).run(SYSTEMCTL_TIMEOUT).await
+    {
+        tracing::error!(%error, "could not power this host off");
     }
 }
 

@@ -76,6 +76,14 @@ pub enum ClusterCommand {
     },
     /// Install new packages on all nodes, one after the other. VMs keep running
     Upgrade(UpgradeArgs),
+    /// Shut all VMs down, then power all hosts off. The VMs start again when their hosts return
+    Shutdown {
+        /// Power off the VMs that still run after this time, up to 1h. A VM's own shorter --shutdown-grace counts
+        #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
+        grace: std::time::Duration,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Write a backup of the cluster's whole state to a file, and verify it
     Backup {
         /// Backup file. `-` writes to stdout

@@ -3,7 +3,8 @@
 use pvc_proto::v1::{
     AckFaultRequest, Admission, ArmRecoveryRequest, Balance, BalanceClusterRequest, ClusterStatus,
     DisarmRecoveryRequest, GetClusterStatusRequest, ListAuditRequest, ListFaultsRequest, PlanBalanceRequest,
-    ReleaseBrakeRequest, SetVoterRequest, TransferLeadershipRequest, UpdateClusterRequest, WhoAmIRequest,
+    ReleaseBrakeRequest, SetVoterRequest, ShutDownClusterRequest, TransferLeadershipRequest,
+    UpdateClusterRequest, WhoAmIRequest,
 };
 
 use super::{authority, backup, connection, history, upgrade};
@@ -73,6 +74,12 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
             let plan = cx.call(PlanBalanceRequest { consistency: 0 }).await?;
             let moved = || plan.steps.iter().map(|step| step.vm.clone()).collect();
             cx.reply(&plan, |colour| show::cluster::balance(&plan, colour), moved)
+        }
+        ClusterCommand::Shutdown { grace, wait } => {
+            cx.confirm("cluster", "all VMs are shut down, and all hosts are powered off")?;
+            let grace_seconds = u32::try_from(grace.as_secs()).unwrap_or(u32::MAX).max(1);
+            let task = cx.call(ShutDownClusterRequest { grace_seconds, request_id: request_id() }).await?;
+            follow::finish(cx, task, wait).await
         }
         ClusterCommand::Upgrade(args) => upgrade::run(cx, args).await,
         ClusterCommand::Backup { file, verify: true } => backup::verify(cx, &file).await,

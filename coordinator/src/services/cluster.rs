@@ -163,6 +163,12 @@ impl ClusterService for ClusterInfo {
         Ok(Response::new(v1::BalancePlan { steps: steps.collect(), revision: world.revision }))
     }
 
+    async fn shut_down_cluster(&self, request: Request<v1::ShutDownClusterRequest>) -> Reply<v1::Task> {
+        self.shared
+            .start(request, |request| Ok(Command::ShutDownCluster { grace_seconds: request.grace_seconds }))
+            .await
+    }
+
     async fn balance_cluster(&self, request: Request<v1::BalanceClusterRequest>) -> Reply<v1::Task> {
         self.shared.start(request, |_| Ok(Command::BalanceCluster)).await
     }

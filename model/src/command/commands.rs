@@ -230,6 +230,10 @@ pub enum Command {
         no_return: bool,
     },
     BalanceCluster,
+    /// 0: the default.
+    ShutDownCluster {
+        grace_seconds: u32,
+    },
 
     // Upgrades of the nodes' packages, requested by users
     /// Upgrades these nodes, one after the other. Empty: all nodes. `sight` has the answers of the selected hosts.

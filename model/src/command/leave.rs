@@ -38,21 +38,38 @@ pub(super) fn leave(
     if node.status.leaving.is_some() {
         return Ok(draft.finish_replying(Collection::Nodes, name));
     }
+    let since = draft.context.now;
+    announce(
+        &mut draft,
+        node,
+        Leaving {
+            since,
+            policy,
+            session,
+            within_seconds,
+            empty: false,
+            with_cluster: false,
+            power_off: false,
+        },
+    );
+    Ok(draft.finish_replying(Collection::Nodes, name))
+}
+
+/// Begins to empty the node.
+pub(super) fn announce(draft: &mut Draft<'_>, node: &Node, leaving: Leaving) {
+    let name = &node.meta.name;
     // This task replaces the node's previous one. A node in maintenance stays in maintenance, and VMs can't
     // return to it now.
-    if let Some(before) = running_task(world, node).map(|task| task.meta.name.clone()) {
+    if let Some(before) = running_task(&draft.world, node).map(|task| task.meta.name.clone()) {
         draft.end_task(&before, TaskState::Cancelled, "its host is being shut down");
     }
-    let left = guests_on(&draft.world, name);
-    let mut node = Node::clone(node);
-    let of = Subject::Node { uid: node.meta.uid, name: name.clone() };
-    let empty = left == 0 && !world.awaits(name);
-    node.status.leaving = Some(Leaving { since: draft.context.now, policy, session, within_seconds, empty });
-    put(&mut draft, node);
+    let (left, policy) = (guests_on(&draft.world, name), leaving.policy);
+    let empty = left == 0 && !draft.world.awaits(name);
+    set(draft, node, Leaving { empty, ..leaving });
     if policy != OnShutdown::Keep {
+        let of = Subject::Node { uid: node.meta.uid, name: name.clone() };
         draft.start_task(TaskKind::NodeShutdown { vms: left }, of);
     }
-    Ok(draft.finish_replying(Collection::Nodes, name))
 }
 
 /// Continues emptying a node whose host is being shut down.
@@ -137,7 +154,16 @@ pub(super) fn settle(draft: &mut Draft<'_>, name: &Name) {
     if node.status.leaving.as_ref().is_none_or(|leaving| leaving.session >= node.status.session) {
         return;
     }
-    let mut node = Node::clone(&node);
+    // During a shutdown of the cluster, its task decides that.
+    if super::shutdown::running(&draft.world).is_none() {
+        come_back(draft, &node);
+    }
+}
+
+/// The node takes VMs again, and its own ones start or return.
+pub(super) fn come_back(draft: &mut Draft<'_>, node: &Node) {
+    let name = &node.meta.name;
+    let mut node = node.clone();
     node.status.leaving = None;
     put(draft, node.clone());
     let running = running_task(&draft.world, &node);
@@ -152,7 +178,7 @@ pub(super) fn settle(draft: &mut Draft<'_>, name: &Name) {
     begin_return(draft, name, of);
 }
 
-fn set(draft: &mut Draft<'_>, node: &Node, leaving: Leaving) {
+pub(super) fn set(draft: &mut Draft<'_>, node: &Node, leaving: Leaving) {
     let mut node = node.clone();
     node.status.leaving = Some(leaving);
     put(draft, node);

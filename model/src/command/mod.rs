@@ -43,6 +43,7 @@ mod relocate;
 mod report;
 mod restore;
 mod rule;
+mod shutdown;
 mod storage;
 mod task;
 mod task_steps;
@@ -253,6 +254,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         }
         Command::ReadyNode { node, no_return } => ready::ready(world, node, *no_return, context),
         Command::BalanceCluster => balance::balance(world, context),
+        Command::ShutDownCluster { grace_seconds } => shutdown::begin(world, *grace_seconds, context),
         Command::AdvanceBalance { task, plan } => Ok(balance::advance(world, task, plan, context)),
         Command::BeginUpgrade { options, nodes, sight } => {
             upgrade::begin(world, *options, nodes, sight, context)

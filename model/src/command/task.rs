@@ -25,13 +25,16 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         return Err(Rejection::precondition("task-must-run", subject, "it has already ended")
             .help(format!("pvc task info {name}")));
     }
-    if context.below_admin && matches!(old.kind, TaskKind::OsdReplace { .. }) {
+    if context.below_admin
+        && matches!(old.kind, TaskKind::OsdReplace { .. } | TaskKind::ClusterShutdown { .. })
+    {
         return Err(Rejection::admin_only(subject));
     }
     let cancellable = match &old.kind {
         // Its outcome is decided.
         TaskKind::VmExport { .. } => old.stage < export::CLEANUP_STAGE || old.cancel_requested,
         TaskKind::ImageBuild { .. } => old.stage < image_build::CLEANUP_STAGE || old.cancel_requested,
+        TaskKind::ClusterShutdown { .. } => old.stage < super::shutdown::POWER_STAGE,
         TaskKind::VmStart
         | TaskKind::VmImport { .. }
         | TaskKind::VmRollBackAndStart { .. }

@@ -106,6 +106,9 @@ fn step(draft: &mut Draft<'_>, name: &Name) {
         // It deletes its snapshot even if the VM is gone.
         TaskKind::VmExport { off_at, .. } => return super::vm::export::step(draft, &task, *off_at),
         TaskKind::OsdReplace { .. } => return,
+        TaskKind::ClusterShutdown { grace_seconds } => {
+            return super::shutdown::step(draft, &task, *grace_seconds);
+        }
         TaskKind::VolumeMove { .. } if disk_move::step(draft, &task) => return,
         _ => {}
     }

@@ -68,6 +68,11 @@ pub fn resident_bytes() -> u64 {
     kib(&status, "VmRSS") * 1024
 }
 
+/// Whether systemd has started this process as a service.
+pub fn is_service() -> bool {
+    std::env::var_os("INVOCATION_ID").is_some()
+}
+
 /// Resolves when the daemon gets a signal to stop.
 pub async fn asked_to_stop() -> &'static str {
     let (Ok(mut term), Ok(mut int)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))

@@ -62,7 +62,7 @@ impl Places {
             tools: None,
             root: "/".into(),
             // systemd sets it for each service.
-            is_service: std::env::var_os("INVOCATION_ID").is_some(),
+            is_service: crate::daemon::system::is_service(),
             starts_within: STARTS_WITHIN,
             runner: Arc::new(RealRunner),
         }

@@ -26,6 +26,8 @@ impl From<&Leaving> for v1::Leaving {
             within_seconds: leaving.within_seconds,
             empty: leaving.empty,
             session: leaving.session,
+            with_cluster: leaving.with_cluster,
+            power_off: leaving.power_off,
         }
     }
 }
@@ -37,5 +39,7 @@ pub(super) fn leaving(at: &FieldPath<'_>, wire: &v1::Leaving) -> Result<Leaving,
         within_seconds: wire.within_seconds,
         empty: wire.empty,
         session: wire.session,
+        with_cluster: wire.with_cluster,
+        power_off: wire.power_off,
     })
 }

@@ -93,6 +93,7 @@ fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
         TaskKind::NodeFlush { vms, stop_unmovable } => {
             vec![("vms", vms.to_string()), ("stop_unmovable", stop_unmovable.to_string())]
         }
+        TaskKind::ClusterShutdown { grace_seconds } => vec![("grace_seconds", grace_seconds.to_string())],
         TaskKind::NodeReady { vms } | TaskKind::NodeShutdown { vms } => vec![("vms", vms.to_string())],
         TaskKind::VmStart
         | TaskKind::VmShutdown
@@ -146,6 +147,9 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
         "node.flush" => TaskKind::NodeFlush { vms: vms()?, stop_unmovable: flag("stop_unmovable") },
         "node.shutdown" => TaskKind::NodeShutdown { vms: vms()? },
         "node.ready" => TaskKind::NodeReady { vms: vms()? },
+        "cluster.shutdown" => {
+            TaskKind::ClusterShutdown { grace_seconds: number(&arguments, wire, "grace_seconds")? }
+        }
         "cluster.balance" => TaskKind::ClusterBalance,
         "cluster.upgrade" => TaskKind::ClusterUpgrade,
         "vm.remove" => TaskKind::VmDelete,

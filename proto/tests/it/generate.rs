@@ -177,6 +177,7 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
         TaskKind::VolumeResize,
         TaskKind::VolumeDelete,
         TaskKind::ClusterBalance,
+        TaskKind::ClusterShutdown { grace_seconds: 60 },
         TaskKind::ClusterUpgrade,
     ];
     prop_oneof![

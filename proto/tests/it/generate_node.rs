@@ -106,8 +106,9 @@ prop_compose! {
         within_seconds in any::<u32>(),
         session in any::<u64>(),
         empty in any::<bool>(),
+        (with_cluster, power_off) in any::<(bool, bool)>(),
     ) -> Leaving {
-        Leaving { since, policy, session, within_seconds, empty }
+        Leaving { since, policy, session, within_seconds, empty, with_cluster, power_off }
     }
 }
 

@@ -103,8 +103,15 @@ fn node() {
     });
     check("node-guard.bin", Object::Node(node));
     leaving.spec.on_shutdown = OnShutdown::Stop;
-    leaving.status.leaving =
-        Some(Leaving { since: at, policy: OnShutdown::Keep, session: 9, within_seconds: 900, empty: true });
+    leaving.status.leaving = Some(Leaving {
+        since: at,
+        policy: OnShutdown::Keep,
+        session: 9,
+        within_seconds: 900,
+        empty: true,
+        with_cluster: false,
+        power_off: false,
+    });
     leaving.status.facts.networks = [(name("storage"), "10.1.0.1".parse().unwrap())].into();
     check("node-leaving.bin", Object::Node(leaving.clone()));
     let state =

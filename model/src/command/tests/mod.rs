@@ -26,6 +26,7 @@ mod profiles;
 mod rules;
 mod running;
 mod saved_vms;
+mod shutdown;
 mod snapshots;
 mod storage;
 mod tasks;

@@ -51,6 +51,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         | TaskKind::NodeShutdown { .. }
         | TaskKind::NodeReady { .. }
         | TaskKind::ClusterBalance
+        | TaskKind::ClusterShutdown { .. }
         | TaskKind::ClusterUpgrade => {
             draft.end_task(&task.meta.name, TaskState::Failed, "no VM's task on a VM: a defect");
         }

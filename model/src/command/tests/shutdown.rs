@@ -1,0 +1,104 @@
+use crate::command::Command::*;
+use crate::name::Name;
+use crate::node::{NodeFacts, Reachability};
+use crate::task::{TaskKind, TaskState};
+use crate::testing::{Cluster, name};
+use crate::vm::ObservedPhase;
+
+/// hv1 is the coordinator. Each node runs a VM of its own name.
+fn shutting_down() -> (Cluster, Name) {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.running("hv1", "hv1");
+    c.running("hv2", "hv2");
+    c.ok(ShutDownCluster { grace_seconds: 60 });
+    advance(&mut c);
+    let task = c.world.tasks.values().find(|task| matches!(task.kind, TaskKind::ClusterShutdown { .. }));
+    let task = task.expect("a task").meta.name.clone();
+    (c, task)
+}
+
+/// What the leader does every second.
+fn advance(c: &mut Cluster) {
+    for name in c.world.running_tasks().map(|task| task.meta.name.clone()).collect::<Vec<_>>() {
+        drop(c.run(AdvanceTask { name }));
+    }
+}
+
+fn ordered_off(c: &Cluster) -> Vec<&str> {
+    let is_ordered = |node: &&std::sync::Arc<crate::Node>| {
+        node.status.leaving.as_ref().is_some_and(|it| it.power_off && it.session == node.status.session)
+    };
+    c.world.nodes.values().filter(is_ordered).map(|node| node.meta.name.as_str()).collect()
+}
+
+fn boots(c: &mut Cluster, node: &str) {
+    let facts = Some(NodeFacts {
+        cpus: 4,
+        memory_mib: 4096,
+        level: crate::feature::OURS.newest,
+        ..NodeFacts::default()
+    });
+    c.ok(Report { node: name(node), session: 2, vms: vec![], volumes: vec![], facts });
+    c.ok(SetReachability { node: name(node), reachability: Reachability::Reachable });
+}
+
+#[test]
+fn vms_end_first_then_hypervisors_then_coordinators_and_all_return() {
+    let (mut c, task) = shutting_down();
+    assert_eq!(c.ok(ShutDownCluster { grace_seconds: 0 }), 0, "it is the same task");
+    assert_eq!((c.vm("hv1").should_run(), c.vm("hv1").off_grace_seconds), (false, 60));
+    c.sees("hv2", ObservedPhase::Stopped);
+    advance(&mut c);
+    assert!(ordered_off(&c).is_empty(), "the VM on hv1 may need the OSDs of hv2");
+    c.sees("hv1", ObservedPhase::Stopped);
+    advance(&mut c);
+    assert_eq!(ordered_off(&c), ["hv2"]);
+    assert_eq!(c.rule(CancelTask { name: task.clone() }), "task-cancellable");
+    c.unreachable("hv2");
+    advance(&mut c);
+    assert_eq!(ordered_off(&c), ["hv1", "hv2"]);
+    assert_eq!(c.world.tasks[&task].state, TaskState::Succeeded);
+    assert!(c.world.nodes[&name("hv2")].is_excused(std::time::Duration::MAX));
+    for node in ["hv1", "hv2"] {
+        boots(&mut c, node);
+        assert!(c.vm(node).should_run() && c.vm(node).placed_on(&name(node)), "{node}");
+    }
+    assert!(ordered_off(&c).is_empty());
+}
+
+#[test]
+fn after_a_power_failure_in_the_middle_no_host_is_powered_off() {
+    let (mut c, task) = shutting_down();
+    for node in ["hv1", "hv2"] {
+        boots(&mut c, node);
+        c.sees(node, ObservedPhase::Stopped);
+        advance(&mut c);
+        assert!(ordered_off(&c).is_empty());
+    }
+    assert_eq!(c.world.tasks[&task].state, TaskState::Failed);
+    assert!(c.vm("hv1").should_run() && c.vm("hv2").should_run());
+}
+
+#[test]
+fn a_vm_that_never_ends_delays_it_for_a_limited_time() {
+    let (mut c, task) = shutting_down();
+    for _ in 0..2 {
+        c.now += 90_000;
+        advance(&mut c);
+    }
+    assert_eq!(ordered_off(&c), ["hv1", "hv2"]);
+    assert_eq!(c.world.tasks[&task].state, TaskState::Failed);
+    assert!(!c.world.nodes[&name("hv2")].is_excused(std::time::Duration::ZERO), "its VM may run");
+}
+
+#[test]
+fn a_cancelled_shutdown_starts_the_vms_again() {
+    let (mut c, task) = shutting_down();
+    c.sees("hv2", ObservedPhase::Stopped);
+    c.ok(CancelTask { name: task.clone() });
+    assert_eq!(c.world.tasks[&task].state, TaskState::Cancelled);
+    c.sees("hv1", ObservedPhase::Stopped);
+    advance(&mut c);
+    assert!(c.vm("hv1").should_run() && c.vm("hv2").should_run());
+    assert!(c.world.nodes.values().all(|node| node.status.leaving.is_none()));
+}
