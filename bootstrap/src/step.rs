@@ -76,7 +76,7 @@ pub async fn run<C: Send + Sync>(
             }
             Finding::Missing(missing) => missing,
         };
-        progress(&format!("{name}: {missing}"));
+        progress(&format!("{name}: setting up: {missing}"));
         step.act(context).await.map_err(|source| StepError::Act { step: name, source: source.into() })?;
         acted += 1;
         if let Finding::Missing(missing) = step.check(context).await.map_err(check_failed)? {

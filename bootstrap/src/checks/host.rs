@@ -80,6 +80,16 @@ fn judge_virtualization(wanted: VirtType, cpuinfo: &str, has_kvm: bool, architec
     };
     let firmware = "enable virtualization (Intel VT-x, AMD SVM) in the firmware settings; if this host is a VM \
                     itself, its hypervisor must allow nested virtualization";
+    if architecture != "x86_64" {
+        return Check::new(
+            NAME,
+            Level::Error,
+            format!("PVC runs VMs only on amd64 hosts, and this one is {architecture}"),
+        )
+        .help(
+            "for a coordinator without VMs, use --force, and then `pvc node update NODE --schedulable false`",
+        );
+    }
     match (wanted, has_kvm) {
         (VirtType::Qemu, _) => Check::ok(NAME, "not used: VMs run by plain emulation, which is slow"),
         (VirtType::Kvm, true) => Check::ok(NAME, "the processor runs VMs"),
@@ -88,10 +98,9 @@ fn judge_virtualization(wanted: VirtType, cpuinfo: &str, has_kvm: bool, architec
             let says = "the processor can run VMs, but there is no /dev/kvm";
             missing(says, &format!("`modprobe {module}`; if that fails, {firmware}"))
         }
-        (VirtType::Kvm, false) if architecture == "x86_64" => {
+        (VirtType::Kvm, false) => {
             missing("the processor does not offer virtualization, or it is disabled", firmware)
         }
-        (VirtType::Kvm, false) => missing("there is no /dev/kvm", "see `dmesg | grep -i kvm`"),
     }
 }
 

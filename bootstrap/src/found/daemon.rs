@@ -44,7 +44,7 @@ impl Step<HostSetup> for DaemonRuns {
         Ok(if answers_as(setup.listen(), &setup.node, &credentials).await? {
             Finding::InPlace
         } else {
-            Finding::Missing(format!("pvcd does not answer as node {} at {}", setup.node, setup.listen()))
+            Finding::Missing(format!("a running service for node {} at {}", setup.node, setup.listen()))
         })
     }
 

@@ -152,7 +152,7 @@ impl Step<HostSetup> for Libvirtd {
         } else {
             let (node, address) = (&setup.node, setup.address);
             Finding::Missing(format!(
-                "libvirtd does not answer as node {node} at {address}, port {LIBVIRT_TLS_PORT}"
+                "a running libvirtd for node {node} at {address}, port {LIBVIRT_TLS_PORT}"
             ))
         })
     }

@@ -56,14 +56,22 @@ pub async fn after_founding(setup: &HostSetup, answers: &Answers, survey: &Surve
     if setup.storage.is_empty() && !answers.storage.contains(&Pool::Ceph) {
         text += "\nVMs need storage: `pvc storage ceph init`, or `pvc storage pool add --help`.\n";
     }
-    text += "\nStart the web interface when all coordinators have joined: `pvc api deploy`.\n";
-    let subnet = free_subnet(survey);
+    let (subnet, device) = (
+        free_subnet(survey),
+        setup.network.upstream_device.as_ref().or(setup.network.cluster_device.as_ref()),
+    );
+    let device = device.map_or("DEVICE", String::as_str);
     let _ = write!(
         text,
-        "\nCreate a network and a VM in it:\n\
-         \x20   pvc network add 1001 -d lan -n lan.example.org -i {subnet}.0/24 -g {subnet}.1 --dhcp {subnet}.100-{subnet}.199\n\
-         \x20   pvc vm define web1 --vcpus 2 --memory 2G --disk web1-root:10G --nic network=1001\n\
-         \x20   pvc vm start web1"
+        "\nWhen the hosts have joined and have storage, give the cluster an unused address of your site, and start the web interface:\n\
+         \x20   pvc cluster set --floating-address ADDRESS/PREFIX --floating-device {device}\n\
+         \x20   apt-get install mmdebstrap pvc-api pvc-web\n\
+         \x20   pvc api deploy\n\
+         \nCreate a network with NAT, Debian's image, and a VM:\n\
+         \x20   pvc network add 1001 -d lan -n lan.example.org -i {subnet}.0/24 -g {subnet}.1 --dhcp {subnet}.100-{subnet}.199 --nat\n\
+         \x20   pvc image build debian-13\n\
+         \x20   pvc vm create web1 --image debian-13 --nic network=lan --ssh-key ~/.ssh/id_ed25519.pub --start\n\
+         \n`pvc cluster create` on your own machine does all this for new hosts."
     );
     text
 }
@@ -107,7 +115,7 @@ pub async fn found_ceph(setup: &HostSetup) -> String {
 }
 
 pub async fn after_joining(setup: &HostSetup, survey: &Survey) -> String {
-    let mut text = "\nNext, on the first host: `pvc node list` shows all hosts.".to_owned();
+    let mut text = "\nNext, on a coordinator: `pvc node list` shows all hosts.".to_owned();
     // A host that has joined again may still have its BMC.
     let known = has_bmc(setup).await.unwrap_or(false);
     if let Some(bmc) = survey.bmc.as_ref().filter(|_| !known) {
@@ -189,7 +197,13 @@ mod tests {
         let mut survey = survey();
         assert_eq!(free_subnet(&survey), "10.1.0");
         let address = "10.1.7.3".parse().unwrap();
-        survey.places.push(Place { address, device: "eth2".to_owned(), default_route: false });
+        survey.places.push(Place {
+            prefix: 24,
+            mtu: 1500,
+            address,
+            device: "eth2".to_owned(),
+            default_route: false,
+        });
         assert_eq!(free_subnet(&survey), "192.168.100");
     }
 }

@@ -64,6 +64,9 @@ pub fn join(answers: &mut Answers, survey: &Survey, mut console: Option<&mut Con
     if answers.address.is_none() {
         answers.address = Some(towards(&answers.coordinator, survey)?);
     }
+    if answers.upstream_device.is_none() {
+        answers.upstream_device = Some(upstream(answers, survey, None)?);
+    }
     Ok(())
 }
 
@@ -88,7 +91,7 @@ fn address(survey: &Survey, console: Option<&mut Console>) -> anyhow::Result<IpA
         "\nThe hosts of the cluster reach each other by their addresses in one network. This host has:",
     );
     for place in &survey.places {
-        let Place { address, device, default_route } = place;
+        let Place { address, device, default_route, .. } = place;
         let note = if *default_route { ", which has the default route" } else { "" };
         console.tell(&format!("  {address} on {device}{note}"));
     }
@@ -231,6 +234,8 @@ mod tests {
         let mut survey = survey();
         survey.places.push(Place {
             address: "127.0.0.1".parse().unwrap(),
+            prefix: 8,
+            mtu: 1500,
             device: "eth3".to_owned(),
             default_route: false,
         });
@@ -242,6 +247,7 @@ mod tests {
         assert_eq!(answers.coordinator, ["127.0.0.1:7741"]);
         assert_eq!(answers.token, Some(token.expose()));
         assert_eq!(answers.address, "127.0.0.1".parse().ok());
+        assert_eq!(answers.upstream_device.as_deref(), Some("eth0"), "it has the default route");
         assert!(screen.text().contains("must be HOST or HOST:PORT"), "{}", screen.text());
 
         for (answers, says) in [

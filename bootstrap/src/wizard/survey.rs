@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::tool;
 
@@ -14,8 +14,9 @@ use crate::tool;
 const BMC_LIMIT: Duration = Duration::from_secs(10);
 const IPMI_DEVICES: [&str; 3] = ["/dev/ipmi0", "/dev/ipmi/0", "/dev/ipmidev/0"];
 /// Beginnings of the names of devices that programs create for guests and containers.
-const FOR_GUESTS: [&str; 10] =
-    ["virbr", "vnet", "tap", "docker", "veth", "cni", "podman", "lxc", "vmbr", "vxlan"];
+const FOR_GUESTS: [&str; 9] = ["virbr", "vnet", "tap", "docker", "veth", "cni", "podman", "lxc", "vxlan"];
+/// The beginning of the alias of each device of a client network.
+const OWN_ALIAS: &str = "pvc network ";
 /// File systems that several hosts can mount at the same time.
 const SHARED: [&str; 14] = [
     "nfs",
@@ -35,9 +36,11 @@ const SHARED: [&str; 14] = [
 ];
 
 /// An address of this host that may be the one in the cluster network.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Place {
     pub address: IpAddr,
+    pub prefix: u8,
+    pub mtu: u32,
     pub device: String,
     /// The default route leads through this device.
     pub default_route: bool,
@@ -57,7 +60,7 @@ impl Mount {
 }
 
 /// The BMC of this host, as it describes itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FoundBmc {
     pub address: IpAddr,
     /// A user who may switch the host off. `None`: the BMC names none.
@@ -81,6 +84,8 @@ pub struct Survey {
 #[serde(default)]
 struct Link {
     ifname: String,
+    ifalias: String,
+    mtu: u32,
     addr_info: Vec<Address>,
 }
 
@@ -88,6 +93,7 @@ struct Link {
 #[serde(default)]
 struct Address {
     local: Option<IpAddr>,
+    prefixlen: u8,
     scope: String,
 }
 
@@ -99,7 +105,7 @@ struct Route {
 
 impl Survey {
     pub async fn take() -> anyhow::Result<Self> {
-        let links = tool::ip(&["-j", "address", "show", "up"]).await?;
+        let links = tool::ip(&["-j", "-details", "address", "show", "up"]).await?;
         let routes = tool::ip(&["-j", "route", "show", "default"]).await?;
         let mut survey = Survey {
             hostname: hostname()?,
@@ -118,16 +124,23 @@ impl Survey {
             if routes.trim().is_empty() { vec![] } else { serde_json::from_str(routes)? };
         self.default_device = routes.into_iter().map(|route| route.dev).find(|device| !device.is_empty());
         for link in links {
-            if matches!(link.ifname.as_str(), "" | "lo") || is_for_guests(&link.ifname) {
+            if matches!(link.ifname.as_str(), "" | "lo")
+                || is_for_guests(&link.ifname)
+                || link.ifalias.starts_with(OWN_ALIAS)
+            {
                 continue;
             }
             let default_route = self.default_device.as_ref() == Some(&link.ifname);
             let global = link.addr_info.iter().filter(|address| address.scope == "global");
-            self.places.extend(global.filter_map(|found| found.local).map(|address| Place {
-                address,
-                device: link.ifname.clone(),
-                default_route,
-            }));
+            self.places.extend(global.filter_map(|found| Some((found.local?, found.prefixlen))).map(
+                |(address, prefix)| Place {
+                    address,
+                    prefix,
+                    mtu: link.mtu,
+                    device: link.ifname.clone(),
+                    default_route,
+                },
+            ));
             self.devices.push(link.ifname);
         }
         // The cluster network should be private, and the overlays need IPv4.
@@ -238,6 +251,15 @@ pub mod tests {
         let mut alone = Survey::default();
         alone.take_networks("[]", "").unwrap();
         assert!(alone.places.is_empty() && alone.default_device.is_none());
+    }
+
+    #[test]
+    fn a_bridge_of_the_site_is_offered_and_one_of_a_client_network_is_not() {
+        let links = r#"[{"ifname":"vmbr0","addr_info":[{"local":"10.0.0.11","scope":"global"}]},
+            {"ifname":"vmbr1001","ifalias":"pvc network 1001","addr_info":[{"local":"10.1.0.1","scope":"global"}]}]"#;
+        let mut survey = Survey::default();
+        survey.take_networks(links, "").unwrap();
+        assert_eq!((survey.places.len(), survey.devices), (1, vec!["vmbr0".to_owned()]));
     }
 
     #[test]
