@@ -43,6 +43,7 @@ help:
 	@echo "make hosts        the same, then an upgrade of three such hosts under running VMs, in which one of them dies, and a"
 	@echo "                  blank server that boots from the network and becomes a node"
 	@echo "make images       Debian's own image, made from packages, becomes VMs and another image on a local cluster"
+	@echo "make tutorial     the commands of docs/tutorial.md on whole hosts; then a dead host is replaced, and the cluster shuts down"
 	@echo "make ceph         whole Debian 12 and 13 hosts found one Ceph cluster; then disks, monitors and hosts die under 16 writing VMs"
 	@echo "make volumes      every operation on volumes in directories and Ceph, while the host that works on it dies"
 	@echo "make disasters    the commands of docs/recover.md, on clusters with Ceph and data"
@@ -113,7 +114,7 @@ test: deps lint sushy-tools test-python
 	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
 
-LONG := test-examples test-demo repo images web api-vms hosts ceph volumes disasters devices chaos
+LONG := test-examples test-demo repo images web api-vms hosts tutorial ceph volumes disasters devices chaos
 test-long:
 	@scripts/test-long.sh $(TARGET)/test-long $(LONG)
 
@@ -169,6 +170,9 @@ test-packages: deps
 
 test-hosts: test-packages
 	$(AS_ROOT) scripts/real-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/real-hosts
+
+tutorial: test-packages
+	$(AS_ROOT) scripts/tutorial.py --packages $(TARGET)/test-packages --keep-logs $(TARGET)/tutorial
 
 ceph: test-hosts
 	$(AS_ROOT) scripts/ceph-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/ceph-hosts

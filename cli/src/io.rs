@@ -77,13 +77,18 @@ impl Io {
 
     /// Asks a question on stderr and reads the answer from stdin. Returns true only for "y" and "yes".
     pub fn ask(&mut self, question: &str) -> bool {
-        let _ = write!(self.err, "{} [y/N] ", shown_lines(question));
+        let answer = self.ask_line(&format!("{question} [y/N] "));
+        matches!(answer.as_deref(), Some("y" | "Y" | "yes" | "Yes"))
+    }
+
+    /// Shows a prompt on stderr, and reads one line from stdin. `None`: the input has ended.
+    pub fn ask_line(&mut self, prompt: &str) -> Option<String> {
+        let _ = write!(self.err, "{}", shown_lines(prompt));
         let _ = self.err.flush();
-        let Some(input) = self.input.take() else { return false };
-        let mut reader = io::BufReader::new(input);
+        let mut reader = io::BufReader::new(self.input.take()?);
         let mut answer = String::new();
         let read = reader.read_line(&mut answer);
         self.input = Some(Box::new(reader));
-        read.is_ok() && matches!(answer.trim(), "y" | "Y" | "yes" | "Yes")
+        read.is_ok_and(|bytes| bytes > 0).then(|| answer.trim().to_owned())
     }
 }

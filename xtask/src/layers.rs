@@ -46,7 +46,15 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     (
         "cli",
         "pvc-cli",
-        &["pvc-model", "pvc-proto", "pvc-identity", "pvc-client", "pvc-process", "raft-store"],
+        &[
+            "pvc-atomic-file",
+            "pvc-model",
+            "pvc-proto",
+            "pvc-identity",
+            "pvc-client",
+            "pvc-process",
+            "raft-store",
+        ],
     ),
     (
         "bootstrap",

@@ -9,6 +9,7 @@ mod local;
 mod recover;
 mod rejoin;
 mod service;
+mod survey;
 mod web;
 
 use std::process::ExitCode;
@@ -55,6 +56,12 @@ enum Command {
     /// Install the server that runs this. Only for servers that have booted from the network of a cluster
     #[command(hide = true)]
     Install,
+    /// Describe this host for `pvc cluster create`
+    #[command(hide = true)]
+    Survey(survey::SurveyArgs),
+    /// Print those of these addresses that no neighbour has
+    #[command(hide = true)]
+    Unused { addresses: Vec<std::net::IpAddr> },
     /// Manage the small guest system for tests and demos: the same as `pvc-local guest`
     #[command(disable_help_flag = true)]
     Guest(local::LocalArgs),
@@ -76,6 +83,8 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Command::VmImage(args) => block_on(args.run()),
         Command::ServiceCertificate(args) => args.run(),
         Command::Web(args) => block_on(args.run()),
+        Command::Survey(args) => block_on(args.run()),
+        Command::Unused { addresses } => block_on(survey::unused(addresses)),
         Command::Install => block_on(install::run()),
     }
 }

@@ -10,6 +10,8 @@ use super::{Last, Wait, parse_duration};
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
+    /// Make a cluster of Debian servers, over ssh: with storage, a network, an image and the web interface
+    Create(Box<super::install::Create>),
     /// Show the state and health of the cluster
     Status,
     /// Show the cluster's past events: changes of the primary, storm brake, restores

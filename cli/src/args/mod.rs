@@ -12,6 +12,7 @@ pub mod connectivity;
 pub mod enrollment;
 pub mod guest;
 pub mod image;
+pub mod install;
 pub mod network;
 pub mod network_parts;
 pub mod network_translation;

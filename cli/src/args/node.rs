@@ -101,6 +101,8 @@ pub enum NodeCommand {
     },
     #[command(flatten)]
     Enrollment(EnrollmentCommand),
+    /// Make a Debian server a node of this cluster, over ssh, or let it replace a dead node
+    Add(Box<super::install::AddNode>),
     /// Remove a node that has no VMs. Its certificate is then refused
     Remove { node: String },
 }

@@ -10,6 +10,7 @@ mod cluster;
 mod connection;
 mod enrollment;
 mod history;
+mod install;
 mod login;
 mod logs;
 mod network;

@@ -107,6 +107,7 @@ pub async fn run(cx: &mut Context<'_>, command: NodeCommand) -> Result<(), Failu
                 format!("the cluster no longer waits for {subject}; it still waits for {left} nodes"),
             )
         }
+        NodeCommand::Add(add) => super::install::add_node(cx, *add).await,
         NodeCommand::Remove { node } => {
             let subject = format!("node/{node}");
             let pointing = Pointing::at(&node, cx).await?;

@@ -1,0 +1,82 @@
+//! Settings in files: the user's own, and those that an unfinished `pvc cluster create` has kept.
+
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use pvc_atomic_file::AtomicFile;
+
+use crate::args::install::Settings;
+use crate::commands::connection;
+use crate::failure::{Exit, Failure};
+use crate::input;
+
+/// It has passwords, so only its owner can read it.
+pub struct Kept(PathBuf);
+
+impl Kept {
+    /// The first host identifies the run, so that another host can be left out or replaced in the next one.
+    pub fn of(hosts: &[String]) -> Result<Self, Failure> {
+        let first = hosts[0].replace(|c: char| !c.is_ascii_alphanumeric() && !".-@".contains(c), "_");
+        Ok(Kept(connection::own()?.0.with_file_name(format!("create-{first}.toml"))))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn read(&self) -> Result<Option<Settings>, Failure> {
+        self.0.exists().then(|| read_file(&self.0)).transpose()
+    }
+
+    pub fn write(&self, settings: &Settings) -> Result<(), Failure> {
+        let failed = |error: std::io::Error| {
+            Failure::new(Exit::Other, self.0.display().to_string(), error.to_string())
+        };
+        let folder = self.0.parent().unwrap_or(Path::new("."));
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
+        AtomicFile::durable(0o600).write(&self.0, table(settings).to_string()).map_err(failed)
+    }
+
+    pub fn forget(&self) -> Result<(), Failure> {
+        Ok(std::fs::remove_file(&self.0)?)
+    }
+}
+
+pub fn read_file(path: &Path) -> Result<Settings, Failure> {
+    let text = input::file(path)?;
+    // The error's own text would show the line, which may have a password.
+    toml::from_str(&text).map_err(|error| {
+        let line = text[..error.span().map_or(0, |span| span.start)].matches('\n').count() + 1;
+        Failure::usage(path.display().to_string(), format!("line {line}: {}", error.message()))
+    })
+}
+
+/// The first one that has a setting decides it.
+pub fn merged(all: [Option<Settings>; 3]) -> Settings {
+    let tables = all.iter().flatten().rev().flat_map(table);
+    toml::Table::from_iter(tables).try_into().expect("each key is from a Settings")
+}
+
+fn table(settings: &Settings) -> toml::Table {
+    toml::Table::try_from(settings).expect("settings are texts and numbers")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_count_before_the_file_and_an_error_shows_no_password() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}name = \"file\"\r\ncoordinators = 5\r\n").unwrap();
+        let options = Settings { name: Some("option".to_owned()), ..Settings::default() };
+        let all = merged([Some(options), read_file(file.path()).ok(), None]);
+        assert_eq!((all.name.as_deref(), all.coordinators), (Some("option"), Some(5)));
+        std::fs::write(&file, "name = \"a\"\nbmc-pasword = \"hunter2\"\n").unwrap();
+        let detail = read_file(file.path()).unwrap_err().detail;
+        assert!(
+            detail.starts_with("line 2: unknown field `bmc-pasword`") && !detail.contains("hunter2"),
+            "{detail}"
+        );
+    }
+}

@@ -1,0 +1,141 @@
+//! Installs Debian packages on a host. PVC's own come from a directory of this machine, a repository, or the host's sources.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use super::ssh::{Input, Ssh};
+use crate::failure::Failure;
+
+/// With what `pvcd` recommends.
+pub const NODE: &[&str] = &["pvcd", "pvc", "openipmi", "ovmf", "swtpm", "swtpm-tools"];
+pub const CEPH: &[&str] = &["ceph-mon", "ceph-mgr", "ceph-osd", "ceph-common", "qemu-block-extra"];
+pub const WEB: &[&str] = &["pvc-api", "pvc-web"];
+pub const IMAGES: &[&str] = &["mmdebstrap"];
+
+const UPLOADS: &str = "/var/cache/pvc-install";
+const SOURCES: &str = "/etc/apt/sources.list.d/pvc.list";
+const WRITE: &str = r#"mkdir -p "$(dirname "$1")" && cat >"$1" && chmod 644 "$1""#;
+/// Fresh hosts often run their first automatic update. apt-get explains its errors on stdout.
+const APT_GET: [&str; 4] = ["sh", "-c", r#"apt-get -q -y -o DPkg::Lock::Timeout=600 "$@" >&2"#, "sh"];
+
+pub enum Source {
+    HostSources,
+    Directory(PathBuf),
+    Repository { url: String, key: PathBuf },
+}
+
+impl Source {
+    pub fn of(packages: Option<&str>, key: Option<&str>) -> Result<Self, Failure> {
+        let wrong = |detail: String| Failure::usage("--packages", detail);
+        match (packages, key) {
+            (None, _) => Ok(Source::HostSources),
+            (Some(url), _) if url.contains("://") && url.contains(char::is_whitespace) => {
+                Err(wrong("a URL has no spaces".to_owned()))
+            }
+            (Some(url), Some(key)) if url.contains("://") => {
+                Ok(Source::Repository { url: url.to_owned(), key: key.into() })
+            }
+            (Some(url), None) if url.contains("://") => {
+                Err(wrong("a repository needs its key: --packages-key FILE".to_owned()))
+            }
+            (Some(directory), _) if Path::new(directory).is_dir() => Ok(Source::Directory(directory.into())),
+            (Some(directory), _) => {
+                Err(wrong(format!("{directory} is no directory")).help("`make deb` writes target/packages"))
+            }
+        }
+    }
+
+    /// Installs those that are missing. An installed version stays.
+    pub async fn install(&self, ssh: &Ssh, packages: &[&str]) -> Result<(), Failure> {
+        let states = ssh
+            .run(&["dpkg-query", "--show", "--showformat=${db:Status-Status} ${Package}\n"], Input::None)
+            .await?;
+        let is_installed =
+            |package: &&str| states.lines().any(|line| line.strip_prefix("installed ") == Some(package));
+        let mut missing = Vec::new();
+        for package in packages.iter().copied().filter(|package| !is_installed(package)) {
+            missing.push(self.provide(ssh, package).await?);
+        }
+        if missing.is_empty() {
+            return Ok(());
+        }
+        // An installation may have been interrupted. If another one runs, apt-get waits for it.
+        drop(ssh.run(&["dpkg", "--configure", "--pending"], Input::None).await);
+        ssh.run(&[&APT_GET[..], &["update"]].concat(), Input::None).await?;
+        let missing: Vec<&str> = missing.iter().map(String::as_str).collect();
+        let installed = ssh
+            .run(&[&APT_GET[..], &["install", "--no-install-recommends"], &missing].concat(), Input::None)
+            .await;
+        installed.map_err(|failure| match self {
+            Source::HostSources if failure.detail.contains("locate package pvc") => {
+                failure.help("name the packages: --packages DIR")
+            }
+            _ => failure,
+        })?;
+        ssh.run(&["rm", "-rf", UPLOADS], Input::None).await.map(drop)
+    }
+
+    /// Returns the argument for `apt-get install`.
+    async fn provide(&self, ssh: &Ssh, package: &str) -> Result<String, Failure> {
+        match self {
+            Source::Directory(directory) if package.starts_with("pvc") => {
+                let architecture = ssh.run(&["dpkg", "--print-architecture"], Input::None).await?;
+                let there = format!("{UPLOADS}/{package}.deb");
+                upload(ssh, &file_of(directory, package, architecture.trim())?, &there).await?;
+                return Ok(there);
+            }
+            Source::Repository { url, key } if package.starts_with("pvc") => {
+                let is_text = std::fs::read(key).is_ok_and(|bytes| bytes.starts_with(b"-----BEGIN"));
+                let there = format!("/etc/apt/keyrings/pvc.{}", if is_text { "asc" } else { "gpg" });
+                upload(ssh, key, &there).await?;
+                ssh.run(
+                    &["sh", "-c", WRITE, "sh", SOURCES],
+                    Input::Text(format!("deb [signed-by={there}] {url} ./\n")),
+                )
+                .await?;
+            }
+            _ => {}
+        }
+        Ok(package.to_owned())
+    }
+}
+
+async fn upload(ssh: &Ssh, here: &Path, there: &str) -> Result<(), Failure> {
+    let file =
+        File::open(here).map_err(|error| Failure::usage(here.display().to_string(), error.to_string()))?;
+    ssh.run(&["sh", "-c", WRITE, "sh", there], Input::File(file)).await.map(drop)
+}
+
+/// Files of packages are named PACKAGE_VERSION_ARCHITECTURE.deb.
+fn file_of(directory: &Path, package: &str, architecture: &str) -> Result<PathBuf, Failure> {
+    let is_it = |path: &PathBuf| {
+        let name = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".deb")).unwrap_or_default();
+        matches!(Vec::from_iter(name.split('_'))[..], [it, _, of] if it == package && (of == architecture || of == "all"))
+    };
+    let mut found: Vec<PathBuf> =
+        std::fs::read_dir(directory)?.flatten().map(|entry| entry.path()).filter(is_it).collect();
+    let detail = match found.len() {
+        1 => return Ok(found.remove(0)),
+        0 => format!("it has no package {package} for {architecture}"),
+        _ => format!("it has several versions of {package}; keep one"),
+    };
+    Err(Failure::usage(directory.display().to_string(), detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_package_is_chosen_by_its_whole_name_and_the_architecture() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["pvc_1_amd64", "pvc_1_arm64", "pvcd_1_amd64", "pvcd_2_amd64", "pvc-web_1_all"] {
+            File::create(folder.path().join(format!("{name}.deb"))).unwrap();
+        }
+        let file = |package| file_of(folder.path(), package, "amd64").map_err(|failure| failure.detail);
+        assert!(file("pvc").unwrap().ends_with("pvc_1_amd64.deb"));
+        assert!(file("pvc-web").unwrap().ends_with("pvc-web_1_all.deb"));
+        assert!(file("pvcd").unwrap_err().contains("several versions"));
+        assert!(file("pvc-api").unwrap_err().contains("no package pvc-api for amd64"));
+    }
+}

@@ -1,0 +1,319 @@
+//! Complete settings, checked against the hosts, and their text for the user's yes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::net::IpAddr;
+
+use ipnet::{IpNet, Ipv4Net};
+
+use super::host::{Host, Survey};
+use crate::args::install::{Settings, Web};
+use crate::failure::Failure;
+
+pub const NONE: &str = "none";
+pub const CEPH: &str = "ceph";
+const IMAGES: [&str; 2] = ["debian-13", "debian-12"];
+const REPLICAS: usize = 3;
+/// What VXLAN adds to each packet.
+const TUNNEL_BYTES: u32 = 50;
+
+/// Node and device.
+pub type Disks = BTreeSet<(String, String)>;
+
+pub struct Plan {
+    pub name: String,
+    pub virt_type: String,
+    pub coordinators: usize,
+    /// Of each host, in the cluster network.
+    pub addresses: Vec<IpAddr>,
+    pub storage: Storage,
+    pub disks: Disks,
+    pub floating: Option<Floating>,
+    pub subnet: Option<Ipv4Net>,
+    pub image: Option<String>,
+    pub web: Web,
+    /// Addresses by node.
+    pub bmcs: BTreeMap<String, String>,
+    pub bmc_user: String,
+    /// Empty: the BMCs are not set.
+    pub bmc_password: String,
+    pub admin_password: String,
+    /// The user does not know the password yet.
+    pub shows_password: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Storage {
+    None,
+    Ceph,
+    Directory(String),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Floating {
+    pub address: IpNet,
+    pub device: String,
+}
+
+impl Plan {
+    pub fn of(settings: &Settings, hosts: &[Host]) -> Result<Self, Failure> {
+        Self::of_surveys(settings, &Vec::from_iter(hosts.iter().map(|host| &host.survey)))
+    }
+
+    fn of_surveys(settings: &Settings, surveys: &[&Survey]) -> Result<Self, Failure> {
+        let text = |setting: &Option<String>| setting.clone().unwrap_or_default();
+        let coordinators = settings.coordinators.unwrap_or(if surveys.len() < 3 { 1 } else { 3 });
+        if ![1, 3, 5].contains(&coordinators) || coordinators > surveys.len() {
+            return Err(Failure::usage(
+                "--coordinators",
+                format!("must be 1, 3 or 5, and at most the {} hosts", surveys.len()),
+            ));
+        }
+        let storage = storage(&text(&settings.storage))?;
+        let has_storage = storage != Storage::None;
+        let image = settings.image.as_deref().unwrap_or(if has_storage { IMAGES[0] } else { NONE });
+        if !is_none(image) && !IMAGES.contains(&image) {
+            return Err(Failure::usage("--image", "must be debian-13, debian-12 or none"));
+        }
+        admin_password(&text(&settings.admin_password))?;
+        let plan = Plan {
+            name: cluster_name(&text(&settings.name))?,
+            virt_type: settings.virt_type.clone().unwrap_or_else(|| "kvm".to_owned()),
+            coordinators,
+            addresses: addresses(&text(&settings.cluster_network), surveys)?,
+            disks: if storage == Storage::Ceph {
+                disks(&text(&settings.disks), surveys)?
+            } else {
+                Disks::new()
+            },
+            storage,
+            floating: floating(&text(&settings.floating_address), &surveys[..coordinators])?,
+            subnet: vm_subnet(&text(&settings.subnet), surveys)?,
+            image: (!is_none(image)).then(|| image.to_owned()),
+            web: settings.web.unwrap_or(Web::Vms),
+            bmcs: bmcs(&text(&settings.bmcs), surveys)?,
+            bmc_user: text(&settings.bmc_user),
+            bmc_password: text(&settings.bmc_password),
+            admin_password: text(&settings.admin_password),
+            shows_password: settings.generated_password.is_some()
+                && settings.generated_password == settings.admin_password,
+        };
+        let elsewhere = "or run it elsewhere: --web coordinators, or --web none";
+        if plan.storage == Storage::Ceph && plan.replicas() < 2 {
+            Err(Failure::usage("--disks", "Ceph needs disks on two hosts at least, better three"))
+        } else if plan.web == Web::Vms && !has_storage {
+            Err(Failure::usage("--storage", "the VMs of the web interface need storage")
+                .help(format!("choose some, {elsewhere}")))
+        } else if plan.web == Web::Vms && plan.floating.is_none() {
+            Err(Failure::usage("--floating-address", "the VMs of the web interface need one")
+                .help(format!("name an unused address, {elsewhere}")))
+        } else if plan.image.is_some() && !has_storage {
+            Err(Failure::usage("--image", "an image needs storage"))
+        } else {
+            Ok(plan)
+        }
+    }
+
+    pub fn replicas(&self) -> usize {
+        BTreeSet::from_iter(self.disks.iter().map(|(node, _)| node)).len().min(REPLICAS)
+    }
+
+    pub fn text(&self, hosts: &[Host]) -> String {
+        let mut text = format!("The cluster {}:\n", self.name);
+        let mut row = |what: &str, value: String| _ = writeln!(text, "  {what:<17} {value}");
+        for (index, (host, address)) in hosts.iter().zip(&self.addresses).enumerate() {
+            let role = if index < self.coordinators { "coordinator" } else { "hypervisor" };
+            let bmc = self.bmcs.get(host.name()).filter(|_| !self.bmc_password.is_empty());
+            row(host.name(), format!("{role} at {address}; {}", equipment(&host.survey, bmc, &self.disks)));
+        }
+        row(
+            "storage",
+            match &self.storage {
+                Storage::None => NONE.to_owned(),
+                Storage::Ceph => format!("Ceph; the pool vms keeps {} replicas", self.replicas()),
+                Storage::Directory(directory) => format!("the pool shared in {directory}"),
+            },
+        );
+        let or_none = |value: Option<String>| value.unwrap_or_else(|| NONE.to_owned());
+        row(
+            "floating address",
+            or_none(self.floating.as_ref().map(|it| format!("{} on {}", it.address, it.device))),
+        );
+        row("network of VMs", or_none(self.subnet.map(|subnet| format!("lan, {subnet}, with DHCP and NAT"))));
+        row("image", or_none(self.image.clone()));
+        row(
+            "web interface",
+            match self.web {
+                Web::Vms => "in two VMs, at the floating address",
+                Web::Coordinators => "on the coordinators",
+                Web::None => NONE,
+            }
+            .to_owned(),
+        );
+        let mtu = |(host, address): (&Host, &IpAddr)| {
+            Some(host.survey.addresses.iter().find(|own| own.address == *address)?.mtu)
+        };
+        let mtus: BTreeSet<u32> = hosts.iter().zip(&self.addresses).filter_map(mtu).collect();
+        match Vec::from_iter(mtus)[..] {
+            [mtu] => row(
+                "MTU",
+                format!("{mtu} between the hosts, so at most {} for VMs", mtu.saturating_sub(TUNNEL_BYTES)),
+            ),
+            ref all => {
+                _ = writeln!(
+                    text,
+                    "warning: the hosts have different MTUs, {all:?}: large packets of VMs get lost"
+                )
+            }
+        }
+        for warning in hosts.iter().flat_map(|host| host.survey.findings("warning")) {
+            let _ = writeln!(text, "warning: {warning}");
+        }
+        text
+    }
+}
+
+/// A host's BMC and its disks for Ceph.
+pub fn equipment(survey: &Survey, bmc: Option<&String>, disks: &Disks) -> String {
+    let own: Vec<String> = disks
+        .iter()
+        .filter(|(node, _)| *node == survey.hostname)
+        .map(|(_, disk)| survey.describe(disk))
+        .collect();
+    let bmc = bmc.map_or_else(|| "no BMC".to_owned(), |address| format!("BMC {address}"));
+    if own.is_empty() { bmc } else { format!("{bmc}; Ceph takes {}", own.join(", ")) }
+}
+
+pub fn is_none(text: &str) -> bool {
+    text.trim().is_empty() || text.trim().eq_ignore_ascii_case(NONE)
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split([',', ';', ' ', '\n', '\t']).filter(|item| !is_none(item))
+}
+
+pub fn cluster_name(text: &str) -> Result<String, Failure> {
+    let is_plain = text.starts_with(char::is_alphanumeric)
+        && text.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
+    if is_plain && text.len() <= 63 {
+        Ok(text.to_owned())
+    } else {
+        Err(Failure::usage("--name", "use up to 63 letters, digits, and - _ ."))
+    }
+}
+
+pub fn admin_password(text: &str) -> Result<(), Failure> {
+    let is_valid = (10..=256).contains(&text.chars().count()) && !text.contains(char::is_control);
+    if is_valid { Ok(()) } else { Err(Failure::usage("admin-password", "it must have 10 to 256 characters")) }
+}
+
+pub fn addresses(subnet: &str, surveys: &[&Survey]) -> Result<Vec<IpAddr>, Failure> {
+    let wrong = |detail: String| Failure::usage("--cluster-network", detail);
+    let subnet = subnet
+        .parse::<IpNet>()
+        .map_err(|_| wrong("must be a subnet, such as 10.0.0.0/24".to_owned()))?
+        .trunc();
+    let address = |survey: &&Survey| {
+        survey
+            .address_in(subnet)
+            .map(|it| it.address)
+            .ok_or_else(|| wrong(format!("{} has no address in {subnet}", survey.hostname)))
+    };
+    surveys.iter().map(address).collect()
+}
+
+pub fn storage(text: &str) -> Result<Storage, Failure> {
+    match text {
+        _ if is_none(text) => Ok(Storage::None),
+        _ if text.eq_ignore_ascii_case(CEPH) => Ok(Storage::Ceph),
+        _ if text.starts_with('/') => Ok(Storage::Directory(text.to_owned())),
+        _ => {
+            Err(Failure::usage("--storage", "must be ceph, the absolute path of a shared directory, or none"))
+        }
+    }
+}
+
+pub fn disks(list: &str, surveys: &[&Survey]) -> Result<Disks, Failure> {
+    let mut disks = Disks::new();
+    for item in items(list) {
+        let before = disks.len();
+        for survey in surveys {
+            let node = &survey.hostname;
+            let own = item.strip_prefix(&format!("{node}:")).unwrap_or(item);
+            if own.eq_ignore_ascii_case("all") {
+                disks.extend(survey.empty_disks.iter().map(|disk| (node.clone(), disk.path.clone())));
+            } else if own.starts_with('/') {
+                disks.insert((node.clone(), own.to_owned()));
+            }
+        }
+        if disks.len() == before && !item.eq_ignore_ascii_case("all") {
+            return Err(Failure::usage(
+                "--disks",
+                format!(
+                    "{item} must be a further disk, as /dev/sdb or NODE:/dev/sdb with one of the hosts' names"
+                ),
+            ));
+        }
+    }
+    Ok(disks)
+}
+
+/// The address may have a prefix length. The hosts' own counts.
+pub fn floating(text: &str, coordinators: &[&Survey]) -> Result<Option<Floating>, Failure> {
+    let wrong = |detail: String| Failure::usage("--floating-address", detail);
+    if is_none(text) {
+        return Ok(None);
+    }
+    let address: IpAddr = text
+        .split('/')
+        .next()
+        .unwrap_or_default()
+        .parse()
+        .map_err(|_| wrong("must be an IP address, or none".to_owned()))?;
+    let mut found = BTreeSet::new();
+    for survey in coordinators {
+        let name = &survey.hostname;
+        let beside = survey.addresses.iter().find(|own| own.subnet().contains(&address));
+        let beside = beside.ok_or_else(|| wrong(format!("{address} is in no network of {name}")))?;
+        if beside.address == address {
+            return Err(wrong(format!("{name} has this address")));
+        }
+        found.insert((&beside.device, beside.prefix));
+    }
+    match Vec::from_iter(found)[..] {
+        [(device, prefix)] => {
+            Ok(IpNet::new(address, prefix).ok().map(|address| Floating { address, device: device.clone() }))
+        }
+        _ => Err(wrong("the device of its network must have the same name on all coordinators".to_owned())),
+    }
+}
+
+pub fn vm_subnet(text: &str, surveys: &[&Survey]) -> Result<Option<Ipv4Net>, Failure> {
+    let wrong = |detail: String| Failure::usage("--subnet", detail);
+    if is_none(text) {
+        return Ok(None);
+    }
+    let subnet = text.parse::<Ipv4Net>().ok().filter(|subnet| (16..=28).contains(&subnet.prefix_len()));
+    let subnet =
+        subnet.ok_or_else(|| wrong("must be an IPv4 subnet of /16 to /28, or none".to_owned()))?.trunc();
+    let overlaps = |own: IpNet| own.contains(&IpNet::V4(subnet)) || IpNet::V4(subnet).contains(&own);
+    match surveys.iter().find(|survey| survey.addresses.iter().any(|own| overlaps(own.subnet()))) {
+        Some(survey) => Err(wrong(format!("{} uses {subnet} itself", survey.hostname))),
+        None => Ok(Some(subnet)),
+    }
+}
+
+pub fn bmcs(list: &str, surveys: &[&Survey]) -> Result<BTreeMap<String, String>, Failure> {
+    let one = |item: &str| {
+        let named =
+            item.split_once('=').filter(|(node, _)| surveys.iter().any(|survey| survey.hostname == *node));
+        let (node, address) = named.ok_or_else(|| {
+            Failure::usage("--bmcs", format!("{item} must be NODE=ADDRESS with one of the hosts' names"))
+        })?;
+        Ok((node.to_owned(), address.to_owned()))
+    };
+    items(list).map(one).collect()
+}
+
+#[cfg(test)]
+mod tests;

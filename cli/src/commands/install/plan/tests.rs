@@ -1,0 +1,72 @@
+use serde_json::json;
+
+use super::*;
+
+fn hosts() -> Vec<Survey> {
+    let survey = |number: u8| {
+        let address = |network: &str, device: &str| json!({"address": format!("{network}.{number}"), "prefix": 24, "device": device, "default_route": device == "eth1"});
+        let addresses = [address("10.0.0", "eth0"), address("192.0.2", "eth1")];
+        let disks = [json!({"path": "/dev/sdb", "size": 1u64 << 40})];
+        serde_json::from_value(
+            json!({"hostname": format!("hv{number}"), "addresses": addresses, "empty_disks": disks}),
+        )
+        .unwrap()
+    };
+    (1..=4).map(survey).collect()
+}
+
+fn plan(changes: &str) -> Result<Plan, Failure> {
+    let mut settings = toml::toml! {
+        name = "pvc"
+        cluster-network = "10.0.0.0/24"
+        storage = "Ceph"
+        disks = "all"
+        floating-address = "192.0.2.9"
+        subnet = "10.1.0.0/24"
+        admin-password = "0123456789"
+    };
+    settings.extend(changes.parse::<toml::Table>().unwrap());
+    Plan::of_surveys(&settings.try_into().unwrap(), &Vec::from_iter(&hosts()))
+}
+
+#[test]
+fn the_defaults_make_a_whole_cluster() {
+    let plan = plan("").unwrap();
+    assert_eq!((plan.coordinators, plan.disks.len(), plan.replicas(), plan.web), (3, 4, 3, Web::Vms));
+    assert_eq!(
+        plan.floating,
+        Some(Floating { address: "192.0.2.9/24".parse().unwrap(), device: "eth1".to_owned() })
+    );
+    assert_eq!(plan.image.as_deref(), Some("debian-13"));
+}
+
+#[test]
+fn only_named_disks_are_used() {
+    let disks = plan("disks = 'hv1:/dev/sdc; hv2:/dev/disk/by-path/pci-0:1,'").unwrap().disks;
+    let disks: Vec<_> = disks.iter().map(|(node, disk)| (node.as_str(), disk.as_str())).collect();
+    assert_eq!(disks, [("hv1", "/dev/sdc"), ("hv2", "/dev/disk/by-path/pci-0:1")]);
+    assert!(plan("storage = '/srv/vms'").unwrap().disks.is_empty());
+}
+
+#[test]
+fn what_cannot_work_is_refused_before_the_plan() {
+    for (changes, cause) in [
+        ("coordinators = 5", "at most the 4 hosts"),
+        ("coordinators = 2", "1, 3 or 5"),
+        ("cluster-network = '10.9.0.0/24'", "hv1 has no address"),
+        ("disks = 'hv1:/dev/sdb'", "two hosts at least"),
+        ("disks = 'hv9:/dev/sdb'", "hv9:/dev/sdb must be"),
+        ("disks = 'sdb'", "sdb must be"),
+        ("floating-address = 'none'", "need one"),
+        ("floating-address = '10.0.0.2'", "hv2 has this address"),
+        ("floating-address = '10.7.0.2'", "in no network of hv1"),
+        ("storage = 'none'", "need storage"),
+        ("subnet = '10.0.0.0/16'", "hv1 uses"),
+        ("bmcs = 'hv7=10.0.0.7'", "NODE=ADDRESS"),
+        ("name = '-c'", "letters"),
+        ("admin-password = 'short'", "10 to 256"),
+    ] {
+        let detail = plan(changes).err().map(|failure| failure.detail).unwrap_or_default();
+        assert!(detail.contains(cause), "{changes}: {detail}");
+    }
+}

@@ -1,0 +1,135 @@
+#!/usr/bin/python3
+"""Runs the commands of docs/tutorial.md on a workstation and three whole hosts with Debian 12 and 13. `pvc cluster create` is interrupted
+twice on the way. Then the dead host is replaced, and the whole cluster is shut down and powered on.
+
+    scripts/tutorial.py [--packages DIR] [--keep-logs DIR]
+
+Needs root, the machine's package mirror, and without KVM about half an hour.
+"""
+
+import json
+import re
+from typing import Any
+
+from realhosts.host import CHECKOUT, SHARED, HostError, wait_for
+from realhosts.site import Site, relay
+from realhosts.terminal import type_answers
+from realhosts.trial import arguments, expect, step, trial
+
+FLOATING = "10.91.0.250"
+EMULATION = "--virt-type qemu"
+SLOW = 1800
+
+
+def commands(section: int) -> list[str]:
+    text = (CHECKOUT / "docs/tutorial.md").read_text().split(f"\n## {section}. ")[1].split("\n## ")[0]
+    return [line.strip().replace("10.0.0.250", FLOATING) for line in text.splitlines() if line.startswith("    ")]
+
+
+def pvc(site: Site, line: str) -> Any:
+    return json.loads(site.workstation.run("pvc", "-o", "json", *line.split()))
+
+
+def killed_at(command: str, progress: str) -> str:
+    """A shell line that kills the command soon after it has shown this progress."""
+    watch = f"until grep -q '{progress}' log; do kill -0 $! || exit 1; sleep 0.1; done"
+    return f"{command} >log 2>&1 & trap 'cat log' EXIT; {watch}; sleep 1; kill -9 $!"
+
+
+def the_machines_boot(site: Site) -> None:
+    site.set_up_workstation()
+    for server in site.servers:
+        site.set_up_server(server)
+
+
+def the_cluster_is_created(site: Site) -> None:
+    create, node_list = commands(1)
+    create = f"{create} {EMULATION}"
+    disks = ",".join(f"{server.name}:{server.disk}" for server in site.servers)
+    answers = [
+        ("Name of the cluster [pvc]", ""),
+        ("[10.92.0.0/24]", ""),
+        ("Storage for VMs", "ceph"),
+        ("Disks for Ceph", disks),
+        (f"[{FLOATING}]", ""),
+        ("Password for the user admin", ""),
+        ("Go on?", "y"),
+        ("making hv2 a coordinator", "\x03"),
+    ]
+    interrupted = ["sh", "-c", f"trap : INT; cd; {create}; echo exit code $?"]
+    print(type_answers(site.workstation, interrupted, answers, within=SLOW))
+    print(site.workstation.shell(killed_at(create, f"giving {SHARED}/hv2"), within=SLOW))
+    output = site.workstation.shell(create, within=SLOW)
+    print(output, site.workstation.shell(node_list), sep="\n")
+    status = pvc(site, "cluster status")
+    expect(len(status["members"]) == 3 and len(pvc(site, "storage status")["osds"]) == 3, f"parts are missing: {status}")
+    password = re.search(r"has the password (\w+)", output)
+    expect(password, "the password is not shown")
+    login = json.dumps({"name": "admin", "password": password and password[1]})
+    site.workstation.shell(f"curl -fsS --cacert .config/pvc/credentials-*/ca.pem --json '{login}' https://{FLOATING}/api/v1/session")
+    expect("already node hv1" in site.workstation.shell(f"! {create} --yes"), "a second run changes the cluster")
+
+
+def a_vm_answers_ssh(site: Site) -> None:
+    output = site.workstation.shell(" && ".join(commands(2)), within=SLOW)
+    address = re.search(r"10\.1\.0\.\d+", output)
+    expect(address, f"the address is not shown:\n{output}")
+    forward, login = commands(3)
+    site.workstation.shell(forward.replace("10.1.0.64", address[0] if address else ""))
+    wait_for("the login", lambda: site.workstation.shell(f"{login} && echo done"), every=1)
+
+
+def the_note_is_there(site: Site) -> None:
+    wait_for("the VM answers", lambda: "hello" in site.workstation.shell(commands(5)[0]), within=SLOW // 3, every=3)
+
+
+def its_host_dies(site: Site) -> None:
+    site.workstation.shell(commands(4)[0])
+    site.servers[1].pull_the_plug()
+    the_note_is_there(site)
+    for line in commands(5)[1:]:
+        print(site.workstation.shell(line))
+
+
+def the_host_is_replaced(site: Site) -> None:
+    dead = site.servers[1]
+    dead.remove()
+    dead.root.rmdir()
+    (dead.folder / "layer").rmdir()
+    site.set_up_server(dead)
+    add = f"pvc node add hv2 --yes --packages target/packages {EMULATION} --disks {dead.disk}"
+    expect("use --replace" in site.workstation.shell(f"! {add}", within=SLOW), "a node is replaced unasked")
+    print(site.workstation.shell(f"{add} --replace", within=SLOW))
+    expect(len(pvc(site, "cluster status")["members"]) == 3, "it is no coordinator again")
+    wait_for("its OSD", lambda: sum(osd["up"] for osd in pvc(site, "storage status")["osds"]) == 3)
+
+
+def the_cluster_shuts_down_and_returns(site: Site) -> None:
+    def fences() -> list[str]:
+        return [node["status"]["fences"] for node in pvc(site, "node list")["nodes"]]
+
+    before = fences()
+    print(site.workstation.shell("pvc cluster shutdown --yes", within=SLOW))
+    for server in site.servers:
+        if server.wait_until_off(within=60):
+            raise HostError(f"{server.name} reboots")
+    site.lab.power_on(*reversed(site.servers))
+    the_note_is_there(site)
+    wait_for("the web interface", lambda: site.workstation.succeeds("curl", "-fk", f"https://{FLOATING}/healthz"), within=300)
+    expect(fences() == before, "a node was fenced")
+
+
+def main() -> None:
+    with trial(arguments(__doc__)) as lab:
+        site = Site(lab, ["bookworm", "trixie", "bookworm"])
+        with relay(lab, site.mirror):
+            step(the_machines_boot, site)
+            step(the_cluster_is_created, site)
+            step(a_vm_answers_ssh, site)
+            step(its_host_dies, site)
+            step(the_host_is_replaced, site)
+            step(the_cluster_shuts_down_and_returns, site)
+
+
+if __name__ == "__main__":
+    main()
