@@ -43,6 +43,9 @@ pub const KINDS: &[&str] = &[
     "network-firewall",
     "network-dhcp",
     "network-dns",
+    "network-mtu",
+    "network-forwarding",
+    "clock",
 ];
 
 /// The name of the fault of this kind for `subject`. If it is too long, its end is cut off; the fault's

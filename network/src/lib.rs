@@ -22,6 +22,7 @@ pub mod links;
 pub mod look;
 pub mod netboot;
 mod netlink;
+pub mod obstacles;
 pub mod reconcile;
 mod reconciler;
 mod site;

@@ -104,6 +104,7 @@ pub async fn of_host(subject: &Subject<'_>) -> Vec<Check> {
     ];
     found.extend(services::libvirt().await);
     found.push(services::frr());
+    found.extend(network::foreign_firewalls().await);
     found
 }
 

@@ -1,12 +1,31 @@
-//! Checks whether the cluster network carries the packets of client networks.
+//! Checks whether this host and the cluster network carry the packets of client networks.
 
 use std::fs;
+use std::time::Duration;
+
+use pvc_model::network::foreign;
 
 use super::{Check, Level};
+use crate::tool;
+
+const NFT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// VXLAN adds this many bytes to each packet of a VM.
 const TUNNEL_BYTES: u32 = 50;
 const USUAL_MTU: u32 = 1500;
+
+/// One warning for each firewall of another program that would cut VMs off.
+pub async fn foreign_firewalls() -> Vec<Check> {
+    let nft = async |words: &[&str]| tool::run("nft", words, NFT_TIMEOUT).await.unwrap_or_default();
+    let mut found = Vec::new();
+    for (family, name) in foreign::dropping_tables(&nft(&["list", "chains"]).await) {
+        if !foreign::knows_client_networks(&nft(&["--terse", "list", "table", family, name]).await) {
+            let (problem, help) = foreign::describe((family, name));
+            found.push(Check::new("firewall", Level::Warning, problem).help(help));
+        }
+    }
+    found
+}
 
 pub fn mtu(device: &str) -> Check {
     let text = fs::read_to_string(format!("/sys/class/net/{device}/mtu")).unwrap_or_default();

@@ -104,6 +104,8 @@ struct Inner {
     passing: HashMap<Name, Instant>,
     /// On a follower: the nodes' loads as the leader has sent them, and when they arrived.
     told_loads: (Instant, Loads),
+    /// How many milliseconds each node's clock is ahead of this one.
+    clocks: HashMap<Name, i64>,
 }
 
 /// The leader's memory of heartbeats. Cleared at the start of each term.
@@ -130,6 +132,7 @@ impl Default for Heartbeats {
             hearsay: HashMap::new(),
             passing: HashMap::new(),
             told_loads: (now, Vec::new()),
+            clocks: HashMap::new(),
         };
         Heartbeats {
             inner: Mutex::new(inner),
@@ -152,6 +155,7 @@ impl Heartbeats {
         inner.progress.clear();
         inner.withheld = None;
         inner.hearsay.clear();
+        inner.clocks.clear();
     }
 
     /// To call after [`Heartbeats::arm`]: the former leader ran on this node, and has sent nothing through Raft for this long.
@@ -315,6 +319,15 @@ impl Heartbeats {
         Some((heard.load, heard.at.elapsed()))
     }
 
+    pub fn note_clock(&self, node: &Name, ahead_ms: i64) {
+        self.inner.lock().clocks.insert(node.clone(), ahead_ms);
+    }
+
+    /// How many milliseconds the node's clock was ahead of this one at its last heartbeat in this term.
+    pub fn clock(&self, node: &Name) -> Option<i64> {
+        self.inner.lock().clocks.get(node).copied()
+    }
+
     /// Stores the nodes' loads that the leader has sent.
     pub fn learn_loads(&self, loads: Loads) {
         self.inner.lock().told_loads = (Instant::now(), loads);
@@ -357,6 +370,7 @@ impl Heartbeats {
         inner.heard.retain(|node, _| exists(node));
         inner.acknowledged.retain(|node, _| exists(node));
         inner.hearsay.retain(|node, _| exists(node));
+        inner.clocks.retain(|node, _| exists(node));
         inner.progress.retain(|_, (node, _)| exists(node));
     }
 }

@@ -66,6 +66,12 @@ impl AgentService for Agents {
         };
         let ack = self.0.core.heartbeat(&node, beat);
         let ack = ack.map_err(|error| status::submit(&error, self.0.leader().as_ref()))?;
+        if request.clock_ms != 0 {
+            self.0
+                .core
+                .heartbeats()
+                .note_clock(&node, request.clock_ms.saturating_sub_unsigned(self.0.wall_now().0));
+        }
         Ok(Response::new(acknowledgement(ack)))
     }
 

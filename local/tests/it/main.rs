@@ -16,6 +16,7 @@ mod libvirt_only;
 mod local_pools;
 mod manual;
 mod networks;
+mod obstacles;
 mod primary;
 mod recipes;
 mod redfish;

@@ -188,6 +188,7 @@ async fn guests_and_the_outside_reach_each_other() {
     eventually("all hosts", SOON, async || (bench.reachable().await == 3).then_some(())).await;
     assert_eq!(site.holders().await.len(), 1);
 
+    crate::obstacles::are_faults(&bench).await;
     drop(cable);
     bench.pvc(&["network", "remove", NETWORK, "-y"]).await;
     eventually("the external IP is gone", SOON, async || site.holders().await.is_empty().then_some(())).await;

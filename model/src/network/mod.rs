@@ -12,6 +12,7 @@ pub mod check_translation;
 pub mod conflict;
 pub mod connectivity;
 pub mod fabric;
+pub mod foreign;
 pub mod host;
 pub mod lease;
 pub mod names;

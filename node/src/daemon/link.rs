@@ -71,6 +71,7 @@ impl CoordinatorLink for ClusterLink {
             progress: progress.collect(),
             store: heartbeat.store.as_ref().map(Into::into),
             heard: heartbeat.heard.iter().map(heard).collect(),
+            clock_ms: jiff::Timestamp::now().as_millisecond(),
         });
         request.set_timeout(deadline);
         let ack = self.client().heartbeat(request).await.map_err(|status| failure(&status))?.into_inner();

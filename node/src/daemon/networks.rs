@@ -99,7 +99,9 @@ pub(super) async fn start(
         (Box::new(dhcp), &idle),
         (Box::new(Dns::new(&site, Ports::default())), &idle),
     ];
+    let (found, obstacles) = watch::channel(network::Obstacles::new());
     if config.network.enabled {
+        tasks.spawn(network::find_obstacles(me.clone(), plan.clone(), found));
         for (part, wake) in each {
             loops.add(part, Arc::clone(wake));
         }
@@ -113,7 +115,7 @@ pub(super) async fn start(
     let inspector = NetworkInspector { site, plan: plan.clone() };
     tasks.spawn(LeaseReporter { me, link, view }.run(events));
     let (tell, told) = watch::channel(NetworkHealth::default());
-    tasks.spawn(network::report_health(loops.health(), tell));
+    tasks.spawn(network::report_health(loops.health(), obstacles, tell));
     Ok(Networks { loops, told, inspector, outside, stopping: stop, tasks })
 }
 

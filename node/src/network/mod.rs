@@ -13,6 +13,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ pub use inspector::NetworkInspector;
 pub use leases::LeaseReporter;
 pub use plan::host_plan;
 
+const OBSTACLES_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum time between two reports of problems or repairs, so that a part that keeps failing and recovering does not
 /// fill the log.
 const TELL_EVERY: Duration = Duration::from_secs(2);
@@ -126,14 +128,35 @@ fn same(known: &HostPlan, new: &HostPlan) -> bool {
 }
 
 /// Reports problems and repairs of the host's networks to the leader, at most once per [`TELL_EVERY`].
-pub async fn report_health(mut health: watch::Receiver<Health>, told: watch::Sender<NetworkHealth>) {
+pub async fn report_health(
+    mut health: watch::Receiver<Health>,
+    mut obstacles: watch::Receiver<Obstacles>,
+    told: watch::Sender<NetworkHealth>,
+) {
     loop {
-        let network_health = network_health(&health.borrow_and_update());
+        let mut network_health = network_health(&health.borrow_and_update());
+        network_health.problems.extend(obstacles.borrow_and_update().clone());
         told.send_if_modified(|known| std::mem::replace(known, network_health.clone()) != network_health);
         tokio::time::sleep(TELL_EVERY).await;
-        if health.changed().await.is_err() {
-            return;
+        tokio::select! {
+            changed = health.changed() => if changed.is_err() { return },
+            Ok(()) = obstacles.changed() => {}
         }
+    }
+}
+
+pub type Obstacles = BTreeMap<String, String>;
+
+/// Looks for problems of the site at intervals.
+pub async fn find_obstacles(me: Name, plan: SharedPlan, found: watch::Sender<Obstacles>) {
+    loop {
+        tokio::time::sleep(OBSTACLES_INTERVAL).await;
+        let plan = plan.borrow().clone();
+        let now = match plan {
+            Some(plan) => pvc_network::obstacles::find(&me, &plan).await,
+            None => Obstacles::new(),
+        };
+        found.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
     }
 }
 

@@ -13,6 +13,7 @@ mod balancing;
 mod bmc_checks;
 mod capacity;
 mod ceph;
+mod clocks;
 mod driver;
 pub mod failures;
 mod fault_name;
@@ -148,6 +149,7 @@ pub fn watch_over_nodes<S: LeaderContext>(leader: &S) -> [Drive; 4] {
 fn housekeeping(leader: &Coordinator) -> Vec<Drive> {
     vec![
         driven(leader, guards::Guards::new),
+        driven(leader, clocks::Clocks::new),
         driven(leader, volumes::Volumes),
         driven(leader, prune::Prune::new),
         driven(leader, reports::Reports),

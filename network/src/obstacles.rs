@@ -1,0 +1,102 @@
+//! Problems of the site that break client networks silently: a path that loses large packets, and another program's firewall.
+//! Nothing is changed here.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use futures::future::join_all;
+use pvc_model::Name;
+use pvc_model::network::foreign;
+use pvc_model::network::host::{GatewayRole, HostPlan};
+use pvc_process::Cmd;
+use tokio::io::Interest;
+use tokio::net::UdpSocket;
+use tokio::time::timeout;
+
+/// Nothing listens there, so the peer's kernel answers each packet with an error.
+const DISCARD_PORT: u16 = 9;
+const HEADER_BYTES: usize = 28;
+/// The largest that switches have. The loopback device has more.
+const MTU_MAX: usize = 9216;
+/// A kernel sends one such error a second to each address.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1200);
+const PROBES: usize = 3;
+const NFT_TIMEOUT: Duration = Duration::from_secs(10);
+const NAMED_MAX: usize = 3;
+
+/// The problems, by the last part of their fault's kind.
+pub async fn find(me: &Name, plan: &HostPlan) -> BTreeMap<String, String> {
+    let found = [("mtu", lost_packets(me, plan).await), ("forwarding", foreign_firewall(plan).await)];
+    found.into_iter().filter_map(|(part, problem)| Some((part.to_owned(), problem?))).collect()
+}
+
+/// Each host probes the coordinators, and the primary the hypervisors too. So a smaller MTU and a larger one are both found.
+async fn lost_packets(me: &Name, plan: &HostPlan) -> Option<String> {
+    let hypervisors = plan.hypervisors.iter().filter(|_| plan.gateway_role == GatewayRole::Primary);
+    let peers =
+        plan.coordinators.iter().chain(hypervisors).filter(|(name, address)| name != me && address.is_ipv4());
+    let probes: Vec<_> =
+        peers.map(|(name, address)| async move { Some((name, lost_size(*address).await.ok()??)) }).collect();
+    let lost: Vec<(&Name, usize)> = join_all(probes).await.into_iter().flatten().collect();
+    let (_, bytes) = lost.first()?;
+    let names: Vec<&str> = lost.iter().take(NAMED_MAX).map(|(name, _)| name.as_str()).collect();
+    let more = if lost.len() > NAMED_MAX { " and others" } else { "" };
+    Some(format!(
+        "small packets reach {}{more}, but those of {bytes} bytes are lost: give all hosts and switch ports the same MTU",
+        names.join(", ")
+    ))
+}
+
+/// The MTU, if the peer gets only smaller packets. A peer that is off, or filters the probes, gets neither.
+async fn lost_size(peer: IpAddr) -> io::Result<Option<usize>> {
+    let mtu = (rustix::net::sockopt::ip_mtu(&connect(peer).await?)? as usize).min(MTU_MAX);
+    for _ in 0..PROBES {
+        if arrives(peer, mtu).await? || !arrives(peer, HEADER_BYTES).await? {
+            return Ok(None);
+        }
+    }
+    Ok(Some(mtu))
+}
+
+async fn connect(peer: IpAddr) -> io::Result<UdpSocket> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
+    socket.connect((peer, DISCARD_PORT)).await?;
+    Ok(socket)
+}
+
+/// Each probe has its own socket, so that a late answer counts for no other.
+async fn arrives(peer: IpAddr, bytes: usize) -> io::Result<bool> {
+    let socket = connect(peer).await?;
+    socket.send(&vec![0; bytes.saturating_sub(HEADER_BYTES)]).await?;
+    drop(timeout(ANSWER_TIMEOUT, socket.ready(Interest::ERROR)).await);
+    Ok(socket.take_error()?.is_some_and(|error| error.kind() == ErrorKind::ConnectionRefused))
+}
+
+async fn foreign_firewall(plan: &HostPlan) -> Option<String> {
+    let managed = || plan.networks.iter().filter_map(|network| network.managed());
+    let routes = |family: &str| {
+        let is_of_family = |is_ipv4: bool| family == "inet" || is_ipv4 == (family == "ip");
+        managed()
+            .flat_map(|network| network.subnets())
+            .any(|subnet| is_of_family(subnet.subnet.addr().is_ipv4()))
+    };
+    if !plan.gateway_role.is_coordinator() || !routes("inet") {
+        return None;
+    }
+    let chains = nft(&["list", "chains"]).await?;
+    for (family, name) in foreign::dropping_tables(&chains) {
+        if routes(family)
+            && !foreign::knows_client_networks(&nft(&["--terse", "list", "table", family, name]).await?)
+        {
+            let (problem, help) = foreign::describe((family, name));
+            return Some(format!("{problem}: {help}"));
+        }
+    }
+    None
+}
+
+async fn nft(words: &[&str]) -> Option<String> {
+    Some(Cmd::new("nft").args(words).run(NFT_TIMEOUT).await.ok()?.stdout_text().into_owned())
+}
