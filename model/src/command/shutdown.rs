@@ -17,7 +17,7 @@ use crate::node::{Node, NodeRole};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::world::World;
-use crate::{Uid, feature};
+use crate::{Timestamp, Uid, Vm, feature};
 
 /// From this stage on, hosts are powered off.
 pub(super) const POWER_STAGE: u32 = 1;
@@ -44,10 +44,20 @@ pub(super) fn begin(world: &World, grace_seconds: u32, context: &mut Context) ->
         return Err(Rejection::invalid("out-of-range", "cluster", detail));
     }
     let mut draft = Draft::new(world, "shut the cluster down", context);
-    if let Some((task, _)) = running(world) {
-        return Ok(draft.finish_replying(Collection::Tasks, &task.meta.name));
+    let end = |began: Timestamp, grace_seconds: u32| began.0 + u64::from(grace_seconds) * 1000;
+    let earlier = running(world);
+    if let Some((task, its_grace)) = earlier {
+        if task.stage >= POWER_STAGE || end(task.started, its_grace) <= end(draft.context.now, grace_seconds)
+        {
+            return Ok(draft.finish_replying(Collection::Tasks, &task.meta.name));
+        }
+        draft.end_task(
+            &task.meta.name,
+            TaskState::Cancelled,
+            "a shutdown with a shorter grace period has replaced it",
+        );
     }
-    for other in world.running_cluster_tasks() {
+    for other in world.running_cluster_tasks().filter(|_| earlier.is_none()) {
         draft.put_task(Task { cancel_requested: true, ..Task::clone(other) });
     }
     let uid = world.cluster.as_ref().map_or(Uid::from_random(0), |cluster| cluster.meta.uid);
@@ -68,7 +78,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
         return;
     }
     if task.stage < POWER_STAGE {
-        if !empty_all(draft, task, grace_seconds) {
+        if !empty_all(draft, task, grace_seconds) || !shorten_grace(draft, grace_seconds) {
             return;
         }
         let is_late =
@@ -103,9 +113,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
             format!("these nodes have restarted meanwhile, and stay on: {}", names(&restarted)),
         )
     } else if !busy.is_empty() {
-        (TaskState::Failed, format!("the hosts are powered off, but VMs still ran on {}", names(&busy)))
+        (TaskState::Failed, format!("the hosts power off now, although VMs still run on {}", names(&busy)))
     } else {
-        (TaskState::Succeeded, "all VMs are off, and the hosts are powered off".to_owned())
+        (TaskState::Succeeded, "all VMs are off; the coordinators power off now".to_owned())
     };
     draft.end_task(name, state, message);
 }
@@ -130,6 +140,22 @@ fn empty_all(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) -> bool {
             power_off: false,
         };
         leave::announce(draft, &node, leaving);
+    }
+    true
+}
+
+/// For VMs that were already shutting down. Returns false if the draft is full before all are changed.
+fn shorten_grace(draft: &mut Draft<'_>, grace_seconds: u32) -> bool {
+    let world = draft.world.clone();
+    for node in select(&world, |_, leaving| !leaving.empty) {
+        let is_slow =
+            |vm: &&Arc<Vm>| !vm.should_run() && !vm.is_proven_off() && vm.off_grace_seconds > grace_seconds;
+        for vm in world.vms_placed_on(&node.meta.name).filter(is_slow) {
+            if draft.is_full() {
+                return false;
+            }
+            draft.put_vm(Vm { off_grace_seconds: grace_seconds, intent: vm.intent + 1, ..Vm::clone(vm) });
+        }
     }
     true
 }

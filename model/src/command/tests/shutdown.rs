@@ -92,6 +92,14 @@ fn a_vm_that_never_ends_delays_it_for_a_limited_time() {
 }
 
 #[test]
+fn a_second_request_can_shorten_the_grace_period() {
+    let (mut c, first) = shutting_down();
+    c.ok(ShutDownCluster { grace_seconds: 5 });
+    assert_eq!(c.world.tasks[&first].state, TaskState::Cancelled);
+    assert_eq!((c.vm("hv2").should_run(), c.vm("hv2").off_grace_seconds), (false, 5));
+}
+
+#[test]
 fn a_cancelled_shutdown_starts_the_vms_again() {
     let (mut c, task) = shutting_down();
     c.sees("hv2", ObservedPhase::Stopped);
