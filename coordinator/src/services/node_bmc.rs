@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use pvc_identity::Secret;
 use pvc_model::bmc::{self, Bmc, BmcAdapter, PASSWORD_BYTES_MAX, REDFISH_BYTES_MAX, Sealed};
 use pvc_model::change::Collection;
@@ -10,13 +11,15 @@ use pvc_model::command::{PowerOrder, bmc_wiring};
 use pvc_model::{Command, Name, Rejection, World};
 use pvc_proto::convert::{FieldPath, bmc_adapter};
 use pvc_proto::v1;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::caller::Caller;
 use super::shared::{Shared, name, refuse, reply_name};
 use crate::core::power::{BmcAccess, Power, PowerError, PowerState};
 use crate::status;
+
+const IPMI_HEAD_START: Duration = Duration::from_secs(5);
 
 pub async fn set(
     shared: &Shared,
@@ -64,14 +67,9 @@ pub async fn set(
     })?);
     let (power, has_port) = (shared.core.power(), access.bmc.address.ends_with(&request.address));
     let redfish = checked(BmcAdapter::Redfish, access.bmc.password.clone()).ok();
-    let access = match (identified(power, access).await, redfish) {
-        // IPMI over LAN is often switched off.
-        (Err(ipmi @ (PowerError::Unreachable { .. } | PowerError::Timeout { .. })), Some(redfish))
-            if adapter == BmcAdapter::Auto && !has_port =>
-        {
-            identified(power, redfish).await.map_err(|error| if error.is_wrong() { error } else { ipmi })
-        }
-        (found, _) => found,
+    let access = match redfish.filter(|_| adapter == BmcAdapter::Auto && !has_port) {
+        Some(redfish) => identified_by_either(power, access, redfish).await,
+        None => identified(power, access).await,
     };
     let access = access.map_err(|error| refused(&subject, &error))?;
     let committed = shared.submit(caller, command(&access.bmc), &request.request_id).await?;
@@ -86,6 +84,29 @@ async fn identified(power: &dyn Power, mut access: BmcAccess) -> Result<BmcAcces
     }
     access.bmc.identity = power.identity(&access).await?;
     Ok(access)
+}
+
+/// IPMI over LAN is often switched off. Both are tried side by side, because their timeouts together exceed that of a client.
+async fn identified_by_either(
+    power: &dyn Power,
+    ipmi: BmcAccess,
+    redfish: BmcAccess,
+) -> Result<BmcAccess, PowerError> {
+    let redfish = async move {
+        sleep(IPMI_HEAD_START).await;
+        identified(power, redfish).await
+    };
+    let redfish = redfish.boxed().shared();
+    tokio::select! {
+        biased;
+        found = identified(power, ipmi) => match found {
+            Err(silence @ (PowerError::Unreachable { .. } | PowerError::Timeout { .. })) => {
+                redfish.await.map_err(|error| if error.is_wrong() { error } else { silence })
+            }
+            found => found,
+        },
+        Ok(found) = redfish.clone() => Ok(found),
+    }
 }
 
 pub async fn clear(
