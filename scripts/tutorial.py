@@ -45,6 +45,8 @@ def the_machines_boot(site: Site) -> None:
 def the_cluster_is_created(site: Site) -> None:
     create, node_list = commands(1)
     create = f"{create} {EMULATION}"
+    refusal = site.workstation.shell(f"! {create} --yes --storage /var/tmp --web none", within=SLOW)
+    expect("are not visible on hv2, hv3" in refusal, f"a directory that is not shared is accepted:\n{refusal}")
     disks = ",".join(f"{server.name}:{server.disk}" for server in site.servers)
     answers = [
         ("Name of the cluster [pvc]", ""),

@@ -45,7 +45,8 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     let login = bmc.as_ref().map(|_| bmc_login(cx, &add, host)).transpose()?;
 
     let mut text = format!(
-        "{name} joins the cluster {}; {}\n",
+        "{name} {} the cluster {}; {}\n",
+        if host.survey.member.is_some() { "is already in" } else { "joins" },
         status.name,
         plan::equipment(&host.survey, bmc.as_ref(), &disks)
     );

@@ -1,5 +1,6 @@
 //! A server with PVC's packages, and what `pvc-bootstrap survey` has found on it.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use futures::future::try_join_all;
@@ -114,8 +115,16 @@ impl Host {
         virt_type: &str,
     ) -> Result<Vec<Host>, Failure> {
         let mut connections = Vec::new();
+        let mut systems = BTreeMap::new();
         for destination in destinations {
-            connections.push(Ssh::connect(destination).await?);
+            let ssh = Ssh::connect(destination).await?;
+            let system = ssh
+                .run(&["cat", "/proc/sys/kernel/random/boot_id", "/proc/sys/kernel/hostname"], Input::None)
+                .await?;
+            if let Some(same) = systems.insert(system, destination) {
+                return Err(Failure::usage("hosts", format!("{same} and {destination} are the same host")));
+            }
+            connections.push(ssh);
         }
         progress(cx, format!("installing PVC's packages on {}", destinations.join(", ")));
         let prepare = async |ssh: Ssh| {
@@ -139,6 +148,30 @@ impl Host {
         let detail =
             format!("they are not ready; only packages were installed:\n  {}", problems.join("\n  "));
         Err(Failure::new(Exit::Refused, "hosts", detail))
+    }
+
+    /// Fails unless a file that the first host creates in the directory appears on all others.
+    pub async fn require_shared(hosts: &[Host], directory: &str) -> Result<(), Failure> {
+        let refused = |detail: String| {
+            Failure::usage("--storage", detail).help("mount the same directory on all hosts first")
+        };
+        let first = &hosts[0];
+        let created = first.ssh.run(&["mktemp", "-p", directory, ".pvc-test.XXXXXXXX"], Input::None).await;
+        let created = created.map_err(|failure| refused(format!("{}: {}", first.name(), failure.detail)))?;
+        let file = created.lines().last().unwrap_or_default();
+        let mut lacking = Vec::new();
+        for host in &hosts[1..] {
+            lacking.extend(host.ssh.run(&["test", "-e", file], Input::None).await.err().map(|_| host.name()));
+        }
+        first.ssh.run(&["rm", "-f", "--", file], Input::None).await?;
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        Err(refused(format!(
+            "the files of {} in {directory} are not visible on {}",
+            first.name(),
+            lacking.join(", ")
+        )))
     }
 
     pub fn name(&self) -> &str {

@@ -24,7 +24,7 @@ use crate::failure::{Exit, Failure};
 use host::Host;
 use kept::Kept;
 use packages::Source;
-use plan::Plan;
+use plan::{Plan, Storage};
 
 const AGAIN: &str = "run the same command again when the cause is repaired: it continues here";
 
@@ -43,6 +43,9 @@ pub async fn create(cx: &mut Context<'_>, create: Create) -> Result<(), Failure>
 
     questions::complete(cx, &mut settings, &hosts).await?;
     let plan = Plan::of(&settings, &hosts)?;
+    if let Storage::Directory(directory) = &plan.storage {
+        Host::require_shared(&hosts, directory).await?;
+    }
     if earlier.as_ref() != Some(&settings) {
         questions::refuse_used_address(&plan, &hosts).await?;
         confirm(cx, "cluster", &plan.text(&hosts))?;

@@ -275,6 +275,9 @@ pub fn floating(text: &str, coordinators: &[&Survey]) -> Result<Option<Floating>
         let name = &survey.hostname;
         let beside = survey.addresses.iter().find(|own| own.subnet().contains(&address));
         let beside = beside.ok_or_else(|| wrong(format!("{address} is in no network of {name}")))?;
+        if [beside.subnet().network(), beside.subnet().broadcast()].contains(&address) {
+            return Err(wrong(format!("no host can have the first or last address of {}", beside.subnet())));
+        }
         if beside.address == address {
             return Err(wrong(format!("{name} has this address")));
         }

@@ -27,6 +27,8 @@ const ENVIRONMENT: [&str; 4] = [
 /// A program outlives an interrupted ssh. The next run waits for it.
 const LOCK: [&str; 3] = ["flock", "--close", "/run/pvc-install.lock"];
 const ERROR_LINES_MAX: usize = 15;
+/// The exit code of ssh for its own errors.
+const SSH_FAILED: i32 = 255;
 
 pub enum Input {
     None,
@@ -112,6 +114,13 @@ pub async fn output(mut command: Command, input: Input, subject: &str) -> Result
     let messages =
         String::from_utf8_lossy(if ended.stderr.is_empty() { &ended.stdout } else { &ended.stderr });
     let lines: Vec<&str> = messages.lines().filter(|line| !line.trim().is_empty()).collect();
+    if ended.status.code() == Some(SSH_FAILED) {
+        let detail = format!(
+            "the ssh connection has failed; the last message was: {}",
+            lines.last().unwrap_or(&"none")
+        );
+        return Err(Failure::new(Exit::Unreachable, subject, detail));
+    }
     let end = lines[lines.len().saturating_sub(ERROR_LINES_MAX)..].join("\n  ");
     Err(Failure::new(Exit::Other, subject, if end.is_empty() { ended.status.to_string() } else { end }))
 }

@@ -60,6 +60,7 @@ fn what_cannot_work_is_refused_before_the_plan() {
         ("floating-address = 'none'", "need one"),
         ("floating-address = '10.0.0.2'", "hv2 has this address"),
         ("floating-address = '10.7.0.2'", "in no network of hv1"),
+        ("floating-address = '10.0.0.255'", "first or last address"),
         ("storage = 'none'", "need storage"),
         ("subnet = '10.0.0.0/16'", "hv1 uses"),
         ("bmcs = 'hv7=10.0.0.7'", "NODE=ADDRESS"),
