@@ -155,7 +155,7 @@ pub(super) fn settle(draft: &mut Draft<'_>, name: &Name) {
         return;
     }
     // During a shutdown of the cluster, its task decides that.
-    if super::shutdown::running(&draft.world).is_none() {
+    if draft.world.cluster_shutdown().is_none() {
         come_back(draft, &node);
     }
 }

@@ -130,7 +130,7 @@ pub(super) fn release(draft: &mut Draft<'_>, task: &Task, vm: &Name, at_once: bo
     }
     let mut vm = Vm::clone(&vm);
     vm.release = true;
-    let most = super::shutdown::running(&draft.world).map_or(u32::MAX, |(_, grace_seconds)| grace_seconds);
+    let most = draft.world.cluster_shutdown().map_or(u32::MAX, |(_, grace_seconds)| grace_seconds);
     vm.off_grace_seconds = vm.spec.shutdown_grace_seconds.min(most);
     vm.intent += 1;
     draft.put_vm(vm);

@@ -28,14 +28,6 @@ const MARGIN_MS: u64 = 30_000;
 /// How long the coordinators wait for a hypervisor to go.
 const HYPERVISOR_MS: u64 = 15_000;
 
-/// The running shutdown, and its grace period in seconds.
-pub(super) fn running(world: &World) -> Option<(&Arc<Task>, u32)> {
-    world.running_cluster_tasks().find_map(|task| match task.kind {
-        TaskKind::ClusterShutdown { grace_seconds } => Some((task, grace_seconds)),
-        _ => None,
-    })
-}
-
 pub(super) fn begin(world: &World, grace_seconds: u32, context: &mut Context) -> Result<Changes, Rejection> {
     feature::refuse_below(world, feature::CLUSTER_SHUTDOWN, "cluster", "a shutdown of the cluster")?;
     let grace_seconds = if grace_seconds == 0 { GRACE_SECONDS_DEFAULT } else { grace_seconds };
@@ -45,7 +37,7 @@ pub(super) fn begin(world: &World, grace_seconds: u32, context: &mut Context) ->
     }
     let mut draft = Draft::new(world, "shut the cluster down", context);
     let end = |began: Timestamp, grace_seconds: u32| began.0 + u64::from(grace_seconds) * 1000;
-    let earlier = running(world);
+    let earlier = world.cluster_shutdown();
     if let Some((task, its_grace)) = earlier {
         if task.stage >= POWER_STAGE || end(task.started, its_grace) <= end(draft.context.now, grace_seconds)
         {

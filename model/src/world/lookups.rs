@@ -154,6 +154,14 @@ impl World {
         self.group(Group::RunningClusterTasks)
     }
 
+    /// The running shutdown of the cluster, and its grace period in seconds.
+    pub(crate) fn cluster_shutdown(&self) -> Option<(&Arc<Task>, u32)> {
+        self.running_cluster_tasks().find_map(|task| match task.kind {
+            crate::task::TaskKind::ClusterShutdown { grace_seconds } => Some((task, grace_seconds)),
+            _ => None,
+        })
+    }
+
     pub fn failed_tasks(&self) -> impl Found<'_, Task> {
         self.group(Group::FailedTasks)
     }
