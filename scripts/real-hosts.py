@@ -77,7 +77,7 @@ def a_cluster_is_founded_and_joined(first, second):
     join = ["pvc-bootstrap", "join", "--virt-type", "qemu", "--role", "hypervisor"]
     typed = [("Address of a coordinator", first.address), ("Join token", token[1]), ("Go on?", "")]
     said = type_answers(second, join, typed)
-    expect("on the first host" in said, f"{second.name}: it does not say what to do next:\n{said}")
+    expect("pvc node list" in said, f"{second.name}: it does not say what to do next:\n{said}")
     for host in (first, second):
         wait_for(f"{host.name} is heard", lambda: heard(first, host.name))
         listening = host.run("ss", "-Hltn")
