@@ -88,6 +88,8 @@ def a_cluster_is_founded_and_joined(first, second):
         expect(not host.succeeds("systemctl", "is-active", "pdns"), f"{host.name}: Debian's PowerDNS has port 53")
         key = host.run("stat", "-c", "%a %G", "/etc/pki/qemu/server-key.pem").strip()
         expect(key == "640 libvirt-qemu", f"{host.name}: qemu can't read its key: {key}")
+        journal = host.run("journalctl", "--unit", "pvcd", "--output", "cat")
+        expect("could not be stored" not in journal, f"{host.name}: {journal}")
         said = host.run("pvcd", "check")
         expect("is in order" in said, f"{host.name}: {said}")
         pools = host.run("cat", "/etc/pvc/pvcd.toml")

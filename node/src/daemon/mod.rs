@@ -93,6 +93,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         config.coordinators.retain(|known| known.node != config.node);
         config.coordinators.extend(expelled.coordinators.iter().cloned());
     }
+    pvc_host::durable_file::make_directory(&config.data_dir, 0o755)?;
     contacts::recall(&mut config);
     let tls = config::identity(&config)?;
     tracing::info!(node = %config.node, cluster = %config.cluster_id, version = env!("CARGO_PKG_VERSION"), "starting");
