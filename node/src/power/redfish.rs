@@ -22,7 +22,8 @@ const REFUSED_FOR: Duration = Duration::from_secs(15 * 60);
 const SYSTEMS_MAX: usize = 64;
 const DETAIL_CHARS_MAX: usize = 200;
 
-/// When each encrypted password was refused. Setting a BMC encrypts it anew, so that is always tried.
+/// The time of the last failed login, by the ciphertext of its password. `pvc node bmc set` creates a new ciphertext, so its login is
+/// never blocked.
 #[derive(Default)]
 pub(super) struct Refusals(Mutex<BTreeMap<Vec<u8>, Instant>>);
 
