@@ -39,7 +39,7 @@ pub struct Connection {
 }
 
 /// The port on which every `pvcd` listens.
-const PORT: u16 = 7741;
+pub const PORT: u16 = 7741;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {

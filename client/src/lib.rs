@@ -23,7 +23,7 @@ mod watch;
 
 pub use beside::{Silent, ask_beside};
 pub use client::{Client, request_id};
-pub use connection::{AddressError, Connection, ConnectionError, coordinator_address};
+pub use connection::{AddressError, Connection, ConnectionError, PORT, coordinator_address};
 pub use connections_file::{Connections, ConnectionsError};
 pub use coordinators::{Coordinators, LEADER_HINT, NO_COORDINATOR, OnWait, Options};
 pub use dial::{FRAME_BYTES_MAX, KeepAlive, Trust, channel, channel_with};

@@ -1,9 +1,12 @@
 //! Users: people who sign in. Each sign-in begins a session, which is a [token](crate::token).
 
+use std::ops::RangeInclusive;
+
 use crate::Meta;
 use crate::role::Role;
 
 pub const USERS_MAX: usize = 1000;
+pub const PASSWORD_CHARS: RangeInclusive<usize> = 10..=256;
 /// For each user. One more sign-in ends the oldest session.
 pub const SESSIONS_MAX: usize = 20;
 

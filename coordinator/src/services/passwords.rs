@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
 use parking_lot::Mutex;
+use pvc_model::user::PASSWORD_CHARS;
 use pvc_model::{Rejection, RejectionKind};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -18,7 +18,6 @@ use tonic::Status;
 use super::shared::refuse;
 use crate::status;
 
-const PASSWORD_CHARS: RangeInclusive<usize> = 10..=256;
 /// A name has this many tries at once, and gets one back after each [`TRY_EVERY`].
 const TRIES: u32 = 5;
 const TRY_EVERY: Duration = Duration::from_secs(30);

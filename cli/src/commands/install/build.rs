@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use futures::future::try_join_all;
 use ipnet::Ipv4Net;
-use pvc_client::Connection;
+use pvc_client::{Connection, PORT};
 use pvc_identity::{Credentials, Secret};
 use serde_json::Value;
 
@@ -20,7 +20,6 @@ use crate::commands::connection;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 
-const PORT: u16 = 7741;
 const POOL: &str = "vms";
 const VNI: &str = "1001";
 const ADMIN: &str = "admin";

@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net};
+use pvc_model::network::OVERLAY_BYTES;
+use pvc_model::user::PASSWORD_CHARS;
 
 use super::host::{Host, Survey};
 use crate::args::install::{Settings, Web};
@@ -14,8 +16,6 @@ pub const NONE: &str = "none";
 pub const CEPH: &str = "ceph";
 const IMAGES: [&str; 2] = ["debian-13", "debian-12"];
 const REPLICAS: usize = 3;
-/// What VXLAN adds to each packet.
-const TUNNEL_BYTES: u32 = 50;
 
 /// Node and device.
 pub type Disks = BTreeSet<(String, String)>;
@@ -157,7 +157,7 @@ impl Plan {
         match Vec::from_iter(mtus)[..] {
             [mtu] => row(
                 "MTU",
-                format!("{mtu} between the hosts, so at most {} for VMs", mtu.saturating_sub(TUNNEL_BYTES)),
+                format!("{mtu} between the hosts, so at most {} for VMs", mtu.saturating_sub(OVERLAY_BYTES)),
             ),
             ref all => {
                 _ = writeln!(
@@ -203,8 +203,13 @@ pub fn cluster_name(text: &str) -> Result<String, Failure> {
 }
 
 pub fn admin_password(text: &str) -> Result<(), Failure> {
-    let is_valid = (10..=256).contains(&text.chars().count()) && !text.contains(char::is_control);
-    if is_valid { Ok(()) } else { Err(Failure::usage("admin-password", "it must have 10 to 256 characters")) }
+    let (least, most) = PASSWORD_CHARS.into_inner();
+    let is_valid = PASSWORD_CHARS.contains(&text.chars().count()) && !text.contains(char::is_control);
+    if is_valid {
+        Ok(())
+    } else {
+        Err(Failure::usage("admin-password", format!("it must have {least} to {most} characters")))
+    }
 }
 
 pub fn addresses(subnet: &str, surveys: &[&Survey]) -> Result<Vec<IpAddr>, Failure> {

@@ -17,14 +17,14 @@ const VM_SUBNETS: [&str; 3] = ["10.1.0.0/24", "192.168.100.0/24", "172.20.0.0/24
 /// Routers often have the very last addresses of a subnet.
 const ROUTER_ADDRESSES: usize = 4;
 const FLOATING_CANDIDATES: usize = 8;
-const PASSWORD_CHARS: usize = 20;
+const RANDOM_PASSWORD_CHARS: usize = 20;
 
-pub fn is_interactive(cx: &Context<'_>) -> bool {
+fn is_interactive(cx: &Context<'_>) -> bool {
     cx.io.in_terminal && !cx.global.yes
 }
 
 /// Asks until `check` accepts the answer. Without a terminal, the default counts.
-pub fn ask<T>(
+fn ask<T>(
     cx: &mut Context<'_>,
     question: &str,
     default: &str,
@@ -227,7 +227,7 @@ fn admin_password(cx: &mut Context<'_>) -> Result<String, Failure> {
 }
 
 fn random_password() -> String {
-    Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_CHARS)
+    Alphanumeric.sample_string(&mut rand::rng(), RANDOM_PASSWORD_CHARS)
 }
 
 fn secret(cx: &mut Context<'_>, question: &str) -> Result<String, Failure> {
