@@ -54,7 +54,7 @@ pub struct DiskMoveReport {
 
 /// Refuses what would disturb the move.
 pub fn refuse(vm: &Vm) -> Result<(), Rejection> {
-    let Some(DiskMove { task, volume, .. }) = &vm.disk_move else { return Ok(()) };
+    let Some(DiskMove { task, volume, .. }) = vm.disk_move.as_deref() else { return Ok(()) };
     Err(Rejection::precondition("vm-busy", vm.subject(), format!("task {task} is moving its disk {volume}"))
         .help(format!("pvc task watch {task}, or pvc task cancel {task}")))
 }

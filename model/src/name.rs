@@ -83,6 +83,8 @@ impl PartialEq<&str> for Name {
 
 /// A random UUID (version 4). It never changes, not even when the object is renamed, and is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+// Aligned to 16 bytes, each optional uid would take 32.
+#[repr(C, packed)]
 pub struct Uid(u128);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -188,7 +188,7 @@ pub struct VmSpec {
     pub nics: Vec<Nic>,
     pub tags: BTreeSet<Name>,
     pub notes: BTreeMap<String, String>,
-    pub boot: Option<DirectBoot>,
+    pub boot: Option<Box<DirectBoot>>,
     pub migration_method: MigrationMethod,
     /// In milliseconds, 1 to 60000.
     pub migration_max_downtime_ms: u32,
@@ -417,7 +417,7 @@ pub struct Vm {
     /// None: the VM has never been placed, and no host knows it.
     pub placement: Option<Placement>,
     pub observed: Option<Observed>,
-    pub migration: Option<Migration>,
+    pub migration: Option<Box<Migration>>,
     /// The home node that the VM will return to. None: the VM is at home.
     pub migrated_from: Option<Name>,
     /// Increases with every start or restart that a user requests.
@@ -445,7 +445,7 @@ pub struct Vm {
     pub cpu_model: String,
     /// Disks that its spec no longer has, but perhaps its guest.
     pub leaving_disks: Vec<LeavingDisk>,
-    pub disk_move: Option<DiskMove>,
+    pub disk_move: Option<Box<DiskMove>>,
     /// None: cloud-init has not finished its first run.
     pub cloud_init_result: Option<CloudInitResult>,
 }

@@ -26,7 +26,7 @@ pub struct VolumeSpec {
     /// The volume is an image: it never changes, and the disks of VMs are copies of it.
     pub image: bool,
     /// The file that the new volume is filled with. `size_bytes` may then be 0 until its size is known.
-    pub import: Option<Import>,
+    pub import: Option<Box<Import>>,
     /// In a local pool: the node that has the volume. If a request names none, the cluster chooses.
     pub node: Option<Name>,
     /// Only admins may read, use or change the volume. This never changes, and copies inherit it.
@@ -166,9 +166,9 @@ pub struct VolumeStatus {
     /// beside it, and is deleted with it. The copy of a moving first disk has its VM here too.
     pub firmware_of: BTreeSet<Uid>,
     /// Set when the volume was filled with a file.
-    pub imported: Option<Imported>,
+    pub imported: Option<Box<Imported>>,
     /// The last request that is not done.
-    pub roll_back: Option<RollBack>,
+    pub roll_back: Option<Box<RollBack>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

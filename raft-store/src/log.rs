@@ -22,7 +22,7 @@ use crate::raft::{LogEntry, LogId, TypeConfig, Vote};
 /// How many bytes of entries one message to a peer contains. A single larger entry is sent alone.
 const MESSAGE_BYTES: usize = 1 << 20;
 /// How many bytes of entries are kept in memory for members that lag. Older entries are read from the engine.
-const CACHE_BYTES: usize = 4 << 20;
+const CACHE_BYTES: usize = 2 << 20;
 
 /// Cheap to clone. All clones use the same log.
 #[derive(Clone)]

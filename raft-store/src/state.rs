@@ -31,7 +31,13 @@ pub const STATE_VERSION: u32 = 1;
 pub(crate) struct Recorded {
     pub revision: Revision,
     pub at_ms: u64,
-    pub reply: Bytes,
+    pub reply: Box<[u8]>,
+}
+
+impl Recorded {
+    pub fn reply(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.reply)
+    }
 }
 
 /// The time that has passed in the cluster: the sum of the times that passed on each leader's monotonic clock
@@ -73,7 +79,8 @@ impl From<AgeClockProto> for AgeClock {
 pub(crate) struct State {
     pub cluster_id: Arc<str>,
     pub entries: OrdMap<Key, Entry>,
-    pub requests: OrdMap<Arc<str>, Recorded>,
+    /// Ids are random, so the last checkpoint shares few nodes of this tree. It does share the records.
+    pub requests: OrdMap<Arc<str>, Arc<Recorded>>,
     /// The recorded requests, ordered by age.
     pub ages: OrdSet<(u64, Arc<str>)>,
     pub clock: AgeClock,
@@ -164,8 +171,8 @@ impl State {
         touched: &mut BTreeMap<Key, Option<Entry>>,
     ) -> Outcome {
         let known = transaction.request_id.as_deref().and_then(|id| self.requests.get(id));
-        if let Some(Recorded { revision, reply, .. }) = known {
-            return Outcome::Applied { revision: *revision, reply: reply.clone(), duplicate: true };
+        if let Some(known) = known {
+            return Outcome::Applied { revision: known.revision, reply: known.reply(), duplicate: true };
         }
         for precondition in &transaction.preconditions {
             if let Err((expected, actual)) = self.holds(precondition) {
@@ -187,7 +194,7 @@ impl State {
         }
         let reply = Bytes::copy_from_slice(&transaction.reply);
         if let Some(id) = transaction.request_id {
-            self.remember(id.into(), Recorded { revision, at_ms: age_ms, reply: reply.clone() });
+            self.remember(id.into(), Recorded { revision, at_ms: age_ms, reply: reply[..].into() });
         }
         Outcome::Applied { revision, reply, duplicate: false }
     }
@@ -204,7 +211,7 @@ impl State {
 
     fn remember(&mut self, id: Arc<str>, recorded: Recorded) {
         self.ages.insert((recorded.at_ms, id.clone()));
-        self.requests.insert(id, recorded);
+        self.requests.insert(id, Arc::new(recorded));
     }
 
     /// Drops outcomes that are too old. Also drops those that are too far in the future: records from before
@@ -268,8 +275,7 @@ impl State {
                 self.entries.insert(key.into(), Entry { value, create_revision, revision });
             }
             Record::Request(RequestProto { id, revision, at_ms, reply }) => {
-                let reply = Bytes::copy_from_slice(&reply);
-                self.remember(id.into(), Recorded { revision, at_ms, reply });
+                self.remember(id.into(), Recorded { revision, at_ms, reply: reply[..].into() });
             }
         }
         Ok(())
@@ -290,7 +296,7 @@ pub(crate) fn request_form(id: &str, recorded: &Recorded) -> RequestProto {
         id: id.to_owned(),
         revision: recorded.revision,
         at_ms: recorded.at_ms,
-        reply: recorded.reply.clone(),
+        reply: recorded.reply(),
     }
 }
 

@@ -75,7 +75,7 @@ impl View {
 
     /// The recorded answer to this request id, if it is less than ten minutes old.
     pub fn outcome(&self, request_id: &str) -> Option<(Revision, Bytes)> {
-        self.state.requests.get(request_id).map(|r| (r.revision, r.reply.clone()))
+        self.state.requests.get(request_id).map(|r| (r.revision, r.reply()))
     }
 
     /// The changes since `older`, sorted by key. The cost depends on the number of changes, not on the size

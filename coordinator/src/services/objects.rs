@@ -58,7 +58,10 @@ impl Shared {
         O: Shown,
         F: Fn(&O) -> bool,
     {
-        let sized = |message: O::Message| (prost::Message::encoded_len(&message), message);
+        let sized = |world: &World, object: &O| {
+            let message = O::message(self, world, object);
+            (prost::Message::encoded_len(&message), message)
+        };
         let (objects, next, revision) = self.page(request, select, sized).await?;
         Ok(Response::new(Q::Answer::new(objects, next, revision)))
     }
@@ -68,7 +71,7 @@ impl Shared {
         &self,
         request: impl ListRequest,
         select: impl FnOnce(&World) -> Result<F, Status> + Send,
-        mut item: impl FnMut(O::Message) -> (usize, T) + Send,
+        mut item: impl FnMut(&World, &O) -> (usize, T) + Send,
     ) -> Result<(Vec<T>, String, u64), Status> {
         let page = Page::parse(request.page_size(), request.page_token())?;
         let after = page.after_name()?;
@@ -80,7 +83,7 @@ impl Shared {
             // Messages are large, so they are put into their final place at once.
             let mut items = Vec::with_capacity(matching.len());
             let show = |object: &&Arc<O>| {
-                let (bytes, item) = item(O::message(self, &world, object));
+                let (bytes, item) = item(&world, object);
                 items.push(item);
                 bytes
             };

@@ -134,7 +134,7 @@ pub(super) fn begin(
                     .help(format!("pvc vm info {name}, or choose --method shutdown")));
             }
             let task = draft.start_task(kind, subject);
-            vm.migration = Some(Migration {
+            vm.migration = Some(Box::new(Migration {
                 from,
                 to: to.clone(),
                 phase: MigrationPhase::Preparing,
@@ -144,7 +144,7 @@ pub(super) fn begin(
                 target_address: String::new(),
                 source_absent: false,
                 copies: disk_copies::begin(draft, old, to, &task)?,
-            });
+            }));
             Ok(put_with_task(draft, vm, task))
         }
         MigrationMethod::Shutdown => {

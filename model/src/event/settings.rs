@@ -69,7 +69,7 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
     for (key, was) in old.notes.iter().filter(|(key, _)| !notes.contains_key(*key)) {
         list.add(format!("note {} removed (was {})", clipped(key), clipped(was)));
     }
-    list.value("boot", fields::boot(old.boot.as_ref()), fields::boot(boot.as_ref()), "");
+    list.value("boot", fields::boot(old.boot.as_deref()), fields::boot(boot.as_deref()), "");
     list.value("way of migrating", word(&old.migration_method), word(migration_method), "");
     list.value("longest pause", old.migration_max_downtime_ms, *migration_max_downtime_ms, " ms");
     list.set("allowed node", &old.node_limit, node_limit);

@@ -42,7 +42,7 @@ fn next_step(volume: &Volume, view: &NodeView) -> Option<Step> {
         VolumePhase::Deleting => return Some(Step::Delete),
         VolumePhase::Creating => {
             if let Some(import) = &volume.spec.import {
-                return Some(Step::Import(import.clone()));
+                return Some(Step::Import(Import::clone(import)));
             }
             let Some(source) = &volume.spec.clone_of else { return Some(Step::Create) };
             let Some(found) = view.volume(&source.volume) else {
@@ -59,7 +59,7 @@ fn next_step(volume: &Volume, view: &NodeView) -> Option<Step> {
         VolumePhase::Ready => {}
     }
     if let Some(asked) = status.roll_back.as_ref().filter(|one| one.phase == RollBackPhase::Asked) {
-        return Some(Step::RollBack(asked.clone()));
+        return Some(Step::RollBack(*asked.clone()));
     }
     if status.size_bytes < volume.spec.size_bytes {
         return Some(Step::Resize);
@@ -131,7 +131,11 @@ pub async fn work(
                 Ok(())
             }
             Ok(Stage::Verified(file)) => {
-                return Some(report(&volume, VolumeStatus { imported: Some(file), ..status }, Ok(())));
+                return Some(report(
+                    &volume,
+                    VolumeStatus { imported: Some(Box::new(file)), ..status },
+                    Ok(()),
+                ));
             }
             Ok(Stage::AwaitsUpload) => return Some(waiting(&volume, "waits for the upload of its file")),
             Err(error) => Err(error),
@@ -166,9 +170,9 @@ pub async fn work(
             .delete_snapshot(uid, old.stored_name())
             .await
             .map(|()| status.snapshots.retain(|one| one.name != old.name)),
-        Step::RollBack(asked) => roll_back(&**pool, &volume, asked, &attended)
-            .await
-            .map(|()| status.roll_back = Some(RollBack { phase: RollBackPhase::Done, ..asked.clone() })),
+        Step::RollBack(asked) => roll_back(&**pool, &volume, asked, &attended).await.map(|()| {
+            status.roll_back = Some(Box::new(RollBack { phase: RollBackPhase::Done, ..asked.clone() }))
+        }),
         Step::Delete => {
             return Some(match delete(&**pool, &volume).await {
                 Ok(()) => VolumeReport { name: volume.meta.name.clone(), uid, status, deleted: true },
@@ -191,7 +195,7 @@ pub async fn work(
                 status.snapshots.retain(|one| one.name != wanted.name);
             }
             if let Step::RollBack(asked) = &step {
-                status.roll_back = Some(RollBack { phase: RollBackPhase::Failed, ..asked.clone() });
+                status.roll_back = Some(Box::new(RollBack { phase: RollBackPhase::Failed, ..asked.clone() }));
             }
             Some(report(&volume, status, Err(error.to_string())))
         }
@@ -304,7 +308,7 @@ async fn fill(
     let gateways = gateways.flat_map(|managed| managed.gateways()).map(|gateway| gateway.addr());
     let floating = view.floating.iter().map(|floating| floating.address.address);
     let own: Vec<IpAddr> = nodes.chain(gateways).chain(floating).collect();
-    Job { new, import, recorded: volume.status.imported.as_ref(), uploads, own_addresses: &own, proxy }
+    Job { new, import, recorded: volume.status.imported.as_deref(), uploads, own_addresses: &own, proxy }
         .advance()
         .await
 }

@@ -12,7 +12,7 @@ pub async fn what_can_not_run_is_told(libvirt: &Libvirt, good: &GuestSpec) {
     let with = |spec: VmSpec| GuestSpec { spec, ..good.clone() };
     let kernel = |path: &str| {
         let boot = DirectBoot { kernel: path.to_owned(), initrd: String::new(), cmdline: String::new() };
-        with(VmSpec { boot: Some(boot), ..good.spec.clone() })
+        with(VmSpec { boot: Some(Box::new(boot)), ..good.spec.clone() })
     };
     let document = |cpu: &str| {
         let raw_xml = format!(

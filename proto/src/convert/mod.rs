@@ -49,6 +49,7 @@ mod upgrade;
 mod vm;
 mod vm_spec;
 mod vm_update;
+mod vm_view;
 mod volume;
 mod why;
 
@@ -87,8 +88,9 @@ pub use task::{task_state, task_view};
 pub use token::{certificate_view, token_view};
 pub use translation::{forward, outside_address, outside_ip};
 pub use upgrade::{host_packages, package_order, wire_host_packages, wire_package_order};
-pub use vm::{observed, power_filter, vm_phase_filter, vm_view};
+pub use vm::{observed, power_filter, vm_phase_filter};
 pub use vm_spec::{migration_method, optional_migration_method, vm_spec};
 pub use vm_update::{ChangedFields, spec_patch};
+pub use vm_view::{encode_vm_view, vm_view};
 pub use volume::{optional_uid, volume_spec, volume_status, volume_view};
 pub use why::explanation;

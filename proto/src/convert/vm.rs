@@ -1,10 +1,10 @@
-//! VMs: their stored form, and the form that the API shows.
+//! VMs in their stored form.
 
-use pvc_model::phase::{self, vm_phase};
+use pvc_model::phase;
 use pvc_model::vm::{
     LeavingDisk, Migration, MigrationPhase, Observed, ObservedPhase, Placement, Power, Waiting,
 };
-use pvc_model::{Rejection, Timestamp, Uid, Vm, World};
+use pvc_model::{Rejection, Timestamp, Uid, Vm};
 
 use super::disk_move::disk_move;
 use super::identity::cloud_init_result;
@@ -32,43 +32,47 @@ pub fn power_filter(at: &FieldPath<'_>, number: i32) -> Result<Option<Power>, Re
 
 impl From<&Vm> for v1::Vm {
     fn from(vm: &Vm) -> Self {
-        v1::Vm {
-            meta: Some((&vm.meta).into()),
-            spec: Some((&vm.spec).into()),
-            desired: v1::Power::from(vm.desired).into(),
-            status: Some(v1::VmStatus {
-                placement: vm.placement.as_ref().map(Into::into),
-                observed: vm.observed.as_ref().map(Into::into),
-                migration: vm.migration.as_ref().map(Into::into),
-                migrated_from: wire_name(vm.migrated_from.as_ref()),
-                waits: vm.waits.as_ref().map(|waits| v1::Waiting {
-                    reason: waits.reason.clone(),
-                    since: Some(wire_time(waits.since)),
-                }),
-                machine_type: vm.machine_type.clone(),
-                cpu_model: vm.cpu_model.clone(),
-                cloud_init: vm.cloud_init_result.as_ref().map(Into::into),
-                disk_move: vm.disk_move.as_ref().map(Into::into),
-                ..v1::VmStatus::default()
+        v1::Vm { spec: Some((&vm.spec).into()), ..without_spec(vm) }
+    }
+}
+
+pub(super) fn without_spec(vm: &Vm) -> v1::Vm {
+    v1::Vm {
+        meta: Some((&vm.meta).into()),
+        spec: None,
+        desired: v1::Power::from(vm.desired).into(),
+        status: Some(v1::VmStatus {
+            placement: vm.placement.as_ref().map(Into::into),
+            observed: vm.observed.as_ref().map(Into::into),
+            migration: vm.migration.as_deref().map(Into::into),
+            migrated_from: wire_name(vm.migrated_from.as_ref()),
+            waits: vm.waits.as_ref().map(|waits| v1::Waiting {
+                reason: waits.reason.clone(),
+                since: Some(wire_time(waits.since)),
             }),
-            boot_generation: vm.boot_generation,
-            spec_generation: vm.spec_generation,
-            off_grace_seconds: vm.off_grace_seconds,
-            task: wire_name(vm.task.as_ref()),
-            deleting: vm.deleting,
-            delete_volumes: vm.delete_volumes,
-            intent: vm.intent,
-            release: vm.release,
-            confirmed: vm.confirmed,
-            leaving_disks: vm
-                .leaving_disks
-                .iter()
-                .map(|disk| v1::LeavingDisk {
-                    volume: disk.volume.to_string(),
-                    removal: disk.removal.to_string(),
-                })
-                .collect(),
-        }
+            machine_type: vm.machine_type.clone(),
+            cpu_model: vm.cpu_model.clone(),
+            cloud_init: vm.cloud_init_result.as_ref().map(Into::into),
+            disk_move: vm.disk_move.as_deref().map(Into::into),
+            ..v1::VmStatus::default()
+        }),
+        boot_generation: vm.boot_generation,
+        spec_generation: vm.spec_generation,
+        off_grace_seconds: vm.off_grace_seconds,
+        task: wire_name(vm.task.as_ref()),
+        deleting: vm.deleting,
+        delete_volumes: vm.delete_volumes,
+        intent: vm.intent,
+        release: vm.release,
+        confirmed: vm.confirmed,
+        leaving_disks: vm
+            .leaving_disks
+            .iter()
+            .map(|disk| v1::LeavingDisk {
+                volume: disk.volume.to_string(),
+                removal: disk.removal.to_string(),
+            })
+            .collect(),
     }
 }
 
@@ -180,7 +184,12 @@ impl TryFrom<&v1::Vm> for Vm {
             desired: Power::from_wire(wire.desired, &root.field("desired"))?,
             placement: status.placement.as_ref().map(|p| placement(&part("placement"), p)).transpose()?,
             observed: status.observed.as_ref().map(|o| observed(&part("observed"), o)).transpose()?,
-            migration: status.migration.as_ref().map(|m| migration(&part("migration"), m)).transpose()?,
+            migration: status
+                .migration
+                .as_ref()
+                .map(|m| migration(&part("migration"), m))
+                .transpose()?
+                .map(Box::new),
             migrated_from: part("migrated_from").optional_name(&status.migrated_from)?,
             boot_generation: wire.boot_generation,
             spec_generation: wire.spec_generation,
@@ -195,32 +204,15 @@ impl TryFrom<&v1::Vm> for Vm {
             machine_type: status.machine_type.clone(),
             cpu_model: status.cpu_model.clone(),
             cloud_init_result: cloud_init_result(status.cloud_init.as_ref()),
-            disk_move: status.disk_move.as_ref().map(|it| disk_move(&part("disk_move"), it)).transpose()?,
+            disk_move: status
+                .disk_move
+                .as_ref()
+                .map(|it| disk_move(&part("disk_move"), it))
+                .transpose()?
+                .map(Box::new),
             leaving_disks: each(&wire.leaving_disks, |i, disk| {
                 leaving_disk(&root.item("leaving_disks", i), disk)
             })?,
         })
     }
-}
-
-/// A VM as the API shows it: with its phase, the reason for the phase and its time, and whether the running
-/// guest needs a restart to match its spec.
-pub fn vm_view(world: &World, vm: &Vm) -> v1::Vm {
-    let (phase, reason) = vm_phase(world, vm);
-    let now = vm.current_observation();
-    let mut view = v1::Vm::from(vm);
-    let status = view.status.get_or_insert_default();
-    status.set_phase(phase.into());
-    status.reason = reason;
-    if vm.spec.cloud_init.is_some() && world.level() >= pvc_model::feature::VM_IDENTITY {
-        status.cloud_init.get_or_insert_default();
-    }
-    // 0 means that no guest runs. The next start then applies the whole spec.
-    status.restart_pending =
-        now.is_some_and(|o| o.spec_generation != 0 && o.spec_generation != vm.spec_generation);
-    let node = vm.placement.as_ref().and_then(|placement| world.nodes.get(&placement.node));
-    let lost = node.filter(|node| status.phase() == v1::VmPhase::Unknown && !node.is_reachable());
-    let since = lost.map(|node| node.status.since).or(now.map(|seen| seen.since));
-    status.since = Some(wire_time(since.unwrap_or(vm.meta.updated)));
-    view
 }

@@ -138,7 +138,7 @@ pub fn vm_spec(at: &FieldPath<'_>, wire: &v1::VmSpec) -> Result<VmSpec, Rejectio
         nics: each(&wire.nics, |i, n| nic(&at.item("nics", i), &with_model(n, nic_model)))?,
         tags: at.names("tags", &wire.tags)?,
         notes: notes(&at.field("meta"), &wire.meta)?,
-        boot: wire.boot.as_ref().map(|boot| direct_boot(&at.field("boot"), boot)).transpose()?,
+        boot: wire.boot.as_ref().map(|boot| direct_boot(&at.field("boot"), boot)).transpose()?.map(Box::new),
         migration_method: migration_method(&at.field("migration_method"), wire.migration_method)?,
         migration_max_downtime_ms: at
             .field("migration_max_downtime_ms")

@@ -115,7 +115,7 @@ pub fn volume_spec(at: &FieldPath<'_>, wire: &v1::VolumeSpec) -> Result<VolumeSp
         image: wire.image,
         admin_only: wire.admin_only,
         node: at.field("node").optional_name(&wire.node)?,
-        import: wire.import.as_ref().map(|wire| import(&at.field("import"), wire)).transpose()?,
+        import: wire.import.as_ref().map(|wire| import(&at.field("import"), wire)).transpose()?.map(Box::new),
     })
 }
 
@@ -174,13 +174,22 @@ pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<Volu
         made_with: optional_uid(&at.field("made_with"), &wire.made_with)?,
         witness: optional_uid(&at.field("witness"), &wire.witness)?,
         firmware_of: firmware_of.into_iter().flatten().collect(),
-        imported: wire.imported.as_ref().map(|wire| Imported {
-            format: wire.format.clone(),
-            file_bytes: wire.file_bytes,
-            sha256: wire.sha256.clone(),
-            crc32: wire.crc32.clone(),
-        }),
-        roll_back: wire.roll_back.as_ref().map(|wire| roll_back(&at.field("roll_back"), wire)).transpose()?,
+        imported: wire
+            .imported
+            .as_ref()
+            .map(|wire| Imported {
+                format: wire.format.clone(),
+                file_bytes: wire.file_bytes,
+                sha256: wire.sha256.clone(),
+                crc32: wire.crc32.clone(),
+            })
+            .map(Box::new),
+        roll_back: wire
+            .roll_back
+            .as_ref()
+            .map(|wire| roll_back(&at.field("roll_back"), wire))
+            .transpose()?
+            .map(Box::new),
     })
 }
 

@@ -155,11 +155,11 @@ prop_compose! {
         (image, import, imported) in (any::<bool>(), option::of(import()), option::of(imported())),
         (roll_back, admin_only) in (option::of(roll_back()), any::<bool>()),
     ) -> Volume {
-        let spec = VolumeSpec { pool, size_bytes: sizes[0], clone_of, image, import, node: worker.clone(), admin_only };
+        let spec = VolumeSpec { pool, size_bytes: sizes[0], clone_of, image, import: import.map(Box::new), node: worker.clone(), admin_only };
         let size_bytes = sizes[1];
         let status = VolumeStatus {
-            phase, reason, size_bytes, snapshots, worker, task, made_with, witness, firmware_of, imported,
-            roll_back,
+            phase, reason, size_bytes, snapshots, worker, task, made_with, witness, firmware_of, imported: imported.map(Box::new),
+            roll_back: roll_back.map(Box::new),
         };
         Volume { meta, spec, status }
     }

@@ -141,7 +141,7 @@ prop_compose! {
         let (migration_method, migration_max_downtime_ms, node_limit, home) = moving;
         let (recover, priority) = recovery;
         VmSpec {
-            vcpus, memory_mib, disks, nics, tags, notes, boot, migration_method, migration_max_downtime_ms,
+            vcpus, memory_mib, disks, nics, tags, notes, boot: boot.map(Box::new), migration_method, migration_max_downtime_ms,
             node_limit, home, max_restarts, raw_xml, cpu_model, machine, shutdown_grace_seconds,
             recover, priority, firmware, tpm, os, cloud_init, screen, max_vcpus, max_memory_mib, boot_order,
             io_thread, sockets, threads, admin_only, generation_id, pci_addresses,
@@ -232,9 +232,9 @@ prop_compose! {
         let [boot_generation, spec_generation, intent, confirmed] = numbers;
         let [release, deleting, delete_volumes] = flags;
         Vm {
-            meta, spec, desired, placement, observed, migration, migrated_from, boot_generation,
+            meta, spec, desired, placement, observed, migration: migration.map(Box::new), migrated_from, boot_generation,
             spec_generation, intent, release, off_grace_seconds, task, deleting, delete_volumes, confirmed,
-            waits, machine_type, cpu_model, leaving_disks, cloud_init_result, disk_move,
+            waits, machine_type, cpu_model, leaving_disks, cloud_init_result, disk_move: disk_move.map(Box::new),
         }
     }
 }

@@ -117,10 +117,10 @@ fn volume() {
     check("volume-firmware.bin", Object::Volume(volume.clone()));
     let phase = RollBackPhase::Failed;
     let roll_back = RollBack { snapshot: name("s2"), id: uid(84), state_of: None, phase };
-    volume.status.roll_back = Some(roll_back.clone());
+    volume.status.roll_back = Some(Box::new(roll_back.clone()));
     check("volume-roll-back.bin", Object::Volume(volume.clone()));
     let old_snapshots = volume.status.snapshots.clone();
-    volume.status.roll_back = Some(RollBack { state_of: Some(uid(85)), ..roll_back });
+    volume.status.roll_back = Some(Box::new(RollBack { state_of: Some(uid(85)), ..roll_back }));
     volume.status.snapshots[0].stored_as = Some(name("s1"));
     volume.status.snapshots[0].state_of = Some(uid(85));
     volume.status.snapshots[0].memory = true;
@@ -129,10 +129,17 @@ fn volume() {
     volume.status.roll_back = None;
     let sha256 = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08".to_owned();
     volume.spec.image = true;
-    volume.spec.import =
-        Some(Import { url: "https://images.example/a.qcow2".into(), sha256: sha256.clone(), raw: false });
-    volume.status.imported =
-        Some(Imported { format: "qcow2".into(), file_bytes: 1 << 20, sha256, crc32: String::new() });
+    volume.spec.import = Some(Box::new(Import {
+        url: "https://images.example/a.qcow2".into(),
+        sha256: sha256.clone(),
+        raw: false,
+    }));
+    volume.status.imported = Some(Box::new(Imported {
+        format: "qcow2".into(),
+        file_bytes: 1 << 20,
+        sha256,
+        crc32: String::new(),
+    }));
     check("volume-image.bin", Object::Volume(volume));
 }
 

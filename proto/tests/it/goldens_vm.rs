@@ -40,11 +40,11 @@ fn vm_spec() -> VmSpec {
         }],
         tags: [name("prod"), name("web")].into(),
         notes: [("owner".to_string(), "Ada".to_string())].into(),
-        boot: Some(DirectBoot {
+        boot: Some(Box::new(DirectBoot {
             kernel: "/var/lib/pvc/vmlinuz".into(),
             initrd: "/var/lib/pvc/initrd".into(),
             cmdline: "console=ttyS0".into(),
-        }),
+        })),
         migration_method: MigrationMethod::Shutdown,
         migration_max_downtime_ms: 250,
         node_limit: [name("hv1"), name("hv2")].into(),
@@ -104,7 +104,7 @@ fn vm() {
         desired: Power::On,
         placement: Some(Placement { node: name("hv1"), epoch: 5 }),
         observed: Some(observed),
-        migration: Some(migration),
+        migration: Some(Box::new(migration)),
         migrated_from: Some(name("hv3")),
         boot_generation: 2,
         spec_generation: 3,

@@ -3,11 +3,15 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use prost::Message as _;
 use pvc_model::bmc::{Bmc, BmcAdapter, Sealed};
+use pvc_model::change::Collection;
 use pvc_model::token::TokenKind;
 use pvc_model::vm::{Observed, ObservedPhase, Placement, Power};
 use pvc_model::{Meta, Name, Node, Object, Role, Timestamp, Token, Uid, Vm, World};
-use pvc_proto::convert::{node_view, token_view, vm_view, volume_view};
+use pvc_proto::convert::{
+    decode_object, encode_object, encode_vm_view, node_view, token_view, vm_view, volume_view,
+};
 use pvc_proto::v1;
 
 use crate::generate::object;
@@ -166,5 +170,30 @@ proptest! {
             let view = vm_view(&World::default(), vm);
             prop_assert_ne!(view.status.unwrap().phase(), v1::VmPhase::Unspecified);
         }
+    }
+}
+
+fn assert_listed_as_shown(stored: Vec<u8>) {
+    let Ok(Object::Vm(vm)) = decode_object(Collection::Vms, &stored, 7) else { panic!("it is no VM") };
+    let (world, mut encoded) = (world(), Vec::new());
+    encode_vm_view(&world, &vm, Some(stored.into()), &mut encoded);
+    assert_eq!(v1::Vm::decode(&*encoded).unwrap(), vm_view(&world, &vm));
+}
+
+/// This fails when a new field of the spec is stored with its default. `NewestField` must then be that field.
+#[test]
+fn a_list_shows_the_vms_of_earlier_versions_with_all_defaults() {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/stored-v1")).unwrap();
+    let is_vm = |name: &str| name == "vm.bin" || name.starts_with("vm-");
+    let vms: Vec<_> =
+        files.map(Result::unwrap).filter(|it| is_vm(it.file_name().to_str().unwrap())).collect();
+    assert!(vms.len() >= 8);
+    vms.iter().for_each(|file| assert_listed_as_shown(std::fs::read(file.path()).unwrap()));
+}
+
+proptest! {
+    #[test]
+    fn a_list_shows_a_vm_like_a_single_call(vm in crate::generate_vm::vm()) {
+        assert_listed_as_shown(encode_object(&Object::Vm(vm)));
     }
 }

@@ -63,10 +63,17 @@ fn a_part_of_a_field_can_be_changed() {
     let boot = |cmdline: &str| {
         Some(DirectBoot { kernel: "/k".into(), initrd: String::new(), cmdline: cmdline.into() })
     };
-    let old = VmSpec { boot: boot("quiet"), home: Some("hv1".parse().unwrap()), ..VmSpec::new(1, 64) };
+    let old = VmSpec {
+        boot: boot("quiet").map(Box::new),
+        home: Some("hv1".parse().unwrap()),
+        ..VmSpec::new(1, 64)
+    };
     let verbose = v1::DirectBoot { cmdline: "debug".into(), ..Default::default() };
     let request = masked(&["boot.cmdline", "home"], v1::VmSpec { boot: Some(verbose), ..Default::default() });
-    assert_eq!(changed(&old, &request), Ok(VmSpec { boot: boot("debug"), ..VmSpec::new(1, 64) }));
+    assert_eq!(
+        changed(&old, &request),
+        Ok(VmSpec { boot: boot("debug").map(Box::new), ..VmSpec::new(1, 64) })
+    );
     let none = masked(&["boot.cmdline"], v1::VmSpec::default());
     let detail = "spec.boot.kernel: must be the path of a kernel on the host";
     assert_eq!(changed(&VmSpec::new(1, 64), &none), Err(detail.into()));

@@ -7,9 +7,10 @@ use axum::routing::{MethodRouter, post};
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use pvc_model::phase::vm_phase;
-use pvc_model::{Name, Vm, World};
-use pvc_proto::convert::{FieldPath, power_filter, vm_phase_filter};
+use pvc_model::{Name, Stored as _, Vm, World};
+use pvc_proto::convert::{FieldPath, encode_vm_view, power_filter, vm_phase_filter};
 use pvc_proto::v1;
+use raft_store::Key;
 use regex::Regex;
 use tonic::{Request, Response, Status};
 
@@ -69,9 +70,14 @@ async fn encoded(shared: &Shared, request: v1::ListVmsRequest) -> Result<Encoded
         Ok(move |vm: &Vm| fits(vm) != negate)
     };
     let (mut one, mut buffer) = (Vec::new(), BytesMut::new());
-    let encode = |vm: v1::Vm| {
+    let (mut view, mut key) = (None, Key { collection: Vm::COLLECTION.as_str().into(), name: "".into() });
+    let encode = |world: &World, vm: &Vm| {
+        // The store may be ahead of the world.
+        key.name = vm.meta.name.as_str().into();
+        let stored = view.get_or_insert_with(|| shared.core.store().view()).get(&key);
+        let stored = stored.filter(|entry| entry.revision == vm.meta.revision);
         one.clear();
-        vm.encode(&mut one).expect("a vector grows");
+        encode_vm_view(world, vm, stored.map(|entry| entry.value.clone()), &mut one);
         if buffer.capacity() < one.len() {
             buffer = BytesMut::with_capacity(BUFFER_BYTES);
         }

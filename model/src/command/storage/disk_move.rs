@@ -81,7 +81,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task) -> bool {
         end(draft, task, name, *uid, "its guest has stopped");
         return true;
     };
-    let next = |phase| Some(DiskMove { phase, ..now.clone() });
+    let next = |phase| Some(DiskMove { phase, ..DiskMove::clone(now) });
     match (now.phase, spare.status.phase) {
         (DiskMovePhase::Preparing, _) if task.cancel_requested => end(draft, task, name, *uid, ""),
         (DiskMovePhase::Preparing, VolumePhase::Creating) => draft.set_stage(&now.task, 0, &spare.delay()),
@@ -107,7 +107,7 @@ fn has_guest(vm: &Vm, disk_move: &DiskMove) -> bool {
 pub(in crate::command) fn report(draft: &mut Draft<'_>, vm: &Vm, node: &Name, report: &DiskMoveReport) {
     let is_current =
         |now: &&DiskMove| now.task == report.task && now.phase == report.phase && has_guest(vm, now);
-    let Some(now) = vm.disk_move.as_ref().filter(is_current).filter(|_| vm.placed_on(node)) else { return };
+    let Some(now) = vm.disk_move.as_deref().filter(is_current).filter(|_| vm.placed_on(node)) else { return };
     let world = draft.world.clone();
     let (Some(task), Some(volume), Some(copy)) = (
         world.tasks.get(&now.task),
@@ -161,5 +161,5 @@ fn end(draft: &mut Draft<'_>, task: &Task, volume: &Name, old: Uid, error: &str)
 }
 
 fn put(draft: &mut Draft<'_>, vm: &Vm, disk_move: Option<DiskMove>) {
-    draft.put_vm(Vm { disk_move, ..vm.clone() });
+    draft.put_vm(Vm { disk_move: disk_move.map(Box::new), ..vm.clone() });
 }

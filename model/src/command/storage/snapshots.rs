@@ -205,7 +205,8 @@ fn asked(
             refuse_copied(world, old)?;
             let state_of = found.state_of.filter(|uid| vm.is_some_and(|vm| vm.uid() == *uid));
             let phase = RollBackPhase::Asked;
-            volume.status.roll_back = Some(RollBack { snapshot: snapshot.clone(), id, state_of, phase });
+            volume.status.roll_back =
+                Some(Box::new(RollBack { snapshot: snapshot.clone(), id, state_of, phase }));
         }
         (Act::Delete | Act::RollBack, _) => return Err(snapshot_not_found(old, snapshot)),
     }

@@ -96,7 +96,7 @@ fn new_xml_names_no_volume_file() {
     let uid = c.world.volumes[&name("d1")].meta.uid;
     let (kernel, initrd) = ("/srv/boot/vmlinuz".to_owned(), format!("/srv/vms/{uid}.raw"));
     let boot = Some(DirectBoot { kernel, initrd, cmdline: String::new() });
-    assert_eq!(c.rule(create("a", VmSpec { boot, ..spec() })), "volume-as-disk");
+    assert_eq!(c.rule(create("a", VmSpec { boot: boot.map(Box::new), ..spec() })), "volume-as-disk");
     c.ok(create("a", raw("<domain/>")));
     let patch = SpecPatch { spec: Some(raw(&xml)), ..SpecPatch::default() };
     assert_eq!(c.rule(update("a", patch)), "volume-as-disk");
@@ -110,7 +110,7 @@ fn what_no_hypervisor_takes_is_refused() {
     let boot = DirectBoot { kernel: "boot/vmlinuz".into(), initrd: String::new(), cmdline: String::new() };
     let read_only = Disk { bus: DiskBus::Sata, read_only: true, ..disk("d1", 1 << 30) };
     let with = |disk: &Disk| VmSpec { disks: vec![disk.clone()], ..spec() };
-    assert_eq!(c.rule(create("a", VmSpec { boot: Some(boot), ..spec() })), "path-absolute");
+    assert_eq!(c.rule(create("a", VmSpec { boot: Some(Box::new(boot)), ..spec() })), "path-absolute");
     assert_eq!(c.rule(create("a", VmSpec { vcpus: 512, ..spec() })), "vcpus-of-machine");
     assert_eq!(c.rule(create("a", with(&read_only))), "disk-writable-on-sata");
     c.ok(create("a", with(&Disk { bus: DiskBus::Scsi, ..read_only.clone() })));

@@ -12,7 +12,8 @@ const GIB: u64 = 1 << 30;
 
 fn add(image: &str) -> Command {
     let import = Import { url: String::new(), sha256: String::new(), raw: false };
-    let spec = VolumeSpec { image: true, import: Some(import), ..VolumeSpec::new(name("shared"), 0) };
+    let spec =
+        VolumeSpec { image: true, import: Some(Box::new(import)), ..VolumeSpec::new(name("shared"), 0) };
     CreateVolume { name: name(image), spec }
 }
 
@@ -21,8 +22,12 @@ fn fill(c: &mut Cluster, image: &str, size_bytes: u64) {
     let volume = c.world.volumes[&name(image)].clone();
     let mut status = volume.status.clone();
     (status.phase, status.size_bytes) = (VolumePhase::Ready, size_bytes);
-    status.imported =
-        Some(Imported { format: "qcow2".into(), file_bytes: 7, sha256: "ab".into(), crc32: String::new() });
+    status.imported = Some(Box::new(Imported {
+        format: "qcow2".into(),
+        file_bytes: 7,
+        sha256: "ab".into(),
+        crc32: String::new(),
+    }));
     let report = VolumeReport { name: name(image), uid: volume.meta.uid, status, deleted: false };
     let node = volume.status.worker.clone().expect("it has a worker");
     c.ok(Report { node, session: 1, vms: vec![], volumes: vec![report], facts: None });

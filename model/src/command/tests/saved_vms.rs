@@ -95,8 +95,12 @@ fn upload(c: &mut Cluster, crc32: &str) {
     let volume = c.world.volumes[&name("b-root")].clone();
     let mut status = volume.status.clone();
     (status.phase, status.size_bytes) = (VolumePhase::Ready, MIB);
-    status.imported =
-        Some(Imported { format: "raw".into(), file_bytes: MIB, sha256: String::new(), crc32: crc32.into() });
+    status.imported = Some(Box::new(Imported {
+        format: "raw".into(),
+        file_bytes: MIB,
+        sha256: String::new(),
+        crc32: crc32.into(),
+    }));
     let report = VolumeReport { name: name("b-root"), uid: volume.meta.uid, status, deleted: false };
     c.ok(Report { node: name("hv1"), session: 1, vms: vec![], volumes: vec![report], facts: None });
 }

@@ -63,7 +63,11 @@ pub(in crate::command) fn request(
             volume::make(
                 &mut draft,
                 volume,
-                &VolumeSpec { import, admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) },
+                &VolumeSpec {
+                    import: import.map(Box::new),
+                    admin_only,
+                    ..VolumeSpec::new(disk.pool.clone(), 0)
+                },
                 Some(uid),
             )?;
             file.volume = Some((volume.clone(), draft.world.volumes[volume].meta.uid));

@@ -141,11 +141,11 @@ fn typed_with_disk_nic_and_direct_boot() {
     let mut guest = guest(&[("web1-root", DiskBus::Virtio)]);
     guest.virt_type = VirtType::Qemu;
     guest.nics = vec![nic(&Nic::new(Attachment::Bridge("vmbr0".to_owned())), 3)];
-    guest.spec.boot = Some(DirectBoot {
+    guest.spec.boot = Some(Box::new(DirectBoot {
         kernel: "/srv/vms/boot/vmlinuz".to_owned(),
         initrd: "/srv/vms/boot/initrd".to_owned(),
         cmdline: "console=ttyS0 a=\"<&>\"".to_owned(),
-    });
+    }));
     golden("typed-boot.xml", &render(&guest).expect("rendered"));
 }
 
