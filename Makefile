@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help sushy-tools tutorial scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help sushy-tools tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -46,6 +46,7 @@ help:
 	@echo "make tutorial     the commands of docs/tutorial.md on whole hosts; then a dead host is replaced, and the cluster shuts down"
 	@echo "make ceph         whole Debian 12 and 13 hosts found one Ceph cluster; then disks, monitors and hosts die under 16 writing VMs"
 	@echo "make volumes      every operation on volumes in directories and Ceph, while the host that works on it dies"
+	@echo "make migrations   live migrations that are cancelled, lose their link or their target, or do not converge"
 	@echo "make disasters    the commands of docs/recover.md, on clusters with Ceph and data"
 	@echo "make devices      LVM thin pools and encrypted OSDs on the disks of an emulated machine (RELEASE=trixie: Debian 13)"
 	@echo "make test-release the network's and the daemon's tests with the programs of the other Debian release; part of make test"
@@ -114,7 +115,7 @@ test: deps lint sushy-tools test-python
 	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
 
-LONG := test-examples test-demo repo images web api-vms hosts tutorial ceph volumes disasters devices chaos
+LONG := test-examples test-demo repo images web api-vms hosts tutorial ceph volumes migrations disasters devices chaos
 test-long:
 	@scripts/test-long.sh $(TARGET)/test-long $(LONG)
 
@@ -182,6 +183,10 @@ ceph: test-hosts
 volumes: deps
 	$(COMPILE)
 	for pool in shared own vms; do $(AS_ROOT) scripts/volume-faults.py $(TARGET)/debug $$pool || exit 1; done
+
+migrations: deps
+	$(COMPILE)
+	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture migrations_end
 
 disasters: deps
 	$(COMPILE)

@@ -1,6 +1,6 @@
 //! The Ceph cluster that holds the disks of VMs: one that PVC runs, with a monitor on each coordinator, or one of the site.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::bmc::Sealed;
@@ -25,6 +25,8 @@ pub struct Ceph {
     /// Ceph pools that are storage pools, by their common name.
     pub pools: BTreeSet<Name>,
     pub hosts: OsdHosts,
+    /// After a change of the storage network: the nodes whose OSDs still listen elsewhere, and their addresses there.
+    pub moving: BTreeMap<Name, IpAddr>,
 }
 
 /// The nodes on which PVC's own Ceph has data, as the leader saw them last.
@@ -56,7 +58,12 @@ impl Ceph {
         self.monitors.is_empty()
     }
 
-    /// Where its monitors answer.
+    /// Where the node's OSDs listen. None: it has no address in the storage network.
+    pub fn listen_address(&self, world: &World, node: &Node) -> Option<IpAddr> {
+        self.moving.get(&node.meta.name).copied().or_else(|| node.address_in(world.host_networks().storage))
+    }
+
+    /// Where its monitors answer. One that is moving has two addresses.
     pub fn addresses(&self, world: &World) -> Vec<String> {
         if !self.is_own() {
             return self.monitors.clone();
@@ -64,7 +71,12 @@ impl Ceph {
         let begun = |node: &&Node| self.founder.as_ref().is_none_or(|founder| *founder == node.meta.name);
         let coordinators = world.nodes.values().map(|node| &**node);
         let coordinators = coordinators.filter(|node| node.spec.role == NodeRole::Coordinator).filter(begun);
-        coordinators.map(|node| host_of(&node.status.address).to_owned()).collect()
+        let addresses = |node: &Node| {
+            let old = self.moving.get(&node.meta.name).map(IpAddr::to_string);
+            let new = node.address_in(world.host_networks().storage).map(|address| address.to_string());
+            old.into_iter().chain([new.unwrap_or_else(|| host_of(&node.status.address).to_owned())])
+        };
+        coordinators.flat_map(addresses).collect()
     }
 }
 
@@ -79,21 +91,22 @@ impl World {
     }
 }
 
-/// The addresses that a storage fence of this node blocks. PVC's own Ceph is on the cluster network.
+/// The addresses that a storage fence of this node blocks. Without a report of the node, they are known only for a Ceph of PVC in the
+/// cluster network.
 pub fn client_addresses(world: &World, node: &Node) -> BTreeSet<IpAddr> {
-    let own = world.ceph().filter(|ceph| ceph.is_own()).and_then(|_| cluster_address(node));
-    node.status.facts.ceph.addresses.iter().copied().chain(own).collect()
-}
-
-fn cluster_address(node: &Node) -> Option<IpAddr> {
-    host_of(&node.status.address).parse().ok()
+    let reported = &node.status.facts.ceph.addresses;
+    let is_known = |ceph: &&Ceph| {
+        !reported.is_empty() || ceph.moving.is_empty() && world.host_networks().storage.is_none()
+    };
+    let own = world.ceph().filter(|ceph| ceph.is_own()).filter(is_known).and_then(|_| node.cluster_address());
+    reported.iter().copied().chain(own).collect()
 }
 
 /// The addresses to unblock when the node runs no guest. Those that another fenced node may still use stay blocked. Earlier
 /// releases have blocked the cluster address also in a site's Ceph.
 pub fn addresses_to_unblock(world: &World, node: &Node) -> BTreeSet<IpAddr> {
     let mut addresses = client_addresses(world, node);
-    addresses.extend(cluster_address(node));
+    addresses.extend(node.cluster_address());
     for other in
         world.nodes.values().filter(|other| other.is_denied_lease() && other.meta.name != node.meta.name)
     {

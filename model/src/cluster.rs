@@ -8,6 +8,7 @@ use crate::authority::Roll;
 use crate::ceph::Ceph;
 use crate::enrollment::Enrollment;
 use crate::fence::{Brake, Disarmed};
+use crate::host_networks::HostNetworks;
 use crate::name::Name;
 use crate::network::fabric::Fabric;
 use crate::primary::{Floating, Primary};
@@ -62,6 +63,9 @@ pub struct ClusterSpec {
     pub admission: Admission,
     /// 1 to 16.
     pub migrations_per_node: u32,
+    /// The limit for each migration, in MiB per second. 0: none.
+    pub migration_bandwidth_mib: u32,
+    pub host_networks: HostNetworks,
     pub balance: Balance,
     /// The address of the primary. None: it has no address of its own.
     pub floating: Option<Floating>,
@@ -77,6 +81,8 @@ impl Default for ClusterSpec {
             web_address: String::new(),
             admission: Admission::Warn,
             migrations_per_node: MIGRATIONS_PER_NODE_DEFAULT,
+            migration_bandwidth_mib: 0,
+            host_networks: HostNetworks::default(),
             balance: Balance::Manual,
             floating: None,
             fabric: Fabric::default(),

@@ -44,6 +44,8 @@ pub const KINDS: &[&str] = &[
     "network-dhcp",
     "network-dns",
     "network-mtu",
+    "network-storage",
+    "network-migration",
     "network-forwarding",
     "clock",
 ];

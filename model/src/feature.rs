@@ -62,6 +62,9 @@ pub const REDFISH: u32 = 3;
 /// From this level on, the whole cluster can be shut down.
 pub const CLUSTER_SHUTDOWN: u32 = 3;
 
+/// From this level on, nodes report their addresses. Ceph and migrations can have their own networks, and migrations a bandwidth limit.
+pub const HOST_NETWORKS: u32 = 3;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 3 };

@@ -22,6 +22,7 @@ pub mod feature;
 pub mod fence;
 pub mod guard;
 pub mod health;
+pub mod host_networks;
 pub mod leaving;
 pub mod mac;
 pub mod machine;

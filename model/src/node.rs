@@ -1,7 +1,7 @@
 //! Nodes: hosts that run pvcd.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::Meta;
@@ -102,6 +102,8 @@ pub struct NodeFacts {
     pub system_uuid: String,
     /// Its addresses on networks other than the cluster's own.
     pub networks: BTreeMap<Name, IpAddr>,
+    /// The addresses on its devices, in the kernel's order. Without those that move with the primary. Empty: not reported.
+    pub addresses: Vec<IpAddr>,
     pub network_health: NetworkHealth,
     /// The versioned machine types that its QEMU supports, such as "pc-q35-7.2". Empty: not reported.
     pub machines: BTreeSet<String>,
@@ -142,18 +144,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// Addresses at which the host can be tested for signs of life, by network. The daemon listens only on
-    /// the cluster's network. On the others, the kernel of a running host refuses the connection, which also
-    /// shows that the host is alive.
-    pub fn doors(&self) -> Vec<(String, String)> {
-        let own = (CLUSTER_NETWORK.to_owned(), self.status.address.clone());
-        let port = self.status.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-        let elsewhere = self.status.facts.networks.iter().filter_map(|(network, address)| {
-            Some((network.to_string(), SocketAddr::new(*address, port?).to_string()))
-        });
-        std::iter::once(own).chain(elsewhere).collect()
-    }
-
     pub fn is_reachable(&self) -> bool {
         self.status.reachability == Reachability::Reachable
     }

@@ -402,6 +402,10 @@ pub struct Migration {
     pub task: Name,
     /// Address of the target's hypervisor. Empty while `Preparing`.
     pub target_address: String,
+    /// The target's address in the migration network. None: the data goes to `target_address` too.
+    pub data_address: Option<std::net::IpAddr>,
+    /// MiB per second. 0: no limit.
+    pub bandwidth_mib: u32,
     /// The guest is gone from the source, and the source does not know why. The target must check whether the
     /// guest has arrived.
     pub source_absent: bool,

@@ -23,6 +23,7 @@ pub mod look;
 pub mod netboot;
 mod netlink;
 pub mod obstacles;
+mod own_addresses;
 pub mod reconcile;
 mod reconciler;
 mod site;
@@ -30,6 +31,7 @@ mod wake;
 mod words;
 
 pub use netlink::NetlinkError;
+pub use own_addresses::own_addresses;
 pub use reconciler::{Blocked, Outcome, Reconciler};
 pub use site::{Site, device_of};
 pub use wake::Wake;

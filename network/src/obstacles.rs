@@ -1,9 +1,9 @@
-//! Problems of the site that break client networks silently: a path that loses large packets, and another program's firewall.
+//! Problems of the site that break client networks silently: a path that loses packets, and another program's firewall.
 //! Nothing is changed here.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -28,17 +28,50 @@ const NAMED_MAX: usize = 3;
 
 /// The problems, by the last part of their fault's kind.
 pub async fn find(me: &Name, plan: &HostPlan) -> BTreeMap<String, String> {
-    let found = [("mtu", lost_packets(me, plan).await), ("forwarding", foreign_firewall(plan).await)];
+    let found = [
+        ("mtu", lost_packets(me, plan).await),
+        ("forwarding", foreign_firewall(plan).await),
+        ("storage", broken_network("storage", plan).await),
+        ("migration", broken_network("migration", plan).await),
+    ];
     found.into_iter().filter_map(|(part, problem)| Some((part.to_owned(), problem?))).collect()
 }
 
 /// Each host probes the coordinators, and the primary the hypervisors too. So a smaller MTU and a larger one are both found.
 async fn lost_packets(me: &Name, plan: &HostPlan) -> Option<String> {
     let hypervisors = plan.hypervisors.iter().filter(|_| plan.gateway_role == GatewayRole::Primary);
-    let peers =
-        plan.coordinators.iter().chain(hypervisors).filter(|(name, address)| name != me && address.is_ipv4());
-    let probes: Vec<_> =
-        peers.map(|(name, address)| async move { Some((name, lost_size(*address).await.ok()??)) }).collect();
+    let peers = plan.coordinators.iter().chain(hypervisors).filter(|(name, _)| name != me);
+    too_large(peers.map(|(name, address)| (name, *address)).collect()).await
+}
+
+/// The host reaches no coordinator in this network, although it reaches one in the cluster network. Or it loses large packets.
+async fn broken_network(network: &str, plan: &HostPlan) -> Option<String> {
+    let peers = plan.host_addresses.peers.iter().filter(|peer| peer.network == network);
+    let peers: Vec<(&Name, IpAddr)> = peers.map(|peer| (&peer.node, peer.address)).collect();
+    let is_peer = |(name, _): &&(Name, IpAddr)| peers.iter().any(|(peer, _)| *peer == name);
+    if any_answers(peers.iter().map(|(_, address)| *address).collect()).await {
+        return Some(format!("in the {network} network, {}", too_large(peers).await?));
+    }
+    let in_cluster = plan.coordinators.iter().filter(is_peer).map(|(_, address)| *address).collect();
+    any_answers(in_cluster).await.then(|| format!("it reaches no coordinator in the {network} network"))
+}
+
+async fn any_answers(peers: Vec<IpAddr>) -> bool {
+    for _ in 0..PROBES {
+        let probes: Vec<_> = peers.iter().map(|peer| arrives(*peer, HEADER_BYTES)).collect();
+        if join_all(probes).await.into_iter().any(|arrived| arrived.unwrap_or(false)) {
+            return true;
+        }
+    }
+    false
+}
+
+async fn too_large(mut peers: Vec<(&Name, IpAddr)>) -> Option<String> {
+    peers.retain(|(_, address)| address.is_ipv4());
+    let probes: Vec<_> = peers
+        .into_iter()
+        .map(|(name, address)| async move { Some((name, lost_size(address).await.ok()??)) })
+        .collect();
     let lost: Vec<(&Name, usize)> = join_all(probes).await.into_iter().flatten().collect();
     let (_, bytes) = lost.first()?;
     let names: Vec<&str> = lost.iter().take(NAMED_MAX).map(|(name, _)| name.as_str()).collect();
@@ -61,7 +94,9 @@ async fn lost_size(peer: IpAddr) -> io::Result<Option<usize>> {
 }
 
 async fn connect(peer: IpAddr) -> io::Result<UdpSocket> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
+    let any: IpAddr =
+        if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect((peer, DISCARD_PORT)).await?;
     Ok(socket)
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use pvc_model::network::OVERLAY_BYTES;
 use pvc_model::network::foreign;
 
 use super::{Check, Level};
@@ -10,8 +11,6 @@ use crate::tool;
 
 const NFT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// VXLAN adds this many bytes to each packet of a VM.
-const TUNNEL_BYTES: u32 = 50;
 const USUAL_MTU: u32 = 1500;
 
 /// One warning for each firewall of another program that would cut VMs off.
@@ -36,11 +35,11 @@ fn judge(device: &str, mtu: Option<u32>) -> Check {
     const NAME: &str = "MTU";
     match mtu {
         None => Check::new(NAME, Level::Warning, format!("that of {device} could not be read")),
-        Some(mtu) if mtu >= USUAL_MTU + TUNNEL_BYTES => Check::ok(NAME, format!("{mtu} on {device}")),
+        Some(mtu) if mtu >= USUAL_MTU + OVERLAY_BYTES => Check::ok(NAME, format!("{mtu} on {device}")),
         Some(mtu) => {
             let says = format!(
                 "{device} has {mtu}, so VMs in client networks get {}",
-                mtu.saturating_sub(TUNNEL_BYTES)
+                mtu.saturating_sub(OVERLAY_BYTES)
             );
             // Most networks are so, and it works.
             Check::new(NAME, Level::Warning, says)

@@ -30,6 +30,9 @@ pub enum ClusterCommand {
             "replace_voter_after",
             "admission",
             "migrations_per_node",
+            "migration_bandwidth",
+            "migration_network",
+            "storage_network",
             "balance",
             "floating_address",
             "floating_device",
@@ -50,6 +53,15 @@ pub enum ClusterCommand {
         /// Maximum number of simultaneous migrations from one node, and to one node: 1 to 16
         #[arg(long, value_name = "COUNT")]
         migrations_per_node: Option<u32>,
+        /// Limit of each migration per second, such as 500M; or `none`
+        #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
+        migration_bandwidth: Option<u32>,
+        /// Subnet that carries migrations, such as 10.0.20.0/24; or `none` for the cluster network
+        #[arg(long, value_name = "SUBNET")]
+        migration_network: Option<String>,
+        /// Subnet of PVC's own Ceph, or `none` for the cluster network. A running Ceph moves there host by host
+        #[arg(long, value_name = "SUBNET")]
+        storage_network: Option<String>,
         /// Whether the cluster moves VMs to better nodes automatically
         #[arg(long, value_enum)]
         balance: Option<BalanceWord>,
@@ -189,4 +201,14 @@ fn parse_replace_after(text: &str) -> Result<u32, String> {
         Ok(seconds @ 5..=86_400) => Ok(seconds),
         _ => Err("5s to 1d, or never".to_owned()),
     }
+}
+
+/// In MiB per second. 0: no limit.
+fn parse_bandwidth(text: &str) -> Result<u32, String> {
+    if text.trim().eq_ignore_ascii_case("none") {
+        return Ok(0);
+    }
+    let mib = pvc_model::written::parse_mib(text.trim().trim_end_matches("/s"))
+        .map_err(|error| error.to_string())?;
+    u32::try_from(mib).map_err(|_| "it is too large; use `none`".to_owned())
 }

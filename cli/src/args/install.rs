@@ -40,6 +40,12 @@ pub struct Settings {
     /// Subnet in which the hosts reach each other [default: one that all have]
     #[arg(long, value_name = "SUBNET")]
     pub cluster_network: Option<String>,
+    /// Subnet for Ceph, in which each host has an address [default: the cluster network]
+    #[arg(long, value_name = "SUBNET")]
+    pub storage_network: Option<String>,
+    /// Subnet for migrations, in which each host has an address [default: the cluster network]
+    #[arg(long, value_name = "SUBNET")]
+    pub migration_network: Option<String>,
     /// Where the disks of VMs are: ceph, a directory that all hosts share, or none
     #[arg(long, value_name = "ceph|DIR|none")]
     pub storage: Option<String>,

@@ -36,17 +36,21 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
             replace_voter_after,
             admission,
             migrations_per_node,
+            migration_bandwidth,
+            migration_network,
+            storage_network,
             balance,
             floating_address,
             floating_device,
             expected_revision,
         } => {
+            let or_empty =
+                |text: String| if text.trim().eq_ignore_ascii_case("none") { String::new() } else { text };
             let request = UpdateClusterRequest {
                 name,
                 web_address,
                 replace_voter_after_seconds: replace_voter_after,
-                floating_address: floating_address
-                    .map(|text| if text == "none" { String::new() } else { text }),
+                floating_address: floating_address.map(or_empty),
                 floating_device,
                 expected_revision,
                 request_id: request_id(),
@@ -57,6 +61,9 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
                     Some(AdmissionWord::Refuse) => Admission::Refuse,
                 } as i32,
                 migrations_per_node,
+                migration_bandwidth_mib: migration_bandwidth,
+                migration_network: migration_network.map(or_empty),
+                storage_network: storage_network.map(or_empty),
                 balance: match balance {
                     None => Balance::Unspecified,
                     Some(BalanceWord::Manual) => Balance::Manual,

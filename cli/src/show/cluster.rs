@@ -43,7 +43,7 @@ pub fn page(status: &ClusterStatus, colour: bool) -> String {
             );
             if !member.leader {
                 line.push_str(&format!(
-                    ", {} behind, unreachable for {:.1} s",
+                    ", {} behind, last answer {:.1} s ago",
                     member.behind, member.silent_seconds
                 ));
             }
@@ -79,6 +79,7 @@ pub fn page(status: &ClusterStatus, colour: bool) -> String {
         .toned("Storm brake", brake(status), Tone::Bad)
         .row("Primary", primary(status))
         .row("Floating address", floating(status))
+        .row("Host networks", host_networks(status).join("; "))
         .row("Silent voters", silent_voters(status))
         .row("Placement", placement(status))
         .section("Guests not counted", &status.awaited_nodes)
@@ -198,7 +199,17 @@ fn floating(status: &ClusterStatus) -> String {
 pub fn settings(status: &ClusterStatus) -> String {
     let name =
         if status.name == status.cluster_id { String::new() } else { format!("; name: {}", status.name) };
-    format!("{}; {}; floating address: {}{name}", silent_voters(status), placement(status), floating(status))
+    let general = [silent_voters(status), placement(status)].into_iter().chain(host_networks(status));
+    format!("{}; floating address: {}{name}", Vec::from_iter(general).join("; "), floating(status))
+}
+
+fn host_networks(status: &ClusterStatus) -> Vec<String> {
+    let Some(settings) = &status.settings else { return Vec::new() };
+    let subnets = [("storage", &settings.storage_network), ("migrations", &settings.migration_network)];
+    let subnets = subnets.into_iter().filter(|(_, subnet)| !subnet.is_empty());
+    let limit = Some(settings.migration_bandwidth_mib).filter(|mib| *mib > 0);
+    let limit = limit.map(|mib| format!("at most {mib} MiB/s for each migration"));
+    subnets.map(|(what, subnet)| format!("{what} in {subnet}")).chain(limit).collect()
 }
 
 /// The settings for capacity, migrations and balancing.

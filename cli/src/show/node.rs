@@ -190,6 +190,7 @@ pub fn page(node: &Node, colour: bool) -> String {
             policy(node.spec.as_ref().map_or(OnShutdown::Move, |spec| spec.on_shutdown())),
         )
         .row("Address", &status.address)
+        .row("All addresses", status.addresses.join(", "))
         .row("Version", &status.version)
         .row("Hypervisor", &status.hypervisor)
         .row("Kernel", &status.kernel)

@@ -2,11 +2,13 @@
 //! level-triggered: a slow node gets the sum of the changes that it missed, not each one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use pvc_model::ceph::Ceph;
 use pvc_model::change::Collection;
+use pvc_model::host_networks::HostAddresses;
 use pvc_model::node::NodeRole;
 use pvc_model::primary::{Floating, Primary};
 use pvc_model::{Name, Node, Pool, Uid, Vm, Volume, World};
@@ -25,6 +27,8 @@ pub struct PrimaryRole {
 pub struct CephRole {
     pub ceph: Option<Ceph>,
     pub monitors: Vec<String>,
+    /// Where the node's own programs of Ceph listen.
+    pub address: Option<IpAddr>,
 }
 
 /// Everything that concerns a node, or the changes since the last message.
@@ -47,6 +51,8 @@ pub struct Assignments {
     pub coordinators: Option<Vec<(Name, String)>>,
     /// All hypervisors with their addresses. Set if they have changed, and sent only to coordinators.
     pub hypervisors: Option<Vec<(Name, String)>>,
+    /// Set if they have changed.
+    pub host_addresses: Option<HostAddresses>,
     /// The cluster's incarnation at this revision.
     pub incarnation: u64,
     /// The node must count its guests. Sent with each message.
@@ -75,6 +81,7 @@ impl Assignments {
             && self.node.is_none()
             && self.coordinators.is_none()
             && self.hypervisors.is_none()
+            && self.host_addresses.is_none()
             && self.primary.is_none()
             && self.ceph.is_none()
             && self.pools.is_none()
@@ -94,6 +101,7 @@ pub struct SentState {
     node: Option<Arc<Node>>,
     coordinators: Vec<(Name, String)>,
     hypervisors: Vec<(Name, String)>,
+    host_addresses: HostAddresses,
     vms: BTreeMap<Uid, Arc<Vm>>,
     volumes: BTreeMap<Uid, Arc<Volume>>,
     /// Names of all volumes that concern the node, whether they exist or not.
@@ -115,6 +123,7 @@ impl SentState {
         first.full = true;
         first.primary = Some(sent.primary.clone());
         first.ceph = Some(sent.ceph.clone());
+        first.host_addresses = Some(sent.host_addresses.clone());
         first.pools = Some(sent.pools.clone());
         first.network.fabric = Some(sent.networks.fabric().clone());
         first.hypervisors = sent.is_coordinator().then(|| sent.hypervisors.clone());
@@ -136,6 +145,7 @@ impl SentState {
             node: None,
             coordinators: None,
             hypervisors: None,
+            host_addresses: None,
             incarnation: self.world.incarnation(),
             count_guests: self.counts,
             primary: None,
@@ -197,10 +207,16 @@ impl SentState {
         let ceph = CephRole {
             ceph: world.ceph().cloned(),
             monitors: world.ceph().map(|ceph| ceph.addresses(world)).unwrap_or_default(),
+            address: world.ceph().zip(own).and_then(|(ceph, own)| ceph.listen_address(world, own)),
         };
         if ceph != self.ceph {
             self.ceph.clone_from(&ceph);
             message.ceph = Some(ceph);
+        }
+        let host_addresses = own.map(|own| world.host_addresses(own)).unwrap_or_default();
+        if host_addresses != self.host_addresses {
+            self.host_addresses.clone_from(&host_addresses);
+            message.host_addresses = Some(host_addresses);
         }
         let pools = || world.pools.values().map(AsRef::as_ref).filter(|pool: &&Pool| pool.spec.is_on(node));
         if !pools().eq(&self.pools) {

@@ -216,6 +216,7 @@ fn ceph_access(vault: &Vault, role: &core::CephRole, node: &Name, world: &World)
         fsid: ceph.fsid.to_string(),
         own: ceph.is_own(),
         monitors: role.monitors.clone(),
+        address: role.address.map(|address| address.to_string()).unwrap_or_default(),
         user: ceph.user.clone(),
         key: text(keys.as_ref().map(|keys| &keys.client)),
         admin_key: text(own.and_then(|keys| keys.admin.as_ref())),
@@ -250,6 +251,7 @@ fn message(told: &core::Assignments) -> Assignments {
         leases: told.network.leases.iter().map(|lease| (&**lease).into()).collect(),
         leases_gone: told.network.leases_gone.iter().map(ToString::to_string).collect(),
         ceph: None,
+        host_addresses: told.host_addresses.as_ref().map(Into::into),
         pools: told.pools.as_ref().map(|pools| NodePools { pools: pools.iter().map(Into::into).collect() }),
         fabric: told.network.fabric.as_ref().map(Into::into),
         hypervisors: told.hypervisors.as_ref().map(|hypervisors| Hypervisors {

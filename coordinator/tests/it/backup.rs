@@ -240,6 +240,7 @@ async fn settings_come_back_and_secrets_follow_with_the_old_ca() {
         founder: None,
         pools: [name("vms")].into(),
         hosts: Default::default(),
+        moving: Default::default(),
     };
     for command in [
         NetworkCommand::AddPeer { peer }.into(),

@@ -151,6 +151,7 @@ impl House {
             founder: None,
             pools: [name("vms")].into(),
             hosts: Default::default(),
+            moving: Default::default(),
         };
         leader.submit(Command::SetCeph(Box::new(ceph)), "admin/test", None).await.expect("set");
     }

@@ -5,7 +5,7 @@ mod replace;
 
 use crate::bench::{Bench, eventually, nothing_is_left};
 use crate::writer::{SOON, Writer};
-use crate::{disk_moves, firmware, local_pools};
+use crate::{disk_moves, firmware, host_networks, local_pools};
 
 #[tokio::test]
 async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
@@ -33,6 +33,10 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
     bench.refused("storage osd remove 0", "osd-expendable").await;
     bench.typed("storage osd in 0").await;
     writer.goes_on().await;
+
+    // The fence then meets a guest that Ceph knows by an address of the earlier network.
+    host_networks::carry_a_migration(&bench, &writer).await;
+    host_networks::carry_ceph(&bench, &writer).await;
 
     bench.typed("cluster arm").await;
     let old = writer.node().await;

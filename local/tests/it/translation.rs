@@ -160,6 +160,20 @@ async fn guests_and_the_outside_reach_each_other() {
         );
     }
 
+    for host in ["hv2", "hv3"] {
+        // The host sees only the translated address.
+        let server = SocketAddr::new(crate::host_networks::upstream_address(&bench, host).await, 22);
+        serve(&format!("pvc-{}-{host}", bench.name), server.port());
+        let primary = format!("pvc-{}-hv1", bench.name);
+        assert!(connect(&primary, "0.0.0.0", server).await.is_some());
+        for guest in GUESTS {
+            assert!(
+                connect(&site.guest, guest, server).await.is_none(),
+                "{guest} reaches {host} at {server}"
+            );
+        }
+    }
+
     let [address, port] = site.outside;
     let streams = [site.come(address).await.unwrap().0, site.come(port).await.unwrap().0];
     for mut stream in &streams {

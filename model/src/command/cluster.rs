@@ -1,5 +1,7 @@
 //! The cluster's settings, and which coordinators vote.
 
+use ipnet::IpNet;
+
 use super::draft::{Draft, check_revision};
 use crate::Revision;
 use crate::change::{Changes, Collection, Object};
@@ -76,6 +78,11 @@ pub struct ClusterPatch {
     pub replace_voter_after_seconds: Option<u32>,
     pub admission: Option<Admission>,
     pub migrations_per_node: Option<u32>,
+    /// 0: no limit.
+    pub migration_bandwidth_mib: Option<u32>,
+    /// `Some(None)`: the cluster network.
+    pub storage_network: Option<Option<IpNet>>,
+    pub migration_network: Option<Option<IpNet>>,
     pub balance: Option<Balance>,
     pub floating: FloatingPatch,
 }
@@ -130,6 +137,11 @@ pub(super) fn update(
     spec.admission = patch.admission.unwrap_or(spec.admission);
     spec.balance = patch.balance.unwrap_or(spec.balance);
     spec.floating = patch.floating.apply(world, spec.floating.take())?;
+    if let Some(mib) = patch.migration_bandwidth_mib.filter(|mib| *mib != spec.migration_bandwidth_mib) {
+        crate::feature::refuse_below(world, crate::feature::HOST_NETWORKS, SUBJECT, "a bandwidth limit")?;
+        spec.migration_bandwidth_mib = mib;
+    }
+    super::host_networks::set(world, &mut cluster, patch.storage_network, patch.migration_network)?;
     put_cluster(&mut draft, cluster);
     Ok(draft.finish_replying(Collection::Cluster, &name()))
 }

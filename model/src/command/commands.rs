@@ -447,6 +447,11 @@ pub enum Command {
     },
     ForgetCeph,
     NoteOsdHosts(OsdHosts),
+    /// Lets the OSDs of these nodes restart in the storage network, if that is still `to`.
+    MoveCephHosts {
+        nodes: Vec<Name>,
+        to: Option<ipnet::IpNet>,
+    },
     AddCephPool {
         name: Name,
     },

@@ -61,6 +61,11 @@ pub(super) fn report(draft: &mut Draft<'_>, vm: &Vm, node: &Name, report: &Migra
             let migration = vm.migration.as_mut().expect("checked above");
             migration.phase = MigrationPhase::Transferring;
             migration.target_address = report.address.clone();
+            let settings = draft.world.settings();
+            let address =
+                |node| draft.world.nodes.get(node)?.address_in(Some(settings.host_networks.migration?));
+            migration.data_address = address(&migration.from).and(address(&migration.to));
+            migration.bandwidth_mib = settings.migration_bandwidth_mib;
             let task = migration.task.clone();
             vm.intent += 1;
             draft.put_vm(vm);

@@ -28,6 +28,7 @@ mod enrollment;
 mod fault;
 mod fence;
 mod guard;
+mod host_networks;
 mod leave;
 mod migration;
 mod moves;
@@ -320,6 +321,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::SetCephLogin { old_keys, monitors, user, keys } => {
             storage::ceph::set_login(world, old_keys, monitors, user, keys, context)
         }
+        Command::MoveCephHosts { nodes, to } => storage::ceph::move_hosts(world, nodes, *to, context),
         Command::ForgetCeph => storage::ceph::forget(world, context),
         Command::AddCephPool { name } => storage::ceph::add_pool(world, name, context),
         Command::RemoveCephPool { name } => storage::ceph::remove_pool(world, name, context),

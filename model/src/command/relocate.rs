@@ -142,6 +142,8 @@ pub(super) fn begin(
                 cancel: false,
                 task: task.clone(),
                 target_address: String::new(),
+                data_address: None,
+                bandwidth_mib: 0,
                 source_absent: false,
                 copies: disk_copies::begin(draft, old, to, &task)?,
             }));

@@ -111,11 +111,14 @@ pub(super) fn restore_objects(
 
 fn restore_cluster(draft: &mut Draft<'_>, old: &Cluster) {
     let mut cluster = the_cluster(draft);
+    let storage_network = cluster.spec.host_networks.storage;
     if cluster.restoring().is_some() {
         let new = std::mem::replace(&mut cluster.spec, old.spec.clone());
         // What only the new cluster has stays.
         let spec = &mut cluster.spec;
         spec.floating = spec.floating.take().or(new.floating);
+        spec.host_networks.storage = spec.host_networks.storage.or(storage_network);
+        spec.host_networks.migration = spec.host_networks.migration.or(new.host_networks.migration);
         if spec.fabric == Fabric::default() {
             spec.fabric = new.fabric;
         }
@@ -125,12 +128,17 @@ fn restore_cluster(draft: &mut Draft<'_>, old: &Cluster) {
             }
         }
     }
-    if let Some(ceph) = &old.status.ceph {
-        // `pvc-bootstrap init` may have founded another one.
+    // `pvc-bootstrap init` may have founded another one.
+    let replaces = |ceph: &&Ceph| {
         let is_spare = |new: &Ceph| new.fsid != ceph.fsid && new.pools.is_empty() && new.hosts.all.is_empty();
-        if cluster.status.ceph.as_ref().is_none_or(is_spare) {
-            cluster.status.ceph = Some(ceph.clone());
-        }
+        cluster.status.ceph.as_ref().is_none_or(is_spare)
+    };
+    if let Some(ceph) = old.status.ceph.as_ref().filter(replaces) {
+        cluster.status.ceph = Some(ceph.clone());
+        cluster.spec.host_networks.storage = old.spec.host_networks.storage;
+    } else if cluster.status.ceph.is_some() {
+        // The setting says where Ceph's monitors are.
+        cluster.spec.host_networks.storage = storage_network;
     }
     put_cluster(draft, cluster);
 }

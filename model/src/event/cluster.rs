@@ -53,7 +53,9 @@ pub(super) fn events(old: Option<&Cluster>, new: &Cluster) -> Vec<Said> {
             let added = is.pools.difference(&was.pools).map(|pool| format!("storage pool {pool} was added"));
             let removed =
                 was.pools.difference(&is.pools).map(|pool| format!("storage pool {pool} was removed"));
-            events.extend(added.chain(removed).map(|text| said("storage", text)));
+            let ended = !was.moving.is_empty() && is.moving.is_empty();
+            let moved = ended.then(|| "the last host of Ceph has changed its network".to_owned());
+            events.extend(added.chain(removed).chain(moved).map(|text| said("storage", text)));
         }
         (None, None) => {}
     }

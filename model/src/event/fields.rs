@@ -100,13 +100,15 @@ pub(super) fn boot(boot: Option<&DirectBoot>) -> String {
     format!("kernel {kernel}{initrd}, command line {cmdline:?}")
 }
 
-pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 12] {
+pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 15] {
     let ClusterSpec {
         name,
         web_address,
         replace_voter_after_seconds,
         admission,
         migrations_per_node,
+        migration_bandwidth_mib,
+        host_networks,
         balance,
         floating,
         fabric,
@@ -119,12 +121,23 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 12] {
         format!("{name} {address} AS {asn}{}", if *bfd { "" } else { " without BFD" })
     };
     let peers: Vec<String> = peers.iter().map(peer).collect();
+    let subnet = |subnet: Option<ipnet::IpNet>| subnet.map_or("none".to_owned(), |it| it.to_string());
     [
         ("name", format!("{name:?}")),
         ("web address", format!("{web_address:?}")),
         ("replacement of an unreachable voter", replaced),
         ("admission control", word(admission)),
         ("migrations per node", migrations_per_node.to_string()),
+        (
+            "migration bandwidth",
+            if *migration_bandwidth_mib == 0 {
+                "no limit".to_owned()
+            } else {
+                format!("{migration_bandwidth_mib} MiB/s")
+            },
+        ),
+        ("storage network", subnet(host_networks.storage)),
+        ("migration network", subnet(host_networks.migration)),
         ("balancing", word(balance)),
         ("floating address", floating.as_ref().map_or("none".to_owned(), ToString::to_string)),
         ("autonomous system", asn.to_string()),

@@ -70,10 +70,9 @@ fn address_inside(world: &World, net: IpNet) -> Option<(IpAddr, String)> {
 /// The addresses of the hosts, the primary and the upstream routers.
 pub(super) fn infrastructure(world: &World) -> impl Iterator<Item = (IpAddr, String)> {
     let nodes = world.nodes.values().flat_map(|node| {
-        let socket = node.status.address.parse::<std::net::SocketAddr>().ok().map(|socket| socket.ip());
-        let others = node.status.facts.networks.values().copied();
-        let name = node.meta.name.clone();
-        socket.into_iter().chain(others).map(move |address| (address, format!("an address of node {name}")))
+        let own = node.cluster_address().into_iter().chain(node.status.facts.networks.values().copied());
+        let found = world.host_networks().named().filter_map(|(_, subnet)| node.address_in(Some(subnet)));
+        own.chain(found).map(|address| (address, format!("an address of node {}", node.meta.name)))
     });
     let settings = world.settings();
     let floating =

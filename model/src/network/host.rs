@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::fabric::Fabric;
 use super::lease::AddressLease;
 use super::{Attachment, Network};
+use crate::host_networks::HostAddresses;
 use crate::mac::Mac;
 use crate::name::Name;
 
@@ -69,6 +70,7 @@ pub struct HostPlan {
     pub api: Vec<SocketAddr>,
     /// All hypervisors with their addresses. Only sent to coordinators.
     pub hypervisors: Vec<(Name, IpAddr)>,
+    pub host_addresses: HostAddresses,
     /// The networks that this host must carry, sorted by number. For a coordinator these are all networks,
     /// for a hypervisor those of its guests.
     pub networks: Vec<Arc<Network>>,

@@ -189,8 +189,9 @@ fn prefixes(networks: &[IpNet], v4: bool) -> Set {
     set
 }
 
-/// The addresses of the coordinators, and the known networks of the hosts.
+/// The addresses of the coordinators, those of all hosts for storage and migrations, and the known networks of the hosts.
 pub fn hosts(plan: &HostPlan, networks: &[IpNet]) -> Vec<IpNet> {
     let coordinators = plan.coordinators.iter().map(|(_, address): &(_, IpAddr)| IpNet::from(*address));
-    coordinators.chain(networks.iter().copied()).collect()
+    let closed = plan.host_addresses.closed.iter().copied().map(IpNet::from);
+    coordinators.chain(closed).chain(networks.iter().copied()).collect()
 }

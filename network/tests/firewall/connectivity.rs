@@ -26,6 +26,8 @@ const SERVICES: [Service; 8] = [
     Service::Udp(123),
     Service::Udp(443),
 ];
+/// The upstream address of the coordinator that is not the primary.
+const OTHER_UPSTREAM: &str = "192.0.2.4";
 const FLOATING: &str = "192.0.2.9";
 const EXTERNAL_IP: &str = "192.0.2.50";
 const FORWARDED: &str = "192.0.2.60";
@@ -69,9 +71,19 @@ fn is_answered(to: IpAddr, service: Service, timeout: Duration) -> bool {
 fn topology(plan: &HostPlan) -> Topology {
     let host = |role, ip: IpAddr| {
         let is_primary = ip == site().address;
-        let others = if is_primary { &["192.0.2.1", "2001:db8:f::1"][..] } else { &[] };
-        let other_addresses = others.iter().map(|text| address(text)).collect();
-        Host { role, is_primary, api: (ip, API).into(), other_addresses }
+        let others = match role {
+            _ if is_primary => &["192.0.2.1", "2001:db8:f::1"][..],
+            NodeRole::Coordinator => &[OTHER_UPSTREAM],
+            NodeRole::Hypervisor => &[],
+        };
+        let other_addresses: Vec<_> = others.iter().map(|text| address(text)).collect();
+        Host {
+            role,
+            is_primary,
+            api: (ip, API).into(),
+            closed_addresses: other_addresses.clone(),
+            other_addresses,
+        }
     };
     let coordinators = plan.coordinators.iter().map(|(_, ip)| host(NodeRole::Coordinator, *ip));
     let hypervisors = plan.hypervisors.iter().map(|(_, ip)| host(NodeRole::Hypervisor, *ip));
@@ -107,8 +119,13 @@ fn compare(mut plan: HostPlan) {
         (&lab.second, &["10.2.0.7"]),
         (&lab.outside, &["192.0.2.2", "2001:db8:f::2"]),
     ];
-    let hosts: [(&Ns, &[&str]); 3] =
-        [(&lab.host, &of_host), (&lab.other, &["10.255.0.2"]), (&lab.outside, &["192.0.2.3"])];
+    let hosts: [(&Ns, &[&str]); 3] = [
+        (&lab.host, &of_host),
+        (&lab.other, &["10.255.0.2"]),
+        (&lab.outside, &["192.0.2.3", OTHER_UPSTREAM]),
+    ];
+    lab.outside.ip(&[&format!("addr add {OTHER_UPSTREAM}/32 dev lo")]);
+    plan.host_addresses.closed.insert(address(OTHER_UPSTREAM));
     let mut destinations = Vec::new();
     for (machine, addresses) in senders.iter().chain(&hosts) {
         serve(machine, addresses);

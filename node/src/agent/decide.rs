@@ -97,6 +97,10 @@ pub enum Action {
         task: Name,
         order: MigrationOrder,
     },
+    /// Watch a migration that an earlier daemon has begun.
+    WatchMigration {
+        task: Name,
+    },
     CancelMigration,
 }
 
@@ -395,8 +399,10 @@ fn send(
         (_, Some(Sending::UnderWay)) => {}
         (None, _) => verdict.word = word(MigrationEvent::Absent, ""),
         (Some(guest), _) if guest.outgoing && migration.cancel => verdict.action = Action::CancelMigration,
-        // The migration began before this daemon was restarted, or the daemon has lost track of it. The hypervisors
-        // continue by themselves.
+        (Some(guest), None) if guest.outgoing => {
+            verdict.action = Action::WatchMigration { task: task.clone() }
+        }
+        // The daemon has lost track of the migration. The hypervisors continue by themselves.
         (Some(guest), _) if guest.outgoing => {}
         (Some(_), Some(Sending::Failed(why) | Sending::Unknown(why))) => {
             verdict.word = word(MigrationEvent::Failed, &why);
@@ -406,7 +412,8 @@ fn send(
             let order = MigrationOrder {
                 target_address: migration.target_address.clone(),
                 max_downtime_ms: vm.spec.migration_max_downtime_ms,
-                bandwidth_mib: 0,
+                data_address: migration.data_address,
+                bandwidth_mib: migration.bandwidth_mib.into(),
                 auto_converge: true,
                 // The pools are asked for them when the migration begins.
                 disks: Vec::new(),

@@ -17,13 +17,12 @@ use tokio::time::Instant;
 
 use super::changes::{self, Outcome, Wanted};
 use super::decide::{Action, DecisionInput, Verdict, decide};
-use super::link::{GuestCount, LinkError, WorkProgress};
+use super::link::{GuestCount, LinkError};
 use super::memory::{Doing, Receiving, Sending, VmMemory};
 use super::{Agent, Deps, Done, RESYNC_INTERVAL, attach, nics, seeds};
 use crate::hypervisor::xml::{self, LivePci};
 use crate::hypervisor::{
-    CephTarget, EndReason, Ending, Guest, GuestSpec, HypervisorError, MigrateError, MigrationOrder,
-    MigrationReport, Stamp, VirtType,
+    EndReason, Ending, Guest, GuestSpec, HypervisorError, MigrateError, MigrationReport, Stamp, VirtType,
 };
 use crate::storage::DiskSource;
 
@@ -51,6 +50,8 @@ pub(super) enum GuestDone {
     /// What came of an action on what its firmware remembers.
     Firmware(Action, Result<(), String>),
     Sent(Name, Result<MigrationReport, MigrateError>),
+    /// A migration of an earlier daemon has ended. The text says why this daemon has cancelled it.
+    Watched(Name, Option<String>),
     Looked(Name, Result<(), String>),
     /// The guest was changed to this.
     Changed(Wanted, Outcome),
@@ -267,6 +268,10 @@ impl Agent {
                 memory.sending = Some((task.clone(), Sending::UnderWay));
                 self.spawn_migration(vm, task, order);
             }
+            Action::WatchMigration { task } => {
+                memory.sending = Some((task.clone(), Sending::UnderWay));
+                self.spawn_migration_watch(vm, task);
+            }
             Action::CancelMigration => {
                 self.works.spawn(async move {
                     tell(uid, "cancel the migration", hypervisor.cancel_migration(uid).await)
@@ -421,47 +426,6 @@ impl Agent {
         });
     }
 
-    /// Migrates the guest to another host, and reports the progress meanwhile.
-    fn spawn_migration(&mut self, vm: &Vm, task: Name, mut order: MigrationOrder) {
-        let (uid, hypervisor, payload) = (vm.uid(), self.deps.hypervisor.clone(), self.payload.clone());
-        tracing::info!(vm = %vm.meta.name, to = %order.target_address, "migrating the guest");
-        let known =
-            |(volume, copy)| Some((self.view.volume(volume)?.clone(), self.view.volume(copy)?.meta.uid));
-        let copies: Option<Vec<_>> =
-            vm.migration.iter().flat_map(|migration| &migration.copies).map(known).collect();
-        let pools = self.deps.pools.now();
-        order.ceph = self.view.ceph.clone().map(|ceph| CephTarget {
-            secret: ceph.fsid,
-            user: ceph.user,
-            monitors: ceph.monitors,
-        });
-        self.works.spawn(async move {
-            match attach::copies(&pools, copies).await {
-                Ok(disks) => order.disks = disks,
-                Err(detail) => {
-                    return Done::Guest(uid, GuestDone::Sent(task, Err(MigrateError::Failed { detail })));
-                }
-            }
-            let watching = async {
-                loop {
-                    tokio::time::sleep(Duration::from_millis(400)).await;
-                    let Ok(Some(at)) = hypervisor.migration_progress(uid).await else { continue };
-                    let mib = |bytes: u64| bytes >> 20;
-                    let text =
-                        format!("{} MiB sent, {} MiB left", mib(at.sent_bytes), mib(at.remaining_bytes));
-                    let progress = WorkProgress { task: task.clone(), percent: at.percent(), text };
-                    payload.lock().progress.insert(task.clone(), progress);
-                }
-            };
-            let sent = tokio::select! {
-                sent = hypervisor.migrate(uid, &order) => sent,
-                () = watching => unreachable!("it watches for ever"),
-            };
-            payload.lock().progress.remove(&task);
-            Done::Guest(uid, GuestDone::Sent(task, sent))
-        });
-    }
-
     pub(super) fn finish_guest(&mut self, uid: Uid, done: GuestDone) {
         let restarts_max = self.view.vms.get(&uid).map_or(0, |vm| vm.spec.max_restarts);
         let memory = self.memories.entry(uid).or_default();
@@ -515,6 +479,9 @@ impl Agent {
             }
             GuestDone::DiskMoved(report) => (memory.doing, memory.disk_moved) = (None, Some(report)),
             GuestDone::Sent(task, outcome) => memory.finish_sending(task, outcome),
+            GuestDone::Watched(task, failure) => {
+                memory.sending = failure.map(|why| (task, Sending::Failed(why)))
+            }
         }
     }
 
@@ -550,26 +517,6 @@ impl Agent {
             }
             Err(refused) => Err(refused),
         }
-    }
-}
-
-impl VmMemory {
-    fn finish_sending(&mut self, task: Name, outcome: Result<MigrationReport, MigrateError>) {
-        let state = match outcome {
-            Ok(cost) => Sending::Arrived(cost.in_words()),
-            // Another daemon of this node began the migration. The guest's state will show how it ends.
-            Err(MigrateError::UnderWay { .. }) => Sending::Unknown("it had already begun".to_string()),
-            Err(MigrateError::Unknown { detail }) => Sending::Unknown(detail),
-            Err(
-                error @ (MigrateError::Cancelled
-                | MigrateError::Failed { .. }
-                | MigrateError::NoSuchGuest { .. }),
-            ) => Sending::Failed(error.to_string()),
-        };
-        if matches!(state, Sending::Arrived(_)) {
-            self.running_since = None;
-        }
-        self.sending = Some((task, state));
     }
 }
 

@@ -7,6 +7,7 @@ use pvc_coordinator::core::Loads;
 use pvc_model::command::{CountedGuest, PrimaryReport, VmReport, VolumeReport};
 use pvc_model::guard::Guard;
 use pvc_model::health::StoreHealth;
+use pvc_model::host_networks::HostAddresses;
 use pvc_model::network::Network;
 use pvc_model::network::fabric::Fabric;
 use pvc_model::network::lease::{AddressLease, LeaseReport};
@@ -74,6 +75,8 @@ pub struct Assignments {
     pub coordinators: Option<Vec<(Name, String)>>,
     /// All hypervisors, with the addresses of their daemons. Sent to coordinators only. None: unchanged.
     pub hypervisors: Option<Vec<(Name, String)>>,
+    /// None: unchanged.
+    pub host_addresses: Option<HostAddresses>,
     /// The cluster's incarnation at this revision.
     pub incarnation: u64,
     /// The node is asked to report all its guests.

@@ -10,6 +10,7 @@
 mod attach;
 mod bookmarks;
 mod changes;
+mod convergence;
 pub mod decide;
 mod disk_moves;
 mod disks;
@@ -22,6 +23,7 @@ pub mod lease;
 pub mod link;
 mod live_snapshots;
 mod memory;
+mod migrations;
 mod nics;
 mod seeds;
 mod storage_facts;
@@ -93,6 +95,8 @@ pub struct Deps {
     pub uploads: Arc<Uploads>,
     /// The health of this host's part of the client networks.
     pub network_health: watch::Receiver<NetworkHealth>,
+    /// The host's own addresses. None: not known yet.
+    pub addresses: watch::Receiver<Option<Vec<IpAddr>>>,
     /// Creates the request IDs of reports.
     pub request_id: Arc<dyn Fn() -> String + Send + Sync>,
 }
@@ -279,6 +283,7 @@ impl Agent {
             if let Some(node) = &self.view.node {
                 self.facts.ceph.clone_from(&node.status.facts.ceph);
                 self.facts.storage.filling.clone_from(&node.status.facts.storage.filling);
+                self.facts.addresses.clone_from(&node.status.facts.addresses);
             }
             self.facts = self.look_at_host().await;
             let known = self.deps.pools.now();
@@ -364,7 +369,8 @@ impl Agent {
     async fn serve(&mut self, stream: &mut Box<dyn AssignmentStream>) -> AgentError {
         let mut wakeups = self.deps.hypervisor.wakeups();
         let mut facts_at = Instant::now() + Duration::from_secs(60);
-        let mut network_health = self.deps.network_health.clone();
+        let (mut network_health, mut addresses) =
+            (self.deps.network_health.clone(), self.deps.addresses.clone());
         let mut known_guests_asked = Instant::now();
         loop {
             if Instant::now() >= facts_at {
@@ -372,6 +378,12 @@ impl Agent {
                 facts_at = Instant::now() + Duration::from_secs(60);
             }
             self.facts.network_health.clone_from(&network_health.borrow_and_update());
+            // An earlier leader would drop them, and get the same report again and again.
+            if let Some(own) = &*addresses.borrow_and_update()
+                && self.view.level >= pvc_model::feature::HOST_NETWORKS
+            {
+                self.facts.addresses.clone_from(own);
+            }
             let lease = self.deps.lease.clone();
             let was_covered = lease.covers(self.view.revision);
             let requeue_at = self.reconcile().await;
@@ -409,6 +421,7 @@ impl Agent {
                     Err(error) => std::panic::resume_unwind(error.into_panic()),
                 },
                 _ = wakeups.changed() => {}
+                Ok(()) = addresses.changed() => {}
                 () = self.deps.uploads.unattended() => self.volumes_wait.clear(),
                 Ok(()) = network_health.changed() => {}
                 () = tokio::time::sleep_until(requeue_at) => {}

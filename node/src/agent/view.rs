@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pvc_model::host_networks::HostAddresses;
 use pvc_model::network::Network;
 use pvc_model::network::fabric::Fabric;
 use pvc_model::network::lease::AddressLease;
@@ -33,6 +34,7 @@ pub struct NodeView {
     pub coordinators: Vec<(Name, String)>,
     /// All hypervisors with the addresses of their daemons. Empty on a hypervisor.
     pub hypervisors: Vec<(Name, String)>,
+    pub host_addresses: HostAddresses,
     /// Client networks: all of them on a coordinator, those of its guests on a hypervisor.
     pub networks: BTreeMap<Name, Arc<Network>>,
     /// The DHCP leases in these networks. Shared, because a coordinator has thousands, and each message makes a copy of the view.
@@ -71,6 +73,9 @@ impl NodeView {
         }
         if let Some(hypervisors) = told.hypervisors {
             self.hypervisors = hypervisors;
+        }
+        if let Some(addresses) = told.host_addresses {
+            self.host_addresses = addresses;
         }
         for name in &told.networks_gone {
             self.networks.remove(name);

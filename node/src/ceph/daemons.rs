@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use pvc_model::node::NodeRole;
 use tokio::time::Instant;
 
 use super::crashes::Crashes;
-use super::files::write;
+use super::files::{read_address, replace, write};
 use super::monitor::{Monitor, make_manager, read_keyring};
 use super::rados::Rados;
 use super::service::Service;
@@ -70,8 +71,10 @@ impl CephDaemons {
 
     async fn pass(&mut self) -> Result<(), String> {
         let (me, places) = (self.deps.me.clone(), self.deps.osds.places.clone());
-        let monitor = Monitor { me: &me, address: self.deps.address, places: &places };
         let access = self.deps.view.borrow_and_update().ceph.clone();
+        let address =
+            access.as_ref().and_then(|it| it.address).unwrap_or_else(|| places.address(self.deps.address));
+        let monitor = Monitor { me: &me, address, places: &places };
         self.deps.osds.access.lock().clone_from(&access);
         // No program waits for another one that fails.
         let mut outcome = monitor.annotate(access.as_ref());
@@ -93,7 +96,7 @@ impl CephDaemons {
         let osds = self.deps.osds.clone();
         let Ok(_starting) = osds.starting.try_lock() else { return outcome };
         for id in osds.numbers() {
-            let kept = self.keep_osd(id, access.as_ref()).await;
+            let kept = self.keep_osd(id, address, access.as_ref()).await;
             outcome = outcome.and(kept.map_err(|why| format!("OSD {id}: {why}")));
         }
         if let Some(access) = &access {
@@ -102,9 +105,19 @@ impl CephDaemons {
         outcome
     }
 
-    async fn keep_osd(&mut self, id: u32, access: Option<&CephAccess>) -> Result<(), String> {
+    async fn keep_osd(
+        &mut self,
+        id: u32,
+        address: IpAddr,
+        access: Option<&CephAccess>,
+    ) -> Result<(), String> {
         let (name, places) = (format!("osd.{id}"), self.deps.osds.places.clone());
         let mut crashes = Crashes::load(&places, id);
+        if self.listens_elsewhere(&name, address) {
+            crashes.running = false;
+            crashes.save(&places, id)?;
+            self.stop_to_move(&name, address).await?;
+        }
         if !self.service(&name).is_running().await? {
             let now = jiff::Timestamp::now().as_second();
             // An OSD also ends if it finds no monitor at its start.
@@ -120,7 +133,7 @@ impl CephDaemons {
                 return Err("it keeps crashing, and is not restarted".to_owned());
             }
             self.deps.osds.open(id).await?;
-            let Deps { address, me, .. } = &self.deps;
+            let me = &self.deps.me;
             let own = [
                 format!("--public-addr={address}"),
                 format!("--cluster-addr={address}"),
@@ -237,9 +250,29 @@ impl CephDaemons {
             make_manager(access, admin, me, &manager).await?;
         }
         if manager.exists() {
-            self.service(&format!("mgr.{me}")).keep(&[]).await?;
+            let name = format!("mgr.{me}");
+            if self.listens_elsewhere(&name, address) {
+                self.stop_to_move(&name, address).await?;
+            }
+            self.service(&name).keep(&[format!("--public-addr={address}")]).await?;
         }
         Ok(())
+    }
+
+    /// Has the address at which an OSD or the manager was started. Without it, that was the cluster address.
+    fn address_file(&self, name: &str) -> PathBuf {
+        self.deps.osds.places.run.join(format!("{name}.address"))
+    }
+
+    fn listens_elsewhere(&self, name: &str, address: IpAddr) -> bool {
+        read_address(&self.address_file(name)).unwrap_or(self.deps.address) != address
+    }
+
+    async fn stop_to_move(&mut self, name: &str, address: IpAddr) -> Result<(), String> {
+        tracing::info!(name, %address, "a program of Ceph gets another address");
+        self.stop(name).await?;
+        let file = self.address_file(name);
+        replace(&file, &address.to_string()).map_err(failed_at(&file))
     }
 
     /// A monitor that Ceph has removed ends at each start. A new one is not listed either, but keeps running.

@@ -1,5 +1,6 @@
 //! Ceph's configuration and keys on this host. Its programs read them.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::{fs, io};
 
@@ -21,6 +22,9 @@ pub fn write(access: &CephAccess, places: &Places) -> io::Result<()> {
     fs::create_dir_all(&places.run)?;
     let text = config(access, places);
     replace(&places.config(), &text)?;
+    if let Some(address) = access.address {
+        replace(&places.address_file(), &address.to_string())?;
+    }
     let client = keyring(&format!("client.{}", access.user), access.key.expose());
     let before = fs::read_to_string(places.keyring(CLIENT)).unwrap_or_default();
     replace(&places.keyring(CLIENT), &(client + &previous_entry(&before, &access.user)))?;
@@ -28,6 +32,10 @@ pub fn write(access: &CephAccess, places: &Places) -> io::Result<()> {
         replace(&places.keyring("admin"), &keyring("client.admin", admin.key.expose()))?;
     }
     Ok(())
+}
+
+pub(super) fn read_address(path: &Path) -> Option<IpAddr> {
+    fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 /// The entry of the user before this one. Work on volumes that has begun as that user still needs it.

@@ -24,6 +24,7 @@ mod successor;
 mod tool;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use pvc_identity::Secret;
@@ -44,6 +45,8 @@ pub struct CephAccess {
     /// PVC runs it.
     pub own: bool,
     pub monitors: Vec<String>,
+    /// Where this host's programs of Ceph listen. None: where they did so far.
+    pub address: Option<IpAddr>,
     pub user: String,
     pub key: Secret,
     /// Only on coordinators of a cluster that PVC runs.
@@ -78,6 +81,15 @@ impl Places {
 
     pub fn config(&self) -> PathBuf {
         self.dir.join("ceph.conf")
+    }
+
+    fn address_file(&self) -> PathBuf {
+        self.dir.join("address")
+    }
+
+    /// Where this host's programs of Ceph listen. After a power failure they start before any coordinator can say so.
+    pub fn address(&self, cluster_address: IpAddr) -> IpAddr {
+        files::read_address(&self.address_file()).unwrap_or(cluster_address)
     }
 
     pub fn keyring(&self, name: &str) -> PathBuf {

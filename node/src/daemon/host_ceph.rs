@@ -17,8 +17,10 @@ async fn detached<T: Send + 'static>(
     Ok(tokio::spawn(work).await.map_err(|_| status::stopping())??)
 }
 
-fn address(host: &HostSettings) -> Result<IpAddr, Status> {
-    host.agent.migration_address.parse().map_err(|_| status::internal("this host has no address"))
+fn address(osds: &Osds, host: &HostSettings) -> Result<IpAddr, Status> {
+    let own =
+        host.agent.migration_address.parse().map_err(|_| status::internal("this host has no address"))?;
+    Ok(osds.places.address(own))
 }
 
 pub(super) async fn inspect(
@@ -37,7 +39,7 @@ pub(super) async fn inspect(
         encrypted: disk.encrypted,
     };
     let places = &osds.places;
-    let monitor = Monitor { me: &host.node, address: address(host)?, places };
+    let monitor = Monitor { me: &host.node, address: address(osds, host)?, places };
     let keyrings = [places.keyring(CLIENT), places.keyring("admin"), monitor.data().join("keyring")];
     let [(user, key), (_, admin_key), (_, monitor_key)] =
         keyrings.map(|path| read_keyring(&path).unwrap_or_default());
@@ -93,7 +95,7 @@ pub(super) async fn rebuild(
 ) -> Result<wire::RebuildMonitorResponse, Status> {
     osds.receive_maps(piece.offset, &piece.data)?;
     if piece.data.is_empty() {
-        let (me, address) = (host.node.clone(), address(host)?);
+        let (me, address) = (host.node.clone(), address(&osds, host)?);
         detached(async move { osds.rebuild_monitor(&me, address).await }).await?;
     }
     Ok(wire::RebuildMonitorResponse {})

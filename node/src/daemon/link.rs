@@ -13,7 +13,7 @@ use pvc_model::guard::Guard;
 use pvc_model::network::Network;
 use pvc_model::network::lease::AddressLease;
 use pvc_model::{Name, Node, Pool, Rejection, RejectionKind, Revision, Uid, Vm, Volume};
-use pvc_proto::convert::{FieldPath, fabric, primary_role};
+use pvc_proto::convert::{FieldPath, fabric, host_addresses, primary_role};
 use pvc_proto::internal::v1 as wire;
 use pvc_proto::internal::v1::agent_service_client::AgentServiceClient;
 use pvc_proto::v1::NodeLoad;
@@ -245,6 +245,11 @@ fn assignments(told: &wire::Assignments) -> Result<Assignments, Rejection> {
                 Ok(named.collect::<Result<BTreeMap<_, _>, Rejection>>()?.into_iter().collect())
             })
             .transpose()?,
+        host_addresses: told
+            .host_addresses
+            .as_ref()
+            .map(|told| host_addresses(&at.field("host_addresses"), told))
+            .transpose()?,
         incarnation: told.incarnation,
         count_guests: told.count_guests,
         level: told.level,
@@ -285,6 +290,7 @@ fn ceph(at: &FieldPath<'_>, told: &wire::CephAccess) -> Result<Option<CephAccess
         fsid: at.field("fsid").uid(&told.fsid)?,
         own: told.own,
         monitors: told.monitors.clone(),
+        address: told.address.parse().ok(),
         user: told.user.clone(),
         key: Secret::new(&told.key),
         admin: (!told.admin_key.is_empty()).then_some(admin),

@@ -221,7 +221,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         view: role_view.clone(),
         within: leave::HOLD_UP,
     };
-    let network_health = networks.told.clone();
+    let (network_health, addresses) = (networks.told.clone(), networks.addresses.clone());
     let load = Arc::new(system::HostState { core: part.as_ref().map(|part| part.core().clone()) });
     let agent = tokio::spawn(act(
         move || Deps {
@@ -236,6 +236,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
             settings: settings.agent.clone(),
             uploads: uploads.clone(),
             network_health: network_health.clone(),
+            addresses: addresses.clone(),
             request_id: Arc::new(pvc_client::request_id),
         },
         agent_view,

@@ -3,6 +3,7 @@
 //! What must never happen here: a part that fails must not keep the daemon from starting. The failure is reported, and
 //! the part is tried again.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +41,8 @@ pub(super) struct Networks {
     loops: ReconcileLoops,
     /// The health that is reported to the leader.
     pub told: watch::Receiver<NetworkHealth>,
+    /// The host's own addresses. None: not known yet.
+    pub addresses: watch::Receiver<Option<Vec<IpAddr>>>,
     /// Answers the coordinators' questions about networks.
     pub inspector: NetworkInspector,
     /// Whether this host may have outside addresses.
@@ -100,12 +103,14 @@ pub(super) async fn start(
         (Box::new(Dns::new(&site, Ports::default())), &idle),
     ];
     let (found, obstacles) = watch::channel(network::Obstacles::new());
+    let (readdressed, (own, addresses)) = (Arc::new(Notify::new()), watch::channel(None));
+    tasks.spawn(network::find_addresses(plan.clone(), readdressed.clone(), own));
     if config.network.enabled {
         tasks.spawn(network::find_obstacles(me.clone(), plan.clone(), found));
         for (part, wake) in each {
             loops.add(part, Arc::clone(wake));
         }
-        tasks.spawn(hear_devices([links, gateway]));
+        tasks.spawn(hear_devices([links, gateway, readdressed]));
         tasks.spawn(hear_rules(rules));
     } else {
         // Nobody would ever remove what an earlier daemon has left.
@@ -116,7 +121,7 @@ pub(super) async fn start(
     tasks.spawn(LeaseReporter { me, link, view }.run(events));
     let (tell, told) = watch::channel(NetworkHealth::default());
     tasks.spawn(network::report_health(loops.health(), obstacles, tell));
-    Ok(Networks { loops, told, inspector, outside, stopping: stop, tasks })
+    Ok(Networks { loops, told, addresses, inspector, outside, stopping: stop, tasks })
 }
 
 async fn site(config: &DaemonConfig) -> anyhow::Result<Site> {
@@ -150,7 +155,7 @@ async fn site(config: &DaemonConfig) -> anyhow::Result<Site> {
     })
 }
 
-async fn hear_devices(parts: [Arc<Notify>; 2]) {
+async fn hear_devices(parts: [Arc<Notify>; 3]) {
     loop {
         match Wake::open() {
             Ok(mut wake) => {

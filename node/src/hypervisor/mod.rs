@@ -187,6 +187,8 @@ pub struct GuestSpec {
 pub struct MigrationOrder {
     /// IP address of the target's hypervisor in the cluster network. Its certificate contains it.
     pub target_address: String,
+    /// The target's address in the migration network. It gets memory and disks if it answers.
+    pub data_address: Option<std::net::IpAddr>,
     /// The longest acceptable pause at the end, in milliseconds.
     pub max_downtime_ms: u32,
     /// MiB per second; 0: no limit.
@@ -454,6 +456,9 @@ pub trait Hypervisor: Send + Sync + 'static {
 
     /// The progress of the guest's migration from this host. `None`: there is no migration.
     async fn migration_progress(&self, uid: Uid) -> Result<Option<MigrationProgress>, HypervisorError>;
+
+    /// Changes the longest acceptable pause of the guest's migration from this host.
+    async fn set_migration_pause(&self, uid: Uid, milliseconds: u32) -> Result<(), HypervisorError>;
 
     /// Cancels a migration. [`Hypervisor::migrate`] then returns `Cancelled`, unless the migration has finished before.
     /// Allowed at any time on the source host. Without a migration it does nothing.

@@ -14,6 +14,7 @@ mod plan;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use pvc_model::Name;
 use pvc_model::network::host::{GatewayRole, HostPlan};
 use pvc_model::node::NetworkHealth;
 use pvc_network::reconcile::Health;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
@@ -117,6 +118,7 @@ fn same(known: &HostPlan, new: &HostPlan) -> bool {
         coordinators,
         api,
         hypervisors,
+        host_addresses,
         networks,
         leases,
         ports,
@@ -124,6 +126,7 @@ fn same(known: &HostPlan, new: &HostPlan) -> bool {
     (cluster, epoch, gateway_role) == (&new.cluster, &new.epoch, &new.gateway_role)
         && (floating, holds_outside, api) == (&new.floating, &new.holds_outside, &new.api)
         && (fabric, coordinators, hypervisors) == (&new.fabric, &new.coordinators, &new.hypervisors)
+        && *host_addresses == new.host_addresses
         && (networks, leases, ports) == (&new.networks, &new.leases, &new.ports)
 }
 
@@ -157,6 +160,24 @@ pub async fn find_obstacles(me: Name, plan: SharedPlan, found: watch::Sender<Obs
             None => Obstacles::new(),
         };
         found.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+    }
+}
+
+/// Publishes the host's own addresses. `changed`: the kernel has announced a change of devices or addresses.
+pub async fn find_addresses(
+    mut plan: SharedPlan,
+    changed: Arc<Notify>,
+    found: watch::Sender<Option<Vec<IpAddr>>>,
+) {
+    while let Ok(Some(now)) = plan.wait_for(Option::is_some).await.map(|plan| plan.clone()) {
+        match pvc_network::own_addresses(&now).await {
+            Ok(own) => _ = found.send_if_modified(|known| known.replace(own) != *known),
+            Err(error) => tracing::warn!(%error, "could not read this host's addresses"),
+        }
+        drop(now);
+        drop(tokio::time::timeout(OBSTACLES_INTERVAL, changed.notified()).await);
+        // Addresses that move with the primary are gone or in the plan by then.
+        tokio::time::sleep(TELL_EVERY).await;
     }
 }
 

@@ -28,6 +28,7 @@ pub fn host_plan(me: &Name, cluster: u128, view: &NodeView, covered: bool) -> Ho
         coordinators: ips(&view.coordinators),
         api: view.coordinators.iter().filter_map(|(_, address)| address.parse().ok()).collect(),
         hypervisors: ips(&view.hypervisors),
+        host_addresses: view.host_addresses.clone(),
         networks: by_number(view),
         leases: view.leases.values().cloned().collect(),
         ports: ports(me, view),

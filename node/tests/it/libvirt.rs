@@ -117,6 +117,7 @@ async fn a_guest_that_is_not_here_is_told_so() {
     libvirt.cancel_migration(uid).await.expect("nothing to cancel");
     let order = MigrationOrder {
         target_address: "192.0.2.1".to_owned(),
+        data_address: None,
         max_downtime_ms: 300,
         bandwidth_mib: 0,
         auto_converge: false,

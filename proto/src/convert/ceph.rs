@@ -4,6 +4,7 @@ use pvc_model::Rejection;
 use pvc_model::bmc::Sealed;
 use pvc_model::ceph::{Ceph, CephFacts, OsdHosts};
 
+use super::network::ip;
 use super::refuse::{FieldPath, wire_name};
 use crate::v1;
 
@@ -18,12 +19,16 @@ impl From<&Ceph> for v1::Ceph {
             pools: ceph.pools.iter().map(ToString::to_string).collect(),
             osd_hosts: ceph.hosts.all.iter().map(ToString::to_string).collect(),
             needed_hosts: ceph.hosts.needed.iter().map(ToString::to_string).collect(),
+            moving_hosts: ceph.moving.iter().map(|(node, at)| (node.to_string(), at.to_string())).collect(),
         }
     }
 }
 
 pub(super) fn ceph(at: &FieldPath<'_>, wire: &v1::Ceph) -> Result<Ceph, Rejection> {
     let pools = wire.pools.iter().enumerate().map(|(index, pool)| at.item("pools", index).name(pool));
+    let of_moving = at.field("moving_hosts");
+    let moving =
+        wire.moving_hosts.iter().map(|(node, address)| Ok((of_moving.name(node)?, ip(&of_moving, address)?)));
     Ok(Ceph {
         fsid: at.field("fsid").uid(&wire.fsid)?,
         monitors: wire.monitors.clone(),
@@ -35,6 +40,7 @@ pub(super) fn ceph(at: &FieldPath<'_>, wire: &v1::Ceph) -> Result<Ceph, Rejectio
             all: at.names("osd_hosts", &wire.osd_hosts)?,
             needed: at.names("needed_hosts", &wire.needed_hosts)?,
         },
+        moving: moving.collect::<Result<_, Rejection>>()?,
     })
 }
 

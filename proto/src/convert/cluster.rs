@@ -4,6 +4,7 @@ use pvc_model::cluster::{
     Admission, Balance, Cluster, ClusterSpec, ClusterState, MIGRATIONS_PER_NODE_DEFAULT, Restored,
 };
 use pvc_model::command::ClusterPatch;
+use pvc_model::host_networks::HostNetworks;
 use pvc_model::network::fabric::Fabric;
 use pvc_model::{Rejection, World};
 
@@ -12,6 +13,7 @@ use super::ceph::ceph;
 use super::enrollment::enrollment;
 use super::fabric::fabric;
 use super::fence::{brake, disarmed};
+use super::host_networks::optional_subnet;
 use super::meta::{meta, subject};
 use super::primary::{floating, floating_patch, primary, wire_floating};
 use super::refuse::{FieldPath, WireEnum, wire_enum};
@@ -31,12 +33,18 @@ fn optional_balance(at: &FieldPath<'_>, number: i32) -> Result<Option<Balance>, 
 
 /// Reads the changes that `pvc cluster set` requests. Fields that are not set stay unchanged.
 pub fn cluster_patch(at: &FieldPath<'_>, wire: &v1::UpdateClusterRequest) -> Result<ClusterPatch, Rejection> {
+    let subnet = |field, text: &Option<String>| {
+        text.as_ref().map(|text| optional_subnet(&at.field(field), text)).transpose()
+    };
     Ok(ClusterPatch {
         replace_voter_after_seconds: wire.replace_voter_after_seconds,
         admission: optional_admission(at, wire.admission)?,
         name: wire.name.clone(),
         web_address: wire.web_address.clone(),
         migrations_per_node: wire.migrations_per_node,
+        migration_bandwidth_mib: wire.migration_bandwidth_mib,
+        storage_network: subnet("storage_network", &wire.storage_network)?,
+        migration_network: subnet("migration_network", &wire.migration_network)?,
         balance: optional_balance(at, wire.balance)?,
         floating: floating_patch(at, wire.floating_address.as_deref(), wire.floating_device.as_deref())?,
     })
@@ -53,6 +61,9 @@ impl From<&ClusterSpec> for v1::ClusterSpec {
             name: spec.name.clone(),
             web_address: spec.web_address.clone(),
             migrations_per_node: spec.migrations_per_node,
+            migration_bandwidth_mib: spec.migration_bandwidth_mib,
+            storage_network: spec.host_networks.storage.map(|it| it.to_string()).unwrap_or_default(),
+            migration_network: spec.host_networks.migration.map(|it| it.to_string()).unwrap_or_default(),
             balance: v1::Balance::from(spec.balance).into(),
             fabric: (spec.fabric != Fabric::default()).then(|| (&spec.fabric).into()),
         }
@@ -120,6 +131,11 @@ impl TryFrom<&v1::Cluster> for Cluster {
                 migrations_per_node: match spec.migrations_per_node {
                     0 => MIGRATIONS_PER_NODE_DEFAULT,
                     count => count,
+                },
+                migration_bandwidth_mib: spec.migration_bandwidth_mib,
+                host_networks: HostNetworks {
+                    storage: optional_subnet(&of_spec.field("storage_network"), &spec.storage_network)?,
+                    migration: optional_subnet(&of_spec.field("migration_network"), &spec.migration_network)?,
                 },
                 balance: balance.unwrap_or(Balance::Manual),
                 fabric: match &spec.fabric {

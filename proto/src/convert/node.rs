@@ -2,6 +2,7 @@
 
 use pvc_model::bmc::{Bmc, BmcAdapter, Sealed, Wiring};
 use pvc_model::ceph::CephFacts;
+use pvc_model::host_networks::ADDRESSES_MAX;
 use pvc_model::node::{NetworkHealth, NodeFacts, NodeRole, NodeSpec, NodeStatus, Reachability};
 use pvc_model::storage::{PoolState, StorageHealth};
 use pvc_model::{Name, Node, Rejection, World};
@@ -131,6 +132,7 @@ impl From<&NodeFacts> for v1::NodeStatus {
             new_host_image: facts.new_host_image.clone(),
             ceph: (facts.ceph != CephFacts::default()).then(|| (&facts.ceph).into()),
             reserved_memory_mib: facts.reserved_memory_mib,
+            addresses: facts.addresses.iter().map(ToString::to_string).collect(),
             cpu: facts.cpu.clone(),
             cpu_models: facts.cpu_models.iter().cloned().collect(),
             ..v1::NodeStatus::default()
@@ -172,6 +174,12 @@ pub fn node_facts(wire: &v1::NodeStatus) -> NodeFacts {
         new_host_image: wire.new_host_image.clone(),
         ceph: wire.ceph.as_ref().map(ceph_facts).unwrap_or_default(),
         reserved_memory_mib: wire.reserved_memory_mib,
+        addresses: wire
+            .addresses
+            .iter()
+            .filter_map(|address| address.parse().ok())
+            .take(ADDRESSES_MAX)
+            .collect(),
         cpu: wire.cpu.clone(),
         cpu_models: wire.cpu_models.iter().cloned().collect(),
     }

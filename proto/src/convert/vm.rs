@@ -9,6 +9,7 @@ use pvc_model::{Rejection, Timestamp, Uid, Vm};
 use super::disk_move::disk_move;
 use super::identity::cloud_init_result;
 use super::meta::{meta, subject};
+use super::network::ip;
 use super::refuse::{FieldPath, WireEnum, wire_enum, wire_name, wire_time};
 use super::vm_spec::{each, vm_spec};
 use crate::v1;
@@ -109,6 +110,8 @@ impl From<&Migration> for v1::Migration {
             cancel: migration.cancel,
             task: migration.task.to_string(),
             target_address: migration.target_address.clone(),
+            data_address: migration.data_address.map(|address| address.to_string()).unwrap_or_default(),
+            bandwidth_mib: migration.bandwidth_mib,
             source_absent: migration.source_absent,
             copies: migration
                 .copies
@@ -158,6 +161,10 @@ fn migration(at: &FieldPath<'_>, wire: &v1::Migration) -> Result<Migration, Reje
         cancel: wire.cancel,
         task: at.field("task").name(&wire.task)?,
         target_address: wire.target_address.clone(),
+        data_address: (!wire.data_address.is_empty())
+            .then(|| ip(&at.field("data_address"), &wire.data_address))
+            .transpose()?,
+        bandwidth_mib: wire.bandwidth_mib,
         source_absent: wire.source_absent,
         copies: copies.collect::<Result<_, Rejection>>()?,
     })

@@ -1,6 +1,7 @@
 //! Generates any cluster object that the model can hold, with its open upgrade.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use proptest::collection::{btree_map, vec};
 use proptest::option;
@@ -10,6 +11,7 @@ use pvc_model::bmc::Sealed;
 use pvc_model::ceph::{Ceph, OsdHosts};
 use pvc_model::cluster::{Admission, Balance, Cluster, ClusterSpec, ClusterState, Restored};
 use pvc_model::fence::{Brake, Disarmed};
+use pvc_model::host_networks::HostNetworks;
 use pvc_model::primary::{Floating, Primary, PrimaryPhase};
 use pvc_model::upgrade::{Guest, NodeUpgrade, Upgrade, UpgradeOptions, UpgradePhase, UpgradeStep};
 
@@ -84,7 +86,8 @@ prop_compose! {
         meta in meta(),
         replace_voter_after_seconds in option::of(1..=u32::MAX),
         admission in one_of(&[Admission::Off, Admission::Warn, Admission::Refuse]),
-        (migrations_per_node, name, web_address) in (1..=u32::MAX, ".{0,9}", ".{0,9}"),
+        (migrations_per_node, name, web_address, migration_bandwidth_mib, host_networks) in
+            (1..=u32::MAX, ".{0,9}", ".{0,9}", any::<u32>(), host_networks()),
         balance in one_of(&[Balance::Manual, Balance::Automatic]),
         numbers in any::<[u64; 2]>(),
         awaited in vec(name(), 0..3),
@@ -115,10 +118,21 @@ former_keys: (0..recoveries % 3).map(|key| format!("hv1:{key}")).collect(),
             enrollment,
             ceph,
         };
-        let spec =
-            ClusterSpec { name, web_address, replace_voter_after_seconds, admission, migrations_per_node, balance, floating, fabric };
+        let spec = ClusterSpec {
+            name, web_address, replace_voter_after_seconds, admission, migrations_per_node, migration_bandwidth_mib, host_networks,
+            balance, floating, fabric,
+        };
         Cluster { meta, spec, status }
     }
+}
+
+fn host_networks() -> impl Strategy<Value = HostNetworks> {
+    let subnet = || {
+        option::of(
+            (any::<IpAddr>(), 0..=32u8).prop_map(|(at, bits)| ipnet::IpNet::new_assert(at, bits).trunc()),
+        )
+    };
+    (subnet(), subnet()).prop_map(|(storage, migration)| HostNetworks { storage, migration }).boxed()
 }
 
 fn versions() -> impl Strategy<Value = BTreeMap<String, String>> {
@@ -170,7 +184,8 @@ prop_compose! {
         founder in option::of(name()),
         pools in names(),
         (all, needed) in (names(), names()),
+        moving in btree_map(name(), any::<IpAddr>(), 0..3),
     ) -> Ceph {
-        Ceph { fsid, monitors, user, keys: Sealed(keys), founder, pools, hosts: OsdHosts { all, needed } }
+        Ceph { fsid, monitors, user, keys: Sealed(keys), founder, pools, hosts: OsdHosts { all, needed }, moving }
     }
 }

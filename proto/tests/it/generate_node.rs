@@ -31,7 +31,7 @@ prop_compose! {
         pools in proptest::collection::btree_map(name(), (text(), text()), 0..3),
         stalled in proptest::collection::btree_map(uid(), text(), 0..3),
         filling in proptest::collection::btree_set(name(), 0..3),
-        (ceph, reserved_memory_mib) in (ceph_facts(), any::<Option<u64>>()),
+        (ceph, reserved_memory_mib, addresses) in (ceph_facts(), any::<Option<u64>>(), any::<[std::net::IpAddr; 2]>()),
     ) -> NodeFacts {
         let [version, hypervisor, kernel, problem, system_uuid, new_host_image] = texts;
         let network_health = NetworkHealth { problems, repairs, last_repair };
@@ -53,6 +53,7 @@ prop_compose! {
             storage: StorageHealth { pools, stalled, filling },
             ceph,
             reserved_memory_mib,
+            addresses: addresses.into(),
             new_host_image,
             cpu,
             cpu_models,

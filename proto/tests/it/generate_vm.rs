@@ -196,11 +196,11 @@ prop_compose! {
         phase in one_of(&[MigrationPhase::Preparing, MigrationPhase::Transferring]),
         flags in any::<[bool; 3]>(),
         task in name(),
-        target_address in text(),
+        (target_address, data_address, bandwidth_mib) in (text(), any::<Option<IpAddr>>(), any::<u32>()),
         copies in btree_map(name(), name(), 0..3),
     ) -> Migration {
         let [permanent, cancel, source_absent] = flags;
-        Migration { from, to, phase, permanent, cancel, task, target_address, source_absent, copies }
+        Migration { from, to, phase, permanent, cancel, task, target_address, data_address, bandwidth_mib, source_absent, copies }
     }
 }
 

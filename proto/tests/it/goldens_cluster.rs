@@ -31,6 +31,7 @@ fn node() {
         facts: NodeFacts {
             ceph: Default::default(),
             reserved_memory_mib: None,
+            addresses: Vec::new(),
             version: "0.1.0".into(),
             cpus: 8,
             memory_mib: 16384,
@@ -237,7 +238,11 @@ fn cluster() {
     cluster.spec.balance = Balance::Automatic;
     check("cluster-placement.bin", Object::Cluster(cluster.clone()));
     cluster.spec.fabric = crate::networks::fabric();
-    check("cluster-fabric.bin", Object::Cluster(cluster));
+    check("cluster-fabric.bin", Object::Cluster(cluster.clone()));
+    cluster.spec.migration_bandwidth_mib = 500;
+    cluster.spec.host_networks.storage = "10.0.20.0/24".parse().ok();
+    cluster.spec.host_networks.migration = "fd00:30::/64".parse().ok();
+    check("cluster-host-networks.bin", Object::Cluster(cluster));
 }
 
 #[test]
@@ -287,6 +292,7 @@ fn new_hosts() {
         founder: Some(name("hv1")),
         pools: [name("vms")].into(),
         hosts: Default::default(),
+        moving: Default::default(),
     };
     let status = ClusterState { ceph: Some(ceph), ..ClusterState::default() };
     check("cluster-ceph.bin", Object::Cluster(Cluster { status, ..cluster }));

@@ -95,6 +95,8 @@ fn vm() {
         cancel: true,
         task: name("t-9"),
         target_address: "10.0.0.2".into(),
+        data_address: None,
+        bandwidth_mib: 0,
         source_absent: true,
         copies: Default::default(),
     };

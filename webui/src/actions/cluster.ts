@@ -18,6 +18,12 @@ export const editCluster = (current: ClusterSpec = {}) =>
       }),
       enumeration('BALANCE', 'manual automatic')('balance', 'Balancing', '--balance'),
       integer('migrationsPerNode', 'Migrations per node', '--migrations-per-node'),
+      integer('migrationBandwidthMib', 'Bandwidth of a migration', '--migration-bandwidth', {
+        hint: 'In MiB per second.',
+        empty: 0,
+      }),
+      text('migrationNetwork', 'Migration network', '--migration-network', { hint: 'Such as 10.0.20.0/24.' }),
+      text('storageNetwork', 'Storage network', '--storage-network', { hint: 'Ceph moves there host by host.' }),
       time('replaceVoterAfterSeconds', 'Replace a failed voter after', '--replace-voter-after', {
         empty: 0,
         cleared: 'never',

@@ -50,6 +50,11 @@ function Summary() {
                 'Admission control': word(settings.admission, 'ADMISSION'),
                 Balancing: word(settings.balance, 'BALANCE'),
                 'Migrations per node': settings.migrationsPerNode,
+                'Bandwidth of a migration': settings.migrationBandwidthMib
+                  ? `${settings.migrationBandwidthMib} MiB/s`
+                  : 'no limit',
+                'Migration network': settings.migrationNetwork,
+                'Storage network': settings.storageNetwork,
                 'Replace a failed voter': settings.replaceVoterAfterSeconds
                   ? `after ${duration(settings.replaceVoterAfterSeconds)}`
                   : 'never',

@@ -171,6 +171,7 @@ impl Daemon {
             settings: Settings::simulated(place.migration_address()),
             uploads: Arc::default(),
             network_health: tokio::sync::watch::channel(pvc_model::node::NetworkHealth::default()).1,
+            addresses: tokio::sync::watch::channel(None).1,
             request_id: Arc::new(move || {
                 format!("{place}-{boots}-{}", drawn.fetch_add(1, Ordering::Relaxed))
             }),

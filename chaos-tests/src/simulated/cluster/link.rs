@@ -254,6 +254,7 @@ pub(crate) fn translate(told: core::Assignments) -> Assignments {
         node: told.node.map(|node| (*node).clone()),
         coordinators: told.coordinators,
         hypervisors: told.hypervisors,
+        host_addresses: told.host_addresses,
         incarnation: told.incarnation,
         count_guests: told.count_guests,
         primary: told.primary.map(|role| PrimaryRole { primary: role.primary, floating: role.floating }),

@@ -43,6 +43,7 @@ pub async fn run(
         progress(cx, format!("setting the BMC of {node}"));
         problems.extend(pvc.set_bmc(node, address, &plan.bmc_user, &plan.bmc_password).await);
     }
+    set_host_networks(plan, &pvc).await?;
     if plan.storage == Storage::Ceph {
         make_ceph(cx, plan, &pvc).await?;
     }
@@ -110,6 +111,22 @@ async fn make_nodes(cx: &mut Context<'_>, plan: &Plan, hosts: &[Host], pvc: &Pvc
         } else {
             pvc.join(host, answers, false).await?;
         }
+    }
+    Ok(())
+}
+
+async fn set_host_networks(plan: &Plan, pvc: &Pvc<'_>) -> Result<(), Failure> {
+    let networks = plan.host_networks;
+    for (option, subnet) in
+        [("--storage-network", networks.storage), ("--migration-network", networks.migration)]
+    {
+        let Some(subnet) = subnet else { continue };
+        let has_reported = |node: &Value| !list(&node["status"]["addresses"]).is_empty();
+        pvc.until("the hosts' addresses", &["node", "list"], |nodes| {
+            list(&nodes["nodes"]).iter().all(has_reported)
+        })
+        .await?;
+        pvc.run(&["cluster", "set", option, &subnet.to_string()]).await?;
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net};
+use pvc_model::host_networks::HostNetworks;
 use pvc_model::network::OVERLAY_BYTES;
 use pvc_model::user::PASSWORD_CHARS;
 
@@ -26,6 +27,8 @@ pub struct Plan {
     pub coordinators: usize,
     /// Of each host, in the cluster network.
     pub addresses: Vec<IpAddr>,
+    /// The storage and the migration network.
+    pub host_networks: HostNetworks,
     pub storage: Storage,
     pub disks: Disks,
     pub floating: Option<Floating>,
@@ -76,11 +79,19 @@ impl Plan {
             return Err(Failure::usage("--image", "must be debian-13, debian-12 or none"));
         }
         admin_password(&text(&settings.admin_password))?;
+        let subnet = |option, setting: &Option<String>| {
+            let given = setting.as_deref().filter(|text| !is_none(text));
+            given.map(|text| Ok::<_, Failure>(shared_subnet(option, text, surveys)?.0)).transpose()
+        };
         let plan = Plan {
             name: cluster_name(&text(&settings.name))?,
             virt_type: settings.virt_type.clone().unwrap_or_else(|| "kvm".to_owned()),
             coordinators,
             addresses: addresses(&text(&settings.cluster_network), surveys)?,
+            host_networks: HostNetworks {
+                storage: subnet("--storage-network", &settings.storage_network)?,
+                migration: subnet("--migration-network", &settings.migration_network)?,
+            },
             disks: if storage == Storage::Ceph {
                 disks(&text(&settings.disks), surveys)?
             } else {
@@ -134,6 +145,12 @@ impl Plan {
                 Storage::Directory(directory) => format!("the pool shared in {directory}"),
             },
         );
+        for (what, subnet) in [
+            ("storage network", self.host_networks.storage),
+            ("migration network", self.host_networks.migration),
+        ] {
+            subnet.into_iter().for_each(|subnet| row(what, subnet.to_string()));
+        }
         let or_none = |value: Option<String>| value.unwrap_or_else(|| NONE.to_owned());
         row(
             "floating address",
@@ -213,8 +230,14 @@ pub fn admin_password(text: &str) -> Result<(), Failure> {
 }
 
 pub fn addresses(subnet: &str, surveys: &[&Survey]) -> Result<Vec<IpAddr>, Failure> {
-    let wrong = |detail: String| Failure::usage("--cluster-network", detail);
-    let subnet = subnet
+    Ok(shared_subnet("--cluster-network", subnet, surveys)?.1)
+}
+
+/// The subnet, and each host's address in it.
+fn shared_subnet(option: &str, text: &str, surveys: &[&Survey]) -> Result<(IpNet, Vec<IpAddr>), Failure> {
+    let wrong = |detail: String| Failure::usage(option, detail);
+    let subnet = text
+        .trim()
         .parse::<IpNet>()
         .map_err(|_| wrong("must be a subnet, such as 10.0.0.0/24".to_owned()))?
         .trunc();
@@ -224,7 +247,7 @@ pub fn addresses(subnet: &str, surveys: &[&Survey]) -> Result<Vec<IpAddr>, Failu
             .map(|it| it.address)
             .ok_or_else(|| wrong(format!("{} has no address in {subnet}", survey.hostname)))
     };
-    surveys.iter().map(address).collect()
+    Ok((subnet, surveys.iter().map(address).collect::<Result<_, _>>()?))
 }
 
 pub fn storage(text: &str) -> Result<Storage, Failure> {

@@ -1,6 +1,7 @@
 //! Control over the Ceph cluster, for the leader's controllers and services. The trait's production implementation is the
 //! adapter in `node`, which speaks librados; the one for tests is [`FakeCeph`].
 
+mod addresses;
 mod blocklist;
 mod classes;
 mod commands;
@@ -20,6 +21,7 @@ use async_trait::async_trait;
 use pvc_model::bmc::Sealed;
 use pvc_model::{Uid, World};
 
+pub use addresses::Listeners;
 pub use blocklist::{BlockedBy, Blocklist};
 pub use commands::Ceph;
 pub use crashes::CrashState;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::super::ceph::{Ceph, CephError, Problem, Report, SLOW, key_generation, listed, problems};
 use super::super::coordinator::Coordinator;
+use super::ceph_move::Mover;
 use super::fault_name::fault_name;
 use super::{ACTOR, Controller, Outcome, outcome_of};
 
@@ -31,11 +32,18 @@ pub(super) struct CephCare {
     slow_since: Option<Instant>,
     /// The user whose predecessors are known to be deleted.
     only_user: String,
+    mover: Mover,
 }
 
 impl CephCare {
     pub fn new(coordinator: Coordinator) -> Self {
-        CephCare { coordinator, again: Instant::now(), slow_since: None, only_user: String::new() }
+        CephCare {
+            coordinator,
+            again: Instant::now(),
+            slow_since: None,
+            only_user: String::new(),
+            mover: Mover::default(),
+        }
     }
 
     /// Deletes earlier users when nothing needs them. Until then, returns what does. The site deletes those of its own Ceph.
@@ -173,6 +181,16 @@ impl Controller for CephCare {
                 && let Ok(Some(problem)) = ceph.crashes(&report.osds).await
             {
                 found.insert("osd-crashed".to_owned(), problem);
+            }
+            if let Some(report) = report.as_ref().ok().filter(|_| stored.is_own() && stored.founder.is_none())
+            {
+                match self.mover.advance(&self.coordinator, &world, &ceph, report).await {
+                    Ok((command, problem)) => {
+                        commands.extend(command);
+                        found.extend(problem.map(|problem| ("moving".to_owned(), problem)));
+                    }
+                    Err(error) => tracing::warn!(%error, "Ceph's addresses could not be checked"),
+                }
             }
             *self.coordinator.shared.ceph_report.lock() = report.ok();
         }

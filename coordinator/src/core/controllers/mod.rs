@@ -13,6 +13,7 @@ mod balancing;
 mod bmc_checks;
 mod capacity;
 mod ceph;
+mod ceph_move;
 mod clocks;
 mod driver;
 pub mod failures;

@@ -31,7 +31,16 @@ fn commands(world: &World) -> Vec<Command> {
     let mut commands = Vec::new();
     for node in world.nodes.values() {
         let name = &node.meta.name;
-        for (part, problem) in &node.status.facts.network_health.problems {
+        let mut problems = node.status.facts.network_health.problems.clone();
+        for (network, subnet) in world.host_networks().named() {
+            if node.address_in(Some(subnet)).is_none() && !node.status.facts.addresses.is_empty() {
+                problems.insert(
+                    network.to_owned(),
+                    format!("it has no address in the {network} network {subnet}"),
+                );
+            }
+        }
+        for (part, problem) in &problems {
             let label = !part.is_empty() && part.len() <= 20 && part.bytes().all(|b| b.is_ascii_lowercase());
             if !label {
                 continue;
@@ -57,7 +66,7 @@ fn commands(world: &World) -> Vec<Command> {
 #[async_trait]
 impl Controller for NetworkFaults {
     const NAME: &'static str = "network-faults";
-    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Faults];
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Faults, Collection::Cluster];
 
     async fn reconcile(&mut self) -> Outcome {
         let commands = commands(&self.coordinator.world());

@@ -84,7 +84,7 @@ impl UnreachableNodes {
                 self.forget(name);
             } else if self.asked.get(name).is_none_or(|at| now.duration_since(*at) >= ASK_EVERY) {
                 self.asked.insert(name.clone(), now);
-                self.probe(coordinator, name, node.doors());
+                self.probe(coordinator, name, world.doors(node));
             }
         }
         let gone = |name: &Name| !world.nodes.contains_key(name);

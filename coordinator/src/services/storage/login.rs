@@ -67,8 +67,17 @@ pub(super) async fn connect(
             Command::SetCephLogin { old_keys: old.keys.clone(), monitors, user, keys }
         }
         None => {
-            let (pools, hosts) = Default::default();
-            Command::SetCeph(Box::new(StoredCeph { fsid, monitors, user, keys, founder: None, pools, hosts }))
+            let (pools, hosts, moving) = Default::default();
+            Command::SetCeph(Box::new(StoredCeph {
+                fsid,
+                monitors,
+                user,
+                keys,
+                founder: None,
+                pools,
+                hosts,
+                moving,
+            }))
         }
     };
     storage.change(caller, command, &request_id).await

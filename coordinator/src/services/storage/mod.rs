@@ -66,6 +66,7 @@ impl StorageService for Storage {
             founder: Some(self.0.node.clone()),
             pools: Default::default(),
             hosts: Default::default(),
+            moving: Default::default(),
         };
         self.change(&caller, Command::SetCeph(Box::new(new)), &request.get_ref().request_id).await
     }

@@ -72,6 +72,19 @@ pub(in crate::command) fn note_hosts(
     })
 }
 
+pub(in crate::command) fn move_hosts(
+    world: &World,
+    nodes: &[Name],
+    to: Option<ipnet::IpNet>,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    change(world, "move Ceph's hosts to the storage network".to_owned(), context, |ceph| {
+        if let Some(ceph) = ceph.as_mut().filter(|_| world.host_networks().storage == to) {
+            ceph.moving.retain(|node, _| !nodes.contains(node));
+        }
+    })
+}
+
 pub(in crate::command) fn forget(world: &World, context: &mut Context) -> Result<Changes, Rejection> {
     let old = required(world)?;
     if let Some(pool) = old.pools.first() {

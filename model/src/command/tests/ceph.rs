@@ -8,7 +8,7 @@ use crate::pool::{PoolKind, PoolSpec};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::VmSpec;
 
-fn own(founder: &str) -> Ceph {
+pub(super) fn own(founder: &str) -> Ceph {
     Ceph {
         fsid: Uid::from_random(7),
         monitors: Vec::new(),
@@ -17,6 +17,7 @@ fn own(founder: &str) -> Ceph {
         founder: Some(name(founder)),
         pools: Default::default(),
         hosts: Default::default(),
+        moving: Default::default(),
     }
 }
 

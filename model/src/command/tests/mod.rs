@@ -11,6 +11,7 @@ mod draining;
 mod enrolling;
 mod fencing;
 mod guarding;
+mod host_networks;
 mod identity;
 mod images;
 mod joining;

@@ -34,6 +34,8 @@ pub struct Host {
     /// Its address in the cluster's network, with the port of the API.
     pub api: SocketAddr,
     pub other_addresses: Vec<IpAddr>,
+    /// Those of them that the firewall closes.
+    pub closed_addresses: Vec<IpAddr>,
 }
 
 #[derive(Clone, Copy)]
@@ -53,7 +55,8 @@ impl Topology {
                 role: node.spec.role,
                 is_primary: world.primary().is_some_and(|primary| primary.node == node.meta.name),
                 api: node.status.address.parse().ok()?,
-                other_addresses: node.status.facts.networks.values().copied().collect(),
+                other_addresses: node.addresses().collect(),
+                closed_addresses: world.closed_addresses(node).collect(),
             })
         });
         Topology {
@@ -198,13 +201,10 @@ impl Topology {
             });
         }
         let has_nat = source.is_ipv4() && managed.translation.nat;
-        let has_external_ip = managed.translation.addresses.iter().any(|one| one.to == source);
-        let is_blocked = host.is_none_or(|host| match host.role {
-            NodeRole::Hypervisor => has_nat && host.api.ip() == destination,
-            // Other coordinators recognise a guest by its source address, unless the primary has translated it.
-            NodeRole::Coordinator => {
-                host.is_primary || host.api.ip() == destination || !(has_nat || has_external_ip)
-            }
+        let is_blocked = host.is_none_or(|host| {
+            host.role == NodeRole::Coordinator
+                || host.closed_addresses.contains(&destination)
+                || has_nat && host.api.ip() == destination
         });
         Some(if is_blocked {
             vec![Step::blocked(Reason::ToHost)]

@@ -69,6 +69,7 @@ pub fn deps(leader: &Leader, hosts: &FakeWorld, me: &Name, lease: Lease) -> Deps
         settings: Settings::simulated("address"),
         uploads: Arc::default(),
         network_health: watch::channel(NetworkHealth::default()).1,
+        addresses: watch::channel(None).1,
         request_id: Arc::new(String::new),
     }
 }
@@ -123,6 +124,7 @@ impl Lab {
             },
             uploads: Arc::default(),
             network_health: watch::channel(NetworkHealth::default()).1,
+            addresses: watch::channel(None).1,
             request_id: Arc::new(|| DRAWN.fetch_add(1, Ordering::Relaxed).to_string()),
             ..deps(&self.leader, &self.hosts, &me, Lease::default())
         };

@@ -279,6 +279,11 @@ impl Hypervisor for FakeHypervisor {
         }))
     }
 
+    /// Transfers of this model take a fixed time.
+    async fn set_migration_pause(&self, _: Uid, _: u32) -> Result<(), HypervisorError> {
+        self.reach("set the migration's pause").await
+    }
+
     async fn cancel_migration(&self, uid: Uid) -> Result<(), HypervisorError> {
         self.reach("cancel the migration").await?;
         self.world.look(|s| {

@@ -38,6 +38,7 @@ fn order() -> MigrationOrder {
     let target_address = "10.0.0.2".to_owned();
     MigrationOrder {
         target_address,
+        data_address: None,
         max_downtime_ms: 300,
         bandwidth_mib: 0,
         auto_converge: true,

@@ -129,3 +129,22 @@ pub(super) fn abort(domain: &Domain) -> Result<(), Error> {
     let aborted = unsafe { sys::virDomainAbortJob(domain.as_ptr()) };
     if aborted < 0 { Err(Error::last_error()) } else { Ok(()) }
 }
+
+/// Whether libvirt has given a migration up, and waits for QEMU. It does that when the target's libvirtd has died.
+pub(super) fn has_failed(domain: &Domain) -> bool {
+    domain.get_job_info().is_ok_and(|job| job.r#type == sys::VIR_DOMAIN_JOB_FAILED as c_int)
+}
+
+/// QEMU's cancellation leaves parallel connections open. If the link is dead, it waits for TCP's timeout of a quarter of an hour.
+/// libvirt has no call for this.
+pub(super) fn close_if_cancelling(domain: &Domain) -> Result<(), Error> {
+    let state = domain.qemu_monitor_command(r#"{"execute": "query-migrate"}"#, 0)?;
+    let state: serde_json::Value = serde_json::from_str(&state).unwrap_or_default();
+    if state["return"]["status"] == "cancelling" {
+        domain.qemu_monitor_command(
+            r#"{"execute": "yank", "arguments": {"instances": [{"type": "migration"}]}}"#,
+            0,
+        )?;
+    }
+    Ok(())
+}

@@ -5,12 +5,14 @@
 
 use std::ffi::CStr;
 use std::ffi::CString;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use pvc_coordinator::core::{Probe as _, TcpProbe};
 use pvc_model::Uid;
+use pvc_model::fence::HostLiveness;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use virt::domain::Domain;
@@ -26,6 +28,11 @@ use crate::hypervisor::{MigrateError, MigrationOrder, MigrationReport, xml};
 const XML_MIGRATABLE: u32 = sys::VIR_DOMAIN_XML_MIGRATABLE | sys::VIR_DOMAIN_XML_SECURE;
 /// How long to wait for the figures of a finished migration.
 const COST_WAIT: Duration = Duration::from_millis(300);
+const LIBVIRT_PORT: u16 = 16514;
+const PROBES: usize = 3;
+/// Each encrypts on a thread of its own. They also keep the memory off the main connection, on which QEMU may crash when TLS
+/// changes its keys after about 64 GB (its issue 1937).
+const CONNECTIONS: i32 = 4;
 
 /// Migrates a guest and waits for the end, however long that takes. `patience` limits only the preparation.
 pub(super) async fn send(
@@ -35,6 +42,7 @@ pub(super) async fn send(
     order: &MigrationOrder,
     patience: Duration,
 ) -> Result<MigrationReport, MigrateError> {
+    let order = MigrationOrder { data_address: reachable(order.data_address).await, ..order.clone() };
     if !notices.begin_leaving(uid) {
         return Err(MigrateError::UnderWay { uid });
     }
@@ -42,7 +50,7 @@ pub(super) async fn send(
     let (ended, end) = oneshot::channel();
     let abandoned = Arc::new(AtomicBool::new(false));
     let (uri, leaving) = (uri.to_owned(), Leaving { uid, notices: notices.clone() });
-    let (order, given_up) = (order.clone(), abandoned.clone());
+    let given_up = abandoned.clone();
     let carry = move || {
         let sent = prepare(&uri, uid, &order, &given_up).and_then(|ready| {
             // The caller may have gone. The migration continues.
@@ -75,6 +83,17 @@ pub(super) async fn send(
     };
     drop(leaving);
     Ok(MigrationReport { total_ms: took.as_millis() as u64, ..cost })
+}
+
+async fn reachable(address: Option<IpAddr>) -> Option<IpAddr> {
+    let door = SocketAddr::new(address?, LIBVIRT_PORT).to_string();
+    for _ in 0..PROBES {
+        if TcpProbe.probe(&door).await == HostLiveness::Answers {
+            return address;
+        }
+    }
+    tracing::warn!(door, "the target does not answer in the migration network; using the cluster network");
+    None
 }
 
 /// Marks the guest as being sent, until this is dropped.
@@ -130,11 +149,19 @@ fn prepare(
     let mut params = Params::new();
     params.text(sys::VIR_MIGRATE_PARAM_DEST_XML, &there).map_err(failed)?;
     // Without the URI the source would ask the target for its host name, and would have to resolve it.
-    params.text(sys::VIR_MIGRATE_PARAM_URI, &format!("tcp://{host}")).map_err(failed)?;
+    let data = order.data_address.map_or_else(|| order.target_address.clone(), |address| address.to_string());
+    params.text(sys::VIR_MIGRATE_PARAM_URI, &format!("tcp://{}", url_host(&data))).map_err(failed)?;
+    if order.data_address.is_some() {
+        params.text(sys::VIR_MIGRATE_PARAM_LISTEN_ADDRESS, &data).map_err(failed)?;
+    }
+    // The target's certificate has only its cluster address. Without this, libvirt 9.0 copies disks with an empty name.
+    params.text(sys::VIR_MIGRATE_PARAM_TLS_DESTINATION, &order.target_address).map_err(failed)?;
+    params.integer(sys::VIR_MIGRATE_PARAM_PARALLEL_CONNECTIONS, CONNECTIONS).map_err(failed)?;
     if order.bandwidth_mib > 0 {
         params.number(sys::VIR_MIGRATE_PARAM_BANDWIDTH, order.bandwidth_mib).map_err(failed)?;
     }
-    let mut flags = sys::VIR_MIGRATE_LIVE | sys::VIR_MIGRATE_PEER2PEER | sys::VIR_MIGRATE_TLS;
+    let mut flags =
+        sys::VIR_MIGRATE_LIVE | sys::VIR_MIGRATE_PEER2PEER | sys::VIR_MIGRATE_TLS | sys::VIR_MIGRATE_PARALLEL;
     if xml::has_file_disk(&here) {
         // libvirt does not believe that a directory is shared. The pool guarantees that it is.
         flags |= sys::VIR_MIGRATE_UNSAFE;
@@ -227,6 +254,14 @@ impl Params {
                 name.as_ptr(),
                 value.as_ptr(),
             )
+        };
+        if added < 0 { Err(Error::last_error()) } else { Ok(()) }
+    }
+
+    fn integer(&mut self, name: &CStr, value: i32) -> Result<(), Error> {
+        // SAFETY: list, count and room belong together.
+        let added = unsafe {
+            sys::virTypedParamsAddInt(&mut self.list, &mut self.count, &mut self.room, name.as_ptr(), value)
         };
         if added < 0 { Err(Error::last_error()) } else { Ok(()) }
     }

@@ -53,6 +53,9 @@ use crate::storage::{DiskSource, Work};
 
 /// How long the agent in a guest may take to answer.
 const AGENT_SECONDS: i32 = 5;
+/// A migration that is still there after this many checks hangs in its cancellation.
+const CANCEL_LOOKS: usize = 10;
+const CANCEL_LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The address of libvirt, and the deadlines for its calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -483,10 +486,25 @@ impl Hypervisor for Libvirt {
     async fn migration_progress(&self, uid: Uid) -> Result<Option<MigrationProgress>, HypervisorError> {
         let tell = move |c: &Arc<Connection>| match listing::jobs(c, &[uid])?.first() {
             Some((_, Job::Outgoing(figures))) => Ok(Some((*figures).into())),
-            Some((_, Job::None | Job::Incoming)) | None => Ok(None),
+            Some((_, Job::None)) => {
+                let domain = find(c, uid)?;
+                if jobs::has_failed(&domain) {
+                    jobs::close_if_cancelling(&domain)?;
+                }
+                Ok(None)
+            }
+            Some((_, Job::Incoming)) | None => Ok(None),
         };
         let terms = Terms { suspects: false, ..self.terms(self.config.deadline, false) };
         self.threads.run("read the migration's progress", terms, tell).await
+    }
+
+    async fn set_migration_pause(&self, uid: Uid, milliseconds: u32) -> Result<(), HypervisorError> {
+        let set = move |c: &Arc<Connection>| {
+            Ok(find(c, uid)?.migrate_set_max_downtime(milliseconds.into(), 0).map(drop)?)
+        };
+        let terms = Terms { suspects: false, ..self.terms(self.config.deadline, false) };
+        self.threads.run("set the migration's pause", terms, set).await
     }
 
     async fn cancel_migration(&self, uid: Uid) -> Result<(), HypervisorError> {
@@ -507,7 +525,15 @@ impl Hypervisor for Libvirt {
                 Err(e) => Err(e.into()),
             }
         };
-        self.change("cancel the migration", abort).await
+        self.change("cancel the migration", abort).await?;
+        for _ in 0..CANCEL_LOOKS {
+            if self.migration_progress(uid).await?.is_none() {
+                return Ok(());
+            }
+            tokio::time::sleep(CANCEL_LOOK_EVERY).await;
+        }
+        let close = move |c: &Arc<Connection>| Ok(jobs::close_if_cancelling(&find(c, uid)?)?);
+        self.change("close the migration's connections", close).await
     }
 
     async fn console(&self, uid: Uid, take_over: bool) -> Result<Box<dyn Console>, HypervisorError> {

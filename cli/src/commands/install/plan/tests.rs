@@ -54,6 +54,8 @@ fn what_cannot_work_is_refused_before_the_plan() {
         ("coordinators = 5", "at most the 4 hosts"),
         ("coordinators = 2", "1, 3 or 5"),
         ("cluster-network = '10.9.0.0/24'", "hv1 has no address"),
+        ("storage-network = '10.9.0.0/24'", "hv1 has no address"),
+        ("migration-network = 'fast'", "must be a subnet"),
         ("disks = 'hv1:/dev/sdb'", "two hosts at least"),
         ("disks = 'hv9:/dev/sdb'", "hv9:/dev/sdb must be"),
         ("disks = 'sdb'", "sdb must be"),

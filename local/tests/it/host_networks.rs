@@ -1,0 +1,161 @@
+//! Ceph and migrations in networks of their own. The upstream network of the local cluster stands for them.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::bench::{Bench, eventually, nothing_is_left};
+use crate::writer::{HOSTS, SOON, Writer};
+
+const CEPH: &str = "ceph -c /var/lib/pvc/ceph/ceph.conf -k /var/lib/pvc/ceph/admin.keyring -f json";
+/// The guest has more memory in use than this.
+const GUEST_BYTES: u64 = 50 << 20;
+
+pub async fn upstream_address(bench: &Bench, host: &str) -> IpAddr {
+    let info = format!("node info {host}");
+    eventually("its addresses", SOON, async || bench.field(&info, "/status/addresses/1").await.parse().ok())
+        .await
+}
+
+async fn set(bench: &Bench, option: &str) {
+    for host in HOSTS {
+        upstream_address(bench, host).await;
+    }
+    bench.typed(&format!("cluster set {option} {}/24", upstream_address(bench, "hv1").await)).await;
+}
+
+/// What the host has sent to the upstream network.
+async fn sent_bytes(bench: &Bench, host: &str) -> u64 {
+    let counters = bench.root(host, "grep eth2: /proc/net/dev").await.unwrap();
+    counters.split_whitespace().nth(9).unwrap().parse().unwrap()
+}
+
+/// The guest's node, and another one.
+async fn ends(writer: &Writer<'_>) -> (String, &'static str) {
+    let from = writer.node().await;
+    let to = HOSTS.into_iter().find(|host| *host != from).unwrap();
+    (from, to)
+}
+
+/// Moves the guest. Returns the bytes that went through the migration network, and the time.
+async fn moved(bench: &Bench, writer: &Writer<'_>) -> (u64, Duration) {
+    let (from, to) = ends(writer).await;
+    let (before, began) = (sent_bytes(bench, &from).await, Instant::now());
+    bench.typed(&format!("vm move {} --node {to}", writer.name)).await;
+    let took = began.elapsed();
+    writer.goes_on().await;
+    (sent_bytes(bench, &from).await - before, took)
+}
+
+pub async fn carry_a_migration(bench: &Bench, writer: &Writer<'_>) {
+    bench.refused("cluster set --migration-network 192.0.2.0/24", "has no address in 192.0.2.0/24").await;
+    set(bench, "--migration-bandwidth 16M --migration-network").await;
+    let (bytes, took) = moved(bench, writer).await;
+    assert!(
+        bytes > GUEST_BYTES && bytes as f64 / took.as_secs_f64() < f64::from(18 << 20),
+        "{bytes} in {took:?}"
+    );
+    bench.typed("cluster set --migration-bandwidth none").await;
+}
+
+pub async fn carry_ceph(bench: &Bench, writer: &Writer<'_>) {
+    set(bench, "--storage-network").await;
+    bench.shows("cluster fault list", "ceph.moving").await;
+    for host in HOSTS {
+        let (old, new) = (
+            bench.field(&format!("node info {host}"), "/status/address").await,
+            upstream_address(bench, host).await,
+        );
+        let old = format!("{}:", old.split(':').next().unwrap());
+        eventually(&format!("Ceph of {host} at {new}"), SOON, async || {
+            let maps = format!("{CEPH} mon dump; {CEPH} osd dump | sed 's/\"blocklist.*//'");
+            let maps = bench.root("hv1", &maps).await.ok()?;
+            (!maps.contains(&old)
+                && maps.contains(&format!("{new}:3300"))
+                && maps.contains(&format!("{new}:68")))
+            .then_some(())
+        })
+        .await;
+        writer.goes_on().await;
+    }
+    eventually("a healthy Ceph", SOON, async || {
+        let faults = bench.typed("cluster fault list").await;
+        ["ceph.moving", "ceph.osd-down", "ceph.pg-"].iter().all(|fault| !faults.contains(fault)).then_some(())
+    })
+    .await;
+}
+
+/// A multiboot kernel that changes each page from 2 to 24 MiB, again and again.
+fn busy_kernel() -> Vec<u8> {
+    let (magic, flags, start) = (0x1bad_b002u32, 0x1_0000, 1 << 20);
+    let header = [magic, flags, (magic + flags).wrapping_neg(), start, start, 0, 0, start + 32];
+    // 1: mov eax, 2M; 2: inc [eax]; add eax, 4K; cmp eax, 24M; jb 2; jmp 1
+    let code = *b"\xb8\0\0\x20\0\xff\0\x05\0\x10\0\0\x3d\0\0\x80\x01\x72\xf2\xeb\xeb";
+    header.into_iter().flat_map(u32::to_le_bytes).chain(code).chain([0; 8192]).collect()
+}
+
+#[tokio::test]
+#[ignore = "it waits for timeouts for five minutes: make migrations"]
+async fn migrations_end_whatever_happens() {
+    let bench = &Bench::new("m");
+    bench.local(&["up"]).await;
+    bench.typed("cluster disarm").await;
+    let writer = &Writer::start(bench, "w", "pool=shared").await;
+    set(bench, "--migration-network").await;
+    let (from, to) = ends(writer).await;
+    let (cut, move_it) = (["cut", &from, to, "--net", "upstream"], format!("vm move w --node {to}"));
+    let later = async |what: &[&str]| {
+        let before = sent_bytes(bench, &from).await;
+        eventually("the transfer", SOON, async || {
+            (sent_bytes(bench, &from).await > before + (4 << 20)).then_some(())
+        })
+        .await;
+        bench.local(what).await;
+    };
+    let stays = async || {
+        assert_eq!(writer.node().await, from);
+        writer.goes_on().await;
+    };
+
+    bench.typed("cluster set --migration-bandwidth 8M").await;
+    for round in 0..10 {
+        let task = bench.field(&format!("{move_it} --no-wait"), "/meta/name").await;
+        sleep(Duration::from_millis(300 * round)).await;
+        bench.typed(&format!("task cancel {task}")).await;
+        bench.shows(&format!("task info {task}"), "cancelled").await;
+        stays().await;
+    }
+
+    tokio::join!(bench.refused(&move_it, "nothing reached the target"), later(&cut));
+    stays().await;
+    bench.local(&["heal"]).await;
+
+    let began = Instant::now();
+    let power_off = ["power", to, "off"];
+    tokio::join!(bench.refused(&move_it, "failed"), later(&power_off));
+    assert!(began.elapsed() < Duration::from_secs(90), "{:?}", began.elapsed());
+    stays().await;
+    bench.local(&["power", to, "on"]).await;
+    bench.shows("cluster status", "3 of 3 reachable").await;
+
+    std::fs::write(bench.state().join(&bench.name).join("shared/guest/busy"), busy_kernel()).unwrap();
+    bench
+        .typed("vm create busy --vcpus 1 --memory 32M --kernel /var/lib/pvc/volumes/shared/guest/busy")
+        .await;
+    bench.typed(&format!("vm modify busy --field migration_max_downtime_ms=1 --field home={from}")).await;
+    bench.typed("vm start busy").await;
+    let task = bench.field(&format!("vm move busy --node {to} --no-wait"), "/meta/name").await;
+    // Another daemon must end it.
+    later(&["kill", &from, "--what", "pvcd"]).await;
+    bench.shows(&format!("task info {task}"), "does not converge").await;
+    bench.typed("vm stop busy").await;
+
+    bench.typed("cluster set --migration-bandwidth none").await;
+    bench.local(&["cut", &from, "--net", "upstream"]).await;
+    bench.shows("cluster fault list", &format!("network-migration.{from}")).await;
+    assert!(moved(bench, writer).await.0 < GUEST_BYTES, "it takes the cluster network");
+    writer.lost_nothing().await;
+    bench.local(&["down"]).await;
+    nothing_is_left(bench);
+}

@@ -1,0 +1,45 @@
+//! The addresses that belong to this host itself.
+
+use std::net::IpAddr;
+
+use pvc_model::host_networks::ADDRESSES_MAX;
+use pvc_model::network::host::HostPlan;
+
+use crate::netlink::{Address, Netlink, NetlinkError};
+
+/// IPv4 first, and otherwise in the kernel's order, which lists a subnet's first address before its aliases.
+pub async fn own_addresses(plan: &HostPlan) -> Result<Vec<IpAddr>, NetlinkError> {
+    Ok(select(plan, Netlink::open()?.addresses().await?))
+}
+
+/// Leaves out what moves with the primary: the floating address, gateways and external IPs.
+fn select(plan: &HostPlan, found: Vec<Address>) -> Vec<IpAddr> {
+    let mut moving = std::collections::BTreeSet::from_iter(plan.floating);
+    for managed in plan.networks.iter().filter_map(|network| network.managed()) {
+        moving.extend(managed.gateways().map(|gateway| gateway.addr()));
+        moving.extend(managed.translation.held().map(IpAddr::V4));
+    }
+    let is_routable = |address: &IpAddr| match address {
+        IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local(),
+        IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unicast_link_local(),
+    };
+    let own = found.into_iter().map(|it| it.address).filter(|it| is_routable(it) && !moving.contains(it));
+    let mut own: Vec<IpAddr> = own.collect();
+    own.sort_by_key(IpAddr::is_ipv6);
+    own.truncate(ADDRESSES_MAX);
+    own
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lasting_routable_addresses_are_reported() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let plan = HostPlan { floating: Some(ip("10.0.0.9")), ..HostPlan::default() };
+        let found = ["127.0.0.1", "fe80::1", "fd00::11", "10.0.0.11", "10.0.0.9", "169.254.3.1", "10.0.0.2"];
+        let found = found.map(|text| Address { device: 2, address: ip(text), prefix: 24 });
+        assert_eq!(select(&plan, found.into()), ["10.0.0.11", "10.0.0.2", "fd00::11"].map(ip));
+    }
+}
