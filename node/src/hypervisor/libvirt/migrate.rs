@@ -138,10 +138,12 @@ fn prepare(
         }
     }
     let here = domain.get_xml_desc(XML_MIGRATABLE).map_err(failed)?;
-    let there = xml::with_stamp(&here, order.stamp).map_err(|e| {
-        let detail = format!("could not update the metadata in its XML: {e}");
-        MigrateError::Failed { detail }
-    })?;
+    let there = xml::with_stamp(&here, order.stamp)
+        .and_then(|there| xml::without_dynamic_labels(&there))
+        .map_err(|e| {
+            let detail = format!("could not update the metadata in its XML: {e}");
+            MigrateError::Failed { detail }
+        })?;
     let (there, copied) = xml::with_ceph(&there, order.ceph.as_ref())
         .and_then(|there| xml::with_copies(&there, &order.disks))
         .map_err(|error| MigrateError::Failed { detail: error.to_string() })?;

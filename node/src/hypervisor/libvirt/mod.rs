@@ -92,6 +92,8 @@ pub struct Libvirt {
     locks: Mutex<HashMap<Uid, Arc<RwLock<()>>>>,
     /// Copies of disks that an earlier daemon has begun were looked for.
     cleared: AtomicBool,
+    /// The CPU models that QEMU has called usable.
+    cpu_models: Mutex<Vec<String>>,
 }
 
 impl Libvirt {
@@ -105,6 +107,7 @@ impl Libvirt {
             threads,
             starting: Arc::default(),
             locks: Mutex::default(),
+            cpu_models: Mutex::default(),
             cleared: AtomicBool::new(false),
         }
     }
@@ -567,7 +570,10 @@ impl Hypervisor for Libvirt {
 
     fn render(&self, spec: &GuestSpec) -> Result<String, HypervisorError> {
         let render = || {
-            let document = xml::render(spec)?;
+            let mut document = xml::render(spec)?;
+            if spec.spec.raw_xml.is_empty() && self.cpu_models.lock().contains(&spec.spec.cpu_model) {
+                document = xml::without_cpu_check(&document)?;
+            }
             match &self.config.domain_type {
                 Some(domain_type) => xml::with_domain_type(&document, domain_type),
                 None => Ok(document),
@@ -626,6 +632,7 @@ impl Hypervisor for Libvirt {
             })
         })
         .await
+        .inspect(|host| self.cpu_models.lock().clone_from(&host.cpu_models))
     }
 
     fn wakeups(&self) -> watch::Receiver<u64> {

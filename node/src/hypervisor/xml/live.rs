@@ -78,6 +78,23 @@ pub fn with_stamp(text: &str, stamp: Stamp) -> Result<String, RenderError> {
     write(&root)
 }
 
+/// The target of a migration makes its own security labels. With the source's, it would need the same security drivers.
+pub fn without_dynamic_labels(text: &str) -> Result<String, RenderError> {
+    let mut root = parse(text)?;
+    root.drop_elements(|element| {
+        element.name() == "seclabel" && element.attribute("type") == Some("dynamic")
+    });
+    write(&root)
+}
+
+/// For a CPU model that QEMU calls usable. libvirt 9.0 would compare the host with its own definition, which for Skylake to Icelake
+/// demands MPX. Later Xeons lack that. After the start, libvirt records the real features, and checks them in migrations.
+pub fn without_cpu_check(text: &str) -> Result<String, RenderError> {
+    let mut root = parse(text)?;
+    root.find_or_add("cpu").set("check", "none");
+    write(&root)
+}
+
 /// The domain's XML with another `type`; the rest is unchanged.
 pub fn with_domain_type(text: &str, domain_type: &str) -> Result<String, RenderError> {
     write(&parse(text)?.with("type", domain_type))

@@ -25,7 +25,10 @@ pub use disk::{
     MirrorJob, backup, disk_as_it_is, disk_limits, disks, drive_with_cd, mirror_job, mirror_target, new_disk,
     with_ceph, with_copies,
 };
-pub use live::{boot_files, cpus, has_file_disk, machines, read_stamp, with_domain_type, with_stamp};
+pub use live::{
+    boot_files, cpus, has_file_disk, machines, read_stamp, with_domain_type, with_stamp, without_cpu_check,
+    without_dynamic_labels,
+};
 pub use memory::{memory_snapshot, restored};
 pub use nic::{nic, nic_as_it_is, nic_with_port, nics};
 pub use pci::{LivePci, pci_addresses};

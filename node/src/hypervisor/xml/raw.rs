@@ -38,6 +38,15 @@ pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
         let said = said.iter().find(|e| has_mac(e, nic.port.mac));
         *devices = devices.clone().child(nic_as_said(nic, said));
     }
+    // libvirt 9.0 chooses this driver only at a real start, so its check of the XML would refuse the device.
+    let is_pci = |e: &&mut Element| {
+        matches!((e.name(), e.attribute("type")), ("hostdev", Some("pci")) | ("interface", Some("hostdev")))
+    };
+    for driver in devices.elements_mut().filter(is_pci).map(|device| device.find_or_add("driver")) {
+        if driver.attribute("name").is_none() {
+            driver.set("name", "vfio");
+        }
+    }
     devices.drop_elements(|e| e.name() == "console");
     devices.replace(typed::serial(guest));
     *devices = devices.clone().child(typed::console());
