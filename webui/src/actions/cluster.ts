@@ -52,6 +52,10 @@ export const clusterActions = {
     confirm: 'The unreachable nodes are powered off, and their VMs start on other nodes.',
     typed: 'fence',
   }),
+  shutDown: action('Shut down cluster', 'ShutDownCluster', {}, pvc`cluster shutdown`, {
+    confirm: 'All VMs shut down, and all hosts power off. They must be powered on by hand or by their BMCs.',
+    typed: 'shutdown',
+  }),
   backup: action('Download backup', 'BackupCluster', {}, pvc`cluster backup pvc.backup`, { run: downloadBackup }),
   restore: action('Restore backup', 'RestoreCluster', {}, pvc`cluster restore`, {
     confirm:

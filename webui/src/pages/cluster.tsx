@@ -69,7 +69,7 @@ function Summary() {
         <div class="stack">
           <Panel
             title="Automatic recovery"
-            tools={<Button action={disarmed ? clusterActions.arm : clusterActions.disarm} />}
+            tools={<Buttons actions={[disarmed ? clusterActions.arm : clusterActions.disarm, clusterActions.shutDown]} />}
           >
             <p class="in quiet">
               {settings &&
