@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help sushy-tools tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -44,6 +44,8 @@ help:
 	@echo "                  blank server that boots from the network and becomes a node"
 	@echo "make images       Debian's own image, made from packages, becomes VMs and another image on a local cluster"
 	@echo "make tutorial     the commands of docs/tutorial.md on whole hosts; then a dead host is replaced, and the cluster shuts down"
+	@echo "make layouts      whole hosts get wrong, interrupted and right layouts, and move to another subnet"
+	@echo "make kvm          emulated servers with KVM, AppArmor, a bond, a VLAN, a watchdog and a PCI device"
 	@echo "make ceph         whole Debian 12 and 13 hosts found one Ceph cluster; then disks, monitors and hosts die under 16 writing VMs"
 	@echo "make volumes      every operation on volumes in directories and Ceph, while the host that works on it dies"
 	@echo "make migrations   live migrations that are cancelled, lose their link or their target, or do not converge"
@@ -115,7 +117,7 @@ test: deps lint sushy-tools test-python
 	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
 
-LONG := test-examples test-demo repo images web api-vms hosts tutorial ceph volumes migrations disasters devices chaos
+LONG := test-examples test-demo repo images web api-vms hosts tutorial layouts kvm ceph volumes migrations disasters devices chaos
 test-long:
 	@scripts/test-long.sh $(TARGET)/test-long $(LONG)
 
@@ -174,6 +176,14 @@ test-hosts: test-packages
 
 tutorial: test-packages
 	$(AS_ROOT) scripts/tutorial.py --packages $(TARGET)/test-packages --keep-logs $(TARGET)/tutorial
+
+layouts: test-packages
+	$(AS_ROOT) scripts/layout-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/layout-hosts
+	$(AS_ROOT) scripts/tutorial.py --layout --packages $(TARGET)/test-packages --keep-logs $(TARGET)/tutorial
+
+kvm: test-packages
+	for release in bookworm trixie; do $(AS_ROOT) scripts/kvm-hosts.py --release $$release --packages $(TARGET)/test-packages \
+		--guest $(TARGET)/guest --keep-logs $(TARGET)/kvm-hosts || exit 1; done
 
 ceph: test-hosts
 	$(AS_ROOT) scripts/ceph-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/ceph-hosts

@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 """Tries Ceph on whole hosts with systemd: a Debian 12 host (Ceph 16) and a Debian 13 host (Ceph 18) found one Ceph cluster, and a
-VM with its disk there moves between them. The daemon's restart and a host's reboot end no OSD for good.
+VM with its disk there moves between them. The daemon's restart and a host's reboot end no OSD for good. Then the first
+host gets Debian 13's Ceph while the VM writes.
 
     scripts/ceph-hosts.py [--packages DIR] [--guest DIR] [--keep-logs DIR]
 
@@ -34,6 +35,7 @@ def ceph_is_installed(hosts):
     """From the machine's package mirror, which the hosts themselves can't reach."""
     for host in hosts:
         host.prepare()
+        command("mount", "-o", "remount,size=6G", host.folder / "layer")
         command("cp", "--remove-destination", "/etc/resolv.conf", host.root / "etc/resolv.conf")
         apt = ["chroot", host.root, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-q"]
         command(*apt, "update", within=120)
@@ -93,6 +95,28 @@ def an_osd_comes_back_with_its_host(first, second):
     wait_for("its OSD is back", lambda: len(up(first)) == 2, within=120)
 
 
+def ceph_is_upgraded_in_order(first):
+    def ceph(*words):
+        files = ["-c", "/var/lib/pvc/ceph/ceph.conf", "-k", "/var/lib/pvc/ceph/admin.keyring"]
+        return json.loads(first.run("ceph", *files, "-f", "json", *words))
+
+    def written():
+        return pvc(first, "vm", "log", "web1", "--lines", "1")
+
+    expect(ceph("osd", "dump")["require_osd_release"] == "pacific", "Ceph requires a release that an OSD does not have")
+    first.run("sed", "-i", "s/bookworm/trixie/", "/etc/apt/sources.list")
+    apt = ["nsenter", "-t", first.leader(), "-m", "-p", "-r", "-w", "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qy"]
+    command(*apt, "update", within=120)
+    command(*apt, "-o", "Dpkg::Options::=--force-confold", "--no-install-recommends", "install", *CEPH, within=1800)
+    wait_for("the new release", lambda: ceph("osd", "dump")["require_osd_release"] == "reef", within=600, every=3)
+    restarts = re.findall(r"Ceph restarts its upgraded (\w+)", pvc(first, "cluster", "history"))
+    # A manager may restart by itself when it loses its monitor.
+    expect(restarts in (["monitor", "manager", "OSDs"], ["monitor", "OSDs"]), f"the order is {restarts}")
+    expect(len(ceph("versions")["overall"]) == 1, f"old programs run: {ceph('versions')}")
+    before = written()
+    wait_for("the guest writes", lambda: written() != before and "written" in written())
+
+
 def a_monitor_goes_with_its_coordinator(first, second):
     pvc(first, "--yes", "cluster", "voter", "remove", second.name)
     wait_for("one monitor", lambda: storage(first)["ceph"].get("monitors") == [first.name], within=120)
@@ -111,6 +135,7 @@ def main():
         step(a_guest_moves_between_releases, first, second, CHECKOUT / options.guest)
         step(a_restart_of_the_daemon_ends_no_osd, first)
         step(an_osd_comes_back_with_its_host, first, second)
+        step(ceph_is_upgraded_in_order, first)
         step(a_monitor_goes_with_its_coordinator, first, second)
 
 

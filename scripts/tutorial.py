@@ -2,7 +2,7 @@
 """Runs the commands of docs/tutorial.md on a workstation and three whole hosts with Debian 12 and 13. `pvc cluster create` is interrupted
 twice on the way. Then the dead host is replaced, and the whole cluster is shut down and powered on.
 
-    scripts/tutorial.py [--packages DIR] [--keep-logs DIR]
+    scripts/tutorial.py [--packages DIR] [--layout] [--keep-logs DIR]
 
 Needs root, the machine's package mirror, and without KVM about half an hour.
 """
@@ -19,6 +19,12 @@ from realhosts.trial import arguments, expect, step, trial
 FLOATING = "10.91.0.250"
 EMULATION = "--virt-type qemu"
 SLOW = 1800
+LAYOUT = """links: [{name: eth0}, {name: eth1}]
+networks:
+  - {name: upstream, link: eth0, subnet: 10.91.0.0/24, bridge: true}
+  - {name: cluster, link: eth1, subnet: 10.92.0.0/24}
+  - {name: storage, link: eth1, subnet: 10.93.0.0/24}
+"""
 
 
 def commands(section: int) -> list[str]:
@@ -42,9 +48,10 @@ def the_machines_boot(site: Site) -> None:
         site.set_up_server(server)
 
 
-def the_cluster_is_created(site: Site) -> None:
+def the_cluster_is_created(site: Site, has_layout: bool) -> None:
     create, node_list = commands(1)
-    create = f"{create} {EMULATION}"
+    (site.workstation.root / "root/site.yaml").write_text(LAYOUT)
+    create = f"{create} {EMULATION}" + (" --layout site.yaml" if has_layout else "")
     refusal = site.workstation.shell(f"! {create} --yes --storage /var/tmp --web none", within=SLOW)
     expect("are not visible on hv2, hv3" in refusal, f"a directory that is not shared is accepted:\n{refusal}")
     disks = ",".join(f"{server.name}:{server.disk}" for server in site.servers)
@@ -122,11 +129,12 @@ def the_cluster_shuts_down_and_returns(site: Site) -> None:
 
 
 def main() -> None:
-    with trial(arguments(__doc__)) as lab:
+    options = arguments(__doc__, ("--layout", "also give the hosts a layout, with a storage network"))
+    with trial(options) as lab:
         site = Site(lab, ["bookworm", "trixie", "bookworm"])
         with relay(lab, site.mirror):
             step(the_machines_boot, site)
-            step(the_cluster_is_created, site)
+            step(the_cluster_is_created, site, options.layout)
             step(a_vm_answers_ssh, site)
             step(its_host_dies, site)
             step(the_host_is_replaced, site)

@@ -24,7 +24,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt;
 
-use crate::core::{Coordinator, member_name};
+use crate::core::{Coordinator, member_node};
 use crate::peers::{Line, Peers};
 use crate::raft_proof::{PROOF_NEEDED, Proof};
 
@@ -111,10 +111,13 @@ impl RaftTransport {
     }
 
     fn client(&self, target: &Member, line: Line) -> Result<RaftServiceClient<Channel>, TransportError> {
-        let known = self.core.get().and_then(|core| member_name(&core.world(), target.id));
-        let name = known.or_else(|| self.configured.get(&target.address).cloned());
+        let world = self.core.get().map(Coordinator::world);
+        let (name, address) = match world.as_ref().and_then(|world| member_node(world, target.id)) {
+            Some(node) => (Some(&node.meta.name), &node.status.address),
+            None => (self.configured.get(&target.address), &target.address),
+        };
         let _entered = self.runtime.enter();
-        let channel = self.peers.channel(name.as_ref(), &target.address, line);
+        let channel = self.peers.channel(name, address, line);
         let channel = channel.map_err(|error| TransportError::Unreachable(error.to_string()))?;
         let most = MAX_CALL_BYTES + ENVELOPE_BYTES_MAX;
         Ok(RaftServiceClient::new(channel).max_decoding_message_size(most).max_encoding_message_size(most))

@@ -4,9 +4,11 @@
 //!
 //! This crate does not know the cluster's state, and only accesses files of this host.
 
+pub mod config_edit;
 pub mod daemon_config;
 pub mod durable_file;
 pub mod libvirt_pki;
 pub mod network_config;
 pub mod new_host_image;
 pub mod store_config;
+pub mod workshop;

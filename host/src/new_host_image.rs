@@ -29,6 +29,18 @@ pub struct ImageFacts {
     /// The partition for the seed of the host: where it begins, and its size.
     pub seed_offset: u64,
     pub seed_bytes: u64,
+    /// None: an earlier release has made it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipe: Option<Recipe>,
+}
+
+/// What is needed to build the image again. Like the image, it has no secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Recipe {
+    pub kernel: String,
+    pub ssh_keys: String,
+    pub answers: String,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::bmc::Sealed;
+use crate::ceph_upgrade::CephPart;
 use crate::fence::may_run_on;
 use crate::name::{Name, Uid};
 use crate::node::{Node, NodeRole};
@@ -27,6 +28,8 @@ pub struct Ceph {
     pub hosts: OsdHosts,
     /// After a change of the storage network: the nodes whose OSDs still listen elsewhere, and their addresses there.
     pub moving: BTreeMap<Name, IpAddr>,
+    /// After an upgrade of its packages: the programs that may restart now.
+    pub restart: Option<(Name, CephPart)>,
 }
 
 /// The nodes on which PVC's own Ceph has data, as the leader saw them last.
@@ -50,6 +53,10 @@ pub struct CephFacts {
     pub old_key_vms: BTreeSet<Uid>,
     /// The memory that its OSDs, monitor and manager may take.
     pub memory_mib: u64,
+    /// Of its installed packages, such as "18.2.7". Empty: it has none.
+    pub version: String,
+    /// Programs that run although their package was upgraded.
+    pub outdated: BTreeSet<CephPart>,
 }
 
 impl Ceph {

@@ -2,6 +2,7 @@
 //! change; until then, the defaults apply.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::Meta;
 use crate::authority::Roll;
@@ -9,6 +10,7 @@ use crate::ceph::Ceph;
 use crate::enrollment::Enrollment;
 use crate::fence::{Brake, Disarmed};
 use crate::host_networks::HostNetworks;
+use crate::layout::{Layout, NetworkChange};
 use crate::name::Name;
 use crate::network::fabric::Fabric;
 use crate::primary::{Floating, Primary};
@@ -66,6 +68,8 @@ pub struct ClusterSpec {
     /// The limit for each migration, in MiB per second. 0: none.
     pub migration_bandwidth_mib: u32,
     pub host_networks: HostNetworks,
+    /// The layout that new nodes get.
+    pub layout: Option<Arc<Layout>>,
     pub balance: Balance,
     /// The address of the primary. None: it has no address of its own.
     pub floating: Option<Floating>,
@@ -83,6 +87,7 @@ impl Default for ClusterSpec {
             migrations_per_node: MIGRATIONS_PER_NODE_DEFAULT,
             migration_bandwidth_mib: 0,
             host_networks: HostNetworks::default(),
+            layout: None,
             balance: Balance::Manual,
             floating: None,
             fabric: Fabric::default(),
@@ -123,6 +128,8 @@ pub struct ClusterState {
     pub enrollment: Option<Enrollment>,
     /// None: all disks are in directories.
     pub ceph: Option<Ceph>,
+    /// The running change of the hosts' layouts or addresses.
+    pub network_change: Option<Box<NetworkChange>>,
 }
 
 /// The backup that this cluster was restored from.

@@ -47,6 +47,8 @@ pub const KINDS: &[&str] = &[
     "network-storage",
     "network-migration",
     "network-forwarding",
+    "network-layout",
+    "network-address",
     "clock",
 ];
 

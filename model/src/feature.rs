@@ -65,6 +65,15 @@ pub const CLUSTER_SHUTDOWN: u32 = 3;
 /// From this level on, nodes report their addresses. Ceph and migrations can have their own networks, and migrations a bandwidth limit.
 pub const HOST_NETWORKS: u32 = 3;
 
+/// From this level on, hosts can have layouts, and change their addresses.
+pub const LAYOUTS: u32 = 3;
+
+/// From this level on, nodes report their version of Ceph, and restart its programs when they are told to.
+pub const CEPH_UPGRADE: u32 = 3;
+
+/// Nodes of this level renew the API VMs and the image for new hosts after an upgrade.
+pub const RENEWAL: u32 = 3;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 3 };

@@ -52,6 +52,11 @@ impl Node {
         crate::ceph::host_of(&self.status.address).parse().ok()
     }
 
+    /// Whether its daemon listens at another address than the cluster has for it.
+    pub fn listens_elsewhere(&self) -> bool {
+        self.status.facts.listen_address.is_some_and(|address| Some(address) != self.cluster_address())
+    }
+
     /// The cluster address first, then those of its configuration, then those that it has found.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let facts = &self.status.facts;

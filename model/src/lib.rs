@@ -6,6 +6,7 @@
 pub mod authority;
 pub mod bmc;
 pub mod ceph;
+pub mod ceph_upgrade;
 pub mod certificate;
 pub mod change;
 pub mod cluster;
@@ -23,6 +24,7 @@ pub mod fence;
 pub mod guard;
 pub mod health;
 pub mod host_networks;
+pub mod layout;
 pub mod leaving;
 pub mod mac;
 pub mod machine;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Meta;
@@ -9,6 +10,7 @@ use crate::bmc::Bmc;
 use crate::ceph::CephFacts;
 use crate::fence::{Fence, FencePhase, OnReturn};
 use crate::guard::{Guard, Isolation};
+use crate::layout::Layout;
 use crate::leaving::{Leaving, OnShutdown};
 use crate::name::Name;
 use crate::storage::StorageHealth;
@@ -49,6 +51,8 @@ pub struct NodeSpec {
     /// The management controller that can switch the node off when nothing else on it answers. None: it has
     /// none.
     pub bmc: Option<Bmc>,
+    /// Its host's network devices and addresses. None: PVC leaves them alone.
+    pub layout: Option<Arc<Layout>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +83,10 @@ pub struct NodeStatus {
     /// SHA-256 hashes, in hex, of the public keys that identify the node after its certificate has expired.
     /// See [`crate::World::is_key_of`].
     pub key_hashes: Vec<String>,
+    /// Its host has joined, and does not have its layout yet.
+    pub layout_due: bool,
+    /// Why that layout could not be applied. Empty: it was not tried yet.
+    pub layout_problem: String,
 }
 
 /// A node's report about itself. It rarely changes. The node's load is not part of it: heartbeats contain it,
@@ -104,6 +112,8 @@ pub struct NodeFacts {
     pub networks: BTreeMap<Name, IpAddr>,
     /// The addresses on its devices, in the kernel's order. Without those that move with the primary. Empty: not reported.
     pub addresses: Vec<IpAddr>,
+    /// The address in its daemon's configuration. None: not reported.
+    pub listen_address: Option<IpAddr>,
     pub network_health: NetworkHealth,
     /// The versioned machine types that its QEMU supports, such as "pc-q35-7.2". Empty: not reported.
     pub machines: BTreeSet<String>,

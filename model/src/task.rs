@@ -103,6 +103,8 @@ pub enum TaskKind {
     },
     /// Upgrades the packages of the nodes. The cluster's `upgrade` has its state.
     ClusterUpgrade,
+    /// Changes the hosts' layouts or addresses. The cluster's `network_change` has its state.
+    ClusterNetwork,
 }
 
 /// A file of an export or an import.
@@ -172,6 +174,7 @@ impl TaskKind {
             TaskKind::ClusterBalance => "cluster.balance",
             TaskKind::ClusterShutdown { .. } => "cluster.shutdown",
             TaskKind::ClusterUpgrade => "cluster.upgrade",
+            TaskKind::ClusterNetwork => "cluster.network",
         }
     }
 
@@ -213,6 +216,7 @@ impl TaskKind {
             TaskKind::ClusterBalance => &["move VMs"],
             TaskKind::ClusterShutdown { .. } => &["shut VMs down", "power hosts off"],
             TaskKind::ClusterUpgrade => &["upgrade nodes"],
+            TaskKind::ClusterNetwork => &["change nodes"],
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::node::{Node, NodeRole};
 use crate::time::Timestamp;
 use crate::world::World;
 
-pub use obstacle::{asked, due_order, next, obstacle, others_away};
+pub use obstacle::{asked, due_order, next, obstacle, others_away, turn_obstacle};
 
 /// The package with the daemon. Its version stands for the version of PVC.
 pub const DAEMON: &str = "pvcd";
@@ -42,6 +42,50 @@ pub struct Upgrade {
     /// When it began, or when it last finished with a node.
     pub since: Timestamp,
     pub nodes: BTreeMap<Name, NodeUpgrade>,
+    /// None: it has not come that far.
+    pub renewal: Option<Renewal>,
+}
+
+/// After the last node, what contains PVC's programs is built again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Renewal {
+    pub due: Builds,
+    /// What the node whose turn it is builds.
+    pub ordered: Builds,
+    /// The coordinators that were not asked yet.
+    pub candidates: BTreeSet<Name>,
+    /// Each reason begins with a semicolon.
+    pub failure: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Builds {
+    pub api_vms: bool,
+    pub host_image: bool,
+}
+
+impl Builds {
+    pub fn any(self) -> bool {
+        self.api_vms || self.host_image
+    }
+
+    #[must_use]
+    pub fn and(self, other: Builds) -> Builds {
+        Builds { api_vms: self.api_vms && other.api_vms, host_image: self.host_image && other.host_image }
+    }
+
+    #[must_use]
+    pub fn without(self, other: Builds) -> Builds {
+        self.and(Builds { api_vms: !other.api_vms, host_image: !other.host_image })
+    }
+}
+
+impl std::fmt::Display for Builds {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let names =
+            [self.api_vms.then_some("the API VMs"), self.host_image.then_some("the image for new hosts")];
+        f.write_str(&Vec::from_iter(names.into_iter().flatten()).join(" and "))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,6 +150,8 @@ pub enum UpgradeStep {
     /// Its VMs return.
     Returning,
     Done,
+    /// After all nodes are done: see [`Renewal`].
+    Renewing,
 }
 
 impl UpgradeStep {
@@ -145,6 +191,7 @@ pub struct HostPackages {
     pub boot: String,
     /// The last order that the host has accepted.
     pub order: Option<OrderReport>,
+    pub can_build: Builds,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,6 +225,7 @@ pub enum PackageWork {
         all: bool,
     },
     Reboot,
+    Renew(Builds),
 }
 
 /// What the leader sees of the cluster besides its objects.
@@ -247,6 +295,7 @@ impl Upgrade {
                 all: self.options.all_packages && !self.back,
             },
             UpgradeStep::Rebooting => PackageWork::Reboot,
+            UpgradeStep::Renewing => PackageWork::Renew(self.renewal.as_ref()?.ordered),
             _ => return None,
         };
         Some(PackageOrder { number: node.order, work })
@@ -277,7 +326,11 @@ pub fn has(host: &HostPackages, version: &str) -> bool {
 }
 
 /// The nodes in the order of their turns: hypervisors, coordinators, the primary, the leader.
-pub fn in_order<'w>(world: &'w World, sight: &Sight, names: impl Iterator<Item = &'w Name>) -> Vec<&'w Node> {
+pub fn in_order<'w, 'n>(
+    world: &'w World,
+    sight: &Sight,
+    names: impl Iterator<Item = &'n Name>,
+) -> Vec<&'w Node> {
     let mut nodes: Vec<&Node> = names.filter_map(|name| world.nodes.get(name).map(AsRef::as_ref)).collect();
     let rank = |node: &Node| {
         let name = &node.meta.name;

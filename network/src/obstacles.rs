@@ -101,10 +101,19 @@ async fn connect(peer: IpAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Each probe has its own socket, so that a late answer counts for no other.
 async fn arrives(peer: IpAddr, bytes: usize) -> io::Result<bool> {
-    let socket = connect(peer).await?;
-    socket.send(&vec![0; bytes.saturating_sub(HEADER_BYTES)]).await?;
+    arrives_by(None, peer, bytes).await
+}
+
+/// With a device, the answer must come in there too: hosts also answer on wrong cables. Each probe has its own socket, so that a
+/// late answer counts for no other.
+pub async fn arrives_by(device: Option<&str>, peer: IpAddr, bytes: usize) -> io::Result<bool> {
+    let (socket, header) =
+        (connect(peer).await?, if peer.is_ipv4() { HEADER_BYTES } else { HEADER_BYTES + 20 });
+    if let Some(device) = device {
+        socket.bind_device(Some(device.as_bytes()))?;
+    }
+    socket.send(&vec![0; bytes.saturating_sub(header)]).await?;
     drop(timeout(ANSWER_TIMEOUT, socket.ready(Interest::ERROR)).await);
     Ok(socket.take_error()?.is_some_and(|error| error.kind() == ErrorKind::ConnectionRefused))
 }

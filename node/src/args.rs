@@ -33,6 +33,13 @@ pub enum Command {
         #[arg(long, value_name = "DIRECTORY")]
         state: PathBuf,
     },
+    /// Carry out the leader's order to try a layout. pvcd starts this automatically
+    #[command(hide = true)]
+    TryLayout {
+        /// Bring the earlier network back, unless the layout was kept
+        #[arg(long)]
+        undo: bool,
+    },
 }
 
 #[derive(Debug, Arguments)]

@@ -10,6 +10,7 @@ pub mod guard;
 pub mod heartbeat_thread;
 pub mod hypervisor;
 pub mod images;
+pub mod layout;
 pub mod leave;
 pub mod network;
 pub mod packages;

@@ -9,7 +9,7 @@ use pvc_node::args::{Args, Command, Guard};
 use pvc_node::daemon::starts::Starts;
 use pvc_node::guard::process::Options;
 use pvc_node::guard::watchdog::WatchdogDevice;
-use pvc_node::{daemon, guard, packages};
+use pvc_node::{daemon, guard, layout, packages};
 
 /// How long to wait for tasks that still run when the daemon has ended.
 const LEFT_BEHIND_AFTER: Duration = Duration::from_secs(1);
@@ -26,8 +26,13 @@ fn main() -> ExitCode {
         let watchdog_device = WatchdogDevice::at((!no_watchdog).then_some(watchdog));
         return exit_code(guard::process::run(Options { run_dir, libvirt_state, watchdog_device }));
     }
-    if let Some(Command::InstallPackages { state }) = args.command {
-        return install_packages(state);
+    match args.command {
+        Some(Command::InstallPackages { state }) => {
+            return helper(async { Ok(packages::carry_out(&packages::Places::of_host(state)).await?) });
+        }
+        Some(Command::TryLayout { undo: false }) => return helper(layout::trial::run(&args.config)),
+        Some(Command::TryLayout { undo: true }) => return helper(layout::trial::undo(&args.config)),
+        _ => {}
     }
     let starts = Arc::new(Starts::of_service());
     starts.begin();
@@ -46,14 +51,10 @@ fn main() -> ExitCode {
     exit_code(outcome)
 }
 
-/// The daemon reads the result from a file, so that it survives the restart by the package.
-fn install_packages(state: std::path::PathBuf) -> ExitCode {
+/// Work in a systemd unit of its own, during which the daemon restarts. That reads the result from a file.
+fn helper(work: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let places = packages::Places::of_host(state);
-    let done = runtime
-        .map_err(anyhow::Error::from)
-        .and_then(|runtime| runtime.block_on(packages::carry_out(&places)).map_err(anyhow::Error::from));
-    exit_code(done)
+    exit_code(runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(work)))
 }
 
 fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {

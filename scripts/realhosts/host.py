@@ -130,6 +130,11 @@ class Host:
         (etc / "machine-id").write_text(f"{uuid.uuid4().hex}\n")
         (etc / "hosts").write_text("127.0.0.1 localhost\n")
         (self.root / "var/log/journal").mkdir(exist_ok=True)
+        # /sys has the machine's devices, so udev knows none of the host's. With a read-only /sys, networkd does not wait for udev.
+        start = "mount -o remount,bind,ro /sys && exec /usr/lib/systemd/systemd-networkd"
+        drop_in = etc / "systemd/system/systemd-networkd.service.d/lab.conf"
+        drop_in.parent.mkdir()
+        drop_in.write_text(f"[Service]\nExecStart=\nExecStart=+/usr/bin/unshare --mount sh -c '{start}'\n")
 
     def power_on(self):
         """Returns before it has booted: see Lab.power_on."""

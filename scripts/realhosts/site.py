@@ -25,6 +25,8 @@ class Machine(Host):
         self.number = number
         self.is_server = name != "workstation"
         self.disk = f"{SHARED}/{name}.img"
+        # Its own system gives the NICs their addresses.
+        self.configures_itself = False
 
     def plug_in(self) -> None:
         super().plug_in()
@@ -37,6 +39,8 @@ class Machine(Host):
         command("ip", "-n", self.lab.hub, "link", "set", port, "master", "private", "up")
         command("ip", "-n", self.netns, "address", "add", f"{PRIVATE}.{self.number}/24", "dev", "eth1")
         command("ip", "-n", self.netns, "link", "set", "eth1", "up")
+        for nic in ("eth0", "eth1") if self.configures_itself else ():
+            command("ip", "-n", self.netns, "address", "flush", "dev", nic)
 
     def pull_the_plug(self) -> None:
         command("ip", "-n", self.lab.hub, "link", "set", f"private{self.number}", "down", check=False)

@@ -142,7 +142,7 @@ fn judge_space(data: &Path, free: u64) -> Check {
 }
 
 /// The free space of a file system.
-pub(crate) fn free_mib(path: &Path) -> std::io::Result<u64> {
+pub(super) fn free_mib(path: &Path) -> std::io::Result<u64> {
     use std::os::unix::ffi::OsStrExt as _;
     let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
     // SAFETY: statvfs is plain integers, for which all zeroes is a valid value.

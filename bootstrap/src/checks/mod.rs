@@ -7,8 +7,6 @@ mod network;
 mod services;
 mod storage;
 
-pub(crate) use host::free_mib;
-
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::time::Duration;

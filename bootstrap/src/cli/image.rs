@@ -32,6 +32,9 @@ pub struct ImageArgs {
     /// Answer file for `pvc-bootstrap join` that is the same on all new hosts: devices, storage, virtualization type
     #[arg(long, value_name = "FILE")]
     answers: Option<PathBuf>,
+    /// Use the options of the present image, with the packages that apt has now
+    #[arg(long, conflicts_with_all = ["release", "packages", "kernel", "ssh_key", "answers"])]
+    again: bool,
     /// Folder for the image and the files to boot from the network
     #[arg(long, value_name = "DIR", default_value = "/var/lib/pvc/new-hosts")]
     out: PathBuf,
@@ -109,14 +112,15 @@ async fn until_interrupted(work: impl Future<Output = Result<(), image::ImageErr
 impl ImageArgs {
     /// Builds the image.
     pub async fn run(self) -> anyhow::Result<()> {
-        let order = Order::of(Request {
+        let request = Request {
             release: self.release,
             packages: self.packages,
             kernel: self.kernel,
             ssh_keys: self.ssh_key,
             answers: self.answers,
             out: self.out,
-        })?;
+        };
+        let order = if self.again { Order::again(request.out) } else { Order::of(request) }?;
         if !order.has_ssh_keys() {
             tell("warning: no SSH key was found, so nobody can log in on new hosts: --ssh-key FILE adds one");
         }

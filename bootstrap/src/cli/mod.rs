@@ -15,14 +15,18 @@ mod web;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use clap::{Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser, Subcommand};
 
-/// Create PVC clusters, and add hosts to them.
+use crate::wizard::console::Console;
+use crate::wizard::start;
+
+/// Create PVC clusters, and add hosts to them. Without a command, it asks what you want to set up.
 #[derive(Debug, Parser)]
 #[command(name = "pvc-bootstrap", version)]
 pub struct Args {
     #[command(subcommand)]
-    command: Command,
+    command: Option<Command>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -69,7 +73,15 @@ enum Command {
 
 /// Runs the command.
 pub fn run(args: Args) -> anyhow::Result<()> {
-    match args.command {
+    let Some(command) = args.command else {
+        let Some(console) = Console::of_terminal() else {
+            Args::command()
+                .error(ErrorKind::MissingSubcommand, "without a terminal, a command is needed")
+                .exit()
+        };
+        return start::run(console);
+    };
+    match command {
         Command::Local(args) => args.run(None),
         Command::Guest(args) => args.run(Some("guest")),
         Command::Init(args) => block_on(args.run()),

@@ -16,23 +16,24 @@ mod mounts;
 mod order;
 mod packages;
 mod sources;
-mod workshop;
 
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pvc_host::new_host_image::{BOOT_FOLDER, DISK_FILE, ImageFacts};
+use pvc_host::new_host_image::{BOOT_FOLDER, DISK_FILE, ImageFacts, Recipe};
 use pvc_process::{Cmd, CmdError};
 use tokio::time::Instant;
 
 use crate::durable_file::FileError;
 pub use api::ApiFiles;
 pub use order::{Order, Release, Request, System};
-use workshop::Workshop;
+use pvc_host::workshop::{Workshop, WorkshopError};
 
 const HOUR: Duration = Duration::from_secs(3600);
+/// For the packages, the folder that they are installed into, and the disk that is made of it.
+const SPACE_NEEDED_MIB: u64 = 5 << 10;
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +43,8 @@ pub enum ImageError {
     Lacks(String),
     #[error(transparent)]
     File(#[from] FileError),
+    #[error(transparent)]
+    Workshop(#[from] WorkshopError),
     #[error(transparent)]
     Tool(#[from] CmdError),
     #[error("could not {what}")]
@@ -53,7 +56,7 @@ pub enum ImageError {
 /// Builds the image, and replaces an older one with it.
 pub async fn build(order: &Order, tell: &mut dyn FnMut(&str)) -> Result<(), ImageError> {
     let began = Instant::now();
-    let workshop = Workshop::open(&order.out)?;
+    let workshop = Workshop::open(&order.out, SPACE_NEEDED_MIB)?;
     let root = workshop.path("root");
     tell(&format!("installing Debian {} with {} (this takes some minutes)", order.release, order.kernel));
     packages::install(order, &workshop, &root).await?;
@@ -78,6 +81,11 @@ pub async fn build(order: &Order, tell: &mut dyn FnMut(&str)) -> Result<(), Imag
         disk_bytes: disk::HOST_BYTES,
         seed_offset: places.seed_offset,
         seed_bytes: places.seed_bytes,
+        recipe: Some(Recipe {
+            kernel: order.kernel.clone(),
+            ssh_keys: order.ssh_keys.clone(),
+            answers: order.answers.clone(),
+        }),
     };
     let text = toml::to_string(&facts).expect("plain values can be written as TOML");
     workshop.publish(&text)?;
@@ -89,7 +97,7 @@ pub async fn build(order: &Order, tell: &mut dyn FnMut(&str)) -> Result<(), Imag
 /// Builds an image for VMs, and replaces an older file with it.
 pub async fn build_for_vms(order: &Order, file: &Path, tell: &mut dyn FnMut(&str)) -> Result<(), ImageError> {
     let began = Instant::now();
-    let workshop = Workshop::open(&order.out)?;
+    let workshop = Workshop::open(&order.out, SPACE_NEEDED_MIB)?;
     let root = workshop.path("root");
     tell(&format!("installing Debian {} with {} (this takes some minutes)", order.release, order.kernel));
     packages::install(order, &workshop, &root).await?;

@@ -103,6 +103,21 @@ impl Order {
         })
     }
 
+    /// The image in `out` once more, with the packages that apt has now.
+    pub fn again(out: PathBuf) -> Result<Order, ImageError> {
+        let facts = pvc_host::new_host_image::ImageFacts::read(&out).ok().flatten();
+        let Some((release, recipe)) =
+            facts.and_then(|facts| Some((Release::from_str(&facts.release, false).ok(), facts.recipe?)))
+        else {
+            return Err(ImageError::Lacks(format!(
+                "no image in {} has its options: build one without --again",
+                out.display()
+            )));
+        };
+        let (ssh_keys, answers, mounts) = (recipe.ssh_keys, recipe.answers, mounts::of_this_host());
+        Ok(Order { ssh_keys, answers, mounts, ..Order::for_vms(System::Host, release, recipe.kernel, out)? })
+    }
+
     /// An image for VMs. `out`: the folder in which it is made.
     pub fn for_vms(
         system: System,

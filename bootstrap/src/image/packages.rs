@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pvc_process::Cmd;
 
-use super::workshop::Workshop;
+use super::Workshop;
 use super::{HOUR, ImageError, Order, PATH, System, inside, sources};
 
 /// The system of a host or of a VM.
@@ -39,7 +39,20 @@ const PACKAGES: [&str; 22] = [
 /// For systems that people set up and log in to.
 const ACCESS_PACKAGES: [&str; 3] = ["cloud-init", "cloud-guest-utils", "openssh-server"];
 /// Hosts also have these, and what PVC's packages depend on.
-const HOST_PACKAGES: [&str; 5] = ["busybox", "ethtool", "nfs-common", "openipmi", "ovmf"];
+const HOST_PACKAGES: [&str; 4] = ["busybox", "ethtool", "nfs-common", "openipmi"];
+/// So that a new host runs every VM, and can have OSDs and local pools. Debian's installer gives other hosts AppArmor too.
+const GUEST_PACKAGES: [&str; 10] = [
+    "apparmor",
+    "ovmf",
+    "swtpm",
+    "swtpm-tools",
+    "ceph-common",
+    "ceph-osd",
+    "qemu-block-extra",
+    "cryptsetup-bin",
+    "lvm2",
+    "thin-provisioning-tools",
+];
 const API_PACKAGES: [&str; 3] = ["qemu-guest-agent", "keepalived", "curl"];
 const VM_PACKAGES: [&str; 2] = ["qemu-guest-agent", "sudo"];
 
@@ -98,7 +111,7 @@ pub(super) async fn install(order: &Order, workshop: &Workshop, root: &Path) -> 
         System::Api(_) => option("--include", &API_PACKAGES.join(",")),
         System::Vm => option("--include", &[&ACCESS_PACKAGES[..], &VM_PACKAGES].concat().join(",")),
         System::Host => {
-            option("--include", &[&ACCESS_PACKAGES[..], &HOST_PACKAGES].concat().join(","));
+            option("--include", &[&ACCESS_PACKAGES[..], &HOST_PACKAGES, &GUEST_PACKAGES].concat().join(","));
             option("--include", &those_that_exist(&FIRMWARE));
             match order.packages.is_empty() {
                 true => option("--include", &"pvcd,pvc"),

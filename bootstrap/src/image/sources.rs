@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use pvc_process::Cmd;
 
-use super::workshop::Workshop;
+use super::Workshop;
 use super::{ImageError, Order, Release, System};
 use crate::durable_file::{self, FileError};
 use crate::tool;

@@ -39,6 +39,8 @@ pub struct Joining<'a> {
     pub key: &'a KeyPair,
     pub token: Secret,
     pub coordinators: Vec<String>,
+    /// The name that Debian gives the NIC from which it has booted. Layouts use it.
+    pub device: String,
 }
 
 /// The seed disk, at most `limit` bytes long.
@@ -68,7 +70,7 @@ pub fn image(
         addresses: vec![future.address],
         routers: boot.router.into_iter().collect(),
         name_servers: boot.dns.clone(),
-        ..Nic::new(boot.mac, "eth0".to_owned())
+        ..Nic::new(boot.mac, joining.device.clone())
     };
     // Each installation has its own key, so cloud-init never takes it for an earlier one.
     let instance = format!("pvc-{}", &joining.key.hash()[..16]);

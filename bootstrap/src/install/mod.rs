@@ -245,8 +245,13 @@ impl Installer<'_> {
             sleep(self.ask_every).await;
         };
         let future = order::future(&newest, self.boot.address).map_err(Trouble::Order)?;
-        let joining =
-            Joining { key: &self.key, token: Secret::new(answer.token), coordinators: answer.coordinators };
+        let device = nic::find(&self.machine.sys, self.boot.mac).unwrap_or_else(|| "eth0".to_owned());
+        let joining = Joining {
+            key: &self.key,
+            token: Secret::new(answer.token),
+            coordinators: answer.coordinators,
+            device,
+        };
         let seed = host_seed::image(self.boot, &future, &joining, seed_bytes);
         let mut seed = seed.map_err(|error| Trouble::Order(error.to_string()))?;
         // Nothing that was in the partition may remain.

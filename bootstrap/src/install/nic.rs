@@ -31,7 +31,7 @@ pub async fn bring_up(boot: &Boot, sys: &Path, screen: &Screen) -> Result<(), To
 }
 
 /// The name of the device with this address.
-fn find(sys: &Path, mac: Mac) -> Option<String> {
+pub(super) fn find(sys: &Path, mac: Mac) -> Option<String> {
     let devices = fs::read_dir(sys.join("class/net")).ok()?;
     devices.filter_map(Result::ok).find_map(|device| {
         let address = fs::read_to_string(device.path().join("address")).ok()?;

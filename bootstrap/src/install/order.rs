@@ -37,7 +37,7 @@ pub fn future(order: &InstallOrder, present: IpNet) -> Result<Future, String> {
     }
 }
 
-/// The disk that gets an image of this size: the named one, or the first that is empty and large enough. `code` is for
+/// The disk that gets an image of this size: the named one, or the smallest that is empty and large enough. Larger ones are for data. `code` is for
 /// the command that helps.
 pub fn choose<'a>(
     disks: &'a [Disk],
@@ -63,8 +63,8 @@ pub fn choose<'a>(
     };
     let named = order.disk.trim().trim_start_matches("/dev/");
     if named.is_empty() {
-        let first = disks.iter().filter(fits).find(|disk| !disk.used);
-        return first.ok_or_else(|| {
+        let smallest = disks.iter().filter(fits).filter(|disk| !disk.used).min_by_key(|disk| disk.size);
+        return smallest.ok_or_else(|| {
             format!("this server has no empty disk of at least {}; {}; {}", size(image), all(), help())
         });
     }
@@ -121,8 +121,13 @@ mod tests {
     }
 
     #[test]
-    fn the_first_empty_disk_that_is_large_enough_is_taken() {
-        let disks = [disk("sda", 480, true), disk("sdb", 2, false), disk("sdc", 480, false)];
+    fn the_smallest_empty_disk_that_is_large_enough_is_taken() {
+        let disks = [
+            disk("nvme0n1", 4000, false),
+            disk("sda", 480, true),
+            disk("sdb", 2, false),
+            disk("sdc", 480, false),
+        ];
         assert_eq!(chosen(&disks, "", false).unwrap(), "sdc");
         assert_eq!(chosen(&disks, "", true).unwrap(), "sdc", "a wipe without a disk's name wipes nothing");
         assert_eq!(chosen(&disks, "/dev/sda", true).unwrap(), "sda");

@@ -11,6 +11,7 @@ pub mod console;
 mod next;
 mod plan;
 mod questions;
+pub mod start;
 pub mod survey;
 
 use std::time::Duration;

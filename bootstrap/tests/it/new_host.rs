@@ -85,6 +85,15 @@ impl InstallService for Service {
         }))
     }
 
+    type CopyImageStream = tokio_stream::Empty<Result<pvc_proto::internal::v1::ImageFilePiece, Status>>;
+
+    async fn copy_image(
+        &self,
+        _: Request<pvc_proto::internal::v1::CopyImageRequest>,
+    ) -> Result<Response<Self::CopyImageStream>, Status> {
+        Err(Status::unimplemented("only coordinators call this"))
+    }
+
     type ReadImageStream = tokio_stream::Iter<std::vec::IntoIter<Result<ImagePiece, Status>>>;
 
     async fn read_image(

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
     after_help = "After an interruption, run the same command again. It continues, and asks nothing twice."
 )]
 pub struct Create {
-    /// Servers as ssh names them, such as hv1 or admin@10.0.0.11. The user must be root, or may use sudo without a password
+    /// Servers as ssh names them, such as hv1 or admin@10.0.0.11; localhost needs no ssh. The user must be root, or may use sudo without a password
     #[arg(value_name = "HOST", required = true)]
     pub hosts: Vec<String>,
     /// Read settings from this TOML file: a line for each option, such as name = "prod", and the passwords
@@ -46,6 +46,9 @@ pub struct Settings {
     /// Subnet for migrations, in which each host has an address [default: the cluster network]
     #[arg(long, value_name = "SUBNET")]
     pub migration_network: Option<String>,
+    /// Bonds, VLANs and MTU for all hosts, as `pvc node network apply` reads them [default: leave their networks alone]
+    #[arg(long, value_name = "FILE")]
+    pub layout: Option<PathBuf>,
     /// Where the disks of VMs are: ceph, a directory that all hosts share, or none
     #[arg(long, value_name = "ceph|DIR|none")]
     pub storage: Option<String>,

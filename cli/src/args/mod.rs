@@ -13,6 +13,7 @@ pub mod enrollment;
 pub mod guest;
 pub mod image;
 pub mod install;
+pub mod layout;
 pub mod network;
 pub mod network_parts;
 pub mod network_translation;

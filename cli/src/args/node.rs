@@ -90,6 +90,9 @@ pub enum NodeCommand {
     /// Manage the BMC that can power a node off when the node does not answer
     #[command(subcommand)]
     Bmc(BmcCommand),
+    /// Manage the hosts' bonds, VLANs and addresses
+    #[command(subcommand)]
+    Network(super::layout::LayoutCommand),
     /// Power a node on or off through its BMC, like its power button, or show the power state
     Power {
         node: String,

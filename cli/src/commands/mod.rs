@@ -11,6 +11,7 @@ mod connection;
 mod enrollment;
 mod history;
 mod install;
+mod layout;
 mod login;
 mod logs;
 mod network;

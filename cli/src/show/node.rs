@@ -199,6 +199,7 @@ pub fn page(node: &Node, colour: bool) -> String {
         .row("Processor", &status.cpu)
         .row("Memory", memory(status.memory_mib))
         .row("Memory reserved", status.reserved_memory_mib.map(show_mib).unwrap_or_default())
+        .row("Ceph version", status.ceph.as_ref().map_or("", |ceph| &ceph.version))
         .row("Memory for Ceph", memory(status.ceph.as_ref().map_or(0, |ceph| ceph.memory_mib)))
         .row(
             "Ceph sees it at",

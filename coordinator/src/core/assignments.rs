@@ -199,7 +199,10 @@ impl SentState {
             self.node = own.cloned();
             message.node = own.cloned();
         }
-        let primary = PrimaryRole { primary: world.primary().cloned(), floating: world.settings().floating };
+        let primary = PrimaryRole {
+            primary: world.primary().cloned(),
+            floating: world.floating_on(own.map(|own| &**own)),
+        };
         if primary != self.primary {
             self.primary.clone_from(&primary);
             message.primary = Some(primary);

@@ -1,6 +1,6 @@
 //! The leader's node name. The store identifies members by number, and users know nodes by name.
 
-use pvc_model::{Name, World};
+use pvc_model::{Name, Node, World};
 use raft_store::{MemberId, Store};
 
 /// The node that this coordinator believes to be the leader.
@@ -9,8 +9,11 @@ pub fn leader_name(store: &Store, world: &World) -> Option<Name> {
     member_name(world, leader)
 }
 
-/// The node with this member id. The id 0 means that a node has none.
+/// The node with this member id. The id 0 means that a node has none. Its address counts: Raft keeps the one at which it joined.
+pub fn member_node(world: &World, id: MemberId) -> Option<&Node> {
+    world.nodes.values().map(|node| &**node).find(|node| id != 0 && node.status.member_id == id)
+}
+
 pub fn member_name(world: &World, id: MemberId) -> Option<Name> {
-    let node = world.nodes.values().find(|node| id != 0 && node.status.member_id == id)?;
-    Some(node.meta.name.clone())
+    member_node(world, id).map(|node| node.meta.name.clone())
 }

@@ -223,6 +223,11 @@ fn ceph_access(vault: &Vault, role: &core::CephRole, node: &Name, world: &World)
         monitor_key: text(own.and_then(|keys| keys.monitor.as_ref())),
         founds: ceph.founder.as_ref() == Some(node),
         begun: ceph.founder.is_none(),
+        restart: ceph
+            .restart
+            .as_ref()
+            .filter(|(on, _)| on == node)
+            .map_or(0, |(_, part)| pvc_proto::v1::CephPart::from(*part).into()),
         pools: ceph.pools.iter().map(ToString::to_string).collect(),
     }
 }

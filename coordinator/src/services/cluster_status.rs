@@ -108,7 +108,9 @@ fn members(shared: &Shared, world: &World, store: &StoreStatus) -> Vec<v1::RaftM
         v1::RaftMember {
             id,
             node: member_name(world, id).map(|name| name.to_string()).unwrap_or_default(),
-            address: known.member.address.clone(),
+            address: crate::core::member_node(world, id)
+                .map_or(&known.member.address, |node| &node.status.address)
+                .clone(),
             voter: known.voter,
             leader: leader == Some(id),
             matched: known.matched.unwrap_or(own),

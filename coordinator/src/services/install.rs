@@ -14,7 +14,9 @@ use pvc_model::node::NodeRole;
 use pvc_model::{Name, Rejection, World};
 use pvc_proto::convert::{FieldPath, hardware, install_problem, install_stage};
 use pvc_proto::internal::v1::install_service_server::InstallService;
-use pvc_proto::internal::v1::{AskForOrderRequest, AskForOrderResponse, ImagePiece, ReadImageRequest};
+use pvc_proto::internal::v1::{
+    AskForOrderRequest, AskForOrderResponse, CopyImageRequest, ImageFilePiece, ImagePiece, ReadImageRequest,
+};
 use pvc_proto::v1;
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
@@ -106,6 +108,15 @@ impl InstallService for Installs {
             token,
             coordinators: coordinators.map(|node| node.status.address.clone()).collect(),
         }))
+    }
+
+    type CopyImageStream = Answers<ImageFilePiece>;
+
+    async fn copy_image(&self, request: Request<CopyImageRequest>) -> Reply<Self::CopyImageStream> {
+        let (image, after) = (Arc::clone(&self.shared.image), request.into_inner().created);
+        Ok(Response::new(answers(&self.shared.closing, move |sink| async move {
+            image.send_files(after, sink).await
+        })))
     }
 
     type ReadImageStream = Answers<ImagePiece>;

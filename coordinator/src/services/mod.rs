@@ -19,6 +19,7 @@ mod event;
 pub mod hosts;
 mod install;
 mod join;
+mod layout;
 mod listing;
 mod migration;
 mod network;
@@ -57,6 +58,7 @@ pub use enrollment::Enrollments;
 pub use event::Events;
 pub use install::Installs;
 pub use join::Joins;
+pub use layout::drive_network_changes;
 pub use network::Networks;
 pub use node::Nodes;
 pub use planning::Planning;
@@ -89,6 +91,7 @@ use pvc_proto::v1::cluster_service_server::ClusterServiceServer;
 use pvc_proto::v1::enrollment_service_server::EnrollmentServiceServer;
 use pvc_proto::v1::event_service_server::EventServiceServer;
 use pvc_proto::v1::image_service_server::ImageServiceServer;
+use pvc_proto::v1::layout_service_server::LayoutServiceServer;
 use pvc_proto::v1::network_service_server::NetworkServiceServer;
 use pvc_proto::v1::node_service_server::NodeServiceServer;
 use pvc_proto::v1::planning_service_server::PlanningServiceServer;
@@ -133,6 +136,7 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(
             NetworkServiceServer::new(Networks(shared.clone())).max_encoding_message_size(ANSWER_BYTES_MAX),
         )
+        .add_service(LayoutServiceServer::new(layout::Layouts(shared.clone())))
         .add_service(NodeServiceServer::new(Nodes(shared.clone())))
         .add_service(VolumeServiceServer::new(Volumes(shared.clone())))
         .add_service(StorageServiceServer::new(Storage(shared.clone())))

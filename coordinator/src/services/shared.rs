@@ -33,6 +33,15 @@ const PAGE_PATIENCE: Duration = Duration::from_secs(5);
 pub trait NewHostImage: Send + Sync {
     /// Sends the whole image. Fails if there is none.
     async fn send(&self, sink: Sink<ImagePiece>) -> Result<(), Status>;
+
+    /// Sends all its files, if it was made after this time.
+    async fn send_files(
+        &self,
+        _after: String,
+        _sink: Sink<pvc_proto::internal::v1::ImageFilePiece>,
+    ) -> Result<(), Status> {
+        Ok(())
+    }
 }
 
 /// Shared by all services of one coordinator. Clones are cheap.

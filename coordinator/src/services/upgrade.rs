@@ -53,6 +53,9 @@ fn problem(world: &World, sight: &Sight, node: &Node, reboot: bool) -> String {
     if let Some(obstacle) = obstacle(world, sight, node, reboot) {
         return obstacle.why;
     }
+    if reboot && let Some((vm, why)) = pvc_model::plan::drain(world, &node.meta.name).stuck.first() {
+        return format!("it can't be emptied for its reboot: vm/{vm}: {why}");
+    }
     host.map(|host| host.stale.clone()).unwrap_or_default()
 }
 

@@ -241,6 +241,7 @@ async fn settings_come_back_and_secrets_follow_with_the_old_ca() {
         pools: [name("vms")].into(),
         hosts: Default::default(),
         moving: Default::default(),
+        restart: None,
     };
     for command in [
         NetworkCommand::AddPeer { peer }.into(),

@@ -317,6 +317,20 @@ impl HostService for FakeHost {
         Err(Status::unimplemented("as an older version"))
     }
 
+    async fn try_layout(
+        &self,
+        _: Request<pvc_proto::internal::v1::HostLayoutOrder>,
+    ) -> Result<Response<pvc_proto::internal::v1::HostLayoutReport>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
+    async fn switch_address(
+        &self,
+        _: Request<pvc_proto::internal::v1::HostAddressOrder>,
+    ) -> Result<Response<pvc_proto::internal::v1::HostAddressResponse>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
     async fn order_packages(
         &self,
         _: Request<HostPackageOrder>,

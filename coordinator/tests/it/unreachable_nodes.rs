@@ -152,6 +152,7 @@ impl House {
             pools: [name("vms")].into(),
             hosts: Default::default(),
             moving: Default::default(),
+            restart: None,
         };
         leader.submit(Command::SetCeph(Box::new(ceph)), "admin/test", None).await.expect("set");
     }

@@ -5,7 +5,7 @@ mod replace;
 
 use crate::bench::{Bench, eventually, nothing_is_left};
 use crate::writer::{SOON, Writer};
-use crate::{disk_moves, firmware, host_networks, local_pools};
+use crate::{disk_moves, firmware, host_image, host_networks, local_pools};
 
 #[tokio::test]
 async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
@@ -14,6 +14,7 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
     bench.local(&["up", "--ceph"]).await;
     // On a busy machine, a host can be silent for seconds before its turn has come.
     bench.typed("cluster disarm").await;
+    host_image::place(&bench).await;
     local_pools::move_with_their_vms(&bench).await;
     disk_moves::lose_no_write(&bench).await;
     firmware::follows_its_vm(&bench).await;
@@ -37,6 +38,8 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
     // The fence then meets a guest that Ceph knows by an address of the earlier network.
     host_networks::carry_a_migration(&bench, &writer).await;
     host_networks::carry_ceph(&bench, &writer).await;
+
+    host_image::is_copied(&bench).await;
 
     bench.typed("cluster arm").await;
     let old = writer.node().await;

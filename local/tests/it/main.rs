@@ -10,6 +10,7 @@ mod copies;
 mod disasters;
 mod disk_moves;
 mod firmware;
+mod host_image;
 mod host_networks;
 mod identity;
 mod images;

@@ -247,6 +247,8 @@ pub enum Command {
         back: bool,
     },
     CancelUpgrade,
+    /// The hosts' layouts and addresses.
+    NetworkChange(super::network_change::NetworkChangeCommand),
 
     // Affinity rules, requested by users
     CreateRule {
@@ -447,6 +449,8 @@ pub enum Command {
     },
     ForgetCeph,
     NoteOsdHosts(OsdHosts),
+    /// Lets this node restart these programs, if they are outdated.
+    SetCephRestart(Option<(Name, crate::ceph_upgrade::CephPart)>),
     /// Lets the OSDs of these nodes restart in the storage network, if that is still `to`.
     MoveCephHosts {
         nodes: Vec<Name>,

@@ -33,6 +33,7 @@ mod leave;
 mod migration;
 mod moves;
 mod network;
+mod network_change;
 mod new_host;
 mod node;
 mod pacing;
@@ -52,6 +53,7 @@ mod task_steps;
 mod tests;
 mod token;
 mod upgrade;
+mod upgrade_renewal;
 mod upgrade_steps;
 mod upgrade_turn;
 mod user;
@@ -67,6 +69,7 @@ pub use commands::Command;
 pub use enrollment::EnrollmentCommand;
 pub use migration::{MigrationEvent, MigrationReport};
 pub use network::{LEASES_OF_NETWORK_MAX, NETWORKS_MAX, NetworkCommand};
+pub use network_change::{NetworkChangeCommand, layouts_of};
 pub use new_host::{HostReport, InstallStage};
 pub use primary::{Ending, PrimaryReport};
 pub use report::{GuestFacts, VmReport};
@@ -261,6 +264,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
             upgrade::begin(world, *options, nodes, sight, context)
         }
         Command::ResumeUpgrade { back } => upgrade::resume(world, *back, context),
+        Command::NetworkChange(command) => network_change::decide(world, command, context),
         Command::CancelUpgrade => upgrade::cancel(world, context),
         Command::AdvanceUpgrade { sight } => Ok(upgrade_steps::advance(world, sight, context)),
         Command::CreateRule { name, spec } => rule::create(world, name, spec, context),
@@ -322,6 +326,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
             storage::ceph::set_login(world, old_keys, monitors, user, keys, context)
         }
         Command::MoveCephHosts { nodes, to } => storage::ceph::move_hosts(world, nodes, *to, context),
+        Command::SetCephRestart(restart) => storage::ceph::set_restart(world, restart.as_ref(), context),
         Command::ForgetCeph => storage::ceph::forget(world, context),
         Command::AddCephPool { name } => storage::ceph::add_pool(world, name, context),
         Command::RemoveCephPool { name } => storage::ceph::remove_pool(world, name, context),

@@ -147,6 +147,7 @@ pub(super) fn new_node(
             isolation: Isolation::default(),
             on_shutdown: OnShutdown::default(),
             bmc: None,
+            layout: None,
         },
         status: NodeStatus {
             reachability: Reachability::NeverSeen,
@@ -161,6 +162,8 @@ pub(super) fn new_node(
             guard_words: 0,
             leaving: None,
             key_hashes: Vec::new(),
+            layout_due: false,
+            layout_problem: String::new(),
         },
     }
 }

@@ -117,6 +117,7 @@ fn restore_cluster(draft: &mut Draft<'_>, old: &Cluster) {
         // What only the new cluster has stays.
         let spec = &mut cluster.spec;
         spec.floating = spec.floating.take().or(new.floating);
+        spec.layout = new.layout.or(spec.layout.take());
         spec.host_networks.storage = spec.host_networks.storage.or(storage_network);
         spec.host_networks.migration = spec.host_networks.migration.or(new.host_networks.migration);
         if spec.fabric == Fabric::default() {

@@ -26,7 +26,10 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
             .help(format!("pvc task info {name}")));
     }
     if context.below_admin
-        && matches!(old.kind, TaskKind::OsdReplace { .. } | TaskKind::ClusterShutdown { .. })
+        && matches!(
+            old.kind,
+            TaskKind::OsdReplace { .. } | TaskKind::ClusterShutdown { .. } | TaskKind::ClusterNetwork
+        )
     {
         return Err(Rejection::admin_only(subject));
     }
@@ -36,6 +39,7 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         TaskKind::ImageBuild { .. } => old.stage < image_build::CLEANUP_STAGE || old.cancel_requested,
         TaskKind::ClusterShutdown { .. } => old.stage < super::shutdown::POWER_STAGE,
         TaskKind::VmStart
+        | TaskKind::ClusterNetwork
         | TaskKind::VmImport { .. }
         | TaskKind::VmRollBackAndStart { .. }
         | TaskKind::OsdReplace { .. }

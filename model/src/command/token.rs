@@ -215,12 +215,15 @@ pub(super) fn redeem(
         let meta = crate::Meta { updated: draft.context.now, ..old.meta.clone() };
         enrolled = Node { meta, spec: NodeSpec { role, ..old.spec.clone() }, status: old.status.clone() };
         (enrolled.status.member_id, enrolled.status.address) = (member_id, address.to_owned());
+        (enrolled.status.facts.addresses, enrolled.status.facts.listen_address) = (Vec::new(), None);
         guard::forget(&mut enrolled);
         shut_out(&mut draft, old);
     }
     let_in(&mut draft, node, key_hash);
     enrolled.spec.standby = standby && role == NodeRole::Coordinator;
     enrolled.status.key_hashes = vec![key_hash.to_string()];
+    enrolled.status.layout_due = enrolled.spec.layout.is_some() || world.settings().layout.is_some();
+    enrolled.status.layout_problem.clear();
     draft.put(Object::Node(enrolled));
     let mut token = Token::clone(token);
     token.kind = TokenKind::Join { node: only.clone(), key_hash: only_key.clone(), spent: Some(wanted) };

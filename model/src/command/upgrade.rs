@@ -69,6 +69,7 @@ pub(super) fn begin(
         order: world.last_upgrade().map_or(0, |last| last.order),
         since: draft.context.now,
         nodes: BTreeMap::new(),
+        renewal: None,
     };
     for name in world.nodes.keys().filter(chosen) {
         let node = first_look(world, &upgrade, name, hosts.get(name));
@@ -144,6 +145,7 @@ pub(super) fn resume(world: &World, back: bool, context: &mut Context) -> Result
         back: back || last.back,
         options: if turns_back { UpgradeOptions::default() } else { last.options },
         since: draft.context.now,
+        renewal: None,
         ..last.clone()
     };
     for node in upgrade.nodes.values_mut() {

@@ -7,6 +7,7 @@
 use super::cluster::raise;
 use super::draft::Draft;
 use super::upgrade::{STOPPED, store};
+use super::upgrade_renewal;
 use super::upgrade_turn::{CALM_WITHIN, Taken, Turn, guests, reboots};
 use crate::change::Changes;
 use crate::context::Context;
@@ -28,6 +29,9 @@ pub(super) fn advance(world: &World, sight: &Sight, context: &mut Context) -> Ch
     upgrade.nodes.retain(|name, _| world.nodes.contains_key(name));
     let current = upgrade.current().map(|(name, _)| name.clone());
     let taken = match &current {
+        Some(name) if upgrade.nodes[name].step == UpgradeStep::Renewing => {
+            upgrade_renewal::take(&mut upgrade, sight, name, draft.context.now)
+        }
         Some(name) => match Turn::of(&mut draft, &mut upgrade, sight, name) {
             Some(turn) => turn.take(cancelled),
             None => Ok(Taken::Waits(String::new())),
@@ -74,7 +78,11 @@ fn stop(draft: &mut Draft<'_>, upgrade: &mut Upgrade, obstacle: &Obstacle, cance
 }
 
 fn progress(upgrade: &Upgrade, why: &str, cancelled: bool) -> String {
-    let count = upgrade.nodes.values().filter(|node| node.step == UpgradeStep::Done).count();
+    let count = upgrade
+        .nodes
+        .values()
+        .filter(|node| matches!(node.step, UpgradeStep::Done | UpgradeStep::Renewing))
+        .count();
     let mut message = format!("{count} of {} nodes are done", upgrade.nodes.len());
     if let Some((name, node)) = upgrade.current() {
         let doing = match node.step {
@@ -84,6 +92,7 @@ fn progress(upgrade: &Upgrade, why: &str, cancelled: bool) -> String {
             UpgradeStep::Rebooting => "it reboots",
             UpgradeStep::Settling => "waiting until it is as before",
             UpgradeStep::Returning => "its VMs return",
+            UpgradeStep::Renewing => "it renews what contains PVC's programs",
             UpgradeStep::Waiting | UpgradeStep::Done => "",
         };
         message.push_str(&format!("; {name}: {doing}"));
@@ -120,11 +129,14 @@ fn done(upgrade: &Upgrade) -> String {
 fn choose(draft: &Draft<'_>, upgrade: &mut Upgrade, sight: &Sight) -> Result<Taken, Obstacle> {
     let (world, now) = (&draft.world, draft.context.now);
     let Some(node) = next(world, sight) else {
+        if let Some(taken) = upgrade_renewal::choose(world, upgrade, now) {
+            return Ok(taken);
+        }
         let mut message = done(upgrade);
         if upgrade.nodes.values().any(|node| node.step != UpgradeStep::Done) {
             message.push_str(" (off). Upgrade them when they are back: pvc cluster upgrade");
         }
-        return Ok(Taken::Ends(TaskState::Succeeded, message));
+        return Ok(Taken::Ends(TaskState::Succeeded, message + &upgrade_renewal::left(upgrade)));
     };
     let name = &node.meta.name;
     let late = now.millis_since(upgrade.since) > CALM_WITHIN;

@@ -21,7 +21,7 @@ const MINUTE: u64 = 60_000;
 pub(super) const CALM_WITHIN: u64 = 10 * MINUTE;
 /// After this time, the node goes on even if nobody has taken over its roles. Its daemon also hands them over when it
 /// stops.
-const YIELDS_WITHIN: u64 = MINUTE;
+pub(super) const YIELDS_WITHIN: u64 = MINUTE;
 const INSTALLS_WITHIN: u64 = 60 * MINUTE;
 const REBOOTS_WITHIN: u64 = 20 * MINUTE;
 const SETTLES_WITHIN: u64 = 5 * MINUTE;
@@ -120,7 +120,7 @@ impl<'t, 'd> Turn<'t, 'd> {
                 Some(task) => Ok(Move::Stay(task.message.clone())),
                 None => self.to(UpgradeStep::Done, "is upgraded"),
             },
-            UpgradeStep::Waiting | UpgradeStep::Done => stay(""),
+            UpgradeStep::Waiting | UpgradeStep::Done | UpgradeStep::Renewing => stay(""),
         }
     }
 
@@ -320,7 +320,7 @@ pub(super) fn reboots(upgrade: &Upgrade, own: &NodeUpgrade) -> bool {
 }
 
 /// What the node must hand over before its daemon restarts. None: nothing, or nobody can take it.
-fn roles(world: &World, sight: &Sight, name: &Name) -> Option<String> {
+pub(super) fn roles(world: &World, sight: &Sight, name: &Name) -> Option<String> {
     if !sight.voters.iter().any(|(voter, well)| voter != name && *well) {
         return None;
     }

@@ -55,7 +55,10 @@ pub(super) fn events(old: Option<&Cluster>, new: &Cluster) -> Vec<Said> {
                 was.pools.difference(&is.pools).map(|pool| format!("storage pool {pool} was removed"));
             let ended = !was.moving.is_empty() && is.moving.is_empty();
             let moved = ended.then(|| "the last host of Ceph has changed its network".to_owned());
-            events.extend(added.chain(removed).chain(moved).map(|text| said("storage", text)));
+            let restart = is.restart.as_ref().filter(|_| is.restart != was.restart);
+            let restart =
+                restart.map(|(node, part)| format!("Ceph restarts its upgraded {} on {node}", part.as_str()));
+            events.extend(added.chain(removed).chain(moved).chain(restart).map(|text| said("storage", text)));
         }
         (None, None) => {}
     }
@@ -86,7 +89,8 @@ fn upgraded(was: Option<&Upgrade>, is: &Upgrade) -> Vec<Said> {
         if is.back { "the earlier version of pvcd".to_owned() } else { format!("pvcd {}", is.version) };
     let finished = |(name, node): &(&Name, &NodeUpgrade)| {
         let before = was.and_then(|was| was.nodes.get(*name)).map(|node| node.step);
-        node.step == UpgradeStep::Done && before.is_some_and(UpgradeStep::is_under_way)
+        node.step == UpgradeStep::Done
+            && before.is_some_and(|step| step.is_under_way() && step != UpgradeStep::Renewing)
     };
     for (name, _) in is.nodes.iter().filter(finished) {
         events.push(said("upgrade", format!("{name} has {version}")));

@@ -100,7 +100,14 @@ pub(super) fn boot(boot: Option<&DirectBoot>) -> String {
     format!("kernel {kernel}{initrd}, command line {cmdline:?}")
 }
 
-pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 15] {
+pub(super) fn networks_of(layout: &crate::layout::Layout) -> String {
+    let network = |it: &crate::layout::Segment| {
+        format!("{} {} on {} with MTU {}", it.name, it.subnet, layout.device_of(it), layout.mtu_of(it))
+    };
+    layout.networks.iter().map(network).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 16] {
     let ClusterSpec {
         name,
         web_address,
@@ -109,6 +116,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 15] {
         migrations_per_node,
         migration_bandwidth_mib,
         host_networks,
+        layout,
         balance,
         floating,
         fabric,
@@ -138,6 +146,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 15] {
         ),
         ("storage network", subnet(host_networks.storage)),
         ("migration network", subnet(host_networks.migration)),
+        ("layout of new nodes", layout.as_deref().map_or("none".to_owned(), networks_of)),
         ("balancing", word(balance)),
         ("floating address", floating.as_ref().map_or("none".to_owned(), ToString::to_string)),
         ("autonomous system", asn.to_string()),

@@ -20,6 +20,9 @@ pub(super) fn events(old: Option<&Node>, new: &Node) -> Vec<Said> {
         (was, is) if was != is => events.push(said("store", "it became a member of the store again")),
         (_, _) => {}
     }
+    if was.address != is.address {
+        events.push(said("settings", format!("its address is {}, it was {}", is.address, was.address)));
+    }
     if was.reachability != is.reachability {
         events.extend(match is.reachability {
             Reachability::Unreachable => Some(said("contact", UNREACHABLE)),
@@ -87,6 +90,9 @@ fn settings(old: &Node, new: &Node) -> Vec<Said> {
     ));
     events.extend(switched(was.schedulable, is.schedulable, "it takes new VMs", "it takes no new VM"));
     events.extend(switched(was.standby, is.standby, "it is a standby", "it is no longer a standby"));
+    if let Some(layout) = is.layout.as_deref().filter(|_| is.layout != was.layout) {
+        events.push(said("settings", format!("it has a new layout: {}", fields::networks_of(layout))));
+    }
     match (&was.bmc, &is.bmc) {
         (None, Some(_)) => events.push(said("settings", "its BMC was set")),
         (Some(_), None) => events.push(said("settings", "its BMC was removed")),

@@ -154,6 +154,7 @@ pub fn node(node_name: &Name, usable_mib: u64, words: &[&str]) -> Node {
             isolation: Isolation::Keep,
             on_shutdown: OnShutdown::Move,
             bmc: None,
+            layout: None,
         },
         status: NodeStatus {
             reachability: if down { Reachability::Unreachable } else { Reachability::Reachable },
@@ -168,6 +169,8 @@ pub fn node(node_name: &Name, usable_mib: u64, words: &[&str]) -> Node {
             guard_words: 0,
             leaving: None,
             key_hashes: Vec::new(),
+            layout_due: false,
+            layout_problem: String::new(),
         },
     }
 }

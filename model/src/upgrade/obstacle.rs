@@ -16,11 +16,6 @@ fn unrest(world: &World, sight: &Sight) -> Option<Obstacle> {
         let why = "several nodes became unreachable together, so the cluster fences none";
         return Some(Obstacle::new(why, "pvc cluster fault list"));
     }
-    if !world.is_armed() {
-        let why =
-            "automatic recovery is disabled: the VMs of a host that dies would not be started elsewhere";
-        return Some(Obstacle::new(why, "pvc cluster arm"));
-    }
     if let Some(awaited) = world.nodes.keys().find(|name| world.awaits(name)) {
         let why = format!("since a restore or recovery, node {awaited} has not reported its VMs");
         return Some(Obstacle::new(why, "pvc cluster fault list"));
@@ -41,6 +36,22 @@ fn unrest(world: &World, sight: &Sight) -> Option<Obstacle> {
 
 /// Why the node's daemon must not be restarted now, or its host not rebooted. None: it may begin.
 pub fn obstacle(world: &World, sight: &Sight, node: &Node, reboot: bool) -> Option<Obstacle> {
+    if let Some(change) = world.network_change() {
+        return Some(Obstacle::new(
+            "the hosts' networks are being changed",
+            format!("pvc task watch {}", change.task),
+        ));
+    }
+    if !world.is_armed() && world.brake().is_none() {
+        let why =
+            "automatic recovery is disabled: the VMs of a host that dies would not be started elsewhere";
+        return Some(Obstacle::new(why, "pvc cluster arm"));
+    }
+    turn_obstacle(world, sight, node, reboot)
+}
+
+/// The part of that which holds for all work on one host after the other. `reboot`: the host will be away.
+pub fn turn_obstacle(world: &World, sight: &Sight, node: &Node, reboot: bool) -> Option<Obstacle> {
     let name = &node.meta.name;
     if let Some(unrest) = unrest(world, sight) {
         return Some(unrest);
@@ -56,7 +67,10 @@ pub fn obstacle(world: &World, sight: &Sight, node: &Node, reboot: bool) -> Opti
         let why = format!("task {} ({} of {}) is running", task.meta.name, task.kind.as_str(), task.subject);
         return Some(Obstacle::new(why, format!("pvc task watch {}", task.meta.name)));
     }
-    if reboot && let Some(why) = crate::ceph::needs_host(world, name) {
+    if reboot
+        && let Some(why) =
+            crate::ceph::needs_host(world, name).or_else(|| crate::ceph_upgrade::reboot_obstacle(world, node))
+    {
         return Some(Obstacle::new(why, "pvc storage status"));
     }
     others_away(sight, name)

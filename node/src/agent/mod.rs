@@ -465,6 +465,7 @@ impl Agent {
             networks: settings.networks.clone(),
             pool_directories: settings.pool_directories.clone(),
             reserved_memory_mib: settings.reserved_memory_mib,
+            listen_address: settings.migration_address.parse().ok(),
             level: pvc_model::feature::OURS.newest,
             new_host_image: settings.new_host_image.as_ref().map(StoredImage::described).unwrap_or_default(),
             network_health: self.deps.network_health.borrow().clone(),

@@ -34,6 +34,7 @@ pub(super) struct Surveyor {
     /// With the configured monitors, and the time.
     probe: Option<(Probe, Vec<String>, Instant)>,
     osds: memory::Targets,
+    installed: crate::ceph::programs::Installed,
 }
 
 pub(super) struct Survey {
@@ -62,6 +63,7 @@ impl Agent {
             let mut users = None;
             if let Some(ceph) = &ceph {
                 surveyor.probe_if_due(ceph).await;
+                surveyor.installed.refresh(&places).await;
                 if checks_users {
                     users =
                         old_key_vms(&*deps.hypervisor, ceph).await.ok().map(|vms| (ceph.user.clone(), vms));
@@ -88,6 +90,8 @@ impl Agent {
             && self.view.node.as_ref().is_some_and(|node| !node.is_denied_lease());
         let facts = &mut self.facts.ceph;
         facts.memory_mib = memory_mib;
+        (facts.version, facts.outdated) =
+            (self.surveyor.installed.version.clone(), self.surveyor.installed.outdated.clone());
         if let Some((probe, ..)) = &self.surveyor.probe {
             if forgets {
                 (facts.addresses, facts.behind_nat) = (BTreeSet::new(), false);

@@ -22,7 +22,7 @@ use super::monitor::{Monitor, make_manager, read_keyring};
 use super::rados::Rados;
 use super::service::Service;
 use super::tool::failed_at;
-use super::{CephAccess, Osds, memory, rekey};
+use super::{CephAccess, Osds, memory, programs, rekey};
 use crate::agent::SharedView;
 
 const EVERY: Duration = Duration::from_secs(3);
@@ -86,6 +86,7 @@ impl CephDaemons {
         }
         fs::create_dir_all(&places.run).map_err(failed_at(&places.run))?;
         if let Some(access) = access.as_ref().filter(|access| access.own) {
+            outcome = outcome.and(self.stop_outdated(access).await);
             outcome = outcome.and(self.prepare_monitor(&monitor, access).await);
         }
         outcome = outcome.and(self.keep_monitor(&monitor, access.as_ref()).await);
@@ -103,6 +104,21 @@ impl CephDaemons {
             self.report_crashes(access).await;
         }
         outcome
+    }
+
+    /// The rest of the pass starts them again.
+    async fn stop_outdated(&mut self, access: &CephAccess) -> Result<(), String> {
+        let (Some(due), places) = (access.restart, self.deps.osds.places.clone()) else { return Ok(()) };
+        for (name, _) in programs::outdated(&places).into_iter().filter(|(_, part)| *part == due) {
+            tracing::info!(name, "restarting a program of Ceph whose package was upgraded");
+            if let Some(id) = name.strip_prefix("osd.").and_then(|id| id.parse().ok()) {
+                let mut crashes = Crashes::load(&places, id);
+                crashes.running = false;
+                crashes.save(&places, id)?;
+            }
+            self.stop(&name).await?;
+        }
+        Ok(())
     }
 
     async fn keep_osd(
@@ -265,7 +281,13 @@ impl CephDaemons {
     }
 
     fn listens_elsewhere(&self, name: &str, address: IpAddr) -> bool {
-        read_address(&self.address_file(name)).unwrap_or(self.deps.address) != address
+        let file = self.address_file(name);
+        let started_at = read_address(&file).unwrap_or_else(|| {
+            // The cluster address may change while the program runs.
+            drop(replace(&file, &self.deps.address.to_string()));
+            self.deps.address
+        });
+        started_at != address
     }
 
     async fn stop_to_move(&mut self, name: &str, address: IpAddr) -> Result<(), String> {

@@ -16,6 +16,7 @@ mod layers;
 pub mod memory;
 mod monitor;
 mod osd;
+pub mod programs;
 mod rados;
 mod rebuild;
 mod rekey;
@@ -47,6 +48,8 @@ pub struct CephAccess {
     pub monitors: Vec<String>,
     /// Where this host's programs of Ceph listen. None: where they did so far.
     pub address: Option<IpAddr>,
+    /// These programs restart now, if their package was upgraded.
+    pub restart: Option<pvc_model::ceph_upgrade::CephPart>,
     pub user: String,
     pub key: Secret,
     /// Only on coordinators of a cluster that PVC runs.

@@ -142,6 +142,13 @@ impl CoordinatorPart {
         threads.api.spawn(pvc_coordinator::services::watch_ca_expiry(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::drive_ca_rotation(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::drive_osd_replacements(shared.clone()));
+        threads.api.spawn(pvc_coordinator::services::drive_network_changes(shared.clone()));
+        let copying = enrollment::keep_copying(
+            config.data_dir.join(pvc_host::new_host_image::FOLDER),
+            shared.clone(),
+            peers.clone(),
+        );
+        threads.api.spawn(closing.clone().run_until_cancelled_owned(copying));
         let expelled_mark = config.data_dir.join(EXPELLED_MARK);
         Ok(CoordinatorPart { shared, peers, mark, transport, expelled_mark })
     }

@@ -83,6 +83,7 @@ pub struct Deps {
     pub tail: LogTail,
     pub inspector: NetworkInspector,
     pub packages: Packages,
+    pub layouts: crate::layout::Layouts,
     pub view: AgentView,
     pub uploads: Arc<Uploads>,
     pub closing: CancellationToken,
@@ -352,6 +353,36 @@ impl HostService for HostCalls {
             }
             Err(_) => Err(status::stopping()),
         }
+    }
+
+    async fn try_layout(
+        &self,
+        request: Request<wire::HostLayoutOrder>,
+    ) -> Result<Response<wire::HostLayoutReport>, Status> {
+        // An order is accepted as a whole, also if the caller disconnects.
+        let host = self.0.clone();
+        let report = tokio::spawn(async move { host.layouts.follow(request.into_inner()).await });
+        report
+            .await
+            .map_err(|_| status::stopping())?
+            .map(Response::new)
+            .map_err(|error| status::internal(&format!("{error:#}")))
+    }
+
+    async fn switch_address(
+        &self,
+        request: Request<wire::HostAddressOrder>,
+    ) -> Result<Response<wire::HostAddressResponse>, Status> {
+        let address =
+            request.get_ref().address.parse().map_err(|_| status::internal("that is no address"))?;
+        self.0
+            .layouts
+            .switch_address(address)
+            .await
+            .map_err(|error| status::internal(&format!("{error:#}")))?;
+        tracing::info!(%address, "restarting at another address");
+        super::system::restart();
+        Ok(Response::new(wire::HostAddressResponse {}))
     }
 
     async fn look_at_devices(&self, _: Request<HostDevicesRequest>) -> Result<Response<NodeDevices>, Status> {

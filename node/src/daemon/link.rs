@@ -291,6 +291,7 @@ fn ceph(at: &FieldPath<'_>, told: &wire::CephAccess) -> Result<Option<CephAccess
         own: told.own,
         monitors: told.monitors.clone(),
         address: told.address.parse().ok(),
+        restart: pvc_proto::convert::ceph_part(told.restart),
         user: told.user.clone(),
         key: Secret::new(&told.key),
         admin: (!told.admin_key.is_empty()).then_some(admin),

@@ -5,7 +5,7 @@
 //! with a disk that was wiped.
 
 pub mod check;
-mod config;
+pub(crate) mod config;
 mod contacts;
 mod coordinator;
 mod ending;
@@ -57,6 +57,7 @@ use crate::heartbeat_thread::HeartbeatThread;
 use crate::hypervisor::Hypervisor;
 use crate::hypervisor::libvirt::{Libvirt, LibvirtConfig};
 use crate::images::Uploads;
+use crate::layout::{self, Layouts};
 use crate::leave::{self, Left};
 use crate::packages::{Packages, Places};
 use crate::primary::iproute::IpRoute;
@@ -85,6 +86,9 @@ const STOP_WITHIN: Duration = Duration::from_secs(60);
 /// Runs the daemon until it is told to stop or can't continue. `tail`: its own log. `starts`: counts its recent starts.
 pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyhow::Result<()> {
     let mut config = config::read(config_path)?;
+    if let Some(trial) = Some(layout::trial_config(&config)).filter(|file| file.exists()) {
+        config.network = config::read(&trial)?.network;
+    }
     let expelled = match config.role {
         Role::Coordinator => expelled::before(&config)?,
         Role::Hypervisor => None,
@@ -156,6 +160,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         tail,
         inspector: networks.inspector.clone(),
         packages: Packages::new(Places::of_host(config.data_dir.join("packages"))),
+        layouts: Layouts::new(config.clone(), config_path),
         view: agent_view.clone(),
         uploads: uploads.clone(),
         closing: closing.clone(),
@@ -212,6 +217,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         cluster.clone(),
         part.as_ref().map(|part| part.peers().clone()),
         pulse,
+        lease.clone(),
     ));
     let me = settings.node.clone();
     let leaving = leave::Deps {

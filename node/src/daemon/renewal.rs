@@ -18,6 +18,8 @@ use pvc_proto::internal::v1::KeepKeyRequest;
 use pvc_proto::internal::v1::join_service_client::JoinServiceClient;
 use tokio::sync::Notify;
 
+use crate::agent::lease::Lease;
+
 /// The cluster is sent the hash of the node's key again at this interval, because a coordinator of an older version may
 /// have lost it.
 const TELL_KEY_EVERY: Duration = Duration::from_secs(600);
@@ -68,6 +70,12 @@ fn own_authority(config: &DaemonConfig) -> Option<OwnAuthority> {
     Some(Box::new(move |held, now| Some(sign(held, now))))
 }
 
+/// While the cluster accepts this node, it would have renewed the certificate in time. So if that seems to have expired, this host's
+/// clock is wrong, and nobody else would accept a certificate with its dates.
+fn unless_leased(sign: OwnAuthority, lease: Lease) -> OwnAuthority {
+    Box::new(move |held, now| if lease.is_valid() { None } else { sign(held, now) })
+}
+
 /// Runs until it is dropped.
 pub async fn run(
     config: DaemonConfig,
@@ -75,8 +83,9 @@ pub async fn run(
     cluster: Coordinators,
     peers: Option<Peers>,
     pulse: Coordinators,
+    lease: Lease,
 ) -> Infallible {
-    let authority = own_authority(&config);
+    let authority = own_authority(&config).map(|sign| unless_leased(sign, lease));
     let (changed, exchanged) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let shared = Arc::new(Mutex::new(None));
     let telling = tell_key(config.node.clone(), tls.clone(), cluster.clone(), changed.clone());

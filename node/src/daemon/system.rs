@@ -73,6 +73,17 @@ pub fn is_service() -> bool {
     std::env::var_os("INVOCATION_ID").is_some()
 }
 
+/// The file of this program. While a package replaces it, the kernel adds a word to its name.
+pub fn own_program() -> std::path::PathBuf {
+    std::env::current_exe().unwrap_or_default().to_string_lossy().trim_end_matches(" (deleted)").into()
+}
+
+/// Ends the daemon in an orderly way. systemd starts it again.
+pub fn restart() {
+    // SAFETY: both calls take only numbers.
+    unsafe { libc::kill(libc::getpid(), libc::SIGTERM) };
+}
+
 /// Resolves when the daemon gets a signal to stop.
 pub async fn asked_to_stop() -> &'static str {
     let (Ok(mut term), Ok(mut int)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))

@@ -10,7 +10,7 @@ use pvc_coordinator::services::{NewHostImage, Sink};
 use pvc_coordinator::status;
 use pvc_host::daemon_config::DaemonConfig;
 use pvc_host::new_host_image::{BOOT_FOLDER, DISK_FILE, FOLDER, ImageFacts};
-use pvc_proto::internal::v1::{ImageFacts as WireFacts, ImagePiece};
+use pvc_proto::internal::v1::{ImageFacts as WireFacts, ImageFilePiece, ImagePiece};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -50,6 +50,13 @@ impl StoredImage {
 
 #[async_trait]
 impl NewHostImage for StoredImage {
+    async fn send_files(&self, after: String, sink: Sink<ImageFilePiece>) -> Result<(), Status> {
+        let _reading = self.readers.acquire().await;
+        super::copy::send(&self.dir, &after, &sink)
+            .await
+            .map_err(|error| Status::unavailable(format!("{error:#}")))
+    }
+
     async fn send(&self, sink: Sink<ImagePiece>) -> Result<(), Status> {
         let _reading = self.readers.acquire().await;
         let failed = |error: io::Error| {

@@ -1,6 +1,7 @@
 //! The coordinator's part in enrolling new hosts: it lets them boot from the network while the enrollment is open and this
 //! is the coordinator that serves them. `InstallService` in `pvc_coordinator` answers them afterwards.
 
+mod copy;
 mod image;
 mod site;
 
@@ -17,6 +18,7 @@ use pvc_model::{Name, Timestamp, World};
 use pvc_network::netboot::{Netboot, NetbootPlan};
 use tokio_util::sync::CancellationToken;
 
+pub use copy::keep_copying;
 pub use image::StoredImage;
 use site::{Site, SiteError};
 

@@ -3,7 +3,7 @@
 use super::{Places, earlier};
 use std::time::Duration;
 
-use pvc_model::upgrade::{DAEMON, Versions};
+use pvc_model::upgrade::{Builds, DAEMON, Versions};
 use tokio::time::{Instant, sleep};
 
 use super::apt::{self, AptError};
@@ -33,6 +33,10 @@ pub async fn carry_out(places: &Places) -> Result<(), OrderError> {
 }
 
 async fn install(places: &Places, order: &Accepted) -> Result<(), AptError> {
+    let renewed = Builds { api_vms: order.renew_api_vms, host_image: order.renew_host_image };
+    if renewed.any() {
+        return super::renewal::renew(places, renewed).await;
+    }
     apt::repair(places).await?;
     if !order.install.is_empty() {
         tracing::info!(packages = apt::listed(&order.install), "installing");

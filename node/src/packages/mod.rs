@@ -12,6 +12,7 @@ mod earlier;
 mod install;
 mod kernel;
 mod orders;
+mod renewal;
 #[cfg(test)]
 mod tests;
 
@@ -53,12 +54,9 @@ pub struct Places {
 impl Places {
     /// The places of this host. `state`: the directory for the last order.
     pub fn of_host(state: PathBuf) -> Self {
-        let program = std::env::current_exe().unwrap_or_default();
-        // While a package replaces the program, the kernel adds this to its name.
-        let program = program.to_string_lossy().trim_end_matches(" (deleted)").into();
         Places {
             state,
-            program,
+            program: crate::daemon::system::own_program(),
             tools: None,
             root: "/".into(),
             // systemd sets it for each service.
@@ -104,6 +102,7 @@ impl Packages {
             reboot_due: kernel::reboot_due(places),
             old_daemon: is_replaced(Path::new("/proc/self/exe")),
             boot: orders::boot(places),
+            can_build: renewal::can_build(places),
             ..HostPackages::default()
         };
         {

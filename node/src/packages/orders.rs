@@ -31,6 +31,10 @@ pub struct Accepted {
     /// PVC's packages before.
     #[serde(default)]
     pub earlier: Versions,
+    #[serde(default)]
+    pub renew_api_vms: bool,
+    #[serde(default)]
+    pub renew_host_image: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,6 +146,9 @@ pub async fn accept(places: &Places, order: &PackageOrder) -> Result<(), OrderEr
     let mut next = Accepted { number: order.number, boot: boot(places), ..Accepted::default() };
     match &order.work {
         PackageWork::Reboot => next.reboot = true,
+        PackageWork::Renew(what) => {
+            (next.renew_api_vms, next.renew_host_image) = (what.api_vms, what.host_image)
+        }
         PackageWork::Install { versions, all } => {
             next.install.clone_from(versions);
             next.all = *all;

@@ -9,7 +9,9 @@ use super::*;
 
 /// The scripts keep their state beside themselves: `installed` and `offered` have lines of a package and a version, and
 /// `said` has all changes that were asked for.
-const TOOLS: [(&str, &str); 6] = [
+const TOOLS: [(&str, &str); 8] = [
+    ("pvc", r#"echo "pvc $*" >>"$here/said"; echo "give --tls-cert again" >&2; exit 2"#),
+    ("pvc-bootstrap", r#"echo "pvc-bootstrap $*" >>"$here/said""#),
     (
         "dpkg-query",
         r#"case $1 in
@@ -274,4 +276,18 @@ async fn a_reboot_is_done_when_the_host_has_booted() {
     assert_eq!(host.state().await, (3, OrderState::Running));
     host.write("root/proc/sys/kernel/random/boot_id", "boot-2\n");
     assert_eq!(host.state().await, (3, OrderState::Done));
+}
+
+#[tokio::test]
+async fn a_renewal_that_fails_in_part_builds_the_rest_and_has_the_reason() {
+    let host = Host::new();
+    assert!(!host.packages.look(false).await.can_build.any());
+    let both = pvc_model::upgrade::Builds { api_vms: true, host_image: true };
+    host.order(1, PackageWork::Renew(both)).await.expect("accepted");
+    host.said();
+    host.unit_ends().await;
+    assert_eq!(host.said(), "pvc --quiet api deploy\npvc-bootstrap image --again --out /new-hosts\n");
+    assert!(
+        matches!(host.state().await, (1, OrderState::Failed(why)) if why.contains("give --tls-cert again"))
+    );
 }

@@ -15,6 +15,7 @@ mod nics;
 mod power;
 mod redfish;
 mod shutdown;
+mod suite17;
 mod uploads;
 
 /// The path of a program of this package.

@@ -3,10 +3,18 @@
 use pvc_model::Rejection;
 use pvc_model::bmc::Sealed;
 use pvc_model::ceph::{Ceph, CephFacts, OsdHosts};
+use pvc_model::ceph_upgrade::CephPart;
 
 use super::network::ip;
-use super::refuse::{FieldPath, wire_name};
+use super::refuse::{FieldPath, WireEnum as _, wire_enum, wire_name};
 use crate::v1;
+
+wire_enum!(v1::CephPart, CephPart, { Monitor, Manager, Osds });
+
+/// None: unset, or of a later release.
+pub fn ceph_part(number: i32) -> Option<CephPart> {
+    CephPart::from_wire(number, &FieldPath::new("")).ok()
+}
 
 impl From<&Ceph> for v1::Ceph {
     fn from(ceph: &Ceph) -> Self {
@@ -20,6 +28,8 @@ impl From<&Ceph> for v1::Ceph {
             osd_hosts: ceph.hosts.all.iter().map(ToString::to_string).collect(),
             needed_hosts: ceph.hosts.needed.iter().map(ToString::to_string).collect(),
             moving_hosts: ceph.moving.iter().map(|(node, at)| (node.to_string(), at.to_string())).collect(),
+            restart_node: wire_name(ceph.restart.as_ref().map(|(node, _)| node)),
+            restart_part: ceph.restart.as_ref().map_or(0, |(_, part)| v1::CephPart::from(*part).into()),
         }
     }
 }
@@ -41,6 +51,10 @@ pub(super) fn ceph(at: &FieldPath<'_>, wire: &v1::Ceph) -> Result<Ceph, Rejectio
             needed: at.names("needed_hosts", &wire.needed_hosts)?,
         },
         moving: moving.collect::<Result<_, Rejection>>()?,
+        restart: at
+            .field("restart_node")
+            .optional_name(&wire.restart_node)?
+            .zip(ceph_part(wire.restart_part)),
     })
 }
 
@@ -52,6 +66,8 @@ impl From<&CephFacts> for v1::NodeCeph {
             user: facts.user.clone(),
             old_key_vms: facts.old_key_vms.iter().map(ToString::to_string).collect(),
             memory_mib: facts.memory_mib,
+            version: facts.version.clone(),
+            outdated: facts.outdated.iter().map(|part| v1::CephPart::from(*part).into()).collect(),
         }
     }
 }
@@ -65,5 +81,7 @@ pub(super) fn ceph_facts(wire: &v1::NodeCeph) -> CephFacts {
         user: wire.user.clone(),
         old_key_vms: wire.old_key_vms.iter().filter_map(|uid| uid.parse().ok()).collect(),
         memory_mib: wire.memory_mib,
+        version: wire.version.clone(),
+        outdated: wire.outdated.iter().copied().filter_map(ceph_part).collect(),
     }
 }

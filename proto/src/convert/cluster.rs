@@ -14,6 +14,7 @@ use super::enrollment::enrollment;
 use super::fabric::fabric;
 use super::fence::{brake, disarmed};
 use super::host_networks::optional_subnet;
+use super::layout::{network_change, optional_layout};
 use super::meta::{meta, subject};
 use super::primary::{floating, floating_patch, primary, wire_floating};
 use super::refuse::{FieldPath, WireEnum, wire_enum};
@@ -64,6 +65,7 @@ impl From<&ClusterSpec> for v1::ClusterSpec {
             migration_bandwidth_mib: spec.migration_bandwidth_mib,
             storage_network: spec.host_networks.storage.map(|it| it.to_string()).unwrap_or_default(),
             migration_network: spec.host_networks.migration.map(|it| it.to_string()).unwrap_or_default(),
+            layout: spec.layout.as_deref().map(Into::into),
             balance: v1::Balance::from(spec.balance).into(),
             fabric: (spec.fabric != Fabric::default()).then(|| (&spec.fabric).into()),
         }
@@ -92,6 +94,7 @@ impl From<&ClusterState> for v1::ClusterState {
             upgrade: state.upgrade.as_ref().map(Into::into),
             enrollment: state.enrollment.as_ref().map(Into::into),
             ceph: state.ceph.as_ref().map(Into::into),
+            network_change: state.network_change.as_deref().map(Into::into),
         }
     }
 }
@@ -137,6 +140,7 @@ impl TryFrom<&v1::Cluster> for Cluster {
                     storage: optional_subnet(&of_spec.field("storage_network"), &spec.storage_network)?,
                     migration: optional_subnet(&of_spec.field("migration_network"), &spec.migration_network)?,
                 },
+                layout: optional_layout(&of_spec, spec.layout.as_ref())?,
                 balance: balance.unwrap_or(Balance::Manual),
                 fabric: match &spec.fabric {
                     Some(wire) => fabric(&of_spec.field("fabric"), wire)?,
@@ -174,6 +178,11 @@ impl TryFrom<&v1::Cluster> for Cluster {
                     .upgrade
                     .as_ref()
                     .map(|wire| upgrade(&at.field("upgrade"), wire))
+                    .transpose()?,
+                network_change: status
+                    .network_change
+                    .as_ref()
+                    .map(|wire| network_change(&at.field("network_change"), wire).map(Box::new))
                     .transpose()?,
                 ceph: status.ceph.as_ref().map(|wire| ceph(&at.field("ceph"), wire)).transpose()?,
                 enrollment: status

@@ -10,7 +10,7 @@ use super::vm_spec::each;
 use crate::internal::v1 as wire;
 
 /// Empty text is no subnet. A host's address with its prefix length stands for its subnet.
-pub(super) fn optional_subnet(at: &FieldPath<'_>, text: &str) -> Result<Option<IpNet>, Rejection> {
+pub fn optional_subnet(at: &FieldPath<'_>, text: &str) -> Result<Option<IpNet>, Rejection> {
     let text = text.trim();
     (!text.is_empty())
         .then(|| Ok(address::<IpNet>(at, text, "a subnet such as 10.0.20.0/24")?.trunc()))

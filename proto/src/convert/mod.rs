@@ -24,6 +24,7 @@ mod guard;
 mod health;
 mod host_networks;
 mod identity;
+mod layout;
 mod lease;
 mod leaving;
 mod meta;
@@ -55,6 +56,7 @@ mod volume;
 mod why;
 
 pub use acl::{acl, acl_rule, asked_acl, asked_acl_rule};
+pub use ceph::ceph_part;
 pub use cluster::{awaited_nodes, cluster_patch};
 pub use disk_changes::DiskChanges;
 pub use enrollment::{
@@ -66,7 +68,8 @@ pub use fabric::{fabric, fabric_view, optional_addresses, peer};
 pub use fence::asked_on_return;
 pub use guard::{asked_isolation, guard};
 pub use health::store_health;
-pub use host_networks::host_addresses;
+pub use host_networks::{host_addresses, optional_subnet};
+pub use layout::{layout, node_addresses, trial_state};
 pub use lease::{lease_report, lease_view};
 pub use leaving::asked_on_shutdown;
 pub use network::{network_spec, network_view, reservation, vni};

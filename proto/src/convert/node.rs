@@ -10,6 +10,7 @@ use pvc_model::{Name, Node, Rejection, World};
 use super::ceph::ceph_facts;
 use super::fence::{fence, on_return};
 use super::guard::{guard, isolation};
+use super::layout::optional_layout;
 use super::leaving::{leaving, on_shutdown};
 use super::meta::{meta, subject};
 use super::primary::holds;
@@ -49,6 +50,7 @@ impl From<&Node> for v1::Node {
                 isolation: v1::Isolation::from(node.spec.isolation).into(),
                 on_shutdown: v1::OnShutdown::from(node.spec.on_shutdown).into(),
                 bmc: node.spec.bmc.as_ref().map(v1::Bmc::from),
+                layout: node.spec.layout.as_deref().map(Into::into),
             }),
             status: Some((&node.status).into()),
             ..v1::Node::default()
@@ -97,6 +99,8 @@ impl From<&NodeStatus> for v1::NodeStatus {
             guard_words: status.guard_words,
             leaving: status.leaving.as_ref().map(Into::into),
             key_hashes: status.key_hashes.clone(),
+            layout_due: status.layout_due,
+            layout_problem: status.layout_problem.clone(),
             ..v1::NodeStatus::from(&status.facts)
         }
     }
@@ -133,6 +137,7 @@ impl From<&NodeFacts> for v1::NodeStatus {
             ceph: (facts.ceph != CephFacts::default()).then(|| (&facts.ceph).into()),
             reserved_memory_mib: facts.reserved_memory_mib,
             addresses: facts.addresses.iter().map(ToString::to_string).collect(),
+            listen_address: facts.listen_address.map(|address| address.to_string()).unwrap_or_default(),
             cpu: facts.cpu.clone(),
             cpu_models: facts.cpu_models.iter().cloned().collect(),
             ..v1::NodeStatus::default()
@@ -180,6 +185,7 @@ pub fn node_facts(wire: &v1::NodeStatus) -> NodeFacts {
             .filter_map(|address| address.parse().ok())
             .take(ADDRESSES_MAX)
             .collect(),
+        listen_address: wire.listen_address.parse().ok(),
         cpu: wire.cpu.clone(),
         cpu_models: wire.cpu_models.iter().cloned().collect(),
     }
@@ -233,6 +239,7 @@ impl TryFrom<&v1::Node> for Node {
             isolation: isolation(&at.field("isolation"), spec.isolation)?,
             on_shutdown: on_shutdown(&at.field("on_shutdown"), spec.on_shutdown)?,
             bmc: spec.bmc.as_ref().map(|wire| bmc(&at.field("bmc"), wire)).transpose()?,
+            layout: optional_layout(&at, spec.layout.as_ref())?,
         };
         let at = root.field("status");
         let status = at.present(wire.status.as_ref())?;
@@ -249,6 +256,8 @@ impl TryFrom<&v1::Node> for Node {
             guard_words: status.guard_words,
             leaving: status.leaving.as_ref().map(|wire| leaving(&at.field("leaving"), wire)).transpose()?,
             key_hashes: status.key_hashes.clone(),
+            layout_due: status.layout_due,
+            layout_problem: status.layout_problem.clone(),
         };
         Ok(Node { meta: meta(&root, wire.meta.as_ref())?, spec, status })
     }

@@ -106,6 +106,7 @@ fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
         | TaskKind::VolumeResize
         | TaskKind::VolumeDelete
         | TaskKind::ClusterBalance
+        | TaskKind::ClusterNetwork
         | TaskKind::ClusterUpgrade => Vec::new(),
     };
     pairs.into_iter().map(|(key, value)| (key.to_string(), value)).collect()
@@ -152,6 +153,7 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
         }
         "cluster.balance" => TaskKind::ClusterBalance,
         "cluster.upgrade" => TaskKind::ClusterUpgrade,
+        "cluster.network" => TaskKind::ClusterNetwork,
         "vm.remove" => TaskKind::VmDelete,
         "vm.clone" => TaskKind::VmClone { source: name("source")?, start: flag("start") },
         "vm.export" => {

@@ -1,10 +1,8 @@
 //! Upgrades of the nodes' packages, and what hosts report about their packages.
 
-use std::collections::BTreeMap;
-
 use pvc_model::upgrade::{
-    Guest, HostPackages, NodeUpgrade, OrderReport, OrderState, PackageOrder, PackageWork, Upgrade,
-    UpgradeOptions, UpgradePhase, UpgradeStep,
+    Builds, Guest, HostPackages, NodeUpgrade, OrderReport, OrderState, PackageOrder, PackageWork, Renewal,
+    Upgrade, UpgradeOptions, UpgradePhase, UpgradeStep,
 };
 use pvc_model::{Name, Rejection};
 
@@ -14,8 +12,17 @@ use crate::v1;
 
 wire_enum!(v1::UpgradePhase, UpgradePhase, { Running, Stopped, Over });
 wire_enum!(v1::UpgradeStep, UpgradeStep, {
-    Waiting, Emptying, Yielding, Installing, Rebooting, Settling, Returning, Done
+    Waiting, Emptying, Yielding, Installing, Rebooting, Settling, Returning, Done, Renewing
 });
+
+fn wire_builds(Builds { api_vms, host_image }: Builds) -> Option<v1::Builds> {
+    (api_vms || host_image).then_some(v1::Builds { api_vms, host_image })
+}
+
+fn builds(wire: Option<v1::Builds>) -> Builds {
+    let v1::Builds { api_vms, host_image } = wire.unwrap_or_default();
+    Builds { api_vms, host_image }
+}
 
 impl From<&Upgrade> for v1::Upgrade {
     fn from(upgrade: &Upgrade) -> Self {
@@ -30,6 +37,12 @@ impl From<&Upgrade> for v1::Upgrade {
             order: upgrade.order,
             since: Some(wire_time(upgrade.since)),
             nodes: upgrade.nodes.iter().map(|(name, node)| (name.to_string(), node.into())).collect(),
+            renewal: upgrade.renewal.as_ref().map(|renewal| v1::Renewal {
+                due: wire_builds(renewal.due),
+                ordered: wire_builds(renewal.ordered),
+                candidates: renewal.candidates.iter().map(Name::to_string).collect(),
+                failure: renewal.failure.clone(),
+            }),
         }
     }
 }
@@ -66,7 +79,17 @@ pub(super) fn upgrade(at: &FieldPath<'_>, wire: &v1::Upgrade) -> Result<Upgrade,
         let at = at.field("nodes");
         Ok((at.name(name)?, node_upgrade(&at, node)?))
     };
+    let renewal = |wire: &v1::Renewal| -> Result<Renewal, Rejection> {
+        let candidates = at.names("candidates", &wire.candidates)?;
+        Ok(Renewal {
+            due: builds(wire.due),
+            ordered: builds(wire.ordered),
+            candidates,
+            failure: wire.failure.clone(),
+        })
+    };
     Ok(Upgrade {
+        renewal: wire.renewal.as_ref().map(renewal).transpose()?,
         task: at.field("task").name(&wire.task)?,
         phase: UpgradePhase::from_wire(wire.phase, &at.field("phase"))?,
         reason: wire.reason.clone(),
@@ -127,6 +150,7 @@ pub fn wire_host_packages(host: &HostPackages) -> internal::HostPackages {
         old_daemon: host.old_daemon,
         boot: host.boot.clone(),
         order: host.order.as_ref().map(order),
+        can_build: wire_builds(host.can_build),
     }
 }
 
@@ -153,20 +177,26 @@ pub fn host_packages(wire: &internal::HostPackages) -> HostPackages {
         old_daemon: wire.old_daemon,
         boot: wire.boot.clone(),
         order: wire.order.as_ref().map(order),
+        can_build: builds(wire.can_build),
     }
 }
 
 pub fn wire_package_order(order: &PackageOrder) -> internal::HostPackageOrder {
-    let (install, all_packages, reboot) = match &order.work {
-        PackageWork::Install { versions, all } => (versions.clone(), *all, false),
-        PackageWork::Reboot => (BTreeMap::new(), false, true),
-    };
-    internal::HostPackageOrder { number: order.number, install, all_packages, reboot }
+    let empty = internal::HostPackageOrder { number: order.number, ..Default::default() };
+    match &order.work {
+        PackageWork::Install { versions, all } => {
+            internal::HostPackageOrder { install: versions.clone(), all_packages: *all, ..empty }
+        }
+        PackageWork::Reboot => internal::HostPackageOrder { reboot: true, ..empty },
+        PackageWork::Renew(what) => internal::HostPackageOrder { renew: wire_builds(*what), ..empty },
+    }
 }
 
 pub fn package_order(wire: &internal::HostPackageOrder) -> PackageOrder {
     let work = if wire.reboot {
         PackageWork::Reboot
+    } else if wire.renew.is_some() {
+        PackageWork::Renew(builds(wire.renew))
     } else {
         PackageWork::Install { versions: wire.install.clone(), all: wire.all_packages }
     };

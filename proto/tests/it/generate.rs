@@ -179,6 +179,7 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
         TaskKind::ClusterBalance,
         TaskKind::ClusterShutdown { grace_seconds: 60 },
         TaskKind::ClusterUpgrade,
+        TaskKind::ClusterNetwork,
     ];
     prop_oneof![
         one_of(PLAIN),

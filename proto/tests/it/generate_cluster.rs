@@ -9,14 +9,17 @@ use proptest::prelude::*;
 use pvc_model::authority::{Roll, RollStep};
 use pvc_model::bmc::Sealed;
 use pvc_model::ceph::{Ceph, OsdHosts};
+use pvc_model::ceph_upgrade::CephPart;
 use pvc_model::cluster::{Admission, Balance, Cluster, ClusterSpec, ClusterState, Restored};
 use pvc_model::fence::{Brake, Disarmed};
 use pvc_model::host_networks::HostNetworks;
 use pvc_model::primary::{Floating, Primary, PrimaryPhase};
-use pvc_model::upgrade::{Guest, NodeUpgrade, Upgrade, UpgradeOptions, UpgradePhase, UpgradeStep};
+use pvc_model::upgrade::{
+    Builds, Guest, NodeUpgrade, Renewal, Upgrade, UpgradeOptions, UpgradePhase, UpgradeStep,
+};
 
 use crate::generate::{meta, name, names, one_of, text, time, uid};
-use crate::{generate_network, generate_new_host};
+use crate::{generate_layout, generate_network, generate_new_host};
 
 prop_compose! {
     fn restored()(
@@ -97,7 +100,8 @@ prop_compose! {
         disarmed in option::of(disarmed()),
         primary in option::of(primary()),
         authority in option::of(roll()),
-        (floating, fabric) in (option::of(floating()), generate_network::fabric().boxed()),
+        (floating, fabric, layout, network_change) in
+            (option::of(floating()), generate_network::fabric().boxed(), option::of(generate_layout::layout()), option::of(generate_layout::network_change())),
         (upgrade, enrollment, ceph) in (option::of(upgrade()), option::of(generate_new_host::enrollment()), option::of(ceph())),
     ) -> Cluster {
         let [incarnation, recoveries] = numbers;
@@ -105,8 +109,8 @@ prop_compose! {
         let status = ClusterState {
             incarnation,
             recoveries,
-removed_nodes: incarnation ^ recoveries,
-former_keys: (0..recoveries % 3).map(|key| format!("hv1:{key}")).collect(),
+            removed_nodes: incarnation ^ recoveries,
+            former_keys: (0..recoveries % 3).map(|key| format!("hv1:{key}")).collect(),
             awaited,
             restored,
             level,
@@ -117,10 +121,11 @@ former_keys: (0..recoveries % 3).map(|key| format!("hv1:{key}")).collect(),
             upgrade,
             enrollment,
             ceph,
+            network_change: network_change.map(Box::new),
         };
         let spec = ClusterSpec {
             name, web_address, replace_voter_after_seconds, admission, migrations_per_node, migration_bandwidth_mib, host_networks,
-            balance, floating, fabric,
+            balance, floating, fabric, layout: layout.map(Into::into),
         };
         Cluster { meta, spec, status }
     }
@@ -143,7 +148,7 @@ prop_compose! {
     fn node_upgrade()(
         step in one_of(&[
             UpgradeStep::Waiting, UpgradeStep::Emptying, UpgradeStep::Yielding, UpgradeStep::Installing,
-            UpgradeStep::Rebooting, UpgradeStep::Settling, UpgradeStep::Returning, UpgradeStep::Done,
+            UpgradeStep::Rebooting, UpgradeStep::Settling, UpgradeStep::Returning, UpgradeStep::Done, UpgradeStep::Renewing,
         ]),
         since in time(),
         (from, to, boot) in (versions(), versions(), text()),
@@ -169,9 +174,12 @@ prop_compose! {
         order in any::<u64>(),
         since in time(),
         nodes in btree_map(name(), node_upgrade(), 0..3),
+        renewal in option::of((any::<[bool; 4]>(), names(), text())).boxed(),
     ) -> Upgrade {
         let options = UpgradeOptions { reboot, all_packages };
-        Upgrade { task, phase, reason, options, back, version, order, since, nodes }
+        let builds = |api_vms, host_image| Builds { api_vms, host_image };
+        let renewal = renewal.map(|([a, b, c, d], candidates, failure)| Renewal { due: builds(a, b), ordered: builds(c, d), candidates, failure });
+        Upgrade { task, phase, reason, options, back, version, order, since, nodes, renewal }
     }
 }
 
@@ -185,7 +193,8 @@ prop_compose! {
         pools in names(),
         (all, needed) in (names(), names()),
         moving in btree_map(name(), any::<IpAddr>(), 0..3),
+        restart in option::of((name(), one_of(&[CephPart::Monitor, CephPart::Manager, CephPart::Osds]))).boxed(),
     ) -> Ceph {
-        Ceph { fsid, monitors, user, keys: Sealed(keys), founder, pools, hosts: OsdHosts { all, needed }, moving }
+        Ceph { fsid, monitors, user, keys: Sealed(keys), founder, pools, hosts: OsdHosts { all, needed }, moving, restart }
     }
 }

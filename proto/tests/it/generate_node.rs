@@ -54,6 +54,7 @@ prop_compose! {
             ceph,
             reserved_memory_mib,
             addresses: addresses.into(),
+            listen_address: Some(addresses[0]),
             new_host_image,
             cpu,
             cpu_models,
@@ -141,7 +142,8 @@ prop_compose! {
             one_of(&[OnReturn::Automatic, OnReturn::Home, OnReturn::Manual]),
             one_of(&[Isolation::Keep, Isolation::Stop]),
         ),
-        (on_shutdown, leaving, key_hashes) in (on_shutdown(), option::of(leaving()), vec(text(), 0..3)),
+        (on_shutdown, leaving, key_hashes, (layout, layout_due, layout_problem)) in
+            (on_shutdown(), option::of(leaving()), vec(text(), 0..3), (option::of(crate::generate_layout::layout()), any::<bool>(), text()).boxed()),
     ) -> Node {
         let fences = fence.as_ref().map_or(0, |fence| fence.epoch);
         let status = NodeStatus {
@@ -157,8 +159,10 @@ prop_compose! {
             guard_words,
             leaving,
             key_hashes,
+            layout_due,
+            layout_problem,
         };
-        let spec = NodeSpec { role, schedulable, standby, maintenance, on_return, isolation, on_shutdown, bmc };
+        let spec = NodeSpec { layout: layout.map(Into::into), role, schedulable, standby, maintenance, on_return, isolation, on_shutdown, bmc };
         Node { meta, spec, status }
     }
 }
@@ -169,6 +173,6 @@ prop_compose! {
         (behind_nat, user, memory_mib) in (any::<bool>(), text(), any::<u64>()),
         old_key_vms in proptest::collection::btree_set(uid(), 0..3),
     ) -> CephFacts {
-        CephFacts { addresses, behind_nat, user, old_key_vms, memory_mib }
+        CephFacts { version: user.clone(), outdated: behind_nat.then_some(pvc_model::ceph_upgrade::CephPart::Osds).into_iter().collect(), addresses, behind_nat, user, old_key_vms, memory_mib }
     }
 }

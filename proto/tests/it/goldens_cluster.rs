@@ -26,12 +26,15 @@ fn node() {
         reachability: Reachability::Unreachable,
         since: Timestamp(1_795_000_001_000),
         member_id: 3,
+        layout_due: false,
+        layout_problem: String::new(),
         session: 9,
         address: "10.0.0.1:7443".into(),
         facts: NodeFacts {
             ceph: Default::default(),
             reserved_memory_mib: None,
             addresses: Vec::new(),
+            listen_address: None,
             version: "0.1.0".into(),
             cpus: 8,
             memory_mib: 16384,
@@ -57,6 +60,7 @@ fn node() {
         key_hashes: Vec::new(),
     };
     let spec = NodeSpec {
+        layout: None,
         role: NodeRole::Coordinator,
         schedulable: true,
         standby: false,
@@ -163,6 +167,7 @@ fn upgrade_of_the_nodes() {
         guests: vec![Guest { vm: uid(5), epoch: 3, boot_generation: 2, restarts: 1 }],
     };
     let upgrade = Upgrade {
+        renewal: None,
         task: name("4a7f00aa"),
         phase: UpgradePhase::Stopped,
         reason: "node hv2: it does not answer".into(),
@@ -189,6 +194,7 @@ fn damage_is_told_from_refusal() {
 #[test]
 fn cluster() {
     let status = ClusterState {
+        network_change: None,
         incarnation: 2,
         recoveries: 1,
         removed_nodes: 0,
@@ -242,7 +248,19 @@ fn cluster() {
     cluster.spec.migration_bandwidth_mib = 500;
     cluster.spec.host_networks.storage = "10.0.20.0/24".parse().ok();
     cluster.spec.host_networks.migration = "fd00:30::/64".parse().ok();
-    check("cluster-host-networks.bin", Object::Cluster(cluster));
+    check("cluster-host-networks.bin", Object::Cluster(cluster.clone()));
+    let layout = serde_json::json!({
+        "links": [{"name": "bond0", "ports": ["eno1", "eno2"], "mode": "BOND_MODE_LACP", "mtu": 9000}],
+        "networks": [{"name": "upstream", "link": "bond0", "vlan": 30, "subnet": "192.0.2.0/24", "gateway": "192.0.2.1", "mtu": 1500,
+                      "bridge": true, "addresses": {"hv1": "192.0.2.11"}}],
+        "bridgedLink": "bond0",
+    });
+    let layout = pvc_proto::convert::layout(
+        &pvc_proto::convert::FieldPath::new(""),
+        &serde_json::from_value(layout).unwrap(),
+    );
+    cluster.spec.layout = Some(layout.unwrap().into());
+    check("cluster-layout.bin", Object::Cluster(cluster));
 }
 
 #[test]
@@ -293,6 +311,7 @@ fn new_hosts() {
         pools: [name("vms")].into(),
         hosts: Default::default(),
         moving: Default::default(),
+        restart: None,
     };
     let status = ClusterState { ceph: Some(ceph), ..ClusterState::default() };
     check("cluster-ceph.bin", Object::Cluster(Cluster { status, ..cluster }));

@@ -80,6 +80,9 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
         }
         progress(cx, format!("making {name} a node"));
         pvc.join(host, answers, replaces).await?;
+        // Ceph may be in a network that only the layout brings.
+        let has_layout = |node: &serde_json::Value| node["status"]["layoutDue"] != true;
+        pvc.until("its layout", &["node", "info", name], has_layout).await?;
         pvc.add_osds(cx, &disks).await?;
         let Some((address, (user, password))) = bmc.as_ref().zip(login.as_ref()) else { return Ok(None) };
         Ok(pvc.set_bmc(name, address, user, password).await)

@@ -43,7 +43,7 @@ pub async fn run(
         progress(cx, format!("setting the BMC of {node}"));
         problems.extend(pvc.set_bmc(node, address, &plan.bmc_user, &plan.bmc_password).await);
     }
-    set_host_networks(plan, &pvc).await?;
+    set_host_networks(cx, plan, &pvc).await?;
     if plan.storage == Storage::Ceph {
         make_ceph(cx, plan, &pvc).await?;
     }
@@ -115,20 +115,35 @@ async fn make_nodes(cx: &mut Context<'_>, plan: &Plan, hosts: &[Host], pvc: &Pvc
     Ok(())
 }
 
-async fn set_host_networks(plan: &Plan, pvc: &Pvc<'_>) -> Result<(), Failure> {
+async fn set_host_networks(cx: &mut Context<'_>, plan: &Plan, pvc: &Pvc<'_>) -> Result<(), Failure> {
+    let has_reported = |node: &Value| !list(&node["status"]["addresses"]).is_empty();
+    pvc.until("the hosts' addresses", &["node", "list"], |nodes| {
+        list(&nodes["nodes"]).iter().all(has_reported)
+    })
+    .await?;
+    if let Some(layout) = &plan.layout {
+        progress(cx, "applying the layout, host by host");
+        apply_layout(pvc, layout).await?;
+    }
     let networks = plan.host_networks;
     for (option, subnet) in
         [("--storage-network", networks.storage), ("--migration-network", networks.migration)]
     {
         let Some(subnet) = subnet else { continue };
-        let has_reported = |node: &Value| !list(&node["status"]["addresses"]).is_empty();
-        pvc.until("the hosts' addresses", &["node", "list"], |nodes| {
-            list(&nodes["nodes"]).iter().all(has_reported)
-        })
-        .await?;
         pvc.run(&["cluster", "set", option, &subnet.to_string()]).await?;
     }
     Ok(())
+}
+
+/// The connection to the first host pauses during its turn, or breaks. A second run waits for the same task.
+async fn apply_layout(pvc: &Pvc<'_>, layout: &str) -> Result<(), Failure> {
+    let tasks = pvc.json(&["task", "list", "--state", "running"]).await?;
+    if let Some(task) = list(&tasks["tasks"]).iter().find(|task| task["kind"] == "cluster.network") {
+        pvc.run(&["task", "watch", task["meta"]["name"].as_str().unwrap_or_default()]).await?;
+    }
+    pvc.with_input(&["--quiet", "node", "network", "apply", "-"], Input::Text(layout.to_owned()))
+        .await
+        .map(drop)
 }
 
 async fn make_ceph(cx: &mut Context<'_>, plan: &Plan, pvc: &Pvc<'_>) -> Result<(), Failure> {

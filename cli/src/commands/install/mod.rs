@@ -36,6 +36,7 @@ pub async fn create(cx: &mut Context<'_>, create: Create) -> Result<(), Failure>
     if earlier.is_some() {
         progress(cx, format!("continuing with the settings in {}", kept.path().display()));
     }
+    settings.layout.as_deref().map(plan::layout).transpose()?;
     let source = Source::of(settings.packages.as_deref(), settings.packages_key.as_deref())?;
     let virt_type = settings.virt_type.clone().unwrap_or_else(|| "kvm".to_owned());
     let hosts = Host::prepare_all(cx, &create.hosts, &source, &virt_type).await?;

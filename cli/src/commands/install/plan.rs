@@ -8,6 +8,7 @@ use ipnet::{IpNet, Ipv4Net};
 use pvc_model::host_networks::HostNetworks;
 use pvc_model::network::OVERLAY_BYTES;
 use pvc_model::user::PASSWORD_CHARS;
+use pvc_proto::convert::{self, FieldPath};
 
 use super::host::{Host, Survey};
 use crate::args::install::{Settings, Web};
@@ -29,6 +30,8 @@ pub struct Plan {
     pub addresses: Vec<IpAddr>,
     /// The storage and the migration network.
     pub host_networks: HostNetworks,
+    /// As JSON.
+    pub layout: Option<String>,
     pub storage: Storage,
     pub disks: Disks,
     pub floating: Option<Floating>,
@@ -92,6 +95,7 @@ impl Plan {
                 storage: subnet("--storage-network", &settings.storage_network)?,
                 migration: subnet("--migration-network", &settings.migration_network)?,
             },
+            layout: settings.layout.as_deref().map(layout).transpose()?,
             disks: if storage == Storage::Ceph {
                 disks(&text(&settings.disks), surveys)?
             } else {
@@ -151,6 +155,9 @@ impl Plan {
         ] {
             subnet.into_iter().for_each(|subnet| row(what, subnet.to_string()));
         }
+        if self.layout.is_some() {
+            row("layout", "replaces the present settings of the NICs that it names".to_owned());
+        }
         let or_none = |value: Option<String>| value.unwrap_or_else(|| NONE.to_owned());
         row(
             "floating address",
@@ -199,6 +206,16 @@ pub fn equipment(survey: &Survey, bmc: Option<&String>, disks: &Disks) -> String
         .collect();
     let bmc = bmc.map_or_else(|| "no BMC".to_owned(), |address| format!("BMC {address}"));
     if own.is_empty() { bmc } else { format!("{bmc}; Ceph takes {}", own.join(", ")) }
+}
+
+/// Reads and checks the file of a layout.
+pub fn layout(file: &std::path::Path) -> Result<String, Failure> {
+    let origin = file.display().to_string();
+    let wire = crate::commands::layout::read(&crate::input::file(file)?, &origin)?;
+    let checked =
+        convert::layout(&FieldPath::new(&origin), &wire).and_then(|it| pvc_model::layout::check(&it));
+    checked.map_err(|rejection| Failure::usage(&origin, rejection.detail))?;
+    serde_json::to_string(&wire).map_err(|error| Failure::usage(&origin, error.to_string()))
 }
 
 pub fn is_none(text: &str) -> bool {

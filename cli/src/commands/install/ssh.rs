@@ -26,6 +26,8 @@ const ENVIRONMENT: [&str; 4] = [
 ];
 /// A program outlives an interrupted ssh. The next run waits for it.
 const LOCK: [&str; 3] = ["flock", "--close", "/run/pvc-install.lock"];
+/// It needs no ssh.
+const THIS_HOST: &str = "localhost";
 const ERROR_LINES_MAX: usize = 15;
 /// The exit code of ssh for its own errors.
 const SSH_FAILED: i32 = 255;
@@ -69,6 +71,12 @@ impl Ssh {
             .map_err(|error| Failure::usage(self.subject(), error.to_string()))?;
         let mut ssh = self.ssh();
         ssh.args(["--", &self.destination, &line]);
+        if self.destination == THIS_HOST {
+            #[expect(clippy::disallowed_methods, reason = "it stands in for ssh")]
+            let shell = std::process::Command::new("sh");
+            ssh = shell;
+            ssh.args(["-c", &line]);
+        }
         output(ssh.into(), input, &self.subject()).await
     }
 
@@ -88,7 +96,9 @@ impl Ssh {
 
 impl Drop for Ssh {
     fn drop(&mut self) {
-        drop(self.ssh().args(["-O", "exit", "--", &self.destination]).output());
+        if self.destination != THIS_HOST {
+            drop(self.ssh().args(["-O", "exit", "--", &self.destination]).output());
+        }
     }
 }
 

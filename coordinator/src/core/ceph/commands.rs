@@ -115,6 +115,27 @@ impl<'a> Ceph<'a> {
         Ok(map.mons.into_iter().map(|monitor| monitor.name).collect())
     }
 
+    /// Refuses OSDs of earlier releases from now on, if all programs that run are of one release. Returns whether they are.
+    pub async fn require_running_release(&self) -> Result<bool, CephError> {
+        #[derive(Deserialize)]
+        struct Versions {
+            /// By texts such as "ceph version 18.2.7 (HASH) reef (stable)".
+            overall: BTreeMap<String, u32>,
+        }
+        #[derive(Deserialize)]
+        struct Map {
+            require_osd_release: String,
+        }
+        let versions: Versions = self.ask(json!({"prefix": "versions"})).await?;
+        let releases: BTreeSet<_> = versions.overall.keys().map(|text| text.split(' ').nth(4)).collect();
+        let [Some(release)] = Vec::from_iter(releases)[..] else { return Ok(false) };
+        if self.ask::<Map>(json!({"prefix": "osd dump"})).await?.require_osd_release != release {
+            tracing::info!(release, "all of Ceph is upgraded; its OSDs must be of this release from now on");
+            self.tell(json!({"prefix": "osd require-osd-release", "release": release})).await?;
+        }
+        Ok(true)
+    }
+
     /// Refused if the others could not decide any more.
     pub async fn remove_monitor(&self, name: &str) -> Result<(), CephError> {
         self.tell(json!({"prefix": "mon ok-to-rm", "id": name})).await?;

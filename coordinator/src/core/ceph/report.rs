@@ -114,6 +114,13 @@ impl Ceph<'_> {
 }
 
 impl Report {
+    /// Why no OSD may stop now.
+    pub fn degraded(&self) -> Option<String> {
+        let down = self.osds.iter().find(|osd| osd.is_in && !osd.up);
+        let down = down.map(|osd| format!("OSD {} on {} is down", osd.id, osd.host));
+        down.or_else(|| self.lacks_copies.then(|| "some data lacks replicas".to_owned()))
+    }
+
     /// A host whose own OSDs are the only dead ones is not needed: it must go off for its repair.
     pub fn hosts(&self) -> OsdHosts {
         let of = |counts: fn(&OsdFacts) -> bool| -> BTreeSet<Name> {

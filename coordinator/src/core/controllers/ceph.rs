@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::super::ceph::{Ceph, CephError, Problem, Report, SLOW, key_generation, listed, problems};
 use super::super::coordinator::Coordinator;
 use super::ceph_move::Mover;
+use super::ceph_upgrade::Upgrader;
 use super::fault_name::fault_name;
 use super::{ACTOR, Controller, Outcome, outcome_of};
 
@@ -33,6 +34,7 @@ pub(super) struct CephCare {
     /// The user whose predecessors are known to be deleted.
     only_user: String,
     mover: Mover,
+    upgrader: Upgrader,
 }
 
 impl CephCare {
@@ -43,6 +45,7 @@ impl CephCare {
             slow_since: None,
             only_user: String::new(),
             mover: Mover::default(),
+            upgrader: Upgrader::default(),
         }
     }
 
@@ -184,12 +187,15 @@ impl Controller for CephCare {
             }
             if let Some(report) = report.as_ref().ok().filter(|_| stored.is_own() && stored.founder.is_none())
             {
-                match self.mover.advance(&self.coordinator, &world, &ceph, report).await {
-                    Ok((command, problem)) => {
-                        commands.extend(command);
-                        found.extend(problem.map(|problem| ("moving".to_owned(), problem)));
-                    }
-                    Err(error) => tracing::warn!(%error, "Ceph's addresses could not be checked"),
+                let moved = self.mover.advance(&self.coordinator, &world, &ceph, report).await;
+                for (fault, step) in
+                    [("moving", moved), ("upgrading", self.upgrader.advance(&world, &ceph, report).await)]
+                {
+                    let step =
+                        step.inspect_err(|error| tracing::warn!(%error, fault, "Ceph could not be checked"));
+                    let (command, problem) = step.unwrap_or_default();
+                    commands.extend(command);
+                    found.extend(problem.map(|problem| (fault.to_owned(), problem)));
                 }
             }
             *self.coordinator.shared.ceph_report.lock() = report.ok();

@@ -14,6 +14,7 @@ mod bmc_checks;
 mod capacity;
 mod ceph;
 mod ceph_move;
+mod ceph_upgrade;
 mod clocks;
 mod driver;
 pub mod failures;

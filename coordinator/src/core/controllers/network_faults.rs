@@ -40,6 +40,23 @@ fn commands(world: &World) -> Vec<Command> {
                 );
             }
         }
+        if !node.status.layout_problem.is_empty() {
+            let why = &node.status.layout_problem;
+            problems.insert("layout".to_owned(), format!("it did not get its layout when it joined: {why}"));
+        }
+        let is_switching = world
+            .network_change()
+            .and_then(|change| change.turn.as_ref())
+            .is_some_and(|turn| turn.node == *name);
+        if let Some(own) =
+            node.status.facts.listen_address.filter(|_| node.listens_elsewhere() && !is_switching)
+        {
+            let known = &node.status.address;
+            let problem = format!(
+                "its pvcd listens at {own}, but the cluster has {known}: `pvc node network address {name}={own}`"
+            );
+            problems.insert("address".to_owned(), problem);
+        }
         for (part, problem) in &problems {
             let label = !part.is_empty() && part.len() <= 20 && part.bytes().all(|b| b.is_ascii_lowercase());
             if !label {

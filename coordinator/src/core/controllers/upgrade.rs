@@ -12,25 +12,23 @@ use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
+use super::super::hand_over::HandOver;
 use super::super::leader_context::LeaderContext;
 use super::super::packages::PackagesError;
 use super::{ACTOR, Controller, Outcome, outcome_of};
 
 /// Hosts are asked at most this often, whatever else changes in the cluster.
 const TICK: Duration = Duration::from_millis(500);
-/// Roles are handed over again if nobody has taken them after this time.
-const YIELD_AGAIN: Duration = Duration::from_secs(10);
 
 pub(super) struct Upgrades {
     coordinator: Coordinator,
     looked: Option<Instant>,
-    /// When the primary's role was last handed over.
-    yielded: Option<Instant>,
+    hand_over: HandOver,
 }
 
 impl Upgrades {
     pub fn new(coordinator: Coordinator) -> Self {
-        Upgrades { coordinator, looked: None, yielded: None }
+        Upgrades { coordinator, looked: None, hand_over: HandOver::default() }
     }
 
     fn is_running(&self) -> bool {
@@ -61,7 +59,9 @@ impl Upgrades {
         };
         let Some((name, node)) = upgrade.current() else { return Outcome::Settled };
         if node.step == UpgradeStep::Yielding {
-            return self.hand_over(&world, sight, name).await;
+            let is_done =
+                |other: &Name| upgrade.nodes.get(other).is_some_and(|node| node.step == UpgradeStep::Done);
+            return self.hand_over.step(&self.coordinator, (&world, sight), name, is_done).await;
         }
         let due = due_order(&world, sight).filter(|_| self.coordinator.quorum_acked());
         let Some((name, order)) = due else { return Outcome::Settled };
@@ -71,38 +71,6 @@ impl Upgrades {
             Ok(()) => Outcome::Progressed,
             Err(error) => Outcome::Blocked(format!("{name}: {error}")),
         }
-    }
-
-    async fn hand_over(&mut self, world: &World, sight: &Sight, name: &Name) -> Outcome {
-        let others = || sight.voters.iter().filter(|(voter, well)| *voter != name && **well);
-        if sight.leader.as_ref() == Some(name) {
-            // Prefer a node that is done, so that the leadership changes as rarely as possible.
-            let is_done = |other: &Name| {
-                let upgrade = world.last_upgrade().and_then(|upgrade| upgrade.nodes.get(other));
-                upgrade.is_some_and(|node| node.step == UpgradeStep::Done)
-            };
-            let heir = others().map(|(voter, _)| voter).max_by_key(|voter| is_done(voter));
-            let Some(heir) = heir.and_then(|heir| world.nodes.get(heir)) else { return Outcome::Settled };
-            tracing::info!(to = %heir.meta.name, "handing over the leadership: this node is upgraded next");
-            return match self.coordinator.store().transfer_leadership(heir.status.member_id).await {
-                Ok(()) => Outcome::Progressed,
-                Err(error) => Outcome::Blocked(error.to_string()),
-            };
-        }
-        let holds = world.primary().is_some_and(|primary| {
-            primary.node == *name && primary.phase == pvc_model::primary::PrimaryPhase::Holding
-        });
-        let lately = self.yielded.is_some_and(|at| at.elapsed() < YIELD_AGAIN);
-        if !holds || lately || others().next().is_none() {
-            return Outcome::Settled;
-        }
-        self.yielded = Some(Instant::now());
-        let command = Command::HandOverPrimary { from: Some(name.clone()), to: None };
-        if let Err(error) = self.coordinator.submit(command, ACTOR, None).await {
-            // The role also moves when the daemon stops.
-            tracing::info!(%error, "the primary's role is not handed over before the upgrade");
-        }
-        Outcome::Progressed
     }
 }
 

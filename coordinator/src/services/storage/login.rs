@@ -77,6 +77,7 @@ pub(super) async fn connect(
                 pools,
                 hosts,
                 moving,
+                restart: None,
             }))
         }
     };

@@ -67,6 +67,7 @@ impl StorageService for Storage {
             pools: Default::default(),
             hosts: Default::default(),
             moving: Default::default(),
+            restart: None,
         };
         self.change(&caller, Command::SetCeph(Box::new(new)), &request.get_ref().request_id).await
     }

@@ -72,6 +72,16 @@ pub(in crate::command) fn note_hosts(
     })
 }
 
+pub(in crate::command) fn set_restart(
+    world: &World,
+    restart: Option<&(Name, crate::ceph_upgrade::CephPart)>,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    change(world, "restart Ceph's upgraded programs".to_owned(), context, |ceph| {
+        ceph.iter_mut().for_each(|ceph| ceph.restart = restart.cloned());
+    })
+}
+
 pub(in crate::command) fn move_hosts(
     world: &World,
     nodes: &[Name],

@@ -18,6 +18,7 @@ pub(super) fn own(founder: &str) -> Ceph {
         pools: Default::default(),
         hosts: Default::default(),
         moving: Default::default(),
+        restart: None,
     }
 }
 

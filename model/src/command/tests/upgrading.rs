@@ -34,6 +34,9 @@ pub struct Host {
     pub begun: Vec<u64>,
     /// What apt says instead of installing.
     pub fails: Option<String>,
+    /// Its image for new hosts, and whether it can build one.
+    pub image: &'static str,
+    pub builds: bool,
 }
 
 fn versions(version: &str) -> Versions {
@@ -53,6 +56,8 @@ impl Host {
             state: OrderState::Done,
             begun: Vec::new(),
             fails: None,
+            image: "",
+            builds: false,
         }
     }
 
@@ -64,6 +69,7 @@ impl Host {
             problem: self.problem.clone(),
             boot: self.boot.to_string(),
             order,
+            can_build: crate::upgrade::Builds { api_vms: self.builds, host_image: self.builds },
             ..HostPackages::default()
         }
     }
@@ -110,7 +116,14 @@ impl Site {
 
     /// The node's daemon starts, and reports to the leader.
     fn boots(&mut self, node: &Name) {
-        let facts = NodeFacts { cpus: 4, memory_mib: 4096, level: OURS.newest, ..NodeFacts::default() };
+        let new_host_image = self.hosts[node].image.to_owned();
+        let facts = NodeFacts {
+            cpus: 4,
+            memory_mib: 4096,
+            level: OURS.newest,
+            new_host_image,
+            ..NodeFacts::default()
+        };
         let session = self.c.world.nodes[node].status.session + 1;
         self.c.ok(Report { node: node.clone(), session, vms: vec![], volumes: vec![], facts: Some(facts) });
         self.c.ok(SetReachability { node: node.clone(), reachability: Reachability::Reachable });
@@ -123,7 +136,9 @@ impl Site {
         }
         host.up = false;
         match host.doing.take() {
-            Some((PackageWork::Install { .. }, _)) => host.state = OrderState::Interrupted,
+            Some((PackageWork::Install { .. } | PackageWork::Renew(_), _)) => {
+                host.state = OrderState::Interrupted
+            }
             Some((PackageWork::Reboot, _)) => host.state = OrderState::Done,
             None => {}
         }
@@ -179,6 +194,7 @@ impl Site {
             host.state = OrderState::Done;
             match work {
                 PackageWork::Reboot => host.boot += 1,
+                PackageWork::Renew(_) => {}
                 PackageWork::Install { versions, .. } => match host.fails.clone() {
                     Some(why) => host.state = OrderState::Failed(why),
                     None => host.version.clone_from(&versions["pvcd"]),

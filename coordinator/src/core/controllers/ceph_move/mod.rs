@@ -15,7 +15,7 @@ use super::super::ceph::{Ceph, CephError, Listeners, Problem, Report, listed};
 use super::super::coordinator::Coordinator;
 
 /// Ceph's figures about replicas lag behind the restart of an OSD.
-const SETTLE_FOR: Duration = Duration::from_secs(10);
+pub(super) const SETTLE_FOR: Duration = Duration::from_secs(10);
 const MONITOR_PORT: u16 = 3300;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -67,11 +67,8 @@ fn next(world: &World, stored: &StoredCeph, report: &Report, listeners: &Listene
     let Some(to) = wanted(name).filter(|_| world.nodes[name].is_reachable()) else {
         return Step::Wait(format!("node {name} is unreachable, or has no address there"));
     };
-    if let Some(osd) = report.osds.iter().find(|osd| osd.is_in && !osd.up) {
-        return Step::Wait(format!("OSD {} on {} is down", osd.id, osd.host));
-    }
-    if report.lacks_copies {
-        return Step::Wait("some data lacks replicas".to_owned());
+    if let Some(why) = report.degraded() {
+        return Step::Wait(why);
     }
     if is_misplaced(name) {
         return move_monitor(name, to);

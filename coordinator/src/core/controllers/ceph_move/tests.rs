@@ -79,6 +79,7 @@ impl Site {
             pools,
             hosts,
             moving,
+            restart: None,
         })));
         site.set("10.9.0.0/24");
         site

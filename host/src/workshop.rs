@@ -1,29 +1,36 @@
-//! The folder in which an image is made, and how the result replaces an older image.
+//! The folder in which an image is made or copied, and how the result replaces an older image.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use pvc_host::new_host_image::{BOOT_FOLDER, DISK_FILE, FACTS_FILE};
-
-use super::ImageError;
-use crate::checks;
 use crate::durable_file::{self, FileError};
+use crate::new_host_image::{BOOT_FOLDER, DISK_FILE, FACTS_FILE};
 
 /// Beside the result, so that it can be moved there in one step.
 const FOLDER: &str = ".in-work";
-/// For the packages, the folder that they are installed into, and the disk that is made of it.
-const SPACE_NEEDED_MIB: u64 = 5 << 10;
+
+#[derive(Debug, thiserror::Error)]
+pub enum WorkshopError {
+    #[error("another `pvc-bootstrap image` is working in {0}, or pvcd copies an image there")]
+    Busy(PathBuf),
+    #[error(
+        "{free} MiB are free for {out}, and an image needs {needed} MiB: free some space, or use --out with a folder on another disk"
+    )]
+    Full { out: PathBuf, free: u64, needed: u64 },
+    #[error(transparent)]
+    File(#[from] FileError),
+}
 
 /// Removed with all that it contains when it is dropped. After a power cut, the next call removes it.
-pub(super) struct Workshop {
+pub struct Workshop {
     out: PathBuf,
     folder: PathBuf,
-    _lock: File,
+    lock: File,
 }
 
 impl Workshop {
-    pub(super) fn open(out: &Path) -> Result<Self, ImageError> {
+    pub fn open(out: &Path, needed_mib: u64) -> Result<Self, WorkshopError> {
         durable_file::make_directory(out, 0o755)?;
         // Programs inside the new root need absolute paths.
         let out = out.canonicalize().map_err(|source| FileError::new("find", out, source))?;
@@ -31,34 +38,28 @@ impl Workshop {
         let lock = File::create(&at).map_err(|source| FileError::new("create", &at, source))?;
         match lock.try_lock() {
             Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                let out = out.display();
-                return Err(ImageError::Lacks(format!("another `pvc-bootstrap image` is working in {out}")));
-            }
+            Err(TryLockError::WouldBlock) => return Err(WorkshopError::Busy(out)),
             Err(TryLockError::Error(source)) => return Err(FileError::new("lock", &at, source).into()),
         }
         let folder = out.join(FOLDER);
         remove(&folder)?;
-        let free =
-            checks::free_mib(&out).map_err(|source| FileError::new("look at the disk of", &out, source))?;
-        if free < SPACE_NEEDED_MIB {
-            let out = out.display();
-            return Err(ImageError::Lacks(format!(
-                "{free} MiB are free for {out}, and building an image needs {SPACE_NEEDED_MIB} MiB: use --out with a \
-                 folder on another disk, or free some space"
-            )));
+        let disk = nix::sys::statvfs::statvfs(&out)
+            .map_err(|source| FileError::new("look at the disk of", &out, source.into()))?;
+        let free = (disk.blocks_available() * disk.fragment_size()) >> 20;
+        if free < needed_mib {
+            return Err(WorkshopError::Full { out, free, needed: needed_mib });
         }
         durable_file::make_directory(&folder, 0o755)?;
-        Ok(Workshop { out, folder, _lock: lock })
+        Ok(Workshop { out, folder, lock })
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
 
     /// Replaces the older image. Without its facts, an image is not used. So a mixture of both is never used, also not after
     /// a power cut.
-    pub(super) fn publish(&self, facts: &str) -> Result<(), ImageError> {
+    pub fn publish(&self, facts: &str) -> Result<(), FileError> {
         durable_file::remove(&self.out.join(FACTS_FILE))?;
         for name in [BOOT_FOLDER, DISK_FILE] {
             let (made, place) = (self.path(name), self.out.join(name));
@@ -66,9 +67,8 @@ impl Workshop {
             fs::rename(&made, &place).map_err(|source| FileError::new("replace", &place, source))?;
         }
         // Otherwise a power cut could keep the facts and lose the disk.
-        // SAFETY: sync takes nothing and can't fail
-        unsafe { libc::sync() };
-        Ok(durable_file::write(&self.out.join(FACTS_FILE), facts.as_bytes(), 0o644)?)
+        nix::unistd::syncfs(&self.lock).map_err(|source| FileError::new("sync", &self.out, source.into()))?;
+        durable_file::write(&self.out.join(FACTS_FILE), facts.as_bytes(), 0o644)
     }
 }
 
@@ -107,22 +107,22 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let out = dir.path().join("new/hosts");
         let read = |name: &str| fs::read_to_string(out.join(name)).unwrap();
-        let workshop = Workshop::open(&out).unwrap();
+        let workshop = Workshop::open(&out, 1).unwrap();
         made(&workshop, "first");
         workshop.publish("facts = 1\n").unwrap();
         drop(workshop);
 
-        let interrupted = Workshop::open(&out).unwrap();
+        let interrupted = Workshop::open(&out, 1).unwrap();
         made(&interrupted, "second");
         assert_eq!((read("boot/vmlinuz"), read("disk.img")), ("first".to_owned(), "first".to_owned()));
-        let refused = Workshop::open(&out).err().unwrap().to_string();
+        let refused = Workshop::open(&out, 1).err().unwrap().to_string();
         assert!(refused.contains("another `pvc-bootstrap image`"), "{refused}");
         // As after a power cut: nothing is removed.
         let folder = interrupted.folder.clone();
         drop(interrupted);
         fs::create_dir_all(folder.join("root/etc")).unwrap();
 
-        let again = Workshop::open(&out).unwrap();
+        let again = Workshop::open(&out, 1).unwrap();
         assert!(!again.path("root").exists(), "the remains of an interrupted run are gone");
         made(&again, "third");
         again.publish("facts = 3\n").unwrap();

@@ -1,0 +1,202 @@
+//! One node's turn in a change of the hosts' networks. The node is in maintenance and empty meanwhile, so it is not fenced.
+
+use super::super::draft::Draft;
+use super::super::drain;
+use super::super::moves::{guests_on, running_task};
+use super::super::upgrade::{absorb, give_back};
+use super::super::upgrade_turn::{CALM_WITHIN, YIELDS_WITHIN, roles};
+use super::record::{change_node, fail, set_address};
+use crate::layout::{ChangeStep, ChangeWork, NetworkChange, NodeTurn, TRIAL_SECONDS, TrialState};
+use crate::node::Node;
+use crate::upgrade::{Sight, others_away};
+
+/// How long the leader tries to reach a new address.
+const ANSWERS_WITHIN: u64 = 2 * YIELDS_WITHIN;
+
+enum Move {
+    /// With the reason.
+    Stay(String),
+    To(ChangeStep),
+    Fail(String),
+    End,
+}
+
+struct Turn<'t, 'd> {
+    draft: &'t mut Draft<'d>,
+    sight: &'t Sight,
+    host: Option<&'t TrialState>,
+    node: Node,
+    own: NodeTurn,
+    /// Milliseconds since the step began.
+    since: u64,
+}
+
+/// Takes the next step. Returns the task's message, if it waits.
+pub(super) fn take(
+    draft: &mut Draft<'_>,
+    change: &mut NetworkChange,
+    own: NodeTurn,
+    sight: &Sight,
+    host: Option<&TrialState>,
+    cancelled: bool,
+) -> Option<String> {
+    let (name, step, now) = (own.node.clone(), own.step, draft.context.now);
+    let (node, since) = (Node::clone(&draft.world.nodes[&name]), now.millis_since(change.since));
+    let mut turn = Turn { draft, sight, host, node, own, since };
+    let next = match step {
+        ChangeStep::Emptying | ChangeStep::Yielding if cancelled => {
+            change.waiting.insert(name.clone());
+            Move::To(ChangeStep::Settling)
+        }
+        ChangeStep::Emptying => turn.empty(),
+        ChangeStep::Yielding => turn.yield_roles(&change.work),
+        ChangeStep::Trying | ChangeStep::Keeping => turn.follow_trial(),
+        ChangeStep::Switching if turn.node.is_reachable() && !turn.node.listens_elsewhere() => {
+            Move::To(ChangeStep::Settling)
+        }
+        ChangeStep::Switching => turn.wait("its daemon restarts at the new address"),
+        ChangeStep::Settling => turn.settle(),
+        ChangeStep::Returning => turn.task_message().map_or(Move::End, Move::Stay),
+    };
+    let Turn { own, .. } = turn;
+    let at = |step| Some(NodeTurn { step, ..own.clone() });
+    change.turn = match next {
+        Move::Stay(why) => {
+            change.turn = Some(own);
+            return Some(format!("{name}: {why}"));
+        }
+        Move::To(step) => at(step),
+        Move::Fail(why) if step == ChangeStep::Settling => {
+            fail(draft, change, &name, why);
+            change.failure += &if own.emptied {
+                format!("; it stays in maintenance: pvc node ready {name}")
+            } else {
+                String::new()
+            };
+            None
+        }
+        Move::Fail(why) => {
+            fail(draft, change, &name, why);
+            at(ChangeStep::Settling)
+        }
+        Move::End => None,
+    };
+    change.since = now;
+    draft.changes.summary = format!("change the network of node/{name}");
+    None
+}
+
+impl Turn<'_, '_> {
+    fn wait(&self, why: &str) -> Move {
+        if self.since > CALM_WITHIN {
+            Move::Fail(format!("after ten minutes, {why}"))
+        } else {
+            Move::Stay(why.to_owned())
+        }
+    }
+
+    fn task_message(&self) -> Option<String> {
+        running_task(&self.draft.world, &self.node).map(|task| task.message.clone())
+    }
+
+    fn empty(&mut self) -> Move {
+        let (world, name) = (self.draft.world.clone(), &self.own.node);
+        if let Some(message) = self.task_message() {
+            return Move::Stay(message);
+        }
+        if self.own.emptied && !self.node.spec.maintenance {
+            return Move::Fail("its maintenance was ended".to_owned());
+        }
+        let is_empty = guests_on(&world, name) == 0;
+        // Somebody has changed the daemon's address by hand. Only the cluster's record must follow.
+        let is_record = self.own.layout.is_none() && self.node.listens_elsewhere();
+        if self.node.spec.maintenance && is_empty || is_record {
+            return Move::To(ChangeStep::Yielding);
+        }
+        match drain::flush(&world, name, false, self.draft.context) {
+            Ok(changes) => {
+                self.own.emptied |= !self.node.spec.maintenance;
+                absorb(self.draft, &changes);
+                Move::Stay("its VMs move away".to_owned())
+            }
+            Err(rejection) if rejection.rule == "last-node" && is_empty => {
+                self.own.emptied = true;
+                change_node(self.draft, name, |node| node.spec.maintenance = true);
+                Move::To(ChangeStep::Yielding)
+            }
+            Err(rejection) => {
+                Move::Fail(format!("its VMs can't leave, so shut them down: {}", rejection.detail))
+            }
+        }
+    }
+
+    fn yield_roles(&mut self, work: &ChangeWork) -> Move {
+        let name = &self.own.node;
+        if let Some(obstacle) = others_away(self.sight, name) {
+            return self.wait(&obstacle.why);
+        }
+        if let Some(role) = roles(&self.draft.world, self.sight, name).filter(|_| self.since < YIELDS_WITHIN)
+        {
+            return Move::Stay(format!("it hands over {role}"));
+        }
+        let ChangeWork::Addresses(addresses) = work else { return Move::To(ChangeStep::Trying) };
+        let Some(address) = addresses.get(name) else { return Move::To(ChangeStep::Settling) };
+        if self.host != Some(&TrialState::Proven) {
+            let why = format!("the leader does not reach it at {address}");
+            return if self.since > ANSWERS_WITHIN { Move::Fail(why) } else { Move::Stay(why) };
+        }
+        set_address(self.draft, name, *address);
+        Move::To(ChangeStep::Switching)
+    }
+
+    fn follow_trial(&mut self) -> Move {
+        match self.host {
+            Some(TrialState::Proven) if self.own.step == ChangeStep::Trying => Move::To(ChangeStep::Keeping),
+            Some(TrialState::Proven) => self.wait("it stores the layout"),
+            Some(TrialState::Testing(what)) => self.wait(&format!("it tries the layout: {what}")),
+            Some(TrialState::Undone(why)) => Move::Fail(format!("it keeps its earlier network: {why}")),
+            Some(TrialState::Kept) => {
+                let layout = self.own.layout.clone().map(Into::into);
+                change_node(self.draft, &self.own.node, |node| {
+                    (node.spec.layout, node.status.layout_due) = (layout, false);
+                    node.status.layout_problem.clear();
+                });
+                Move::To(ChangeStep::Settling)
+            }
+            None => self.wait(&format!(
+                "it does not answer; a layout that cuts it off is rolled back after {TRIAL_SECONDS} s"
+            )),
+        }
+    }
+
+    fn settle(&mut self) -> Move {
+        let (node, name) = (&self.node, &self.own.node);
+        if let Some(task) = running_task(&self.draft.world, node).cloned() {
+            // A flush that is still running. The node takes VMs again when it is cancelled.
+            if self.own.emptied && !task.cancel_requested {
+                self.draft.put_task(crate::task::Task { cancel_requested: true, ..task });
+            }
+            return self.wait("its running task has not ended");
+        }
+        if !node.is_reachable() || self.sight.voters.get(name) == Some(&false) {
+            return self.wait("it is not back in the cluster");
+        }
+        let kept = self
+            .own
+            .layout
+            .iter()
+            .filter(|layout| node.has_layout(layout))
+            .flat_map(|layout| &layout.networks);
+        let mut addresses = kept.flat_map(|network| network.addresses.values());
+        if !addresses.all(|address| node.status.facts.addresses.contains(address)) {
+            return self.wait("it has not reported its addresses");
+        }
+        if !self.own.emptied || !node.spec.maintenance {
+            return Move::End;
+        }
+        match give_back(self.draft, name) {
+            Ok(()) => Move::To(ChangeStep::Returning),
+            Err(rejection) => self.wait(&rejection.detail),
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Layouts and new addresses, with hosts that do what they are told.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use proptest::prelude::*;
+
+use crate::command::Command::{self, *};
+use crate::command::NetworkChangeCommand::*;
+use crate::feature::OURS;
+use crate::layout::{BondMode, ChangeStep, Layout, Link, Segment, TrialState};
+use crate::node::{NodeFacts, NodeRole, Reachability};
+use crate::task::{Task, TaskKind, TaskState};
+use crate::testing::{Cluster, name};
+use crate::upgrade::Sight;
+
+const NODES: [&str; 3] = ["hv1", "hv2", "hv3"];
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+fn network(name: &str, vlan: Option<u16>, subnet: &str) -> Segment {
+    let (name, link, subnet) = (name.to_owned(), "bond0".to_owned(), subnet.parse().unwrap());
+    Segment { name, link, vlan, subnet, gateway: None, mtu: None, bridge: false, addresses: BTreeMap::new() }
+}
+
+fn layout() -> Layout {
+    let ports = vec!["eno1".to_owned(), "eno2".to_owned()];
+    Layout {
+        links: vec![Link { name: "bond0".to_owned(), ports, mode: Some(BondMode::Lacp), mtu: Some(9000) }],
+        networks: vec![network("cluster", None, "10.0.0.0/24"), network("storage", Some(20), "10.0.20.0/24")],
+        bridged_link: String::new(),
+    }
+}
+
+fn apply(layout: Layout) -> Command {
+    NetworkChange(ApplyLayout { layout, nodes: BTreeSet::new() })
+}
+
+struct Site {
+    c: Cluster,
+    /// The layout does not work on this node.
+    broken: &'static str,
+    turns: Vec<String>,
+}
+
+impl Site {
+    fn new() -> Site {
+        let mut site = Site { c: Cluster::of(&[]), broken: "", turns: Vec::new() };
+        site.c.ok(FoundNode { name: name("hv1"), address: "10.0.0.1:7741".to_owned(), member_id: 1 });
+        NODES.iter().for_each(|node| site.joins(node));
+        site.c.ok(RaiseLevel { leader: OURS });
+        site
+    }
+
+    fn joins(&mut self, node: &str) {
+        let (own, other) = (format!("10.0.0.{}", &node[2..]), format!("10.5.0.{}", &node[2..]));
+        if node != "hv1" {
+            self.c.join(node, &format!("{own}:7741"), NodeRole::Hypervisor).unwrap();
+        }
+        let (addresses, listen_address) = (vec![ip(&own), ip(&other)], Some(ip(&own)));
+        let facts = NodeFacts {
+            cpus: 4,
+            memory_mib: 4096,
+            level: OURS.newest,
+            addresses,
+            listen_address,
+            ..NodeFacts::default()
+        };
+        self.c.ok(Report { node: name(node), session: 1, vms: vec![], volumes: vec![], facts: Some(facts) });
+        self.c.ok(SetReachability { node: name(node), reachability: Reachability::Reachable });
+    }
+
+    /// The host whose turn it is acts, and the leader takes a step.
+    fn second(&mut self) {
+        self.c.now += 1_000;
+        let turn = self.c.world.network_change().and_then(|change| change.turn.clone());
+        let host = turn.and_then(|turn| {
+            let node = self.c.world.nodes[&turn.node].clone();
+            let mut facts = node.status.facts.clone();
+            let state = match turn.step {
+                _ if !node.is_reachable() => return None,
+                ChangeStep::Trying if turn.node == *self.broken => TrialState::Undone("no cable".to_owned()),
+                ChangeStep::Keeping => {
+                    facts.addresses =
+                        turn.layout?.networks.iter().map(|it| it.addresses[&turn.node]).collect();
+                    TrialState::Kept
+                }
+                _ => TrialState::Proven,
+            };
+            facts.listen_address = node.cluster_address();
+            if matches!(turn.step, ChangeStep::Trying | ChangeStep::Switching) {
+                assert!(node.spec.maintenance, "it could be fenced");
+                self.turns.push(turn.node.to_string());
+            }
+            self.c.tells_facts(turn.node.as_str(), facts);
+            Some((turn.node, turn.step, state))
+        });
+        let sight =
+            Sight { now: crate::Timestamp(self.c.now), leader: Some(name("hv1")), ..Sight::default() };
+        self.c.ok(NetworkChange(Advance { sight: Box::new(sight), host }));
+        let running: Vec<_> = self.c.world.running_node_tasks().map(|task| task.meta.name.clone()).collect();
+        running.into_iter().for_each(|name| drop(self.c.run(AdvanceTask { name })));
+    }
+
+    fn run(&mut self, command: Command) -> Task {
+        self.turns.clear();
+        self.c.ok(command);
+        self.finish()
+    }
+
+    fn finish(&mut self) -> Task {
+        for _ in 0..2_000 {
+            self.second();
+            if self.c.world.network_change().is_none() {
+                return self.task();
+            }
+        }
+        panic!("it never ends: {}", self.task().message);
+    }
+
+    fn task(&self) -> Task {
+        let tasks = self.c.world.tasks.values().filter(|task| task.kind == TaskKind::ClusterNetwork);
+        Task::clone(tasks.max_by_key(|task| task.started).unwrap())
+    }
+
+    fn in_maintenance(&self) -> usize {
+        self.c.world.nodes.values().filter(|node| node.spec.maintenance).count()
+    }
+}
+
+#[test]
+fn a_failed_host_stops_the_change_and_the_same_request_continues() {
+    let mut site = Site { broken: "hv3", ..Site::new() };
+    let task = site.run(apply(layout()));
+    assert!(
+        task.state == TaskState::Failed
+            && task.message.contains("hv3: it keeps its earlier network: no cable"),
+        "{task:?}"
+    );
+    assert_eq!((site.turns.join(" "), site.in_maintenance()), ("hv2 hv3".to_owned(), 0));
+    assert_eq!((site.c.world.settings().layout, site.c.world.host_networks().storage), (None, None));
+
+    site.broken = "";
+    assert_eq!(site.run(apply(layout())).state, TaskState::Succeeded);
+    assert_eq!(site.turns, ["hv3", "hv1"]);
+    let world = &site.c.world;
+    assert_eq!(world.nodes[&name("hv2")].address_in(world.host_networks().storage), Some(ip("10.0.20.2")));
+    let own = world.nodes[&name("hv1")].spec.layout.as_deref().unwrap();
+    assert_eq!(
+        world.witnesses(own, &name("hv1")).iter().filter(|witness| witness.mtu == Some(9000)).count(),
+        4
+    );
+}
+
+#[test]
+fn a_node_that_joins_gets_the_layout_and_a_failure_is_not_repeated() {
+    let mut site = Site::new();
+    site.run(apply(layout()));
+    site.joins("hv4");
+    assert_eq!(site.run(NetworkChange(ApplyDueLayout)).state, TaskState::Succeeded);
+    assert_eq!(site.turns, ["hv4"]);
+    site.joins("hv5");
+    site.broken = "hv5";
+    assert_eq!(site.run(NetworkChange(ApplyDueLayout)).state, TaskState::Failed);
+    assert!(site.c.world.nodes[&name("hv5")].status.layout_problem.contains("no cable"));
+    assert_eq!(site.c.ok(NetworkChange(ApplyDueLayout)), 0);
+}
+
+#[test]
+fn wrong_layouts_are_refused_with_their_cause() {
+    type Change = fn(&mut Layout);
+    let cases: [(Change, &str); 9] = [
+        (|it| it.links[0].ports[1] = "eno1".to_owned(), "the device eno1 twice"),
+        (|it| it.links[0].ports[1] = "eno2\nName=*".to_owned(), "can't be the name of a port"),
+        (|it| it.links[0].mode = None, "needs ports and a mode"),
+        (|it| it.networks[1].link = "bond1".to_owned(), "there is no link"),
+        (|it| it.networks[0].mtu = Some(1500), "only a VLAN"),
+        (|it| it.networks[1].subnet = "10.0.0.0/16".parse().unwrap(), "it overlaps cluster"),
+        (|it| it.networks[1].gateway = Some(ip("10.0.20.1")), "like the gateway"),
+        (|it| it.networks[1].addresses = [(name("hv1"), ip("10.0.20.2"))].into(), "like node hv2"),
+        (|it| it.networks[0].subnet = "10.5.0.0/24".parse().unwrap(), "its address is not in 10.5.0.0/24"),
+    ];
+    for (change, cause) in cases {
+        let mut layout = layout();
+        change(&mut layout);
+        let refusal = Site::new().c.run(apply(layout)).unwrap_err();
+        assert!(refusal.detail.contains(cause), "{refusal}");
+    }
+}
+
+#[test]
+fn nodes_move_to_addresses_that_their_hosts_have_and_ceph_follows_each() {
+    let to = |named: &[(&str, &str)], subnet: &str| {
+        let addresses = named.iter().map(|(node, address)| (name(node), ip(address))).collect();
+        NetworkChange(ChangeAddresses { addresses, subnet: subnet.parse().ok() })
+    };
+    let mut site = Site::new();
+    assert_eq!(site.c.rule(to(&[("hv2", "10.5.0.3")], "")), "address-of-host");
+    let mut cluster = crate::Cluster::clone(site.c.world.cluster.as_ref().unwrap());
+    cluster.status.ceph = Some(crate::ceph::Ceph { founder: None, ..super::ceph::own("hv1") });
+    site.c.put(crate::Object::Cluster(cluster));
+
+    site.c.ok(to(&[], "10.5.0.0/24"));
+    assert_eq!(site.c.rule(apply(layout())), "one-host-at-a-time");
+    for node in ["hv2", "hv3", "hv1"] {
+        (0..60).for_each(|_| site.second());
+        let (world, number) = (&site.c.world, &node[2..]);
+        assert_eq!(world.nodes[&name(node)].status.address, format!("10.5.0.{number}:7741"));
+        assert_eq!(world.ceph().unwrap().moving, [(name(node), ip(&format!("10.0.0.{number}")))].into());
+        site.c.ok(MoveCephHosts { nodes: vec![name(node)], to: None });
+    }
+    assert_eq!((site.finish().state, site.in_maintenance()), (TaskState::Succeeded, 0));
+}
+
+proptest! {
+    #[test]
+    fn whatever_interrupts_it_one_node_has_its_turn_and_it_ends(events in prop::collection::vec((0..8u8, 0..3usize), 0..60)) {
+        let mut site = Site::new();
+        site.c.ok(apply(layout()));
+        for (event, node) in events {
+            let reach = |reachability| SetReachability { node: name(NODES[node]), reachability };
+            match event {
+                0 => drop(site.c.run(reach(Reachability::Unreachable))),
+                1 | 2 => drop(site.c.run(reach(Reachability::Reachable))),
+                3 if node == 0 => drop(site.c.run(CancelTask { name: site.task().meta.name })),
+                _ => site.second(),
+            }
+            prop_assert!(site.in_maintenance() <= 1);
+        }
+        for node in NODES {
+            site.c.ok(SetReachability { node: name(node), reachability: Reachability::Reachable });
+        }
+        let task = site.finish();
+        let has_all = site.c.world.nodes.values().all(|node| node.spec.layout.is_some());
+        prop_assert_eq!((task.state == TaskState::Succeeded, site.in_maintenance()), (has_all, 0), "{}", task.message);
+    }
+}

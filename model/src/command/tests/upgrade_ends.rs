@@ -1,0 +1,65 @@
+//! What follows new packages: Ceph's restarts, and the renewal of images.
+
+use super::upgrading::Site;
+use crate::ceph_upgrade::CephPart::{self, Manager, Monitor, Osds};
+use crate::ceph_upgrade::{common_release, next, reboot_obstacle};
+use crate::command::Command::SetCephRestart;
+use crate::task::TaskState;
+use crate::testing::{Cluster, name};
+use crate::upgrade::UpgradeOptions;
+
+fn has(c: &mut Cluster, node: &str, version: &str, outdated: &[CephPart]) {
+    let mut facts = c.world.nodes[&name(node)].status.facts.clone();
+    (facts.ceph.version, facts.ceph.outdated) = (version.to_owned(), outdated.iter().copied().collect());
+    c.tells_facts(node, facts);
+}
+
+/// Carries out all restarts that may happen now.
+fn restarts(c: &mut Cluster) -> String {
+    let mut all = Vec::new();
+    while let Some(Ok((node, part))) = next(&c.world) {
+        let mut facts = c.world.nodes[&node].status.facts.clone();
+        facts.ceph.outdated.remove(&part);
+        c.tells_facts(node.as_str(), facts);
+        all.push(format!("{node} {}", part.as_str()));
+    }
+    all.join(", ")
+}
+
+#[test]
+fn no_osd_gets_a_new_release_before_all_monitors() {
+    let mut c = Site::new().c;
+    let mut cluster = crate::Cluster::clone(c.world.cluster.as_ref().unwrap());
+    cluster.status.ceph = Some(super::ceph::own("hv1"));
+    c.put(crate::Object::Cluster(cluster));
+    has(&mut c, "hv1", "16.2.15", &[]);
+    has(&mut c, "hv2", "18.2.7", &[Monitor, Manager, Osds]);
+    has(&mut c, "hv4", "18.2.7", &[Osds]);
+    assert_eq!((restarts(&mut c).as_str(), common_release(&c.world)), ("hv2 monitor", None));
+    let obstacle = |c: &Cluster| reboot_obstacle(&c.world, &c.world.nodes[&name("hv4")]).unwrap_or_default();
+    assert!(obstacle(&c).contains("hv1 has only Ceph 16.2.15"));
+
+    has(&mut c, "hv1", "18.2.7", &[Monitor, Manager, Osds]);
+    assert_eq!(restarts(&mut c), "hv1 monitor, hv1 manager, hv2 manager, hv1 OSDs, hv2 OSDs, hv4 OSDs");
+    assert_eq!((obstacle(&c).as_str(), common_release(&c.world)), ("", Some(18)));
+    c.ok(SetCephRestart(Some((name("hv1"), Osds))));
+    assert!(obstacle(&c).contains("restarts its OSDs on hv1"));
+}
+
+#[test]
+fn the_first_coordinator_that_can_renews_the_image_once() {
+    for (builders, ending) in
+        [(&["hv2", "hv3"][..], "have pvcd 2"), (&[], "no coordinator can build the image for new hosts")]
+    {
+        let mut site = Site::new();
+        site.hosts.values_mut().for_each(|host| host.image = "trixie, pvcd 1");
+        builders.iter().for_each(|node| site.hosts.get_mut(&name(node)).unwrap().builds = true);
+        site.begin(UpgradeOptions::default()).unwrap();
+        site.run();
+        let task = site.task();
+        assert!(task.state == TaskState::Succeeded && task.message.contains(ending), "{task:?}");
+        let renewers =
+            site.hosts.iter().filter(|(_, host)| host.begun.len() == 2).map(|(node, _)| node.as_str());
+        assert_eq!(Vec::from_iter(renewers), builders[..builders.len().min(1)]);
+    }
+}

@@ -1,0 +1,127 @@
+//! The host's present devices and routes, and which program has set them up.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use pvc_process::Cmd;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{COMMAND_TIMEOUT, ifupdown, networkd};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Survey {
+    pub devices: Vec<Device>,
+    /// Those over a gateway that somebody has configured.
+    pub routes: Vec<Route>,
+    /// What ifupdown has brought up, in that order.
+    pub of_ifupdown: Vec<String>,
+    pub of_networkd: BTreeSet<String>,
+    /// The devices of the layout that the host has.
+    pub of_layout: BTreeSet<String>,
+    pub name_servers: Vec<IpAddr>,
+}
+
+/// As `ip -json -details address` prints it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Device {
+    pub ifindex: u32,
+    pub ifname: String,
+    pub altnames: Vec<String>,
+    pub ifalias: String,
+    pub flags: Vec<String>,
+    pub mtu: u32,
+    pub master: Option<String>,
+    pub link: Option<String>,
+    pub address: String,
+    /// Only if it differs from `address`.
+    pub permaddr: Option<String>,
+    pub linkinfo: serde_json::Value,
+    pub addr_info: Vec<Address>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Address {
+    pub local: IpAddr,
+    pub prefixlen: u8,
+    pub scope: String,
+    #[serde(default)]
+    pub secondary: bool,
+    #[serde(default)]
+    pub dynamic: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Route {
+    /// A subnet, or "default".
+    pub dst: String,
+    pub gateway: IpAddr,
+    pub dev: String,
+    pub metric: Option<u32>,
+}
+
+impl Device {
+    /// Empty: it is hardware.
+    pub fn kind(&self) -> &str {
+        self.linkinfo["info_kind"].as_str().unwrap_or_default()
+    }
+
+    /// The NICs of a container are veth devices.
+    pub fn is_nic(&self) -> bool {
+        matches!(self.kind(), "" | "veth") && self.ifname != "lo"
+    }
+
+    /// The device of which it is a VLAN, or something like that.
+    pub fn parent(&self) -> Option<&String> {
+        self.link.as_ref().filter(|_| !self.is_nic())
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.ifname).chain(&self.altnames)
+    }
+
+    /// Without those that IPv6 makes by itself.
+    pub fn addresses(&self) -> impl Iterator<Item = &Address> {
+        self.addr_info.iter().filter(|it| it.scope == "global" && !(it.dynamic && it.local.is_ipv6()))
+    }
+}
+
+impl Survey {
+    pub async fn take() -> anyhow::Result<Survey> {
+        let devices: Vec<Device> = ip(&["-details", "address", "show"]).await?;
+        let mut routes = Vec::new();
+        for family in ["-4", "-6"] {
+            let all: Vec<serde_json::Value> = ip(&[family, "route", "show"]).await?;
+            let is_configured = |route: &serde_json::Value| {
+                matches!(route["protocol"].as_str(), None | Some("boot" | "static" | "dhcp"))
+            };
+            routes.extend(
+                all.into_iter().filter(is_configured).filter_map(|route| serde_json::from_value(route).ok()),
+            );
+        }
+        let managed = devices.iter().filter(|device| networkd::manages(device.ifindex));
+        let mut name_servers = pvc_network::dns::outside::host_resolvers();
+        name_servers.retain(|server| !server.is_loopback());
+        Ok(Survey {
+            of_networkd: managed.map(|device| device.ifname.clone()).collect(),
+            of_ifupdown: ifupdown::devices().await,
+            of_layout: networkd::kept_devices(),
+            devices,
+            routes,
+            name_servers,
+        })
+    }
+
+    pub fn device(&self, name: &str) -> Option<&Device> {
+        self.devices.iter().find(|device| device.names().any(|own| own == name))
+    }
+}
+
+pub(super) async fn ip<T: DeserializeOwned>(words: &[&str]) -> anyhow::Result<Vec<T>> {
+    let output =
+        Cmd::new("ip").arg("-json").args(words).output_bytes_max(64 << 20).run(COMMAND_TIMEOUT).await?;
+    let text = output.stdout_text();
+    // Some versions print nothing for an empty list.
+    Ok(if text.trim().is_empty() { Vec::new() } else { serde_json::from_str(&text)? })
+}

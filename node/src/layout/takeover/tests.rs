@@ -1,0 +1,92 @@
+use serde_json::{Value, json};
+
+use super::super::networkd;
+use super::*;
+
+const CONFIG: &str = r#"
+node = "hv1"
+cluster_id = "c"
+role = "hypervisor"
+member_id = 0
+data_dir = "/d"
+identity_dir = "/i"
+listen = "10.0.0.11:7741"
+hypervisor = { uri = "test:///default", virt_type = "qemu" }
+network = { cluster_device = "eno1", upstream_device = "eno2", bridge_device = "eno1" }
+"#;
+
+fn nic(name: &str, number: u8, address: &str) -> Value {
+    let addresses = [json!({"local": address, "prefixlen": 24, "scope": "global"})];
+    json!({"ifname": name, "altnames": [format!("enp{number}s0")], "address": format!("02:00:00:00:00:0{number}"), "addr_info": addresses})
+}
+
+fn survey(more: &[Value]) -> Survey {
+    let devices = [&[nic("eno1", 1, "10.0.0.11"), nic("eno2", 2, "192.0.2.5")], more].concat();
+    let route = |dst: &str, gateway: &str, dev: &str| json!({"dst": dst, "gateway": gateway, "dev": dev});
+    let routes = [route("default", "192.0.2.1", "eno2"), route("10.7.0.0/16", "10.0.0.1", "eno1")];
+    Survey {
+        devices: serde_json::from_value(devices.into()).expect("devices"),
+        routes: serde_json::from_value(json!(routes)).expect("routes"),
+        ..Survey::default()
+    }
+}
+
+fn plan(networks: &[Value], survey: &Survey) -> anyhow::Result<Takeover> {
+    let links =
+        [json!({"name": "bond0", "ports": ["enp1s0", "eno2"], "mode": "BOND_MODE_LACP", "mtu": 9000})];
+    let layout = serde_json::from_value(json!({"links": links, "networks": networks}))?;
+    let order = Order { layout, in_use: vec!["10.0.0.11".parse()?], witnesses: vec![] };
+    Takeover::plan(&order, &toml::from_str(CONFIG)?, survey)
+}
+
+fn cluster() -> Value {
+    json!({"name": "cluster", "link": "bond0", "subnet": "10.0.0.0/24", "addresses": {"hv1": "10.0.0.11"}})
+}
+
+fn upstream() -> Value {
+    json!({"name": "site", "link": "bond0", "vlan": 30, "mtu": 1500, "bridge": true, "subnet": "192.0.2.0/24", "addresses": {"hv1": "192.0.2.11"}})
+}
+
+#[test]
+fn routes_and_settings_follow_their_subnets() {
+    let plan = plan(&[cluster(), upstream()], &survey(&[])).expect("a plan");
+    assert_eq!(plan.losses, ["192.0.2.5/24 on eno2"]);
+    assert_eq!(
+        Vec::from_iter(plan.settings.iter().map(|(_, device)| device.as_deref())),
+        [None, Some("br-site"), None, Some("bond0")]
+    );
+    let files = networkd::render(&plan);
+    for (file, lines) in [
+        (
+            "eno1.network",
+            "PermanentMACAddress=02:00:00:00:00:01 Bond=bond0 MTUBytes=9000 RequiredForOnline=no",
+        ),
+        ("bond0.netdev", "Mode=802.3ad MACAddress=02:00:00:00:00:01"),
+        ("bond0.network", "Address=10.0.0.11/24 VLAN=bond0.30 Destination=10.7.0.0/16 RequiredForOnline=yes"),
+        ("bond0.30.netdev", "Id=30 MTUBytes=1500"),
+        ("bond0.30.network", "Bridge=br-site LinkLocalAddressing=no"),
+        ("br-site.network", "Address=192.0.2.11/24 Gateway=192.0.2.1"),
+    ] {
+        assert!(
+            lines.split(' ').all(|wanted| files[file].lines().any(|line| line == wanted)),
+            "{file}: {}",
+            files[file]
+        );
+    }
+}
+
+#[test]
+fn what_would_lock_people_out_or_could_not_be_undone_is_refused() {
+    let refusal =
+        |networks: &[Value], survey: &Survey| plan(networks, survey).expect_err("refused").to_string();
+    assert!(refusal(&[upstream()], &survey(&[])).contains("would lose 10.0.0.11"));
+    assert!(refusal(&[cluster()], &survey(&[])).contains("would lose its default route"));
+    assert!(refusal(&[cluster()], &Survey::default()).contains("it has no NIC enp1s0"));
+
+    let vlan = |name: &str, alias: &str| json!({"ifname": name, "link": "eno1", "ifalias": alias, "linkinfo": {"info_kind": "vlan"}});
+    let mut stacked = survey(&[vlan("eno1.5", ""), vlan("vlan7", "pvc network 7")]);
+    assert!(refusal(&[cluster(), upstream()], &stacked).contains("has made eno1.5"));
+    stacked.of_ifupdown.push("eno1.5".to_owned());
+    let replaced = plan(&[cluster(), upstream()], &stacked).expect("a plan").replaced;
+    assert_eq!(Vec::from_iter(replaced.iter().map(|device| &device.ifname)), ["eno1", "eno2", "eno1.5"]);
+}
