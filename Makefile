@@ -179,6 +179,7 @@ tutorial: test-packages
 
 layouts: test-packages
 	$(AS_ROOT) scripts/layout-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/layout-hosts
+	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture addresses_change
 	$(AS_ROOT) scripts/tutorial.py --layout --packages $(TARGET)/test-packages --keep-logs $(TARGET)/tutorial
 
 kvm: test-packages

@@ -25,7 +25,7 @@ pub fn prepare(dir: &ClusterDir, state: &ClusterState, host: HostName) -> Result
     let address = state.addresses().host(host).to_string();
     let etc = disk.of("/etc/libvirt");
     for (name, text) in [
-        ("libvirtd.conf", libvirtd_conf(uuid, &address)),
+        ("libvirtd.conf", libvirtd_conf(uuid)),
         ("qemu.conf", qemu_conf(&address)),
         ("virtlogd.conf", VIRTLOGD_CONF.to_owned()),
     ] {
@@ -80,11 +80,10 @@ fn hosts_file(state: &ClusterState) -> String {
 }
 
 /// libvirtd listens only with the cluster's certificates. Its Unix socket belongs to root.
-fn libvirtd_conf(uuid: &str, address: &str) -> String {
+fn libvirtd_conf(uuid: &str) -> String {
     format!(
         r#"# written by pvc-local at each power-on
 host_uuid = "{uuid}"
-listen_addr = "{address}"
 listen_tls = 1
 listen_tcp = 0
 auth_tls = "none"
@@ -139,7 +138,7 @@ mod tests {
         assert_eq!(fs::read_to_string(kept).unwrap(), "certificate");
         let conf = fs::read_to_string(disk.of("/etc/libvirt").join("libvirtd.conf")).unwrap();
         assert!(conf.contains(&format!("host_uuid = \"{}\"", state.hosts[1].uuid)));
-        assert!(conf.contains("listen_addr = \"10.102.0.12\"") && conf.contains("listen_tcp = 0"));
+        assert!(conf.contains("listen_tcp = 0"));
         let hosts = fs::read_to_string(disk.of("/etc/hosts")).unwrap();
         let qemu = fs::read_to_string(disk.of("/etc/libvirt").join("qemu.conf")).unwrap();
         let ours = ["user", "group", "dynamic_ownership"];

@@ -159,3 +159,52 @@ async fn migrations_end_whatever_happens() {
     bench.local(&["down"]).await;
     nothing_is_left(bench);
 }
+
+/// By root on a host, because this machine does not reach the new addresses.
+async fn change_addresses(bench: &Bench, how: &str) {
+    let task =
+        bench.root("hv1", &format!("pvc -y -o name node network address {how} --no-wait")).await.unwrap();
+    eventually("the end of the task", Duration::from_secs(900), async || {
+        let info = bench.root("hv1", &format!("pvc -o json task info {}", task.trim())).await.ok()?;
+        assert!(!info.contains("TASK_STATE_FAILED"), "{info}");
+        info.contains("TASK_STATE_SUCCEEDED").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "Ceph moves host by host, which takes minutes: make layouts"]
+async fn addresses_change_under_a_writing_guest() {
+    let bench = &Bench::new("a");
+    bench.local(&["up", "--ceph"]).await;
+    bench.typed("cluster disarm").await;
+    let writer = Writer::start(bench, "w", "pool=vms").await;
+    let old = bench.field("node info hv3", "/status/address").await.replace(":7741", "");
+    for host in HOSTS {
+        upstream_address(bench, host).await;
+    }
+    let new = upstream_address(bench, "hv3").await;
+    bench.refused("node network address hv1=192.0.2.1", "its host has no address 192.0.2.1").await;
+    change_addresses(bench, &format!("--subnet {new}/24")).await;
+    writer.goes_on().await;
+    let has_monitor = async |address: String| {
+        bench.root("hv1", &format!("{CEPH} mon dump")).await.unwrap().contains(&format!("{address}:3300"))
+    };
+    assert!(has_monitor(new.to_string()).await && !has_monitor(old.clone()).await);
+
+    bench.root("hv3", &format!("sed -i '/^listen/s/{new}/{old}/' /etc/pvc/pvcd.toml")).await.unwrap();
+    bench.local(&["kill", "hv3", "--what", "pvcd"]).await;
+    eventually("the fault", SOON, async || {
+        bench
+            .root("hv1", &format!("pvc cluster fault list | grep 'node network address hv3={old}'"))
+            .await
+            .ok()
+    })
+    .await;
+    change_addresses(bench, &format!("--subnet {old}/24")).await;
+    assert!(has_monitor(old).await);
+    writer.goes_on().await;
+    writer.lost_nothing().await;
+    bench.local(&["down"]).await;
+    nothing_is_left(bench);
+}

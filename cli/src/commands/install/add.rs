@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use pvc_proto::v1::{GetClusterStatusRequest, GetNodeRequest, GetStorageRequest};
+use serde_json::Value;
 
 use super::host::Host;
 use super::packages::{self, Source};
@@ -80,9 +81,7 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
         }
         progress(cx, format!("making {name} a node"));
         pvc.join(host, answers, replaces).await?;
-        // Ceph may be in a network that only the layout brings.
-        let has_layout = |node: &serde_json::Value| node["status"]["layoutDue"] != true;
-        pvc.until("its layout", &["node", "info", name], has_layout).await?;
+        wait_for_layout(&pvc, name).await?;
         pvc.add_osds(cx, &disks).await?;
         let Some((address, (user, password))) = bmc.as_ref().zip(login.as_ref()) else { return Ok(None) };
         Ok(pvc.set_bmc(name, address, user, password).await)
@@ -90,6 +89,27 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     let problem = until_interrupted(steps).await?.map(|problem| format!("\n{problem}")).unwrap_or_default();
     let node = cx.call(GetNodeRequest { name: name.to_owned(), ..Default::default() }).await?;
     cx.done(&node, name, format!("node/{name} is in the cluster{problem}"))
+}
+
+/// Ceph may be in a network that only the layout brings.
+async fn wait_for_layout(pvc: &Pvc<'_>, name: &str) -> Result<(), Failure> {
+    let problem = |node: &Value| {
+        node["status"]["layoutProblem"].as_str().filter(|why| !why.is_empty()).map(str::to_owned)
+    };
+    let info = ["node", "info", name];
+    pvc.until("its layout", &info, |node| node["status"]["layoutDue"] != true || problem(node).is_some())
+        .await?;
+    problem(&pvc.json(&info).await?).map_or(Ok(()), |why| {
+        let help = format!(
+            "apply one with `pvc node network apply FILE --node {name}`, then run this command again"
+        );
+        Err(Failure::new(
+            Exit::TaskFailed,
+            format!("node/{name}"),
+            format!("it has joined, but its layout fails: {why}"),
+        )
+        .help(help))
+    })
 }
 
 /// Whether another host has this one's name in the cluster. That needs `--replace`.
