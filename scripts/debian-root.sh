@@ -1,9 +1,10 @@
 #!/bin/bash
 # Creates the root file system of a Debian release with everything that a PVC host needs, only from Debian's packages.
 #
-#   scripts/debian-root.sh [--guest|--machine] RELEASE [DIR]      RELEASE: bookworm (Debian 12) or trixie (Debian 13)
+#   scripts/debian-root.sh [--guest|--machine|--server] RELEASE [DIR]      RELEASE: bookworm (Debian 12) or trixie (Debian 13)
 #
-# With --guest, it has only cloud-init. With --machine, it also has a kernel, Ceph and LVM.
+# With --guest, it has only cloud-init. With --machine, it also has a kernel, Ceph and LVM. With --server, it also has
+# what Debian's installer adds: the kernel with all drivers, AppArmor and ifupdown.
 #
 # Prints the folder. Without DIR, it is kept in a cache (PVC_ROOTS, or pvc/roots in XDG_CACHE_HOME), and created only if
 # it is missing or this list of packages has changed. Needs root, mmdebstrap and the machine's package mirror.
@@ -23,6 +24,9 @@ if [ "${1:-}" = --guest ]; then
   shift
 elif [ "${1:-}" = --machine ]; then
   packages+=(linux-image-cloud-amd64 ceph-mon ceph-mgr ceph-osd lvm2 thin-provisioning-tools cryptsetup-bin fdisk) suffix=-machine
+  shift
+elif [ "${1:-}" = --server ]; then
+  packages+=(linux-image-amd64 apparmor ifupdown) suffix=-server
   shift
 fi
 
