@@ -181,15 +181,16 @@ async fn nothing_is_sent_to_a_cluster_with_another_ca() {
     let ca = Ca::create("5f3c1a50-0000-4000-8000-000000000001", Timestamp::now()).unwrap();
     let other: CaPin = "A".repeat(43).parse().unwrap();
     let server = Server::boot_with(accepting(order("", false)), &blank(), &ca, &other.to_string()).await;
+    let refused = async {
+        while !server.screen().contains("it does not belong to the cluster that has started this server") {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    };
     tokio::select! {
         () = server.install() => panic!("installed by a foreign cluster"),
-        () = tokio::time::sleep(Duration::from_millis(500)) => {}
+        shown = tokio::time::timeout(Duration::from_secs(60), refused) => assert!(shown.is_ok(), "{}", server.screen()),
     }
     assert!(server.cluster.lock().asked.is_empty());
     assert!(server.disk() == blank());
-    assert!(
-        server.screen().contains("it does not belong to the cluster that has started this server"),
-        "{}",
-        server.screen()
-    );
 }

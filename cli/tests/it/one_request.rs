@@ -9,6 +9,11 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("cli/src/commands/api/found.rs", "DeleteNetwork DeleteRule RevokeCertificate", INSTALLER),
     ("cli/src/commands/api/found.rs", "DeleteVm ShutdownVm", INSTALLER),
     ("cli/src/commands/enrollment.rs", "CloseEnrollment OpenEnrollment", "it sends only one of them"),
+    (
+        "cli/src/commands/layout.rs",
+        "ApplyLayout PlanLayout",
+        "the plan changes nothing; it is a POST for its body",
+    ),
     ("cli/src/commands/storage/image.rs", "CancelTask DeleteVolume", FILES),
     ("webui/src/actions/room.ts", "MigrateVm StartVm", COMPLETE),
     ("webui/src/actions/vm-copy.ts", "ExportVm FinishExport", FILES),
