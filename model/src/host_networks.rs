@@ -78,12 +78,14 @@ impl World {
     /// Where it can be checked whether the node's host is alive: the name of each network, and host:port there.
     pub fn doors(&self, node: &Node) -> Vec<(String, String)> {
         let mut doors = vec![(CLUSTER_NETWORK.to_owned(), node.status.address.clone())];
-        let Ok(own) = node.status.address.parse::<SocketAddr>() else { return doors };
+        // The address may have a host name.
+        let port = node.status.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        let Some(port) = port else { return doors };
         let configured = node.status.facts.networks.iter().map(|(name, address)| (name.as_str(), *address));
         let found = self.host_networks().named();
         let found = found.filter_map(|(name, subnet)| Some((name, node.address_in(Some(subnet))?)));
         for (network, address) in configured.chain(found) {
-            let door = SocketAddr::new(address, own.port()).to_string();
+            let door = SocketAddr::new(address, port).to_string();
             if doors.iter().all(|(_, known)| *known != door) {
                 doors.push((network.to_owned(), door));
             }

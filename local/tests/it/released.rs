@@ -123,6 +123,12 @@ async fn vms_are_the_same(bench: &Bench, release: &Path) {
         let hardware: Vec<&str> = dump.lines().filter(|line| !line.contains("<pvc:vm")).collect();
         assert_eq!(hardware, was.lines().collect::<Vec<_>>(), "{vm}");
     }
+    // The stored nodes count as reachable before they have reported their new release.
+    eventually("a higher feature level", bench.limit, async || {
+        let status: Value = serde_json::from_str(&bench.typed("cluster status -o json").await).unwrap();
+        (status["level"].as_u64() > Some(2)).then_some(())
+    })
+    .await;
     let home = bench.home().display().to_string();
     unpack(release.join("vm-export.tar.gz"), &bench.home()).await;
     bench.typed(&format!("vm import {home}/export --name imported")).await;
