@@ -10,6 +10,7 @@ mod add;
 mod build;
 mod host;
 mod kept;
+mod options;
 mod packages;
 mod plan;
 mod questions;
@@ -36,7 +37,7 @@ pub async fn create(cx: &mut Context<'_>, create: Create) -> Result<(), Failure>
     if earlier.is_some() {
         progress(cx, format!("continuing with the settings in {}", kept.path().display()));
     }
-    settings.layout.as_deref().map(plan::layout).transpose()?;
+    options::check(&settings, create.hosts.len())?;
     let source = Source::of(settings.packages.as_deref(), settings.packages_key.as_deref())?;
     let virt_type = settings.virt_type.clone().unwrap_or_else(|| "kvm".to_owned());
     let hosts = Host::prepare_all(cx, &create.hosts, &source, &virt_type).await?;

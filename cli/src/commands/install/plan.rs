@@ -11,12 +11,12 @@ use pvc_model::user::PASSWORD_CHARS;
 use pvc_proto::convert::{self, FieldPath};
 
 use super::host::{Host, Survey};
+use super::options::{self, IMAGES};
 use crate::args::install::{Settings, Web};
 use crate::failure::Failure;
 
 pub const NONE: &str = "none";
 pub const CEPH: &str = "ceph";
-const IMAGES: [&str; 2] = ["debian-13", "debian-12"];
 const REPLICAS: usize = 3;
 
 /// Node and device.
@@ -67,20 +67,12 @@ impl Plan {
     }
 
     fn of_surveys(settings: &Settings, surveys: &[&Survey]) -> Result<Self, Failure> {
+        options::check(settings, surveys.len())?;
         let text = |setting: &Option<String>| setting.clone().unwrap_or_default();
         let coordinators = settings.coordinators.unwrap_or(if surveys.len() < 3 { 1 } else { 3 });
-        if ![1, 3, 5].contains(&coordinators) || coordinators > surveys.len() {
-            return Err(Failure::usage(
-                "--coordinators",
-                format!("must be 1, 3 or 5, and at most the {} hosts", surveys.len()),
-            ));
-        }
         let storage = storage(&text(&settings.storage))?;
         let has_storage = storage != Storage::None;
         let image = settings.image.as_deref().unwrap_or(if has_storage { IMAGES[0] } else { NONE });
-        if !is_none(image) && !IMAGES.contains(&image) {
-            return Err(Failure::usage("--image", "must be debian-13, debian-12 or none"));
-        }
         admin_password(&text(&settings.admin_password))?;
         let subnet = |option, setting: &Option<String>| {
             let given = setting.as_deref().filter(|text| !is_none(text));
@@ -253,11 +245,7 @@ pub fn addresses(subnet: &str, surveys: &[&Survey]) -> Result<Vec<IpAddr>, Failu
 /// The subnet, and each host's address in it.
 fn shared_subnet(option: &str, text: &str, surveys: &[&Survey]) -> Result<(IpNet, Vec<IpAddr>), Failure> {
     let wrong = |detail: String| Failure::usage(option, detail);
-    let subnet = text
-        .trim()
-        .parse::<IpNet>()
-        .map_err(|_| wrong("must be a subnet, such as 10.0.0.0/24".to_owned()))?
-        .trunc();
+    let subnet = options::subnet(option, text)?;
     let address = |survey: &&Survey| {
         survey
             .address_in(subnet)
@@ -309,12 +297,7 @@ pub fn floating(text: &str, coordinators: &[&Survey]) -> Result<Option<Floating>
     if is_none(text) {
         return Ok(None);
     }
-    let address: IpAddr = text
-        .split('/')
-        .next()
-        .unwrap_or_default()
-        .parse()
-        .map_err(|_| wrong("must be an IP address, or none".to_owned()))?;
+    let address = options::floating_address(text)?;
     let mut found = BTreeSet::new();
     for survey in coordinators {
         let name = &survey.hostname;

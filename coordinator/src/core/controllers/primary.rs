@@ -116,6 +116,8 @@ impl Primary {
             // If there is no successor, the holder keeps the role, and its heartbeats are acknowledged again.
             let node = choose(world, &self.candidates(world, Some(&role.node)))?;
             if self.coordinator.heartbeats().withhold(&role.node, lapsed_after) {
+                // A repeated election finds the holder heard again.
+                let silent = silent.max(lapsed_after);
                 let reason = format!("{} was unreachable for {:.1} s", role.node, silent.as_secs_f64());
                 tracing::warn!(%node, was = %role.node, reason, "replacing the primary");
                 return Some(Self::elect(node, Some(role), Ending::Lapsed, reason));
