@@ -218,6 +218,7 @@ images: demo-build
 hosts: test-hosts
 	$(AS_ROOT) scripts/upgrade-hosts.py --packages $(TARGET)/test-packages --guest $(TARGET)/guest --keep-logs $(TARGET)/upgrade-hosts
 	$(AS_ROOT) scripts/enroll-hosts.py --packages $(TARGET)/test-packages --keep-logs $(TARGET)/enroll-hosts
+	$(AS_ROOT) scripts/enroll-hosts.py --uefi --mirror --packages $(TARGET)/test-packages --keep-logs $(TARGET)/enroll-hosts
 
 chaos: deps
 	$(CARGO) build --release --locked -p raft-store-server -p pvc-chaos-tests

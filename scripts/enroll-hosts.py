@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """A blank server boots from the network of a cluster, gets its system, joins, and runs a VM.
 
-    scripts/enroll-hosts.py [--packages DIR] [--uefi] [--keep-logs DIR]
+    scripts/enroll-hosts.py [--packages DIR] [--uefi] [--mirror] [--keep-logs DIR]
 
 The cluster is one whole Debian host; the server is a machine in qemu, with a BIOS, or with UEFI and secure boot. Needs root,
 the machine's package mirror for the image, and, without KVM, some twenty minutes. Ends with 1 where something does not hold.
@@ -9,17 +9,19 @@ the machine's package mirror for the image, and, without KVM, some twenty minute
 
 import json
 import pathlib
+import re
 import sys
 from typing import Any, Literal
 
 from realhosts.host import SHARED, Host, HostError, Lab, command, wait_for
-from realhosts.machine import Machine
+from realhosts.machine import DISK_BYTES, Machine
 from realhosts.trial import arguments, expect, step, trial
 
 PORT = 7741
 FIRST, LAST = "10.91.0.50", "10.91.0.59"
 IMAGE = "/var/lib/pvc/new-hosts"
 NODE = "hv4"
+MANUAL = pathlib.Path(__file__).resolve().parent.parent / "docs/new-hosts.md"
 
 
 def pvc(host: Host, *words: object, within: int = 120) -> str:
@@ -28,6 +30,12 @@ def pvc(host: Host, *words: object, within: int = 120) -> str:
 
 def asked(host: Host, *words: object) -> Any:
     return json.loads(pvc(host, "-o", "json", *words))
+
+
+def on_new_host(first: Host, script: str) -> str:
+    """Runs it by the machine's own ssh, from the network of `first`."""
+    options = ["-F", "none", "-i", first.lab.folder / "key", "-oStrictHostKeyChecking=no", "-oUserKnownHostsFile=/dev/null"]
+    return str(command("nsenter", "-n", "-t", first.leader(), "ssh", *options, f"root@{FIRST}", f"set -e\n{script}", within=600))
 
 
 def new_hosts(host: Host) -> list[dict[str, Any]]:
@@ -50,7 +58,9 @@ def an_image_is_made(first: Host, programs: pathlib.Path) -> None:
     answers.write_text('virt-type = "qemu"\nstorage = "none"\n')
     out = first.lab.folder / "image"
     packages, kernel = ["--packages", first.lab.packages], ["--kernel", "linux-image-cloud-amd64"]
-    command(programs / "pvc-bootstrap", "image", *packages, *kernel, "--answers", answers, "--out", out, within=1800)
+    command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", first.lab.folder / "key")
+    settings = ["--answers", answers, "--ssh-key", first.lab.folder / "key.pub"]
+    command(programs / "pvc-bootstrap", "image", *packages, *kernel, *settings, "--out", out, within=1800)
     command("cp", "-r", "--sparse=always", out, first.lab.shared / "image", within=300)
     first.run("mkdir", "-p", IMAGE)
     first.run("mount", "--bind", f"{SHARED}/image", IMAGE)
@@ -71,9 +81,11 @@ def a_server_shows_its_code_and_waits(first: Host, machine: Machine) -> str:
     return str(code)
 
 
-def it_is_accepted_and_installed(first: Host, code: str) -> None:
-    pvc(first, "node", "accept", code.upper(), "--name", NODE)
-    wait_for("the disk is written", lambda: new_hosts(first)[0]["state"].endswith("INSTALLED"), within=1200)
+def it_is_accepted_and_installed(first: Host, machine: Machine, code: str) -> None:
+    disks = ["--disk", ",".join(disk.name for disk in machine.disks)] if len(machine.disks) > 1 else []
+    pvc(first, "node", "accept", code.upper(), "--name", NODE, *disks)
+    wait_for("it ends", lambda: new_hosts(first)[0]["state"].endswith(("INSTALLED", "FAILED")), within=1200, every=2)
+    expect(not new_hosts(first)[0].get("problem"), f"{new_hosts(first)}")
 
 
 def it_joins_by_itself(first: Host) -> None:
@@ -91,34 +103,69 @@ def it_runs_a_vm(first: Host) -> None:
     """Without a disk, because the new host has no shared folder."""
     # In an emulated machine, libvirt needs a minute to find out what its QEMU can do.
     wait_for("it can run VMs", lambda: not asked(first, "node", "info", NODE)["status"].get("problem"), within=300, every=2)
-    pvc(first, "vm", "define", "web1", "--vcpus", "1", "--memory", "64M")
+    pvc(first, "vm", "define", "web1", "--vcpus", "1", "--memory", "64M", "--firmware", "uefi", "--tpm")
     pvc(first, "vm", "start", "web1", "--node", NODE, within=300)
     vm = asked(first, "vm", "info", "web1")
     expect(vm["status"]["placement"]["node"] == NODE, f"{vm}")
+    pvc(first, "vm", "stop", "web1", "--yes", within=300)
 
 
-def a_server_becomes_a_node(lab: Lab, programs: pathlib.Path, firmware: Literal["bios", "uefi"]) -> None:
+def apt_writes_the_boot_loaders(first: Host, machine: Machine) -> None:
+    size = int(on_new_host(first, "findmnt --noheadings --bytes --output SIZE /"))
+    expect(size > DISK_BYTES * 0.9, f"the root file system has {size} bytes")
+    written = on_new_host(first, "DEBIAN_FRONTEND=noninteractive apt-get remove -y nano 2>&1")
+    expect(written.count("Writing the boot loaders") == len(machine.disks) and "not updated" not in written, written)
+    expect(not on_new_host(first, "pvc-boot-loaders"), "it writes the same loaders again")
+    if machine.firmware == "uefi":
+        entries = on_new_host(first, "efibootmgr")
+        current = re.findall(r"BootCurrent: (\w+)", entries)[0]
+        expect(f"Boot{current}* PVC system disk 1" in entries, entries)
+
+
+def it_boots_again(first: Host, machine: Machine) -> None:
+    """A mirror has lost its first disk, which is replaced as the manual says."""
+    is_mirror = len(machine.disks) > 1
+    on_new_host(first, "mdadm --wait /dev/md/root || true; sync" if is_mirror else "sync")
+    machine.power_off()
+    if is_mirror:
+        with machine.disks[0].open("wb") as disk:
+            disk.truncate(DISK_BYTES)
+    machine.power_on()
+    wait_for("its daemon runs", lambda: "active" in on_new_host(first, "systemctl is-active pvcd"), within=900, every=5)
+    if is_mirror:
+        section = MANUAL.read_text().split("### Replace a disk of a mirror")[1].split("\n#")[0]
+        script = "\n".join(line for line in section.splitlines() if line.startswith("    "))
+        written = on_new_host(first, script.replace("sda", "vdb").replace("sdb", "vda"))
+        expect(written.count("Writing the boot loaders") == 2, written)
+        state = on_new_host(first, "mdadm --wait /dev/md/root || true; cat /proc/mdstat")
+        expect("[UU]" in state, state)
+
+
+def a_server_becomes_a_node(lab: Lab, programs: pathlib.Path, firmware: Literal["bios", "uefi"], mirror: bool) -> None:
     first = lab.host("hv1", "bookworm")
     step(lab.power_on, first)
     step(a_cluster_is_made, first)
     step(an_image_is_made, first, programs)
     step(the_enrollment_is_open, first)
-    with Machine(lab, "new1", firmware) as machine:
+    with Machine(lab, "new1", firmware, disks=2 if mirror else 1, sector=4096 if mirror and firmware == "uefi" else 512) as machine:
         try:
             code = step(a_server_shows_its_code_and_waits, first, machine)
-            step(it_is_accepted_and_installed, first, code)
+            step(it_is_accepted_and_installed, first, machine, code)
             step(it_joins_by_itself, first)
             step(it_runs_a_vm, first)
+            step(apt_writes_the_boot_loaders, first, machine)
+            step(it_boots_again, first, machine)
         except HostError:
             print("\n".join(machine.console().splitlines()[-60:]), file=sys.stderr)
             raise
 
 
 def main() -> None:
-    options = arguments(__doc__, ("--uefi", "the server has UEFI with secure boot"))
+    mirror = ("--mirror", "it has two system disks; with UEFI, their sectors have 4 KiB")
+    options = arguments(__doc__, ("--uefi", "the server has UEFI with secure boot"), mirror)
     programs = pathlib.Path(options.packages).resolve().parent / "debug"
     with trial(options) as lab:
-        a_server_becomes_a_node(lab, programs, "uefi" if options.uefi else "bios")
+        a_server_becomes_a_node(lab, programs, "uefi" if options.uefi else "bios", options.mirror)
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ run=(libvirt-daemon libvirt-daemon-driver-qemu libvirt-daemon-system libvirt-cli
 test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compiler-grpc libprotobuf-dev openssl
   bind9-dnsutils udhcpc isc-dhcp-client mmdebstrap systemd-container ovmf swtpm swtpm-tools
   debhelper dh-python fakeroot apt-utils libarchive-tools python3-yaml python3-pyflakes mypy chromium
-  git python3-venv shellcheck)
+  git openssh-client python3-venv shellcheck)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
 bench=(zookeeper etcd-server)
 # Packages whose services would take over the machine's own routes and its DNS port. The hosts of local clusters run

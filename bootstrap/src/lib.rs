@@ -11,6 +11,7 @@ pub mod install;
 pub mod leave;
 pub mod recover;
 pub mod step;
+mod system_disk;
 pub mod tool;
 pub mod wizard;
 

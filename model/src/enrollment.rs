@@ -75,15 +75,30 @@ pub struct HostDisk {
     pub name: String,
     pub size_bytes: u64,
     pub model: String,
+    pub serial: String,
     /// It holds data.
     pub used: bool,
+}
+
+/// The names or serial numbers in an order's `disk`. People also write the path of a device.
+pub fn named_disks(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(|disk| disk.trim().trim_start_matches("/dev/")).filter(|disk| !disk.is_empty())
+}
+
+/// The one disk that has this name, or else this serial number. `identify` gives a disk's name and serial number.
+pub fn find_disk<'a, D>(disks: &'a [D], named: &str, identify: fn(&D) -> (&str, &str)) -> Option<&'a D> {
+    let mut by_serial = disks.iter().filter(|disk| identify(disk).1.eq_ignore_ascii_case(named));
+    // The namespaces of an NVMe drive share its serial number.
+    let by_serial = by_serial.next().filter(|_| by_serial.next().is_none());
+    disks.iter().find(|disk| identify(disk).0 == named).or(by_serial)
 }
 
 /// What an administrator has decided about a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstallOrder {
     pub node: Name,
-    /// The disk for the operating system. None: the first empty one that is large enough.
+    /// The disk for the operating system, or the two of a RAID 1: see [`named_disks`]. None: the smallest empty one that is large
+    /// enough.
     pub disk: Option<String>,
     /// The disk may be overwritten although it holds data.
     pub wipe: bool,

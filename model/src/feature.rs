@@ -71,6 +71,9 @@ pub const LAYOUTS: u32 = 3;
 /// From this level on, nodes report their version of Ceph, and restart its programs when they are told to.
 pub const CEPH_UPGRADE: u32 = 3;
 
+/// From this level on, a new host can be installed on a RAID 1. Earlier builds can't read such an order.
+pub const SYSTEM_MIRROR: u32 = 3;
+
 /// Nodes of this level renew the API VMs and the image for new hosts after an upgrade.
 pub const RENEWAL: u32 = 3;
 

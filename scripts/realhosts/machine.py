@@ -26,10 +26,13 @@ CONTROL = re.compile(r"\x1b\[[0-9;?=]*[A-Za-z]|\x1b[()][A-Z0-9]|\r")
 class Machine:
     """Its disk and the settings of its firmware stay until the end of the `with` block."""
 
-    def __init__(self, lab: Lab, name: str, firmware: Literal["bios", "uefi"] = "bios", memory: int = 1536) -> None:
+    def __init__(
+        self, lab: Lab, name: str, firmware: Literal["bios", "uefi"] = "bios", memory: int = 1536, disks: int = 1, sector: int = 512
+    ) -> None:
         self.lab, self.name, self.firmware, self.memory = lab, name, firmware, memory
         self.folder = lab.folder / f"machine-{name}"
-        self.disk = self.folder / "disk.raw"
+        # The name of each file is the serial number of its disk.
+        self.disks, self.sector = [self.folder / f"SN{number}" for number in range(1, disks + 1)], sector
         # The name of a network device has at most 15 characters.
         self.tap = f"tap-{name}"[:15]
         digits = f"{sum(name.encode()) % 256:02x}:{len(name):02x}"
@@ -38,8 +41,9 @@ class Machine:
 
     def __enter__(self) -> Self:
         self.folder.mkdir()
-        with self.disk.open("wb") as disk:
-            disk.truncate(DISK_BYTES)
+        for path in self.disks:
+            with path.open("wb") as disk:
+                disk.truncate(DISK_BYTES)
         if self.firmware == "uefi":
             if not OVMF.is_dir():
                 raise HostError("a machine with UEFI needs firmware: apt-get install ovmf")
@@ -61,13 +65,15 @@ class Machine:
         self.qemu = subprocess.Popen(words, stdin=subprocess.DEVNULL, start_new_session=True)
 
     def hardware(self, boot: str) -> list[str]:
-        disk, network = (1, 2) if boot == "disk-first" else (2, 1)
+        network = 9 if boot == "disk-first" else 0
         words = ["-accel", "tcg,thread=multi", "-smp", "1", "-m", str(self.memory), "-display", "none"]
         # Without a screen, GRUB stops.
         words += ["-vga", "std", "-device", "virtio-rng-pci", "-chardev"]
         words += [f"file,id=console,path={self.folder / 'console.log'},append=on", "-serial", "chardev:console"]
-        words += ["-drive", f"file={self.disk},format=raw,if=none,id=disk,cache=unsafe,discard=unmap,detect-zeroes=unmap"]
-        words += ["-device", f"virtio-blk-pci,drive=disk,bootindex={disk}"]
+        sectors = f"logical_block_size={self.sector},physical_block_size={self.sector}"
+        for index, disk in enumerate(self.disks, 1):
+            words += ["-drive", f"file={disk},format=raw,if=none,id={disk.name},cache=unsafe,discard=unmap,detect-zeroes=unmap"]
+            words += ["-device", f"virtio-blk-pci,drive={disk.name},serial={disk.name},{sectors},bootindex={index}"]
         words += ["-netdev", f"tap,id=network,ifname={self.tap},script=no,downscript=no", "-device"]
         card = f"virtio-net-pci,netdev=network,mac={self.mac},bootindex={network}"
         if self.firmware == "bios":

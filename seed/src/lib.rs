@@ -48,6 +48,15 @@ pub enum SeedError {
 impl Seed {
     /// The disk: ISO 9660 with Joliet, at most `limit` bytes long.
     pub fn image(&self, limit: u64) -> Result<Vec<u8>, SeedError> {
+        iso::image(LABEL, &self.named_files().collect::<Vec<_>>(), limit)
+    }
+
+    /// The name and the content of each file.
+    pub fn files(&self) -> Vec<(String, Vec<u8>)> {
+        self.named_files().map(|file| (file.name.to_owned(), file.content.to_vec())).collect()
+    }
+
+    fn named_files(&self) -> impl Iterator<Item = iso::File<'_>> {
         // In alphabetical order, as the format wants it.
         let files = [
             ("META_DAT", "meta-data", Some(&self.meta_data)),
@@ -55,10 +64,9 @@ impl Seed {
             ("USER_DAT", "user-data", Some(&self.user_data)),
             ("VENDOR_D", "vendor-data", self.vendor_data.as_ref()),
         ];
-        let files = files.into_iter().filter_map(|(short, name, content)| {
+        files.into_iter().filter_map(|(short, name, content)| {
             content.map(|content| iso::File { short, name, content: content.as_bytes() })
-        });
-        iso::image(LABEL, &files.collect::<Vec<_>>(), limit)
+        })
     }
 }
 

@@ -16,6 +16,9 @@ const ENABLED: [&str; 4] =
 /// pvcd runs PowerDNS itself. Until the host has joined, this service would take port 53.
 const DISABLED: [&str; 1] = ["pdns.service"];
 
+/// Debian's packages write boot loaders for one kind of firmware, and to one EFI partition.
+const LOADERS_HOOK: &str = "DPkg::Post-Invoke { \"/usr/local/sbin/pvc-boot-loaders || echo 'The boot loaders were not updated' >&2\"; };\n";
+
 /// Each host makes these for itself when it boots first.
 const OF_ONE_HOST: [&str; 4] =
     ["etc/hostname", "etc/resolv.conf", "var/lib/dbus/machine-id", "var/lib/systemd/random-seed"];
@@ -45,6 +48,7 @@ pub(super) fn write(order: &Order, root: &Path, kernel: &str, filesystem: &Uuid)
     put("etc/fstab", 0o644, &fstab)?;
     durable_file::make_directory(&root.join("boot/efi"), 0o700)?;
     put("boot/grub/grub.cfg", 0o600, &boot_menu(kernel, filesystem))?;
+    put(disk::EFI_MENU, 0o600, &efi_menu(filesystem))?;
     put("etc/default/locale", 0o644, "LANG=C.UTF-8\n")?;
     put("etc/default/grub", 0o644, include_str!("files/default-grub"))?;
     name_sources(&root.join("etc/apt/sources.list.d"))?;
@@ -56,6 +60,8 @@ pub(super) fn write(order: &Order, root: &Path, kernel: &str, filesystem: &Uuid)
             return put("etc/systemd/network/10-pvc.link", 0o644, "[Match]\nType=ether\n[Link]\nName=eth0\n");
         }
     };
+    put("usr/local/sbin/pvc-boot-loaders", 0o755, include_str!("files/pvc-boot-loaders"))?;
+    put("etc/apt/apt.conf.d/90pvc-boot-loaders", 0o644, LOADERS_HOOK)?;
     remove_host_keys(&root.join("etc/ssh"))?;
     put("etc/cloud/cloud.cfg.d/90-pvc.cfg", 0o644, cloud_init)?;
     if order.system == System::Host {
@@ -83,9 +89,16 @@ pub(super) async fn choose_services(order: &Order, root: &Path) -> Result<(), Im
 
 /// The EFI partition is only mounted while somebody uses it, so a start does not wait for it.
 fn fstab(filesystem: &Uuid) -> String {
-    let efi = disk::EFI_LABEL;
+    let efi = crate::system_disk::EFI_LABEL;
     let automount = "umask=0077,noauto,x-systemd.automount,x-systemd.idle-timeout=60";
     format!("UUID={filesystem} / ext4 errors=remount-ro 0 1\nLABEL={efi} /boot/efi vfat {automount} 0 0\n")
+}
+
+fn efi_menu(filesystem: &Uuid) -> String {
+    format!(
+        "search --no-floppy --fs-uuid --set=root {filesystem}\nset prefix=($root)/boot/grub\nconfigfile \
+         $prefix/grub.cfg\n"
+    )
 }
 
 /// The menu for the first boot. After each change of a kernel, update-grub writes a new one.

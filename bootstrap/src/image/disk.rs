@@ -1,40 +1,24 @@
 //! Writes the disk: a partition table, boot loaders for both kinds of firmware, and the file system with the root folder. It
 //! needs neither a loop device nor mounts.
-//!
-//! ```text
-//! │ GPT │ GRUB for a BIOS │ EFI partition │ seed │ root … │ GPT │
-//! ```
-//! The root file system is the last one, so that it can grow to the size of a real disk.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Cursor, Seek as _, SeekFrom, Write as _};
+use std::io::{self, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use fatfs::{FatType, FileSystem, FormatVolumeOptions, FsOptions};
-use gpt::disk::LogicalBlockSize;
-use gpt::mbr::ProtectiveMBR;
-use gpt::{GptConfig, partition_types};
 use pvc_process::Cmd;
 use uuid::Uuid;
 
 use super::boot::BiosCore;
 use super::{HOUR, ImageError, PATH};
 use crate::durable_file::FileError;
+use crate::system_disk::{self, BOOT_CODE, EFI, EFI_LABEL, GRUB, SECTOR, SEED, length};
 
 /// The size before the root file system grows. Only used parts take space, and are sent to new hosts.
 pub(super) const HOST_BYTES: u64 = 8 << 30;
 pub(super) const VM_BYTES: u64 = 2 << 30;
-pub(super) const EFI_LABEL: &str = "EFI";
-
-const SECTOR: u64 = 512;
-const MIB: u64 = 1 << 20;
-const GRUB: (u64, u64) = (MIB, MIB);
-const EFI: (u64, u64) = (2 * MIB, 64 * MIB);
-const SEED: (u64, u64) = (66 * MIB, 4 * MIB);
-const ROOT_START: u64 = 70 * MIB;
-/// After the root. The second copy of the partition table needs 33 sectors.
-const END: u64 = MIB;
+/// The signed GRUB looks for its menu in the EFI partition. This one leads it to the root file system.
+pub(super) const EFI_MENU: &str = "boot/grub/efi.cfg";
 
 /// Where GRUB's boot sector keeps the place of the program that it loads.
 const PLACE_IN_SECTOR: std::ops::Range<usize> = 0x5C..0x64;
@@ -43,8 +27,6 @@ const DRIVE_CHECK: std::ops::Range<usize> = 0x66..0x68;
 const NO_OPERATION: [u8; 2] = [0x90, 0x90];
 /// Where the first sector of the program keeps the place of the others.
 const PLACE_IN_PROGRAM: std::ops::Range<usize> = 0x1F4..0x1FC;
-/// The part of the boot sector in front of the old partition table.
-const BOOT_CODE: usize = 440;
 
 /// Where the installer writes the seed of a host.
 pub(super) struct Places {
@@ -67,83 +49,49 @@ pub(super) async fn make(
     };
     let mut file = create().map_err(|source| FileError::new("create", path, source))?;
     let failed = |what| move |source| ImageError::Disk { what, source };
-    write_table(&mut file, bytes).map_err(failed("write the partition table"))?;
+    let partition = system_disk::root(bytes);
+    system_disk::write_table(&mut file, SECTOR, partition.clone(), false)
+        .map_err(failed("write the partition table"))?;
     write_grub(&file, core).map_err(failed("write GRUB for a BIOS"))?;
-    let efi = efi_partition(root, filesystem).map_err(failed("make the EFI partition"))?;
-    write_used(&file, EFI.0, &efi).map_err(failed("write the EFI partition"))?;
+    let efi = efi_partition(root).map_err(failed("make the EFI partition"))?;
+    write_used(&file, EFI.start, &efi).map_err(failed("write the EFI partition"))?;
 
-    let kib = (bytes - END - ROOT_START) / 1024;
+    let kib = length(&partition) / 1024;
     let make = Cmd::new("mke2fs").args(["-q", "-F", "-t", "ext4", "-m", "1", "-L", "pvc-root"]);
     // GRUB of Debian 12 can't read the two features, which newer versions of mke2fs choose.
     let make = make.args(["-O", "^metadata_csum_seed,^orphan_file", "-U", &filesystem.to_string()]);
-    let make = make.args(["-E", &format!("offset={ROOT_START},lazy_itable_init=0"), "-d"]).arg(root);
+    let make = make.args(["-E", &format!("offset={},lazy_itable_init=0", partition.start), "-d"]).arg(root);
     make.arg(path).arg(format!("{kib}k")).env("PATH", PATH).run(HOUR).await?;
     file.sync_all().map_err(failed("write the disk"))?;
-    Ok(Places { seed_offset: SEED.0, seed_bytes: SEED.1 })
-}
-
-fn write_table(file: &mut File, bytes: u64) -> io::Result<()> {
-    let sectors = u32::try_from(bytes / SECTOR - 1).map_err(io::Error::other)?;
-    ProtectiveMBR::with_lb_size(sectors).overwrite_lba0(file).map_err(io::Error::other)?;
-    let size = LogicalBlockSize::Lb512;
-    let config = GptConfig::new().writable(true).logical_block_size(size);
-    let mut table = config.create_from_device(file, None).map_err(io::Error::other)?;
-    // The crate numbers partitions in this order.
-    let parts = [
-        ("root", (ROOT_START, bytes - END - ROOT_START), partition_types::LINUX_FS),
-        ("grub", GRUB, partition_types::BIOS),
-        ("efi", EFI, partition_types::EFI),
-        ("seed", SEED, partition_types::LINUX_FS),
-    ];
-    for (number, (name, (start, bytes), kind)) in (1..).zip(parts) {
-        let added = table.add_partition_at(name, number, start / SECTOR, bytes / SECTOR, kind, 0);
-        added.map_err(io::Error::other)?;
-    }
-    table.write().map_err(io::Error::other)?;
-    Ok(())
+    Ok(Places { seed_offset: SEED.start, seed_bytes: length(&SEED) })
 }
 
 /// Does what grub-install does for a BIOS, which needs a real disk.
 fn write_grub(file: &File, core: &BiosCore) -> io::Result<()> {
     let (mut sector, mut program) = (core.sector.clone(), core.program.clone());
-    if sector.len() < BOOT_CODE || program.len() < PLACE_IN_PROGRAM.end || program.len() as u64 > GRUB.1 {
+    if sector.len() < BOOT_CODE
+        || program.len() < PLACE_IN_PROGRAM.end
+        || program.len() as u64 > length(&GRUB)
+    {
         return Err(io::Error::other("GRUB has unusual sizes"));
     }
-    let first = GRUB.0 / SECTOR;
+    let first = GRUB.start / SECTOR;
     sector[PLACE_IN_SECTOR].copy_from_slice(&first.to_le_bytes());
     sector[DRIVE_CHECK].copy_from_slice(&NO_OPERATION);
     program[PLACE_IN_PROGRAM].copy_from_slice(&(first + 1).to_le_bytes());
     file.write_all_at(&sector[..BOOT_CODE], 0)?;
-    file.write_all_at(&program, GRUB.0)
+    file.write_all_at(&program, GRUB.start)
 }
 
 /// The EFI partition with Debian's signed programs, in the default path that all firmware tries (EFI/BOOT).
-fn efi_partition(root: &Path, filesystem: &Uuid) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; usize::try_from(EFI.1).map_err(io::Error::other)?];
-    let mut label = [b' '; 11];
-    label[..EFI_LABEL.len()].copy_from_slice(EFI_LABEL.as_bytes());
-    let options =
-        FormatVolumeOptions::new().volume_label(label).fat_type(FatType::Fat32).bytes_per_cluster(512);
-    fatfs::format_volume(Cursor::new(&mut bytes), options)?;
-    let volume = FileSystem::new(Cursor::new(&mut bytes), FsOptions::new())?;
-    // The signed GRUB looks for its menu in EFI/debian.
-    let menu = format!(
-        "search --no-floppy --fs-uuid --set=root {filesystem}\nset prefix=($root)/boot/grub\nconfigfile \
-         $prefix/grub.cfg\n"
-    );
+fn efi_partition(root: &Path) -> io::Result<Vec<u8>> {
     let files = [
-        ("BOOTX64.EFI", std::fs::read(root.join("usr/lib/shim/shimx64.efi.signed"))?),
-        ("grubx64.efi", std::fs::read(root.join("usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed"))?),
+        ("EFI/BOOT/BOOTX64.EFI", "usr/lib/shim/shimx64.efi.signed"),
+        ("EFI/BOOT/grubx64.efi", "usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed"),
+        ("EFI/debian/grub.cfg", EFI_MENU),
     ];
-    let top = volume.root_dir().create_dir("EFI")?;
-    let boot = top.create_dir("BOOT")?;
-    for (name, content) in files {
-        boot.create_file(name)?.write_all(&content)?;
-    }
-    top.create_dir("debian")?.create_file("grub.cfg")?.write_all(menu.as_bytes())?;
-    drop((boot, top));
-    volume.unmount()?;
-    Ok(bytes)
+    let files = files.into_iter().map(|(to, from)| Ok((to.to_owned(), std::fs::read(root.join(from))?)));
+    system_disk::fat_volume(EFI_LABEL, &EFI, SECTOR, &files.collect::<io::Result<_>>()?)
 }
 
 /// Writes only the parts that are not empty, so that the file stays sparse.
@@ -160,9 +108,13 @@ fn write_used(mut file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::io::Read as _;
+    use std::io::{Cursor, Read as _};
+
+    use fatfs::{FatType, FileSystem, FsOptions};
+    use gpt::GptConfig;
 
     use super::*;
+    use crate::system_disk::MIB;
 
     /// A root folder with stand-ins for the boot loaders.
     fn root() -> tempfile::TempDir {
@@ -170,7 +122,7 @@ mod tests {
         for (name, text) in [
             ("usr/lib/shim/shimx64.efi.signed", "shim"),
             ("usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed", "grub"),
-            ("etc/hostname", "hv1"),
+            (EFI_MENU, "menu"),
         ] {
             let path = root.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -205,11 +157,11 @@ mod tests {
             bytes
         };
         let place = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().unwrap());
-        assert_eq!(place(&read(0)[PLACE_IN_SECTOR]), GRUB.0 / SECTOR);
+        assert_eq!(place(&read(0)[PLACE_IN_SECTOR]), GRUB.start / SECTOR);
         assert_eq!(read(0)[510..], [0x55, 0xAA], "the table keeps its mark");
-        assert_eq!(place(&read(GRUB.0)[PLACE_IN_PROGRAM]), GRUB.0 / SECTOR + 1);
+        assert_eq!(place(&read(GRUB.start)[PLACE_IN_PROGRAM]), GRUB.start / SECTOR + 1);
         // The superblock of ext4 is 1024 bytes after the beginning, and has its mark at 0x38.
-        assert_eq!(read(ROOT_START + 1024)[0x38..0x3A], [0x53, 0xEF]);
+        assert_eq!(read(SEED.end + 1024)[0x38..0x3A], [0x53, 0xEF]);
 
         let used =
             fs::metadata(&path).map(|found| std::os::unix::fs::MetadataExt::blocks(&found) * 512).unwrap();
@@ -219,7 +171,7 @@ mod tests {
 
     #[test]
     fn the_efi_partition_has_the_signed_programs() {
-        let mut bytes = efi_partition(root().path(), &Uuid::from_u128(5)).unwrap();
+        let mut bytes = efi_partition(root().path()).unwrap();
         let volume = FileSystem::new(Cursor::new(&mut bytes), FsOptions::new()).unwrap();
         let read = |name: &str| {
             let mut text = String::new();
@@ -230,9 +182,7 @@ mod tests {
             (read("EFI/BOOT/BOOTX64.EFI"), read("EFI/BOOT/grubx64.efi")),
             ("shim".into(), "grub".into())
         );
-        assert!(
-            read("EFI/debian/grub.cfg").contains("--fs-uuid --set=root 00000000-0000-0000-0000-000000000005")
-        );
+        assert_eq!(read("EFI/debian/grub.cfg"), "menu");
         assert_eq!(volume.fat_type(), FatType::Fat32);
     }
 }

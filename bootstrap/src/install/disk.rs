@@ -13,8 +13,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
+use crate::system_disk::{BOOT_CODE, length};
+
 /// The length of the two ends of a disk which show whether it holds data.
-const END: u64 = 1 << 20;
+pub const END: u64 = 1 << 20;
 /// Smaller disks are ignored.
 pub const SMALLEST: u64 = 2 * END;
 /// How much may wait in memory. Otherwise the progress would be that of the memory.
@@ -30,8 +32,17 @@ pub struct Disk {
     /// The length of its sectors.
     pub sector: u32,
     pub model: String,
+    pub serial: String,
     /// It holds data.
     pub used: bool,
+}
+
+#[cfg(test)]
+impl Disk {
+    pub fn example(name: &str, size: u64) -> Disk {
+        let (model, serial) = (String::new(), format!("SN-{name}"));
+        Disk { name: name.to_owned(), path: name.into(), size, sector: 512, model, serial, used: false }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +55,8 @@ pub enum DiskError {
     Write(String, #[source] io::Error),
     #[error("the image has data at byte {offset}, but only {size} bytes")]
     Outside { offset: u64, size: u64 },
+    #[error("the RAID can't be created")]
+    Raid(#[source] pvc_process::CmdError),
 }
 
 /// Whether the first or the last MiB has any byte other than 0.
@@ -129,6 +142,19 @@ impl Target {
         if self.unsynced >= UNSYNCED_MAX { self.sync() } else { Ok(()) }
     }
 
+    /// Reads a part between the two ends.
+    pub fn read(&self, range: &Range<u64>) -> Result<Vec<u8>, DiskError> {
+        let mut bytes = vec![0; length(range) as usize];
+        self.file.read_exact_at(&mut bytes, range.start).map_err(|source| self.failed(source))?;
+        Ok(bytes)
+    }
+
+    /// Gives the disk other ends. The image's boot code stays.
+    pub fn replace_table(&mut self, first: &[u8], last: &[u8]) {
+        self.first[BOOT_CODE..].copy_from_slice(&first[BOOT_CODE..]);
+        self.last.copy_from_slice(last);
+    }
+
     /// Empties the parts of the image that were not written. The disk may have old data there.
     pub fn empty_the_rest(&mut self) -> Result<(), DiskError> {
         let mut written = std::mem::take(&mut self.written);
@@ -144,7 +170,7 @@ impl Target {
         self.sync()
     }
 
-    fn empty(&mut self, range: Range<u64>) -> Result<(), DiskError> {
+    pub fn empty(&mut self, range: Range<u64>) -> Result<(), DiskError> {
         for start in range.clone().step_by(UNSYNCED_MAX as usize) {
             let length = UNSYNCED_MAX.min(range.end - start);
             // The disk does this by itself if it can.
@@ -173,7 +199,7 @@ impl Target {
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<(), DiskError> {
+    pub fn sync(&mut self) -> Result<(), DiskError> {
         self.unsynced = 0;
         self.file.sync_all().map_err(|source| self.failed(source))
     }
@@ -201,8 +227,7 @@ mod tests {
         for at in old {
             file.write_all_at(&[1], at).unwrap();
         }
-        let name = "sda".to_owned();
-        let disk = Disk { name, path, size, sector: 512, model: String::new(), used: false };
+        let disk = Disk { path, ..Disk::example("sda", size) };
         let mut target = Target::open(&disk, false, image).unwrap();
         let parts = [(150 * MIB + 7, 70_000), (0, 10), (2 * MIB, MIB as usize - 1), (MIB - 5, 10)];
         for (at, length) in parts {
@@ -226,8 +251,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("disk");
         std::fs::write(&path, vec![0; 4 << 20]).unwrap();
-        let name = "sda".to_owned();
-        let disk = Disk { name, path, size: 4 * MIB, sector: 512, model: String::new(), used: false };
+        let disk = Disk { path, ..Disk::example("sda", 4 * MIB) };
         let mut target = Target::open(&disk, false, 3 * MIB).unwrap();
         for offset in [3 * MIB, 3 * MIB - 1, u64::MAX] {
             assert!(matches!(target.write(offset, &[1, 1]), Err(DiskError::Outside { .. })));

@@ -1,5 +1,7 @@
 //! The seed for the new host's operating system: its name, its network, and how it joins the cluster.
 
+use std::ops::Range;
+
 use pvc_identity::{KeyPair, Secret};
 use pvc_seed::{MetaData, NetworkConfig, Nic, Seed, SeedError, cloud_config, yaml};
 use serde::Serialize;
@@ -7,6 +9,7 @@ use serde::Serialize;
 use super::boot::Boot;
 use super::order::Future;
 use crate::daemon_config::Role;
+use crate::system_disk::{SECTOR, fat_volume, length};
 use crate::wizard::answers::Answers;
 
 /// The unit in the image that runs `pvc-bootstrap join` with these answers.
@@ -32,6 +35,8 @@ pub enum HostSeedError {
     Answers(#[from] toml::ser::Error),
     #[error(transparent)]
     Seed(#[from] SeedError),
+    #[error("the seed's file system can't be made")]
+    Fat(#[from] std::io::Error),
 }
 
 /// What a host needs to join.
@@ -43,12 +48,13 @@ pub struct Joining<'a> {
     pub device: String,
 }
 
-/// The seed disk, at most `limit` bytes long.
+/// The content of the seed partition, on a disk with sectors of this size.
 pub fn image(
     boot: &Boot,
     future: &Future,
     joining: &Joining<'_>,
-    limit: u64,
+    partition: &Range<u64>,
+    sector: u64,
 ) -> Result<Vec<u8>, HostSeedError> {
     let answers = Answers {
         node: Some(future.node.to_string()),
@@ -80,5 +86,12 @@ pub fn image(
         network_config: Some(yaml(&NetworkConfig::new(&[nic]))?),
         vendor_data: None,
     };
-    Ok(seed.image(limit)?)
+    // Linux mounts no ISO 9660 from sectors of 4 KiB.
+    if sector != SECTOR {
+        return Ok(fat_volume("CIDATA", partition, sector, &seed.files())?);
+    }
+    let mut image = seed.image(length(partition))?;
+    // Nothing that was in the partition may remain.
+    image.resize(length(partition) as usize, 0);
+    Ok(image)
 }

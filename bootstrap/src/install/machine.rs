@@ -51,7 +51,11 @@ impl Machine {
         let used = disk::is_used(&path, size).unwrap_or(true);
         let sector = line(&folder.join("queue/logical_block_size")).parse().unwrap_or(512);
         let model = line(&folder.join("device/model"));
-        Some(Disk { name: name.to_owned(), path, size, sector, model, used })
+        Some(Disk { name: name.to_owned(), path, size, sector, model, serial: serial(folder), used })
+    }
+
+    pub fn has_uefi(&self) -> bool {
+        self.sys.join("firmware/efi").exists()
     }
 
     pub fn hardware(&self, boot: &Boot, disks: &[Disk]) -> Hardware {
@@ -79,9 +83,19 @@ impl From<&Disk> for HostDisk {
             name: disk.name.clone(),
             size_bytes: disk.size,
             model: disk.model.clone(),
+            serial: disk.serial.clone(),
             used: disk.used,
         }
     }
+}
+
+/// NVMe and virtio have a file with it. SCSI and SATA have a page of product data, with a header of four bytes.
+fn serial(folder: &Path) -> String {
+    let page = fs::read(folder.join("device/vpd_pg80")).unwrap_or_default();
+    let page = String::from_utf8_lossy(page.get(4..).unwrap_or_default()).into_owned();
+    let found = [line(&folder.join("device/serial")), line(&folder.join("serial")), page];
+    let found = found.iter().map(|serial| serial.trim_matches(|c: char| !c.is_ascii_graphic()));
+    found.max_by_key(|serial| serial.len()).unwrap_or_default().to_owned()
 }
 
 /// A file with one line. Empty: there is none.
@@ -107,8 +121,8 @@ mod tests {
             fs::File::create(root.path().join(name)).unwrap().set_len(sectors * 512).unwrap();
         };
         add("sdaa", 8192, &[]);
-        add("sdb", 8192, &[("device/model", "  SSD 1  ")]);
-        add("nvme0n1", 8192, &[]);
+        add("sdb", 8192, &[("device/model", "  SSD 1  "), ("device/vpd_pg80", "\0\0\0A   S3Z1\0")]);
+        add("nvme0n1", 8192, &[("device/serial", "PHLJ9   ")]);
         add("sdc", 8192, &[("removable", "1")]);
         add("sdd", 8192, &[("ro", "1")]);
         add("sde", 0, &[]);
@@ -123,5 +137,6 @@ mod tests {
         let shown: Vec<_> = disks.iter().map(|disk| (disk.name.as_str(), disk.used)).collect();
         assert_eq!(shown, [("sdb", false), ("sdaa", true), ("nvme0n1", true)]);
         assert_eq!((disks[0].model.as_str(), disks[0].size), ("SSD 1", 4 << 20));
+        assert_eq!(Vec::from_iter(disks.iter().map(|disk| disk.serial.as_str())), ["S3Z1", "", "PHLJ9"]);
     }
 }

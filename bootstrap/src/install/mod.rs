@@ -13,9 +13,11 @@
 //! is written without an order that names it and says so.
 
 mod boot;
+mod boot_entry;
 mod clock;
 mod cluster;
 mod disk;
+mod fit;
 mod host_seed;
 mod machine;
 mod nic;
@@ -24,6 +26,7 @@ mod screen;
 mod write;
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::time::Duration;
 
 use pvc_identity::{ConnectError, KeyError, KeyPair, Secret, new_host_code};
@@ -38,6 +41,7 @@ use disk::{Disk, DiskError, Target};
 use host_seed::Joining;
 pub use machine::Machine;
 pub use nic::bring_up;
+use order::Wanted;
 pub use screen::Screen;
 use write::WriteError;
 
@@ -205,19 +209,33 @@ impl Installer<'_> {
         let image = self.cluster.image().await?;
         let facts = image.facts;
         *disks = self.machine.disks();
-        let disk = order::choose(disks, order, facts.disk_bytes, &self.code).map_err(Trouble::Order)?;
+        let has_uefi = self.machine.has_uefi();
+        let wanted = Wanted { order, image: facts.disk_bytes, has_uefi, code: &self.code };
+        let chosen = wanted.choose(disks).map_err(Trouble::Order)?;
         // A disk that was empty must still be.
-        let target = Target::open(disk, disk.used, facts.disk_bytes)?;
-        self.screen.say(&format!("Accepted as {}. Its disk is {}", order.node, disk.name));
-        let target = tokio::select! {
-            target = write::write(image, target, &disk.name, self.screen) => target?,
+        let targets = chosen.iter().map(|disk| Target::open(disk, disk.used, facts.disk_bytes));
+        let targets = targets.collect::<Result<Vec<_>, _>>()?;
+        let names = Vec::from_iter(chosen.iter().map(|disk| disk.name.as_str())).join(" and ");
+        self.screen.say(&format!("Accepted as {}. Its disk is {names}", order.node));
+        let writing = async {
+            let mut targets = write::write(image, targets, &names, self.screen).await?;
+            if fit::is_needed(&chosen) {
+                fit::fit(&chosen, &mut targets).await?;
+            }
+            Ok::<_, Trouble>(targets)
+        };
+        let targets = tokio::select! {
+            targets = writing => targets?,
             never = self.keep_reporting(disks) => match never {},
         };
-        self.complete(order, disks, target, facts.seed_offset, facts.seed_bytes).await?;
+        let seed = facts.seed_offset..facts.seed_offset + facts.seed_bytes;
+        self.complete(order, disks, targets, &seed, chosen[0].sector.into()).await?;
+        if has_uefi && let Err(error) = boot_entry::create(&chosen).await {
+            self.screen.say(&format!("The firmware got no boot entry: {error}"));
+        }
         self.screen.say(&format!(
-            "The operating system is on {}, and this server starts from it now.\n\
-             If it starts from the network again, put the disk first in its boot order.",
-            disk.name
+            "The operating system is on {names}, and this server starts from it now.\n\
+             If it starts from the network again, put the disk first in its boot order."
         ));
         Ok(())
     }
@@ -227,9 +245,9 @@ impl Installer<'_> {
         &self,
         order: &InstallOrder,
         disks: &[Disk],
-        mut target: Target,
-        seed_offset: u64,
-        seed_bytes: u64,
+        mut targets: Vec<Target>,
+        seed_partition: &Range<u64>,
+        sector: u64,
     ) -> Result<(), Trouble> {
         let (answer, newest) = loop {
             let mut answer = self.ask(disks, InstallStage::Written, "").await;
@@ -252,11 +270,10 @@ impl Installer<'_> {
             coordinators: answer.coordinators,
             device,
         };
-        let seed = host_seed::image(self.boot, &future, &joining, seed_bytes);
-        let mut seed = seed.map_err(|error| Trouble::Order(error.to_string()))?;
-        // Nothing that was in the partition may remain.
-        seed.resize(seed_bytes as usize, 0);
-        target.write(seed_offset, &seed)?;
-        Ok(target.finish()?)
+        let seed = host_seed::image(self.boot, &future, &joining, seed_partition, sector);
+        let seed = seed.map_err(|error| Trouble::Order(error.to_string()))?;
+        // Each disk gets it: cloud-init reads it at every boot, and would take a host without it for a new one.
+        targets.iter_mut().try_for_each(|target| target.write(seed_partition.start, &seed))?;
+        Ok(targets.into_iter().try_for_each(Target::finish)?)
     }
 }

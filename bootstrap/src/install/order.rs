@@ -4,12 +4,12 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use pvc_model::Name;
+use pvc_model::enrollment::{find_disk, named_disks};
 use pvc_proto::v1::InstallOrder;
 
 use super::disk::Disk;
-
-/// The sectors for which the image's partition table is made.
-const SECTOR: u32 = 512;
+use super::fit;
+use crate::system_disk::SECTOR;
 
 /// Who this server becomes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,55 +37,86 @@ pub fn future(order: &InstallOrder, present: IpNet) -> Result<Future, String> {
     }
 }
 
-/// The disk that gets an image of this size: the named one, or the smallest that is empty and large enough. Larger ones are for data. `code` is for
-/// the command that helps.
-pub fn choose<'a>(
-    disks: &'a [Disk],
-    order: &InstallOrder,
-    image: u64,
-    code: &str,
-) -> Result<&'a Disk, String> {
-    let command = |disk: &Disk| {
-        let wipe = if disk.used { " --wipe" } else { "" };
-        format!("pvc node accept {code} --name {} --disk {}{wipe}", order.node, disk.name)
-    };
-    let fits = |disk: &&Disk| disk.size >= image && disk.sector == SECTOR;
-    // What to do about it, with the disk that loses the least.
-    let help = || {
-        let best = disks.iter().filter(fits).min_by_key(|disk| disk.used);
-        let Some(best) = best else { return "add a disk that is large enough".to_owned() };
-        let lose = if best.used { "to overwrite what is on" } else { "to use" };
-        format!("{lose} {}: {}", best.name, command(best))
-    };
-    let all = || match disks {
-        [] => "the kernel finds no disk in this server".to_owned(),
-        _ => format!("it has {}", disks.iter().map(describe).collect::<Vec<_>>().join(", ")),
-    };
-    let named = order.disk.trim().trim_start_matches("/dev/");
-    if named.is_empty() {
-        let smallest = disks.iter().filter(fits).filter(|disk| !disk.used).min_by_key(|disk| disk.size);
-        return smallest.ok_or_else(|| {
-            format!("this server has no empty disk of at least {}; {}; {}", size(image), all(), help())
-        });
+/// What decides which disks get the image.
+pub struct Wanted<'a> {
+    pub order: &'a InstallOrder,
+    /// Its size.
+    pub image: u64,
+    pub has_uefi: bool,
+    /// For the command that helps.
+    pub code: &'a str,
+}
+
+impl Wanted<'_> {
+    /// The named disks, or the smallest that is empty and large enough. Larger ones are for data.
+    pub fn choose<'a>(&self, disks: &'a [Disk]) -> Result<Vec<&'a Disk>, String> {
+        let usable = || disks.iter().filter(|disk| self.unfit(&[disk]).is_none());
+        // What to do about it, with the disk that loses the least.
+        let help = || {
+            let Some(best) = usable().min_by_key(|disk| disk.used) else {
+                return "add a disk that is large enough".to_owned();
+            };
+            let lose = if best.used { "to overwrite what is on" } else { "to use" };
+            format!("{lose} {}: {}", best.name, self.command(&[best]))
+        };
+        let all = || match disks {
+            [] => "the kernel finds no disk in this server".to_owned(),
+            _ => format!("it has {}", disks.iter().map(describe).collect::<Vec<_>>().join(", ")),
+        };
+        let find = |named| {
+            find_disk(disks, named, |disk| (&disk.name, &disk.serial))
+                .ok_or_else(|| format!("this server has no disk {named:?}; {}; {}", all(), help()))
+        };
+        let named = named_disks(&self.order.disk).map(find).collect::<Result<Vec<_>, _>>()?;
+        if named.is_empty() {
+            let smallest = usable().filter(|disk| !disk.used).min_by_key(|disk| disk.size);
+            return smallest.map(|disk| vec![disk]).ok_or_else(|| {
+                format!(
+                    "this server has no empty disk of at least {}; {}; {}",
+                    size(self.image),
+                    all(),
+                    help()
+                )
+            });
+        }
+        if let Some(why) = self.unfit(&named) {
+            return Err(format!("{why}; {}", help()));
+        }
+        match named.iter().find(|disk| disk.used && !self.order.wipe) {
+            Some(used) => {
+                Err(format!("disk {} holds data; to overwrite it: {}", used.name, self.command(&named)))
+            }
+            None => Ok(named),
+        }
     }
-    let Some(disk) = disks.iter().find(|disk| disk.name == named) else {
-        return Err(format!("this server has no disk {named:?}; {}; {}", all(), help()));
-    };
-    if disk.size < image {
-        let needed = size(image);
-        return Err(format!("disk {} is too small for the image of {needed}; {}", describe(disk), help()));
+
+    /// Why the image would not boot from these disks.
+    fn unfit(&self, disks: &[&Disk]) -> Option<String> {
+        let needed = self.image + if fit::is_needed(disks) { fit::SPARE_BYTES } else { 0 };
+        if let Some(small) = disks.iter().find(|disk| disk.size < needed) {
+            return Some(format!("disk {} is too small for the image of {}", describe(small), size(needed)));
+        }
+        let boots = |disk: &Disk| u64::from(disk.sector) == SECTOR || (disk.sector == 4096 && self.has_uefi);
+        if let Some(odd) = disks.iter().find(|disk| !boots(disk)) {
+            let (name, sector) = (&odd.name, odd.sector);
+            return Some(format!(
+                "disk {name} has sectors of {sector} bytes; a BIOS needs 512, and UEFI 512 or 4096"
+            ));
+        }
+        match disks {
+            [one, other] if one.name == other.name => Some(format!("disk {} is named twice", one.name)),
+            [one, other] if one.sector != other.sector => {
+                Some(format!("the disks {} and {} have sectors of different sizes", one.name, other.name))
+            }
+            _ => None,
+        }
     }
-    if disk.sector != SECTOR {
-        return Err(format!(
-            "disk {named} has sectors of {} bytes, and the image needs {SECTOR}; {}",
-            disk.sector,
-            help()
-        ));
+
+    fn command(&self, disks: &[&Disk]) -> String {
+        let wipe = if disks.iter().any(|disk| disk.used) { " --wipe" } else { "" };
+        let names = Vec::from_iter(disks.iter().map(|disk| disk.name.as_str())).join(",");
+        format!("pvc node accept {} --name {} --disk {names}{wipe}", self.code, self.order.node)
     }
-    if disk.used && !order.wipe {
-        return Err(format!("disk {named} holds data; to overwrite it: {}", command(disk)));
-    }
-    Ok(disk)
 }
 
 /// "sda (480 GB, holds data)".
@@ -108,8 +139,7 @@ mod tests {
     const IMAGE: u64 = 3 << 30;
 
     fn disk(name: &str, gigabytes: u64, used: bool) -> Disk {
-        let (path, model) = (name.into(), String::new());
-        Disk { name: name.to_owned(), path, size: gigabytes * 1_000_000_000, sector: 512, model, used }
+        Disk { used, ..Disk::example(name, gigabytes * 1_000_000_000) }
     }
 
     fn order(disk: &str, wipe: bool) -> InstallOrder {
@@ -117,7 +147,35 @@ mod tests {
     }
 
     fn chosen(disks: &[Disk], disk: &str, wipe: bool) -> Result<String, String> {
-        choose(disks, &order(disk, wipe), IMAGE, "k7qx-w2mb").map(|disk| disk.name.clone())
+        chosen_by_firmware(disks, disk, wipe, false)
+    }
+
+    fn chosen_by_firmware(disks: &[Disk], disk: &str, wipe: bool, has_uefi: bool) -> Result<String, String> {
+        let chosen =
+            Wanted { order: &order(disk, wipe), image: IMAGE, has_uefi, code: "k7qx-w2mb" }.choose(disks)?;
+        Ok(Vec::from_iter(chosen.iter().map(|disk| disk.name.as_str())).join(" "))
+    }
+
+    #[test]
+    fn a_mirror_needs_two_different_disks_that_may_be_overwritten() {
+        let large_sectors = Disk { sector: 4096, ..disk("nvme0n1", 240, false) };
+        let disks = [disk("sda", 480, false), disk("sdb", 500, true), large_sectors];
+        let chosen = |named, wipe| chosen_by_firmware(&disks, named, wipe, true);
+        assert_eq!(chosen("", false).unwrap(), "nvme0n1");
+        assert_eq!(chosen(" sn-SDB , /dev/sda", true).unwrap(), "sdb sda");
+        for (named, says) in [
+            (
+                "sda,sdb",
+                "disk sdb holds data; to overwrite it: pvc node accept k7qx-w2mb --name hv4 --disk sda,sdb --wipe",
+            ),
+            ("sda,SN-sda", "disk sda is named twice"),
+            ("sda,nvme0n1", "sectors of different sizes"),
+        ] {
+            let why = chosen(named, false).unwrap_err();
+            assert!(why.contains(says), "{why}");
+        }
+        let twins = [disk("sda", 480, false), Disk { serial: "SN-sda".into(), ..disk("sdb", 480, false) }];
+        assert!(chosen_by_firmware(&twins, "SN-sda", true, true).is_err(), "the serial number is ambiguous");
     }
 
     #[test]

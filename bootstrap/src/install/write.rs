@@ -23,26 +23,28 @@ pub enum WriteError {
     Disk(#[from] DiskError),
 }
 
-/// Writes the whole image, except for both ends of the disk.
+/// Writes the whole image to each disk, except for both ends.
 pub async fn write(
     mut image: Image,
-    mut target: Target,
+    mut targets: Vec<Target>,
     disk: &str,
     screen: &Screen,
-) -> Result<Target, WriteError> {
+) -> Result<Vec<Target>, WriteError> {
     let (pieces, mut waiting) = mpsc::channel::<ImagePiece>(WAITING_MAX);
     let writer = tokio::task::spawn_blocking(move || {
         while let Some(piece) = waiting.blocking_recv() {
-            target.write(piece.offset, &piece.data)?;
+            targets.iter_mut().try_for_each(|target| target.write(piece.offset, &piece.data))?;
         }
-        Ok(target)
+        Ok(targets)
     });
     let received = receive(&mut image, pieces, disk, screen).await;
     // The writer must have let go of the disk before anything else happens to it.
-    let mut target = finished(writer).await?;
+    let mut targets = finished(writer).await?;
     received?;
     screen.status(&format!("Writing {disk}: emptying what lies between the data"));
-    let emptied = tokio::task::spawn_blocking(move || target.empty_the_rest().map(|()| target));
+    let emptied = tokio::task::spawn_blocking(move || {
+        targets.iter_mut().try_for_each(Target::empty_the_rest).map(|()| targets)
+    });
     Ok(finished(emptied).await?)
 }
 

@@ -61,7 +61,7 @@ pub struct Order {
     /// Name of the new node
     #[arg(long = "name", value_name = "NAME")]
     pub node: String,
-    /// Disk that gets the operating system [default: the first empty one]
+    /// Disk for the operating system, by name or serial number. Two become a RAID 1: sda,sdb [default: the smallest empty one]
     #[arg(long)]
     pub disk: Option<String>,
     /// Overwrite the disk although it holds data

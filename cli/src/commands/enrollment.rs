@@ -1,5 +1,6 @@
 //! `pvc node enroll`, `pending`, `accept`, `expect` and `forget`.
 
+use pvc_model::enrollment::{find_disk, named_disks};
 use pvc_proto::v1::{
     AcceptNewHostRequest, CloseEnrollmentRequest, DeleteNewHostRequest, Enrollment, ExpectNewHostRequest,
     GetEnrollmentRequest, GetNewHostRequest, HostDisk, InstallOrder, ListNewHostsRequest, NewHost,
@@ -66,11 +67,13 @@ fn names(enrollment: &Enrollment) -> Vec<String> {
 }
 
 fn confirm_wipe(cx: &mut Context<'_>, host: &NewHost, disk: &str) -> Result<(), Failure> {
-    let name = disk.trim_start_matches("/dev/");
-    let found = host.hardware.iter().flat_map(|hardware| &hardware.disks).find(|found| found.name == name);
-    let described = |found: &HostDisk| format!(" ({} {})", show_bytes(found.size_bytes), found.model);
-    let described = found.map(described).unwrap_or_default();
-    cx.confirm(disk, &format!("all data on the server's disk {name}{described} is lost"))
+    let disks: &[HostDisk] = host.hardware.as_ref().map_or(&[], |hardware| &hardware.disks);
+    let describe = |name| match find_disk(disks, name, |disk| (&disk.name, &disk.serial)) {
+        Some(found) => format!("{name} ({} {})", show_bytes(found.size_bytes), found.model),
+        None => name.to_owned(),
+    };
+    let described: Vec<String> = named_disks(disk).map(describe).collect();
+    cx.confirm(disk, &format!("all data on the server's disk {} is lost", described.join(" and ")))
 }
 
 fn done(cx: &mut Context<'_>, host: &NewHost, what: &str) -> Result<(), Failure> {

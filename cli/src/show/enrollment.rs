@@ -52,7 +52,8 @@ fn memory(hardware: &Hardware) -> String {
 
 fn disk(disk: &HostDisk) -> String {
     let used = if disk.used { " used" } else { " empty" };
-    format!("{} {}{used}", disk.name, show_bytes(disk.size_bytes))
+    let serial = if disk.serial.is_empty() { String::new() } else { format!(" ({})", disk.serial) };
+    format!("{}{serial} {}{used}", disk.name, show_bytes(disk.size_bytes))
 }
 
 pub fn table(hosts: &[&NewHost], colour: bool) -> String {

@@ -9,8 +9,10 @@ use super::draft::Draft;
 use super::token;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
-use crate::enrollment::{Hardware, InstallOrder, NEW_HOSTS_MAX, NewHost, NewHostState};
-use crate::feature::{NETWORK_ENROLLMENT, refuse_below};
+use crate::enrollment::{
+    Hardware, InstallOrder, NEW_HOSTS_MAX, NewHost, NewHostState, find_disk, named_disks,
+};
+use crate::feature::{NETWORK_ENROLLMENT, SYSTEM_MIRROR, refuse_below};
 use crate::mac::Mac;
 use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
@@ -60,18 +62,22 @@ pub(super) fn accept(
         forget(&mut draft, earlier);
     }
     check_order(&draft.world, &subject, Some(old), order)?;
-    if let (Some(disk), Some(hardware)) = (&order.disk, &old.hardware) {
-        let Some(found) = hardware.disks.iter().find(|found| found.name == *disk) else {
-            let disks: Vec<&str> = hardware.disks.iter().map(|disk| disk.name.as_str()).collect();
-            let detail = format!("it has no disk {disk}, but {}", disks.join(", "));
-            return Err(Rejection::invalid("disk-exists", subject, detail));
-        };
-        if found.used && !order.wipe {
-            return Err(Rejection::precondition("disk-empty", subject, format!("disk {disk} holds data"))
-                .help(format!(
-                    "if it may be lost: pvc node accept {name} --name {} --disk {disk} --wipe",
-                    order.node
-                )));
+    if let (Some(named), Some(hardware)) = (&order.disk, &old.hardware) {
+        for disk in named_disks(named) {
+            let Some(found) = find_disk(&hardware.disks, disk, |disk| (&disk.name, &disk.serial)) else {
+                let disks: Vec<&str> = hardware.disks.iter().map(|disk| disk.name.as_str()).collect();
+                let detail = format!("it has no disk {disk}, but {}", disks.join(", "));
+                return Err(Rejection::invalid("disk-exists", subject, detail));
+            };
+            if found.used && !order.wipe {
+                let command = format!("pvc node accept {name} --name {} --disk {named} --wipe", order.node);
+                return Err(Rejection::precondition(
+                    "disk-empty",
+                    subject,
+                    format!("disk {disk} holds data"),
+                )
+                .help(format!("if it may be lost: {command}")));
+            }
         }
     }
     let mut host = NewHost::clone(old);
@@ -135,6 +141,9 @@ fn check_order(
     if *wipe && disk.is_none() {
         let detail = "the disk whose data may be lost must be named";
         return Err(Rejection::invalid("wipe-names-disk", subject, detail).help("--disk sda --wipe"));
+    }
+    if disk.as_deref().is_some_and(|disk| named_disks(disk).count() > 1) {
+        refuse_below(world, SYSTEM_MIRROR, subject, "a mirrored system disk")?;
     }
     let is_own = |host: &NewHost| own.is_some_and(|own| own.meta.name == host.meta.name);
     let gets_name = |host: &NewHost| host.order.as_ref().is_some_and(|order| order.node == *node);

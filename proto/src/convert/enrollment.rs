@@ -3,7 +3,9 @@
 use std::net::Ipv4Addr;
 
 use pvc_model::command::InstallStage;
-use pvc_model::enrollment::{Enrollment, Hardware, HostDisk, InstallOrder, NewHost, NewHostState};
+use pvc_model::enrollment::{
+    Enrollment, Hardware, HostDisk, InstallOrder, NewHost, NewHostState, named_disks,
+};
 use pvc_model::written::clip;
 use pvc_model::{Name, Rejection, Timestamp, World};
 
@@ -79,6 +81,7 @@ impl From<&Hardware> for v1::Hardware {
             name: disk.name.clone(),
             size_bytes: disk.size_bytes,
             model: disk.model.clone(),
+            serial: disk.serial.clone(),
             used: disk.used,
         };
         v1::Hardware {
@@ -103,6 +106,7 @@ pub fn hardware(at: &FieldPath<'_>, wire: &v1::Hardware) -> Result<Hardware, Rej
         name: short(&disk.name),
         size_bytes: disk.size_bytes,
         model: short(&disk.model),
+        serial: short(&disk.serial),
         used: disk.used,
     };
     Ok(Hardware {
@@ -131,19 +135,17 @@ impl From<&InstallOrder> for v1::InstallOrder {
 
 /// `accepted_by` is taken from the message: requests must replace it.
 pub fn install_order(at: &FieldPath<'_>, wire: &v1::InstallOrder) -> Result<InstallOrder, Rejection> {
-    // People write the path of a device. The server knows the name.
-    let disk = wire.disk.trim().trim_start_matches("/dev/");
+    let disks: Vec<&str> = named_disks(&wire.disk).take(3).collect();
     let is_name = |c: char| c.is_ascii_alphanumeric() || "-_.!".contains(c);
-    if disk.len() > 64 || !disk.chars().all(is_name) {
-        return Err(at
-            .field("disk")
-            .refuse("disk-name", "must be the name of a disk, such as sda or nvme0n1"));
+    if disks.len() > 2 || disks.iter().any(|disk| disk.len() > 64 || !disk.chars().all(is_name)) {
+        let detail = "must be the name or the serial number of a disk, such as sda, or of two: sda,sdb";
+        return Err(at.field("disk").refuse("disk-name", detail));
     }
     let address =
         (!wire.address.is_empty()).then(|| ipv4(&at.field("address"), &wire.address)).transpose()?;
     Ok(InstallOrder {
         node: node_name(&at.field("node"), &wire.node)?,
-        disk: (!disk.is_empty()).then(|| disk.to_owned()),
+        disk: (!disks.is_empty()).then(|| disks.join(",")),
         wipe: wire.wipe,
         address,
         accepted_by: wire.accepted_by.clone(),

@@ -16,12 +16,9 @@ fn address() -> impl Strategy<Value = Ipv4Addr> {
 }
 
 fn disk() -> impl Strategy<Value = HostDisk> {
-    (text(), any::<u64>(), text(), any::<bool>()).prop_map(|(name, size_bytes, model, used)| HostDisk {
-        name,
-        size_bytes,
-        model,
-        used,
-    })
+    ([text(), text(), text()], any::<u64>(), any::<bool>()).prop_map(
+        |([name, model, serial], size_bytes, used)| HostDisk { serial, name, size_bytes, model, used },
+    )
 }
 
 prop_compose! {
@@ -41,7 +38,7 @@ prop_compose! {
 prop_compose! {
     fn order()(
         node in "[a-z0-9]([a-z0-9-]{0,20}[a-z0-9])?",
-        disk in option::of("[a-z][a-z0-9]{1,8}"),
+        disk in option::of("[a-z][a-z0-9]{1,8}(,[A-Z0-9]{1,20})?"),
         wipe in any::<bool>(),
         address in option::of(address()),
         accepted_by in text(),

@@ -272,8 +272,13 @@ fn new_hosts() {
         address: Some([10, 0, 0, 54].into()),
         accepted_by: "admin/root".into(),
     };
-    let disk =
-        HostDisk { name: "nvme0n1".into(), size_bytes: 480_103_981_056, model: "X".into(), used: true };
+    let disk = HostDisk {
+        name: "nvme0n1".into(),
+        size_bytes: 480_103_981_056,
+        model: "X".into(),
+        serial: String::new(),
+        used: true,
+    };
     let hardware = Hardware {
         model: "Model".into(),
         serial: "S1".into(),

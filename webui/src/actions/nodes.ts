@@ -128,7 +128,9 @@ export const memberActions = (node: string) => ({
 
 const ORDER = [
   text('order.node', 'Node name', '--name', required),
-  text('order.disk', 'System disk', '--disk', { hint: 'Default: the first empty one.' }),
+  text('order.disk', 'System disk', '--disk', {
+    hint: 'Name or serial number. Two become a RAID 1: sda,sdb. Default: the smallest empty one.',
+  }),
   text('order.address', 'Address', '--address'),
   check('order.wipe', 'Overwrite the disk even if it holds data', '--wipe'),
 ];

@@ -132,7 +132,9 @@ export function NewHosts() {
                 ),
                 Disks: column.long(({ hardware }) =>
                   hardware?.disks
-                    ?.map((disk) => `${disk.name} ${bytes(disk.sizeBytes)}${disk.used ? ' (holds data)' : ''}`)
+                    ?.map((disk) =>
+                      [disk.name, disk.serial, bytes(disk.sizeBytes), disk.used && '(holds data)'].filter(Boolean).join(' '),
+                    )
                     .join(', '),
                 ),
                 Problem: column.long((host) => host.problem),

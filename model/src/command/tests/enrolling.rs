@@ -32,8 +32,13 @@ fn accept(code: &str, order: InstallOrder) -> Command {
 
 /// A server with two disks: sda is empty, sdb holds data.
 fn report(code: &str, mac: u8, stage: InstallStage) -> Command {
-    let disk =
-        |name: &str, used| HostDisk { name: name.into(), size_bytes: 1 << 38, model: "X".into(), used };
+    let disk = |name: &str, used| HostDisk {
+        name: name.into(),
+        size_bytes: 1 << 38,
+        model: "X".into(),
+        serial: format!("SN-{name}"),
+        used,
+    };
     let hardware = Hardware {
         model: "Model".into(),
         serial: "S1".into(),
@@ -127,6 +132,7 @@ fn what_is_refused() {
         (InstallOrder { address: Some(ip(1)), ..order("hv4") }, "address-free"),
         (on("sdc", false), "disk-exists"),
         (on("sdb", false), "disk-empty"),
+        (on("sn-sdb", false), "disk-empty"),
     ] {
         assert_eq!(c.rule(accept("aaaa-0001", order)), rule);
     }
