@@ -23,6 +23,7 @@ use tower::Service;
 
 use crate::attempts::broken;
 use crate::beside::Silent;
+use crate::call_stream::CallStream;
 use crate::dial::{KeepAlive, Trust, connect};
 use crate::failover::{FailoverAttempts, Trouble};
 use crate::takeover::{Leave, Probing};
@@ -79,7 +80,7 @@ impl std::fmt::Debug for OnWait {
 /// A transport for tonic's clients: `VmServiceClient::new(coordinators.clone())`. Clones share connections
 /// and what they have learned about the coordinators.
 #[derive(Clone, Debug)]
-pub struct Coordinators(Arc<Shared>);
+pub struct Coordinators(pub(crate) Arc<Shared>);
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -105,6 +106,8 @@ struct Known {
     /// Coordinators that did not answer recently. The leader may be one of them: another coordinator can
     /// reach it and reports its address, but this client can't reach it.
     silent: Silent<String>,
+    /// With the leader's address.
+    heartbeats: Option<(String, CallStream)>,
 }
 
 impl Coordinators {
@@ -148,6 +151,7 @@ impl Coordinators {
     /// Makes later calls open new connections. This is needed after a change of this client's certificate,
     /// because coordinators use the certificate with which a connection began. Open streams continue.
     pub fn reconnect(&self) {
+        self.0.close_heartbeat_stream();
         for (_, channel) in &mut self.0.known.lock().coordinators {
             *channel = None;
         }
@@ -267,6 +271,24 @@ impl Shared {
         }
         known.silent.sort(&mut order);
         order
+    }
+
+    pub(crate) fn heartbeat_stream(&self) -> Option<(String, CallStream)> {
+        self.known.lock().heartbeats.clone()
+    }
+
+    /// None unless the leader itself has answered last.
+    pub(crate) fn heartbeat_stream_to_open(&self) -> Option<(Channel, CallStream)> {
+        let known = &mut *self.known.lock();
+        let leader = known.leader.as_ref().filter(|_| known.leader == known.good)?;
+        let channel = known.coordinators.iter().find(|(address, _)| address == leader)?.1.clone()?;
+        known.heartbeats.take_if(|(address, _)| address != leader);
+        let (_, stream) = known.heartbeats.get_or_insert_with(|| (leader.clone(), CallStream::default()));
+        Some((channel, stream.clone()))
+    }
+
+    pub(crate) fn close_heartbeat_stream(&self) {
+        self.known.lock().heartbeats = None;
     }
 
     pub(crate) fn is_leader(&self, address: &str) -> bool {

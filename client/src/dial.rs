@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use pvc_identity::{Alpn, ConnectError, ExpectedPeer, PinnedCa, TlsConnection, TlsStore};
+use socket2::{SockRef, TcpKeepalive};
 use tonic::transport::{Channel, Endpoint};
 use tower::{Service, service_fn};
 
@@ -19,22 +20,34 @@ pub struct KeepAlive {
     pub interval: Duration,
     /// The connection is closed if a ping is not answered within this time.
     pub timeout: Duration,
+    /// TCP's keep-alive also probes the other host, and finds a dead one within [`TCP_TIMEOUT`]. Its kernel answers, so
+    /// the probes wake no process.
+    tcp: bool,
 }
 
+const TCP_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const TCP_TIMEOUT: Duration = Duration::from_secs(2);
+
 impl KeepAlive {
+    pub const fn new(interval: Duration, timeout: Duration) -> KeepAlive {
+        KeepAlive { interval, timeout, tcp: false }
+    }
+
     /// For users and programs.
-    pub const CLIENT: KeepAlive =
-        KeepAlive { interval: Duration::from_secs(10), timeout: Duration::from_secs(5) };
+    pub const CLIENT: KeepAlive = KeepAlive::new(Duration::from_secs(10), Duration::from_secs(5));
     /// Between nodes. It is short, so that requests to a node that has returned do not wait for a dead
     /// connection.
-    pub const NODE: KeepAlive =
-        KeepAlive { interval: Duration::from_secs(1), timeout: Duration::from_secs(3) };
+    pub const NODE: KeepAlive = KeepAlive::new(Duration::from_secs(1), Duration::from_secs(3));
     /// For the stream with a node's orders. Both times together are shorter than the leader's grace of 3 s.
     /// If the host that sends the orders dies, the node therefore already has a stream from another host when
     /// the dead host's guests are placed. Closing a good connection by mistake costs only the opening of a
     /// new stream.
     pub const ASSIGNMENTS: KeepAlive =
-        KeepAlive { interval: Duration::from_millis(750), timeout: Duration::from_millis(1500) };
+        KeepAlive::new(Duration::from_millis(750), Duration::from_millis(1500));
+    /// The same on hypervisors, whose pings would wake the leader too often. They find a dead host as soon, and a frozen
+    /// daemon 2 s later. Coordinators can't wait for that, because the primary's lease needs current orders.
+    pub const HYPERVISOR_ASSIGNMENTS: KeepAlive =
+        KeepAlive { interval: Duration::from_secs(3), tcp: true, ..KeepAlive::ASSIGNMENTS };
 }
 
 /// How the client checks that a coordinator is genuine, and which identity it shows.
@@ -68,7 +81,8 @@ pub fn channel_with(
     keep_alive: KeepAlive,
     alpn: Alpn,
 ) -> Result<Channel, tonic::transport::Error> {
-    Ok(endpoint(address, keep_alive)?.connect_with_connector_lazy(connector(address, trust, alpn)))
+    Ok(endpoint(address, keep_alive)?
+        .connect_with_connector_lazy(connector(address, trust, alpn, keep_alive)))
 }
 
 /// Connects at once. After a failure, it connects again when it is used.
@@ -80,7 +94,8 @@ pub(crate) fn connect(
     impl Future<Output = Result<Channel, tonic::transport::Error>> + Send + use<>,
     tonic::transport::Error,
 > {
-    let (endpoint, connector) = (endpoint(address, keep_alive)?, connector(address, trust, Alpn::H2));
+    let (endpoint, connector) =
+        (endpoint(address, keep_alive)?, connector(address, trust, Alpn::H2, keep_alive));
     Ok(async move { endpoint.connect_with_connector(connector).await })
 }
 
@@ -100,11 +115,27 @@ fn connector(
     address: &str,
     trust: &Trust,
     alpn: Alpn,
+    keep_alive: KeepAlive,
 ) -> impl Service<Uri, Response = TokioIo<TlsConnection>, Error = ConnectError, Future: Send> + Clone + Send + use<>
 {
     let (address, trust) = (address.to_owned(), trust.clone());
     service_fn(move |_: Uri| {
         let (address, trust) = (address.clone(), trust.clone());
-        async move { trust.connect(&address, alpn).await.map(TokioIo::new) }
+        async move {
+            let connection = trust.connect(&address, alpn).await?;
+            if keep_alive.tcp
+                && let Err(error) = probe_by_tcp(&connection)
+            {
+                tracing::warn!(%address, %error, "only pings will find this host dead");
+            }
+            Ok(TokioIo::new(connection))
+        }
     })
+}
+
+fn probe_by_tcp(connection: &TlsConnection) -> std::io::Result<()> {
+    let socket = SockRef::from(connection);
+    let probes = TcpKeepalive::new().with_time(TCP_PROBE_INTERVAL).with_interval(TCP_PROBE_INTERVAL);
+    socket.set_tcp_keepalive(&probes)?;
+    socket.set_tcp_user_timeout(Some(TCP_TIMEOUT))
 }

@@ -7,6 +7,7 @@
 mod attempts;
 mod authority;
 mod beside;
+mod call_stream;
 mod client;
 mod connection;
 mod connections_file;
@@ -15,6 +16,7 @@ mod coordinators;
 mod dial;
 mod error;
 mod failover;
+mod heartbeat;
 mod renew;
 mod server;
 mod streaming_body;
@@ -22,6 +24,7 @@ mod takeover;
 mod watch;
 
 pub use beside::{Silent, ask_beside};
+pub use call_stream::CallStream;
 pub use client::{Client, request_id};
 pub use connection::{AddressError, Connection, ConnectionError, PORT, coordinator_address};
 pub use connections_file::{Connections, ConnectionsError};

@@ -42,7 +42,7 @@ use crate::status::{self, LEADER_HINT};
 const UNSURE: Duration = Duration::from_secs(1);
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-const HEARTBEAT: &str = "/pvc.internal.v1.AgentService/Heartbeat";
+pub(crate) const HEARTBEAT: &str = "/pvc.internal.v1.AgentService/Heartbeat";
 
 /// The authentication layer for one coordinator's routes.
 #[derive(Clone)]

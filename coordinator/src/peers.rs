@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use pvc_client::{KeepAlive, Trust};
+use pvc_client::{CallStream, KeepAlive, Trust};
 use pvc_identity::{Alpn, ExpectedPeer, Identity, TlsStore};
 use pvc_model::Name;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
@@ -24,7 +24,7 @@ const CHANNELS_MAX: usize = 4096;
 /// A channel that nobody has requested for this long is dropped, because its pings cost CPU time. Its open streams continue.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 /// The timeout of a poll finds a dead host sooner than these pings.
-const POLLS: KeepAlive = KeepAlive { interval: Duration::from_secs(20), timeout: Duration::from_secs(5) };
+const POLLS: KeepAlive = KeepAlive::new(Duration::from_secs(20), Duration::from_secs(5));
 
 /// Opens and keeps the channels to other nodes. Clones share them.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ struct Shared {
     tls: Arc<TlsStore>,
     keep_alive: KeepAlive,
     /// With the time of the last request for each.
-    channels: Mutex<HashMap<Way, (Channel, Instant)>>,
+    channels: Mutex<HashMap<Way, (Channel, CallStream, Instant)>>,
     own: OnceLock<Arc<dyn Transfers>>,
 }
 
@@ -98,11 +98,21 @@ impl Peers {
     /// The channel to `node` at `address` (host:port). It connects on first use. If `node` is None, any node
     /// of the cluster is accepted: for callers that verify the peer by other means.
     pub fn channel(&self, node: Option<&Name>, address: &str, line: Line) -> Result<Channel, PeerError> {
+        Ok(self.channel_with_stream(node, address, line)?.0)
+    }
+
+    /// Also returns a stream for frequent calls, which is dropped with the channel. The caller opens it.
+    pub fn channel_with_stream(
+        &self,
+        node: Option<&Name>,
+        address: &str,
+        line: Line,
+    ) -> Result<(Channel, CallStream), PeerError> {
         let key = (node.cloned(), address.to_owned(), line);
         let mut channels = self.0.channels.lock();
-        if let Some((channel, used)) = channels.get_mut(&key) {
+        if let Some((channel, stream, used)) = channels.get_mut(&key) {
             *used = Instant::now();
-            return Ok(channel.clone());
+            return Ok((channel.clone(), stream.clone()));
         }
         let expected = match node {
             Some(node) => {
@@ -115,14 +125,15 @@ impl Peers {
         let keep_alive = if line == Line::Polls { POLLS } else { self.0.keep_alive };
         let channel = pvc_client::channel_with(address, &trust, keep_alive, line.alpn())
             .map_err(|_| PeerError::Address(address.to_owned()))?;
+        let stream = CallStream::default();
         if line == Line::Download {
-            return Ok(channel);
+            return Ok((channel, stream));
         }
         if channels.len() >= CHANNELS_MAX {
             channels.clear();
         }
-        channels.insert(key, (channel.clone(), Instant::now()));
-        Ok(channel)
+        channels.insert(key, (channel.clone(), stream.clone(), Instant::now()));
+        Ok((channel, stream))
     }
 }
 
@@ -146,7 +157,10 @@ impl Hosts for Peers {
 
     fn drop_unused(&self) {
         let is_needed = |line: &Line| matches!(line, Line::Nodes | Line::Raft);
-        self.0.channels.lock().retain(|(.., line), (_, used)| is_needed(line) || used.elapsed() < UNUSED_MAX);
+        self.0
+            .channels
+            .lock()
+            .retain(|(.., line), (.., used)| is_needed(line) || used.elapsed() < UNUSED_MAX);
     }
 
     fn own(&self) -> Option<Arc<dyn Transfers>> {

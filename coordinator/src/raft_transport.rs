@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use pvc_client::CallStream;
 use pvc_model::Name;
 use pvc_proto::internal::v1::raft_service_client::RaftServiceClient;
 use pvc_proto::internal::v1::{RaftCall, RaftReply, SnapshotChunk};
@@ -110,17 +111,22 @@ impl RaftTransport {
         answer(result)
     }
 
-    fn client(&self, target: &Member, line: Line) -> Result<RaftServiceClient<Channel>, TransportError> {
+    fn client(
+        &self,
+        target: &Member,
+        line: Line,
+    ) -> Result<(RaftServiceClient<Channel>, CallStream), TransportError> {
         let world = self.core.get().map(Coordinator::world);
         let (name, address) = match world.as_ref().and_then(|world| member_node(world, target.id)) {
             Some(node) => (Some(&node.meta.name), &node.status.address),
             None => (self.configured.get(&target.address), &target.address),
         };
         let _entered = self.runtime.enter();
-        let channel = self.peers.channel(name, address, line);
-        let channel = channel.map_err(|error| TransportError::Unreachable(error.to_string()))?;
+        let found = self.peers.channel_with_stream(name, address, line);
+        let (channel, stream) = found.map_err(|error| TransportError::Unreachable(error.to_string()))?;
         let most = MAX_CALL_BYTES + ENVELOPE_BYTES_MAX;
-        Ok(RaftServiceClient::new(channel).max_decoding_message_size(most).max_encoding_message_size(most))
+        let client = RaftServiceClient::new(channel);
+        Ok((client.max_decoding_message_size(most).max_encoding_message_size(most), stream))
     }
 }
 
@@ -141,10 +147,18 @@ impl Transport for RaftTransport {
             kind: kind_number(kind),
             payload,
         };
-        let mut client = self.client(target, line)?;
+        let (mut client, stream) = self.client(target, line)?;
+        let is_frequent = line == Line::Raft && matches!(kind, RpcKind::Append | RpcKind::ReadIndex);
+        if is_frequent && let Some(RaftReply { payload }) = stream.call(&call, deadline).await {
+            return Ok(payload);
+        }
         let mut result = client.call(self.request(call.clone(), deadline)).await;
         if self.can_prove(&result) {
             result = client.call(self.request(call, deadline)).await;
+        }
+        if is_frequent && result.is_ok() {
+            let _entered = self.runtime.enter();
+            stream.open(|calls| async move { client.calls(calls).await });
         }
         self.answer(result)
     }
@@ -164,7 +178,7 @@ impl Transport for RaftTransport {
             data: Bytes::new(),
         };
         let request = self.request(pieces(first, reader), deadline);
-        let result = self.client(target, Line::Bulk)?.send_snapshot(request).await;
+        let result = self.client(target, Line::Bulk)?.0.send_snapshot(request).await;
         // The store repeats the snapshot by itself, then with the proof.
         self.can_prove(&result);
         self.answer(result)

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -134,6 +134,12 @@ impl TlsConnection {
             caller.deadline = Box::pin(tokio::time::sleep_until(caller.deadline.deadline()));
         }
         Ok(())
+    }
+}
+
+impl AsFd for TlsConnection {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.get_ref().0.socket.as_fd()
     }
 }
 

@@ -58,6 +58,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".pvc.internal.v1.RaftCall")
         .bytes(".pvc.internal.v1.RaftReply")
         .bytes(".pvc.internal.v1.SnapshotChunk")
+        .bytes(".pvc.internal.v1.StreamedCall")
+        .bytes(".pvc.internal.v1.StreamedReply")
         .bytes(".pvc.internal.v1.HostUploadRequest")
         .bytes(".pvc.v1.UploadVolumeRequest")
         .bytes(".pvc.v1.VolumePiece")

@@ -9,10 +9,15 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 
 /// The decoded descriptor set.
 pub fn descriptors() -> &'static DescriptorPool {
-    static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| match DescriptorPool::decode(DESCRIPTORS) {
+    static POOL: LazyLock<DescriptorPool> = LazyLock::new(decode);
+    &POOL
+}
+
+/// For a single use, after which its 4 MiB are freed.
+pub(crate) fn decode() -> DescriptorPool {
+    match DescriptorPool::decode(DESCRIPTORS) {
         Ok(pool) => pool,
         // They are built into the program, and tests read them. Only a broken build can get here.
         Err(error) => panic!("the descriptors built into this program: {error}"),
-    });
-    &POOL
+    }
 }

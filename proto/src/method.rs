@@ -88,7 +88,7 @@ pub enum MethodError {
 }
 
 fn read() -> Result<Vec<Method>, MethodError> {
-    let pool = descriptors();
+    let pool = &descriptors::decode();
     let mut methods = Vec::new();
     for service in pool.services() {
         for method in service.methods() {

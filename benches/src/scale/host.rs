@@ -76,15 +76,16 @@ impl Host {
 
         let mut addresses: Vec<String> = cluster.hosts.iter().map(|host| host.address()).collect();
         addresses.rotate_left(number % cluster.hosts.len());
-        let agent = |keep_alive, beside| {
+        let connect = |keep_alive, beside| {
             let trust = Trust::Mutual(tls.clone(), ExpectedPeer::AnyNode);
-            Agent::new(Coordinators::new(
-                &addresses,
-                trust,
-                Options { keep_alive, beside, retry_busy: false, ..Options::default() },
-            ))
+            let options = Options { keep_alive, beside, retry_busy: false, ..Options::default() };
+            Coordinators::new(&addresses, trust, options)
         };
-        let mut orders = agent(KeepAlive::ASSIGNMENTS, None);
+        let keep_alive = match release {
+            Release::Current => KeepAlive::HYPERVISOR_ASSIGNMENTS,
+            Release::Baseline => KeepAlive::ASSIGNMENTS,
+        };
+        let mut orders = Agent::new(connect(keep_alive, None));
         let node_report = Some(wire::NodeReport { status: Some(facts) });
         orders
             .report(wire::ReportRequest { node: name.clone(), session: 1, node_report, ..Default::default() })
@@ -92,7 +93,7 @@ impl Host {
 
         let shared = Arc::new(Shared { name, state: Mutex::default(), due: Notify::new() });
         let mut tasks = JoinSet::new();
-        tasks.spawn(shared.clone().beat(agent(KeepAlive::NODE, Some(HEARTBEAT_HEAD_START)), release));
+        tasks.spawn(shared.clone().beat(connect(KeepAlive::NODE, Some(HEARTBEAT_HEAD_START)), release));
         tasks.spawn(shared.clone().listen(orders.clone()));
         tasks.spawn(shared.clone().report(orders));
         tasks.spawn(shared.clone().serve_usage(listener));
@@ -112,8 +113,18 @@ impl Host {
     }
 }
 
+/// Returns whether it was acknowledged. Agents of 0.1.0 have no stream for heartbeats.
+async fn send_heartbeat(cluster: Coordinators, beat: wire::HeartbeatRequest, release: Release) -> bool {
+    if release == Release::Current {
+        return cluster.heartbeat(beat, HEARTBEAT_TIMEOUT).await.is_ok();
+    }
+    let mut request = Request::new(beat);
+    request.set_timeout(HEARTBEAT_TIMEOUT);
+    Agent::new(cluster).heartbeat(request).await.is_ok()
+}
+
 impl Shared {
-    async fn beat(self: Arc<Self>, agent: Agent, release: Release) {
+    async fn beat(self: Arc<Self>, cluster: Coordinators, release: Release) {
         // Unlike those of 0.1.0, agents send them at multiples of the interval on the wall clock.
         let past = Timestamp::now().as_microsecond().unsigned_abs() % HEARTBEAT_EVERY.as_micros() as u64;
         let past = Duration::from_micros(if release == Release::Current { past } else { 0 });
@@ -133,9 +144,8 @@ impl Shared {
                     sequence += 1;
                     let (node, vms_running) = (self.name.clone(), self.state.lock().running.len() as u32);
                     let beat = wire::HeartbeatRequest { node, session: 1, sequence, vms_running, ..Default::default() };
-                    let (mut request, mut agent) = (Request::new(beat), agent.clone());
-                    request.set_timeout(HEARTBEAT_TIMEOUT);
-                    calls.spawn(async move { agent.heartbeat(request).await.ok().map(|_| now) });
+                    let sending = send_heartbeat(cluster.clone(), beat, release);
+                    calls.spawn(async move { sending.await.then_some(now) });
                 }
             }
         }

@@ -83,7 +83,7 @@ async fn the_next_call_does_not_wait_for_the_host_that_has_gone() {
     let first = way_to(near, gone).await;
     let second = tls::serve(&ca, "hv2", Routes::new(TaskServiceServer::new(Endless("hv2")))).await;
     let trust = Trust::Mutual(tls::store(&ca, Identity::admin("root").unwrap()), ExpectedPeer::AnyNode);
-    let keep_alive = KeepAlive { interval: Duration::from_millis(200), timeout: Duration::from_millis(300) };
+    let keep_alive = KeepAlive::new(Duration::from_millis(200), Duration::from_millis(300));
     let over = Coordinators::new(&[first, second], trust, Options { keep_alive, ..Options::default() });
     let mut tasks = TaskServiceClient::new(over);
     let watch = v1::WatchTaskRequest { name: "t-1".into() };

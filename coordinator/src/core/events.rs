@@ -13,7 +13,9 @@ use pvc_proto::convert::{decode_event, encode_event};
 use pvc_proto::v1;
 use raft_store::{Entry, Key, Revision, View};
 
-const COLLECTION: &str = "events";
+pub(super) const COLLECTION: &str = "events";
+/// Some times the default length of a list, so that deletions seldom leave too few.
+const INDEXED_MAX: usize = 4096;
 
 /// Whether this key belongs to an event. Otherwise it belongs to an object.
 pub fn is_event(key: &Key) -> bool {
@@ -27,26 +29,40 @@ pub fn events_of(view: &View, uid: Uid) -> Vec<v1::Event> {
     found
 }
 
-/// The keys of events, in the order in which they were written. Events of removed objects are left out: they were written again,
-/// so their revisions say nothing.
+/// The keys of the newest events, in the order in which they were written. Events of removed objects are left out: they were
+/// written again, so their revisions say nothing.
 #[derive(Debug, Default)]
-pub(super) struct EventIndex(BTreeSet<(Revision, Key)>);
+pub(super) struct EventIndex {
+    newest: BTreeSet<(Revision, Key)>,
+    /// The events up to this one are not in the index.
+    dropped: Option<(Revision, Key)>,
+}
 
 impl EventIndex {
     pub fn update(&mut self, key: &Key, old: Option<&Entry>, new: Option<&Entry>) {
-        static OF_REMOVED: LazyLock<String> = LazyLock::new(|| prefix(removed()));
         if let Some(old) = old {
-            self.0.remove(&(old.revision, key.clone()));
+            self.newest.remove(&(old.revision, key.clone()));
         }
-        if let Some(new) = new.filter(|_| !key.name.starts_with(&*OF_REMOVED)) {
-            self.0.insert((new.revision, key.clone()));
+        let new = new.and_then(|new| position((key, new)));
+        if new > self.dropped {
+            self.newest.extend(new);
+        }
+        if self.newest.len() > INDEXED_MAX {
+            self.dropped = self.newest.pop_first();
         }
     }
 
-    /// Newest first.
-    pub fn newest(&self, limit: usize) -> Vec<Key> {
-        self.0.iter().rev().take(limit).map(|(_, key)| key.clone()).collect()
+    /// Newest first. `events`: all, which are read only if the index has too few.
+    pub fn newest<'a>(&self, limit: usize, events: impl Iterator<Item = (&'a Key, &'a Entry)>) -> Vec<Key> {
+        let is_enough = self.newest.len() >= limit || self.dropped.is_none();
+        let all = if is_enough { &self.newest } else { &events.filter_map(position).collect() };
+        all.iter().rev().take(limit).map(|(_, key)| key.clone()).collect()
     }
+}
+
+fn position((key, entry): (&Key, &Entry)) -> Option<(Revision, Key)> {
+    static OF_REMOVED: LazyLock<String> = LazyLock::new(|| prefix(removed()));
+    (!key.name.starts_with(&*OF_REMOVED)).then(|| (entry.revision, key.clone()))
 }
 
 /// The newest events of all objects, including removed ones, newest first. `newest`: from the view's [`EventIndex`]. Older
@@ -187,4 +203,36 @@ fn prefix(uid: Uid) -> String {
 /// Keys sort by number. The 12 hexadecimal digits last longer than any cluster.
 fn key(uid: Uid, number: u64) -> Key {
     Key { collection: COLLECTION.into(), name: format!("{}{number:012x}", prefix(uid)).into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn the_bounded_index_agrees_with_a_full_pass() {
+        let (mut index, mut all) = (EventIndex::default(), BTreeMap::new());
+        let key =
+            |revision: u64| Key { collection: COLLECTION.into(), name: format!("{revision:06}").into() };
+        let count = 3 * INDEXED_MAX as u64;
+        // A start reads events in the order of their keys, not of their revisions.
+        for revision in (0..count).map(|number| number * 7919 % count) {
+            let entry = Entry { value: Bytes::new(), create_revision: revision, revision };
+            index.update(&key(revision), None, Some(&entry));
+            all.insert(key(revision), entry);
+        }
+        assert_eq!(index.newest.len(), INDEXED_MAX);
+        for deleted in [0, 3500, 2000] {
+            for _ in 0..deleted {
+                let (key, entry) = all.pop_last().expect("an event");
+                index.update(&key, Some(&entry), None);
+            }
+            for limit in [1, 1000, INDEXED_MAX + 1, usize::MAX] {
+                let expected: Vec<Key> = all.keys().rev().take(limit).cloned().collect();
+                assert_eq!(index.newest(limit, all.iter()), expected, "{limit} after {deleted}");
+            }
+        }
+    }
 }

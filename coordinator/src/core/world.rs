@@ -11,7 +11,7 @@ use raft_store::{Entry, Key, Store, View};
 use tokio::sync::watch;
 
 use super::error::WatchStop;
-use super::events::{EventIndex, is_event};
+use super::events::{self, EventIndex, is_event};
 use super::routing::Routes;
 
 /// A follower without a leader, or with a watch that was interrupted, looks at the store again at this
@@ -128,8 +128,9 @@ impl WorldFeed {
 
     /// The view of the current world, and the keys of its newest events.
     pub(super) fn newest_events(&self, limit: usize) -> (View, Vec<Key>) {
-        let (view, events) = &*self.shown.lock();
-        (view.clone().expect("a feed begins with a view"), events.newest(limit))
+        let (view, index) = &*self.shown.lock();
+        let view = view.as_ref().expect("a feed begins with a view");
+        (view.clone(), index.newest(limit, view.list(events::COLLECTION, "")))
     }
 
     pub fn current(&self) -> World {

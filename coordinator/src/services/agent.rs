@@ -1,6 +1,7 @@
 //! `AgentService`: the heartbeats, assignments and reports of nodes. A node can speak only for itself.
 
 use std::collections::BTreeSet;
+use std::future::ready;
 use std::time::Duration;
 
 use pvc_identity::{Secret, Vault};
@@ -15,15 +16,18 @@ use pvc_proto::internal::v1::{
     Assignments, CephAccess, Coordinator, HeardNode, HeartbeatRequest, HeartbeatResponse, Hypervisors,
     LeaveNodeRequest, LeaveNodeResponse, LoadOfNode, NodePools, RenewTransferRequest, RenewTransferResponse,
     ReportGuardRequest, ReportGuardResponse, ReportLeasesRequest, ReportLeasesResponse, ReportPrimaryRequest,
-    ReportPrimaryResponse, ReportRequest, ReportResponse, WatchAssignmentsRequest, WorkProgress,
+    ReportPrimaryResponse, ReportRequest, ReportResponse, StreamedCall, StreamedReply,
+    WatchAssignmentsRequest, WorkProgress,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::answers::{Answers, answers};
-use super::caller::Caller;
+use super::call_stream;
+use super::caller::{Caller, Identified};
 use super::objects::Reply;
 use super::shared::{Shared, checked_request_id, load_view, name, refuse};
 
+use crate::auth_layer::HEARTBEAT;
 use crate::core::ceph::{CephKeys, KEYS_OWNER};
 use crate::core::{self, Heartbeat, Load, Progress};
 use crate::status;
@@ -33,17 +37,12 @@ const GUESTS_MAX: usize = 10_000;
 
 pub struct Agents(pub Shared);
 
-#[tonic::async_trait]
-impl AgentService for Agents {
-    async fn renew_transfer(&self, request: Request<RenewTransferRequest>) -> Reply<RenewTransferResponse> {
-        let task = name("task", "task", &request.get_ref().task)?;
-        self.0.submit(&Caller::of(&request)?, pvc_model::Command::RenewTransfer { task }, "").await?;
-        Ok(Response::new(RenewTransferResponse {}))
-    }
-
-    async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> Reply<HeartbeatResponse> {
-        let caller = Caller::of(&request)?;
-        let request = request.into_inner();
+impl Agents {
+    fn acknowledge(
+        &self,
+        caller: &Identified,
+        request: HeartbeatRequest,
+    ) -> Result<HeartbeatResponse, Status> {
         let node = name("node", "node", &request.node)?;
         caller.must_be_node(&node)?;
         let at = FieldPath::new("heartbeat");
@@ -72,7 +71,29 @@ impl AgentService for Agents {
                 .heartbeats()
                 .note_clock(&node, request.clock_ms.saturating_sub_unsigned(self.0.wall_now().0));
         }
-        Ok(Response::new(acknowledgement(ack)))
+        Ok(acknowledgement(ack))
+    }
+}
+
+#[tonic::async_trait]
+impl AgentService for Agents {
+    async fn renew_transfer(&self, request: Request<RenewTransferRequest>) -> Reply<RenewTransferResponse> {
+        let task = name("task", "task", &request.get_ref().task)?;
+        self.0.submit(&Caller::of(&request)?, pvc_model::Command::RenewTransfer { task }, "").await?;
+        Ok(Response::new(RenewTransferResponse {}))
+    }
+
+    async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> Reply<HeartbeatResponse> {
+        self.acknowledge(&Identified::of(&request)?, request.into_inner()).map(Response::new)
+    }
+
+    type HeartbeatsStream = Answers<StreamedReply>;
+
+    async fn heartbeats(&self, request: Request<Streaming<StreamedCall>>) -> Reply<Self::HeartbeatsStream> {
+        let agents = Agents(self.0.clone());
+        Ok(call_stream::serve(&self.0, HEARTBEAT, request, move |caller, beat| {
+            ready(agents.acknowledge(&caller, beat))
+        }))
     }
 
     type WatchAssignmentsStream = Answers<Assignments>;

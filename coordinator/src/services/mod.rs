@@ -10,6 +10,7 @@ mod authority;
 pub mod authz;
 mod backup;
 mod ca_expiry;
+mod call_stream;
 mod caller;
 pub(crate) mod certificate;
 mod cluster;

@@ -11,18 +11,21 @@
 //! The proof alone is not enough, because a coordinator that was removed still has the key for it.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use pvc_model::feature::PROVEN_COORDINATORS;
 use pvc_model::{Name, World};
 use pvc_proto::internal::v1::raft_service_server::RaftService;
-use pvc_proto::internal::v1::{RaftCall, RaftReply, SnapshotChunk};
+use pvc_proto::internal::v1::{RaftCall, RaftReply, SnapshotChunk, StreamedCall, StreamedReply};
 use raft_store::{RpcError, Standing};
 use tokio_util::io::StreamReader;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::answers::Answers;
+use super::call_stream;
 use super::caller::Identified as Caller;
 use super::objects::Reply;
 use super::shared::Shared;
@@ -35,6 +38,8 @@ use crate::status;
 /// calls are urgent.
 const NEWEST_WITHIN: Duration = Duration::from_millis(500);
 
+const CALL: &str = "/pvc.internal.v1.RaftService/Call";
+
 pub struct Raft(pub Shared);
 
 /// The addressing of a call.
@@ -46,6 +51,20 @@ struct Called<'a> {
 }
 
 impl Raft {
+    async fn answer(
+        &self,
+        caller: &Caller,
+        metadata: &MetadataMap,
+        call: RaftCall,
+    ) -> Result<RaftReply, Status> {
+        let RaftCall { cluster_id, target, from, .. } = &call;
+        self.check(caller, Called { cluster_id, target: *target, from: *from, metadata }).await?;
+        let kind =
+            kind_of(call.kind).ok_or_else(|| Status::unimplemented(format!("no call {}", call.kind)))?;
+        let payload = self.0.core.store().handle(call.from, kind, call.payload).await;
+        Ok(RaftReply { payload: payload.map_err(|e| failed(&e))? })
+    }
+
     /// Fails if the caller is not the member that the call names as its sender.
     async fn check(&self, caller: &Caller, called: Called<'_>) -> Result<(), Status> {
         let Called { cluster_id, target, from, metadata } = called;
@@ -223,13 +242,18 @@ impl RaftService for Raft {
     async fn call(&self, request: Request<RaftCall>) -> Reply<RaftReply> {
         let caller = Caller::of(&request)?;
         let (metadata, _, call) = request.into_parts();
-        let RaftCall { cluster_id, target, from, .. } = &call;
-        let called = Called { cluster_id, target: *target, from: *from, metadata: &metadata };
-        self.check(&caller, called).await?;
-        let kind =
-            kind_of(call.kind).ok_or_else(|| Status::unimplemented(format!("no call {}", call.kind)))?;
-        let payload = self.0.core.store().handle(call.from, kind, call.payload).await;
-        Ok(Response::new(RaftReply { payload: payload.map_err(|e| failed(&e))? }))
+        self.answer(&caller, &metadata, call).await.map(Response::new)
+    }
+
+    type CallsStream = Answers<StreamedReply>;
+
+    async fn calls(&self, request: Request<Streaming<StreamedCall>>) -> Reply<Self::CallsStream> {
+        let raft = Arc::new(Raft(self.0.clone()));
+        // A caller that needs its proof is refused here, and shows it in a unary call.
+        Ok(call_stream::serve(&self.0, CALL, request, move |caller, call| {
+            let raft = raft.clone();
+            async move { raft.answer(&caller, &MetadataMap::new(), call).await }
+        }))
     }
 
     async fn send_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Reply<RaftReply> {

@@ -61,7 +61,7 @@ impl CoordinatorLink for ClusterLink {
             percent: work.percent.into(),
             text: work.text,
         });
-        let mut request = Request::new(wire::HeartbeatRequest {
+        let request = wire::HeartbeatRequest {
             node: heartbeat.node.to_string(),
             session: heartbeat.session,
             sequence: heartbeat.sequence,
@@ -72,9 +72,8 @@ impl CoordinatorLink for ClusterLink {
             store: heartbeat.store.as_ref().map(Into::into),
             heard: heartbeat.heard.iter().map(heard).collect(),
             clock_ms: jiff::Timestamp::now().as_millisecond(),
-        });
-        request.set_timeout(deadline);
-        let ack = self.client().heartbeat(request).await.map_err(|status| failure(&status))?.into_inner();
+        };
+        let ack = self.cluster.heartbeat(request, deadline).await.map_err(|status| failure(&status))?;
         Ok(HeartbeatAck {
             sequence: ack.sequence,
             term: ack.term,

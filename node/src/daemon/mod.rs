@@ -121,7 +121,11 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     let lease = Lease::default();
     let incarnation = Incarnation::load(&config.data_dir.join("incarnation"), &config.cluster_id)?;
     let known = KnownCoordinators::new(config.coordinators.iter().map(|c| c.node.as_str()));
-    let cluster = coordinators(&config, &tls, KeepAlive::ASSIGNMENTS, None);
+    let keep_alive = match config.role {
+        Role::Coordinator => KeepAlive::ASSIGNMENTS,
+        Role::Hypervisor => KeepAlive::HYPERVISOR_ASSIGNMENTS,
+    };
+    let cluster = coordinators(&config, &tls, keep_alive, None);
     // Heartbeats use connections of their own, so that other traffic does not delay them. If a coordinator answers
     // late, they use others at the same time.
     let pulse = coordinators(&config, &tls, KeepAlive::NODE, Some(heartbeat::ANSWER_SOON));

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+mod call_streams;
 mod certificates;
 mod daemon;
 #[allow(dead_code, reason = "chaos-tests and benches use the rest of it")]
