@@ -1,5 +1,5 @@
 //! The processor that a VM sees. On equal hosts it is the hosts' own. Otherwise it is the newest model that all of them
-//! have, so that the VM can move to each of them while it runs.
+//! have, with their common flags against vulnerabilities, so that the VM can move to each of them while it runs.
 
 use std::collections::BTreeSet;
 
@@ -53,38 +53,79 @@ const MODELS: [&str; 41] = [
     "EPYC-Genoa",
 ];
 
+/// Flags with which a guest defends itself against vulnerabilities of the processor, does so at less cost, or learns that it need
+/// not. Many came with microcode updates, so the models lack them.
+pub const MITIGATION_FLAGS: [&str; 27] = [
+    "amd-no-ssb",
+    "amd-psfd",
+    "amd-ssbd",
+    "amd-stibp",
+    "arch-capabilities",
+    "auto-ibrs",
+    "bhi-ctrl",
+    "fb-clear",
+    "fbsdp-no",
+    "flush-l1d",
+    "gds-no",
+    "ibpb",
+    "ibrs",
+    "ibrs-all",
+    "md-clear",
+    "mds-no",
+    "pcid",
+    "psdp-no",
+    "rdctl-no",
+    "rfds-clear",
+    "rfds-no",
+    "sbdr-ssdp-no",
+    "spec-ctrl",
+    "ssbd",
+    "stibp",
+    "taa-no",
+    "virt-ssbd",
+];
+
+/// A processor that all hosts of a VM can offer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Baseline {
+    /// Empty: the host's own processor, or what the VM's spec says.
+    pub model: String,
+    pub flags: Vec<String>,
+}
+
 /// None: the model is not one that a VM gets by itself.
 pub fn rank(model: &str) -> Option<usize> {
     MODELS.iter().position(|known| *known == model)
 }
 
-/// The model for a VM that is about to start. Empty: the host's own processor, or what the VM's spec says.
-pub fn choose(world: &World, spec: &VmSpec) -> String {
+/// The processor for a VM that is about to start.
+pub fn choose(world: &World, spec: &VmSpec) -> Baseline {
     if !spec.cpu_model.is_empty() || !spec.raw_xml.is_empty() {
-        return String::new();
+        return Baseline::default();
     }
     if spec.node_limit.is_empty() {
-        return world.common.cpu_model.get_or_init(|| of_allowed_nodes(world, spec)).clone();
+        return world.common.cpu.get_or_init(|| of_allowed_nodes(world, spec).unwrap_or_default()).clone();
     }
-    of_allowed_nodes(world, spec)
+    of_allowed_nodes(world, spec).unwrap_or_default()
 }
 
-fn of_allowed_nodes(world: &World, spec: &VmSpec) -> String {
+fn of_allowed_nodes(world: &World, spec: &VmSpec) -> Option<Baseline> {
     let may_run = |node: &&Node| {
         let allowed = spec.node_limit.is_empty() || spec.node_limit.contains(&node.meta.name);
         allowed && node.status.reachability != Reachability::NeverSeen
     };
     let nodes = world.nodes.values().map(|node| &**node).filter(may_run);
     let hosts: Vec<&NodeFacts> = nodes.map(|node| &node.status.facts).collect();
-    let Some((first, rest)) = hosts.split_first() else { return String::new() };
+    let (first, rest) = hosts.split_first()?;
     // A node with an older version of PVC tells nothing.
     if hosts.iter().any(|host| host.cpu.is_empty()) || rest.iter().all(|host| host.cpu == first.cpu) {
-        return String::new();
+        return None;
     }
-    let common: BTreeSet<&String> = rest.iter().fold(first.cpu_models.iter().collect(), |common, host| {
-        common.into_iter().filter(|model| host.cpu_models.contains(*model)).collect()
-    });
-    common.into_iter().max_by_key(|model| rank(model)).cloned().unwrap_or_default()
+    let common = |of: fn(&NodeFacts) -> &BTreeSet<String>| {
+        of(first).iter().filter(move |name| rest.iter().all(|host| of(host).contains(*name)))
+    };
+    let model = common(|host| &host.cpu_models).max_by_key(|model| rank(model))?.clone();
+    Some(Baseline { model, flags: common(|host| &host.cpu_flags).cloned().collect() })
 }
 
 #[cfg(test)]
@@ -108,7 +149,7 @@ mod tests {
             for (node, facts) in names.iter().zip(hosts) {
                 c.tells_facts(node, NodeFacts::clone(facts));
             }
-            choose(&c.world, spec)
+            choose(&c.world, spec).model
         };
         assert_eq!(chosen(&[&haswell, &haswell], &spec()), "", "the host's own");
         assert_eq!(chosen(&[&haswell, &skylake, &skylake], &spec()), "Haswell-noTSX");
@@ -118,5 +159,18 @@ mod tests {
         assert_eq!(chosen(&[&haswell, &skylake, &skylake], &limited), "");
         let own = VmSpec { cpu_model: "Penryn".into(), ..spec() };
         assert_eq!(chosen(&[&haswell, &skylake], &own), "");
+    }
+
+    #[test]
+    fn a_flag_that_one_host_lacks_takes_no_other_away() {
+        let with = |cpu, flags: &[&str]| NodeFacts {
+            cpu_flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
+            ..host(cpu, &["Broadwell"])
+        };
+        let mut c = Cluster::of(&["hv1", "hv2"]);
+        c.tells_facts("hv1", with("Broadwell 12", &["flush-l1d", "md-clear", "ssbd"]));
+        c.tells_facts("hv2", with("Broadwell 34", &["md-clear", "ssbd"]));
+        let flags = vec!["md-clear".to_owned(), "ssbd".to_owned()];
+        assert_eq!(choose(&c.world, &spec()), Baseline { model: "Broadwell".into(), flags });
     }
 }

@@ -124,6 +124,8 @@ pub struct NodeFacts {
     pub cpu: String,
     /// The processor models that its guests can have.
     pub cpu_models: BTreeSet<String>,
+    /// Those of `cpu::MITIGATION_FLAGS` that its guests can have.
+    pub cpu_flags: BTreeSet<String>,
     /// The image for new hosts that it has, such as "Debian 13, pvcd 0.1.0". Empty: none.
     pub new_host_image: String,
     pub ceph: CephFacts,

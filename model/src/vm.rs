@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cpu::Baseline;
 use crate::disk_move::DiskMove;
 pub use crate::mac::{Mac, MacError};
 use crate::name::Name;
@@ -445,8 +446,8 @@ pub struct Vm {
     pub waits: Option<Waiting>,
     /// The versioned machine type that the VM got at its first start. Empty: each host uses its newest.
     pub machine_type: String,
-    /// The processor model that the VM got at its last start. Empty: the host's own, or the one in its spec.
-    pub cpu_model: String,
+    /// The processor that the VM got at its last start.
+    pub cpu: Baseline,
     /// Disks that its spec no longer has, but perhaps its guest.
     pub leaving_disks: Vec<LeavingDisk>,
     pub disk_move: Option<Box<DiskMove>>,
@@ -470,13 +471,16 @@ pub struct Waiting {
 }
 
 impl Vm {
-    /// The spec with which a host starts the guest. `copies_cpu`: the guest would otherwise get the host's own processor.
-    pub fn start_spec(&self, copies_cpu: bool) -> VmSpec {
-        let mut spec = self.spec.clone();
-        if copies_cpu && spec.cpu_model.is_empty() {
-            spec.cpu_model.clone_from(&self.cpu_model);
+    /// The spec and the CPU flags with which a host starts the guest. `copies_cpu`: the guest would otherwise get the host's own
+    /// processor.
+    pub fn start_spec(&self, copies_cpu: bool) -> (VmSpec, Vec<String>) {
+        if copies_cpu && self.spec.cpu_model.is_empty() {
+            return (
+                VmSpec { cpu_model: self.cpu.model.clone(), ..self.spec.clone() },
+                self.cpu.flags.clone(),
+            );
         }
-        spec
+        (self.spec.clone(), Vec::new())
     }
 
     /// A newly defined VM. It is off and not placed. `incarnation`: the cluster's present incarnation.
@@ -500,7 +504,7 @@ impl Vm {
             confirmed: incarnation,
             waits: None,
             machine_type: String::new(),
-            cpu_model: String::new(),
+            cpu: Baseline::default(),
             leaving_disks: Vec::new(),
             disk_move: None,
             cloud_init_result: None,

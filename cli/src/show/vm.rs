@@ -204,7 +204,8 @@ fn up_to<T: PartialOrd + Copy>(now: T, most: T, show: impl Fn(T) -> String) -> S
 fn cpu_model(spec: &VmSpec, status: &VmStatus) -> String {
     match (spec.cpu_model.as_str(), status.cpu_model.as_str()) {
         ("", "") => "the host's".to_owned(),
-        ("", common) => format!("{common}, which all nodes have"),
+        ("", common) if status.cpu_flags.is_empty() => format!("{common}, which all nodes have"),
+        ("", common) => format!("{common} with {}, which all nodes have", status.cpu_flags.join(", ")),
         (own, _) => own.to_owned(),
     }
 }

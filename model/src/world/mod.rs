@@ -53,7 +53,7 @@ crate::collections!(define);
 pub(crate) struct Common {
     pub pools: OnceLock<PoolSummary>,
     pub machines: OnceLock<Vec<String>>,
-    pub cpu_model: OnceLock<String>,
+    pub cpu: OnceLock<crate::cpu::Baseline>,
 }
 
 impl World {

@@ -9,6 +9,7 @@ use pvc_model::disk_move::DiskMoveReport;
 use pvc_model::guard::Isolation;
 use pvc_model::network::Attachment;
 use pvc_model::nic::Nic;
+use pvc_model::node::NodeFacts;
 use pvc_model::vm::Observed;
 use pvc_model::volume::Volume;
 use pvc_model::written::clip;
@@ -30,6 +31,8 @@ use crate::storage::DiskSource;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The leader may process a long list of guests in several steps. It asks for the list until it has all of them.
 const COUNT_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+const SAME_FACTS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Limits for the stalled VMs in the node's facts, which must fit into one stored object.
 const STALLED_MAX: usize = 500;
@@ -355,11 +358,13 @@ impl Agent {
             {
                 return Done::Guest(uid, GuestDone::Stalled(error.to_string()));
             }
+            let (spec, cpu_flags) = vm.start_spec(deps.settings.virt_type == VirtType::Kvm);
             let spec = GuestSpec {
                 uid,
                 name: vm.meta.name.clone(),
                 stamp: stamp_of(&vm),
-                spec: vm.start_spec(deps.settings.virt_type == VirtType::Kvm),
+                spec,
+                cpu_flags,
                 disks,
                 nics,
                 seed: seed_disk,
@@ -485,10 +490,18 @@ impl Agent {
         }
     }
 
+    /// A leader of an earlier release drops the facts that it does not know. It gets the same ones only now and then.
+    fn has_new_facts(&self) -> bool {
+        let is_recent =
+            |(facts, at): &(NodeFacts, Instant)| *facts == self.facts && at.elapsed() < SAME_FACTS_INTERVAL;
+        let may_be_dropped =
+            self.view.level < feature::OURS.newest && self.accepted_facts.as_ref().is_some_and(is_recent);
+        !may_be_dropped && self.view.node.as_ref().is_none_or(|node| node.status.facts != self.facts)
+    }
+
     /// Sends everything that has changed to the leader, in one report.
     pub(super) async fn report(&mut self) -> Result<(), LinkError> {
-        let stored = self.view.node.as_ref().map(|n| &n.status.facts);
-        let facts = (stored != Some(&self.facts)).then(|| self.facts.clone());
+        let facts = self.has_new_facts().then(|| self.facts.clone());
         let untaken = self.volume_reports.values().filter(|said| said.taken.is_none());
         let volumes: Vec<_> = untaken.map(|said| said.report.clone()).collect();
         let nothing_new =
@@ -501,8 +514,11 @@ impl Agent {
         if count.is_some() {
             self.counted_at = Some(Instant::now());
         }
-        match self.send(vms, volumes, facts, count).await {
+        match self.send(vms, volumes, facts.clone(), count).await {
             Ok(revision) => {
+                if let Some(facts) = facts {
+                    self.accepted_facts = Some((facts, Instant::now()));
+                }
                 // The report carried all volume reports that had not been accepted: none is added while it is under
                 // way.
                 for said in self.volume_reports.values_mut() {

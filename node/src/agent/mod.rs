@@ -190,6 +190,8 @@ pub struct Agent {
     volumes_wait: BTreeMap<Uid, Instant>,
     payload: Arc<Mutex<HeartbeatPayload>>,
     facts: NodeFacts,
+    /// The facts that a leader last accepted, and when.
+    accepted_facts: Option<(NodeFacts, Instant)>,
     reported_at: Option<(Revision, Instant)>,
     unknown_guests: Vec<Uid>,
     /// How guests have ended since the last check.
@@ -236,6 +238,7 @@ impl Agent {
             volumes_wait: BTreeMap::new(),
             payload: Arc::default(),
             facts: NodeFacts::default(),
+            accepted_facts: None,
             reported_at: None,
             unknown_guests: Vec::new(),
             endings: BTreeMap::new(),
@@ -378,7 +381,6 @@ impl Agent {
                 facts_at = Instant::now() + Duration::from_secs(60);
             }
             self.facts.network_health.clone_from(&network_health.borrow_and_update());
-            // An earlier leader would drop them, and get the same report again and again.
             if let Some(own) = &*addresses.borrow_and_update()
                 && self.view.level >= pvc_model::feature::HOST_NETWORKS
             {
@@ -479,6 +481,7 @@ impl Agent {
                 facts.machines = host.machines.into_iter().collect();
                 facts.cpu = host.cpu;
                 facts.cpu_models = host.cpu_models.into_iter().collect();
+                facts.cpu_flags = host.cpu_flags.into_iter().collect();
                 facts.problem.clear();
             }
             Err(error) => facts.problem = error.to_string(),

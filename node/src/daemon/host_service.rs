@@ -125,6 +125,7 @@ impl HostCalls {
             disks.push(ResolvedDisk::new(disk, source));
         }
         let settings = &self.0.settings.agent;
+        let (spec, cpu_flags) = vm.start_spec(settings.virt_type == VirtType::Kvm);
         Ok(GuestSpec {
             uid: vm.uid(),
             name: vm.meta.name.clone(),
@@ -133,7 +134,8 @@ impl HostCalls {
                 boot_generation: vm.boot_generation,
                 spec_generation: vm.spec_generation,
             },
-            spec: vm.start_spec(settings.virt_type == VirtType::Kvm),
+            spec,
+            cpu_flags,
             disks,
             nics: vm.spec.nics.iter().filter_map(|nic| GuestNic::of(nic, None)).collect(),
             seed: settings.seed(&vm),

@@ -180,6 +180,8 @@ pub struct GuestSpec {
     pub virt_type: VirtType,
     /// The machine type with its version. Empty: the newest one of this host.
     pub machine_type: String,
+    /// Added to `spec.cpu_model`.
+    pub cpu_flags: Vec<String>,
 }
 
 /// How a guest is migrated.
@@ -264,6 +266,8 @@ pub struct HostFacts {
     pub cpu: String,
     /// The processor models that guests can have.
     pub cpu_models: Vec<String>,
+    /// The flags against processor vulnerabilities that guests can have.
+    pub cpu_flags: Vec<String>,
 }
 
 /// What a guest has used since its start on this host, and its present memory.

@@ -27,10 +27,16 @@ pub async fn what_can_not_run_is_told(libvirt: &Libvirt, good: &GuestSpec) {
         .fits(&document("<cpu><topology sockets='1' cores='3' threads='1'/></cpu>"))
         .await
         .expect("made to fit");
+    let with_flag = |flag: &str| GuestSpec {
+        cpu_flags: vec![flag.to_owned()],
+        ..with(VmSpec { cpu_model: "Nehalem".to_owned(), ..good.spec.clone() })
+    };
+    libvirt.fits(&with_flag("md-clear")).await.expect("a model takes a flag");
     let nonsense = VmSpec { cpu_model: "Nonsense".to_owned(), ..good.spec.clone() };
     let unknown = GuestSpec { machine_type: "pc-i440fx-99.0".to_owned(), ..good.clone() };
     for (guest, why) in [
         (with(nonsense), "Unknown CPU model Nonsense"),
+        (with_flag("no-such-flag"), "no-such-flag"),
         (unknown, "does not support machine type"),
         (kernel("/usr/bin/no-such-kernel"), "there is no kernel /usr/bin/no-such-kernel"),
         (document("<features><nonsense/></features>"), "nonsense"),

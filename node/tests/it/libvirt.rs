@@ -34,6 +34,7 @@ fn guest(number: u128) -> GuestSpec {
         console_log: "/dev/null".into(),
         virt_type: VirtType::Qemu,
         machine_type: String::new(),
+        cpu_flags: Vec::new(),
     }
 }
 

@@ -130,6 +130,7 @@ fn guest(home: &Path, machine: Machine, nic: GuestNic) -> GuestSpec {
         console_log: home.join("console.log"),
         virt_type: VirtType::Qemu,
         machine_type: String::new(),
+        cpu_flags: Vec::new(),
     }
 }
 

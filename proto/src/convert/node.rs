@@ -140,6 +140,7 @@ impl From<&NodeFacts> for v1::NodeStatus {
             listen_address: facts.listen_address.map(|address| address.to_string()).unwrap_or_default(),
             cpu: facts.cpu.clone(),
             cpu_models: facts.cpu_models.iter().cloned().collect(),
+            cpu_flags: facts.cpu_flags.iter().cloned().collect(),
             ..v1::NodeStatus::default()
         }
     }
@@ -188,6 +189,7 @@ pub fn node_facts(wire: &v1::NodeStatus) -> NodeFacts {
         listen_address: wire.listen_address.parse().ok(),
         cpu: wire.cpu.clone(),
         cpu_models: wire.cpu_models.iter().cloned().collect(),
+        cpu_flags: wire.cpu_flags.iter().cloned().collect(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! VMs in their stored form.
 
+use pvc_model::cpu::Baseline;
 use pvc_model::phase;
 use pvc_model::vm::{
     LeavingDisk, Migration, MigrationPhase, Observed, ObservedPhase, Placement, Power, Waiting,
@@ -52,7 +53,8 @@ pub(super) fn without_spec(vm: &Vm) -> v1::Vm {
                 since: Some(wire_time(waits.since)),
             }),
             machine_type: vm.machine_type.clone(),
-            cpu_model: vm.cpu_model.clone(),
+            cpu_model: vm.cpu.model.clone(),
+            cpu_flags: vm.cpu.flags.clone(),
             cloud_init: vm.cloud_init_result.as_ref().map(Into::into),
             disk_move: vm.disk_move.as_deref().map(Into::into),
             ..v1::VmStatus::default()
@@ -209,7 +211,7 @@ impl TryFrom<&v1::Vm> for Vm {
             confirmed: wire.confirmed,
             waits: status.waits.as_ref().map(|w| waiting(&part("waits"), w)).transpose()?,
             machine_type: status.machine_type.clone(),
-            cpu_model: status.cpu_model.clone(),
+            cpu: Baseline { model: status.cpu_model.clone(), flags: status.cpu_flags.clone() },
             cloud_init_result: cloud_init_result(status.cloud_init.as_ref()),
             disk_move: status
                 .disk_move

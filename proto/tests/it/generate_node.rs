@@ -26,7 +26,7 @@ prop_compose! {
         problems in proptest::collection::btree_map(text(), text(), 0..3),
         (repairs, last_repair) in (any::<u64>(), text()),
         machines in proptest::collection::btree_set(text(), 0..3),
-        (cpu, cpu_models) in (text(), proptest::collection::btree_set(text(), 0..3)),
+        (cpu, [cpu_models, cpu_flags]) in (text(), proptest::array::uniform2(proptest::collection::btree_set(text(), 0..3))),
         pool_directories in proptest::collection::btree_map(name(), text(), 0..3),
         pools in proptest::collection::btree_map(name(), (text(), text()), 0..3),
         stalled in proptest::collection::btree_map(uid(), text(), 0..3),
@@ -58,6 +58,7 @@ prop_compose! {
             new_host_image,
             cpu,
             cpu_models,
+            cpu_flags,
         }
     }
 }

@@ -225,7 +225,8 @@ prop_compose! {
         flags in any::<[bool; 3]>(),
         off_grace_seconds in any::<u32>(),
         task in option::of(name()),
-        (waits, machine_type, cpu_model, disk_move) in (option::of(waiting()), text(), text(), option::of(disk_move())),
+        (waits, machine_type, disk_move) in (option::of(waiting()), text(), option::of(disk_move())),
+        cpu in (text(), vec(text(), 0..3)).prop_map(|(model, flags)| pvc_model::cpu::Baseline { model, flags }),
         leaving_disks in vec((name(), uid()).prop_map(|(volume, removal)| LeavingDisk { volume, removal }), 0..3),
         cloud_init_result in option::of(option::of(text()).prop_map(|output| output.map_or(CloudInitResult::Succeeded, CloudInitResult::Failed))),
     ) -> Vm {
@@ -234,7 +235,7 @@ prop_compose! {
         Vm {
             meta, spec, desired, placement, observed, migration: migration.map(Box::new), migrated_from, boot_generation,
             spec_generation, intent, release, off_grace_seconds, task, deleting, delete_volumes, confirmed,
-            waits, machine_type, cpu_model, leaving_disks, cloud_init_result, disk_move: disk_move.map(Box::new),
+            waits, machine_type, cpu, leaving_disks, cloud_init_result, disk_move: disk_move.map(Box::new),
         }
     }
 }

@@ -51,6 +51,7 @@ fn node() {
             new_host_image: String::new(),
             cpu: String::new(),
             cpu_models: Default::default(),
+            cpu_flags: Default::default(),
         },
         fence: None,
         fences: 0,

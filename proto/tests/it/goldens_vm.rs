@@ -119,7 +119,7 @@ fn vm() {
         confirmed: 0,
         waits: None,
         machine_type: String::new(),
-        cpu_model: String::new(),
+        cpu: Default::default(),
         leaving_disks: Vec::new(),
         disk_move: None,
         cloud_init_result: None,

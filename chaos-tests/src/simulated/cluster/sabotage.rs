@@ -192,6 +192,7 @@ async fn second_start(fixture: &Fixture) {
         console_log: "/console/a.log".into(),
         virt_type: VirtType::Qemu,
         machine_type: String::new(),
+        cpu_flags: Vec::new(),
     };
     if let Some(place) = idle {
         drop(guests.hypervisor(&place.node()).start(&spec).await);

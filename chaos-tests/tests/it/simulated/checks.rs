@@ -61,6 +61,7 @@ async fn guest(sim: &SimContext, uid: u128, volume: u128) -> GuestSpec {
         console_log: "/console/a.log".into(),
         virt_type: VirtType::Qemu,
         machine_type: String::new(),
+        cpu_flags: Vec::new(),
     }
 }
 

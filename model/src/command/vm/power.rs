@@ -45,7 +45,7 @@ pub(in crate::command) fn started(world: &World, old: &Vm, node: Option<&Name>) 
     refuse_copied_disks(world, old)?;
     let mut vm = Vm::clone(old);
     settle_machine(world, &mut vm);
-    vm.cpu_model = cpu::choose(world, &vm.spec);
+    vm.cpu = cpu::choose(world, &vm.spec);
     vm.placement = Some(choose_placement(world, &vm, node)?);
     vm.desired = Power::On;
     vm.release = false;

@@ -188,6 +188,7 @@ async fn boot_by_hand(lab: &Lab, node: &str, vm: &pvc_model::Vm, epoch: u64) {
         console_log: "/console/x.log".into(),
         virt_type: VirtType::Qemu,
         machine_type: String::new(),
+        cpu_flags: Vec::new(),
     };
     lab.hosts.hypervisor(&name(node)).start(&guest).await.expect("boots");
 }

@@ -30,6 +30,7 @@ fn guest(raw_xml: &str) -> GuestSpec {
         console_log: "/var/log/pvc/web1.log".into(),
         virt_type,
         machine_type: String::new(),
+        cpu_flags: Vec::new(),
     }
 }
 

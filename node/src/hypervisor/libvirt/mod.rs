@@ -13,6 +13,7 @@ mod console;
 mod counters;
 mod disks;
 mod events;
+mod host_cpu;
 mod jobs;
 mod listing;
 mod memory;
@@ -618,7 +619,10 @@ impl Hypervisor for Libvirt {
         self.ask("describe the host", |c| {
             let node = c.get_node_info()?;
             let capabilities = c.get_domain_capabilities(None, Some("x86_64"), None, None, 0);
-            let (cpu, cpu_models) = xml::cpus(&capabilities.unwrap_or_default());
+            let expand = |model: &str| {
+                c.baseline_cpu(&[model], virt::sys::VIR_CONNECT_BASELINE_CPU_EXPAND_FEATURES).ok()
+            };
+            let cpu = host_cpu::HostCpu::read(&capabilities.unwrap_or_default(), expand);
             let version = |v: u32| format!("{}.{}.{}", v / 1_000_000, v / 1000 % 1000, v % 1000);
             Ok(HostFacts {
                 cpus: node.cpus,
@@ -627,8 +631,9 @@ impl Hypervisor for Libvirt {
                 emulator: format!("{} {}", c.get_type()?, version(c.get_hyp_version()?)),
                 hypervisor: format!("libvirt {}", version(c.get_lib_version()?)),
                 machines: xml::machines(&c.get_capabilities()?),
-                cpu,
-                cpu_models,
+                cpu: cpu.name,
+                cpu_models: cpu.models,
+                cpu_flags: cpu.flags,
             })
         })
         .await

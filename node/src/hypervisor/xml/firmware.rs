@@ -76,6 +76,7 @@ mod tests {
             seed: None,
             console_log: "/console/x.log".into(),
             machine_type: String::new(),
+            cpu_flags: Vec::new(),
             virt_type: VirtType::Qemu,
         }
     }

@@ -1,7 +1,5 @@
 //! Reads a guest's live XML, and what PVC has written into it.
 
-use ring::digest;
-
 use super::tree::{self, Element};
 use super::{METADATA_NAMESPACE, METADATA_PREFIX, RenderError, typed};
 use crate::hypervisor::Stamp;
@@ -48,25 +46,6 @@ pub fn machines(capabilities: &str) -> Vec<String> {
     let names = types.filter(|e| e.name() == "machine").map(Element::own_text);
     let versioned = |name: &String| ["pc-i440fx-", "pc-q35-"].iter().any(|family| name.starts_with(family));
     names.filter(versioned).collect()
-}
-
-/// What libvirt's domain capabilities say of the processor: the host's own, as a name and a number for its features, and
-/// the models that guests can have.
-pub fn cpus(domain_capabilities: &str) -> (String, Vec<String>) {
-    let Ok(root) = tree::parse(domain_capabilities) else { return Default::default() };
-    let modes = || root.find("cpu").into_iter().flat_map(Element::elements).filter(|e| e.name() == "mode");
-    let mode = |name| modes().find(|mode| mode.attribute("name") == Some(name));
-    let own = mode("host-model").filter(|mode| mode.attribute("supported") == Some("yes"));
-    let cpu = own.and_then(|own| {
-        let mut features: Vec<&str> = own.elements().filter_map(|e| e.attribute("name")).collect();
-        features.sort_unstable();
-        let sum = digest::digest(&digest::SHA256, features.join(" ").as_bytes());
-        let number: String = sum.as_ref().iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-        Some(format!("{} {number}", own.find("model")?.own_text()))
-    });
-    let models = mode("custom").into_iter().flat_map(Element::elements);
-    let usable = models.filter(|model| model.attribute("usable") == Some("yes")).map(Element::own_text);
-    (cpu.unwrap_or_default(), usable.filter(|model| pvc_model::cpu::rank(model).is_some()).collect())
 }
 
 /// The domain's XML with another stamp; the rest is unchanged.

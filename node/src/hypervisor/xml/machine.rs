@@ -80,6 +80,8 @@ pub(super) fn cpu(guest: &GuestSpec) -> Element {
         ("host-passthrough", VirtType::Kvm) => Element::new("cpu").with("mode", "host-passthrough"),
         (model, VirtType::Kvm | VirtType::Qemu) => named(model, "forbid"),
     };
+    let required = |flag: &String| Element::new("feature").with("policy", "require").with("name", flag);
+    let cpu = guest.cpu_flags.iter().map(required).fold(cpu, Element::child);
     let spec = &guest.spec;
     if spec.os == GuestOs::Linux && !spec.has_topology() {
         return cpu;

@@ -26,7 +26,7 @@ pub use disk::{
     with_ceph, with_copies,
 };
 pub use live::{
-    boot_files, cpus, has_file_disk, machines, read_stamp, with_domain_type, with_stamp, without_cpu_check,
+    boot_files, has_file_disk, machines, read_stamp, with_domain_type, with_stamp, without_cpu_check,
     without_dynamic_labels,
 };
 pub use memory::{memory_snapshot, restored};

@@ -55,6 +55,7 @@ pub(super) fn guest(disks: &[(&str, DiskBus)]) -> GuestSpec {
         console_log: "/var/log/pvc/web1.log".into(),
         virt_type: VirtType::Kvm,
         machine_type: String::new(),
+        cpu_flags: Vec::new(),
     }
 }
 
