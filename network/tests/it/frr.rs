@@ -189,5 +189,6 @@ async fn sessions_outlive_changes_and_a_daemon_that_starts_anew_is_configured() 
     lab.hosts[1].frr.restart_daemon("bgpd").await;
     until("its sessions are back", || established(&lab, 1).0 == 3).await;
     until("it is as it was told", || lab.hosts[1].is_settled()).await;
-    assert!(lab.hosts[1].health.borrow().repairs > 0, "that is told of");
+    // The sessions may be back before the pass has ended.
+    until("the repair is reported", || lab.hosts[1].health.borrow().repairs > 0).await;
 }
