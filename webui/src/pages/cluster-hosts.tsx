@@ -133,7 +133,9 @@ export function NewHosts() {
                 Disks: column.long(({ hardware }) =>
                   hardware?.disks
                     ?.map((disk) =>
-                      [disk.name, disk.serial, bytes(disk.sizeBytes), disk.used && '(holds data)'].filter(Boolean).join(' '),
+                      [disk.name, disk.serial, bytes(disk.sizeBytes), disk.used && '(holds data)']
+                        .filter(Boolean)
+                        .join(' '),
                     )
                     .join(', '),
                 ),

@@ -69,7 +69,9 @@ function Summary() {
         <div class="stack">
           <Panel
             title="Automatic recovery"
-            tools={<Buttons actions={[disarmed ? clusterActions.arm : clusterActions.disarm, clusterActions.shutDown]} />}
+            tools={
+              <Buttons actions={[disarmed ? clusterActions.arm : clusterActions.disarm, clusterActions.shutDown]} />
+            }
           >
             <p class="in quiet">
               {settings &&
