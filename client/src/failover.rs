@@ -62,6 +62,12 @@ impl FailoverAttempts {
 
     pub fn note(&mut self, address: &str, trouble: Trouble) {
         self.tried.push(address.to_owned());
+        // The refusal of our certificate comes after the handshake, and often shows only as a closed connection.
+        let has_refused =
+            |(other, last): &(String, Trouble)| other == address && matches!(last, Trouble::NotTrusted(_));
+        if matches!(trouble, Trouble::Broken(_)) && self.last.iter().any(has_refused) {
+            return;
+        }
         self.last.retain(|(other, _)| other != address);
         self.last.push((address.to_owned(), trouble));
     }
@@ -147,6 +153,18 @@ mod tests {
             failure.message(),
             "no coordinator answered within 3.0 s: a:1 did not answer; b:1: refused"
         );
+    }
+
+    #[test]
+    fn a_closed_connection_does_not_hide_an_earlier_refusal() {
+        let (refusal, closed) = (Trouble::NotTrusted("unknown CA".into()), Trouble::Broken("closed".into()));
+        let mut attempts = FailoverAttempts::default();
+        attempts.note("a:1", refusal.clone());
+        attempts.note("b:1", closed.clone());
+        assert!(!attempts.is_hopeless());
+        attempts.note("a:1", closed);
+        attempts.note("b:1", refusal);
+        assert_eq!(attempts.failure(Duration::ZERO).message(), "no coordinator can be trusted: unknown CA");
     }
 
     #[test]
