@@ -143,13 +143,14 @@ test-others:
 	PVC_PACKAGES="!$(COMPUTING) $(STORE) $(ON_HOSTS)" $(TEST_ONLY)
 
 # The machine's own release is tested by `test`. The same test programs run here, so that nothing is compiled. Unit tests use no
-# programs of Debian. The Redfish server is installed for the machine's own Python.
+# programs of Debian. The Redfish server is installed for the machine's own Python. xtask's tests share a crate with proto's build
+# script: without them, cargo builds that crate with other settings, and then everything again.
 OTHER_RELEASE := $(shell grep -qs trixie /etc/os-release && echo bookworm || echo trixie)
 test-release: deps
 	$(AS_ROOT) scripts/debian-root.sh bookworm
 	$(AS_ROOT) scripts/debian-root.sh trixie
 	$(AS_ROOT) scripts/in-release.sh $(OTHER_RELEASE) sh -c 'apt-get update -qq && $(TARGET)/debug/pvc-local guest build /run/guest'
-	PVC_PACKAGES="$(ON_HOSTS)" $(CARGO) test --workspace --all-features --locked --test '*' \
+	PVC_PACKAGES="$(ON_HOSTS)" $(CARGO) test --workspace --all-features --locked --test '*' --bin xtask \
 		--config 'target."cfg(unix)".runner = "$(ONLY_PACKAGES) $(if $(AS_ROOT),sudo -E) $(CURDIR)/scripts/in-release.sh $(OTHER_RELEASE)"' \
 		-- --skip redfish::
 
