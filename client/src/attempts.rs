@@ -212,11 +212,14 @@ impl Shared {
         let mut rest = order.iter();
         loop {
             opening.extend(rest.next().map(|address| async move { (address, self.channel(address).await) }));
-            let until = if rest.len() == 0 { deadline } else { deadline.min(Instant::now() + HEAD_START) };
+            let is_last = rest.len() == 0;
+            let limit = if is_last { attempts.connect_limit(HEAD_START) } else { Some(HEAD_START) };
+            let until = limit.map_or(deadline, |limit| deadline.min(Instant::now() + limit));
             match timeout_at(until, opening.next()).await {
                 Ok(None) => return None,
                 Ok(Some((address, Ok(channel)))) => return Some((address, channel)),
                 Ok(Some((address, Err(trouble)))) => self.note(attempts, address, trouble),
+                Err(_) if Instant::now() < deadline && is_last => return None,
                 Err(_) if Instant::now() < deadline => {}
                 Err(_) => {
                     for address in attempts.untried(order.to_vec()) {

@@ -72,6 +72,13 @@ impl FailoverAttempts {
         self.last.push((address.to_owned(), trouble));
     }
 
+    /// How long a round waits for its last connections. None: as long as they take. A coordinator that has answered may know a
+    /// new leader soon. The time doubles with each round, so that a slow connection still opens.
+    pub fn connect_limit(&self, first: Duration) -> Option<Duration> {
+        let has_answered = self.last.iter().any(|(_, trouble)| matches!(trouble, Trouble::Unavailable(_)));
+        has_answered.then(|| first.saturating_mul(1 << self.round.min(8)))
+    }
+
     /// Begins a new round, and returns the pause before it. `jitter` is 0 to 1.
     pub fn next_round(&mut self, jitter: f64) -> Duration {
         let full = BACK_OFF_FIRST.saturating_mul(1 << self.round.min(8)).min(BACK_OFF_MAX);

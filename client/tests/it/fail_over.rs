@@ -143,6 +143,26 @@ async fn a_coordinator_that_is_gone_costs_a_head_start_only() {
 }
 
 #[tokio::test]
+async fn a_dead_leader_at_the_end_of_a_round_does_not_delay_the_next() {
+    let ca = tls::ca();
+    let (sender, mut seen) = mpsc::unbounded_channel();
+    let gone = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let leader = gone.local_addr().unwrap().to_string();
+    let electing = serve(&ca, "hv1", Some(leader.clone()), &sender).await;
+    let over = coordinators(&ca, &[electing, leader], Duration::from_secs(20));
+    let pause = async {
+        seen.recv().await.unwrap();
+        let first = tokio::time::Instant::now();
+        seen.recv().await.unwrap();
+        first.elapsed()
+    };
+    tokio::select! {
+        pause = pause => assert!(pause < Duration::from_millis(1800), "{pause:?}: it was waited for"),
+        answer = revoke(&over) => panic!("{answer:?}"),
+    }
+}
+
+#[tokio::test]
 async fn the_deadline_is_kept() {
     let ca = tls::ca();
     let (_kept, nobody) = dead();
