@@ -153,9 +153,8 @@ fn prepare(
     // Without the URI the source would ask the target for its host name, and would have to resolve it.
     let data = order.data_address.map_or_else(|| order.target_address.clone(), |address| address.to_string());
     params.text(sys::VIR_MIGRATE_PARAM_URI, &format!("tcp://{}", url_host(&data))).map_err(failed)?;
-    if order.data_address.is_some() {
-        params.text(sys::VIR_MIGRATE_PARAM_LISTEN_ADDRESS, &data).map_err(failed)?;
-    }
+    // The address in the target's qemu.conf may be one that the node no longer uses.
+    params.text(sys::VIR_MIGRATE_PARAM_LISTEN_ADDRESS, &data).map_err(failed)?;
     // The target's certificate has only its cluster address. Without this, libvirt 9.0 copies disks with an empty name.
     params.text(sys::VIR_MIGRATE_PARAM_TLS_DESTINATION, &order.target_address).map_err(failed)?;
     params.integer(sys::VIR_MIGRATE_PARAM_PARALLEL_CONNECTIONS, CONNECTIONS).map_err(failed)?;
