@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use pvc_identity::{Alpn, Credentials, ExpectedPeer, Identity, TlsStore};
 use pvc_process::Cmd;
+use tokio::time::Instant;
 
 use crate::bench::{Bench, answers_ping, eventually, guest, nothing_is_left};
 use crate::upstream;
@@ -128,8 +129,15 @@ fn beats(bench: &Bench) -> u64 {
 }
 
 async fn guest_counts_on(bench: &Bench) {
-    let before = beats(bench);
-    eventually("a further heartbeat", SOON, async || (beats(bench) > before).then_some(())).await;
+    let (before, deadline) = (beats(bench), Instant::now() + BOOT_LIMIT);
+    while beats(bench) <= before {
+        if Instant::now() > deadline {
+            let logs = "cd /var/log/libvirt; tail -n 20 g1.log qemu/g1.log libvirtd.log virtlogd.log; ps -eo stat,time,comm";
+            let logs = bench.try_local(&["exec", "hv1", "--", "sh", "-c", logs]).await;
+            panic!("no heartbeat after number {before}:\n{}", logs.unwrap_or_else(|error| error.to_string()));
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// Checks that a BMC's commands affect its own host and no other, and that the BMC works while its host is off.
