@@ -99,12 +99,12 @@ async fn ask_for_all(inner: Arc<Inner>, asker: Asker) {
 }
 
 async fn ask(inner: &Inner) -> Answer {
+    if inner.raft.metrics().borrow_watched().running_state.is_err() {
+        return Err(ReadError::Stopped);
+    }
+    let mut metrics = inner.raft.server_metrics();
     let (leader, node) = {
-        let metrics = inner.raft.metrics();
         let metrics = metrics.borrow_watched();
-        if metrics.running_state.is_err() {
-            return Err(ReadError::Stopped);
-        }
         let leader = metrics.current_leader.ok_or(ReadError::NoLeader)?;
         (leader, metrics.membership_config.membership().get_node(&leader).cloned())
     };
@@ -113,7 +113,12 @@ async fn ask(inner: &Inner) -> Answer {
     }
     let node = node.ok_or(ReadError::NoLeader)?;
     let (target, deadline): (_, Duration) = (node.member(leader), inner.options.timing.append());
-    let answer = inner.caller.call(&target, node.incarnation, RpcKind::ReadIndex, Vec::new(), deadline).await;
+    let answer = tokio::select! {
+        biased;
+        answer = inner.caller.call(&target, node.incarnation, RpcKind::ReadIndex, Vec::new(), deadline) => answer,
+        // Later readers wait for this call. If this member has been elected, its first decision does too.
+        Ok(_) = metrics.wait_until(|now| now.current_leader != Some(leader)) => return Err(ReadError::NoLeader),
+    };
     let answer = answer.map_err(|error| match error {
         TransportError::Remote(reason) => ReadError::Unreachable(reason),
         other => ReadError::Unreachable(other.to_string()),

@@ -58,6 +58,23 @@ async fn a_silent_leader_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reads_do_not_wait_behind_one_that_went_to_a_silent_leader() {
+    let cluster = Cluster::of(3).await;
+    cluster.write(put("a", "1")).await;
+    cluster.settle().await;
+    let id = cluster.leader().await.0.options().me.id;
+    cluster.network.silence(id);
+    for follower in (1..=3).filter(|other| *other != id) {
+        let store = cluster.store(follower);
+        tokio::spawn(async move { store.linearizable().await });
+    }
+    replaced(&cluster, id).await;
+    let elected = Instant::now();
+    cluster.leader().await.0.linearizable().await.unwrap();
+    assert!(elected.elapsed() < patience() / 2, "{:?}", elected.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_follower_alone_deposes_nobody() {
     let cluster = Cluster::of(3).await;
     cluster.write(put("a", "1")).await;

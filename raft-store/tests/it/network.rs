@@ -18,6 +18,8 @@ use tokio::io::AsyncRead;
 struct Wires {
     stores: BTreeMap<MemberId, Store>,
     cut: BTreeSet<MemberId>,
+    /// Calls to these members do not even fail.
+    silent: BTreeSet<MemberId>,
     /// Pairs of members where the first one's connections to the second one are refused, as if no process
     /// were listening.
     refused: BTreeSet<(MemberId, MemberId)>,
@@ -59,6 +61,9 @@ impl Transport for Port {
         assert!(payload.len() <= raft_store::MAX_CALL_BYTES);
         *self.network.0.lock().calls.entry(kind).or_default() += 1;
         tokio::time::sleep(Duration::from_millis(1)).await;
+        if self.network.0.lock().silent.contains(&target.id) {
+            return std::future::pending().await;
+        }
         let store = self.reach(target.id)?;
         let answer = store.handle(self.me, kind, payload).await;
         self.reach(target.id)?;
@@ -94,6 +99,12 @@ impl Network {
 
     pub fn cut(&self, id: MemberId) {
         self.0.lock().cut.insert(id);
+    }
+
+    /// Like the loss of its host's power. It lasts.
+    pub fn silence(&self, id: MemberId) {
+        self.cut(id);
+        self.0.lock().silent.insert(id);
     }
 
     pub fn refuse(&self, from: MemberId, to: MemberId) {
