@@ -41,7 +41,7 @@ impl Audit {
     /// left out.
     pub fn recall(entries: &[(Revision, Bytes)], applied: Revision) -> Result<Audit, CodecError> {
         let mut audit = Audit::default();
-        for (_, encoded) in entries.iter().take_while(|(index, _)| *index <= applied) {
+        for (_, encoded) in entries.iter().rev().skip_while(|(index, _)| *index > applied) {
             let entry: LogEntry = decode::<LogEntryProto>("log entry", encoded.clone())?.entry()?;
             let openraft::EntryPayload::Normal(command) = &entry.payload else { continue };
             let batch: BatchProto = decode("batch", command.0.clone())?;
@@ -49,8 +49,13 @@ impl Audit {
                 continue;
             }
             let at_ms = batch.now_ms;
-            for transaction in batch.transactions()?.iter().filter(|t| t.preconditions.is_empty()) {
-                audit.add(Audited::of(entry.log_id.index(), at_ms, transaction));
+            for transaction in batch.transactions()?.iter().rev().filter(|t| t.preconditions.is_empty()) {
+                if audit.0.len() == AUDIT_MEMORY_COUNT {
+                    return Ok(audit);
+                }
+                if let Some(audited) = Audited::of(entry.log_id.index(), at_ms, transaction) {
+                    audit.0.push_front(audited);
+                }
             }
         }
         Ok(audit)

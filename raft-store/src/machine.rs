@@ -1,6 +1,7 @@
 //! The state machine that openraft drives. It applies entries to the state in memory, and turns checkpoints
 //! into snapshots. Readers and watchers see each change before its proposer gets the answer.
 
+use std::cmp::Ordering;
 use std::io;
 use std::sync::Arc;
 
@@ -89,11 +90,13 @@ impl Shown {
 pub(crate) struct StateMachine {
     state: State,
     shown: Arc<Shown>,
+    /// The last entry that openraft applies again while the store is opened. There are no readers until then.
+    replay_end: Option<Revision>,
 }
 
 impl StateMachine {
-    pub fn new(state: State, shown: Arc<Shown>) -> StateMachine {
-        StateMachine { state, shown }
+    pub fn new(state: State, shown: Arc<Shown>, replay_end: Option<Revision>) -> StateMachine {
+        StateMachine { state, shown, replay_end }
     }
 }
 
@@ -132,7 +135,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let (entry, responder) = item?;
             let step = self.state.apply(&entry)?;
             self.shown.audit.lock().add(step.audited);
-            self.shown.show(&self.state, step.changes.as_ref().map(|changes| changes.events.clone()));
+            let events = step.changes.as_ref().map(|changes| changes.events.clone());
+            match Some(self.state.revision()).cmp(&self.replay_end) {
+                // After each view, the next entry copies the nodes of the trees that it changes.
+                Ordering::Less => {}
+                Ordering::Equal => self.shown.show(&self.state, None),
+                Ordering::Greater => self.shown.show(&self.state, events),
+            }
             self.shown.hub.publish(self.state.revision(), step.changes);
             if let Some(responder) = responder {
                 responder.send(step.applied);

@@ -85,7 +85,7 @@ async fn start(
     let state = checkpoint.clone().unwrap_or_else(|| State::new(&options.cluster_id));
     let hub = Hub::new(options.limits.clone(), state.revision());
     let shown = Arc::new(Shown::new(&state, checkpoint, hub, audit, opened.state.clone()));
-    let machine = StateMachine::new(state, shown.clone());
+    let machine = StateMachine::new(state, shown.clone(), opened.head.committed.map(|id| id.index));
     let config = config(&options)?;
     let seed = options.seed.unwrap_or_else(rand::random);
     let id = options.me.id;
@@ -124,6 +124,7 @@ async fn start(
     let pause = inner.options.pause.as_ref();
     crate::pause::spawn(pause, crate::status::follow(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::status::guard(inner.clone(), inner.closing.subscribe()));
+    crate::pause::spawn(pause, crate::heartbeats::send(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::joint::finish(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::leader_watch::keep(inner.clone(), inner.closing.subscribe()));
     crate::pause::spawn(pause, crate::patience::keep(inner.clone(), inner.closing.subscribe()));

@@ -211,11 +211,8 @@ fn leadership_of(metrics: &Metrics) -> Option<Leadership> {
     (leads && applied).then_some(Leadership { term })
 }
 
-/// Figures that change with every entry are updated at most this often.
-const FIGURES_EVERY: Duration = Duration::from_millis(50);
-
-/// Updates the status until the store stops. Changes of leadership are shown at once, and other figures at
-/// intervals.
+/// Updates the status until the store stops. Changes of leadership are shown at once, and other figures once
+/// for each heartbeat.
 pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>) {
     let mut metrics = inner.raft.metrics();
     let mut server = inner.raft.server_metrics();
@@ -244,7 +241,7 @@ pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>
         let settled = known && (now.state != ServerState::Leader || leadership.is_some());
         let figures = async {
             if settled {
-                tokio::time::sleep(FIGURES_EVERY).await;
+                inner.next_period(inner.options.timing.heartbeat).await;
             }
             metrics.changed().await
         };
@@ -268,15 +265,9 @@ pub(crate) async fn follow(inner: Arc<Inner>, mut closing: watch::Receiver<bool>
 /// Ends all watches when this member loses its leader, or as leader its quorum. Also triggers a checkpoint
 /// when the log has grown by many bytes.
 pub(crate) async fn guard(inner: Arc<Inner>, mut closing: watch::Receiver<bool>) {
-    let mut every = tokio::time::interval(inner.options.timing.election_min);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut checkpointed_bytes = 0;
     let mut checkpoint_seen = None;
     loop {
-        tokio::select! {
-            _ = every.tick() => {}
-            _ = closing.wait_for(|closing| *closing) => return,
-        }
         let snapshot = inner.status.borrow().snapshot;
         if inner.in_contact() {
             inner.shown.hub.reopen();
@@ -292,6 +283,10 @@ pub(crate) async fn guard(inner: Arc<Inner>, mut closing: watch::Receiver<bool>)
             if inner.raft.trigger().snapshot().await.is_err() {
                 return;
             }
+        }
+        tokio::select! {
+            () = inner.next_period(inner.options.timing.election_min) => {}
+            _ = closing.wait_for(|closing| *closing) => return,
         }
     }
 }

@@ -23,7 +23,7 @@ fn assemble(opened: Opened) -> (LogStore, StateMachine) {
     let state = opened.checkpoint.clone().unwrap_or_else(|| State::new("suite"));
     let hub = Hub::new(Limits::default(), state.revision());
     let shown = Arc::new(Shown::new(&state, opened.checkpoint, hub, Audit::default(), opened.state));
-    (log, StateMachine::new(state, shown))
+    (log, StateMachine::new(state, shown, None))
 }
 
 struct Memory;
