@@ -157,6 +157,17 @@ impl Coordinators {
         }
     }
 
+    /// Like [`Coordinators::reconnect`], and later calls go first to the coordinator that has answered `other` last.
+    pub fn reconnect_like(&self, other: &Coordinators) {
+        let (good, leader) = {
+            let other = other.0.known.lock();
+            (other.good.clone(), other.leader.clone())
+        };
+        self.reconnect();
+        let mut known = self.0.known.lock();
+        (known.good, known.leader) = (good, leader);
+    }
+
     /// A transport to the same coordinators with other credentials. It has its own connections.
     pub(crate) fn trusting(&self, trust: Trust) -> Self {
         let addresses: Vec<String> =

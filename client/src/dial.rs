@@ -45,9 +45,9 @@ impl KeepAlive {
     pub const ASSIGNMENTS: KeepAlive =
         KeepAlive::new(Duration::from_millis(750), Duration::from_millis(1500));
     /// The same on hypervisors, whose pings would wake the leader too often. They find a dead host as soon, and a frozen
-    /// daemon 2 s later. Coordinators can't wait for that, because the primary's lease needs current orders.
+    /// daemon when its stream falls behind. Coordinators can't wait for that, because the primary's lease needs current orders.
     pub const HYPERVISOR_ASSIGNMENTS: KeepAlive =
-        KeepAlive { interval: Duration::from_secs(3), tcp: true, ..KeepAlive::ASSIGNMENTS };
+        KeepAlive { interval: Duration::from_secs(30), tcp: true, ..KeepAlive::ASSIGNMENTS };
 }
 
 /// How the client checks that a coordinator is genuine, and which identity it shows.

@@ -143,6 +143,6 @@ async fn main() {
     println!("late by, as a task:   {:?}", watch(&args, &task, &InTask).await);
     // There is no guard in that directory.
     let guard = Arc::new(SocketPort::of(&std::env::temp_dir()));
-    let pulse = HeartbeatThread { link: Arc::new(thread.clone()), guard };
+    let pulse = HeartbeatThread { guard };
     println!("late by, as a thread: {:?}", watch(&args, &thread, &pulse).await);
 }

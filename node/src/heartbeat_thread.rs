@@ -8,21 +8,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::heartbeat::{HEARTBEAT_INTERVAL, HeartbeatHandle, HeartbeatRunner, Heartbeats};
-use crate::agent::link::CoordinatorLink;
 use crate::guard::GuardPort;
 use crate::guard::petting::pet;
 use crate::realtime;
 
-/// `link`: must not be shared, because connections belong to the runtime that has opened them.
+/// The link's heartbeats must have their own connections, because a connection belongs to the runtime that has opened it.
 pub struct HeartbeatThread {
-    pub link: Arc<dyn CoordinatorLink>,
     /// Its calls must not be bound to a runtime.
     pub guard: Arc<dyn GuardPort>,
 }
 
 impl HeartbeatRunner for HeartbeatThread {
     fn begin(&self, heartbeats: Heartbeats) -> HeartbeatHandle {
-        let heartbeats = Heartbeats { link: self.link.clone(), ..heartbeats };
         let over = CancellationToken::new();
         let until = over.clone();
         let petting = pet(self.guard.clone(), heartbeats.lease.clone());
@@ -125,9 +122,7 @@ mod tests {
     async fn a_daemon_that_computes_for_long_keeps_its_lease() {
         let (leader, lease) = (Leader::new(), Lease::default());
         leader.enrol(&name("hv1"));
-        let link: Arc<dyn CoordinatorLink> = Arc::new(leader.link(&name("hv1")));
-        let beating =
-            HeartbeatThread { link, guard: Arc::new(Port::new()) }.begin(heartbeats(&leader, &lease));
+        let beating = HeartbeatThread { guard: Arc::new(Port::new()) }.begin(heartbeats(&leader, &lease));
         std::thread::sleep(Duration::from_secs(4));
         assert!(lease.is_valid());
         drop(beating);
@@ -140,9 +135,7 @@ mod tests {
     async fn a_daemon_that_computes_for_long_keeps_its_guard_content() {
         let (leader, lease, port) = (Leader::new(), Lease::default(), Port::new().armed());
         leader.enrol(&name("hv1"));
-        let link: Arc<dyn CoordinatorLink> = Arc::new(leader.link(&name("hv1")));
-        let _beating =
-            HeartbeatThread { link, guard: Arc::new(port.clone()) }.begin(heartbeats(&leader, &lease));
+        let _beating = HeartbeatThread { guard: Arc::new(port.clone()) }.begin(heartbeats(&leader, &lease));
         std::thread::sleep(Duration::from_secs(4));
         assert!(port.armed_until() > Some(since_boot()), "it knows of the lease");
         leader.cut("hv1");

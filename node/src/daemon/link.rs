@@ -17,10 +17,12 @@ use pvc_proto::convert::{FieldPath, fabric, host_addresses, primary_role};
 use pvc_proto::internal::v1 as wire;
 use pvc_proto::internal::v1::agent_service_client::AgentServiceClient;
 use pvc_proto::v1::NodeLoad;
+use tokio::sync::watch;
 use tonic::{Code, Request, Status, Streaming};
 use tonic_types::StatusExt;
 
 use super::host_auth::KnownCoordinators;
+use super::overdue::Overdue;
 use crate::agent::link::{
     AssignmentStream, Assignments, CoordinatorLink, Heartbeat, HeartbeatAck, LeasesReport, LinkError,
     PrimaryRole, Report,
@@ -36,16 +38,19 @@ const GUARD_DEADLINE: Duration = Duration::from_secs(2);
 /// Enough for the assignments of a host with thousands of VMs of the largest size.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
+#[derive(Clone)]
 pub struct ClusterLink {
     cluster: Coordinators,
-    /// Other clients of the coordinators. They get new addresses from this one.
-    beside: Vec<Coordinators>,
+    /// Only for heartbeats, so that other traffic does not delay them.
+    pulse: Coordinators,
     known: KnownCoordinators,
+    /// The leader's revision in the last answer to a heartbeat.
+    acknowledged: watch::Sender<Revision>,
 }
 
 impl ClusterLink {
-    pub fn new(cluster: Coordinators, beside: Vec<Coordinators>, known: KnownCoordinators) -> Self {
-        ClusterLink { cluster, beside, known }
+    pub fn new(cluster: Coordinators, pulse: Coordinators, known: KnownCoordinators) -> Self {
+        ClusterLink { cluster, pulse, known, acknowledged: watch::Sender::new(0) }
     }
 
     fn client(&self) -> AgentServiceClient<Coordinators> {
@@ -73,7 +78,8 @@ impl CoordinatorLink for ClusterLink {
             heard: heartbeat.heard.iter().map(heard).collect(),
             clock_ms: jiff::Timestamp::now().as_millisecond(),
         };
-        let ack = self.cluster.heartbeat(request, deadline).await.map_err(|status| failure(&status))?;
+        let ack = self.pulse.heartbeat(request, deadline).await.map_err(|status| failure(&status))?;
+        self.acknowledged.send_if_modified(|known| std::mem::replace(known, ack.revision) != ack.revision);
         Ok(HeartbeatAck {
             sequence: ack.sequence,
             term: ack.term,
@@ -92,8 +98,8 @@ impl CoordinatorLink for ClusterLink {
         let guests = guests.iter().map(Uid::to_string).collect();
         let request = wire::WatchAssignmentsRequest { node: node.to_string(), guests };
         let stream = self.client().watch_assignments(request).await.map_err(|status| failure(&status))?;
-        let ways = self.beside.iter().chain([&self.cluster]).cloned().collect();
-        Ok(Box::new(GrpcStream { stream: stream.into_inner(), ways, known: self.known.clone() }))
+        let overdue = Overdue::new(self.acknowledged.subscribe());
+        Ok(Box::new(GrpcStream { stream: stream.into_inner(), overdue, link: self.clone() }))
     }
 
     async fn report_primary(
@@ -186,19 +192,29 @@ fn load(told: wire::LoadOfNode) -> Option<(Name, Load, Duration)> {
 
 struct GrpcStream {
     stream: Streaming<wire::Assignments>,
-    ways: Vec<Coordinators>,
-    known: KnownCoordinators,
+    overdue: Overdue,
+    link: ClusterLink,
 }
 
 #[async_trait]
 impl AssignmentStream for GrpcStream {
     async fn next(&mut self) -> Result<Assignments, LinkError> {
-        let told = self.stream.message().await.map_err(|status| failure(&status))?;
+        let ClusterLink { cluster, pulse, known, .. } = &self.link;
+        let told = tokio::select! {
+            biased;
+            told = self.stream.message() => told.map_err(|status| failure(&status))?,
+            () = self.overdue.wait() => {
+                cluster.reconnect_like(pulse);
+                return Err(LinkError::Unavailable("it has fallen behind the leader".to_owned()));
+            }
+        };
         let told = told.ok_or_else(|| LinkError::Unavailable("the stream has ended".to_owned()))?;
+        self.overdue.received(told.revision);
         if !told.coordinators.is_empty() {
             let addresses: Vec<String> = told.coordinators.iter().map(|c| c.address.clone()).collect();
-            self.ways.iter().for_each(|way| way.replace(&addresses));
-            self.known.replace(told.coordinators.iter().map(|c| c.node.clone()));
+            cluster.replace(&addresses);
+            pulse.replace(&addresses);
+            known.replace(told.coordinators.iter().map(|c| c.node.clone()));
         }
         assignments(&told).map_err(|rejection| {
             // A newer coordinator may send what this version can't read. The earlier assignments remain valid.

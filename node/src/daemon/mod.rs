@@ -22,6 +22,7 @@ pub mod logs;
 mod memory;
 mod metrics;
 mod networks;
+mod overdue;
 mod renewal;
 mod rule_check;
 mod serial_log;
@@ -126,15 +127,11 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         Role::Hypervisor => KeepAlive::HYPERVISOR_ASSIGNMENTS,
     };
     let cluster = coordinators(&config, &tls, keep_alive, None);
-    // Heartbeats use connections of their own, so that other traffic does not delay them. If a coordinator answers
-    // late, they use others at the same time.
+    // If a coordinator answers a heartbeat late, others are asked at the same time.
     let pulse = coordinators(&config, &tls, KeepAlive::NODE, Some(heartbeat::ANSWER_SOON));
-    let link = Arc::new(ClusterLink::new(cluster.clone(), vec![pulse.clone()], known.clone()));
+    let link = Arc::new(ClusterLink::new(cluster.clone(), pulse.clone(), known.clone()));
     let guard_port = Arc::new(SocketPort::of(&config.guard_dir));
-    let beat = Arc::new(HeartbeatThread {
-        link: Arc::new(ClusterLink::new(pulse.clone(), Vec::new(), known.clone())),
-        guard: guard_port.clone(),
-    });
+    let beat = Arc::new(HeartbeatThread { guard: guard_port.clone() });
     let agent_view = AgentView::default();
     let uploads = Arc::new(Uploads::default());
 
