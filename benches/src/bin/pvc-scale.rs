@@ -18,7 +18,7 @@ struct Args {
     /// HOSTSxVMS
     #[arg(value_parser = size, default_values = ["3x100", "20x2000", "100x10000", "200x20000"])]
     sizes: Vec<Size>,
-    /// The pvcd of release 0.1.0. It is measured at 100x10000, and goals become factors. A cluster of it is also upgraded
+    /// The pvcd of release 0.1.0. It is measured at 100x10000, for the factors. A cluster of it is also upgraded
     #[arg(long)]
     baseline: Option<PathBuf>,
 }

@@ -17,7 +17,8 @@ use crate::compare::figures::{cpu_seconds, median, resident_mib};
 
 /// It contains one round of usage measurements.
 const IDLE_FOR: Duration = Duration::from_secs(15);
-const IDLE_TRIES: usize = 8;
+const IDLE_SAMPLES: usize = 3;
+const IDLE_TRIES: usize = 12;
 const WRITES: usize = 30;
 const READS: usize = 5;
 
@@ -138,11 +139,15 @@ async fn measure(fleet: &mut Fleet, size: Size, balances: bool) -> Result<Figure
 /// The cores in use while nothing is committed. After the start of many VMs, their tasks are pruned first.
 async fn idle(fleet: &Fleet, meter: &Meter) -> Result<f64> {
     let request = v1::ListVmsRequest { page_size: 1, ..Default::default() };
+    let mut samples = Vec::new();
     for _ in 0..IDLE_TRIES {
         let revision = fleet.call(request.clone()).await?.revision;
         let cost = meter.cost(sleep(IDLE_FOR).map(Ok)).await?;
         if fleet.call(request.clone()).await?.revision == revision {
-            return Ok(cost / 1e3 / IDLE_FOR.as_secs_f64());
+            samples.push(cost / 1e3 / IDLE_FOR.as_secs_f64());
+        }
+        if let Some(idle) = median(&samples).filter(|_| samples.len() == IDLE_SAMPLES) {
+            return Ok(idle);
         }
     }
     bail!("the idle cluster keeps committing")

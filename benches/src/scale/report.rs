@@ -18,8 +18,8 @@ enum Goal {
     Zero,
     /// At [`LARGE`].
     AtMost(f64),
-    /// At [`LARGE`]: the goal, and what release 0.1.0 took on the machine on which the goal was set. Beside a run of that release,
-    /// their ratio counts.
+    /// At [`LARGE`]: the goal, and what release 0.1.0 took on the machine on which the goal was set. On a slower machine, the same
+    /// ratio to a run of that release is enough.
     Scaled(f64, f64),
 }
 
@@ -62,7 +62,7 @@ pub fn report(runs: &BTreeMap<Size, Figures>, baseline: Option<&Figures>) -> (St
             (Goal::None, _) => (String::new(), false),
             (Goal::Zero, _) => ("0".to_owned(), runs.values().any(|run| of(Some(run)) > Some(0.0))),
             (Goal::Scaled(most, then), Some(factor)) => {
-                (format!("factor {:.3}", most / then), factor > most / then)
+                (format!("{most}, or factor {:.3}", most / then), ours > Some(most) && factor > most / then)
             }
             (Goal::AtMost(most) | Goal::Scaled(most, _), _) => (most.to_string(), ours > Some(most)),
         };
@@ -90,12 +90,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_goal_is_a_factor_beside_the_baseline_and_absolute_without() {
+    fn a_slow_machine_meets_a_goal_by_its_factor() {
         let runs = BTreeMap::from([
             (SMALL, Figures::from([(Figure::CreateAndStart, 4.0), (Figure::Elections, 1.0)])),
             (LARGE, Figures::from([(Figure::CreateAndStart, 5.0), (Figure::NodeList, 6.0)])),
         ]);
         assert_eq!(report(&runs, None).1, ["node list, ms", "elections"]);
-        assert_eq!(report(&runs, Some(&Figures::from([(Figure::NodeList, 278.0)]))).1, ["elections"]);
+        let beside = |baseline| report(&runs, Some(&Figures::from([(Figure::NodeList, baseline)]))).1;
+        assert_eq!(beside(278.0), ["elections"]);
+        assert_eq!(beside(139.0), ["node list, ms", "elections"]);
     }
 }
