@@ -51,6 +51,8 @@ async fn a_cluster_that_is_well_says_so() {
     api.vms().await.create_vm(admin(web1)).await.expect("defined");
     api.run("web1", "hv2").await;
     api.define("web2", &[]).await;
+    // The store's figures are updated with its heartbeats.
+    tokio::time::sleep(Duration::from_millis(200)).await;
     let told = status(&api.info().await).await;
     assert_eq!((told.healthy, told.problems.as_slice()), (true, &[][..]));
     assert_eq!((told.cluster_id.as_str(), told.leader.as_str()), ("test-cluster", "hv1"));
