@@ -1,9 +1,10 @@
-//! Explains what is wrong with a request's body, in terms of the API: which field, what it must be, an example. Most of
-//! this runs only after the body was refused, because the transcoder's messages mention its internals.
+//! Explains what is wrong with a request's body or query, in terms of the API: which field, what it must be, an example. Most of
+//! this runs only after the request was refused, because the transcoder's messages mention its internals.
 
 use std::sync::LazyLock;
 
-use http::Method;
+use axum::extract::Query;
+use http::{Method, Uri};
 use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 use pvc_model::written::clip;
 use serde_json::Value;
@@ -43,17 +44,44 @@ pub fn method_of(verb: &Method, path: &str) -> Option<&'static pvc_proto::Method
 }
 
 /// None: this module knows no error in it.
-pub fn explain(verb: &Method, path: &str, body: &[u8]) -> Option<String> {
-    let message = POOL.as_ref()?.get_message_by_name(method_of(verb, path)?.input)?;
+pub fn explain(verb: &Method, uri: &Uri, body: &[u8]) -> Option<String> {
+    let message = POOL.as_ref()?.get_message_by_name(method_of(verb, uri.path())?.input)?;
+    if let Some(mistake) = query(uri, &message) {
+        return Some(mistake);
+    }
     match serde_json::from_slice(body) {
         Ok(value) => object(&value, &message, ""),
-        Err(error) if body.is_empty() || error.is_eof() => {
-            Some("the JSON in the body is incomplete".to_owned())
-        }
+        Err(_) if body.is_empty() => None,
+        Err(error) if error.is_eof() => Some("the JSON in the body is incomplete".to_owned()),
         Err(error) => {
             Some(format!("the body is not valid JSON: see line {}, column {}", error.line(), error.column()))
         }
     }
+}
+
+fn query(uri: &Uri, message: &MessageDescriptor) -> Option<String> {
+    let Query(parameters) = Query::<Vec<(String, String)>>::try_from_uri(uri).ok()?;
+    parameters.into_iter().find_map(|(name, text)| {
+        let outer = name.split('.').next().unwrap_or_default();
+        let Some(field) = field_named(message, outer) else {
+            let (name, known) = (clip(&name, SHOWN_MAX), field_names(message));
+            return Some(format!("unknown query parameter `{name}`; the parameters here are {known}"));
+        };
+        let value = match field.kind() {
+            Kind::Message(_) => return None,
+            Kind::Bool | Kind::Enum(_) => text.parse().unwrap_or(Value::String(text)),
+            _ => Value::String(text),
+        };
+        one(&value, &field, &format!("the query parameter {outer}"))
+    })
+}
+
+fn field_named(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
+    message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name))
+}
+
+fn field_names(message: &MessageDescriptor) -> String {
+    message.fields().map(|field| field.json_name().to_owned()).collect::<Vec<_>>().join(", ")
 }
 
 /// Whether a path like "/api/v1/vms/web1:start" matches a template like "/api/v1/vms/{name}:start".
@@ -79,13 +107,11 @@ fn object(value: &Value, message: &MessageDescriptor, path: &str) -> Option<Stri
         return Some(format!("{name} must be an object, as in {{\"name\": …}}, not {}", shown(value)));
     };
     fields.iter().find_map(|(name, value)| {
-        let found = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name));
         let at = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-        match found {
+        match field_named(message, name) {
             None => {
-                let known: Vec<String> = message.fields().map(|field| field.json_name().to_owned()).collect();
                 let name = clip(name, SHOWN_MAX);
-                Some(format!("unknown field `{name}`; the fields here are {}", known.join(", ")))
+                Some(format!("unknown field `{name}`; the fields here are {}", field_names(message)))
             }
             Some(_) if value.is_null() => None,
             Some(field) => many(value, &field, &at),
@@ -163,6 +189,10 @@ fn example(kind: &Kind) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn explain(verb: &Method, target: &str, body: &[u8]) -> Option<String> {
+        super::explain(verb, &target.parse().unwrap(), body)
+    }
 
     #[test]
     fn each_mistake_is_named_with_its_field_and_an_example() {

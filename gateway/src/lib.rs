@@ -17,6 +17,7 @@ mod download;
 pub mod failure;
 mod form;
 pub mod listener;
+mod lists;
 pub mod metrics;
 mod pages;
 mod ready;

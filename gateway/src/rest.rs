@@ -19,6 +19,7 @@ use tonic::metadata::MetadataMap;
 use crate::failure::{Failure, RULE_FORM};
 use crate::form;
 use crate::listener::is_loopback;
+use crate::lists::is_list;
 use crate::router::{Gateway, IDEMPOTENCY_KEY};
 use crate::server::Peer;
 use crate::stream::{self, Framing};
@@ -90,19 +91,19 @@ async fn answer(gateway: &Gateway, request: Request) -> Result<Response, Failure
     let target = stream::resume_target(&parts.uri, &parts.headers);
     let begins_with_list = stream::begins_with_list(&target);
     let call = Call { method: parts.method.clone(), target, headers, body: body.clone() };
-    let timeout = form::method_of(&parts.method, parts.uri.path()).and_then(longer_timeout);
-    let answered =
-        tokio::time::timeout(timeout.unwrap_or(gateway.limits.answer_timeout), (gateway.routes.0)(call))
-            .await;
-    let response = match answered {
-        Err(_) => return Err(no_answer(&parts.method)),
-        Ok(None) => return Err(Failure::no_route(&parts.method, parts.uri.path())),
-        Ok(Some(TranscodeResponse::Unary(response))) => unary(response).unwrap_or_else(|failure| {
-            let explained =
-                failure.is_of_form().then(|| form::explain(&parts.method, parts.uri.path(), &body));
+    let method = form::method_of(&parts.method, parts.uri.path());
+    let timeout = method.and_then(longer_timeout).unwrap_or(gateway.limits.answer_timeout);
+    let answered = tokio::time::timeout(timeout, async {
+        let _turn = if method.is_some_and(is_list) { Some(gateway.lists.enter().await?) } else { None };
+        Ok((gateway.routes.0)(call).await)
+    });
+    let response = match answered.await.unwrap_or_else(|_| Err(no_answer(&parts.method)))? {
+        None => return Err(Failure::no_route(&parts.method, parts.uri.path())),
+        Some(TranscodeResponse::Unary(response)) => unary(response).unwrap_or_else(|failure| {
+            let explained = failure.is_of_form().then(|| form::explain(&parts.method, &parts.uri, &body));
             explained.flatten().map_or(failure, |said| Failure::invalid(RULE_FORM, said)).into_response()
         }),
-        Ok(Some(TranscodeResponse::Streaming(response))) => {
+        Some(TranscodeResponse::Streaming(response)) => {
             let permit = Arc::clone(&gateway.streams).try_acquire_owned();
             let permit = permit.map_err(|_| {
                 Failure::unavailable("streams-open", "too many streams are open at this gateway")

@@ -23,6 +23,7 @@ use tower_http::compression::{CompressionLayer, CompressionLevel, Predicate as _
 
 use crate::console;
 use crate::failure::Failure;
+use crate::lists::ListQueue;
 use crate::metrics::Metrics;
 use crate::rest::{self, Routes};
 use crate::server::Peer;
@@ -69,6 +70,7 @@ pub struct Gateway {
     pub(crate) limits: Limits,
     pub(crate) requests: Arc<Semaphore>,
     pub(crate) askers: Arc<Crowd>,
+    pub(crate) lists: Arc<ListQueue>,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) uploads: Arc<Semaphore>,
     /// Ends streams and consoles when the gateway stops, because they have no end of their own.
@@ -91,6 +93,7 @@ impl Gateway {
             limits,
             requests: Arc::new(Semaphore::new(limits.requests)),
             askers: Crowd::new(limits.requests_per_address),
+            lists: Arc::default(),
             streams: Arc::new(Semaphore::new(limits.streams)),
             uploads: Arc::new(Semaphore::new(upload::UPLOADS_MAX)),
             shutdown,

@@ -85,7 +85,13 @@ async fn bad_bodies_are_refused() {
     let wrong = ask(gateway, "POST", "/api/v1/vms", "", r#"{"name":"a","spec":{"vcpus":{}}}"#).await;
     assert!(wrong.body.contains("spec.vcpus must be a whole number"), "{}", wrong.body);
     assert_eq!(ask(gateway, "POST", "/api/v1/vms", "", "{").await.status, 400);
-    assert_eq!(ask(gateway, "GET", "/api/v1/vms?colour=red", "", "").await.status, 400);
+    for (query, message) in [
+        ("colour=red", "unknown query parameter `colour`; the parameters here are "),
+        ("pageSize=5&page_size=abc", "the query parameter page_size must be a whole number"),
+    ] {
+        let answer = ask(gateway, "GET", &format!("/api/v1/vms?{query}"), "", "").await;
+        assert!(answer.status == 400 && answer.body.contains(message), "{}", answer.body);
+    }
     let large = ask(gateway, "POST", "/api/v1/vms", "", &" ".repeat((1 << 20) + 1)).await;
     assert_eq!(large.status, 413, "{}", large.body);
 }
