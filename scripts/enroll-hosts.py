@@ -42,6 +42,10 @@ def new_hosts(host: Host) -> list[dict[str, Any]]:
     return list(asked(host, "node", "pending").get("newHosts", []))
 
 
+def has_raid_fault(host: Host) -> bool:
+    return any(fault["meta"]["name"] == f"raid-degraded.{NODE}" for fault in asked(host, "cluster", "fault", "list").get("faults", []))
+
+
 def a_cluster_is_made(first: Host) -> None:
     first.lab.install(first)
     given = ["--virt-type", "qemu", "--storage", f"shared={SHARED}/volumes"]
@@ -133,12 +137,14 @@ def it_boots_again(first: Host, machine: Machine) -> None:
     machine.power_on()
     wait_for("its daemon runs", lambda: "active" in on_new_host(first, "systemctl is-active pvcd"), within=900, every=5)
     if is_mirror:
+        wait_for("the lost disk is a fault", lambda: has_raid_fault(first), within=120, every=2)
         section = MANUAL.read_text().split("### Replace a disk of a mirror")[1].split("\n#")[0]
         script = "\n".join(line for line in section.splitlines() if line.startswith("    "))
         written = on_new_host(first, script.replace("sda", "vdb").replace("sdb", "vda"))
         expect(written.count("Writing the boot loaders") == 2, written)
         state = on_new_host(first, "mdadm --wait /dev/md/root || true; cat /proc/mdstat")
         expect("[UU]" in state, state)
+        wait_for("the fault has ended", lambda: not has_raid_fault(first), within=120, every=2)
 
 
 def a_server_becomes_a_node(lab: Lab, programs: pathlib.Path, firmware: Literal["bios", "uefi"], mirror: bool) -> None:

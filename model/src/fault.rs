@@ -30,6 +30,7 @@ pub const KINDS: &[&str] = &[
     "volumes-failed",
     "disk-slow",
     "disk-filling",
+    "raid-degraded",
     "store-failed",
     "store-rebuilt",
     "coordinator-behind",

@@ -22,6 +22,8 @@ pub struct StorageHealth {
     pub stalled: BTreeMap<Uid, String>,
     /// Pools outside Ceph that are fuller than [`FILLING_PERCENT`].
     pub filling: BTreeSet<Name>,
+    /// The host's software RAID arrays that lack a disk, such as "md127".
+    pub degraded_arrays: BTreeSet<String>,
 }
 
 /// The state of a pool on one node.

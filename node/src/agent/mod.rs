@@ -25,6 +25,7 @@ mod live_snapshots;
 mod memory;
 mod migrations;
 mod nics;
+mod raid;
 mod seeds;
 mod storage_facts;
 #[cfg(test)]
@@ -286,6 +287,7 @@ impl Agent {
             if let Some(node) = &self.view.node {
                 self.facts.ceph.clone_from(&node.status.facts.ceph);
                 self.facts.storage.filling.clone_from(&node.status.facts.storage.filling);
+                self.facts.storage.degraded_arrays.clone_from(&node.status.facts.storage.degraded_arrays);
                 self.facts.addresses.clone_from(&node.status.facts.addresses);
             }
             self.facts = self.look_at_host().await;

@@ -1,4 +1,5 @@
-//! What the node reports about its storage apart from the state of the pools: which are nearly full, and how it uses Ceph.
+//! What the node reports about its storage apart from the state of the pools: which are nearly full, its degraded arrays, and how it
+//! uses Ceph.
 //!
 //! What must never happen here: a guest uses an address or a Ceph user that the node's report leaves out.
 
@@ -13,7 +14,7 @@ use pvc_model::storage::{FILLING_PERCENT, StorageHealth};
 use pvc_model::{Name, Uid, Vm};
 use tokio::time::{Instant, timeout};
 
-use super::{Agent, Deps, Done};
+use super::{Agent, Deps, Done, raid};
 use crate::ceph::addresses::{self, Probe};
 use crate::ceph::{CephAccess, memory};
 use crate::hypervisor::{Hypervisor, HypervisorError};
@@ -40,6 +41,7 @@ pub(super) struct Surveyor {
 pub(super) struct Survey {
     surveyor: Surveyor,
     filling: BTreeSet<Name>,
+    degraded_arrays: BTreeSet<String>,
     memory_mib: u64,
     /// The present user, and the guests with another one. None: not checked.
     users: Option<(String, BTreeSet<Uid>)>,
@@ -71,13 +73,15 @@ impl Agent {
             }
             let memory_mib = memory::needed_mib(&places, &mut surveyor.osds).await;
             let filling = filling(&deps, &health, ceph.as_ref()).await;
-            Done::Storage(Box::new(Survey { surveyor, filling, memory_mib, users }))
+            let degraded_arrays = raid::degraded_arrays().await;
+            Done::Storage(Box::new(Survey { surveyor, filling, degraded_arrays, memory_mib, users }))
         });
     }
 
     pub(super) fn finish_survey(&mut self, survey: Survey) {
-        let Survey { surveyor, filling, memory_mib, users } = survey;
+        let Survey { surveyor, filling, degraded_arrays, memory_mib, users } = survey;
         (self.surveyor, self.facts.storage.filling) = (surveyor, filling);
+        self.facts.storage.degraded_arrays = degraded_arrays;
         if self.view.ceph.is_none() {
             self.surveyor.probe = None;
             self.facts.ceph = CephFacts { memory_mib, ..CephFacts::default() };

@@ -202,6 +202,7 @@ impl From<&StorageHealth> for v1::StorageHealth {
         v1::StorageHealth {
             pools: health.pools.iter().map(pool).collect(),
             filling: health.filling.iter().map(Name::to_string).collect(),
+            degraded_arrays: health.degraded_arrays.iter().cloned().collect(),
             stalled: health.stalled.iter().map(|(uid, why)| (uid.to_string(), why.clone())).collect(),
         }
     }
@@ -216,6 +217,7 @@ fn storage(wire: &v1::StorageHealth) -> StorageHealth {
     StorageHealth {
         pools: wire.pools.iter().filter_map(pool).collect(),
         filling: wire.filling.iter().filter_map(|pool| pool.parse().ok()).collect(),
+        degraded_arrays: wire.degraded_arrays.iter().cloned().collect(),
         stalled: wire
             .stalled
             .iter()

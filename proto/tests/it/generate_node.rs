@@ -30,7 +30,7 @@ prop_compose! {
         pool_directories in proptest::collection::btree_map(name(), text(), 0..3),
         pools in proptest::collection::btree_map(name(), (text(), text()), 0..3),
         stalled in proptest::collection::btree_map(uid(), text(), 0..3),
-        filling in proptest::collection::btree_set(name(), 0..3),
+        (filling, degraded_arrays) in (proptest::collection::btree_set(name(), 0..3), proptest::collection::btree_set(text(), 0..3)),
         (ceph, reserved_memory_mib, addresses) in (ceph_facts(), any::<Option<u64>>(), any::<[std::net::IpAddr; 2]>()),
     ) -> NodeFacts {
         let [version, hypervisor, kernel, problem, system_uuid, new_host_image] = texts;
@@ -50,7 +50,7 @@ prop_compose! {
             network_health,
             machines,
             pool_directories,
-            storage: StorageHealth { pools, stalled, filling },
+            storage: StorageHealth { pools, stalled, filling, degraded_arrays },
             ceph,
             reserved_memory_mib,
             addresses: addresses.into(),

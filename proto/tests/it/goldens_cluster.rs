@@ -124,6 +124,7 @@ fn node() {
         |identity: &str, problem: &str| PoolState { identity: identity.into(), problem: problem.into() };
     leaving.status.facts.storage = StorageHealth {
         filling: [].into(),
+        degraded_arrays: [].into(),
         pools: [(name("fast"), state("1f2e", "")), (name("shared"), state("", "it is not mounted"))].into(),
         stalled: [(uid(82), "volume data is not there".into())].into(),
     };

@@ -18,6 +18,7 @@ use super::{ACTOR, Controller, Outcome, outcome_of};
 
 const POOL: &str = "pool";
 const FILLING: &str = "pool-filling";
+const RAID: &str = "raid-degraded";
 const VM: &str = "vm-stalled";
 const UNMARKED: &str = "it is not mounted there: its marker file is missing, and other nodes see it";
 
@@ -92,6 +93,15 @@ fn troubles(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> BTreeMap<Name, 
             let problem = Problem { subject: format!("node/{name}"), message: lacks.join("; "), help };
             found.insert(fault_name(POOL, name), problem);
         }
+        if !health.degraded_arrays.is_empty() {
+            let arrays = listed(health.degraded_arrays.iter().cloned());
+            let problem = Problem {
+                subject: format!("node/{name}"),
+                message: format!("a disk is missing from the software RAID {arrays}"),
+                help: format!("see `cat /proc/mdstat` on {name}, and replace the disk"),
+            };
+            found.insert(fault_name(RAID, name), problem);
+        }
         for (uid, why) in &health.stalled {
             // Reports from a VM's earlier node are outdated.
             let Some(vm) = world.vm_by_uid(*uid).filter(|vm| vm.placed_on(name) && vm.should_run()) else {
@@ -136,7 +146,7 @@ fn commands(world: &World, unmarked: &BTreeSet<(Name, Name)>) -> Vec<Command> {
     let troubles = troubles(world, unmarked);
     let ours = |fault: &&Name| {
         let kind = fault.as_str().split_once('.').map(|(kind, _)| kind);
-        matches!(kind, Some(POOL | FILLING | VM))
+        matches!(kind, Some(POOL | FILLING | RAID | VM))
     };
     let stale = world.faults.keys().filter(ours).filter(|fault| !troubles.contains_key(*fault));
     let mut commands: Vec<Command> = stale.map(|fault| Command::ClearFault { name: fault.clone() }).collect();
@@ -214,6 +224,7 @@ mod tests {
                 pools: [(name("shared"), state)].into(),
                 stalled,
                 filling: [name("fast")].into(),
+                degraded_arrays: ["md127".to_owned()].into(),
             },
         );
         let raised = commands(&world, &BTreeSet::new());
@@ -229,6 +240,7 @@ mod tests {
             [
                 ("pool-filling.fast", "storage pool fast is more than 75 % full. VMs pause when it is full"),
                 ("pool.hv1", "storage pool shared can't be used: it is not mounted"),
+                ("raid-degraded.hv1", "a disk is missing from the software RAID md127"),
                 ("vm-stalled.a", "volume root is not there"),
             ]
         );
@@ -236,6 +248,6 @@ mod tests {
         assert!(commands(&world, &BTreeSet::new()).is_empty(), "it is said once");
         say(&mut world, StorageHealth::default());
         let cleared = commands(&world, &BTreeSet::new());
-        assert!(cleared.iter().all(|c| matches!(c, Command::ClearFault { .. })) && cleared.len() == 3);
+        assert!(cleared.iter().all(|c| matches!(c, Command::ClearFault { .. })) && cleared.len() == 4);
     }
 }
