@@ -20,6 +20,9 @@ use crate::frame::{self, Reader, kind};
 use crate::outbox::Outbox;
 
 const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
+/// A connection ends if its data is not acknowledged for this long. Otherwise TCP's backoff keeps it silent long after a peer has
+/// returned.
+const ACK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many bytes of a snapshot one frame contains.
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -44,6 +47,7 @@ struct Link {
 impl Link {
     async fn connect(address: &str) -> io::Result<Link> {
         let stream = connect(address).await?;
+        socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(ACK_TIMEOUT))?;
         let (read, write) = stream.into_split();
         let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
         let (mut reader, theirs) = (Reader::new(read), waiting.clone());
