@@ -208,9 +208,16 @@ impl Log {
     }
 }
 
+/// Reads in a new thread. raft-engine caches each thread's last block by its position alone, so a thread that has read
+/// another log could get that log's entries.
 pub(super) fn read(engine: &Engine, from: u64, to: u64) -> io::Result<Vec<Bytes>> {
     let mut entries = Vec::new();
-    match catch_panic(|| engine.fetch_entries_to::<RawEntry>(GROUP, from, to, None, &mut entries)) {
+    let fetch = || catch_panic(|| engine.fetch_entries_to::<RawEntry>(GROUP, from, to, None, &mut entries));
+    let fetched = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("raft-log-read".into()).spawn_scoped(scope, fetch)?;
+        io::Result::Ok(thread.join().unwrap_or(None))
+    });
+    match fetched? {
         Some(Ok(count)) if count as u64 == to - from => {}
         Some(Ok(count)) => return Err(io::Error::other(format!("only {count} of {} are there", to - from))),
         Some(Err(error)) => return Err(io::Error::other(error)),
@@ -233,5 +240,23 @@ pub(super) fn plain(error: &io::Error) -> String {
         io::ErrorKind::ReadOnlyFilesystem => format!("the file system is read-only ({error})"),
         _ if error.to_string() == "nospace" => "no space left on the disk".into(),
         _ => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_that_reads_two_logs_gets_the_entries_of_each() {
+        let dir = tempfile::tempdir().unwrap();
+        // Entries of the same length lie at the same place in their files.
+        for name in ["one", "two"] {
+            let log = open(&dir.path().join(name), 1, &Checkpoint::default()).unwrap();
+            let mut batch = LogBatch::default();
+            batch.add_entries::<RawEntry>(GROUP, &[raw(1, &Bytes::from(name))]).unwrap();
+            log.engine.write(&mut batch, true).unwrap();
+            assert_eq!(read(&log.engine, 1, 2).unwrap(), [name]);
+        }
     }
 }
