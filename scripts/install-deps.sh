@@ -17,7 +17,7 @@ run=(libvirt-daemon libvirt-daemon-driver-qemu libvirt-daemon-system libvirt-cli
   frr dnsmasq-base pdns-server pdns-backend-remote bubblewrap bzip2 curl jq xz-utils zstd)
 test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compiler-grpc libprotobuf-dev openssl
   bind9-dnsutils udhcpc isc-dhcp-client mmdebstrap systemd-container ovmf swtpm swtpm-tools
-  debhelper dh-python fakeroot apt-utils libarchive-tools python3-yaml python3-pyflakes mypy chromium
+  debhelper dh-python fakeroot apt-utils gpg gpg-agent libarchive-tools python3-yaml python3-pyflakes mypy chromium
   git openssh-client python3-venv shellcheck)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
 bench=(zookeeper etcd-server)

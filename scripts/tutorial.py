@@ -9,14 +9,12 @@ Needs root, the machine's package mirror, and without KVM about half an hour.
 
 import json
 import re
-from typing import Any
 
 from realhosts.host import CHECKOUT, SHARED, HostError, wait_for
-from realhosts.site import Site, relay
+from realhosts.site import FLOATING, Site, relay
 from realhosts.terminal import type_answers
 from realhosts.trial import arguments, expect, step, trial
 
-FLOATING = "10.91.0.250"
 EMULATION = "--virt-type qemu"
 SLOW = 1800
 LAYOUT = """links: [{name: eth0}, {name: eth1}]
@@ -32,20 +30,10 @@ def commands(section: int) -> list[str]:
     return [line.strip().replace("10.0.0.250", FLOATING) for line in text.splitlines() if line.startswith("    ")]
 
 
-def pvc(site: Site, line: str) -> Any:
-    return json.loads(site.workstation.run("pvc", "-o", "json", *line.split()))
-
-
 def killed_at(command: str, progress: str) -> str:
     """A shell line that kills the command soon after it has shown this progress."""
     watch = f"until grep -q '{progress}' log; do kill -0 $! || exit 1; sleep 0.1; done"
     return f"{command} >log 2>&1 & trap 'cat log' EXIT; {watch}; sleep 1; kill -9 $!"
-
-
-def the_machines_boot(site: Site) -> None:
-    site.set_up_workstation()
-    for server in site.servers:
-        site.set_up_server(server)
 
 
 def the_cluster_is_created(site: Site, has_layout: bool) -> None:
@@ -70,8 +58,8 @@ def the_cluster_is_created(site: Site, has_layout: bool) -> None:
     print(site.workstation.shell(killed_at(create, f"giving {SHARED}/hv2"), within=SLOW))
     output = site.workstation.shell(create, within=SLOW)
     print(output, site.workstation.shell(node_list), sep="\n")
-    status = pvc(site, "cluster status")
-    expect(len(status["members"]) == 3 and len(pvc(site, "storage status")["osds"]) == 3, f"parts are missing: {status}")
+    status = site.pvc("cluster status")
+    expect(len(status["members"]) == 3 and len(site.pvc("storage status")["osds"]) == 3, f"parts are missing: {status}")
     password = re.search(r"has the password (\w+)", output)
     expect(password, "the password is not shown")
     login = json.dumps({"name": "admin", "password": password and password[1]})
@@ -109,13 +97,13 @@ def the_host_is_replaced(site: Site) -> None:
     add = f"pvc node add hv2 --yes --packages target/packages {EMULATION} --disks {dead.disk}"
     expect("use --replace" in site.workstation.shell(f"! {add}", within=SLOW), "a node is replaced unasked")
     print(site.workstation.shell(f"{add} --replace", within=SLOW))
-    expect(len(pvc(site, "cluster status")["members"]) == 3, "it is no coordinator again")
-    wait_for("its OSD", lambda: sum(osd["up"] for osd in pvc(site, "storage status")["osds"]) == 3)
+    expect(len(site.pvc("cluster status")["members"]) == 3, "it is no coordinator again")
+    wait_for("its OSD", lambda: sum(osd["up"] for osd in site.pvc("storage status")["osds"]) == 3)
 
 
 def the_cluster_shuts_down_and_returns(site: Site) -> None:
     def fences() -> list[str]:
-        return [node["status"]["fences"] for node in pvc(site, "node list")["nodes"]]
+        return [node["status"]["fences"] for node in site.pvc("node list")["nodes"]]
 
     before = fences()
     print(site.workstation.shell("pvc cluster shutdown --yes", within=SLOW))
@@ -133,7 +121,7 @@ def main() -> None:
     with trial(options) as lab:
         site = Site(lab, ["bookworm", "trixie", "bookworm"])
         with relay(lab, site.mirror):
-            step(the_machines_boot, site)
+            step(site.set_up)
             step(the_cluster_is_created, site, options.layout)
             step(a_vm_answers_ssh, site)
             step(its_host_dies, site)

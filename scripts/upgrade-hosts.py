@@ -10,11 +10,11 @@ one host reboots. Needs root, and some minutes. Ends with 1 where something does
 import json
 import pathlib
 import re
-import shutil
 import time
 from typing import Any
 
 from realhosts.host import CHECKOUT, SHARED, Host, Lab, command, wait_for
+from realhosts.repository import publish, repacked, subscribe
 from realhosts.trial import arguments, expect, step, trial
 
 PORT = 7741
@@ -43,23 +43,12 @@ def guests(host: Host) -> set[str]:
 
 def repository(lab: Lab, broken: bool = False) -> None:
     """An apt repository with only newer packages of the same content. `broken`: also with a pvcd that does not run."""
-    packages = lab.folder / "packages"
-    packages.mkdir()
     for name in OURS:
-        old = next(lab.packages.glob(f"{name}_*.deb"))
-        content = lab.folder / "content"
-        command("dpkg-deb", "--raw-extract", old, content)
-        control = content / "DEBIAN/control"
-        control.write_text(re.sub("^Version: .*", f"Version: {NEWER}", control.read_text(), flags=re.MULTILINE))
-        command("dpkg-deb", "--build", "-Znone", content, packages / f"{name}_{NEWER}.deb")
-        if broken:
-            control.write_text(control.read_text().replace(f"Version: {NEWER}", f"Version: {BROKEN}"))
-            if name == "pvcd":
-                (content / "usr/sbin/pvcd").write_text("#!/bin/sh\nexit 1\n")
-            command("dpkg-deb", "--build", "-Znone", content, packages / f"{name}_{BROKEN}.deb")
-        shutil.rmtree(content)
-    command(CHECKOUT / "scripts/apt-repository.sh", packages, lab.shared / "repository", within=300)
-    shutil.rmtree(packages)
+        for number in (NEWER, BROKEN) if broken else (NEWER,):
+            with repacked(lab, name, number) as content:
+                if (name, number) == ("pvcd", BROKEN):
+                    (content / "usr/sbin/pvcd").write_text("#!/bin/sh\nexit 1\n")
+    publish(lab)
 
 
 def use_repository(host: Host) -> None:
@@ -68,7 +57,7 @@ def use_repository(host: Host) -> None:
     (apt / "sources.list").write_text("")
     for other in (apt / "sources.list.d").iterdir():
         other.unlink()
-    (apt / "sources.list.d/pvc.list").write_text(f"deb [trusted=yes] file:{SHARED}/repository ./\n")
+    subscribe(host)
 
 
 def a_cluster_is_made(hosts: list[Host]) -> None:

@@ -4,15 +4,18 @@ eth0 is in the site's network, with the default route. Only the servers have eth
 """
 
 import contextlib
+import json
 import os
 import re
 import signal
 import subprocess
 from collections.abc import Iterator
+from typing import Any
 
 from .host import PACKAGES, SHARED, Host, Lab, command
 
 ROUTER = "10.91.0.1"
+FLOATING = "10.91.0.250"
 PRIVATE = "10.92.0"
 APT = ("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-q", "-y", "--no-install-recommends")
 
@@ -85,6 +88,15 @@ class Site:
         lab.hosts.extend([self.workstation, *self.servers])
         self.workstation.prepare()
         self.mirror = mirror_of(self.workstation)
+
+    def pvc(self, line: str) -> Any:
+        """Runs a command on the workstation, and parses its output."""
+        return json.loads(self.workstation.run("pvc", "-o", "json", *line.split()))
+
+    def set_up(self) -> None:
+        self.set_up_workstation()
+        for server in self.servers:
+            self.set_up_server(server)
 
     def boot(self, machine: Machine, *packages: str) -> None:
         """With a new system."""
