@@ -118,6 +118,12 @@ pub struct Cluster {
     adjust: fn(&mut Host),
 }
 
+/// Benchmarks use the disk. Tests use memory: beside other tests, an fsync can take longer than their requests may.
+fn cluster_folder() -> TempDir {
+    let parent = if cfg!(test) { PathBuf::from("/dev/shm") } else { std::env::temp_dir() };
+    tempfile::tempdir_in(parent).expect("a folder")
+}
+
 fn free_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound")
 }
@@ -136,7 +142,7 @@ impl Cluster {
     }
 
     async fn founded_with(adjust: fn(&mut Host)) -> Cluster {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = cluster_folder();
         let cluster_id = uuid::Uuid::new_v4().to_string();
         let ca = Ca::create(&cluster_id, Timestamp::now()).expect("a CA");
         let mut cluster = Cluster { folder, cluster_id, ca, hosts: Vec::new(), adjust };
