@@ -180,8 +180,8 @@ async fn live(dir: &Path) {
     first.found().await.unwrap();
     for id in 2..=3 {
         members.start(dir, id).await;
-        first.add_learner(member(id)).await.unwrap();
-        first.promote(id).await.unwrap();
+        let running = Vec::from_iter(members.running.lock().values().cloned());
+        crate::network::make_voter(&running, id).await;
     }
     say("ready");
     for writer in 0..WRITERS {
