@@ -113,6 +113,8 @@ def ceph_is_upgraded_in_order(first):
     # A manager may restart by itself when it loses its monitor.
     expect(restarts in (["monitor", "manager", "OSDs"], ["monitor", "OSDs"]), f"the order is {restarts}")
     expect(len(ceph("versions")["overall"]) == 1, f"old programs run: {ceph('versions')}")
+    wait_for("the manager's modules", lambda: ceph("balancer", "status")["active"], within=120, every=3)
+    expect("MGR_MODULE_DEPENDENCY" not in ceph("health")["checks"], "a module of the manager does not load")
     before = written()
     wait_for("the guest writes", lambda: written() != before and "written" in written())
 

@@ -270,7 +270,10 @@ impl CephDaemons {
             if self.listens_elsewhere(&name, address) {
                 self.stop_to_move(&name, address).await?;
             }
-            self.service(&name).keep(&[format!("--public-addr={address}")]).await?;
+            let python = super::manager::python_path(places).map_err(failed_at(&places.run))?;
+            let service = self.service(&name);
+            service.set_variable("PYTHONPATH", python);
+            service.keep(&[format!("--public-addr={address}")]).await?;
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ mod device;
 mod files;
 mod label;
 mod layers;
+mod manager;
 pub mod memory;
 mod monitor;
 mod osd;

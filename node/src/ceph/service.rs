@@ -1,7 +1,7 @@
 //! Runs one of Ceph's programs so that it survives this daemon. On hosts with systemd it is a service of its own. Elsewhere, as in
 //! local clusters, this daemon starts it and finds it again. Only this daemon restarts an OSD, because it counts the crashes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pvc_process::Cmd;
@@ -21,6 +21,7 @@ pub(super) struct Service {
     name: String,
     program: String,
     args: Vec<String>,
+    environment: Vec<(&'static str, PathBuf)>,
     process: SupervisedProcess,
 }
 
@@ -34,8 +35,15 @@ impl Service {
             name: name.to_owned(),
             program: format!("ceph-{kind}"),
             args: ["-f", "--conf", &config, "-i", id, &marker, &keyring].map(str::to_owned).to_vec(),
+            environment: vec![(RANDOM_NONCE, "1".into())],
             process: SupervisedProcess::new(name, &places.run, marker),
         }
+    }
+
+    /// From the next start on.
+    pub fn set_variable(&mut self, name: &'static str, value: PathBuf) {
+        self.environment.retain(|(other, _)| *other != name);
+        self.environment.push((name, value));
     }
 
     fn unit(&self) -> String {
@@ -58,15 +66,19 @@ impl Service {
     /// Starts the program unless it runs.
     pub async fn keep(&mut self, more_args: &[String]) -> Result<(), String> {
         let (program, args) = (&self.program.clone(), &[&self.args[..], more_args].concat());
+        let environment =
+            Vec::from_iter(self.environment.iter().map(|(name, value)| (*name, value.as_path())));
         if !has_systemd() {
             return match self.process.look().map_err(|error| error.to_string())? {
                 Seen::Running { .. } => Ok(()),
-                Seen::Absent => self
-                    .process
-                    .start(program, args, &[(RANDOM_NONCE, "1".as_ref())], "")
-                    .map_err(|error| error.to_string()),
+                Seen::Absent => {
+                    self.process.start(program, args, &environment, "").map_err(|error| error.to_string())
+                }
             };
         }
+        let variables = Vec::from_iter(
+            environment.iter().map(|(name, value)| format!("--setenv={name}={}", value.display())),
+        );
         let (unit, is_osd) = (self.unit(), program == "ceph-osd");
         match self.unit_state().await?.as_str() {
             "inactive" | "failed" => {}
@@ -86,7 +98,7 @@ impl Service {
         let start = Cmd::new("systemd-run")
             .args(["--collect", "--quiet", "--unit", &unit])
             .args(settings.map(|setting| format!("--property={setting}")))
-            .arg(format!("--setenv={RANDOM_NONCE}=1"))
+            .args(variables)
             .args(["--", program])
             .args(args);
         start.run(ASK).await.map(drop).map_err(|error| error.to_string())
