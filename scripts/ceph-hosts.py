@@ -52,12 +52,24 @@ def a_cluster_is_founded(first, second):
     second.run("pvc-bootstrap", "join", "--virt-type", "qemu", "--coordinator", token[1], "--token", token[2], within=120)
 
 
+def leave_an_incomplete_osd(host):
+    """Kills the client, the daemon and Ceph's program as soon as the disk has its label."""
+    script = f"""pvc storage osd add {host.name} {DISK} &
+    until head -c 9 {DISK} | grep -q bluestore; do sleep 0.02; done
+    kill -9 $! $(systemctl show --property MainPID --value pvcd) $(pidof ceph-osd)
+    ! ls /var/lib/pvc/ceph/osd.*/ready"""
+    host.run("sh", "-c", script, within=120)
+
+
 def ceph_is_founded(first, second):
     wait_for("both monitors", lambda: len(storage(first)["ceph"].get("monitors", [])) == 2)
     for host in (first, second):
         host.run("truncate", "-s", "6G", DISK)
+        leave_an_incomplete_osd(host)
+        wait_for("the quorum", lambda: storage(first))
         pvc(first, "storage", "osd", "add", host.name, DISK)
     wait_for("both OSDs", lambda: len(up(first)) == 2)
+    expect(len(storage(first)["osds"]) == 2, "an incomplete OSD stays in the list")
     pvc(first, "storage", "pool", "add", "vms", "--copies", "2")
 
 

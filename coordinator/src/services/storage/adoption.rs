@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pvc_identity::Secret;
 use pvc_model::{Name, Rejection};
-use pvc_proto::internal::v1::{AdoptOsdRequest, InspectCephRequest, OsdDisk};
+use pvc_proto::internal::v1::{AdoptOsdRequest, HostDropOsdRequest, InspectCephRequest, OsdDisk};
 use pvc_proto::v1;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
@@ -42,6 +42,20 @@ pub(super) async fn take_back(
             let detail = format!("{} holds OSD {}: {why}", disk.device, osd.id);
             Rejection::precondition(rule, format!("node/{node}"), detail)
         };
+        // An interrupted request has left an OSD that never ran, and so has no data. It is made again if it is incomplete.
+        if disk.device == request.device && !disk.known && osd.up_from == 0 {
+            if !request.overwrite {
+                match adopt(storage, ceph, node, disk, osd.id).await {
+                    Ok(_) => return wait_until_up(ceph, &[osd.id], map.epoch).await.map(|()| Some(osd.id)),
+                    // Without the host's refusal, the OSD may run by now.
+                    Err(error) if error.code() != Code::FailedPrecondition => return Err(error),
+                    Err(error) => tracing::info!(id = osd.id, %error, "dropping an incomplete OSD"),
+                }
+            }
+            in_time_of(HOST_WITHIN, node, there.drop_osd(HostDropOsdRequest { id: osd.id })).await?;
+            ceph.forget_osd(osd.id).await?;
+            continue;
+        }
         if disk.device == request.device && (disk.known || !request.overwrite) {
             let hosts = ceph.osds().await?;
             if osd.is_up() && hosts.iter().any(|known| known.id == osd.id && known.host != node.as_str()) {
