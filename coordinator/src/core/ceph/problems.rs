@@ -177,4 +177,12 @@ mod tests {
         assert_eq!(needed(&report), "hv2 hv3");
         assert_eq!(needed(&Report { lacks_copies: true, ..healthy() }), "hv1 hv2 hv3");
     }
+
+    #[test]
+    fn an_osd_that_never_ran_keeps_no_host_on() {
+        let mut report = healthy();
+        report.osds.push(OsdFacts { id: 4, is_in: true, ..OsdFacts::default() });
+        assert!(report.hosts().needed.is_empty());
+        assert_eq!(report.degraded(), None);
+    }
 }

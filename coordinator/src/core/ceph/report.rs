@@ -114,10 +114,14 @@ impl Ceph<'_> {
 }
 
 impl Report {
+    /// An OSD that is down, and should have data. One without a host has never run: its creation was interrupted.
+    fn missing_osd(&self) -> Option<&OsdFacts> {
+        self.osds.iter().find(|osd| osd.is_in && !osd.up && !osd.host.is_empty())
+    }
+
     /// Why no OSD may stop now.
     pub fn degraded(&self) -> Option<String> {
-        let down = self.osds.iter().find(|osd| osd.is_in && !osd.up);
-        let down = down.map(|osd| format!("OSD {} on {} is down", osd.id, osd.host));
+        let down = self.missing_osd().map(|osd| format!("OSD {} on {} is down", osd.id, osd.host));
         down.or_else(|| self.lacks_copies.then(|| "some data lacks replicas".to_owned()))
     }
 
@@ -127,7 +131,7 @@ impl Report {
             self.osds.iter().filter(|osd| counts(osd)).filter_map(|osd| osd.host.parse().ok()).collect()
         };
         let (all, hurt) = (of(|_| true), of(|osd| !osd.up));
-        let lacks = self.lacks_copies || self.osds.iter().any(|osd| osd.is_in && !osd.up);
+        let lacks = self.lacks_copies || self.missing_osd().is_some();
         let needed = all.iter().filter(|host| lacks && !hurt.iter().eq([*host])).cloned().collect();
         OsdHosts { all, needed }
     }
