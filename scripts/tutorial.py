@@ -58,6 +58,8 @@ def the_cluster_is_created(site: Site, has_layout: bool) -> None:
     print(site.workstation.shell(killed_at(create, f"giving {SHARED}/hv2"), within=SLOW))
     output = site.workstation.shell(create, within=SLOW)
     print(output, site.workstation.shell(node_list), sep="\n")
+    for server in site.servers:
+        server.configures_itself = has_layout
     status = site.pvc("cluster status")
     expect(len(status["members"]) == 3 and len(site.pvc("storage status")["osds"]) == 3, f"parts are missing: {status}")
     password = re.search(r"has the password (\w+)", output)
@@ -93,7 +95,9 @@ def the_host_is_replaced(site: Site) -> None:
     dead.remove()
     dead.root.rmdir()
     (dead.folder / "layer").rmdir()
+    had_layout, dead.configures_itself = dead.configures_itself, False
     site.set_up_server(dead)
+    dead.configures_itself = had_layout
     add = f"pvc node add hv2 --yes --packages target/packages {EMULATION} --disks {dead.disk}"
     expect("use --replace" in site.workstation.shell(f"! {add}", within=SLOW), "a node is replaced unasked")
     print(site.workstation.shell(f"{add} --replace", within=SLOW))
