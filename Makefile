@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-store-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -116,6 +116,7 @@ test: deps lint sushy-tools test-python
 	scripts/build-webui.sh $(TARGET)/debug
 	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
+	$(LINTING) $(MAKE) test-store-timing
 
 LONG := test-examples test-demo repo images web api-vms hosts tutorial layouts kvm ceph volumes migrations disasters devices chaos
 test-long:
@@ -131,12 +132,16 @@ test-demo: webui
 # run at the same time, and the first ones yield.
 COMPUTING := pvc-chaos-tests pvc-coordinator pvc-model
 STORE := raft-store
+# These measure pauses in real time, so they run when all others have ended.
+STORE_TIMING := a_loaded_machine with_a_slow_disk
 ON_HOSTS := pvc-network pvc-node
 TEST_ONLY := $(CARGO) test --workspace --all-features --locked --tests --no-fail-fast --config 'target."cfg(unix)".runner = "$(ONLY_PACKAGES)"'
 test-computing:
 	PVC_PACKAGES="$(COMPUTING)" $(TEST_ONLY)
 test-store:
-	PVC_PACKAGES="$(STORE)" $(TEST_ONLY)
+	PVC_PACKAGES="$(STORE)" $(TEST_ONLY) -- $(addprefix --skip ,$(STORE_TIMING))
+test-store-timing:
+	PVC_PACKAGES="$(STORE)" $(TEST_ONLY) -- $(STORE_TIMING)
 test-on-hosts:
 	PVC_PACKAGES="$(ON_HOSTS)" $(TEST_ONLY)
 test-others:
