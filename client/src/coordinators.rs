@@ -5,13 +5,13 @@
 //! If the request of a call is a single message, it is kept and can be sent again. Writes contain a request
 //! id, so that the cluster executes them only once. A stream from the client is sent only once.
 
-use std::collections::HashMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use http::HeaderValue;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
@@ -26,7 +26,8 @@ use crate::beside::Silent;
 use crate::call_stream::CallStream;
 use crate::dial::{KeepAlive, Trust, connect};
 use crate::failover::{FailoverAttempts, Trouble};
-use crate::takeover::{Leave, Probing};
+use crate::single_flight::SingleFlight;
+use crate::takeover::Leave;
 
 /// Metadata in an answer: the leader's address as host:port.
 pub const LEADER_HINT: &str = "pvc-leader";
@@ -91,7 +92,8 @@ pub(crate) struct Shared {
     pub(crate) on_wait: Option<OnWait>,
     pub(crate) beside: Option<Duration>,
     pub(crate) retry_busy: bool,
-    pub(crate) probing: Mutex<HashMap<(String, Leave), Probing>>,
+    pub(crate) probing: SingleFlight<(String, Leave), ()>,
+    connecting: SingleFlight<String, Result<Channel, Trouble>>,
     known: Mutex<Known>,
 }
 
@@ -121,7 +123,6 @@ impl Coordinators {
         let coordinators = addresses.iter().map(|address| (address.clone(), None)).collect();
         let known = Mutex::new(Known { coordinators, ..Known::default() });
         let Options { deadline, keep_alive, on_wait, beside, retry_busy, .. } = options;
-        let probing = Mutex::default();
         Coordinators(Arc::new(Shared {
             trust,
             token,
@@ -130,7 +131,8 @@ impl Coordinators {
             on_wait,
             beside,
             retry_busy,
-            probing,
+            probing: SingleFlight::new(),
+            connecting: SingleFlight::new(),
             known,
         }))
     }
@@ -152,6 +154,7 @@ impl Coordinators {
     /// because coordinators use the certificate with which a connection began. Open streams continue.
     pub fn reconnect(&self) {
         self.0.close_heartbeat_stream();
+        self.0.connecting.clear();
         for (_, channel) in &mut self.0.known.lock().coordinators {
             *channel = None;
         }
@@ -314,7 +317,7 @@ impl Shared {
         }
     }
 
-    /// Returns the existing connection, or opens a new one.
+    /// Returns the existing connection, or opens one for all calls that need it.
     pub(crate) async fn channel(&self, address: &str) -> Result<Channel, Trouble> {
         let kept =
             |(other, channel): &(String, Option<Channel>)| channel.clone().filter(|_| other == address);
@@ -323,7 +326,8 @@ impl Shared {
         }
         let connecting = connect(address, &self.trust, self.keep_alive)
             .map_err(|_| Trouble::Broken("not an address (host:port)".to_owned()))?;
-        let new = connecting.await.map_err(|error| broken(&error))?;
+        let new =
+            self.connecting.join(address.to_owned(), connecting.map_err(|error| broken(&error))).await?;
         let mut known = self.known.lock();
         let slot = known.coordinators.iter_mut().find(|(other, _)| other == address);
         if let Some((_, slot)) = slot {

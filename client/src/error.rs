@@ -22,7 +22,7 @@ pub(crate) fn is_final(code: Code) -> bool {
 }
 
 /// The text of an error and of all its causes, in one line.
-pub(crate) fn with_sources(error: &dyn std::error::Error) -> String {
+pub fn with_sources(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {

@@ -19,6 +19,7 @@ mod failover;
 mod heartbeat;
 mod renew;
 mod server;
+mod single_flight;
 mod streaming_body;
 mod takeover;
 mod watch;
@@ -30,7 +31,7 @@ pub use connection::{AddressError, Connection, ConnectionError, PORT, coordinato
 pub use connections_file::{Connections, ConnectionsError};
 pub use coordinators::{Coordinators, LEADER_HINT, NO_COORDINATOR, OnWait, Options};
 pub use dial::{FRAME_BYTES_MAX, KeepAlive, Trust, channel, channel_with};
-pub use error::CallError;
+pub use error::{CallError, with_sources};
 pub use renew::{OwnAuthority, RenewError, keep_good, keep_settled, renew, renew_forever};
 pub use server::{Caller, ServerConnection, incoming, raise_file_limit};
 pub use watch::{WatchEvent, WatchMessage, watch};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, WeakShared, select_ok};
+use futures::future::{BoxFuture, select_ok};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, TE};
 use http_body::Frame;
 use http_body_util::Full;
@@ -37,26 +37,13 @@ pub(crate) enum Leave {
     FormerLeader,
 }
 
-/// The probes of one coordinator. All calls that wait for it share them, so that they add no load to a busy cluster.
-pub(crate) type Probing = WeakShared<BoxFuture<'static, ()>>;
-
 impl Shared {
     /// Resolves when another coordinator has taken over from the one at `address`.
     pub(crate) async fn taken_over(self: Arc<Self>, address: String, leave: Leave) {
         let led = self.is_leader(&address);
         sleep(PROBE_AFTER).await;
         let key = (address.clone(), leave);
-        let probing = {
-            let mut all = self.probing.lock();
-            // A stream that nobody polls can keep a finished probe alive. Its result is stale.
-            all.retain(|_, probing| probing.upgrade().is_some_and(|probing| probing.peek().is_none()));
-            all.get(&key).and_then(WeakShared::upgrade).unwrap_or_else(|| {
-                let new = self.clone().probe(address, leave, led).boxed().shared();
-                all.extend(new.downgrade().map(|new| (key, new)));
-                new
-            })
-        };
-        probing.await;
+        self.probing.join(key, self.clone().probe(address, leave, led)).await;
     }
 
     /// Makes a stream of answers fail when its coordinator is replaced as the leader.

@@ -169,6 +169,7 @@ impl AuthLayer {
                 Ok(response) if refuses(response.headers(), &shared.node) => Err(self.no_coordinator()),
                 Ok(response) => Ok(response.map(Body::new)),
                 Err(error) => {
+                    let error = pvc_client::with_sources(&error);
                     let detail = format!("the leader, node {name} at {address}, does not answer: {error}");
                     Err(status::unreachable("cluster", &detail))
                 }

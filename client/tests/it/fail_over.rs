@@ -8,7 +8,7 @@ use pvc_identity::{Ca, ExpectedPeer, Identity};
 use pvc_proto::v1;
 use pvc_proto::v1::token_service_client::TokenServiceClient;
 use pvc_proto::v1::token_service_server::{TokenService, TokenServiceServer};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
@@ -186,4 +186,27 @@ async fn a_wrong_ca_is_told_at_once() {
     let status = tokio::time::timeout(Duration::from_secs(5), revoke(&over)).await.unwrap().unwrap_err();
     assert_eq!(status.code(), Code::Unauthenticated);
     assert!(status.message().contains("is not signed by this cluster's CA"), "{status}");
+}
+
+#[tokio::test]
+async fn concurrent_calls_open_one_connection() {
+    let ca = tls::ca();
+    let (sender, _seen) = mpsc::unbounded_channel();
+    let server = serve(&ca, "hv1", None, &sender).await;
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let over = coordinators(&ca, &[proxy.local_addr().unwrap().to_string()], Duration::from_secs(60));
+    let mut connections = 0;
+    let forward = async {
+        loop {
+            let (mut client, _) = proxy.accept().await.unwrap();
+            let mut server = TcpStream::connect(&server).await.unwrap();
+            connections += 1;
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    };
+    tokio::select! {
+        calls = futures::future::try_join_all((0..100).map(|_| revoke(&over))) => drop(calls.unwrap()),
+        () = forward => {}
+    }
+    assert_eq!(connections, 1);
 }
