@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-store-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -116,7 +116,7 @@ test: deps lint sushy-tools test-python
 	scripts/build-webui.sh $(TARGET)/debug
 	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
-	$(LINTING) $(MAKE) test-store-timing
+	$(LINTING) $(MAKE) test-timing
 
 LONG := test-examples test-demo repo images web api-vms hosts tutorial layouts kvm ceph volumes migrations disasters devices chaos
 test-long:
@@ -133,17 +133,18 @@ test-demo: webui
 COMPUTING := pvc-chaos-tests pvc-coordinator pvc-model
 STORE := raft-store
 # These measure pauses in real time, so they run when all others have ended.
-STORE_TIMING := a_loaded_machine with_a_slow_disk
+TIMING := a_loaded_machine with_a_slow_disk creates_survive_the_killing
+SKIP_TIMING := $(addprefix --skip ,$(TIMING))
 ON_HOSTS := pvc-network pvc-node
 TEST_ONLY := $(CARGO) test --workspace --all-features --locked --tests --no-fail-fast --config 'target."cfg(unix)".runner = "$(ONLY_PACKAGES)"'
 test-computing:
 	PVC_PACKAGES="$(COMPUTING)" $(TEST_ONLY)
 test-store:
-	PVC_PACKAGES="$(STORE)" $(TEST_ONLY) -- $(addprefix --skip ,$(STORE_TIMING))
-test-store-timing:
-	PVC_PACKAGES="$(STORE)" $(TEST_ONLY) -- $(STORE_TIMING)
+	PVC_PACKAGES="$(STORE)" $(TEST_ONLY) -- $(SKIP_TIMING)
+test-timing:
+	PVC_PACKAGES="$(STORE) $(ON_HOSTS)" $(TEST_ONLY) -- $(TIMING)
 test-on-hosts:
-	PVC_PACKAGES="$(ON_HOSTS)" $(TEST_ONLY)
+	PVC_PACKAGES="$(ON_HOSTS)" $(TEST_ONLY) -- $(SKIP_TIMING)
 test-others:
 	PVC_PACKAGES="!$(COMPUTING) $(STORE) $(ON_HOSTS)" $(TEST_ONLY)
 
@@ -157,7 +158,7 @@ test-release: deps
 	$(AS_ROOT) scripts/in-release.sh $(OTHER_RELEASE) sh -c 'apt-get update -qq && $(TARGET)/debug/pvc-local guest build /run/guest'
 	PVC_PACKAGES="$(ON_HOSTS)" $(CARGO) test --workspace --all-features --locked --test '*' --bin xtask \
 		--config 'target."cfg(unix)".runner = "$(ONLY_PACKAGES) $(if $(AS_ROOT),sudo -E) $(CURDIR)/scripts/in-release.sh $(OTHER_RELEASE)"' \
-		-- --skip redfish::
+		-- --skip redfish:: $(SKIP_TIMING)
 
 NPM := env "PATH=$(PATH)" PVC_PROGRAMS=$(abspath $(TARGET))/debug npm --prefix webui --silent
 test-web:
