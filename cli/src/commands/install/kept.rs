@@ -45,10 +45,25 @@ impl Kept {
 pub fn read_file(path: &Path) -> Result<Settings, Failure> {
     let text = input::file(path)?;
     // The error's own text would show the line, which may have a password.
-    toml::from_str(&text).map_err(|error| {
+    let mut settings: Settings = toml::from_str(&text).map_err(|error| {
         let line = text[..error.span().map_or(0, |span| span.start)].matches('\n').count() + 1;
-        Failure::usage(path.display().to_string(), format!("line {line}: {}", error.message()))
-    })
+        let message = error.message().replace("expected usize", "expected a number without quotes");
+        // Only the installer writes this key.
+        let message = message.replace(" `generated-password`,", "");
+        Failure::usage(path.display().to_string(), format!("line {line}: {message}"))
+    })?;
+    settings.packages = settings.packages.map(|path| in_home(&path));
+    settings.packages_key = settings.packages_key.map(|path| in_home(&path));
+    settings.layout = settings.layout.map(|path| in_home(&path.to_string_lossy()).into());
+    Ok(settings)
+}
+
+/// Expands `~/`, as a shell does for options.
+fn in_home(path: &str) -> String {
+    match (path.strip_prefix("~/"), std::env::home_dir()) {
+        (Some(rest), Some(home)) => home.join(rest).display().to_string(),
+        _ => path.to_owned(),
+    }
 }
 
 /// The first one that has a setting decides it.
@@ -77,6 +92,17 @@ mod tests {
         assert!(
             detail.starts_with("line 2: unknown field `bmc-pasword`") && !detail.contains("hunter2"),
             "{detail}"
+        );
+        assert!(!detail.contains("generated"), "{detail}");
+    }
+
+    #[test]
+    fn a_tilde_is_the_home_directory() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "layout = '~/site.yaml'").unwrap();
+        assert_eq!(
+            read_file(file.path()).unwrap().layout,
+            Some(std::env::home_dir().unwrap().join("site.yaml"))
         );
     }
 }

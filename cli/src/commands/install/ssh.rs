@@ -131,6 +131,26 @@ pub async fn output(mut command: Command, input: Input, subject: &str) -> Result
         );
         return Err(Failure::new(Exit::Unreachable, subject, detail));
     }
-    let end = lines[lines.len().saturating_sub(ERROR_LINES_MAX)..].join("\n  ");
+    let end = cause(&lines);
     Err(Failure::new(Exit::Other, subject, if end.is_empty() { ended.status.to_string() } else { end }))
+}
+
+/// PVC's programs mark their error; the lines before it are progress. Other programs end with the cause.
+fn cause(lines: &[&str]) -> String {
+    let lines = &lines[lines.len().saturating_sub(ERROR_LINES_MAX)..];
+    let text = lines[lines.iter().position(|line| line.starts_with("error: ")).unwrap_or(0)..].join("\n  ");
+    text.strip_prefix("error: ").unwrap_or(&text).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::cause;
+
+    #[test]
+    fn progress_does_not_hide_the_cause() {
+        let pvc =
+            ["waiting for the cluster, up to 30 s", "error: node/hv2: it is unreachable", "help: start it"];
+        assert_eq!(cause(&pvc), "node/hv2: it is unreachable\n  help: start it");
+        assert_eq!(cause(&["Reading package lists", "E: no space"]), "Reading package lists\n  E: no space");
+    }
 }
