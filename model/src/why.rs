@@ -95,7 +95,11 @@ fn state(world: &World, vm: &Vm) -> Finding {
         VmPhase::Unknown => "its present state is not known",
         VmPhase::Deleting => "it is being removed",
     };
-    let waits = plan::is_released(vm).then_some("it was shut down to empty its node and fits nowhere else");
+    let node = vm.placement.as_ref().and_then(|placement| world.nodes.get(&placement.node));
+    let waits = plan::is_released(vm).then(|| match node.and_then(|node| node.status.leaving.as_ref()) {
+        Some(_) => "it was shut down with its host, and starts when the host is back",
+        None => "it was shut down to empty its node and fits nowhere else",
+    });
     let reasons: Vec<&str> =
         waits.into_iter().chain((!reason.is_empty()).then_some(reason.as_str())).collect();
     let text = if reasons.is_empty() { word.to_string() } else { format!("{word}: {}", reasons.join("; ")) };

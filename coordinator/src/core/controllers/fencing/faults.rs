@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use pvc_model::fence::FencePhase;
-use pvc_model::{Command, Name, Node, World};
+use pvc_model::{Command, Name, Node, World, ceph};
 
 use super::super::super::leader_context::LeaderContext;
 use super::super::fault_name::{cluster_fault, fault_name};
@@ -60,8 +60,8 @@ fn stuck<S: LeaderContext>(world: &World, bmcs: &Bmcs<S>) -> Vec<Command> {
         let told = match (&fencing, &node.spec.bmc) {
             (None, _) => None,
             (Some(_), _) if node.relied_guard().is_some() => None,
-            (Some(_), None) => Some("it has no BMC that could power it off".to_owned()),
-            (Some(_), Some(_)) => bmcs.failure(name),
+            (Some(_), None) => Some(format!("it has no BMC that could power it off{}", of_ceph(world, node))),
+            (Some(_), Some(_)) => bmcs.failure(name).map(|why| why + &of_ceph(world, node)),
         };
         let stands = world.faults.get(&fault);
         match told {
@@ -83,4 +83,20 @@ fn stuck<S: LeaderContext>(world: &World, bmcs: &Bmcs<S>) -> Vec<Command> {
         }
     }
     commands
+}
+
+/// Why the storage fence has given no proof either. Empty without Ceph.
+fn of_ceph(world: &World, node: &Node) -> String {
+    let name = &node.meta.name;
+    if world.ceph().is_none() {
+        String::new()
+    } else if let Some(why) = ceph::why_not_blockable(world, node) {
+        format!("; Ceph can't block it: {why}")
+    } else if super::braked(world, name) {
+        "; the storm brake keeps Ceph from blocking it".to_owned()
+    } else if !ceph::holds_all_disks(world, name) {
+        "; its VMs may have disks outside Ceph".to_owned()
+    } else {
+        "; Ceph has not blocked it yet".to_owned()
+    }
 }
