@@ -57,6 +57,13 @@ pub(super) fn begin(world: &World, grace_seconds: u32, context: &mut Context) ->
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
+/// For work that restarts or reconfigures hosts.
+pub(super) fn refuse_during(world: &World) -> Result<(), Rejection> {
+    let Some((task, _)) = world.cluster_shutdown() else { return Ok(()) };
+    Err(Rejection::precondition("cluster-stays-on", "cluster", "it is being shut down")
+        .help(format!("pvc task info {}", task.meta.name)))
+}
+
 pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
     let name = &task.meta.name;
     if task.cancel_requested {

@@ -32,6 +32,7 @@ pub(super) fn begin(
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
     refuse_level(world)?;
+    super::shutdown::refuse_during(world)?;
     if let Some(open) = world.open_upgrade() {
         return match open.phase {
             UpgradePhase::Running if open.options == options && !open.back => Ok(replying(&open.task)),

@@ -175,6 +175,25 @@ pub fn for_node(world: &World, layout: &Layout, node: &Node) -> Result<Layout, R
     Ok(own)
 }
 
+/// `addresses` may name hosts that join later. But if a node is missing there and needs a new address, a name is probably mistyped.
+pub fn refuse_mistyped(world: &World, layout: &Layout, node: &Node) -> Result<(), Rejection> {
+    let name = &node.meta.name;
+    for network in &layout.networks {
+        if !network.addresses.contains_key(name)
+            && node.address_in(Some(network.subnet)).is_none()
+            && let Some(unknown) = network.addresses.keys().find(|other| !world.nodes.contains_key(*other))
+        {
+            let detail = format!(
+                "the addresses of {} do not name it, but name {unknown}, which is no node",
+                network.name
+            );
+            return Err(Rejection::precondition("layout-fits", format!("node/{name}"), detail)
+                .help(format!("correct the name; if {unknown} joins later, list {name} too")));
+        }
+    }
+    Ok(())
+}
+
 fn address_of(network: &Segment, node: &Node) -> Option<IpAddr> {
     let given = network.addresses.get(&node.meta.name).copied();
     given.or_else(|| node.address_in(Some(network.subnet))).or_else(|| {

@@ -14,7 +14,7 @@ use crate::primary::Floating;
 use crate::world::World;
 
 pub use change::{ChangeStep, ChangeWork, NetworkChange, NodeTurn, TRIAL_SECONDS, TrialState, Witness};
-pub use check::{check, for_node};
+pub use check::{check, for_node, refuse_mistyped};
 
 pub const STORAGE: &str = "storage";
 pub const MIGRATION: &str = "migration";

@@ -58,6 +58,7 @@ pub(super) fn decide(
 
 fn refuse_unless_idle(world: &World) -> Result<(), Rejection> {
     feature::refuse_below(world, feature::LAYOUTS, SUBJECT, "a change of the hosts' networks")?;
+    super::shutdown::refuse_during(world)?;
     let running = world
         .network_change()
         .map(|change| &change.task)
@@ -86,8 +87,11 @@ pub fn layouts_of<'w>(
 ) -> Result<Vec<(&'w Node, Layout)>, Rejection> {
     layout::check(layout)?;
     let all: BTreeSet<Name> = world.nodes.keys().filter(|_| nodes.is_empty()).cloned().collect();
-    let own =
-        |name| reachable(world, name).and_then(|node| Ok((node, layout::for_node(world, layout, node)?)));
+    let own = |name| {
+        let node = reachable(world, name)?;
+        layout::refuse_mistyped(world, layout, node)?;
+        Ok((node, layout::for_node(world, layout, node)?))
+    };
     nodes.union(&all).map(own).collect()
 }
 
@@ -265,7 +269,9 @@ fn end(draft: &mut Draft<'_>, change: &NetworkChange, cancelled: bool) {
     let names = change.waiting.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
     let left = format!("The same request continues with {}", crate::written::clip(&names, 200));
     let (state, message) = match &change.work {
-        _ if !change.failure.is_empty() => (TaskState::Failed, [change.failure.as_str(), &left].join(". ")),
+        _ if !change.failure.is_empty() => {
+            (TaskState::Failed, format!("{}. {}{left}", change.failure, finished(&draft.world, &change.work)))
+        }
         _ if cancelled && !change.waiting.is_empty() => (TaskState::Cancelled, left),
         ChangeWork::Addresses(_) => {
             (TaskState::Succeeded, "the cluster no longer uses the old addresses".to_owned())
@@ -287,6 +293,18 @@ fn end(draft: &mut Draft<'_>, change: &NetworkChange, cancelled: bool) {
     draft.changes.summary = "the change of the hosts' networks is over".to_owned();
     if draft.world.tasks.get(&change.task).is_some_and(|task| !task.is_over()) {
         draft.end_task(&change.task, state, message);
+    }
+}
+
+/// A sentence that names the nodes which keep the layout although the change has failed.
+fn finished(world: &World, work: &ChangeWork) -> String {
+    let ChangeWork::Layout { layout, for_all: true } = work else { return String::new() };
+    let has_it = |node: &Node| layout::for_node(world, layout, node).is_ok_and(|own| node.has_layout(&own));
+    let names: Vec<&str> =
+        world.nodes.values().filter(|node| has_it(node)).map(|node| node.meta.name.as_str()).collect();
+    match names.is_empty() {
+        true => String::new(),
+        false => format!("The new layout stays on {}. ", crate::written::clip(&names.join(", "), 200)),
     }
 }
 

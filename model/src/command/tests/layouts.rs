@@ -136,7 +136,8 @@ fn a_failed_host_stops_the_change_and_the_same_request_continues() {
     let task = site.run(apply(layout()));
     assert!(
         task.state == TaskState::Failed
-            && task.message.contains("hv3: it keeps its earlier network: no cable"),
+            && task.message.contains("hv3: it keeps its earlier network: no cable")
+            && task.message.contains("The new layout stays on hv2. "),
         "{task:?}"
     );
     assert_eq!((site.turns.join(" "), site.in_maintenance()), ("hv2 hv3".to_owned(), 0));
@@ -169,9 +170,16 @@ fn a_node_that_joins_gets_the_layout_and_a_failure_is_not_repeated() {
 }
 
 #[test]
+fn no_layout_is_applied_during_a_shutdown() {
+    let mut site = Site::new();
+    site.c.ok(ShutDownCluster { grace_seconds: 60 });
+    assert_eq!(site.c.rule(apply(layout())), "cluster-stays-on");
+}
+
+#[test]
 fn wrong_layouts_are_refused_with_their_cause() {
     type Change = fn(&mut Layout);
-    let cases: [(Change, &str); 9] = [
+    let cases: [(Change, &str); 10] = [
         (|it| it.links[0].ports[1] = "eno1".to_owned(), "the device eno1 twice"),
         (|it| it.links[0].ports[1] = "eno2\nName=*".to_owned(), "can't be the name of a port"),
         (|it| it.links[0].mode = None, "needs ports and a mode"),
@@ -180,6 +188,7 @@ fn wrong_layouts_are_refused_with_their_cause() {
         (|it| it.networks[1].subnet = "10.0.0.0/16".parse().unwrap(), "it overlaps cluster"),
         (|it| it.networks[1].gateway = Some(ip("10.0.20.1")), "like the gateway"),
         (|it| it.networks[1].addresses = [(name("hv1"), ip("10.0.20.2"))].into(), "like node hv2"),
+        (|it| it.networks[1].addresses = [(name("vh1"), ip("10.0.20.9"))].into(), "vh1, which is no node"),
         (|it| it.networks[0].subnet = "10.5.0.0/24".parse().unwrap(), "its address is not in 10.5.0.0/24"),
     ];
     for (change, cause) in cases {
