@@ -1,7 +1,7 @@
 //! Reads the files that users pass to commands. The text is the same whatever encoding an editor has saved it in.
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use pvc_model::written::{first_line, text};
 
@@ -25,6 +25,14 @@ pub fn read(cx: &mut Context<'_>, path: &Path) -> Result<Given, Failure> {
         return stdin(cx);
     }
     Ok(Given { text: file(path)?, origin: path.display().to_string() })
+}
+
+/// Expands `~/`. Shells leave it alone in files, and in `--ssh-key=~/.ssh/id.pub`.
+pub fn in_home(path: &str) -> PathBuf {
+    match (path.strip_prefix("~/"), std::env::var_os("HOME")) {
+        (Some(rest), Some(home)) => Path::new(&home).join(rest),
+        _ => path.into(),
+    }
 }
 
 /// Reads all of stdin.

@@ -116,21 +116,13 @@ pub fn new_keys(given: &str) -> Result<Vec<String>, Failure> {
 /// The keys in a file, or the key itself.
 pub fn keys(given: &str) -> Result<Vec<String>, Failure> {
     let is_key = given.contains(' ') && !Path::new(given).exists();
-    let text = if is_key { given.to_owned() } else { input::file(&home(given))? };
+    let text = if is_key { given.to_owned() } else { input::file(&input::in_home(given))? };
     if text.contains("PRIVATE KEY") {
         let failure = Failure::usage(given, "this is the private key, which must stay on this computer");
         return Err(failure.rule("key-must-be-public").help(format!("give {given}.pub instead")));
     }
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     Ok(lines.map(str::to_owned).collect())
-}
-
-/// Shells leave ~ alone in `--ssh-key=~/.ssh/id.pub`.
-fn home(path: &str) -> std::path::PathBuf {
-    match (path.strip_prefix("~/"), std::env::var_os("HOME")) {
-        (Some(rest), Some(home)) => Path::new(&home).join(rest),
-        _ => path.into(),
-    }
 }
 
 /// cloud-init ignores a whole document if one line of it is wrong, and says so only in the guest.

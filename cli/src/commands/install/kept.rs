@@ -52,18 +52,11 @@ pub fn read_file(path: &Path) -> Result<Settings, Failure> {
         let message = message.replace(" `generated-password`,", "");
         Failure::usage(path.display().to_string(), format!("line {line}: {message}"))
     })?;
-    settings.packages = settings.packages.map(|path| in_home(&path));
-    settings.packages_key = settings.packages_key.map(|path| in_home(&path));
-    settings.layout = settings.layout.map(|path| in_home(&path.to_string_lossy()).into());
-    Ok(settings)
-}
-
-/// Expands `~/`, as a shell does for options.
-fn in_home(path: &str) -> String {
-    match (path.strip_prefix("~/"), std::env::home_dir()) {
-        (Some(rest), Some(home)) => home.join(rest).display().to_string(),
-        _ => path.to_owned(),
+    for path in [&mut settings.packages, &mut settings.packages_key].into_iter().flatten() {
+        *path = input::in_home(path).display().to_string();
     }
+    settings.layout = settings.layout.map(|path| input::in_home(&path.to_string_lossy()));
+    Ok(settings)
 }
 
 /// The first one that has a setting decides it.
