@@ -120,6 +120,7 @@ fn first_look(world: &World, upgrade: &Upgrade, name: &Name, host: Option<&HostP
 /// Continues an upgrade that has stopped, or goes back to the earlier version.
 pub(super) fn resume(world: &World, back: bool, context: &mut Context) -> Result<Changes, Rejection> {
     refuse_level(world)?;
+    super::shutdown::refuse_during(world)?;
     let none = || refuse("upgrade-open", "there is no upgrade to continue", "begin one: pvc cluster upgrade");
     let last = world.last_upgrade().ok_or_else(none)?;
     match (last.phase, back) {

@@ -110,3 +110,11 @@ fn a_cancelled_shutdown_starts_the_vms_again() {
     assert!(c.vm("hv1").should_run() && c.vm("hv2").should_run());
     assert!(c.world.nodes.values().all(|node| node.status.leaving.is_none()));
 }
+
+#[test]
+fn no_upgrade_continues_or_rolls_back_meanwhile() {
+    let (mut c, _) = shutting_down();
+    for back in [false, true] {
+        assert_eq!(c.rule(ResumeUpgrade { back }), "cluster-stays-on");
+    }
+}
