@@ -27,6 +27,7 @@ use crate::{Site, words};
 use arrivals::Arrivals;
 use bfd::{Watcher, Watching};
 use live::{Live, Peculiar, Wanted};
+use render::ClusterLink;
 pub use state::FabricState;
 use vty::Vty;
 pub use vty::VtyError;
@@ -62,9 +63,9 @@ impl Frr {
     }
 
     async fn put_right(&mut self, plan: &HostPlan) -> Result<Vec<String>, String> {
-        let cluster = cluster_network(&self.site).await?;
+        let link = cluster_link(&self.site).await?;
         let release = self.ask_release().await;
-        let own = render::render(&self.site, plan, cluster, self.watching);
+        let own = render::render(&self.site, plan, link, self.watching);
         let theirs = files::snippets(&self.site)
             .map_err(|error| format!("{}: {error}", self.site.frr_snippets_dir.display()))?;
         let text = format!("{own}{theirs}");
@@ -124,8 +125,7 @@ impl Frr {
     }
 }
 
-/// The network of this host's own address.
-async fn cluster_network(site: &Site) -> Result<IpNet, String> {
+async fn cluster_link(site: &Site) -> Result<ClusterLink, String> {
     if site.address.is_ipv6() {
         return Err(format!(
             "tunnels between hosts need IPv4, but this host's address in the cluster network is {}",
@@ -137,8 +137,12 @@ async fn cluster_network(site: &Site) -> Result<IpNet, String> {
     addresses
         .iter()
         .filter(|found| found.address == site.address)
-        .find_map(|found| IpNet::new(found.address, found.prefix).ok())
-        .map(|net| net.trunc())
+        .find_map(|own| {
+            let subnet = IpNet::new(own.address, own.prefix).ok()?.trunc();
+            let has_ipv6 =
+                addresses.iter().any(|found| found.device == own.device && found.address.is_ipv6());
+            Some(ClusterLink { subnet, has_ipv6 })
+        })
         .ok_or_else(|| {
             format!("no device of this host has its address in the cluster network, {}", site.address)
         })

@@ -47,16 +47,24 @@ const PREFERENCE_CUT_OFF: u32 = 50;
 /// another one is removed. Lower numbers are used for PVC's general entries.
 const SEQUENCE_FIRST: u32 = 100;
 
+/// The device that has this host's address in the cluster network.
+#[derive(Clone, Copy)]
+pub(super) struct ClusterLink {
+    pub(super) subnet: IpNet,
+    /// Whether it has any IPv6 address. A link-local one is enough.
+    pub(super) has_ipv6: bool,
+}
+
 /// `watching`: if `bfd` depends on the sessions, it is not part of this text.
-pub(super) fn render(site: &Site, plan: &HostPlan, cluster: IpNet, watching: Watching) -> String {
+pub(super) fn render(site: &Site, plan: &HostPlan, link: ClusterLink, watching: Watching) -> String {
     let mut text = format!("{MARK}{}\nfrr defaults traditional\n!\n", site.frr_snippets_dir.display());
     // Delay the evaluation of changed route maps by up to one second, so that fewer intermediate states are announced.
     line(&mut text, "bgp route-map delay-timer 1");
     if plan.gateway_role.is_coordinator() {
-        lists(&mut text, plan, cluster);
+        lists(&mut text, plan, link.subnet);
         maps(&mut text, plan.gateway_role);
     }
-    router(&mut text, site, plan, watching);
+    router(&mut text, site, plan, link, watching);
     let _ = write!(
         text,
         "!\nbfd\n profile {BFD_PROFILE}\n  transmit-interval {BFD_INTERVAL}\n  receive-interval {BFD_INTERVAL}\n exit\n !\nexit\n"
@@ -154,7 +162,7 @@ fn map(text: &mut String, name: &str, lines: &[&str]) {
     line(text, "exit");
 }
 
-fn router(text: &mut String, site: &Site, plan: &HostPlan, watching: Watching) {
+fn router(text: &mut String, site: &Site, plan: &HostPlan, link: ClusterLink, watching: Watching) {
     let coordinator = plan.gateway_role.is_coordinator();
     let _ = writeln!(text, "!\nrouter bgp {}", plan.fabric.asn);
     let mut put = |lines: &[String]| lines.iter().for_each(|within| line(text, &format!(" {within}")));
@@ -177,8 +185,10 @@ fn router(text: &mut String, site: &Site, plan: &HostPlan, watching: Watching) {
     let upstream: &[Peer] = if coordinator { &plan.fabric.peers } else { &[] };
     upstream.iter().for_each(|peer| put(&peer_lines(peer, watching)));
     if coordinator {
-        unicast(text, "ipv4", upstream.iter().map(|peer| peer.address).filter(IpAddr::is_ipv4));
-        unicast(text, "ipv6", upstream.iter().map(|peer| peer.address).filter(IpAddr::is_ipv6));
+        let routers = || upstream.iter().map(|peer| peer.address);
+        unicast(text, "ipv4", true, routers().filter(IpAddr::is_ipv4));
+        // FRRouting 10 refuses a whole session, EVPN included, if it has no next hop for the session's IPv6 routes.
+        unicast(text, "ipv6", link.has_ipv6, routers().filter(IpAddr::is_ipv6));
     }
     evpn(text, coordinator);
     line(text, "exit");
@@ -214,13 +224,14 @@ fn peer_lines(peer: &Peer, watching: Watching) -> Vec<String> {
     lines.into_iter().map(|line| format!("neighbor {} {line}", peer.address)).collect()
 }
 
-fn unicast(text: &mut String, family: &str, upstream: impl Iterator<Item = IpAddr>) {
+fn unicast(text: &mut String, family: &str, with_coordinators: bool, upstream: impl Iterator<Item = IpAddr>) {
     let _ = writeln!(text, " !\n address-family {family} unicast");
     let mut put = |within: &str| line(text, &format!("  {within}"));
     put("redistribute connected route-map PVC-CONNECTED");
-    for what in
-        ["activate", "next-hop-self", "route-map PVC-FROM-COORDINATOR in", "route-map PVC-TO-COORDINATOR out"]
-    {
+    if with_coordinators {
+        put("neighbor PVC-COORDINATOR activate");
+    }
+    for what in ["next-hop-self", "route-map PVC-FROM-COORDINATOR in", "route-map PVC-TO-COORDINATOR out"] {
         put(&format!("neighbor PVC-COORDINATOR {what}"));
     }
     for peer in upstream {
@@ -330,7 +341,21 @@ mod tests {
         if gateway_role == GatewayRole::Hypervisor {
             site.address = "10.255.0.4".parse().expect("an address");
         }
-        render(&site, &plan(gateway_role), "10.255.0.0/24".parse().expect("a network"), watching)
+        render(&site, &plan(gateway_role), link(true), watching)
+    }
+
+    fn link(has_ipv6: bool) -> ClusterLink {
+        ClusterLink { subnet: "10.255.0.0/24".parse().expect("a network"), has_ipv6 }
+    }
+
+    #[test]
+    fn without_an_ipv6_address_coordinators_exchange_no_ipv6_routes() {
+        let with = "PVC-CONNECTED\n  neighbor PVC-COORDINATOR activate\n";
+        let expected = rendered(GatewayRole::Primary);
+        let (before, ipv6) = expected.split_once("address-family ipv6").expect("a family");
+        let expected = format!("{before}address-family ipv6{}", ipv6.replacen(with, "PVC-CONNECTED\n", 1));
+        assert_ne!(expected, rendered(GatewayRole::Primary));
+        assert_eq!(render(&site(), &plan(GatewayRole::Primary), link(false), Watching::Always), expected);
     }
 
     /// `UPDATE_GOLDENS=1` writes the expected files again.
