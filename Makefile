@@ -43,7 +43,7 @@ help:
 	@echo "make hosts        the same, then an upgrade of three such hosts under running VMs, in which one of them dies, and a"
 	@echo "                  blank server that boots from the network and becomes a node"
 	@echo "make images       Debian's own image, made from packages, becomes VMs and another image on a local cluster"
-	@echo "make tutorial     the commands of docs/tutorial.md on whole hosts; a replaced host, a shutdown; five coordinators"
+	@echo "make tutorial     the commands of docs/tutorial.md on whole hosts; a replaced host, a shutdown, an upgrade; five coordinators"
 	@echo "make layouts      whole hosts get wrong, interrupted and right layouts, and move to another subnet"
 	@echo "make kvm          emulated servers with KVM, AppArmor, a bond, a VLAN, a watchdog and a PCI device"
 	@echo "make ceph         whole Debian 12 and 13 hosts found one Ceph cluster; then disks, monitors and hosts die under 16 writing VMs"

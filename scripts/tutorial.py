@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 """Runs the commands of docs/tutorial.md on a workstation and three whole hosts with Debian 12 and 13. `pvc cluster create` is interrupted
-twice on the way. Then the dead host is replaced, and the whole cluster is shut down and powered on.
+twice on the way. Then the dead host is replaced, and the whole cluster is shut down and powered on, and it is upgraded.
 
     scripts/tutorial.py [--packages DIR] [--layout] [--keep-logs DIR]
 
@@ -11,6 +11,7 @@ import json
 import re
 
 from realhosts.host import CHECKOUT, SHARED, HostError, wait_for
+from realhosts.repository import publish, repacked, subscribe
 from realhosts.site import FLOATING, Site, relay
 from realhosts.terminal import type_answers
 from realhosts.trial import arguments, expect, step, trial
@@ -116,8 +117,27 @@ def the_cluster_shuts_down_and_returns(site: Site) -> None:
             raise HostError(f"{server.name} reboots")
     site.lab.power_on(*reversed(site.servers))
     the_note_is_there(site)
-    wait_for("the web interface", lambda: site.workstation.succeeds("curl", "-fk", f"https://{FLOATING}/healthz"), within=300)
+    the_web_interface_answers(site)
     expect(fences() == before, "a node was fenced")
+
+
+def the_web_interface_answers(site: Site) -> None:
+    wait_for("the web interface", lambda: site.workstation.succeeds("curl", "-fk", f"https://{FLOATING}/healthz"), within=300)
+
+
+def an_upgrade_renews_the_api_vms(site: Site) -> None:
+    mark = "<!-- newer -->"
+    for name in ("pvcd", "pvc", "pvc-api", "pvc-web"):
+        with repacked(site.lab, name, "99") as content:
+            for page in content.glob("usr/share/pvc/webui/index.html"):
+                page.write_text(page.read_text() + mark)
+    publish(site.lab)
+    for server in site.servers:
+        subscribe(server)
+    print(site.workstation.shell("pvc cluster upgrade --yes", within=SLOW))
+    the_web_interface_answers(site)
+    expect(mark in site.workstation.run("curl", "-fsk", f"https://{FLOATING}/"), "the API VMs serve the earlier web interface")
+    the_note_is_there(site)
 
 
 def main() -> None:
@@ -131,6 +151,7 @@ def main() -> None:
             step(its_host_dies, site)
             step(the_host_is_replaced, site)
             step(the_cluster_shuts_down_and_returns, site)
+            step(an_upgrade_renews_the_api_vms, site)
 
 
 if __name__ == "__main__":

@@ -101,7 +101,7 @@ class Site:
     def boot(self, machine: Machine, *packages: str) -> None:
         """With a new system."""
         machine.prepare()
-        command("mount", "-o", "remount,size=6G", machine.folder / "layer")
+        command("mount", "-o", "remount,size=8G", machine.folder / "layer")
         names = "".join(f"{other.address} {other.name}\n" for other in self.lab.hosts)
         (machine.root / "etc/hosts").write_text(f"127.0.0.1 localhost\n{ROUTER} {mirror_of(machine)}\n{names}")
         self.lab.power_on(machine)
