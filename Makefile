@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help backups sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -50,6 +50,7 @@ help:
 	@echo "make volumes      every operation on volumes in directories and Ceph, while the host that works on it dies"
 	@echo "make migrations   live migrations that are cancelled, lose their link or their target, or do not converge"
 	@echo "make disasters    the commands of docs/recover.md, on clusters with Ceph and data"
+	@echo "make backups      a backup repository in S3; needs micromamba, which installs SeaweedFS into target"
 	@echo "make devices      LVM thin pools and encrypted OSDs on the disks of an emulated machine (RELEASE=trixie: Debian 13)"
 	@echo "make test-release the network's and the daemon's tests with the programs of the other Debian release; part of make test"
 	@echo "make test-python  the Python client's tests"
@@ -60,7 +61,7 @@ help:
 
 demo-build:
 	scripts/install-deps.sh build run
-	$(AS_USER) $(CARGO) build --release --locked -p pvc-node -p pvc-network -p pvc-cli -p pvc-bootstrap -p pvc-gateway -p pvc-local
+	$(AS_USER) $(CARGO) build --release --locked -p pvc-node -p pvc-backup -p pvc-network -p pvc-cli -p pvc-bootstrap -p pvc-gateway -p pvc-local
 
 webui: demo-build
 	scripts/install-deps.sh build web
@@ -118,7 +119,7 @@ test: deps lint sushy-tools test-python
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
 	$(LINTING) $(MAKE) test-timing
 
-LONG := test-examples test-demo repo images web api-vms hosts tutorial layouts kvm ceph volumes migrations disasters devices chaos
+LONG := test-examples test-demo repo images web api-vms hosts tutorial layouts kvm ceph volumes migrations disasters backups devices chaos
 test-long:
 	@scripts/test-long.sh $(TARGET)/test-long $(LONG)
 
@@ -210,6 +211,13 @@ migrations: deps
 disasters: deps
 	$(COMPILE)
 	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture --test-threads 1 disasters
+
+SEAWEEDFS := $(abspath $(TARGET))/seaweedfs
+$(SEAWEEDFS)/bin/weed:
+	$(AS_USER) micromamba create -y -p $(SEAWEEDFS) -c conda-forge seaweedfs
+
+backups: deps $(SEAWEEDFS)/bin/weed
+	PVC_WEED=$(SEAWEEDFS)/bin/weed PVC_PACKAGES=pvc-backup $(TEST_ONLY) -- --ignored
 
 # An emulated machine is too slow for a debug build.
 devices: deps demo-build

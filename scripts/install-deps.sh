@@ -14,11 +14,11 @@ set -euo pipefail
 build=(gcc libc6-dev pkg-config libvirt-dev make)
 run=(libvirt-daemon libvirt-daemon-driver-qemu libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils
   iproute2 nftables iputils-ping util-linux socat ca-certificates ipmitool openipmi procps
-  frr dnsmasq-base pdns-server pdns-backend-remote bubblewrap bzip2 curl jq xz-utils zstd)
+  frr dnsmasq-base pdns-server pdns-backend-remote bubblewrap bzip2 curl jq tzdata xz-utils zstd)
 test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compiler-grpc libprotobuf-dev openssl
   bind9-dnsutils udhcpc isc-dhcp-client mmdebstrap systemd-container ovmf swtpm swtpm-tools
   debhelper dh-python fakeroot apt-utils gpg gpg-agent libarchive-tools python3-yaml python3-pyflakes mypy chromium
-  git openssh-client python3-venv shellcheck)
+  git openssh-client python3-venv restic shellcheck)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
 bench=(zookeeper etcd-server)
 # Packages whose services would take over the machine's own routes and its DNS port. The hosts of local clusters run

@@ -29,6 +29,9 @@ macro_rules! collections {
             Profiles: Profile($crate::profile::Profile),         profiles, "profiles", "profile",  restored;
             Pools:    Pool($crate::pool::Pool),                  pools,    "pools",    "pool",     restored;
             NewHosts: NewHost($crate::enrollment::NewHost),      new_hosts, "new_hosts", "new-host", left;
+            Repositories: Repository($crate::backup::Repository), repositories, "repositories", "repository", left;
+            BackupPlans: BackupPlan($crate::backup::BackupPlan), backup_plans, "backup_plans", "backup-plan", restored;
+            BackupRecords: BackupRecord($crate::backup::BackupRecord), backup_records, "backup_records", "backup-record", left;
             // A network's name is its number in decimal. Leases of the same network are next to each other. They are
             // restored, because the guests still use their addresses.
             Leases:   Lease($crate::network::lease::AddressLease), leases,  "leases",   "lease",    restored;

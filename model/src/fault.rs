@@ -51,6 +51,10 @@ pub const KINDS: &[&str] = &[
     "network-layout",
     "network-address",
     "clock",
+    "repository",
+    "repository-key",
+    "backup-damaged",
+    "backup-overdue",
 ];
 
 /// The name of the fault of this kind for `subject`. If it is too long, its end is cut off; the fault's

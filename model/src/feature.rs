@@ -77,6 +77,9 @@ pub const SYSTEM_MIRROR: u32 = 3;
 /// Nodes of this level renew the API VMs and the image for new hosts after an upgrade.
 pub const RENEWAL: u32 = 3;
 
+/// From this level on, there are backup repositories.
+pub const BACKUPS: u32 = 3;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 3 };

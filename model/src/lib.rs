@@ -4,6 +4,7 @@
 //! gets what it needs as arguments, and returns its result as a value. The only error is a [`Rejection`].
 
 pub mod authority;
+pub mod backup;
 pub mod bmc;
 pub mod ceph;
 pub mod ceph_upgrade;

@@ -1,6 +1,7 @@
 //! Tasks: long operations that continue after a failure of the leader. A task contains no code. Its next step
 //! follows from the objects that it works on, so any leader can continue it.
 
+use crate::backup::BackupTask;
 use crate::name::Name;
 use crate::time::Timestamp;
 use crate::{Meta, Uid};
@@ -105,6 +106,8 @@ pub enum TaskKind {
     ClusterUpgrade,
     /// Changes the hosts' layouts or addresses. The cluster's `network_change` has its state.
     ClusterNetwork,
+    /// Works with a backup repository.
+    Backup(Box<BackupTask>),
 }
 
 /// A file of an export or an import.
@@ -125,8 +128,13 @@ impl TaskKind {
     pub fn files(&self) -> &[TaskFile] {
         match self {
             TaskKind::VmExport { files, .. } | TaskKind::VmImport { files } => files,
+            TaskKind::Backup(job) => &job.files,
             _ => &[],
         }
+    }
+
+    pub fn backup(&self) -> Option<&BackupTask> {
+        if let TaskKind::Backup(job) = self { Some(job) } else { None }
     }
 
     /// The node to which the task moves its VM.
@@ -175,6 +183,7 @@ impl TaskKind {
             TaskKind::ClusterShutdown { .. } => "cluster.shutdown",
             TaskKind::ClusterUpgrade => "cluster.upgrade",
             TaskKind::ClusterNetwork => "cluster.network",
+            TaskKind::Backup(job) => job.work.as_str(),
         }
     }
 
@@ -217,6 +226,7 @@ impl TaskKind {
             TaskKind::ClusterShutdown { .. } => &["shut VMs down", "power hosts off"],
             TaskKind::ClusterUpgrade => &["upgrade nodes"],
             TaskKind::ClusterNetwork => &["change nodes"],
+            TaskKind::Backup(job) => job.work.stages(),
         }
     }
 }
@@ -227,6 +237,7 @@ pub enum Subject {
     Vm { uid: Uid, name: Name },
     Volume { uid: Uid, name: Name },
     Node { uid: Uid, name: Name },
+    Repository { uid: Uid, name: Name },
     Cluster { uid: Uid },
 }
 
@@ -236,6 +247,7 @@ impl Subject {
             Subject::Vm { uid, .. }
             | Subject::Volume { uid, .. }
             | Subject::Node { uid, .. }
+            | Subject::Repository { uid, .. }
             | Subject::Cluster { uid } => *uid,
         }
     }
@@ -247,6 +259,7 @@ impl std::fmt::Display for Subject {
             Subject::Vm { name, .. } => write!(f, "vm/{name}"),
             Subject::Volume { name, .. } => write!(f, "volume/{name}"),
             Subject::Node { name, .. } => write!(f, "node/{name}"),
+            Subject::Repository { name, .. } => write!(f, "repository/{name}"),
             Subject::Cluster { .. } => f.write_str("cluster"),
         }
     }

@@ -3,6 +3,7 @@
 
 pub mod agent;
 pub mod args;
+pub mod backup;
 pub mod ceph;
 pub mod daemon;
 pub mod enrollment;

@@ -21,6 +21,7 @@
 mod cmd;
 mod daemon;
 mod error;
+mod piped;
 mod replay;
 mod run;
 mod runner;
@@ -29,6 +30,7 @@ pub mod supervised;
 pub use cmd::{Cmd, OUTPUT_BYTES_MAX_DEFAULT};
 pub use daemon::{Daemon, DaemonId, DaemonIdError, DaemonLogs, StopError};
 pub use error::{CmdError, Exit};
+pub use piped::Piped;
 pub use replay::{Exchange, Recording, RecordingError, RecordingRunner, ReplayingRunner};
 pub use run::{Output, Sink};
 pub use runner::{RealRunner, Runner};

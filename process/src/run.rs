@@ -104,7 +104,7 @@ async fn execute(
     deadline: Duration,
     sink: Option<Sink<'_>>,
 ) -> Result<Output, CmdError> {
-    let mut child = spawn(&cmd, command)?;
+    let mut child = spawn(&cmd, command, if cmd.stdin.is_some() { Stdio::piped() } else { Stdio::null() })?;
     let mut group = Group(child.id().map(|pid| i32::try_from(pid).expect("a pid fits in an i32")));
     let mut heard = Heard::default();
     let ended = timeout(deadline, converse(&cmd, &mut child, &mut group, &mut heard, sink)).await;
@@ -199,14 +199,14 @@ fn located(program: &OsStr, environment: &[(OsString, OsString)]) -> PathBuf {
     found.unwrap_or_else(|| program.into())
 }
 
-fn spawn(cmd: &Cmd, command: &str) -> Result<Child, CmdError> {
+pub(crate) fn spawn(cmd: &Cmd, command: &str, stdin: Stdio) -> Result<Child, CmdError> {
     let argv = cmd.argv();
     let mut real = Command::new(located(&argv[0], &cmd.environment()));
     real.arg0(&argv[0])
         .args(&argv[1..])
         .env_clear()
         .envs(cmd.environment())
-        .stdin(if cmd.stdin.is_some() { Stdio::piped() } else { Stdio::null() })
+        .stdin(stdin)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .process_group(0)

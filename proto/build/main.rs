@@ -61,6 +61,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".pvc.internal.v1.StreamedCall")
         .bytes(".pvc.internal.v1.StreamedReply")
         .bytes(".pvc.internal.v1.HostUploadRequest")
+        .bytes(".pvc.internal.v1.DiskPiece")
         .bytes(".pvc.v1.UploadVolumeRequest")
         .bytes(".pvc.v1.VolumePiece")
         .compile_fds_with_config(compiler.file_descriptor_set(), names)?;

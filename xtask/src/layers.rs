@@ -25,6 +25,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         &["pvc-model", "pvc-proto", "pvc-identity", "pvc-client", "pvc-seed", "raft-store"],
     ),
     ("network", "pvc-network", &["pvc-atomic-file", "pvc-model", "pvc-process"]),
+    ("backup", "pvc-backup", &["pvc-model", "pvc-proto"]),
     (
         "node",
         "pvc-node",
@@ -118,6 +119,8 @@ const NAMED_ONLY_IN: &[(&str, &str)] = &[
     ("ipmi_rs", "node/src/power/"),
     ("libloading", "node/src/ceph/"),
     ("rtnetlink", "network/"),
+    ("rustic_core", "backup/"),
+    ("object_store", "backup/"),
 ];
 
 /// A folder whose files may not import each other in circles.

@@ -106,12 +106,15 @@ pub enum ClusterCommand {
         #[arg(long)]
         verify: bool,
     },
-    /// Restore a backup into a new, empty cluster. Running VMs are found and adopted
+    /// Restore a backup file into a new, empty cluster, where running VMs are found and adopted; or all from a repository
     Restore {
-        file: PathBuf,
+        #[arg(required_unless_present = "from", conflicts_with_all = ["from", "access_key", "region", "s3_ca"])]
+        file: Option<PathBuf>,
         /// Copy of the old cluster's /etc/pvc/ca. It decrypts the keys of Ceph and its disks, and the BMCs' passwords
-        #[arg(long, value_name = "DIR")]
+        #[arg(long, value_name = "DIR", conflicts_with = "from")]
         ca: Option<PathBuf>,
+        #[command(flatten)]
+        repository: Box<super::repository::FromRepository>,
     },
     /// Disable automatic fencing and recovery, for example during work on the network or the power supply
     Disarm {

@@ -4,6 +4,7 @@
 
 pub mod affinity;
 pub mod authority;
+pub mod backup;
 pub mod bmc;
 pub mod certificate;
 pub mod cluster;
@@ -19,6 +20,7 @@ pub mod network_parts;
 pub mod network_translation;
 pub mod node;
 pub mod profile;
+pub mod repository;
 pub mod storage;
 pub mod task;
 pub mod token;

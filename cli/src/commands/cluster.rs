@@ -92,7 +92,12 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Upgrade(args) => upgrade::run(cx, args).await,
         ClusterCommand::Backup { file, verify: true } => backup::verify(cx, &file).await,
         ClusterCommand::Backup { file, verify: false } => backup::write(cx, &file).await,
-        ClusterCommand::Restore { file, ca } => backup::restore(cx, &file, ca.as_deref()).await,
+        ClusterCommand::Restore { file: Some(file), ca, .. } => {
+            backup::restore(cx, &file, ca.as_deref()).await
+        }
+        ClusterCommand::Restore { repository, .. } => {
+            super::backups::repository::restore_cluster(cx, *repository).await
+        }
         ClusterCommand::Disarm { reason } => {
             let request = DisarmRecoveryRequest { reason, request_id: request_id() };
             let status = cx.call(request).await?;

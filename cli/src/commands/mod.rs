@@ -4,6 +4,7 @@ mod affinity;
 mod api;
 mod authority;
 mod backup;
+mod backups;
 mod bmc;
 mod certificate;
 mod cluster;
@@ -70,6 +71,9 @@ pub enum Command {
     /// Manage storage: pools, volumes and their snapshots, Ceph
     #[command(subcommand)]
     Storage(args::storage::StorageCommand),
+    /// Back up VMs and restore them; manage backup plans and repositories
+    #[command(subcommand)]
+    Backup(Box<args::backup::BackupCommand>),
     /// Manage tasks, which are long operations
     #[command(subcommand)]
     Task(args::task::TaskCommand),
@@ -126,6 +130,7 @@ pub async fn run(cx: &mut Context<'_>, command: Command) -> Result<(), Failure> 
         Command::Affinity(command) => affinity::run(cx, command).await,
         Command::Network(command) => network::run(cx, *command).await,
         Command::Storage(command) => storage::run(cx, command).await,
+        Command::Backup(command) => backups::run(cx, *command).await,
         Command::Task(command) => task::run(cx, command).await,
         Command::User(command) => user::run(cx, command).await,
         Command::Login(asked) => login::login(cx, asked).await,

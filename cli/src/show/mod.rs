@@ -4,6 +4,7 @@
 
 pub mod affinity;
 pub mod authority;
+pub mod backup;
 pub mod bmc;
 pub mod certificate;
 pub mod cluster;
@@ -17,6 +18,7 @@ pub mod nic;
 pub mod node;
 pub mod plain;
 pub mod profile;
+pub mod repository;
 pub mod storage;
 pub mod task;
 pub mod token;

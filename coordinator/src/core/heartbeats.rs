@@ -96,6 +96,8 @@ struct Inner {
     /// When this term began. Not changed by `rearm`, after a freeze of this process.
     term_began: Instant,
     progress: HashMap<Name, (Name, Progress)>,
+    /// Of the tasks whose work the leader follows itself.
+    own_progress: HashMap<Name, Progress>,
     /// A node whose heartbeats are not acknowledged, because another node is replacing it as primary.
     withheld: Option<Name>,
     /// Nodes that other coordinators hear: which coordinator, and when.
@@ -128,6 +130,7 @@ impl Default for Heartbeats {
             acknowledged: HashMap::new(),
             term_began: now,
             progress: HashMap::new(),
+            own_progress: HashMap::new(),
             withheld: None,
             hearsay: HashMap::new(),
             passing: HashMap::new(),
@@ -356,7 +359,17 @@ impl Heartbeats {
     }
 
     pub fn progress(&self, task: &Name) -> Option<Progress> {
-        Some(self.inner.lock().progress.get(task)?.1.clone())
+        let inner = self.inner.lock();
+        inner.own_progress.get(task).or_else(|| Some(&inner.progress.get(task)?.1)).cloned()
+    }
+
+    pub fn set_progress(&self, progress: Progress) {
+        self.inner.lock().own_progress.insert(progress.task.clone(), progress);
+        self.progress_changed.send_replace(());
+    }
+
+    pub fn clear_progress(&self, task: &Name) {
+        self.inner.lock().own_progress.remove(task);
     }
 
     /// Notifies when the progress of any task changes.

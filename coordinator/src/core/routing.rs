@@ -100,6 +100,9 @@ fn add_nodes<'w>(world: &'w World, key: &ObjectKey, nodes: &mut BTreeSet<&'w Nam
         | Collection::Rules
         | Collection::Profiles
         | Collection::VmSnapshots
+        | Collection::Repositories
+        | Collection::BackupPlans
+        | Collection::BackupRecords
         | Collection::NewHosts => {}
     }
     true

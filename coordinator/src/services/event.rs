@@ -1,5 +1,6 @@
 //! `EventService`.
 
+use pvc_model::backup::{BackupPlan, Repository};
 use pvc_model::event::removed;
 use pvc_model::{NewHost, Rejection, Uid, World};
 use pvc_proto::v1;
@@ -74,6 +75,8 @@ fn subject(world: &World, subject: &str) -> Result<Subject, Status> {
         "node" => world.node(&name("node", "subject", of)?).map(|node| node.meta.uid),
         "new-host" => world.get::<NewHost>(&name("new-host", "subject", of)?).map(|host| host.meta.uid),
         "network" => world.network(&name("network", "subject", of)?).map(|network| network.meta.uid),
+        "repository" => world.get::<Repository>(&name(kind, "subject", of)?).map(|it| it.meta.uid),
+        "backup-plan" => world.get::<BackupPlan>(&name(kind, "subject", of)?).map(|it| it.meta.uid),
         _ => return Err(unknown(subject)),
     };
     Ok(uid.map_or_else(|missing| Subject::Missing(refuse(missing)), Subject::Object))

@@ -9,6 +9,7 @@ mod answers;
 mod authority;
 pub mod authz;
 mod backup;
+mod backups;
 mod ca_expiry;
 mod call_stream;
 mod caller;
@@ -52,6 +53,7 @@ mod watching;
 pub use agent::Agents;
 pub use answers::{Answers, Sink, answers};
 pub use authority::Holders;
+pub use backups::{BackupPlans, Backups, Repositories, drive_backups};
 pub use ca_expiry::watch_ca_expiry;
 pub use caller::Identified as Caller;
 pub use cluster::ClusterInfo;
@@ -88,6 +90,8 @@ use pvc_proto::internal::v1::join_service_server::JoinServiceServer;
 use pvc_proto::internal::v1::migration_service_server::MigrationServiceServer;
 use pvc_proto::internal::v1::raft_service_server::RaftServiceServer;
 use pvc_proto::v1::ListVmsRequest;
+use pvc_proto::v1::backup_plan_service_server::BackupPlanServiceServer;
+use pvc_proto::v1::backup_service_server::BackupServiceServer;
 use pvc_proto::v1::cluster_service_server::ClusterServiceServer;
 use pvc_proto::v1::enrollment_service_server::EnrollmentServiceServer;
 use pvc_proto::v1::event_service_server::EventServiceServer;
@@ -97,6 +101,7 @@ use pvc_proto::v1::network_service_server::NetworkServiceServer;
 use pvc_proto::v1::node_service_server::NodeServiceServer;
 use pvc_proto::v1::planning_service_server::PlanningServiceServer;
 use pvc_proto::v1::profile_service_server::ProfileServiceServer;
+use pvc_proto::v1::repository_service_server::RepositoryServiceServer;
 use pvc_proto::v1::rule_service_server::RuleServiceServer;
 use pvc_proto::v1::saved_vm_service_server::SavedVmServiceServer;
 use pvc_proto::v1::storage_service_server::StorageServiceServer;
@@ -133,6 +138,9 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(MigrationServiceServer::new(migration::Migrations(shared.clone())))
         .add_service(vms)
         .add_service(SavedVmServiceServer::new(SavedVms(shared.clone())))
+        .add_service(BackupServiceServer::new(Backups(shared.clone())))
+        .add_service(BackupPlanServiceServer::new(BackupPlans(shared.clone())))
+        .add_service(RepositoryServiceServer::new(Repositories(shared.clone())))
         .add_service(ImageServiceServer::new(Images(shared.clone())))
         .add_service(
             NetworkServiceServer::new(Networks(shared.clone())).max_encoding_message_size(ANSWER_BYTES_MAX),

@@ -198,8 +198,9 @@ fn waits_for(shared: &Shared, world: &World, roll: &Roll) -> Vec<String> {
     world.nodes.keys().filter_map(|name| Some(format!("node {name} {}", lacks(name)?))).collect()
 }
 
-/// Seals the keys of Ceph and the passwords of BMCs with the new root's key.
+/// Seals the keys of repositories and Ceph, and the passwords of BMCs, with the new root's key.
 async fn seal_anew(shared: &Shared, caller: &Caller, world: &World) -> Result<(), Status> {
+    super::backups::seal_anew(shared, caller, world).await?;
     if let Some(ceph) = world.ceph() {
         match shared.vault.seal_anew(KEYS_OWNER, &ceph.keys.0) {
             Ok(None) => {}

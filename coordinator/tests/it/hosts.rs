@@ -134,6 +134,15 @@ impl HostService for FakeHost {
         Err(Status::unimplemented("no pools"))
     }
 
+    type RunBackupJobStream = Answers<pvc_proto::internal::v1::JobOutput>;
+
+    async fn run_backup_job(
+        &self,
+        _: Request<tonic::Streaming<pvc_proto::internal::v1::JobInput>>,
+    ) -> Result<Response<Self::RunBackupJobStream>, Status> {
+        Err(Status::unimplemented("no repositories"))
+    }
+
     type TailNodeLogStream = Answers<v1::LogChunk>;
 
     async fn tail_node_log(

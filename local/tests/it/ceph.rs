@@ -5,7 +5,7 @@ mod replace;
 
 use crate::bench::{Bench, eventually, nothing_is_left};
 use crate::writer::{SOON, Writer};
-use crate::{disk_moves, firmware, host_image, host_networks, local_pools};
+use crate::{backups, disk_moves, firmware, host_image, host_networks, local_pools};
 
 #[tokio::test]
 async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
@@ -15,6 +15,7 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
     // On a busy machine, a host can be silent for seconds before its turn has come.
     bench.typed("cluster disarm").await;
     host_image::place(&bench).await;
+    backups::add_repository(&bench).await;
     local_pools::move_with_their_vms(&bench).await;
     disk_moves::lose_no_write(&bench).await;
     firmware::follows_its_vm(&bench).await;
@@ -22,6 +23,7 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
     bench.typed("vm snapshot add w s").await;
     bench.typed("storage volume resize w 128M").await;
     bench.shows("vm info w", " MiB of 128 MiB").await;
+    backups::has_all_earlier_writes(&bench, &writer, "own").await;
 
     crate::released_ceph::images_are_read(&bench).await;
     crate::released_ceph::metrics_keep_their_names(&bench).await;

@@ -9,7 +9,7 @@ use crate::writer::SOON;
 const UNUSED: usize = 0x4_0800;
 const MARK: &[u8] = b"of this VM";
 
-/// From a local pool to another host, through a shared pool into Ceph, and through a rollback.
+/// From a local pool to another host, through a shared pool into Ceph, through a rollback, and through a backup.
 pub async fn follows_its_vm(bench: &Bench) {
     bench
         .typed(
@@ -35,6 +35,9 @@ pub async fn follows_its_vm(bench: &Bench) {
     bench.typed("storage volume move win vms").await;
     bench.typed("vm snapshot add win moved").await;
     bench.typed("vm snapshot rollback win moved").await;
+    bench.typed("backup create win").await;
+    bench.typed("vm remove win").await;
+    bench.typed("backup restore win").await;
     bench.typed("vm start win -t hv3").await;
     let on_host = |path: String| bench.disk("hv3", &format!("var-lib-libvirt/{path}"));
     let variables = on_host(format!("qemu/nvram/{uid}.nvram"));

@@ -16,6 +16,7 @@ pub async fn move_with_their_vms(bench: &Bench) {
     bench.shows("storage pool list", "hv3: /var/lib/pvc/own: No such file").await;
     bench.typed("storage pool modify own --nodes hv1,hv2").await;
     let writer = Writer::start(bench, "mover", "pool=own,cache=writeback").await;
+    crate::backups::has_all_earlier_writes(bench, &writer, "vms").await;
     bench.refused("vm move mover -t hv3", "can't use storage pool own").await;
     let from = writer.node().await;
     let to = if from == "hv1" { "hv2" } else { "hv1" };

@@ -2,6 +2,7 @@
 
 mod access;
 mod api_vms;
+mod backups;
 mod bench;
 mod ceph;
 mod ceph_faults;

@@ -83,10 +83,15 @@ impl<'b> Writer<'b> {
         self.bench.typed(&format!("storage volume export {name} {}", file.display())).await;
         let (disk, written) = (fs::read(&file).unwrap(), self.written());
         fs::remove_file(file).unwrap();
-        for (number, boot) in &written {
-            let found = String::from_utf8_lossy(&disk[number * BLOCK..][..BLOCK]);
-            assert_eq!(found.trim_end_matches('\0'), format!("{number} {boot}\n"), "in {name}");
-        }
+        assert_has(&disk, &written);
         written.len()
+    }
+}
+
+#[track_caller]
+pub fn assert_has(disk: &[u8], written: &[(usize, String)]) {
+    for (number, boot) in written {
+        let found = String::from_utf8_lossy(&disk[number * BLOCK..][..BLOCK]);
+        assert_eq!(found.trim_end_matches('\0'), format!("{number} {boot}\n"));
     }
 }

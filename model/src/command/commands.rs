@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::adopt::CountedGuest;
+use super::backup::BackupCommand;
 use super::balance::BalancePlan;
 use super::bmc::PowerOrder;
 use super::cluster::ClusterPatch;
@@ -70,6 +71,7 @@ pub enum Command {
         task: Name,
     },
     ImportVm(Box<ImportPlan>),
+    Backup(Box<BackupCommand>),
     /// A host has stored this file of an import.
     FirmwareArrived {
         task: Name,
@@ -643,6 +645,7 @@ impl Command {
             | Command::MigrateVm { name, .. }
             | Command::UnmigrateVm { name, .. }
             | Command::MoveVm { name, .. } => Some(name),
+            Command::Backup(command) => command.vm(),
             _ => None,
         }
     }
@@ -657,5 +660,11 @@ impl From<EnrollmentCommand> for Command {
 impl From<NetworkCommand> for Command {
     fn from(command: NetworkCommand) -> Self {
         Command::Network(Box::new(command))
+    }
+}
+
+impl From<BackupCommand> for Command {
+    fn from(command: BackupCommand) -> Self {
+        Command::Backup(Box::new(command))
     }
 }

@@ -150,8 +150,8 @@ impl<'a> Draft<'a> {
                     self.put_volume(volume);
                 }
             }
-            // Nodes and the cluster have no field for their task. Only the task refers to them.
-            Subject::Node { .. } | Subject::Cluster { .. } => {}
+            // These have no field for their task. Only the task refers to them.
+            Subject::Node { .. } | Subject::Repository { .. } | Subject::Cluster { .. } => {}
         }
     }
 

@@ -10,13 +10,14 @@
 //! task_steps                            lets tasks go on after each command
 //! upgrade_steps, upgrade_turn, upgrade  upgrades of all nodes
 //! report, node, drain, leave, fence …   whole nodes, and many VMs
-//! relocate, recovery                    where a VM runs
+//! relocate, recovery, backup/           where a VM runs; its backups
 //! vm/, storage/, network/, rule …       single objects
 //! draft                                 the world with the changes so far
 //! ```
 
 mod adopt;
 mod authority;
+mod backup;
 mod balance;
 mod bmc;
 mod certificate;
@@ -62,6 +63,10 @@ mod vm;
 use storage::snapshots::{Act, Request};
 
 pub use adopt::CountedGuest;
+pub use backup::{
+    BackupCommand, Outcome as BackupOutcome, RestorePlan, RestoredDisk, RestoredVm, Target as RestoreTarget,
+    backed_up,
+};
 pub use balance::BalancePlan;
 pub use bmc::{PowerOrder, bmc_wiring};
 pub use cluster::{ClusterPatch, FloatingPatch, replaced_fault};
@@ -110,6 +115,9 @@ pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result
             restore::refuse_while_restoring(world, name.as_str())?;
         }
         Command::ImportVm(plan) => restore::refuse_while_restoring(world, plan.name.as_str())?,
+        Command::Backup(backup) if matches!(**backup, BackupCommand::Restore(_)) => {
+            restore::refuse_while_restoring(world, "cluster")?
+        }
         _ => {}
     }
     let changes = decide_alone(world, command, context)?;
@@ -280,6 +288,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
             vm::profile::delete(world, name, *expected_revision)
         }
         Command::Network(command) => network::decide(world, command, context),
+        Command::Backup(command) => backup::decide(world, command, context),
         Command::Enrollment(command) => enrollment::decide(world, command, context),
         Command::UpdateNode { name, schedulable, on_return, isolation, on_shutdown, expected_revision } => {
             let patch = node::NodePatch {

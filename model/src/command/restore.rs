@@ -8,6 +8,7 @@ use super::bmc;
 use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
 use super::node::new_node;
+use crate::backup::{BackupPlan, PlanSpec};
 use crate::ceph::Ceph;
 use crate::change::{Changes, Object};
 use crate::cluster::{Cluster, Restored};
@@ -103,6 +104,11 @@ pub(super) fn restore_objects(
                 ..vm.clone()
             }),
             Object::Volume(volume) => Object::Volume(at_rest(volume)),
+            // Its repository is not restored.
+            Object::BackupPlan(plan) => Object::BackupPlan(BackupPlan {
+                spec: PlanSpec { paused: true, ..plan.spec.clone() },
+                ..plan.clone()
+            }),
             other => other.clone(),
         });
     }

@@ -7,7 +7,7 @@ use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::name::Name;
 use crate::rejection::Rejection;
-use crate::task::{Task, TaskKind};
+use crate::task::{Subject, Task, TaskKind};
 use crate::token::TokenKind;
 use crate::world::World;
 
@@ -25,12 +25,12 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         return Err(Rejection::precondition("task-must-run", subject, "it has already ended")
             .help(format!("pvc task info {name}")));
     }
-    if context.below_admin
-        && matches!(
+    let needs_admin = matches!(old.subject, Subject::Repository { .. })
+        || matches!(
             old.kind,
             TaskKind::OsdReplace { .. } | TaskKind::ClusterShutdown { .. } | TaskKind::ClusterNetwork
-        )
-    {
+        );
+    if context.below_admin && needs_admin {
         return Err(Rejection::admin_only(subject));
     }
     let cancellable = match &old.kind {
@@ -38,6 +38,7 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         TaskKind::VmExport { .. } => old.stage < export::CLEANUP_STAGE || old.cancel_requested,
         TaskKind::ImageBuild { .. } => old.stage < image_build::CLEANUP_STAGE || old.cancel_requested,
         TaskKind::ClusterShutdown { .. } => old.stage < super::shutdown::POWER_STAGE,
+        TaskKind::Backup(job) => super::backup::is_cancellable(old, job) || old.cancel_requested,
         TaskKind::VmStart
         | TaskKind::ClusterNetwork
         | TaskKind::VmImport { .. }

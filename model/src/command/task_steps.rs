@@ -105,6 +105,7 @@ fn step(draft: &mut Draft<'_>, name: &Name) {
     match &task.kind {
         // It deletes its snapshot even if the VM is gone.
         TaskKind::VmExport { off_at, .. } => return super::vm::export::step(draft, &task, *off_at),
+        TaskKind::Backup(job) => return super::backup::step(draft, &task, job),
         TaskKind::OsdReplace { .. } | TaskKind::ClusterNetwork => return,
         TaskKind::ClusterShutdown { grace_seconds } => {
             return super::shutdown::step(draft, &task, *grace_seconds);
@@ -136,6 +137,7 @@ fn step(draft: &mut Draft<'_>, name: &Name) {
             upgrade_steps::settle(draft, &task)
         }
         Subject::Cluster { .. } => balance::step(draft, &task),
+        Subject::Repository { .. } => {}
     }
 }
 

@@ -2,6 +2,7 @@
 //! and after a decision, so that the code that decides does not have to create them. No decision depends on
 //! them.
 
+mod backup;
 mod cluster;
 mod enrollment;
 mod fields;
@@ -89,8 +90,14 @@ pub fn happened(before: &World, after: &World, changes: &Changes) -> Vec<ObjectE
         Object::NewHost(new) => Some(told(before, new, enrollment::events)),
         Object::User(new) => Some(told(before, new, token::user_events)),
         Object::Token(new) => Some(told(before, new, token::events)),
+        Object::Repository(new) => Some(told(before, new, backup::repository_events)),
+        Object::BackupPlan(new) => Some(told(before, new, backup::plan_events)),
         // These have no events of their own.
-        Object::VmSnapshot(_) | Object::Task(_) | Object::Fault(_) | Object::Lease(_) => None,
+        Object::BackupRecord(_)
+        | Object::VmSnapshot(_)
+        | Object::Task(_)
+        | Object::Fault(_)
+        | Object::Lease(_) => None,
     });
     let gone = changes.deletes().iter().filter_map(|key| gone(before, after, key));
     put.chain(gone).filter(|told| told.gone || !told.said.is_empty()).collect()
@@ -113,6 +120,7 @@ fn gone(before: &World, after: &World, key: &ObjectKey) -> Option<ObjectEvents> 
     if matches!(
         key.collection,
         Collection::Tasks
+            | Collection::BackupRecords
             | Collection::VmSnapshots
             | Collection::Faults
             | Collection::Cluster

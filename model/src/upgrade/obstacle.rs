@@ -61,7 +61,10 @@ pub fn turn_obstacle(world: &World, sight: &Sight, node: &Node, reboot: bool) ->
     }
     let in_the_way = |subject: &Subject| match subject {
         Subject::Node { uid, .. } => reboot || *uid == node.meta.uid,
-        Subject::Vm { .. } | Subject::Volume { .. } | Subject::Cluster { .. } => false,
+        Subject::Vm { .. }
+        | Subject::Volume { .. }
+        | Subject::Repository { .. }
+        | Subject::Cluster { .. } => false,
     };
     if let Some(task) = world.running_tasks().find(|task| in_the_way(&task.subject)) {
         let why = format!("task {} ({} of {}) is running", task.meta.name, task.kind.as_str(), task.subject);

@@ -39,6 +39,7 @@ pub(super) enum Group {
     RunningMoves,
     RunningNodeTasks,
     RunningClusterTasks,
+    RunningBackupTasks,
     FailedTasks,
     FailedTasksOf(Uid),
     LeasesOf(Vni, Option<Mac>),
@@ -78,6 +79,7 @@ fn groups_of_task(task: &Task) -> Vec<Group> {
     match (task.state, &task.subject) {
         (TaskState::Failed, subject) => vec![Group::FailedTasks, Group::FailedTasksOf(subject.uid())],
         _ if task.is_over() => Vec::new(),
+        _ if task.kind.backup().is_some() => vec![Group::RunningTasks, Group::RunningBackupTasks],
         (_, Subject::Node { .. }) => vec![Group::RunningTasks, Group::RunningNodeTasks],
         (_, Subject::Cluster { .. }) => vec![Group::RunningTasks, Group::RunningClusterTasks],
         _ if task.kind.target().is_some() => vec![Group::RunningTasks, Group::RunningMoves],

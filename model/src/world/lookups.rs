@@ -154,6 +154,10 @@ impl World {
         self.group(Group::RunningClusterTasks)
     }
 
+    pub(crate) fn running_backup_tasks(&self) -> impl Found<'_, Task> {
+        self.group(Group::RunningBackupTasks)
+    }
+
     /// The running shutdown of the cluster, and its grace period in seconds.
     pub(crate) fn cluster_shutdown(&self) -> Option<(&Arc<Task>, u32)> {
         self.running_cluster_tasks().find_map(|task| match task.kind {

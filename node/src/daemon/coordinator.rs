@@ -142,6 +142,7 @@ impl CoordinatorPart {
         threads.api.spawn(pvc_coordinator::services::watch_ca_expiry(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::drive_ca_rotation(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::drive_osd_replacements(shared.clone()));
+        threads.api.spawn(pvc_coordinator::services::drive_backups(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::drive_network_changes(shared.clone()));
         let copying = enrollment::keep_copying(
             config.data_dir.join(pvc_host::new_host_image::FOLDER),

@@ -86,6 +86,7 @@ pub struct Deps {
     pub layouts: crate::layout::Layouts,
     pub view: AgentView,
     pub uploads: Arc<Uploads>,
+    pub backups: crate::backup::BackupJobs,
     pub closing: CancellationToken,
 }
 
@@ -277,6 +278,15 @@ impl HostService for HostCalls {
     ) -> Result<Response<HostFirmware>, Status> {
         firmware::write(&self.0.pools.now(), request.into_inner()).await?;
         Ok(Response::new(HostFirmware::default()))
+    }
+
+    type RunBackupJobStream = Answers<wire::JobOutput>;
+
+    async fn run_backup_job(
+        &self,
+        request: Request<Streaming<wire::JobInput>>,
+    ) -> Result<Response<Self::RunBackupJobStream>, Status> {
+        self.backup_job(request.into_inner()).await.map(Response::new)
     }
 
     type DownloadVolumeStream = Answers<VolumePiece>;

@@ -164,6 +164,12 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         layouts: Layouts::new(config.clone(), config_path),
         view: agent_view.clone(),
         uploads: uploads.clone(),
+        backups: crate::backup::BackupJobs::new(
+            &system::own_program(),
+            &config.data_dir,
+            pools.clone(),
+            uploads.clone(),
+        ),
         closing: closing.clone(),
     });
     let keeping = primary::Deps {

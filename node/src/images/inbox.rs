@@ -29,6 +29,7 @@ pub(super) type Reply = oneshot::Sender<Result<u64, Refusal>>;
 struct Inbox {
     pieces: VecDeque<(HostUploadRequest, Reply)>,
     used: Instant,
+    skips_hash: bool,
 }
 
 #[derive(Default)]
@@ -40,7 +41,7 @@ pub struct Uploads {
 
 impl Uploads {
     fn with<T>(&self, volume: Uid, work: impl FnOnce(&mut Inbox) -> T) -> T {
-        let new = || Inbox { pieces: VecDeque::new(), used: Instant::now() };
+        let new = || Inbox { pieces: VecDeque::new(), used: Instant::now(), skips_hash: false };
         let mut inboxes = self.inboxes.lock();
         let inbox = inboxes.entry(volume).or_insert_with(new);
         inbox.pieces.retain(|(_, reply)| !reply.is_closed());
@@ -78,6 +79,15 @@ impl Uploads {
     /// Forgets all other uploads.
     pub fn retain(&self, is_expected: impl Fn(&Uid) -> bool) {
         self.inboxes.lock().retain(|volume, _| is_expected(volume));
+    }
+
+    /// The data comes from a backup, whose chunks have hashes of their own.
+    pub fn skip_hash(&self, volume: Uid) {
+        self.with(volume, |inbox| inbox.skips_hash = true);
+    }
+
+    pub(super) fn skips_hash(&self, volume: Uid) -> bool {
+        self.with(volume, |inbox| inbox.skips_hash)
     }
 
     pub(super) fn has_piece(&self, volume: Uid) -> bool {

@@ -122,7 +122,9 @@ impl Job<'_> {
         let (mut writer, format, file) = match arrived {
             Arrived::InPool(writer) => {
                 let (written, data_bytes) = (writer.state().written, writer.state().data_bytes);
-                let hashed = !self.import.sha256.is_empty() || written.bytes - data_bytes <= HASHED_HOLES_MAX;
+                let is_cheap = written.bytes - data_bytes <= HASHED_HOLES_MAX;
+                let hashed =
+                    !self.import.sha256.is_empty() || is_cheap && !self.uploads.skips_hash(self.new.uid);
                 let file = receive::confirming(self, written, writer.verify(hashed, self.new.work)).await?;
                 self.check(&file)?;
                 (writer, self.plain_format(&file), file)

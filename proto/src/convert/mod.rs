@@ -11,6 +11,9 @@
 
 mod acl;
 mod authority;
+mod backup;
+mod backup_plan;
+mod backup_task;
 mod ceph;
 mod cluster;
 mod disk_changes;
@@ -56,6 +59,8 @@ mod volume;
 mod why;
 
 pub use acl::{acl, acl_rule, asked_acl, asked_acl_rule};
+pub use backup::{repository_spec, repository_view};
+pub use backup_plan::plan_spec;
 pub use ceph::ceph_part;
 pub use cluster::{awaited_nodes, cluster_patch};
 pub use disk_changes::DiskChanges;

@@ -89,6 +89,7 @@ fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
         TaskKind::OsdReplace { id, device, overwrite } => {
             vec![("osd", id.to_string()), ("device", device.clone()), ("overwrite", overwrite.to_string())]
         }
+        TaskKind::Backup(job) => super::backup_task::arguments(job),
         TaskKind::VolumeMove { pool } => vec![("pool", pool.to_string())],
         TaskKind::NodeFlush { vms, stop_unmovable } => {
             vec![("vms", vms.to_string()), ("stop_unmovable", stop_unmovable.to_string())]
@@ -178,11 +179,14 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
         "vm.snapshot" => TaskKind::VmSnapshotCreate { snapshot: name("snapshot")? },
         "vm.snapshot-delete" => TaskKind::VmSnapshotDelete { snapshot: name("snapshot")? },
         "vm.roll-back" => TaskKind::VmRollBack { snapshot: name("snapshot")? },
-        other => return Err(at.field("kind").refuse("unknown-value", format!("no task is a {other:?}"))),
+        other => match super::backup_task::work(&arguments, wire)? {
+            Some(work) => work.kind(&name("repository")?, files()?),
+            None => return Err(at.field("kind").refuse("unknown-value", format!("no task is a {other:?}"))),
+        },
     })
 }
 
-fn number<T: std::str::FromStr>(
+pub(super) fn number<T: std::str::FromStr>(
     arguments: &FieldPath<'_>,
     wire: &v1::Task,
     key: &str,
@@ -199,10 +203,13 @@ fn task_subject(at: &FieldPath<'_>, wire: &v1::Task) -> Result<Subject, Rejectio
         Some(("vm", name)) => Ok(Subject::Vm { uid, name: at.name(name)? }),
         Some(("volume", name)) => Ok(Subject::Volume { uid, name: at.name(name)? }),
         Some(("node", name)) => Ok(Subject::Node { uid, name: at.name(name)? }),
+        Some(("repository", name)) => Ok(Subject::Repository { uid, name: at.name(name)? }),
         None if wire.subject == "cluster" => Ok(Subject::Cluster { uid }),
         Some(_) | None => {
-            let detail =
-                format!("must be vm/NAME, volume/NAME, node/NAME or cluster, not {:?}", wire.subject);
+            let detail = format!(
+                "must be vm/NAME, volume/NAME, node/NAME, repository/NAME or cluster, not {:?}",
+                wire.subject
+            );
             Err(at.refuse("unknown-value", detail))
         }
     }

@@ -183,6 +183,7 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
     ];
     prop_oneof![
         one_of(PLAIN),
+        proptest::sample::select(crate::goldens_backup::kinds()),
         (name(), method()).prop_map(|(to, method)| TaskKind::VmMigrate { to, method }),
         (name(), method()).prop_map(|(to, method)| TaskKind::VmUnmigrate { to, method }),
         (name(), method()).prop_map(|(to, method)| TaskKind::VmMove { to, method }),
@@ -216,6 +217,7 @@ fn subject() -> impl Strategy<Value = Subject> {
         (uid(), name()).prop_map(|(uid, name)| Subject::Vm { uid, name }),
         (uid(), name()).prop_map(|(uid, name)| Subject::Volume { uid, name }),
         (uid(), name()).prop_map(|(uid, name)| Subject::Node { uid, name }),
+        (uid(), name()).prop_map(|(uid, name)| Subject::Repository { uid, name }),
         uid().prop_map(|uid| Subject::Cluster { uid }),
     ]
 }

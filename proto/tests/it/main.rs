@@ -9,6 +9,7 @@ mod generate_new_host;
 mod generate_node;
 mod generate_vm;
 mod goldens;
+mod goldens_backup;
 mod goldens_cluster;
 mod goldens_vm;
 mod networks;

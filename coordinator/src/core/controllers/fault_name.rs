@@ -6,7 +6,7 @@ use pvc_model::{Command, Name, World};
 
 /// `kind` is a label of at most 40 characters. If kind and subject don't fit into a name, the end of the
 /// subject is replaced by a part of its hash. Two subjects therefore never share a fault.
-pub(super) fn fault_name(kind: &str, subject: &Name) -> Name {
+pub(crate) fn fault_name(kind: &str, subject: &Name) -> Name {
     let whole = format!("{kind}.{subject}");
     let fitting = if whole.len() <= NAME_LENGTH_MAX {
         whole

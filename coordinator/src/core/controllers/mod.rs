@@ -49,7 +49,7 @@ use super::error::SubmitError;
 use super::leader::member_name;
 use super::leader_context::LeaderContext;
 pub use driver::Drive;
-pub(crate) use fault_name::cluster_fault;
+pub(crate) use fault_name::{cluster_fault, fault_name};
 
 /// The actor that is recorded for the controllers' commands.
 pub const ACTOR: &str = "pvc";

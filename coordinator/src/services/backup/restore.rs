@@ -106,6 +106,11 @@ pub(super) async fn run(
         if steps.iter().flatten().any(|object| matches!(object, Object::User(_))) {
             warnings.push("The restored users are disabled: pvc user modify NAME --enable".to_owned());
         }
+        if steps.iter().flatten().any(|object| matches!(object, Object::BackupPlan(_))) {
+            warnings.push(
+                "The backup plans are paused. Add their repositories again, each with its key".to_owned(),
+            );
+        }
         for mut objects in steps {
             // A repetition continues where the last attempt stopped.
             objects.retain(|object| world.meta(&object.key()).is_none());

@@ -153,7 +153,10 @@ pub(in crate::services) fn readers<'w>(world: &'w World, volume: &Volume) -> imp
     all_readers(world, volume).take(HOSTS_MAX)
 }
 
-fn all_readers<'w>(world: &'w World, volume: &Volume) -> impl Iterator<Item = &'w Name> {
+pub(in crate::services) fn all_readers<'w>(
+    world: &'w World,
+    volume: &Volume,
+) -> impl Iterator<Item = &'w Name> {
     let (pool, holder) = (volume.spec.pool.clone(), volume.spec.node.clone());
     let has_pool = move |node: &&pvc_model::Node| {
         let facts = &node.status.facts;

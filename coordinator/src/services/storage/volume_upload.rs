@@ -72,6 +72,15 @@ pub(in crate::services) async fn pass_on(
         let help = format!("pvc storage volume info {name}");
         Err(refuse(Rejection::precondition("upload-expected", subject.clone(), detail).help(help)))
     };
+    if volume
+        .status
+        .task
+        .as_ref()
+        .and_then(|task| world.tasks.get(task))
+        .is_some_and(|task| task.kind.backup().is_some())
+    {
+        return refused("it is being restored from a backup".to_owned());
+    }
     match (&volume.status.phase, &volume.status.imported) {
         // The answer to the last piece was lost.
         (VolumePhase::Ready, Some(imported)) => {

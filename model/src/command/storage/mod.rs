@@ -5,7 +5,7 @@ pub(super) mod disk_copies;
 pub(super) mod disk_move;
 pub(super) mod osd_replace;
 pub(super) mod pool;
-mod replacement;
+pub(super) mod replacement;
 pub(super) mod snapshot_names;
 pub(super) mod snapshots;
 pub(super) mod temporary;

@@ -93,7 +93,7 @@ pub(in crate::command) fn refuse_pending_clone(world: &World, volume: &Volume) -
     Err(Rejection::precondition("volume-unused", volume.subject(), detail))
 }
 
-/// The name of the temporary snapshot of a task that clones or exports a VM.
+/// The name of the temporary snapshot of a task that clones, exports or backs up a VM.
 pub fn task_snapshot(task: &Name) -> Name {
     format!("{TASK_SNAPSHOT}{task}").parse().expect("a task's name is short")
 }
@@ -110,7 +110,7 @@ pub(in crate::command) fn clone_of_snapshot(world: &World, snapshot: &Name) -> O
     match task.kind {
         TaskKind::VmClone { .. } => Some(task.subject.uid()),
         // No VM has this uid.
-        TaskKind::VmExport { .. } => Some(task.meta.uid),
+        TaskKind::VmExport { .. } | TaskKind::Backup(_) => Some(task.meta.uid),
         _ => None,
     }
 }

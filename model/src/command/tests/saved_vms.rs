@@ -9,17 +9,17 @@ use crate::vm::{CloudInitResult, ObservedPhase, VmSpec};
 use crate::volume::{Import, Imported, VolumePhase};
 use crate::{Command, Name, Uid};
 
-const MIB: u64 = 1 << 20;
+pub(super) const MIB: u64 = 1 << 20;
 const MINUTE: u64 = 60_000;
 
-fn begin(c: &mut Cluster, command: Command) -> Name {
+pub(super) fn begin(c: &mut Cluster, command: Command) -> Name {
     c.now += 1;
     c.ok(command);
     c.last_task().meta.name
 }
 
 /// The nodes do their work, and the leader looks at the task.
-fn settle(c: &mut Cluster, task: &Name) -> (TaskState, String) {
+pub(super) fn settle(c: &mut Cluster, task: &Name) -> (TaskState, String) {
     for _ in 0..3 {
         c.ok(AdvanceTask { name: task.clone() });
         c.work_volumes();
@@ -27,7 +27,7 @@ fn settle(c: &mut Cluster, task: &Name) -> (TaskState, String) {
     (c.world.tasks[task].state, c.world.tasks[task].message.clone())
 }
 
-fn with_vm() -> Cluster {
+pub(super) fn with_vm() -> Cluster {
     let mut c = Cluster::newest(&["hv1"]);
     c.ok(CreateVm {
         name: name("a"),

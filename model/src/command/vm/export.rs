@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use super::define;
+use crate::backup::Work;
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::temporary;
@@ -55,6 +56,18 @@ pub(in crate::command) fn request(
 ) -> Result<Changes, Rejection> {
     let vm = world.vm(name)?;
     feature::refuse_below(world, feature::SERVER_TASKS, &vm.subject(), "an export of a VM")?;
+    let mut draft = Draft::new(world, format!("export {}", vm.subject()), context);
+    let task = begin(&mut draft, vm, |files, off_at| TaskKind::VmExport { files, off_at })?;
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// Starts a task that reads the VM's files, with a snapshot if the VM runs. `kind` gets the files and `off_at`.
+pub(in crate::command) fn begin(
+    draft: &mut Draft<'_>,
+    vm: &Vm,
+    kind: impl Fn(Vec<TaskFile>, Option<u64>) -> TaskKind,
+) -> Result<Name, Rejection> {
+    let (world, name) = (&draft.world.clone(), &vm.meta.name);
     define::refuse_deleting(vm)?;
     let mut files = Vec::new();
     for volume in disks(world, vm) {
@@ -68,15 +81,14 @@ pub(in crate::command) fn request(
     let firmware = |kind| TaskFile { name: format!("{name}.{kind}"), ..TaskFile::default() };
     files.extend(firmware_kinds(vm).into_iter().map(firmware));
 
-    let mut draft = Draft::new(world, format!("export {}", vm.subject()), context);
     let subject = Subject::Vm { uid: vm.uid(), name: name.clone() };
-    let task = draft.start_task(TaskKind::VmExport { files: files.clone(), off_at: None }, subject);
+    let task = draft.start_task(kind(files.clone(), None), subject);
     let writable: Vec<_> = world.writable_disks(vm).collect();
-    if temporary::take(&mut draft, &task, vm, &writable)?.is_none() {
-        let kind = TaskKind::VmExport { files, off_at: Some(vm.boot_generation) };
+    if temporary::take(draft, &task, vm, &writable)?.is_none() {
+        let kind = kind(files, Some(vm.boot_generation));
         draft.put_task(Task { kind, ..Task::clone(&draft.world.tasks[&task]) });
     }
-    Ok(draft.finish_replying(Collection::Tasks, &task))
+    Ok(task)
 }
 
 /// The VM of an export whose files can be read now.
@@ -103,20 +115,25 @@ pub fn exported_vm<'w>(world: &'w World, task: &Task) -> Result<&'w Vm, Rejectio
 }
 
 /// The VM, if its disks are those of the export.
-fn unchanged<'w>(world: &'w World, task: &Task, off_at: Option<u64>) -> Result<&'w Vm, String> {
+pub(in crate::command) fn unchanged<'w>(
+    world: &'w World,
+    task: &Task,
+    off_at: Option<u64>,
+) -> Result<&'w Vm, String> {
     let vm = world.vm_by_uid(task.subject.uid()).filter(|vm| !vm.deleting).ok_or("the VM was removed")?;
+    let during = if task.kind.backup().is_some() { "during the backup" } else { "during the export" };
     let exported = task.kind.files().iter().filter_map(|file| file.volume.clone());
     if !disks(world, vm).map(|volume| (volume.meta.name.clone(), volume.meta.uid)).eq(exported) {
-        return Err("its disks were changed during the export".to_owned());
+        return Err(format!("its disks were changed {during}"));
     }
     for volume in world.writable_disks(vm) {
         let name = &volume.meta.name;
         match off_at {
             Some(generation) if generation != vm.boot_generation => {
-                return Err("the VM was started during the export".to_owned());
+                return Err(format!("the VM was started {during}"));
             }
             Some(_) if volume.meta.updated > task.started || volume.status.roll_back.is_some() => {
-                return Err(format!("volume {name} was changed during the export"));
+                return Err(format!("volume {name} was changed {during}"));
             }
             None if temporary::find(volume, &task.meta.name).is_none_or(|snapshot| snapshot.deleting) => {
                 let reason =
@@ -156,6 +173,18 @@ pub(in crate::command) fn renew(
 }
 
 pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, off_at: Option<u64>) {
+    let idle_ms = draft.context.now.millis_since(task.meta.updated);
+    let state = match unchanged(&draft.world, task, off_at) {
+        Ok(_) if task.stage == DOWNLOAD_STAGE && idle_ms > IDLE_MINUTES_MAX * 60_000 => {
+            Err(format!("nothing was downloaded for {IDLE_MINUTES_MAX} minutes"))
+        }
+        state => state.map(drop),
+    };
+    prepare(draft, task, state);
+}
+
+/// Takes the task to the stage at which its files are read, or to its end. `state`: why they can't be read any more.
+pub(in crate::command) fn prepare(draft: &mut Draft<'_>, task: &Task, state: Result<(), String>) {
     let name = &task.meta.name;
     if task.stage == CLEANUP_STAGE {
         return clean_up(draft, task, &task.message);
@@ -163,7 +192,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, off_at: Optio
     if task.cancel_requested {
         return clean_up(draft, task, "");
     }
-    if let Err(failure) = unchanged(&draft.world, task, off_at) {
+    if let Err(failure) = state {
         return clean_up(draft, task, &failure);
     }
     let volumes = volumes(&draft.world, task);
@@ -174,15 +203,12 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, off_at: Optio
     }
     if task.stage == SNAPSHOT_STAGE {
         volumes.iter().for_each(|volume| temporary::release(draft, name, volume, false));
-        return draft.set_stage(name, DOWNLOAD_STAGE, "");
-    }
-    if draft.context.now.millis_since(task.meta.updated) > IDLE_MINUTES_MAX * 60_000 {
-        clean_up(draft, task, &format!("nothing was downloaded for {IDLE_MINUTES_MAX} minutes"));
+        draft.set_stage(name, DOWNLOAD_STAGE, "");
     }
 }
 
 /// Deletes the snapshot and ends the task. Meanwhile, its message keeps the failure.
-fn clean_up(draft: &mut Draft<'_>, task: &Task, failure: &str) {
+pub(in crate::command) fn clean_up(draft: &mut Draft<'_>, task: &Task, failure: &str) {
     let name = &task.meta.name;
     for volume in volumes(&draft.world, task) {
         temporary::release(draft, name, &volume, true);
@@ -198,7 +224,10 @@ fn clean_up(draft: &mut Draft<'_>, task: &Task, failure: &str) {
         "" => TaskState::Succeeded,
         _ => TaskState::Failed,
     };
-    draft.end_task(name, state, failure);
+    match task.kind.backup().map(|job| &job.work) {
+        Some(Work::Create { summary, .. }) if failure.is_empty() => draft.end_task(name, state, summary),
+        _ => draft.end_task(name, state, failure),
+    }
 }
 
 /// The exported volumes that still exist, whatever their names are now.

@@ -50,7 +50,17 @@ pub(in crate::command) fn request(
     // Neither a file nor a blank disk takes a volume that was there before.
     let mut disks = spec.disks.iter().filter(|disk| !disk.cdrom);
     disks.try_for_each(|disk| volume_checks::refuse_taken(world, &disk.volume)).map_err(help)?;
+    let task = begin(&mut draft, plan, |files| TaskKind::VmImport { files })?;
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
 
+/// Defines the VM and its volumes, and gives them to a new task. `kind` gets the files.
+pub(in crate::command) fn begin(
+    draft: &mut Draft<'_>,
+    plan: &ImportPlan,
+    kind: impl FnOnce(Vec<TaskFile>) -> TaskKind,
+) -> Result<Name, Rejection> {
+    let (ImportPlan { name, spec, .. }, world) = (plan, &draft.world.clone());
     let uid =
         plan.uid.filter(|uid| world.vm_by_uid(*uid).is_none()).unwrap_or_else(|| draft.context.draw_uid());
     let mut files = Vec::new();
@@ -61,7 +71,7 @@ pub(in crate::command) fn request(
         if let Some(((volume, import), disk)) = content.as_ref().zip(disk) {
             let (import, admin_only) = (Some(import.clone()), spec.admin_only);
             volume::make(
-                &mut draft,
+                draft,
                 volume,
                 &VolumeSpec {
                     import: import.map(Box::new),
@@ -74,20 +84,23 @@ pub(in crate::command) fn request(
         }
         files.push(file);
     }
-    define::define(&mut draft, name, spec, Some(uid))?;
-    draft.put_vm(Vm { machine_type: known_machine(world, plan), ..Vm::clone(&draft.world.vms[name]) });
-    let task = draft.start_task(TaskKind::VmImport { files }, Subject::Vm { uid, name: name.clone() });
-    unfinished::claim(&mut draft, world, &task, name);
-    Ok(draft.finish_replying(Collection::Tasks, &task))
+    define::define(draft, name, spec, Some(uid))?;
+    draft.put_vm(Vm {
+        machine_type: known_machine(world, spec, &plan.machine_type),
+        ..Vm::clone(&draft.world.vms[name])
+    });
+    let task = draft.start_task(kind(files), Subject::Vm { uid, name: name.clone() });
+    unfinished::claim(draft, world, &task, name);
+    Ok(task)
 }
 
 /// Empty: a node lacks the machine type of the export, so the first start chooses one.
-fn known_machine(world: &World, plan: &ImportPlan) -> String {
-    let family = machine::Wanted::of(&plan.spec).family();
-    let fits = family.is_some() && machine::Wanted::Exactly(&plan.machine_type).family() == family;
+pub(in crate::command) fn known_machine(world: &World, spec: &VmSpec, machine_type: &str) -> String {
+    let family = machine::Wanted::of(spec).family();
+    let fits = family.is_some() && machine::Wanted::Exactly(machine_type).family() == family;
     let is_known =
-        world.nodes.values().all(|node| !machine::lacks(&node.status.facts.machines, &plan.machine_type));
-    if fits && is_known { plan.machine_type.clone() } else { String::new() }
+        world.nodes.values().all(|node| !machine::lacks(&node.status.facts.machines, machine_type));
+    if fits && is_known { machine_type.to_owned() } else { String::new() }
 }
 
 /// The running import of the same files into the same pools.

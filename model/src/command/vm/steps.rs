@@ -37,6 +37,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         // `task_steps` takes the steps of these.
         TaskKind::VmSnapshotCreate { .. }
         | TaskKind::VmExport { .. }
+        | TaskKind::Backup(_)
         | TaskKind::OsdReplace { .. }
         | TaskKind::VmSnapshotDelete { .. }
         | TaskKind::VmRollBack { .. }

@@ -1,4 +1,4 @@
-//! VMs that belong to a task until their disks are complete: clones and imports.
+//! VMs that belong to a task until their disks are complete: clones, imports and restores.
 
 use std::sync::Arc;
 
@@ -19,7 +19,9 @@ use crate::world::World;
 pub(in crate::command) fn refuse(world: &World, name: &Name) -> Result<(), Rejection> {
     let Some(vm) = world.vms.get(name).filter(|vm| vm.desired != Power::On) else { return Ok(()) };
     match vm.task.as_ref().and_then(|task| world.tasks.get(task)).map(|task| &task.kind) {
-        Some(TaskKind::VmClone { .. } | TaskKind::VmImport { .. }) => define::refuse_busy(vm),
+        Some(TaskKind::VmClone { .. } | TaskKind::VmImport { .. } | TaskKind::Backup(_)) => {
+            define::refuse_busy(vm)
+        }
         _ => Ok(()),
     }
 }
@@ -61,7 +63,8 @@ pub(in crate::command) fn undo(draft: &mut Draft<'_>, task: &Task, vm: &Vm, fail
     let (name, volumes) = (&task.meta.name, volumes(&draft.world, task, vm));
     for volume in volumes.iter().filter(|volume| volume.status.phase != VolumePhase::Deleting) {
         let mut deleted = to_be_deleted(&draft.world, volume);
-        let has_firmware = task.kind.files().iter().any(|file| file.volume.is_none());
+        let has_firmware =
+            task.kind.backup().is_some() || task.kind.files().iter().any(|file| file.volume.is_none());
         if has_firmware && vm.spec.firmware_disk().is_some_and(|disk| disk.volume == volume.meta.name) {
             deleted.status.firmware_of.insert(vm.uid());
         }

@@ -59,5 +59,8 @@ pub(super) async fn read(pools: &Pools, request: &HostFirmwareRequest) -> Result
 
 pub(super) async fn write(pools: &Pools, request: HostFirmwareRequest) -> Result<(), Status> {
     let (pool, vm, part) = parse(pools, &request)?;
+    if request.clear {
+        return pool.delete_state(vm).await.map_err(unreadable);
+    }
     pool.keep_state(vm, part, request.data).await.map_err(unreadable)
 }

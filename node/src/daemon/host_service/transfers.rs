@@ -1,4 +1,4 @@
-//! The part of `HostService` that takes uploads and serves downloads.
+//! The part of `HostService` that takes uploads, serves downloads and runs backup jobs.
 
 use std::time::Duration;
 
@@ -7,11 +7,13 @@ use pvc_client::content::Checksum;
 use pvc_coordinator::services::hosts::{PIECES_WAITING_MAX, Transfers, buffered_answers};
 use pvc_coordinator::services::{Answers, Sink};
 use pvc_coordinator::status;
+use pvc_model::Uid;
 use pvc_proto::convert::FieldPath;
-use pvc_proto::internal::v1::{HostDownloadRequest, HostUploadRequest};
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::{HostDownloadRequest, HostUploadRequest, JobInput, JobOutput};
 use pvc_proto::v1::{UploadVolumeResponse, VolumePiece};
 use tokio::time::timeout;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Response, Status, Streaming};
 
 use super::{HostCalls, uid};
 use crate::images::{Refusal, awaits_upload};
@@ -21,13 +23,31 @@ use crate::storage::{Origin, StorageError};
 /// If finding a volume's extents takes longer, the stream begins meanwhile.
 const RESPOND_WITHIN: Duration = Duration::from_secs(3);
 
+impl HostCalls {
+    fn awaits_upload(&self, volume: Uid) -> bool {
+        self.0.view.volume(volume).is_some_and(|volume| awaits_upload(&volume, &self.0.settings.node))
+    }
+
+    pub(super) async fn backup_job(
+        &self,
+        mut input: Streaming<JobInput>,
+    ) -> Result<Answers<JobOutput>, Status> {
+        let Some(Input::Job(job)) = input.message().await?.and_then(|first| first.input) else {
+            return Err(Status::invalid_argument("a job must come first"));
+        };
+        let host = self.clone();
+        Ok(buffered_answers(&self.0.closing, PIECES_WAITING_MAX, move |sink| async move {
+            host.0.backups.run(job, input, sink, |volume| host.awaits_upload(volume)).await
+        }))
+    }
+}
+
 #[async_trait]
 impl Transfers for HostCalls {
     async fn upload(&self, piece: HostUploadRequest) -> Result<Response<UploadVolumeResponse>, Status> {
         let uid = uid(&piece.uid)?;
         let volume = || self.0.view.volume(uid);
-        let is_expected = || volume().is_some_and(|volume| awaits_upload(&volume, &self.0.settings.node));
-        let refusal = match self.0.uploads.deliver(uid, piece, is_expected).await {
+        let refusal = match self.0.uploads.deliver(uid, piece, || self.awaits_upload(uid)).await {
             Ok(received_bytes) => {
                 return Ok(Response::new(UploadVolumeResponse { received_bytes, ..Default::default() }));
             }

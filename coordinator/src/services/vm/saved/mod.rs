@@ -1,8 +1,8 @@
 //! `SavedVmService`: exports and imports of whole VMs.
 
-mod descriptor;
+pub(in crate::services) mod descriptor;
 mod ovf;
-mod plan;
+pub(in crate::services) mod plan;
 
 use futures::{StreamExt as _, stream};
 use pvc_client::content::Checksum;
@@ -27,7 +27,7 @@ use crate::services::storage::volume_download::{self, no_reader, readers};
 use crate::status;
 
 /// The endings of the files with firmware state.
-const FIRMWARE_KINDS: [&str; 3] = ["nvram", "tpm12", "tpm2"];
+pub(in crate::services) const FIRMWARE_KINDS: [&str; 3] = ["nvram", "tpm12", "tpm2"];
 const FIRMWARE_BYTES_MAX: usize = 2 << 20;
 
 pub struct SavedVms(pub Shared);
@@ -64,7 +64,7 @@ impl SavedVmService for SavedVms {
                 .await?
             }
             None => {
-                let (disk, mut read) = firmware_request(&world, vm, file)?;
+                let (disk, mut read) = firmware_request(&world, vm, &file.name)?;
                 if let Some(snapshot) = snapshot(disk) {
                     read.snapshot = stored_snapshot(disk, &snapshot).map_err(refuse)?.to_string();
                 }
@@ -127,7 +127,7 @@ impl SavedVmService for SavedVms {
             return Ok(Response::new(self.0.show_task(task)));
         }
         let vm = imported_vm(&world, task).and_then(|vm| caller.vm(&world, &vm.meta.name)).map_err(refuse)?;
-        let (disk, write) = firmware_request(&world, vm, file)?;
+        let (disk, write) = firmware_request(&world, vm, &file.name)?;
         self.firmware(&world, disk, HostFirmwareRequest { data: request.data, ..write }).await?;
         let command = Command::FirmwareArrived { task: name, file: request.file };
         Ok(Response::new(self.0.reply_task(&self.0.submit(&caller, command, &request.request_id).await?)?))
@@ -136,7 +136,7 @@ impl SavedVmService for SavedVms {
 
 impl SavedVms {
     /// Lets a node with the disk's pool write the request's data. Without data, it reads.
-    async fn firmware(
+    pub(in crate::services) async fn firmware(
         &self,
         world: &World,
         disk: &Volume,
@@ -144,7 +144,7 @@ impl SavedVms {
     ) -> Result<Vec<u8>, Status> {
         let call = async |node: &Name| {
             let mut host = host(&self.0, world, node).await?;
-            match request.data.is_empty() {
+            match request.data.is_empty() && !request.clear {
                 true => in_time(node, host.read_firmware(request.clone())).await,
                 false => in_time(node, host.write_firmware(request.clone())).await,
             }
@@ -179,17 +179,17 @@ fn saved_file(task: &Task, saved: &v1::TaskFile) -> Result<TaskFile, Status> {
 }
 
 /// The disk beside which the firmware's state is, and the request for this file.
-fn firmware_request<'w>(
+pub(in crate::services) fn firmware_request<'w>(
     world: &'w World,
     vm: &Vm,
-    file: &TaskFile,
+    file: &str,
 ) -> Result<(&'w Volume, HostFirmwareRequest), Status> {
     let first = vm.spec.firmware_disk().ok_or_else(|| status::internal("firmware state without a disk"))?;
     let disk = world.volume(&first.volume).map_err(refuse)?;
     let request = HostFirmwareRequest {
         pool: disk.spec.pool.to_string(),
         vm_uid: vm.uid().to_string(),
-        kind: file.name.rsplit('.').next().unwrap_or_default().to_owned(),
+        kind: file.rsplit('.').next().unwrap_or_default().to_owned(),
         volume_uid: disk.meta.uid.to_string(),
         ..HostFirmwareRequest::default()
     };

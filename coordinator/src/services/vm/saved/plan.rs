@@ -73,7 +73,7 @@ pub(super) fn plan(
 }
 
 /// Makes the spec that of a copy. `keeps_serials`: the guest has seen the serial numbers that its volumes' names give.
-fn rename(
+pub(in crate::services) fn rename(
     at: &FieldPath<'_>,
     spec: &mut v1::VmSpec,
     old: &Name,

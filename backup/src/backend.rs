@@ -1,0 +1,70 @@
+//! Gives rustic_core access to the files.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+
+use crate::store::{self, CONFIG, Store};
+
+pub struct Backend(pub Arc<Store>);
+
+fn path(kind: FileType, id: &Id) -> String {
+    if kind == FileType::Config { CONFIG.to_owned() } else { store::path(kind.dirname(), *id) }
+}
+
+fn rustic(error: impl ToString) -> Box<RusticError> {
+    RusticError::new(ErrorKind::Backend, error.to_string())
+}
+
+fn found(path: &str, read: crate::Result<Option<Bytes>>) -> RusticResult<Bytes> {
+    read.map_err(rustic)?.ok_or_else(|| rustic(format!("{path} is missing")))
+}
+
+impl ReadBackend for Backend {
+    fn location(&self) -> String {
+        self.0.location.clone()
+    }
+
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        let files = match kind {
+            FileType::Config => {
+                self.0.read(CONFIG).map(|it| Vec::from_iter(it.map(|it| (Id::default(), it.len() as u64))))
+            }
+            _ => self.0.list(kind.dirname()),
+        };
+        let sized = |(id, size)| (id, u32::try_from(size).unwrap_or(u32::MAX));
+        Ok(files.map_err(rustic)?.into_iter().map(sized).collect())
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        let path = path(kind, id);
+        found(&path, self.0.read(&path))
+    }
+
+    fn read_partial(
+        &self,
+        kind: FileType,
+        id: &Id,
+        _: bool,
+        offset: u32,
+        length: u32,
+    ) -> RusticResult<Bytes> {
+        let path = path(kind, id);
+        found(&path, self.0.read_range(&path, offset, length))
+    }
+
+    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
+        path(kind, id)
+    }
+}
+
+impl WriteBackend for Backend {
+    fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
+        self.0.write(&path(kind, id), content.slice().concat().into()).map_err(rustic)
+    }
+
+    fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
+        self.0.remove(&path(kind, id)).map_err(rustic)
+    }
+}

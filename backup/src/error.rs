@@ -1,0 +1,41 @@
+//! Why a job has failed. Users read these texts.
+
+use rustic_core::RusticError;
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("could not {action} {path}: {cause}")]
+    Storage { action: &'static str, path: String, cause: String },
+    #[error("{0} is full: {1} MiB are free, and prune needs them")]
+    Full(String, u64),
+    #[error("there is no repository at {0}; is it mounted on this host?")]
+    Absent(String),
+    #[error("{0} is not empty, and it is not a repository")]
+    NotEmpty(String),
+    #[error("the repository at {0} is another one than was added")]
+    Other(String),
+    #[error("the repository at {0} exists, and has another key; give that with --key-file")]
+    WrongKey(String),
+    #[error("the repository at {0} has format 1; convert it with `restic migrate upgrade_repo_v2`")]
+    OldFormat(String),
+    #[error("the repository is locked by {0}")]
+    Locked(String),
+    #[error("the repository's lock could not be renewed in time")]
+    LockLost,
+    #[error("backup {0} does not exist")]
+    NoBackup(String),
+    #[error("the repository is damaged: {0}; `pvc backup repository verify` finds the affected backups")]
+    Damaged(String),
+    #[error("{0}")]
+    Rustic(String),
+    #[error("a defect: {0}")]
+    Protocol(&'static str),
+}
+
+impl From<Box<RusticError>> for Error {
+    fn from(error: Box<RusticError>) -> Self {
+        Error::Rustic(error.display_log().trim_start_matches("Error: ").to_owned())
+    }
+}

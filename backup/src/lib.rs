@@ -1,0 +1,72 @@
+//! The jobs in a backup repository, which has restic's format 2. `pvcd` runs each as a process of `pvc-backup`.
+//!
+//! ```text
+//! /vm.yaml  /nvram  /tpm2  /RESTORE.txt  /disk0/000000/data  /disk0/000001/data …      one restic snapshot
+//! ```
+//! A disk consists of parts of 1 GiB, and these of chunks of 1 MiB. An unchanged part has an unchanged tree, so it costs nothing.
+//! rustic_core opens and prunes repositories. It has no locks and no public packer, so those are here.
+//!
+//! What must never happen here: a backup is listed before all its data is durable; data is deleted without the exclusive lock.
+
+mod backend;
+mod catalog;
+mod cipher;
+mod error;
+mod index;
+mod lock;
+mod maintain;
+mod packer;
+mod reader;
+mod repository;
+mod store;
+mod tree;
+mod verify;
+mod window;
+mod writer;
+
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{JobProgress, JobResult};
+
+pub use error::{Error, Result};
+pub use lock::release_all;
+use repository::Repository;
+
+/// The messages of a job, in both directions.
+pub struct Channel<'a> {
+    pub input: &'a mut dyn Iterator<Item = Input>,
+    pub output: &'a mut dyn FnMut(Output) -> Result<()>,
+}
+
+impl Channel<'_> {
+    fn receive(&mut self) -> Result<Input> {
+        self.input.next().ok_or(Error::Protocol("the input has ended"))
+    }
+
+    fn send(&mut self, output: Output) -> Result<()> {
+        (self.output)(output)
+    }
+
+    fn progress(&mut self, percent: u64, text: String) -> Result<()> {
+        self.send(Output::Progress(JobProgress { percent: percent.min(100) as u32, text }))
+    }
+}
+
+/// Does the job that the first input describes. It blocks.
+pub fn run(channel: &mut Channel<'_>) -> Result<JobResult> {
+    let Input::Job(job) = channel.receive()? else { return Err(Error::Protocol("a job must come first")) };
+    let (access, work) =
+        job.access.zip(job.work).ok_or(Error::Protocol("this version does not know the job"))?;
+    let repository = Repository::open(&access, &work)?;
+    match work {
+        Work::Open(_) => repository.identity(),
+        Work::List(_) => catalog::list(&repository, channel),
+        Work::Store(job) => writer::store(&repository, job, channel),
+        Work::Read(backup) => reader::files(&repository, &backup, channel),
+        Work::Fetch(job) => reader::disk(&repository, &job, channel),
+        Work::Remove(backup) => catalog::remove(&repository, &backup, channel),
+        Work::Verify(job) => verify::verify(&repository, &job, channel),
+        Work::Prune(_) => maintain::prune(&repository, channel),
+    }
+}

@@ -1,0 +1,191 @@
+//! restic's locks: files in `locks/`. Many jobs may hold a shared one. Only the holder of the exclusive one deletes data.
+//!
+//! A holder stops writing well before others ignore its lock. So the hosts' clocks may differ by some minutes.
+
+use std::path::Path;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use parking_lot::Mutex;
+use rustic_core::Id;
+use serde::{Deserialize, Serialize};
+
+use crate::repository::Repository;
+use crate::store::{LOCKS, path, uptime};
+use crate::{Channel, Error, Result};
+
+const RENEW_EVERY: Duration = Duration::from_secs(60);
+const VALID_FOR: Duration = Duration::from_secs(240);
+/// A last write may take five more minutes.
+const STALE_AFTER: SignedDuration = SignedDuration::from_mins(12);
+const STALE_FOR_RESTIC: SignedDuration = SignedDuration::from_mins(30);
+/// A backup outwaits a dead holder. A prune gives up sooner, because backups wait behind it.
+const SHARED_WAIT: Duration = Duration::from_secs(3600);
+const EXCLUSIVE_WAIT: Duration = Duration::from_secs(900);
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+static HELD: Mutex<Vec<Weak<Held>>> = Mutex::new(Vec::new());
+
+#[derive(Serialize, Deserialize)]
+struct LockFile {
+    time: Timestamp,
+    exclusive: bool,
+    #[serde(default)]
+    hostname: String,
+    #[serde(default)]
+    pid: u32,
+    /// Only PVC writes it: the boot and the namespace in which `pid` counts.
+    #[serde(default)]
+    pid_scope: String,
+}
+
+impl LockFile {
+    fn now(exclusive: bool) -> Self {
+        let kernel =
+            |name: &str| std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
+        let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();
+        LockFile {
+            time: Timestamp::now(),
+            exclusive,
+            hostname: kernel("hostname").trim().to_owned(),
+            pid: std::process::id(),
+            pid_scope: format!("{} {}", kernel("random/boot_id").trim(), namespace.display()),
+        }
+    }
+
+    fn is_stale(&self, own: &LockFile) -> bool {
+        let limit = if self.pid_scope.is_empty() { STALE_FOR_RESTIC } else { STALE_AFTER };
+        let has_ended =
+            self.pid_scope == own.pid_scope && !Path::new(&format!("/proc/{}", self.pid)).exists();
+        has_ended || own.time.duration_since(self.time) > limit
+    }
+}
+
+struct Held {
+    repository: Repository,
+    exclusive: bool,
+    /// None: it is released.
+    file: Mutex<Option<Id>>,
+}
+
+impl Held {
+    /// A lock that has lapsed, or that somebody has removed, stays lost: a prune may have run.
+    fn renew(&self) -> Result<()> {
+        let (store, begun, mut file) = (&self.repository.store, uptime(), self.file.lock());
+        let Some(old) = *file else { return Ok(()) };
+        *file = Some(self.repository.save(LOCKS, &LockFile::now(self.exclusive))?);
+        let was_there = store.read(&path(LOCKS, old)).is_ok_and(|found| found.is_some());
+        let mut until = store.locked_until.lock();
+        let is_unbroken = was_there && until.is_some_and(|until| uptime() < until);
+        *until = Some(if is_unbroken { begun + VALID_FOR } else { Duration::ZERO });
+        drop(until);
+        store.remove(&path(LOCKS, old))
+    }
+
+    fn release(&self) {
+        if let Some(id) = self.file.lock().take() {
+            *self.repository.store.locked_until.lock() = Some(Duration::ZERO);
+            // If this fails, the lock becomes stale.
+            drop(self.repository.store.remove(&path(LOCKS, id)));
+        }
+    }
+}
+
+/// It is renewed until it is dropped.
+pub struct Lock {
+    held: Arc<Held>,
+    _renewing: Sender<()>,
+}
+
+impl Lock {
+    /// None: the reader does without. A prune may then fail it, but can't give it wrong data.
+    pub fn for_reading(repository: &Repository, channel: &mut Channel<'_>) -> Result<Option<Self>> {
+        if repository.read_only {
+            return Ok(None);
+        }
+        match Lock::take(repository, false, channel) {
+            // A restore must work when the storage is full.
+            Err(Error::Storage { action: "write", .. }) => Ok(None),
+            taken => taken.map(Some),
+        }
+    }
+
+    pub fn take(repository: &Repository, exclusive: bool, job: &mut Channel<'_>) -> Result<Self> {
+        let give_up = uptime() + if exclusive { EXCLUSIVE_WAIT } else { SHARED_WAIT };
+        loop {
+            // Of two that write their locks at once, at least one sees the other's afterwards.
+            let holder = match conflict(repository, exclusive, None)? {
+                Some(holder) => holder,
+                None => {
+                    let lock = Lock::write(repository, exclusive)?;
+                    let own = *lock.held.file.lock();
+                    match conflict(repository, exclusive, own)? {
+                        Some(holder) => holder,
+                        None => return Ok(lock),
+                    }
+                }
+            };
+            if uptime() >= give_up {
+                return Err(Error::Locked(holder));
+            }
+            job.progress(0, format!("waits for the lock of {holder}"))?;
+            // The random part keeps two from colliding again.
+            std::thread::sleep(
+                LOOK_EVERY.mul_f64(0.5 + f64::from(Id::random().as_u32()) / f64::from(u32::MAX)),
+            );
+        }
+    }
+
+    fn write(repository: &Repository, exclusive: bool) -> Result<Self> {
+        let begun = uptime();
+        let file = Mutex::new(Some(repository.save(LOCKS, &LockFile::now(exclusive))?));
+        *repository.store.locked_until.lock() = Some(begun + VALID_FOR);
+        let held = Arc::new(Held { repository: repository.clone(), exclusive, file });
+        HELD.lock().push(Arc::downgrade(&held));
+        let ((renewing, dropped), renewed) = (channel(), held.clone());
+        std::thread::spawn(move || {
+            while dropped.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
+                // If it keeps failing, the lock lapses.
+                drop(renewed.renew());
+            }
+        });
+        Ok(Lock { held, _renewing: renewing })
+    }
+
+    /// Fails if the lock was lost at any time.
+    pub fn confirm(&self) -> Result<()> {
+        self.held.renew()?;
+        let until = *self.held.repository.store.locked_until.lock();
+        if until > Some(uptime()) { Ok(()) } else { Err(Error::LockLost) }
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.held.release();
+    }
+}
+
+/// For a program that is about to exit.
+pub fn release_all() {
+    HELD.lock().iter().filter_map(Weak::upgrade).for_each(|held| held.release());
+}
+
+/// Who holds a lock that excludes this one. Stale locks are removed, because they would stop restic.
+fn conflict(repository: &Repository, exclusive: bool, own_file: Option<Id>) -> Result<Option<String>> {
+    let (store, own) = (&repository.store, LockFile::now(exclusive));
+    'listing: loop {
+        for (id, _) in store.list(LOCKS)?.into_iter().filter(|(id, _)| Some(*id) != own_file) {
+            // It may have been renewed under another name.
+            let Some(content) = store.read(&path(LOCKS, id))? else { continue 'listing };
+            match repository.cipher.open_json::<LockFile>(&content) {
+                Some(other) if other.is_stale(&own) => drop(store.remove(&path(LOCKS, id))),
+                Some(other) if exclusive || other.exclusive => return Ok(Some(other.hostname)),
+                Some(_) | None => {}
+            }
+        }
+        return Ok(None);
+    }
+}

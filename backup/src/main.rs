@@ -1,0 +1,70 @@
+//! `pvc-backup`: does one job for `pvcd`. Each message on stdin and stdout follows its length, four bytes in big-endian order.
+
+use std::io::{self, IsTerminal as _, Read, Write as _};
+use std::process::ExitCode;
+use std::sync::mpsc::{SyncSender, sync_channel};
+
+use prost::Message as _;
+use pvc_backup::{Channel, Error};
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{JobInput, JobOutput};
+
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// Guests and `pvcd` come first.
+const NICENESS: i32 = 10;
+
+fn main() -> ExitCode {
+    if std::env::args_os().len() > 1 || io::stdin().is_terminal() {
+        eprintln!("pvc-backup is run by pvcd. Use: pvc backup --help");
+        return ExitCode::from(2);
+    }
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+    // Neither is needed for the job. pvcd's protection from the OOM killer is inherited, and this process may be large.
+    let _ = rustix::process::setpriority_process(None, NICENESS);
+    drop(std::fs::write("/proc/self/oom_score_adj", "500"));
+    let (sender, inputs) = sync_channel(2);
+    std::thread::spawn(move || {
+        // The end of the input cancels the job. Every job may be interrupted at any time.
+        drop(read_all(&mut io::stdin().lock(), &sender));
+        pvc_backup::release_all();
+        std::process::exit(1);
+    });
+    let result = pvc_backup::run(&mut Channel { input: &mut inputs.iter(), output: &mut write });
+    let last = match result {
+        Ok(result) => Output::Result(result),
+        Err(error @ (Error::Storage { .. } | Error::Absent(_))) => Output::Outage(error.to_string()),
+        Err(error) => Output::Failure(error.to_string()),
+    };
+    if write(last).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn read_all(input: &mut impl Read, sender: &SyncSender<Input>) -> io::Result<()> {
+    loop {
+        let mut length = [0; 4];
+        input.read_exact(&mut length)?;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > MESSAGE_BYTES_MAX {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut message = Vec::with_capacity(length);
+        if input.take(length as u64).read_to_end(&mut message)? < length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let message =
+            JobInput::decode(bytes::Bytes::from(message))?.input.ok_or(io::ErrorKind::InvalidData)?;
+        sender.send(message).map_err(|_| io::ErrorKind::BrokenPipe)?;
+    }
+}
+
+fn write(output: Output) -> Result<(), Error> {
+    let message = JobOutput { output: Some(output) };
+    let mut framed = Vec::with_capacity(4 + message.encoded_len());
+    framed.extend((message.encoded_len() as u32).to_be_bytes());
+    message.encode_raw(&mut framed);
+    let mut stdout = io::stdout().lock();
+    stdout
+        .write_all(&framed)
+        .and_then(|()| stdout.flush())
+        .map_err(|_| Error::Protocol("the output is closed"))
+}

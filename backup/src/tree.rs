@@ -1,0 +1,76 @@
+//! The folders and files of a backup.
+
+use rustic_core::Id;
+use rustic_core::repofile::BlobType;
+use serde::{Deserialize, Serialize};
+
+use crate::index::Index;
+use crate::repository::Repository;
+use crate::{Error, Result};
+
+pub const CHUNK_BYTES: u64 = 1 << 20;
+pub const PART_BYTES: u64 = 1 << 30;
+/// The file in each part's folder.
+pub const PART_FILE: &str = "data";
+/// Always the same, so that an unchanged part has an unchanged tree.
+const TIME: &str = "2000-01-01T00:00:00Z";
+/// Go's file modes.
+const FILE_MODE: u32 = 0o600;
+const FOLDER_MODE: u32 = 1 << 31 | 0o700;
+
+pub fn disk_folder(index: usize) -> String {
+    format!("disk{index}")
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Tree {
+    pub nodes: Vec<Node>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    pub name: String,
+    #[serde(rename = "type")]
+    kind: String,
+    mode: u32,
+    mtime: String,
+    atime: String,
+    ctime: String,
+    pub size: u64,
+    /// Of a file.
+    pub content: Option<Vec<Id>>,
+    /// Of a folder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subtree: Option<Id>,
+}
+
+impl Node {
+    fn new(name: &str, kind: &str, mode: u32) -> Self {
+        let [name, kind, mtime, atime, ctime] = [name, kind, TIME, TIME, TIME].map(str::to_owned);
+        Node { name, kind, mode, mtime, atime, ctime, ..Node::default() }
+    }
+
+    pub fn file(name: &str, size: u64, content: Vec<Id>) -> Self {
+        Node { size, content: Some(content), ..Node::new(name, "file", FILE_MODE) }
+    }
+
+    pub fn folder(name: &str, subtree: Id) -> Self {
+        Node { subtree: Some(subtree), ..Node::new(name, "dir", FOLDER_MODE) }
+    }
+}
+
+impl Tree {
+    pub fn encode(mut nodes: Vec<Node>) -> Vec<u8> {
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        let mut json = serde_json::to_vec(&Tree { nodes }).expect("texts and numbers");
+        json.push(b'\n');
+        json
+    }
+
+    pub fn read(repository: &Repository, index: &Index, id: Id) -> Result<Self> {
+        let json = index.read(repository, BlobType::Tree, id)?;
+        serde_json::from_slice(&json)
+            .map_err(|error| Error::Damaged(format!("tree {id} can't be parsed: {error}")))
+    }
+}

@@ -1,0 +1,62 @@
+//! Damage is found and named, never restored as data, and healed by the next backup.
+
+use std::fs;
+use std::path::Path;
+
+use pvc_backup::Error;
+
+use crate::vault::{Disk, MIB, Vault};
+
+fn flip_a_bit(file: &Path) {
+    let mut content = fs::read(file).unwrap();
+    let middle = content.len() * 2 / 5;
+    content[middle] ^= 1;
+    fs::write(file, content).unwrap();
+}
+
+fn truncate(file: &Path) {
+    fs::File::options().write(true).open(file).unwrap().set_len(MIB + MIB / 2).unwrap();
+}
+
+fn remove(file: &Path) {
+    fs::remove_file(file).unwrap();
+}
+
+#[test]
+fn a_damaged_pack_fails_only_the_backups_that_need_it() {
+    for harm in [flip_a_bit, truncate, remove] {
+        let mut vault = Vault::new();
+        let (large, small) = (Disk::new(1, 4 * MIB, &[(0, 4 * MIB)]), Disk::new(2, MIB, &[(0, MIB)]));
+        let spared = vault.store(&small, "");
+        vault.subject = "vm/web2";
+        let hit = vault.store(&large, "");
+        harm(&vault.files("data")[0]);
+        assert!(matches!(vault.chunks(&hit, large.size, 0), Err(Error::Damaged(_))));
+        assert!(vault.chunks(&spared, MIB, 0).unwrap() == small.pieces);
+
+        let found = vault.verify(false);
+        assert_eq!(found.damaged_files.len(), 1);
+        assert_eq!(Vec::from_iter(found.damaged_backups.iter().map(|it| &it.id)), [&hit]);
+        vault.access.damaged_files = found.damaged_files;
+        let again = vault.store(&large, "");
+        assert!(vault.chunks(&again, large.size, 0).is_ok(), "it does not rely on the damaged pack");
+
+        let repaired = vault.verify(true);
+        assert_eq!((repaired.damaged_files, repaired.damaged_backups), (vec![], vec![]));
+        vault.has(&hit, &large);
+        vault.restic("check --read-data");
+    }
+}
+
+#[test]
+fn a_damaged_or_lost_index_is_rebuilt_and_no_prune_deletes_its_data() {
+    for harm in [flip_a_bit, remove] {
+        let (mut vault, disk) = (Vault::new(), Disk::new(1, 2 * MIB, &[(0, 2 * MIB)]));
+        let id = vault.store(&disk, "");
+        harm(&vault.files("index")[0]);
+        vault.prune().unwrap_err();
+        assert_eq!(vault.verify(false).damaged_backups.len(), 1);
+        assert_eq!(vault.verify(true).damaged_backups, []);
+        vault.has(&id, &disk);
+    }
+}

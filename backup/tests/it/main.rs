@@ -1,0 +1,7 @@
+//! Tests the jobs. Debian's `restic` checks and reads what they write.
+
+mod damage;
+mod disks;
+mod opening;
+mod targets;
+mod vault;

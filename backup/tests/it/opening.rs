@@ -1,0 +1,48 @@
+//! Nothing is written to a location that is not the repository.
+
+use std::fs;
+
+use pvc_backup::Error;
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::{JobMark, RepositorySecrets};
+
+use crate::vault::{Disk, MIB, Vault, approved};
+
+const OPEN: Work = Work::Open(JobMark {});
+
+#[test]
+fn restics_own_repository_opens_with_its_password_only() {
+    let mut vault = Vault::empty();
+    vault.restic("init --repository-version 2");
+    vault.restic("backup /etc/passwd");
+    let disk = Disk::new(1, MIB, &[(0, MIB)]);
+    let id = vault.store(&disk, "1");
+    assert_eq!(vault.ids(), [id.as_str()]);
+    vault.prune().unwrap();
+    assert_eq!(vault.files("snapshots").len(), 2, "the other snapshot stays");
+    vault.restic("check --read-data");
+
+    vault.access.secrets = Some(RepositorySecrets { key: "wrong".into(), ..Default::default() });
+    assert!(matches!(vault.run(OPEN, []), Err(Error::WrongKey(_))));
+}
+
+#[test]
+fn a_directory_with_other_files_is_not_initialized() {
+    let vault = Vault::empty();
+    fs::create_dir(vault.path()).unwrap();
+    fs::write(vault.path().join("thesis.txt"), "mine").unwrap();
+    assert!(matches!(vault.run(OPEN, []), Err(Error::NotEmpty(_))));
+    assert_eq!(vault.files("").len(), 1);
+}
+
+#[test]
+fn an_unmounted_directory_and_another_repository_are_refused() {
+    let (mut vault, other, disk) = (Vault::new(), Vault::new(), Disk::new(1, MIB, &[(0, MIB)]));
+    fs::remove_dir_all(vault.path()).unwrap();
+    fs::create_dir(vault.path()).unwrap();
+    assert!(matches!(vault.write(&disk, approved("")), Err(Error::Absent(_))));
+    assert!(matches!(vault.run(OPEN, []), Err(Error::Absent(_))));
+    fs::rename(other.path(), vault.path()).unwrap();
+    assert!(matches!(vault.write(&disk, approved("")), Err(Error::Other(_))));
+    assert_eq!(vault.stored_bytes(), 0);
+}

@@ -1,0 +1,194 @@
+//! A repository in a temporary directory, and disks for it.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use pvc_backup::{Channel, Result};
+use pvc_process::Cmd;
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{
+    Approval, DiskPiece, FetchJob, Job, JobMark, JobResult, RepositoryAccess, RepositorySecrets, StoreJob,
+    VerifyJob,
+};
+use pvc_proto::v1::{Backup, BackupDisk, RepositorySpec};
+use rand::rngs::StdRng;
+use rand::{RngCore as _, SeedableRng as _};
+use tempfile::TempDir;
+
+pub const MIB: u64 = 1 << 20;
+const KEY: &str = "correct horse";
+/// The access key and the secret key.
+pub const S3_KEYS: (&str, &str) = ("test", "testtest");
+
+/// What lies between its pieces is zeroes.
+#[derive(Clone, Debug)]
+pub struct Disk {
+    pub size: u64,
+    pub pieces: BTreeMap<u64, Vec<u8>>,
+}
+
+impl Disk {
+    /// Random data at each offset, of that length.
+    pub fn new(seed: u64, size: u64, places: &[(u64, u64)]) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let piece = |&(offset, length): &(u64, u64)| {
+            let mut data = vec![0; length as usize];
+            random.fill_bytes(&mut data);
+            (offset, data)
+        };
+        Disk { size, pieces: places.iter().map(piece).collect() }
+    }
+
+    pub fn bytes(&self) -> Vec<u8> {
+        let mut all = vec![0; self.size as usize];
+        for (offset, data) in &self.pieces {
+            all[*offset as usize..][..data.len()].copy_from_slice(data);
+        }
+        all
+    }
+}
+
+pub struct Vault {
+    folder: TempDir,
+    pub access: RepositoryAccess,
+    /// The time of the next backup, in seconds.
+    time: i64,
+    /// Of the next backup.
+    pub subject: &'static str,
+}
+
+impl Vault {
+    /// Nothing is in its directory yet.
+    pub fn empty() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let access = RepositoryAccess {
+            spec: Some(RepositorySpec {
+                location: folder.path().join("vault").display().to_string(),
+                ..Default::default()
+            }),
+            secrets: Some(RepositorySecrets { key: KEY.into(), ..Default::default() }),
+            cache_dir: folder.path().join("cache").display().to_string(),
+            ..Default::default()
+        };
+        Vault { folder, access, time: 1_700_000_000, subject: "vm/web1" }
+    }
+
+    pub fn new() -> Self {
+        Vault::empty().opened()
+    }
+
+    pub fn opened(mut self) -> Self {
+        let opened = self.run(Work::Open(JobMark {}), []).unwrap().0;
+        self.access.id = opened.id;
+        self.access.secrets.as_mut().unwrap().master_key = opened.master_key;
+        self
+    }
+
+    pub fn path(&self) -> PathBuf {
+        self.folder.path().join("vault")
+    }
+
+    pub fn run(&self, work: Work, more: impl IntoIterator<Item = Input>) -> Result<(JobResult, Vec<Output>)> {
+        let job = Input::Job(Job { access: Some(self.access.clone()), work: Some(work) });
+        let (mut input, mut outputs) = ([job].into_iter().chain(more), Vec::new());
+        let mut output = |output| {
+            outputs.push(output);
+            Ok(())
+        };
+        let result = pvc_backup::run(&mut Channel { input: &mut input, output: &mut output })?;
+        Ok((result, outputs))
+    }
+
+    /// A backup of the disk, a day after the last one. `ending` follows the data.
+    pub fn write(&mut self, disk: &Disk, ending: impl IntoIterator<Item = Input>) -> Result<JobResult> {
+        self.time += 86_400;
+        let described =
+            BackupDisk { volume: "root".into(), pool: "vms".into(), size_bytes: disk.size, image: false };
+        let backup = Backup {
+            subject: self.subject.into(),
+            time: Some(pbjson_types::Timestamp { seconds: self.time, nanos: 0 }),
+            disks: vec![described],
+            ..Default::default()
+        };
+        let pieces = disk.pieces.clone().into_iter();
+        let pieces =
+            pieces.map(|(offset, data)| Input::Piece(DiskPiece { disk: 0, offset, data: data.into() }));
+        let work = Work::Store(StoreJob { backup: Some(backup), ..Default::default() });
+        Ok(self.run(work, pieces.chain(ending))?.0)
+    }
+
+    /// Returns the backup's ID.
+    pub fn store(&mut self, disk: &Disk, keep: &str) -> String {
+        self.write(disk, approved(keep)).unwrap().id
+    }
+
+    /// The chunks with data, by offset.
+    pub fn chunks(&self, backup: &str, size_bytes: u64, offset: u64) -> Result<BTreeMap<u64, Vec<u8>>> {
+        let job = FetchJob { backup: backup.into(), size_bytes, offset, ..Default::default() };
+        let chunk = |output| match output {
+            Output::Piece(piece) => Some((piece.offset, piece.data.to_vec())),
+            _ => None,
+        };
+        Ok(self.run(Work::Fetch(job), [])?.1.into_iter().filter_map(chunk).collect())
+    }
+
+    /// Both PVC and restic restore these bytes.
+    pub fn has(&self, backup: &str, disk: &Disk) {
+        let pieces = self.chunks(backup, disk.size, 0).unwrap();
+        assert!(Disk { size: disk.size, pieces }.bytes() == disk.bytes(), "PVC restores other bytes");
+        let image = self.folder.path().join("restored.raw");
+        self.restic(&format!("dump {backup} /disk0 | tar xO > {}", image.display()));
+        assert!(std::fs::read(image).unwrap() == disk.bytes(), "restic restores other bytes");
+    }
+
+    pub fn ids(&self) -> Vec<String> {
+        let backup = |output| if let Output::Backup(backup) = output { Some(backup) } else { None };
+        let mut all: Vec<Backup> =
+            self.run(Work::List(JobMark {}), []).unwrap().1.into_iter().filter_map(backup).collect();
+        all.sort_by_key(|backup| backup.time.map(|time| time.seconds));
+        all.into_iter().map(|backup| backup.id).collect()
+    }
+
+    pub fn verify(&self, repair: bool) -> JobResult {
+        self.run(Work::Verify(VerifyJob { part: 0, parts: 1, repair }), []).unwrap().0
+    }
+
+    pub fn prune(&self) -> Result<JobResult> {
+        Ok(self.run(Work::Prune(JobMark {}), [])?.0)
+    }
+
+    pub fn restic(&self, line: &str) {
+        let shell = Cmd::new("bash").args(["-o", "pipefail", "-c", &format!("restic --no-cache {line}")]);
+        let location = &self.access.spec.as_ref().unwrap().location;
+        let kind = if location.starts_with('/') { "local" } else { "s3" };
+        let shell = shell.env("RESTIC_REPOSITORY", format!("{kind}:{location}")).env("RESTIC_PASSWORD", KEY);
+        let shell = shell.env("AWS_ACCESS_KEY_ID", S3_KEYS.0).env("AWS_SECRET_ACCESS_KEY", S3_KEYS.1);
+        shell.run_blocking(Duration::from_secs(300)).unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// The largest first.
+    pub fn files(&self, folder: &str) -> Vec<PathBuf> {
+        let mut files = files_in(&self.path().join(folder));
+        files.sort_by_key(|file| std::cmp::Reverse(file.metadata().unwrap().len()));
+        files
+    }
+
+    pub fn stored_bytes(&self) -> u64 {
+        self.files("data").iter().map(|file| file.metadata().unwrap().len()).sum()
+    }
+}
+
+pub fn approved(keep: &str) -> [Input; 2] {
+    let approval = Approval { keep: keep.into(), time_zone: "UTC".into(), in_use: Vec::new() };
+    [Input::End(JobMark {}), Input::Approval(approval)]
+}
+
+fn files_in(path: &Path) -> Vec<PathBuf> {
+    if path.is_file() {
+        return vec![path.to_owned()];
+    }
+    path.read_dir().into_iter().flatten().flat_map(|entry| files_in(&entry.unwrap().path())).collect()
+}

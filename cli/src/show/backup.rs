@@ -1,0 +1,116 @@
+//! Backups, backup plans, and how well each VM is backed up.
+
+use jiff::Timestamp;
+use pvc_model::backup::{DAY_SECONDS, short};
+use pvc_model::written::show_bytes;
+use pvc_proto::v1::{Backup, BackupHealth, BackupPlan, BackupPlanSpec, BackupState};
+
+use super::words::{between, choice, name, time};
+use crate::output::Tone;
+use crate::output::page::Page;
+use crate::output::table::{self, Cell, Columns, figures, optional, text};
+
+const BACKUPS: &Columns<Backup> = &[
+    (text("ID"), |it| short(&it.id).into()),
+    (text("OF"), |it| (&it.subject).into()),
+    (text("TIME"), |it| time(it.time.as_ref()).into()),
+    (optional("PLAN"), |it| (&it.plan).into()),
+    (figures("SIZE"), |it| match it.disks.iter().map(|disk| disk.size_bytes).fold(0, u64::saturating_add) {
+        0 => "".into(),
+        bytes => show_bytes(bytes).into(),
+    }),
+    (optional("DISKS"), |it| {
+        it.disks.iter().map(|disk| disk.volume.as_str()).collect::<Vec<_>>().join(",").into()
+    }),
+    (optional("NOTE"), |it| Cell::toned(if it.damaged { "damaged" } else { "" }, Tone::Bad)),
+];
+
+const STATES: &Columns<BackupState> = &[
+    (text("VM"), |it| name(it.meta.as_ref()).into()),
+    (text("STATE"), |it| Cell::toned(choice(it.health().as_str_name(), "BACKUP_HEALTH_"), tone(it.health()))),
+    (text("PLANS"), |it| it.plans.join(",").into()),
+    (text("LAST GOOD"), |it| time(it.backup_time.as_ref()).into()),
+    (optional("AGE"), |it| {
+        let now = pbjson_types::Timestamp { seconds: Timestamp::now().as_second(), nanos: 0 };
+        between(it.backup_time.as_ref(), Some(&now)).into()
+    }),
+    (optional("ID"), |it| short(&it.backup_id).into()),
+    (optional("REPOSITORY"), |it| (&it.repository).into()),
+    (optional("NOTE"), |it| (&it.failure).into()),
+];
+
+const PLANS: &Columns<BackupPlan> = &[
+    (text("NAME"), |it| name(it.meta.as_ref()).into()),
+    (text("REPOSITORY"), |it| spec(it).repository.into()),
+    (text("COVERS"), |it| covers(&spec(it)).into()),
+    (text("WHEN"), |it| when(&spec(it)).into()),
+    (text("KEEP"), |it| spec(it).keep.into()),
+    (text("NEXT"), |it| next(it).into()),
+];
+
+fn tone(health: BackupHealth) -> Tone {
+    match health {
+        BackupHealth::Good => Tone::Good,
+        BackupHealth::Failed | BackupHealth::Overdue | BackupHealth::Damaged => Tone::Bad,
+        BackupHealth::Uncovered | BackupHealth::Running | BackupHealth::Pending => Tone::Busy,
+        BackupHealth::Unspecified => Tone::Plain,
+    }
+}
+
+fn spec(plan: &BackupPlan) -> BackupPlanSpec {
+    plan.spec.clone().unwrap_or_default()
+}
+
+fn covers(spec: &BackupPlanSpec) -> String {
+    let vms =
+        if spec.tags.is_empty() { "all VMs".to_owned() } else { format!("tag {}", spec.tags.join(",")) };
+    if spec.volumes { format!("{vms}, images, unused volumes") } else { vms }
+}
+
+fn when(spec: &BackupPlanSpec) -> String {
+    let every = match spec.every_seconds {
+        DAY_SECONDS => String::new(),
+        seconds if seconds % 3600 == 0 => format!(", every {}h", seconds / 3600),
+        seconds if seconds % 60 == 0 => format!(", every {}m", seconds / 60),
+        seconds => format!(", every {seconds}s"),
+    };
+    format!("{} {} {}{every}", spec.days.join(","), spec.at, spec.time_zone).trim_start().to_owned()
+}
+
+fn next(plan: &BackupPlan) -> String {
+    if spec(plan).paused { "paused".to_owned() } else { time(plan.next_time.as_ref()) }
+}
+
+pub fn next_run(plan: &BackupPlan) -> String {
+    if spec(plan).paused { "it is paused".to_owned() } else { format!("it runs next at {}", next(plan)) }
+}
+
+pub fn table(backups: &[Backup], colour: bool) -> String {
+    table::table(BACKUPS, backups, colour)
+}
+
+pub fn states(states: &[&BackupState], colour: bool) -> String {
+    table::table(STATES, states.iter().copied(), colour)
+}
+
+pub fn plans(plans: &[&BackupPlan], colour: bool) -> String {
+    table::table(PLANS, plans.iter().copied(), colour)
+}
+
+pub fn plan(plan: &BackupPlan, colour: bool) -> String {
+    let (meta, spec) = (plan.meta.clone().unwrap_or_default(), spec(plan));
+    Page::new(colour)
+        .row("Name", &meta.name)
+        .row("Repository", &spec.repository)
+        .row("Covers", covers(&spec))
+        .row("When", when(&spec))
+        .row("Next", next(plan))
+        .row("Keep", &spec.keep)
+        .row(
+            "Rate",
+            if spec.rate_bytes == 0 { String::new() } else { format!("{}/s", show_bytes(spec.rate_bytes)) },
+        )
+        .row("Revision", meta.revision.to_string())
+        .row("Created", time(meta.create_time.as_ref()))
+        .finish()
+}

@@ -1,0 +1,122 @@
+//! Lets a host write the backup of a VM or a volume.
+
+use pvc_model::backup::{BackupTask, Repository, Work};
+use pvc_model::command::{BackupOutcome, backed_up, task_snapshot};
+use pvc_model::task::Subject;
+use pvc_model::{Name, Rejection, Task, Volume, World};
+use pvc_proto::convert::wire_time;
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::{self as wire, Approval, DiskOrigin, StoreJob};
+use pvc_proto::v1;
+use tonic::Status;
+
+use super::job::{Files, Job};
+use crate::services::shared::{Shared, refuse};
+use crate::services::storage::volume_download::all_readers;
+use crate::services::vm::host::fresh;
+use crate::services::vm::saved::descriptor::Descriptor;
+use crate::services::vm::saved::{SavedVms, firmware_request};
+use crate::status;
+
+pub(super) const DESCRIPTOR: &str = "vm.yaml";
+
+fn require_unchanged(world: &World, task: &Name) -> Result<(), Status> {
+    let task = world.task(task).map_err(refuse)?;
+    backed_up(world, task)
+        .map_err(|why| refuse(Rejection::precondition("disks-unchanged", task.subject.to_string(), why)))
+}
+
+/// The VM's own node if it can, so that the load is spread like the VMs.
+fn reader<'w>(world: &'w World, task: &Task, volumes: &[&Volume]) -> Option<&'w Name> {
+    let mut nodes: Vec<&Name> =
+        world.nodes.values().filter(|it| it.is_reachable()).map(|it| &it.meta.name).collect();
+    for volume in volumes {
+        let able: Vec<&Name> = all_readers(world, volume).collect();
+        nodes.retain(|node| able.contains(node));
+    }
+    let own = world.vm_by_uid(task.subject.uid()).and_then(|vm| nodes.iter().find(|node| vm.placed_on(node)));
+    own.or_else(|| nodes.get(task.subject.uid().as_u128() as usize % nodes.len().max(1))).copied()
+}
+
+/// The descriptor and the firmware state.
+async fn files(shared: &Shared, world: &World, task: &Task, job: &BackupTask) -> Result<Files, Status> {
+    let Subject::Vm { uid, .. } = task.subject else { return Ok(Files::new()) };
+    let vm = world.vm_by_uid(uid).ok_or_else(|| refuse(Rejection::not_found(task.subject.to_string())))?;
+    let descriptor = Descriptor::of(vm, Vec::new()).write().map_err(|error| status::internal(&error))?;
+    let mut files = Files::from([(DESCRIPTOR.to_owned(), descriptor.into_bytes())]);
+    for file in job.files.iter().filter(|file| file.volume.is_none()) {
+        let (disk, mut request) = firmware_request(world, vm, &file.name)?;
+        request.snapshot = origin(disk, task).0.snapshot;
+        files.insert(request.kind.clone(), SavedVms(shared.clone()).firmware(world, disk, request).await?);
+    }
+    Ok(files)
+}
+
+/// What is read of a volume, and its size.
+fn origin(volume: &Volume, task: &Task) -> (DiskOrigin, u64) {
+    let snapshot = volume.snapshot(&task_snapshot(&task.meta.name));
+    let stored = snapshot.map(|snapshot| snapshot.stored_name().to_string()).unwrap_or_default();
+    let size_bytes = snapshot.map_or(volume.status.size_bytes, |snapshot| snapshot.size_bytes);
+    (DiskOrigin { volume_uid: volume.meta.uid.to_string(), snapshot: stored }, size_bytes)
+}
+
+/// The backups that are being restored.
+pub(super) fn in_use(world: &World) -> Vec<String> {
+    let restored = |(_, job): (_, &BackupTask)| match &job.work {
+        Work::Restore { backup, .. } => Some(backup.clone()),
+        _ => None,
+    };
+    world.backup_tasks().filter_map(restored).collect()
+}
+
+pub(super) async fn run(
+    shared: &Shared,
+    world: &World,
+    (task, job): (&Task, &BackupTask),
+    repository: &Repository,
+    plan: Option<&Name>,
+) -> Result<BackupOutcome, Status> {
+    let name = &task.meta.name;
+    require_unchanged(world, name)?;
+    let volumes =
+        job.files.iter().filter_map(|file| file.volume.as_ref()).map(|(volume, _)| world.volume(volume));
+    let volumes: Vec<&Volume> =
+        volumes.map(|found| found.map(AsRef::as_ref)).collect::<Result<_, _>>().map_err(refuse)?;
+    let node = reader(world, task, &volumes);
+    let node = node.ok_or_else(|| {
+        status::unreachable(&task.subject.to_string(), "no node that has its disks is reachable")
+    })?;
+    let disk = |volume: &&Volume| v1::BackupDisk {
+        volume: volume.meta.name.to_string(),
+        pool: volume.spec.pool.to_string(),
+        size_bytes: origin(volume, task).1,
+        image: volume.spec.image,
+    };
+    let is_admin_vm = world.vm_by_uid(task.subject.uid()).is_some_and(|vm| vm.spec.admin_only);
+    let backup = v1::Backup {
+        subject: task.subject.to_string(),
+        subject_uid: task.subject.uid().to_string(),
+        time: Some(wire_time(task.started)),
+        plan: plan.map(Name::to_string).unwrap_or_default(),
+        cluster_id: shared.cluster_id.clone(),
+        admin_only: is_admin_vm || volumes.iter().any(|volume| volume.spec.admin_only),
+        disks: volumes.iter().map(disk).collect(),
+        ..v1::Backup::default()
+    };
+    let spec = |world: &World| Some(world.backup_plans.get(plan?)?.spec.clone());
+    let origins = volumes.iter().map(|volume| origin(volume, task).0).collect();
+    let store =
+        StoreJob { backup: Some(backup), origins, rate_bytes: spec(world).map_or(0, |it| it.rate_bytes) };
+    let files = files(shared, world, task, job).await?;
+    let mut job =
+        Job::start(shared, world, node, repository, wire::job::Work::Store(store), Some(name)).await?;
+    job.write(files).await?;
+
+    // A start or a rollback is committed before a host carries it out. So this read shows each that the host's reads could see.
+    let world = fresh(shared).await?;
+    require_unchanged(&world, name)?;
+    let (keep, time_zone) = spec(&world).map(|it| (it.keep.to_string(), it.time_zone)).unwrap_or_default();
+    job.send(Input::Approval(Approval { keep, time_zone, in_use: in_use(&world) })).await;
+    let result = job.collect().await?.result;
+    Ok(BackupOutcome::Stored { id: result.id, summary: result.summary })
+}

@@ -1,0 +1,256 @@
+//! Does the work of the backup tasks, on the leader. A new leader starts their jobs again; what is stored is not stored twice.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use pvc_model::backup::{BackupTask, Damage, GoodBackup, Repository, RepositorySpec, Work};
+use pvc_model::change::Collection;
+use pvc_model::command::{BackupCommand, BackupOutcome};
+use pvc_model::written::clip;
+use pvc_model::{Command, Name, Role, Task, World};
+use pvc_proto::convert::FieldPath;
+use pvc_proto::internal::v1::job::Work as JobWork;
+use pvc_proto::internal::v1::{JobMark, RepositorySecrets, VerifyJob};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Code, Status};
+
+use super::job::{self, Job, detail, is_outage};
+use super::{catalog, cluster, create, restore, schedule, secrets};
+use crate::core::controllers::ACTOR;
+use crate::core::{Committed, Progress};
+use crate::services::caller::Caller;
+use crate::services::shared::{Shared, refuse};
+use crate::services::vm::host::fresh;
+
+const TICK: Duration = Duration::from_secs(5);
+const COOLDOWN: Duration = Duration::from_millis(200);
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// A task fails if its hosts stay unreachable for this long. A restore also waits for its repository.
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(600);
+/// After an attempt of this length, the next failure is a new one.
+const STEADY_AFTER: Duration = Duration::from_secs(420);
+const VERIFY_PARTS: u32 = 30;
+const PROBE_EVERY: Duration = Duration::from_secs(300);
+const PROBE_AGAIN: Duration = Duration::from_secs(20);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(90);
+const PROBES_AT_ONCE: usize = 8;
+const MESSAGE_CHARS_MAX: usize = 4000;
+
+pub(super) fn own_caller() -> Caller {
+    Caller::new(ACTOR.to_owned(), Some(Role::Admin))
+}
+
+pub(super) async fn submit(shared: &Shared, command: impl Into<Command>) -> Result<Committed, Status> {
+    shared.submit(&own_caller(), command.into(), "").await
+}
+
+/// Whether a host has something to do for it.
+fn has_job(task: &Task, job: &BackupTask) -> bool {
+    !task.cancel_requested && (!matches!(job.work, Work::Create { .. }) || task.stage == Work::TRANSFER_STAGE)
+}
+
+/// Runs until the server shuts down.
+pub async fn drive_backups(shared: Shared) {
+    let mut tasks: BTreeMap<Name, AbortOnDropHandle<()>> = BTreeMap::new();
+    let mut probes: BTreeMap<Name, (RepositorySpec, AbortOnDropHandle<()>)> = BTreeMap::new();
+    let read = [Collection::Tasks, Collection::Repositories, Collection::BackupPlans];
+    let ([mut of_tasks, mut of_repositories, mut of_plans], mut passed) =
+        (read.map(|it| shared.core.changes_of(it)), None);
+    while !shared.closing.is_cancelled() {
+        let is_leader = shared.core.leading().is_some();
+        let world = if is_leader { shared.core.world() } else { World::default() };
+        let wanted: Vec<&Name> = world
+            .backup_tasks()
+            .filter(|(task, job)| has_job(task, job))
+            .map(|(it, _)| &it.meta.name)
+            .collect();
+        tasks.retain(|name, _| wanted.contains(&name));
+        for name in wanted {
+            let drive = || AbortOnDropHandle::new(tokio::spawn(drive(shared.clone(), name.clone())));
+            tasks.entry(name.clone()).or_insert_with(drive);
+        }
+        probes.retain(|name, (spec, _)| world.repositories.get(name).is_some_and(|it| it.spec == *spec));
+        for (name, repository) in world.repositories.iter().filter(|(_, it)| it.is_open()) {
+            let probe = || AbortOnDropHandle::new(tokio::spawn(keep_probing(shared.clone(), name.clone())));
+            probes.entry(name.clone()).or_insert_with(|| (repository.spec.clone(), probe()));
+        }
+        // A pass looks at all VMs, so other tasks don't cause one.
+        let settings = world
+            .repositories
+            .values()
+            .map(|it| &it.meta)
+            .chain(world.backup_plans.values().map(|it| &it.meta));
+        let seen = (settings.map(|meta| meta.revision).sum::<u64>(), world.backup_tasks().count());
+        if is_leader && passed.is_none_or(|(before, at): (_, Instant)| before != seen || at.elapsed() >= TICK)
+        {
+            passed = Some((seen, Instant::now()));
+            schedule::pass(&shared).await;
+        }
+        sleep(COOLDOWN).await;
+        tokio::select! {
+            _ = of_tasks.changed(), if !world.repositories.is_empty() => {}
+            _ = of_repositories.changed() => {}
+            _ = of_plans.changed() => {}
+            () = sleep(TICK) => {}
+            () = shared.closing.cancelled() => {}
+        }
+    }
+}
+
+struct ClearsProgress<'a>(&'a Shared, &'a Name);
+
+impl Drop for ClearsProgress<'_> {
+    fn drop(&mut self) {
+        self.0.core.heartbeats().clear_progress(self.1);
+    }
+}
+
+async fn drive(shared: Shared, task: Name) {
+    let (_progress, mut failing_since) = (ClearsProgress(&shared, &task), None);
+    let outcome = loop {
+        let begun = Instant::now();
+        match attempt(&shared, &task).await {
+            Ok(Some(outcome)) => break outcome,
+            Ok(None) => {
+                failing_since = None;
+                shared.core.heartbeats().clear_progress(&task);
+                sleep(COOLDOWN).await;
+            }
+            Err(status) => {
+                let world = shared.core.world();
+                let is_restore = |(it, job): (&std::sync::Arc<Task>, &BackupTask)| {
+                    it.meta.name == task && matches!(job.work, Work::Restore { .. })
+                };
+                let may_pass = status.code() == Code::Unavailable
+                    || is_outage(&status) && world.backup_tasks().any(is_restore);
+                failing_since.take_if(|_| begun.elapsed() >= STEADY_AFTER);
+                if !may_pass || failing_since.get_or_insert_with(Instant::now).elapsed() >= UNAVAILABLE_MAX {
+                    break BackupOutcome::Failed(clip(&detail(&status), MESSAGE_CHARS_MAX).into_owned());
+                }
+                let text = format!("tries again: {}", detail(&status));
+                shared.core.heartbeats().set_progress(Progress { task: task.clone(), percent: 0, text });
+                sleep(RETRY_AFTER).await;
+                shared.core.heartbeats().clear_progress(&task);
+            }
+        }
+    };
+    while submit(&shared, BackupCommand::End { task: task.clone(), outcome: outcome.clone() }).await.is_err()
+    {
+        sleep(RETRY_AFTER).await;
+    }
+}
+
+/// None: the task goes on.
+async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, Status> {
+    let world = fresh(shared).await?;
+    let Some((task, job)) =
+        world.backup_tasks().find(|(task, job)| task.meta.name == *name && has_job(task, job))
+    else {
+        return Ok(None);
+    };
+    let repository = world.get::<Repository>(&job.repository).map_err(refuse)?;
+    let run = |work| job::run(shared, repository, work, Some(name));
+    if !repository.is_open() {
+        let opened = run(JobWork::Open(JobMark {})).await?.result;
+        let secrets =
+            RepositorySecrets { master_key: opened.master_key, ..secrets::open(shared, repository)? };
+        let secrets = secrets::seal(shared, &job.repository, &secrets)?;
+        return submit(shared, BackupCommand::Opened { task: name.clone(), id: opened.id, secrets })
+            .await
+            .map(|_| None);
+    }
+    Ok(Some(match &job.work {
+        Work::Create { plan, .. } => {
+            create::run(shared, &world, (task, job), repository, plan.as_ref()).await?
+        }
+        Work::Restore { backup, .. } => {
+            return restore::run(shared, &world, (task, job), repository, backup).await;
+        }
+        Work::Remove { backup } => remove(shared, repository, backup).await?,
+        Work::Open => BackupOutcome::Done(opened(shared, repository).await),
+        Work::Verify { daily, repair } => {
+            let parts = if *daily { VERIFY_PARTS } else { 1 };
+            let part = repository.status.verified_parts % parts;
+            let found = run(JobWork::Verify(VerifyJob { part, parts, repair: *repair })).await?.result;
+            let backups = found.damaged_backups.into_iter().map(|it| (it.id, it.subject)).collect();
+            let damage = Damage { files: found.damaged_files, backups };
+            BackupOutcome::Verified { stored_bytes: found.stored_bytes, damage, summary: found.summary }
+        }
+        Work::Prune => BackupOutcome::Done(run(JobWork::Prune(JobMark {})).await?.result.summary),
+        Work::SaveCluster => cluster::save(shared, &world, task, repository).await?,
+        Work::RestoreCluster { pools, start } => {
+            cluster::restore(shared, name, repository, pools, *start).await?
+        }
+    }))
+}
+
+/// What the user must still do.
+async fn opened(shared: &Shared, repository: &Repository) -> String {
+    let problem = Some(probe(shared, repository).await)
+        .filter(|it| !it.is_empty())
+        .map(|it| format!("it can't be opened on {it}"));
+    let key = format!("save its key now: pvc backup repository key {}", repository.meta.name);
+    problem.into_iter().chain((!repository.status.key_saved).then_some(key)).collect::<Vec<_>>().join("; ")
+}
+
+async fn remove(shared: &Shared, repository: &Repository, id: &str) -> Result<BackupOutcome, Status> {
+    let left = job::run(shared, repository, JobWork::Remove(id.to_owned()), None).await?.backups;
+    let world = shared.core.world();
+    let is_removed =
+        |series: &&pvc_model::backup::Series| series.good.as_ref().is_some_and(|good| good.id == id);
+    let found = world
+        .backup_records
+        .values()
+        .find_map(|record| Some((record, record.series.iter().find(is_removed)?)));
+    let Some((record, series)) = found else {
+        return Ok(BackupOutcome::Removed { object: None, newest: None });
+    };
+    let plan = series.plan.as_ref().map_or("", Name::as_str);
+    let same = left.into_iter().filter(|it| it.subject_uid == record.meta.name.as_str() && it.plan == plan);
+    let newest = same.max_by_key(catalog::order).and_then(|backup| {
+        Some(GoodBackup { time: FieldPath::new("backup").time(backup.time.as_ref()).ok()?, id: backup.id })
+    });
+    Ok(BackupOutcome::Removed { object: record.meta.name.as_str().parse().ok(), newest })
+}
+
+/// Why hosts can't open the repository. Empty: all that answer can.
+async fn probe(shared: &Shared, repository: &Repository) -> String {
+    let world = shared.core.world();
+    let open = async |node: Name| {
+        let job = async {
+            Job::start(shared, &world, &node, repository, JobWork::Open(JobMark {}), None)
+                .await?
+                .collect()
+                .await
+        };
+        match timeout(PROBE_TIMEOUT, job).await {
+            Ok(opened) => {
+                opened.err().filter(|status| status.code() != Code::Unavailable).map(|status| detail(&status))
+            }
+            Err(_) => Some(format!("{node}: it does not answer")),
+        }
+    };
+    let each: Vec<_> =
+        world.nodes.values().filter(|it| it.is_reachable()).map(|it| open(it.meta.name.clone())).collect();
+    let problems: Vec<String> =
+        stream::iter(each).buffered(PROBES_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten().collect();
+    match problems.as_slice() {
+        [] => String::new(),
+        [only] => only.clone(),
+        [first, more @ ..] => format!("{first} (and on {} more)", more.len()),
+    }
+}
+
+async fn keep_probing(shared: Shared, name: Name) {
+    while let Some(repository) = shared.core.world().repositories.get(&name).cloned() {
+        let problem = probe(&shared, &repository).await;
+        let pause = if problem.is_empty() { PROBE_EVERY } else { PROBE_AGAIN };
+        if problem != repository.status.problem {
+            // The next probe tries again.
+            drop(submit(&shared, BackupCommand::NoteProblem { name: name.clone(), problem }).await);
+        }
+        sleep(pause).await;
+    }
+}

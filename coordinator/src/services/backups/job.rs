@@ -1,0 +1,139 @@
+//! A job on a host. It lives as long as its call, so dropping it cancels it.
+
+use std::collections::BTreeMap;
+
+use pvc_model::backup::Repository;
+use pvc_model::{Name, World};
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{self as wire, FilePiece, JobInput, JobMark, JobOutput, JobResult};
+use pvc_proto::v1;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming};
+use tonic_types::StatusExt as _;
+
+use super::secrets;
+use crate::core::Progress;
+use crate::peers::Line;
+use crate::services::hosts::{from_host, in_time};
+use crate::services::shared::Shared;
+use crate::status;
+
+/// The repository's storage has failed. That may pass.
+pub(super) const OUTAGE: &str = "repository-reachable";
+const PIECE_BYTES: usize = 1 << 20;
+
+pub(super) type Files = BTreeMap<String, Vec<u8>>;
+
+/// What a job has output so far.
+#[derive(Default)]
+pub(super) struct Outputs {
+    pub files: Files,
+    pub backups: Vec<v1::Backup>,
+    pub result: JobResult,
+}
+
+pub(super) struct Job<'a> {
+    shared: &'a Shared,
+    node: Name,
+    subject: String,
+    /// It shows the progress.
+    task: Option<&'a Name>,
+    inputs: mpsc::Sender<JobInput>,
+    outputs: Streaming<JobOutput>,
+}
+
+/// The cause without the subject and the rule, for a task's message.
+pub(super) fn detail(status: &Status) -> String {
+    let details = status.get_error_details();
+    details
+        .error_info()
+        .and_then(|info| info.metadata.get("detail").cloned())
+        .unwrap_or_else(|| status.message().to_owned())
+}
+
+pub(super) fn is_outage(status: &Status) -> bool {
+    status.get_error_details().error_info().is_some_and(|info| info.reason == OUTAGE)
+}
+
+/// Runs a job on this coordinator's own host.
+pub(super) async fn run(
+    shared: &Shared,
+    repository: &Repository,
+    work: Work,
+    task: Option<&Name>,
+) -> Result<Outputs, Status> {
+    Job::start(shared, &shared.core.world(), &shared.node, repository, work, task).await?.collect().await
+}
+
+impl<'a> Job<'a> {
+    pub async fn start(
+        shared: &'a Shared,
+        world: &World,
+        node: &Name,
+        repository: &Repository,
+        work: Work,
+        task: Option<&'a Name>,
+    ) -> Result<Self, Status> {
+        let job = wire::Job { access: Some(secrets::access(shared, repository)?), work: Some(work) };
+        let (inputs, receiver) = mpsc::channel(1);
+        drop(inputs.try_send(JobInput { input: Some(Input::Job(job)) }));
+        let mut host =
+            shared.hosts.host_on(Line::Download, node, &Shared::node_address(world, node)?).await?;
+        let outputs = in_time(node, host.run_backup_job(ReceiverStream::new(receiver))).await?;
+        Ok(Job { shared, node: node.clone(), subject: repository.subject(), task, inputs, outputs })
+    }
+
+    /// If the job has ended, its outputs say why.
+    pub async fn send(&self, input: Input) {
+        drop(self.inputs.send(JobInput { input: Some(input) }).await);
+    }
+
+    /// Sends the small files of a backup, and returns when all its data is written.
+    pub async fn write(&mut self, files: Files) -> Result<(), Status> {
+        let pieces = files.iter().flat_map(|(name, data)| {
+            data.chunks(PIECE_BYTES)
+                .map(|data| Input::File(FilePiece { name: name.clone(), data: data.to_vec() }))
+        });
+        let (inputs, pieces) =
+            (self.inputs.clone(), pieces.chain([Input::End(JobMark {})]).collect::<Vec<_>>());
+        let send = async {
+            for input in pieces {
+                drop(inputs.send(JobInput { input: Some(input) }).await);
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            written = self.collect() => written.map(drop),
+            never = send => never,
+        }
+    }
+
+    /// Returns at the job's end, or when it waits for an approval.
+    pub async fn collect(&mut self) -> Result<Outputs, Status> {
+        let (mut all, node) = (Outputs::default(), &self.node);
+        let failed = |rule, why| {
+            status::of(Code::FailedPrecondition, rule, &self.subject, &format!("{node}: {why}"), "", None)
+        };
+        loop {
+            let message = self.outputs.message().await.map_err(|status| from_host(node, &status))?;
+            match message.and_then(|message| message.output) {
+                Some(Output::Progress(wire::JobProgress { percent, text })) => {
+                    let progress = self.task.map(|task| Progress { task: task.clone(), percent, text });
+                    progress.into_iter().for_each(|it| self.shared.core.heartbeats().set_progress(it));
+                }
+                Some(Output::File(piece)) => all.files.entry(piece.name).or_default().extend(piece.data),
+                Some(Output::Backup(backup)) => all.backups.push(backup),
+                Some(Output::Written(_)) => return Ok(all),
+                Some(Output::Result(result)) => return Ok(Outputs { result, ..all }),
+                Some(Output::Failure(why)) => return Err(failed("job-succeeds", why)),
+                Some(Output::Outage(why)) => return Err(failed(OUTAGE, why)),
+                Some(Output::Piece(_)) | None => {
+                    return Err(status::unreachable(&format!("node/{node}"), "its job has ended early"));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! `BackupService`, and the leader's part of backups: it gives jobs to hosts, and runs the plans.
+
+mod catalog;
+mod cluster;
+mod create;
+mod driver;
+mod faults;
+mod job;
+mod plans;
+mod repositories;
+mod restore;
+mod schedule;
+mod secrets;
+mod slots;
+mod state;
+
+use std::sync::Arc;
+
+pub use driver::drive_backups;
+pub use plans::BackupPlans;
+use pvc_model::backup::{Repository, Work};
+use pvc_model::command::BackupCommand;
+use pvc_model::{Name, Rejection, Vm, World};
+use pvc_proto::v1;
+use pvc_proto::v1::backup_service_server::BackupService;
+pub use repositories::Repositories;
+pub(super) use secrets::seal_anew;
+use tonic::{Request, Response, Status};
+
+use self::catalog::Subject;
+use super::caller::Caller;
+use super::listing::Page;
+use super::objects::{Reply, called};
+use super::shared::{Shared, name, optional_name, refuse};
+use super::vm::host::fresh;
+
+const POOL_MAPPINGS_MAX: usize = 256;
+
+pub struct Backups(pub Shared);
+
+/// The repository that a request names, or the only one.
+fn repository(world: &World, named: &str, writes: bool) -> Result<Arc<Repository>, Status> {
+    let named = optional_name("repository", "repository", named)?;
+    let found = world.meant_repository(named.as_ref(), writes).map_err(refuse)?;
+    found.require_open().map_err(refuse)?;
+    Ok(found.clone())
+}
+
+#[tonic::async_trait]
+impl BackupService for Backups {
+    async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> Reply<v1::ListBackupsResponse> {
+        let request = request.into_inner();
+        let page = Page::parse(request.page_size, &request.page_token)?;
+        let world = self.0.world(request.consistency).await?;
+        let subject = (!request.subject.is_empty()).then(|| Subject::parse(&request.subject)).transpose()?;
+        let all = catalog::list(&self.0, &*repository(&world, &request.repository, false)?).await?;
+        let all = subject.map_or_else(|| all.clone(), |subject| subject.select(&world, &all));
+        let rest =
+            all.into_iter().filter(|it| page.after.as_ref().is_none_or(|after| catalog::order(it) < *after));
+        let (backups, next_page_token) = page.cut(rest, world.revision, catalog::order);
+        Ok(Response::new(v1::ListBackupsResponse { backups, next_page_token, revision: world.revision }))
+    }
+
+    async fn list_backup_states(
+        &self,
+        request: Request<v1::ListBackupStatesRequest>,
+    ) -> Reply<v1::ListBackupStatesResponse> {
+        let (request, now, mut plans) = (request.into_inner(), self.0.wall_now(), None);
+        let is_called = called::<Vm>(&request.name_filter)?;
+        let state = |world: &World, vm: &Vm| {
+            (0, state::of(world, plans.get_or_insert_with(|| slots::of_all(world, now)), vm))
+        };
+        let (states, next_page_token, revision) = self.0.page(request, |_| Ok(is_called), state).await?;
+        Ok(Response::new(v1::ListBackupStatesResponse { states, next_page_token, revision }))
+    }
+
+    async fn create_backup(&self, request: Request<v1::CreateBackupRequest>) -> Reply<v1::Task> {
+        let world = fresh(&self.0).await?;
+        let command = |request: v1::CreateBackupRequest| {
+            let (repository, plan) = (repository(&world, &request.repository, true)?.meta.name.clone(), None);
+            let command = match Subject::parse(&request.subject)? {
+                Subject::Vm(name) => BackupCommand::BackUpVm { name, repository, plan },
+                Subject::Volume(name) => BackupCommand::BackUpVolume { name, repository, plan },
+                Subject::Cluster => BackupCommand::Begin { repository, work: Work::SaveCluster },
+            };
+            Ok(command.into())
+        };
+        self.0.start(request, command).await
+    }
+
+    async fn restore_backup(&self, request: Request<v1::RestoreBackupRequest>) -> Reply<v1::Task> {
+        let (caller, world) = (Caller::of(&request)?, fresh(&self.0).await?);
+        let asked = request.get_ref();
+        let (repository, subject) =
+            (repository(&world, &asked.repository, false)?, Subject::parse(&asked.subject)?);
+        let options = restore::Options {
+            name: optional_name("vm", "name", &asked.name)?,
+            pool: optional_name("pool", "pool", &asked.pool)?,
+            disk: optional_name("volume", "disk", &asked.disk)?,
+            replace: asked.replace,
+            ..restore::Options::default()
+        };
+        let backup = subject.choose(&world, &catalog::list(&self.0, &repository).await?, &asked.backup)?;
+        let plan = restore::plan(&self.0, &caller, &repository, &subject, &backup, &options).await?;
+        self.0.start(request, |_| Ok(BackupCommand::Restore(Box::new(plan)).into())).await
+    }
+
+    async fn delete_backup(&self, request: Request<v1::DeleteBackupRequest>) -> Reply<v1::Task> {
+        let repository = repository(&fresh(&self.0).await?, &request.get_ref().repository, true)?;
+        let all = catalog::list(&self.0, &repository).await?;
+        let work = Work::Remove { backup: catalog::by_id(&all, &request.get_ref().id)?.id.clone() };
+        self.0
+            .start(request, |_| {
+                Ok(BackupCommand::Begin { repository: repository.meta.name.clone(), work }.into())
+            })
+            .await
+    }
+
+    async fn restore_from_repository(
+        &self,
+        request: Request<v1::RestoreFromRepositoryRequest>,
+    ) -> Reply<v1::Task> {
+        let world = fresh(&self.0).await?;
+        let command = |request: v1::RestoreFromRepositoryRequest| {
+            let repository = name("repository", "repository", &request.repository)?;
+            if request.pools.len() > POOL_MAPPINGS_MAX {
+                let detail = format!("pools: at most {POOL_MAPPINGS_MAX}");
+                return Err(refuse(Rejection::invalid("too-many", "request", detail)));
+            }
+            let pool = |text: &str| name("pool", "pools", text);
+            let pools = request.pools.iter().map(|(old, new)| Ok((pool(old)?, pool(new)?)));
+            let work =
+                Work::RestoreCluster { pools: pools.collect::<Result<_, Status>>()?, start: request.start };
+            let spec = v1::RepositorySpec { read_only: true, ..request.spec.unwrap_or_default() };
+            match known(&world, &repository, &spec) {
+                Some(repository) => Ok(BackupCommand::Begin { repository, work }.into()),
+                None => repositories::create(
+                    &self.0,
+                    repository,
+                    Some(&spec),
+                    &request.key,
+                    request.credentials,
+                    work,
+                ),
+            }
+        };
+        self.0.start(request, command).await
+    }
+}
+
+/// The repository at this location. Without a location: the one with this name.
+fn known(world: &World, name: &Name, spec: &v1::RepositorySpec) -> Option<Name> {
+    if spec.location.is_empty() {
+        return Some(name.clone());
+    }
+    let location = repositories::parse_spec(name, Some(spec)).ok()?.location;
+    world.repositories.values().find(|it| it.spec.location == location).map(|it| it.meta.name.clone())
+}

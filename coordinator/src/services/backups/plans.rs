@@ -1,0 +1,106 @@
+//! `BackupPlanService`.
+
+use jiff::tz::TimeZone;
+use pvc_model::backup::{BackupPlan, PlanSpec};
+use pvc_model::command::BackupCommand;
+use pvc_model::{Name, World};
+use pvc_proto::convert::{FieldPath, plan_spec, wire_time};
+use pvc_proto::v1;
+use pvc_proto::v1::backup_plan_service_server::BackupPlanService;
+use tonic::{Request, Status};
+
+use super::{repository, slots};
+use crate::services::objects::{Reply, Shown, called};
+use crate::services::shared::{Shared, name, refuse};
+use crate::services::vm::host::fresh;
+
+pub struct BackupPlans(pub Shared);
+
+impl Shown for BackupPlan {
+    type Message = v1::BackupPlan;
+
+    fn message(shared: &Shared, _: &World, plan: &Self) -> v1::BackupPlan {
+        let next = slots::next(&plan.spec, shared.wall_now()).filter(|_| !plan.spec.paused);
+        v1::BackupPlan { next_time: next.map(wire_time), ..plan.into() }
+    }
+}
+
+fn named(text: &str) -> Result<Name, Status> {
+    name("backup-plan", "name", text)
+}
+
+fn parse_spec(world: &World, plan: &Name, wire: Option<v1::BackupPlanSpec>) -> Result<PlanSpec, Status> {
+    let (subject, mut wire) = (format!("backup-plan/{plan}"), wire.unwrap_or_default());
+    let root = FieldPath::new(&subject);
+    let at = root.field("spec");
+    wire.repository = repository(world, &wire.repository, true)?.meta.name.to_string();
+    let mut spec = plan_spec(&at, &wire).map_err(refuse)?;
+    let zone = TimeZone::get(&spec.time_zone).ok();
+    let unknown =
+        || refuse(at.field("time_zone").refuse("unknown-value", "must be a name like Europe/Berlin or UTC"));
+    spec.time_zone = zone.as_ref().and_then(TimeZone::iana_name).ok_or_else(unknown)?.to_owned();
+    Ok(spec)
+}
+
+#[tonic::async_trait]
+impl BackupPlanService for BackupPlans {
+    async fn list_backup_plans(
+        &self,
+        request: Request<v1::ListBackupPlansRequest>,
+    ) -> Reply<v1::ListBackupPlansResponse> {
+        let request = request.into_inner();
+        let is_called = called::<BackupPlan>(&request.name_filter)?;
+        self.0.list(request, |_| Ok(is_called)).await
+    }
+
+    async fn get_backup_plan(&self, request: Request<v1::GetBackupPlanRequest>) -> Reply<v1::BackupPlan> {
+        let v1::GetBackupPlanRequest { name, consistency } = request.into_inner();
+        self.0.get::<BackupPlan>(&name, consistency).await
+    }
+
+    async fn create_backup_plan(
+        &self,
+        request: Request<v1::CreateBackupPlanRequest>,
+    ) -> Reply<v1::BackupPlan> {
+        let world = fresh(&self.0).await?;
+        let command = |request: v1::CreateBackupPlanRequest| {
+            let name = named(&request.name)?;
+            Ok(BackupCommand::CreatePlan { spec: parse_spec(&world, &name, request.spec)?, name }.into())
+        };
+        self.0.change::<BackupPlan, _>(request, command).await
+    }
+
+    async fn update_backup_plan(
+        &self,
+        request: Request<v1::UpdateBackupPlanRequest>,
+    ) -> Reply<v1::BackupPlan> {
+        let world = fresh(&self.0).await?;
+        let command = |request: v1::UpdateBackupPlanRequest| {
+            let (name, expected_revision) = (named(&request.name)?, request.expected_revision);
+            Ok(BackupCommand::UpdatePlan {
+                spec: parse_spec(&world, &name, request.spec)?,
+                name,
+                expected_revision,
+            }
+            .into())
+        };
+        self.0.change::<BackupPlan, _>(request, command).await
+    }
+
+    async fn delete_backup_plan(
+        &self,
+        request: Request<v1::DeleteBackupPlanRequest>,
+    ) -> Reply<v1::DeleteBackupPlanResponse> {
+        let command = |it: v1::DeleteBackupPlanRequest| {
+            Ok(BackupCommand::DeletePlan { name: named(&it.name)?, expected_revision: it.expected_revision }
+                .into())
+        };
+        self.0.remove(request, command).await
+    }
+
+    async fn run_backup_plan(&self, request: Request<v1::RunBackupPlanRequest>) -> Reply<v1::BackupPlan> {
+        let command =
+            |it: v1::RunBackupPlanRequest| Ok(BackupCommand::RunPlan { name: named(&it.name)? }.into());
+        self.0.change::<BackupPlan, _>(request, command).await
+    }
+}

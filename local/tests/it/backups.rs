@@ -1,0 +1,174 @@
+//! Backups of guests that write: restored by PVC and by restic, across the death of daemons, and into a new cluster.
+
+use std::fs;
+use std::path::PathBuf;
+
+use pvc_process::Cmd;
+
+use crate::bench::{Bench, eventually, nothing_is_left};
+use crate::writer::{HOSTS, SOON, Writer, assert_has};
+
+/// As the hosts see it.
+const VAULT: &str = "/var/lib/pvc/volumes/shared/vault";
+
+fn vault(bench: &Bench) -> PathBuf {
+    bench.state().join(&bench.name).join("shared/vault")
+}
+
+fn key(bench: &Bench) -> String {
+    bench.home().join("key").display().to_string()
+}
+
+async fn shell(bench: &Bench, line: &str) {
+    let shell = Cmd::new("bash").args(["-o", "pipefail", "-c", line]);
+    let shell = shell.env("RESTIC_REPOSITORY", vault(bench)).env("RESTIC_PASSWORD_FILE", key(bench));
+    shell.env("HOME", bench.home()).run(SOON).await.unwrap_or_else(|error| panic!("{error}"));
+}
+
+async fn newest(bench: &Bench, vm: &str) -> String {
+    bench.field(&format!("backup list {vm}"), "/backups/0/id").await
+}
+
+async fn content(bench: &Bench, volume: &str) -> Vec<u8> {
+    let file = bench.home().join("restored.raw");
+    bench.typed(&format!("storage volume export {volume} {}", file.display())).await;
+    let content = fs::read(&file).unwrap();
+    fs::remove_file(file).unwrap();
+    content
+}
+
+async fn by_restic(bench: &Bench, backup: &str) -> Vec<u8> {
+    shell(bench, &format!("restic dump {backup} /disk0 | tar xO > ~/restic.raw")).await;
+    fs::read(bench.home().join("restic.raw")).unwrap()
+}
+
+pub async fn add_repository(bench: &Bench) {
+    bench.typed(&format!("backup repository add vault --directory {VAULT}")).await;
+    bench.shows("cluster fault list", "nobody has saved its key").await;
+    fs::write(key(bench), "another\n").unwrap();
+    bench.refused(&format!("backup repository confirm-key vault --key-file {}", key(bench)), "key").await;
+    fs::write(key(bench), bench.typed("backup repository key vault").await).unwrap();
+    bench.typed(&format!("backup repository confirm-key vault --key-file {}", key(bench))).await;
+    bench.refused("backup repository key vault", "key").await;
+}
+
+/// Backs up a running guest, and restores its disk into `pool`. Returns the disk.
+pub async fn has_all_earlier_writes(bench: &Bench, writer: &Writer<'_>, pool: &str) -> Vec<u8> {
+    let (name, written) = (&writer.name, writer.written());
+    bench.typed(&format!("backup create {name}")).await;
+    writer.goes_on().await;
+    bench.typed(&format!("backup restore {name} --disk {name} --as probe --pool {pool}")).await;
+    let disk = content(bench, "probe").await;
+    assert_has(&disk, &written);
+    assert!(by_restic(bench, &newest(bench, name).await).await == disk, "restic restores other bytes");
+    bench.typed("storage volume remove probe").await;
+    disk
+}
+
+#[tokio::test]
+async fn backups_outlive_daemons_damage_and_their_cluster() {
+    let bench = Bench::new("b");
+    bench.require_pvcd();
+    bench.local(&["up"]).await;
+    bench.typed("cluster disarm").await;
+    add_repository(&bench).await;
+    let writer = Writer::start(&bench, "w", "pool=shared").await;
+    let disk = has_all_earlier_writes(&bench, &writer, "shared").await;
+    a_vm_is_copied_and_replaced(&bench, &writer, &disk).await;
+    a_plan_outlives_daemons(&bench, &writer).await;
+    a_lost_target_fails_only_the_backup(&bench, &writer).await;
+    damage_changes_no_vm(&bench, &writer).await;
+    the_cluster_comes_back(&bench).await;
+    bench.local(&["down"]).await;
+    nothing_is_left(&bench);
+}
+
+async fn a_vm_is_copied_and_replaced(bench: &Bench, writer: &Writer<'_>, disk: &[u8]) {
+    bench.refused("backup restore w", "--replace").await;
+    bench.refused("backup restore w --replace", "off").await;
+    bench.typed("backup restore w --as copy").await;
+    assert!(content(bench, "copy").await == disk);
+    bench.typed("vm remove copy").await;
+
+    writer.lost_nothing().await;
+    bench.typed("backup create w").await;
+    bench.typed("storage volume resize w 128M").await;
+    let first = bench.field("backup list w", "/backups/1/id").await;
+    bench.typed(&format!("backup restore w@{} --replace", &first[..8])).await;
+    assert!(content(bench, "w").await == disk);
+    bench.typed("backup restore w --replace").await;
+    bench.typed("vm start w").await;
+    writer.goes_on().await;
+}
+
+async fn a_plan_outlives_daemons(bench: &Bench, writer: &Writer<'_>) {
+    bench.shows("backup status", "uncovered").await;
+    shell(bench, "head -c 24M /dev/urandom > ~/data.raw").await;
+    let data = bench.home().join("data.raw");
+    bench.typed(&format!("storage volume import --raw data {}", data.display())).await;
+    bench.typed("backup plan add nightly --rate 2M --keep 1").await;
+    let written = writer.written();
+    bench.typed("backup plan run nightly").await;
+    bench.shows("task list", "backup.create").await;
+    for host in HOSTS {
+        bench.local(&["kill", host]).await;
+    }
+    bench.shows("backup list volume/data", "nightly").await;
+    bench.shows("backup list w", "nightly").await;
+    bench.shows("backup status", "good").await;
+    assert_has(&by_restic(bench, &newest(bench, "w").await).await, &written);
+    assert!(by_restic(bench, &newest(bench, "volume/data").await).await == fs::read(data).unwrap());
+    bench.typed("backup repository prune vault").await;
+    bench.typed("backup repository verify vault").await;
+    shell(bench, "restic check --no-lock --read-data").await;
+}
+
+async fn a_lost_target_fails_only_the_backup(bench: &Bench, writer: &Writer<'_>) {
+    let away = vault(bench).with_file_name("away");
+    fs::rename(vault(bench), &away).unwrap();
+    bench.refused("backup create w", "is it mounted").await;
+    writer.goes_on().await;
+    assert!(!vault(bench).exists());
+    fs::rename(away, vault(bench)).unwrap();
+}
+
+async fn damage_changes_no_vm(bench: &Bench, writer: &Writer<'_>) {
+    writer.lost_nothing().await;
+    let disk = content(bench, "w").await;
+    shell(bench, "find $RESTIC_REPOSITORY/data -type f | sort > ~/packs").await;
+    bench.typed("backup create w").await;
+    let damaged = newest(bench, "w").await;
+    let new = "find $RESTIC_REPOSITORY/data -type f | sort | comm -13 ~/packs -";
+    shell(bench, &format!("rm $({new} | xargs ls -S | sed -n 1p)")).await;
+    bench.refused("backup restore w --replace", "damaged").await;
+    assert!(content(bench, "w").await == disk);
+    bench.refused("backup repository verify vault", "damaged").await;
+    bench.shows("cluster fault list", "damaged").await;
+    bench.typed("backup create w").await;
+    bench.typed("backup repository repair vault").await;
+    bench.typed(&format!("backup restore w@{damaged} --replace")).await;
+    assert!(content(bench, "w").await == disk, "the new backup has healed the old one");
+}
+
+async fn the_cluster_comes_back(bench: &Bench) {
+    bench.typed("network add 4711 --description kept --domain kept.test --ipnet 10.47.11.0/24 --gateway 10.47.11.1").await;
+    bench.typed("backup create --cluster").await;
+    let (uid, disk) = (bench.field("vm info w", "/meta/uid").await, content(bench, "w").await);
+    shell(bench, "cp -a $RESTIC_REPOSITORY ~/vault").await;
+    bench.local(&["down"]).await;
+    bench.local(&["up"]).await;
+    shell(bench, "cp -a ~/vault $RESTIC_REPOSITORY && echo wrong > ~/wrong").await;
+    let restore = format!("cluster restore --from {VAULT} --key-file");
+    bench.refused(&format!("{restore} {}/wrong", bench.home().display()), "another key").await;
+    bench.typed(&format!("{restore} {}", key(bench))).await;
+    assert_eq!(bench.field("vm info w", "/meta/uid").await, uid);
+    assert!(content(bench, "w").await == disk);
+    assert!(content(bench, "data").await == fs::read(bench.home().join("data.raw")).unwrap());
+    bench.shows("network list", "kept.test").await;
+    bench.shows("backup plan list", "paused").await;
+    bench.refused("backup create w", "read-only").await;
+    eventually("no volume but these two", SOON, async || {
+        (bench.typed("-o name storage volume list").await.lines().count() == 2).then_some(())
+    })
+    .await;
+}

@@ -1,0 +1,134 @@
+//! Backups: repositories, plans, and each VM's last backup. The list of all backups is in the repository.
+
+mod keep;
+mod plan;
+mod record;
+mod work;
+
+use std::sync::Arc;
+
+pub use keep::{Keep, KeepError};
+pub use plan::{BackupPlan, DAY_SECONDS, DAYS, PlanSpec, Slots};
+pub use record::{BackupRecord, GoodBackup, Series};
+pub use work::{BackupTask, RestoreMode, Work};
+
+use crate::Meta;
+use crate::bmc::Sealed;
+use crate::name::Name;
+use crate::rejection::Rejection;
+use crate::task::Task;
+use crate::time::Timestamp;
+use crate::world::World;
+
+pub const REPOSITORIES_MAX: usize = 16;
+pub const PLANS_MAX: usize = 64;
+/// How many damaged files, and how many damaged backups, a repository's status lists.
+pub const DAMAGE_MAX: usize = 1000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Repository {
+    pub meta: Meta,
+    pub spec: RepositorySpec,
+    /// Its key, and the credentials for S3.
+    pub secrets: Sealed,
+    pub status: RepositoryStatus,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RepositorySpec {
+    /// An absolute directory, or the URL of an S3 bucket.
+    pub location: String,
+    pub region: String,
+    pub ca_pem: String,
+    pub read_only: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RepositoryStatus {
+    /// restic's ID. Empty: it is being added.
+    pub id: String,
+    pub key_saved: bool,
+    /// Why it can't be opened.
+    pub problem: String,
+    pub stored_bytes: u64,
+    /// When each of these tasks last began.
+    pub verified: Option<Timestamp>,
+    pub pruned: Option<Timestamp>,
+    pub cluster_saved: Option<Timestamp>,
+    pub verified_parts: u32,
+    pub damage: Damage,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Damage {
+    pub files: Vec<String>,
+    /// Each with its ID and its subject.
+    pub backups: Vec<(String, String)>,
+}
+
+impl Damage {
+    pub fn is_empty(&self) -> bool {
+        self.files.is_empty() && self.backups.is_empty()
+    }
+
+    pub fn has(&self, backup: &str) -> bool {
+        self.backups.iter().any(|(id, _)| id == backup)
+    }
+}
+
+impl Repository {
+    pub fn subject(&self) -> String {
+        format!("repository/{}", self.meta.name)
+    }
+
+    pub fn is_open(&self) -> bool {
+        !self.status.id.is_empty()
+    }
+
+    pub fn require_open(&self) -> Result<&Self, Rejection> {
+        if self.is_open() {
+            return Ok(self);
+        }
+        Err(Rejection::precondition("repository-open", self.subject(), "it is still being added")
+            .help("pvc task list"))
+    }
+
+    pub fn require_writable(&self) -> Result<&Self, Rejection> {
+        if !self.spec.read_only {
+            return self.require_open();
+        }
+        Err(Rejection::precondition("repository-writable", self.subject(), "it is read-only")
+            .help(format!("pvc backup repository modify {} --read-only false", self.meta.name)))
+    }
+}
+
+/// The first digits of an ID, as restic shows it.
+pub fn short(id: &str) -> &str {
+    id.get(..8).unwrap_or(id)
+}
+
+impl World {
+    /// The repository that a request means. Without a name: the only one, or the only one that it can write to.
+    pub fn meant_repository(&self, name: Option<&Name>, writes: bool) -> Result<&Arc<Repository>, Rejection> {
+        if let Some(name) = name {
+            return self.get(name);
+        }
+        let fits = |it: &&Arc<Repository>| !writes || !it.spec.read_only || self.repositories.len() == 1;
+        let refuse = |detail: String| Rejection::precondition("repository-named", "cluster", detail);
+        match self.repositories.values().filter(fits).collect::<Vec<_>>().as_slice() {
+            [only] => Ok(only),
+            [] => Err(refuse("it has no repository for backups".to_owned())
+                .help("pvc backup repository add NAME --directory PATH")),
+            several => {
+                let names: Vec<&str> = several.iter().map(|it| it.meta.name.as_str()).collect();
+                Err(refuse(format!("it has several repositories: {}", names.join(", ")))
+                    .help("choose one with --repository"))
+            }
+        }
+    }
+
+    /// The running tasks that use a repository.
+    pub fn backup_tasks(&self) -> impl Iterator<Item = (&Arc<Task>, &BackupTask)> {
+        self.running_backup_tasks().filter_map(|task| Some((task, task.kind.backup()?)))
+    }
+}

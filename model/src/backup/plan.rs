@@ -1,0 +1,91 @@
+//! Backup plans, and when their backups are due. The leader computes a plan's times, because that needs the time zones.
+
+use std::collections::BTreeSet;
+
+use super::{Keep, Series};
+use crate::Meta;
+use crate::name::Name;
+use crate::time::Timestamp;
+use crate::vm::Vm;
+use crate::volume::{Volume, VolumePhase};
+use crate::world::World;
+
+pub const DAY_SECONDS: u32 = 86_400;
+pub const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+/// A failed backup is repeated after this time, until this many attempts have failed. Then it waits for the plan's next time.
+const RETRY_SECONDS: u64 = 600;
+const ATTEMPTS_MAX: u32 = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupPlan {
+    pub meta: Meta,
+    pub spec: PlanSpec,
+    /// When a user last requested a run.
+    pub requested: Option<Timestamp>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlanSpec {
+    pub repository: Name,
+    /// Empty: all VMs.
+    pub tags: BTreeSet<Name>,
+    /// It also covers images, and volumes that no VM uses.
+    pub volumes: bool,
+    /// Seconds after midnight.
+    pub at_seconds: u32,
+    /// At most a day.
+    pub every_seconds: u32,
+    /// Indexes of [`DAYS`]. Empty: all.
+    pub days: BTreeSet<usize>,
+    pub time_zone: String,
+    pub keep: Keep,
+    /// Per second. 0: no limit.
+    pub rate_bytes: u64,
+    pub paused: bool,
+}
+
+/// A plan's last two times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Slots {
+    pub previous: Timestamp,
+    pub last: Timestamp,
+}
+
+impl BackupPlan {
+    pub fn subject(&self) -> String {
+        format!("backup-plan/{}", self.meta.name)
+    }
+
+    pub fn covers(&self, vm: &Vm) -> bool {
+        !vm.deleting && (self.spec.tags.is_empty() || !self.spec.tags.is_disjoint(&vm.spec.tags))
+    }
+
+    pub fn covers_volume(&self, world: &World, volume: &Volume) -> bool {
+        self.spec.volumes
+            && volume.status.phase == VolumePhase::Ready
+            && (volume.spec.image || world.volume_user(&volume.meta.name).is_none())
+    }
+
+    /// The time for which an object needs a backup. Missed times before it need none.
+    fn needed(&self, slots: Slots, object: &Meta) -> Option<Timestamp> {
+        let slot = Some(slots.last).filter(|slot| *slot > self.meta.created);
+        slot.max(self.requested).filter(|time| *time > object.created && !self.spec.paused)
+    }
+
+    /// Whether a backup should begin. `series`: the object's, of this plan.
+    pub fn is_due(&self, slots: Slots, object: &Meta, series: Option<&Series>, now: Timestamp) -> bool {
+        let Some(needed) = self.needed(slots, object) else { return false };
+        series.is_none_or(|series| {
+            let retries = (1..ATTEMPTS_MAX).contains(&series.attempts);
+            series.attempted < needed || retries && series.attempted.plus_seconds(RETRY_SECONDS) <= now
+        })
+    }
+
+    /// Whether all attempts have failed, or a whole interval has passed without a backup.
+    pub fn is_overdue(&self, slots: Slots, object: &Meta, series: Option<&Series>, is_running: bool) -> bool {
+        let good = series.and_then(|series| series.good.as_ref()).map(|good| good.time);
+        let since = self.meta.created.max(object.created);
+        let failures = series.map_or(0, |series| series.attempts.saturating_sub(is_running.into()));
+        !self.spec.paused && (failures >= ATTEMPTS_MAX || good.unwrap_or(since).max(since) < slots.previous)
+    }
+}

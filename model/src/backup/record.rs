@@ -1,0 +1,60 @@
+//! What the cluster knows about the backups of one VM or volume.
+
+use crate::Meta;
+use crate::name::{Name, Uid};
+use crate::time::Timestamp;
+use crate::world::World;
+
+/// Its name is the uid of the VM or volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupRecord {
+    pub meta: Meta,
+    pub series: Vec<Series>,
+}
+
+/// The backups of one plan in one repository.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Series {
+    pub repository: Name,
+    /// None: those that users have requested.
+    pub plan: Option<Name>,
+    pub good: Option<GoodBackup>,
+    /// When the last attempt began.
+    pub attempted: Timestamp,
+    /// How many have begun since the last good one.
+    pub attempts: u32,
+    /// Of the last attempt.
+    pub task: Name,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GoodBackup {
+    pub id: String,
+    pub time: Timestamp,
+}
+
+impl BackupRecord {
+    pub fn key(object: Uid) -> Name {
+        object.to_string().parse().expect("a uid is a name")
+    }
+}
+
+impl Series {
+    pub fn is(&self, repository: &Name, plan: Option<&Name>) -> bool {
+        self.repository == *repository && self.plan.as_ref() == plan
+    }
+}
+
+impl World {
+    pub fn backup_series(&self, object: Uid) -> &[Series] {
+        self.backup_records.get(&BackupRecord::key(object)).map_or(&[], |record| &record.series)
+    }
+
+    pub fn series_of_plan(&self, object: Uid, plan: &super::BackupPlan) -> Option<&Series> {
+        self.backup_series(object).iter().find(|it| it.is(&plan.spec.repository, Some(&plan.meta.name)))
+    }
+
+    pub fn is_backup_running(&self, series: &Series) -> bool {
+        self.tasks.get(&series.task).is_some_and(|task| !task.is_over())
+    }
+}

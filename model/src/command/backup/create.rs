@@ -1,0 +1,127 @@
+//! Backs up a VM or a volume. A VM's backup is an export whose files a host writes into the repository.
+//!
+//! What must never happen here: a backup is approved although its disks may have changed while they were read.
+
+use super::record;
+use crate::backup::{BackupTask, Repository, Work};
+use crate::change::{Changes, Collection};
+use crate::command::draft::Draft;
+use crate::command::storage::volume_checks::{refuse_busy, require_ready, require_rolled_back};
+use crate::command::vm::export;
+use crate::context::Context;
+use crate::name::{Name, Uid};
+use crate::rejection::Rejection;
+use crate::task::{Subject, Task, TaskFile};
+use crate::world::World;
+
+fn check(world: &World, subject: &str, uid: Uid, repository: &Name) -> Result<(), Rejection> {
+    world.get::<Repository>(repository)?.require_writable()?;
+    if world.cluster_shutdown().is_some() {
+        return Err(Rejection::precondition("cluster-stays-on", subject, "the cluster is being shut down"));
+    }
+    let Some(running) = world.backup_series(uid).iter().find(|it| world.is_backup_running(it)) else {
+        return Ok(());
+    };
+    Err(Rejection::precondition("one-backup", subject, format!("task {} is backing it up", running.task))
+        .help(format!("pvc task watch {}", running.task)))
+}
+
+pub(super) fn of_vm(
+    world: &World,
+    name: &Name,
+    repository: &Name,
+    plan: Option<&Name>,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let vm = world.vm(name)?;
+    check(world, &vm.subject(), vm.uid(), repository)?;
+    let mut draft = Draft::new(world, format!("back up {}", vm.subject()), context);
+    let work = |off_at| Work::Create { plan: plan.cloned(), off_at, summary: String::new() };
+    let task = export::begin(&mut draft, vm, |files, off_at| work(off_at).kind(repository, files))?;
+    record::attempt(&mut draft, vm.uid(), repository, plan, &task);
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+pub(super) fn of_volume(
+    world: &World,
+    name: &Name,
+    repository: &Name,
+    plan: Option<&Name>,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let volume = world.volume(name)?;
+    let uid = volume.meta.uid;
+    check(world, &volume.subject(), uid, repository)?;
+    require_ready(volume)?;
+    refuse_busy(volume)?;
+    require_rolled_back(volume)?;
+    if let Some(user) = world.volume_user(name).filter(|_| !volume.spec.image) {
+        return Err(Rejection::precondition(
+            "volume-unused",
+            volume.subject(),
+            format!("it is a disk of vm/{user}"),
+        )
+        .help(format!("pvc backup create {user}")));
+    }
+    let (name, size_bytes) = (name.clone(), volume.status.size_bytes);
+    let file = TaskFile {
+        name: export::disk_file(&name),
+        volume: Some((name.clone(), uid)),
+        size_bytes,
+        ..TaskFile::default()
+    };
+    let mut draft = Draft::new(world, format!("back up {}", volume.subject()), context);
+    let work = Work::Create { plan: plan.cloned(), off_at: Some(0), summary: String::new() };
+    let task = draft.start_task(work.kind(repository, vec![file]), Subject::Volume { uid, name });
+    record::attempt(&mut draft, uid, repository, plan, &task);
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// Whether the task still wants its backup, and the disks are as they were at its beginning.
+pub fn backed_up(world: &World, task: &Task) -> Result<(), String> {
+    match task.kind.backup().map(|job| &job.work) {
+        Some(Work::Create { off_at, .. })
+            if task.stage == Work::TRANSFER_STAGE && !task.is_over() && !task.cancel_requested =>
+        {
+            unchanged(world, task, *off_at)
+        }
+        _ => Err("the backup was given up".to_owned()),
+    }
+}
+
+fn unchanged(world: &World, task: &Task, off_at: Option<u64>) -> Result<(), String> {
+    let Subject::Volume { uid, name } = &task.subject else {
+        return export::unchanged(world, task, off_at).map(drop);
+    };
+    let volume = world
+        .volumes
+        .get(name)
+        .filter(|volume| volume.meta.uid == *uid && volume.meta.updated <= task.started);
+    match volume.map(|volume| world.volume_user(name).filter(|_| !volume.spec.image)) {
+        None => Err("the volume was changed during the backup".to_owned()),
+        Some(Some(user)) => Err(format!("the volume was attached to vm/{user} during the backup")),
+        Some(None) => Ok(()),
+    }
+}
+
+pub(super) fn step(draft: &mut Draft<'_>, task: &Task, off_at: Option<u64>) {
+    let state = unchanged(&draft.world, task, off_at);
+    export::prepare(draft, task, state);
+}
+
+pub(super) fn fail(draft: &mut Draft<'_>, task: &Task, why: &str) {
+    if task.stage == Work::TRANSFER_STAGE {
+        export::clean_up(draft, task, why);
+    }
+}
+
+/// The backup is listed in the repository, so a cancellation comes too late.
+pub(super) fn finish(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, id: &str, summary: &str) {
+    let Work::Create { plan, off_at, .. } = job.work.clone() else { return };
+    let kind =
+        Work::Create { plan, off_at, summary: summary.to_owned() }.kind(&job.repository, job.files.clone());
+    let task = Task { kind, cancel_requested: false, ..task.clone() };
+    draft.put_task(task.clone());
+    record::success(draft, &task, id);
+    export::clean_up(draft, &task, "");
+}

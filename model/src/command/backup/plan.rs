@@ -1,0 +1,86 @@
+//! Creating, changing and removing backup plans.
+
+use crate::Revision;
+use crate::backup::{BackupPlan, PLANS_MAX, PlanSpec, Repository};
+use crate::change::{Changes, Collection, Object};
+use crate::command::draft::{Draft, check_revision};
+use crate::context::Context;
+use crate::name::Name;
+use crate::rejection::{Rejection, RejectionKind};
+use crate::world::World;
+
+pub(super) fn create(
+    world: &World,
+    name: &Name,
+    spec: &PlanSpec,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let subject = format!("backup-plan/{name}");
+    if world.backup_plans.contains_key(name) {
+        return Err(Rejection::new(
+            RejectionKind::AlreadyExists,
+            "name-taken",
+            subject,
+            "a plan of that name exists",
+        ));
+    }
+    if world.backup_plans.len() >= PLANS_MAX {
+        let detail = format!("a cluster has at most {PLANS_MAX} backup plans");
+        return Err(Rejection::new(RejectionKind::Exhausted, "plans-at-most", subject, detail));
+    }
+    let mut draft = Draft::new(world, format!("create {subject}"), context);
+    let meta = draft.new_meta(name.clone());
+    put(draft, BackupPlan { meta, spec: spec.clone(), requested: None })
+}
+
+pub(super) fn update(
+    world: &World,
+    name: &Name,
+    spec: &PlanSpec,
+    expected: Revision,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let old = world.get::<BackupPlan>(name)?;
+    check_revision(&old.subject(), expected, old.meta.revision)?;
+    let draft = Draft::new(world, format!("modify {}", old.subject()), context);
+    put(draft, BackupPlan { spec: spec.clone(), ..BackupPlan::clone(old) })
+}
+
+pub(super) fn run(world: &World, name: &Name, context: &mut Context) -> Result<Changes, Rejection> {
+    let old = world.get::<BackupPlan>(name)?;
+    if old.spec.paused {
+        return Err(Rejection::precondition("plan-active", old.subject(), "it is paused")
+            .help(format!("pvc backup plan modify {name} --paused false")));
+    }
+    let requested = Some(context.now);
+    put(
+        Draft::new(world, format!("run {}", old.subject()), context),
+        BackupPlan { requested, ..BackupPlan::clone(old) },
+    )
+}
+
+fn put(mut draft: Draft<'_>, mut plan: BackupPlan) -> Result<Changes, Rejection> {
+    let repository = draft.world.get::<Repository>(&plan.spec.repository)?.require_open()?;
+    if !plan.spec.paused {
+        repository.require_writable()?;
+    }
+    let name = plan.meta.name.clone();
+    if draft.world.backup_plans.get(&name).is_none_or(|old| **old != plan) {
+        plan.meta.updated = draft.context.now;
+        draft.put(Object::BackupPlan(plan));
+    }
+    Ok(draft.finish_replying(Collection::BackupPlans, &name))
+}
+
+pub(super) fn delete(
+    world: &World,
+    name: &Name,
+    expected: Revision,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let old = world.get::<BackupPlan>(name)?;
+    check_revision(&old.subject(), expected, old.meta.revision)?;
+    let mut draft = Draft::new(world, format!("remove {}", old.subject()), context);
+    draft.delete(Collection::BackupPlans, name);
+    Ok(draft.finish())
+}

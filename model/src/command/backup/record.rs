@@ -1,0 +1,93 @@
+//! Keeps the records of each object's last backups.
+
+use crate::backup::{BackupRecord, GoodBackup, Series};
+use crate::change::{Changes, Collection, Object};
+use crate::command::draft::Draft;
+use crate::context::Context;
+use crate::name::{Name, Uid};
+use crate::task::{Task, TaskState};
+use crate::world::World;
+
+fn edit(draft: &mut Draft<'_>, object: Uid, change: impl FnOnce(&mut Vec<Series>)) {
+    let key = BackupRecord::key(object);
+    let old = draft.world.backup_records.get(&key).cloned();
+    let mut series = draft.world.backup_series(object).to_vec();
+    change(&mut series);
+    if series == draft.world.backup_series(object) {
+        return;
+    }
+    if series.is_empty() {
+        return draft.delete(Collection::BackupRecords, &key);
+    }
+    let mut meta = old.map_or_else(|| draft.new_meta(key), |old| old.meta.clone());
+    meta.updated = draft.context.now;
+    draft.put(Object::BackupRecord(BackupRecord { meta, series }));
+}
+
+pub(super) fn attempt(
+    draft: &mut Draft<'_>,
+    object: Uid,
+    repository: &Name,
+    plan: Option<&Name>,
+    task: &Name,
+) {
+    let old = draft.world.backup_series(object).iter().find(|it| it.is(repository, plan)).cloned();
+    // The successful runs of plans would push all other tasks out of the history.
+    let last =
+        old.as_ref().filter(|_| plan.is_some()).and_then(|old| draft.world.tasks.get(&old.task)).cloned();
+    if let Some(last) = last.filter(|last| last.state == TaskState::Succeeded) {
+        draft.delete(Collection::Tasks, &last.meta.name);
+    }
+    let (good, attempts) = old.map_or((None, 0), |old| (old.good, old.attempts));
+    let new = Series {
+        repository: repository.clone(),
+        plan: plan.cloned(),
+        good,
+        attempted: draft.context.now,
+        attempts: attempts.saturating_add(1),
+        task: task.clone(),
+    };
+    edit(draft, object, |series| {
+        series.retain(|it| !it.is(repository, plan));
+        series.push(new);
+    });
+}
+
+pub(super) fn success(draft: &mut Draft<'_>, task: &Task, id: &str) {
+    edit(draft, task.subject.uid(), |series| {
+        for own in series.iter_mut().filter(|it| it.task == task.meta.name) {
+            (own.good, own.attempts) = (Some(GoodBackup { id: id.to_owned(), time: task.started }), 0);
+        }
+    });
+}
+
+pub(super) fn replace_good(draft: &mut Draft<'_>, object: Uid, removed: &str, newest: Option<&GoodBackup>) {
+    edit(draft, object, |series| {
+        let affected = series.iter_mut().filter(|it| it.good.as_ref().is_some_and(|good| good.id == removed));
+        affected.for_each(|it| it.good = newest.cloned());
+    });
+}
+
+/// The last backup of a removed plan still counts.
+pub(super) fn sweep(world: &World, context: &mut Context) -> Changes {
+    let mut draft = Draft::new(world, "forget the backups of removed objects", context);
+    for object in world.backup_records.keys().filter_map(|key| key.as_str().parse().ok()) {
+        if draft.is_full() {
+            break;
+        }
+        let exists = world.vm_by_uid(object).is_some() || world.volumes_with_uid(object).next().is_some();
+        let time = |it: &Series| it.good.as_ref().map(|good| good.time);
+        let newest = world.backup_series(object).iter().filter_map(time).max();
+        let stays = |it: &Series| {
+            let has_plan = it.plan.as_ref().is_none_or(|plan| {
+                world.backup_plans.get(plan).is_some_and(|plan| plan.spec.repository == it.repository)
+            });
+            let is_newest = newest.is_some() && time(it) == newest;
+            exists && world.repositories.contains_key(&it.repository) && (has_plan || is_newest)
+        };
+        if !world.backup_series(object).iter().all(stays) {
+            edit(&mut draft, object, |series| series.retain(stays));
+        }
+    }
+    draft.finish()
+}

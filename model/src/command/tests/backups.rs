@@ -1,0 +1,119 @@
+//! When a backup may be listed, and that a restore keeps the old disks until the new ones are complete.
+
+use super::saved_vms::{MIB, begin, settle, with_vm};
+use crate::backup::{RepositorySpec, Work};
+use crate::bmc::Sealed;
+use crate::command::Command::*;
+use crate::command::{
+    BackupCommand, BackupOutcome, RestorePlan, RestoreTarget, RestoredDisk, VolumeReport, backed_up,
+};
+use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
+use crate::testing::{Cluster, name};
+use crate::volume::VolumePhase;
+use crate::{Command, Name};
+
+fn end(task: &Name, outcome: BackupOutcome) -> Command {
+    BackupCommand::End { task: task.clone(), outcome }.into()
+}
+
+fn with_repository() -> Cluster {
+    let (mut c, secrets) = (with_vm(), Sealed::default);
+    let spec = RepositorySpec { location: "/mnt/vault".into(), ..RepositorySpec::default() };
+    let create = BackupCommand::CreateRepository {
+        name: name("vault"),
+        spec,
+        secrets: secrets(),
+        key_saved: true,
+        then: Work::Open,
+    };
+    let task = begin(&mut c, create.into());
+    assert_eq!(c.rule(back_up()), "repository-open");
+    c.ok(BackupCommand::Opened { task: task.clone(), id: "ab".into(), secrets: secrets() }.into());
+    c.ok(end(&task, BackupOutcome::Done(String::new())));
+    c
+}
+
+fn back_up() -> Command {
+    BackupCommand::BackUpVm { name: name("a"), repository: name("vault"), plan: None }.into()
+}
+
+#[test]
+fn a_backup_of_a_vm_that_is_off_is_not_approved_after_a_change() {
+    let changes = [
+        StartVm { name: name("a"), node: None },
+        RollBackVolume { volume: name("data"), snapshot: name("s") },
+        DeleteVm { name: name("a"), delete_volumes: false, expected_revision: 0 },
+    ];
+    for change in changes.map(Some).into_iter().chain([None]) {
+        let mut c = with_repository();
+        c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() });
+        c.work_volumes();
+        let task = begin(&mut c, back_up());
+        settle(&mut c, &task);
+        c.now += 1;
+        change.clone().map(|change| c.ok(change));
+        c.work_volumes();
+        assert_eq!(backed_up(&c.world, &c.world.tasks[&task]).is_ok(), change.is_none(), "{change:?}");
+    }
+}
+
+#[test]
+fn every_end_of_a_backup_deletes_its_snapshot() {
+    for wanted in [Succeeded, Failed, Cancelled] {
+        let mut c = with_repository();
+        c.running_as_made("a", "hv1");
+        let task = begin(&mut c, back_up());
+        assert_eq!(settle(&mut c, &task).0, Running);
+        assert_eq!(c.rule(back_up()), "one-backup");
+        assert!(c.world.volumes.values().all(|it| it.status.snapshots.len() == 1));
+        c.ok(match wanted {
+            Succeeded => end(&task, BackupOutcome::Stored { id: "cd".into(), summary: String::new() }),
+            Failed => end(&task, BackupOutcome::Failed("full".into())),
+            _ => CancelTask { name: task.clone() },
+        });
+        assert_eq!(settle(&mut c, &task).0, wanted);
+        assert!(
+            c.world.volumes.values().all(|it| it.status.snapshots.is_empty() && it.status.task.is_none())
+        );
+        assert_eq!(c.world.backup_series(c.vm("a").uid())[0].good.is_some(), wanted == Succeeded);
+    }
+}
+
+#[test]
+fn a_disk_is_replaced_only_by_a_complete_one() {
+    for wanted in [Succeeded, Failed, Cancelled] {
+        let mut c = with_repository();
+        let old = c.world.volumes[&name("data")].clone();
+        let plan = RestorePlan {
+            repository: name("vault"),
+            backup: "cd".into(),
+            admin_only: false,
+            name: name("a"),
+            target: RestoreTarget::Disk,
+            disks: vec![RestoredDisk {
+                index: 1,
+                volume: name("data"),
+                pool: old.spec.pool.clone(),
+                size_bytes: MIB,
+            }],
+        };
+        let task = begin(&mut c, BackupCommand::Restore(Box::new(plan)).into());
+        assert!(c.run(StartVm { name: name("a"), node: None }).is_err());
+        let new = c.world.volumes[&name(&format!("restoring-{task}-1"))].clone();
+        let mut status = new.status.clone();
+        (status.phase, status.size_bytes) = (VolumePhase::Ready, MIB);
+        let filled = VolumeReport { name: new.meta.name.clone(), uid: new.meta.uid, status, deleted: false };
+        c.ok(match wanted {
+            Succeeded => {
+                Report { node: name("hv1"), session: 1, vms: vec![], volumes: vec![filled], facts: None }
+            }
+            Failed => end(&task, BackupOutcome::Failed("damaged".into())),
+            _ => CancelTask { name: task.clone() },
+        });
+        assert_eq!(settle(&mut c, &task).0, wanted);
+        let kept = if wanted == Succeeded { &new } else { &old };
+        assert_eq!(c.world.volumes[&name("data")].meta.uid, kept.meta.uid);
+        assert_eq!(c.world.volumes.len(), 2);
+        c.ok(StartVm { name: name("a"), node: None });
+    }
+}

@@ -1,0 +1,35 @@
+//! Events of repositories and backup plans.
+
+use super::{Said, said};
+use crate::backup::{BackupPlan, Repository};
+
+pub(super) fn repository_events(old: Option<&Repository>, new: &Repository) -> Vec<Said> {
+    let access = if new.spec.read_only { "read-only" } else { "writable" };
+    let settings = format!("{}, {access}", new.spec.location);
+    let Some(old) = old else { return vec![said("settings", format!("added: {settings}"))] };
+    let (before, now) = (&old.status, &new.status);
+    let problem = match now.problem.as_str() {
+        "" => "reachable".to_owned(),
+        problem => format!("unreachable: {problem}"),
+    };
+    let damage =
+        format!("{} damaged files, {} damaged backups", now.damage.files.len(), now.damage.backups.len());
+    let changes = [
+        (old.spec != new.spec, said("settings", format!("changed: {settings}"))),
+        (before.key_saved != now.key_saved, said("settings", "its key is confirmed")),
+        (before.problem != now.problem, said("state", problem)),
+        (before.damage != now.damage, said("state", damage)),
+    ];
+    changes.into_iter().filter_map(|(happened, event)| happened.then_some(event)).collect()
+}
+
+pub(super) fn plan_events(old: Option<&BackupPlan>, new: &BackupPlan) -> Vec<Said> {
+    let paused = if new.spec.paused { ", paused" } else { "" };
+    let settings = format!("to repository {}, keeps {}{paused}", new.spec.repository, new.spec.keep);
+    let text = match old {
+        None => format!("created: {settings}"),
+        Some(old) if old.spec != new.spec => format!("changed: {settings}"),
+        Some(_) => "a run is requested".to_owned(),
+    };
+    vec![said("settings", text)]
+}

@@ -1,0 +1,99 @@
+//! Runs the jobs in backup repositories that a coordinator gives to this host. Each is a process of `pvc-backup`.
+//!
+//! ```text
+//! coordinator ◀── job, files, progress ──▶ pvcd ◀── the same, and the data of disks ──▶ pvc-backup ◀──▶ repository
+//! ```
+//! What must never happen here: `pvc-backup` opens a volume, or a guest waits for it.
+
+mod fetch;
+mod program;
+mod store;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use pvc_coordinator::services::Sink;
+use pvc_model::Uid;
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{Job, JobInput, JobOutput, JobProgress};
+use tokio::sync::Semaphore;
+use tonic::{Status, Streaming};
+
+use crate::images::Uploads;
+use crate::storage::pools::PoolSet;
+use program::Outputs;
+
+/// How many jobs run at once. The others wait.
+const BACKUPS_MAX: usize = 2;
+const RESTORES_MAX: usize = 4;
+const QUERIES_MAX: usize = 4;
+
+pub struct BackupJobs {
+    program: PathBuf,
+    cache_dir: PathBuf,
+    pools: PoolSet,
+    uploads: Arc<Uploads>,
+    backups: Semaphore,
+    restores: Semaphore,
+    queries: Semaphore,
+}
+
+impl BackupJobs {
+    /// `pvcd`: the daemon's own file.
+    pub fn new(pvcd: &Path, data_dir: &Path, pools: PoolSet, uploads: Arc<Uploads>) -> Self {
+        BackupJobs {
+            program: pvcd.with_file_name("pvc-backup"),
+            cache_dir: data_dir.join("backup-cache"),
+            pools,
+            uploads,
+            backups: Semaphore::new(BACKUPS_MAX),
+            restores: Semaphore::new(RESTORES_MAX),
+            queries: Semaphore::new(QUERIES_MAX),
+        }
+    }
+
+    /// `awaits`: whether this node is to fill a volume now. An error means that the job may be tried again.
+    pub async fn run(
+        &self,
+        mut job: Job,
+        input: Streaming<JobInput>,
+        sink: Sink<JobOutput>,
+        awaits: impl Fn(Uid) -> bool,
+    ) -> Result<(), Status> {
+        job.access.get_or_insert_default().cache_dir = self.cache_dir.to_string_lossy().into_owned();
+        let queue = match &job.work {
+            Some(Work::Store(store)) if !store.origins.is_empty() => Some(&self.backups),
+            Some(Work::Fetch(_)) => Some(&self.restores),
+            Some(Work::Open(_) | Work::List(_) | Work::Read(_)) => Some(&self.queries),
+            _ => None,
+        };
+        if queue.is_some_and(|queue| queue.available_permits() == 0) {
+            progress(&sink, 0, "waits for other jobs on its host".to_owned()).await?;
+        }
+        let _turn = futures::future::OptionFuture::from(queue.map(Semaphore::acquire)).await;
+        let last = match job.work.clone() {
+            Some(Work::Store(work)) => store::run(self, job, &work, input, &sink).await?,
+            Some(Work::Fetch(work)) => fetch::run(self, job, work, awaits).await?,
+            _ => match program::start(&self.program, job).await {
+                Ok((_inputs, outputs)) => forward(outputs, &sink).await?,
+                Err(failure) => Output::Failure(failure),
+            },
+        };
+        sink.send(JobOutput { output: Some(last) }).await
+    }
+}
+
+async fn progress(sink: &Sink<JobOutput>, percent: u32, text: String) -> Result<(), Status> {
+    sink.send(JobOutput { output: Some(Output::Progress(JobProgress { percent, text })) }).await
+}
+
+/// Returns the last output.
+async fn forward(mut outputs: Outputs, sink: &Sink<JobOutput>) -> Result<Output, Status> {
+    loop {
+        match outputs.next().await {
+            last @ (Output::Result(_) | Output::Failure(_) | Output::Outage(_)) => return Ok(last),
+            output => sink.send(JobOutput { output: Some(output) }).await?,
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Repositories, and the records of backups.
+
+use pvc_model::backup::{
+    BackupRecord, Damage, GoodBackup, Repository, RepositorySpec, RepositoryStatus, Series,
+};
+use pvc_model::bmc::Sealed;
+use pvc_model::{Rejection, Timestamp};
+
+use super::meta::{meta, subject};
+use super::refuse::{FieldPath, wire_name, wire_time};
+use super::vm_spec::each;
+use crate::v1;
+
+const LOCATION_BYTES_MAX: usize = 1024;
+const REGION_BYTES_MAX: usize = 64;
+const CA_BYTES_MAX: usize = 32 << 10;
+
+pub(super) fn optional_time(
+    at: &FieldPath<'_>,
+    wire: Option<&pbjson_types::Timestamp>,
+) -> Result<Option<Timestamp>, Rejection> {
+    wire.map(|time| at.time(Some(time))).transpose()
+}
+
+impl From<&RepositorySpec> for v1::RepositorySpec {
+    fn from(spec: &RepositorySpec) -> Self {
+        let RepositorySpec { location, region, ca_pem, read_only } = spec.clone();
+        v1::RepositorySpec { location, region, ca_pem, read_only }
+    }
+}
+
+/// `at` is the path of the spec.
+pub fn repository_spec(at: &FieldPath<'_>, wire: &v1::RepositorySpec) -> Result<RepositorySpec, Rejection> {
+    let (region, ca_pem) = (wire.region.trim().to_owned(), wire.ca_pem.clone());
+    at.field("region").at_most(region.len(), REGION_BYTES_MAX, "bytes")?;
+    at.field("ca_pem").at_most(ca_pem.len(), CA_BYTES_MAX, "bytes")?;
+    if !region.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
+        return Err(at.field("region").refuse("bad-region", "must be like eu-central-1"));
+    }
+    if !ca_pem.is_empty() && (!ca_pem.contains("BEGIN CERTIFICATE") || ca_pem.contains("PRIVATE KEY")) {
+        return Err(at
+            .field("ca_pem")
+            .refuse("bad-certificate", "must be certificates in PEM format, without a key"));
+    }
+    let location = location(&at.field("location"), &wire.location)?;
+    Ok(RepositorySpec { location, region, ca_pem, read_only: wire.read_only })
+}
+
+/// Also takes restic's "s3:https://…".
+fn location(at: &FieldPath<'_>, text: &str) -> Result<String, Rejection> {
+    at.at_most(text.len(), LOCATION_BYTES_MAX, "bytes")?;
+    let text = text.trim().trim_end_matches('/');
+    if text.starts_with('/') && !text.contains(char::is_control) && !text.split('/').any(|part| part == "..")
+    {
+        return Ok(text.to_owned());
+    }
+    let (scheme, rest) = text.strip_prefix("s3:").unwrap_or(text).split_once("://").unwrap_or_default();
+    let (scheme, (server, path)) = (scheme.to_ascii_lowercase(), rest.split_once('/').unwrap_or_default());
+    if server.contains('@') {
+        return Err(at.refuse("bad-location", "can't contain credentials"));
+    }
+    let is_plain = |text: &str, more: &str| {
+        !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
+    };
+    let is_path = path.split('/').all(|part| is_plain(part, "-_.") && !matches!(part, "." | ".."));
+    if matches!(scheme.as_str(), "http" | "https") && is_plain(server, "-.:[]") && is_path {
+        return Ok(format!("{scheme}://{rest}"));
+    }
+    Err(at.refuse(
+        "bad-location",
+        "must be an absolute directory, or like https://s3.example.org/BUCKET/PREFIX",
+    ))
+}
+
+impl From<&Repository> for v1::Repository {
+    fn from(repository: &Repository) -> Self {
+        let status = &repository.status;
+        let backup =
+            |(id, subject): &(String, String)| v1::DamagedBackup { id: id.clone(), subject: subject.clone() };
+        v1::Repository {
+            meta: Some((&repository.meta).into()),
+            spec: Some((&repository.spec).into()),
+            status: Some(v1::RepositoryStatus {
+                id: status.id.clone(),
+                key_saved: status.key_saved,
+                problem: status.problem.clone(),
+                stored_bytes: status.stored_bytes,
+                verify_time: status.verified.map(wire_time),
+                prune_time: status.pruned.map(wire_time),
+                cluster_backup_time: status.cluster_saved.map(wire_time),
+                verified_parts: status.verified_parts,
+                damaged_files: status.damage.files.clone(),
+                damaged_backups: status.damage.backups.iter().map(backup).collect(),
+            }),
+            sealed_secrets: repository.secrets.0.clone(),
+        }
+    }
+}
+
+/// A repository as the API shows it.
+pub fn repository_view(repository: &Repository) -> v1::Repository {
+    v1::Repository { sealed_secrets: Vec::new(), ..repository.into() }
+}
+
+impl TryFrom<&v1::Repository> for Repository {
+    type Error = Rejection;
+
+    fn try_from(wire: &v1::Repository) -> Result<Self, Rejection> {
+        let subject = subject("repository", wire.meta.as_ref());
+        let at = FieldPath::new(&subject);
+        let (spec, of_status) = (at.field("spec").present(wire.spec.as_ref())?, at.field("status"));
+        let status = of_status.present(wire.status.clone())?;
+        let backups = status.damaged_backups.into_iter().map(|backup| (backup.id, backup.subject)).collect();
+        Ok(Repository {
+            meta: meta(&at, wire.meta.as_ref())?,
+            spec: repository_spec(&at.field("spec"), spec)?,
+            secrets: Sealed(wire.sealed_secrets.clone()),
+            status: RepositoryStatus {
+                id: status.id,
+                key_saved: status.key_saved,
+                problem: status.problem,
+                stored_bytes: status.stored_bytes,
+                verified: optional_time(&of_status.field("verify_time"), status.verify_time.as_ref())?,
+                pruned: optional_time(&of_status.field("prune_time"), status.prune_time.as_ref())?,
+                cluster_saved: optional_time(
+                    &of_status.field("cluster_backup_time"),
+                    status.cluster_backup_time.as_ref(),
+                )?,
+                verified_parts: status.verified_parts,
+                damage: Damage { files: status.damaged_files, backups },
+            },
+        })
+    }
+}
+
+impl From<&BackupRecord> for v1::BackupRecord {
+    fn from(record: &BackupRecord) -> Self {
+        let series = |series: &Series| v1::BackupSeries {
+            repository: series.repository.to_string(),
+            plan: wire_name(series.plan.as_ref()),
+            good_id: series.good.as_ref().map(|good| good.id.clone()).unwrap_or_default(),
+            good_time: series.good.as_ref().map(|good| wire_time(good.time)),
+            attempt_time: Some(wire_time(series.attempted)),
+            attempts: series.attempts,
+            task: series.task.to_string(),
+        };
+        v1::BackupRecord {
+            meta: Some((&record.meta).into()),
+            series: record.series.iter().map(series).collect(),
+        }
+    }
+}
+
+impl TryFrom<&v1::BackupRecord> for BackupRecord {
+    type Error = Rejection;
+
+    fn try_from(wire: &v1::BackupRecord) -> Result<Self, Rejection> {
+        let subject = subject("backup-record", wire.meta.as_ref());
+        let at = FieldPath::new(&subject);
+        let series = |index, wire: &v1::BackupSeries| {
+            let at = at.item("series", index);
+            let time = optional_time(&at.field("good_time"), wire.good_time.as_ref())?;
+            Ok(Series {
+                repository: at.field("repository").name(&wire.repository)?,
+                plan: at.field("plan").optional_name(&wire.plan)?,
+                good: time.map(|time| GoodBackup { id: wire.good_id.clone(), time }),
+                attempted: at.field("attempt_time").time(wire.attempt_time.as_ref())?,
+                attempts: wire.attempts,
+                task: at.field("task").name(&wire.task)?,
+            })
+        };
+        Ok(BackupRecord { meta: meta(&at, wire.meta.as_ref())?, series: each(&wire.series, series)? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locations() {
+        let read = |text| location(&FieldPath::new("x"), text).ok();
+        assert_eq!(read(" /mnt/my backups/ ").as_deref(), Some("/mnt/my backups"));
+        for text in ["https://s3.test:9000/b/p", "s3:https://s3.test:9000/b/p/", "HTTPS://s3.test:9000/b/p"] {
+            assert_eq!(read(text).as_deref(), Some("https://s3.test:9000/b/p"), "{text}");
+        }
+        for text in [
+            "",
+            "/",
+            "mnt",
+            "/a/../b",
+            "/a\nb",
+            "s3://b",
+            "https://s3.test",
+            "https://a:b@s3.test/b",
+            "https://s/b?x",
+        ] {
+            assert_eq!(read(text), None, "{text}");
+        }
+    }
+}

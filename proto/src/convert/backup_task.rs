@@ -1,0 +1,73 @@
+//! The arguments of the tasks that use a repository.
+
+use pvc_model::backup::{BackupTask, RestoreMode, Work};
+use pvc_model::{Name, Rejection};
+
+use super::refuse::{FieldPath, wire_name};
+use super::task::number;
+use crate::v1;
+
+const MODES: [(RestoreMode, &str); 4] = [
+    (RestoreMode::NewVm, "new-vm"),
+    (RestoreMode::NewVolume, "new-volume"),
+    (RestoreMode::InPlace, "in-place"),
+    (RestoreMode::Disk, "disk"),
+];
+
+pub(super) fn arguments(job: &BackupTask) -> Vec<(&'static str, String)> {
+    let mut pairs = match &job.work {
+        Work::Create { plan, off_at, summary } => vec![
+            ("plan", wire_name(plan.as_ref())),
+            ("off_at", off_at.map(|generation| generation.to_string()).unwrap_or_default()),
+            ("summary", summary.clone()),
+        ],
+        Work::Restore { backup, mode, replaces } => vec![
+            ("backup", backup.clone()),
+            ("mode", MODES.iter().filter(|(it, _)| it == mode).map(|(_, name)| *name).collect()),
+            ("volumes", replaces.iter().map(Name::as_str).collect::<Vec<_>>().join(",")),
+        ],
+        Work::Remove { backup } => vec![("backup", backup.clone())],
+        Work::Verify { daily, .. } => vec![("daily", daily.to_string())],
+        Work::RestoreCluster { pools, start } => vec![
+            ("pools", pools.iter().map(|(old, new)| format!("{old}={new}")).collect::<Vec<_>>().join(",")),
+            ("start", start.to_string()),
+        ],
+        Work::Open | Work::Prune | Work::SaveCluster => Vec::new(),
+    };
+    pairs.push(("repository", job.repository.to_string()));
+    pairs.retain(|(_, value)| !value.is_empty());
+    pairs
+}
+
+/// None: it is another kind of task. `at` is the path of the arguments.
+pub(super) fn work(at: &FieldPath<'_>, wire: &v1::Task) -> Result<Option<Work>, Rejection> {
+    let text = |key: &str| wire.arguments.get(key).map_or("", String::as_str);
+    let list = |key| text(key).split(',').filter(|item| !item.is_empty());
+    let pool = |pair: &str| {
+        let (old, new) = pair.split_once('=').unwrap_or_default();
+        Ok((at.field("pools").name(old)?, at.field("pools").name(new)?))
+    };
+    Ok(Some(match wire.kind.as_str() {
+        "backup.create" => Work::Create {
+            plan: at.field("plan").optional_name(text("plan"))?,
+            off_at: wire.arguments.contains_key("off_at").then(|| number(at, wire, "off_at")).transpose()?,
+            summary: text("summary").to_owned(),
+        },
+        "backup.restore" => Work::Restore {
+            backup: text("backup").to_owned(),
+            mode: at.field("mode").present(MODES.iter().find(|(_, name)| *name == text("mode")))?.0,
+            replaces: list("volumes").map(|name| at.field("volumes").name(name)).collect::<Result<_, _>>()?,
+        },
+        "backup.remove" => Work::Remove { backup: text("backup").to_owned() },
+        "repository.add" => Work::Open,
+        "repository.verify" => Work::Verify { daily: text("daily") == "true", repair: false },
+        "repository.repair" => Work::Verify { daily: text("daily") == "true", repair: true },
+        "repository.prune" => Work::Prune,
+        "cluster.backup" => Work::SaveCluster,
+        "cluster.restore" => Work::RestoreCluster {
+            pools: list("pools").map(pool).collect::<Result<_, Rejection>>()?,
+            start: text("start") == "true",
+        },
+        _ => return Ok(None),
+    }))
+}
