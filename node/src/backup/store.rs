@@ -89,12 +89,12 @@ async fn send_disks(
             }
             if Instant::now() >= next_progress {
                 let (done, all) = (before + offset, show_bytes(total));
-                let told = progress(
+                let sent = progress(
                     sink,
                     (done * 100 / total.max(1)) as u32,
                     format!("{} of {all}", show_bytes(done)),
                 );
-                told.await.map_err(|status| status.message().to_owned())?;
+                sent.await.map_err(|status| status.message().to_owned())?;
                 next_progress = Instant::now() + PROGRESS_EVERY;
             }
         }

@@ -90,17 +90,17 @@ impl BackupService for Backups {
 
     async fn restore_backup(&self, request: Request<v1::RestoreBackupRequest>) -> Reply<v1::Task> {
         let (caller, world) = (Caller::of(&request)?, fresh(&self.0).await?);
-        let asked = request.get_ref();
+        let fields = request.get_ref();
         let (repository, subject) =
-            (repository(&world, &asked.repository, false)?, Subject::parse(&asked.subject)?);
+            (repository(&world, &fields.repository, false)?, Subject::parse(&fields.subject)?);
         let options = restore::Options {
-            name: optional_name("vm", "name", &asked.name)?,
-            pool: optional_name("pool", "pool", &asked.pool)?,
-            disk: optional_name("volume", "disk", &asked.disk)?,
-            replace: asked.replace,
+            name: optional_name("vm", "name", &fields.name)?,
+            pool: optional_name("pool", "pool", &fields.pool)?,
+            disk: optional_name("volume", "disk", &fields.disk)?,
+            replace: fields.replace,
             ..restore::Options::default()
         };
-        let backup = subject.choose(&world, &catalog::list(&self.0, &repository).await?, &asked.backup)?;
+        let backup = subject.choose(&world, &catalog::list(&self.0, &repository).await?, &fields.backup)?;
         let plan = restore::plan(&self.0, &caller, &repository, &subject, &backup, &options).await?;
         self.0.start(request, |_| Ok(BackupCommand::Restore(Box::new(plan)).into())).await
     }
