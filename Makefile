@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help backups sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help backups bench-backup sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -28,6 +28,7 @@ help:
 	@echo "                  client networks on a local cluster with a router upstream: what guests notice of a hand-over, a death, a move"
 	@echo "make bench-volumes"
 	@echo "                  the CPU time of raw imports and exports, beside qemu-img convert"
+	@echo "make bench-backup the CPU time of backups and restores, beside restic; a guest's write latency meanwhile"
 	@echo "make bench-micro  criterion benches of the parts, held against the last run's"
 	@echo "make figures      measure the README's figures on a local cluster"
 	@echo "make fix          format"
@@ -50,7 +51,8 @@ help:
 	@echo "make volumes      every operation on volumes in directories and Ceph, while the host that works on it dies"
 	@echo "make migrations   live migrations that are cancelled, lose their link or their target, or do not converge"
 	@echo "make disasters    the commands of docs/recover.md, on clusters with Ceph and data"
-	@echo "make backups      a backup repository in S3; needs micromamba, which installs SeaweedFS into target"
+	@echo "make backups      backups and instant restores of writing guests while daemons die, on both releases and Ceph; single files;"
+	@echo "                  S3 with object lock, for which micromamba installs SeaweedFS into target"
 	@echo "make devices      LVM thin pools and encrypted OSDs on the disks of an emulated machine (RELEASE=trixie: Debian 13)"
 	@echo "make test-release the network's and the daemon's tests with the programs of the other Debian release; part of make test"
 	@echo "make test-python  the Python client's tests"
@@ -217,7 +219,14 @@ $(SEAWEEDFS)/bin/weed:
 	$(AS_USER) micromamba create -y -p $(SEAWEEDFS) -c conda-forge seaweedfs
 
 backups: deps $(SEAWEEDFS)/bin/weed
+	scripts/install-deps.sh files
+	$(COMPILE)
 	PVC_WEED=$(SEAWEEDFS)/bin/weed PVC_PACKAGES=pvc-backup $(TEST_ONLY) -- --ignored
+	for pool in shared vms; do $(AS_ROOT) scripts/backup-faults.py $(TARGET)/debug $$pool || exit 1; done
+	$(AS_ROOT) scripts/in-release.sh $(OTHER_RELEASE) scripts/backup-faults.py $(TARGET)/debug shared
+
+bench-backup: deps demo-build
+	$(AS_ROOT) scripts/backup-cost.py $(TARGET)/release
 
 # An emulated machine is too slow for a debug build.
 devices: deps demo-build

@@ -1,5 +1,5 @@
 #!/bin/bash
-# A part of devices.sh: volume-faults.py in an LVM thin pool. It destroys a disk of the machine on which it runs.
+# A part of devices.sh: volume-faults.py or backup-faults.py in an LVM thin pool. It destroys a disk of the machine on which it runs.
 set -euo pipefail
 grep -q /usr/local/bin/run /proc/cmdline || { echo "only devices.sh may run this" >&2; exit 2; }
 export PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root
@@ -12,5 +12,5 @@ printf 'activation {\nudev_sync=0\nudev_rules=0\nmonitoring=0\n}\nglobal {\nlock
 modprobe dm-thin-pool
 vgcreate -q vg0 /dev/vdc
 lvcreate -q --type thin-pool --size 2G --name data vg0
-volume-faults.py /usr/local/bin thin
+"${1%s}-faults.py" /usr/local/bin thin
 echo "all steps have passed"

@@ -2,12 +2,12 @@
 # Tests storage on real block devices: LVM thin pools, and OSDs with encryption and a disk for their databases. It runs in an
 # emulated machine with Debian's kernel, so no disk of this machine is touched.
 #
-#   scripts/devices.sh PROGRAMS [RELEASE [PART]]       # a folder such as target/debug; bookworm or trixie; inside, volumes or recovery
+#   scripts/devices.sh PROGRAMS [RELEASE [PART]]       # a folder such as target/debug; bookworm or trixie; inside, volumes, backups or recovery
 set -euo pipefail
 
 programs=${1:?the folder with the programs}
 if [ -z "${3:-}" ]; then
-  for part in inside volumes recovery; do "$0" "$programs" "${2:-bookworm}" $part; done
+  for part in inside volumes backups recovery; do "$0" "$programs" "${2:-bookworm}" $part; done
   exit
 fi
 scripts=$(cd "$(dirname "$0")" && pwd)
@@ -16,9 +16,9 @@ work=$(mktemp -d -p /var/tmp)
 trap 'rm -rf "$work"' EXIT
 
 mkdir "$work/test"
-for program in pvc pvcd pvc-local pvc-bootstrap; do strip -o "$work/test/$program" "$programs/$program"; done
-cp "$scripts/devices-$3.sh" "$work/test/run"
-cp -r "$scripts/volume-faults.py" "$scripts/realhosts" "$work/test"
+for program in pvc pvcd pvc-backup pvc-local pvc-bootstrap; do strip -o "$work/test/$program" "$programs/$program"; done
+cp "$scripts/devices-${3/backups/volumes}.sh" "$work/test/run"
+cp -r "$scripts"/{volume,backup}-faults.py "$scripts/realhosts" "$work/test"
 mke2fs -q -t ext4 -d "$root" "$work/a" 16G
 mke2fs -q -t ext4 -d "$work/test" "$work/b" 2G
 truncate -s 6G "$work"/{c,d,e,f}
@@ -26,6 +26,6 @@ disks=()
 for disk in "$work"/?; do disks+=(-drive "file=$disk,format=raw,if=virtio,cache=unsafe,discard=unmap"); done
 timeout 6000 qemu-system-x86_64 -nodefaults -display none -serial stdio -no-reboot -cpu Nehalem -smp 2 -m 6G "${disks[@]}" \
   -kernel "$root/vmlinuz" -initrd "$root/initrd.img" \
-  -append 'root=/dev/vda rw console=ttyS0 quiet panic=-1 mitigations=off init=/bin/sh -- -c "mount /dev/vdb /usr/local/bin; /usr/local/bin/run; reboot -ff"' \
+  -append 'root=/dev/vda rw console=ttyS0 quiet panic=-1 mitigations=off init=/bin/sh -- -c "mount /dev/vdb /usr/local/bin; /usr/local/bin/run '"$3"'; reboot -ff"' \
   </dev/null | tee "$work/console"
 grep -q 'all steps have passed' "$work/console"

@@ -1,10 +1,11 @@
 #!/bin/bash
 # Installs the Debian packages that PVC needs on this machine, if they are missing.
 #
-#   scripts/install-deps.sh [build] [run] [test] [ceph] [web] [bench]   sets of packages; by default the first three
+#   scripts/install-deps.sh [build] [run] [test] [ceph] [web] [bench] [files]   sets of packages; by default the first three
 #
 #   build   to compile PVC           run   to run hosts and VMs           test   additional packages for the tests
 #   ceph    for storage on Ceph      web   to build the web interface     bench  programs to which PVC is compared
+#   files   to read single files of backups; libguestfs needs a kernel
 #
 # Prints what it will install first. Runs as root or uses sudo. Downloads nothing if nothing is missing. If it installs
 # FRRouting or PowerDNS, it neither starts nor enables their services. It does not change services that are already
@@ -21,6 +22,8 @@ test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compile
   git openssh-client python3-venv restic shellcheck)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
 bench=(zookeeper etcd-server)
+files=(guestfish)
+compgen -G '/boot/vmlinuz*' >/dev/null || files+=(linux-image-cloud-amd64)
 # Packages whose services would take over the machine's own routes and its DNS port. The hosts of local clusters run
 # these programs themselves.
 silent=(frr pdns-server)
@@ -36,8 +39,9 @@ for set in "${@:-build run test}"; do
       # Node.js from other sources brings its own npm, and Debian's would conflict with it.
       web) command -v npm >/dev/null || packages+=(nodejs npm) ;;
       bench) packages+=("${bench[@]}") ;;
+      files) packages+=("${files[@]}") ;;
       *)
-        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph, web and bench" >&2
+        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph, web, bench and files" >&2
         exit 2
         ;;
     esac

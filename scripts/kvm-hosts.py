@@ -101,6 +101,22 @@ def a_confined_vm_runs_with_kvm(first: Host, server: Server, guest: pathlib.Path
     remove(first, "web1")
 
 
+def a_confined_vm_is_backed_up_and_restored(first: Host, server: Server) -> None:
+    """QEMU opens files and sockets that libvirt does not know."""
+    pvc(first, "backup", "repository", "add", "vault", "--directory", f"{SHARED}/vault")
+    pvc(first, "vm", "define", "saved", "--vcpus", "1", "--memory", "32M", "--disk", "saved:64M", "--home", server.name)
+    pvc(first, "vm", "start", "saved", "--node", server.name)
+    pvc(first, "backup", "create", "saved")
+    summary = asked(first, "backup", "create", "saved")["message"]
+    expect("all of" not in summary, f"the changes were not tracked: {summary}")
+    pvc(first, "vm", "stop", "saved")
+    pvc(first, "backup", "restore", "saved", "--replace", "--instant")
+    expect_confined(server, "saved")
+    wait_for("its disk is copied", lambda: pvc(first, "-o", "name", "storage", "volume", "list").split() == ["saved"], within=PATIENCE)
+    expect_confined(server, "saved")
+    remove(first, "saved")
+
+
 def a_vm_gets_a_pci_device(first: Host, server: Server, driver: str) -> None:
     """libvirt takes the device from the host, and gives it back."""
     vendor, product = SPARE_DEVICE.split(":")
@@ -250,6 +266,7 @@ def main() -> None:
         step(server.boot)
         step(the_server_joins, first, server)
         step(a_confined_vm_runs_with_kvm, first, server, CHECKOUT / options.guest)
+        step(a_confined_vm_is_backed_up_and_restored, first, server)
         step(a_vm_gets_a_pci_device, first, server, "<driver name='vfio'/>")
         step(a_pci_device_needs_no_driver_element, first, server)
         step(a_confined_vm_migrates_to_a_host_without_apparmor, first, server)

@@ -17,8 +17,41 @@ use crate::{Channel, Error, Result};
 const OWN_TAG: &str = "pvc";
 const ADMIN_TAG: &str = "admin-only";
 
-/// Returns the backup's ID.
-pub fn save(repository: &Repository, backup: &Backup, tree: Id) -> Result<String> {
+/// Names the content that a disk of a backup has.
+pub struct Mark {
+    pub volume_uid: String,
+    pub name: String,
+    /// When all its chunks were last read.
+    pub read_all: Timestamp,
+}
+
+impl Mark {
+    pub fn tag(&self, disk: usize) -> String {
+        format!("mark{disk}={}:{}:{}", self.volume_uid, self.name, self.read_all.as_second())
+    }
+
+    pub fn of(snapshot: &SnapshotFile, disk: usize) -> Option<Self> {
+        let [volume_uid, name, seconds] =
+            value(snapshot, &format!("mark{disk}"))?.split(':').collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let read_all = Timestamp::from_second(seconds.parse().ok()?).ok()?;
+        Some(Mark { volume_uid: volume_uid.to_owned(), name: name.to_owned(), read_all })
+    }
+}
+
+fn value<'s>(snapshot: &'s SnapshotFile, key: &str) -> Option<&'s str> {
+    snapshot.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='))
+}
+
+pub fn time_of(backup: &Backup) -> Result<Timestamp> {
+    let time = backup.time.and_then(|time| Timestamp::new(time.seconds, time.nanos).ok());
+    time.ok_or(Error::Protocol("a backup without a time"))
+}
+
+/// Returns the backup's ID. `marks`: more tags.
+pub fn save(repository: &Repository, backup: &Backup, tree: Id, marks: Vec<String>) -> Result<String> {
     let values = [
         ("subject", &backup.subject),
         ("uid", &backup.subject_uid),
@@ -36,20 +69,19 @@ pub fn save(repository: &Repository, backup: &Backup, tree: Id) -> Result<String
             )
         });
     let flags = [OWN_TAG].into_iter().chain(backup.admin_only.then_some(ADMIN_TAG)).map(str::to_owned);
-    let time = backup.time.and_then(|time| Timestamp::new(time.seconds, time.nanos).ok());
     let snapshot = serde_json::json!({
-        "time": time.ok_or(Error::Protocol("a backup without a time"))?,
+        "time": time_of(backup)?,
         "tree": tree,
         "paths": ["/"],
         "hostname": backup.subject.strip_prefix("vm/").unwrap_or(&backup.subject),
-        "tags": flags.chain(values).chain(disks).collect::<Vec<_>>(),
+        "tags": flags.chain(values).chain(disks).chain(marks).collect::<Vec<_>>(),
     });
     Ok(repository.save(SNAPSHOTS, &snapshot)?.to_hex().to_string())
 }
 
 /// None: it is not of PVC.
 pub fn described(id: Id, snapshot: &SnapshotFile) -> Option<Backup> {
-    let value = |key: &str| snapshot.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='));
+    let value = |key: &str| value(snapshot, key);
     let disk = |text: &str| match text.split(':').collect::<Vec<_>>()[..] {
         [volume, pool, size, ref more @ ..] => Some(BackupDisk {
             volume: volume.to_owned(),
@@ -74,7 +106,7 @@ pub fn described(id: Id, snapshot: &SnapshotFile) -> Option<Backup> {
 }
 
 /// Damaged snapshot files are left to the verification.
-fn all(repository: &Repository) -> Result<Vec<(Backup, SnapshotFile)>> {
+pub fn all(repository: &Repository) -> Result<Vec<(Backup, SnapshotFile)>> {
     let mut all = Vec::new();
     for file in repository.load_all::<SnapshotFile>(SNAPSHOTS)? {
         if let (id, Some(mut snapshot)) = file? {
@@ -90,15 +122,21 @@ pub fn list(repository: &Repository, channel: &mut Channel<'_>) -> Result<JobRes
     Ok(JobResult::default())
 }
 
-fn file_of(backup: &str) -> Result<String> {
-    Ok(path(SNAPSHOTS, backup.parse().map_err(|_| Error::NoBackup(short(backup).to_owned()))?))
+fn id_of(backup: &str) -> Result<Id> {
+    backup.parse().map_err(|_| Error::NoBackup(short(backup).to_owned()))
 }
 
-pub fn tree_of(repository: &Repository, backup: &str) -> Result<Id> {
+fn file_of(backup: &str) -> Result<String> {
+    Ok(path(SNAPSHOTS, id_of(backup)?))
+}
+
+/// A backup with its tree.
+pub fn one(repository: &Repository, backup: &str) -> Result<(Backup, Id)> {
     let file = file_of(backup)?;
     let sealed = repository.store.read(&file)?.ok_or_else(|| Error::NoBackup(short(backup).to_owned()))?;
-    let snapshot: Option<SnapshotFile> = repository.cipher.open_json(&sealed);
-    Ok(*snapshot.ok_or_else(|| Error::Damaged(format!("{file} is corrupt")))?.tree)
+    let (id, snapshot) = (id_of(backup)?, repository.cipher.open_json::<SnapshotFile>(&sealed));
+    let found = snapshot.and_then(|snapshot| Some((described(id, &snapshot)?, *snapshot.tree)));
+    found.ok_or_else(|| Error::Damaged(format!("{file} is corrupt")))
 }
 
 /// It needs no lock, so it works when the storage is full.

@@ -20,6 +20,12 @@ pub enum Error {
     WrongKey(String),
     #[error("the repository at {0} has format 1; convert it with `restic migrate upgrade_repo_v2`")]
     OldFormat(String),
+    #[error("{0} is not in S3, so it has no old versions")]
+    NoBucket(String),
+    #[error(
+        "the repository at {0} was deleted; add it with its key and --undelete, or choose another prefix"
+    )]
+    Deleted(String),
     #[error("the repository is locked by {0}")]
     Locked(String),
     #[error("the repository's lock could not be renewed in time")]

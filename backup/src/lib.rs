@@ -9,15 +9,23 @@
 //! What must never happen here: a backup is listed before all its data is durable; data is deleted without the exclusive lock.
 
 mod backend;
+mod blobs;
+mod bucket;
 mod catalog;
 mod cipher;
+mod disk_writer;
 mod error;
 mod index;
 mod lock;
 mod maintain;
+mod nbd;
 mod packer;
+mod parent;
+mod protect;
 mod reader;
 mod repository;
+mod served;
+mod server;
 mod store;
 mod tree;
 mod verify;
@@ -32,6 +40,8 @@ use pvc_proto::internal::v1::{JobProgress, JobResult};
 pub use error::{Error, Result};
 pub use lock::release_all;
 use repository::Repository;
+pub use server::serve;
+use store::Store;
 
 /// The messages of a job, in both directions.
 pub struct Channel<'a> {
@@ -58,6 +68,13 @@ pub fn run(channel: &mut Channel<'_>) -> Result<JobResult> {
     let Input::Job(job) = channel.receive()? else { return Err(Error::Protocol("a job must come first")) };
     let (access, work) =
         job.access.zip(job.work).ok_or(Error::Protocol("this version does not know the job"))?;
+    if let Work::Undelete(_) = work {
+        let credentials = access.secrets.unwrap_or_default().credentials.unwrap_or_default();
+        return protect::undelete(
+            &Store::open(&access.spec.unwrap_or_default(), &credentials, false)?,
+            channel,
+        );
+    }
     let repository = Repository::open(&access, &work)?;
     match work {
         Work::Open(_) => repository.identity(),
@@ -68,5 +85,9 @@ pub fn run(channel: &mut Channel<'_>) -> Result<JobResult> {
         Work::Remove(backup) => catalog::remove(&repository, &backup, channel),
         Work::Verify(job) => verify::verify(&repository, &job, channel),
         Work::Prune(_) => maintain::prune(&repository, channel),
+        Work::ExtendLocks(_) => protect::extend_locks(&repository.store, channel),
+        Work::Undelete(_) | Work::Serve(_) | Work::Browse(_) | Work::Download(_) | Work::Check(_) => {
+            Err(Error::Protocol("a job of the host"))
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! `pvc-backup`: does one job for `pvcd`. Each message on stdin and stdout follows its length, four bytes in big-endian order.
+//! `pvc-backup serve JOB-FILE SOCKET` serves the disks of a backup instead.
 
 use std::io::{self, IsTerminal as _, Read, Write as _};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
@@ -8,18 +10,26 @@ use prost::Message as _;
 use pvc_backup::{Channel, Error};
 use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
-use pvc_proto::internal::v1::{JobInput, JobOutput};
+use pvc_proto::internal::v1::{Job, JobInput, JobOutput};
 
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// Guests and `pvcd` come first.
 const NICENESS: i32 = 10;
 
 fn main() -> ExitCode {
-    if std::env::args_os().len() > 1 || io::stdin().is_terminal() {
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+    let arguments: Vec<PathBuf> = std::env::args_os().skip(1).map(PathBuf::from).collect();
+    if let [word, job, socket] = &arguments[..]
+        && word == "serve"
+    {
+        return serve(job, socket)
+            .inspect_err(|error| eprintln!("{error}"))
+            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
+    if !arguments.is_empty() || io::stdin().is_terminal() {
         eprintln!("pvc-backup is run by pvcd. Use: pvc backup --help");
         return ExitCode::from(2);
     }
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     // Neither is needed for the job. pvcd's protection from the OOM killer is inherited, and this process may be large.
     let _ = rustix::process::setpriority_process(None, NICENESS);
     drop(std::fs::write("/proc/self/oom_score_adj", "500"));
@@ -37,6 +47,13 @@ fn main() -> ExitCode {
         Err(error) => Output::Failure(error.to_string()),
     };
     if write(last).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// The job has the repository's key, so its file is deleted at once.
+fn serve(file: &Path, socket: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    let job = Job::decode(&std::fs::read(file)?[..])?;
+    std::fs::remove_file(file)?;
+    Ok(pvc_backup::serve(job, socket)?)
 }
 
 fn read_all(input: &mut impl Read, sender: &SyncSender<Input>) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! Reads the files and the disks of a backup. Every chunk is checked against its hash.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,13 +13,13 @@ use crate::cipher::id_of;
 use crate::index::Index;
 use crate::lock::Lock;
 use crate::repository::Repository;
-use crate::tree::{CHUNK_BYTES, Node, PART_BYTES, Tree, disk_folder};
-use crate::{Channel, Error, Result, catalog, window};
+use crate::tree::{CHUNK_BYTES, Node, PART_BYTES, Parts, Tree, unfit};
+use crate::{Channel, Result, catalog, window};
 
 const READS_AT_ONCE: usize = 8;
 
 fn root(repository: &Repository, backup: &str) -> Result<(Index, Tree)> {
-    let tree = catalog::tree_of(repository, backup)?;
+    let (_, tree) = catalog::one(repository, backup)?;
     let index = Index::load(repository)?;
     let root = Tree::read(repository, &index, tree)?;
     Ok((index, root))
@@ -40,27 +41,18 @@ pub fn files(repository: &Repository, backup: &str, channel: &mut Channel<'_>) -
 pub fn disk(repository: &Repository, job: &FetchJob, channel: &mut Channel<'_>) -> Result<JobResult> {
     let _lock = Lock::for_reading(repository, channel)?;
     let (index, root) = root(repository, &job.backup)?;
-    let (index, name) = (Arc::new(index), disk_folder(job.disk as usize));
-    let unfit = || Error::Damaged(format!("{name} does not have the size that its backup states"));
-    let folder = root.nodes.iter().find(|node| node.name == name).and_then(|node| node.subtree);
-    let parts = Tree::read(repository, &index, folder.ok_or_else(unfit)?)?.nodes;
-    if parts.len() as u64 != job.size_bytes.div_ceil(PART_BYTES) {
-        return Err(unfit());
-    }
+    let (parts, index) =
+        (Parts::read(repository, &index, root.disk(job.disk as usize)?, job.size_bytes)?, Arc::new(index));
     let (zeroes, mut empty_part) = (id_of(&vec![0; CHUNK_BYTES as usize]), None);
-    for (start, part) in
-        (0..).step_by(PART_BYTES as usize).zip(parts).skip((job.offset / PART_BYTES) as usize)
-    {
-        let (tree, end) = (part.subtree.ok_or_else(unfit)?, job.size_bytes.min(start + PART_BYTES));
+    for (number, &tree) in (0..).zip(&parts.trees).skip((job.offset / PART_BYTES) as usize) {
+        let Range { start, end } = parts.range(number);
         if empty_part == Some((tree, end - start)) {
             continue;
         }
-        let file = Tree::read(repository, &index, tree)?.nodes.pop().filter(|file| file.size == end - start);
-        let content = file
-            .and_then(|file| file.content)
-            .filter(|ids| ids.len() as u64 == (end - start).div_ceil(CHUNK_BYTES));
-        let mut chunks: Vec<(u64, Id)> =
-            (start..end).step_by(CHUNK_BYTES as usize).zip(content.ok_or_else(unfit)?).collect();
+        let mut chunks: Vec<(u64, Id)> = (start..end)
+            .step_by(CHUNK_BYTES as usize)
+            .zip(parts.chunks(repository, &index, number)?)
+            .collect();
         chunks.retain(|(_, id)| *id != zeroes);
         empty_part = chunks.is_empty().then_some((tree, end - start)).or(empty_part);
         chunks.retain(|(offset, _)| offset + CHUNK_BYTES > job.offset);

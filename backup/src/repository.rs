@@ -145,5 +145,10 @@ fn prepare(store: &Store) -> Result<()> {
     if store.top()?.iter().any(is_foreign) {
         return Err(Error::NotEmpty(store.location.clone()));
     }
+    // The credentials may not allow this list.
+    let versions = store.bucket().and_then(|bucket| bucket.versions(CONFIG)).unwrap_or_default();
+    if versions.iter().any(|version| version.key == CONFIG) {
+        return Err(Error::Deleted(store.location.clone()));
+    }
     store.list(KEYS)?.into_iter().try_for_each(|(id, _)| store.remove(&path(KEYS, id)))
 }

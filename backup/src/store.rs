@@ -16,6 +16,7 @@ use pvc_proto::v1::{RepositorySpec, S3Credentials};
 use rustic_core::Id;
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::bucket::Bucket;
 use crate::window::RUNTIME;
 use crate::{Error, Result};
 
@@ -50,6 +51,7 @@ pub fn uptime() -> Duration {
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
     prefix: String,
+    bucket: Option<Bucket>,
     pub location: String,
     /// After this [`uptime`], the lock counts as lost, and only lock files may be changed. None: no lock was needed.
     pub locked_until: Mutex<Option<Duration>>,
@@ -59,12 +61,16 @@ impl Store {
     /// `create`: a missing directory is made, but not its parent.
     pub fn open(spec: &RepositorySpec, credentials: &S3Credentials, create: bool) -> Result<Self> {
         let location = spec.location.clone();
-        let (objects, prefix): (Arc<dyn ObjectStore>, _) = if location.starts_with('/') {
-            (Arc::new(directory(&location, create)?), String::new())
+        let (objects, prefix, bucket): (Arc<dyn ObjectStore>, _, _) = if location.starts_with('/') {
+            (Arc::new(directory(&location, create)?), String::new(), None)
         } else {
             s3(spec, credentials).map_err(|error| failed("open", &location, &error))?
         };
-        Ok(Store { objects, prefix, location, locked_until: Mutex::new(None) })
+        Ok(Store { objects, prefix, bucket, location, locked_until: Mutex::new(None) })
+    }
+
+    pub fn bucket(&self) -> Result<&Bucket> {
+        self.bucket.as_ref().ok_or_else(|| Error::NoBucket(self.location.clone()))
     }
 
     pub fn directory(&self) -> Option<&Path> {
@@ -151,7 +157,7 @@ impl Store {
 }
 
 /// The innermost cause says most, unless a server has answered.
-fn failed(action: &'static str, path: &str, error: &(dyn std::error::Error + 'static)) -> Error {
+pub fn failed(action: &'static str, path: &str, error: &(dyn std::error::Error + 'static)) -> Error {
     let cause =
         std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string();
     let element = |name: &str| Some(cause.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
@@ -191,7 +197,7 @@ fn directory(location: &str, create: bool) -> Result<LocalFileSystem> {
 fn s3(
     spec: &RepositorySpec,
     credentials: &S3Credentials,
-) -> object_store::Result<(Arc<dyn ObjectStore>, String)> {
+) -> object_store::Result<(Arc<dyn ObjectStore>, String, Option<Bucket>)> {
     // It fails if there is one already.
     drop(rustls::crypto::ring::default_provider().install_default());
     let (scheme, rest) = spec.location.split_once("://").unwrap_or_default();
@@ -206,10 +212,12 @@ fn s3(
             .into_iter()
             .fold(options, ClientOptions::with_root_certificate);
     }
+    let region = if spec.region.is_empty() { "us-east-1" } else { &spec.region };
+    let direct = Bucket::new(format!("{scheme}://{server}/{bucket}"), prefix, region, credentials, &options)?;
     let store = AmazonS3Builder::new()
         .with_endpoint(format!("{scheme}://{server}"))
         .with_bucket_name(bucket)
-        .with_region(if spec.region.is_empty() { "us-east-1" } else { &spec.region })
+        .with_region(region)
         .with_access_key_id(&credentials.access_key)
         .with_secret_access_key(&credentials.secret_key)
         .with_client_options(options)
@@ -222,5 +230,5 @@ fn s3(
         .with_checksum_algorithm(Checksum::SHA256)
         .with_disable_bulk_delete(true)
         .build()?;
-    Ok((Arc::new(store), prefix.to_owned()))
+    Ok((Arc::new(store), prefix.to_owned(), Some(direct)))
 }

@@ -1,5 +1,7 @@
 //! The folders and files of a backup.
 
+use std::ops::Range;
+
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 use serde::{Deserialize, Serialize};
@@ -72,5 +74,41 @@ impl Tree {
         let json = index.read(repository, BlobType::Tree, id)?;
         serde_json::from_slice(&json)
             .map_err(|error| Error::Damaged(format!("tree {id} can't be parsed: {error}")))
+    }
+
+    /// Of the root of a backup: the tree of this disk's folder.
+    pub fn disk(&self, index: usize) -> Result<Id> {
+        let name = disk_folder(index);
+        self.nodes.iter().find(|node| node.name == name).and_then(|node| node.subtree).ok_or_else(unfit)
+    }
+}
+
+pub fn unfit() -> Error {
+    Error::Damaged("a disk does not have the size that its backup states".to_owned())
+}
+
+/// The parts of a disk.
+pub struct Parts {
+    pub size: u64,
+    pub trees: Vec<Id>,
+}
+
+impl Parts {
+    pub fn read(repository: &Repository, index: &Index, folder: Id, size: u64) -> Result<Self> {
+        let trees: Option<Vec<Id>> =
+            Tree::read(repository, index, folder)?.nodes.iter().map(|it| it.subtree).collect();
+        let trees = trees.filter(|trees| trees.len() as u64 == size.div_ceil(PART_BYTES));
+        Ok(Parts { size, trees: trees.ok_or_else(unfit)? })
+    }
+
+    pub fn range(&self, number: u64) -> Range<u64> {
+        number * PART_BYTES..self.size.min((number + 1) * PART_BYTES)
+    }
+
+    pub fn chunks(&self, repository: &Repository, index: &Index, number: u64) -> Result<Vec<Id>> {
+        let Range { start, end } = self.range(number);
+        let file = Tree::read(repository, index, self.trees[number as usize])?.nodes.pop();
+        let content = file.filter(|file| file.size == end - start).and_then(|file| file.content);
+        content.filter(|ids| ids.len() as u64 == (end - start).div_ceil(CHUNK_BYTES)).ok_or_else(unfit)
     }
 }

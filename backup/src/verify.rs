@@ -82,7 +82,7 @@ fn examine(
         )?;
     }
     index.distrust(&files);
-    let (mut walk, mut backups) = (Walk { repository, index: &index, is_whole: HashMap::new() }, Vec::new());
+    let (mut walk, mut backups) = (Walk::new(repository, &index), Vec::new());
     for file in snapshots {
         match file? {
             (id, None) => drop(files.insert(path(SNAPSHOTS, id))),
@@ -100,14 +100,18 @@ fn examine(
 }
 
 /// Backups share most of their trees, so each is read once.
-struct Walk<'a> {
+pub struct Walk<'a> {
     repository: &'a Repository,
     index: &'a Index,
     is_whole: HashMap<Id, bool>,
 }
 
-impl Walk<'_> {
-    fn is_whole(&mut self, tree: Id) -> Result<bool> {
+impl<'a> Walk<'a> {
+    pub fn new(repository: &'a Repository, index: &'a Index) -> Self {
+        Walk { repository, index, is_whole: HashMap::new() }
+    }
+
+    pub fn is_whole(&mut self, tree: Id) -> Result<bool> {
         if let Some(known) = self.is_whole.get(&tree) {
             return Ok(*known);
         }

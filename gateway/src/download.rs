@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::extract::{Path, Query, Request, State};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, stream};
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use pvc_client::content::Checksum;
@@ -14,6 +14,7 @@ use pvc_proto::v1::saved_vm_service_client::SavedVmServiceClient;
 use pvc_proto::v1::volume_service_client::VolumeServiceClient;
 use pvc_proto::v1::{DownloadExportFileRequest, DownloadVolumeRequest, VolumePiece};
 use serde::Deserialize;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Status, Streaming};
 
 use crate::failure::{Failure, RULE_FORM};
@@ -21,7 +22,7 @@ use crate::rest::{self, admit, with_token};
 use crate::router::Gateway;
 use crate::token;
 
-const BYTES: &str = "application/octet-stream";
+pub const BYTES: &str = "application/octet-stream";
 static ZEROES: [u8; 256 << 10] = [0; 256 << 10];
 
 #[derive(Deserialize)]
@@ -53,8 +54,7 @@ pub async fn export_file(
 
 /// Callers who do not ask for bytes get the method's messages.
 async fn serve(gateway: State<Gateway>, source: Source, request: Request) -> Response {
-    let accepted = request.headers().get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    if !accepted.flat_map(|list| list.split([',', ';'])).any(|kind| kind.trim().eq_ignore_ascii_case(BYTES)) {
+    if !wants_bytes(request.headers()) {
         return rest::handle(gateway, request).await;
     }
     answer(&gateway, source, request).await.into_response()
@@ -68,8 +68,7 @@ async fn answer(gateway: &Gateway, source: Source, request: Request) -> Result<R
     // The current content of a volume may have changed since the first part was read.
     let is_fixed = !snapshot.is_empty() || matches!(source, Source::Export(..));
     let offset = range_start(request.headers()).filter(|_| is_fixed).unwrap_or(0);
-    let permit = (gateway.streams.clone().try_acquire_owned())
-        .map_err(|_| Failure::unavailable("streams-open", "too many streams are open at this gateway"))?;
+    let permit = stream_permit(gateway)?;
 
     let upstream = gateway.upstream.clone();
     let pieces = match source {
@@ -99,10 +98,7 @@ async fn answer(gateway: &Gateway, source: Source, request: Request) -> Result<R
     let chunks = stream::try_unfold((content, permit), async |(mut content, permit)| {
         Ok::<_, Status>(content.chunk().await?.map(|chunk| (chunk, (content, permit))))
     });
-    let stopping = gateway.shutdown.clone().cancelled_owned();
-    let stopping = stream::once(stopping).map(|()| Some(Err(Status::unavailable("the gateway stops"))));
-    let chunks = stream::select(chunks.map(Some).chain(stream::iter([None])), stopping);
-    let body = Body::from_stream(chunks.scan((), |(), chunk| std::future::ready(chunk)));
+    let body = body_until_shutdown(gateway, chunks);
 
     let headers = [(CONTENT_TYPE, HeaderValue::from_static(BYTES)), (CONTENT_LENGTH, (size - start).into())];
     Ok(match start {
@@ -110,6 +106,26 @@ async fn answer(gateway: &Gateway, source: Source, request: Request) -> Result<R
         _ => (StatusCode::PARTIAL_CONTENT, content_range(format!("{start}-{}", size - 1)), headers, body)
             .into_response(),
     })
+}
+
+pub fn wants_bytes(headers: &HeaderMap) -> bool {
+    let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    accepted.flat_map(|list| list.split([',', ';'])).any(|kind| kind.trim().eq_ignore_ascii_case(BYTES))
+}
+
+pub fn stream_permit(gateway: &Gateway) -> Result<OwnedSemaphorePermit, Failure> {
+    let permit = gateway.streams.clone().try_acquire_owned();
+    permit.map_err(|_| Failure::unavailable("streams-open", "too many streams are open at this gateway"))
+}
+
+pub fn body_until_shutdown(
+    gateway: &Gateway,
+    chunks: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
+) -> Body {
+    let stopping = gateway.shutdown.clone().cancelled_owned();
+    let stopping = stream::once(stopping).map(|()| Some(Err(Status::unavailable("the gateway stops"))));
+    let chunks = stream::select(chunks.map(Some).chain(stream::iter([None])), stopping);
+    Body::from_stream(chunks.scan((), |(), chunk| std::future::ready(chunk)))
 }
 
 /// Only "bytes=N-" counts, which resumes a download.

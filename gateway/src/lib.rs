@@ -11,6 +11,7 @@
 //! permissions. Routes, schemas and field names come from the .proto files. The only routes written by hand are in
 //! [`router`]. [`metrics`] are served on a separate loopback port.
 
+mod backup_file;
 pub mod config;
 pub mod console;
 mod download;

@@ -133,6 +133,7 @@ pub fn build(gateway: Gateway) -> Router {
         .route(session::PATH, post(session::begin).delete(session::end))
         .route(upload::PATH, put(upload::upload).get(download::download).fallback(method_or_page))
         .route(download::EXPORT_PATH, get(download::export_file).fallback(method_or_page))
+        .route(crate::backup_file::PATH, get(crate::backup_file::download).fallback(method_or_page))
         .fallback(method_or_page)
         .method_not_allowed_fallback(no_such_method)
         .layer(CompressionLayer::new().quality(CompressionLevel::Precise(3)).compress_when(worthwhile))

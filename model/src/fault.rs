@@ -55,6 +55,9 @@ pub const KINDS: &[&str] = &[
     "repository-key",
     "backup-damaged",
     "backup-overdue",
+    "backup-tracking",
+    "restore-test",
+    "instant-restore",
 ];
 
 /// The name of the fault of this kind for `subject`. If it is too long, its end is cut off; the fault's

@@ -57,6 +57,12 @@ impl World {
         self.ceph().is_some_and(|ceph| ceph.pools.contains(pool))
     }
 
+    /// Whether the pool can list the changes between two snapshots.
+    pub fn keeps_bases(&self, pool: &Name) -> bool {
+        self.is_ceph_pool(pool)
+            || self.pools.get(pool).is_some_and(|pool| pool.spec.kind == PoolKind::LvmThin)
+    }
+
     /// The names of all pools: added ones, those in Ceph, and those in the configuration of any node.
     pub fn pool_names(&self) -> BTreeSet<&Name> {
         let configured = self.nodes.values().flat_map(|node| node.status.facts.pool_directories.keys());

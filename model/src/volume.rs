@@ -94,6 +94,30 @@ pub struct VolumeSnapshot {
     pub memory: bool,
     /// None: an older release took it.
     pub label: Option<SnapshotLabel>,
+    /// The repository whose backup reads it. In a directory, the snapshot of a running VM is then only a view in its QEMU.
+    pub backup_to: Option<Name>,
+    /// That backup gets a copy, because views have failed.
+    pub copied: bool,
+}
+
+/// A hidden snapshot from the last backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupBase {
+    pub repository: Name,
+    /// Its name in the pool.
+    pub snapshot: Name,
+    pub created: Timestamp,
+}
+
+/// The volume is a qcow2 image with its guest's writes. All else is read from a disk of a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Overlay {
+    pub repository: Name,
+    pub backup: String,
+    /// Its position in the backup.
+    pub disk: u32,
+    /// The volume whose place it has taken. It is deleted with the overlay, after the merge.
+    pub replaced: Option<Uid>,
 }
 
 /// When, by whom and why a snapshot was taken.
@@ -117,6 +141,8 @@ impl VolumeSnapshot {
             state_of: None,
             memory: false,
             label: None,
+            backup_to: None,
+            copied: false,
         }
     }
 
@@ -169,6 +195,9 @@ pub struct VolumeStatus {
     pub imported: Option<Box<Imported>>,
     /// The last request that is not done.
     pub roll_back: Option<Box<RollBack>>,
+    /// At most one for each repository.
+    pub backup_bases: Vec<BackupBase>,
+    pub overlay: Option<Box<Overlay>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@
 
 mod copy;
 mod files;
+mod isolate;
 mod live;
 mod operator;
 mod own;
@@ -21,6 +22,7 @@ use quick_xml::reader::Reader;
 
 pub use self::copy::adapt_copy;
 pub use self::files::{Place, XmlContext};
+pub use self::isolate::isolate;
 pub use self::operator::boot_needs_admin;
 pub use self::printed::print;
 use crate::convert::FieldPath;

@@ -1,5 +1,6 @@
 //! Tests the jobs. Debian's `restic` checks and reads what they write.
 
+mod changes;
 mod damage;
 mod disks;
 mod opening;

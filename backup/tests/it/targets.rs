@@ -50,6 +50,36 @@ impl Server {
         }
         server
     }
+
+    fn vault(&self, path: &str) -> Vault {
+        let mut vault = Vault::empty();
+        vault.access.spec.as_mut().unwrap().location = format!("http://127.0.0.1:{}/{path}", self.port);
+        let credentials = S3Credentials { access_key: S3_KEYS.0.into(), secret_key: S3_KEYS.1.into() };
+        vault.access.secrets.as_mut().unwrap().credentials = Some(credentials);
+        vault
+    }
+
+    /// A request of somebody who has the credentials. Returns the response.
+    fn request(&self, method: &str, target: &str, more: &[&str]) -> String {
+        let curl = Cmd::new("curl").args([
+            "-sS",
+            "--noproxy",
+            "*",
+            "--aws-sigv4",
+            "aws:amz:us-east-1:s3",
+            "-X",
+            method,
+        ]);
+        let curl = curl.args([
+            "--user",
+            &format!("{}:{}", S3_KEYS.0, S3_KEYS.1),
+            "-H",
+            "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+        ]);
+        let answer =
+            curl.args(more).arg(format!("http://127.0.0.1:{}/{target}", self.port)).run_blocking(TIMEOUT);
+        answer.unwrap().stdout_text().into_owned()
+    }
 }
 
 impl Drop for Server {
@@ -63,13 +93,7 @@ impl Drop for Server {
 fn a_repository_in_s3_works_like_one_in_a_directory() {
     let folder = tempfile::tempdir().unwrap();
     let server = Server::start(folder.path());
-    let at = |path: &str| {
-        let mut vault = Vault::empty();
-        vault.access.spec.as_mut().unwrap().location = format!("http://127.0.0.1:{}/{path}", server.port);
-        let credentials = S3Credentials { access_key: S3_KEYS.0.into(), secret_key: S3_KEYS.1.into() };
-        vault.access.secrets.as_mut().unwrap().credentials = Some(credentials);
-        vault
-    };
+    let at = |path| server.vault(path);
     // This creates the bucket.
     at("bucket/other").restic("init");
     at("missing/pvc").run(Work::Open(JobMark {}), []).unwrap_err();
@@ -85,8 +109,48 @@ fn a_repository_in_s3_works_like_one_in_a_directory() {
     stranger.access.secrets.as_mut().unwrap().credentials.as_mut().unwrap().secret_key = "wrong".into();
     let refusal = stranger.run(Work::Open(JobMark {}), []).unwrap_err().to_string();
     assert!(refusal.contains("SignatureDoesNotMatch"), "{refusal}");
+    assert_eq!(vault.run(Work::ExtendLocks(JobMark {}), []).unwrap().0.lock_days, 0);
+    a_locked_bucket_outlives_a_stranger_with_its_credentials(&server);
     drop(server);
     assert!(matches!(vault.write(&disk, approved("")), Err(Error::Storage { .. })));
+}
+
+fn a_locked_bucket_outlives_a_stranger_with_its_credentials(server: &Server) {
+    server.request("PUT", "locked", &["-H", "x-amz-bucket-object-lock-enabled: true"]);
+    let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+                <Mode>COMPLIANCE</Mode><Days>2</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    server.request("PUT", "locked?object-lock=", &["-d", rule]);
+    let (mut vault, disk) = (server.vault("locked/pvc").opened(), Disk::new(3, 40 * MIB, &[(0, 40 * MIB)]));
+    let id = vault.store(&disk, "");
+    let extend = || vault.run(Work::ExtendLocks(JobMark {}), []).unwrap().0.lock_days;
+    assert_eq!([extend(), extend()], [2; 2]);
+    let texts = |answer: String, name: &str| -> Vec<String> {
+        answer
+            .split(&format!("<{name}>"))
+            .skip(1)
+            .map(|rest| rest.split('<').next().unwrap().to_owned())
+            .collect()
+    };
+    let files = texts(server.request("GET", "locked?list-type=2", &[]), "Key");
+    let pack = files.iter().find(|file| file.contains("/data/")).unwrap();
+    let until = texts(server.request("GET", &format!("locked/{pack}?retention="), &[]), "RetainUntilDate");
+    assert!(
+        until[0].parse::<jiff::Timestamp>().unwrap().duration_since(jiff::Timestamp::now()).as_hours()
+            > 9 * 24
+    );
+
+    for file in [pack.as_str(), "pvc/config"] {
+        server.request("PUT", &format!("locked/{file}"), &["-d", "pay"]);
+    }
+    files.iter().for_each(|file| drop(server.request("DELETE", &format!("locked/{file}"), &[])));
+    assert!(matches!(server.vault("locked/pvc").run(Work::Open(JobMark {}), []), Err(Error::Deleted(_))));
+    let undelete = || vault.run(Work::Undelete(JobMark {}), []).unwrap().0.summary;
+    assert_eq!(
+        [undelete(), undelete()],
+        [format!("{} files brought back", files.len()), "0 files brought back".into()]
+    );
+    vault.has(&id, &disk);
+    vault.restic("check --read-data");
 }
 
 struct Mount(std::path::PathBuf);

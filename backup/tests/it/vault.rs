@@ -10,8 +10,8 @@ use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::internal::v1::{
-    Approval, DiskPiece, FetchJob, Job, JobMark, JobResult, RepositoryAccess, RepositorySecrets, StoreJob,
-    VerifyJob,
+    Approval, DiskOrigin, DiskPiece, FetchJob, Job, JobMark, JobResult, RepositoryAccess, RepositorySecrets,
+    StoreJob, VerifyJob,
 };
 use pvc_proto::v1::{Backup, BackupDisk, RepositorySpec};
 use rand::rngs::StdRng;
@@ -55,7 +55,7 @@ pub struct Vault {
     folder: TempDir,
     pub access: RepositoryAccess,
     /// The time of the next backup, in seconds.
-    time: i64,
+    pub time: i64,
     /// Of the next backup.
     pub subject: &'static str,
 }
@@ -104,6 +104,16 @@ impl Vault {
 
     /// A backup of the disk, a day after the last one. `ending` follows the data.
     pub fn write(&mut self, disk: &Disk, ending: impl IntoIterator<Item = Input>) -> Result<JobResult> {
+        Ok(self.write_marked(disk, Vec::new(), None, ending)?.0)
+    }
+
+    pub fn write_marked(
+        &mut self,
+        disk: &Disk,
+        origins: Vec<DiskOrigin>,
+        unchanged: Option<Input>,
+        ending: impl IntoIterator<Item = Input>,
+    ) -> Result<(JobResult, Vec<Output>)> {
         self.time += 86_400;
         let described =
             BackupDisk { volume: "root".into(), pool: "vms".into(), size_bytes: disk.size, image: false };
@@ -116,8 +126,8 @@ impl Vault {
         let pieces = disk.pieces.clone().into_iter();
         let pieces =
             pieces.map(|(offset, data)| Input::Piece(DiskPiece { disk: 0, offset, data: data.into() }));
-        let work = Work::Store(StoreJob { backup: Some(backup), ..Default::default() });
-        Ok(self.run(work, pieces.chain(ending))?.0)
+        let work = Work::Store(StoreJob { backup: Some(backup), origins, ..Default::default() });
+        self.run(work, unchanged.into_iter().chain(pieces).chain(ending))
     }
 
     /// Returns the backup's ID.

@@ -1,5 +1,6 @@
 //! `pvc backup`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -35,6 +36,31 @@ pub enum BackupCommand {
     /// Restore a VM, one of its disks, or a volume. Nothing that exists changes before the new data is complete
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(Restore),
+    /// Boot a backup as a temporary VM without a network, and check it
+    Test {
+        /// As for restore
+        #[arg(value_name = "VM[@BACKUP]")]
+        vm: String,
+        /// Pass when the serial console shows this [default: when the guest agent answers]
+        #[arg(long)]
+        text: Option<String>,
+        /// Pass when the guest agent has run this, and it has exited with 0
+        #[arg(long, value_parser = words)]
+        command: Option<Words>,
+        /// How long the guest may take, 10s to 1h [default: 5m]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        within: Option<Duration>,
+        /// Storage pool for its writes [default: where each disk was]
+        #[arg(long)]
+        pool: Option<String>,
+        #[command(flatten)]
+        repository: Chosen,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// List and get single files of a backup. The coordinators need the package guestfish
+    #[command(subcommand)]
+    Files(FilesCommand),
     /// Remove a backup. The next prune frees its space
     Remove {
         /// The backup's ID, as `pvc backup list` shows it
@@ -57,6 +83,7 @@ Examples:
   pvc backup restore web1
   pvc backup restore web1@2026-12-24 --as web1-old
   pvc backup restore web1@4f2a91c7 --replace
+  pvc backup restore web1 --replace --instant
   pvc backup restore web1 --disk web1-data --as data-old";
 
 #[derive(Clone, Debug, Args)]
@@ -85,6 +112,9 @@ pub struct Restore {
     /// Replace the disks and settings of the VM, which must be off. Their snapshots are deleted
     #[arg(long)]
     pub replace: bool,
+    /// Start the VM from the backup at once. Its disks are copied while it runs
+    #[arg(long, conflicts_with = "disk")]
+    pub instant: bool,
     /// Restore only this disk
     #[arg(long, value_name = "VOLUME")]
     pub disk: Option<String>,
@@ -98,12 +128,44 @@ pub struct Restore {
 }
 
 #[derive(Debug, Subcommand)]
+pub enum FilesCommand {
+    /// List a directory
+    #[command(alias = "list")]
+    Ls {
+        #[command(flatten)]
+        at: InBackup,
+        #[arg(default_value = "/")]
+        path: String,
+    },
+    /// Save a file, or a directory as a tar archive
+    Get {
+        #[command(flatten)]
+        at: InBackup,
+        path: String,
+        /// New file to write; - for stdout [default: its name, in the current directory]
+        file: Option<PathBuf>,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct InBackup {
+    /// As for restore
+    #[arg(value_name = "VM[@BACKUP]")]
+    pub vm: String,
+    /// Such as /dev/sdb1 [default: those of the guest's operating system, or else the first one]
+    #[arg(long, value_name = "DEVICE")]
+    pub file_system: Option<String>,
+    #[command(flatten)]
+    pub repository: Chosen,
+}
+
+#[derive(Debug, Subcommand)]
 pub enum PlanCommand {
     /// Add a backup plan (at most 64)
     #[command(after_help = PLAN_EXAMPLES)]
-    Add(PlanSettings),
+    Add(Box<PlanSettings>),
     /// Change a backup plan. Each option replaces the old value
-    Modify(PlanSettings),
+    Modify(Box<PlanSettings>),
     /// List backup plans
     List(PlanList),
     /// Show the details of a backup plan
@@ -155,6 +217,18 @@ pub struct PlanSettings {
     /// How much of its disks each backup reads per second, such as 200M, or none [default: none]
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     pub rate: Option<u64>,
+    /// Test each VM's last backup: daily, weekly, monthly, every N days (14d), or never [default: never]
+    #[arg(long, value_name = "WHEN", value_parser = test_days)]
+    pub test: Option<u32>,
+    /// Tests pass when the serial console shows this [default: when the guest agent answers]
+    #[arg(long, value_name = "TEXT")]
+    pub test_text: Option<String>,
+    /// Tests pass when the guest agent has run this, and it has exited with 0
+    #[arg(long, value_name = "COMMAND", value_parser = words)]
+    pub test_command: Option<Words>,
+    /// How long the guest of a test may take, 10s to 1h [default: 5m]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub test_within: Option<Duration>,
     /// Start no backups
     #[arg(long, value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new())]
     pub paused: Option<bool>,
@@ -164,5 +238,26 @@ fn rate(text: &str) -> Result<u64, String> {
     match text.trim().trim_end_matches("/s") {
         "none" | "0" => Ok(0),
         size => parse_bytes(size).map_err(|error| error.to_string()),
+    }
+}
+
+/// A program and its arguments.
+#[derive(Clone, Debug)]
+pub struct Words(pub Vec<String>);
+
+fn words(text: &str) -> Result<Words, &'static str> {
+    shlex::split(text).map(Words).ok_or("a quotation mark is not closed")
+}
+
+fn test_days(text: &str) -> Result<u32, &'static str> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "never" => Ok(0),
+        "daily" => Ok(1),
+        "weekly" => Ok(7),
+        "monthly" => Ok(30),
+        days => days
+            .trim_end_matches('d')
+            .parse()
+            .map_err(|_| "must be daily, weekly, monthly, never, or like 14d"),
     }
 }

@@ -23,6 +23,9 @@ pub enum RepositoryCommand {
         /// Only restore from it
         #[arg(long, requires = "key_file")]
         read_only: bool,
+        /// First bring back its deleted files from the bucket's old versions
+        #[arg(long, requires = "key_file", requires = "s3")]
+        undelete: bool,
         #[command(flatten)]
         wait: Wait,
     },
@@ -64,6 +67,12 @@ pub enum RepositoryCommand {
     },
     /// Delete the data that no backup needs. The cluster does this daily
     Prune {
+        name: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Bring back deleted and overwritten files from the old versions in an S3 bucket, and repair
+    Undelete {
         name: String,
         #[command(flatten)]
         wait: Wait,

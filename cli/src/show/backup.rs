@@ -3,7 +3,9 @@
 use jiff::Timestamp;
 use pvc_model::backup::{DAY_SECONDS, short};
 use pvc_model::written::show_bytes;
-use pvc_proto::v1::{Backup, BackupHealth, BackupPlan, BackupPlanSpec, BackupState};
+use pvc_proto::v1::{
+    Backup, BackupFile, BackupFileKind, BackupHealth, BackupPlan, BackupPlanSpec, BackupState, TestVerdict,
+};
 
 use super::words::{between, choice, name, time};
 use crate::output::Tone;
@@ -36,7 +38,33 @@ const STATES: &Columns<BackupState> = &[
     }),
     (optional("ID"), |it| short(&it.backup_id).into()),
     (optional("REPOSITORY"), |it| (&it.repository).into()),
-    (optional("NOTE"), |it| (&it.failure).into()),
+    (optional("TEST"), |it| match &it.test {
+        Some(test) => {
+            let tone = if test.verdict() == TestVerdict::Failed { Tone::Bad } else { Tone::Plain };
+            Cell::toned(
+                format!(
+                    "{} {}",
+                    choice(test.verdict().as_str_name(), "TEST_VERDICT_"),
+                    time(test.time.as_ref())
+                ),
+                tone,
+            )
+        }
+        None => "".into(),
+    }),
+    (optional("NOTE"), |it| match it.test.as_ref().filter(|test| test.verdict() == TestVerdict::Failed) {
+        Some(test) if it.failure.is_empty() => (&test.message).into(),
+        _ => (&it.failure).into(),
+    }),
+];
+
+const FILES: &Columns<BackupFile> = &[
+    (text("NAME"), |it| (&it.name).into()),
+    (text("KIND"), |it| choice(it.kind().as_str_name(), "BACKUP_FILE_KIND_").into()),
+    (figures("SIZE"), |it| {
+        if it.kind() == BackupFileKind::File { show_bytes(it.size_bytes) } else { String::new() }.into()
+    }),
+    (text("MODIFIED"), |it| time(it.modify_time.as_ref()).into()),
 ];
 
 const PLANS: &Columns<BackupPlan> = &[
@@ -89,6 +117,10 @@ pub fn table(backups: &[Backup], colour: bool) -> String {
     table::table(BACKUPS, backups, colour)
 }
 
+pub fn files(files: &[BackupFile], colour: bool) -> String {
+    table::table(FILES, files, colour)
+}
+
 pub fn states(states: &[&BackupState], colour: bool) -> String {
     table::table(STATES, states.iter().copied(), colour)
 }
@@ -99,6 +131,7 @@ pub fn plans(plans: &[&BackupPlan], colour: bool) -> String {
 
 pub fn plan(plan: &BackupPlan, colour: bool) -> String {
     let (meta, spec) = (plan.meta.clone().unwrap_or_default(), spec(plan));
+    let criteria = spec.test_criteria.clone().unwrap_or_default();
     Page::new(colour)
         .row("Name", &meta.name)
         .row("Repository", &spec.repository)
@@ -109,6 +142,17 @@ pub fn plan(plan: &BackupPlan, colour: bool) -> String {
         .row(
             "Rate",
             if spec.rate_bytes == 0 { String::new() } else { format!("{}/s", show_bytes(spec.rate_bytes)) },
+        )
+        .row("Tests", if spec.test_days == 0 { String::new() } else { format!("every {}d", spec.test_days) })
+        .row("Test text", &criteria.text)
+        .row("Test command", shlex::try_join(criteria.command.iter().map(String::as_str)).unwrap_or_default())
+        .row(
+            "Test within",
+            if criteria.timeout_seconds == 0 {
+                String::new()
+            } else {
+                format!("{}s", criteria.timeout_seconds)
+            },
         )
         .row("Revision", meta.revision.to_string())
         .row("Created", time(meta.create_time.as_ref()))

@@ -55,6 +55,10 @@ pub fn page(repository: &Repository, colour: bool) -> String {
         .toned("Problem", &status.problem, Tone::Bad)
         .row("Read-only", yes_no(spec.read_only))
         .row("Key saved", yes_no(status.key_saved))
+        .row(
+            "Object lock",
+            if status.lock_days == 0 { String::new() } else { format!("{} days", status.lock_days) },
+        )
         .row("ID", &status.id)
         .row("Size", size(&status))
         .row("Last verify", time(status.verify_time.as_ref()))

@@ -124,6 +124,14 @@ pub fn page(volume: &Volume, used: &str, colour: bool) -> String {
         .row("Size", size(volume))
         .row("Data", used)
         .row("Grows to", if growing { show_bytes(spec.size_bytes) } else { String::new() })
+        .row(
+            "Reads from",
+            status
+                .overlay
+                .as_ref()
+                .map(|it| format!("backup {} in {}", pvc_model::backup::short(&it.backup), it.repository))
+                .unwrap_or_default(),
+        )
         .row("Clone of", origin(volume))
         .row("Image", if spec.image { "yes: it never changes" } else { "" })
         .row("Admin-only", if spec.admin_only { "yes" } else { "" })

@@ -52,10 +52,14 @@ pub async fn add_repository(bench: &Bench) {
     bench.refused("backup repository key vault", "key").await;
 }
 
-/// Backs up a running guest, and restores its disk into `pool`. Returns the disk.
+/// Backs up a running guest and then its changes, and restores its disk into `pool`. Returns the disk.
 pub async fn has_all_earlier_writes(bench: &Bench, writer: &Writer<'_>, pool: &str) -> Vec<u8> {
-    let (name, written) = (&writer.name, writer.written());
+    let name = &writer.name;
     bench.typed(&format!("backup create {name}")).await;
+    writer.goes_on().await;
+    let written = writer.written();
+    let summary = bench.field(&format!("backup create {name}"), "/message").await;
+    assert!(summary.contains(" read, ") && !summary.contains("all of"), "{summary}");
     writer.goes_on().await;
     bench.typed(&format!("backup restore {name} --disk {name} --as probe --pool {pool}")).await;
     let disk = content(bench, "probe").await;
@@ -75,6 +79,7 @@ async fn backups_outlive_daemons_damage_and_their_cluster() {
     let writer = Writer::start(&bench, "w", "pool=shared").await;
     let disk = has_all_earlier_writes(&bench, &writer, "shared").await;
     a_vm_is_copied_and_replaced(&bench, &writer, &disk).await;
+    a_backup_boots(&bench, &writer).await;
     a_plan_outlives_daemons(&bench, &writer).await;
     a_lost_target_fails_only_the_backup(&bench, &writer).await;
     damage_changes_no_vm(&bench, &writer).await;
@@ -101,21 +106,42 @@ async fn a_vm_is_copied_and_replaced(bench: &Bench, writer: &Writer<'_>, disk: &
     writer.goes_on().await;
 }
 
+async fn a_backup_boots(bench: &Bench, writer: &Writer<'_>) {
+    assert!(bench.field("backup test w --text written", "/message").await.starts_with("passed"));
+    bench.refused("backup test w --text absent --within 10s", "did not show").await;
+    bench.shows("cluster fault list", "restore-test").await;
+    assert_eq!(bench.typed("-o name storage volume list").await.trim(), "w");
+
+    writer.lost_nothing().await;
+    bench.typed("backup create w").await;
+    bench.typed("backup restore w --replace --instant").await;
+    writer.goes_on().await;
+    eventually("the end of the copy", SOON, async || {
+        (bench.typed("-o name storage volume list").await.trim() == "w").then_some(())
+    })
+    .await;
+    writer.goes_on().await;
+    writer.lost_nothing().await;
+    bench.typed("vm start w").await;
+    writer.goes_on().await;
+}
+
 async fn a_plan_outlives_daemons(bench: &Bench, writer: &Writer<'_>) {
     bench.shows("backup status", "uncovered").await;
     shell(bench, "head -c 24M /dev/urandom > ~/data.raw").await;
     let data = bench.home().join("data.raw");
     bench.typed(&format!("storage volume import --raw data {}", data.display())).await;
-    bench.typed("backup plan add nightly --rate 2M --keep 1").await;
+    bench.typed("backup plan add nightly --rate 2M --keep 1 --test weekly --test-text written").await;
     let written = writer.written();
     bench.typed("backup plan run nightly").await;
-    bench.shows("task list", "backup.create").await;
+    bench.shows("task list volume/data --state running", "transfer").await;
     for host in HOSTS {
         bench.local(&["kill", host]).await;
     }
     bench.shows("backup list volume/data", "nightly").await;
     bench.shows("backup list w", "nightly").await;
     bench.shows("backup status", "good").await;
+    bench.shows("backup status", "passed").await;
     assert_has(&by_restic(bench, &newest(bench, "w").await).await, &written);
     assert!(by_restic(bench, &newest(bench, "volume/data").await).await == fs::read(data).unwrap());
     bench.typed("backup repository prune vault").await;

@@ -3,6 +3,7 @@
 mod keep;
 mod plan;
 mod record;
+mod test;
 mod work;
 
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use std::sync::Arc;
 pub use keep::{Keep, KeepError};
 pub use plan::{BackupPlan, DAY_SECONDS, DAYS, PlanSpec, Slots};
 pub use record::{BackupRecord, GoodBackup, Series};
-pub use work::{BackupTask, RestoreMode, Work};
+pub use test::{RestoreTest, TestCriteria, TestRun, Verdict};
+pub use work::{BackupTask, Boot, RestoreMode, Work};
 
 use crate::Meta;
 use crate::bmc::Sealed;
@@ -18,6 +20,8 @@ use crate::name::Name;
 use crate::rejection::Rejection;
 use crate::task::Task;
 use crate::time::Timestamp;
+use crate::vm::Vm;
+use crate::volume::{Overlay, Volume};
 use crate::world::World;
 
 pub const REPOSITORIES_MAX: usize = 16;
@@ -55,6 +59,9 @@ pub struct RepositoryStatus {
     pub verified: Option<Timestamp>,
     pub pruned: Option<Timestamp>,
     pub cluster_saved: Option<Timestamp>,
+    pub locked: Option<Timestamp>,
+    /// The default retention of its S3 bucket. 0: there is none.
+    pub lock_days: u32,
     pub verified_parts: u32,
     pub damage: Damage,
 }
@@ -125,6 +132,18 @@ impl World {
                     .help("choose one with --repository"))
             }
         }
+    }
+
+    /// The volumes that still read from a backup.
+    pub fn overlays(&self) -> impl Iterator<Item = (&Arc<Volume>, &Overlay)> {
+        let volumes = self.volumes.values().take_while(|_| !self.repositories.is_empty());
+        volumes.filter_map(|volume| Some((volume, volume.status.overlay.as_deref()?)))
+    }
+
+    /// Whether the VM is the temporary one of a restore test.
+    pub fn is_test_vm(&self, vm: &Vm) -> bool {
+        let job = vm.task.as_ref().and_then(|task| self.tasks.get(task)?.kind.backup());
+        job.is_some_and(|job| job.work.test().is_some())
     }
 
     /// The running tasks that use a repository.

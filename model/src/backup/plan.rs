@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Keep, Series};
+use super::{Keep, RestoreTest, Series, TestCriteria};
 use crate::Meta;
 use crate::name::Name;
 use crate::time::Timestamp;
@@ -42,6 +42,9 @@ pub struct PlanSpec {
     /// Per second. 0: no limit.
     pub rate_bytes: u64,
     pub paused: bool,
+    /// 0: its backups are not tested.
+    pub test_days: u32,
+    pub test_criteria: TestCriteria,
 }
 
 /// A plan's last two times.
@@ -79,6 +82,15 @@ impl BackupPlan {
             let retries = (1..ATTEMPTS_MAX).contains(&series.attempts);
             series.attempted < needed || retries && series.attempted.plus_seconds(RETRY_SECONDS) <= now
         })
+    }
+
+    /// Whether the last backup of the series should be tested. A backup is tested once.
+    pub fn is_test_due(&self, series: &Series, last: Option<&RestoreTest>, now: Timestamp) -> bool {
+        let Some(good) = series.good.as_ref().filter(|_| self.spec.test_days > 0 && !self.spec.paused) else {
+            return false;
+        };
+        let interval = u64::from(self.spec.test_days) * u64::from(DAY_SECONDS);
+        last.is_none_or(|last| last.backup != good.id && last.time.plus_seconds(interval) <= now)
     }
 
     /// Whether all attempts have failed, or a whole interval has passed without a backup.

@@ -1,5 +1,6 @@
 //! What the cluster knows about the backups of one VM or volume.
 
+use super::RestoreTest;
 use crate::Meta;
 use crate::name::{Name, Uid};
 use crate::time::Timestamp;
@@ -10,6 +11,7 @@ use crate::world::World;
 pub struct BackupRecord {
     pub meta: Meta,
     pub series: Vec<Series>,
+    pub test: Option<RestoreTest>,
 }
 
 /// The backups of one plan in one repository.
@@ -25,6 +27,8 @@ pub struct Series {
     pub attempts: u32,
     /// Of the last attempt.
     pub task: Name,
+    /// The last backup has found changes that the tracking had missed.
+    pub missed_changes: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +52,10 @@ impl Series {
 impl World {
     pub fn backup_series(&self, object: Uid) -> &[Series] {
         self.backup_records.get(&BackupRecord::key(object)).map_or(&[], |record| &record.series)
+    }
+
+    pub fn restore_test(&self, vm: Uid) -> Option<&RestoreTest> {
+        self.backup_records.get(&BackupRecord::key(vm))?.test.as_ref()
     }
 
     pub fn series_of_plan(&self, object: Uid, plan: &super::BackupPlan) -> Option<&Series> {

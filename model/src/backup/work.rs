@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::TestRun;
 use crate::name::Name;
 use crate::task::{TaskFile, TaskKind};
 
@@ -26,6 +27,7 @@ pub enum Work {
         backup: String,
         mode: RestoreMode,
         replaces: Vec<Name>,
+        boot: Boot,
     },
     Remove {
         backup: String,
@@ -37,6 +39,9 @@ pub enum Work {
         repair: bool,
     },
     Prune,
+    /// Of S3's object lock.
+    ExtendLocks,
+    Undelete,
     SaveCluster,
     /// `pools`: the new one for each old one.
     RestoreCluster {
@@ -55,22 +60,44 @@ pub enum RestoreMode {
     Disk,
 }
 
+/// Whether a restored VM is started from its backup. Its disks are overlays then.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Boot {
+    #[default]
+    No,
+    Instant,
+    Test(Box<TestRun>),
+}
+
 impl Work {
     pub const TRANSFER_STAGE: u32 = 1;
     /// The stages of a restore.
     pub const COPY_STAGE: u32 = 0;
     pub const REPLACE_STAGE: u32 = 1;
     pub const FIRMWARE_STAGE: u32 = 2;
+    pub const START_STAGE: u32 = 3;
+    pub const CHECK_STAGE: u32 = 4;
+    pub const CLEANUP_STAGE: u32 = 5;
+
+    pub fn test(&self) -> Option<&TestRun> {
+        match self {
+            Work::Restore { boot: Boot::Test(run), .. } => Some(run),
+            _ => None,
+        }
+    }
 
     pub fn as_str(&self) -> &'static str {
         match self {
             Work::Create { .. } => "backup.create",
+            Work::Restore { boot: Boot::Test(_), .. } => "backup.test",
             Work::Restore { .. } => "backup.restore",
             Work::Remove { .. } => "backup.remove",
             Work::Open => "repository.add",
             Work::Verify { repair: false, .. } => "repository.verify",
             Work::Verify { repair: true, .. } => "repository.repair",
             Work::Prune => "repository.prune",
+            Work::ExtendLocks => "repository.lock",
+            Work::Undelete => "repository.undelete",
             Work::SaveCluster => "cluster.backup",
             Work::RestoreCluster { .. } => "cluster.restore",
         }
@@ -79,11 +106,15 @@ impl Work {
     pub fn stages(&self) -> &'static [&'static str] {
         match self {
             Work::Create { .. } => &["snapshot", "transfer", "clean up"],
-            Work::Restore { .. } => &["copy", "replace", "firmware"],
+            Work::Restore { boot: Boot::No, .. } => &["copy", "replace", "firmware"],
+            Work::Restore { boot: Boot::Instant, .. } => &["prepare", "replace", "firmware", "start"],
+            Work::Restore { .. } => &["prepare", "replace", "firmware", "start", "check", "clean up"],
             Work::Remove { .. } => &["remove"],
             Work::Open => &["open"],
             Work::Verify { .. } => &["verify"],
             Work::Prune => &["prune"],
+            Work::ExtendLocks => &["lock"],
+            Work::Undelete => &["undelete"],
             Work::SaveCluster => &["transfer"],
             Work::RestoreCluster { .. } => &["restore"],
         }

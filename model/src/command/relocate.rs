@@ -106,6 +106,10 @@ pub(super) fn begin(
     refuse_unconfirmed(&draft.world, name)?;
     refuse_deleting(old)?;
     refuse_busy(old)?;
+    draft
+        .world
+        .volumes_of(old)
+        .try_for_each(|volume| super::storage::volume_checks::refuse_overlay(volume))?;
     plan::check_target(&draft.world, old, to)?;
     let subject = Subject::Vm { uid: old.uid(), name: name.clone() };
     let mut vm = Vm::clone(old);

@@ -51,7 +51,11 @@ async fn prepare(pools: &Pools, disk: &Disk, volume: Option<&Volume>) -> Result<
     if let Some(pool) = pool.filter(|_| !disk.read_only) {
         pool.take_over(volume.meta.uid).await.map_err(|error| error.to_string())?;
     }
-    Ok(ResolvedDisk::new(disk, source))
+    let resolved = ResolvedDisk::of(disk, volume, source);
+    match &resolved.backing {
+        Some(backing) if !backing.is_served().await => Err(format!("volume {name} waits for its backup")),
+        _ => Ok(resolved),
+    }
 }
 
 /// For a migration: where each local volume is here, and where its copy is on the target. `copies` has the uids of the copies.

@@ -210,7 +210,8 @@ async fn give_disks(
     };
     let mut resolved = Vec::new();
     for (disk, _) in &wish.wanted.disks {
-        resolved.push(ResolvedDisk::new(disk, wish.source(pools, &disk.volume).await?));
+        let source = wish.source(pools, &disk.volume).await?;
+        resolved.extend(wish.volumes.get(&disk.volume).map(|volume| ResolvedDisk::of(disk, volume, source)));
     }
     let mut problems = Vec::new();
     for step in disks::steps(&resolved, &has, wish.seed.as_ref(), wish.knows_before) {

@@ -81,6 +81,7 @@ impl Agent {
                 return now + Duration::from_secs(1);
             }
         };
+        super::live_snapshots::close_views(&*self.deps.hypervisor, &self.view);
         if !self.facts.problem.is_empty() {
             self.facts = self.look_at_host().await;
         }

@@ -11,7 +11,7 @@ use pvc_model::{Name, Uid};
 use super::attach;
 use super::view::NodeView;
 use super::volumes::{self, Pools};
-use crate::hypervisor::{DiskCopy, Hypervisor};
+use crate::hypervisor::{DiskCopy, Hypervisor, ViewOrder};
 use crate::images::scratch;
 use crate::storage::{DiskSource, StorageDriver, StorageError, StoredSnapshot, Work};
 
@@ -87,15 +87,15 @@ impl LiveSnapshot {
         work: &Work,
     ) -> Result<Vec<StoredSnapshot>, StorageError> {
         let has_memory = self.volumes.iter().filter_map(|volume| self.of_volume(volume)).any(|it| it.memory);
-        let mut at_once = true;
-        for volume in &self.volumes {
+        let (view, mut at_once) = (self.prepare_view(hypervisor, pools).await?, true);
+        for volume in self.volumes.iter().filter(|volume| !is_in(view.as_ref(), volume)) {
             let pool = attach::pool_of(pools, volume)?;
             // The memory is saved together with a copy of the disks.
             let must_copy = has_memory && pool.memory_file(volume.meta.uid, &self.name).is_ok();
             at_once = at_once && !must_copy && pool.snapshots_at_once(volume.meta.uid).await;
         }
         if at_once {
-            return self.copy_at_once(hypervisor, pools).await;
+            return self.copy_at_once(hypervisor, pools, view.as_ref()).await;
         }
         let mut files = Vec::new();
         let mut needed: BTreeMap<&Name, u64> = BTreeMap::new();
@@ -136,12 +136,41 @@ impl LiveSnapshot {
     }
 }
 
+fn is_in(view: Option<&ViewOrder>, volume: &Volume) -> bool {
+    view.is_some_and(|view| view.disks.iter().any(|(uid, _)| *uid == volume.meta.uid))
+}
+
 impl LiveSnapshot {
+    /// For a backup, the disks in directories need no copy.
+    async fn prepare_view(
+        &self,
+        hypervisor: &dyn Hypervisor,
+        pools: &Pools,
+    ) -> Result<Option<ViewOrder>, StorageError> {
+        let wanted = self.volumes.first().and_then(|volume| self.of_volume(volume)).filter(|it| !it.copied);
+        let Some((repository, views)) = wanted.and_then(|it| it.backup_to.clone()).zip(hypervisor.views())
+        else {
+            return Ok(None);
+        };
+        let mut order = ViewOrder { name: self.name.clone(), repository, disks: Vec::new() };
+        for volume in &self.volumes {
+            order.disks.extend(
+                attach::attach(pools, volume).await?.file().map(|file| (volume.meta.uid, file.to_owned())),
+            );
+        }
+        if order.disks.is_empty() {
+            return Ok(None);
+        }
+        let prepared = views.prepare(self.guest, &order).await;
+        Ok(prepared.map_err(|error| StorageError::View(error.to_string()))?.then_some(order))
+    }
+
     /// The pools copy all disks in a moment, in which the guest stands still.
     async fn copy_at_once(
         &self,
         hypervisor: &dyn Hypervisor,
         pools: &Pools,
+        view: Option<&ViewOrder>,
     ) -> Result<Vec<StoredSnapshot>, StorageError> {
         if self.volumes.iter().filter_map(|volume| self.of_volume(volume)).any(|snapshot| snapshot.memory) {
             let detail = "the memory of VMs can only be saved in a directory".to_owned();
@@ -160,9 +189,22 @@ impl LiveSnapshot {
         held.map_err(|error| StorageError::NotCopied { detail: error.to_string() })?;
         let mut taken = Vec::new();
         let copied = async {
+            let mut viewed = match view.zip(hypervisor.views()) {
+                Some((order, views)) => views
+                    .open(self.guest, order)
+                    .await
+                    .map_err(|error| StorageError::View(error.to_string()))?,
+                None => Vec::new(),
+            };
             for volume in &self.volumes {
-                let pool = attach::pool_of(pools, volume)?;
-                taken.push(pool.snapshot_at_once(volume.meta.uid, self.stored_name(volume)).await?);
+                taken.push(match is_in(view, volume) {
+                    true => StoredSnapshot { name: self.name.clone(), size_bytes: viewed.remove(0) },
+                    false => {
+                        attach::pool_of(pools, volume)?
+                            .snapshot_at_once(volume.meta.uid, self.stored_name(volume))
+                            .await?
+                    }
+                });
             }
             Ok(())
         };
@@ -201,6 +243,20 @@ async fn target(
     let to = file.with_extension("qcow2.part");
     scratch::create(&to, size_bytes).await?;
     Ok(DiskCopy { to, qcow2_bytes: Some(size_bytes), ..raw })
+}
+
+/// Closes the views whose snapshots are deleted.
+pub(super) fn close_views(hypervisor: &dyn Hypervisor, node: &NodeView) {
+    let is_wanted = |guest: Uid, name: &Name| {
+        let mut volumes = node
+            .vms
+            .get(&guest)
+            .into_iter()
+            .flat_map(|vm| vm.volume_names())
+            .filter_map(|it| node.volume(it));
+        volumes.any(|volume| volume.snapshot(name).is_some_and(|snapshot| !snapshot.deleting))
+    };
+    hypervisor.views().inspect(|views| views.retain(&is_wanted));
 }
 
 fn request(volume: &Volume) -> Option<(Uid, &Name)> {

@@ -15,7 +15,8 @@ use super::firmware;
 use super::link::WorkProgress;
 use super::view::NodeView;
 use crate::images::{Job, Stage, Uploads};
-use crate::storage::across::{NewVolume, clone_across};
+use crate::storage::across::{self, NewVolume, clone_across};
+use crate::storage::overlay::{self, Backing};
 pub use crate::storage::pools::Pools;
 use crate::storage::{Origin, Proof, StatePart, StorageDriver, StorageError, Work};
 
@@ -27,6 +28,10 @@ enum Step {
     Clone(Origin),
     /// From another pool.
     CloneAcross(Name, Origin),
+    /// The volume of an instant restore.
+    Overlay,
+    /// From such a volume and its backup.
+    Merge(Uid, Backing),
     Resize,
     Snapshot(VolumeSnapshot),
     DeleteSnapshot(VolumeSnapshot),
@@ -44,10 +49,16 @@ fn next_step(volume: &Volume, view: &NodeView) -> Option<Step> {
             if let Some(import) = &volume.spec.import {
                 return Some(Step::Import(Import::clone(import)));
             }
+            if status.overlay.is_some() {
+                return Some(Step::Overlay);
+            }
             let Some(source) = &volume.spec.clone_of else { return Some(Step::Create) };
             let Some(found) = view.volume(&source.volume) else {
                 return Some(Step::Wait(format!("the node does not know volume {} yet", source.volume)));
             };
+            if let Some(overlay) = &found.status.overlay {
+                return Some(Step::Merge(found.meta.uid, Backing::of(overlay)));
+            }
             let snapshot = source.snapshot.as_ref().map(|name| stored_name(&found.status, name));
             let origin = Origin { volume: found.meta.uid, snapshot };
             return Some(match &found.spec.pool {
@@ -84,7 +95,7 @@ pub fn has_work_here(volume: &Volume, me: &Name) -> bool {
 
 /// Whether the work on the volume may move data for hours.
 pub fn is_transfer(volume: &Volume, view: &NodeView) -> bool {
-    matches!(next_step(volume, view), Some(Step::Import(_) | Step::CloneAcross(..)))
+    matches!(next_step(volume, view), Some(Step::Import(_) | Step::CloneAcross(..) | Step::Merge(..)))
 }
 
 /// Whether a transfer has gone to another node, or may do so at any moment: the leader takes it from a node that has
@@ -92,7 +103,7 @@ pub fn is_transfer(volume: &Volume, view: &NodeView) -> bool {
 pub fn must_yield(volume: &Volume, view: &NodeView, me: &Name, pools: &BTreeMap<Name, PoolState>) -> bool {
     let lacks = |pool: &Name| pools.get(pool).is_some_and(|state| !state.problem.is_empty());
     let lacks_a_pool = match next_step(volume, view) {
-        Some(Step::Import(_)) => lacks(&volume.spec.pool),
+        Some(Step::Import(_) | Step::Merge(..)) => lacks(&volume.spec.pool),
         Some(Step::CloneAcross(from, _)) => lacks(&volume.spec.pool) || lacks(&from),
         _ => return false,
     };
@@ -155,6 +166,18 @@ pub async fn work(
                     .map(|size| status.size_bytes = size),
                 Err(error) => Err(error),
             }
+        }
+        Step::Overlay => match identify(new.driver, &volume).await {
+            Ok(()) => overlay::create(new, volume.spec.size_bytes).await.map(|size| status.size_bytes = size),
+            Err(error) => Err(error),
+        },
+        Step::Merge(_, backing) if !backing.is_served().await => {
+            return Some(waiting(&volume, "waits for its backup"));
+        }
+        Step::Merge(from, backing) => {
+            across::fill(overlay::open(new, *from, backing), new, volume.spec.size_bytes)
+                .await
+                .map(|size| status.size_bytes = size)
         }
         Step::Resize => {
             let want = volume.spec.size_bytes;
@@ -286,7 +309,7 @@ async fn identify(pool: &dyn StorageDriver, volume: &Volume) -> Result<(), Stora
         Some(witness) => Proof::Holds(vec![witness]),
         None => Proof::Holds(Vec::new()),
     };
-    if volume.status.witness.is_some() || volume.spec.import.is_some() {
+    if volume.status.witness.is_some() || volume.spec.import.is_some() || volume.status.overlay.is_some() {
         pool.identify(&proof).await?;
     }
     Ok(())

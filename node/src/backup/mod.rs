@@ -3,10 +3,15 @@
 //! ```text
 //! coordinator ◀── job, files, progress ──▶ pvcd ◀── the same, and the data of disks ──▶ pvc-backup ◀──▶ repository
 //! ```
-//! What must never happen here: `pvc-backup` opens a volume, or a guest waits for it.
+//! What must never happen here: `pvc-backup` opens a volume, or a guest waits for its backup.
 
+mod check;
+mod disk;
 mod fetch;
+mod files;
+mod guestfish;
 mod program;
+mod server;
 mod store;
 
 use std::path::{Path, PathBuf};
@@ -16,10 +21,12 @@ use pvc_coordinator::services::Sink;
 use pvc_model::Uid;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_output::Output;
-use pvc_proto::internal::v1::{Job, JobInput, JobOutput, JobProgress};
+use pvc_proto::internal::v1::{Job, JobInput, JobOutput, JobProgress, JobResult};
 use tokio::sync::Semaphore;
 use tonic::{Status, Streaming};
 
+use crate::agent::Settings;
+use crate::hypervisor::Hypervisor;
 use crate::images::Uploads;
 use crate::storage::pools::PoolSet;
 use program::Outputs;
@@ -28,12 +35,17 @@ use program::Outputs;
 const BACKUPS_MAX: usize = 2;
 const RESTORES_MAX: usize = 4;
 const QUERIES_MAX: usize = 4;
+const FILE_SESSIONS_MAX: usize = 2;
 
 pub struct BackupJobs {
     program: PathBuf,
     cache_dir: PathBuf,
     pools: PoolSet,
     uploads: Arc<Uploads>,
+    hypervisor: Arc<dyn Hypervisor>,
+    settings: Settings,
+    idle: files::Idle,
+    file_sessions: Semaphore,
     backups: Semaphore,
     restores: Semaphore,
     queries: Semaphore,
@@ -41,12 +53,23 @@ pub struct BackupJobs {
 
 impl BackupJobs {
     /// `pvcd`: the daemon's own file.
-    pub fn new(pvcd: &Path, data_dir: &Path, pools: PoolSet, uploads: Arc<Uploads>) -> Self {
+    pub fn new(
+        pvcd: &Path,
+        data_dir: &Path,
+        pools: PoolSet,
+        uploads: Arc<Uploads>,
+        hypervisor: Arc<dyn Hypervisor>,
+        settings: Settings,
+    ) -> Self {
         BackupJobs {
             program: pvcd.with_file_name("pvc-backup"),
             cache_dir: data_dir.join("backup-cache"),
             pools,
             uploads,
+            hypervisor,
+            settings,
+            idle: Arc::default(),
+            file_sessions: Semaphore::new(FILE_SESSIONS_MAX),
             backups: Semaphore::new(BACKUPS_MAX),
             restores: Semaphore::new(RESTORES_MAX),
             queries: Semaphore::new(QUERIES_MAX),
@@ -66,6 +89,7 @@ impl BackupJobs {
             Some(Work::Store(store)) if !store.origins.is_empty() => Some(&self.backups),
             Some(Work::Fetch(_)) => Some(&self.restores),
             Some(Work::Open(_) | Work::List(_) | Work::Read(_)) => Some(&self.queries),
+            Some(Work::Browse(_) | Work::Download(_)) => Some(&self.file_sessions),
             _ => None,
         };
         if queue.is_some_and(|queue| queue.available_permits() == 0) {
@@ -75,8 +99,19 @@ impl BackupJobs {
         let last = match job.work.clone() {
             Some(Work::Store(work)) => store::run(self, job, &work, input, &sink).await?,
             Some(Work::Fetch(work)) => fetch::run(self, job, work, awaits).await?,
+            Some(Work::Browse(work)) => files::run(self, job, &work, false, &sink).await,
+            Some(Work::Download(work)) => files::run(self, job, &work, true, &sink).await,
+            Some(Work::Serve(backup)) => server::ensure(&self.program, job, &backup)
+                .await
+                .map_or_else(Output::Outage, |_| Output::Result(JobResult::default())),
+            Some(Work::Check(work)) => {
+                let guest =
+                    work.vm_uid.parse().map_err(|_| Status::invalid_argument("a VM without a uid"))?;
+                let (log, criteria) = (self.settings.console_log(guest), work.criteria.unwrap_or_default());
+                Output::Result(check::run(&*self.hypervisor, guest, &log, &criteria).await)
+            }
             _ => match program::start(&self.program, job).await {
-                Ok((_inputs, outputs)) => forward(outputs, &sink).await?,
+                Ok((_inputs, mut outputs)) => forward(&mut outputs, &sink).await?,
                 Err(failure) => Output::Failure(failure),
             },
         };
@@ -88,11 +123,13 @@ async fn progress(sink: &Sink<JobOutput>, percent: u32, text: String) -> Result<
     sink.send(JobOutput { output: Some(Output::Progress(JobProgress { percent, text })) }).await
 }
 
-/// Returns the last output.
-async fn forward(mut outputs: Outputs, sink: &Sink<JobOutput>) -> Result<Output, Status> {
+/// Returns the last output, or one for this host.
+async fn forward(outputs: &mut Outputs, sink: &Sink<JobOutput>) -> Result<Output, Status> {
     loop {
         match outputs.next().await {
-            last @ (Output::Result(_) | Output::Failure(_) | Output::Outage(_)) => return Ok(last),
+            last @ (Output::Result(_) | Output::Failure(_) | Output::Outage(_) | Output::Parents(_)) => {
+                return Ok(last);
+            }
             output => sink.send(JobOutput { output: Some(output) }).await?,
         }
     }

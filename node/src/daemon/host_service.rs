@@ -123,7 +123,7 @@ impl HostCalls {
                 }
                 source => source.map_err(|error| missing(error.to_string()))?,
             };
-            disks.push(ResolvedDisk::new(disk, source));
+            disks.push(ResolvedDisk::of(disk, volume, source));
         }
         let settings = &self.0.settings.agent;
         let (spec, cpu_flags) = vm.start_spec(settings.virt_type == VirtType::Kvm);

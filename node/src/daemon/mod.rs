@@ -169,6 +169,8 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
             &config.data_dir,
             pools.clone(),
             uploads.clone(),
+            hypervisor.clone(),
+            settings.agent.clone(),
         ),
         closing: closing.clone(),
     });

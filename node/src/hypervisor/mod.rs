@@ -11,6 +11,7 @@
 pub mod fake;
 pub mod libvirt;
 mod nic;
+mod view;
 pub mod xml;
 
 use std::path::{Path, PathBuf};
@@ -19,11 +20,13 @@ use async_trait::async_trait;
 use pvc_model::disk_move::DiskMovePhase;
 use pvc_model::pci::PciAddress;
 use pvc_model::vm::{Disk, DiskBus, DiskCache, IoLimits, Mac};
-use pvc_model::{Name, Uid};
+use pvc_model::{Name, Uid, Volume};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 pub use self::nic::{GuestNic, LiveNic, NicPort};
+pub use self::view::{ViewOrder, ViewedDisk, Views};
+use crate::storage::overlay::Backing;
 use crate::storage::{DiskSource, Work};
 
 /// What PVC has last written into a guest about itself. The guest keeps it during migrations.
@@ -99,6 +102,8 @@ pub struct ResolvedDisk {
     pub cache: Option<DiskCache>,
     pub serial: String,
     pub pci_address: Option<PciAddress>,
+    /// The source is an overlay over this.
+    pub backing: Option<Backing>,
 }
 
 /// The move of a disk to a blank volume of the same size.
@@ -130,6 +135,14 @@ impl ResolvedDisk {
             cache: disk.cache,
             serial: disk.serial_number(),
             pci_address: disk.pci_address,
+            backing: None,
+        }
+    }
+
+    pub fn of(disk: &Disk, volume: &Volume, source: DiskSource) -> Self {
+        ResolvedDisk {
+            backing: volume.status.overlay.as_deref().map(Backing::of),
+            ..ResolvedDisk::new(disk, source)
         }
     }
 }
@@ -419,6 +432,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// Lets it go on.
     async fn release(&self, _uid: Uid) -> Result<(), HypervisorError> {
         Ok(())
+    }
+
+    /// None: this hypervisor has none.
+    fn views(&self) -> Option<&dyn Views> {
+        None
     }
 
     /// Takes over the key with which guests' disks are opened in Ceph. Must be called before such a guest is started or

@@ -5,8 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
-
 use super::format::Format;
 use super::{DISK_BYTES_MAX, bad, sandbox, truncation, unreadable};
 use crate::storage::StorageError;
@@ -14,13 +12,6 @@ use crate::storage::stream::{Allocation, Device, Source, blocking};
 
 /// Some formats have a table of all blocks, which is read first.
 const INFO_TIMEOUT: Duration = Duration::from_secs(600);
-
-#[derive(Deserialize)]
-struct Extent {
-    start: u64,
-    length: u64,
-    zero: bool,
-}
 
 pub(super) async fn open(format: Format, path: &Path) -> Result<Source, StorageError> {
     if format.is_plain() {
@@ -42,8 +33,7 @@ pub(super) async fn open(format: Format, path: &Path) -> Result<Source, StorageE
     let checked = blocking(move || truncation::check(format, &File::open(file)?)).await;
     checked.map_err(|error| bad(format!("{what}: {error}")))?;
 
-    let data = |extent: Extent| (!extent.zero).then_some((extent.start, extent.length));
-    let allocation = Allocation::listed_in_json(qemu_img("map"), size, data).await;
+    let allocation = Allocation::mapped_by(qemu_img("map"), size).await;
     let allocation = allocation.map_err(|error| sandbox::failed(&what, &error))?;
     let server =
         |directory: &Path| sandbox::serving(path, directory, "qemu-nbd").arg("--read-only").args(input);

@@ -17,7 +17,7 @@ mod format;
 mod inbox;
 mod intake;
 mod receive;
-mod sandbox;
+pub(crate) mod sandbox;
 pub mod scratch;
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,8 @@ use crate::storage::StorageError;
 
 /// Where the program finds the file.
 pub const INPUT: &str = "/file";
+/// Where libguestfs finds the kernel and the root disk of its VM.
+pub const APPLIANCE: &str = "/appliance";
 const MEMORY_BYTES_MAX: u64 = 4 << 30;
 
 fn bwrap() -> Cmd {
@@ -37,6 +39,24 @@ pub fn reading(input: &Path, program: &str) -> Cmd {
 pub fn serving(input: &Path, directory: &Path, program: &str) -> Cmd {
     limited(
         bwrap().arg("--ro-bind").arg(input).arg(INPUT).arg("--bind").args([directory, directory]),
+        program,
+    )
+}
+
+/// The program can also start a VM.
+pub fn booting(input: &Path, appliance: &Path, program: &str) -> Cmd {
+    let cmd = bwrap().arg("--ro-bind").arg(input).arg(INPUT).arg("--ro-bind").arg(appliance).arg(APPLIANCE);
+    limited(
+        cmd.args([
+            "--dev-bind-try",
+            "/dev/kvm",
+            "/dev/kvm",
+            "--proc",
+            "/proc",
+            "--symlink",
+            "/tmp",
+            "/var/tmp",
+        ]),
         program,
     )
 }

@@ -2,7 +2,7 @@
 
 use pvc_model::{Name, Uid};
 
-use super::stream::{Target, Writer, blocking};
+use super::stream::{Source, Target, Writer, blocking};
 use super::{Origin, StorageDriver, StorageError, Work, remove_parts};
 
 /// A volume that this node is creating.
@@ -66,12 +66,21 @@ pub async fn clone_across(
     new: NewVolume<'_>,
     size_bytes: u64,
 ) -> Result<u64, StorageError> {
+    fill(from.open(origin), new, size_bytes).await
+}
+
+/// The same for any source.
+pub async fn fill(
+    source: impl Future<Output = Result<Source, StorageError>>,
+    new: NewVolume<'_>,
+    size_bytes: u64,
+) -> Result<u64, StorageError> {
     let copy = async {
         let target = new.target().await?;
         if target.published().await?.is_none() {
             // The cluster keeps the origin unchanged until the copy exists.
             let mut writer = Writer::resume(target, "copy").await?;
-            let source = from.open(origin).await?;
+            let source = source.await?;
             let size_bytes = size_bytes.max(source.size());
             writer.copy(source, size_bytes, new.work).await?;
             writer.verify(false, new.work).await?;

@@ -327,6 +327,17 @@ impl StorageDriver for DirectoryStorage {
         .await
     }
 
+    async fn stamp(&self, volume: Uid) -> Option<String> {
+        // Opening it makes NFS ask the server.
+        let facts = self
+            .ask(move |pool| Ok(File::open(pool.volume_path(volume)).and_then(|file| file.metadata()).ok()));
+        let facts = facts.await.ok()??;
+        // Another write in the same tick of the clock would not show.
+        let is_settled = facts.modified().ok()?.elapsed().ok()?.as_secs() >= 2;
+        is_settled
+            .then(|| format!("{}-{}-{}.{}", facts.ino(), facts.len(), facts.ctime(), facts.ctime_nsec()))
+    }
+
     async fn snapshots_at_once(&self, volume: Uid) -> bool {
         self.run(vec![volume], move |pool| pool.can_reflink(volume)).await.unwrap_or(false)
     }

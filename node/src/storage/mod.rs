@@ -14,6 +14,7 @@ pub mod fake;
 mod lock;
 pub mod lvm;
 mod marker;
+pub mod overlay;
 pub mod pools;
 pub mod rbd;
 pub mod stream;
@@ -27,7 +28,7 @@ use async_trait::async_trait;
 use pvc_model::{Name, Uid};
 use tokio_util::sync::CancellationToken;
 
-use stream::{Source, Target};
+use stream::{Allocation, Source, Target};
 
 /// How a hypervisor reaches a disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -205,6 +206,8 @@ pub enum StorageError {
     /// A snapshot of a running guest's disks.
     #[error("the disks were not copied: {detail}")]
     NotCopied { detail: String },
+    #[error("{0}")]
+    View(String),
     #[error("cancelled")]
     Cancelled,
     /// This host can't use the pool at all.
@@ -338,6 +341,25 @@ pub trait StorageDriver: Send + Sync + 'static {
 
     /// The content of a volume or a snapshot.
     async fn open(&self, origin: &Origin) -> Result<Source, StorageError>;
+
+    /// Where the origin, which has this size, may differ from an earlier snapshot.
+    async fn changes(&self, _origin: &Origin, _since: &Name, _size: u64) -> Result<Allocation, StorageError> {
+        Err(StorageError::NotCopied { detail: "its pool does not list changes".to_owned() })
+    }
+
+    /// A text that differs after any write to the volume. Only while no guest has it. None: there is no such text.
+    async fn stamp(&self, _volume: Uid) -> Option<String> {
+        None
+    }
+
+    /// How QEMU's tools open the volume.
+    async fn qemu_options(&self, volume: Uid) -> Result<serde_json::Value, StorageError> {
+        match self.attach(volume).await? {
+            DiskSource::RawFile { path } => Ok(serde_json::json!({"driver": "file", "filename": path})),
+            DiskSource::Block { path } => Ok(serde_json::json!({"driver": "host_device", "filename": path})),
+            DiskSource::Rbd(_) => Err(no_directory()),
+        }
+    }
 
     /// Whether another process uses the volume, so that no guest can be started with it yet. On network storage, it may
     /// be a process of a dead host.

@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use pvc_model::{Name, Uid};
 use pvc_process::Exit;
 
-use super::stream::{Source, Target};
+use super::stream::{Allocation, Source, Target};
 use super::{
     DiskSource, Origin, Proof, RbdImage, Space, Staging, StatePart, StorageDriver, StorageError,
     StoredSnapshot, StoredVolume, Work, remove_parts,
@@ -209,6 +209,20 @@ impl StorageDriver for RbdStorage {
             Some(snapshot) => self.source(&self.snapshot_of(origin.volume, snapshot.as_str())).await,
             None => self.source(&self.image(origin.volume)).await,
         }
+    }
+
+    async fn changes(&self, origin: &Origin, since: &Name, size: u64) -> Result<Allocation, StorageError> {
+        let snapshot =
+            origin.snapshot.as_ref().map(|snapshot| self.snapshot_of(origin.volume, snapshot.as_str()));
+        self.difference(
+            &["--from-snap", since.as_str(), &snapshot.unwrap_or_else(|| self.image(origin.volume))],
+            size,
+        )
+        .await
+    }
+
+    async fn qemu_options(&self, volume: Uid) -> Result<serde_json::Value, StorageError> {
+        Ok(serde_json::json!({"driver": "rbd", "filename": self.qemu_name(&self.image(volume))}))
     }
 
     async fn take_over(&self, volume: Uid) -> Result<(), StorageError> {

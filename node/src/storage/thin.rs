@@ -16,7 +16,7 @@ use pvc_model::{Name, Uid};
 
 use super::directory::DirectoryStorage;
 use super::lvm::{self, Row, value};
-use super::stream::{Device, Fail, Source, Target};
+use super::stream::{Allocation, Device, Fail, Source, Target};
 use super::{
     DiskSource, Origin, Proof, Space, Staging, StatePart, StorageDriver, StorageError, StoredSnapshot,
     StoredVolume, Work,
@@ -293,6 +293,16 @@ impl StorageDriver for ThinStorage {
     async fn open(&self, origin: &Origin) -> Result<Source, StorageError> {
         self.device(origin.volume, origin.snapshot.as_ref()).await?;
         self.source(&name_of(origin.volume, origin.snapshot.as_ref())).await
+    }
+
+    async fn changes(&self, origin: &Origin, since: &Name, size: u64) -> Result<Allocation, StorageError> {
+        let (old, new) =
+            (name_of(origin.volume, Some(since)), name_of(origin.volume, origin.snapshot.as_ref()));
+        self.device(origin.volume, origin.snapshot.as_ref()).await?;
+        self.flushed(&new).await?;
+        self.difference(&old, &new, size)
+            .await
+            .map_err(|error| self.failed("list the changes of a volume", error))
     }
 
     fn holds_variables(&self) -> bool {

@@ -6,6 +6,7 @@ use pvc_model::backup::{
 use pvc_model::bmc::Sealed;
 use pvc_model::{Rejection, Timestamp};
 
+use super::backup_test::restore_test;
 use super::meta::{meta, subject};
 use super::refuse::{FieldPath, wire_name, wire_time};
 use super::vm_spec::each;
@@ -88,6 +89,8 @@ impl From<&Repository> for v1::Repository {
                 verify_time: status.verified.map(wire_time),
                 prune_time: status.pruned.map(wire_time),
                 cluster_backup_time: status.cluster_saved.map(wire_time),
+                lock_time: status.locked.map(wire_time),
+                lock_days: status.lock_days,
                 verified_parts: status.verified_parts,
                 damaged_files: status.damage.files.clone(),
                 damaged_backups: status.damage.backups.iter().map(backup).collect(),
@@ -126,6 +129,8 @@ impl TryFrom<&v1::Repository> for Repository {
                     &of_status.field("cluster_backup_time"),
                     status.cluster_backup_time.as_ref(),
                 )?,
+                locked: optional_time(&of_status.field("lock_time"), status.lock_time.as_ref())?,
+                lock_days: status.lock_days,
                 verified_parts: status.verified_parts,
                 damage: Damage { files: status.damaged_files, backups },
             },
@@ -143,10 +148,12 @@ impl From<&BackupRecord> for v1::BackupRecord {
             attempt_time: Some(wire_time(series.attempted)),
             attempts: series.attempts,
             task: series.task.to_string(),
+            missed_changes: series.missed_changes,
         };
         v1::BackupRecord {
             meta: Some((&record.meta).into()),
             series: record.series.iter().map(series).collect(),
+            test: record.test.as_ref().map(Into::into),
         }
     }
 }
@@ -167,9 +174,11 @@ impl TryFrom<&v1::BackupRecord> for BackupRecord {
                 attempted: at.field("attempt_time").time(wire.attempt_time.as_ref())?,
                 attempts: wire.attempts,
                 task: at.field("task").name(&wire.task)?,
+                missed_changes: wire.missed_changes,
             })
         };
-        Ok(BackupRecord { meta: meta(&at, wire.meta.as_ref())?, series: each(&wire.series, series)? })
+        let test = wire.test.as_ref().map(|wire| restore_test(&at.field("test"), wire)).transpose()?;
+        Ok(BackupRecord { meta: meta(&at, wire.meta.as_ref())?, series: each(&wire.series, series)?, test })
     }
 }
 

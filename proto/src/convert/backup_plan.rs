@@ -5,6 +5,7 @@ use pvc_model::backup::{BackupPlan, DAY_SECONDS, DAYS, Keep, PlanSpec};
 use pvc_model::command::TAGS_MAX;
 
 use super::backup::optional_time;
+use super::backup_test::test_criteria;
 use super::meta::{meta, subject};
 use super::refuse::{FieldPath, wire_time};
 use super::vm_spec::each;
@@ -28,6 +29,8 @@ impl From<&PlanSpec> for v1::BackupPlanSpec {
             keep: spec.keep.to_string(),
             rate_bytes: spec.rate_bytes,
             paused: spec.paused,
+            test_days: spec.test_days,
+            test_criteria: Some(&spec.test_criteria).filter(|it| **it != Default::default()).map(Into::into),
         }
     }
 }
@@ -64,6 +67,8 @@ pub fn plan_spec(at: &FieldPath<'_>, wire: &v1::BackupPlanSpec) -> Result<PlanSp
             rate => at.field("rate_bytes").within(rate, RATE_BYTES_MIN..=1 << 40)?,
         },
         paused: wire.paused,
+        test_days: at.field("test_days").within(wire.test_days, 0..=365)?,
+        test_criteria: test_criteria(&at.field("test_criteria"), wire.test_criteria.as_ref())?,
     })
 }
 

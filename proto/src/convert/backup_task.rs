@@ -1,6 +1,6 @@
 //! The arguments of the tasks that use a repository.
 
-use pvc_model::backup::{BackupTask, RestoreMode, Work};
+use pvc_model::backup::{BackupTask, Boot, RestoreMode, TestCriteria, TestRun, Verdict, Work};
 use pvc_model::{Name, Rejection};
 
 use super::refuse::{FieldPath, wire_name};
@@ -14,6 +14,9 @@ const MODES: [(RestoreMode, &str); 4] = [
     (RestoreMode::Disk, "disk"),
 ];
 
+/// Between the words of a command, which can't contain it.
+const SEPARATOR: &str = "\0";
+
 pub(super) fn arguments(job: &BackupTask) -> Vec<(&'static str, String)> {
     let mut pairs = match &job.work {
         Work::Create { plan, off_at, summary } => vec![
@@ -21,7 +24,8 @@ pub(super) fn arguments(job: &BackupTask) -> Vec<(&'static str, String)> {
             ("off_at", off_at.map(|generation| generation.to_string()).unwrap_or_default()),
             ("summary", summary.clone()),
         ],
-        Work::Restore { backup, mode, replaces } => vec![
+        Work::Restore { backup, mode, replaces, boot } => vec![
+            ("instant", if *boot == Boot::Instant { "true" } else { "" }.to_owned()),
             ("backup", backup.clone()),
             ("mode", MODES.iter().filter(|(it, _)| it == mode).map(|(_, name)| *name).collect()),
             ("volumes", replaces.iter().map(Name::as_str).collect::<Vec<_>>().join(",")),
@@ -32,8 +36,17 @@ pub(super) fn arguments(job: &BackupTask) -> Vec<(&'static str, String)> {
             ("pools", pools.iter().map(|(old, new)| format!("{old}={new}")).collect::<Vec<_>>().join(",")),
             ("start", start.to_string()),
         ],
-        Work::Open | Work::Prune | Work::SaveCluster => Vec::new(),
+        Work::Open | Work::Prune | Work::ExtendLocks | Work::Undelete | Work::SaveCluster => Vec::new(),
     };
+    if let Some(TestRun { of, criteria, verdict }) = job.work.test() {
+        pairs.extend([
+            ("of", of.to_string()),
+            ("text", criteria.text.clone()),
+            ("command", criteria.command.join(SEPARATOR)),
+            ("timeout_seconds", criteria.timeout_seconds.to_string()),
+            ("verdict", verdict.map_or("", Verdict::as_str).to_owned()),
+        ]);
+    }
     pairs.push(("repository", job.repository.to_string()));
     pairs.retain(|(_, value)| !value.is_empty());
     pairs
@@ -47,13 +60,27 @@ pub(super) fn work(at: &FieldPath<'_>, wire: &v1::Task) -> Result<Option<Work>, 
         let (old, new) = pair.split_once('=').unwrap_or_default();
         Ok((at.field("pools").name(old)?, at.field("pools").name(new)?))
     };
+    let boot = || match wire.kind.as_str() {
+        "backup.test" => {
+            let command = Some(text("command")).filter(|it| !it.is_empty());
+            let criteria = TestCriteria {
+                text: text("text").to_owned(),
+                command: command.iter().flat_map(|it| it.split(SEPARATOR)).map(str::to_owned).collect(),
+                timeout_seconds: number(at, wire, "timeout_seconds")?,
+            };
+            let verdict = Verdict::ALL.into_iter().find(|it| it.as_str() == text("verdict"));
+            Ok(Boot::Test(Box::new(TestRun { of: at.field("of").uid(text("of"))?, criteria, verdict })))
+        }
+        _ => Ok::<_, Rejection>(if text("instant") == "true" { Boot::Instant } else { Boot::No }),
+    };
     Ok(Some(match wire.kind.as_str() {
         "backup.create" => Work::Create {
             plan: at.field("plan").optional_name(text("plan"))?,
             off_at: wire.arguments.contains_key("off_at").then(|| number(at, wire, "off_at")).transpose()?,
             summary: text("summary").to_owned(),
         },
-        "backup.restore" => Work::Restore {
+        "backup.restore" | "backup.test" => Work::Restore {
+            boot: boot()?,
             backup: text("backup").to_owned(),
             mode: at.field("mode").present(MODES.iter().find(|(_, name)| *name == text("mode")))?.0,
             replaces: list("volumes").map(|name| at.field("volumes").name(name)).collect::<Result<_, _>>()?,
@@ -63,6 +90,8 @@ pub(super) fn work(at: &FieldPath<'_>, wire: &v1::Task) -> Result<Option<Work>, 
         "repository.verify" => Work::Verify { daily: text("daily") == "true", repair: false },
         "repository.repair" => Work::Verify { daily: text("daily") == "true", repair: true },
         "repository.prune" => Work::Prune,
+        "repository.lock" => Work::ExtendLocks,
+        "repository.undelete" => Work::Undelete,
         "cluster.backup" => Work::SaveCluster,
         "cluster.restore" => Work::RestoreCluster {
             pools: list("pools").map(pool).collect::<Result<_, Rejection>>()?,

@@ -14,6 +14,7 @@ mod authority;
 mod backup;
 mod backup_plan;
 mod backup_task;
+mod backup_test;
 mod ceph;
 mod cluster;
 mod disk_changes;
@@ -58,6 +59,7 @@ mod vm_view;
 mod volume;
 mod why;
 
+pub use self::backup_test::{test_criteria, test_verdict};
 pub use acl::{acl, acl_rule, asked_acl, asked_acl_rule};
 pub use backup::{repository_spec, repository_view};
 pub use backup_plan::plan_spec;

@@ -1,13 +1,14 @@
 //! Volumes.
 
 use pvc_model::volume::{
-    CloneSource, Import, Imported, RollBack, RollBackPhase, SnapshotLabel, VolumePhase, VolumeSnapshot,
-    VolumeSpec, VolumeStatus,
+    BackupBase, CloneSource, Import, Imported, Overlay, RollBack, RollBackPhase, SnapshotLabel, VolumePhase,
+    VolumeSnapshot, VolumeSpec, VolumeStatus,
 };
 use pvc_model::{Rejection, Uid, Volume, World};
 
 use super::meta::{meta, subject};
 use super::refuse::{FieldPath, WireEnum, wire_enum, wire_name, wire_time};
+use super::vm_spec::each;
 use crate::v1;
 
 wire_enum!(v1::VolumePhase, VolumePhase, { Creating, Ready, Deleting, Failed });
@@ -63,6 +64,8 @@ impl From<&VolumeSnapshot> for v1::VolumeSnapshot {
             create_time: s.label.as_ref().map(|label| wire_time(label.time)),
             author: s.label.as_ref().map(|label| label.author.clone()).unwrap_or_default(),
             description: s.label.as_ref().map(|label| label.description.clone()).unwrap_or_default(),
+            backup_to: wire_name(s.backup_to.as_ref()),
+            copied: s.copied,
         }
     }
 }
@@ -90,6 +93,21 @@ impl From<&VolumeStatus> for v1::VolumeStatus {
                 id: asked.id.to_string(),
                 phase: v1::RollBackPhase::from(asked.phase).into(),
                 state_of: wire_uid(asked.state_of),
+            }),
+            backup_bases: status
+                .backup_bases
+                .iter()
+                .map(|base| v1::BackupBase {
+                    repository: base.repository.to_string(),
+                    snapshot: base.snapshot.to_string(),
+                    create_time: Some(wire_time(base.created)),
+                })
+                .collect(),
+            overlay: status.overlay.as_ref().map(|overlay| v1::VolumeOverlay {
+                repository: overlay.repository.to_string(),
+                backup: overlay.backup.clone(),
+                disk: overlay.disk,
+                replaced: wire_uid(overlay.replaced),
             }),
         }
     }
@@ -160,6 +178,8 @@ pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<Volu
                 author: s.author.clone(),
                 description: s.description.clone(),
             }),
+            backup_to: at.field("backup_to").optional_name(&s.backup_to)?,
+            copied: s.copied,
         })
     };
     let vm = |(index, uid): (usize, &String)| optional_uid(&at.item("firmware_of", index), uid);
@@ -190,6 +210,30 @@ pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<Volu
             .map(|wire| roll_back(&at.field("roll_back"), wire))
             .transpose()?
             .map(Box::new),
+        backup_bases: each(&wire.backup_bases, |index, wire| base(&at.item("backup_bases", index), wire))?,
+        overlay: wire
+            .overlay
+            .as_ref()
+            .map(|wire| overlay(&at.field("overlay"), wire))
+            .transpose()?
+            .map(Box::new),
+    })
+}
+
+fn base(at: &FieldPath<'_>, wire: &v1::BackupBase) -> Result<BackupBase, Rejection> {
+    Ok(BackupBase {
+        repository: at.field("repository").name(&wire.repository)?,
+        snapshot: at.field("snapshot").name(&wire.snapshot)?,
+        created: at.field("create_time").time(wire.create_time.as_ref())?,
+    })
+}
+
+fn overlay(at: &FieldPath<'_>, wire: &v1::VolumeOverlay) -> Result<Overlay, Rejection> {
+    Ok(Overlay {
+        repository: at.field("repository").name(&wire.repository)?,
+        backup: wire.backup.clone(),
+        disk: wire.disk,
+        replaced: optional_uid(&at.field("replaced"), &wire.replaced)?,
     })
 }
 

@@ -99,6 +99,7 @@ fn snapshot() -> impl Strategy<Value = VolumeSnapshot> {
     });
     (name(), option::of(name()), any::<u64>(), flags, option::of(uid()), option::of(uid()), option::of(label))
         .prop_map(|(name, stored_as, size_bytes, [ready, deleting, memory], of_running, state_of, label)| {
+            let backup_to = stored_as.clone();
             VolumeSnapshot {
                 name,
                 stored_as,
@@ -109,6 +110,8 @@ fn snapshot() -> impl Strategy<Value = VolumeSnapshot> {
                 state_of,
                 memory,
                 label,
+                backup_to,
+                copied: memory,
             }
         })
 }
@@ -159,7 +162,7 @@ prop_compose! {
         let size_bytes = sizes[1];
         let status = VolumeStatus {
             phase, reason, size_bytes, snapshots, worker, task, made_with, witness, firmware_of, imported: imported.map(Box::new),
-            roll_back: roll_back.map(Box::new),
+            roll_back: roll_back.map(Box::new), backup_bases: Vec::new(), overlay: None,
         };
         Volume { meta, spec, status }
     }

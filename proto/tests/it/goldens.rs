@@ -108,6 +108,8 @@ fn volume() {
         firmware_of: BTreeSet::new(),
         imported: None,
         roll_back: None,
+        backup_bases: Vec::new(),
+        overlay: None,
     };
     let mut volume = Volume { meta: meta("web1-root"), spec, status };
     check("volume.bin", Object::Volume(volume.clone()));
@@ -115,6 +117,7 @@ fn volume() {
     check("volume-made-with.bin", Object::Volume(volume.clone()));
     volume.status.firmware_of = [uid(82), uid(83)].into();
     check("volume-firmware.bin", Object::Volume(volume.clone()));
+    crate::goldens_backup::check_volume(volume.clone());
     let phase = RollBackPhase::Failed;
     let roll_back = RollBack { snapshot: name("s2"), id: uid(84), state_of: None, phase };
     volume.status.roll_back = Some(Box::new(roll_back.clone()));

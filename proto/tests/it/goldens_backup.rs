@@ -1,11 +1,12 @@
 //! Stored examples of repositories, backup plans, backup records and their tasks.
 
 use pvc_model::backup::{
-    BackupPlan, BackupRecord, Damage, GoodBackup, PlanSpec, Repository, RepositorySpec, RepositoryStatus,
-    RestoreMode, Series, Work,
+    BackupPlan, BackupRecord, Boot, Damage, GoodBackup, PlanSpec, Repository, RepositorySpec,
+    RepositoryStatus, RestoreMode, RestoreTest, Series, TestCriteria, TestRun, Verdict, Work,
 };
 use pvc_model::bmc::Sealed;
 use pvc_model::task::TaskFile;
+use pvc_model::volume::{BackupBase, Overlay, Volume};
 use pvc_model::{Object, Timestamp};
 
 use crate::goldens::{check, meta, name, uid};
@@ -28,6 +29,8 @@ fn repository() {
         verified: Some(TIME),
         pruned: Some(TIME.plus_seconds(1)),
         cluster_saved: Some(TIME.plus_seconds(2)),
+        locked: None,
+        lock_days: 0,
         verified_parts: 31,
         damage: Damage {
             files: vec!["data/ab/abcd".into()],
@@ -35,7 +38,10 @@ fn repository() {
         },
     };
     let secrets = Sealed(vec![1, 2, 3]);
-    check("repositories.bin", Object::Repository(Repository { meta: meta("vault"), spec, secrets, status }));
+    let mut repository = Repository { meta: meta("vault"), spec, secrets, status };
+    check("repositories.bin", Object::Repository(repository.clone()));
+    (repository.status.locked, repository.status.lock_days) = (Some(TIME), 30);
+    check("repositories-locked.bin", Object::Repository(repository));
 }
 
 #[test]
@@ -51,11 +57,28 @@ fn plan() {
         keep: "3,24h,7d,4w,12m,2y".parse().unwrap(),
         rate_bytes: 200 << 20,
         paused: true,
+        test_days: 0,
+        test_criteria: TestCriteria::default(),
     };
-    check(
-        "backup_plan.bin",
-        Object::BackupPlan(BackupPlan { meta: meta("hourly"), spec, requested: Some(TIME) }),
-    );
+    let mut plan = BackupPlan { meta: meta("hourly"), spec, requested: Some(TIME) };
+    check("backup_plan.bin", Object::BackupPlan(plan.clone()));
+    (plan.spec.test_days, plan.spec.test_criteria) = (7, criteria());
+    check("backup_plan-tested.bin", Object::BackupPlan(plan));
+}
+
+fn criteria() -> TestCriteria {
+    let command = ["test", "", "a b"].map(str::to_owned).into();
+    TestCriteria { text: "login:".into(), command, timeout_seconds: 60 }
+}
+
+pub fn check_volume(mut volume: Volume) {
+    let (repository, status) = (name("vault"), &mut volume.status);
+    (status.snapshots[0].backup_to, status.snapshots[0].copied) = (Some(repository.clone()), true);
+    status.backup_bases =
+        vec![BackupBase { repository: repository.clone(), snapshot: name("copy-1"), created: TIME }];
+    status.overlay =
+        Some(Box::new(Overlay { repository, backup: "cd".repeat(32), disk: 1, replaced: Some(uid(7)) }));
+    check("volume-backups.bin", Object::Volume(volume));
 }
 
 #[test]
@@ -67,12 +90,15 @@ fn record() {
         attempted: TIME.plus_seconds(3600),
         attempts: 2,
         task: name("4711"),
+        missed_changes: false,
     };
     let series = vec![Series { plan: None, good: None, ..planned.clone() }, planned];
-    check(
-        "backup_record.bin",
-        Object::BackupRecord(BackupRecord { meta: meta(&uid(7).to_string()), series }),
-    );
+    let mut record = BackupRecord { meta: meta(&uid(7).to_string()), series, test: None };
+    check("backup_record.bin", Object::BackupRecord(record.clone()));
+    let (repository, backup, message) = (name("vault"), "cd".repeat(32), "no agent".into());
+    record.test = Some(RestoreTest { repository, backup, time: TIME, verdict: Verdict::Started, message });
+    record.series[1].missed_changes = true;
+    check("backup_record-tested.bin", Object::BackupRecord(record));
 }
 
 /// Each kind of work, for the round trips.
@@ -85,8 +111,11 @@ pub fn kinds() -> Vec<pvc_model::task::TaskKind> {
         ..Default::default()
     };
     let modes = [RestoreMode::NewVm, RestoreMode::NewVolume, RestoreMode::InPlace, RestoreMode::Disk];
-    let restores =
-        modes.map(|mode| Work::Restore { backup: backup.clone(), mode, replaces: vec![name("root")] });
+    let test = |verdict| Boot::Test(Box::new(TestRun { of: uid(8), criteria: criteria(), verdict }));
+    let boots = [Boot::No, Boot::Instant, test(None), test(Some(Verdict::Failed))];
+    let restore =
+        |(mode, boot)| Work::Restore { backup: backup.clone(), mode, replaces: vec![name("root")], boot };
+    let restores: Vec<Work> = modes.into_iter().zip(boots).map(restore).collect();
     let create = Work::Create { plan: Some(name("hourly")), off_at: Some(0), summary: "1 MiB stored".into() };
     let of_repository = [
         Work::Remove { backup },
@@ -94,6 +123,8 @@ pub fn kinds() -> Vec<pvc_model::task::TaskKind> {
         Work::Verify { daily: true, repair: false },
         Work::Verify { daily: false, repair: true },
         Work::Prune,
+        Work::ExtendLocks,
+        Work::Undelete,
         Work::SaveCluster,
         Work::RestoreCluster { pools: [(name("old"), name("new"))].into(), start: true },
     ];

@@ -171,6 +171,7 @@ async fn second_start(fixture: &Fixture) {
     let Ok(source) = fixture.cluster.sim.pool.attach(volume.meta.uid).await else { return };
     let disk = ResolvedDisk {
         serial: String::new(),
+        backing: None,
         pci_address: None,
         volume: volume.meta.name.clone(),
         source,

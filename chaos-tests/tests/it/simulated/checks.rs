@@ -48,6 +48,7 @@ async fn guest(sim: &SimContext, uid: u128, volume: u128) -> GuestSpec {
         limits: Default::default(),
         cache: Default::default(),
         serial: Default::default(),
+        backing: None,
         pci_address: None,
     };
     GuestSpec {

@@ -1,15 +1,18 @@
 //! `pvc backup`.
 
+mod files;
 mod plan;
 pub mod repository;
+
+use std::time::Duration;
 
 use pvc_proto::call::ListAnswer as _;
 use pvc_proto::v1::{
     BackupState, CreateBackupRequest, DeleteBackupRequest, ListBackupStatesRequest, ListBackupsRequest,
-    RestoreBackupRequest, WatchAllRequest,
+    RestoreBackupRequest, TestBackupRequest, TestCriteria, WatchAllRequest,
 };
 
-use crate::args::backup::{BackupCommand, Restore, StateList};
+use crate::args::backup::{BackupCommand, Restore, StateList, Words};
 use crate::call::request_id;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -18,6 +21,26 @@ use crate::{follow, show};
 
 fn subject(text: &str) -> String {
     if text.contains('/') { text.to_owned() } else { format!("vm/{text}") }
+}
+
+/// Of "web1@2026-12-24".
+fn subject_and_backup(text: &str) -> (String, String) {
+    let (vm, backup) = text.split_once('@').unwrap_or((text, ""));
+    (subject(vm), backup.to_owned())
+}
+
+fn criteria(
+    old: TestCriteria,
+    text: Option<String>,
+    command: Option<Words>,
+    within: Option<Duration>,
+) -> TestCriteria {
+    TestCriteria {
+        text: text.unwrap_or(old.text),
+        command: command.map_or(old.command, |words| words.0),
+        timeout_seconds: within
+            .map_or(old.timeout_seconds, |time| time.as_secs().try_into().unwrap_or(u32::MAX)),
+    }
 }
 
 pub async fn run(cx: &mut Context<'_>, command: BackupCommand) -> Result<(), Failure> {
@@ -38,6 +61,20 @@ pub async fn run(cx: &mut Context<'_>, command: BackupCommand) -> Result<(), Fai
                 .await
         }
         BackupCommand::Restore(options) => restore(cx, options).await,
+        BackupCommand::Test { vm, text, command, within, pool, repository, wait } => {
+            let (subject, backup) = subject_and_backup(&vm);
+            let request = TestBackupRequest {
+                repository: repository.repository,
+                subject,
+                backup,
+                criteria: Some(criteria(TestCriteria::default(), text, command, within)),
+                pool: pool.unwrap_or_default(),
+                request_id: request_id(),
+            };
+            let task = cx.call(request).await?;
+            follow::finish(cx, task, wait).await
+        }
+        BackupCommand::Files(command) => files::run(cx, command).await,
         BackupCommand::Remove { id, repository, wait } => {
             cx.confirm(&format!("backup/{id}"), &format!("backup {id} is removed"))?;
             let task = cx
@@ -64,8 +101,7 @@ async fn list(cx: &mut Context<'_>, request: ListBackupsRequest) -> Result<(), F
 }
 
 async fn restore(cx: &mut Context<'_>, options: Restore) -> Result<(), Failure> {
-    let (vm, backup) = options.vm.split_once('@').unwrap_or((&options.vm, ""));
-    let subject = subject(vm);
+    let (subject, backup) = subject_and_backup(&options.vm);
     if options.replace {
         let lost = options
             .disk
@@ -76,7 +112,8 @@ async fn restore(cx: &mut Context<'_>, options: Restore) -> Result<(), Failure> 
     let request = RestoreBackupRequest {
         repository: options.repository.repository,
         subject,
-        backup: backup.to_owned(),
+        backup,
+        instant: options.instant,
         name: options.name.unwrap_or_default(),
         pool: options.pool.unwrap_or_default(),
         disk: options.disk.unwrap_or_default(),

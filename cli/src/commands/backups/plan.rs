@@ -20,7 +20,7 @@ pub async fn run(cx: &mut Context<'_>, command: PlanCommand) -> Result<(), Failu
             let time_zone = TimeZone::system().iana_name().unwrap_or_default().to_owned();
             let defaults =
                 BackupPlanSpec { time_zone, volumes: settings.tags.is_empty(), ..Default::default() };
-            let (name, spec) = (settings.name.clone(), Some(changed(defaults, settings)));
+            let (name, spec) = (settings.name.clone(), Some(changed(defaults, *settings)));
             let plan = cx
                 .call(CreateBackupPlanRequest { name: name.clone(), spec, request_id: request_id() })
                 .await?;
@@ -31,7 +31,7 @@ pub async fn run(cx: &mut Context<'_>, command: PlanCommand) -> Result<(), Failu
             let old = cx.call(GetBackupPlanRequest { name: name.clone(), consistency: 0 }).await?;
             let request = UpdateBackupPlanRequest {
                 name: name.clone(),
-                spec: Some(changed(old.spec.unwrap_or_default(), settings)),
+                spec: Some(changed(old.spec.unwrap_or_default(), *settings)),
                 expected_revision: old.meta.map_or(0, |meta| meta.revision),
                 request_id: request_id(),
             };
@@ -82,6 +82,13 @@ fn changed(old: BackupPlanSpec, new: PlanSettings) -> BackupPlanSpec {
         keep: new.keep.unwrap_or(old.keep),
         rate_bytes: new.rate.unwrap_or(old.rate_bytes),
         paused: new.paused.unwrap_or(old.paused),
+        test_days: new.test.unwrap_or(old.test_days),
+        test_criteria: Some(super::criteria(
+            old.test_criteria.unwrap_or_default(),
+            new.test_text,
+            new.test_command,
+            new.test_within,
+        )),
     }
 }
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use pvc_proto::v1::{
     ConfirmRepositoryKeyRequest, CreateRepositoryRequest, DeleteRepositoryRequest, GetRepositoryKeyRequest,
     GetRepositoryRequest, ListRepositoriesRequest, PruneRepositoryRequest, Repository, RepositorySpec,
-    RestoreFromRepositoryRequest, S3Credentials, UpdateRepositoryRequest, VerifyRepositoryRequest,
-    WatchAllRequest,
+    RestoreFromRepositoryRequest, S3Credentials, UndeleteRepositoryRequest, UpdateRepositoryRequest,
+    VerifyRepositoryRequest, WatchAllRequest,
 };
 
 use crate::args::repository::{FromRepository, RepositoryCommand, RepositoryList, S3};
@@ -22,7 +22,7 @@ const RESTORED: &str = "restored";
 
 pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(), Failure> {
     match command {
-        RepositoryCommand::Add { name, location, s3, key_file, read_only, wait } => {
+        RepositoryCommand::Add { name, location, s3, key_file, read_only, undelete, wait } => {
             let key = key_file
                 .map(|file| secret(cx, "key", "--key-file", Some(&file)))
                 .transpose()?
@@ -33,7 +33,14 @@ pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(),
             });
             let credentials = credentials(cx, &s3)?;
             let task = cx
-                .call(CreateRepositoryRequest { name, spec, key, credentials, request_id: request_id() })
+                .call(CreateRepositoryRequest {
+                    name,
+                    spec,
+                    key,
+                    credentials,
+                    undelete,
+                    request_id: request_id(),
+                })
                 .await?;
             follow::finish(cx, task, wait).await
         }
@@ -77,6 +84,10 @@ pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(),
         RepositoryCommand::Repair { name, wait } => verify(cx, name, true, wait).await,
         RepositoryCommand::Prune { name, wait } => {
             let task = cx.call(PruneRepositoryRequest { name, request_id: request_id() }).await?;
+            follow::finish(cx, task, wait).await
+        }
+        RepositoryCommand::Undelete { name, wait } => {
+            let task = cx.call(UndeleteRepositoryRequest { name, request_id: request_id() }).await?;
             follow::finish(cx, task, wait).await
         }
         RepositoryCommand::Remove { name } => {

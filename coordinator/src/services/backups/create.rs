@@ -19,6 +19,8 @@ use crate::services::vm::saved::{SavedVms, firmware_request};
 use crate::status;
 
 pub(super) const DESCRIPTOR: &str = "vm.yaml";
+/// An image never changes.
+const IMAGE_MARK: &str = "image";
 
 fn require_unchanged(world: &World, task: &Name) -> Result<(), Status> {
     let task = world.task(task).map_err(refuse)?;
@@ -26,7 +28,7 @@ fn require_unchanged(world: &World, task: &Name) -> Result<(), Status> {
         .map_err(|why| refuse(Rejection::precondition("disks-unchanged", task.subject.to_string(), why)))
 }
 
-/// The VM's own node if it can, so that the load is spread like the VMs.
+/// The VM's own node if it can, so that the load is spread like the VMs. Only that one has a view.
 fn reader<'w>(world: &'w World, task: &Task, volumes: &[&Volume]) -> Option<&'w Name> {
     let mut nodes: Vec<&Name> =
         world.nodes.values().filter(|it| it.is_reachable()).map(|it| &it.meta.name).collect();
@@ -35,7 +37,12 @@ fn reader<'w>(world: &'w World, task: &Task, volumes: &[&Volume]) -> Option<&'w 
         nodes.retain(|node| able.contains(node));
     }
     let own = world.vm_by_uid(task.subject.uid()).and_then(|vm| nodes.iter().find(|node| vm.placed_on(node)));
-    own.or_else(|| nodes.get(task.subject.uid().as_u128() as usize % nodes.len().max(1))).copied()
+    let may_be_view = |volume: &&Volume| {
+        !world.keeps_bases(&volume.spec.pool)
+            && volume.snapshot(&task_snapshot(&task.meta.name)).is_some_and(|it| !it.copied)
+    };
+    let other = nodes.get(task.subject.uid().as_u128() as usize % nodes.len().max(1));
+    own.or(other.filter(|_| !volumes.iter().any(may_be_view))).copied()
 }
 
 /// The descriptor and the firmware state.
@@ -57,7 +64,21 @@ fn origin(volume: &Volume, task: &Task) -> (DiskOrigin, u64) {
     let snapshot = volume.snapshot(&task_snapshot(&task.meta.name));
     let stored = snapshot.map(|snapshot| snapshot.stored_name().to_string()).unwrap_or_default();
     let size_bytes = snapshot.map_or(volume.status.size_bytes, |snapshot| snapshot.size_bytes);
-    (DiskOrigin { volume_uid: volume.meta.uid.to_string(), snapshot: stored }, size_bytes)
+    (
+        DiskOrigin { volume_uid: volume.meta.uid.to_string(), snapshot: stored, ..DiskOrigin::default() },
+        size_bytes,
+    )
+}
+
+/// The host knows the marks of disks in directories.
+fn marked(world: &World, volume: &Volume, task: &Task, repository: &Name) -> DiskOrigin {
+    let origin = origin(volume, task).0;
+    if volume.spec.image {
+        return DiskOrigin { mark: IMAGE_MARK.to_owned(), bases: vec![IMAGE_MARK.to_owned()], ..origin };
+    }
+    let bases = volume.status.backup_bases.iter().filter(|base| base.repository == *repository);
+    let mark = if world.keeps_bases(&volume.spec.pool) { origin.snapshot.clone() } else { String::new() };
+    DiskOrigin { mark, bases: bases.map(|base| base.snapshot.to_string()).collect(), ..origin }
 }
 
 /// The backups that are being restored.
@@ -66,7 +87,11 @@ pub(super) fn in_use(world: &World) -> Vec<String> {
         Work::Restore { backup, .. } => Some(backup.clone()),
         _ => None,
     };
-    world.backup_tasks().filter_map(restored).collect()
+    world
+        .backup_tasks()
+        .filter_map(restored)
+        .chain(world.overlays().map(|(_, it)| it.backup.clone()))
+        .collect()
 }
 
 pub(super) async fn run(
@@ -104,9 +129,13 @@ pub(super) async fn run(
         ..v1::Backup::default()
     };
     let spec = |world: &World| Some(world.backup_plans.get(plan?)?.spec.clone());
-    let origins = volumes.iter().map(|volume| origin(volume, task).0).collect();
-    let store =
-        StoreJob { backup: Some(backup), origins, rate_bytes: spec(world).map_or(0, |it| it.rate_bytes) };
+    let origins = volumes.iter().map(|volume| marked(world, volume, task, &job.repository)).collect();
+    let store = StoreJob {
+        backup: Some(backup),
+        origins,
+        rate_bytes: spec(world).map_or(0, |it| it.rate_bytes),
+        repository: job.repository.to_string(),
+    };
     let files = files(shared, world, task, job).await?;
     let mut job =
         Job::start(shared, world, node, repository, wire::job::Work::Store(store), Some(name)).await?;
@@ -118,5 +147,9 @@ pub(super) async fn run(
     let (keep, time_zone) = spec(&world).map(|it| (it.keep.to_string(), it.time_zone)).unwrap_or_default();
     job.send(Input::Approval(Approval { keep, time_zone, in_use: in_use(&world) })).await;
     let result = job.collect().await?.result;
-    Ok(BackupOutcome::Stored { id: result.id, summary: result.summary })
+    Ok(BackupOutcome::Stored {
+        id: result.id,
+        summary: result.summary,
+        missed_changes: result.missed_changes,
+    })
 }

@@ -1,23 +1,22 @@
 //! Does the work of the backup tasks, on the leader. A new leader starts their jobs again; what is stored is not stored twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
 use pvc_model::backup::{BackupTask, Damage, GoodBackup, Repository, RepositorySpec, Work};
 use pvc_model::change::Collection;
 use pvc_model::command::{BackupCommand, BackupOutcome};
 use pvc_model::written::clip;
-use pvc_model::{Command, Name, Role, Task, World};
+use pvc_model::{Command, Name, Role, Task, Uid, World};
 use pvc_proto::convert::FieldPath;
 use pvc_proto::internal::v1::job::Work as JobWork;
 use pvc_proto::internal::v1::{JobMark, RepositorySecrets, VerifyJob};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
 
-use super::job::{self, Job, detail, is_outage};
-use super::{catalog, cluster, create, restore, schedule, secrets};
+use super::job::{self, detail, is_outage};
+use super::{catalog, cluster, create, overlays, probe, restore, schedule, secrets, test};
 use crate::core::controllers::ACTOR;
 use crate::core::{Committed, Progress};
 use crate::services::caller::Caller;
@@ -32,10 +31,6 @@ const UNAVAILABLE_MAX: Duration = Duration::from_secs(600);
 /// After an attempt of this length, the next failure is a new one.
 const STEADY_AFTER: Duration = Duration::from_secs(420);
 const VERIFY_PARTS: u32 = 30;
-const PROBE_EVERY: Duration = Duration::from_secs(300);
-const PROBE_AGAIN: Duration = Duration::from_secs(20);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(90);
-const PROBES_AT_ONCE: usize = 8;
 const MESSAGE_CHARS_MAX: usize = 4000;
 
 pub(super) fn own_caller() -> Caller {
@@ -48,12 +43,31 @@ pub(super) async fn submit(shared: &Shared, command: impl Into<Command>) -> Resu
 
 /// Whether a host has something to do for it.
 fn has_job(task: &Task, job: &BackupTask) -> bool {
-    !task.cancel_requested && (!matches!(job.work, Work::Create { .. }) || task.stage == Work::TRANSFER_STAGE)
+    let is_due = match job.work {
+        Work::Create { .. } => task.stage == Work::TRANSFER_STAGE,
+        Work::Restore { .. } => !matches!(task.stage, Work::START_STAGE | Work::CLEANUP_STAGE),
+        _ => true,
+    };
+    is_due && !task.cancel_requested
+}
+
+/// Keeps one worker running for each wanted key.
+fn run_for<K: Ord, F: Future<Output = ()> + Send + 'static>(
+    running: &mut BTreeMap<K, AbortOnDropHandle<()>>,
+    wanted: BTreeSet<K>,
+    work: impl Fn(&K) -> F,
+) {
+    running.retain(|key, _| wanted.contains(key));
+    for key in wanted {
+        running.entry(key).or_insert_with_key(|key| AbortOnDropHandle::new(tokio::spawn(work(key))));
+    }
 }
 
 /// Runs until the server shuts down.
 pub async fn drive_backups(shared: Shared) {
-    let mut tasks: BTreeMap<Name, AbortOnDropHandle<()>> = BTreeMap::new();
+    // A test has a job before its start, and another one after it.
+    let mut tasks: BTreeMap<(Name, bool), AbortOnDropHandle<()>> = BTreeMap::new();
+    let (mut overlays, mut tests) = (BTreeMap::<Uid, AbortOnDropHandle<()>>::new(), None);
     let mut probes: BTreeMap<Name, (RepositorySpec, AbortOnDropHandle<()>)> = BTreeMap::new();
     let read = [Collection::Tasks, Collection::Repositories, Collection::BackupPlans];
     let ([mut of_tasks, mut of_repositories, mut of_plans], mut passed) =
@@ -61,19 +75,17 @@ pub async fn drive_backups(shared: Shared) {
     while !shared.closing.is_cancelled() {
         let is_leader = shared.core.leading().is_some();
         let world = if is_leader { shared.core.world() } else { World::default() };
-        let wanted: Vec<&Name> = world
-            .backup_tasks()
-            .filter(|(task, job)| has_job(task, job))
-            .map(|(it, _)| &it.meta.name)
-            .collect();
-        tasks.retain(|name, _| wanted.contains(&name));
-        for name in wanted {
-            let drive = || AbortOnDropHandle::new(tokio::spawn(drive(shared.clone(), name.clone())));
-            tasks.entry(name.clone()).or_insert_with(drive);
-        }
+        let wanted = world.backup_tasks().filter(|(task, job)| has_job(task, job));
+        let wanted = wanted.map(|(it, _)| (it.meta.name.clone(), it.stage >= Work::START_STAGE));
+        run_for(&mut tasks, wanted.collect(), |(name, _)| drive(shared.clone(), name.clone()));
+        let wanted = world.overlays().map(|(volume, _)| volume.meta.uid);
+        run_for(&mut overlays, wanted.collect(), |volume| overlays::keep(shared.clone(), *volume));
+        let test = || AbortOnDropHandle::new(tokio::spawn(test::keep_testing(shared.clone())));
+        tests = (!world.backup_plans.is_empty()).then(|| tests.take().unwrap_or_else(test));
         probes.retain(|name, (spec, _)| world.repositories.get(name).is_some_and(|it| it.spec == *spec));
         for (name, repository) in world.repositories.iter().filter(|(_, it)| it.is_open()) {
-            let probe = || AbortOnDropHandle::new(tokio::spawn(keep_probing(shared.clone(), name.clone())));
+            let probe =
+                || AbortOnDropHandle::new(tokio::spawn(probe::keep_probing(shared.clone(), name.clone())));
             probes.entry(name.clone()).or_insert_with(|| (repository.spec.clone(), probe()));
         }
         // A pass looks at all VMs, so other tasks don't cause one.
@@ -152,6 +164,10 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
     };
     let repository = world.get::<Repository>(&job.repository).map_err(refuse)?;
     let run = |work| job::run(shared, repository, work, Some(name));
+    let undeleted = match job.work {
+        Work::Undelete => run(JobWork::Undelete(JobMark {})).await?.result.summary + "; ",
+        _ => String::new(),
+    };
     if !repository.is_open() {
         let opened = run(JobWork::Open(JobMark {})).await?.result;
         let secrets =
@@ -161,6 +177,13 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
             .await
             .map(|_| None);
     }
+    let verify = async |work| {
+        let found = run(JobWork::Verify(work)).await?.result;
+        let backups = found.damaged_backups.into_iter().map(|it| (it.id, it.subject)).collect();
+        let (damage, summary) =
+            (Damage { files: found.damaged_files, backups }, format!("{undeleted}{}", found.summary));
+        Ok::<_, Status>(BackupOutcome::Verified { stored_bytes: found.stored_bytes, damage, summary })
+    };
     Ok(Some(match &job.work {
         Work::Create { plan, .. } => {
             create::run(shared, &world, (task, job), repository, plan.as_ref()).await?
@@ -172,11 +195,13 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
         Work::Open => BackupOutcome::Done(opened(shared, repository).await),
         Work::Verify { daily, repair } => {
             let parts = if *daily { VERIFY_PARTS } else { 1 };
-            let part = repository.status.verified_parts % parts;
-            let found = run(JobWork::Verify(VerifyJob { part, parts, repair: *repair })).await?.result;
-            let backups = found.damaged_backups.into_iter().map(|it| (it.id, it.subject)).collect();
-            let damage = Damage { files: found.damaged_files, backups };
-            BackupOutcome::Verified { stored_bytes: found.stored_bytes, damage, summary: found.summary }
+            verify(VerifyJob { part: repository.status.verified_parts % parts, parts, repair: *repair })
+                .await?
+        }
+        Work::Undelete => verify(VerifyJob { part: 0, parts: 1, repair: !repository.spec.read_only }).await?,
+        Work::ExtendLocks => {
+            let result = run(JobWork::ExtendLocks(JobMark {})).await?.result;
+            BackupOutcome::Locked { days: result.lock_days, summary: result.summary }
         }
         Work::Prune => BackupOutcome::Done(run(JobWork::Prune(JobMark {})).await?.result.summary),
         Work::SaveCluster => cluster::save(shared, &world, task, repository).await?,
@@ -188,7 +213,7 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
 
 /// What the user must still do.
 async fn opened(shared: &Shared, repository: &Repository) -> String {
-    let problem = Some(probe(shared, repository).await)
+    let problem = Some(probe::problem(shared, repository).await)
         .filter(|it| !it.is_empty())
         .map(|it| format!("it can't be opened on {it}"));
     let key = format!("save its key now: pvc backup repository key {}", repository.meta.name);
@@ -213,44 +238,4 @@ async fn remove(shared: &Shared, repository: &Repository, id: &str) -> Result<Ba
         Some(GoodBackup { time: FieldPath::new("backup").time(backup.time.as_ref()).ok()?, id: backup.id })
     });
     Ok(BackupOutcome::Removed { object: record.meta.name.as_str().parse().ok(), newest })
-}
-
-/// Why hosts can't open the repository. Empty: all that answer can.
-async fn probe(shared: &Shared, repository: &Repository) -> String {
-    let world = shared.core.world();
-    let open = async |node: Name| {
-        let job = async {
-            Job::start(shared, &world, &node, repository, JobWork::Open(JobMark {}), None)
-                .await?
-                .collect()
-                .await
-        };
-        match timeout(PROBE_TIMEOUT, job).await {
-            Ok(opened) => {
-                opened.err().filter(|status| status.code() != Code::Unavailable).map(|status| detail(&status))
-            }
-            Err(_) => Some(format!("{node}: it does not answer")),
-        }
-    };
-    let each: Vec<_> =
-        world.nodes.values().filter(|it| it.is_reachable()).map(|it| open(it.meta.name.clone())).collect();
-    let problems: Vec<String> =
-        stream::iter(each).buffered(PROBES_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten().collect();
-    match problems.as_slice() {
-        [] => String::new(),
-        [only] => only.clone(),
-        [first, more @ ..] => format!("{first} (and on {} more)", more.len()),
-    }
-}
-
-async fn keep_probing(shared: Shared, name: Name) {
-    while let Some(repository) = shared.core.world().repositories.get(&name).cloned() {
-        let problem = probe(&shared, &repository).await;
-        let pause = if problem.is_empty() { PROBE_EVERY } else { PROBE_AGAIN };
-        if problem != repository.status.problem {
-            // The next probe tries again.
-            drop(submit(&shared, BackupCommand::NoteProblem { name: name.clone(), problem }).await);
-        }
-        sleep(pause).await;
-    }
 }

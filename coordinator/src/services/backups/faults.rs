@@ -3,15 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pvc_model::backup::{BackupPlan, Repository, Slots};
+use pvc_model::backup::{BackupPlan, Repository, Slots, Verdict};
+use pvc_model::task::TaskState;
 use pvc_model::written::counted;
-use pvc_model::{Command, Name, World};
+use pvc_model::{Command, Name, Volume, World};
 
 use super::schedule::covered;
 use super::state;
 use crate::core::controllers::fault_name;
 
-const KINDS: [&str; 4] = ["repository", "repository-key", "backup-damaged", "backup-overdue"];
+const KINDS: [&str; 7] = [
+    "repository",
+    "repository-key",
+    "backup-damaged",
+    "backup-overdue",
+    "backup-tracking",
+    "restore-test",
+    "instant-restore",
+];
 const NAMES_MAX: usize = 10;
 
 /// "a, b and 3 more".
@@ -56,6 +65,48 @@ fn of_repository(repository: &Repository) -> Vec<(&'static str, String, String)>
     faults
 }
 
+/// What has gone wrong with the objects that are backed up in a repository.
+fn of_objects(world: &World, repository: &Name) -> Vec<(&'static str, String, String)> {
+    let (mut missed, mut failed, mut faults) = (Vec::new(), Vec::new(), Vec::new());
+    for record in world.backup_records.values() {
+        let Some(vm) = record.meta.name.as_str().parse().ok().and_then(|uid| world.vm_by_uid(uid)) else {
+            continue;
+        };
+        let has_missed = record.series.iter().any(|it| it.missed_changes && it.repository == *repository);
+        missed.extend(has_missed.then_some(vm.meta.name.as_str()));
+        let test =
+            record.test.as_ref().filter(|it| it.verdict == Verdict::Failed && it.repository == *repository);
+        failed.extend(test.map(|_| vm.meta.name.as_str()));
+    }
+    if !missed.is_empty() {
+        let message = format!(
+            "changes of {} were missed; the last backup is right, but those of the month before may not be",
+            some(&missed, ", ")
+        );
+        faults.push(("backup-tracking", message, "report this as a defect".to_owned()));
+    }
+    if !failed.is_empty() {
+        faults.push((
+            "restore-test",
+            format!("the restore test of {} has failed", some(&failed, ", ")),
+            "pvc backup status".to_owned(),
+        ));
+    }
+    let failure = |volume: &Volume| {
+        let merges =
+            world.tasks.values().filter(|task| task.subject.uid() == volume.meta.uid && task.is_over());
+        let last = merges.max_by_key(|task| task.started).filter(|task| task.state == TaskState::Failed)?;
+        Some(format!("{} still reads from its backup: {}", volume.subject(), last.message))
+    };
+    let mut overlays = world.overlays().filter(|(_, overlay)| overlay.repository == *repository);
+    faults.extend(
+        overlays
+            .find_map(|(volume, _)| failure(volume))
+            .map(|why| ("instant-restore", why, "pvc task list".to_owned())),
+    );
+    faults
+}
+
 fn of_plan(world: &World, plan: &BackupPlan, slots: Slots) -> Option<String> {
     let overdue: Vec<_> =
         covered(world, plan).filter(|it| state::is_overdue(world, plan, slots, it.meta())).collect();
@@ -73,7 +124,7 @@ fn of_plan(world: &World, plan: &BackupPlan, slots: Slots) -> Option<String> {
 pub(super) fn commands(world: &World, plans: &[(Arc<BackupPlan>, Slots)]) -> Vec<Command> {
     let mut wanted: BTreeMap<Name, (String, String, String)> = BTreeMap::new();
     for (name, repository) in &world.repositories {
-        for (kind, message, help) in of_repository(repository) {
+        for (kind, message, help) in of_repository(repository).into_iter().chain(of_objects(world, name)) {
             wanted.insert(fault_name(kind, name), (repository.subject(), message, help));
         }
     }

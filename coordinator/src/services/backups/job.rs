@@ -111,28 +111,40 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Returns at the job's end, or when it waits for an approval.
-    pub async fn collect(&mut self) -> Result<Outputs, Status> {
-        let (mut all, node) = (Outputs::default(), &self.node);
+    /// Its failures name this instead of the repository.
+    pub fn about(self, subject: String) -> Self {
+        Job { subject, ..self }
+    }
+
+    /// A failure of the job becomes an error.
+    pub async fn next(&mut self) -> Result<Output, Status> {
+        let node = &self.node;
         let failed = |rule, why| {
             status::of(Code::FailedPrecondition, rule, &self.subject, &format!("{node}: {why}"), "", None)
         };
+        let message = self.outputs.message().await.map_err(|status| from_host(node, &status))?;
+        match message.and_then(|message| message.output) {
+            Some(Output::Failure(why)) => Err(failed("job-succeeds", why)),
+            Some(Output::Outage(why)) => Err(failed(OUTAGE, why)),
+            Some(output) => Ok(output),
+            None => Err(status::unreachable(&format!("node/{node}"), "its job has ended early")),
+        }
+    }
+
+    /// Returns at the job's end, or when it waits for an approval.
+    pub async fn collect(&mut self) -> Result<Outputs, Status> {
+        let mut all = Outputs::default();
         loop {
-            let message = self.outputs.message().await.map_err(|status| from_host(node, &status))?;
-            match message.and_then(|message| message.output) {
-                Some(Output::Progress(wire::JobProgress { percent, text })) => {
+            match self.next().await? {
+                Output::Progress(wire::JobProgress { percent, text }) => {
                     let progress = self.task.map(|task| Progress { task: task.clone(), percent, text });
                     progress.into_iter().for_each(|it| self.shared.core.heartbeats().set_progress(it));
                 }
-                Some(Output::File(piece)) => all.files.entry(piece.name).or_default().extend(piece.data),
-                Some(Output::Backup(backup)) => all.backups.push(backup),
-                Some(Output::Written(_)) => return Ok(all),
-                Some(Output::Result(result)) => return Ok(Outputs { result, ..all }),
-                Some(Output::Failure(why)) => return Err(failed("job-succeeds", why)),
-                Some(Output::Outage(why)) => return Err(failed(OUTAGE, why)),
-                Some(Output::Piece(_)) | None => {
-                    return Err(status::unreachable(&format!("node/{node}"), "its job has ended early"));
-                }
+                Output::File(piece) => all.files.entry(piece.name).or_default().extend(piece.data),
+                Output::Backup(backup) => all.backups.push(backup),
+                Output::Written(_) => return Ok(all),
+                Output::Result(result) => return Ok(Outputs { result, ..all }),
+                _ => return Err(status::internal("an output that its job does not have")),
             }
         }
     }

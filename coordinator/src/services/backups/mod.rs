@@ -5,22 +5,29 @@ mod cluster;
 mod create;
 mod driver;
 mod faults;
+mod files;
 mod job;
+mod overlays;
 mod plans;
+mod probe;
 mod repositories;
 mod restore;
 mod schedule;
 mod secrets;
 mod slots;
 mod state;
+mod test;
 
 use std::sync::Arc;
 
 pub use driver::drive_backups;
 pub use plans::BackupPlans;
-use pvc_model::backup::{Repository, Work};
+use pvc_model::backup::{Boot, Repository, Work};
 use pvc_model::command::BackupCommand;
 use pvc_model::{Name, Rejection, Vm, World};
+use pvc_proto::convert::{FieldPath, test_criteria};
+use pvc_proto::internal::v1::job::Work as JobWork;
+use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::v1;
 use pvc_proto::v1::backup_service_server::BackupService;
 pub use repositories::Repositories;
@@ -28,6 +35,7 @@ pub(super) use secrets::seal_anew;
 use tonic::{Request, Response, Status};
 
 use self::catalog::Subject;
+use super::answers::Answers;
 use super::caller::Caller;
 use super::listing::Page;
 use super::objects::{Reply, called};
@@ -98,11 +106,50 @@ impl BackupService for Backups {
             pool: optional_name("pool", "pool", &fields.pool)?,
             disk: optional_name("volume", "disk", &fields.disk)?,
             replace: fields.replace,
+            boot: if fields.instant { Boot::Instant } else { Boot::No },
             ..restore::Options::default()
         };
         let backup = subject.choose(&world, &catalog::list(&self.0, &repository).await?, &fields.backup)?;
         let plan = restore::plan(&self.0, &caller, &repository, &subject, &backup, &options).await?;
         self.0.start(request, |_| Ok(BackupCommand::Restore(Box::new(plan)).into())).await
+    }
+
+    async fn test_backup(&self, request: Request<v1::TestBackupRequest>) -> Reply<v1::Task> {
+        let (caller, world, fields) = (Caller::of(&request)?, fresh(&self.0).await?, request.get_ref());
+        let (repository, subject) =
+            (repository(&world, &fields.repository, false)?, Subject::parse(&fields.subject)?);
+        let criteria =
+            test_criteria(&FieldPath::new(&fields.subject).field("criteria"), fields.criteria.as_ref())
+                .map_err(refuse)?;
+        let pool = optional_name("pool", "pool", &fields.pool)?;
+        let backup = subject.choose(&world, &catalog::list(&self.0, &repository).await?, &fields.backup)?;
+        let plan = test::plan(&self.0, &caller, (&repository, &subject, &backup), criteria, pool).await?;
+        self.0.start(request, |_| Ok(BackupCommand::Restore(Box::new(plan)).into())).await
+    }
+
+    type BrowseBackupStream = Answers<v1::BackupDirectory>;
+
+    async fn browse_backup(
+        &self,
+        request: Request<v1::BrowseBackupRequest>,
+    ) -> Reply<Self::BrowseBackupStream> {
+        let answer = |output| if let Output::Directory(part) = output { Some(part) } else { None };
+        files::stream(&self.0, request, JobWork::Browse, answer).await.map(Response::new)
+    }
+
+    type DownloadBackupFileStream = Answers<v1::BackupFilePiece>;
+
+    async fn download_backup_file(
+        &self,
+        request: Request<v1::DownloadBackupFileRequest>,
+    ) -> Reply<Self::DownloadBackupFileStream> {
+        let answer = |output| if let Output::Content(piece) = output { Some(piece) } else { None };
+        let request = request.map(
+            |v1::DownloadBackupFileRequest { repository, subject, backup, path, file_system }| {
+                v1::BrowseBackupRequest { repository, subject, backup, path, file_system }
+            },
+        );
+        files::stream(&self.0, request, JobWork::Download, answer).await.map(Response::new)
     }
 
     async fn delete_backup(&self, request: Request<v1::DeleteBackupRequest>) -> Reply<v1::Task> {

@@ -71,7 +71,7 @@ pub(super) fn create(
     // restic trims its password files too.
     let (spec, key, subject) = (parse_spec(&name, spec)?, key.trim(), format!("repository/{name}"));
     FieldPath::new(&subject).field("key").at_most(key.len(), SECRET_BYTES_MAX, "bytes").map_err(refuse)?;
-    if spec.read_only && key.is_empty() {
+    if (spec.read_only || then == Work::Undelete) && key.is_empty() {
         return Err(refuse(
             Rejection::invalid("key-needed", subject, "an existing repository needs its key")
                 .help("--key-file FILE"),
@@ -104,7 +104,8 @@ impl RepositoryService for Repositories {
 
     async fn create_repository(&self, request: Request<v1::CreateRepositoryRequest>) -> Reply<v1::Task> {
         let command = |it: v1::CreateRepositoryRequest| {
-            create(&self.0, named(&it.name)?, it.spec.as_ref(), &it.key, it.credentials, Work::Open)
+            let then = if it.undelete { Work::Undelete } else { Work::Open };
+            create(&self.0, named(&it.name)?, it.spec.as_ref(), &it.key, it.credentials, then)
         };
         self.0.start(request, command).await
     }
@@ -186,6 +187,13 @@ impl RepositoryService for Repositories {
         let command = |it: v1::VerifyRepositoryRequest| {
             let work = Work::Verify { daily: false, repair: it.repair };
             Ok(BackupCommand::Begin { repository: named(&it.name)?, work }.into())
+        };
+        self.0.start(request, command).await
+    }
+
+    async fn undelete_repository(&self, request: Request<v1::UndeleteRepositoryRequest>) -> Reply<v1::Task> {
+        let command = |it: v1::UndeleteRepositoryRequest| {
+            Ok(BackupCommand::Begin { repository: named(&it.name)?, work: Work::Undelete }.into())
         };
         self.0.start(request, command).await
     }

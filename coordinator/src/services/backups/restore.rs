@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
-use pvc_model::backup::{BackupTask, Repository, Work};
+use pvc_model::backup::{BackupTask, Boot, Repository, Work};
 use pvc_model::command::{
     BackupCommand, BackupOutcome, RestorePlan, RestoreTarget, RestoredDisk, RestoredVm,
 };
@@ -19,6 +19,7 @@ use super::catalog::{self, Subject};
 use super::create::DESCRIPTOR;
 use super::driver::{own_caller, submit};
 use super::job::{self, Files, Job};
+use super::test;
 use crate::services::caller::Caller;
 use crate::services::shared::{Shared, name, refuse};
 use crate::services::vm::document;
@@ -34,6 +35,7 @@ pub(super) struct Options {
     pub pools: BTreeMap<Name, Name>,
     pub disk: Option<Name>,
     pub replace: bool,
+    pub boot: Boot,
 }
 
 impl Options {
@@ -51,7 +53,7 @@ impl Options {
             Some(pool) => pool.clone(),
             None => world.meant_pool(&name("pool", "pool", pool::DEFAULT)?),
         };
-        Ok(RestoredDisk { index, volume, pool, size_bytes: disk.size_bytes })
+        Ok(RestoredDisk { index, volume, pool, size_bytes: disk.size_bytes, is_overlay: false })
     }
 }
 
@@ -78,6 +80,9 @@ pub(super) async fn plan(
     if options.replace && (options.name.is_some() || !is_vm) {
         return Err(invalid("only a VM can be replaced, and only under its own name".to_owned()));
     }
+    if options.boot != Boot::No && (options.disk.is_some() || !is_vm) {
+        return Err(invalid("only a whole VM can be restored instantly".to_owned()));
+    }
     let (world, name) = (shared.core.world(), options.name.as_ref().unwrap_or(own_name).clone());
     let (target, disks) = if is_vm && options.disk.is_none() {
         let files = files(shared, repository, &backup.id).await?;
@@ -101,7 +106,15 @@ pub(super) async fn plan(
     };
     let name = if matches!(target, RestoreTarget::NewVolume { .. }) { disks[0].volume.clone() } else { name };
     let (repository, admin_only) = (repository.meta.name.clone(), backup.admin_only);
-    Ok(RestorePlan { repository, backup: backup.id.clone(), admin_only, name, target, disks })
+    Ok(RestorePlan {
+        repository,
+        backup: backup.id.clone(),
+        admin_only,
+        name,
+        target,
+        disks,
+        boot: options.boot.clone(),
+    })
 }
 
 /// The VM as the backup has it, fitted to this cluster. With the option `name`, it is a copy.
@@ -129,6 +142,9 @@ fn restored_vm(
             document::adapt_copy(shared, &at, &mut spec, &copy).map_err(refuse)?;
         }
     }
+    if let Boot::Test(_) = options.boot {
+        test::isolate(&at, &mut spec).map_err(refuse)?;
+    }
     let existing = |volume: &str| volume.parse::<Name>().ok().and_then(|name| world.volumes.get(&name));
     spec.disks.retain(|disk| !disk.cdrom || disk.volume.is_empty() || existing(&disk.volume).is_some());
     if spec.disks.iter().filter(|disk| !disk.cdrom).count() != backup.disks.len() {
@@ -140,7 +156,9 @@ fn restored_vm(
         if !(saved.1.image && existing(&disk.volume).is_some_and(|volume| volume.spec.image)) {
             let restored = options.disk(&world, saved, name("volume", "volume", &disk.volume)?)?;
             disk.pool = restored.pool.to_string();
-            disks.push(restored);
+            // QEMU does not mirror a read-only disk.
+            let is_overlay = options.boot != Boot::No && (!disk.read_only || options.boot != Boot::Instant);
+            disks.push(RestoredDisk { is_overlay, ..restored });
         }
     }
     // Its guest is back at an earlier time.
@@ -164,6 +182,9 @@ pub(super) async fn run(
     let vm = world
         .vm_by_uid(task.subject.uid())
         .ok_or_else(|| refuse(Rejection::not_found(task.subject.to_string())))?;
+    if let Some(run) = job.work.test().filter(|_| task.stage == Work::CHECK_STAGE) {
+        return test::check(shared, world, repository, vm, run).await.map(Some);
+    }
     if task.stage == Work::REPLACE_STAGE {
         let (all, files) =
             (catalog::list(shared, repository).await?, files(shared, repository, backup).await?);
@@ -201,9 +222,9 @@ async fn fetch(
     file: &TaskFile,
 ) -> Result<(), Status> {
     let volume = file.volume.as_ref().and_then(|(_, uid)| world.volumes_with_uid(*uid).next());
-    let Some(volume) =
-        volume.filter(|it| it.status.phase == VolumePhase::Creating && it.status.imported.is_none())
-    else {
+    let Some(volume) = volume.filter(|it| {
+        it.status.phase == VolumePhase::Creating && it.spec.import.is_some() && it.status.imported.is_none()
+    }) else {
         return Ok(());
     };
     let node = volume

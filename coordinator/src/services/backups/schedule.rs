@@ -1,4 +1,4 @@
-//! What the leader starts by itself: the backups of plans, that of the cluster's state, verifications and prunes.
+//! What the leader starts by itself: the backups of plans, that of the cluster's state, and the maintenance of repositories.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +42,8 @@ impl<'w> Covered<'w> {
 }
 
 pub(super) fn covered<'w>(world: &'w World, plan: &'w BackupPlan) -> impl Iterator<Item = Covered<'w>> {
-    let vms = world.vms.values().filter(|vm| plan.covers(vm)).map(|vm| Covered::Vm(vm));
+    let vms =
+        world.vms.values().filter(|vm| plan.covers(vm) && !world.is_test_vm(vm)).map(|vm| Covered::Vm(vm));
     vms.chain(world.volumes.values().filter(|it| plan.covers_volume(world, it)).map(|it| Covered::Volume(it)))
 }
 
@@ -108,12 +109,19 @@ fn due_maintenance(world: &World, repository: &Repository, now: Timestamp) -> Op
     let is_idle = tasks.peek().is_none();
     let is_maintained = tasks.any(|(_, job)| matches!(job.work, Work::Verify { .. } | Work::Prune));
     let saved = status.cluster_saved;
+    // A new file has only the bucket's retention.
+    let lock_after =
+        if status.lock_days == 0 { DAY } else { (u64::from(status.lock_days) * DAY / 2).min(7 * DAY) };
     if saved.is_none_or(|time| is_older(saved, DAY) || is_older(saved, HOUR) && has_changed(world, time)) {
         Some(Work::SaveCluster)
     } else if is_maintained {
         None
     } else if is_older(status.verified, DAY) {
         Some(Work::Verify { daily: true, repair: true })
+    } else if !repository.spec.location.starts_with('/')
+        && (status.locked.is_none() || is_older(status.locked, lock_after))
+    {
+        Some(Work::ExtendLocks)
     } else {
         is_older(status.pruned, if is_idle { DAY } else { 2 * DAY }).then_some(Work::Prune)
     }

@@ -54,5 +54,6 @@ pub(super) fn of(world: &World, plans: &[(Arc<BackupPlan>, Slots)], vm: &Vm) -> 
         backup_time: good.map(|(_, last)| wire_time(last.time)),
         repository: good.map(|(series, _)| series.repository.to_string()).unwrap_or_default(),
         failure: failure.unwrap_or_default().to_owned(),
+        test: world.restore_test(vm.uid()).map(Into::into),
     }
 }

@@ -2,17 +2,27 @@
 //!
 //! What must never happen here: a backup is approved although its disks may have changed while they were read.
 
+use std::sync::Arc;
+
 use super::record;
 use crate::backup::{BackupTask, Repository, Work};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
-use crate::command::storage::volume_checks::{refuse_busy, require_ready, require_rolled_back};
+use crate::command::storage::snapshots::running_user;
+use crate::command::storage::volume_checks::{
+    refuse_busy, require_quiet, require_ready, require_rolled_back, task_snapshot,
+};
+use crate::command::storage::{bases, worker};
 use crate::command::vm::export;
 use crate::context::Context;
 use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskFile};
+use crate::volume::Volume;
 use crate::world::World;
+
+/// A view fails if its guest writes too much meanwhile. After so many failures, the backup gets a copy.
+const VIEW_FAILURES_MAX: u32 = 2;
 
 fn check(world: &World, subject: &str, uid: Uid, repository: &Name) -> Result<(), Rejection> {
     world.get::<Repository>(repository)?.require_writable()?;
@@ -35,9 +45,29 @@ pub(super) fn of_vm(
 ) -> Result<Changes, Rejection> {
     let vm = world.vm(name)?;
     check(world, &vm.subject(), vm.uid(), repository)?;
+    let is_steady =
+        |volume: &Arc<Volume>| running_user(world, volume).is_some() || require_quiet(world, volume).is_ok();
+    if let Some(volume) = world.writable_disks(vm).find(|volume| !is_steady(volume)) {
+        refuse_busy(volume)?;
+        return Err(Rejection::precondition(
+            "vm-steady",
+            vm.subject(),
+            "it is starting, stopping or migrating",
+        )
+        .help(format!("try again; pvc vm info {name} shows its state")));
+    }
     let mut draft = Draft::new(world, format!("back up {}", vm.subject()), context);
     let work = |off_at| Work::Create { plan: plan.cloned(), off_at, summary: String::new() };
     let task = export::begin(&mut draft, vm, |files, off_at| work(off_at).kind(repository, files))?;
+    let failures =
+        world.backup_series(vm.uid()).iter().find(|it| it.is(repository, plan)).map_or(0, |it| it.attempts);
+    let copied = failures >= VIEW_FAILURES_MAX && world.repositories[repository].status.problem.is_empty();
+    for volume in draft.world.volumes_of_task(&task).cloned().collect::<Vec<_>>() {
+        worker::change(&mut draft, &volume, |volume| {
+            let own = volume.status.snapshots.iter_mut().filter(|it| it.name == task_snapshot(&task));
+            own.for_each(|it| (it.backup_to, it.copied) = (Some(repository.clone()), copied));
+        });
+    }
     record::attempt(&mut draft, vm.uid(), repository, plan, &task);
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
@@ -116,12 +146,21 @@ pub(super) fn fail(draft: &mut Draft<'_>, task: &Task, why: &str) {
 }
 
 /// The backup is listed in the repository, so a cancellation comes too late.
-pub(super) fn finish(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, id: &str, summary: &str) {
+pub(super) fn finish(
+    draft: &mut Draft<'_>,
+    task: &Task,
+    job: &BackupTask,
+    (id, missed_changes): (&str, bool),
+    summary: &str,
+) {
     let Work::Create { plan, off_at, .. } = job.work.clone() else { return };
     let kind =
         Work::Create { plan, off_at, summary: summary.to_owned() }.kind(&job.repository, job.files.clone());
     let task = Task { kind, cancel_requested: false, ..task.clone() };
     draft.put_task(task.clone());
-    record::success(draft, &task, id);
+    record::success(draft, &task, id, missed_changes);
+    for volume in export::volumes(&draft.world, &task) {
+        bases::keep(draft, &task.meta.name, &volume);
+    }
     export::clean_up(draft, &task, "");
 }

@@ -5,13 +5,19 @@ mod plan;
 mod record;
 mod repository;
 mod restore;
+mod restore_request;
 mod settings;
+mod test;
 
 pub use create::backed_up;
-pub use restore::{RestorePlan, RestoredDisk, RestoredVm, Target};
+pub use restore::RestoredVm;
+pub use restore_request::{RestorePlan, RestoredDisk, Target};
 
 use super::draft::Draft;
-use crate::backup::{BackupTask, Damage, GoodBackup, PlanSpec, RepositorySpec, Work};
+use super::storage::overlay;
+use crate::backup::{
+    BackupTask, Boot, Damage, GoodBackup, PlanSpec, RepositorySpec, RestoreTest, Verdict, Work,
+};
 use crate::bmc::Sealed;
 use crate::change::{Changes, Object};
 use crate::context::Context;
@@ -23,7 +29,7 @@ use crate::{Revision, feature};
 
 #[derive(Clone, Debug)]
 pub enum BackupCommand {
-    /// `key_saved`: the user has given the key. `then`: [`Work::Open`] or [`Work::RestoreCluster`].
+    /// `key_saved`: the user has given the key. `then`: [`Work::Open`], [`Work::Undelete`] or [`Work::RestoreCluster`].
     CreateRepository {
         name: Name,
         spec: RepositorySpec,
@@ -103,6 +109,15 @@ pub enum BackupCommand {
         task: Name,
         outcome: Outcome,
     },
+    /// Begins to copy the data of an overlay's backup.
+    Merge {
+        volume: Name,
+    },
+    /// A plan's test of this VM could not begin.
+    NoteTest {
+        vm: Uid,
+        test: RestoreTest,
+    },
     /// Forgets the backups of objects, plans and repositories that are gone.
     Sweep,
 }
@@ -128,6 +143,12 @@ pub enum Outcome {
     Failed(String),
     Stored {
         id: String,
+        summary: String,
+        missed_changes: bool,
+    },
+    Tested(Verdict, String),
+    Locked {
+        days: u32,
         summary: String,
     },
     /// `newest`: what is now the last backup of the removed one's series.
@@ -183,7 +204,7 @@ pub(super) fn decide(
         BackUpVolume { name, repository, plan } => {
             create::of_volume(world, name, repository, plan.as_ref(), context)
         }
-        Restore(plan) => restore::request(world, plan, context),
+        Restore(plan) => restore_request::request(world, plan, context),
         RestoreObject(object) => settings::restore(world, object, context),
         Opened { task, id, secrets } => {
             Ok(advance(world, task, context, |draft, _, job| repository::opened(draft, job, id, secrets)))
@@ -193,6 +214,12 @@ pub(super) fn decide(
         }
         End { task, outcome } => {
             Ok(advance(world, task, context, |draft, task, job| end(draft, task, job, outcome)))
+        }
+        Merge { volume } => overlay::merge(world, volume, context),
+        NoteTest { vm, test } => {
+            let mut draft = Draft::new(world, "record a restore test", context);
+            record::tested(&mut draft, *vm, test.clone());
+            Ok(draft.finish())
         }
         Sweep => Ok(record::sweep(world, context)),
     }
@@ -217,11 +244,20 @@ fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, outcome: &Outcome) 
     let name = &task.meta.name;
     match (&job.work, outcome) {
         (Work::Create { .. }, Outcome::Failed(why)) => create::fail(draft, task, why),
-        (Work::Restore { mode, .. }, Outcome::Failed(why)) => restore::fail(draft, task, *mode, why),
+        (Work::Restore { .. }, Outcome::Failed(why)) => restore::fail(draft, task, job, why),
         (_, Outcome::Failed(why)) => repository::end(draft, task, job, TaskState::Failed, why),
-        (Work::Restore { .. }, Outcome::Done(message)) => restore::firmware_written(draft, task, message),
+        (Work::Restore { .. }, Outcome::Done(message)) => {
+            restore::firmware_written(draft, task, job, message)
+        }
         (_, Outcome::Done(message)) => repository::end(draft, task, job, TaskState::Succeeded, message),
-        (_, Outcome::Stored { id, summary }) => create::finish(draft, task, job, id, summary),
+        (_, Outcome::Stored { id, summary, missed_changes }) => {
+            create::finish(draft, task, job, (id, *missed_changes), summary)
+        }
+        (_, Outcome::Tested(verdict, why)) => test::conclude(draft, task, job, Some(*verdict), why),
+        (_, Outcome::Locked { days, summary }) => {
+            repository::locked(draft, job, *days);
+            draft.end_task(name, TaskState::Succeeded, summary);
+        }
         (work, Outcome::Removed { object, newest }) => {
             if let (Work::Remove { backup }, Some(object)) = (work, object) {
                 record::replace_good(draft, *object, backup, newest.as_ref());
@@ -241,6 +277,10 @@ fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, outcome: &Outcome) 
 pub(super) fn step(draft: &mut Draft<'_>, task: &Task, job: &BackupTask) {
     match &job.work {
         Work::Create { off_at, .. } => create::step(draft, task, *off_at),
+        Work::Restore { boot: Boot::Test(run), .. } if task.stage >= Work::START_STAGE => {
+            test::step(draft, task, job, run)
+        }
+        Work::Restore { .. } if task.stage == Work::START_STAGE => restore::await_start(draft, task),
         Work::Restore { mode, .. } => restore::step(draft, task, job, *mode),
         _ if task.cancel_requested => repository::end(draft, task, job, TaskState::Cancelled, ""),
         _ => {}
@@ -251,6 +291,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, job: &BackupTask) {
 pub(super) fn is_cancellable(task: &Task, job: &BackupTask) -> bool {
     match job.work {
         Work::Create { .. } => task.stage <= Work::TRANSFER_STAGE,
+        Work::Restore { boot: Boot::Test(_), .. } => task.stage < Work::CLEANUP_STAGE,
         Work::Restore { .. } => task.stage < Work::FIRMWARE_STAGE,
         Work::Remove { .. } => false,
         _ => true,

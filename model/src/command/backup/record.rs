@@ -1,27 +1,41 @@
 //! Keeps the records of each object's last backups.
 
-use crate::backup::{BackupRecord, GoodBackup, Series};
+use crate::backup::{BackupRecord, GoodBackup, RestoreTest, Series};
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::Draft;
+use crate::command::storage::bases;
 use crate::context::Context;
 use crate::name::{Name, Uid};
 use crate::task::{Task, TaskState};
 use crate::world::World;
 
-fn edit(draft: &mut Draft<'_>, object: Uid, change: impl FnOnce(&mut Vec<Series>)) {
+fn edit_record(
+    draft: &mut Draft<'_>,
+    object: Uid,
+    change: impl FnOnce(&mut Vec<Series>, &mut Option<RestoreTest>),
+) {
     let key = BackupRecord::key(object);
     let old = draft.world.backup_records.get(&key).cloned();
-    let mut series = draft.world.backup_series(object).to_vec();
-    change(&mut series);
-    if series == draft.world.backup_series(object) {
+    let before = old.as_ref().map(|old| (old.series.clone(), old.test.clone())).unwrap_or_default();
+    let (mut series, mut test) = before.clone();
+    change(&mut series, &mut test);
+    if (&series, &test) == (&before.0, &before.1) {
         return;
     }
-    if series.is_empty() {
+    if series.is_empty() && test.is_none() {
         return draft.delete(Collection::BackupRecords, &key);
     }
     let mut meta = old.map_or_else(|| draft.new_meta(key), |old| old.meta.clone());
     meta.updated = draft.context.now;
-    draft.put(Object::BackupRecord(BackupRecord { meta, series }));
+    draft.put(Object::BackupRecord(BackupRecord { meta, series, test }));
+}
+
+fn edit(draft: &mut Draft<'_>, object: Uid, change: impl FnOnce(&mut Vec<Series>)) {
+    edit_record(draft, object, |series, _| change(series));
+}
+
+pub(super) fn tested(draft: &mut Draft<'_>, vm: Uid, test: RestoreTest) {
+    edit_record(draft, vm, |_, last| *last = Some(test));
 }
 
 pub(super) fn attempt(
@@ -38,7 +52,8 @@ pub(super) fn attempt(
     if let Some(last) = last.filter(|last| last.state == TaskState::Succeeded) {
         draft.delete(Collection::Tasks, &last.meta.name);
     }
-    let (good, attempts) = old.map_or((None, 0), |old| (old.good, old.attempts));
+    let (good, attempts, missed_changes) =
+        old.map_or((None, 0, false), |old| (old.good, old.attempts, old.missed_changes));
     let new = Series {
         repository: repository.clone(),
         plan: plan.cloned(),
@@ -46,6 +61,7 @@ pub(super) fn attempt(
         attempted: draft.context.now,
         attempts: attempts.saturating_add(1),
         task: task.clone(),
+        missed_changes,
     };
     edit(draft, object, |series| {
         series.retain(|it| !it.is(repository, plan));
@@ -53,10 +69,11 @@ pub(super) fn attempt(
     });
 }
 
-pub(super) fn success(draft: &mut Draft<'_>, task: &Task, id: &str) {
+pub(super) fn success(draft: &mut Draft<'_>, task: &Task, id: &str, missed_changes: bool) {
     edit(draft, task.subject.uid(), |series| {
         for own in series.iter_mut().filter(|it| it.task == task.meta.name) {
             (own.good, own.attempts) = (Some(GoodBackup { id: id.to_owned(), time: task.started }), 0);
+            own.missed_changes = missed_changes;
         }
     });
 }
@@ -85,9 +102,15 @@ pub(super) fn sweep(world: &World, context: &mut Context) -> Changes {
             let is_newest = newest.is_some() && time(it) == newest;
             exists && world.repositories.contains_key(&it.repository) && (has_plan || is_newest)
         };
-        if !world.backup_series(object).iter().all(stays) {
-            edit(&mut draft, object, |series| series.retain(stays));
+        let is_stale = |test: &RestoreTest| !exists || !world.repositories.contains_key(&test.repository);
+        if !world.backup_series(object).iter().all(stays) || world.restore_test(object).is_some_and(is_stale)
+        {
+            edit_record(&mut draft, object, |series, test| {
+                series.retain(stays);
+                test.take_if(|test| is_stale(test));
+            });
         }
     }
+    bases::sweep(&mut draft);
     draft.finish()
 }

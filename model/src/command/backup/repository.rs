@@ -9,6 +9,7 @@ use crate::backup::{
 use crate::bmc::Sealed;
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::{Draft, check_revision};
+use crate::command::storage::volume_checks::refuse_overlay;
 use crate::context::Context;
 use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
@@ -105,6 +106,7 @@ pub(super) fn delete(
     let old = world.get::<Repository>(name)?;
     check_revision(&old.subject(), expected, old.meta.revision)?;
     refuse_used(world, old, |_| true)?;
+    refuse_read(world, old, |_| true)?;
     let mut draft = Draft::new(world, format!("remove {}", old.subject()), context);
     draft.delete(Collection::Repositories, name);
     Ok(draft.finish())
@@ -124,6 +126,16 @@ fn refuse_used(world: &World, repository: &Repository, counts: fn(bool) -> bool)
         .help(format!("pvc backup plan remove {}", plan.meta.name)));
     }
     refuse_task(world, repository, |_| true)
+}
+
+/// Refuses while a volume reads from such a backup.
+fn refuse_read(
+    world: &World,
+    repository: &Repository,
+    is_meant: impl Fn(&str) -> bool,
+) -> Result<(), Rejection> {
+    let mut overlays = world.overlays().filter(|(_, it)| it.repository == repository.meta.name);
+    overlays.find(|(_, it)| is_meant(&it.backup)).map_or(Ok(()), |(volume, _)| refuse_overlay(volume))
 }
 
 fn refuse_task(
@@ -175,6 +187,9 @@ pub(super) fn begin(
     if !matches!(work, Work::Verify { repair: false, .. } | Work::RestoreCluster { .. }) {
         repository.require_writable()?;
     }
+    if let Work::Remove { backup } = work {
+        refuse_read(world, repository, |read| read == backup)?;
+    }
     refuse_task(world, repository, |other| match (work, other) {
         (Work::Remove { backup }, Work::Restore { backup: used, .. } | Work::Remove { backup: used }) => {
             backup == used
@@ -186,6 +201,7 @@ pub(super) fn begin(
     edit(&mut draft, name, |it| match work {
         Work::Verify { .. } => it.status.verified = now,
         Work::Prune => it.status.pruned = now,
+        Work::ExtendLocks => it.status.locked = now,
         Work::SaveCluster => it.status.cluster_saved = now,
         _ => {}
     });
@@ -208,6 +224,10 @@ pub(super) fn removed(draft: &mut Draft<'_>, job: &BackupTask) {
     if let Work::Remove { backup } = &job.work {
         edit(draft, &job.repository, |it| it.status.damage.backups.retain(|(id, _)| id != backup));
     }
+}
+
+pub(super) fn locked(draft: &mut Draft<'_>, job: &BackupTask, days: u32) {
+    edit(draft, &job.repository, |it| it.status.lock_days = days);
 }
 
 pub(super) fn verified(draft: &mut Draft<'_>, job: &BackupTask, stored_bytes: u64, damage: &Damage) {

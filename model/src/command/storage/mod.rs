@@ -1,9 +1,11 @@
 //! Decisions about pools, volumes and snapshots.
 
+pub(super) mod bases;
 pub(super) mod ceph;
 pub(super) mod disk_copies;
 pub(super) mod disk_move;
 pub(super) mod osd_replace;
+pub(super) mod overlay;
 pub(super) mod pool;
 pub(super) mod replacement;
 pub(super) mod snapshot_names;

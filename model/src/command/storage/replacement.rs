@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::volume::{make, to_be_deleted};
+use super::volume_checks::refuse_pending_clone;
 use super::worker::give_worker;
 use crate::command::draft::Draft;
 use crate::name::Name;
@@ -10,6 +11,9 @@ use crate::rejection::Rejection;
 use crate::vm::Vm;
 use crate::volume::{Volume, VolumePhase, VolumeSpec};
 use crate::world::World;
+
+/// The names of the old disks of an instant restore begin with this.
+pub(in crate::command) const REPLACED: &str = "replaced-";
 
 pub(super) fn copy_name(task: &Name) -> Name {
     format!("moving-{task}").parse().expect("a task's name is short")
@@ -66,7 +70,9 @@ pub(super) fn exchange(volume: &Volume, copy: Volume) -> (Volume, Volume) {
     moved.status.size_bytes = copy.status.size_bytes;
     moved.status.task = None;
     moved.status.reason.clear();
+    moved.status.backup_bases.clear();
     let mut left = copy;
+    left.status.overlay = moved.status.overlay.take();
     left.meta.uid = volume.meta.uid;
     left.spec = VolumeSpec { clone_of: None, ..volume.spec.clone() };
     left.status.size_bytes = volume.status.size_bytes;
@@ -86,6 +92,18 @@ pub(super) fn set_pool_of_disks(draft: &mut Draft<'_>, volume: &Name, pool: &Nam
 
 /// Deletes a copy or old data, with the firmware state beside it.
 pub(in crate::command) fn delete(draft: &mut Draft<'_>, old: Volume) {
+    let replaced = old.status.overlay.as_ref().and_then(|overlay| overlay.replaced);
+    let replaced = replaced.and_then(|uid| draft.world.volumes_with_uid(uid).next().cloned());
+    // A user may have taken it over.
+    let is_left = |it: &Arc<Volume>| {
+        it.meta.name.as_str().starts_with(REPLACED)
+            && it.status.task.is_none()
+            && draft.world.volume_user(&it.meta.name).is_none()
+            && refuse_pending_clone(&draft.world, it).is_ok()
+    };
+    if let Some(replaced) = replaced.filter(is_left) {
+        delete(draft, Volume::clone(&replaced));
+    }
     let mut volume = to_be_deleted(&draft.world, &old);
     volume.status.firmware_of = old.status.firmware_of;
     volume.status.task = None;

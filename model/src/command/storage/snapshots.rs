@@ -207,6 +207,7 @@ fn asked(
             let phase = RollBackPhase::Asked;
             volume.status.roll_back =
                 Some(Box::new(RollBack { snapshot: snapshot.clone(), id, state_of, phase }));
+            super::bases::void(&mut volume);
         }
         (Act::Delete | Act::RollBack, _) => return Err(snapshot_not_found(old, snapshot)),
     }
@@ -237,7 +238,7 @@ pub(in crate::command) fn refuse_cloned(
 }
 
 /// The VM whose guest runs with this volume as a disk, if the guest's host can copy the disk meanwhile.
-pub(super) fn running_user<'w>(world: &'w World, volume: &Volume) -> Option<&'w Arc<Vm>> {
+pub(in crate::command) fn running_user<'w>(world: &'w World, volume: &Volume) -> Option<&'w Arc<Vm>> {
     let mut users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
     let vm = users.next().filter(|_| users.next().is_none() && world.level() >= feature::IMAGES)?;
     let runs = vm.current_observation().is_some_and(|seen| seen.phase == ObservedPhase::Running);

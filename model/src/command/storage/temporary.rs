@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::snapshots::{Act, Request, request_all};
-use super::volume_checks::{require_quiet, task_snapshot};
+use super::volume_checks::{is_of_task, require_quiet, task_snapshot};
 use super::worker;
 use crate::command::draft::Draft;
 use crate::name::Name;
@@ -19,7 +19,12 @@ pub(in crate::command) fn take(
     vm: &Vm,
     volumes: &[&Arc<Volume>],
 ) -> Result<Option<Name>, Rejection> {
-    if volumes.iter().all(|volume| require_quiet(&draft.world, volume).is_ok()) {
+    let world = &draft.world;
+    // It becomes the base of the next backup.
+    let is_base = world.tasks.get(task).is_some_and(|task| task.kind.backup().is_some())
+        && !volumes.is_empty()
+        && volumes.iter().all(|volume| world.keeps_bases(&volume.spec.pool));
+    if !is_base && volumes.iter().all(|volume| require_quiet(world, volume).is_ok()) {
         return Ok(None);
     }
     let snapshot = task_snapshot(task);
@@ -40,10 +45,10 @@ pub(in crate::command) fn release(draft: &mut Draft<'_>, task: &Name, volume: &V
     });
 }
 
-/// Whether the snapshot still exists, and a node can delete it now.
+/// Whether the snapshot, or the base that it replaces, still exists, and a node can delete it now.
 pub(in crate::command) fn is_being_deleted(world: &World, task: &Name, volume: &Volume) -> bool {
     let worker = volume.status.worker.as_ref().and_then(|worker| world.nodes.get(worker));
-    find(volume, task).is_some()
+    (find(volume, task).is_some() || volume.status.snapshots.iter().any(|it| it.deleting && is_of_task(it)))
         && volume.status.reason.is_empty()
         && worker.is_some_and(|worker| worker.is_reachable())
 }

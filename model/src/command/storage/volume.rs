@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::volume_checks::{
     check_pool, check_size, clone_of_snapshot, holder, is_moving, refuse_busy, refuse_image,
-    refuse_pending_clone, refuse_taken, require_quiet, require_ready, require_rolled_back,
+    refuse_pending_clone, refuse_taken, refuse_task, require_quiet, require_ready, require_rolled_back,
     snapshot_not_found,
 };
 use super::worker::give_worker;
@@ -111,6 +111,8 @@ pub(in crate::command) fn make(
             firmware_of: BTreeSet::new(),
             imported: None,
             roll_back: None,
+            backup_bases: Vec::new(),
+            overlay: None,
         },
     };
     give_worker(&draft.world, &mut volume);
@@ -224,7 +226,7 @@ pub(in crate::command) fn delete(
             .help(format!("pvc vm remove {user} removes the VM with its volumes")));
     }
     refuse_pending_clone(world, old)?;
-    refuse_busy(old)?;
+    refuse_task(old)?;
     let volume = to_be_deleted(world, old);
     Ok(with_work(world, volume, format!("delete {subject}"), TaskKind::VolumeDelete, context))
 }

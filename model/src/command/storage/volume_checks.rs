@@ -98,6 +98,10 @@ pub fn task_snapshot(task: &Name) -> Name {
     format!("{TASK_SNAPSHOT}{task}").parse().expect("a task's name is short")
 }
 
+pub(super) fn is_of_task(snapshot: &VolumeSnapshot) -> bool {
+    snapshot.name.as_str().starts_with(TASK_SNAPSHOT)
+}
+
 /// The running task that has taken this snapshot for itself.
 pub(in crate::command) fn task_of_snapshot(world: &World, snapshot: &Name) -> Option<Name> {
     let task: Name = snapshot.as_str().strip_prefix(TASK_SNAPSHOT)?.parse().ok()?;
@@ -148,6 +152,18 @@ pub(in crate::command) fn require_ready(volume: &Volume) -> Result<(), Rejection
 }
 
 pub(in crate::command) fn refuse_busy(volume: &Volume) -> Result<(), Rejection> {
+    refuse_overlay(volume).and(refuse_task(volume))
+}
+
+/// Its content in the pool is not the disk's.
+pub(in crate::command) fn refuse_overlay(volume: &Volume) -> Result<(), Rejection> {
+    let Some(overlay) = &volume.status.overlay else { return Ok(()) };
+    let detail = format!("it still reads from backup {}", crate::backup::short(&overlay.backup));
+    Err(Rejection::precondition("volume-restored", volume.subject(), detail)
+        .help("wait until its data is copied: pvc task list"))
+}
+
+pub(in crate::command) fn refuse_task(volume: &Volume) -> Result<(), Rejection> {
     let Some(task) = &volume.status.task else {
         return Ok(());
     };
@@ -174,8 +190,9 @@ pub(in crate::command) fn refuse_image(volume: &Volume) -> Result<(), Rejection>
         .help(format!("make a copy of it: pvc storage volume clone {name} NEW-VOLUME")))
 }
 
-/// Refuses unless it is proven that no VM writes to the volume.
+/// Refuses unless the volume can be read in its pool, and it is proven that no VM writes to it.
 pub fn require_quiet(world: &World, volume: &Volume) -> Result<(), Rejection> {
+    refuse_overlay(volume)?;
     if volume.spec.image { Ok(()) } else { require_users_off(world, volume) }
 }
 

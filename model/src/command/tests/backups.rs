@@ -1,7 +1,7 @@
 //! When a backup may be listed, and that a restore keeps the old disks until the new ones are complete.
 
 use super::saved_vms::{MIB, begin, settle, with_vm};
-use crate::backup::{RepositorySpec, Work};
+use crate::backup::{Boot, RepositorySpec, Work};
 use crate::bmc::Sealed;
 use crate::command::Command::*;
 use crate::command::{
@@ -12,11 +12,11 @@ use crate::testing::{Cluster, name};
 use crate::volume::VolumePhase;
 use crate::{Command, Name};
 
-fn end(task: &Name, outcome: BackupOutcome) -> Command {
+pub(super) fn end(task: &Name, outcome: BackupOutcome) -> Command {
     BackupCommand::End { task: task.clone(), outcome }.into()
 }
 
-fn with_repository() -> Cluster {
+pub(super) fn with_repository() -> Cluster {
     let (mut c, secrets) = (with_vm(), Sealed::default);
     let spec = RepositorySpec { location: "/mnt/vault".into(), ..RepositorySpec::default() };
     let create = BackupCommand::CreateRepository {
@@ -33,7 +33,7 @@ fn with_repository() -> Cluster {
     c
 }
 
-fn back_up() -> Command {
+pub(super) fn back_up() -> Command {
     BackupCommand::BackUpVm { name: name("a"), repository: name("vault"), plan: None }.into()
 }
 
@@ -67,7 +67,10 @@ fn every_end_of_a_backup_deletes_its_snapshot() {
         assert_eq!(c.rule(back_up()), "one-backup");
         assert!(c.world.volumes.values().all(|it| it.status.snapshots.len() == 1));
         c.ok(match wanted {
-            Succeeded => end(&task, BackupOutcome::Stored { id: "cd".into(), summary: String::new() }),
+            Succeeded => end(
+                &task,
+                BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes: false },
+            ),
             Failed => end(&task, BackupOutcome::Failed("full".into())),
             _ => CancelTask { name: task.clone() },
         });
@@ -95,7 +98,9 @@ fn a_disk_is_replaced_only_by_a_complete_one() {
                 volume: name("data"),
                 pool: old.spec.pool.clone(),
                 size_bytes: MIB,
+                is_overlay: false,
             }],
+            boot: Boot::No,
         };
         let task = begin(&mut c, BackupCommand::Restore(Box::new(plan)).into());
         assert!(c.run(StartVm { name: name("a"), node: None }).is_err());

@@ -3,7 +3,7 @@
 use crate::command::draft::Draft;
 use crate::command::storage::snapshots::refuse_copied_disks;
 use crate::command::storage::volume;
-use crate::command::storage::volume_checks::check_cache;
+use crate::command::storage::volume_checks::{check_cache, refuse_overlay};
 use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::vm::{Disk, Power, Vm};
@@ -35,6 +35,9 @@ pub(in crate::command) fn check(world: &World, vm: &Vm, disk: &Disk) -> Result<(
         let detail = format!("volume {} is an image, to which VMs do not write", disk.volume);
         return Err(Rejection::precondition("image-unchanged", subject, detail)
             .help(format!("--image {} gives the VM a copy of it", disk.volume)));
+    }
+    if volume.status.made_with != Some(vm.uid()) || disk.cdrom {
+        refuse_overlay(volume)?;
     }
     if vm.leaving_disks.iter().any(|leaving| leaving.volume == disk.volume) {
         let detail = format!("volume {} is still being removed from its running guest", disk.volume);

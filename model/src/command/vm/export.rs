@@ -231,7 +231,7 @@ pub(in crate::command) fn clean_up(draft: &mut Draft<'_>, task: &Task, failure: 
 }
 
 /// The exported volumes that still exist, whatever their names are now.
-fn volumes(world: &World, task: &Task) -> Vec<Arc<Volume>> {
+pub(in crate::command) fn volumes(world: &World, task: &Task) -> Vec<Arc<Volume>> {
     let uids = task.kind.files().iter().filter_map(|file| Some(file.volume.as_ref()?.1));
     uids.flat_map(|uid| world.volumes_with_uid(uid))
         .filter(|volume| volume.status.phase == VolumePhase::Ready)

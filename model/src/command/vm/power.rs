@@ -5,6 +5,7 @@ use super::disks::refuse_shared_volumes;
 use crate::change::{Changes, Collection, Object};
 use crate::cluster::Admission;
 use crate::command::draft::Draft;
+use crate::command::storage::overlay;
 use crate::command::storage::snapshots::refuse_copied_disks;
 use crate::context::Context;
 use crate::cpu;
@@ -36,7 +37,10 @@ pub(in crate::command) fn start(
         return Err(Rejection::precondition("vm-must-be-off", old.subject(), detail)
             .help(format!("pvc vm info {name}, or pvc vm restart {name}")));
     }
-    run_task(world, started(world, old, node)?, TaskKind::VmStart, "start", context)
+    let mut draft = Draft::new(world, format!("start {}", old.subject()), context);
+    overlay::yield_to_start(&mut draft, old);
+    let vm = started(&draft.world, old, node)?;
+    Ok(with_task(draft, vm, TaskKind::VmStart))
 }
 
 /// The VM with the order to start.
@@ -230,15 +234,18 @@ fn refuse_moving(vm: &Vm) -> Result<(), Rejection> {
     if vm.migration.is_some() { refuse_busy(vm) } else { Ok(()) }
 }
 
-/// Stores the VM with its new task. The new task replaces a task that the VM already has.
 fn run_task(
     world: &World,
-    mut vm: Vm,
+    vm: Vm,
     kind: TaskKind,
     verb: &str,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    let mut draft = Draft::new(world, format!("{verb} {}", vm.subject()), context);
+    Ok(with_task(Draft::new(world, format!("{verb} {}", vm.subject()), context), vm, kind))
+}
+
+/// Stores the VM with its new task. The new task replaces a task that the VM already has.
+fn with_task(mut draft: Draft<'_>, mut vm: Vm, kind: TaskKind) -> Changes {
     let subject = Subject::Vm { uid: vm.uid(), name: vm.meta.name.clone() };
     let task = draft.start_task(kind, subject);
     if let Some(superseded) = vm.task.take() {
@@ -246,7 +253,7 @@ fn run_task(
     }
     vm.task = Some(task.clone());
     draft.put_vm(vm);
-    Ok(draft.finish_replying(Collection::Tasks, &task))
+    draft.finish_replying(Collection::Tasks, &task)
 }
 
 fn supersede(draft: &mut Draft<'_>, old: &Name, by: &Name) {

@@ -61,13 +61,13 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
 }
 
 /// The state of the guest's start at the present boot generation.
-enum Boot {
+pub(in crate::command) enum Boot {
     Running,
     Failed(String),
     Waiting(String),
 }
 
-fn boot(draft: &Draft<'_>, vm: &Vm) -> Boot {
+pub(in crate::command) fn boot(draft: &Draft<'_>, vm: &Vm) -> Boot {
     if let Some(seen) = vm.current_observation().filter(|o| o.boot_generation >= vm.boot_generation) {
         match seen.phase {
             ObservedPhase::Running => return Boot::Running,
@@ -84,7 +84,7 @@ fn boot(draft: &Draft<'_>, vm: &Vm) -> Boot {
     Boot::Waiting(if worth_telling { reason } else { String::new() })
 }
 
-fn start(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
+pub(in crate::command) fn start(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     let name = &task.meta.name;
     if task.cancel_requested {
         let mut vm = vm.clone();

@@ -17,7 +17,9 @@ use crate::world::World;
 
 /// Refuses all commands about such a VM.
 pub(in crate::command) fn refuse(world: &World, name: &Name) -> Result<(), Rejection> {
-    let Some(vm) = world.vms.get(name).filter(|vm| vm.desired != Power::On) else { return Ok(()) };
+    let Some(vm) = world.vms.get(name).filter(|vm| vm.desired != Power::On || world.is_test_vm(vm)) else {
+        return Ok(());
+    };
     match vm.task.as_ref().and_then(|task| world.tasks.get(task)).map(|task| &task.kind) {
         Some(TaskKind::VmClone { .. } | TaskKind::VmImport { .. } | TaskKind::Backup(_)) => {
             define::refuse_busy(vm)
@@ -57,10 +59,9 @@ pub(in crate::command) fn is_undone(world: &World, vm: &Vm) -> bool {
     vm.volume_names().any(is_deleted)
 }
 
-/// Deletes the volumes and then the VM, and ends the task. Meanwhile, its message keeps the failure, which is empty after a
-/// cancellation. `waits`: something else of the task is still being deleted.
-pub(in crate::command) fn undo(draft: &mut Draft<'_>, task: &Task, vm: &Vm, failure: &str, waits: bool) {
-    let (name, volumes) = (&task.meta.name, volumes(&draft.world, task, vm));
+/// Deletes the volumes and then the VM. False: this needs another step. `waits`: something else of the task is still being deleted.
+pub(in crate::command) fn remove(draft: &mut Draft<'_>, task: &Task, vm: &Vm, waits: bool) -> bool {
+    let volumes = volumes(&draft.world, task, vm);
     for volume in volumes.iter().filter(|volume| volume.status.phase != VolumePhase::Deleting) {
         let mut deleted = to_be_deleted(&draft.world, volume);
         let has_firmware =
@@ -70,7 +71,13 @@ pub(in crate::command) fn undo(draft: &mut Draft<'_>, task: &Task, vm: &Vm, fail
         }
         worker::change(draft, volume, |volume| *volume = deleted);
     }
-    if !volumes.is_empty() || waits || !delete_vm(draft, vm) {
+    volumes.is_empty() && !waits && delete_vm(draft, vm)
+}
+
+/// Removes the VM, and ends the task. Meanwhile, its message keeps the failure, which is empty after a cancellation.
+pub(in crate::command) fn undo(draft: &mut Draft<'_>, task: &Task, vm: &Vm, failure: &str, waits: bool) {
+    let name = &task.meta.name;
+    if !remove(draft, task, vm, waits) {
         return draft.set_stage(name, task.stage, failure);
     }
     match failure {

@@ -22,7 +22,7 @@ use virt::sys;
 
 use super::connection::Connection;
 use super::threads::{CallError, Terms, Threads};
-use super::{find, jobs, memory, size};
+use super::{find, jobs, memory, size, view};
 use crate::hypervisor::{DiskCopy, HypervisorError, xml};
 use crate::storage::Work;
 
@@ -99,6 +99,7 @@ enum Progress {
 
 fn begin(domain: &Domain, uid: Uid, copies: &[DiskCopy], memory: Option<&Path>) -> Result<(), CallError> {
     clear(domain)?;
+    view::close(domain, None)?;
     let document = domain.get_xml_desc(0)?;
     let described = xml::backup(&document, copies).map_err(|source| HypervisorError::Render { uid, source });
     let backup = CString::new(described.map_err(CallError::Said)?).unwrap_or_default();

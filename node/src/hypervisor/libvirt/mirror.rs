@@ -39,6 +39,7 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
             return Err(refused("QEMU did not finish the copy; the storage pool may be full"));
         }
         (DiskMovePhase::Copying, Some((target, MirrorJob::None))) => {
+            super::view::close(domain, None)?;
             set_mark(domain, mirror, "")?;
             start(domain, uid, &target, mirror)?;
             return Ok(MirrorProgress::Percent(0));

@@ -20,9 +20,12 @@ mod memory;
 mod migrate;
 mod mirror;
 mod nics;
+mod qmp;
 mod screen;
 mod size;
 mod threads;
+mod view;
+mod views;
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -32,10 +35,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use pvc_model::Uid;
 use pvc_model::vm::Mac;
+use pvc_model::{Name, Uid};
 use tokio::net::UnixStream;
 use tokio::sync::{RwLock, watch};
+use tokio::time::timeout;
 use virt::domain::Domain;
 use virt::error::ErrorNumber;
 use virt::secret::Secret;
@@ -48,7 +52,7 @@ use self::threads::{CallError, Terms, Threads};
 use super::{
     Console, DiskCopy, DiskMirror, Ending, Guest, GuestNic, GuestSpec, GuestState, HostFacts, Hypervisor,
     HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress, MigrationReport,
-    MirrorProgress, NicPort, ResolvedDisk, Stamp, xml,
+    MirrorProgress, NicPort, ResolvedDisk, Stamp, Views, xml,
 };
 use crate::storage::{DiskSource, Work};
 
@@ -56,6 +60,8 @@ use crate::storage::{DiskSource, Work};
 const AGENT_SECONDS: i32 = 5;
 /// A migration that is still there after this many checks hangs in its cancellation.
 const CANCEL_LOOKS: usize = 10;
+/// Opening or closing a view takes less.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const CANCEL_LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The address of libvirt, and the deadlines for its calls.
@@ -93,6 +99,8 @@ pub struct Libvirt {
     locks: Mutex<HashMap<Uid, Arc<RwLock<()>>>>,
     /// Copies of disks that an earlier daemon has begun were looked for.
     cleared: AtomicBool,
+    /// The views that guests may have.
+    views: Arc<Mutex<HashSet<(Uid, Name)>>>,
     /// The CPU models that QEMU has called usable.
     cpu_models: Mutex<Vec<String>>,
 }
@@ -108,6 +116,7 @@ impl Libvirt {
             threads,
             starting: Arc::default(),
             locks: Mutex::default(),
+            views: Arc::default(),
             cpu_models: Mutex::default(),
             cleared: AtomicBool::new(false),
         }
@@ -152,7 +161,7 @@ impl Libvirt {
     where
         F: FnOnce(&Domain) -> Result<(), CallError> + Send + 'static,
     {
-        let Ok(not_copied) = self.lock_of(uid).try_read_owned() else {
+        let Ok(not_copied) = timeout(LOCK_TIMEOUT, self.lock_of(uid).read_owned()).await else {
             let detail = "they are being copied to a snapshot".to_owned();
             return Err(HypervisorError::Refused { request, detail });
         };
@@ -218,7 +227,13 @@ impl Hypervisor for Libvirt {
         let seen = self.ask("list its guests", |c| listing::list(c)).await?;
         if !self.cleared.swap(true, Ordering::AcqRel) {
             let terms = Terms { suspects: false, ..self.terms(self.config.long_deadline, true) };
-            if let Err(error) = self.threads.run("end old copies", terms, |c| backup::clear_all(c)).await {
+            let views = self.views.clone();
+            let look = move |c: &Arc<Connection>| {
+                let found = view::all(c)?;
+                views.lock().extend(found);
+                backup::clear_all(c)
+            };
+            if let Err(error) = self.threads.run("end old copies", terms, look).await {
                 tracing::warn!(%error, "could not look for copies of disks that an earlier daemon has begun");
             }
         }
@@ -351,6 +366,7 @@ impl Hypervisor for Libvirt {
             let Some(disk) = found.map(|live| live.target) else { return Ok(()) };
             // QEMU would also cut off a disk that is larger, with its data.
             if domain.get_block_info(&disk, 0)?.capacity < size_bytes {
+                view::close(domain, None)?;
                 domain.block_resize(&disk, size_bytes, sys::VIR_DOMAIN_BLOCK_RESIZE_BYTES)?;
             }
             Ok(())
@@ -370,7 +386,8 @@ impl Hypervisor for Libvirt {
 
     async fn detach_disk(&self, uid: Uid, disk: &DiskSource) -> Result<(), HypervisorError> {
         let disk = disk.clone();
-        let detach = move |domain: &Domain| disks::detach(domain, uid, &disk);
+        let detach =
+            move |domain: &Domain| view::close(domain, None).and_then(|()| disks::detach(domain, uid, &disk));
         self.change_disks("detach a disk", uid, detach).await
     }
 
@@ -419,6 +436,10 @@ impl Hypervisor for Libvirt {
 
     async fn release(&self, uid: Uid) -> Result<(), HypervisorError> {
         self.change_guest("release the guest", uid, backup::release).await
+    }
+
+    fn views(&self) -> Option<&dyn Views> {
+        Some(self)
     }
 
     async fn know_secret(&self, id: Uid, user: &str, secret: &[u8]) -> Result<(), HypervisorError> {
@@ -480,10 +501,14 @@ impl Hypervisor for Libvirt {
     }
 
     async fn migrate(&self, uid: Uid, order: &MigrationOrder) -> Result<MigrationReport, MigrateError> {
-        let Ok(_not_copied) = self.lock_of(uid).try_read_owned() else {
+        let Ok(_not_copied) = timeout(LOCK_TIMEOUT, self.lock_of(uid).read_owned()).await else {
             let detail = "its disks are being copied to a snapshot".to_owned();
             return Err(MigrateError::Failed { detail });
         };
+        match self.change_guest(qmp::REQUEST, uid, |domain| view::close(domain, None)).await {
+            Ok(()) | Err(HypervisorError::NoSuchGuest { .. }) => {}
+            Err(error) => return Err(MigrateError::Failed { detail: error.to_string() }),
+        }
         migrate::send(&self.config.uri, &self.notices, uid, order, self.config.long_deadline).await
     }
 

@@ -64,6 +64,7 @@ mod tests {
             limits: Default::default(),
             cache: Default::default(),
             serial: String::new(),
+            backing: None,
             pci_address: None,
         };
         GuestSpec {

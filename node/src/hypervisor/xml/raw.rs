@@ -130,7 +130,7 @@ fn disks(guest: &GuestSpec, devices: &mut Element) -> Result<(), RenderError> {
         let volume = disk.find("source").and_then(|s| s.attribute("volume")).unwrap_or("").to_owned();
         let resolved = guest.disks.iter().find(|d| d.volume == *volume.as_str());
         let resolved = resolved.ok_or(RenderError::UnknownVolume { volume })?;
-        typed::locate(disk, &resolved.source);
+        typed::locate_resolved(disk, resolved);
         if disk.find("target").is_some_and(|target| target.attribute("bus") == Some("virtio")) {
             pci::pin(disk, resolved.pci_address);
         }

@@ -181,7 +181,7 @@ pub(super) fn console() -> Element {
 pub(super) fn disk(resolved: &ResolvedDisk, target: &str, io_thread: bool) -> Element {
     let device = if resolved.cdrom { "cdrom" } else { "disk" };
     let mut disk = Element::new("disk").with("device", device);
-    locate(&mut disk, &resolved.source);
+    locate_resolved(&mut disk, resolved);
     disk = disk.child(Element::new("target").with("dev", target).with("bus", bus_name(resolved.bus)));
     if resolved.read_only || resolved.cdrom {
         disk = disk.child(Element::new("readonly"));
@@ -216,6 +216,22 @@ pub(super) fn disk(resolved: &ResolvedDisk, target: &str, io_thread: bool) -> El
         return disk;
     }
     disk.child(limits.into_iter().fold(Element::new("iotune"), Element::child))
+}
+
+pub(super) fn locate_resolved(disk: &mut Element, resolved: &ResolvedDisk) {
+    locate(disk, &resolved.source);
+    let Some(backing) = &resolved.backing else { return };
+    // While the backup can't be read, the guest is paused.
+    for (key, value) in [("type", "qcow2"), ("error_policy", "stop"), ("rerror_policy", "stop")] {
+        disk.find_or_add("driver").set(key, value);
+    }
+    let host =
+        Element::new("host").with("transport", "unix").with("socket", backing.socket.to_string_lossy());
+    let source = Element::new("source").with("protocol", "nbd").with("name", &*backing.export).child(host);
+    let store = Element::new("backingStore")
+        .with("type", "network")
+        .child(Element::new("format").with("type", "raw"));
+    disk.replace(store.child(source).child(Element::new("backingStore")));
 }
 
 /// Sets the location of the image in a disk element.

@@ -26,12 +26,17 @@ const USAGE_LAG: Duration = Duration::from_secs(15);
 impl RbdStorage {
     /// Includes what a clone shares with its parent.
     pub(super) async fn allocation(&self, image: &str, size: u64) -> Result<Allocation, StorageError> {
+        self.difference(&[image], size).await
+    }
+
+    /// Discarded extents are listed too.
+    pub(super) async fn difference(&self, arguments: &[&str], size: u64) -> Result<Allocation, StorageError> {
         #[derive(Deserialize)]
         struct Extent {
             offset: u64,
             length: u64,
         }
-        let cmd = self.program("rbd").args(["--format", "json", "diff", "--whole-object", image]);
+        let cmd = self.program("rbd").args(["--format", "json", "diff", "--whole-object"]).args(arguments);
         let listed =
             Allocation::listed_in_json(cmd, size, |found: Extent| Some((found.offset, found.length)));
         listed.await.map_err(|error| self.failed("list the extents of", &error))
@@ -43,13 +48,17 @@ impl RbdStorage {
         Ok(Source::new(device, Some(allocation)))
     }
 
-    async fn device(&self, image: &str, options: &[&str]) -> Result<Device, StorageError> {
+    pub(super) fn qemu_name(&self, image: &str) -> String {
         let (config, keyring) = (self.places.config(), self.places.keyring(CLIENT));
         let [user, config, keyring] =
             [self.access.user.as_str().into(), config.to_string_lossy(), keyring.to_string_lossy()]
                 .map(|text| text.replace(':', "\\:"));
+        format!("rbd:{image}:id={user}:conf={config}:keyring={keyring}")
+    }
+
+    async fn device(&self, image: &str, options: &[&str]) -> Result<Device, StorageError> {
         let cmd = Cmd::new("qemu-nbd").args(["--format=raw", "--cache=none"]).args(options);
-        let cmd = cmd.arg(format!("rbd:{image}:id={user}:conf={config}:keyring={keyring}"));
+        let cmd = cmd.arg(self.qemu_name(image));
         let pool = self.clone();
         let fail = move |source: io::Error| match source.raw_os_error() {
             Some(libc::EIO | libc::EINVAL | libc::ENOSPC | libc::EPERM) => {

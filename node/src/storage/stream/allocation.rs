@@ -1,4 +1,4 @@
-//! Which parts of a volume may hold data: a bitmap of at most 2 MiB, however large and fragmented the volume is.
+//! Which parts of a volume may hold data, or have changed: a bitmap of at most 2 MiB, however large and fragmented the volume is.
 
 use std::io;
 use std::ops::Range;
@@ -62,6 +62,21 @@ impl Allocation {
             Ok(extent(serde_json::from_slice(&record[start..])?))
         };
         Allocation::listed_by(cmd, size, b'}', parse).await
+    }
+
+    /// The same for `qemu-img map --output=json`.
+    pub async fn mapped_by(cmd: Cmd, size: u64) -> Result<Self, CmdError> {
+        #[derive(serde::Deserialize)]
+        struct Extent {
+            start: u64,
+            length: u64,
+            zero: bool,
+        }
+        Allocation::listed_in_json(cmd, size, |it: Extent| (!it.zero).then_some((it.start, it.length))).await
+    }
+
+    pub fn size(&self) -> u64 {
+        self.size
     }
 
     pub fn mark(&mut self, offset: u64, length: u64) {

@@ -65,6 +65,12 @@ impl Device {
         Ok(Device { backend: Backend::Nbd(nbd), size, fail })
     }
 
+    /// An export of a server that runs already.
+    pub async fn exported(socket: &Path, export: &str, fail: Fail) -> Result<Self, StorageError> {
+        let (nbd, size) = Nbd::connect(socket, export).await.map_err(&*fail)?;
+        Ok(Device { backend: Backend::Nbd(nbd), size, fail })
+    }
+
     /// How much to read at once. Ceph reads the objects of one request in parallel.
     pub(super) fn read_bytes(&self) -> u64 {
         match self.backend {

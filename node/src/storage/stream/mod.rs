@@ -12,6 +12,7 @@ mod allocation;
 mod device;
 mod file;
 mod nbd;
+pub mod nbd_status;
 mod source;
 #[cfg(test)]
 mod tests;

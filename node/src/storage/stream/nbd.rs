@@ -1,4 +1,4 @@
-//! A client of the Network Block Device protocol for a `qemu-nbd` of its own. So librbd and QEMU's parsers of image
+//! A client of the Network Block Device protocol, mostly for a `qemu-nbd` of its own. So librbd and QEMU's parsers of image
 //! formats run in another process, which can hang or crash without this daemon.
 
 use std::fs::Permissions;
@@ -35,9 +35,8 @@ pub(super) struct Nbd {
     /// Requests without a reply. Only writes overlap, so replies need not be told apart.
     in_flight: u32,
     sent: u64,
-    /// Ends with the server's error message.
-    server: JoinHandle<String>,
-    in_use: DropGuard,
+    /// Its own server, which ends with its error message.
+    server: Option<(JoinHandle<String>, DropGuard)>,
 }
 
 impl Nbd {
@@ -52,17 +51,23 @@ impl Nbd {
         let connect = async {
             loop {
                 // A server that can't open its image closes the socket, and then says why.
-                match handshake(&path).await {
+                match Nbd::connect(&path, "").await {
                     Ok(connected) => return connected,
                     Err(_) => sleep(Duration::from_millis(20)).await,
                 }
             }
         };
-        let (socket, size) = tokio::select! {
+        let (nbd, size) = tokio::select! {
             connected = timeout(START_TIMEOUT, connect) => connected?,
             message = &mut server => return Err(io::Error::other(message?)),
         };
-        Ok((Nbd { socket, in_flight: 0, sent: 0, server, in_use }, size))
+        Ok((Nbd { server: Some((server, in_use)), ..nbd }, size))
+    }
+
+    pub async fn connect(path: &Path, export: &str) -> io::Result<(Self, u64)> {
+        let mut socket = greet(path).await?;
+        let size = choose(&mut socket, export).await?;
+        Ok((Nbd { socket, in_flight: 0, sent: 0, server: None }, size))
     }
 
     pub async fn read(&mut self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
@@ -83,8 +88,11 @@ impl Nbd {
     }
 
     pub async fn close(self) {
-        drop((self.socket, self.in_use));
-        drop(self.server.await);
+        drop(self.socket);
+        if let Some((server, in_use)) = self.server {
+            drop(in_use);
+            drop(server.await);
+        }
     }
 
     async fn call(&mut self, command: u16, offset: u64, length: usize) -> io::Result<()> {
@@ -94,16 +102,9 @@ impl Nbd {
     }
 
     async fn send(&mut self, command: u16, offset: u64, length: usize) -> io::Result<()> {
-        let mut request = Vec::with_capacity(28);
-        request.put_u32(REQUEST_MAGIC);
-        request.put_u16(0);
-        request.put_u16(command);
-        request.put_u64(self.sent);
-        request.put_u64(offset);
-        request.put_u32(u32::try_from(length).map_err(io::Error::other)?);
         self.sent += 1;
         self.in_flight += 1;
-        self.socket.write_all(&request).await
+        send_request(&mut self.socket, command, self.sent, offset, length).await
     }
 
     async fn drain_to(&mut self, in_flight: u32) -> io::Result<()> {
@@ -134,19 +135,44 @@ async fn serve(cmd: Cmd, unused: CancellationToken) -> String {
     }
 }
 
-async fn handshake(path: &Path) -> io::Result<(UnixStream, u64)> {
+pub(super) async fn send_request(
+    socket: &mut UnixStream,
+    command: u16,
+    cookie: u64,
+    offset: u64,
+    length: usize,
+) -> io::Result<()> {
+    let mut request = Vec::with_capacity(28);
+    request.put_u32(REQUEST_MAGIC);
+    request.put_u16(0);
+    request.put_u16(command);
+    request.put_u64(cookie);
+    request.put_u64(offset);
+    request.put_u32(u32::try_from(length).map_err(io::Error::other)?);
+    socket.write_all(&request).await
+}
+
+pub(super) async fn greet(path: &Path) -> io::Result<UnixStream> {
     let mut socket = UnixStream::connect(path).await?;
     let mut greeting = [0; 18];
     socket.read_exact(&mut greeting).await?;
     if !greeting.starts_with(b"NBDMAGICIHAVEOPT") {
         return Err(ErrorKind::InvalidData.into());
     }
-    let mut option = Vec::new();
-    option.put_u32(FIXED_NEWSTYLE_NO_ZEROES);
-    option.put_slice(b"IHAVEOPT");
-    option.put_u32(OPTION_EXPORT_NAME);
-    option.put_u32(0);
-    socket.write_all(&option).await?;
+    socket.write_u32(FIXED_NEWSTYLE_NO_ZEROES).await.map(|()| socket)
+}
+
+pub(super) async fn send_option(socket: &mut UnixStream, option: u32, data: &[u8]) -> io::Result<()> {
+    socket
+        .write_all(
+            &[&b"IHAVEOPT"[..], &option.to_be_bytes(), &(data.len() as u32).to_be_bytes(), data].concat(),
+        )
+        .await
+}
+
+/// Ends the handshake, and returns the export's size.
+pub(super) async fn choose(socket: &mut UnixStream, export: &str) -> io::Result<u64> {
+    send_option(socket, OPTION_EXPORT_NAME, export.as_bytes()).await?;
     let (size, _flags) = (socket.read_u64().await?, socket.read_u16().await?);
-    Ok((socket, size))
+    Ok(size)
 }

@@ -34,6 +34,8 @@ pub struct Source {
     allocation: Option<Allocation>,
     /// The unread rest of the current extent.
     extent: Range<u64>,
+    /// Nothing is read from here on.
+    end: u64,
     ready: VecDeque<(u64, Bytes)>,
 }
 
@@ -63,7 +65,7 @@ impl Sums {
 impl Source {
     /// Without an allocation, a file is asked for its holes, and anything else is read in full.
     pub fn new(device: Device, allocation: Option<Allocation>) -> Self {
-        Source { device, allocation, extent: 0..0, ready: VecDeque::new() }
+        Source { device, allocation, extent: 0..0, end: u64::MAX, ready: VecDeque::new() }
     }
 
     pub async fn file(path: PathBuf, fail: Fail) -> Result<Self, StorageError> {
@@ -77,6 +79,11 @@ impl Source {
     pub fn seek(&mut self, offset: u64) {
         self.extent = offset..offset;
         self.ready.clear();
+    }
+
+    pub fn select(&mut self, range: Range<u64>) {
+        self.seek(range.start);
+        self.end = range.end;
     }
 
     /// The next offset with its data, at most [`PIECE_BYTES`]. Where zeroes were read, a piece without data shows the
@@ -103,8 +110,8 @@ impl Source {
                 Some(allocation) => allocation.next_extent(self.extent.end),
                 None => self.device.next_extent(self.extent.end).await?,
             };
-            let Some(next) = next else { return Ok(false) };
-            self.extent = next;
+            let Some(next) = next.filter(|next| next.start < self.end) else { return Ok(false) };
+            self.extent = next.start..next.end.min(self.end);
         }
         Ok(true)
     }

@@ -1,0 +1,73 @@
+//! Stores the blobs of a backup that the repository does not have yet.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustic_core::Id;
+use rustic_core::repofile::BlobType;
+
+use crate::Result;
+use crate::cipher::id_of;
+use crate::index::Index;
+use crate::packer::{Packer, Sealed};
+use crate::repository::Repository;
+
+/// The blobs that need not be stored again.
+pub struct Known {
+    repository: Repository,
+    index: Index,
+    added: Mutex<HashSet<(bool, Id)>>,
+}
+
+impl Known {
+    pub fn seal(&self, kind: BlobType, plain: &[u8]) -> (Id, Option<Sealed>) {
+        let id = id_of(plain);
+        let is_new = !self.index.has(kind, id) && self.added.lock().insert((kind == BlobType::Tree, id));
+        (id, is_new.then(|| Sealed::new(&self.repository, kind, id, plain)))
+    }
+}
+
+pub struct Blobs {
+    known: Arc<Known>,
+    pub packer: Packer,
+    /// The chunk of zeroes for each length.
+    zeroes: HashMap<u64, Id>,
+}
+
+impl Blobs {
+    pub fn new(repository: &Repository, index: Index) -> Self {
+        let known = Known { repository: repository.clone(), index, added: Mutex::default() };
+        Blobs { known: Arc::new(known), packer: Packer::new(repository), zeroes: HashMap::new() }
+    }
+
+    pub fn known(&self) -> Arc<Known> {
+        self.known.clone()
+    }
+
+    pub fn repository(&self) -> &Repository {
+        &self.known.repository
+    }
+
+    pub fn index(&self) -> &Index {
+        &self.known.index
+    }
+
+    pub fn pack(&mut self, (id, sealed): (Id, Option<Sealed>)) -> Result<Id> {
+        sealed.map_or(Ok(()), |sealed| self.packer.add(sealed))?;
+        Ok(id)
+    }
+
+    pub fn add(&mut self, kind: BlobType, plain: &[u8]) -> Result<Id> {
+        self.pack(self.known.seal(kind, plain))
+    }
+
+    pub fn zeroes(&mut self, length: u64) -> Result<Id> {
+        if let Some(id) = self.zeroes.get(&length) {
+            return Ok(*id);
+        }
+        let id = self.add(BlobType::Data, &vec![0; length as usize])?;
+        self.zeroes.insert(length, id);
+        Ok(id)
+    }
+}

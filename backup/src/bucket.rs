@@ -1,0 +1,189 @@
+//! The S3 requests that object_store lacks: object lock, and the versions of objects.
+
+use std::fmt::Write as _;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use jiff::Timestamp;
+use object_store::ClientOptions;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::client::{HttpClient, HttpConnector as _, HttpRequest, ReqwestConnector};
+use pvc_proto::v1::S3Credentials;
+use ring::digest::{SHA256, digest};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::store::failed;
+use crate::window::RUNTIME;
+use crate::{Error, Result};
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+pub struct Bucket {
+    client: HttpClient,
+    credential: AwsCredential,
+    region: String,
+    url: String,
+    /// Empty, or it ends with a slash.
+    prefix: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Retention {
+    pub mode: String,
+    days: u32,
+    years: u32,
+}
+
+impl Retention {
+    pub fn days(&self) -> u32 {
+        self.days.saturating_add(self.years.saturating_mul(365))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Version {
+    /// Within the repository.
+    pub key: String,
+    pub version_id: String,
+    pub is_latest: bool,
+    pub size: u64,
+}
+
+fn escaped(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut escaped, byte| {
+        match byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
+            true => escaped.push(byte.into()),
+            false => write!(escaped, "%{byte:02X}").expect("a string takes all"),
+        }
+        escaped
+    })
+}
+
+impl Bucket {
+    pub fn new(
+        url: String,
+        prefix: &str,
+        region: &str,
+        keys: &S3Credentials,
+        options: &ClientOptions,
+    ) -> object_store::Result<Self> {
+        Ok(Bucket {
+            client: ReqwestConnector::default().connect(options)?,
+            credential: AwsCredential {
+                key_id: keys.access_key.clone(),
+                secret_key: keys.secret_key.clone(),
+                token: None,
+            },
+            region: region.to_owned(),
+            url,
+            prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
+        })
+    }
+
+    /// A request with a body is a PUT. None: the server does not have what it asks for.
+    fn request(&self, action: &'static str, target: &str, body: String) -> Result<Option<Bytes>> {
+        let url = format!("{}{target}", self.url);
+        let send = async || -> std::result::Result<Option<Bytes>, Cause> {
+            let mut request = HttpRequest::new(body.clone().into());
+            *request.uri_mut() = url.parse()?;
+            if !body.is_empty() {
+                *request.method_mut() = "PUT".parse()?;
+                let checksum = BASE64_STANDARD.encode(digest(&SHA256, body.as_bytes()));
+                request.headers_mut().insert("x-amz-checksum-sha256", checksum.parse()?);
+            }
+            AwsAuthorizer::new(&self.credential, "s3", &self.region).try_authorize(&mut request, None)?;
+            let response = self.client.execute(request).await?;
+            let (status, content) = (response.status(), response.into_body().bytes().await?);
+            match status.as_u16() {
+                200..300 => Ok(Some(content)),
+                404 | 501 => Ok(None),
+                _ => Err(format!("{status} {}", String::from_utf8_lossy(&content)).into()),
+            }
+        };
+        let answer = RUNTIME.block_on(async {
+            match send().await {
+                Err(_) => send().await,
+                answer => answer,
+            }
+        });
+        answer.map_err(|cause| failed(action, &self.url, &*cause))
+    }
+
+    fn document<T: DeserializeOwned + Default>(&self, action: &'static str, target: &str) -> Result<T> {
+        let Some(text) = self.request(action, target, String::new())? else { return Ok(T::default()) };
+        quick_xml::de::from_reader(&text[..]).map_err(|error| failed(action, &self.url, &error))
+    }
+
+    /// What new objects get. It has no days if the bucket has no object lock.
+    pub fn default_retention(&self) -> Result<Retention> {
+        #[derive(Default, Deserialize)]
+        #[serde(default, rename_all = "PascalCase")]
+        struct Rule {
+            default_retention: Retention,
+        }
+        #[derive(Default, Deserialize)]
+        #[serde(default, rename_all = "PascalCase")]
+        struct Configuration {
+            rule: Rule,
+        }
+        Ok(self.document::<Configuration>("read the object lock of", "?object-lock")?.rule.default_retention)
+    }
+
+    /// A file that is gone, or locked for longer, stays as it is.
+    pub fn retain(&self, path: &str, mode: &str, until: Timestamp) -> Result<()> {
+        #[derive(Default, Deserialize)]
+        #[serde(default, rename_all = "PascalCase")]
+        struct Lock {
+            retain_until_date: Option<Timestamp>,
+        }
+        let (target, action) = (format!("/{}{path}?retention", self.prefix), "extend a lock in");
+        let body = format!(
+            "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{}</Mode>\
+             <RetainUntilDate>{until:.0}</RetainUntilDate></Retention>",
+            escaped(mode)
+        );
+        self.request(action, &target, body).map(drop).or_else(|error| {
+            let is_locked =
+                self.document::<Lock>(action, &target).is_ok_and(|it| it.retain_until_date >= Some(until));
+            if is_locked { Ok(()) } else { Err(error) }
+        })
+    }
+
+    /// All versions whose paths begin like this, sorted by path and then newest first. Deletions are left out.
+    pub fn versions(&self, beginning: &str) -> Result<Vec<Version>> {
+        #[derive(Default, Deserialize)]
+        #[serde(default, rename_all = "PascalCase")]
+        struct Page {
+            version: Vec<Version>,
+            is_truncated: bool,
+            next_key_marker: String,
+            next_version_id_marker: String,
+        }
+        let first = format!("?versions&prefix={}", escaped(&format!("{}{beginning}", self.prefix)));
+        let (mut target, mut all) = (first.clone(), Vec::new());
+        loop {
+            let page: Page = self.document("list the versions in", &target)?;
+            let relative =
+                |it: Version| Some(Version { key: it.key.strip_prefix(&self.prefix)?.to_owned(), ..it });
+            all.extend(page.version.into_iter().filter_map(relative));
+            let (key, version) = (escaped(&page.next_key_marker), escaped(&page.next_version_id_marker));
+            let next = format!("{first}&key-marker={key}&version-id-marker={version}");
+            if !page.is_truncated {
+                all.sort_by(|a, b| a.key.cmp(&b.key));
+                return Ok(all);
+            }
+            if std::mem::replace(&mut target, next) == target {
+                return Err(Error::Protocol("the server repeats a page of versions"));
+            }
+        }
+    }
+
+    pub fn read(&self, version: &Version) -> Result<Option<Bytes>> {
+        let target = format!("/{}{}?versionId={}", self.prefix, version.key, escaped(&version.version_id));
+        self.request("read an old version in", &target, String::new())
+    }
+}

@@ -1,0 +1,80 @@
+//! Protects a repository in S3 from somebody who has its credentials: extends the object locks, and brings old versions back.
+
+use jiff::{SignedDuration, Timestamp};
+use pvc_model::written::counted;
+use pvc_proto::internal::v1::JobResult;
+use rustic_core::Id;
+
+use crate::bucket::Version;
+use crate::cipher::id_of;
+use crate::store::{CONFIG, INDEXES, KEYS, PACKS, SNAPSHOTS, Store, path};
+use crate::{Channel, Error, Result, window};
+
+/// The cluster extends the locks at least weekly, and may be a day late.
+const EXTRA_DAYS: u32 = 8;
+const REQUESTS_AT_ONCE: usize = 8;
+/// No file of restic is larger, so such a version is not read.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+/// Nothing is brought back before what it refers to.
+const FOLDERS: [&str; 4] = [KEYS, PACKS, INDEXES, SNAPSHOTS];
+
+/// Old packs stay in use, but the bucket locks a file only when it is written.
+pub fn extend_locks(store: &std::sync::Arc<Store>, channel: &mut Channel<'_>) -> Result<JobResult> {
+    let retention = store.bucket()?.default_retention()?;
+    let lock_days = retention.days();
+    if lock_days == 0 {
+        return Ok(JobResult {
+            summary: "the bucket has no default retention".to_owned(),
+            ..JobResult::default()
+        });
+    }
+    let days = SignedDuration::from_hours(24 * (i64::from(lock_days) + i64::from(EXTRA_DAYS)));
+    let until = Timestamp::now().checked_add(days).unwrap_or(Timestamp::MAX);
+    let mut files = vec![CONFIG.to_owned()];
+    for folder in FOLDERS {
+        files.extend(store.list(folder)?.into_iter().map(|(id, _)| path(folder, id)));
+    }
+    let (store, count) = (store.clone(), files.len());
+    let retain = move |file: String| store.bucket()?.retain(&file, &retention.mode, until);
+    for (done, retained) in window::map(files, REQUESTS_AT_ONCE, retain).enumerate() {
+        retained?;
+        channel.progress((done * 100 / count) as u64, format!("{done} of {count} files"))?;
+    }
+    let summary = format!("{} locked until {}", counted(count, "file"), until.strftime("%F"));
+    Ok(JobResult { summary, lock_days, ..JobResult::default() })
+}
+
+/// Gives each file the version whose hash is its name. Times would not do: extending a lock may change them.
+pub fn undelete(store: &Store, channel: &mut Channel<'_>) -> Result<JobResult> {
+    let (bucket, mut count) = (store.bucket()?, 0);
+    let mut bring_back = |versions: &[Version], is_right: &dyn Fn(&[u8]) -> bool| {
+        // A file that was never touched is left to the verification.
+        if matches!(versions, [only] if only.is_latest) {
+            return Ok::<(), Error>(());
+        }
+        for version in versions.iter().filter(|version| version.size <= FILE_BYTES_MAX) {
+            let Some(content) = bucket.read(version)?.filter(|content| is_right(content)) else { continue };
+            if !version.is_latest {
+                store.write(&version.key, content)?;
+                count += 1;
+                channel.progress(0, counted(count, "file"))?;
+            }
+            break;
+        }
+        Ok(())
+    };
+    // It never changes, and its name is no hash. So the first version is the right one.
+    let configs: Vec<Version> = bucket.versions(CONFIG)?.into_iter().filter(|it| it.key == CONFIG).collect();
+    let first = configs.last().ok_or_else(|| Error::Absent(store.location.clone()))?;
+    let original = bucket.read(first)?;
+    bring_back(&configs, &|content| original.as_deref() == Some(content))?;
+    for folder in FOLDERS {
+        for versions in bucket.versions(&format!("{folder}/"))?.chunk_by(|a, b| a.key == b.key) {
+            let id = versions[0].key.rsplit('/').next().and_then(|name| name.parse::<Id>().ok());
+            if let Some(id) = id.filter(|id| path(folder, *id) == versions[0].key) {
+                bring_back(versions, &|content| id_of(content) == id)?;
+            }
+        }
+    }
+    Ok(JobResult { summary: format!("{} brought back", counted(count, "file")), ..JobResult::default() })
+}

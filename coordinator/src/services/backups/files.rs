@@ -1,0 +1,88 @@
+//! Single files of a backup. This coordinator's own host reads them.
+
+use std::time::Duration;
+
+use pvc_model::Rejection;
+use pvc_proto::convert::FieldPath;
+use pvc_proto::internal::v1::PathJob;
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::v1::BrowseBackupRequest;
+use tokio::time::timeout;
+use tonic::{Request, Status};
+
+use super::catalog::{self, Subject};
+use super::job::Job;
+use crate::services::answers::{Answers, buffered_answers};
+use crate::services::caller::Identified;
+use crate::services::hosts::PIECES_WAITING_MAX;
+use crate::services::shared::{Shared, refuse};
+use crate::services::vm::host::fresh;
+
+const PATH_BYTES_MAX: usize = 4096;
+/// An empty message keeps proxies from closing the stream.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// Also takes a path of Windows, and one without its first slash.
+fn absolute(at: &FieldPath<'_>, text: &str) -> Result<String, Rejection> {
+    at.at_most(text.len(), PATH_BYTES_MAX, "bytes")?;
+    if text.contains('\0') {
+        return Err(at.refuse("bad-text", "can't contain a NUL"));
+    }
+    let text = match text.as_bytes() {
+        [drive, b':'] | [drive, b':', b'\\' | b'/', ..] if drive.is_ascii_alphabetic() => {
+            text[2..].replace('\\', "/")
+        }
+        _ => text.to_owned(),
+    };
+    Ok(format!("/{}", text.trim_matches('/')))
+}
+
+/// `answer`: the client's message for an output of the job.
+pub(super) async fn stream<T: Default + Send + 'static>(
+    shared: &Shared,
+    request: Request<BrowseBackupRequest>,
+    work: fn(PathJob) -> Work,
+    answer: fn(Output) -> Option<T>,
+) -> Result<Answers<T>, Status> {
+    let (caller, world, request) = (Identified::of(&request)?, fresh(shared).await?, request.into_inner());
+    let (repository, subject) =
+        (super::repository(&world, &request.repository, false)?, Subject::parse(&request.subject)?);
+    let (about, file_system) = (subject.to_string(), request.file_system.trim().to_owned());
+    let at = FieldPath::new(&about);
+    let path = absolute(&at.field("path"), &request.path).map_err(refuse)?;
+    at.field("file_system").at_most(file_system.len(), PATH_BYTES_MAX, "bytes").map_err(refuse)?;
+    let backup = subject.choose(&world, &catalog::list(shared, &repository).await?, &request.backup)?;
+    if backup.admin_only && caller.pass.below_admin {
+        return Err(refuse(Rejection::admin_only(about)));
+    }
+    if backup.disks.is_empty() {
+        return Err(refuse(Rejection::precondition("backup-has-disks", about, "its backup has no disks")));
+    }
+    tracing::info!(who = %caller.identity, backup = backup.id, ?path, "a backup's files are read");
+    let work = work(PathJob { backup: backup.id, disks: backup.disks.len() as u32, path, file_system });
+    let (closing, shared) = (&shared.closing, shared.clone());
+    Ok(buffered_answers(closing, PIECES_WAITING_MAX, move |sink| async move {
+        let mut job = Job::start(&shared, &world, &shared.node, &repository, work, None).await?.about(about);
+        loop {
+            match timeout(SILENCE_MAX, job.next()).await.ok().transpose()? {
+                Some(Output::Result(_)) => return Ok(()),
+                output => sink.send(output.and_then(answer).unwrap_or_default()).await?,
+            }
+        }
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths() {
+        for (text, path) in
+            [("", "/"), ("etc/", "/etc"), ("c:", "/"), (r"C:\Users\a b", "/Users/a b"), (r"/a\b", r"/a\b")]
+        {
+            assert_eq!(absolute(&FieldPath::new("x"), text).unwrap(), path);
+        }
+    }
+}

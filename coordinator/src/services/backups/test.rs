@@ -1,0 +1,134 @@
+//! Restore tests: plans their temporary VM, has its host check it, and starts those of backup plans.
+
+use std::time::Duration;
+
+use pvc_model::backup::{BackupPlan, Boot, Repository, RestoreTest, TestCriteria, TestRun, Verdict, short};
+use pvc_model::command::{BackupCommand, BackupOutcome, RestorePlan};
+use pvc_model::task::TaskKind;
+use pvc_model::{Name, Rejection, Vm, World};
+use pvc_proto::convert::{FieldPath, test_verdict};
+use pvc_proto::domain_xml;
+use pvc_proto::internal::v1::CheckJob;
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::v1::{Backup, VmSpec};
+use tokio::time::sleep;
+use tonic::{Code, Status};
+
+use super::catalog::{self, Subject};
+use super::driver::{own_caller, submit};
+use super::job::{Job, detail, is_outage};
+use super::restore::{self, Options};
+use crate::services::caller::Caller;
+use crate::services::shared::{Shared, name, refuse};
+use crate::status;
+
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+pub(super) async fn plan(
+    shared: &Shared,
+    caller: &Caller,
+    (repository, subject, backup): (&Repository, &Subject, &Backup),
+    criteria: TestCriteria,
+    pool: Option<Name>,
+) -> Result<RestorePlan, Status> {
+    let of = backup.subject_uid.parse().ok().filter(|_| matches!(subject, Subject::Vm(_)));
+    let of = of.ok_or_else(|| {
+        refuse(Rejection::invalid("restore-options", subject.to_string(), "only VMs can be tested"))
+    })?;
+    let name = Some(name("vm", "name", &format!("restore-test-{}", short(&backup.id)))?);
+    let boot = Boot::Test(Box::new(TestRun { of, criteria, verdict: None }));
+    restore::plan(
+        shared,
+        caller,
+        repository,
+        subject,
+        backup,
+        &Options { name, pool, boot, ..Options::default() },
+    )
+    .await
+}
+
+/// Makes the spec of a copy that of a test, which must disturb nothing.
+pub(super) fn isolate(at: &FieldPath<'_>, spec: &mut VmSpec) -> Result<(), Rejection> {
+    spec.nics.clear();
+    spec.tags.clear();
+    spec.home.clear();
+    (spec.priority, spec.recover) = (Some(0), Some(false));
+    spec.restart.get_or_insert_default().max_restarts = Some(0);
+    if !spec.raw_xml.is_empty() {
+        spec.raw_xml = domain_xml::isolate(at, &spec.raw_xml)?;
+    }
+    Ok(())
+}
+
+pub(super) async fn check(
+    shared: &Shared,
+    world: &World,
+    repository: &Repository,
+    vm: &Vm,
+    run: &TestRun,
+) -> Result<BackupOutcome, Status> {
+    let node = &vm.placement.as_ref().ok_or_else(|| status::internal("a test's VM without a node"))?.node;
+    let work = Work::Check(CheckJob { vm_uid: vm.uid().to_string(), criteria: Some((&run.criteria).into()) });
+    let result = Job::start(shared, world, node, repository, work, None).await?.collect().await?.result;
+    Ok(BackupOutcome::Tested(
+        test_verdict(&FieldPath::new("job"), result.verdict).map_err(refuse)?,
+        result.summary,
+    ))
+}
+
+/// The backup that has waited longest for its test. One test runs at a time.
+fn due<'w>(shared: &Shared, world: &'w World) -> Option<(&'w BackupPlan, &'w Vm, &'w str)> {
+    let conflicts = |kind: &TaskKind| {
+        matches!(kind, TaskKind::ClusterShutdown { .. } | TaskKind::ClusterUpgrade)
+            || kind.backup().is_some_and(|job| job.work.test().is_some())
+    };
+    if world.running_tasks().any(|task| conflicts(&task.kind)) {
+        return None;
+    }
+    let is_usable = |plan: &BackupPlan| {
+        world.repositories.get(&plan.spec.repository).is_some_and(|it| it.status.problem.is_empty())
+    };
+    let (plans, now) = (
+        world.backup_plans.values().filter(|plan| plan.spec.test_days > 0 && is_usable(plan)),
+        shared.wall_now(),
+    );
+    let covered = plans
+        .flat_map(|plan| world.vms.values().filter(|vm| plan.covers(vm)).map(move |vm| (&**plan, &**vm)));
+    let due = covered.filter_map(|(plan, vm)| {
+        let series = world
+            .series_of_plan(vm.uid(), plan)
+            .filter(|it| plan.is_test_due(it, world.restore_test(vm.uid()), now))?;
+        Some((plan, vm, series.good.as_ref()?.id.as_str()))
+    });
+    due.min_by_key(|(_, vm, _)| world.restore_test(vm.uid()).map(|last| last.time))
+}
+
+/// Runs until it is dropped.
+pub(super) async fn keep_testing(shared: Shared) {
+    loop {
+        sleep(LOOK_EVERY).await;
+        let world = shared.core.world();
+        let Some((of_plan, vm, id)) = due(&shared, &world) else { continue };
+        let begin = async {
+            let (repository, subject) =
+                (&world.repositories[&of_plan.spec.repository], Subject::Vm(vm.meta.name.clone()));
+            let all = catalog::list(&shared, repository).await?;
+            let (tested, criteria) =
+                ((&**repository, &subject, catalog::by_id(&all, id)?), of_plan.spec.test_criteria.clone());
+            let plan = plan(&shared, &own_caller(), tested, criteria, None).await?;
+            submit(&shared, BackupCommand::Restore(Box::new(plan))).await
+        };
+        // An outage says nothing about the backup.
+        if let Some(status) =
+            begin.await.err().filter(|status| status.code() != Code::Unavailable && !is_outage(status))
+        {
+            let (repository, backup, time) =
+                (of_plan.spec.repository.clone(), id.to_owned(), shared.wall_now());
+            let test =
+                RestoreTest { repository, backup, time, verdict: Verdict::Failed, message: detail(&status) };
+            // If this fails, the test is tried again.
+            drop(submit(&shared, BackupCommand::NoteTest { vm: vm.uid(), test }).await);
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Begins a restore: checks it, and stores the new volumes.
+
+use super::restore::{RESTORING, RestoredVm, exchange};
+use crate::backup::{Boot, Repository, RestoreMode, Work, short};
+use crate::change::{Changes, Collection};
+use crate::command::draft::Draft;
+use crate::command::storage::volume_checks::{refuse_pending_clone, refuse_taken, refuse_task};
+use crate::command::storage::{volume, worker};
+use crate::command::vm::define;
+use crate::command::vm::import::{self, ImportPlan};
+use crate::context::Context;
+use crate::name::{Name, Uid};
+use crate::rejection::Rejection;
+use crate::task::{Subject, Task, TaskFile};
+use crate::vm::Vm;
+use crate::volume::{Import, Overlay, VolumeSpec};
+use crate::world::World;
+
+#[derive(Clone, Debug)]
+pub struct RestorePlan {
+    pub repository: Name,
+    pub backup: String,
+    pub admin_only: bool,
+    /// Of the VM, or of the new volume.
+    pub name: Name,
+    pub target: Target,
+    pub disks: Vec<RestoredDisk>,
+    pub boot: Boot,
+}
+
+#[derive(Clone, Debug)]
+pub enum Target {
+    /// The VM gets the uid if that is free.
+    NewVm(RestoredVm, Option<Uid>),
+    NewVolume {
+        image: bool,
+    },
+    InPlace(RestoredVm),
+    Disk,
+}
+
+#[derive(Clone, Debug)]
+pub struct RestoredDisk {
+    /// Its position in the backup.
+    pub index: usize,
+    /// Its name at the end.
+    pub volume: Name,
+    pub pool: Name,
+    pub size_bytes: u64,
+    /// It is not copied before the VM starts.
+    pub is_overlay: bool,
+}
+
+impl RestoredDisk {
+    fn file(&self) -> TaskFile {
+        TaskFile { name: format!("disk{}", self.index), size_bytes: self.size_bytes, ..TaskFile::default() }
+    }
+}
+
+fn raw() -> Import {
+    Import { raw: true, url: String::new(), sha256: String::new() }
+}
+
+pub(super) fn request(
+    world: &World,
+    plan: &RestorePlan,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let repository = world.get::<Repository>(&plan.repository)?.require_open()?;
+    let removal = Work::Remove { backup: plan.backup.clone() };
+    if world.backup_tasks().any(|(_, job)| job.work == removal) {
+        let detail = format!("backup {} is being removed", short(&plan.backup));
+        return Err(Rejection::precondition("repository-busy", repository.subject(), detail));
+    }
+    let summary = format!("restore {} from backup {}", plan.name, short(&plan.backup));
+    let mut draft = Draft::new(world, summary, context);
+    let task = match &plan.target {
+        Target::NewVm(vm, uid) => new_vm(&mut draft, plan, vm, *uid)?,
+        Target::NewVolume { image } => new_volume(&mut draft, plan, *image)?,
+        Target::InPlace(vm) => over_vm(&mut draft, plan, Some(vm))?,
+        Target::Disk => over_vm(&mut draft, plan, None)?,
+    };
+    let files = draft.world.tasks[&task].kind.files().to_vec();
+    for (disk, file) in plan.disks.iter().zip(&files).filter(|(disk, _)| disk.is_overlay) {
+        let Some(volume) = file.volume.as_ref().map(|(name, _)| draft.world.volumes[name].clone()) else {
+            continue;
+        };
+        let (repository, backup) = (plan.repository.clone(), plan.backup.clone());
+        let overlay = Overlay { repository, backup, disk: disk.index as u32, replaced: None };
+        worker::change(&mut draft, &volume, |volume| {
+            (volume.spec.import, volume.spec.size_bytes) = (None, disk.size_bytes);
+            volume.status.overlay = Some(Box::new(overlay));
+        });
+    }
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+fn work(plan: &RestorePlan, mode: RestoreMode) -> Work {
+    let replaces = plan.disks.iter().map(|disk| disk.volume.clone()).collect();
+    Work::Restore { backup: plan.backup.clone(), mode, replaces, boot: plan.boot.clone() }
+}
+
+fn new_vm(
+    draft: &mut Draft<'_>,
+    plan: &RestorePlan,
+    vm: &RestoredVm,
+    uid: Option<Uid>,
+) -> Result<Name, Rejection> {
+    let help = |refusal: Rejection| refusal.help("--replace restores over the VM; --as NAME restores a copy");
+    define::refuse_taken(&draft.world, &plan.name).map_err(help)?;
+    for disk in &plan.disks {
+        refuse_taken(&draft.world, &disk.volume).map_err(|refusal| {
+            refusal.help("rename or remove that volume, or restore a copy with --as NAME")
+        })?;
+    }
+    let files = plan.disks.iter().map(|disk| (disk.file(), Some((disk.volume.clone(), raw())))).collect();
+    let RestoredVm { spec, machine_type } = vm.clone();
+    let import = ImportPlan { name: plan.name.clone(), uid, spec, machine_type, files };
+    import::begin(draft, &import, |files| work(plan, RestoreMode::NewVm).kind(&plan.repository, files))
+}
+
+/// Stores a volume that waits for the disk's data.
+fn make(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    disk: &RestoredDisk,
+    spec: VolumeSpec,
+    vm: Option<Uid>,
+) -> Result<TaskFile, Rejection> {
+    volume::make(draft, name, &VolumeSpec { import: Some(Box::new(raw())), ..spec }, vm)?;
+    Ok(TaskFile { volume: Some((name.clone(), draft.world.volumes[name].meta.uid)), ..disk.file() })
+}
+
+fn claim(draft: &mut Draft<'_>, task: &Name, volume: &Name) {
+    if let Some(volume) = draft.world.volumes.get(volume).cloned() {
+        worker::change(draft, &volume, |volume| volume.status.task = Some(task.clone()));
+    }
+}
+
+fn new_volume(draft: &mut Draft<'_>, plan: &RestorePlan, image: bool) -> Result<Name, Rejection> {
+    let disk = plan.disks.first().ok_or_else(|| Rejection::not_found(format!("volume/{}", plan.name)))?;
+    refuse_taken(&draft.world, &plan.name)
+        .map_err(|refusal| refusal.help("--as NAME gives it another name"))?;
+    let spec = VolumeSpec { image, admin_only: plan.admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) };
+    let file = make(draft, &plan.name, disk, spec, None)?;
+    let subject = Subject::Volume { uid: draft.world.volumes[&plan.name].meta.uid, name: plan.name.clone() };
+    let task =
+        draft.start_task(work(plan, RestoreMode::NewVolume).kind(&plan.repository, vec![file]), subject);
+    claim(draft, &task, &plan.name);
+    Ok(task)
+}
+
+/// `settings`: None if only one disk is restored.
+fn over_vm(
+    draft: &mut Draft<'_>,
+    plan: &RestorePlan,
+    settings: Option<&RestoredVm>,
+) -> Result<Name, Rejection> {
+    let world = draft.world.clone();
+    let vm = world.vm(&plan.name)?;
+    define::refuse_deleting(vm)?;
+    define::refuse_busy(vm)?;
+    define::require_off(vm, "restored")?;
+    if plan.admin_only != vm.spec.admin_only {
+        let detail = "only one of the VM and the backup is admin-only";
+        return Err(Rejection::precondition("admin-only-apart", vm.subject(), detail));
+    }
+    for disk in &plan.disks {
+        let is_its_own = vm.spec.disks.iter().any(|has| has.volume == disk.volume);
+        match world.volumes.get(&disk.volume) {
+            Some(old) if is_its_own && !old.spec.image => {
+                refuse_task(old).and(refuse_pending_clone(&world, old))?
+            }
+            None if settings.is_some() => {}
+            _ => {
+                let detail = format!("volume {} is not its disk now", disk.volume);
+                return Err(Rejection::precondition("disk-of-vm", vm.subject(), detail)
+                    .help("restore with --as NAME, or rename that volume"));
+            }
+        }
+    }
+    let mode = if settings.is_some() { RestoreMode::InPlace } else { RestoreMode::Disk };
+    let subject = Subject::Vm { uid: vm.uid(), name: plan.name.clone() };
+    let task = draft.start_task(work(plan, mode).kind(&plan.repository, Vec::new()), subject);
+    let beside = world.local_volumes(vm).find_map(|volume| volume.spec.node.clone());
+    let mut files = Vec::new();
+    for disk in &plan.disks {
+        let name: Name = format!("{RESTORING}{task}-{}", disk.index).parse().expect("a task's name is short");
+        let node = beside.clone().filter(|_| world.is_local_pool(&world.meant_pool(&disk.pool)));
+        let spec = VolumeSpec { node, admin_only: plan.admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) };
+        files.push(make(draft, &name, disk, spec, Some(vm.uid()))?);
+        claim(draft, &task, &name);
+        claim(draft, &task, &disk.volume);
+    }
+    let stored = Task {
+        kind: work(plan, mode).kind(&plan.repository, files),
+        ..Task::clone(&draft.world.tasks[&task])
+    };
+    draft.put_task(stored.clone());
+    draft.put_vm(Vm { task: Some(task.clone()), ..Vm::clone(vm) });
+    // Nothing is copied for a restore that would be refused at its end.
+    exchange(&mut Draft::new(&draft.world, "", draft.context), &stored, settings)?;
+    Ok(task)
+}

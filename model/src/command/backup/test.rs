@@ -1,0 +1,81 @@
+//! The stages of a restore test that follow its restore.
+//!
+//! ```text
+//! start ─▶ check: the VM's host waits for the guest ─▶ clean up: the VM is powered off and removed
+//! ```
+
+use super::record;
+use crate::backup::{BackupTask, Boot, RestoreTest, TestRun, Verdict, Work};
+use crate::command::draft::Draft;
+use crate::command::vm::{power, steps, unfinished};
+use crate::task::{Task, TaskState};
+use crate::vm::{Power, Vm};
+
+const START_SECONDS_MAX: u64 = 600;
+
+pub(super) fn step(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, run: &TestRun) {
+    let name = &task.meta.name;
+    if task.stage == Work::CLEANUP_STAGE {
+        return clean_up(draft, task, run.verdict, &task.message);
+    }
+    let vm = draft.world.vm_by_uid(task.subject.uid()).cloned();
+    let Some(vm) = vm.filter(|_| !task.cancel_requested) else { return conclude(draft, task, job, None, "") };
+    let is_late = draft.context.now.millis_since(task.stage_since) > START_SECONDS_MAX * 1000;
+    match steps::boot(draft, &vm) {
+        steps::Boot::Running => draft.set_stage(name, Work::CHECK_STAGE, ""),
+        steps::Boot::Failed(why) => conclude(draft, task, job, Some(Verdict::Failed), &why),
+        steps::Boot::Waiting(_) if task.stage == Work::CHECK_STAGE => {}
+        steps::Boot::Waiting(why) if is_late => {
+            conclude(draft, task, job, Some(Verdict::Failed), &format!("the VM did not start: {why}"))
+        }
+        steps::Boot::Waiting(why) => draft.set_stage(name, task.stage, &why),
+    }
+}
+
+/// Records the verdict, and begins to remove the VM. None: the test was cancelled.
+pub(super) fn conclude(
+    draft: &mut Draft<'_>,
+    task: &Task,
+    job: &BackupTask,
+    verdict: Option<Verdict>,
+    why: &str,
+) {
+    let Work::Restore { backup, mode, replaces, boot: Boot::Test(run) } = job.work.clone() else { return };
+    if task.stage == Work::CLEANUP_STAGE {
+        return;
+    }
+    if let Some(verdict) = verdict {
+        let (repository, time, message) = (job.repository.clone(), task.started, why.to_owned());
+        record::tested(
+            draft,
+            run.of,
+            RestoreTest { repository, backup: backup.clone(), time, verdict, message },
+        );
+    }
+    let boot = Boot::Test(Box::new(TestRun { verdict, ..*run }));
+    let kind = Work::Restore { backup, mode, replaces, boot }.kind(&job.repository, job.files.clone());
+    draft.put_task(Task { kind, ..task.clone() });
+    let message = match verdict {
+        Some(good @ (Verdict::Passed | Verdict::Started)) => format!("{}: {why}", good.as_str()),
+        Some(Verdict::Failed) | None => why.to_owned(),
+    };
+    draft.set_stage(&task.meta.name, Work::CLEANUP_STAGE, &message);
+    clean_up(draft, task, verdict, &message);
+}
+
+fn clean_up(draft: &mut Draft<'_>, task: &Task, verdict: Option<Verdict>, message: &str) {
+    if let Some(vm) = draft.world.vm_by_uid(task.subject.uid()).map(|vm| Vm::clone(vm)) {
+        if vm.desired == Power::On {
+            return draft.put_vm(power::off(&vm, Power::Off, 0));
+        }
+        if !vm.is_proven_off() || !unfinished::remove(draft, task, &vm, false) {
+            return;
+        }
+    }
+    let state = match verdict {
+        Some(Verdict::Passed | Verdict::Started) => TaskState::Succeeded,
+        Some(Verdict::Failed) => TaskState::Failed,
+        None => TaskState::Cancelled,
+    };
+    draft.end_task(&task.meta.name, state, message);
+}

@@ -1,0 +1,155 @@
+//! Instant restores lose no write, tests leave nothing, and the bases of backups don't outlive a rollback.
+
+use super::backups::{back_up, end, with_repository};
+use super::saved_vms::{MIB, begin, settle};
+use crate::backup::{Boot, TestCriteria, TestRun, Verdict, Work};
+use crate::change::Object;
+use crate::command::Command::*;
+use crate::command::{
+    BackupCommand, BackupOutcome, RestorePlan, RestoreTarget, RestoredDisk, RestoredVm, VmReport,
+};
+use crate::disk_move::{DiskMovePhase, DiskMoveReport};
+use crate::pool::{Pool, PoolKind, PoolSpec};
+use crate::task::TaskState::{Cancelled, Failed, Succeeded};
+use crate::testing::{Cluster, disk, name, spec};
+use crate::vm::{ObservedPhase, VmSpec};
+use crate::{Command, Name};
+
+fn restored(volume: &str) -> RestoredVm {
+    RestoredVm { spec: VmSpec { disks: vec![disk(volume, MIB)], ..spec() }, machine_type: String::new() }
+}
+
+/// Returns when the VM runs.
+fn boot(c: &mut Cluster, vm: &str, volume: &str, boot: Boot) -> Name {
+    let replaces = c.world.vms.contains_key(&name(vm));
+    let target = if replaces {
+        RestoreTarget::InPlace(restored(volume))
+    } else {
+        RestoreTarget::NewVm(restored(volume), None)
+    };
+    let disks = vec![RestoredDisk {
+        index: 0,
+        volume: name(volume),
+        pool: name("shared"),
+        size_bytes: MIB,
+        is_overlay: true,
+    }];
+    let plan = RestorePlan {
+        repository: name("vault"),
+        backup: "cd".into(),
+        admin_only: false,
+        name: name(vm),
+        target,
+        disks,
+        boot,
+    };
+    let task = begin(c, BackupCommand::Restore(Box::new(plan)).into());
+    settle(c, &task);
+    c.ok(BackupCommand::Replace { task: task.clone(), vm: Box::new(restored(volume)) }.into());
+    c.ok(end(&task, BackupOutcome::Done(String::new())));
+    c.sees(vm, ObservedPhase::Running);
+    task
+}
+
+fn merge() -> Command {
+    BackupCommand::Merge { volume: name("root") }.into()
+}
+
+fn report(c: &mut Cluster, task: &Name, phase: DiskMovePhase, error: &str) {
+    let disk_move = Some(DiskMoveReport { task: task.clone(), phase, error: error.into() });
+    let vms = vec![VmReport { disk_move, ..VmReport::new(c.vm("a").uid()) }];
+    c.ok(Report { node: name("hv1"), session: 1, vms, volumes: vec![], facts: None });
+}
+
+#[test]
+fn the_overlay_and_the_old_disk_stay_until_the_merge_is_complete() {
+    let mut c = with_repository();
+    let uid = |c: &Cluster| c.world.volumes[&name("root")].meta.uid;
+    let old = uid(&c);
+    let task = boot(&mut c, "a", "root", Boot::Instant);
+    assert_eq!(settle(&mut c, &task).0, Succeeded);
+    let overlay = uid(&c);
+    let has = |c: &Cluster| [old, overlay].map(|uid| c.world.volumes_with_uid(uid).next().is_some());
+    let refused = [
+        back_up(),
+        CreateVolumeSnapshot { volume: name("root"), snapshot: name("s"), description: String::new() },
+        BackupCommand::Begin { repository: name("vault"), work: Work::Remove { backup: "cd".into() } }.into(),
+        BackupCommand::DeleteRepository { name: name("vault"), expected_revision: 0 }.into(),
+    ];
+    refused.into_iter().for_each(|command| assert_eq!(c.rule(command), "volume-restored"));
+
+    let failing = begin(&mut c, merge());
+    c.work_volumes();
+    report(&mut c, &failing, DiskMovePhase::Copying, "the backup is gone");
+    report(&mut c, &failing, DiskMovePhase::Aborting, "");
+    assert_eq!((settle(&mut c, &failing).0, has(&c), uid(&c)), (Failed, [true; 2], overlay));
+
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let outdated = begin(&mut c, merge());
+    c.ok(StartVm { name: name("a"), node: None });
+    c.sees("a", ObservedPhase::Running);
+    assert_eq!((settle(&mut c, &outdated).0, has(&c), uid(&c)), (Cancelled, [true; 2], overlay));
+
+    let last = begin(&mut c, merge());
+    c.work_volumes();
+    report(&mut c, &last, DiskMovePhase::Copying, "");
+    c.work_volumes();
+    assert_eq!(has(&c), [true; 2]);
+    report(&mut c, &last, DiskMovePhase::Switching, "");
+    assert_eq!((settle(&mut c, &last).0, has(&c), c.world.overlays().count()), (Succeeded, [false; 2], 0));
+}
+
+#[test]
+fn every_end_of_a_test_removes_its_vm() {
+    for (verdict, wanted) in
+        [(Some(Verdict::Passed), Succeeded), (Some(Verdict::Failed), Failed), (None, Cancelled)]
+    {
+        let mut c = with_repository();
+        let of = c.vm("a").uid();
+        let run = TestRun { of, criteria: TestCriteria::default(), verdict: None };
+        let task = boot(&mut c, "t", "t-root", Boot::Test(Box::new(run)));
+        assert_eq!(c.rule(StopVm { name: name("t") }), "vm-busy");
+        c.ok(verdict.map_or(CancelTask { name: task.clone() }, |it| {
+            end(&task, BackupOutcome::Tested(it, "why".into()))
+        }));
+        settle(&mut c, &task);
+        assert_eq!(c.world.volumes.len(), 3, "its guest may still write");
+        c.sees("t", ObservedPhase::Stopped);
+        assert_eq!((settle(&mut c, &task).0, c.world.vms.len(), c.world.volumes.len()), (wanted, 1, 2));
+        assert_eq!(c.world.restore_test(of).map(|test| test.verdict), verdict);
+    }
+}
+
+#[test]
+fn no_base_is_older_than_a_rollback() {
+    let mut c = with_repository();
+    c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() });
+    c.work_volumes();
+    let meta = crate::Meta { name: name("shared"), ..c.vm("a").meta };
+    c.put(Object::Pool(Pool {
+        meta,
+        spec: PoolSpec { kind: PoolKind::LvmThin, path: "a/b".into(), nodes: [].into() },
+    }));
+    let mut bases = |rolls_back: bool| {
+        let task = begin(&mut c, back_up());
+        settle(&mut c, &task);
+        rolls_back.then(|| c.ok(RollBackVolume { volume: name("data"), snapshot: name("s") }));
+        c.work_volumes();
+        c.work_volumes();
+        c.ok(end(
+            &task,
+            BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes: false },
+        ));
+        assert_eq!(settle(&mut c, &task).0, Succeeded);
+        ["root", "data"].map(|volume| {
+            let status = &c.world.volumes[&name(volume)].status;
+            (status.backup_bases.len(), status.snapshots.len())
+        })
+    };
+    assert_eq!([bases(false), bases(false)], [[(1, 0), (1, 1)]; 2]);
+    assert_eq!(bases(true), [(1, 0), (0, 1)]);
+    c.now += 9 * 86_400_000;
+    c.ok(BackupCommand::Sweep.into());
+    assert!(c.world.volumes[&name("root")].status.snapshots[0].deleting);
+}

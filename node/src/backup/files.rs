@@ -1,0 +1,209 @@
+//! Lists and reads single files in a backup. A session stays open for ten minutes, because it starts slowly.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pvc_coordinator::services::Sink;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{Job, JobOutput, JobResult, PathJob};
+use pvc_proto::v1::{BackupDirectory, BackupFile, BackupFileKind, BackupFilePiece};
+use tokio::time::{Instant, sleep};
+
+use super::guestfish::{Guestfish, quoted};
+use super::{BackupJobs, server};
+use crate::hypervisor::VirtType;
+
+const IDLE_MAX: Duration = Duration::from_secs(600);
+const ENTRIES_MAX: usize = 10_000;
+const ENTRIES_AT_ONCE: usize = 200;
+
+/// The session that was used last, and when.
+pub(super) type Idle = Arc<Mutex<Option<(Session, Instant)>>>;
+
+pub(super) struct Session {
+    guestfish: Guestfish,
+    backup: String,
+    file_systems: Vec<String>,
+    /// As in the request. None: nothing is mounted yet.
+    mounted: Option<String>,
+}
+
+/// Why a request has failed.
+enum Failure {
+    /// The session can go on.
+    Request(String),
+    Session(String),
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Failure::Session(why)
+    }
+}
+
+pub(super) async fn run(
+    jobs: &BackupJobs,
+    job: Job,
+    work: &PathJob,
+    download: bool,
+    sink: &Sink<JobOutput>,
+) -> Output {
+    let idle = jobs.idle.lock().take().map(|(session, _)| session).filter(|it| it.backup == work.backup);
+    let mut session = match Session::open(jobs, job, work, idle).await {
+        Ok(session) => session,
+        Err(why) => return Output::Failure(why),
+    };
+    let last = match session.answer(work, download, sink).await {
+        Ok(()) => Output::Result(JobResult::default()),
+        Err(Failure::Request(why)) => Output::Failure(why),
+        Err(Failure::Session(why)) => return Output::Failure(why),
+    };
+    *jobs.idle.lock() = Some((session, Instant::now()));
+    let idle = jobs.idle.clone();
+    tokio::spawn(async move {
+        sleep(IDLE_MAX).await;
+        idle.lock().take_if(|(_, used)| used.elapsed() >= IDLE_MAX);
+    });
+    last
+}
+
+impl Session {
+    async fn open(
+        jobs: &BackupJobs,
+        job: Job,
+        work: &PathJob,
+        idle: Option<Session>,
+    ) -> Result<Self, String> {
+        Guestfish::require_installed()?;
+        let socket = server::ensure(&jobs.program, job, &work.backup).await?;
+        if let Some(session) = idle {
+            return Ok(session);
+        }
+        let has_kvm = jobs.settings.virt_type == VirtType::Kvm;
+        let mut guestfish = Guestfish::start(&jobs.cache_dir, &socket, work.disks, has_kvm).await?;
+        let mut found = guestfish.table("list-filesystems").await?;
+        found.retain(|(_, kind)| !matches!(kind.as_str(), "swap" | "unknown" | "crypto_LUKS" | "BitLocker"));
+        let file_systems = found.into_iter().map(|(device, _)| device).collect();
+        Ok(Session { guestfish, backup: work.backup.clone(), file_systems, mounted: None })
+    }
+
+    /// The file systems for `wanted`, each after its mount point.
+    async fn mounts(&mut self, wanted: &str) -> Result<Vec<(String, String)>, Failure> {
+        if wanted.is_empty()
+            && let Some(root) = self.guestfish.ask("-inspect-os").await?.lines().next()
+        {
+            let mut mounts =
+                self.guestfish.table(&format!("inspect-get-mountpoints {}", quoted(root))).await?;
+            mounts.sort_by_key(|(point, _)| point.len());
+            return Ok(mounts);
+        }
+        let is_meant = |device: &&String| {
+            wanted.is_empty() || [wanted, &format!("/dev/{wanted}")].contains(&device.as_str())
+        };
+        match self.file_systems.iter().find(is_meant) {
+            Some(device) => Ok(vec![("/".to_owned(), device.clone())]),
+            None if self.file_systems.is_empty() => Err(Failure::Request(
+                "the backup has no file system that can be read; it may be encrypted".to_owned(),
+            )),
+            None => Err(Failure::Request(format!(
+                "the backup has no such file system; it has {}",
+                self.file_systems.join(", ")
+            ))),
+        }
+    }
+
+    async fn mount(&mut self, wanted: &str) -> Result<(), Failure> {
+        if self.mounted.as_deref() == Some(wanted) {
+            return Ok(());
+        }
+        self.mounted = None;
+        self.guestfish.ask("umount-all").await?;
+        for (point, device) in self.mounts(wanted).await? {
+            // The guest's fstab may name disks that it no longer has.
+            let optional = if point == "/" { "" } else { "-" };
+            self.guestfish.ask(&format!("{optional}mount-ro {} {}", quoted(device), quoted(point))).await?;
+        }
+        self.mounted = Some(wanted.to_owned());
+        Ok(())
+    }
+
+    async fn describe(&mut self, path: &[u8]) -> Result<Option<BackupFile>, String> {
+        let facts = self.guestfish.table(&format!("-lstatns {}", quoted(path))).await?;
+        let number = |key: &str| {
+            facts.iter().find(|(it, _)| it == key).and_then(|(_, value)| value.parse::<i64>().ok())
+        };
+        let Some(mode) = number("st_mode") else { return Ok(None) };
+        let kind = match mode as u32 & libc::S_IFMT {
+            libc::S_IFREG => BackupFileKind::File,
+            libc::S_IFDIR => BackupFileKind::Directory,
+            libc::S_IFLNK => BackupFileKind::Link,
+            _ => BackupFileKind::Other,
+        };
+        // JSON has no years after 9999.
+        let seconds = number("st_mtime_sec").filter(|seconds| (0..253_402_300_800).contains(seconds));
+        Ok(Some(BackupFile {
+            name: String::from_utf8_lossy(path.rsplit(|byte| *byte == b'/').next().unwrap_or_default())
+                .into_owned(),
+            kind: kind.into(),
+            size_bytes: number("st_size").and_then(|size| size.try_into().ok()).unwrap_or(0),
+            modify_time: seconds.map(|seconds| pbjson_types::Timestamp { seconds, nanos: 0 }),
+        }))
+    }
+
+    /// Follows links. Another letter case is tried too, for Windows.
+    async fn resolve(&mut self, path: &str) -> Result<(String, BackupFile), Failure> {
+        let mut real = self.guestfish.ask(&format!("-realpath {}", quoted(path))).await?;
+        if real.is_empty() {
+            real = self.guestfish.ask(&format!("-case-sensitive-path {}", quoted(path))).await?;
+        }
+        let file = if real.is_empty() { None } else { self.describe(real.as_bytes()).await? };
+        let file = file.ok_or_else(|| Failure::Request(format!("the backup has no file {path}")))?;
+        Ok((real, BackupFile { name: path.rsplit('/').next().unwrap_or_default().to_owned(), ..file }))
+    }
+
+    async fn answer(
+        &mut self,
+        work: &PathJob,
+        download: bool,
+        sink: &Sink<JobOutput>,
+    ) -> Result<(), Failure> {
+        let send = async |output| {
+            sink.send(JobOutput { output: Some(output) }).await.map_err(|status| status.message().to_owned())
+        };
+        self.mount(&work.file_system).await?;
+        let (path, file) = self.resolve(&work.path).await?;
+        if download {
+            let command = match file.kind() {
+                BackupFileKind::File => format!("download {} /dev/stdout", quoted(&path)),
+                BackupFileKind::Directory => {
+                    format!("tar-out {} /dev/stdout numericowner:true", quoted(&path))
+                }
+                _ => {
+                    return Err(Failure::Request(format!("{} is neither a file nor a directory", work.path)));
+                }
+            };
+            send(Output::Content(BackupFilePiece { file: Some(file), ..Default::default() })).await?;
+            self.guestfish.send(&command).await;
+            while let Some(data) = self.guestfish.next().await? {
+                send(Output::Content(BackupFilePiece { data, file: None })).await?;
+            }
+            return Ok(());
+        }
+        let mut directory = BackupDirectory { file_systems: self.file_systems.clone(), ..Default::default() };
+        if file.kind() != BackupFileKind::Directory {
+            return Ok(send(Output::Directory(BackupDirectory { files: vec![file], ..directory })).await?);
+        }
+        let listed = self.guestfish.bytes(&format!("ls0 {} /dev/stdout", quoted(&path))).await?;
+        let mut names: Vec<&[u8]> = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty()).collect();
+        names.sort_unstable();
+        directory.truncated = names.len() > ENTRIES_MAX;
+        for name in names.into_iter().take(ENTRIES_MAX) {
+            directory.files.extend(self.describe(&[path.as_bytes(), name].join(&b'/')).await?);
+            if directory.files.len() == ENTRIES_AT_ONCE {
+                send(Output::Directory(std::mem::take(&mut directory))).await?;
+            }
+        }
+        Ok(send(Output::Directory(directory)).await?)
+    }
+}

@@ -1,0 +1,73 @@
+//! Commands to a guest's QEMU for what libvirt has no call.
+
+use serde_json::{Value, json};
+use virt::domain::Domain;
+
+use super::threads::CallError;
+use crate::hypervisor::HypervisorError;
+
+pub(super) const REQUEST: &str = "keep a view of the disks";
+
+/// A node of QEMU's block layer.
+#[derive(Clone)]
+pub(super) struct Block {
+    pub node: String,
+    /// The QOM path of the device that uses it. Only from [`blocks`].
+    pub device: String,
+    pub file: String,
+    pub size: u64,
+    /// The newest first.
+    pub bitmaps: Vec<String>,
+}
+
+pub(super) fn refused(detail: impl ToString) -> CallError {
+    CallError::Said(HypervisorError::Refused { request: REQUEST, detail: detail.to_string() })
+}
+
+pub(super) fn call(domain: &Domain, command: &str, arguments: Value) -> Result<Value, CallError> {
+    let text =
+        domain.qemu_monitor_command(&json!({"execute": command, "arguments": arguments}).to_string(), 0)?;
+    let mut answer: Value = serde_json::from_str(&text).map_err(refused)?;
+    let result = answer.get_mut("return").map(Value::take);
+    result.ok_or_else(|| {
+        refused(format!("{command}: {}", answer["error"]["desc"].as_str().unwrap_or_default()))
+    })
+}
+
+fn block(node: &Value, device: &str) -> Option<Block> {
+    let text = |value: &Value| value.as_str().map(str::to_owned);
+    // Names become parts of paths.
+    let is_plain = |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    Some(Block {
+        node: text(&node["node-name"]).filter(is_plain)?,
+        device: if device.starts_with('/') {
+            device.to_owned()
+        } else {
+            format!("/machine/peripheral/{device}")
+        },
+        file: text(&node["file"])?,
+        size: node["image"]["virtual-size"].as_u64()?,
+        bitmaps: node["dirty-bitmaps"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|it| text(&it["name"]))
+            .collect(),
+    })
+}
+
+/// The node of each device.
+pub(super) fn blocks(domain: &Domain) -> Result<Vec<Block>, CallError> {
+    let all = call(domain, "query-block", json!({}))?;
+    Ok(all
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|it| block(&it["inserted"], it["qdev"].as_str()?))
+        .collect())
+}
+
+pub(super) fn nodes(domain: &Domain) -> Result<Vec<Block>, CallError> {
+    let all = call(domain, "query-named-block-nodes", json!({"flat": true}))?;
+    Ok(all.as_array().into_iter().flatten().filter_map(|node| block(node, "")).collect())
+}

@@ -1,0 +1,215 @@
+#!/usr/bin/python3
+"""Backs up and restores a guest that writes, while daemons die and its disk is grown, moved and rolled back. Compares every byte.
+
+    scripts/backup-faults.py PROGRAMS POOL [STEP ...]       # POOL: shared, vms (Ceph) or thin (only from devices.sh)
+
+Needs root.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+import time
+from pathlib import Path
+from typing import Any
+
+from realhosts.backups import Guest, add_repository, ended, read_mib
+from realhosts.volumes import MIB, THIN_POOL, Cluster, cluster, pvc, run, until, volume
+
+SIZE, DATA = 160 * MIB, 48 * MIB
+
+
+def new_guest(hosts: Cluster, pool: str, name: str, disk: str = "", options: str = "") -> Guest:
+    guest = Guest(hosts, name)
+    Path(name).write_bytes(bytes(512) + guest.numbers.randbytes(DATA))
+    os.truncate(name, SIZE)
+    guest.create(pool, disk, options)
+    return guest
+
+
+def slow_backup(guest: Guest) -> Any:
+    """Returns when it reads. The file `then` has the content that it must get."""
+    shutil.copy(guest.name, "then")
+    pvc(f"vm tag add {guest.name} slow")
+    pvc("backup plan run slow")
+
+    def reading() -> Any:
+        tasks = pvc("task list").get("tasks", [])
+        return next((task for task in tasks if task["kind"] == "backup.create" and task.get("stage") == "transfer"), None)
+
+    task = until("a backup that reads", reading, every=0.2)
+    pvc(f"vm tag remove {guest.name} slow")
+    return task
+
+
+def has_no_view(guest: Guest) -> None:
+    until("no view", lambda: not any(node["node-name"].startswith("pvc") for node in guest.query("query-named-block-nodes")))
+
+
+def only_changes_are_read(hosts: Cluster, pool: str) -> None:
+    kinds = [("", ""), (",bus=scsi", "--io-thread"), (",bus=sata", ""), ("", "--io-thread"), (",bus=scsi", "")]
+    for number, (disk, options) in enumerate(kinds if pool == "shared" else kinds[:1]):
+        guest = new_guest(hosts, pool, f"kind{number}", disk, options)
+        task = slow_backup(guest)
+        guest.write([(DATA - 8 * MIB, 12 * MIB)])
+        guest.write([(20 * MIB, 4 * MIB)], zeroes=True)
+        assert ended(task)["state"] == "TASK_STATE_SUCCEEDED", ended(task)
+        guest.restores("then")
+        is_tracked = pool != "shared" or not options or guest.query("query-version")["qemu"]["major"] >= 10
+        assert (read_mib(guest.back_up()) <= 16) == is_tracked
+        guest.scatter(2)
+        assert (read_mib(guest.back_up()) <= 8) == is_tracked
+        has_no_view(guest)
+        guest.remove()
+
+
+def changes_of_the_disk(hosts: Cluster, pool: str) -> None:
+    guest = new_guest(hosts, pool, "changing")
+    pvc("vm snapshot add changing early")
+    shutil.copy("changing", "early")
+    guest.scatter(8)
+    guest.back_up()
+    volume("resize changing 200M")
+    os.truncate("changing", 200 * MIB)
+    until("a larger disk", lambda: str(200 * MIB) in guest.virsh("domblkinfo changing vda").splitlines()[0])
+    guest.write([(180 * MIB, MIB)])
+    assert read_mib(guest.back_up()) <= 8
+    pvc("vm stop changing")
+    time.sleep(3)
+    guest.back_up()
+    assert read_mib(guest.back_up()) == 0
+    pvc("vm snapshot rollback changing early")
+    shutil.copy("early", "changing")
+    os.truncate("changing", 200 * MIB)
+    guest.back_up()
+    pvc("vm snapshot remove changing early")
+    pvc("vm start changing")
+    guest.back_up()
+    guest.scatter(2)
+    pvc("vm migrate changing")
+    guest.scatter(2)
+    guest.back_up()
+    guest.remove()
+
+
+def interruptions(hosts: Cluster, pool: str) -> None:
+    guest = new_guest(hosts, pool, "disturbed")
+    task = slow_backup(guest)
+    guest.scatter(20, MIB)
+    for host in hosts.daemons():
+        hosts.local(f"kill {host}")
+    until("an answer", lambda: pvc("vm list"))
+    guest.scatter(20, MIB)
+    assert ended(task)["state"] == "TASK_STATE_SUCCEEDED", ended(task)
+    guest.restores("then")
+    for change in ["vm migrate disturbed", "storage volume resize disturbed 200M"][pool == "thin" :]:
+        guest.write([(MIB, DATA)])
+        task = slow_backup(guest)
+        pvc(change)
+        guest.scatter(4)
+        if ended(task)["state"] == "TASK_STATE_SUCCEEDED":
+            guest.restores("then")
+        else:
+            assert pool == "shared" and "migrated, stopped or resized" in ended(task)["message"], ended(task)
+        guest.runs()
+        has_no_view(guest)
+        os.truncate("disturbed", int(volume("info disturbed")["status"]["sizeBytes"]))
+        guest.back_up()
+    guest.remove()
+
+
+def a_full_scratch_disk(hosts: Cluster, pool: str) -> None:
+    if pool != "shared":
+        return
+    guest = new_guest(hosts, pool, "busy")
+    guest.on_host("sh", "-c", "cd /var/lib/libvirt/qemu/domain-*-busy && mount -t tmpfs -o size=260M,uid=$(stat -c %u .) none .")
+    guest.write([(offset, 8 * MIB) for offset in range(MIB, 129 * MIB, 8 * MIB)])
+    task = slow_backup(guest)
+    guest.write([(offset, 8 * MIB) for offset in range(MIB, 129 * MIB, 8 * MIB)])
+    assert "system disk" in ended(task)["message"], ended(task)
+    guest.runs()
+    guest.back_up()
+    has_no_view(guest)
+    guest.on_host("sh", "-c", "umount /var/lib/libvirt/qemu/domain-*-busy")
+    guest.remove()
+
+
+def instant_restores(hosts: Cluster, pool: str) -> None:
+    """A pack is missing, so the data can't be copied until the test wants it."""
+    packs = hosts.folder / "shared/vault/data"
+    for name in ["running", "stopped"]:
+        guest = new_guest(hosts, pool, name)
+        before = set(packs.glob("*/*"))
+        pvc(f"backup create {name}")
+        pvc(f"vm stop {name}")
+        _, last = sorted(set(packs.glob("*/*")) - before, key=lambda pack: -pack.stat().st_size)[:2]
+        shutil.move(last, "pack")
+        pvc(f"backup restore {name} --replace --instant")
+        guest.write([(MIB + 512, 4096), (100 * MIB, 3 * MIB)])
+        until("the fault", lambda: "still reads from its backup" in run("pvc cluster fault list"))
+        hosts.local(f"kill {guest.node()}")
+        until("an answer", lambda: pvc("vm list"))
+        guest.write([(5 * MIB + 512, 512)])
+        guest.runs()
+        assert any(one["meta"]["name"].startswith("replaced-") for one in volume("list")["volumes"])
+        pvc(f"vm stop {name}")
+        if name == "running":
+            pvc(f"vm start {name}")
+        shutil.move("pack", last)
+
+        def is_merged(guest: Guest = guest) -> bool:
+            if guest.name == "running":
+                guest.write([(120 * MIB + guest.numbers.randrange(8192) * 4096, 4096)])
+            return [one["status"].get("overlay") for one in volume("list")["volumes"]] == [None]
+
+        until("the copy", is_merged)
+        guest.remove()
+
+
+def single_files(hosts: Cluster, pool: str) -> None:
+    if pool != "shared" or not shutil.which("guestfish"):
+        return
+    odd, data = 'a "b" |\n!ü', os.urandom(3 * MIB)
+    Path("tree/Docs").mkdir(parents=True)
+    Path("tree/Docs", odd).write_bytes(data)
+    Path("tree/empty").touch()
+    Path("tree/outside").symlink_to("/etc/passwd")
+    run("mke2fs -q -t ext4 -d tree files 64M")
+    guest = Guest(hosts, "files")
+    guest.create(pool)
+    pvc("backup create files")
+    assert [file["name"] for file in pvc("backup files ls files")["files"]] == ["Docs", "empty", "lost+found", "outside"]
+    assert [file["name"] for file in pvc("backup files ls files C:\\docs")["files"]] == [odd]
+    get = ["pvc", "backup", "files", "get", "files"]
+    for path, content in [(f"Docs/{odd}", data), ("/empty", b""), ("/outside", None), ("/missing", None)]:
+        got = subprocess.run([*get, path, "-"], capture_output=True, check=content is not None)
+        assert got.stdout == content if content is not None else b"has no file" in got.stderr, got.stderr
+    pvc("backup files get files /Docs")
+    with tarfile.open("Docs.tar") as archive:
+        assert (member := archive.extractfile(f"./{odd}")) and member.read() == data
+    guest.remove()
+
+
+STEPS = [only_changes_are_read, changes_of_the_disk, interruptions, a_full_scratch_disk, instant_restores, single_files]
+
+
+def main() -> None:
+    if len(sys.argv) < 3 or sys.argv[2] == "thin" and "/usr/local/bin/run" not in Path("/proc/cmdline").read_text():
+        sys.exit(__doc__)
+    pool, begun = sys.argv[2], time.monotonic()
+    with cluster(Path(sys.argv[1]), "--ceph" if pool == "vms" else "--hosts 2") as hosts:
+        if pool == "thin":
+            pvc(f"storage pool add thin --lvm-thin {THIN_POOL}")
+        add_repository(hosts)
+        pvc("backup plan add slow --tag slow --rate 4M")
+        for step in (step for step in STEPS if step.__name__ in sys.argv[3:] or not sys.argv[3:]):
+            step(hosts, pool)
+            print(f"{time.monotonic() - begun:6.0f} s  {step.__name__.replace('_', ' ')}", flush=True)
+        pvc("backup repository verify vault")
+        hosts.empty(pool)
+
+
+if __name__ == "__main__":
+    main()
