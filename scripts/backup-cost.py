@@ -111,7 +111,7 @@ def show_latencies(hosts: Cluster, guest: Guest) -> None:
     new_repository(hosts)
     pvc("backup plan add slow --rate 20M --volumes false")
     pvc("backup plan run slow")
-    task = until("a backup", lambda: next((task for task in pvc("task list").get("tasks", []) if task["stage"] == "transfer"), None))
+    (task,) = until("a backup", lambda: [it for it in pvc("task list vm/disk -s running").get("tasks", []) if it["stage"] == "transfer"])
     print("during a backup at 20 MiB/s:", latency(guest))
     assert pvc(f"task info {task['meta']['name']}")["stage"] == "transfer", "the backup has ended too early"
     ended(task)

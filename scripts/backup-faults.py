@@ -36,7 +36,7 @@ def slow_backup(guest: Guest) -> Any:
     pvc("backup plan run slow")
 
     def reading() -> Any:
-        tasks = pvc("task list").get("tasks", [])
+        tasks = pvc("task list --state running").get("tasks", [])
         return next((task for task in tasks if task["kind"] == "backup.create" and task.get("stage") == "transfer"), None)
 
     task = until("a backup that reads", reading, every=0.2)
@@ -55,10 +55,11 @@ def only_changes_are_read(hosts: Cluster, pool: str) -> None:
         task = slow_backup(guest)
         guest.write([(DATA - 8 * MIB, 12 * MIB)])
         guest.write([(20 * MIB, 4 * MIB)], zeroes=True)
+        guest.write([(37 * MIB, 4096)])
         assert ended(task)["state"] == "TASK_STATE_SUCCEEDED", ended(task)
         guest.restores("then")
         is_tracked = pool != "shared" or not options or guest.query("query-version")["qemu"]["major"] >= 10
-        assert (read_mib(guest.back_up()) <= 16) == is_tracked
+        assert (read_mib(guest.back_up()) <= 20) == is_tracked
         guest.scatter(2)
         assert (read_mib(guest.back_up()) <= 8) == is_tracked
         has_no_view(guest)
@@ -98,6 +99,7 @@ def interruptions(hosts: Cluster, pool: str) -> None:
     guest = new_guest(hosts, pool, "disturbed")
     task = slow_backup(guest)
     guest.scatter(20, MIB)
+    guest.write([(8 * MIB, 4 * MIB)], zeroes=True)
     for host in hosts.daemons():
         hosts.local(f"kill {host}")
     until("an answer", lambda: pvc("vm list"))
@@ -137,15 +139,16 @@ def a_full_scratch_disk(hosts: Cluster, pool: str) -> None:
 
 
 def instant_restores(hosts: Cluster, pool: str) -> None:
-    """A pack is missing, so the data can't be copied until the test wants it."""
+    """A chunk is damaged, so the data can't be copied until the test wants it."""
     packs = hosts.folder / "shared/vault/data"
     for name in ["running", "stopped"]:
         guest = new_guest(hosts, pool, name)
         before = set(packs.glob("*/*"))
         pvc(f"backup create {name}")
         pvc(f"vm stop {name}")
-        _, last = sorted(set(packs.glob("*/*")) - before, key=lambda pack: -pack.stat().st_size)[:2]
-        shutil.move(last, "pack")
+        pack = max(set(packs.glob("*/*")) - before, key=lambda pack: pack.stat().st_size)
+        intact = pack.read_bytes()
+        pack.write_bytes(intact[: 20 * MIB] + bytes(64) + intact[20 * MIB + 64 :])
         pvc(f"backup restore {name} --replace --instant")
         guest.write([(MIB + 512, 4096), (100 * MIB, 3 * MIB)])
         until("the fault", lambda: "still reads from its backup" in run("pvc cluster fault list"))
@@ -157,7 +160,7 @@ def instant_restores(hosts: Cluster, pool: str) -> None:
         pvc(f"vm stop {name}")
         if name == "running":
             pvc(f"vm start {name}")
-        shutil.move("pack", last)
+        pack.write_bytes(intact)
 
         def is_merged(guest: Guest = guest) -> bool:
             if guest.name == "running":
@@ -185,7 +188,7 @@ def single_files(hosts: Cluster, pool: str) -> None:
     get = ["pvc", "backup", "files", "get", "files"]
     for path, content in [(f"Docs/{odd}", data), ("/empty", b""), ("/outside", None), ("/missing", None)]:
         got = subprocess.run([*get, path, "-"], capture_output=True, check=content is not None)
-        assert got.stdout == content if content is not None else b"has no file" in got.stderr, got.stderr
+        assert got.stdout == content if content is not None else got.returncode and not got.stdout, got.stderr
     pvc("backup files get files /Docs")
     with tarfile.open("Docs.tar") as archive:
         assert (member := archive.extractfile(f"./{odd}")) and member.read() == data

@@ -51,7 +51,8 @@ class Guest:
         return str(pvc(f"vm info {self.name}")["status"]["placement"]["node"])
 
     def on_host(self, *words: str) -> str:
-        command = [*self.hosts.command.split(), "exec", self.node(), "--", *words]
+        """`pvc-local exec` would leave the root directory of in-release.sh."""
+        command = ["nsenter", f"--target={self.hosts.daemons()[self.node()]}", "--mount", "--pid", "--root", "--wd", *words]
         return subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=TIMEOUT, check=True).stdout
 
     def virsh(self, *commands: str) -> str:
@@ -71,7 +72,7 @@ class Guest:
             for offset, length in places:
                 byte = 0 if zeroes else self.numbers.randrange(1, 256)
                 os.pwrite(file.fileno(), bytes([byte]) * length, offset)
-                requests.append(f"write -q {'-z -u' if zeroes else f'-P {byte}'} {offset} {length}")
+                requests.append(f"{'discard' if zeroes else f'write -P {byte}'} -q {offset} {length}")
         self.virsh(*self.io([*requests, "flush"]))
 
     def scatter(self, count: int, length: int = 4096) -> None:

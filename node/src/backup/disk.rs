@@ -122,13 +122,9 @@ impl Disk {
                 let is_much = reading.ranges.iter().map(|it| it.end - it.start).sum::<u64>()
                     >= FEW_CHANGES_BYTES.min(self.size);
                 // Without the list, the holes are read too.
-                let allocation = if is_much {
-                    nbd_status::list(&view.socket, &view.export, Extents::Data).await.ok()
-                } else {
-                    None
-                };
+                let allocation = if is_much { data_of(view).await } else { None };
                 let fail = Arc::new(|error| StorageError::View(format!("{VIEW_ENDED} ({error})")));
-                let device = Device::exported(&view.socket, &view.export, fail).await;
+                let device = Device::exported(&view.socket, &view.export, view.read_boundary, fail).await;
                 device.map(|device| Source::new(device, allocation.filter(|it| it.size() == self.size)))
             }
         };
@@ -139,6 +135,12 @@ impl Disk {
             Err(error) => Err(error.to_string()),
         }
     }
+}
+
+/// The order matters: old data is saved before the guest can discard it.
+async fn data_of(view: &ViewedDisk) -> Option<Allocation> {
+    let shown = nbd_status::list(&view.socket, &view.export, Extents::Data).await.ok()?;
+    shown.union(&nbd_status::list(&view.socket, &view.saved, Extents::Data).await.ok()?)
 }
 
 /// The changes as ranges of whole chunks, and a bit for each other chunk.

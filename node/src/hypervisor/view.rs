@@ -21,6 +21,10 @@ pub struct ViewOrder {
 pub struct ViewedDisk {
     pub socket: PathBuf,
     pub export: String,
+    /// The export with the old data that the guest has overwritten. The view may list that as holes.
+    pub saved: String,
+    /// A read across a multiple of this may return newer data.
+    pub read_boundary: Option<u64>,
     /// The earlier views since which the changes are known, each with the NBD context that has them.
     pub bases: Vec<(String, String)>,
 }

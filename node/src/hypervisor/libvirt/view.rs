@@ -33,6 +33,7 @@ const ELEMENT: c_int = sys::VIR_DOMAIN_METADATA_ELEMENT as c_int;
 const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
 /// AppArmor lets QEMU use its own directory in here, and libvirt deletes that with the guest.
 const DOMAINS: &str = "/var/lib/libvirt/qemu";
+const SAVED: &str = "/saved";
 const SOCKET: &str = "pvc-view.sock";
 
 /// Each node's name is one of these, and the name of the disk's own node.
@@ -51,6 +52,10 @@ const SCRATCH_BYTES_MIN: u64 = 64 << 20;
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Older ones abort when an NBD client leaves a disk that has an I/O thread.
 const QEMU_FOR_IO_THREADS: u64 = 10;
+/// In older ones, a request that covers both a saved and an unsaved cluster gets the first from the disk as it is now. That is
+/// also so for the list of holes (a defect of `hbitmap_status`).
+const QEMU_FOR_LONG_READS: u64 = 10;
+const CLUSTER_BYTES: u64 = 64 << 10;
 
 fn recording(repository: &Name) -> String {
     format!("pvc/{repository}/")
@@ -58,6 +63,10 @@ fn recording(repository: &Name) -> String {
 
 fn export(view: &Name, volume: Uid) -> String {
     format!("{view}/{volume}")
+}
+
+fn major_version(domain: &Domain) -> Result<u64, CallError> {
+    Ok(qmp::call(domain, "query-version", json!({}))?["qemu"]["major"].as_u64().unwrap_or(0))
 }
 
 fn marked(domain: &Domain) -> Option<Name> {
@@ -95,12 +104,11 @@ fn disks(domain: &Domain, order: &ViewOrder) -> Result<Option<Vec<Block>>, CallE
 pub(super) fn prepare(domain: &Domain, order: &ViewOrder) -> Result<bool, CallError> {
     close(domain, None)?;
     let has_io_thread = qmp::call(domain, "query-iothreads", json!({}))?.get(0).is_some();
-    let major = qmp::call(domain, "query-version", json!({}))?["qemu"]["major"].as_u64();
     let Some((directory, disks)) = directory(domain).zip(disks(domain, order)?) else { return Ok(false) };
     let space = rustix::fs::statvfs(&directory).map_err(refused)?;
     let limit =
         (space.f_bavail * space.f_frsize / SCRATCH_DIVISOR / disks.len().max(1) as u64) & !(GRANULARITY - 1);
-    if has_io_thread && major < Some(QEMU_FOR_IO_THREADS) || limit < SCRATCH_BYTES_MIN {
+    if has_io_thread && major_version(domain)? < QEMU_FOR_IO_THREADS || limit < SCRATCH_BYTES_MIN {
         return Ok(false);
     }
     let mark = format!("<view name=\"{}\"/>", order.name);
@@ -152,6 +160,10 @@ pub(super) fn open(domain: &Domain, order: &ViewOrder) -> Result<Vec<u64>, CallE
         call("qom-set", json!({"path": disk.device, "property": "drive", "value": filter}))?;
         call("blockdev-add", json!({"node-name": access, "driver": "snapshot-access", "file": filter}))?;
         let name = export(&order.name, *volume);
+        call(
+            "block-export-add",
+            json!({"type": "nbd", "id": scratch, "node-name": scratch, "name": format!("{name}{SAVED}")}),
+        )?;
         call(
             "block-export-add",
             json!({"type": "nbd", "id": access, "node-name": access, "name": name, "bitmaps": bitmaps}),
@@ -215,9 +227,12 @@ pub(super) fn disk(
     };
     let base =
         |name: &String| Some((name.strip_prefix(FROZEN)?.to_owned(), format!("qemu:dirty-bitmap:{name}")));
+    let read_boundary = (major_version(domain)? < QEMU_FOR_LONG_READS).then_some(CLUSTER_BYTES);
     Ok(viewed_node(domain, path)?.map(|disk| ViewedDisk {
         socket: directory.join(SOCKET),
         export: export(view, volume),
+        saved: export(view, volume) + SAVED,
+        read_boundary,
         bases: disk.bitmaps.iter().filter_map(base).collect(),
     }))
 }

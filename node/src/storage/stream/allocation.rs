@@ -86,6 +86,12 @@ impl Allocation {
         }
     }
 
+    /// None: their sizes differ.
+    pub fn union(mut self, other: &Allocation) -> Option<Self> {
+        self.words.iter_mut().zip(&other.words).for_each(|(own, other)| *own |= other);
+        (self.size == other.size).then_some(self)
+    }
+
     pub fn bytes(&self) -> u64 {
         let blocks: u64 = self.words.iter().map(|word| u64::from(word.count_ones())).sum();
         (blocks * self.block).min(self.size)

@@ -66,8 +66,14 @@ impl Device {
     }
 
     /// An export of a server that runs already.
-    pub async fn exported(socket: &Path, export: &str, fail: Fail) -> Result<Self, StorageError> {
-        let (nbd, size) = Nbd::connect(socket, export).await.map_err(&*fail)?;
+    pub async fn exported(
+        socket: &Path,
+        export: &str,
+        read_boundary: Option<u64>,
+        fail: Fail,
+    ) -> Result<Self, StorageError> {
+        let (mut nbd, size) = Nbd::connect(socket, export).await.map_err(&*fail)?;
+        nbd.read_boundary = read_boundary;
         Ok(Device { backend: Backend::Nbd(nbd), size, fail })
     }
 

@@ -1,6 +1,7 @@
 //! A client of the Network Block Device protocol, mostly for a `qemu-nbd` of its own. So librbd and QEMU's parsers of image
 //! formats run in another process, which can hang or crash without this daemon.
 
+use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
@@ -32,9 +33,11 @@ const FLUSH: u16 = 3;
 
 pub(super) struct Nbd {
     socket: UnixStream,
-    /// Requests without a reply. Only writes overlap, so replies need not be told apart.
+    /// Writes and flushes without a reply.
     in_flight: u32,
     sent: u64,
+    /// No read request crosses a multiple of this.
+    pub read_boundary: Option<u64>,
     /// Its own server, which ends with its error message.
     server: Option<(JoinHandle<String>, DropGuard)>,
 }
@@ -67,13 +70,28 @@ impl Nbd {
     pub async fn connect(path: &Path, export: &str) -> io::Result<(Self, u64)> {
         let mut socket = greet(path).await?;
         let size = choose(&mut socket, export).await?;
-        Ok((Nbd { socket, in_flight: 0, sent: 0, server: None }, size))
+        Ok((Nbd { socket, in_flight: 0, sent: 0, read_boundary: None, server: None }, size))
     }
 
     pub async fn read(&mut self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
-        self.call(READ, offset, length).await?;
+        self.drain_to(0).await?;
+        let (step, end) = (self.read_boundary.unwrap_or(u64::MAX), offset + length as u64);
+        let end_of = |start: u64| end.min((start / step + 1).saturating_mul(step));
+        let mut starts: BTreeSet<u64> =
+            std::iter::successors(Some(offset), |start| Some(end_of(*start)).filter(|next| *next < end))
+                .collect();
+        let requests =
+            starts.iter().map(|start| request(READ, *start, *start, (end_of(*start) - start) as usize));
+        self.socket.write_all(&requests.collect::<io::Result<Vec<_>>>()?.concat()).await?;
         let mut data = vec![0; length];
-        self.socket.read_exact(&mut data).await?;
+        // Replies come in any order.
+        while !starts.is_empty() {
+            let cookie = self.reply().await?;
+            let start = starts.take(&cookie).ok_or(ErrorKind::InvalidData)?;
+            self.socket
+                .read_exact(&mut data[(start - offset) as usize..(end_of(start) - offset) as usize])
+                .await?;
+        }
         Ok(data)
     }
 
@@ -84,7 +102,9 @@ impl Nbd {
     }
 
     pub async fn flush(&mut self) -> io::Result<()> {
-        self.call(FLUSH, 0, 0).await
+        self.drain_to(0).await?;
+        self.send(FLUSH, 0, 0).await?;
+        self.drain_to(0).await
     }
 
     pub async fn close(self) {
@@ -95,29 +115,29 @@ impl Nbd {
         }
     }
 
-    async fn call(&mut self, command: u16, offset: u64, length: usize) -> io::Result<()> {
-        self.drain_to(0).await?;
-        self.send(command, offset, length).await?;
-        self.drain_to(0).await
-    }
-
     async fn send(&mut self, command: u16, offset: u64, length: usize) -> io::Result<()> {
         self.sent += 1;
         self.in_flight += 1;
-        send_request(&mut self.socket, command, self.sent, offset, length).await
+        self.socket.write_all(&request(command, self.sent, offset, length)?).await
     }
 
     async fn drain_to(&mut self, in_flight: u32) -> io::Result<()> {
         while self.in_flight > in_flight {
-            // Magic, error number, and the request's number.
-            let reply = self.socket.read_u128().await?;
-            match ((reply >> 96) as u32, (reply >> 64) as i32) {
-                (REPLY_MAGIC, 0) => self.in_flight -= 1,
-                (REPLY_MAGIC, error) => return Err(io::Error::from_raw_os_error(error)),
-                _ => return Err(ErrorKind::InvalidData.into()),
-            }
+            self.reply().await?;
+            self.in_flight -= 1;
         }
         Ok(())
+    }
+
+    /// Returns the cookie of its request.
+    async fn reply(&mut self) -> io::Result<u64> {
+        // Magic, error number, and the cookie.
+        let reply = self.socket.read_u128().await?;
+        match ((reply >> 96) as u32, (reply >> 64) as i32) {
+            (REPLY_MAGIC, 0) => Ok(reply as u64),
+            (REPLY_MAGIC, error) => Err(io::Error::from_raw_os_error(error)),
+            _ => Err(ErrorKind::InvalidData.into()),
+        }
     }
 }
 
@@ -135,13 +155,7 @@ async fn serve(cmd: Cmd, unused: CancellationToken) -> String {
     }
 }
 
-pub(super) async fn send_request(
-    socket: &mut UnixStream,
-    command: u16,
-    cookie: u64,
-    offset: u64,
-    length: usize,
-) -> io::Result<()> {
+pub(super) fn request(command: u16, cookie: u64, offset: u64, length: usize) -> io::Result<Vec<u8>> {
     let mut request = Vec::with_capacity(28);
     request.put_u32(REQUEST_MAGIC);
     request.put_u16(0);
@@ -149,7 +163,7 @@ pub(super) async fn send_request(
     request.put_u64(cookie);
     request.put_u64(offset);
     request.put_u32(u32::try_from(length).map_err(io::Error::other)?);
-    socket.write_all(&request).await
+    Ok(request)
 }
 
 pub(super) async fn greet(path: &Path) -> io::Result<UnixStream> {

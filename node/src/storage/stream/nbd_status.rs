@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use bytes::{Buf as _, BufMut as _};
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use super::{Allocation, nbd};
@@ -69,7 +69,8 @@ pub async fn list(path: &Path, export: &str, wanted: Extents<'_>) -> io::Result<
     let size = nbd::choose(&mut socket, export).await?;
     let (mut found, mut offset) = (Allocation::empty(size), 0);
     while offset < size {
-        nbd::send_request(&mut socket, BLOCK_STATUS, 0, offset, (size - offset).min(STEP_BYTES) as usize)
+        socket
+            .write_all(&nbd::request(BLOCK_STATUS, 0, offset, (size - offset).min(STEP_BYTES) as usize)?)
             .await?;
         let header = (socket.read_u32().await?, socket.read_u16().await?, socket.read_u16().await?);
         let (_cookie, extents, before) = (socket.read_u64().await?, content(&mut socket).await?, offset);
