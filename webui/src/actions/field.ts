@@ -149,6 +149,11 @@ export const onOff =
   (option: string): Flag =>
   (typed) => [option, typed ? 'on' : 'off'];
 
+/** The same for "true" or "false". */
+export const trueFalse =
+  (option: string): Flag =>
+  (typed) => [option, String(Boolean(typed))];
+
 /** A kind of field for an enum of the API. `values` are written as `pvc` writes them. */
 export const enumeration = (prefix: string, values: string) =>
   kind({

@@ -1,10 +1,10 @@
-// Downloads and restores backups of the cluster's state.
+// Downloads and restores backups of the cluster's state, and downloads files from the backups of VMs.
 import type { Context } from '../actions/action';
 import { call, patiently, stream } from '../api/call';
-import type { RestoreClusterResponse } from '../api/schema';
+import type { BackupFilePiece, RestoreClusterResponse } from '../api/schema';
 import { fromBase64, toBase64 } from '../api/streams';
 import { bytes } from '../text/format';
-import { collected } from './sink';
+import { collected, fill, type Sink } from './sink';
 import { PIECE } from './volume';
 
 export async function downloadBackup() {
@@ -17,6 +17,24 @@ export async function downloadBackup() {
   }
   await sink.close(size);
   return {};
+}
+
+/** The size of a directory's archive is not known before its end. */
+export async function downloadFile(pieces: AsyncIterable<BackupFilePiece>, sink: Sink, { progress }: Context) {
+  progress('Opening the backup. This may take a minute.');
+  await fill(sink, async () => {
+    let size = 0;
+    let total = '';
+    for await (const piece of pieces) {
+      if (piece.file?.kind === 'BACKUP_FILE_KIND_FILE') total = ` of ${bytes(piece.file.sizeBytes)}`;
+      const data = fromBase64(piece.data);
+      if (!data.length) continue;
+      await sink.write(size, data);
+      size += data.length;
+      progress(bytes(size) + total);
+    }
+    return size;
+  });
 }
 
 const pieceAt = async (file: Blob, offset: number) =>

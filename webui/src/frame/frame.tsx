@@ -13,7 +13,7 @@ import { Account } from './account';
 import { onKey } from './keys';
 import { Notices, RunningTasks } from './notices';
 import { Search } from './search';
-import { OBJECT_PAGES, SECTIONS } from './sections';
+import { OBJECT_PAGES, PARENTS, SECTIONS } from './sections';
 
 function Count({ path }: { path: string }) {
   const problems = { '/nodes': nodes.all.filter(isDown), '/tasks': newFaults() }[path]?.length;
@@ -115,7 +115,7 @@ export function Frame() {
 
   return (
     <div class="frame">
-      <Navigation current={first === 'volumes' ? '/storage' : `/${first}`} />
+      <Navigation current={PARENTS.get(first) ?? `/${first}`} />
       <TopBar />
       <main ref={main} class="stack" tabIndex={-1}>
         <Notices />

@@ -1,5 +1,7 @@
 // The sections of the interface: their addresses, pages and keys.
 import type { ComponentType } from 'preact';
+import { BackupFilesPage } from '../pages/backup-files';
+import { BackupsPage } from '../pages/backups';
 import { ClusterPage } from '../pages/cluster';
 import { ImagesPage } from '../pages/images';
 import { NetworkPage } from '../pages/network';
@@ -31,6 +33,7 @@ export const SECTIONS: Section[] = [
   { path: '/nodes', label: 'Nodes', icon: 'nodes', key: 'n', page: NodesPage, phone: true },
   { path: '/networks', label: 'Networks', icon: 'networks', key: 'w', page: NetworksPage },
   { path: '/storage', label: 'Storage', icon: 'storage', key: 's', page: StoragePage },
+  { path: '/backups', label: 'Backups', icon: 'backups', key: 'b', page: BackupsPage },
   { path: '/images', label: 'Images', icon: 'images', key: 'i', page: ImagesPage },
   { path: '/rules', label: 'Affinity rules', icon: 'rules', key: 'a', page: RulesPage },
   { path: '/tasks', label: 'Tasks & faults', icon: 'tasks', key: 't', page: TasksPage, phone: true },
@@ -44,4 +47,11 @@ export const OBJECT_PAGES = new Map<string, ComponentType<{ name: string }>>([
   ['nodes', NodePage],
   ['networks', NetworkPage],
   ['volumes', VolumePage],
+  ['backup-files', BackupFilesPage],
+]);
+
+/** For object pages without a section of their own: the one that they belong to. */
+export const PARENTS = new Map([
+  ['volumes', '/storage'],
+  ['backup-files', '/backups'],
 ]);

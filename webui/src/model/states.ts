@@ -1,6 +1,7 @@
 // The states of VMs, nodes, volumes and tasks as a word, a tone and a reason.
 import type { Node, Task, Vm, Volume } from '../api/schema';
 import { sum, word } from '../text/format';
+import { shortId } from './backups';
 
 export type Tone = 'ok' | 'off' | 'busy' | 'warn' | 'bad';
 export interface Condition {
@@ -57,7 +58,12 @@ export function nodeState(node: Node): Condition {
   return spec?.schedulable ? condition('ready') : { text: 'not schedulable', tone: 'off' };
 }
 
-export const volumeState = ({ status }: Volume) => condition(word(status?.phase, 'VOLUME_PHASE'), status?.reason);
+export function volumeState({ status }: Volume): Condition {
+  const phase = word(status?.phase, 'VOLUME_PHASE');
+  if (phase !== 'ready' || !status?.overlay) return condition(phase, status?.reason);
+  const { backup, repository } = status.overlay;
+  return condition('restoring', status.reason || `It still reads from backup ${shortId(backup)} in ${repository}.`);
+}
 
 export function taskState({ state }: Task): Condition {
   return state === 'TASK_STATE_RUNNING' ? { text: 'running', tone: 'busy' } : condition(word(state, 'TASK_STATE'));

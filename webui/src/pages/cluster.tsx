@@ -83,7 +83,7 @@ function Summary() {
           <Panel title="Backup" tools={<Buttons actions={[clusterActions.backup, clusterActions.restore]} />}>
             <p class="in quiet">
               A backup holds all settings and objects, but not the content of disks. Only a new, empty cluster can
-              restore it.
+              restore it. For VMs with their disks, see <a href="/backups">Backups</a>.
             </p>
           </Panel>
         </div>

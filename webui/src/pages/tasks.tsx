@@ -22,6 +22,26 @@ export const taskColumns = (column: ColumnKinds<Task>) => ({
   Object: column.subject((task: Task) => task.subject),
 });
 
+export const RunningTable = ({ running }: { running: Task[] }) => (
+  <Panel title="Running tasks">
+    <Table
+      rows={running}
+      id={nameOf}
+      empty="No task is running."
+      actions={(task) => [cancelTask(nameOf(task))]}
+      columns={(column) => ({
+        ...taskColumns(column),
+        Progress: {
+          value: (task) => task.stage,
+          show: (task) => (running.indexOf(task) < FOLLOWED ? <Progress task={task} /> : <Stages task={task} />),
+          look: 'long',
+        },
+        By: (task) => task.actor,
+      })}
+    />
+  </Panel>
+);
+
 export function TasksPage() {
   const all = [...tasks.all].sort((a, b) => milliseconds(b.startTime) - milliseconds(a.startTime));
   const running = all.filter((task) => task.state === 'TASK_STATE_RUNNING');
@@ -36,23 +56,7 @@ export function TasksPage() {
         about={`${count(faults.all.length, 'fault')}, ${count(running.length, 'running task')}`}
       />
       <Faults of={[...new Set([...newFaults(), ...faults.all])]} />
-      <Panel title="Running tasks">
-        <Table
-          rows={running}
-          id={nameOf}
-          empty="No task is running."
-          actions={(task) => [cancelTask(nameOf(task))]}
-          columns={(column) => ({
-            ...taskColumns(column),
-            Progress: {
-              value: (task) => task.stage,
-              show: (task) => (running.indexOf(task) < FOLLOWED ? <Progress task={task} /> : <Stages task={task} />),
-              look: 'long',
-            },
-            By: (task) => task.actor,
-          })}
-        />
-      </Panel>
+      <RunningTable running={running} />
       <Panel
         title="Finished tasks"
         tools={

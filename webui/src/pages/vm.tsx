@@ -13,9 +13,10 @@ import { AdminMark, Commands, Facts, Heading, Missing, Panel, Subject, Tabs, Tag
 import { Load, UsageTab } from '../parts/usage';
 import { useAddresses } from '../parts/vm-table';
 import { useQuery } from '../state/query';
-import { networkName, newFaults, vms } from '../state/store';
-import { clock, count, mebibytes, nameOf } from '../text/format';
+import { networkName, newFaults, vms, volumes } from '../state/store';
+import { clock, count, mebibytes, nameOf, some } from '../text/format';
 import { pvc } from '../text/shell';
+import { VmBackups } from './backup-status';
 import { Disks, Nics, Settings, VmSnapshots, Xml } from './vm-tabs';
 
 function Summary({ vm }: { vm: Vm }) {
@@ -50,6 +51,19 @@ function Summary({ vm }: { vm: Vm }) {
       </div>
       <Commands lines={[pvc`why vm ${name}`, pvc`vm console ${name}`, pvc`vm screen ${name}`, pvc`vm log ${name}`]} />
     </>
+  );
+}
+
+/** After an instant restore. */
+function Restoring({ vm }: { vm: Vm }) {
+  const names = (vm.spec?.disks ?? []).flatMap(({ volume = '' }) =>
+    volumes.get(volume)?.status?.overlay ? volume : [],
+  );
+  if (!names.length) return null;
+  return (
+    <p class="notice">
+      The VM still reads {some(names)} from a backup. It needs the repository until the copy is complete.
+    </p>
   );
 }
 
@@ -93,6 +107,7 @@ export function VmPage({ name }: { name: string }) {
         />
       </Heading>
       <Faults of={newFaults().filter((fault) => fault.subject === subject)} />
+      <Restoring vm={vm} />
       <Tabs
         base={`/vms/${name}`}
         tabs={{
@@ -101,6 +116,7 @@ export function VmPage({ name }: { name: string }) {
           Disks: <Disks vm={vm} />,
           NICs: <Nics vm={vm} />,
           Snapshots: <VmSnapshots vm={vm} />,
+          Backups: <VmBackups vm={vm} />,
           Settings: <Settings vm={vm} />,
           Events: (
             <>

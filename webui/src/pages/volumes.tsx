@@ -38,7 +38,7 @@ export const volumeColumns = (column: ColumnKinds<Volume>) => ({
 export function Volumes() {
   const rows = filtered(
     volumes.all.filter((volume) => !volume.spec?.image),
-    (volume) => [nameOf(volume), volume.spec?.pool, usersOf(volume).join() || 'unused'],
+    (volume) => [nameOf(volume), volume.spec?.pool, volumeState(volume).text, usersOf(volume).join() || 'unused'],
   ).sort((a, b) => Number(b.spec?.sizeBytes ?? 0) - Number(a.spec?.sizeBytes ?? 0));
   return (
     <>
@@ -56,7 +56,7 @@ export function Volumes() {
             ...volumeColumns(column),
             'Used by': { value: (volume) => usersOf(volume).join(), show: userLinks, look: 'wide-only' },
             Snapshots: column.amount((volume) => volume.status?.snapshots?.length),
-            Note: column.long((volume) => volume.status?.reason),
+            Note: column.long((volume) => volumeState(volume).reason),
           })}
         />
       </div>
@@ -77,7 +77,7 @@ export function VolumePage({ name }: { name: string }) {
         title={name}
         about={
           <>
-            <State {...volumeState(volume)} /> {status?.reason}
+            <State {...volumeState(volume)} /> {volumeState(volume).reason}
             <AdminMark of={`volume/${name}`} />
           </>
         }

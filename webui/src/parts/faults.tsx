@@ -3,6 +3,7 @@ import { acknowledge } from '../actions/cluster';
 import { nodeActions } from '../actions/nodes';
 import { makeRoom } from '../actions/room';
 import type { Fault } from '../api/schema';
+import { backupFaultPage } from '../model/backups';
 import { nodes, urgency, vms } from '../state/store';
 import { capital, clock, nameOf } from '../text/format';
 import { Button } from './buttons';
@@ -36,6 +37,7 @@ function FirstWaiting() {
 function FaultCard({ fault }: { fault: Fault }) {
   const node = nodes.get(fault.subject?.match(/^node\/(.*)/)?.[1]);
   const title = titleOf(fault);
+  const page = backupFaultPage(fault);
   const acknowledged = fault.state === 'FAULT_STATE_ACKNOWLEDGED';
   const tone = acknowledged ? 'off' : urgency(fault) ? 'bad' : 'warn';
   return (
@@ -60,6 +62,11 @@ function FaultCard({ fault }: { fault: Fault }) {
       <div class="line wrap">
         {node && fault.help?.includes('--confirm-off') && <Button action={nodeActions(node).confirmOff} />}
         {nameOf(fault) === 'vms-wait-for-a-node' && <FirstWaiting />}
+        {page && (
+          <a class="button" href={page.path}>
+            {page.label}
+          </a>
+        )}
         {acknowledged ? (
           <span class="faint">Acknowledged by {fault.acknowledgedBy}</span>
         ) : (

@@ -7,6 +7,7 @@ const PATHS = {
   nodes: 'M2 2.5h12V7H2zM2 9h12v4.5H2zM4 4.75h2M4 11.25h2',
   networks: 'M8 5v3M3.5 11V8h9v3M6 1.5h4V5H6zM1.5 11h4v3.5h-4zM10.5 11h4v3.5h-4z',
   storage: 'M2 3h12v10H2zM2 6.3h12M2 9.6h12',
+  backups: 'M1.5 2.5h13v3h-13zM2.5 5.5v8h11v-8M6 8.5h4',
   images: 'M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2M7 7h2v2H7z',
   rules: 'M1.5 6h4v4h-4zM10.5 6h4v4h-4zM8 2v12',
   tasks: 'M2 3.5h2M2 8h2M2 12.5h2M6.5 3.5H14M6.5 8H14M6.5 12.5h5',

@@ -114,7 +114,14 @@ export const AdminMark = ({ of }: { of: string }) =>
     </>
   ) : null;
 
-const LISTS: Record<string, string> = { cluster: '/cluster', rule: '/rules', profile: '/images', pool: '/storage' };
+const LISTS: Record<string, string> = {
+  cluster: '/cluster',
+  rule: '/rules',
+  profile: '/images',
+  pool: '/storage',
+  repository: '/backups/repositories',
+  'backup-plan': '/backups/plans',
+};
 
 /** A link to an object such as "vm/web1". Objects without a page are plain text. */
 export function Subject({ of = '' }: { of?: string }) {

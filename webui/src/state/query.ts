@@ -1,7 +1,7 @@
 // Fetches data that the watch does not carry, again and again while the page is visible.
 import { signal } from '@preact/signals';
 import { useEffect, useState } from 'preact/hooks';
-import { type AnswerOf, callAll, type Method, type RequestOf } from '../api/call';
+import { type AnswerOf, call, callAll, type Method, type RequestOf } from '../api/call';
 import { asError } from '../api/error';
 import { routes } from '../api/schema';
 import { forbidden } from './session';
@@ -20,7 +20,10 @@ document.addEventListener('visibilitychange', () => {
   visible.value = !document.hidden;
 });
 
-/** Fetches every `seconds` (0: once), after each action, and when `version` changes. A null request fetches nothing. */
+/**
+ * Fetches every `seconds` (0: once), after each action, and when `version` changes. A null request fetches nothing.
+ * A request with `pageSize` fetches only the first page.
+ */
 export function useQuery<M extends Method>(
   method: M,
   request: RequestOf<M> | null,
@@ -36,7 +39,7 @@ export function useQuery<M extends Method>(
     const stop = new AbortController();
     let timer: ReturnType<typeof setTimeout>;
     const load = async () => {
-      const result = await callAll(
+      const result = await ('pageSize' in request ? call : callAll)(
         method,
         cached ? { ...request, consistency: 'CONSISTENCY_CACHED' } : request,
         stop.signal,

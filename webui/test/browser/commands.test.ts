@@ -5,11 +5,14 @@ import { test } from 'node:test';
 import * as access from '../../src/actions/access';
 import type { Action } from '../../src/actions/action';
 import { rollAuthority } from '../../src/actions/authority';
+import { addPlan, planActions } from '../../src/actions/backup-plans';
+import { backUp, backupActions, downloadFromBackup } from '../../src/actions/backups';
 import * as cluster from '../../src/actions/cluster';
 import { buildCommand } from '../../src/actions/form';
 import * as networks from '../../src/actions/networks';
 import * as nodes from '../../src/actions/nodes';
 import { addOsd, osdActions } from '../../src/actions/osds';
+import { addRepository, repositoryActions, restoreCluster } from '../../src/actions/repositories';
 import * as rules from '../../src/actions/rules';
 import { snapshotActions, takeSnapshot } from '../../src/actions/snapshots';
 import * as storage from '../../src/actions/storage';
@@ -24,11 +27,19 @@ import { assertUnderstood } from '../support/commands';
 
 const object = { meta: { name: 'X' } };
 const remove = networks.removeFromNetwork('X');
+const repository = (location: string) => ({ ...object, spec: { location }, status: { id: 'X' } });
+const repositories = [repository('/mnt/X'), repository('https://X/X')];
 const ACTIONS: Action[] = [
   access.accessActions,
   access.userActions(object),
   access.certificateActions({ identity: 'X', serial: 'X' }),
   [access.revokeToken('X'), rollAuthority({})],
+  addRepository,
+  ...repositories.map(repositoryActions),
+  planActions(object, repositories),
+  [addPlan(repositories), backUp('vm/X', repositories), restoreCluster],
+  ...['vm/X', 'volume/X'].map((subject) => backupActions(object, { id: '4f2a91c7', subject })),
+  [downloadFromBackup({ repository: 'X', subject: 'vm/X', backup: '4f2a91c7', path: '/X', fileSystem: 'X' }, false)],
   cluster.clusterActions,
   cluster.upgradeActions,
   [cluster.editCluster(), cluster.acknowledge('X'), cluster.cancelTask('X')],

@@ -7,7 +7,7 @@ import { nodeOf } from '../../src/model/states';
 import { MIB } from '../../src/text/format';
 import { allPages, DESKTOP, PHONE, runSteps, Tab } from '../support/browser';
 import { launch } from '../support/chromium';
-import { eventually, startCluster } from '../support/cluster';
+import { eventually, startCluster, VAULT } from '../support/cluster';
 import { assertUnderstood } from '../support/commands';
 import { createObjects, MARKUP, PASSWORD } from '../support/objects';
 import { changeCluster, changeNetworks, changeVms, read } from './actions';
@@ -163,6 +163,23 @@ test('the web interface on a local cluster', async (context) => {
         '--verify',
         await tab.retry(() => saved(() => tab.button('Download backup').click())),
       );
+    },
+    async 'backups are set up, and a VM is restored as a copy'() {
+      await page.keyboard.type('gb');
+      await tab.act(['Add directory'], { Name: 'vault', Directory: VAULT });
+      const [Key = ''] = await tab.retry(() => tab.answer(['Show key']));
+      await tab.act(['Confirm key'], { Key });
+      await tab.sees('There is no plan yet');
+      await tab.act(['Add plan'], { Name: 'nightly', 'VMs with these tags': 'chosen' });
+      await tab.sees(/nightly.*active.*tag chosen/, 'tr');
+      await tab.visit('/vms/db1/backups');
+      await tab.act(['Back up now']);
+      await tab.sees(/Last good backup.*in vault/);
+      await page.locator('tr', { hasText: 'db1-root' }).first().getByRole('button').press('Enter');
+      await tab.act(['Restore as new VM'], { Name: 'db3' });
+      await tab.visit('/backups');
+      for (const row of [/db1good.*nightly/, /db3/, /web1uncovered/]) await tab.sees(row, 'tr');
+      await cluster.shows('task list', /backup\.restore.*succeeded/);
     },
     async "users' texts stay text"() {
       for (const path of ['/cluster', '/cluster/users', '/images', '/networks/1001/firewall', '/vms/db1/settings']) {

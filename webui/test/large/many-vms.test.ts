@@ -78,6 +78,15 @@ test('the web interface with 5,000 VMs', async (context) => {
       await devtools.send('HeapProfiler.collectGarbage');
       console.log(`JavaScript heap: ${bytes(await metric('JSHeapUsedSize'))}`);
     },
+    async 'the states of backups load, and are filtered'() {
+      await timed('load the states of backups', async () => {
+        await tab.visit('/backups');
+        await tab.sees('5,000 uncovered');
+      });
+      assert.ok((await page.locator('tr').count()) < 100);
+      await page.getByLabel('Filter').fill('vm4999');
+      await tab.sees('vm4999', 'tr');
+    },
     async 'every page is accessible in the dark theme, also on a phone'() {
       await page.emulateMedia({ colorScheme: 'dark' });
       for (const path of allPages('hv1')) {

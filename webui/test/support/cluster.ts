@@ -17,6 +17,9 @@ const BUILT_GUEST = '../target/guest';
 const GUEST = '/var/lib/pvc/volumes/shared/guest';
 export const BOOT = { kernel: `${GUEST}/vmlinuz`, initrd: `${GUEST}/initramfs.cpio`, cmdline: 'console=ttyS0 quiet' };
 
+/** A directory for a repository, as the hosts see it. It is `shared/vault` in the cluster's state. */
+export const VAULT = '/var/lib/pvc/volumes/shared/vault';
+
 const direct = fetch;
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => process.exit(1));
 

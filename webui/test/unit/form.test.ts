@@ -2,9 +2,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { accessActions } from '../../src/actions/access';
+import { addPlan, planActions } from '../../src/actions/backup-plans';
 import { editCluster } from '../../src/actions/cluster';
 import { buildCommand, buildRequest, initialValues } from '../../src/actions/form';
 import { PartialFailure, perform } from '../../src/actions/perform';
+import { addRepository } from '../../src/actions/repositories';
 import { vmPowerActions } from '../../src/actions/vm-power';
 import { createVolume } from '../../src/actions/volumes';
 
@@ -23,6 +25,35 @@ test('a password is sent as typed, and is not in the command', () => {
   const values = { name: 'ada', role: 'admin', password: ' two words ' };
   assert.deepEqual(buildRequest(accessActions.addUser, values), { ...values, role: 'ROLE_ADMIN' });
   assert.equal(buildCommand(accessActions.addUser, values), 'pvc user add ada --role admin');
+});
+
+test('the keys of a repository are not in the command', () => {
+  const values = { name: 'far', 'credentials.accessKey': 'pvc', 'credentials.secretKey': 'hush', key: 'hush' };
+  assert.equal(
+    buildCommand(addRepository.s3, values),
+    'pvc backup repository add far --access-key pvc --key-file key.txt',
+  );
+});
+
+test('the command for a new plan covers the same volumes as its request', () => {
+  const command = (tags: string, volumes: string) =>
+    buildCommand(addPlan([]), { name: 'p', 'spec.tags': tags, 'spec.volumes': volumes }).split(' p')[2];
+  assert.deepEqual(
+    [command('', 'true'), command('', ''), command('db', 'true'), command('db', '')],
+    ['', ' --volumes false', ' --volumes true --tag db', ' --tag db'],
+  );
+});
+
+test('a changed plan keeps its other settings', () => {
+  const spec = { at: '03:00', keep: '3', tags: ['db'], testDays: 7, testCriteria: { command: ['sh', '-c', 'a b'] } };
+  const { edit } = planActions({ meta: { name: 'p', revision: '5' }, spec }, []);
+  const values = { ...initialValues(edit), 'spec.tags': '', 'spec.testDays': '' };
+  assert.deepEqual(buildRequest(edit, values), {
+    name: 'p',
+    expectedRevision: '5',
+    spec: { ...spec, tags: [], testDays: 0 },
+  });
+  assert.equal(buildCommand(edit, values), 'pvc backup plan modify p --all --test never');
 });
 
 test('an action for many VMs goes on after a refusal, and repeats a write with the same key', async (context) => {

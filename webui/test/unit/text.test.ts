@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import { bytes, duration } from '../../src/text/format';
-import { quote } from '../../src/text/shell';
+import { quote, split } from '../../src/text/shell';
 import { parseSize, parseTime, showSize, showTime } from '../../src/text/units';
 import { seeded } from './random';
 
@@ -33,4 +33,11 @@ test('a shell reads each quoted text as exactly that text', () => {
   const texts = Array.from({ length: 1000 }, () => text([...'q7 \'"\\$`*?~#;&()={}!\n\tü']));
   const printed = execFileSync('sh', ['-c', `printf '%s\\0' ${texts.map(quote).join(' ')}`], { encoding: 'utf8' });
   assert.deepEqual(printed.split('\0').slice(0, -1), texts);
+});
+
+test('a command is split into words as by a shell', () => {
+  assert.deepEqual(split(` sh  -c 'a "b"' "c \\" \\d"e\\ f ''`), ['sh', '-c', 'a "b"', 'c " \\de f', '']);
+  const words = ["it's", '$HOME', '', 'a\\b'];
+  assert.deepEqual(split(words.map(quote).join(' ')), words);
+  assert.throws(() => split(`echo 'a`), /not closed/);
 });
