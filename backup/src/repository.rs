@@ -141,14 +141,14 @@ impl Repository {
 
 /// Refuses a location with other files. An interrupted initialization may have left a key, which would hide the new one.
 fn prepare(store: &Store) -> Result<()> {
-    let is_foreign = |name: &String| !matches!(name.as_str(), KEYS | "lost+found") && !name.starts_with('.');
-    if store.top()?.iter().any(is_foreign) {
-        return Err(Error::NotEmpty(store.location.clone()));
-    }
     // The credentials may not allow this list.
     let versions = store.bucket().and_then(|bucket| bucket.versions(CONFIG)).unwrap_or_default();
     if versions.iter().any(|version| version.key == CONFIG) {
         return Err(Error::Deleted(store.location.clone()));
+    }
+    let is_foreign = |name: &String| !matches!(name.as_str(), KEYS | "lost+found") && !name.starts_with('.');
+    if store.top()?.iter().any(is_foreign) {
+        return Err(Error::NotEmpty(store.location.clone()));
     }
     store.list(KEYS)?.into_iter().try_for_each(|(id, _)| store.remove(&path(KEYS, id)))
 }

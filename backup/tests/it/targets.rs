@@ -143,7 +143,8 @@ fn a_locked_bucket_outlives_a_stranger_with_its_credentials(server: &Server) {
         server.request("PUT", &format!("locked/{file}"), &["-d", "pay"]);
     }
     files.iter().for_each(|file| drop(server.request("DELETE", &format!("locked/{file}"), &[])));
-    assert!(matches!(server.vault("locked/pvc").run(Work::Open(JobMark {}), []), Err(Error::Deleted(_))));
+    let refusal = server.vault("locked/pvc").run(Work::Open(JobMark {}), []).unwrap_err();
+    assert!(matches!(refusal, Error::Deleted(_)), "{refusal}");
     let undelete = || vault.run(Work::Undelete(JobMark {}), []).unwrap().0.summary;
     assert_eq!(
         [undelete(), undelete()],
