@@ -13,7 +13,7 @@ import { Table } from '../parts/table';
 import { useQuery } from '../state/query';
 import { parameter, setParameter } from '../state/route';
 import { tasks, vms } from '../state/store';
-import { clock, duration, milliseconds, nameOf, number } from '../text/format';
+import { clock, compare, duration, milliseconds, nameOf, number } from '../text/format';
 import { RunningTable } from './tasks';
 
 /** With more VMs, their states are fetched less often. */
@@ -72,7 +72,7 @@ export function Status({ repositories }: { repositories: Repository[] }) {
   const rows = filtered(
     states.filter((state) => !show || marks(state).some((mark) => mark.text === show)),
     (state) => [nameOf(state), state.plans, state.repository],
-  );
+  ).sort((a, b) => compare(nameOf(a), nameOf(b)));
   return (
     <>
       <div class="sheet">
