@@ -170,6 +170,7 @@ test-web:
 	$(AS_ROOT) $(NPM) run test:browser
 
 web: test-packages
+	scripts/install-deps.sh files
 	scripts/build-webui.sh $(TARGET)/debug
 	$(AS_ROOT) $(NPM) run test:large
 

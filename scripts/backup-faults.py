@@ -114,7 +114,7 @@ def interruptions(hosts: Cluster, pool: str) -> None:
         if ended(task)["state"] == "TASK_STATE_SUCCEEDED":
             guest.restores("then")
         else:
-            assert pool == "shared" and "migrated, stopped or resized" in ended(task)["message"], ended(task)
+            assert pool == "shared" and "was migrated" in ended(task)["message"], ended(task)
         guest.runs()
         has_no_view(guest)
         os.truncate("disturbed", int(volume("info disturbed")["status"]["sizeBytes"]))
@@ -126,7 +126,7 @@ def a_full_scratch_disk(hosts: Cluster, pool: str) -> None:
     if pool != "shared":
         return
     guest = new_guest(hosts, pool, "busy")
-    guest.on_host("sh", "-c", "cd /var/lib/libvirt/qemu/domain-*-busy && mount -t tmpfs -o size=260M,uid=$(stat -c %u .) none .")
+    guest.on_host("sh", "-c", "cd /var/lib/libvirt/qemu/domain-*-busy && mount -t tmpfs -o size=330M,uid=$(stat -c %u .) none .")
     guest.write([(offset, 8 * MIB) for offset in range(MIB, 129 * MIB, 8 * MIB)])
     task = slow_backup(guest)
     guest.write([(offset, 8 * MIB) for offset in range(MIB, 129 * MIB, 8 * MIB)])

@@ -18,7 +18,7 @@ use crate::storage::{Origin, StorageDriver, StorageError};
 const CHUNK_BYTES: u64 = 1 << 20;
 /// Less than this is read without asking the guest's QEMU for holes.
 const FEW_CHANGES_BYTES: u64 = 1 << 30;
-const VIEW_ENDED: &str = "the VM was migrated, stopped or resized during the backup, or wrote more than fits on its host's system disk";
+const VIEW_ENDED: &str = "the VM was migrated, stopped, resized or copied during the backup, or wrote more than fits on its host's system disk";
 
 pub(super) struct Disk {
     pool: Arc<dyn StorageDriver>,

@@ -95,7 +95,11 @@ async fn keep_merging(shared: &Shared, uid: Uid) {
         };
         let Some((volume, _)) = find(&world, uid).filter(is_reachable) else { continue };
         // The restore itself, for example, is about to start the VM.
-        if world.volume_user(&volume.meta.name).and_then(|vm| world.vms.get(vm)).is_some_and(|vm| vm.task.is_some()) {
+        if world
+            .volume_user(&volume.meta.name)
+            .and_then(|vm| world.vms.get(vm))
+            .is_some_and(|vm| vm.task.is_some())
+        {
             continue;
         }
         let merge = BackupCommand::Merge { volume: volume.meta.name.clone() };

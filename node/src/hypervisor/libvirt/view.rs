@@ -46,8 +46,9 @@ const GRANULARITY: u64 = 1 << 20;
 
 /// A write waits this long for the scratch image, and then breaks the view. QEMU 7.2 overflows at 5.
 const COPY_SECONDS_MAX: u32 = 4;
-/// The scratch images of a guest get this part of the system disk's free space.
-const SCRATCH_DIVISOR: u64 = 4;
+/// On one host. The scratch images of each get a part of the system disk's free space, and one part stays free.
+pub(super) const VIEWS_MAX: usize = 4;
+const SCRATCH_DIVISOR: u64 = VIEWS_MAX as u64 + 1;
 const SCRATCH_BYTES_MIN: u64 = 64 << 20;
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Older ones abort when an NBD client leaves a disk that has an I/O thread.

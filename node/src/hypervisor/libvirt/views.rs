@@ -36,9 +36,19 @@ impl Libvirt {
 #[async_trait]
 impl Views for Libvirt {
     async fn prepare(&self, guest: Uid, order: &ViewOrder) -> Result<bool, HypervisorError> {
-        self.views.lock().insert((guest, order.name.clone()));
-        let order = order.clone();
-        self.alone(guest, move |domain| view::prepare(domain, &order)).await
+        let (key, order) = ((guest, order.name.clone()), order.clone());
+        {
+            let mut views = self.views.lock();
+            if views.iter().filter(|(other, _)| *other != guest).count() >= view::VIEWS_MAX {
+                return Ok(false);
+            }
+            views.insert(key.clone());
+        }
+        let is_prepared = self.alone(guest, move |domain| view::prepare(domain, &order)).await?;
+        if !is_prepared {
+            self.views.lock().remove(&key);
+        }
+        Ok(is_prepared)
     }
 
     async fn open(&self, guest: Uid, order: &ViewOrder) -> Result<Vec<u64>, HypervisorError> {
