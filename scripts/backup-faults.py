@@ -39,7 +39,7 @@ def slow_backup(guest: Guest) -> Any:
         tasks = pvc("task list --state running").get("tasks", [])
         return next((task for task in tasks if task["kind"] == "backup.create" and task.get("stage") == "transfer"), None)
 
-    task = until("a backup that reads", reading, every=0.2)
+    task: Any = until("a backup that reads", reading, every=0.2)
     pvc(f"vm tag remove {guest.name} slow")
     return task
 

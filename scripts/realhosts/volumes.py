@@ -153,7 +153,8 @@ class Cluster:
         """Every file, object and logical volume that PVC has made."""
         found = [str(file) for file in self.files()]
         if pool == "vms":
-            objects = (self.ceph("rados ls -p vms") + self.ceph("rados ls -p vms2")).split()
+            pools = [name for name in self.ceph("rados lspools").split() if name.startswith("vms")]
+            objects = "".join(self.ceph(f"rados ls -p {name}") for name in pools).split()
             found += [name for name in objects if "." in name]
             found += self.ceph("rbd ls vms").split() + self.ceph("rbd trash ls --all vms").splitlines()
         if pool == "thin":
