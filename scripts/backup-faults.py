@@ -84,7 +84,9 @@ def changes_of_the_disk(hosts: Cluster, pool: str) -> None:
     pvc("vm snapshot rollback changing early")
     shutil.copy("early", "changing")
     os.truncate("changing", 200 * MIB)
+    time.sleep(3)
     guest.back_up()
+    assert read_mib(guest.back_up()) == 0
     pvc("vm snapshot remove changing early")
     pvc("vm start changing")
     guest.back_up()
@@ -183,6 +185,7 @@ def single_files(hosts: Cluster, pool: str) -> None:
     guest = Guest(hosts, "files")
     guest.create(pool)
     pvc("backup create files")
+    subprocess.run(["timeout", "8", "pvc", "-q", "backup", "files", "ls", "files"], stdout=subprocess.DEVNULL, check=False)
     assert [file["name"] for file in pvc("backup files ls files")["files"]] == ["Docs", "empty", "lost+found", "outside"]
     assert [file["name"] for file in pvc("backup files ls files C:\\docs")["files"]] == [odd]
     get = ["pvc", "backup", "files", "get", "files"]

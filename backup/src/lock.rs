@@ -182,7 +182,10 @@ fn conflict(repository: &Repository, exclusive: bool, own_file: Option<Id>) -> R
             let Some(content) = store.read(&path(LOCKS, id))? else { continue 'listing };
             match repository.cipher.open_json::<LockFile>(&content) {
                 Some(other) if other.is_stale(&own) => drop(store.remove(&path(LOCKS, id))),
-                Some(other) if exclusive || other.exclusive => return Ok(Some(other.hostname)),
+                Some(other) if exclusive || other.exclusive => {
+                    let program = if other.pid_scope.is_empty() { "restic" } else { "PVC" };
+                    return Ok(Some(format!("{program} on host {} (process {})", other.hostname, other.pid)));
+                }
                 Some(_) | None => {}
             }
         }

@@ -104,7 +104,9 @@ impl Disk {
             doubt: Some(doubt),
         };
         let changes = match parent.mark.as_str() {
-            "" if self.marks.bases.is_empty() => Err("its changes were not tracked".to_owned()),
+            "" if self.marks.bases.iter().all(|base| *base == self.marks.mark) => {
+                Err("its changes were not tracked".to_owned())
+            }
             "" => Err("no intact backup has its earlier content".to_owned()),
             base => self.changes(base).await,
         };

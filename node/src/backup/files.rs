@@ -11,15 +11,42 @@ use pvc_proto::v1::{BackupDirectory, BackupFile, BackupFileKind, BackupFilePiece
 use tokio::time::{Instant, sleep};
 
 use super::guestfish::{Guestfish, quoted};
-use super::{BackupJobs, server};
+use super::{BackupJobs, FILE_SESSIONS_MAX, server};
 use crate::hypervisor::VirtType;
 
 const IDLE_MAX: Duration = Duration::from_secs(600);
 const ENTRIES_MAX: usize = 10_000;
 const ENTRIES_AT_ONCE: usize = 200;
 
-/// The session that was used last, and when.
-pub(super) type Idle = Arc<Mutex<Option<(Session, Instant)>>>;
+/// The sessions that no request uses, the oldest first.
+#[derive(Default)]
+pub(super) struct Sessions {
+    idle: Mutex<Vec<(Session, Instant)>>,
+    opening: tokio::sync::Mutex<()>,
+}
+
+impl Sessions {
+    fn take(&self, backup: &str) -> Option<Session> {
+        self.idle
+            .lock()
+            .extract_if(.., |(session, _)| session.backup == backup)
+            .next()
+            .map(|(session, _)| session)
+    }
+
+    fn put(self: Arc<Self>, session: Session) {
+        let mut idle = self.idle.lock();
+        idle.push((session, Instant::now()));
+        if idle.len() > FILE_SESSIONS_MAX {
+            idle.remove(0);
+        }
+        drop(idle);
+        tokio::spawn(async move {
+            sleep(IDLE_MAX).await;
+            self.idle.lock().retain(|(_, used)| used.elapsed() < IDLE_MAX);
+        });
+    }
+}
 
 pub(super) struct Session {
     guestfish: Guestfish,
@@ -49,8 +76,7 @@ pub(super) async fn run(
     download: bool,
     sink: &Sink<JobOutput>,
 ) -> Output {
-    let idle = jobs.idle.lock().take().map(|(session, _)| session).filter(|it| it.backup == work.backup);
-    let mut session = match Session::open(jobs, job, work, idle).await {
+    let mut session = match obtain(jobs, job, work).await {
         Ok(session) => session,
         Err(why) => return Output::Failure(why),
     };
@@ -59,33 +85,47 @@ pub(super) async fn run(
         Err(Failure::Request(why)) => Output::Failure(why),
         Err(Failure::Session(why)) => return Output::Failure(why),
     };
-    *jobs.idle.lock() = Some((session, Instant::now()));
-    let idle = jobs.idle.clone();
-    tokio::spawn(async move {
-        sleep(IDLE_MAX).await;
-        idle.lock().take_if(|(_, used)| used.elapsed() >= IDLE_MAX);
-    });
+    jobs.sessions.clone().put(session);
     last
 }
 
-impl Session {
-    async fn open(
-        jobs: &BackupJobs,
-        job: Job,
-        work: &PathJob,
-        idle: Option<Session>,
-    ) -> Result<Self, String> {
-        Guestfish::require_installed()?;
-        let socket = server::ensure(&jobs.program, job, &work.backup).await?;
-        if let Some(session) = idle {
+async fn obtain(jobs: &BackupJobs, job: Job, work: &PathJob) -> Result<Session, String> {
+    Guestfish::require_installed()?;
+    let socket = server::ensure(&jobs.program, job, &work.backup).await?;
+    loop {
+        if let Some(session) = jobs.sessions.take(&work.backup) {
             return Ok(session);
         }
+        let (sessions, cache, socket, work) =
+            (jobs.sessions.clone(), jobs.cache_dir.clone(), socket.clone(), work.clone());
         let has_kvm = jobs.settings.virt_type == VirtType::Kvm;
-        let mut guestfish = Guestfish::start(&jobs.cache_dir, &socket, work.disks, has_kvm).await?;
+        // It goes on if the client gives up, so that the next request need not begin again.
+        let open = tokio::spawn(async move {
+            let _turn = sessions.opening.lock().await;
+            let session = match sessions.take(&work.backup) {
+                Some(session) => session,
+                None => {
+                    Session::open(Guestfish::start(&cache, &socket, work.disks, has_kvm).await?, &work)
+                        .await?
+                }
+            };
+            sessions.clone().put(session);
+            Ok::<(), String>(())
+        });
+        open.await.map_err(|error| error.to_string())??;
+    }
+}
+
+impl Session {
+    async fn open(mut guestfish: Guestfish, work: &PathJob) -> Result<Self, String> {
         let mut found = guestfish.table("list-filesystems").await?;
         found.retain(|(_, kind)| !matches!(kind.as_str(), "swap" | "unknown" | "crypto_LUKS" | "BitLocker"));
         let file_systems = found.into_iter().map(|(device, _)| device).collect();
-        Ok(Session { guestfish, backup: work.backup.clone(), file_systems, mounted: None })
+        let mut session = Session { guestfish, backup: work.backup.clone(), file_systems, mounted: None };
+        match session.mount(&work.file_system).await {
+            Ok(()) | Err(Failure::Request(_)) => Ok(session),
+            Err(Failure::Session(why)) => Err(why),
+        }
     }
 
     /// The file systems for `wanted`, each after its mount point.

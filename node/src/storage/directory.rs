@@ -329,8 +329,10 @@ impl StorageDriver for DirectoryStorage {
 
     async fn stamp(&self, volume: Uid) -> Option<String> {
         // Opening it makes NFS ask the server.
-        let facts = self
-            .ask(move |pool| Ok(File::open(pool.volume_path(volume)).and_then(|file| file.metadata()).ok()));
+        let facts = self.ask(move |pool| {
+            let (path, _) = pool.origin_path(&Origin { volume, snapshot: None })?;
+            Ok(File::open(path).and_then(|file| file.metadata()).ok())
+        });
         let facts = facts.await.ok()??;
         // Another write in the same tick of the clock would not show.
         let is_settled = facts.modified().ok()?.elapsed().ok()?.as_secs() >= 2;

@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 
 use super::across::NewVolume;
 use super::stream::{Allocation, Device, Source};
-use super::{Origin, StorageDriver, StorageError};
+use super::{Origin, StorageError};
 
 /// The AppArmor profile of guests names it too.
 pub const SOCKETS: &str = "/run/pvc-backup";
@@ -84,10 +84,10 @@ async fn blank_image(size_bytes: u64) -> io::Result<Vec<u8>> {
 
 /// The disk as its guest sees it. The guest must be off.
 pub async fn open(new: NewVolume<'_>, volume: Uid, backing: &Backing) -> Result<Source, StorageError> {
-    let (pool, driver): (_, &dyn StorageDriver) = (new.pool.clone(), new.driver);
+    let (pool, driver) = (new.pool.clone(), new.driver);
     let failed = move |source| StorageError::Io {
         pool: pool.clone(),
-        action: "read an overlay with its backup".to_owned(),
+        action: "read the backup, or the new writes".to_owned(),
         source,
     };
     // A guest's QEMU has written the header, so no file that it names is opened.

@@ -43,7 +43,7 @@ async fn first<T: Default + PartialEq>(
             return Ok(answer);
         }
         if !std::mem::replace(&mut is_quiet, true) {
-            cx.io.note("opening the backup");
+            cx.io.note("opening the backup; without KVM, that takes minutes");
         }
     }
     Ok(T::default())

@@ -75,10 +75,14 @@ impl BackupService for Backups {
     ) -> Reply<v1::ListBackupStatesResponse> {
         let (request, now, mut plans) = (request.into_inner(), self.0.wall_now(), None);
         let is_called = called::<Vm>(&request.name_filter)?;
+        let select = |world: &World| {
+            let world = world.clone();
+            Ok(move |vm: &Vm| is_called(vm) && !world.is_test_vm(vm))
+        };
         let state = |world: &World, vm: &Vm| {
             (0, state::of(world, plans.get_or_insert_with(|| slots::of_all(world, now)), vm))
         };
-        let (states, next_page_token, revision) = self.0.page(request, |_| Ok(is_called), state).await?;
+        let (states, next_page_token, revision) = self.0.page(request, select, state).await?;
         Ok(Response::new(v1::ListBackupStatesResponse { states, next_page_token, revision }))
     }
 

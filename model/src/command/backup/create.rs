@@ -47,8 +47,8 @@ pub(super) fn of_vm(
     check(world, &vm.subject(), vm.uid(), repository)?;
     let is_steady =
         |volume: &Arc<Volume>| running_user(world, volume).is_some() || require_quiet(world, volume).is_ok();
-    if let Some(volume) = world.writable_disks(vm).find(|volume| !is_steady(volume)) {
-        refuse_busy(volume)?;
+    if !world.writable_disks(vm).all(is_steady) {
+        world.writable_disks(vm).try_for_each(|volume| refuse_busy(volume))?;
         return Err(Rejection::precondition(
             "vm-steady",
             vm.subject(),

@@ -13,6 +13,7 @@ use virt::sys;
 use super::threads::CallError;
 use crate::hypervisor::xml::{self, MirrorJob};
 use crate::hypervisor::{DiskMirror, HypervisorError, MirrorProgress};
+use crate::storage::overlay::SOCKETS;
 
 pub(super) const REQUEST: &str = "move the disk";
 /// The mark has the task whose mirror was started, and whether it has paused the guest.
@@ -36,7 +37,11 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
         (DiskMovePhase::Copying, None) => return Err(refused("the guest does not have it")),
         // A second start would overwrite a copy that the cluster may just have chosen.
         (DiskMovePhase::Copying, Some((_, MirrorJob::None))) if !mark.is_empty() => {
-            return Err(refused("QEMU did not finish the copy; the storage pool may be full"));
+            let disk = xml::disk_as_it_is(&domain.get_xml_desc(0)?, &mirror.from).ok().flatten();
+            return Err(refused(match disk.is_some_and(|disk| disk.contains(SOCKETS)) {
+                true => "QEMU did not finish the copy; its backup can't be read, or the storage pool is full",
+                false => "QEMU did not finish the copy; the storage pool may be full",
+            }));
         }
         (DiskMovePhase::Copying, Some((target, MirrorJob::None))) => {
             super::view::close(domain, None)?;
