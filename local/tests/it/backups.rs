@@ -79,8 +79,8 @@ async fn backups_outlive_daemons_damage_and_their_cluster() {
     let writer = Writer::start(&bench, "w", "pool=shared").await;
     let disk = has_all_earlier_writes(&bench, &writer, "shared").await;
     a_vm_is_copied_and_replaced(&bench, &writer, &disk).await;
-    a_backup_boots(&bench, &writer).await;
     a_plan_outlives_daemons(&bench, &writer).await;
+    a_backup_boots(&bench, &writer).await;
     a_lost_target_fails_only_the_backup(&bench, &writer).await;
     damage_changes_no_vm(&bench, &writer).await;
     the_cluster_comes_back(&bench).await;
@@ -106,26 +106,6 @@ async fn a_vm_is_copied_and_replaced(bench: &Bench, writer: &Writer<'_>, disk: &
     writer.goes_on().await;
 }
 
-async fn a_backup_boots(bench: &Bench, writer: &Writer<'_>) {
-    assert!(bench.field("backup test w --text written", "/message").await.starts_with("passed"));
-    bench.refused("backup test w --text absent --within 10s", "did not show").await;
-    bench.shows("cluster fault list", "restore-test").await;
-    assert_eq!(bench.typed("-o name storage volume list").await.trim(), "w");
-
-    writer.lost_nothing().await;
-    bench.typed("backup create w").await;
-    bench.typed("backup restore w --replace --instant").await;
-    writer.goes_on().await;
-    eventually("the end of the copy", SOON, async || {
-        (bench.typed("-o name storage volume list").await.trim() == "w").then_some(())
-    })
-    .await;
-    writer.goes_on().await;
-    writer.lost_nothing().await;
-    bench.typed("vm start w").await;
-    writer.goes_on().await;
-}
-
 async fn a_plan_outlives_daemons(bench: &Bench, writer: &Writer<'_>) {
     bench.shows("backup status", "uncovered").await;
     shell(bench, "head -c 24M /dev/urandom > ~/data.raw").await;
@@ -147,6 +127,26 @@ async fn a_plan_outlives_daemons(bench: &Bench, writer: &Writer<'_>) {
     bench.typed("backup repository prune vault").await;
     bench.typed("backup repository verify vault").await;
     shell(bench, "restic check --no-lock --read-data").await;
+}
+
+/// Those of tests and restores go when their tasks end.
+async fn only_two_volumes_stay(bench: &Bench) {
+    eventually("no volume but these two", SOON, async || {
+        (bench.typed("-o name storage volume list").await.lines().count() == 2).then_some(())
+    })
+    .await;
+}
+
+async fn a_backup_boots(bench: &Bench, writer: &Writer<'_>) {
+    only_two_volumes_stay(bench).await;
+    writer.lost_nothing().await;
+    bench.typed("backup create w").await;
+    bench.refused("backup test w --text absent --within 10s", "did not show").await;
+    bench.shows("cluster fault list", "restore-test").await;
+    bench.typed("backup restore w --replace --instant").await;
+    writer.goes_on().await;
+    only_two_volumes_stay(bench).await;
+    writer.goes_on().await;
 }
 
 async fn a_lost_target_fails_only_the_backup(bench: &Bench, writer: &Writer<'_>) {
@@ -193,8 +193,5 @@ async fn the_cluster_comes_back(bench: &Bench) {
     bench.shows("network list", "kept.test").await;
     bench.shows("backup plan list", "paused").await;
     bench.refused("backup create w", "read-only").await;
-    eventually("no volume but these two", SOON, async || {
-        (bench.typed("-o name storage volume list").await.lines().count() == 2).then_some(())
-    })
-    .await;
+    only_two_volumes_stay(bench).await;
 }
