@@ -223,7 +223,7 @@ backups: deps $(SEAWEEDFS)/bin/weed
 	scripts/install-deps.sh files
 	$(COMPILE)
 	PVC_WEED=$(SEAWEEDFS)/bin/weed PVC_PACKAGES=pvc-backup $(TEST_ONLY) -- --ignored
-	for pool in shared vms; do $(AS_ROOT) scripts/backup-faults.py $(TARGET)/debug $$pool || exit 1; done
+	for pool in shared vms; do $(AS_ROOT) env PVC_WEED=$(SEAWEEDFS)/bin/weed scripts/backup-faults.py $(TARGET)/debug $$pool || exit 1; done
 	$(AS_ROOT) scripts/in-release.sh $(OTHER_RELEASE) scripts/backup-faults.py $(TARGET)/debug shared
 
 bench-backup: deps demo-build

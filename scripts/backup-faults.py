@@ -14,9 +14,10 @@ import tarfile
 import time
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
-from realhosts.backups import Guest, add_repository, ended, read_mib
-from realhosts.volumes import MIB, THIN_POOL, Cluster, cluster, pvc, run, until, volume
+from realhosts.backups import KEY, Guest, add_repository, ended, read_mib, s3_server
+from realhosts.volumes import MIB, THIN_POOL, Cluster, cluster, compare, pvc, run, until, volume
 
 SIZE, DATA = 160 * MIB, 48 * MIB
 
@@ -173,6 +174,68 @@ def instant_restores(hosts: Cluster, pool: str) -> None:
         guest.remove()
 
 
+def an_instant_restore_is_disturbed(hosts: Cluster, pool: str) -> None:
+    """The firmware reads a damaged boot sector. Another damaged chunk keeps the data from being copied."""
+    guest, packs = new_guest(hosts, pool, "waiting"), hosts.folder / "shared/vault/data"
+    before = set(packs.glob("*/*"))
+    pvc("backup create waiting")
+    pvc("vm stop waiting")
+    pack = max(set(packs.glob("*/*")) - before, key=lambda pack: pack.stat().st_size)
+    intact = pack.read_bytes()
+    damaged = intact[: 20 * MIB] + bytes(64) + intact[20 * MIB + 64 :]
+    pack.write_bytes(bytes(64) + damaged[64:])
+    pvc("backup restore waiting --replace --instant --no-wait")
+    until("a pause", lambda: "paused" in guest.virsh("list --all") or "io-error" in str(guest.query("query-status")))
+    pack.write_bytes(damaged)
+    until("its end", lambda: guest.query("query-status")["running"])
+    guest.write([(MIB + 512, 4096), (100 * MIB, 3 * MIB)])
+    hosts.crash(guest.node(), hosts.daemons()[guest.node()])
+    until("a new start", lambda: guest.query("query-status")["running"])
+    guest.write([(3 * MIB + 512, 512)])
+    if pool != "thin":
+        other = next(host for host in hosts.daemons() if host != guest.node())
+        until("a stop", lambda: pvc("vm stop waiting"))
+        pvc(f"vm start waiting --node {other}")
+        guest.write([(7 * MIB + 512, 512)])
+    pack.write_bytes(intact)
+    until("the copy", lambda: [one["status"].get("overlay") for one in volume("list")["volumes"]] == [None])
+    guest.remove()
+
+
+def disks_in_two_pools(hosts: Cluster, pool: str) -> None:
+    if pool == "shared":
+        return
+    Path("second").write_bytes(os.urandom(8 * MIB))
+    volume("import second second --raw --pool shared")
+    guest = new_guest(hosts, pool, "mixed", options="--disk second")
+    guest.back_up()
+    guest.scatter(2)
+    assert read_mib(guest.back_up()) <= 8
+    pvc("backup restore mixed --disk second --as probe --pool shared")
+    compare("second", hosts.image("probe"))
+    volume("remove probe")
+    guest.remove()
+
+
+def a_bucket(hosts: Cluster, pool: str) -> None:
+    if pool != "shared" or "PVC_WEED" not in os.environ:
+        return
+    guest = new_guest(hosts, pool, "remote")
+    guest.back_up()
+    with s3_server(hosts.outside_address()) as options:
+        until("the bucket", lambda: pvc(f"backup repository add offsite --key-file {KEY} {options}"))
+        pvc("backup repository copy vault offsite")
+        for _ in range(2):
+            pvc("backup restore remote --repository offsite --disk remote --as probe")
+            compare("remote", hosts.image("probe"))
+            volume("remove probe")
+            guest.scatter(2)
+            pvc("backup create remote --repository offsite")
+        pvc("backup repository verify offsite")
+        until("its removal", lambda: [pvc("backup repository remove offsite")])
+    guest.remove()
+
+
 def single_files(hosts: Cluster, pool: str) -> None:
     if pool != "shared" or not shutil.which("guestfish"):
         return
@@ -192,13 +255,27 @@ def single_files(hosts: Cluster, pool: str) -> None:
     for path, content in [(f"Docs/{odd}", data), ("/empty", b""), ("/outside", None), ("/missing", None)]:
         got = subprocess.run([*get, path, "-"], capture_output=True, check=content is not None)
         assert got.stdout == content if content is not None else got.returncode and not got.stdout, got.stderr
+    address, token = hosts.local("web --port 0").split("http://")[1].split()[0].split("/#token=")
+    url = f"http://{address}/api/v1/backup-files/content?subject=vm/files&path={quote(f'/Docs/{odd}')}"
+    run(f"curl -sf --noproxy * --oauth2-bearer {token} -H Accept:application/octet-stream -o fetched {url}")
+    assert Path("fetched").read_bytes() == data
     pvc("backup files get files /Docs")
     with tarfile.open("Docs.tar") as archive:
         assert (member := archive.extractfile(f"./{odd}")) and member.read() == data
     guest.remove()
 
 
-STEPS = [only_changes_are_read, changes_of_the_disk, interruptions, a_full_scratch_disk, instant_restores, single_files]
+STEPS = [
+    only_changes_are_read,
+    changes_of_the_disk,
+    interruptions,
+    a_full_scratch_disk,
+    instant_restores,
+    an_instant_restore_is_disturbed,
+    disks_in_two_pools,
+    a_bucket,
+    single_files,
+]
 
 
 def main() -> None:

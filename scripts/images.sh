@@ -34,6 +34,11 @@ echo "a new password" | in_cluster vm password one debian --password-stdin
 in_cluster vm snapshot add one live --wait
 in_cluster vm stop one
 
+step "a restore test that its guest agent passes"
+in_cluster backup repository add vault --directory /var/lib/pvc/volumes/shared/vault
+in_cluster backup create one
+in_cluster backup test one --command 'test -d /home/debian' --within 20m
+
 step "an image by a script"
 cat >"$work/script" <<'END'
 #!/bin/sh

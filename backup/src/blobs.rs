@@ -21,6 +21,14 @@ pub struct Known {
 }
 
 impl Known {
+    pub fn index(&self) -> &Index {
+        &self.index
+    }
+
+    pub fn has(&self, kind: BlobType, id: Id) -> bool {
+        self.index.has(kind, id) || self.added.lock().contains(&(kind == BlobType::Tree, id))
+    }
+
     pub fn seal(&self, kind: BlobType, plain: &[u8]) -> (Id, Option<Sealed>) {
         let id = id_of(plain);
         let is_new = !self.index.has(kind, id) && self.added.lock().insert((kind == BlobType::Tree, id));

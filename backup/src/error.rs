@@ -35,6 +35,8 @@ pub enum Error {
     #[error("the repository is damaged: {0}; `pvc backup repository verify` finds the affected backups")]
     Damaged(String),
     #[error("{0}")]
+    NotCopied(String),
+    #[error("{0}")]
     Rustic(String),
     #[error("a defect: {0}")]
     Protocol(&'static str),

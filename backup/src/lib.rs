@@ -13,6 +13,7 @@ mod blobs;
 mod bucket;
 mod catalog;
 mod cipher;
+mod copy;
 mod disk_writer;
 mod error;
 mod index;
@@ -76,7 +77,7 @@ pub fn run(channel: &mut Channel<'_>) -> Result<JobResult> {
         );
     }
     let repository = Repository::open(&access, &work)?;
-    match work {
+    match work.clone() {
         Work::Open(_) => repository.identity(),
         Work::List(_) => catalog::list(&repository, channel),
         Work::Store(job) => writer::store(&repository, job, channel),
@@ -85,9 +86,13 @@ pub fn run(channel: &mut Channel<'_>) -> Result<JobResult> {
         Work::Remove(backup) => catalog::remove(&repository, &backup, channel),
         Work::Verify(job) => verify::verify(&repository, &job, channel),
         Work::Prune(_) => maintain::prune(&repository, channel),
+        Work::Copy(source) => copy::copy(&Repository::open(&source, &work)?, &repository, channel),
         Work::ExtendLocks(_) => protect::extend_locks(&repository.store, channel),
-        Work::Undelete(_) | Work::Serve(_) | Work::Browse(_) | Work::Download(_) | Work::Check(_) => {
-            Err(Error::Protocol("a job of the host"))
-        }
+        Work::Undelete(_)
+        | Work::Serve(_)
+        | Work::Browse(_)
+        | Work::Download(_)
+        | Work::Check(_)
+        | Work::Screenshot(_) => Err(Error::Protocol("a job of the host")),
     }
 }

@@ -42,7 +42,7 @@ pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_
     }
     if !found.files.is_empty() || !found.backups.is_empty() {
         let (files, backups) = (counted(found.files.len(), "file"), counted(found.backups.len(), "backup"));
-        summary += &format!("; damaged: {files} and {backups}");
+        summary = format!("damaged: {files} and {backups}; {summary}");
     }
     found.backups.truncate(DAMAGE_MAX);
     Ok(JobResult {

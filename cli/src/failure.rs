@@ -144,6 +144,11 @@ impl From<std::io::Error> for Failure {
 
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Failure {
+        // Only an error of the connection has a source. Its text is HTTP/2's.
+        if std::error::Error::source(&status).is_some() && status.code() == tonic::Code::Unknown {
+            return Failure::new(Exit::Unreachable, "cluster", "the connection broke during the answer")
+                .help("try again");
+        }
         Failure::from(CallError::from(status))
     }
 }

@@ -64,10 +64,7 @@ pub async fn run(cx: &mut Context<'_>, screen: Screen) -> Result<(), Failure> {
     let mut connection = Connection::open(cx, &screen.vm).await?;
     if let Some(path) = &screen.png {
         let png = picture::take(&mut connection, &screen.vm).await?;
-        std::fs::write(path, png).map_err(|error| {
-            Failure::usage(path.display().to_string(), error.to_string()).rule("file-must-be-writable")
-        })?;
-        return cx.io.line(path.display().to_string()).map_err(Failure::from);
+        return save(cx, path, &png);
     }
     let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
     let port = listener.local_addr()?.port();
@@ -88,6 +85,13 @@ pub async fn run(cx: &mut Context<'_>, screen: Screen) -> Result<(), Failure> {
         passed = pass(connection, viewer) => passed,
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
+}
+
+pub fn save(cx: &mut Context<'_>, path: &Path, png: &[u8]) -> Result<(), Failure> {
+    std::fs::write(path, png).map_err(|error| {
+        Failure::usage(path.display().to_string(), error.to_string()).rule("file-must-be-writable")
+    })?;
+    cx.io.line(path.display().to_string()).map_err(Failure::from)
 }
 
 /// Passes data until one side closes the connection.

@@ -1,14 +1,16 @@
 """A VM without an operating system on a local cluster. QEMU's monitor writes to its disk, and a file gets the same writes."""
 
+import contextlib
 import json
 import os
 import random
 import re
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .volumes import MIB, TIMEOUT, Cluster, compare, pvc, until, volume
+from .volumes import MIB, TIMEOUT, Cluster, compare, pvc, run, until, volume
 
 # As the hosts see it.
 VAULT = "/var/lib/pvc/volumes/shared/vault"
@@ -19,6 +21,24 @@ def add_repository(hosts: Cluster) -> Path:
     Path(KEY).write_text("a key for tests\n")
     pvc(f"backup repository add vault --directory {VAULT} --key-file {KEY}")
     return hosts.folder / "shared/vault"
+
+
+@contextlib.contextmanager
+def s3_server(address: str) -> Iterator[str]:
+    """SeaweedFS, whose S3 port is at this address. Yields the options for a repository in it."""
+    identity = {"name": "test", "credentials": [{"accessKey": "test", "secretKey": "testtest"}], "actions": ["Admin"]}
+    Path("s3").mkdir()
+    Path("s3/s3.json").write_text(json.dumps({"identities": [identity]}))
+    Path("s3/secret").write_text("testtest\n")
+    options = f"server -dir=. -ip={address} -ip.bind={address} -master.telemetry=false -master.volumeSizeLimitMB=64 -volume.max=50"
+    command = [os.environ["PVC_WEED"], *options.split(), "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]
+    with subprocess.Popen(command, cwd="s3", stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+        try:
+            bucket = f"http://{address}:8333/backups"
+            until("a bucket", lambda: [run(f"curl -sf --noproxy * --aws-sigv4 aws:amz:us-east-1:s3 --user test:testtest -X PUT {bucket}")])
+            yield f"--s3 {bucket} --access-key test --secret-key-file s3/secret"
+        finally:
+            server.kill()
 
 
 def ended(task: Any) -> Any:

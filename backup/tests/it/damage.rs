@@ -1,9 +1,15 @@
 //! Damage is found and named, never restored as data, and healed by the next backup.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::Path;
+use std::process::{Command, Stdio};
 
+use prost::Message as _;
 use pvc_backup::Error;
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::{Job, JobInput, JobMark};
 
 use crate::vault::{Disk, MIB, Vault};
 
@@ -59,4 +65,43 @@ fn a_damaged_or_lost_index_is_rebuilt_and_no_prune_deletes_its_data() {
         assert_eq!(vault.verify(true).damaged_backups, []);
         vault.has(&id, &disk);
     }
+}
+
+#[test]
+fn a_prune_that_is_killed_loses_nothing() {
+    let (mut vault, mut kills) = (Vault::new(), 0);
+    let places: Vec<_> = (0..12).map(|chunk| (chunk * MIB, MIB)).collect();
+    let mut disk = Disk::new(1, 12 * MIB, &places);
+    vault.store(&disk, "1");
+    disk.pieces.retain(|offset, _| offset % (2 * MIB) == 0);
+    let id = vault.store(&disk, "1");
+    let job = Job { access: Some(vault.access.clone()), work: Some(Work::Prune(JobMark {})) };
+    let job = JobInput { input: Some(Input::Job(job)) }.encode_to_vec();
+    // Each run is killed as soon as it has written or deleted something.
+    while kills < 8 {
+        #[expect(clippy::disallowed_methods, reason = "the test kills it at a moment of its choice")]
+        let mut prune = Command::new(env!("CARGO_BIN_EXE_pvc-backup"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap();
+        let names = || ["index", "data"].map(|folder| crate::vault::files_in(&vault.path().join(folder)));
+        let before = names();
+        prune
+            .stdin
+            .as_ref()
+            .unwrap()
+            .write_all(&[&(job.len() as u32).to_be_bytes(), &job[..]].concat())
+            .unwrap();
+        while names() == before && prune.try_wait().unwrap().is_none() {}
+        prune.kill().unwrap();
+        if prune.wait().unwrap().success() {
+            break;
+        }
+        kills += 1;
+        assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
+    }
+    assert!(kills > 0 && vault.prune().unwrap().stored_bytes < 7 * MIB);
+    vault.has(&id, &disk);
+    vault.restic("check --read-data");
 }

@@ -196,7 +196,7 @@ pub fn approved(keep: &str) -> [Input; 2] {
     [Input::End(JobMark {}), Input::Approval(approval)]
 }
 
-fn files_in(path: &Path) -> Vec<PathBuf> {
+pub fn files_in(path: &Path) -> Vec<PathBuf> {
     if path.is_file() {
         return vec![path.to_owned()];
     }

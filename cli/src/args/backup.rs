@@ -36,6 +36,8 @@ pub enum BackupCommand {
     /// Restore a VM, one of its disks, or a volume. Nothing that exists changes before the new data is complete
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(Restore),
+    /// Save the screen at the end of a VM's last restore test, as PNG
+    Screenshot { vm: String, file: std::path::PathBuf },
     /// Boot a backup as a temporary VM without a network, and check it
     Test {
         /// As for restore
@@ -48,7 +50,7 @@ pub enum BackupCommand {
         #[arg(long, value_parser = words)]
         command: Option<Words>,
         /// How long the guest may take, 10s to 1h [default: 5m]
-        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = test_time)]
         within: Option<Duration>,
         /// Storage pool for its writes [default: where each disk was]
         #[arg(long)]
@@ -227,7 +229,7 @@ pub struct PlanSettings {
     #[arg(long, value_name = "COMMAND", value_parser = words)]
     pub test_command: Option<Words>,
     /// How long the guest of a test may take, 10s to 1h [default: 5m]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = test_time)]
     pub test_within: Option<Duration>,
     /// Start no backups
     #[arg(long, value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new())]
@@ -260,4 +262,11 @@ fn test_days(text: &str) -> Result<u32, &'static str> {
             .parse()
             .map_err(|_| "must be daily, weekly, monthly, never, or like 14d"),
     }
+}
+
+fn test_time(text: &str) -> Result<Duration, String> {
+    let time = parse_duration(text).map_err(|error| error.to_string())?;
+    Some(time)
+        .filter(|time| (10..=3600).contains(&time.as_secs()))
+        .ok_or_else(|| "it must be 10s to 1h".to_owned())
 }

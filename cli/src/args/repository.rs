@@ -71,6 +71,13 @@ pub enum RepositoryCommand {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Copy the backups that another repository lacks into it
+    Copy {
+        name: String,
+        target: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Bring back deleted and overwritten files from the old versions in an S3 bucket, and repair
     Undelete {
         name: String,

@@ -143,6 +143,9 @@ async fn a_backup_boots(bench: &Bench, writer: &Writer<'_>) {
     bench.typed("backup create w").await;
     bench.refused("backup test w --text absent --within 10s", "did not show").await;
     bench.shows("cluster fault list", "restore-test").await;
+    let picture = bench.home().join("screen.png");
+    bench.typed(&format!("backup screenshot w {}", picture.display())).await;
+    assert!(fs::read(picture).unwrap().starts_with(b"\x89PNG"));
     bench.typed("backup restore w --replace --instant").await;
     writer.goes_on().await;
     only_two_volumes_stay(bench).await;

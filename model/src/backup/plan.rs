@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Keep, RestoreTest, Series, TestCriteria};
+use super::{Keep, RestoreTest, Series, TestCriteria, Verdict};
 use crate::Meta;
 use crate::name::Name;
 use crate::time::Timestamp;
@@ -84,13 +84,16 @@ impl BackupPlan {
         })
     }
 
-    /// Whether the last backup of the series should be tested. A backup is tested once.
+    /// Whether the last backup of the series should be tested. A backup is tested once. After a failure, the next one is.
     pub fn is_test_due(&self, series: &Series, last: Option<&RestoreTest>, now: Timestamp) -> bool {
         let Some(good) = series.good.as_ref().filter(|_| self.spec.test_days > 0 && !self.spec.paused) else {
             return false;
         };
         let interval = u64::from(self.spec.test_days) * u64::from(DAY_SECONDS);
-        last.is_none_or(|last| last.backup != good.id && last.time.plus_seconds(interval) <= now)
+        last.is_none_or(|last| {
+            last.backup != good.id
+                && (last.verdict == Verdict::Failed || last.time.plus_seconds(interval) <= now)
+        })
     }
 
     /// Whether all attempts have failed, or a whole interval has passed without a backup.

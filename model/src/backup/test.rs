@@ -52,4 +52,6 @@ pub struct RestoreTest {
     pub time: Timestamp,
     pub verdict: Verdict,
     pub message: String,
+    /// The node that keeps a picture of the guest's screen.
+    pub screenshot_node: Option<Name>,
 }

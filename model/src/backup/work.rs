@@ -39,6 +39,10 @@ pub enum Work {
         repair: bool,
     },
     Prune,
+    /// Copies the backups that the task's repository lacks.
+    Copy {
+        from: Name,
+    },
     /// Of S3's object lock.
     ExtendLocks,
     Undelete,
@@ -96,6 +100,7 @@ impl Work {
             Work::Verify { repair: false, .. } => "repository.verify",
             Work::Verify { repair: true, .. } => "repository.repair",
             Work::Prune => "repository.prune",
+            Work::Copy { .. } => "repository.copy",
             Work::ExtendLocks => "repository.lock",
             Work::Undelete => "repository.undelete",
             Work::SaveCluster => "cluster.backup",
@@ -113,6 +118,7 @@ impl Work {
             Work::Open => &["open"],
             Work::Verify { .. } => &["verify"],
             Work::Prune => &["prune"],
+            Work::Copy { .. } => &["copy"],
             Work::ExtendLocks => &["lock"],
             Work::Undelete => &["undelete"],
             Work::SaveCluster => &["transfer"],

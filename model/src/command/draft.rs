@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::storage::temporary::without_tasks;
 use crate::change::{Changes, Collection, Object, ObjectKey};
 use crate::context::Context;
 use crate::name::Name;
@@ -72,8 +73,14 @@ impl<'a> Draft<'a> {
         self.put(Object::Vm(vm));
     }
 
+    /// Exports and downloads end when `updated` changes. So a backup's snapshots leave it alone.
     pub fn put_volume(&mut self, mut volume: Volume) {
-        volume.meta.updated = self.context.now;
+        let old = self
+            .world
+            .volumes
+            .get(&volume.meta.name)
+            .filter(|old| without_tasks(old) == without_tasks(&volume));
+        volume.meta.updated = old.map_or(self.context.now, |old| old.meta.updated);
         self.put(Object::Volume(volume));
     }
 

@@ -60,6 +60,8 @@ pub(super) struct Session {
 enum Failure {
     /// The session can go on.
     Request(String),
+    /// Likewise.
+    Missing(String),
     Session(String),
 }
 
@@ -83,6 +85,7 @@ pub(super) async fn run(
     let last = match session.answer(work, download, sink).await {
         Ok(()) => Output::Result(JobResult::default()),
         Err(Failure::Request(why)) => Output::Failure(why),
+        Err(Failure::Missing(why)) => Output::Missing(why),
         Err(Failure::Session(why)) => return Output::Failure(why),
     };
     jobs.sessions.clone().put(session);
@@ -123,7 +126,7 @@ impl Session {
         let file_systems = found.into_iter().map(|(device, _)| device).collect();
         let mut session = Session { guestfish, backup: work.backup.clone(), file_systems, mounted: None };
         match session.mount(&work.file_system).await {
-            Ok(()) | Err(Failure::Request(_)) => Ok(session),
+            Ok(()) | Err(Failure::Request(_) | Failure::Missing(_)) => Ok(session),
             Err(Failure::Session(why)) => Err(why),
         }
     }
@@ -198,7 +201,7 @@ impl Session {
             real = self.guestfish.ask(&format!("-case-sensitive-path {}", quoted(path))).await?;
         }
         let file = if real.is_empty() { None } else { self.describe(real.as_bytes()).await? };
-        let file = file.ok_or_else(|| Failure::Request(format!("the backup has no file {path}")))?;
+        let file = file.ok_or_else(|| Failure::Missing(format!("the backup has no file {path}")))?;
         Ok((real, BackupFile { name: path.rsplit('/').next().unwrap_or_default().to_owned(), ..file }))
     }
 

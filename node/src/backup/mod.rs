@@ -11,6 +11,7 @@ mod fetch;
 mod files;
 mod guestfish;
 mod program;
+mod screenshots;
 mod server;
 mod store;
 
@@ -85,6 +86,9 @@ impl BackupJobs {
         awaits: impl Fn(Uid) -> bool,
     ) -> Result<(), Status> {
         job.access.get_or_insert_default().cache_dir = self.cache_dir.to_string_lossy().into_owned();
+        if let Some(Work::Copy(source)) = &mut job.work {
+            source.cache_dir = self.cache_dir.to_string_lossy().into_owned();
+        }
         let queue = match &job.work {
             Some(Work::Store(store)) if !store.origins.is_empty() => Some(&self.backups),
             Some(Work::Fetch(_)) => Some(&self.restores),
@@ -105,11 +109,13 @@ impl BackupJobs {
                 .await
                 .map_or_else(Output::Outage, |_| Output::Result(JobResult::default())),
             Some(Work::Check(work)) => {
-                let guest =
-                    work.vm_uid.parse().map_err(|_| Status::invalid_argument("a VM without a uid"))?;
+                let guest = uid(&work.vm_uid)?;
                 let (log, criteria) = (self.settings.console_log(guest), work.criteria.unwrap_or_default());
-                Output::Result(check::run(&*self.hypervisor, guest, &log, &criteria).await)
+                let result = check::run(&*self.hypervisor, guest, &log, &criteria).await;
+                let has_screenshot = screenshots::keep(self, guest, uid(&work.of_uid)?).await;
+                Output::Result(JobResult { has_screenshot, ..result })
             }
+            Some(Work::Screenshot(vm)) => screenshots::send(self, uid(&vm)?, &sink).await?,
             _ => match program::start(&self.program, job).await {
                 Ok((_inputs, mut outputs)) => forward(&mut outputs, &sink).await?,
                 Err(failure) => Output::Failure(failure),
@@ -117,6 +123,10 @@ impl BackupJobs {
         };
         sink.send(JobOutput { output: Some(last) }).await
     }
+}
+
+fn uid(text: &str) -> Result<Uid, Status> {
+    text.parse().map_err(|_| Status::invalid_argument("a VM without a uid"))
 }
 
 async fn progress(sink: &Sink<JobOutput>, percent: u32, text: String) -> Result<(), Status> {

@@ -494,6 +494,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// the same time.
     async fn screen(&self, uid: Uid) -> Result<Box<dyn Console>, HypervisorError>;
 
+    /// A picture of the guest's screen, as PNG.
+    async fn screenshot(&self, _: Uid) -> Result<Vec<u8>, HypervisorError> {
+        Err(HypervisorError::Refused { request: "take a screenshot", detail: "it has no screen".to_owned() })
+    }
+
     /// Sends a command to the guest agent, as JSON. Returns what is in its `return`.
     async fn ask_agent(&self, uid: Uid, command: &str) -> Result<serde_json::Value, HypervisorError>;
 

@@ -3,7 +3,7 @@
 use pvc_model::Rejection;
 use pvc_model::backup::{RestoreTest, TestCriteria, Verdict};
 
-use super::refuse::{FieldPath, WireEnum, wire_enum, wire_time};
+use super::refuse::{FieldPath, WireEnum, wire_enum, wire_name, wire_time};
 use crate::v1;
 
 wire_enum!(v1::TestVerdict, Verdict, { Passed, Started, Failed });
@@ -50,6 +50,7 @@ impl From<&RestoreTest> for v1::RestoreTest {
             time: Some(wire_time(test.time)),
             verdict: v1::TestVerdict::from(test.verdict).into(),
             message: test.message.clone(),
+            screenshot_node: wire_name(test.screenshot_node.as_ref()),
         }
     }
 }
@@ -61,5 +62,6 @@ pub(super) fn restore_test(at: &FieldPath<'_>, wire: &v1::RestoreTest) -> Result
         time: at.field("time").time(wire.time.as_ref())?,
         verdict: test_verdict(at, wire.verdict)?,
         message: wire.message.clone(),
+        screenshot_node: at.field("screenshot_node").optional_name(&wire.screenshot_node)?,
     })
 }

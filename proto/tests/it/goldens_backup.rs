@@ -96,9 +96,18 @@ fn record() {
     let mut record = BackupRecord { meta: meta(&uid(7).to_string()), series, test: None };
     check("backup_record.bin", Object::BackupRecord(record.clone()));
     let (repository, backup, message) = (name("vault"), "cd".repeat(32), "no agent".into());
-    record.test = Some(RestoreTest { repository, backup, time: TIME, verdict: Verdict::Started, message });
+    record.test = Some(RestoreTest {
+        repository,
+        backup,
+        time: TIME,
+        verdict: Verdict::Started,
+        message,
+        screenshot_node: None,
+    });
     record.series[1].missed_changes = true;
-    check("backup_record-tested.bin", Object::BackupRecord(record));
+    check("backup_record-tested.bin", Object::BackupRecord(record.clone()));
+    record.test.iter_mut().for_each(|test| test.screenshot_node = Some(name("hv2")));
+    check("backup_record-screenshot.bin", Object::BackupRecord(record));
 }
 
 /// Each kind of work, for the round trips.
@@ -127,6 +136,7 @@ pub fn kinds() -> Vec<pvc_model::task::TaskKind> {
         Work::Undelete,
         Work::SaveCluster,
         Work::RestoreCluster { pools: [(name("old"), name("new"))].into(), start: true },
+        Work::Copy { from: name("offsite") },
     ];
     let with_files = restores.into_iter().chain([create]).map(|work| work.kind(&vault, vec![file.clone()]));
     with_files.chain(of_repository.map(|work| work.kind(&vault, Vec::new()))).collect()

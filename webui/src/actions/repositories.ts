@@ -5,6 +5,7 @@ import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Context } from './action';
 import {
+  ARGUMENT,
   advanced,
   area,
   check,
@@ -100,6 +101,11 @@ export const restoreCluster = action(
   },
 );
 
+async function others(name: string) {
+  const { repositories = [] } = await call('ListRepositories', {});
+  return repositories.map(nameOf).flatMap((value) => (value === name ? [] : [{ value }]));
+}
+
 export function repositoryActions(repository: Repository) {
   const name = nameOf(repository);
   const { spec } = repository;
@@ -142,6 +148,10 @@ export function repositoryActions(repository: Repository) {
     prune: action('Prune', 'PruneRepository', { name }, command('prune'), {
       confirm: 'The data that no backup needs is deleted. The cluster does this daily.',
       obstacle: readOnly,
+    }),
+    copy: action('Copy', 'CopyRepository', { name }, command('copy'), {
+      title: `Copy the backups of ${name}`,
+      fields: [text('target', 'Into repository', ARGUMENT, { ...required, choices: () => others(name) })],
     }),
     undelete: action('Undelete', 'UndeleteRepository', { name }, command('undelete'), {
       confirm:

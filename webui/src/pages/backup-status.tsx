@@ -117,6 +117,11 @@ export function Status({ repositories }: { repositories: Repository[] }) {
   );
 }
 
+function Screenshot({ name }: { name: string }) {
+  const png = useQuery('GetTestScreenshot', { name }, 0).data?.png;
+  return png ? <img class="screenshot" alt="The screen at the end of the test" src={`data:image/png;base64,${png}`} /> : null;
+}
+
 export function VmBackups({ vm }: { vm: Vm }) {
   const subject = `vm/${nameOf(vm)}`;
   const version = endedTasks(subject);
@@ -145,6 +150,7 @@ export function VmBackups({ vm }: { vm: Vm }) {
                       'Last restore test': state.test && (
                         <>
                           <Verdict test={state.test} /> {state.test.message}
+                          {state.test.screenshotNode && <Screenshot key={state.test.time} name={nameOf(vm)} />}
                         </>
                       ),
                     }}

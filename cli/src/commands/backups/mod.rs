@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use pvc_proto::call::ListAnswer as _;
 use pvc_proto::v1::{
-    BackupState, CreateBackupRequest, DeleteBackupRequest, ListBackupStatesRequest, ListBackupsRequest,
-    RestoreBackupRequest, TestBackupRequest, TestCriteria, WatchAllRequest,
+    BackupState, CreateBackupRequest, DeleteBackupRequest, GetTestScreenshotRequest, ListBackupStatesRequest,
+    ListBackupsRequest, RestoreBackupRequest, TestBackupRequest, TestCriteria, WatchAllRequest,
 };
 
 use crate::args::backup::{BackupCommand, Restore, StateList, Words};
@@ -73,6 +73,10 @@ pub async fn run(cx: &mut Context<'_>, command: BackupCommand) -> Result<(), Fai
             };
             let task = cx.call(request).await?;
             follow::finish(cx, task, wait).await
+        }
+        BackupCommand::Screenshot { vm, file } => {
+            let screenshot = cx.call(GetTestScreenshotRequest { name: vm }).await?;
+            crate::screen::save(cx, &file, &screenshot.png)
         }
         BackupCommand::Files(command) => files::run(cx, command).await,
         BackupCommand::Remove { id, repository, wait } => {

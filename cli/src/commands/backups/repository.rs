@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use pvc_proto::v1::{
-    ConfirmRepositoryKeyRequest, CreateRepositoryRequest, DeleteRepositoryRequest, GetRepositoryKeyRequest,
-    GetRepositoryRequest, ListRepositoriesRequest, PruneRepositoryRequest, Repository, RepositorySpec,
-    RestoreFromRepositoryRequest, S3Credentials, UndeleteRepositoryRequest, UpdateRepositoryRequest,
-    VerifyRepositoryRequest, WatchAllRequest,
+    ConfirmRepositoryKeyRequest, CopyRepositoryRequest, CreateRepositoryRequest, DeleteRepositoryRequest,
+    GetRepositoryKeyRequest, GetRepositoryRequest, ListRepositoriesRequest, PruneRepositoryRequest,
+    Repository, RepositorySpec, RestoreFromRepositoryRequest, S3Credentials, UndeleteRepositoryRequest,
+    UpdateRepositoryRequest, VerifyRepositoryRequest, WatchAllRequest,
 };
 
 use crate::args::repository::{FromRepository, RepositoryCommand, RepositoryList, S3};
@@ -84,6 +84,10 @@ pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(),
         RepositoryCommand::Repair { name, wait } => verify(cx, name, true, wait).await,
         RepositoryCommand::Prune { name, wait } => {
             let task = cx.call(PruneRepositoryRequest { name, request_id: request_id() }).await?;
+            follow::finish(cx, task, wait).await
+        }
+        RepositoryCommand::Copy { name, target, wait } => {
+            let task = cx.call(CopyRepositoryRequest { name, target, request_id: request_id() }).await?;
             follow::finish(cx, task, wait).await
         }
         RepositoryCommand::Undelete { name, wait } => {

@@ -204,6 +204,10 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
             BackupOutcome::Locked { days: result.lock_days, summary: result.summary }
         }
         Work::Prune => BackupOutcome::Done(run(JobWork::Prune(JobMark {})).await?.result.summary),
+        Work::Copy { from } => {
+            let source = secrets::access(shared, world.get::<Repository>(from).map_err(refuse)?)?;
+            BackupOutcome::Done(run(JobWork::Copy(source)).await?.result.summary)
+        }
         Work::SaveCluster => cluster::save(shared, &world, task, repository).await?,
         Work::RestoreCluster { pools, start } => {
             cluster::restore(shared, name, repository, pools, *start).await?

@@ -126,6 +126,9 @@ impl<'a> Job<'a> {
         match message.and_then(|message| message.output) {
             Some(Output::Failure(why)) => Err(failed("job-succeeds", why)),
             Some(Output::Outage(why)) => Err(failed(OUTAGE, why)),
+            Some(Output::Missing(why)) => {
+                Err(status::of(Code::NotFound, "must-exist", &self.subject, &why, "", None))
+            }
             Some(output) => Ok(output),
             None => Err(status::unreachable(&format!("node/{node}"), "its job has ended early")),
         }

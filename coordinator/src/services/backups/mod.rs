@@ -36,7 +36,7 @@ use tonic::{Request, Response, Status};
 
 use self::catalog::Subject;
 use super::answers::Answers;
-use super::caller::Caller;
+use super::caller::{Caller, Identified};
 use super::listing::Page;
 use super::objects::{Reply, called};
 use super::shared::{Shared, name, optional_name, refuse};
@@ -129,6 +129,15 @@ impl BackupService for Backups {
         let backup = subject.choose(&world, &catalog::list(&self.0, &repository).await?, &fields.backup)?;
         let plan = test::plan(&self.0, &caller, (&repository, &subject, &backup), criteria, pool).await?;
         self.0.start(request, |_| Ok(BackupCommand::Restore(Box::new(plan)).into())).await
+    }
+
+    async fn get_test_screenshot(
+        &self,
+        request: Request<v1::GetTestScreenshotRequest>,
+    ) -> Reply<v1::TestScreenshot> {
+        let (caller, world) = (Identified::of(&request)?, fresh(&self.0).await?);
+        let vm = caller.vm(&world, &name("vm", "name", &request.get_ref().name)?).map_err(refuse)?;
+        Ok(Response::new(v1::TestScreenshot { png: test::screenshot(&self.0, &world, vm).await? }))
     }
 
     type BrowseBackupStream = Answers<v1::BackupDirectory>;

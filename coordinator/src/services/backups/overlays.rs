@@ -94,14 +94,6 @@ async fn keep_merging(shared: &Shared, uid: Uid) {
             world.repositories.get(&it.repository).is_some_and(|it| it.status.problem.is_empty())
         };
         let Some((volume, _)) = find(&world, uid).filter(is_reachable) else { continue };
-        // The restore itself, for example, is about to start the VM.
-        if world
-            .volume_user(&volume.meta.name)
-            .and_then(|vm| world.vms.get(vm))
-            .is_some_and(|vm| vm.task.is_some())
-        {
-            continue;
-        }
         let merge = BackupCommand::Merge { volume: volume.meta.name.clone() };
         if shared.core.check(&world, &merge.clone().into(), ACTOR).is_err()
             || submit(shared, merge).await.is_err()

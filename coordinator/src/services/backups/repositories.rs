@@ -198,6 +198,15 @@ impl RepositoryService for Repositories {
         self.0.start(request, command).await
     }
 
+    async fn copy_repository(&self, request: Request<v1::CopyRepositoryRequest>) -> Reply<v1::Task> {
+        let command = |it: v1::CopyRepositoryRequest| {
+            let (repository, work) =
+                (name("repository", "target", &it.target)?, Work::Copy { from: named(&it.name)? });
+            Ok(BackupCommand::Begin { repository, work }.into())
+        };
+        self.0.start(request, command).await
+    }
+
     async fn prune_repository(&self, request: Request<v1::PruneRepositoryRequest>) -> Reply<v1::Task> {
         let command = |it: v1::PruneRepositoryRequest| {
             Ok(BackupCommand::Begin { repository: named(&it.name)?, work: Work::Prune }.into())

@@ -107,7 +107,9 @@ fn due_maintenance(world: &World, repository: &Repository, now: Timestamp) -> Op
     };
     let mut tasks = world.backup_tasks().filter(|(_, job)| job.repository == repository.meta.name).peekable();
     let is_idle = tasks.peek().is_none();
-    let is_maintained = tasks.any(|(_, job)| matches!(job.work, Work::Verify { .. } | Work::Prune));
+    let is_maintained = tasks.any(|(_, job)| matches!(job.work, Work::Verify { .. } | Work::Prune))
+        // A prune would wait for the copy's lock, and backups for the prune.
+        || world.backup_tasks().any(|(_, job)| matches!(&job.work, Work::Copy { from } if [from, &job.repository].contains(&&repository.meta.name)));
     let saved = status.cluster_saved;
     // A new file has only the bucket's retention.
     let lock_after =

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pvc_model::backup::{BackupPlan, Boot, Repository, RestoreTest, TestCriteria, TestRun, Verdict, short};
 use pvc_model::command::{BackupCommand, BackupOutcome, RestorePlan};
 use pvc_model::task::TaskKind;
-use pvc_model::{Name, Rejection, Vm, World};
+use pvc_model::{Name, Rejection, RejectionKind, Vm, World};
 use pvc_proto::convert::{FieldPath, test_verdict};
 use pvc_proto::domain_xml;
 use pvc_proto::internal::v1::CheckJob;
@@ -69,12 +69,35 @@ pub(super) async fn check(
     run: &TestRun,
 ) -> Result<BackupOutcome, Status> {
     let node = &vm.placement.as_ref().ok_or_else(|| status::internal("a test's VM without a node"))?.node;
-    let work = Work::Check(CheckJob { vm_uid: vm.uid().to_string(), criteria: Some((&run.criteria).into()) });
+    let work = Work::Check(CheckJob {
+        vm_uid: vm.uid().to_string(),
+        criteria: Some((&run.criteria).into()),
+        of_uid: run.of.to_string(),
+    });
     let result = Job::start(shared, world, node, repository, work, None).await?.collect().await?.result;
     Ok(BackupOutcome::Tested(
         test_verdict(&FieldPath::new("job"), result.verdict).map_err(refuse)?,
         result.summary,
+        result.has_screenshot.then(|| node.clone()),
     ))
+}
+
+pub(super) async fn screenshot(shared: &Shared, world: &World, vm: &Vm) -> Result<Vec<u8>, Status> {
+    let taken = world.restore_test(vm.uid()).and_then(|test| Some((test, test.screenshot_node.as_ref()?)));
+    let Some((test, node)) = taken else {
+        let rejection = Rejection::new(
+            RejectionKind::NotFound,
+            "must-exist",
+            vm.subject(),
+            "no restore test has shown its screen",
+        );
+        return Err(refuse(rejection.help(format!("pvc backup test {}", vm.meta.name))));
+    };
+    let (repository, work) =
+        (world.get::<Repository>(&test.repository).map_err(refuse)?, Work::Screenshot(vm.uid().to_string()));
+    let outputs =
+        Job::start(shared, world, node, repository, work, None).await?.about(vm.subject()).collect().await?;
+    Ok(outputs.files.into_values().flatten().collect())
 }
 
 /// The backup that has waited longest for its test. One test runs at a time.
@@ -125,8 +148,14 @@ pub(super) async fn keep_testing(shared: Shared) {
         {
             let (repository, backup, time) =
                 (of_plan.spec.repository.clone(), id.to_owned(), shared.wall_now());
-            let test =
-                RestoreTest { repository, backup, time, verdict: Verdict::Failed, message: detail(&status) };
+            let test = RestoreTest {
+                repository,
+                backup,
+                time,
+                verdict: Verdict::Failed,
+                message: detail(&status),
+                screenshot_node: None,
+            };
             // If this fails, the test is tried again.
             drop(submit(&shared, BackupCommand::NoteTest { vm: vm.uid(), test }).await);
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use pvc_model::command::{require_quiet, stored_snapshot};
 use pvc_model::volume::{RollBackPhase, VolumePhase};
-use pvc_model::{Name, Rejection, Revision, Uid, Volume, World};
+use pvc_model::{Name, Rejection, Timestamp, Uid, Volume, World};
 use pvc_proto::internal::v1::HostDownloadRequest;
 use pvc_proto::v1;
 use tonic::{Code, Status};
@@ -32,8 +32,8 @@ struct Content {
     snapshot: Option<Name>,
     /// The snapshot's name in the pool.
     stored_as: String,
-    /// Of the present content: the volume's revision, and how often its VMs were started.
-    changes: Option<(Revision, Vec<u64>)>,
+    /// Of the present content: when the volume was last changed, and how often its VMs were started.
+    changes: Option<(Timestamp, Vec<u64>)>,
 }
 
 impl Content {
@@ -57,7 +57,7 @@ impl Content {
             None => {
                 require_quiet(world, volume)?;
                 let users = world.users_of_volume(name).filter_map(|user| world.vms.get(user));
-                (String::new(), Some((volume.meta.revision, users.map(|vm| vm.boot_generation).collect())))
+                (String::new(), Some((volume.meta.updated, users.map(|vm| vm.boot_generation).collect())))
             }
         };
         Ok(Content {

@@ -146,7 +146,8 @@ pub enum Outcome {
         summary: String,
         missed_changes: bool,
     },
-    Tested(Verdict, String),
+    /// With the node that has a screenshot.
+    Tested(Verdict, String, Option<Name>),
     Locked {
         days: u32,
         summary: String,
@@ -253,7 +254,9 @@ fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, outcome: &Outcome) 
         (_, Outcome::Stored { id, summary, missed_changes }) => {
             create::finish(draft, task, job, (id, *missed_changes), summary)
         }
-        (_, Outcome::Tested(verdict, why)) => test::conclude(draft, task, job, Some(*verdict), why),
+        (_, Outcome::Tested(verdict, why, node)) => {
+            test::conclude(draft, task, job, Some(*verdict), why, node.clone())
+        }
         (_, Outcome::Locked { days, summary }) => {
             repository::locked(draft, job, *days);
             draft.end_task(name, TaskState::Succeeded, summary);

@@ -143,7 +143,10 @@ fn refuse_task(
     repository: &Repository,
     conflicts: impl Fn(&Work) -> bool,
 ) -> Result<(), Rejection> {
-    let mut tasks = world.backup_tasks().filter(|(_, job)| job.repository == repository.meta.name);
+    let name = &repository.meta.name;
+    let mut tasks = world.backup_tasks().filter(|(_, job)| {
+        job.repository == *name || matches!(&job.work, Work::Copy { from } if from == name)
+    });
     let Some((task, job)) = tasks.find(|(_, job)| conflicts(&job.work)) else { return Ok(()) };
     let (task, kind) = (&task.meta.name, job.work.as_str());
     Err(Rejection::precondition(
@@ -186,6 +189,15 @@ pub(super) fn begin(
     let repository = world.get::<Repository>(name)?.require_open()?;
     if !matches!(work, Work::Verify { repair: false, .. } | Work::RestoreCluster { .. }) {
         repository.require_writable()?;
+    }
+    if let Work::Copy { from } = work
+        && world.get::<Repository>(from)?.require_open()?.status.id == repository.status.id
+    {
+        return Err(Rejection::invalid(
+            "other-repository",
+            repository.subject(),
+            "it can't be copied into itself",
+        ));
     }
     if let Work::Remove { backup } = work {
         refuse_read(world, repository, |read| read == backup)?;

@@ -192,7 +192,7 @@ fn finish(draft: &mut Draft<'_>, task: &Task, message: &str) {
 /// Deletes what is new. `why` is empty after a cancellation.
 pub(super) fn fail(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, why: &str) {
     if job.work.test().is_some() {
-        return test::conclude(draft, task, job, (!why.is_empty()).then_some(Verdict::Failed), why);
+        return test::conclude(draft, task, job, (!why.is_empty()).then_some(Verdict::Failed), why, None);
     }
     // The guest may have written to its disks.
     if task.stage >= Work::START_STAGE {

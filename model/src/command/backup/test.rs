@@ -8,6 +8,7 @@ use super::record;
 use crate::backup::{BackupTask, Boot, RestoreTest, TestRun, Verdict, Work};
 use crate::command::draft::Draft;
 use crate::command::vm::{power, steps, unfinished};
+use crate::name::Name;
 use crate::task::{Task, TaskState};
 use crate::vm::{Power, Vm};
 
@@ -19,14 +20,16 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, run: &T
         return clean_up(draft, task, run.verdict, &task.message);
     }
     let vm = draft.world.vm_by_uid(task.subject.uid()).cloned();
-    let Some(vm) = vm.filter(|_| !task.cancel_requested) else { return conclude(draft, task, job, None, "") };
+    let Some(vm) = vm.filter(|_| !task.cancel_requested) else {
+        return conclude(draft, task, job, None, "", None);
+    };
     let is_late = draft.context.now.millis_since(task.stage_since) > START_SECONDS_MAX * 1000;
     match steps::boot(draft, &vm) {
         steps::Boot::Running => draft.set_stage(name, Work::CHECK_STAGE, ""),
-        steps::Boot::Failed(why) => conclude(draft, task, job, Some(Verdict::Failed), &why),
+        steps::Boot::Failed(why) => conclude(draft, task, job, Some(Verdict::Failed), &why, None),
         steps::Boot::Waiting(_) if task.stage == Work::CHECK_STAGE => {}
         steps::Boot::Waiting(why) if is_late => {
-            conclude(draft, task, job, Some(Verdict::Failed), &format!("the VM did not start: {why}"))
+            conclude(draft, task, job, Some(Verdict::Failed), &format!("the VM did not start: {why}"), None)
         }
         steps::Boot::Waiting(why) => draft.set_stage(name, task.stage, &why),
     }
@@ -39,6 +42,7 @@ pub(super) fn conclude(
     job: &BackupTask,
     verdict: Option<Verdict>,
     why: &str,
+    screenshot_node: Option<Name>,
 ) {
     let Work::Restore { backup, mode, replaces, boot: Boot::Test(run) } = job.work.clone() else { return };
     if task.stage == Work::CLEANUP_STAGE {
@@ -49,7 +53,7 @@ pub(super) fn conclude(
         record::tested(
             draft,
             run.of,
-            RestoreTest { repository, backup: backup.clone(), time, verdict, message },
+            RestoreTest { repository, backup: backup.clone(), time, verdict, message, screenshot_node },
         );
     }
     let boot = Boot::Test(Box::new(TestRun { verdict, ..*run }));

@@ -27,10 +27,11 @@ pub(in crate::command) fn merge(
     }
     require_ready(old)?;
     refuse_task(old)?;
+    // The restore itself, for example, is about to start the VM.
+    world.volume_user(name).and_then(|vm| world.vms.get(vm)).map_or(Ok(()), |vm| define::refuse_busy(vm))?;
     let running = disk_move::running_user(world, old);
-    match running {
-        Some(vm) => define::refuse_busy(vm)?,
-        None => require_users_off(world, old)?,
+    if running.is_none() {
+        require_users_off(world, old)?;
     }
     let mut draft = Draft::new(world, format!("copy the backup's data into {}", old.subject()), context);
     let kind = TaskKind::VolumeMove { pool: old.spec.pool.clone() };

@@ -111,7 +111,7 @@ fn every_end_of_a_test_removes_its_vm() {
         let task = boot(&mut c, "t", "t-root", Boot::Test(Box::new(run)));
         assert_eq!(c.rule(StopVm { name: name("t") }), "vm-busy");
         c.ok(verdict.map_or(CancelTask { name: task.clone() }, |it| {
-            end(&task, BackupOutcome::Tested(it, "why".into()))
+            end(&task, BackupOutcome::Tested(it, "why".into(), None))
         }));
         settle(&mut c, &task);
         assert_eq!(c.world.volumes.len(), 3, "its guest may still write");
@@ -152,4 +152,26 @@ fn no_base_is_older_than_a_rollback() {
     c.now += 9 * 86_400_000;
     c.ok(BackupCommand::Sweep.into());
     assert!(c.world.volumes[&name("root")].status.snapshots[0].deleting);
+}
+
+#[test]
+fn a_backup_of_a_stopped_vm_does_not_end_its_export() {
+    let mut c = with_repository();
+    let meta = crate::Meta { name: name("shared"), ..c.vm("a").meta };
+    c.put(Object::Pool(Pool {
+        meta,
+        spec: PoolSpec { kind: PoolKind::LvmThin, path: "a/b".into(), nodes: [].into() },
+    }));
+    let export = begin(&mut c, ExportVm { name: name("a") });
+    settle(&mut c, &export);
+    c.now += 1;
+    let task = begin(&mut c, back_up());
+    settle(&mut c, &task);
+    c.ok(end(
+        &task,
+        BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes: false },
+    ));
+    assert_eq!(settle(&mut c, &task).0, Succeeded);
+    assert_eq!(c.world.volumes[&name("root")].status.backup_bases.len(), 1);
+    crate::command::exported_vm(&c.world, &c.world.tasks[&export]).unwrap();
 }

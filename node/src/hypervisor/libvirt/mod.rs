@@ -580,6 +580,10 @@ impl Hypervisor for Libvirt {
         Ok(Box::new(opened.map_err(refused)?))
     }
 
+    async fn screenshot(&self, uid: Uid) -> Result<Vec<u8>, HypervisorError> {
+        self.ask("take a screenshot", move |c| screen::picture(c, &find(c, uid)?)).await
+    }
+
     async fn ask_agent(&self, uid: Uid, command: &str) -> Result<serde_json::Value, HypervisorError> {
         let command = command.to_owned();
         let ask =
