@@ -33,7 +33,7 @@ def until(what: str, probe: Callable[[], T | None], every: float = 1) -> T:
         try:
             if found := probe():
                 return found
-        except (RuntimeError, OSError) as error:
+        except (RuntimeError, OSError, subprocess.CalledProcessError) as error:
             last = error
         time.sleep(every)
     raise TimeoutError(f"{what}: {last}")
