@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::storage::temporary::without_tasks;
+use super::storage::volume_checks::without_tasks;
 use crate::change::{Changes, Collection, Object, ObjectKey};
 use crate::context::Context;
 use crate::name::Name;

@@ -6,10 +6,10 @@ use super::snapshots::{Act, Request, request_all};
 use super::volume_checks::{is_of_task, require_quiet, task_snapshot};
 use super::worker;
 use crate::command::draft::Draft;
-use crate::name::{Name, Uid};
+use crate::name::Name;
 use crate::rejection::Rejection;
 use crate::vm::Vm;
-use crate::volume::{Volume, VolumeSnapshot, VolumeSpec, VolumeStatus};
+use crate::volume::{Volume, VolumeSnapshot};
 use crate::world::World;
 
 /// Returns its name. None: nothing writes to the volumes, so they need none.
@@ -51,12 +51,4 @@ pub(in crate::command) fn is_being_deleted(world: &World, task: &Name, volume: &
     (find(volume, task).is_some() || volume.status.snapshots.iter().any(|it| it.deleting && is_of_task(it)))
         && volume.status.reason.is_empty()
         && worker.is_some_and(|worker| worker.is_reachable())
-}
-
-/// What stays equal while tasks take and delete their snapshots.
-pub(in crate::command) fn without_tasks(volume: &Volume) -> (Uid, &VolumeSpec, VolumeStatus) {
-    let mut status =
-        VolumeStatus { worker: None, task: None, backup_bases: Vec::new(), ..volume.status.clone() };
-    status.snapshots.retain(|snapshot| !is_of_task(snapshot));
-    (volume.meta.uid, &volume.spec, status)
 }

@@ -5,7 +5,7 @@ use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
 use crate::task::TaskKind;
 use crate::vm::{Disk, DiskCache};
-use crate::volume::{Volume, VolumePhase, VolumeSnapshot, VolumeSpec};
+use crate::volume::{Volume, VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus};
 use crate::world::World;
 
 /// The smallest volume: 1 MiB.
@@ -213,4 +213,12 @@ pub(in crate::command) fn require_users_off(world: &World, volume: &Volume) -> R
 pub(in crate::command) fn is_moving(world: &World, volume: &Volume) -> bool {
     let task = volume.status.task.as_ref().and_then(|task| world.tasks.get(task));
     task.is_some_and(|task| matches!(task.kind, TaskKind::VolumeMove { .. }))
+}
+
+/// What stays equal while tasks take and delete their snapshots.
+pub(in crate::command) fn without_tasks(volume: &Volume) -> (Uid, &VolumeSpec, VolumeStatus) {
+    let mut status =
+        VolumeStatus { worker: None, task: None, backup_bases: Vec::new(), ..volume.status.clone() };
+    status.snapshots.retain(|snapshot| !is_of_task(snapshot));
+    (volume.meta.uid, &volume.spec, status)
 }
