@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help backups bench-backup sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help monitoring test-access backups bench-backup sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -51,6 +51,7 @@ help:
 	@echo "make volumes      every operation on volumes in directories and Ceph, while the host that works on it dies"
 	@echo "make migrations   live migrations that are cancelled, lose their link or their target, or do not converge"
 	@echo "make disasters    the commands of docs/recover.md, on clusters with Ceph and data"
+	@echo "make monitoring   power cuts as mail, Prometheus and the incidents tell them; the audit log after 20,000 changes"
 	@echo "make backups      backups and instant restores of writing guests while daemons die, on both releases and Ceph; single files;"
 	@echo "                  S3 with object lock, for which micromamba installs SeaweedFS into target"
 	@echo "make devices      LVM thin pools and encrypted OSDs on the disks of an emulated machine (RELEASE=trixie: Debian 13)"
@@ -81,7 +82,7 @@ demo-down:
 	$(AS_ROOT) $(TARGET)/release/pvc-local down
 
 deps:
-	scripts/install-deps.sh build run test ceph web
+	scripts/install-deps.sh build run test ceph web outside
 
 check: deps lint
 	$(CARGO) fmt --all --check
@@ -117,11 +118,11 @@ test: deps lint sushy-tools test-python
 	$(LINTING) scripts/no-warnings.sh $(COMPILE)
 	$(TARGET)/debug/xtask layers
 	scripts/build-webui.sh $(TARGET)/debug
-	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web test-release" \
+	$(LINTING) scripts/side-by-side.sh "$(MAKE) test-others test-hosts" "$(MAKE) test-on-hosts test-web test-access test-release" \
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
 	$(LINTING) $(MAKE) test-timing
 
-LONG := test-examples test-demo repo images web api-vms hosts tutorial layouts kvm ceph volumes migrations disasters backups devices chaos
+LONG := test-examples test-demo repo images web api-vms hosts tutorial layouts kvm ceph volumes migrations disasters backups monitoring devices chaos
 test-long:
 	@scripts/test-long.sh $(TARGET)/test-long $(LONG)
 
@@ -168,6 +169,16 @@ test-web:
 	$(NPM) run check
 	$(NPM) test
 	$(AS_ROOT) $(NPM) run test:browser
+
+test-access:
+	promtool test rules debian/monitoring/alerts-test.yml
+	$(AS_ROOT) scripts/access.py $(TARGET)/debug strict_roles accesses_and_refusals single_sign_on the_gateway_reloads_its_certificate
+
+monitoring: deps
+	$(COMPILE)
+	scripts/build-webui.sh $(TARGET)/debug
+	$(AS_ROOT) scripts/monitoring.py $(TARGET)/debug
+	$(AS_ROOT) scripts/access.py $(TARGET)/debug changes_outlive_a_power_cut
 
 web: test-packages
 	scripts/install-deps.sh files

@@ -17,7 +17,7 @@ from typing import Any
 from urllib.parse import quote
 
 from realhosts.backups import KEY, Guest, add_repository, ended, read_mib, s3_server
-from realhosts.volumes import MIB, THIN_POOL, Cluster, cluster, compare, pvc, run, until, volume
+from realhosts.volumes import MIB, THIN_POOL, Cluster, cluster, compare, pvc, run, run_steps, until, volume
 
 SIZE, DATA = 160 * MIB, 48 * MIB
 
@@ -281,15 +281,13 @@ STEPS = [
 def main() -> None:
     if len(sys.argv) < 3 or sys.argv[2] == "thin" and "/usr/local/bin/run" not in Path("/proc/cmdline").read_text():
         sys.exit(__doc__)
-    pool, begun = sys.argv[2], time.monotonic()
+    pool = sys.argv[2]
     with cluster(Path(sys.argv[1]), "--ceph" if pool == "vms" else "--hosts 2") as hosts:
         if pool == "thin":
             pvc(f"storage pool add thin --lvm-thin {THIN_POOL}")
         add_repository(hosts)
         pvc("backup plan add slow --tag slow --rate 4M")
-        for step in (step for step in STEPS if step.__name__ in sys.argv[3:] or not sys.argv[3:]):
-            step(hosts, pool)
-            print(f"{time.monotonic() - begun:6.0f} s  {step.__name__.replace('_', ' ')}", flush=True)
+        run_steps(list(STEPS), sys.argv[3:], hosts, pool)
         pvc("backup repository verify vault")
         hosts.empty(pool)
 

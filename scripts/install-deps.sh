@@ -1,14 +1,15 @@
 #!/bin/bash
 # Installs the Debian packages that PVC needs on this machine, if they are missing.
 #
-#   scripts/install-deps.sh [build] [run] [test] [ceph] [web] [bench] [files]   sets of packages; by default the first three
+#   scripts/install-deps.sh [build] [run] [test] [ceph] [web] [bench] [files] [outside]   sets of packages; by default the first three
 #
 #   build   to compile PVC           run   to run hosts and VMs           test   additional packages for the tests
 #   ceph    for storage on Ceph      web   to build the web interface     bench  programs to which PVC is compared
 #   files   to read single files of backups; libguestfs needs a kernel
+#   outside the servers that tests of monitoring and of the web interface talk to
 #
 # Prints what it will install first. Runs as root or uses sudo. Downloads nothing if nothing is missing. If it installs
-# FRRouting or PowerDNS, it neither starts nor enables their services. It does not change services that are already
+# FRRouting, PowerDNS, Prometheus or nginx, it neither starts nor enables their services. It does not change services that are already
 # installed.
 set -euo pipefail
 
@@ -22,11 +23,12 @@ test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compile
   git openssh-client python3-venv restic shellcheck)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
 bench=(zookeeper etcd-server)
+outside=(prometheus python3-aiosmtpd nginx-light)
 files=(guestfish)
 compgen -G '/boot/vmlinuz*' >/dev/null || files+=(linux-image-cloud-amd64)
-# Packages whose services would take over the machine's own routes and its DNS port. The hosts of local clusters run
-# these programs themselves.
-silent=(frr pdns-server)
+# Packages whose services would take over the machine's own routes and ports. Local clusters and tests run these
+# programs themselves.
+silent=(frr pdns-server prometheus nginx-light)
 
 packages=()
 for set in "${@:-build run test}"; do
@@ -39,9 +41,10 @@ for set in "${@:-build run test}"; do
       # Node.js from other sources brings its own npm, and Debian's would conflict with it.
       web) command -v npm >/dev/null || packages+=(nodejs npm) ;;
       bench) packages+=("${bench[@]}") ;;
+      outside) packages+=("${outside[@]}") ;;
       files) packages+=("${files[@]}") ;;
       *)
-        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph, web, bench and files" >&2
+        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph, web, bench, files and outside" >&2
         exit 2
         ;;
     esac
@@ -97,7 +100,7 @@ esac
 
 quiet=()
 for package in "${silent[@]}"; do
-  case " ${missing[*]} " in *" $package "*) quiet+=("${package%-server}.service") ;; esac
+  case " ${missing[*]} " in *" $package "*) quiet+=("${package%-*}.service") ;; esac
 done
 # Debian's packages call this program to ask whether they may start a service. 101 means no, 0 means yes.
 policy=/usr/sbin/policy-rc.d

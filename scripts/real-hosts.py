@@ -215,10 +215,10 @@ def a_shutdown_is_recognised(first, second):
 
 
 def is_clean(host):
-    """Whether a host has left nothing of PVC behind, except for the packages and what belongs to others."""
+    """Whether a host has left nothing of PVC behind, except for the packages, the audit log and what belongs to others."""
     for unit in ("pvcd", "pvc-guard"):
         expect(not pid(host, unit), f"{host.name}: {unit} still runs")
-    left = host.run("sh", "-c", "find /etc/pvc /var/lib/pvc /etc/pki -type f 2>/dev/null", check=False).split()
+    left = host.run("sh", "-c", "find /etc/pvc /var/lib/pvc /etc/pki -type f ! -path '*/audit/*' 2>/dev/null", check=False).split()
     expect(not left, f"{host.name}: files are left: {left}")
     links = host.run("ip", "link")
     expect("pvc network" not in links, f"{host.name}: devices are left:\n{links}")

@@ -74,6 +74,11 @@ impl Failure {
         }
     }
 
+    /// The command has printed its result, which has this exit code.
+    pub fn only_exit(exit: Exit) -> Failure {
+        Failure::new(exit, "", "").rule(ONLY_EXIT)
+    }
+
     /// An error in the command line or in a file that it names.
     pub fn usage(subject: impl Into<String>, detail: impl Into<String>) -> Failure {
         Failure::new(Exit::Usage, subject, detail)
@@ -110,6 +115,9 @@ impl Failure {
 
     /// Prints the error to stderr: `error: vm/web1: it runs [vm-must-be-off]`, then the help.
     pub fn print(&self, io: &mut Io) {
+        if self.rule == ONLY_EXIT {
+            return;
+        }
         let colour = io.err_colour();
         let word = if colour { "error:".red().bold().to_string() } else { "error:".to_owned() };
         let mut text = format!("{word} ");
@@ -132,6 +140,7 @@ impl Failure {
     }
 }
 
+const ONLY_EXIT: &str = "only-exit";
 const BROKEN_PIPE: &str = "broken-pipe";
 
 impl From<std::io::Error> for Failure {

@@ -27,6 +27,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt;
 use tower::ServiceExt;
 
+use crate::audit::calls::{self, CALLER_ADDRESS, Tap};
 use crate::bodies::{in_time, while_valid};
 use crate::peers::{Line, Peers};
 use crate::raft_transport::EXPELLED;
@@ -36,6 +37,7 @@ use crate::services::certificate::{
 };
 use crate::services::{Caller, Shared};
 use crate::status::{self, LEADER_HINT};
+use crate::strict;
 
 /// A coordinator that has just started may have been removed while it was off. If other coordinators are up,
 /// it learns of that, or finds its leader, within this time.
@@ -104,6 +106,9 @@ impl AuthLayer {
     /// its data does not know all members. It must not refuse such a caller permanently, but only send it to
     /// the next coordinator.
     async fn admit_by_newest(&self, shown: Shown) -> Result<Caller, Status> {
+        if let Some(refusal) = self.0.shared.quorum.refusal(&self.0.shared) {
+            return Err(refusal);
+        }
         match self.0.shared.core.linearizable_world().await {
             Ok(world) => self.admit(&world, &shown.path, &shown.credentials()),
             Err(error) => {
@@ -156,12 +161,16 @@ impl AuthLayer {
             parts.headers.insert(CALLER_CERTIFICATE, certificate);
         }
         parts.headers.remove(header::AUTHORIZATION);
+        parts.headers.remove(CALLER_ADDRESS);
         let as_header = |text: &str| {
             HeaderValue::from_str(text).map_err(|_| status::internal("an identity that is no header"))
         };
         // A user is named by the session, so that the leader can check that it has not ended.
         let token = caller.token(&shared.core.world()).map(|token| format!("token/{}", token.meta.name));
         parts.headers.insert(ON_BEHALF_OF, as_header(token.as_ref().unwrap_or(&caller.identity))?);
+        if let Some(address) = caller.pass.origin.address {
+            parts.headers.insert(CALLER_ADDRESS, as_header(&address.to_string())?);
+        }
         parts.headers.insert(FORWARDED_BY, as_header(shared.node.as_str())?);
         let request = http::Request::from_parts(parts, tonic::body::Body::new(body));
         tokio::select! {
@@ -266,7 +275,7 @@ async fn pass(State(auth): State<AuthLayer>, request: Request, next: Next) -> Re
     {
         return refusal(status);
     }
-    let world = auth.0.shared.core.world();
+    let world = auth.0.shared.quorum.with_readers(auth.0.shared.core.world());
     let admitted = match auth.admit(&world, request.uri().path(), &credentials(&request)) {
         // The node may be a coordinator again, and lead. This replica learns that only from its calls, so `services::raft` decides.
         Err(refusal) if refusal.get_details_error_info().is_some_and(|info| info.reason == EXPELLED) => {
@@ -281,7 +290,10 @@ async fn pass(State(auth): State<AuthLayer>, request: Request, next: Next) -> Re
     };
     let result = match admitted {
         Ok(caller) => enter(&auth, method, caller, request, next).await,
-        Err(status) => Err(status),
+        Err(status) => {
+            calls::turned_away(&auth.0.shared, method, request, &status).await;
+            Err(status)
+        }
     };
     let mut response = result.unwrap_or_else(refusal);
     // The client of a stream leaves a dead leader sooner than a silent follower.
@@ -297,7 +309,7 @@ async fn pass(State(auth): State<AuthLayer>, request: Request, next: Next) -> Re
 
 async fn enter(
     auth: &AuthLayer,
-    method: Option<&Method>,
+    method: Option<&'static Method>,
     mut caller: Caller,
     mut request: Request,
     next: Next,
@@ -309,13 +321,19 @@ async fn enter(
         refuse_revoked(&world, &certificate.identity, &certificate.serial, certificate.issued)?;
         caller.pass.certificate = Some(certificate);
     }
+    if caller.node().is_none() {
+        caller.pass.origin = calls::origin(&request, method);
+    }
     if caller.node().is_none() && method.is_some_and(|method| !method.client_streaming) {
         request = request.map(in_time);
     }
     auth.note(&request);
-    let elsewhere =
-        method.is_some_and(|method| method.served_by == ServedBy::Leader) && shared.core.leading().is_none();
-    if elsewhere {
+    let needs_leader = method.is_some_and(|method| method.served_by == ServedBy::Leader);
+    // A leader may keep its role without a quorum.
+    if needs_leader && caller.node().is_none() {
+        shared.quorum.refusal(shared).map_or(Ok(()), Err)?;
+    }
+    if needs_leader && shared.core.leading().is_none() {
         if request.uri().path() == HEARTBEAT
             && let Some(node) = caller.node().and_then(|node| node.parse().ok())
         {
@@ -328,7 +346,14 @@ async fn enter(
         return auth.forward(&caller, request).await;
     }
     request.extensions_mut().insert(caller.clone());
-    let response = next.run(request).await;
+    let tap = method.filter(|_| caller.node().is_none()).and_then(|method| Tap::of(method, &mut request));
+    let mut response = next.run(request).await;
+    if let Some(tap) = tap {
+        tap.finish(shared, caller.pass.origin, &caller.identity, Status::from_header_map(response.headers()));
+    }
+    if let Some(method) = method {
+        response = strict::guard(response, method, caller.role, &shared.core);
+    }
     // The streams of health checks and reflection contain nothing confidential.
     if caller.pass.is_empty() || !method.is_some_and(|method| method.server_streaming) {
         return Ok(response);

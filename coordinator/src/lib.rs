@@ -3,13 +3,16 @@
 //! `core` is the coordinator without a network, and `services` offers it over gRPC. The business rules are in
 //! `pvc-model`: no code here knows what a VM may do.
 
+pub mod audit;
 pub mod auth_layer;
 mod bodies;
 pub mod core;
 pub mod host_packages;
+pub mod outside;
 pub mod peers;
 pub mod raft_proof;
 pub mod raft_transport;
 pub mod services;
 pub mod status;
+mod strict;
 pub mod usage;

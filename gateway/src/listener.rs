@@ -3,44 +3,22 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use pvc_identity::{Alpn, ClientAuth, TlsStore};
-use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::version::TLS13;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 use tokio_rustls::TlsAcceptor;
 
+use crate::tls_files::TlsFiles;
+
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A caller that reads nothing of its answer for this long is disconnected.
 const WRITE_STALL_MAX: Duration = Duration::from_secs(60);
-
-#[derive(Debug, thiserror::Error)]
-pub enum TlsFilesError {
-    #[error("could not read {path}")]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: rustls::pki_types::pem::Error,
-    },
-    #[error("{0} holds no certificate")]
-    NoCertificate(PathBuf),
-    #[error("the key {key} and the certificate {cert} can't be used together")]
-    Unusable {
-        cert: PathBuf,
-        key: PathBuf,
-        #[source]
-        source: rustls::Error,
-    },
-}
 
 /// How connections are encrypted.
 #[derive(Clone)]
@@ -48,43 +26,18 @@ pub enum Encryption {
     /// With the gateway's certificate of the cluster. A renewed certificate is used at once.
     Cluster(Arc<TlsStore>),
     /// With a certificate of the operator.
-    Files(Arc<ServerConfig>),
+    Files(Arc<TlsFiles>),
     /// Not at all. The configuration ensures that this is used on loopback addresses only.
     Plain,
 }
 
 impl Encryption {
-    /// Reads a certificate chain and its key in PEM format.
-    pub fn from_files(cert: &PathBuf, key: &PathBuf) -> Result<Self, TlsFilesError> {
-        let unreadable = |path: &PathBuf| {
-            let path = path.clone();
-            move |source| TlsFilesError::Read { path, source }
-        };
-        let chain = CertificateDer::pem_file_iter(cert)
-            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-            .map_err(unreadable(cert))?;
-        if chain.is_empty() {
-            return Err(TlsFilesError::NoCertificate(cert.clone()));
-        }
-        let private = PrivateKeyDer::from_pem_file(key).map_err(unreadable(key))?;
-        let unusable = |source| TlsFilesError::Unusable { cert: cert.clone(), key: key.clone(), source };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])
-            .map_err(unusable)?
-            .with_no_client_auth()
-            .with_single_cert(chain, private)
-            .map_err(unusable)?;
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Self::Files(Arc::new(config)))
-    }
-
     /// Does the TLS handshake, if TLS is used.
     pub async fn meet(&self, tcp: TcpStream) -> io::Result<Connection> {
         tcp.set_nodelay(true)?;
         let config = match self {
             Self::Cluster(store) => store.server_config(ClientAuth::Optional, Alpn::H2OrHttp11),
-            Self::Files(config) => Arc::clone(config),
+            Self::Files(files) => files.config(),
             Self::Plain => return Ok(Connection { io: Guarded::new(Box::new(tcp)), http2: false }),
         };
         let handshake = TlsAcceptor::from(config).accept(tcp);

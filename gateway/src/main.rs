@@ -4,6 +4,7 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Parser as _;
@@ -11,12 +12,15 @@ use jiff::Timestamp;
 use pvc_client::{Coordinators, raise_file_limit, renew_forever};
 use pvc_gateway::config::{Args, Front};
 use pvc_gateway::listener::Encryption;
+use pvc_gateway::tls_files::TlsFiles;
 use pvc_gateway::{Config, Gateway, Limits, Metrics, metrics, server, upstream};
 use pvc_identity::{Credentials, TlsStore};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
+
+const RELOAD_EVERY: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -34,7 +38,7 @@ async fn main() -> anyhow::Result<()> {
     let store = TlsStore::new(credentials, Timestamp::now())?;
     let encryption = match &config.front {
         Front::Cluster => Encryption::Cluster(Arc::clone(&store)),
-        Front::Files { cert, key } => Encryption::from_files(cert, key)?,
+        Front::Files { cert, key } => Encryption::Files(TlsFiles::open(cert, key)?),
         Front::Plain => Encryption::Plain,
     };
     let (limits, metrics, shutdown) = (Limits::default(), Metrics::default(), CancellationToken::new());
@@ -50,6 +54,9 @@ async fn main() -> anyhow::Result<()> {
     }
     tracing::info!(listen = %config.listen, identity = %store.leaf().identity, coordinators = ?config.coordinators, "serving");
 
+    if let Encryption::Files(files) = &encryption {
+        spawn_reloading(Arc::clone(files), metrics.clone())?;
+    }
     spawn_renewal(&config, &store, &coordinators, metrics.clone());
     spawn_signals(shutdown.clone(), store, coordinators, metrics, config)?;
     server::serve(listener, encryption, pvc_gateway::build(gateway), shutdown).await;
@@ -65,6 +72,25 @@ fn spawn_renewal(config: &Config, store: &Arc<TlsStore>, coordinators: &Coordina
     let on_renewed = move || metrics.certificate_ends(renewed.leaf().not_after);
     let (dir, coordinators) = (config.credentials.clone(), coordinators.clone());
     tokio::spawn(renew_forever(dir, Arc::clone(store), coordinators, on_renewed));
+}
+
+/// Reads the operator's certificate again: regularly, and at SIGHUP.
+fn spawn_reloading(files: Arc<TlsFiles>, metrics: Metrics) -> anyhow::Result<()> {
+    let mut hang_up = signal(SignalKind::hangup())?;
+    tokio::spawn(async move {
+        loop {
+            metrics.tls_cert_ends(files.end());
+            drop(tokio::time::timeout(RELOAD_EVERY, hang_up.recv()).await);
+            match files.reload().map_err(anyhow::Error::from) {
+                Ok(true) => tracing::info!(not_after = %files.end(), "reloaded --tls-cert"),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::error!("could not reload --tls-cert, and keeps the old one: {error:#}")
+                }
+            }
+        }
+    });
+    Ok(())
 }
 
 /// SIGTERM and SIGINT stop the gateway. SIGHUP loads new credentials from the directory.

@@ -48,6 +48,7 @@ struct Figures {
     call_seconds: Family<Call, Histogram>,
     call_failures: Family<Call, Counter>,
     certificate_end: Gauge,
+    tls_cert_end: Gauge,
 }
 
 impl Default for Metrics {
@@ -85,7 +86,14 @@ impl Default for Metrics {
             "When the certificate expires, Unix time in seconds",
             certificate_end.clone(),
         );
+        let tls_cert_end = Gauge::default();
+        registry.register(
+            "tls_cert_end",
+            "When the certificate of --tls-cert expires. 0: there is none",
+            tls_cert_end.clone(),
+        );
         Self(Arc::new(Figures {
+            tls_cert_end,
             registry,
             requests,
             request_seconds,
@@ -121,6 +129,10 @@ impl Metrics {
 
     pub fn certificate_ends(&self, at: Timestamp) {
         self.0.certificate_end.set(at.as_second());
+    }
+
+    pub fn tls_cert_ends(&self, at: Timestamp) {
+        self.0.tls_cert_end.set(at.as_second());
     }
 
     /// All metrics in Prometheus' text format.

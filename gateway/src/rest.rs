@@ -73,7 +73,7 @@ pub async fn handle(State(gateway): State<Gateway>, request: Request) -> Respons
     }
 }
 
-async fn answer(gateway: &Gateway, request: Request) -> Result<Response, Failure> {
+pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, Failure> {
     let token = token::of_headers(request.headers())?;
     let key = idempotency_key(request.headers())?;
     let _places = admit(gateway, &request)?;
@@ -181,6 +181,10 @@ fn no_answer(method: &Method) -> Failure {
 
 pub async fn read_body(gateway: &Gateway, body: Body) -> Result<Bytes, Failure> {
     let limit = gateway.limits.body_bytes;
+    // Reading would send "100 Continue".
+    if http_body::Body::size_hint(&body).lower() > limit as u64 {
+        return Err(Failure::too_large(limit));
+    }
     let collected =
         tokio::time::timeout(gateway.limits.body_timeout, Limited::new(body, limit).collect()).await;
     match collected {

@@ -27,8 +27,8 @@ use crate::lists::ListQueue;
 use crate::metrics::Metrics;
 use crate::rest::{self, Routes};
 use crate::server::Peer;
-use crate::upstream::Upstream;
-use crate::{config, download, pages, ready, session, token, upload};
+use crate::upstream::{CALLER, Upstream};
+use crate::{config, download, pages, ready, session, socket, token, upload};
 
 /// The limits of one gateway. Requests beyond them are refused with 413 or 503, never queued.
 #[derive(Debug, Clone, Copy)]
@@ -116,6 +116,10 @@ pub const HAND_WRITTEN: &[(&str, Option<&str>)] = &[
     ("/api/v1/openapi.json", None),
     (session::PATH, Some("pvc.v1.UserService.SignIn")),
     (session::PATH, Some("pvc.v1.UserService.SignOut")),
+    (session::PATH, Some("pvc.v1.UserService.SignInToRead")),
+    (session::PATH, Some("pvc.v1.ProviderService.GetSignInOptions")),
+    (session::PATH, Some("pvc.v1.ProviderService.FinishOidcSignIn")),
+    (session::OIDC_PATH, Some("pvc.v1.ProviderService.BeginOidcSignIn")),
     (console::PATH, Some("pvc.v1.VmService.Console")),
     (console::SCREEN_PATH, Some("pvc.v1.VmService.Screen")),
     (upload::PATH, Some("pvc.v1.VolumeService.StreamVolumeUpload")),
@@ -130,7 +134,8 @@ pub fn build(gateway: Gateway) -> Router {
         .route("/api/v1/openapi.json", get(openapi))
         .route(console::PATH, get(console::console))
         .route(console::SCREEN_PATH, get(console::screen))
-        .route(session::PATH, post(session::begin).delete(session::end))
+        .route(session::PATH, post(session::begin).delete(session::end).get(session::options))
+        .route(session::OIDC_PATH, post(session::begin_oidc))
         .route(upload::PATH, put(upload::upload).get(download::download).fallback(method_or_page))
         .route(download::EXPORT_PATH, get(download::export_file).fallback(method_or_page))
         .route(crate::backup_file::PATH, get(crate::backup_file::download).fallback(method_or_page))
@@ -144,6 +149,9 @@ pub fn build(gateway: Gateway) -> Router {
 async fn method_or_page(gateway: State<Gateway>, request: Request) -> Response {
     // Prometheus must get an error at the wrong port, not a page.
     let path = request.uri().path();
+    if path.starts_with("/api/") && socket::is_wanted(&request) {
+        return socket::stream(&gateway, request).await;
+    }
     if path.starts_with("/api/")
         || path == "/metrics"
         || !matches!(*request.method(), Method::GET | Method::HEAD)
@@ -176,7 +184,7 @@ async fn note_access(State(metrics): State<Metrics>, request: Request, next: Nex
         .unwrap_or_default()
         .to_owned();
 
-    let mut response = next.run(request).await;
+    let mut response = CALLER.scope(caller(&request), next.run(request)).await;
     let (status, took) = (response.status(), started.elapsed());
     metrics.answered(&method, status, took);
     let headers = response.headers_mut();
@@ -191,6 +199,14 @@ async fn note_access(State(metrics): State<Metrics>, request: Request, next: Nex
         request_id, agent,
     );
     response
+}
+
+/// Only a reverse proxy on this host may name another address. It appends the one that it has seen.
+fn caller(request: &Request) -> Option<std::net::IpAddr> {
+    let peer = request.extensions().get::<Peer>()?.0.ip().to_canonical();
+    let header =
+        request.headers().get_all("x-forwarded-for").iter().next_back().filter(|_| peer.is_loopback());
+    header.and_then(|header| header.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()).or(Some(peer))
 }
 
 /// The request ID of a change. It comes from the caller or is created here, and is returned in the answer.

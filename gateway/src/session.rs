@@ -8,8 +8,12 @@ use http::header::{ORIGIN, SET_COOKIE};
 use jiff::Timestamp;
 use pvc_identity::ApiToken;
 use pvc_proto::v1::cluster_service_client::ClusterServiceClient;
+use pvc_proto::v1::provider_service_client::ProviderServiceClient;
 use pvc_proto::v1::user_service_client::UserServiceClient;
-use pvc_proto::v1::{SignInRequest, SignOutRequest, WhoAmIRequest};
+use pvc_proto::v1::{
+    BeginOidcSignInRequest, FinishOidcSignInRequest, GetSignInOptionsRequest, OidcFlow, SignInOptions,
+    SignInRequest, SignInToReadRequest, SignOutRequest, WhoAmIRequest,
+};
 use serde::Deserialize;
 use tonic::Code;
 
@@ -18,6 +22,7 @@ use crate::router::Gateway;
 use crate::{rest, token};
 
 pub const PATH: &str = "/api/v1/session";
+pub const OIDC_PATH: &str = "/api/v1/session/oidc";
 
 /// The ways to sign in. Each one leads to a token.
 #[derive(Deserialize)]
@@ -25,6 +30,7 @@ pub const PATH: &str = "/api/v1/session";
 enum Proof {
     Token { token: String },
     Password { name: String, password: String },
+    Oidc { flow: String, code: String, state: String },
 }
 
 pub async fn begin(State(gateway): State<Gateway>, request: Request) -> Result<Response, Failure> {
@@ -32,15 +38,27 @@ pub async fn begin(State(gateway): State<Gateway>, request: Request) -> Result<R
     let _places = rest::admit(&gateway, &request)?;
     let body = rest::read_body(&gateway, request.into_body()).await?;
     let proof = serde_json::from_slice(&body).map_err(|_| {
-        Failure::invalid(RULE_FORM, "the body must be JSON with a token, or with a name and a password")
+        Failure::invalid(
+            RULE_FORM,
+            "the body must be JSON with a token, with a name and a password, or with flow, code and state",
+        )
     })?;
     let token = match proof {
         Proof::Token { token } => {
             ApiToken::find(&token).map_err(|error| Failure::unauthenticated(error.to_string()))?.expose()
         }
         Proof::Password { name, password } => {
-            let asked = SignInRequest { name, password, lifetime_seconds: 0 };
-            let session = UserServiceClient::new(gateway.upstream.clone()).sign_in(asked).await;
+            let mut users = UserServiceClient::new(gateway.upstream.clone());
+            let session = match sign_in_options(&gateway).await?.no_quorum.is_empty() {
+                true => users.sign_in(SignInRequest { name, password, lifetime_seconds: 0 }).await,
+                false => users.sign_in_to_read(SignInToReadRequest { name, password }).await,
+            };
+            session.map_err(|status| Failure::of(&status))?.into_inner().secret
+        }
+        Proof::Oidc { flow, code, state } => {
+            let request = FinishOidcSignInRequest { flow, code, state, lifetime_seconds: 0 };
+            let session =
+                ProviderServiceClient::new(gateway.upstream.clone()).finish_oidc_sign_in(request).await;
             session.map_err(|status| Failure::of(&status))?.into_inner().secret
         }
     };
@@ -49,6 +67,36 @@ pub async fn begin(State(gateway): State<Gateway>, request: Request) -> Result<R
     let who = who.map_err(|status| Failure::of(&status))?.into_inner();
     let seconds = who.expire_time.map(|end| end.seconds - Timestamp::now().as_second());
     Ok(([(SET_COOKIE, cookie(&token, seconds))], Json(who)).into_response())
+}
+
+async fn sign_in_options(gateway: &Gateway) -> Result<SignInOptions, Failure> {
+    match ProviderServiceClient::new(gateway.upstream.clone())
+        .get_sign_in_options(GetSignInOptionsRequest {})
+        .await
+    {
+        Ok(options) => Ok(options.into_inner()),
+        Err(status) if status.code() == Code::Unavailable => Err(Failure::of(&status)),
+        // An older coordinator does not know the method.
+        Err(_) => Ok(SignInOptions::default()),
+    }
+}
+
+pub async fn options(
+    State(gateway): State<Gateway>,
+    request: Request,
+) -> Result<Json<SignInOptions>, Failure> {
+    let _places = rest::admit(&gateway, &request)?;
+    sign_in_options(&gateway).await.map(Json)
+}
+
+pub async fn begin_oidc(State(gateway): State<Gateway>, request: Request) -> Result<Json<OidcFlow>, Failure> {
+    refuse_other_sites(request.headers())?;
+    let _places = rest::admit(&gateway, &request)?;
+    let body = rest::read_body(&gateway, request.into_body()).await?;
+    let request: BeginOidcSignInRequest = serde_json::from_slice(&body)
+        .map_err(|_| Failure::invalid(RULE_FORM, "the body must be JSON with a redirectUri"))?;
+    let flow = ProviderServiceClient::new(gateway.upstream.clone()).begin_oidc_sign_in(request).await;
+    Ok(Json(flow.map_err(|status| Failure::of(&status))?.into_inner()))
 }
 
 /// The browser forgets its token even if the cluster can't end the session now.
@@ -70,7 +118,7 @@ fn refuse_other_sites(headers: &HeaderMap) -> Result<(), Failure> {
             Code::PermissionDenied,
             "same-origin",
             "the request comes from another site",
-            "",
+            "a reverse proxy must pass the Host header on, with its port",
         ));
     }
     Ok(())

@@ -29,9 +29,10 @@ fn of_cookie(headers: &HeaderMap) -> Result<String, Failure> {
     let mut cookies = cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().split_once('='));
     match cookies.find(|(name, _)| *name == COOKIE_NAME) {
         Some((_, token)) if is_same_origin(headers) => checked(token),
-        Some(_) => {
-            Err(Failure::unauthenticated("the cookie counts only for the web interface's own requests"))
-        }
+        Some(_) => Err(Failure::unauthenticated(
+            "the cookie counts only for the web interface's own requests; a reverse proxy must pass the \
+                 Host header on, with its port",
+        )),
         None => Err(Failure::unauthenticated("there is no token")),
     }
 }

@@ -29,6 +29,14 @@ const DEADLINE_PART: f64 = 0.9;
 /// The time for methods with the option `slow`.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The audit log gets the caller's address from this header.
+const CALLER_ADDRESS: &str = "pvc-caller-address";
+
+tokio::task_local! {
+    /// The address of the caller whose request this task serves.
+    pub(crate) static CALLER: Option<std::net::IpAddr>;
+}
+
 /// How long a caller waits for this method. None: as long as usual.
 pub fn longer_timeout(method: &pvc_proto::Method) -> Option<Duration> {
     method.slow.then_some(SLOW_TIMEOUT)
@@ -88,6 +96,11 @@ impl Service<Request<Body>> for Upstream {
             && let Ok(header) = format!("{}S", timeout.mul_f64(DEADLINE_PART).as_secs()).parse()
         {
             request.headers_mut().insert("grpc-timeout", header);
+        }
+        if let Some(header) =
+            CALLER.try_with(|address| address.as_ref()?.to_string().parse().ok()).ok().flatten()
+        {
+            request.headers_mut().insert(CALLER_ADDRESS, header);
         }
         let answer = self.coordinators.call(request);
         Box::pin(async move {

@@ -55,7 +55,10 @@ impl World {
     pub fn certificates(&self) -> impl Iterator<Item = (&Name, &Certificate)> {
         self.tokens.iter().filter_map(|(name, token)| match &token.kind {
             TokenKind::Certificate(certificate) => Some((name, certificate)),
-            TokenKind::Api { .. } | TokenKind::Session { .. } | TokenKind::Join { .. } => None,
+            TokenKind::Api { .. }
+            | TokenKind::Session { .. }
+            | TokenKind::Visit { .. }
+            | TokenKind::Join { .. } => None,
         })
     }
 
@@ -87,7 +90,7 @@ impl World {
                         continue;
                     }
                     TokenKind::Join { .. } | TokenKind::Session { .. } => None,
-                    TokenKind::Api { .. } => Some(format!("token/{name}")),
+                    TokenKind::Api { .. } | TokenKind::Visit { .. } => Some(format!("token/{name}")),
                     TokenKind::Certificate(known) => Some(known.identity.clone()),
                 };
                 made.insert(name, token);

@@ -75,6 +75,8 @@ pub struct ClusterSpec {
     pub floating: Option<Floating>,
     /// Settings that all client networks share.
     pub fabric: Fabric,
+    /// Viewers get no console logs and no user-data, and operators attach no VM to the hosts' networks.
+    pub strict_roles: bool,
 }
 
 impl Default for ClusterSpec {
@@ -91,6 +93,7 @@ impl Default for ClusterSpec {
             balance: Balance::Manual,
             floating: None,
             fabric: Fabric::default(),
+            strict_roles: false,
         }
     }
 }

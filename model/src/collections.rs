@@ -32,6 +32,9 @@ macro_rules! collections {
             Repositories: Repository($crate::backup::Repository), repositories, "repositories", "repository", left;
             BackupPlans: BackupPlan($crate::backup::BackupPlan), backup_plans, "backup_plans", "backup-plan", restored;
             BackupRecords: BackupRecord($crate::backup::BackupRecord), backup_records, "backup_records", "backup-record", left;
+            Incidents: Incident($crate::incident::Incident),     incidents, "incidents", "incident", left;
+            Notifiers: Notifier($crate::notifier::Notifier),     notifiers, "notifiers", "notifier", left;
+            Providers: Provider($crate::provider::Provider),     providers, "providers", "provider", left;
             // A network's name is its number in decimal. Leases of the same network are next to each other. They are
             // restored, because the guests still use their addresses.
             Leases:   Lease($crate::network::lease::AddressLease), leases,  "leases",   "lease",    restored;

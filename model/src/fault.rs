@@ -58,7 +58,59 @@ pub const KINDS: &[&str] = &[
     "backup-tracking",
     "restore-test",
     "instant-restore",
+    "notifier",
 ];
+
+/// Kinds and names of the faults with which VMs are down, or data is at risk.
+const CRITICAL: &[&str] = &[
+    "node-unreachable",
+    "fence-stuck",
+    "storm-brake",
+    "controller-blocked",
+    "vms-wait-for-a-node",
+    "vms-failed",
+    "vm-stalled",
+    "vm-found-twice",
+    "guests-not-counted",
+    "pool",
+    "blocklist",
+    "volumes-failed",
+    "store-failed",
+    "network-gateway",
+    "backup-damaged",
+    "backup-overdue",
+    "ceph.unreachable",
+    "ceph.pg-availability",
+    "ceph.pg-damaged",
+    "ceph.object-unfound",
+    "ceph.osd-full",
+    "ceph.pool-full",
+    "ceph.mon-disk-crit",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    Warning,
+    Critical,
+}
+
+impl Severity {
+    pub fn of(fault: &Name) -> Self {
+        let is_critical = CRITICAL.iter().any(|it| [fault.as_str(), kind(fault)].contains(it));
+        if is_critical { Severity::Critical } else { Severity::Warning }
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
+}
+
+pub fn kind(fault: &Name) -> &str {
+    fault.as_str().split('.').next().unwrap_or_default()
+}
 
 /// The name of the fault of this kind for `subject`. If it is too long, its end is cut off; the fault's
 /// `subject` has the full name.
@@ -70,8 +122,7 @@ pub(crate) fn named(kind: &str, subject: &Name) -> Name {
 
 /// Whether the name belongs to one of the [`KINDS`].
 pub(crate) fn is_known(name: &Name) -> bool {
-    let kind = name.as_str().split('.').next().unwrap_or_default();
-    KINDS.contains(&kind)
+    KINDS.contains(&kind(name))
 }
 
 /// A problem, raised and cleared by the leader's controllers. Its name says what is wrong and with which
@@ -107,6 +158,14 @@ mod tests {
         explained.sort_unstable();
         known.sort_unstable();
         assert_eq!(explained, known, "left: docs/troubleshooting.md, right: KINDS");
+    }
+
+    #[test]
+    fn the_page_on_monitoring_names_the_critical_faults() {
+        let page = include_str!("../../docs/monitoring.md");
+        assert!(
+            CRITICAL.iter().all(|it| page.contains(&format!("`{it}`")) && is_known(&it.parse().unwrap()))
+        );
     }
 
     #[test]

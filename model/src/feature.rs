@@ -80,6 +80,12 @@ pub const RENEWAL: u32 = 3;
 /// From this level on, there are backup repositories.
 pub const BACKUPS: u32 = 3;
 
+/// From this level on, incidents are stored, and there are notifiers.
+pub const INCIDENTS: u32 = 3;
+
+/// From this level on, there are strict roles, OpenID Connect, and sessions without a local user.
+pub const ACCESS: u32 = 3;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 3 };

@@ -131,6 +131,8 @@ pub struct NodeFacts {
     pub ceph: CephFacts,
     /// Memory that its configuration reserves for the host itself. None: the default.
     pub reserved_memory_mib: Option<u64>,
+    /// Changes whenever its host boots. Empty: not reported.
+    pub boot_id: String,
 }
 
 /// The health of a node's part of the client networks.

@@ -17,6 +17,11 @@ pub enum TokenKind {
         user: Name,
         role: Role,
     },
+    /// A session without a local user: of the OpenID provider's user, or of a link of `pvc ui`. A sign-out ends it.
+    Visit {
+        identity: String,
+        role: Role,
+    },
     Join {
         /// The only node name that may use the token. None: any new name.
         node: Option<Name>,
@@ -27,6 +32,18 @@ pub enum TokenKind {
     },
     /// Not a token but the record of a certificate. It has no secret.
     Certificate(Certificate),
+}
+
+impl TokenKind {
+    /// None: nobody can call with it.
+    pub fn role(&self) -> Option<Role> {
+        match self {
+            TokenKind::Api { role } | TokenKind::Session { role, .. } | TokenKind::Visit { role, .. } => {
+                Some(*role)
+            }
+            TokenKind::Join { .. } | TokenKind::Certificate(_) => None,
+        }
+    }
 }
 
 /// The node that has used a join token. The same node with the same key may use it again, so that an

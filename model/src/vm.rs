@@ -453,6 +453,8 @@ pub struct Vm {
     pub disk_move: Option<Box<DiskMove>>,
     /// None: cloud-init has not finished its first run.
     pub cloud_init_result: Option<CloudInitResult>,
+    /// While a restart is pending: the values of changed settings that the guest still has.
+    pub running_settings: BTreeMap<String, String>,
 }
 
 /// How the first run of cloud-init has ended.
@@ -508,6 +510,7 @@ impl Vm {
             leaving_disks: Vec::new(),
             disk_move: None,
             cloud_init_result: None,
+            running_settings: BTreeMap::new(),
         }
     }
 

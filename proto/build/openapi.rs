@@ -254,12 +254,15 @@ fn add_hand_written(document: &mut Value) {
             "409": error("409"), "503": error("503"), "504": error("504")
         }
     });
-    let proof = json!({"type": "object", "properties": {"token": text, "name": text, "password": text}});
+    let proof = json!({"type": "object", "properties": {
+        "token": text, "name": text, "password": text, "flow": text, "code": text, "state": text
+    }});
     let who = json!({"$ref": "#/components/schemas/pvc.v1.WhoAmIResponse"});
     paths["/api/v1/session"] = json!({
         "post": {
             "operationId": "SignIn", "tags": ["Gateway"], "security": [],
-            "summary": "Signs a browser in with a token, or with a name and a password",
+            "summary": "Signs a browser in with a token, with a name and a password, or with the answer of the OpenID provider",
+            "description": "Without a quorum, a password gives a session that can only read.",
             "requestBody": {"required": true, "content": {"application/json": {"schema": proof}}},
             "responses": {
                 "200": {"description": "The cookie `__Host-pvc` has the token.", "content": {"application/json": {"schema": who}}},
@@ -272,6 +275,25 @@ fn add_hand_written(document: &mut Value) {
             "responses": {"200": {"description": "The cookie is cleared."}, "403": error("403")}
         }
     });
+    let content =
+        |properties| json!({"application/json": {"schema": {"type": "object", "properties": properties}}});
+    paths["/api/v1/session"]["get"] = json!({
+        "operationId": "GetSignInOptions", "tags": ["Gateway"], "security": [],
+        "summary": "Names the OpenID provider, and who is missing without a quorum",
+        "responses": {
+            "200": {"description": "Both may be absent.", "content": content(json!({"provider": text, "noQuorum": text}))},
+            "503": error("503")
+        }
+    });
+    paths["/api/v1/session/oidc"] = json!({"post": {
+        "operationId": "BeginOidcSignIn", "tags": ["Gateway"], "security": [],
+        "summary": "Begins a sign-in at the OpenID provider",
+        "requestBody": {"required": true, "content": content(json!({"redirectUri": text}))},
+        "responses": {
+            "200": {"description": "Open `url`, and keep `flow` for the sign-in.", "content": content(json!({"url": text, "flow": text}))},
+            "400": error("400"), "403": error("403"), "409": error("409"), "503": error("503")
+        }
+    }});
     paths["/api/v1/openapi.json"] = json!({"get": {
         "operationId": "GetOpenApi", "summary": "This document", "tags": ["Gateway"], "security": [],
         "responses": {"200": {"description": "OpenAPI 3.1.", "content": {"application/json": {"schema": {"type": "object"}}}}}

@@ -31,6 +31,7 @@ mod descriptors;
 mod field_mask;
 pub mod method;
 pub mod spec_file;
+pub mod wire;
 
 pub use descriptors::{DESCRIPTORS, descriptors};
 pub use field_mask::FieldMask;

@@ -44,6 +44,10 @@ pub struct Method {
     pub anonymous: bool,
     /// It may take minutes.
     pub slow: bool,
+    /// The text with which the audit log records each call. Braces name fields of the request.
+    pub audit: Option<&'static str>,
+    /// The texts and numbers of the request that the audit log may show, with their field numbers.
+    pub named_by: Vec<(&'static str, u32)>,
     pub client_streaming: bool,
     pub server_streaming: bool,
     /// Part of the public API (package `pvc.v1`).
@@ -115,7 +119,18 @@ fn read_method(
         Ok(v1::ServedBy::Leader) => ServedBy::Leader,
         Ok(v1::ServedBy::Unspecified) | Err(_) => return Err(MethodError::NoServedBy { path }),
     };
+    let audit = pool.get_extension_by_name("pvc.v1.audit").filter(|audit| options.has_extension(audit));
+    let audit =
+        audit.and_then(|audit| options.get_extension(&audit).as_str().map(|text| leak(text.to_owned())));
+    let is_shown = |name: &str| {
+        ["name", "vm", "node", "subject", "network", "volume"].contains(&name)
+            || audit.is_some_and(|text| text.contains(&format!("{{{name}}}")))
+    };
+    let input = method.input();
+    let shown = input.fields().filter(|field| is_shown(field.name()) && field.kind().as_message().is_none());
     Ok(Method {
+        audit,
+        named_by: shown.map(|field| (leak(field.name().to_owned()), field.number())).collect(),
         service: leak(service.full_name().to_string()),
         name: leak(method.name().to_string()),
         path: leak(path),
@@ -201,6 +216,13 @@ mod tests {
         let installing =
             ["/pvc.internal.v1.InstallService/AskForOrder", "/pvc.internal.v1.InstallService/ReadImage"];
         // They identify themselves with a password, a token or their key.
-        assert_eq!(open, [&["/pvc.v1.UserService/SignIn"][..], &joining, &installing].concat());
+        let signing_in = [
+            "/pvc.v1.ProviderService/GetSignInOptions",
+            "/pvc.v1.ProviderService/BeginOidcSignIn",
+            "/pvc.v1.ProviderService/FinishOidcSignIn",
+            "/pvc.v1.UserService/SignIn",
+            "/pvc.v1.UserService/SignInToRead",
+        ];
+        assert_eq!(open, [&signing_in[..], &joining, &installing].concat());
     }
 }

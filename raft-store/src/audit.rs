@@ -21,26 +21,50 @@ pub struct Audited {
     pub at_ms: u64,
     pub actor: Box<str>,
     pub summary: Box<str>,
+    /// A copy: the transaction's would keep its whole log entry in memory.
+    pub detail: Box<[u8]>,
 }
 
 impl Audited {
     /// None if the transaction has no summary. Such transactions are not recorded.
     pub(crate) fn of(revision: Revision, at_ms: u64, transaction: &Transaction) -> Option<Audited> {
         let (actor, summary) = (transaction.actor.as_str().into(), transaction.summary.as_str().into());
-        (!transaction.summary.is_empty()).then_some(Audited { revision, at_ms, actor, summary })
+        (!transaction.summary.is_empty()).then_some(Audited {
+            revision,
+            at_ms,
+            actor,
+            summary,
+            detail: transaction.detail[..].into(),
+        })
     }
 }
 
 /// The latest transactions, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Audit(VecDeque<Audited>);
+pub(crate) struct Audit {
+    kept: VecDeque<Audited>,
+    /// It has all transactions after this revision.
+    floor: Revision,
+}
 
 impl Audit {
+    /// The transactions up to this revision were not applied here.
+    pub fn skip_to(&mut self, revision: Revision) {
+        self.floor = self.floor.max(revision);
+    }
+
+    /// The floor, and the transactions after `revision`, oldest first.
+    pub fn after(&self, revision: Revision) -> (Revision, Vec<Audited>) {
+        let first = self.kept.partition_point(|audited| audited.revision <= revision);
+        (self.floor, self.kept.range(first..).cloned().collect())
+    }
+
     /// Rebuilds the audit log from log entries up to `applied`, all of which are committed. The log does not
     /// say which transactions were refused by a precondition. Therefore transactions with preconditions are
     /// left out.
     pub fn recall(entries: &[(Revision, Bytes)], applied: Revision) -> Result<Audit, CodecError> {
         let mut audit = Audit::default();
+        audit.skip_to(entries.first().map_or(applied, |(first, _)| applied.min(first.saturating_sub(1))));
         for (_, encoded) in entries.iter().rev().skip_while(|(index, _)| *index > applied) {
             let entry: LogEntry = decode::<LogEntryProto>("log entry", encoded.clone())?.entry()?;
             let openraft::EntryPayload::Normal(command) = &entry.payload else { continue };
@@ -50,11 +74,12 @@ impl Audit {
             }
             let at_ms = batch.now_ms;
             for transaction in batch.transactions()?.iter().rev().filter(|t| t.preconditions.is_empty()) {
-                if audit.0.len() == AUDIT_MEMORY_COUNT {
+                if audit.kept.len() == AUDIT_MEMORY_COUNT {
+                    audit.skip_to(entry.log_id.index());
                     return Ok(audit);
                 }
                 if let Some(audited) = Audited::of(entry.log_id.index(), at_ms, transaction) {
-                    audit.0.push_front(audited);
+                    audit.kept.push_front(audited);
                 }
             }
         }
@@ -62,9 +87,10 @@ impl Audit {
     }
 
     pub fn add(&mut self, audited: impl IntoIterator<Item = Audited>) {
-        self.0.extend(audited);
-        let surplus = self.0.len().saturating_sub(AUDIT_MEMORY_COUNT);
-        self.0.drain(..surplus);
+        self.kept.extend(audited);
+        let surplus = self.kept.len().saturating_sub(AUDIT_MEMORY_COUNT);
+        let dropped = self.kept.drain(..surplus).next_back();
+        self.skip_to(dropped.map_or(0, |last| last.revision));
     }
 
     /// At least `most` transactions before the revision `before` (0: the newest), newest first. Transactions
@@ -72,11 +98,11 @@ impl Audit {
     /// one.
     pub fn before(&self, before: Revision, most: usize) -> Vec<Audited> {
         let end = match before {
-            0 => self.0.len(),
-            _ => self.0.partition_point(|audited| audited.revision < before),
+            0 => self.kept.len(),
+            _ => self.kept.partition_point(|audited| audited.revision < before),
         };
         let mut page: Vec<Audited> = Vec::new();
-        for audited in self.0.range(..end).rev() {
+        for audited in self.kept.range(..end).rev() {
             if page.len() >= most && page.last().is_some_and(|last| last.revision != audited.revision) {
                 break;
             }
@@ -91,7 +117,13 @@ mod tests {
     use super::*;
 
     fn audited(revision: Revision) -> Audited {
-        Audited { revision, at_ms: 0, actor: "a".into(), summary: revision.to_string().into() }
+        Audited {
+            revision,
+            at_ms: 0,
+            actor: "a".into(),
+            summary: revision.to_string().into(),
+            detail: [].into(),
+        }
     }
 
     #[test]
@@ -110,7 +142,8 @@ mod tests {
     fn the_memory_is_bounded() {
         let mut audit = Audit::default();
         audit.add((1..=AUDIT_MEMORY_COUNT as u64 + 5).map(audited));
-        assert_eq!(audit.0.len(), AUDIT_MEMORY_COUNT);
+        assert_eq!(audit.kept.len(), AUDIT_MEMORY_COUNT);
         assert_eq!(audit.before(0, usize::MAX).last().map(|a| a.revision), Some(6));
+        assert_eq!(audit.after(0).0, 5);
     }
 }

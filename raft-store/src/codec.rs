@@ -104,6 +104,8 @@ pub struct TransactionProto {
     pub actor: String,
     #[prost(string, tag = "7")]
     pub summary: String,
+    #[prost(bytes = "bytes", tag = "8")]
+    pub detail: Bytes,
 }
 
 /// The content of one log entry with transactions.
@@ -152,6 +154,7 @@ impl From<&Transaction> for TransactionProto {
             reply: t.reply.clone(),
             actor: t.actor.clone(),
             summary: t.summary.clone(),
+            detail: t.detail.clone(),
         }
     }
 }
@@ -177,6 +180,7 @@ impl TryFrom<TransactionProto> for Transaction {
             reply: form.reply,
             actor: form.actor,
             summary: form.summary,
+            detail: form.detail,
         })
     }
 }

@@ -49,6 +49,7 @@ fn batch() -> BatchProto {
         reply: Bytes::from_static(b"reply"),
         actor: "admin".into(),
         summary: "define vm a".into(),
+        detail: Bytes::new(),
     };
     let form = BatchProto::new(3, 1_700_000_000_000, 0, std::slice::from_ref(&transaction));
     assert_eq!(form.clone().transactions().unwrap(), [transaction]);

@@ -15,7 +15,7 @@ pub struct Limits {
     pub operations: usize,
     /// All transactions of one proposal (= one log entry): 2 MiB, so that an entry fits one message.
     pub batch: usize,
-    /// The reply recorded with a request id: 4 KiB.
+    /// The reply recorded with a request id, and `detail`, each: 4 KiB.
     pub reply: usize,
     /// `actor`, `summary` and `request_id`, each: 1 KiB.
     pub text: usize,
@@ -93,6 +93,7 @@ impl Limits {
         let count = t.preconditions.len() + t.puts.len() + t.deletes.len();
         at_most(count, self.operations, |count, limit| LimitError::Operations { count, limit })?;
         at_most(t.reply.len(), self.reply, |size, limit| LimitError::Reply { size, limit })?;
+        at_most(t.detail.len(), self.reply, |size, limit| LimitError::Text { field: "detail", size, limit })?;
         let id = t.request_id.as_deref();
         if id == Some("") {
             return Err(LimitError::EmptyRequestId);
@@ -102,7 +103,8 @@ impl Limits {
         {
             at_most(text.len(), self.text, |size, limit| LimitError::Text { field, size, limit })?;
         }
-        let mut size = t.reply.len() + t.actor.len() + t.summary.len() + id.map_or(0, str::len);
+        let mut size =
+            t.reply.len() + t.detail.len() + t.actor.len() + t.summary.len() + id.map_or(0, str::len);
         for key in t.preconditions.iter().map(|p| p.key()).chain(&t.deletes) {
             key.check()?;
             size += key.collection.len() + key.name.len();

@@ -157,6 +157,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
         self.shown.checkpoint(snapshot.clone(), true).await?;
         self.state = (*snapshot).clone();
+        self.shown.audit.lock().skip_to(self.state.revision());
         self.shown.show(&self.state, None);
         self.shown.hub.reset(self.state.revision());
         Ok(())

@@ -66,7 +66,7 @@ impl Store {
             }
             // The log may contain a different history than the peer's state.
             audit = Audit::default();
-            checkpoint = Some(rebuild(&caller, &peers, &log, &opened).await?);
+            audit.skip_to(checkpoint.insert(rebuild(&caller, &peers, &log, &opened).await?).revision());
         }
         let store = start(options, caller, opened, log, checkpoint, audit, alarms).await?;
         Ok(store)
@@ -161,9 +161,12 @@ fn config(options: &Options) -> Result<Arc<Config>, OpenError> {
 /// Rebuilds the audit log for changes that are in the checkpoint. Later changes are added when they are
 /// applied again.
 fn recall(entries: &[(u64, bytes::Bytes)], checkpoint: Option<&State>) -> Audit {
-    Audit::recall(entries, checkpoint.map_or(0, State::revision)).unwrap_or_else(|error| {
+    let applied = checkpoint.map_or(0, State::revision);
+    Audit::recall(entries, applied).unwrap_or_else(|error| {
         tracing::warn!(%error, "the audit starts again: the log's older entries can't be read");
-        Audit::default()
+        let mut audit = Audit::default();
+        audit.skip_to(applied);
+        audit
     })
 }
 

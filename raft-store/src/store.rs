@@ -256,6 +256,11 @@ impl Store {
         self.inner.shown.audit.lock().before(before, most)
     }
 
+    /// The revision after which this member remembers all changes, and those after `revision`, oldest first.
+    pub fn audit_after(&self, revision: Revision) -> (Revision, Vec<Audited>) {
+        self.inner.shown.audit.lock().after(revision)
+    }
+
     /// The 99th percentile of the durations of the latest syncs of the log. None: there was no sync yet.
     pub fn log_sync_p99(&self) -> Option<Duration> {
         self.inner.figures.sync_p99()

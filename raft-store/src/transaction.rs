@@ -68,6 +68,8 @@ pub struct Transaction {
     pub actor: String,
     /// What was requested, in one line. Kept only in the log entry.
     pub summary: String,
+    /// More for the audit log, which the store does not read. Kept only in the log entry. At most 4 KiB.
+    pub detail: Bytes,
 }
 
 /// What a precondition expected.

@@ -203,3 +203,21 @@ def cluster(programs: Path, options: str) -> Iterator[Cluster]:
             raise
         finally:
             made.local("down")
+
+
+def refused(line: str, words: str) -> None:
+    try:
+        run(f"pvc -y {line}")
+    except RuntimeError as error:
+        assert words in str(error), error
+    else:
+        raise AssertionError(f"not refused: {line}")
+
+
+def run_steps(steps: list[Callable[..., None]], names: list[str], *arguments: Any) -> None:
+    """Without names, all."""
+    assert set(names) <= {step.__name__ for step in steps}, f"unknown steps: {names}"
+    begun = time.monotonic()
+    for step in (step for step in steps if step.__name__ in names or not names):
+        step(*arguments)
+        print(f"{time.monotonic() - begun:6.0f} s  {step.__name__.replace('_', ' ')}", flush=True)

@@ -1,19 +1,20 @@
 // Starts the interface: finds out who is signed in, and shows the sign-in page or the cluster.
-import { signal } from '@preact/signals';
+import { effect, signal } from '@preact/signals';
 import { render } from 'preact';
-import { call, caller } from './api/call';
-import { asError, hasStatus } from './api/error';
+import { call, caller, ended } from './api/call';
+import { asError, isTemporary } from './api/error';
 import { pause } from './api/streams';
 import { Frame } from './frame/frame';
 import { SignIn } from './pages/sign-in';
 import { Problem } from './parts/feedback';
-import { signIn } from './state/session';
+import { replace } from './state/route';
+import { returnFromProvider, signIn } from './state/session';
 
 const problem = signal<Error | undefined>(undefined);
 
 async function identify() {
   const token = /^#token=(.+)/.exec(location.hash)?.[1];
-  if (token) history.replaceState(null, '', location.pathname + location.search);
+  if (token) replace(location.pathname + location.search);
   for (;;) {
     try {
       if (token) await signIn({ token });
@@ -21,9 +22,8 @@ async function identify() {
       problem.value = undefined;
       return;
     } catch (error) {
-      const refused = hasStatus(error, 400, 401, 403, 429);
-      problem.value = refused && !token ? undefined : asError(error);
-      if (refused) {
+      problem.value = isTemporary(error) || token ? asError(error) : undefined;
+      if (!isTemporary(error)) {
         caller.value = null;
         return;
       }
@@ -32,8 +32,24 @@ async function identify() {
   }
 }
 
+async function start() {
+  const returned = returnFromProvider();
+  if (!returned) return identify();
+  replace(returned.page);
+  await returned.finish().catch((error) => {
+    problem.value = asError(error);
+    caller.value = null;
+  });
+}
+
+/** What the last user has left in memory is not for the next. */
+const isAnotherUser = () => Boolean(caller.value && ended.value && ended.value.identity !== caller.value.identity);
+effect(() => {
+  if (isAnotherUser()) location.reload();
+});
+
 function App() {
-  if (caller.value) return <Frame />;
+  if (caller.value && !isAnotherUser()) return <Frame />;
   if (caller.value === null) return <SignIn problem={problem} />;
   return (
     <main class="stack" aria-busy="true">
@@ -43,6 +59,8 @@ function App() {
   );
 }
 
-identify();
+start();
 addEventListener('hashchange', identify);
+// The user may have signed in again in another tab.
+addEventListener('focus', () => ended.value && caller.value === null && identify());
 render(<App />, document.body.appendChild(document.createElement('div')));

@@ -22,7 +22,15 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     (
         "coordinator",
         "pvc-coordinator",
-        &["pvc-model", "pvc-proto", "pvc-identity", "pvc-client", "pvc-seed", "raft-store"],
+        &[
+            "pvc-atomic-file",
+            "pvc-model",
+            "pvc-proto",
+            "pvc-identity",
+            "pvc-client",
+            "pvc-seed",
+            "raft-store",
+        ],
     ),
     ("network", "pvc-network", &["pvc-atomic-file", "pvc-model", "pvc-process"]),
     ("backup", "pvc-backup", &["pvc-model", "pvc-proto"]),

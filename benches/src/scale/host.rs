@@ -256,7 +256,7 @@ impl Shared {
         let measure = move |request: axum::extract::Request| {
             let usage = || v1::Usage { cpus_used: 0.1, ..Default::default() };
             let vms = self.state.lock().running.iter().map(|uid| (uid.clone(), usage())).collect();
-            let answer = wire::HostUsage { host: Some(usage()), vms };
+            let answer = wire::HostUsage { host: Some(usage()), vms, totals: [].into() };
             let service = tower::service_fn(move |_: Request<wire::HostUsageRequest>| {
                 std::future::ready(Ok::<_, Status>(Response::new(answer.clone())))
             });

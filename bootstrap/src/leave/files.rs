@@ -14,9 +14,17 @@ use crate::libvirt_pki;
 use crate::step::{Finding, Step};
 use crate::wizard::survey::{Mount, mounts};
 
-/// What `pvcd` keeps in its data directory, besides the store.
-const STATE: [&str; 6] =
-    ["coordinators", "incarnation", "floating-address", "network", "expelled", "packages"];
+/// What `pvcd` keeps in its data directory, besides the store. The audit log stays.
+const STATE: [&str; 8] = [
+    "coordinators",
+    "incarnation",
+    "floating-address",
+    "network",
+    "expelled",
+    "packages",
+    "usage",
+    "last-quorum",
+];
 /// What `pvcd` and its guard keep until the next boot.
 const RUN: [&str; 4] = ["guard.sock", "guard.lock", "guard.armed", "network"];
 /// What `init` and `join` write, and `pvcd` renews. The certificate goes last: with it, the other steps recognise

@@ -235,10 +235,10 @@ pub async fn init(given: Answers, manner: Manner) -> anyhow::Result<()> {
     wizard.confirm(&plan::of_founding(&setup, &wizard.answers))?;
     let acted = wizard.run(found::founding_steps(), &mut setup).await?;
     if acted.is_some()
-        && let Err(error) = next::store_name(&setup).await
+        && let Err(error) = next::store_settings(&setup, !manner.complete).await
     {
         tell(&format!(
-            "the cluster's name was not stored ({error:#}): pvc cluster set --name {}",
+            "the cluster's settings were not stored ({error:#}): pvc cluster set --strict-roles on --name {}",
             setup.cluster
         ));
     }

@@ -88,14 +88,14 @@ async fn call_new_cluster<Q: Call + Clone>(setup: &HostSetup, request: Q) -> any
     Ok(call(&admin, request, CALL_LIMIT).await?)
 }
 
-/// Stores the cluster's name, unless it has one or older nodes can't keep it.
-pub async fn store_name(setup: &HostSetup) -> anyhow::Result<()> {
+/// Stores the cluster's name, unless it has one or older nodes can't keep it. Scripts get no strict roles: they may rely on the others.
+pub async fn store_settings(setup: &HostSetup, strict_roles: bool) -> anyhow::Result<()> {
     let status = call_new_cluster(setup, GetClusterStatusRequest {}).await?;
     if status.name == status.cluster_id && status.versions.len() <= 1 {
-        let name = Some(setup.cluster.clone());
+        let (name, strict_roles) = (Some(setup.cluster.clone()), strict_roles.then_some(true));
         call_new_cluster(
             setup,
-            UpdateClusterRequest { name, request_id: request_id(), ..Default::default() },
+            UpdateClusterRequest { name, strict_roles, request_id: request_id(), ..Default::default() },
         )
         .await?;
     }

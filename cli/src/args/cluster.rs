@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Subcommand, ValueEnum};
 
 use super::authority::AuthorityCommand;
+use super::node::OnOff;
 use super::upgrade::UpgradeArgs;
 use super::{Last, Wait, parse_duration};
 
@@ -36,6 +37,7 @@ pub enum ClusterCommand {
             "balance",
             "floating_address",
             "floating_device",
+            "strict_roles",
         ]))]
     Set {
         /// What people call the cluster
@@ -71,6 +73,9 @@ pub enum ClusterCommand {
         /// Network device for the floating address. It must have the same name on all coordinators
         #[arg(long, value_name = "DEVICE")]
         floating_device: Option<String>,
+        /// Keep console logs and user-data from viewers, and the hosts' networks from operators
+        #[arg(long, value_enum, ignore_case = true)]
+        strict_roles: Option<OnOff>,
         /// Fail unless the cluster's settings have this revision
         #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
         expected_revision: u64,
@@ -144,15 +149,24 @@ pub enum ClusterCommand {
     /// Manage faults: problems that need an administrator's attention
     #[command(subcommand)]
     Fault(FaultCommand),
-    /// Show who changed what, newest first
-    Audit {
-        /// Number of changes to show, 1 to 1000
-        #[arg(short, long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
-        lines: u32,
-        /// Show only changes before this revision
-        #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
-        before: u64,
+    /// Show the outages of hosts and of the quorum, oldest first
+    Incidents {
+        /// Only those that have not ended
+        #[arg(long)]
+        open: bool,
     },
+    /// Print the health in one line, for Nagios. Exit codes: 0 ok, 1 warning, 2 critical, 3 unknown
+    Check,
+    /// Write a support bundle without secrets: the state, and each host's settings and log
+    Report {
+        /// Such as report.tar.gz
+        file: std::path::PathBuf,
+    },
+    /// Show changes, accesses and refusals, newest first
+    Audit(Box<crate::commands::audit::Audit>),
+    /// Manage single sign-on by OpenID Connect
+    #[command(subcommand)]
+    Oidc(crate::commands::oidc::OidcCommand),
     /// Show your identity and role in the cluster
     Whoami,
 }

@@ -2,13 +2,14 @@
 
 use pvc_proto::v1::{
     AckFaultRequest, Admission, ArmRecoveryRequest, Balance, BalanceClusterRequest, ClusterStatus,
-    DisarmRecoveryRequest, GetClusterStatusRequest, ListAuditRequest, ListFaultsRequest, PlanBalanceRequest,
+    DisarmRecoveryRequest, GetClusterStatusRequest, ListFaultsRequest, PlanBalanceRequest,
     ReleaseBrakeRequest, SetVoterRequest, ShutDownClusterRequest, TransferLeadershipRequest,
     UpdateClusterRequest, WhoAmIRequest,
 };
 
-use super::{authority, backup, connection, history, upgrade};
+use super::{audit, authority, backup, connection, history, monitoring, oidc, upgrade};
 use crate::args::cluster::{AdmissionWord, BalanceWord, ClusterCommand, FaultCommand, VoterCommand};
+use crate::args::node::OnOff;
 use crate::call::request_id;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -42,6 +43,7 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
             balance,
             floating_address,
             floating_device,
+            strict_roles,
             expected_revision,
         } => {
             let or_empty =
@@ -52,6 +54,7 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
                 replace_voter_after_seconds: replace_voter_after,
                 floating_address: floating_address.map(or_empty),
                 floating_device,
+                strict_roles: strict_roles.map(|word| word == OnOff::On),
                 expected_revision,
                 request_id: request_id(),
                 admission: match admission {
@@ -153,12 +156,11 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
             }
             Ok(())
         }
-        ClusterCommand::Audit { lines, before } => {
-            let request = ListAuditRequest { before_revision: before, page_size: lines };
-            let reply = cx.call(request).await?;
-            let revisions = || reply.entries.iter().map(|entry| entry.revision.to_string()).collect();
-            cx.reply(&reply, |colour| show::cluster::audit(&reply.entries, colour), revisions)
-        }
+        ClusterCommand::Incidents { open } => monitoring::incidents(cx, open).await,
+        ClusterCommand::Check => monitoring::check(cx).await,
+        ClusterCommand::Report { file } => monitoring::report(cx, &file).await,
+        ClusterCommand::Audit(given) => audit::run(cx, *given).await,
+        ClusterCommand::Oidc(command) => oidc::run(cx, command).await,
         ClusterCommand::Whoami => {
             let who = cx.call(WhoAmIRequest {}).await?;
             cx.reply(&who, |colour| show::cluster::who(&who, colour), || vec![who.identity.clone()])

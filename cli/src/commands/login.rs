@@ -6,22 +6,27 @@ use std::time::Duration;
 
 use clap::Args;
 use pvc_client::{Client, Connection, Connections, Coordinators, Options, coordinator_address};
-use pvc_proto::v1::{SignInRequest, SignOutRequest, WhoAmIRequest};
+use pvc_proto::v1::{
+    GetSignInOptionsRequest, SignInRequest, SignInToReadRequest, SignOutRequest, WhoAmIRequest,
+};
 
 use super::connection::{own, read_token};
 use super::user::PasswordSource;
 use crate::args::parse_duration;
 use crate::call::Session;
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input;
 use crate::show::words::time;
 
 #[derive(Debug, Args)]
 pub struct Login {
     /// Your user name
-    #[arg(required_unless_present = "token_file", conflicts_with = "token_file")]
+    #[arg(required_unless_present_any = ["token_file", "oidc"], conflicts_with_all = ["token_file", "oidc"])]
     user: Option<String>,
+    /// Sign in at the cluster's OpenID provider, with a browser on any device
+    #[arg(long, conflicts_with_all = ["token_file", "password_file", "password_stdin"])]
+    oidc: bool,
     /// Address of a coordinator. Can be repeated [default: those of the connection]
     #[arg(short, long = "address", value_name = "HOST:PORT", requires = "ca")]
     addresses: Vec<String>,
@@ -31,7 +36,7 @@ pub struct Login {
     /// Sign in with the API token in this file
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// How long the session lasts: 1m to 30d
+    /// How long the session lasts: 1m to 30d; with --oidc to 24h
     #[arg(long, value_parser = parse_duration, value_name = "TIME", default_value = "12h")]
     expires: Duration,
     #[command(flatten)]
@@ -47,12 +52,7 @@ pub async fn login(cx: &mut Context<'_>, asked: Login) -> Result<(), Failure> {
                 connection.anonymous_trust().map_err(|error| Failure::of_connection(&name, &error))?;
             let options = Options { on_wait: cx.on_wait(), ..Options::default() };
             let client = Client::over(Coordinators::new(&connection.coordinators, trust, options));
-            let request = SignInRequest {
-                name: asked.user.unwrap_or_default(),
-                password: asked.source.read(cx, "Password: ")?,
-                lifetime_seconds: asked.expires.as_secs(),
-            };
-            Session::over(client).call(request).await?.secret
+            sign_in(cx, &Session::over(client), asked).await?
         }
     });
     let who =
@@ -67,6 +67,23 @@ pub async fn login(cx: &mut Context<'_>, asked: Login) -> Result<(), Failure> {
         &name,
         format!("signed in as {} until {until}; connection/{name} is the default", who.identity),
     )
+}
+
+/// Returns the token of the session.
+async fn sign_in(cx: &mut Context<'_>, session: &Session, given: Login) -> Result<String, Failure> {
+    let lifetime_seconds = given.expires.as_secs();
+    let Some(name) = given.user else { return super::oidc::sign_in(cx, session, lifetime_seconds).await };
+    let password = given.source.read(cx, "Password: ")?;
+    let options = match session.call(GetSignInOptionsRequest {}).await {
+        Err(failure) if failure.exit == Exit::Unreachable => return Err(failure),
+        // An older coordinator does not know the method.
+        options => options.unwrap_or_default(),
+    };
+    if options.no_quorum.is_empty() {
+        return Ok(session.call(SignInRequest { name, password, lifetime_seconds }).await?.secret);
+    }
+    cx.io.note(format!("{}\nthis session can only read, and ends with the outage", options.no_quorum));
+    Ok(session.call(SignInToReadRequest { name, password }).await?.secret)
 }
 
 /// The connection that gets the token, and its name.

@@ -2,6 +2,7 @@
 
 mod affinity;
 mod api;
+pub(crate) mod audit;
 mod authority;
 mod backup;
 mod backups;
@@ -15,11 +16,15 @@ mod install;
 mod layout;
 mod login;
 mod logs;
+mod monitoring;
 mod network;
 mod network_acl;
 mod network_parts;
 mod network_translation;
 mod node;
+mod notify;
+pub(crate) mod oidc;
+mod output_file;
 mod planning;
 mod profile;
 mod storage;
@@ -47,7 +52,7 @@ pub enum Command {
     /// Manage named connections to clusters
     #[command(subcommand)]
     Connection(args::connection::ConnectionCommand),
-    /// Manage the cluster itself: health, voters, faults, audit trail
+    /// Manage the cluster itself: health, voters, faults, incidents, audit log
     #[command(subcommand)]
     Cluster(args::cluster::ClusterCommand),
     /// Manage nodes, the cluster's hosts
@@ -77,6 +82,9 @@ pub enum Command {
     /// Manage tasks, which are long operations
     #[command(subcommand)]
     Task(args::task::TaskCommand),
+    /// Manage notifiers, which send faults and incidents by mail or webhook
+    #[command(subcommand)]
+    Notify(notify::NotifyCommand),
     /// Manage users: people who sign in with a password
     #[command(subcommand)]
     User(user::UserCommand),
@@ -132,6 +140,7 @@ pub async fn run(cx: &mut Context<'_>, command: Command) -> Result<(), Failure> 
         Command::Storage(command) => storage::run(cx, command).await,
         Command::Backup(command) => backups::run(cx, *command).await,
         Command::Task(command) => task::run(cx, command).await,
+        Command::Notify(command) => notify::run(cx, command).await,
         Command::User(command) => user::run(cx, command).await,
         Command::Login(asked) => login::login(cx, asked).await,
         Command::Logout => login::logout(cx).await,

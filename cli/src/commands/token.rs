@@ -18,6 +18,7 @@ pub async fn run(cx: &mut Context<'_>, command: TokenCommand) -> Result<(), Fail
         TokenCommand::Create { name: token, role, expires, description } => {
             let request = CreateApiTokenRequest {
                 name: token.clone(),
+                session: false,
                 role: role.wire(),
                 lifetime_seconds: expires.as_secs(),
                 description,

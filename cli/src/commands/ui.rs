@@ -59,6 +59,7 @@ async fn token(cx: &mut Context<'_>) -> Result<String, Failure> {
     let request = CreateApiTokenRequest {
         name: format!("ui-{holder}-{}", &request_id[request_id.len() - 6..]),
         role: who.role,
+        session: true,
         lifetime_seconds: TOKEN_SECONDS,
         description: "made by `pvc ui`".to_owned(),
         request_id,

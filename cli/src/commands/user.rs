@@ -86,7 +86,7 @@ pub struct PasswordSource {
 }
 
 impl PasswordSource {
-    fn is_given(&self) -> bool {
+    pub fn is_given(&self) -> bool {
         self.password_stdin || self.password_file.is_some()
     }
 

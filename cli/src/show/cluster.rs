@@ -1,14 +1,14 @@
-//! The cluster, its faults and its audit trail.
+//! The cluster and its faults.
 
 use pvc_proto::v1::{
-    Admission, AuditEntry, Balance, BalancePlan, ClusterStatus, Fault, FaultState, PrimaryPhase, RaftMember,
+    Admission, Balance, BalancePlan, ClusterStatus, Fault, FaultState, PrimaryPhase, RaftMember,
     RunningVersion, StoreStatus, WhoAmIResponse,
 };
 
 use super::words::{choice, name, time, yes_no};
 use crate::output::Tone;
 use crate::output::page::Page;
-use crate::output::table::{self, Cell, Columns, figures, text};
+use crate::output::table::{self, Cell, Columns, text};
 
 const FAULTS: &Columns<Fault> = &[
     (text("NAME"), |fault| name(fault.meta.as_ref()).into()),
@@ -17,12 +17,7 @@ const FAULTS: &Columns<Fault> = &[
     (text("SINCE"), |fault| time(fault.first_time.as_ref()).into()),
     (text("MESSAGE"), |fault| fault.message.as_str().into()),
     (text("HELP"), |fault| fault.help.as_str().into()),
-];
-const AUDIT: &Columns<AuditEntry> = &[
-    (figures("REVISION"), |entry| entry.revision.to_string().into()),
-    (text("TIME"), |entry| time(entry.time.as_ref()).into()),
-    (text("WHO"), |entry| entry.actor.as_str().into()),
-    (text("WHAT"), |entry| entry.summary.as_str().into()),
+    (text("SEVERITY"), |fault| choice(fault.severity().as_str_name(), "SEVERITY_").into()),
 ];
 
 /// The details of the cluster.
@@ -65,6 +60,7 @@ pub fn page(status: &ClusterStatus, colour: bool) -> String {
             if status.healthy { Tone::Good } else { Tone::Bad },
         )
         .section("Problems", &status.problems)
+        .section("Recommended", &status.recommendations)
         .toned(
             "Nodes",
             format!("{} of {} reachable", status.nodes_reachable, status.nodes),
@@ -81,6 +77,7 @@ pub fn page(status: &ClusterStatus, colour: bool) -> String {
         .row("Floating address", floating(status))
         .row("Host networks", host_networks(status).join("; "))
         .row("Silent voters", silent_voters(status))
+        .row("Strict roles", yes_no(has_strict_roles(status)))
         .row("Placement", placement(status))
         .section("Guests not counted", &status.awaited_nodes)
         .section("Members", &members)
@@ -200,7 +197,12 @@ pub fn settings(status: &ClusterStatus) -> String {
     let name =
         if status.name == status.cluster_id { String::new() } else { format!("; name: {}", status.name) };
     let general = [silent_voters(status), placement(status)].into_iter().chain(host_networks(status));
+    let general = general.chain(has_strict_roles(status).then(|| "strict roles".to_owned()));
     format!("{}; floating address: {}{name}", Vec::from_iter(general).join("; "), floating(status))
+}
+
+fn has_strict_roles(status: &ClusterStatus) -> bool {
+    status.settings.as_ref().is_some_and(|settings| settings.strict_roles)
 }
 
 fn host_networks(status: &ClusterStatus) -> Vec<String> {
@@ -264,10 +266,6 @@ fn fault_state(fault: &Fault) -> Cell {
 
 pub fn faults(faults: &[Fault], colour: bool) -> String {
     table::table(FAULTS, faults, colour)
-}
-
-pub fn audit(entries: &[AuditEntry], colour: bool) -> String {
-    table::table(AUDIT, entries, colour)
 }
 
 pub fn who(who: &WhoAmIResponse, colour: bool) -> String {

@@ -147,6 +147,14 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
             "Restart pending",
             if status.restart_pending { "yes: the spec has changed since it was started" } else { "" },
         )
+        .section(
+            "Pending",
+            &status
+                .pending_settings
+                .iter()
+                .map(|it| format!("{}: {} to {}", it.name, it.running, it.next))
+                .collect::<Vec<_>>(),
+        )
         .row("Being removed", removal(vm));
     let page = page
         .row("vCPUs", up_to(spec.vcpus, spec.max_vcpus, |count| count.to_string()))

@@ -23,7 +23,6 @@ impl EventService for Asked {
             text,
             actor: "pvc".into(),
             subject: "vm/web1".into(),
-            ..Event::default()
         };
         let events = vec![
             event(1_763_892_060, format!("the newer of {}", request.subject)),

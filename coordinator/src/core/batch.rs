@@ -5,13 +5,14 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use pvc_model::change::Collection;
-use pvc_model::event::happened;
+use pvc_model::event::{ObjectEvents, happened};
 use pvc_model::{
     Changes, Command, Context, Object, ObjectKey, Rejection, RejectionKind, Timestamp, World, decide,
 };
 use raft_store::{Outcome, Transaction, View};
 use tokio::sync::oneshot;
 
+use super::audit_detail;
 use super::commit_pipeline::{Committed, Request};
 use super::error::SubmitError;
 use super::events::{Numbers, Recorded};
@@ -108,8 +109,14 @@ impl Batch {
         // The entry's index is not known yet. Any number that no stored object has makes a stale edit fail.
         self.world.apply(&changes, self.base_revision + 1);
         let mut deletes: Vec<_> = changes.deletes().iter().map(store_key).collect();
-        let events = self.events(&before, &changes, &request.actor, size);
-        self.bytes += size + events.bytes();
+        let told = happened(&before, &self.world, &changes);
+        let events = self.events(&told, &changes, &request.actor, size);
+        let detail = if changes.summary.is_empty() {
+            Bytes::new()
+        } else {
+            audit_detail::encode(request.pass.origin, &told)
+        };
+        self.bytes += size + events.bytes() + detail.len();
         puts.extend(events.puts);
         deletes.extend(events.deletes);
         let index = self.transactions.len();
@@ -125,6 +132,7 @@ impl Batch {
             reply: encode_reply(changes.reply.as_ref()),
             actor: request.actor,
             summary: changes.summary,
+            detail,
         });
         self.transactions.extend(mark);
         self.answers.push((Answer::Proposed(index), request.answer));
@@ -132,9 +140,8 @@ impl Batch {
     }
 
     /// The events of one decision. Empty if the command would become too large with them.
-    fn events(&mut self, before: &World, changes: &Changes, actor: &str, size: usize) -> Recorded {
-        let told = happened(before, &self.world, changes);
-        let recorded = self.events.record(&self.view, &told, Timestamp(self.now_ms), actor);
+    fn events(&mut self, told: &[ObjectEvents], changes: &Changes, actor: &str, size: usize) -> Recorded {
+        let recorded = self.events.record(&self.view, told, Timestamp(self.now_ms), actor);
         let objects = changes.puts().len() + changes.deletes().len();
         let fits = objects + recorded.operations() <= COMMAND_OBJECTS_MAX
             && size + recorded.bytes() <= COMMAND_BYTES_MAX;

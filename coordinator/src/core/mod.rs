@@ -6,6 +6,7 @@
 
 mod assignment_stream;
 mod assignments;
+mod audit_detail;
 mod batch;
 pub mod ceph;
 mod commit_pipeline;
@@ -47,7 +48,7 @@ pub use leader::{leader_name, member_name, member_node};
 pub use leader_context::LeaderContext;
 pub use network_delta::NetworkDelta;
 pub use options::CoordinatorOptions;
-pub use pass::Pass;
+pub use pass::{Origin, Pass};
 pub use probe::{Probe, TcpProbe};
 pub use queue::QUEUE_COMMANDS_MAX;
 pub use rule_check::{RuleCheck, TakesAll};

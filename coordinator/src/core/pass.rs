@@ -12,6 +12,14 @@ pub struct Pass {
     pub token: Option<Uid>,
     /// The caller is a viewer or an operator.
     pub below_admin: bool,
+    pub origin: Origin,
+}
+
+/// Where a request comes from, for the audit log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    pub address: Option<std::net::IpAddr>,
+    pub method: &'static str,
 }
 
 impl Pass {

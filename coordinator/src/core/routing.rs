@@ -103,6 +103,9 @@ fn add_nodes<'w>(world: &'w World, key: &ObjectKey, nodes: &mut BTreeSet<&'w Nam
         | Collection::Repositories
         | Collection::BackupPlans
         | Collection::BackupRecords
+        | Collection::Incidents
+        | Collection::Notifiers
+        | Collection::Providers
         | Collection::NewHosts => {}
     }
     true

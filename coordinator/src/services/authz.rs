@@ -25,6 +25,7 @@ pub const FORWARDED_BY: &str = "pvc-forwarded-by";
 
 const RAFT_SERVICE: &str = "pvc.internal.v1.RaftService";
 const HOST_SERVICE: &str = "pvc.internal.v1.HostService";
+const PEER_SERVICE: &str = "pvc.internal.v1.PeerService";
 /// What every holder of a certificate may call, for that certificate's sake.
 const OF_HOLDERS: [&str; 2] =
     ["/pvc.internal.v1.JoinService/Renew", "/pvc.internal.v1.JoinService/LookAtAuthority"];
@@ -201,7 +202,7 @@ fn node(
         return Err(status::denied("node-enrolled", &caller.identity, detail, help));
     }
     let votes = object.spec.role == NodeRole::Coordinator;
-    if matches!(service, Some(RAFT_SERVICE | HOST_SERVICE)) && !votes {
+    if matches!(service, Some(RAFT_SERVICE | HOST_SERVICE | PEER_SERVICE)) && !votes {
         let detail = "only coordinators may call it, and this node is not one";
         // A node that makes Raft calls was a coordinator before. This refusal tells it that it no longer is one.
         let rule = if service == Some(RAFT_SERVICE) { EXPELLED } else { "coordinator-needed" };
@@ -244,6 +245,7 @@ fn bearer_of(token: &Token) -> Option<Caller> {
     let mut caller = match &token.kind {
         TokenKind::Api { role } => Caller::new(format!("token/{}", token.meta.name), Some(*role)),
         TokenKind::Session { user, role } => Caller::new(format!("user/{user}"), Some(*role)),
+        TokenKind::Visit { identity, role } => Caller::new(identity, Some(*role)),
         TokenKind::Join { .. } | TokenKind::Certificate(_) => return None,
     };
     caller.pass.token = Some(token.meta.uid);

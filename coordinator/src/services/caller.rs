@@ -5,7 +5,7 @@ use std::ops::Deref;
 use pvc_model::{Name, Rejection, RejectionKind, Role, Token, Vm, Volume, World};
 use tonic::{Request, Status};
 
-use crate::core::{Fingerprint, Pass};
+use crate::core::{Fingerprint, Origin, Pass};
 use crate::status;
 
 /// An identified caller.
@@ -91,6 +91,11 @@ impl Caller {
     /// A caller whose request is never repeated.
     pub fn new(identity: String, role: Option<Role>) -> Self {
         Caller { who: Identified::new(identity, role), asked: None }
+    }
+
+    pub fn coming_from(mut self, origin: Origin) -> Self {
+        self.who.pass.origin = origin;
+        self
     }
 
     pub fn of<T: prost::Message>(request: &Request<T>) -> Result<Self, Status> {

@@ -129,9 +129,10 @@ pub fn made_by(shared: &Shared, world: &World, identity: &str) -> (Vec<v1::Token
     for token in world.made_by(identity, Timestamp(shared.core.environment().wall_now_ms())) {
         match &token.kind {
             TokenKind::Certificate(known) => certificates.push(view(known, token)),
-            TokenKind::Api { .. } | TokenKind::Session { .. } | TokenKind::Join { .. } => {
-                tokens.push(token_view(token))
-            }
+            TokenKind::Api { .. }
+            | TokenKind::Session { .. }
+            | TokenKind::Visit { .. }
+            | TokenKind::Join { .. } => tokens.push(token_view(token)),
         }
     }
     (tokens, certificates)

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use pvc_model::{Command, Fault, Rejection, Timestamp, World, plan};
+use pvc_model::{Command, Fault, World, plan};
 use pvc_proto::call::ChangeRequest;
-use pvc_proto::convert::{FieldPath, cluster_patch, wire_time};
+use pvc_proto::convert::{FieldPath, cluster_patch, fault_view};
 use pvc_proto::v1;
 use pvc_proto::v1::cluster_service_server::ClusterService;
 use tonic::{Request, Response, Status};
@@ -17,10 +17,6 @@ use super::objects::{Reply, Shown};
 use super::shared::{Shared, name, optional_name, refuse};
 use super::{primary, roll, upgrade, voters};
 
-/// The largest page of the audit log, and the size if the request has none.
-const AUDIT_PAGE_MAX: u32 = 1000;
-const AUDIT_PAGE_DEFAULT: u32 = 100;
-
 pub struct ClusterInfo {
     pub shared: Shared,
     uploads: backup::Uploads,
@@ -30,7 +26,7 @@ impl Shown for Fault {
     type Message = v1::Fault;
 
     fn message(_: &Shared, _: &World, fault: &Self) -> v1::Fault {
-        fault.into()
+        fault_view(fault)
     }
 }
 
@@ -199,7 +195,7 @@ impl ClusterService for ClusterInfo {
 
     async fn list_faults(&self, request: Request<v1::ListFaultsRequest>) -> Reply<v1::ListFaultsResponse> {
         let world = self.shared.world(request.into_inner().consistency).await?;
-        let faults = world.faults.values().map(|fault| (&**fault).into()).collect();
+        let faults = world.faults.values().map(|fault| fault_view(fault)).collect();
         Ok(Response::new(v1::ListFaultsResponse { faults, revision: world.revision }))
     }
 
@@ -210,24 +206,6 @@ impl ClusterService for ClusterInfo {
     }
 
     async fn list_audit(&self, request: Request<v1::ListAuditRequest>) -> Reply<v1::ListAuditResponse> {
-        let request = request.into_inner();
-        let most = match request.page_size {
-            0 => AUDIT_PAGE_DEFAULT,
-            size @ 1..=AUDIT_PAGE_MAX => size,
-            size => {
-                let detail = format!("page_size: 0 to {AUDIT_PAGE_MAX}, not {size}");
-                return Err(refuse(Rejection::invalid("out-of-range", "request", detail)));
-            }
-        };
-        // Waits until this replica has every write that was acknowledged before the call.
-        self.shared.world(v1::Consistency::Linearizable.into()).await?;
-        let audited = self.shared.core.store().audit(request.before_revision, most as usize);
-        let entries = audited.into_iter().map(|audited| v1::AuditEntry {
-            revision: audited.revision,
-            time: Some(wire_time(Timestamp(audited.at_ms))),
-            actor: audited.actor.into(),
-            summary: audited.summary.into(),
-        });
-        Ok(Response::new(v1::ListAuditResponse { entries: entries.collect() }))
+        super::audit::list(&self.shared, request.into_inner()).await.map(Response::new)
     }
 }

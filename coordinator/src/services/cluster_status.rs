@@ -34,6 +34,9 @@ pub(super) fn cluster_status(shared: &Shared) -> v1::ClusterStatus {
     problems.of_raft(shared, &world, &store);
     problems.of_timing(shared, &world, &store);
     problems.of_objects(&world);
+    if let Some(problem) = shared.audit.problem() {
+        problems.tell(format!("node {} can't write its audit log: {problem}", shared.node));
+    }
     v1::ClusterStatus {
         cluster_id: shared.cluster_id.clone(),
         name: match world.settings().name.as_str() {
@@ -64,7 +67,20 @@ pub(super) fn cluster_status(shared: &Shared) -> v1::ClusterStatus {
         brake: world.brake().map(Into::into),
         disarmed: world.cluster.as_ref().and_then(|c| c.status.disarmed.as_ref()).map(Into::into),
         primary: world.primary().map(Into::into),
+        recommendations: recommendations(&world),
     }
+}
+
+fn recommendations(world: &World) -> Vec<String> {
+    let all = [
+        (
+            !world.has_strict_roles(),
+            "keep console logs and user-data from viewers: pvc cluster set --strict-roles on",
+        ),
+        (world.notifiers.is_empty(), "nobody is told of faults: pvc notify add --help"),
+    ];
+    let is_possible = world.level() >= pvc_model::feature::ACCESS;
+    all.into_iter().filter(|(applies, _)| *applies && is_possible).map(|(_, text)| text.to_owned()).collect()
 }
 
 fn count(items: impl Iterator) -> u32 {

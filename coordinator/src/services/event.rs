@@ -7,6 +7,7 @@ use pvc_proto::v1;
 use pvc_proto::v1::event_service_server::EventService;
 use tonic::{Request, Response, Status};
 
+use super::caller::Identified;
 use super::objects::Reply;
 use super::shared::{Shared, name, refuse};
 use crate::core::events_of;
@@ -19,6 +20,8 @@ pub struct Events(pub Shared);
 #[tonic::async_trait]
 impl EventService for Events {
     async fn list_events(&self, request: Request<v1::ListEventsRequest>) -> Reply<v1::ListEventsResponse> {
+        let is_below_admin =
+            request.extensions().get::<Identified>().is_some_and(|caller| caller.pass.below_admin);
         let request = request.into_inner();
         let world = self.0.world(request.consistency).await?;
         // The view is at least as new as the world, because both come from the same replica.
@@ -29,7 +32,14 @@ impl EventService for Events {
         };
         let mut events = match subject(&world, &request.subject)? {
             Subject::All => {
-                let (events, revision) = self.0.core.newest_events(limit, |uid| name_of(&world, uid));
+                let (mut events, revision) = self.0.core.newest_events(limit, |uid| name_of(&world, uid));
+                let needs_admin = |kind: &str| {
+                    ["notifier", "provider"].contains(&kind)
+                        || world.has_strict_roles() && ["user", "token"].contains(&kind)
+                };
+                events.retain(|event| {
+                    !is_below_admin || !needs_admin(event.subject.split('/').next().unwrap_or_default())
+                });
                 return Ok(Response::new(v1::ListEventsResponse { events, revision }));
             }
             Subject::Object(uid) => events_of(&view, uid),

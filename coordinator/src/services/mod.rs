@@ -6,6 +6,7 @@
 
 mod agent;
 mod answers;
+mod audit;
 mod authority;
 pub mod authz;
 mod backup;
@@ -18,7 +19,9 @@ mod cluster;
 mod cluster_status;
 mod enrollment;
 mod event;
+mod guest_addresses;
 pub mod hosts;
+mod incident;
 mod install;
 mod join;
 mod layout;
@@ -29,17 +32,23 @@ mod network_state;
 mod network_views;
 mod node;
 mod node_bmc;
+mod notifiers;
 mod objects;
+mod oidc;
 mod passwords;
 mod planning;
 mod primary;
 mod profile;
+mod quorum;
 mod raft;
 mod renewal;
 mod roll;
 mod rule;
+mod secrets;
 mod shared;
+pub mod states;
 mod storage;
+mod support;
 mod task;
 mod token;
 mod upgrade;
@@ -59,13 +68,16 @@ pub use caller::Identified as Caller;
 pub use cluster::ClusterInfo;
 pub use enrollment::Enrollments;
 pub use event::Events;
+pub use incident::Incidents;
 pub use install::Installs;
 pub use join::Joins;
 pub use layout::drive_network_changes;
 pub use network::Networks;
 pub use node::Nodes;
+pub use notifiers::{Notifiers, drive_notifiers};
 pub use planning::Planning;
 pub use profile::Profiles;
+pub use quorum::{Quorum, watch_quorum};
 pub use raft::Raft;
 pub use renewal::Renewals;
 pub use roll::drive_ca_rotation;
@@ -88,6 +100,7 @@ use pvc_proto::internal::v1::agent_service_server::AgentServiceServer;
 use pvc_proto::internal::v1::install_service_server::InstallServiceServer;
 use pvc_proto::internal::v1::join_service_server::JoinServiceServer;
 use pvc_proto::internal::v1::migration_service_server::MigrationServiceServer;
+use pvc_proto::internal::v1::peer_service_server::PeerServiceServer;
 use pvc_proto::internal::v1::raft_service_server::RaftServiceServer;
 use pvc_proto::v1::ListVmsRequest;
 use pvc_proto::v1::backup_plan_service_server::BackupPlanServiceServer;
@@ -95,12 +108,16 @@ use pvc_proto::v1::backup_service_server::BackupServiceServer;
 use pvc_proto::v1::cluster_service_server::ClusterServiceServer;
 use pvc_proto::v1::enrollment_service_server::EnrollmentServiceServer;
 use pvc_proto::v1::event_service_server::EventServiceServer;
+use pvc_proto::v1::guest_address_service_server::GuestAddressServiceServer;
 use pvc_proto::v1::image_service_server::ImageServiceServer;
+use pvc_proto::v1::incident_service_server::IncidentServiceServer;
 use pvc_proto::v1::layout_service_server::LayoutServiceServer;
 use pvc_proto::v1::network_service_server::NetworkServiceServer;
 use pvc_proto::v1::node_service_server::NodeServiceServer;
+use pvc_proto::v1::notifier_service_server::NotifierServiceServer;
 use pvc_proto::v1::planning_service_server::PlanningServiceServer;
 use pvc_proto::v1::profile_service_server::ProfileServiceServer;
+use pvc_proto::v1::provider_service_server::ProviderServiceServer;
 use pvc_proto::v1::repository_service_server::RepositoryServiceServer;
 use pvc_proto::v1::rule_service_server::RuleServiceServer;
 use pvc_proto::v1::saved_vm_service_server::SavedVmServiceServer;
@@ -156,6 +173,11 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(TokenServiceServer::new(Tokens(shared.clone())))
         .add_service(UserServiceServer::new(Users::new(shared.clone())))
         .add_service(UsageServiceServer::new(Usages(shared.clone())))
+        .add_service(PeerServiceServer::new(audit::Peers(shared.clone())))
+        .add_service(IncidentServiceServer::new(Incidents(shared.clone())))
+        .add_service(NotifierServiceServer::new(Notifiers(shared.clone())))
+        .add_service(ProviderServiceServer::new(oidc::Providers::new(shared.clone())))
+        .add_service(GuestAddressServiceServer::new(guest_addresses::GuestAddressCache::new(shared.clone())))
         .add_service(WatchServiceServer::new(Watches(shared.clone())))
         .add_service(EventServiceServer::new(Events(shared.clone())))
         .add_service(ClusterServiceServer::new(ClusterInfo::new(shared.clone())))

@@ -201,6 +201,7 @@ fn waits_for(shared: &Shared, world: &World, roll: &Roll) -> Vec<String> {
 /// Seals the keys of repositories and Ceph, and the passwords of BMCs, with the new root's key.
 async fn seal_anew(shared: &Shared, caller: &Caller, world: &World) -> Result<(), Status> {
     super::backups::seal_anew(shared, caller, world).await?;
+    super::secrets::seal_anew(shared, caller, world).await?;
     if let Some(ceph) = world.ceph() {
         match shared.vault.seal_anew(KEYS_OWNER, &ceph.keys.0) {
             Ok(None) => {}

@@ -62,6 +62,9 @@ pub struct Shared {
     pub usage: crate::usage::Measurements,
     pub lists: super::listing::ListQueue,
     pub image: Arc<dyn NewHostImage>,
+    pub audit: crate::audit::AuditLog,
+    pub quorum: super::Quorum,
+    pub outside: Arc<dyn crate::outside::Outside>,
     /// Cancelled when the server shuts down. All streams end then.
     pub closing: CancellationToken,
 }
@@ -98,6 +101,7 @@ impl Shared {
         match v1::Consistency::try_from(consistency) {
             Ok(v1::Consistency::Cached) => Ok(self.core.world()),
             Ok(v1::Consistency::Unspecified | v1::Consistency::Linearizable) => {
+                self.quorum.refusal(self).map_or(Ok(()), Err)?;
                 self.core.linearizable_world().await.map_err(|error| status::read(&error))
             }
             Err(error) => {

@@ -36,7 +36,7 @@ impl TokenService for Tokens {
         let world = self.0.world(request.consistency).await?;
         let wanted = |of: &TokenKind| match kind {
             v1::TokenKind::Unspecified => !matches!(of, TokenKind::Certificate(_)),
-            v1::TokenKind::Api => matches!(of, TokenKind::Api { .. } | TokenKind::Session { .. }),
+            v1::TokenKind::Api => of.role().is_some(),
             v1::TokenKind::Join => matches!(of, TokenKind::Join { .. }),
         };
         let tokens = world.tokens.values().filter(|token| wanted(&token.kind));
@@ -52,12 +52,12 @@ impl TokenService for Tokens {
         let command = |asked: v1::CreateApiTokenRequest| {
             let name = name("token", "name", &asked.name)?;
             let subject = format!("token/{name}");
-            Ok(Command::CreateApiToken {
-                name,
-                role: role(&FieldPath::new(&subject).field("role"), asked.role).map_err(refuse)?,
-                lifetime_seconds: asked.lifetime_seconds,
-                description: asked.description,
-                secret_hash: fresh.secret_hash(),
+            let role = role(&FieldPath::new(&subject).field("role"), asked.role).map_err(refuse)?;
+            let (lifetime_seconds, description, secret_hash) =
+                (asked.lifetime_seconds, asked.description, fresh.secret_hash());
+            Ok(match asked.session {
+                true => Command::CreateLinkToken { name, role, lifetime_seconds, description, secret_hash },
+                false => Command::CreateApiToken { name, role, lifetime_seconds, description, secret_hash },
             })
         };
         let committed = self.0.carry_out(request, command).await?;

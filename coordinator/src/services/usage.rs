@@ -1,6 +1,7 @@
 //! `UsageService`, and the collection of its measurements. Every coordinator asks the hosts itself, so that the history
 //! survives the death of the leader.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
@@ -22,6 +23,7 @@ use crate::status;
 use crate::usage::sum;
 
 const HOSTS_EVERY: Duration = Duration::from_secs(15);
+const SAVE_EVERY: Duration = Duration::from_secs(300);
 const POOLS_EVERY: Duration = Duration::from_secs(60);
 
 pub struct Usages(pub Shared);
@@ -77,8 +79,20 @@ impl Usages {
         Err(refuse(missing.help("a subject is cluster, node/NAME, vm/NAME or pool/NAME")))
     }
 
-    /// Measures until the server shuts down.
-    pub async fn collect(self) {
+    /// Measures until the server shuts down. `folder` has the history.
+    pub async fn collect(self, folder: PathBuf) {
+        let (usage, from, mut saved) = (self.0.usage.clone(), folder.clone(), self.0.wall_now());
+        drop(tokio::task::spawn_blocking(move || usage.load(&from, saved)).await);
+        let saving = async {
+            while !self.0.closing.is_cancelled() {
+                self.0.closing.run_until_cancelled(sleep(SAVE_EVERY)).await;
+                let (usage, folder, now) = (self.0.usage.clone(), folder.clone(), self.0.wall_now());
+                match tokio::task::spawn_blocking(move || usage.save(&folder, saved, now)).await {
+                    Ok(Err(error)) => tracing::warn!(%error, "the history of the usage was not saved"),
+                    _ => saved = now,
+                }
+            }
+        };
         let hosts = async {
             loop {
                 sleep(HOSTS_EVERY).await;
@@ -92,7 +106,7 @@ impl Usages {
                 sleep(POOLS_EVERY).await;
             }
         };
-        self.0.closing.run_until_cancelled(join(hosts, pools)).await;
+        join(saving, self.0.closing.run_until_cancelled(join(hosts, pools))).await;
     }
 
     async fn measure_hosts(&self, world: &World) {
@@ -123,6 +137,7 @@ impl Usages {
                     vm.subject(),
                     Usage { cpus: vm.spec.vcpus.into(), memory_bytes, memory_used_bytes, ..usage },
                 );
+                self.0.usage.set_totals(&vm.subject(), measured.totals.get(&uid).copied());
             }
         }
         self.add(format!("node/{node}"), measured.host.clone()?);

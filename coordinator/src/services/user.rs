@@ -21,6 +21,8 @@ use super::passwords::Passwords;
 use super::shared::{Shared, name, refuse};
 use super::token;
 use super::vm::host::fresh;
+use crate::audit::calls;
+use crate::core::Origin;
 use crate::status;
 
 pub struct Users {
@@ -42,16 +44,37 @@ impl Users {
     }
 
     /// The user with this name and password.
-    async fn identify(&self, typed: &str, password: String) -> Result<Option<Arc<User>>, Status> {
+    async fn identify(
+        &self,
+        world: &World,
+        typed: &str,
+        password: String,
+    ) -> Result<Option<Arc<User>>, Status> {
         let Ok(name) = user_name(typed) else { return Ok(None) };
-        let user = fresh(&self.shared).await?.users.get(&name).filter(|user| !user.disabled).cloned();
+        let user = world.users.get(&name).filter(|user| !user.disabled).cloned();
         let stored = user.as_ref().map(|user| user.password_hash.as_str());
-        if self.passwords.check(name.as_str(), password, stored).await? {
-            return Ok(user);
-        }
-        // An unknown name may be a password in the wrong field.
-        tracing::warn!(user = user.as_ref().map(|user| user.meta.name.as_str()), "refused a password");
-        Ok(None)
+        let is_right = self.passwords.check(name.as_str(), password, stored).await?;
+        Ok(user.filter(|_| is_right))
+    }
+
+    /// Records a failure in the audit log.
+    async fn check_sign_in(
+        &self,
+        world: &World,
+        origin: Origin,
+        typed: &str,
+        password: String,
+    ) -> Result<Arc<User>, Status> {
+        let wrong =
+            || status::unauthenticated("password-right", "sign-in", "the name or the password is wrong", "");
+        self.identify(world, typed, password).await.and_then(|user| user.ok_or_else(wrong)).inspect_err(
+            |status| {
+                // An unknown name may be a password in the wrong field.
+                let known = user_name(typed).ok().filter(|name| world.users.contains_key(name));
+                let actor = known.map_or_else(|| "anonymous".to_owned(), |name| format!("user/{name}"));
+                calls::refusal(&self.shared, origin, &actor, "sign in", status);
+            },
+        )
     }
 }
 
@@ -112,7 +135,7 @@ impl UserService for Users {
             return Err(refuse(refusal.help("pvc user modify NAME --password")));
         };
         let wrong = || status::denied("password-right", &caller.identity, "the old password is wrong", "");
-        let user = self.identify(name, old_password).await?.ok_or_else(wrong)?;
+        let user = self.identify(&fresh(&self.shared).await?, name, old_password).await?.ok_or_else(wrong)?;
         let patch =
             UserPatch { password_hash: Some(self.passwords.hash(password).await?), ..UserPatch::default() };
         let command = about(name, UserCommand::Update { patch, expected_revision: user.meta.revision })?;
@@ -121,10 +144,9 @@ impl UserService for Users {
     }
 
     async fn sign_in(&self, request: Request<v1::SignInRequest>) -> Reply<v1::CreateTokenResponse> {
+        let origin = Caller::of(&request)?.pass.origin;
         let v1::SignInRequest { name: typed, password, lifetime_seconds } = request.into_inner();
-        let wrong =
-            || status::unauthenticated("password-right", "sign-in", "the name or the password is wrong", "");
-        let user = self.identify(&typed, password).await?.ok_or_else(wrong)?;
+        let user = self.check_sign_in(&fresh(&self.shared).await?, origin, &typed, password).await?;
         let secret = ApiToken::generate();
         let command = UserCommand::BeginSession {
             checked: user.meta.revision,
@@ -132,15 +154,38 @@ impl UserService for Users {
             secret_hash: secret.secret_hash(),
             lifetime_seconds,
         };
-        let caller = Caller::new(format!("user/{}", user.meta.name), None);
+        let caller = Caller::new(format!("user/{}", user.meta.name), None).coming_from(origin);
         let committed = self.shared.submit(&caller, about(&typed, command)?, "").await?;
         token::answer(&committed, secret.expose(), |stored| secret.matches_hash(stored))
     }
 
+    async fn sign_in_to_read(
+        &self,
+        request: Request<v1::SignInToReadRequest>,
+    ) -> Reply<v1::CreateTokenResponse> {
+        let (origin, v1::SignInToReadRequest { name, password }) =
+            (Caller::of(&request)?.pass.origin, request.into_inner());
+        if self.shared.quorum.refusal(&self.shared).is_none() {
+            return Err(refuse(
+                Rejection::precondition("quorum-lost", "sign-in", "the cluster has a quorum")
+                    .help("sign in as usual"),
+            ));
+        }
+        let user = self.check_sign_in(&self.shared.core.world(), origin, &name, password).await?;
+        let secret = ApiToken::generate();
+        let token = self.shared.quorum.admit_reader(&self.shared, &user, &secret)?;
+        calls::access(&self.shared, origin, &token.created_by, "sign in to read, without a quorum");
+        Ok(Response::new(v1::CreateTokenResponse {
+            token: Some(convert::token_view(&token)),
+            secret: secret.expose(),
+        }))
+    }
+
     async fn sign_out(&self, request: Request<v1::SignOutRequest>) -> Reply<v1::SignOutResponse> {
         let (caller, world) = (Caller::of(&request)?, self.shared.core.world());
-        if let Some(token) =
-            caller.token(&world).filter(|token| matches!(token.kind, TokenKind::Session { .. }))
+        if let Some(token) = caller
+            .token(&world)
+            .filter(|token| matches!(token.kind, TokenKind::Session { .. } | TokenKind::Visit { .. }))
         {
             self.shared.submit(&caller, Command::RevokeToken { name: token.meta.name.clone() }, "").await?;
         }

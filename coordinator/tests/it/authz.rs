@@ -19,6 +19,7 @@ const NOW: u64 = 1_800_000_000_000;
 const OF_HOLDERS: [&str; 2] =
     ["/pvc.internal.v1.JoinService/Renew", "/pvc.internal.v1.JoinService/LookAtAuthority"];
 const RAFT: &str = "pvc.internal.v1.RaftService";
+const PEER: &str = "pvc.internal.v1.PeerService";
 const HOST: &str = "pvc.internal.v1.HostService";
 
 struct Bench {
@@ -168,7 +169,7 @@ fn kinds(bench: &Bench) -> Vec<Kind> {
     let service = || Some(peer("service/api"));
     let (hv1, hv2) = (|| Some(peer("node/hv1")), || Some(peer("node/hv2")));
     let nothing = |_: &Method| false;
-    let for_hosts = |method: &Method| as_node(method) && method.service != RAFT && method.service != HOST;
+    let for_hosts = |method: &Method| as_node(method) && ![RAFT, HOST, PEER].contains(&method.service);
     // For forwarded Renew calls only the identity is known.
     let token = |token: &ApiToken, what, identity, role| {
         Kind::new(what, service(), identity, as_person(role)).showing(bearer(token))

@@ -231,7 +231,9 @@ async fn the_audit_tells_who_did_what() {
     let start = v1::StartVmRequest { name: "web1".into(), node: "hv2".into(), ..Default::default() };
     vms.start_vm(from("token/ci", Some(Role::Operator), start)).await.expect("started");
     api.says("web1", ObservedPhase::Running, "").await;
-    let audit = |before_revision, page_size| admin(v1::ListAuditRequest { before_revision, page_size });
+    let audit = |before_revision, page_size| {
+        admin(v1::ListAuditRequest { before_revision, page_size, ..Default::default() })
+    };
     let follower = ClusterInfo::new(api.following().await);
     let mut told = Vec::new();
     for info in [&info, &follower] {

@@ -265,6 +265,13 @@ impl HostService for FakeHost {
         Err(Status::unimplemented("as an older version"))
     }
 
+    async fn describe_host(
+        &self,
+        _: Request<pvc_proto::internal::v1::HostDescriptionRequest>,
+    ) -> Result<Response<pvc_proto::internal::v1::HostDescription>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
     async fn measure_usage(&self, _: Request<HostUsageRequest>) -> Result<Response<HostUsage>, Status> {
         Err(Status::unimplemented("as an older version"))
     }

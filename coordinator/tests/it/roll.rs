@@ -45,6 +45,9 @@ impl Scene {
             closing: CancellationToken::new(),
             usage: Default::default(),
             lists: Default::default(),
+            audit: pvc_coordinator::audit::AuditLog::new("/nonexistent".into()),
+            quorum: Default::default(),
+            outside: Arc::new(pvc_coordinator::outside::NoOutside),
         };
         Scene { shared, ca, _cluster: cluster }
     }

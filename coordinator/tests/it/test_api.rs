@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use pvc_coordinator::audit::AuditLog;
 use pvc_coordinator::core::{Coordinator, CoordinatorOptions};
 use pvc_coordinator::services::{Caller, ClusterInfo, Holders, Shared, Tokens, Vms};
 use pvc_identity::{Ca, Vault};
@@ -77,6 +78,9 @@ impl TestApi {
             closing: self.closing.clone(),
             usage: Default::default(),
             lists: Default::default(),
+            audit: AuditLog::new(self.ca.path().join(format!("audit-{id}"))),
+            quorum: Default::default(),
+            outside: Arc::new(pvc_coordinator::outside::NoOutside),
         }
     }
 

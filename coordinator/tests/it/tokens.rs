@@ -17,6 +17,7 @@ use super::test_api::{TestApi, admin, help, refused, rule};
 fn api_token(token: &str, request_id: &str) -> v1::CreateApiTokenRequest {
     v1::CreateApiTokenRequest {
         name: token.to_owned(),
+        session: false,
         role: v1::Role::Operator.into(),
         description: "for tests".into(),
         request_id: request_id.to_owned(),

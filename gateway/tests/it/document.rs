@@ -102,7 +102,10 @@ fn every_operation_tells_its_errors_and_asks_for_a_token() {
         assert!(responses.keys().any(|code| code == "200" || code == "101"), "{at} never succeeds");
         if operation.get("security").is_some() {
             assert_eq!(operation["security"], serde_json::json!([]), "{at}");
-            assert!(["/healthz", "/readyz", PATH, "/api/v1/session"].contains(&path), "{at} is open");
+            assert!(
+                ["/healthz", "/readyz", PATH, "/api/v1/session", "/api/v1/session/oidc"].contains(&path),
+                "{at} is open"
+            );
             continue;
         }
         for code in ["400", "401", "403", "404", "503"] {
@@ -124,8 +127,10 @@ fn every_method_is_there_and_its_streams_are_told() {
         let full = format!("{}.{}", method.service, method.name);
         let by_hand = HAND_WRITTEN.iter().any(|(_, served)| *served == Some(full.as_str()));
         assert!(by_hand || method.http.is_some(), "{short}.{} is not served", method.name);
+        let id =
+            if ["SignInToRead", "FinishOidcSignIn"].contains(&method.name) { "SignIn" } else { method.name };
         let (_, _, operation) = operations(&document)
-            .find(|(_, _, operation)| operation["operationId"] == method.name)
+            .find(|(_, _, operation)| operation["operationId"] == id)
             .unwrap_or_else(|| panic!("{full} is not in the document"));
         let streams = operation["responses"]["200"]["content"].get("text/event-stream").is_some();
         assert_eq!(streams, method.server_streaming && !by_hand, "{full}");

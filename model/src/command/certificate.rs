@@ -84,7 +84,10 @@ pub(super) fn revoke_made(draft: &mut Draft<'_>, identity: &str, revoked: Option
                 let certificate = Certificate { revoked: revoked.cloned(), ..known };
                 change(draft, &token.meta.name, certificate, None);
             }
-            TokenKind::Api { .. } | TokenKind::Session { .. } | TokenKind::Join { .. } => {
+            TokenKind::Api { .. }
+            | TokenKind::Session { .. }
+            | TokenKind::Visit { .. }
+            | TokenKind::Join { .. } => {
                 draft.delete(Collection::Tokens, &token.meta.name);
             }
         }

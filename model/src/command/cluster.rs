@@ -85,6 +85,7 @@ pub struct ClusterPatch {
     pub migration_network: Option<Option<IpNet>>,
     pub balance: Option<Balance>,
     pub floating: FloatingPatch,
+    pub strict_roles: Option<bool>,
 }
 
 pub(super) fn update(
@@ -134,6 +135,10 @@ pub(super) fn update(
         crate::feature::refuse_below(world, crate::feature::WEB, SUBJECT, "a web address")?;
         spec.web_address = web_address(address)?;
     }
+    if patch.strict_roles == Some(true) {
+        crate::feature::refuse_below(world, crate::feature::ACCESS, SUBJECT, "strict roles")?;
+    }
+    spec.strict_roles = patch.strict_roles.unwrap_or(spec.strict_roles);
     spec.admission = patch.admission.unwrap_or(spec.admission);
     spec.balance = patch.balance.unwrap_or(spec.balance);
     spec.floating = patch.floating.apply(world, spec.floating.take())?;

@@ -337,9 +337,27 @@ pub enum Command {
         name: Name,
         command: super::user::UserCommand,
     },
+    /// An API token that a sign-out ends.
+    CreateLinkToken {
+        name: Name,
+        role: Role,
+        lifetime_seconds: u64,
+        description: String,
+        secret_hash: String,
+    },
     RevokeToken {
         name: Name,
     },
+    Provider(Box<super::provider::ProviderCommand>),
+    Notifier {
+        name: Name,
+        command: Box<super::notifier::NotifierCommand>,
+    },
+    QuorumIsBack {
+        lost: crate::Timestamp,
+        missing: std::collections::BTreeSet<Name>,
+    },
+    AdvanceIncidents,
     AckFault {
         name: Name,
     },

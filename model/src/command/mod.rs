@@ -30,6 +30,7 @@ mod fault;
 mod fence;
 mod guard;
 mod host_networks;
+mod incident;
 mod leave;
 mod migration;
 mod moves;
@@ -37,9 +38,11 @@ mod network;
 mod network_change;
 mod new_host;
 mod node;
+mod notifier;
 mod pacing;
 mod placement;
 mod primary;
+mod provider;
 mod ready;
 mod recovery;
 mod relocate;
@@ -76,7 +79,9 @@ pub use migration::{MigrationEvent, MigrationReport};
 pub use network::{LEASES_OF_NETWORK_MAX, NETWORKS_MAX, NetworkCommand};
 pub use network_change::{NetworkChangeCommand, layouts_of};
 pub use new_host::{HostReport, InstallStage};
+pub use notifier::NotifierCommand;
 pub use primary::{Ending, PrimaryReport};
+pub use provider::ProviderCommand;
 pub use report::{GuestFacts, VmReport};
 pub use storage::osd_replace::OsdProgress;
 pub use storage::volume::SNAPSHOTS_MAX;
@@ -127,6 +132,7 @@ pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result
     if context.below_admin && !is_maintenance {
         vm::admin_only::refuse_changes(world, &changes)?;
     }
+    let changes = incident::note(world, changes, context);
     Ok(task_steps::go_on(world, command, changes, context))
 }
 
@@ -316,6 +322,15 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
             token::create_join(world, name, *lifetime_seconds, node.as_ref(), secret_hash, context)
         }
         Command::User { name, command } => user::decide(world, name, command, context),
+        Command::CreateLinkToken { name, role, lifetime_seconds, description, secret_hash } => {
+            token::create_link(world, name, *role, *lifetime_seconds, description, secret_hash, context)
+        }
+        Command::Provider(command) => provider::decide(world, command, context),
+        Command::Notifier { name, command } => notifier::decide(world, name, command, context),
+        Command::QuorumIsBack { lost, missing } => {
+            Ok(incident::quorum_is_back(world, *lost, missing, context))
+        }
+        Command::AdvanceIncidents => Ok(incident::advance(world, context)),
         Command::RevokeToken { name } => token::revoke(world, name),
         Command::NoteCertificate { certificate, expires } => {
             certificate::note(world, certificate, *expires, context)

@@ -39,6 +39,26 @@ pub(super) fn create_api(
     create(world, name, TokenKind::Api { role }, lifetime, description, secret_hash, context)
 }
 
+/// Below the feature level, it is an ordinary API token.
+pub(super) fn create_link(
+    world: &World,
+    name: &Name,
+    role: Role,
+    lifetime_seconds: u64,
+    description: &str,
+    secret_hash: &str,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let mut changes = create_api(world, name, role, lifetime_seconds, description, secret_hash, context)?;
+    if let Some(Object::Token(token)) =
+        changes.puts().first().filter(|_| world.level() >= crate::feature::ACCESS)
+    {
+        let kind = TokenKind::Visit { identity: format!("token/{name}"), role };
+        changes.put(Object::Token(Token { kind, ..token.clone() }));
+    }
+    Ok(changes)
+}
+
 pub(super) fn create_join(
     world: &World,
     name: &Name,

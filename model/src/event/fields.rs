@@ -94,7 +94,7 @@ fn rate(rate: Option<&Rate>) -> String {
     format!("{average_kbit} kbit/s{peak}{burst}")
 }
 
-pub(super) fn boot(boot: Option<&DirectBoot>) -> String {
+pub(crate) fn boot(boot: Option<&DirectBoot>) -> String {
     let Some(DirectBoot { kernel, initrd, cmdline }) = boot else { return "from its disks".to_owned() };
     let initrd = if initrd.is_empty() { String::new() } else { format!(", initrd {initrd}") };
     format!("kernel {kernel}{initrd}, command line {cmdline:?}")
@@ -107,7 +107,7 @@ pub(super) fn networks_of(layout: &crate::layout::Layout) -> String {
     layout.networks.iter().map(network).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 16] {
+pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 17] {
     let ClusterSpec {
         name,
         web_address,
@@ -120,6 +120,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 16] {
         balance,
         floating,
         fabric,
+        strict_roles,
     } = spec;
     let Fabric { asn, peers, zone_secondaries, forwarders, host_resolvers } = fabric;
     let replaced =
@@ -148,6 +149,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 16] {
         ("migration network", subnet(host_networks.migration)),
         ("layout of new nodes", layout.as_deref().map_or("none".to_owned(), networks_of)),
         ("balancing", word(balance)),
+        ("strict roles", on(*strict_roles).to_owned()),
         ("floating address", floating.as_ref().map_or("none".to_owned(), ToString::to_string)),
         ("autonomous system", asn.to_string()),
         ("upstream routers", listed(&peers)),
@@ -206,14 +208,14 @@ pub(super) fn acl_rule(rule: &AclRule) -> String {
     format!("{direction}, {matches}; order {order}{description}")
 }
 
-pub(super) fn listed<T: ToString>(list: &[T]) -> String {
+pub(crate) fn listed<T: ToString>(list: &[T]) -> String {
     let list: Vec<String> = list.iter().map(ToString::to_string).collect();
     if list.is_empty() { "none".to_owned() } else { list.join(", ") }
 }
 
 /// The name of an enum variant without fields, in words: "Apart" becomes "apart", "OnNodes" becomes "on
 /// nodes".
-pub(super) fn word(variant: &impl Debug) -> String {
+pub(crate) fn word(variant: &impl Debug) -> String {
     let mut text = String::new();
     for letter in format!("{variant:?}").chars() {
         if letter.is_ascii_uppercase() && !text.is_empty() {
@@ -224,7 +226,7 @@ pub(super) fn word(variant: &impl Debug) -> String {
     text
 }
 
-pub(super) fn on(yes: bool) -> &'static str {
+pub(crate) fn on(yes: bool) -> &'static str {
     if yes { "on" } else { "off" }
 }
 

@@ -5,8 +5,7 @@
 mod backup;
 mod cluster;
 mod enrollment;
-mod fields;
-pub mod incident;
+pub(crate) mod fields;
 mod network;
 mod node;
 mod profile;
@@ -92,8 +91,11 @@ pub fn happened(before: &World, after: &World, changes: &Changes) -> Vec<ObjectE
         Object::Token(new) => Some(told(before, new, token::events)),
         Object::Repository(new) => Some(told(before, new, backup::repository_events)),
         Object::BackupPlan(new) => Some(told(before, new, backup::plan_events)),
+        Object::Notifier(new) => Some(told(before, new, token::notifier_events)),
+        Object::Provider(new) => Some(told(before, new, token::provider_events)),
         // These have no events of their own.
         Object::BackupRecord(_)
+        | Object::Incident(_)
         | Object::VmSnapshot(_)
         | Object::Task(_)
         | Object::Fault(_)
@@ -121,6 +123,7 @@ fn gone(before: &World, after: &World, key: &ObjectKey) -> Option<ObjectEvents> 
         key.collection,
         Collection::Tasks
             | Collection::BackupRecords
+            | Collection::Incidents
             | Collection::VmSnapshots
             | Collection::Faults
             | Collection::Cluster

@@ -1,7 +1,6 @@
 //! Events of nodes.
 
 use super::fields::{self, differences, word};
-use super::incident::{FENCE_BEGAN, FENCE_CANCELLED, FENCED, REACHABLE, UNREACHABLE};
 use super::{Said, because, said};
 use crate::fence::{Fence, FencePhase};
 use crate::leaving::Leaving;
@@ -25,11 +24,11 @@ pub(super) fn events(old: Option<&Node>, new: &Node) -> Vec<Said> {
     }
     if was.reachability != is.reachability {
         events.extend(match is.reachability {
-            Reachability::Unreachable => Some(said("contact", UNREACHABLE)),
+            Reachability::Unreachable => Some(said("contact", "it became unreachable")),
             Reachability::Reachable if was.reachability == Reachability::NeverSeen => {
                 Some(said("contact", "it is reachable for the first time"))
             }
-            Reachability::Reachable => Some(said("contact", REACHABLE)),
+            Reachability::Reachable => Some(said("contact", "it is reachable again")),
             Reachability::NeverSeen => None,
         });
     }
@@ -138,17 +137,17 @@ fn fence(was: Option<&Fence>, is: Option<&Fence>) -> Option<Said> {
     }
     let text = match (was, is) {
         (_, Some(fence)) => match fence.phase {
-            FencePhase::Fencing => format!("{FENCE_BEGAN}{}", because(&fence.reason)),
+            FencePhase::Fencing => format!("its fence began{}", because(&fence.reason)),
             FencePhase::Fenced => {
                 let by = |proof: &crate::fence::Proof| {
                     format!(", proven by {} ({})", proof.kind.as_str(), proof.by)
                 };
-                format!("{FENCED}{}", fence.proof.as_ref().map(by).unwrap_or_default())
+                format!("it is fenced{}", fence.proof.as_ref().map(by).unwrap_or_default())
             }
             FencePhase::Returned => "it is back from its fence, and runs no VM".to_owned(),
         },
         (Some(fence), None) if fence.phase == FencePhase::Fencing => {
-            format!("{FENCE_CANCELLED}: it is reachable")
+            "its fence was cancelled: it is reachable".to_owned()
         }
         (_, None) => "it accepts VMs again".to_owned(),
     };

@@ -74,13 +74,6 @@ fn a_fence_is_told_of_the_node_and_of_its_vms() {
     assert_eq!(told[..2], ["contact: it became unreachable", "fence: its fence began: it is unreachable"]);
     assert!(told[2].starts_with("fence: it is fenced, proven by power ("), "{told:?}");
     assert_eq!(vm(&mut c, "a")[..1], ["placement: it is placed on hv1, after hv2, which was fenced"]);
-    use super::incident::Incident::{self, FenceBegan, Fenced, Recovered, Unreachable};
-    let incidents =
-        told[..3].iter().filter_map(|it| it.split_once(": ")).map(|(topic, text)| Incident::of(topic, text));
-    assert!(incidents.eq([Unreachable, FenceBegan, Fenced].map(Some)));
-    let recovered = Incident::of("placement", "it is placed on hv1, after hv2, which was fenced");
-    assert_eq!(recovered, Some(Recovered { from: "hv2", to: "hv1" }));
-    assert_eq!(Incident::of("placement", "it is placed on hv1, after hv2"), None);
     assert_eq!(
         c.world.node(&name("hv2")).unwrap().status.fence.as_ref().map(|f| f.phase),
         Some(FencePhase::Fenced)

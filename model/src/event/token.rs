@@ -1,6 +1,9 @@
 //! Events of users, tokens and certificates: who has which access, and since when. They never contain a secret.
 
+use super::fields::{differences, listed, on, word};
 use super::{Said, said};
+use crate::notifier::Notifier;
+use crate::provider::{Provider, ProviderSpec};
 use crate::token::{Token, TokenKind};
 use crate::user::User;
 
@@ -25,6 +28,9 @@ fn shown(kind: &TokenKind) -> String {
     match kind {
         TokenKind::Api { role } => format!("an API token with the role {}", role.as_str()),
         TokenKind::Session { user, .. } => format!("a session of {user}"),
+        TokenKind::Visit { identity, role } => {
+            format!("a session of {identity} with the role {}", role.as_str())
+        }
         TokenKind::Join { node: Some(node), .. } => format!("a token with which {node} can join"),
         TokenKind::Join { node: None, .. } => "a token with which any new host can join".to_owned(),
         TokenKind::Certificate(certificate) if certificate.revoked.is_some() => {
@@ -38,9 +44,54 @@ pub(super) fn user_events(old: Option<&User>, new: &User) -> Vec<Said> {
     let role = new.role.as_str();
     let Some(old) = old else { return vec![said("access", format!("created with the role {role}"))] };
     let changes = [
-        (old.role != new.role, format!("has the role {role} now")),
+        (old.role != new.role, format!("has the role {role} now, instead of {}", old.role.as_str())),
         (old.password_hash != new.password_hash, "has a new password".to_owned()),
         (old.disabled != new.disabled, if new.disabled { "disabled" } else { "enabled" }.to_owned()),
     ];
     changes.into_iter().filter(|(changed, _)| *changed).map(|(_, text)| said("access", text)).collect()
+}
+
+pub(super) fn notifier_events(old: Option<&Notifier>, Notifier { spec, .. }: &Notifier) -> Vec<Said> {
+    let created = || {
+        said(
+            "access",
+            format!("created: {} to {} {}", word(&spec.kind), spec.server, spec.to.join(", ")).trim_end(),
+        )
+    };
+    old.is_none().then(created).into_iter().collect()
+}
+
+pub(super) fn provider_events(old: Option<&Provider>, new: &Provider) -> Vec<Said> {
+    let fields = |spec: &ProviderSpec| {
+        let ProviderSpec {
+            issuer,
+            client_id,
+            roles: _,
+            scopes,
+            name_claim,
+            groups_claim,
+            no_userinfo,
+            audiences,
+            ca_pem,
+            proxy,
+        } = spec;
+        [
+            ("issuer", format!("{issuer:?}")),
+            ("client", format!("{client_id:?}")),
+            ("scopes", listed(scopes)),
+            ("name claim", format!("{name_claim:?}")),
+            ("groups claim", format!("{groups_claim:?}")),
+            ("userinfo", on(!no_userinfo).to_owned()),
+            ("audiences", listed(audiences)),
+            ("bytes of the CA", ca_pem.len().to_string()),
+            ("proxy", format!("{proxy:?}")),
+        ]
+    };
+    let (old, new) = (&old.map(|old| old.spec.clone()).unwrap_or_default(), &new.spec);
+    let role = |spec: &ProviderSpec, group: &str| spec.roles.get(group).map_or("none", |role| role.as_str());
+    let groups = new.roles.keys().chain(old.roles.keys().filter(|group| !new.roles.contains_key(*group)));
+    let roles = groups.filter(|group| role(old, group) != role(new, group));
+    let roles = roles
+        .map(|group| format!("role of the group {group:?} {} to {}", role(old, group), role(new, group)));
+    roles.chain(differences(fields(old), fields(new))).map(|text| said("access", text)).collect()
 }

@@ -1,6 +1,5 @@
 //! Events of VMs.
 
-use super::incident::{AFTER, PLACED, RUNS, WAS_FENCED};
 use super::{Said, because, said, settings};
 use crate::vm::{ObservedPhase, Placement, Power, Vm};
 use crate::world::World;
@@ -79,11 +78,11 @@ fn placement(world: &World, old: Option<&Vm>, new: &Vm) -> Option<Said> {
         return None;
     }
     let text = match from {
-        None => format!("{PLACED}{}", place.node),
+        None => format!("it is placed on {}", place.node),
         Some(from) => {
             let fenced = world.nodes.get(from).is_some_and(|node| node.is_fenced());
-            let why = if fenced { WAS_FENCED } else { "" };
-            format!("{PLACED}{}{AFTER}{from}{why}", place.node)
+            let why = if fenced { ", which was fenced" } else { "" };
+            format!("it is placed on {}, after {from}{why}", place.node)
         }
     };
     Some(said("placement", text))
@@ -99,7 +98,7 @@ fn state(old: &Vm, new: &Vm) -> Option<Said> {
     let text = match now.phase {
         // The VM arrived by live migration and was running all the time.
         ObservedPhase::Running if before.is_none() && arrived(old, new).is_some() => return None,
-        ObservedPhase::Running => format!("{RUNS}{node}"),
+        ObservedPhase::Running => format!("it runs on {node}"),
         ObservedPhase::Stopped => format!("it is off on {node}{why}"),
         ObservedPhase::Backoff => {
             format!("it does not run on {node}, and is started again after a pause{why}")

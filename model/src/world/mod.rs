@@ -154,6 +154,10 @@ impl World {
         self.cluster.as_ref().is_none_or(|cluster| cluster.status.disarmed.is_none())
     }
 
+    pub fn has_strict_roles(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.spec.strict_roles)
+    }
+
     /// The storm brake, if it holds now.
     pub fn brake(&self) -> Option<&Brake> {
         self.cluster.as_ref()?.status.brake.as_ref().filter(|brake| brake.holds())

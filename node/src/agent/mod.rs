@@ -115,6 +115,7 @@ pub struct Settings {
     pub migration_address: String,
     pub version: String,
     pub kernel: String,
+    pub boot_id: String,
     /// The UUID that the mainboard reports. Empty: it reports none.
     pub system_uuid: String,
     /// This host's addresses on networks other than the cluster's.
@@ -142,6 +143,7 @@ impl Settings {
             migration_address: migration_address.into(),
             version: "simulated".to_owned(),
             kernel: "simulated".to_owned(),
+            boot_id: String::new(),
             system_uuid: String::new(),
             networks: BTreeMap::new(),
             pool_directories: BTreeMap::new(),
@@ -465,6 +467,7 @@ impl Agent {
         let mut facts = NodeFacts {
             version: settings.version.clone(),
             kernel: settings.kernel.clone(),
+            boot_id: settings.boot_id.clone(),
             system_uuid: settings.system_uuid.clone(),
             networks: settings.networks.clone(),
             pool_directories: settings.pool_directories.clone(),

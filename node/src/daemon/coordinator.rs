@@ -20,6 +20,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use axum::Router;
 use pvc_client::{Coordinators, KeepAlive};
+use pvc_coordinator::audit::AuditLog;
 use pvc_coordinator::auth_layer::AuthLayer;
 use pvc_coordinator::core::{Coordinator, CoordinatorOptions, SystemEnvironment};
 use pvc_coordinator::host_packages::DaemonPackages;
@@ -40,6 +41,7 @@ use tonic::Code;
 use super::expelled::Expelled;
 use super::host_service::HostCalls;
 use super::metrics::Gauges;
+use super::outside::Curl;
 use super::rule_check::Nft;
 use super::serve;
 use super::threads::Threads;
@@ -52,6 +54,7 @@ const FOUNDER: u64 = 1;
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// How long a stopping daemon waits until another voter has taken over leadership.
 const HAND_OVER: Duration = Duration::from_secs(3);
+const LAST_WRITE: Duration = Duration::from_secs(2);
 
 pub struct CoordinatorPart {
     shared: Shared,
@@ -59,6 +62,8 @@ pub struct CoordinatorPart {
     mark: Option<PathBuf>,
     transport: Arc<RaftTransport>,
     expelled_mark: PathBuf,
+    /// Ends when the last entries are written.
+    audit: tokio::task::JoinHandle<()>,
 }
 
 impl CoordinatorPart {
@@ -135,10 +140,21 @@ impl CoordinatorPart {
             rotation: Default::default(),
             usage: Default::default(),
             lists: Default::default(),
+            audit: AuditLog::new(config.data_dir.join("audit").join(&config.cluster_id)),
+            quorum: Default::default(),
+            outside: Arc::new(Curl { host: config.node.clone() }),
             image: Arc::new(StoredImage::of(config)),
             closing: closing.clone(),
         };
-        threads.api.spawn(pvc_coordinator::services::Usages(shared.clone()).collect());
+        threads
+            .api
+            .spawn(pvc_coordinator::services::Usages(shared.clone()).collect(config.data_dir.join("usage")));
+        let audit = threads.api.spawn(shared.audit.clone().keep_writing(shared.clone()));
+        threads.api.spawn(pvc_coordinator::services::watch_quorum(
+            shared.clone(),
+            config.data_dir.join("last-quorum"),
+        ));
+        threads.api.spawn(pvc_coordinator::services::drive_notifiers(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::watch_ca_expiry(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::drive_ca_rotation(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::drive_osd_replacements(shared.clone()));
@@ -151,7 +167,7 @@ impl CoordinatorPart {
         );
         threads.api.spawn(closing.clone().run_until_cancelled_owned(copying));
         let expelled_mark = config.data_dir.join(EXPELLED_MARK);
-        Ok(CoordinatorPart { shared, peers, mark, transport, expelled_mark })
+        Ok(CoordinatorPart { shared, peers, mark, transport, expelled_mark, audit })
     }
 
     pub fn core(&self) -> &Coordinator {
@@ -269,6 +285,8 @@ impl CoordinatorPart {
     }
 
     pub async fn close(self) {
+        self.shared.closing.cancel();
+        drop(tokio::time::timeout(LAST_WRITE, self.audit).await);
         self.shared.core.stop().await;
         self.shared.core.store().shutdown().await;
     }

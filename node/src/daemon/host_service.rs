@@ -77,6 +77,7 @@ pub struct HostCalls(Arc<Deps>);
 pub struct Deps {
     pub hypervisor: Arc<dyn Hypervisor>,
     pub meter: super::usage::Meter,
+    pub config_path: std::path::PathBuf,
     pub pools: PoolSet,
     pub osds: Arc<Osds>,
     pub settings: HostSettings,
@@ -463,6 +464,13 @@ impl HostService for HostCalls {
 
     async fn measure_usage(&self, _: Request<HostUsageRequest>) -> Result<Response<HostUsage>, Status> {
         Ok(Response::new(self.0.meter.read(&*self.0.hypervisor).await))
+    }
+
+    async fn describe_host(
+        &self,
+        _: Request<wire::HostDescriptionRequest>,
+    ) -> Result<Response<wire::HostDescription>, Status> {
+        Ok(Response::new(super::description::describe(&self.0.config_path).await))
     }
 
     async fn measure_pools(&self, _: Request<HostPoolsRequest>) -> Result<Response<HostPools>, Status> {

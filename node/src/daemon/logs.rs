@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tracing_subscriber::filter::EnvFilter;
+use tracing_subscriber::Layer as _;
+use tracing_subscriber::filter::{EnvFilter, filter_fn};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -114,6 +115,8 @@ pub fn start() -> LogTail {
     let tail = LogTail::new();
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(LEVELS_DEFAULT));
     let kept = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_writer(tail.clone());
+    // The audit log is only for admins.
+    let kept = kept.with_filter(filter_fn(|event| event.target() != pvc_coordinator::audit::TARGET));
     // systemd sets this variable if it has connected our stderr with the journal.
     let journal = std::env::var_os("JOURNAL_STREAM").and_then(|_| Journal::connect().ok()).map(|journal| {
         let plain = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_level(false);

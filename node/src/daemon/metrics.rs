@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
-use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use pvc_coordinator::core::ceph::{OsdFacts, PoolFacts, Report};
 use pvc_coordinator::core::{Coordinator, member_name};
 use pvc_coordinator::services::Shared;
+use pvc_coordinator::services::states::{Labels, states};
+use pvc_proto::internal::v1::GuestTotals;
 use pvc_proto::v1::Usage;
 use raft_store::{Role, Status};
 
@@ -39,17 +41,43 @@ impl Gauges {
         figures.gauge("resident_bytes", "Resident memory of pvcd", system::resident_bytes());
         if let Some(shared) = &self.coordinator {
             coordinator(&mut figures, &shared.core);
+            figures.gauge(
+                "quorum",
+                "1 while this coordinator has contact with a leader",
+                shared.core.store().in_contact(),
+            );
+            figures.gauge(
+                "audit_log_failing",
+                "1 while the audit log can't be written",
+                shared.audit.problem().is_some(),
+            );
+            for states in states(shared) {
+                figures.labelled(states.name, states.help, states.values);
+            }
             // Only on the leader, so that a sum over all hosts is right.
             if shared.core.leading().is_some() {
                 usage(&mut figures, shared);
+                totals(&mut figures, shared);
             }
         }
         let mut text = String::new();
         match encode(&mut text, &registry) {
-            Ok(()) => text,
+            Ok(()) => classic(&text),
             Err(error) => format!("# {error}\n"),
         }
     }
+}
+
+/// The library writes OpenMetrics. In the format of `text/plain`, a counter is described under its whole name.
+fn classic(text: &str) -> String {
+    let mut text = text.trim_end_matches("# EOF\n").to_owned();
+    let counters = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"));
+    for name in counters.map(str::to_owned).collect::<Vec<_>>() {
+        for head in ["# HELP", "# TYPE"] {
+            text = text.replacen(&format!("{head} {name} "), &format!("{head} {name}_total "), 1);
+        }
+    }
+    text
 }
 
 struct Figures<'a>(&'a mut Registry);
@@ -73,6 +101,18 @@ impl Figures<'_> {
             family.get_or_create(&[(label, object)]).set(i64::try_from(value).unwrap_or(i64::MAX));
         }
         self.0.register(name, help, family);
+    }
+
+    fn labelled(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (Labels, f64)>) {
+        let family = Family::<Labels, Gauge<f64, AtomicU64>>::default();
+        for (labels, value) in values {
+            family.get_or_create(&labels).set(value);
+        }
+        self.0.register(name, help, family);
+    }
+
+    fn seconds(&mut self, name: &str, help: &str, value: Duration) {
+        self.0.register(format!("{name}_seconds"), help, ConstGauge::<f64>::new(value.as_secs_f64()));
     }
 
     fn counter(&mut self, name: &str, help: &str, value: &AtomicU64) {
@@ -112,11 +152,35 @@ fn usage(figures: &mut Figures<'_>, shared: &Shared) {
     }
 }
 
+/// A counter's name, its help, and its value.
+type Total = (&'static str, &'static str, fn(&GuestTotals) -> f64);
+
+fn totals(figures: &mut Figures<'_>, shared: &Shared) {
+    let all: [Total; 5] = [
+        ("vm_cpu_seconds", "CPU time of the guest", |it| it.cpu_ns as f64 / 1e9),
+        ("vm_disk_read_bytes", "Read by the guest", |it| it.read_bytes as f64),
+        ("vm_disk_written_bytes", "Written by the guest", |it| it.written_bytes as f64),
+        ("vm_network_received_bytes", "Received by the guest", |it| it.received_bytes as f64),
+        ("vm_network_sent_bytes", "Sent by the guest", |it| it.sent_bytes as f64),
+    ];
+    let measured = shared.usage.totals(shared.wall_now());
+    for (name, help, value) in all {
+        let family = Family::<[(&str, String); 1], Counter<f64, AtomicU64>>::default();
+        for (subject, totals) in &measured {
+            family
+                .get_or_create(&[("vm", subject.trim_start_matches("vm/").to_owned())])
+                .inc_by(value(totals));
+        }
+        figures.0.register(name, help, family);
+    }
+}
+
 /// Metrics of this coordinator's store. On the leader, also how far the other members are.
 fn store(figures: &mut Figures<'_>, core: &Coordinator, status: &Status) {
     let health = core.store_health();
     let us = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     figures.gauge("store_fsync_p99_us", "p99 of the log's fsyncs in the last 30 s", us(health.sync_p99));
+    figures.seconds("store_fsync_p99", "p99 of the log's fsyncs in the last 30 s", health.sync_p99);
     figures.gauge("store_fsyncs", "Fsyncs of the log in the last 30 s", health.syncs);
     figures.gauge("store_log_bytes", "Bytes of disk that the log takes", health.log_bytes);
     figures.gauge("store_state_bytes", "Bytes of disk that the durable state takes", health.state_bytes);
@@ -132,7 +196,7 @@ fn store(figures: &mut Figures<'_>, core: &Coordinator, status: &Status) {
     }
     let world = core.world();
     let behind = Family::<Of, Gauge>::default();
-    let silent = Family::<Of, Gauge>::default();
+    let (silent, mut silent_seconds) = (Family::<Of, Gauge>::default(), Vec::new());
     for member in status.members.iter().filter(|member| member.member.id != status.id) {
         let name = member_name(&world, member.member.id);
         let of = Of { node: name.map_or_else(|| member.member.to_string(), |name| name.to_string()) };
@@ -140,7 +204,9 @@ fn store(figures: &mut Figures<'_>, core: &Coordinator, status: &Status) {
         behind.get_or_create(&of).set(i64::try_from(entries).unwrap_or(i64::MAX));
         let ms = member.silent_for.map_or(0, |silent| silent.as_millis());
         silent.get_or_create(&of).set(i64::try_from(ms).unwrap_or(i64::MAX));
+        silent_seconds.push((vec![("node", of.node)], ms as f64 / 1000.0));
     }
+    figures.labelled("raft_member_silent_seconds", "Time since a member's last answer", silent_seconds);
     figures.0.register("raft_member_behind_entries", "Entries that a member has not confirmed", behind);
     figures.0.register("raft_member_silent_ms", "Time since a member's last answer", silent);
 }
@@ -181,6 +247,11 @@ fn coordinator(figures: &mut Figures<'_>, core: &Coordinator) {
     let pipeline = core.pipeline_stats();
     let longest = pipeline.longest_decision_us.load(std::sync::atomic::Ordering::Relaxed);
     figures.gauge("decision_longest_us", "CPU time of the longest decision since the start of pvcd", longest);
+    figures.seconds(
+        "decision_longest",
+        "CPU time of the longest decision since the start of pvcd",
+        Duration::from_micros(longest),
+    );
     figures.counter("lane_rounds", "Entries proposed by the commit pipeline", &pipeline.batches);
     figures.counter("lane_commands", "Commands decided", &pipeline.commands);
     figures.counter("lane_committed", "Commands committed", &pipeline.committed);
@@ -203,6 +274,9 @@ fn ceph(figures: &mut Figures<'_>, report: Option<Report>) {
     of_osds("ceph_osd_size_bytes", "Size of the OSD", |osd| osd.size_bytes);
     of_osds("ceph_osd_used_bytes", "Bytes in use on the OSD", |osd| osd.used_bytes);
     of_osds("ceph_osd_latency_ms", "Time that a write takes", |osd| osd.latency_ms.into());
+    let latencies =
+        report.osds.iter().map(|osd| (vec![("osd", osd.id.to_string())], f64::from(osd.latency_ms) / 1000.0));
+    figures.labelled("ceph_osd_latency_seconds", "Time that a write takes", latencies);
     let mut of_pools = |name, help, value: fn(&PoolFacts) -> u64| {
         // Pools of the site may have names that would need quoting.
         let pools = report.pools.iter().filter(|(name, _)| name.parse::<pvc_model::Name>().is_ok());

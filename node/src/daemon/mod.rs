@@ -8,6 +8,7 @@ pub mod check;
 pub(crate) mod config;
 mod contacts;
 mod coordinator;
+mod description;
 mod ending;
 mod expelled;
 mod guest_agent;
@@ -22,6 +23,7 @@ pub mod logs;
 mod memory;
 mod metrics;
 mod networks;
+mod outside;
 mod overdue;
 mod renewal;
 mod rule_check;
@@ -154,6 +156,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     let networks = networks::start(&config, link.clone(), lease.clone(), role_view.clone()).await?;
     let host = HostCalls::new(host_service::Deps {
         meter: Default::default(),
+        config_path: config_path.to_owned(),
         hypervisor: hypervisor.clone(),
         pools: pools.clone(),
         osds: osds.clone(),
@@ -373,6 +376,7 @@ fn host_settings(config: &DaemonConfig) -> anyhow::Result<HostSettings> {
             ceph: Some(ceph::Places::of(&config.data_dir, &config.guard_dir)),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             kernel: system::kernel(),
+            boot_id: system::boot_id(),
             system_uuid: config.system_uuid.clone().unwrap_or_else(system::board_uuid),
             networks,
             pool_directories: config::pool_directories(config)?,

@@ -56,6 +56,14 @@ pub fn kernel() -> String {
     std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned()
 }
 
+/// Changes with each boot. The start time of the first process shows the boot of a container too.
+pub fn boot_id() -> String {
+    let read = |file| std::fs::read_to_string(file).unwrap_or_default();
+    let (kernel, first) = (read("/proc/sys/kernel/random/boot_id"), read("/proc/1/stat"));
+    let started = first.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(19));
+    format!("{}.{}", kernel.trim(), started.unwrap_or_default())
+}
+
 /// The UUID that the mainboard reports (SMBIOS). Empty: there is none, or it can't be read.
 pub fn board_uuid() -> String {
     let told = std::fs::read_to_string("/sys/class/dmi/id/product_uuid").unwrap_or_default();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pvc_coordinator::usage::sum;
 use pvc_model::Uid;
-use pvc_proto::internal::v1::HostUsage;
+use pvc_proto::internal::v1::{GuestTotals, HostUsage};
 use pvc_proto::v1::Usage;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -85,7 +85,12 @@ fn between(old: &Reading, new: &Reading, meminfo: &str) -> HostUsage {
         memory_used_bytes: (system::memory_used_mib(meminfo) << 20) as f64,
         ..sum(vms.values().cloned())
     };
-    HostUsage { host: Some(host), vms }
+    let totals = new.guests.iter().map(
+        |(uid, &Counters { cpu_ns, read_bytes, written_bytes, received_bytes, sent_bytes, .. })| {
+            (uid.to_string(), GuestTotals { cpu_ns, read_bytes, written_bytes, received_bytes, sent_bytes })
+        },
+    );
+    HostUsage { host: Some(host), vms, totals: totals.collect() }
 }
 
 #[cfg(test)]
@@ -102,7 +107,7 @@ mod tests {
         };
         let old = reading(0, "100 0 0 100 0 0 0 0 50 0", 0, 1000, 700);
         let new = reading(10, "500 0 100 1500 100 0 0 0 400 0", 4_000_000_000, 6000, 3);
-        let HostUsage { host, vms } = between(&old, &new, "MemTotal: 4096 kB\nMemAvailable: 3072 kB\n");
+        let HostUsage { host, vms, .. } = between(&old, &new, "MemTotal: 4096 kB\nMemAvailable: 3072 kB\n");
         let (host, vm) = (host.unwrap(), &vms[&uid.to_string()]);
         assert_eq!((vm.cpus_used, vm.disk_read, vm.network_sent), (0.4, 500.0, 0.0));
         assert_eq!((host.cpus_used, host.disk_read, host.memory_used_bytes), (0.5, 500.0, 1_048_576.0));

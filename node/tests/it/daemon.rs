@@ -120,6 +120,7 @@ async fn who_may_not_is_told_why() {
     // Roles.
     let request = v1::CreateApiTokenRequest {
         name: "reader".to_owned(),
+        session: false,
         role: v1::Role::Viewer.into(),
         ..Default::default()
     };

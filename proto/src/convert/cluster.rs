@@ -41,6 +41,7 @@ pub fn cluster_patch(at: &FieldPath<'_>, wire: &v1::UpdateClusterRequest) -> Res
         replace_voter_after_seconds: wire.replace_voter_after_seconds,
         admission: optional_admission(at, wire.admission)?,
         name: wire.name.clone(),
+        strict_roles: wire.strict_roles,
         web_address: wire.web_address.clone(),
         migrations_per_node: wire.migrations_per_node,
         migration_bandwidth_mib: wire.migration_bandwidth_mib,
@@ -60,6 +61,7 @@ impl From<&ClusterSpec> for v1::ClusterSpec {
             floating_device,
             admission: v1::Admission::from(spec.admission).into(),
             name: spec.name.clone(),
+            strict_roles: spec.strict_roles,
             web_address: spec.web_address.clone(),
             migrations_per_node: spec.migrations_per_node,
             migration_bandwidth_mib: spec.migration_bandwidth_mib,
@@ -130,6 +132,7 @@ impl TryFrom<&v1::Cluster> for Cluster {
                 floating: floating(&of_spec, &spec.floating_address, &spec.floating_device)?,
                 admission: admission.unwrap_or(Admission::Warn),
                 name: spec.name.clone(),
+                strict_roles: spec.strict_roles,
                 web_address: spec.web_address.clone(),
                 migrations_per_node: match spec.migrations_per_node {
                     0 => MIGRATIONS_PER_NODE_DEFAULT,

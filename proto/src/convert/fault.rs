@@ -1,10 +1,13 @@
 //! Faults.
 
+use pvc_model::fault::Severity;
 use pvc_model::{Fault, Rejection};
 
 use super::meta::{meta, subject};
-use super::refuse::{FieldPath, wire_time};
+use super::refuse::{FieldPath, wire_enum, wire_time};
 use crate::v1;
+
+wire_enum!(v1::Severity, Severity, { Warning, Critical });
 
 impl From<&Fault> for v1::Fault {
     fn from(fault: &Fault) -> Self {
@@ -21,8 +24,13 @@ impl From<&Fault> for v1::Fault {
             first_time: Some(wire_time(fault.first)),
             last_time: Some(wire_time(fault.last)),
             acknowledged_by: fault.acknowledged_by.clone().unwrap_or_default(),
+            severity: 0,
         }
     }
+}
+
+pub fn fault_view(fault: &Fault) -> v1::Fault {
+    v1::Fault { severity: v1::Severity::from(Severity::of(&fault.meta.name)).into(), ..fault.into() }
 }
 
 impl TryFrom<&v1::Fault> for Fault {

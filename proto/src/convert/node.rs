@@ -136,6 +136,7 @@ impl From<&NodeFacts> for v1::NodeStatus {
             new_host_image: facts.new_host_image.clone(),
             ceph: (facts.ceph != CephFacts::default()).then(|| (&facts.ceph).into()),
             reserved_memory_mib: facts.reserved_memory_mib,
+            boot_id: facts.boot_id.clone(),
             addresses: facts.addresses.iter().map(ToString::to_string).collect(),
             listen_address: facts.listen_address.map(|address| address.to_string()).unwrap_or_default(),
             cpu: facts.cpu.clone(),
@@ -180,6 +181,7 @@ pub fn node_facts(wire: &v1::NodeStatus) -> NodeFacts {
         new_host_image: wire.new_host_image.clone(),
         ceph: wire.ceph.as_ref().map(ceph_facts).unwrap_or_default(),
         reserved_memory_mib: wire.reserved_memory_mib,
+        boot_id: wire.boot_id.clone(),
         addresses: wire
             .addresses
             .iter()

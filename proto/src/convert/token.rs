@@ -30,6 +30,11 @@ impl From<&Token> for v1::Token {
                 wire.set_role((*role).into());
                 wire.user = user.to_string();
             }
+            TokenKind::Visit { identity, role } => {
+                wire.set_kind(v1::TokenKind::Api);
+                wire.set_role((*role).into());
+                wire.identity.clone_from(identity);
+            }
             TokenKind::Join { node, key_hash, spent } => {
                 wire.set_kind(v1::TokenKind::Join);
                 wire.node = wire_name(node.as_ref());
@@ -59,6 +64,10 @@ impl TryFrom<&v1::Token> for Token {
                 let at = at.field("certificate");
                 TokenKind::Certificate(certificate(&at, at.present(wire.certificate.as_ref())?)?)
             }
+            Ok(v1::TokenKind::Api) if !wire.identity.is_empty() => TokenKind::Visit {
+                identity: wire.identity.clone(),
+                role: role(&at.field("role"), wire.role)?,
+            },
             Ok(v1::TokenKind::Api) => {
                 let role = role(&at.field("role"), wire.role)?;
                 let user = at.field("user").optional_name(&wire.user)?;

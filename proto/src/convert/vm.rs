@@ -56,6 +56,7 @@ pub(super) fn without_spec(vm: &Vm) -> v1::Vm {
             cpu_model: vm.cpu.model.clone(),
             cpu_flags: vm.cpu.flags.clone(),
             cloud_init: vm.cloud_init_result.as_ref().map(Into::into),
+            running_settings: vm.running_settings.clone(),
             disk_move: vm.disk_move.as_deref().map(Into::into),
             ..v1::VmStatus::default()
         }),
@@ -213,6 +214,7 @@ impl TryFrom<&v1::Vm> for Vm {
             machine_type: status.machine_type.clone(),
             cpu: Baseline { model: status.cpu_model.clone(), flags: status.cpu_flags.clone() },
             cloud_init_result: cloud_init_result(status.cloud_init.as_ref()),
+            running_settings: status.running_settings.clone(),
             disk_move: status
                 .disk_move
                 .as_ref()

@@ -55,9 +55,14 @@ fn view_without_spec(world: &World, vm: &Vm) -> v1::Vm {
     if vm.spec.cloud_init.is_some() && world.level() >= pvc_model::feature::VM_IDENTITY {
         status.cloud_init.get_or_insert_default();
     }
-    // 0 means that no guest runs. The next start then applies the whole spec.
-    status.restart_pending =
-        now.is_some_and(|o| o.spec_generation != 0 && o.spec_generation != vm.spec_generation);
+    status.restart_pending = vm.is_restart_pending();
+    let pending = |(name, running, next): (&str, &str, String)| v1::PendingSetting {
+        name: name.to_owned(),
+        running: running.to_owned(),
+        next,
+    };
+    status.pending_settings = vm.pending_settings().into_iter().map(pending).collect();
+    status.running_settings.clear();
     let node = vm.placement.as_ref().and_then(|placement| world.nodes.get(&placement.node));
     let lost = node.filter(|node| status.phase() == v1::VmPhase::Unknown && !node.is_reachable());
     let since = lost.map(|node| node.status.since).or(now.map(|seen| seen.since));

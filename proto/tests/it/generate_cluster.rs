@@ -125,7 +125,7 @@ prop_compose! {
         };
         let spec = ClusterSpec {
             name, web_address, replace_voter_after_seconds, admission, migrations_per_node, migration_bandwidth_mib, host_networks,
-            balance, floating, fabric, layout: layout.map(Into::into),
+            strict_roles: balance == Balance::Manual, balance, floating, fabric, layout: layout.map(Into::into),
         };
         Cluster { meta, spec, status }
     }

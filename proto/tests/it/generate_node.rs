@@ -53,6 +53,7 @@ prop_compose! {
             storage: StorageHealth { pools, stalled, filling, degraded_arrays },
             ceph,
             reserved_memory_mib,
+            boot_id: "boot".to_owned(),
             addresses: addresses.into(),
             listen_address: Some(addresses[0]),
             new_host_image,

@@ -235,6 +235,7 @@ prop_compose! {
         Vm {
             meta, spec, desired, placement, observed, migration: migration.map(Box::new), migrated_from, boot_generation,
             spec_generation, intent, release, off_grace_seconds, task, deleting, delete_volumes, confirmed,
+            running_settings: [("Memory".to_owned(), "32 MiB".to_owned())].into(),
             waits, machine_type, cpu, leaving_disks, cloud_init_result, disk_move: disk_move.map(Box::new),
         }
     }

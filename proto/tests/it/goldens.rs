@@ -59,7 +59,7 @@ fn event() {
             std::fs::write(&path, encode_event(&event)).unwrap();
         }
         let read = decode_event(&std::fs::read(&path).unwrap()).unwrap();
-        assert_eq!(read, v1::Event { incident: v1::Incident::Running.into(), ..(&event).into() });
+        assert_eq!(read, v1::Event::from(&event));
     }
 }
 

@@ -33,6 +33,7 @@ fn node() {
         facts: NodeFacts {
             ceph: Default::default(),
             reserved_memory_mib: None,
+            boot_id: String::new(),
             addresses: Vec::new(),
             listen_address: None,
             version: "0.1.0".into(),

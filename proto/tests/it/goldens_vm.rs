@@ -123,6 +123,7 @@ fn vm() {
         leaving_disks: Vec::new(),
         disk_move: None,
         cloud_init_result: None,
+        running_settings: Default::default(),
     };
     check("vm.bin", Object::Vm(vm.clone()));
     vm.spec.recover = false;

@@ -11,6 +11,7 @@ mod generate_vm;
 mod goldens;
 mod goldens_backup;
 mod goldens_cluster;
+mod goldens_incident;
 mod goldens_vm;
 mod networks;
 mod refused;

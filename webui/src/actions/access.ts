@@ -1,10 +1,12 @@
 // Actions for users, tokens and certificates.
-import { call, caller } from '../api/call';
+import { call, endSession } from '../api/call';
 import type { Certificate, CreateTokenResponse, User } from '../api/schema';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
+import { editing } from './conflict';
 import { area, check, enumeration, NO_FLAG, named, required, secret, text, time } from './field';
+import { FieldError } from './form';
 
 export const SIGNING_REQUEST =
   'openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout node.key -subj /CN=admin';
@@ -12,6 +14,7 @@ export const SIGNING_REQUEST =
 const role = enumeration('ROLE', 'viewer operator admin')('role', 'Role', '--role', { ...required, initial: 'viewer' });
 const description = text('description', 'Description', '--description', { cleared: '' });
 const password = secret('password', 'New password', NO_FLAG, { hint: 'At least 10 characters.' });
+const repeated = secret('_repeated', 'Repeat the new password', NO_FLAG);
 const lifetime = time('lifetimeSeconds', 'Valid for', '--expires');
 const shownOnce = {
   confirm: 'The token is shown only once. Copy it before you close this dialog.',
@@ -24,15 +27,11 @@ export const accessActions = {
   }),
   password: action('Change my password', 'ChangePassword', {}, pvc`user password`, {
     confirm: 'All your sessions end. You then sign in with the new password.',
-    fields: [
-      secret('oldPassword', 'Old password', NO_FLAG),
-      password,
-      secret('_repeated', 'Repeat the new password', NO_FLAG),
-    ],
-    async run(request, { values }) {
-      if (values._repeated !== request.password) throw new Error('The two new passwords differ');
-      const user = await call('ChangePassword', request);
-      caller.value = null;
+    fields: [secret('oldPassword', 'Old password', NO_FLAG), password, repeated],
+    async run(request, { values, signal }) {
+      if (values._repeated !== request.password) throw new FieldError(repeated, 'the two passwords differ');
+      const user = await call('ChangePassword', request, signal);
+      endSession('the password was changed');
       return user;
     },
   }),
@@ -58,12 +57,15 @@ export const accessActions = {
 
 export function userActions(user: User) {
   const name = nameOf(user);
+  const fetch = async () => (await call('ListUsers', {})).users?.find((one) => nameOf(one) === name) ?? user;
   return {
-    edit: action('Edit user', 'UpdateUser', { name }, pvc`user modify ${name}`, {
-      title: `Edit ${name}`,
-      current: user,
-      fields: [role, description, check('disabled', 'Disabled', (on) => [on ? '--disable' : '--enable'])],
-    }),
+    edit: editing(user, fetch, (current) =>
+      action('Edit user', 'UpdateUser', { name }, pvc`user modify ${name}`, {
+        title: `Edit ${name}`,
+        current,
+        fields: [role, description, check('disabled', 'Disabled', (on) => [on ? '--disable' : '--enable'])],
+      }),
+    ),
     password: action('Set password', 'UpdateUser', { name }, pvc`user modify ${name} --password`, {
       confirm: `The sessions of ${name} end.`,
       fields: [password],

@@ -14,13 +14,20 @@ export type Path<T> = T extends (infer Item)[]
 
 export type Result = string | Record<string, string>;
 
+/** In bytes. A total of 0 is not known. */
+export interface Amount {
+  done: number;
+  total: number;
+}
+
 export interface Context {
   values: Values;
   /** The paths of the fields that were changed. */
   changed: string[];
   files?: File[];
-  progress(text: string): void;
-  /** Aborted when the dialog is closed. */
+  /** An amount says that data is moving. */
+  progress(text: string, amount?: Amount): void;
+  /** Aborted when the user gives up. Nothing may be sent afterwards, except to clean up. */
   signal?: AbortSignal;
 }
 
@@ -32,10 +39,18 @@ interface Details<Request, Answer, P extends string> {
   current?: Request;
   /** What will happen. An action without this and without fields is carried out at once. */
   confirm?: string;
+  /** Why the values would give something that is of little use. */
+  warning?(values: Values): string | false | undefined;
   /** A name that must be typed, because data can be lost. */
   typed?: string;
   /** Why it is not possible now. */
   obstacle?: string | false;
+  /** It works without a leader. */
+  leaderless?: boolean;
+  /** Once data moves, the dialog closes, and it goes on as a transfer with this title. */
+  background?(values: Values): string;
+  /** Makes the same action for the object as it is now. See `editing`. */
+  latest?(): Promise<Action>;
   /** The object that it uses, such as "vm/web1". Default: the one in the method's path. */
   subject?: string;
   /** The request is sent once for each of these names. */

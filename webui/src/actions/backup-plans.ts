@@ -1,10 +1,12 @@
 // Actions for backup plans.
+import { call } from '../api/call';
 import type { BackupPlan, Repository } from '../api/schema';
 import { isWritable } from '../model/backups';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Values } from './action';
 import { criteriaFields } from './backups';
+import { editing } from './conflict';
 import {
   advanced,
   check,
@@ -84,10 +86,21 @@ export function planActions(plan: BackupPlan, repositories: Repository[]) {
       obstacle: spec?.paused && 'The plan is paused.',
       next: () => '/backups',
     }),
-    edit: action('Edit plan', 'UpdateBackupPlan', request, pvc`backup plan modify ${name}`, {
-      title: `Edit ${name}`,
-      fields: [repository(repositories), ...settings(), volumes(trueFalse('--volumes'))],
-    }),
+    edit: editing(
+      plan,
+      () => call('GetBackupPlan', { name }),
+      ({ spec, meta }) =>
+        action(
+          'Edit plan',
+          'UpdateBackupPlan',
+          { name, spec, expectedRevision: meta?.revision },
+          pvc`backup plan modify ${name}`,
+          {
+            title: `Edit ${name}`,
+            fields: [repository(repositories), ...settings(), volumes(trueFalse('--volumes'))],
+          },
+        ),
+    ),
     pause: action(
       paused ? 'Pause' : 'Resume',
       'UpdateBackupPlan',

@@ -136,6 +136,7 @@ export function downloadFromBackup(at: BackupPath, directory: boolean) {
   return action(directory ? 'Download as tar' : 'Download', 'DownloadBackupFile', at, filesCommand('get', at), {
     title: `Download ${name}`,
     confirm: savingNote(),
+    background: () => `Download of ${name}`,
     async run(request, context) {
       await downloadFile(stream('DownloadBackupFile', request, context.signal), await chooseFile(name), context);
       return {};

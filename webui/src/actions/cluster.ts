@@ -1,37 +1,46 @@
 // Actions for the whole cluster: settings, recovery, upgrades, faults and tasks.
+
 import { call } from '../api/call';
 import type { ClusterSpec } from '../api/schema';
 import { downloadBackup, restoreBackup } from '../files/backup';
 import { count } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
-import { ARGUMENT, check, enumeration, file, integer, list, text, time } from './field';
+import { editing } from './conflict';
+import { ARGUMENT, check, enumeration, file, integer, list, onOff, text, time } from './field';
 
-export const editCluster = (current: ClusterSpec = {}) =>
-  action('Edit settings', 'UpdateCluster', {}, pvc`cluster set`, {
-    current,
-    fields: [
-      text('name', 'Name', '--name', { cleared: '' }),
-      text('webAddress', 'Web address', '--web-address', { cleared: '' }),
-      enumeration('ADMISSION', 'off warn refuse')('admission', 'Admission control', '--admission', {
-        hint: 'For starts that leave no capacity for the failure of a node.',
-      }),
-      enumeration('BALANCE', 'manual automatic')('balance', 'Balancing', '--balance'),
-      integer('migrationsPerNode', 'Migrations per node', '--migrations-per-node'),
-      integer('migrationBandwidthMib', 'Bandwidth of a migration', '--migration-bandwidth', {
-        hint: 'In MiB per second.',
-        empty: 0,
-      }),
-      text('migrationNetwork', 'Migration network', '--migration-network', { hint: 'Such as 10.0.20.0/24.' }),
-      text('storageNetwork', 'Storage network', '--storage-network', { hint: 'Ceph moves there host by host.' }),
-      time('replaceVoterAfterSeconds', 'Replace a failed voter after', '--replace-voter-after', {
-        empty: 0,
-        cleared: 'never',
-      }),
-      text('floatingAddress', 'Floating address', '--floating-address', { hint: 'Such as 10.0.0.9/24.' }),
-      text('floatingDevice', 'Device of the floating address', '--floating-device'),
-    ],
-  });
+const presentSettings = async () => (await call('GetClusterStatus', {})).settings ?? {};
+
+export const editCluster = (settings: ClusterSpec = {}) =>
+  editing(settings, presentSettings, (current) =>
+    action('Edit settings', 'UpdateCluster', {}, pvc`cluster set`, {
+      current,
+      fields: [
+        text('name', 'Name', '--name', { cleared: '' }),
+        text('webAddress', 'Web address', '--web-address', { cleared: '' }),
+        enumeration('ADMISSION', 'off warn refuse')('admission', 'Admission control', '--admission', {
+          hint: 'For starts that leave no capacity for the failure of a node.',
+        }),
+        enumeration('BALANCE', 'manual automatic')('balance', 'Balancing', '--balance'),
+        integer('migrationsPerNode', 'Migrations per node', '--migrations-per-node'),
+        integer('migrationBandwidthMib', 'Bandwidth of a migration', '--migration-bandwidth', {
+          hint: 'In MiB per second.',
+          empty: 0,
+        }),
+        text('migrationNetwork', 'Migration network', '--migration-network', { hint: 'Such as 10.0.20.0/24.' }),
+        text('storageNetwork', 'Storage network', '--storage-network', { hint: 'Ceph moves there host by host.' }),
+        time('replaceVoterAfterSeconds', 'Replace a failed voter after', '--replace-voter-after', {
+          empty: 0,
+          cleared: 'never',
+        }),
+        text('floatingAddress', 'Floating address', '--floating-address', { hint: 'Such as 10.0.0.9/24.' }),
+        text('floatingDevice', 'Device of the floating address', '--floating-device'),
+        check('strictRoles', 'Strict roles', onOff('--strict-roles'), {
+          hint: "Viewers get no console logs and no user-data. Only admins attach VMs to the hosts' networks.",
+        }),
+      ],
+    }),
+  );
 
 export const clusterActions = {
   balance: action('Balance VMs', 'BalanceCluster', {}, pvc`cluster balance --apply`, {

@@ -1,6 +1,6 @@
 // The fields of forms. Each converts between typed text, a value in the request, and words of the `pvc` command.
 
-import { MIB, word } from '../text/format';
+import { bytes, MIB, word } from '../text/format';
 import { parseSize, parseTime, showSize, showTime } from '../text/units';
 import type { Values } from './action';
 
@@ -19,7 +19,15 @@ export const NO_FLAG: Flag = () => [];
 export interface Options {
   required?: boolean;
   initial?: string;
+  /** A value that follows from the fields before it, until the user types another. */
+  propose?(values: Values): string;
   hint?: string;
+  /** How a typed text is understood. It takes the place of the hint. */
+  meaning?(text: string): string;
+  /** The rules, or the paths in the request, whose refusals belong to this field. Its own path needs no entry. */
+  refusals?: RegExp;
+  /** It is shown, but never stored. */
+  secret?: boolean;
   /** Shown only under "More options". */
   advanced?: boolean;
   /** The option's value if the field was emptied. Default: "none". */
@@ -56,7 +64,7 @@ export interface Field<P extends string = string> extends Options, Codec {
 export const required = { required: true };
 export const advanced = { advanced: true };
 export const items = (text: string) => text.split(/[\s,]+/).filter(Boolean);
-const rows = (text: string) =>
+export const rows = (text: string) =>
   text
     .split('\n')
     .map((row) => row.trim())
@@ -81,7 +89,12 @@ const plain = { parse: String, show: String, empty: '' };
 export const text = kind(plain);
 export const area = kind({ ...plain, input: 'area' });
 export const secret = kind({ ...plain, input: 'password', required: true });
-export const file = kind({ ...plain, input: 'file', required: true });
+export const file = kind({
+  ...plain,
+  input: 'file',
+  required: true,
+  refusals: /^(file-usable|same-file|upload-expected)$/,
+});
 export const integer = kind({ parse: wholeNumber, zeroIsUnset: true, show: String });
 export const size = kind({
   zeroIsUnset: true,
@@ -94,6 +107,7 @@ export const memory = kind({
   parse: (typed) => String(Math.ceil(parseSize(typed, 'M') / MIB)),
   show: (value) => showSize(Number(value) * MIB),
   hint: 'Such as 512M or 4G.',
+  meaning: (typed) => `That is ${bytes(parseSize(typed, 'M'))}.`,
 });
 export const time = kind({
   zeroIsUnset: true,
@@ -128,7 +142,7 @@ export const pairs = kind({
     Object.fromEntries(
       rows(typed).map((row) => {
         const at = row.indexOf('=');
-        if (at < 1) throw new Error('expected NAME=VALUE');
+        if (at < 1) throw new Error('expected NAME=VALUE in each line');
         return [row.slice(0, at), row.slice(at + 1)];
       }),
     ),

@@ -4,6 +4,16 @@ import { quote } from '../text/shell';
 import type { Action, Values } from './action';
 import { ARGUMENT, type Field } from './field';
 
+/** An error that is shown at its field. */
+export class FieldError extends Error {
+  readonly path: string;
+
+  constructor({ path, label }: Pick<Field, 'path' | 'label'>, text: string) {
+    super(`${label}: ${text}`);
+    this.path = path;
+  }
+}
+
 type Tree = Record<string, unknown>;
 
 function put(tree: Tree, [key = '', ...rest]: string[], value: unknown) {
@@ -27,12 +37,25 @@ function typed(field: Field, values: Values): string {
   return field.input ? text : text.trim();
 }
 
-export const initialValues = (action: Action): Values =>
-  Object.fromEntries((action.fields ?? []).map((field) => [field.path, present(action, field) || field.initial || '']));
+export function initialValues(action: Action): Values {
+  const values: Values = {};
+  for (const field of action.fields ?? [])
+    values[field.path] = present(action, field) || field.initial || field.propose?.(values) || '';
+  return values;
+}
+
+/** The values after one was typed. Those that were only proposed follow it. */
+export function withValue({ fields = [] }: Action, old: Values, path: string, text: string): Values {
+  const values = { ...old, [path]: text };
+  for (const { path: other, propose } of fields)
+    if (propose && other !== path && old[other] === propose(old)) values[other] = propose(values);
+  return values;
+}
+
 export const changedFields = (action: Action, values: Values) =>
   (action.fields ?? []).filter((field) => typed(field, values) !== present(action, field));
 
-/** Throws an error that names the field if a value can't be read. */
+/** Throws a FieldError if a value can't be read. */
 export function buildRequest(action: Action, values: Values): object {
   const request = structuredClone(action.request) as Tree;
   for (const field of changedFields(action, values)) {
@@ -41,7 +64,7 @@ export function buildRequest(action: Action, values: Values): object {
       const value = text ? field.parse(text) : field.empty;
       if (!field.path.startsWith('_')) put(request, field.path.split('.'), value);
     } catch (error) {
-      throw new Error(`${field.label}: ${asError(error).message}`);
+      throw new FieldError(field, asError(error).message);
     }
   }
   return request;

@@ -1,10 +1,14 @@
 // Actions for client networks, their addresses, and the routing behind them.
+
 import { call } from '../api/call';
 import type { DhcpRange, Fabric, Lease, Network, NetworkSpec } from '../api/schema';
+import { addressPlan, firstFree, freeSubnet } from '../model/proposals';
+import { cluster, networks, nodes } from '../state/store';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { parseTime } from '../text/units';
-import { action, type Context } from './action';
+import { action, type Context, type Values } from './action';
+import { editing } from './conflict';
 import {
   ARGUMENT,
   advanced,
@@ -32,26 +36,38 @@ const range = kind({
 });
 
 const COMMON = [
-  text('spec.description', 'Name', '--description', required),
-  integer('spec.mtu', 'MTU', '--mtu', { ...advanced, cleared: 'auto' }),
+  text('spec.description', 'Name', '--description', {
+    ...required,
+    refusals: /^(network-description|description-taken)$/,
+  }),
+  integer('spec.mtu', 'MTU', '--mtu', { ...advanced, cleared: 'auto', refusals: /^mtu-range$/ }),
 ];
-const BRIDGED = [...COMMON, text('spec.bridged.device', 'Device on the hosts', '--device')];
+const BRIDGED = [
+  ...COMMON,
+  text('spec.bridged.device', 'Device on the hosts', '--device', { refusals: /^device-name$/ }),
+];
 
 const managedFields = (nat: Flag) => [
   ...COMMON,
-  text('spec.managed.domain', 'DNS domain', '--domain', required),
-  text('spec.managed.ipv4.subnet', 'IPv4 subnet', '--subnet', { hint: 'Such as 10.1.0.0/24.' }),
-  text('spec.managed.ipv4.gateway', 'IPv4 gateway', '--gateway'),
-  range('spec.managed.ipv4.dhcp', 'DHCP range', '--dhcp', { hint: 'Such as 10.1.0.100-10.1.0.199.' }),
+  text('spec.managed.domain', 'DNS domain', '--domain', { ...required, refusals: /^domain-/ }),
+  text('spec.managed.ipv4.subnet', 'IPv4 subnet', '--subnet', {
+    hint: 'Such as 10.1.0.0/24.',
+    refusals: /^(subnets?-|prefix-length$)/,
+  }),
+  text('spec.managed.ipv4.gateway', 'IPv4 gateway', '--gateway', { refusals: /^(gateway|\w+-needs-gateway)$/ }),
+  range('spec.managed.ipv4.dhcp', 'DHCP range', '--dhcp', {
+    hint: 'Such as 10.1.0.100-10.1.0.199.',
+    refusals: /^dhcp-range$/,
+  }),
   check('spec.managed.nat', 'Reach the outside through NAT', nat),
   ...[
-    text('spec.managed.ipv6.subnet', 'IPv6 subnet', '--subnet6'),
-    text('spec.managed.ipv6.gateway', 'IPv6 gateway', '--gateway6'),
-    range('spec.managed.ipv6.dhcp', 'DHCPv6 range', '--dhcp6'),
-    time('_lease', 'Lease time', '--lease-time'),
+    text('spec.managed.ipv6.subnet', 'IPv6 subnet', '--subnet6', { refusals: /^(subnets?-|prefix-length$)/ }),
+    text('spec.managed.ipv6.gateway', 'IPv6 gateway', '--gateway6', { refusals: /^gateway$/ }),
+    range('spec.managed.ipv6.dhcp', 'DHCPv6 range', '--dhcp6', { refusals: /^dhcp-range$/ }),
+    time('_lease', 'Lease time', '--lease-time', { refusals: /^lease-range$/ }),
     list('spec.managed.nameServers', 'Name servers', '--name-server'),
     list('spec.managed.ntpServers', 'Time servers', '--ntp-server'),
-    text('spec.managed.boot.server', 'Boot server', '--boot-server'),
+    text('spec.managed.boot.server', 'Boot server', '--boot-server', { refusals: /^boot-server$/ }),
     text('spec.managed.boot.file', 'Boot file for BIOS', '--boot-file'),
     text('spec.managed.boot.uefiFile', 'Boot file for UEFI', '--uefi-boot-file'),
   ].map((field) => ({ ...field, ...advanced })),
@@ -69,55 +85,120 @@ function completed<R extends { spec?: NetworkSpec }>(request: R, { values }: Con
   return request;
 }
 
+const takenAddresses = () => [
+  ...networks.all.map((network) => network.spec?.managed?.ipv4?.subnet),
+  ...nodes.all.map((node) => node.status?.address?.replace(/:\d+$/, '/24')),
+  cluster.value.settings?.floatingAddress,
+  cluster.value.settings?.migrationNetwork,
+  cluster.value.settings?.storageNetwork,
+];
+
+const PROPOSALS: Record<string, (values: Values) => string> = {
+  'spec.description': ({ vni }) => (networks.all.some((one) => one.spec?.description === 'lan') ? `net${vni}` : 'lan'),
+  'spec.managed.domain': (values) => `${values['spec.description']?.trim()}.internal`,
+  'spec.managed.ipv4.subnet': () => freeSubnet(takenAddresses()),
+  'spec.managed.ipv4.gateway': (values) => addressPlan(values['spec.managed.ipv4.subnet']).gateway,
+  'spec.managed.ipv4.dhcp': (values) => addressPlan(values['spec.managed.ipv4.subnet']).dhcp,
+  'spec.managed.nat': (values) => (values['spec.managed.ipv4.gateway'] ? 'true' : ''),
+};
+
+function networkWarning(values: Values) {
+  const has = (part: string) => Boolean(values[`spec.managed.${part}`]?.trim());
+  if (!has('ipv4.subnet')) return undefined;
+  if (!has('ipv4.gateway')) return 'Without a gateway, the network is not routed and has no DHCP.';
+  if (!has('ipv4.dhcp')) return 'Without a DHCP range, VMs need reserved or fixed addresses.';
+  return !has('nat') && 'Without NAT, VMs reach the outside only if your router has a route to this subnet.';
+}
+
+const NUMBER = { ...required, refusals: /^(vni-taken|vlan-range)$/ };
+
 export const createNetwork = {
   managed: action('Create network', 'CreateNetwork', {}, pvc`network add`, {
     fields: [
-      integer('vni', 'Number', ARGUMENT, { ...required, hint: 'The VXLAN identifier, such as 1001.' }),
-      ...managedFields('--nat'),
+      integer('vni', 'Number', ARGUMENT, {
+        ...NUMBER,
+        hint: 'The VXLAN identifier.',
+        propose: () =>
+          String(
+            firstFree(
+              1001,
+              networks.all.map((network) => network.vni),
+            ),
+          ),
+      }),
+      ...managedFields('--nat').map((field) => ({ ...field, propose: PROPOSALS[field.path] })),
     ],
-    run: (request, context) => call('CreateNetwork', completed(request, context)),
+    warning: networkWarning,
+    run: (request, context) => call('CreateNetwork', completed(request, context), context.signal),
   }),
   bridged: action('Add VLAN', 'CreateNetwork', { spec: { bridged: {} } }, pvc`network add --type bridged`, {
-    fields: [integer('vni', 'VLAN', ARGUMENT, required), ...BRIDGED],
+    fields: [integer('vni', 'VLAN', ARGUMENT, NUMBER), ...BRIDGED],
   }),
 };
 
+/** `to` proposes SSH to this guest. */
+export const forwardPort = (network: string, to?: { vm: string; address: string }) =>
+  action(
+    'Forward a port',
+    'AddForward',
+    { network },
+    (values) =>
+      pvc`network forward add ${network} --to ${[values['forward.to'] || 'ADDRESS', values['forward.toPort']].filter(Boolean).join(':')}`,
+    {
+      title: to && `Forward a port to ${to.vm}`,
+      fields: [
+        text('forward.name', 'Name', ARGUMENT, { ...required, initial: to && `${to.vm}-ssh` }),
+        enumeration('FORWARD_PROTOCOL', 'tcp udp')('forward.protocol', 'Protocol', '--protocol'),
+        text('forward.address', 'Outside address', '--address', {
+          hint: 'Default: the floating address.',
+          refusals: /^(forward|outside)-address/,
+        }),
+        integer('forward.port', 'Outside port', '--port', {
+          ...required,
+          initial:
+            to &&
+            String(
+              firstFree(
+                2222,
+                networks.all.flatMap(({ forwards = [] }) => forwards.map((one) => one.port)),
+              ),
+            ),
+          refusals: /^(forward-port|port-of-hosts)$/,
+        }),
+        text('forward.to', 'Guest address', NO_FLAG, {
+          ...required,
+          initial: to?.address,
+          refusals: /^translation-target$/,
+        }),
+        integer('forward.toPort', 'Guest port', NO_FLAG, { initial: to && '22' }),
+      ],
+    },
+  );
+
 export function networkActions(object: Network) {
   const network = nameOf(object);
-  const { spec, meta } = object;
   return {
-    edit: action(
-      'Edit network',
-      'UpdateNetwork',
-      { name: network, spec, expectedRevision: meta?.revision },
-      pvc`network modify ${network}`,
-      {
-        fields: spec?.managed ? managedFields(onOff('--nat')) : BRIDGED,
-        run: (request, context) => call('UpdateNetwork', completed(request, context, spec)),
-      },
+    edit: editing(
+      object,
+      () => call('GetNetwork', { name: network }),
+      ({ spec, meta }) =>
+        action(
+          'Edit network',
+          'UpdateNetwork',
+          { name: network, spec, expectedRevision: meta?.revision },
+          pvc`network modify ${network}`,
+          {
+            fields: spec?.managed ? managedFields(onOff('--nat')) : BRIDGED,
+            run: (request, context) => call('UpdateNetwork', completed(request, context, spec), context.signal),
+          },
+        ),
     ),
     remove: action('Remove', 'DeleteNetwork', { name: network }, pvc`network remove ${network}`, {
       confirm: 'The network is removed with its reservations and firewall rules.',
-      typed: spec?.description || network,
+      typed: object.spec?.description || network,
       next: () => '/networks',
     }),
-    forward: action(
-      'Forward a port',
-      'AddForward',
-      { network },
-      (values) =>
-        pvc`network forward add ${network} --to ${[values['forward.to'] || 'ADDRESS', values['forward.toPort']].filter(Boolean).join(':')}`,
-      {
-        fields: [
-          named('forward.name'),
-          enumeration('FORWARD_PROTOCOL', 'tcp udp')('forward.protocol', 'Protocol', '--protocol'),
-          text('forward.address', 'Outside address', '--address', { hint: 'Default: the floating address.' }),
-          integer('forward.port', 'Outside port', '--port', required),
-          text('forward.to', 'Guest address', NO_FLAG, required),
-          integer('forward.toPort', 'Guest port', NO_FLAG),
-        ],
-      },
-    ),
+    forward: forwardPort(network),
     address: action('Add external IP', 'AddOutsideAddress', { network }, pvc`network address add ${network}`, {
       fields: [
         named('outsideAddress.address', 'Outside address'),
@@ -163,24 +244,28 @@ export const removeFromNetwork = (network: string) => ({
     }),
 });
 
-export const editFabric = (fabric: Fabric = {}) =>
-  action('Edit settings', 'UpdateFabric', {}, pvc`network fabric set`, {
-    current: {
-      asn: fabric.asn,
-      zoneSecondaries: { addresses: fabric.zoneSecondaries },
-      forwarders: { addresses: fabric.forwarders },
-      hostResolvers: !fabric.noHostResolvers,
-    },
-    fields: [
-      integer('asn', 'AS number', '--asn'),
-      list('zoneSecondaries.addresses', 'Secondary name servers', '--zone-secondary'),
-      list('forwarders.addresses', 'DNS forwarders', '--forwarder'),
-      check('hostResolvers', "Without forwarders, use the hosts' resolvers", (on) => [
-        '--forwarder',
-        on ? 'host' : 'none',
-      ]),
-    ],
-  });
+const presentFabric = async () => (await call('GetFabric', {})).fabric ?? {};
+
+export const editFabric = (present: Fabric = {}) =>
+  editing(present, presentFabric, (fabric) =>
+    action('Edit settings', 'UpdateFabric', {}, pvc`network fabric set`, {
+      current: {
+        asn: fabric.asn,
+        zoneSecondaries: { addresses: fabric.zoneSecondaries },
+        forwarders: { addresses: fabric.forwarders },
+        hostResolvers: !fabric.noHostResolvers,
+      },
+      fields: [
+        integer('asn', 'AS number', '--asn'),
+        list('zoneSecondaries.addresses', 'Secondary name servers', '--zone-secondary'),
+        list('forwarders.addresses', 'DNS forwarders', '--forwarder'),
+        check('hostResolvers', "Without forwarders, use the hosts' resolvers", (on) => [
+          '--forwarder',
+          on ? 'host' : 'none',
+        ]),
+      ],
+    }),
+  );
 
 export const addPeer = action('Add router', 'AddPeer', { peer: { bfd: true } }, pvc`network peer add`, {
   fields: [

@@ -1,10 +1,12 @@
 // Actions for nodes, and for new hosts that become nodes.
+
 import { call } from '../api/call';
 import type { Node } from '../api/schema';
 import { nameOf, word } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
 import { nodeChoices } from './choices';
+import { editing } from './conflict';
 import { check, enumeration, NO_FLAG, onOff, required, secret, text, time } from './field';
 
 async function flushPlan(name: string): Promise<string[]> {
@@ -51,17 +53,22 @@ export function nodeActions(node: Node) {
       pvc`node fence ${name} --confirm-off`,
       { confirm: `${risk(name)} Its VMs then start on other nodes.`, typed: name },
     ),
-    edit: action('Edit settings', 'UpdateNode', { name }, pvc`node update ${name}`, {
-      current: node.spec,
-      fields: [
-        enumeration('ON_RETURN', 'automatic home manual')('onReturn', 'After a fence', '--on-return', {
-          hint: 'automatic: it takes VMs again. home: its VMs also return. manual: you make it ready.',
+    edit: editing(
+      node,
+      () => call('GetNode', { name }),
+      ({ spec }) =>
+        action('Edit settings', 'UpdateNode', { name }, pvc`node update ${name}`, {
+          current: spec,
+          fields: [
+            enumeration('ON_RETURN', 'automatic home manual')('onReturn', 'After a fence', '--on-return', {
+              hint: 'automatic: it takes VMs again. home: its VMs also return. manual: you make it ready.',
+            }),
+            enumeration('ISOLATION', 'keep stop')('isolation', 'VMs when it is cut off', '--isolation'),
+            enumeration('ON_SHUTDOWN', 'move stop keep')('onShutdown', 'VMs when it shuts down', '--on-shutdown'),
+            check('schedulable', 'Accept new VMs', onOff('--schedulable')),
+          ],
         }),
-        enumeration('ISOLATION', 'keep stop')('isolation', 'VMs when it is cut off', '--isolation'),
-        enumeration('ON_SHUTDOWN', 'move stop keep')('onShutdown', 'VMs when it shuts down', '--on-shutdown'),
-        check('schedulable', 'Accept new VMs', onOff('--schedulable')),
-      ],
-    }),
+    ),
     setBmc: action('Set BMC', 'SetNodeBmc', { name }, pvc`node bmc set ${name}`, {
       fields: [
         text('address', 'Address', '--address', { ...required, initial: node.spec?.bmc?.address }),

@@ -1,7 +1,7 @@
 // Whether the caller may carry out an action: by its method, and by the objects that only admins may touch.
 import { routes } from '../api/schema';
 import { forbidden, hasRole } from '../state/session';
-import { networks, tasks, vms, volumes } from '../state/store';
+import { leaderMissing, networks, tasks, vms, volumes } from '../state/store';
 import type { Action } from './action';
 
 /** `subject` is such as "vm/web1". */
@@ -24,7 +24,14 @@ function subjectsOf({ subject, method, request, names }: Action): string[] {
 }
 
 /** Why it is not allowed. Of a selection, the cluster refuses the admin-only VMs and changes the others. */
-export function denied(action: Action): string | undefined {
+function denied(action: Action): string | undefined {
   const reasons = subjectsOf(action).map(reserved);
   return (reasons.every(Boolean) && reasons[0]) || forbidden(action.method);
 }
+
+/** Why it can't be carried out now. */
+export const obstacleOf = (action: Action) =>
+  denied(action) ||
+  (leaderMissing.value && !action.leaderless && 'The cluster has no leader.') ||
+  action.obstacle ||
+  undefined;

@@ -1,9 +1,11 @@
 // Actions for backup repositories, and the restore of a lost cluster from one.
+
 import { call, finish } from '../api/call';
 import type { CreateRepositoryRequest, Repository } from '../api/schema';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Context } from './action';
+import { editing } from './conflict';
 import {
   ARGUMENT,
   advanced,
@@ -46,7 +48,7 @@ const EXISTING = [
 
 /** Waits until it is open, so that a wrong path or key can be corrected in the form. */
 async function open(request: CreateRepositoryRequest, { progress, signal }: Context) {
-  const task = await call('CreateRepository', request);
+  const task = await call('CreateRepository', request, signal);
   progress('Opening the repository…');
   await finish(task).finally(() => signal?.aborted && track(task));
   return {};
@@ -122,21 +124,26 @@ export function repositoryActions(repository: Repository) {
       title: `Confirm the key of ${name}`,
       fields: [secret('key', 'Key', NO_FLAG, { hint: 'From the copy that you have saved.' })],
     }),
-    edit: action('Edit repository', 'UpdateRepository', { name }, command('modify'), {
-      title: `Edit ${name}`,
-      confirm: 'A new location must have the same repository. No files are moved.',
-      current: spec,
-      fields: [
-        ...(isS3
-          ? [
-              text('location', 'URL', '--s3', bucket),
-              ...credentials({ ...optional, hint: 'Empty: unchanged.' }),
-              ...server(''),
-            ]
-          : [text('location', 'Directory', '--directory', directory)]),
-        check('readOnly', 'Only restore from it', trueFalse('--read-only')),
-      ],
-    }),
+    edit: editing(
+      repository,
+      () => call('GetRepository', { name }),
+      ({ spec }) =>
+        action('Edit repository', 'UpdateRepository', { name }, command('modify'), {
+          title: `Edit ${name}`,
+          confirm: 'A new location must have the same repository. No files are moved.',
+          current: spec,
+          fields: [
+            ...(isS3
+              ? [
+                  text('location', 'URL', '--s3', bucket),
+                  ...credentials({ ...optional, hint: 'Empty: unchanged.' }),
+                  ...server(''),
+                ]
+              : [text('location', 'Directory', '--directory', directory)]),
+            check('readOnly', 'Only restore from it', trueFalse('--read-only')),
+          ],
+        }),
+    ),
     verify: action('Verify', 'VerifyRepository', { name }, command('verify'), {
       confirm: `All files of ${name} are read, to find damaged backups.`,
     }),

@@ -33,11 +33,11 @@ function planned(base: Action, name: string, plan: FitPlan): Action {
     async run(_, { progress, signal }) {
       for (const { vm, to } of [...left]) {
         progress(`${vm} migrates to ${to}…`);
-        await finish(await call('MigrateVm', { name: vm, node: to, method: 'MIGRATION_METHOD_LIVE' }));
+        await finish(await call('MigrateVm', { name: vm, node: to, method: 'MIGRATION_METHOD_LIVE' }, signal));
         left.shift();
         signal?.throwIfAborted();
       }
-      return call('StartVm', { name }).catch(async (error) => {
+      return call('StartVm', { name }, signal).catch(async (error) => {
         // The cluster starts a waiting VM by itself, and may have been faster.
         const { desired, status } = await call('GetVm', { name });
         if (desired !== 'POWER_ON' || status?.waits || status?.phase === 'VM_PHASE_FAILED') throw error;

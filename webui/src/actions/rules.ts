@@ -1,8 +1,10 @@
 // Actions for firewall rules and affinity rules.
+import { call } from '../api/call';
 import type { AclRule, Network, PortRange, Rule } from '../api/schema';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
+import { editing } from './conflict';
 import { ARGUMENT, advanced, enumeration, integer, items, json, list, NO_FLAG, named, required, text } from './field';
 
 export const showPorts = (ports: PortRange[] = []) =>
@@ -33,35 +35,57 @@ const FIREWALL = [
     parse: (typed) => items(typed).map(parsePort),
     show: showPorts,
     hint: 'Such as 22,8000-8080.',
+    refusals: /^acl-ports$/,
   }),
-  integer('rule.order', 'Order', '--order', { zeroIsUnset: false, hint: 'Lower numbers are checked first.' }),
-  text('rule.description', 'Description', '--description', { cleared: '' }),
-  text('rule.raw', 'nftables statement instead', '--raw', advanced),
+  integer('rule.order', 'Order', '--order', {
+    zeroIsUnset: false,
+    refusals: /^acl-order$/,
+    hint: 'Lower numbers are checked first.',
+  }),
+  text('rule.description', 'Description', '--description', { cleared: '', refusals: /^acl-description$/ }),
+  text('rule.raw', 'nftables statement instead', '--raw', { ...advanced, refusals: /^acl-raw$/ }),
 ];
 
-export function firewallActions({ meta, acl = [] }: Network) {
-  const network = meta?.name;
+export function firewallActions(object: Network) {
+  const network = nameOf(object);
   return {
     add: action('Add rule', 'AddAclRule', { network }, pvc`network acl add ${network}`, {
-      fields: [named('rule.name'), ...FIREWALL],
+      fields: [{ ...named('rule.name'), refusals: /^acl-rule-once$/ }, ...FIREWALL],
     }),
-    replace: action(
-      'Edit all as JSON',
-      'ReplaceAcl',
-      { network, rules: acl, expectedRevision: meta?.revision },
-      pvc`network acl load ${network} rules.json`,
-      { fields: [json('rules', 'Rules', NO_FLAG)] },
+    replace: editing(
+      object,
+      () => call('GetNetwork', { name: network }),
+      ({ meta, acl = [] }) =>
+        action(
+          'Edit all as JSON',
+          'ReplaceAcl',
+          { network, rules: acl, expectedRevision: meta?.revision },
+          pvc`network acl load ${network} rules.json`,
+          { fields: [json('rules', 'Rules', NO_FLAG)] },
+        ),
     ),
   };
 }
 
+async function presentRule(network?: string, name?: string) {
+  const { meta, acl } = await call('GetNetwork', { name: network });
+  const rule = acl?.find((one) => one.name === name);
+  if (!rule) throw new Error(`Somebody has removed the rule ${name} meanwhile.`);
+  return { meta, rule };
+}
+
 export const firewallRuleActions = ({ meta }: Network, rule: AclRule) => ({
-  edit: action(
-    'Edit rule',
-    'UpdateAclRule',
-    { network: meta?.name, rule, expectedRevision: meta?.revision },
-    pvc`network acl modify ${meta?.name} ${rule.name}`,
-    { fields: FIREWALL },
+  edit: editing(
+    { meta, rule },
+    () => presentRule(meta?.name, rule.name),
+    ({ meta, rule }) =>
+      action(
+        'Edit rule',
+        'UpdateAclRule',
+        { network: meta?.name, rule, expectedRevision: meta?.revision },
+        pvc`network acl modify ${meta?.name} ${rule.name}`,
+        { fields: FIREWALL },
+      ),
   ),
   remove: action(
     'Remove',
@@ -101,12 +125,17 @@ export const createAffinity = action(
 export function affinityActions(rule: Rule) {
   const name = nameOf(rule);
   return {
-    edit: action(
-      'Edit rule',
-      'UpdateRule',
-      { name, spec: rule.spec, expectedRevision: rule.meta?.revision },
-      pvc`affinity modify ${name}`,
-      { fields: [...MEMBERS, strength('spec.strength', 'Strength', asOption, strengthHint)] },
+    edit: editing(
+      rule,
+      () => call('GetRule', { name }),
+      ({ spec, meta }) =>
+        action(
+          'Edit rule',
+          'UpdateRule',
+          { name, spec, expectedRevision: meta?.revision },
+          pvc`affinity modify ${name}`,
+          { fields: [...MEMBERS, strength('spec.strength', 'Strength', asOption, strengthHint)] },
+        ),
     ),
     remove: action('Remove', 'DeleteRule', { name }, pvc`affinity remove ${name}`, {
       confirm: `The rule ${name} is removed. No VM moves.`,

@@ -1,7 +1,9 @@
 // Actions for storage pools and Ceph.
+import { call } from '../api/call';
 import type { StoragePool } from '../api/schema';
 import { pvc } from '../text/shell';
 import { action } from './action';
+import { editing } from './conflict';
 import { ARGUMENT, enumeration, integer, list, NO_FLAG, named, oneOf, required, secret, size, text } from './field';
 
 const CEPH_POOL = [
@@ -48,11 +50,19 @@ export const storageActions = {
   clearFlag: action('Clear OSD flag', 'SetOsdFlag', {}, pvc`storage osd unset`, { fields: [flag] }),
 };
 
-export const poolActions = ({ name, kind, copies, leastCopies, quotaBytes }: StoragePool) => ({
-  edit: action('Edit pool', 'UpdateStoragePool', { name }, pvc`storage pool modify ${name}`, {
-    current: { copies, leastCopies, quotaBytes },
-    fields: kind === 'ceph' ? CEPH_POOL : [list('nodes', 'Nodes that have the pool', nodesOption, required)],
-  }),
+const presentPool = async (name?: string) =>
+  (await call('GetStorage', {})).pools?.find((one) => one.name === name) ?? {};
+
+export const poolActions = ({ name, kind, ...pool }: StoragePool) => ({
+  edit: editing<StoragePool>(
+    pool,
+    () => presentPool(name),
+    ({ copies, leastCopies, quotaBytes }) =>
+      action('Edit pool', 'UpdateStoragePool', { name }, pvc`storage pool modify ${name}`, {
+        current: { copies, leastCopies, quotaBytes },
+        fields: kind === 'ceph' ? CEPH_POOL : [list('nodes', 'Nodes that have the pool', nodesOption, required)],
+      }),
+  ),
   remove: action('Remove', 'DeleteStoragePool', { name }, pvc`storage pool remove ${name}`, {
     confirm: `The pool ${name} is removed. It must be empty.`,
     typed: name,

@@ -54,7 +54,7 @@ async function save(vm: string, context: Context): Promise<Task> {
   const folder = await chooseFolder(vm);
   let complete = false;
   try {
-    const started = await call('ExportVm', { name: vm });
+    const started = await call('ExportVm', { name: vm }, context.signal);
     const task = nameOf(started);
     return await transfer(started, async () => {
       await finish(started, 'download');
@@ -85,12 +85,13 @@ export const exportVm = (vm: Vm) =>
     subject: `vm/${nameOf(vm)}`,
     title: `Export ${nameOf(vm)}`,
     confirm: `This saves the settings, UEFI variables, TPM state, and one file for each disk. The VM may run. ${savingNote()}`,
+    background: () => `Export of ${nameOf(vm)}`,
     run: (_, context) => save(nameOf(vm), context),
   });
 
 async function load(options: ImportVmRequest, context: Context): Promise<Task> {
   const { request, files } = await openSavedVm(context.files ?? []);
-  const task = await call('ImportVm', { ...options, ...request, nics: chosenNics(context.values) });
+  const task = await call('ImportVm', { ...options, ...request, nics: chosenNics(context.values) }, context.signal);
   return transfer(task, async () => {
     for (const { name = '', volume, volumeUid, crc32, arrived } of task.files ?? []) {
       const content = files.get(name);
@@ -101,6 +102,7 @@ async function load(options: ImportVmRequest, context: Context): Promise<Task> {
         await patiently(() => call('UploadFirmwareFile', { task: nameOf(task), file: name, data }), context.signal);
       }
     }
+    context.progress('Checking…');
   });
 }
 
@@ -110,7 +112,8 @@ export const importVm = action(
   {},
   ({ _files = '' }) => pvc`vm import ${/\.ova$/i.test(_files) ? _files : 'FOLDER'}`,
   {
-    confirm: 'Closing this dialog cancels the import.',
+    confirm: 'The upload goes on in the background. Keep this tab open.',
+    background: ({ name, _files }) => `Import of ${name?.trim() || _files}`,
     fields: [
       file('_files', 'Files', NO_FLAG, { input: 'files', hint: 'An OVA file, or all files of an export.' }),
       text('name', 'Another name', '--name', { hint: 'It also gets new MAC addresses then.' }),

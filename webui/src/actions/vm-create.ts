@@ -1,12 +1,13 @@
 // Actions that create VMs and profiles.
 
-import { call } from '../api/call';
+import { call, caller } from '../api/call';
 import type { Profile, Vm, VmSpec } from '../api/schema';
 import { hasRole } from '../state/session';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Path, type Values } from './action';
 import { nodeChoices } from './choices';
+import { editing } from './conflict';
 import {
   advanced,
   area,
@@ -26,7 +27,15 @@ import {
   text,
 } from './field';
 import { track } from './perform';
-import { chosenProfiles, deviceFields, diskOptions, profileFields, withDevices } from './vm-lists';
+import {
+  chosenProfiles,
+  deviceFields,
+  diskOptions,
+  inherited,
+  PROPOSALS,
+  profileFields,
+  withDevices,
+} from './vm-lists';
 import { migrationMethod } from './vm-power';
 
 export const firmware = enumeration('FIRMWARE', 'bios uefi secure-boot');
@@ -71,6 +80,35 @@ const SPEC_FIELDS: Field<Path<VmSpec>>[] = [
 
 export const openVm = (values: Values) => `/vms/${values.name?.trim()}`;
 
+/** The public keys of the user's last VM are proposed for the next. */
+const keysItem = () => `ssh-keys ${caller.value?.identity}`;
+const KEYS = 'spec.cloudInit.sshKeys';
+
+const proposal = (path: string) =>
+  path === KEYS
+    ? (values: Values) => (values._image && globalThis.localStorage?.getItem(keysItem())) || ''
+    : PROPOSALS[path];
+
+function vmWarning(values: Values) {
+  const specs = inherited(values);
+  const hasLogin = [KEYS, 'spec.cloudInit.userData'].some((path) => values[path]?.trim());
+  const boots = ['_image', '_cd', 'spec.boot.kernel', 'spec.bootOrder'].some((path) => values[path]);
+  return [
+    !boots &&
+      !specs.some((spec) => spec.disks?.length || spec.boot?.kernel) &&
+      'Without an image or a CD, the VM has nothing to boot.',
+    !values._network1 &&
+      !specs.some((spec) => spec.nics?.length) &&
+      'Without a network, only its console reaches the VM.',
+    values._image &&
+      !hasLogin &&
+      !specs.some((spec) => spec.cloudInit) &&
+      'Cloud images have no password. To log in, give a public SSH key.',
+  ]
+    .filter(Boolean)
+    .join(' ');
+}
+
 export function createVm(from: { image?: string; cd?: string; profile?: string } = {}) {
   // If only the start has failed, a second try must not create the VM again.
   let created: { request: string; vm: Vm } | undefined;
@@ -83,24 +121,29 @@ export function createVm(from: { image?: string; cd?: string; profile?: string }
       fields: [
         text('name', 'Name', NO_FLAG, required),
         ...profileFields(from.profile),
-        ...deviceFields(from.image, from.cd),
-        ...specAt('spec', SPEC_FIELDS),
+        ...[...deviceFields(from.image, from.cd), ...specAt('spec', SPEC_FIELDS)].map((field) => ({
+          ...field,
+          propose: proposal(field.path),
+        })),
+        text('spec.meta.description', 'Description', (typed) => ['--meta', `description=${typed}`], { group: 'guest' }),
         pairs('variables', 'Variables of the profile', '--var', advanced),
         ...(hasRole('admin')
           ? [check('spec.adminOnly', "Only admins may use it. This can't be changed later", '--admin-only', advanced)]
           : []),
         check('_start', 'Start the VM', '--start', { initial: 'true', group: 'guest' }),
       ],
-      async run(request, { values }) {
+      warning: vmWarning,
+      async run(request, { values, signal }) {
         const spec = withDevices(request.spec, request.name ?? '', values);
         const whole = { ...request, profiles: chosenProfiles(values), spec, applyDefaults: true };
         if (created?.request !== JSON.stringify(whole)) {
-          created = { request: JSON.stringify(whole), vm: await call('CreateVm', whole) };
+          created = { request: JSON.stringify(whole), vm: await call('CreateVm', whole, signal) };
         }
+        if (values[KEYS]?.trim()) globalThis.localStorage?.setItem(keysItem(), values[KEYS]);
         if (values._start) {
           track(
-            await call('StartVm', { name: request.name }).catch((error: Error) => {
-              error.message = `The VM was created, but not started: ${error.message}`;
+            await call('StartVm', { name: request.name }, signal).catch((error: Error) => {
+              if (!signal?.aborted) error.message = `The VM was created, but not started: ${error.message}`;
               throw error;
             }),
           );
@@ -142,31 +185,36 @@ export const createProfile = action(
       pairs('spec.variables', 'Variables with defaults', '--var', advanced),
       list('spec.required', 'Required variables', '--var', advanced),
     ],
-    run: ({ name, spec }, { values }) =>
-      call('CreateProfile', { name, spec: { ...spec, vm: withDevices(spec?.vm, NAME_VARIABLE, values) } }),
+    run: ({ name, spec }, { values, signal }) =>
+      call('CreateProfile', { name, spec: { ...spec, vm: withDevices(spec?.vm, NAME_VARIABLE, values) } }, signal),
   },
 );
 
 export function profileActions(profile: Profile) {
   const name = nameOf(profile);
-  const request = { name, spec: profile.spec, expectedRevision: profile.meta?.revision };
+  const fetch = () => call('GetProfile', { name });
+  const request = ({ spec, meta }: Profile) => ({ name, spec, expectedRevision: meta?.revision });
   const modify = pvc`profile modify ${name}`;
   return {
     use: createVm({ profile: name }),
-    edit: action('Edit', 'UpdateProfile', request, modify, {
-      title: `Edit profile ${name}`,
-      fields: [
-        text('spec.description', 'Description', '--description', { cleared: '' }),
-        ...specAt(
-          'spec.vm',
-          SPEC_FIELDS.filter((field) => ['vcpus', 'memoryMib'].includes(field.path)),
-        ),
-        pairs('spec.variables', 'Variables with defaults', '--var'),
-      ],
-    }),
-    json: action('Edit as JSON', 'UpdateProfile', request, `${modify} --file profile.json`, {
-      fields: [json('spec', 'Spec', NO_FLAG)],
-    }),
+    edit: editing(profile, fetch, (now) =>
+      action('Edit', 'UpdateProfile', request(now), modify, {
+        title: `Edit profile ${name}`,
+        fields: [
+          text('spec.description', 'Description', '--description', { cleared: '' }),
+          ...specAt(
+            'spec.vm',
+            SPEC_FIELDS.filter((field) => ['vcpus', 'memoryMib'].includes(field.path)),
+          ),
+          pairs('spec.variables', 'Variables with defaults', '--var'),
+        ],
+      }),
+    ),
+    json: editing(profile, fetch, (now) =>
+      action('Edit as JSON', 'UpdateProfile', request(now), `${modify} --file profile.json`, {
+        fields: [json('spec', 'Spec', NO_FLAG)],
+      }),
+    ),
     remove: action('Remove', 'DeleteProfile', { name }, pvc`profile remove ${name}`, {
       confirm: `Profile ${name} is removed. VMs that were created with it stay as they are.`,
     }),

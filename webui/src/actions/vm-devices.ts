@@ -1,10 +1,12 @@
 // Actions for a VM's disks and NICs.
+
 import { call } from '../api/call';
 import type { Disk, Nic } from '../api/schema';
 import { pvc } from '../text/shell';
 import { parseSize } from '../text/units';
 import { action, type Values } from './action';
 import { imageChoices, networkChoices, poolChoices } from './choices';
+import { editing } from './conflict';
 import {
   ARGUMENT,
   advanced,
@@ -55,20 +57,23 @@ function rates<const P extends string>(nic: P) {
 export const deviceActions = (name: string) => ({
   addDisk: action('Add disk', 'UpdateVm', { name }, (values) => pvc`vm disk add ${name} ${diskText(values)}`, {
     fields: [
-      text('_volume', 'Volume', NO_FLAG, required),
-      size('_size', 'Size', NO_FLAG, { hint: 'Such as 20G. Leave it empty for an existing volume.' }),
+      text('_volume', 'Volume', NO_FLAG, { ...required, refusals: /isks\.\d+\.volume$/ }),
+      size('_size', 'Size', NO_FLAG, {
+        hint: 'Such as 20G. Leave it empty for an existing volume.',
+        refusals: /isks\.\d+\.createBytes$/,
+      }),
       text('_pool', 'Storage pool', NO_FLAG, { choices: poolChoices }),
       bus,
       check('_readOnly', 'Read-only', NO_FLAG),
       integer('_iops', 'Operations per second, at most', NO_FLAG, advanced),
       size('_rate', 'Bytes per second, at most', NO_FLAG, { ...advanced, hint: 'Such as 100M.' }),
     ],
-    run: (_, { values }) => call('UpdateVm', { name, addDisks: [diskOf(values)] }),
+    run: (_, { values, signal }) => call('UpdateVm', { name, addDisks: [diskOf(values)] }, signal),
   }),
   insertCd: action('Insert CD', 'UpdateVm', { name }, pvc`vm cd insert ${name}`, {
     fields: [text('_image', 'Image', ARGUMENT, { ...required, choices: imageChoices(true) })],
-    run: (_, { values }) =>
-      call('UpdateVm', { name, addDisks: [{ volume: values._image, cdrom: true, readOnly: true }] }),
+    run: (_, { values, signal }) =>
+      call('UpdateVm', { name, addDisks: [{ volume: values._image, cdrom: true, readOnly: true }] }, signal),
   }),
   addNic: action('Add NIC', 'UpdateVm', { name }, pvc`vm network add ${name}`, {
     fields: [
@@ -93,29 +98,40 @@ export const detachDisk = (name: string, { volume = '', cdrom }: Disk) =>
     { confirm: `${name} can no longer use ${volume}. The data stays.` },
   );
 
+async function presentNic(name: string, mac?: string) {
+  const nic = (await call('GetVm', { name })).spec?.nics?.find((one) => one.mac === mac);
+  if (!nic) throw new Error(`Somebody has removed the NIC ${mac} meanwhile.`);
+  return nic;
+}
+
 export const nicActions = (name: string, nic: Nic) => ({
-  edit: action(
-    'Edit NIC',
-    'UpdateVm',
-    { name, changeNics: [{ mac: nic.mac, addresses: nic.addresses, setAddresses: true }] },
-    pvc`vm network modify ${name} ${nic.mac}`,
-    {
-      current: { changeNics: [nic] },
-      fields: [
-        text('changeNics.0.network', 'Network', '--network', { choices: networkChoices }),
-        text('changeNics.0.bridge', 'Or a bridge of the hosts', '--bridge'),
-        check('changeNics.0.linkDown', 'Link is down', (down) => ['--link', down ? 'down' : 'up']),
-        check('changeNics.0.trusted', 'Allow any source address', (any) => ['--spoof-check', any ? 'off' : 'on']),
-        ...rates('changeNics.0'),
-        text('changeNics.0.model', 'Model', '--model', models),
-        list(
-          'changeNics.0.addresses',
-          'Additional IP addresses',
-          (typed) => (typed ? items(typed).flatMap((one) => ['--address', one]) : ['--no-addresses']),
-          advanced,
-        ),
-      ],
-    },
+  edit: editing(
+    nic,
+    () => presentNic(name, nic.mac),
+    (nic) =>
+      action(
+        'Edit NIC',
+        'UpdateVm',
+        { name, changeNics: [{ mac: nic.mac, addresses: nic.addresses, setAddresses: true }] },
+        pvc`vm network modify ${name} ${nic.mac}`,
+        {
+          current: { changeNics: [nic] },
+          fields: [
+            text('changeNics.0.network', 'Network', '--network', { choices: networkChoices }),
+            text('changeNics.0.bridge', 'Or a bridge of the hosts', '--bridge'),
+            check('changeNics.0.linkDown', 'Link is down', (down) => ['--link', down ? 'down' : 'up']),
+            check('changeNics.0.trusted', 'Allow any source address', (any) => ['--spoof-check', any ? 'off' : 'on']),
+            ...rates('changeNics.0'),
+            text('changeNics.0.model', 'Model', '--model', models),
+            list(
+              'changeNics.0.addresses',
+              'Additional IP addresses',
+              (typed) => (typed ? items(typed).flatMap((one) => ['--address', one]) : ['--no-addresses']),
+              advanced,
+            ),
+          ],
+        },
+      ),
   ),
   remove: action(
     'Remove NIC',

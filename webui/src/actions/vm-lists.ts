@@ -1,5 +1,8 @@
 // The profiles, disks and NICs in the form for a new VM. Filling one field shows the field for the next.
+
 import type { Disk, VmSpec } from '../api/schema';
+import { networks, profiles } from '../state/store';
+import { nameOf } from '../text/format';
 import { parseSize } from '../text/units';
 import type { Values } from './action';
 import { imageChoices, networkChoices, poolChoices, profileChoices } from './choices';
@@ -12,6 +15,26 @@ const filled = (values: Values, path: string) => PLACES.flatMap((place) => value
 
 export const chosenProfiles = (values: Values) => filled(values, '_profile');
 export const chosenNics = (values: Values) => filled(values, '_network').map((network) => ({ network }));
+
+/** What the chosen profiles bring. */
+export const inherited = (values: Values): VmSpec[] =>
+  chosenProfiles(values).map((name) => profiles.get(name)?.spec?.vm ?? {});
+
+const only = (names: string[]) => (names.length === 1 ? names.join() : '');
+
+/** For a new VM: the network and the image if there is only one, and a disk for an installation from a CD. */
+export const PROPOSALS: Record<string, (values: Values) => string> = {
+  _network1: (values) =>
+    inherited(values).some((spec) => spec.nics?.length)
+      ? ''
+      : only(networks.all.filter((network) => !network.spec?.managed?.management).map(nameOf)),
+  _image: (values) =>
+    values._cd || inherited(values).some((spec) => spec.disks?.length || spec.boot?.kernel)
+      ? ''
+      : only(imageChoices(false)().flatMap(({ value, obstacle }) => (obstacle ? [] : value))),
+  _size1: (values) =>
+    values._cd && !values._image && !inherited(values).some((spec) => spec.disks?.length) ? '20G' : '',
+};
 
 export const profileFields = (initial?: string) =>
   PLACES.map((place) =>
@@ -28,6 +51,7 @@ export const nicFields = (hint?: string) =>
       choices: networkChoices,
       after: previous('_network', place),
       group: 'nics',
+      refusals: new RegExp(`^nics\\.${place - 1}\\.`),
       hint: place > 1 ? undefined : hint,
     }),
   );
@@ -38,6 +62,7 @@ function diskFields(place: number) {
   return [
     size(`_size${place}`, `${disk} size`, NO_FLAG, {
       ...options,
+      refusals: new RegExp(`^disks\\.${place - 1}\\.createBytes`),
       hint: place > 1 ? undefined : 'Such as 20G. Without an image, the disk is blank.',
     }),
     text(`_pool${place}`, `${disk} pool`, NO_FLAG, { ...options, choices: poolChoices }),
@@ -45,8 +70,8 @@ function diskFields(place: number) {
 }
 
 export const deviceFields = (image?: string, cd?: string) => [
-  text('_image', 'Image', '--image', { choices: imageChoices(false), initial: image, group: 'disks' }),
   text('_cd', 'CD', '--cdrom', { choices: imageChoices(true), initial: cd, group: 'disks' }),
+  text('_image', 'Image', '--image', { choices: imageChoices(false), initial: image, group: 'disks' }),
   ...PLACES.flatMap(diskFields),
   ...nicFields('Disks and networks chosen here replace those of the profiles.'),
 ];

@@ -1,10 +1,13 @@
 // Actions that change a VM's settings, or something inside its guest.
+
 import { call } from '../api/call';
 import type { Vm } from '../api/schema';
+import { descriptionOf } from '../model/states';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
 import { nodeChoices } from './choices';
+import { editing } from './conflict';
 import {
   advanced,
   area,
@@ -66,17 +69,49 @@ export function vmSettingActions(vm: Vm) {
   const modify = pvc`vm modify ${name}`;
   const agent = 'This needs qemu-guest-agent in the VM.';
   const generation = (vm.spec?.cloudInit?.generation ?? 0) + 1;
+  const fetch = () => call('GetVm', { name });
   return {
-    edit: action('Edit settings', 'UpdateVm', { name }, modify, {
-      current: { changedSpec: { recover: true, ...vm.spec } },
-      fields: SETTINGS,
-      run: async (request, { changed }) =>
-        changed.length
-          ? call('UpdateVm', { ...request, updateMask: changed.join().replaceAll('changedSpec.', '') })
-          : vm,
-    }),
+    edit: editing(vm, fetch, (now) =>
+      action('Edit settings', 'UpdateVm', { name, expectedRevision: now.meta?.revision }, modify, {
+        current: { changedSpec: { recover: true, ...now.spec } },
+        fields: SETTINGS,
+        run: async (request, { changed, signal }) =>
+          changed.length
+            ? call('UpdateVm', { ...request, updateMask: changed.join().replaceAll('changedSpec.', '') }, signal)
+            : now,
+      }),
+    ),
+    describe: editing(vm, fetch, (now) =>
+      action('Edit description', 'UpdateVm', { name, expectedRevision: now.meta?.revision }, modify, {
+        current: { setMeta: { description: descriptionOf(now) } },
+        fields: [
+          area(
+            'setMeta.description',
+            'Description',
+            (typed) => (typed ? ['--set', `description=${typed}`] : ['--unset', 'description']),
+            {
+              hint: 'Any text, up to 1,024 characters. The filter and the search find it.',
+              refusals: /^meta\.description$/,
+            },
+          ),
+        ],
+        async run({ setMeta, ...request }, { signal }) {
+          if (!setMeta) return now;
+          return call(
+            'UpdateVm',
+            { ...request, ...(setMeta.description ? { setMeta } : { removeMeta: ['description'] }) },
+            signal,
+          );
+        },
+      }),
+    ),
     notes: action('Change notes', 'UpdateVm', { name }, modify, {
-      fields: [pairs('setMeta', 'Set notes', '--set'), list('removeMeta', 'Remove notes', '--unset')],
+      fields: [
+        pairs('setMeta', 'Set notes', '--set', {
+          hint: 'One NAME=VALUE per line. For free text, edit the description.',
+        }),
+        list('removeMeta', 'Remove notes', '--unset'),
+      ],
     }),
     rename: action('Rename', 'RenameVm', { name }, pvc`vm rename ${name}`, {
       fields: [named('newName', 'New name')],
@@ -84,12 +119,10 @@ export function vmSettingActions(vm: Vm) {
     }),
     clone: cloneVm(vm),
     save: exportVm(vm),
-    json: action(
-      'Edit as JSON',
-      'UpdateVm',
-      { name, spec: vm.spec, expectedRevision: vm.meta?.revision },
-      pvc`vm edit ${name}`,
-      { fields: [json('spec', 'Spec', NO_FLAG)] },
+    json: editing(vm, fetch, ({ spec, meta }) =>
+      action('Edit as JSON', 'UpdateVm', { name, spec, expectedRevision: meta?.revision }, pvc`vm edit ${name}`, {
+        fields: [json('spec', 'Spec', NO_FLAG)],
+      }),
     ),
     machine: action(
       'Use newest machine type',

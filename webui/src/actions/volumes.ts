@@ -5,7 +5,7 @@ import { chooseFile, savingNote } from '../files/sink';
 import { download, upload } from '../files/volume';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
-import { action } from './action';
+import { action, type Values } from './action';
 import { nodeChoices, poolChoices } from './choices';
 import { ARGUMENT, advanced, check, file, named, required, size, text } from './field';
 
@@ -13,6 +13,13 @@ const pool = text('spec.pool', 'Storage pool', '--pool', { choices: poolChoices 
 const node = text('spec.node', 'Node, in a local pool', '--node', { ...advanced, choices: nodeChoices });
 const checksum = text('spec.import.sha256', 'SHA-256', '--sha256');
 const source = file('_file', 'File', ARGUMENT, { hint: 'qcow2, raw, vmdk, vhdx, vhd, vdi or ISO, also compressed.' });
+
+const background = ({ name = '' }: Values) => `Upload of ${name.trim()}`;
+const CLOUD_IMAGES = Object.entries({
+  'Debian 13': 'https://cloud.debian.org/images/cloud/trixie/latest/debian-13-generic-amd64.qcow2',
+  'Debian 12': 'https://cloud.debian.org/images/cloud/bookworm/latest/debian-12-generic-amd64.qcow2',
+  'Ubuntu 24.04': 'https://cloud-images.ubuntu.com/noble/current/noble-server-cloudimg-amd64.img',
+}).map(([label, value]) => ({ label, value }));
 
 export const createVolume = {
   blank: action('Create volume', 'CreateVolume', {}, pvc`storage volume add`, {
@@ -26,16 +33,27 @@ export const createVolume = {
       node,
       check('spec.import.raw', 'Treat the file as a raw disk', '--raw', advanced),
     ],
+    background,
     run: (request, context) => upload(request, context.files?.[0], context),
   }),
 };
 
 export const createImage = {
   url: action('Add from URL', 'CreateVolume', { spec: { image: true } }, pvc`image add`, {
-    fields: [named('name'), named('spec.import.url', 'URL'), pool, checksum],
+    fields: [
+      named('name'),
+      text('spec.import.url', 'URL', ARGUMENT, {
+        ...required,
+        suggestions: async () => CLOUD_IMAGES,
+        hint: 'A node fetches it. The list has common cloud images.',
+      }),
+      pool,
+      checksum,
+    ],
   }),
   upload: action('Upload image', 'CreateVolume', { spec: { image: true, import: {} } }, pvc`image add`, {
     fields: [named('name'), source, pool, checksum],
+    background,
     run: (request, context) => upload(request, context.files?.[0], context),
   }),
 };
@@ -82,6 +100,7 @@ export function volumeActions(volume: Volume) {
     download: action('Download', 'DownloadVolume', { name }, pvc`storage volume export ${name} ${`${name}.raw`}`, {
       confirm: `A VM that uses the volume must be off, unless you choose a snapshot. ${savingNote()}`,
       fields: [text('snapshot', 'Snapshot', '--snapshot', snapshots)],
+      background: () => `Download of ${name}`,
       async run(request, context) {
         await download(
           name,

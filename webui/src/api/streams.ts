@@ -2,15 +2,21 @@
 
 export const pause = (milliseconds: number) => new Promise((resolve) => setTimeout(resolve, milliseconds));
 
-/** For each piece of the body that arrives, yields the records that it completes. */
-export async function* records(response: Response, separator: string): AsyncGenerator<string[]> {
+export async function* texts(response: Response): AsyncGenerator<string> {
   const reader = response.body?.getReader();
   const decoder = new TextDecoder();
-  let rest = '';
   while (reader) {
     const { done, value } = await reader.read();
     if (done) return;
-    const complete = (rest + decoder.decode(value, { stream: true })).split(separator);
+    yield decoder.decode(value, { stream: true });
+  }
+}
+
+/** For each piece that arrives, yields the records that it completes. */
+export async function* records(pieces: AsyncIterable<string>, separator: string): AsyncGenerator<string[]> {
+  let rest = '';
+  for await (const piece of pieces) {
+    const complete = (rest + piece).split(separator);
     rest = complete.pop() ?? '';
     yield complete;
   }

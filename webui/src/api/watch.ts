@@ -1,8 +1,8 @@
 // Follows the watch of all objects, and resumes it after interruptions without losing a change.
-// It uses fetch, because EventSource hides status codes and keep-alive comments.
-import { ApiError, fetchOk } from './error';
+import { hasRule } from './error';
+import { dataOf, events } from './events';
 import type { ObjectChange } from './schema';
-import { pause, records } from './streams';
+import { pause } from './streams';
 
 export interface Listener {
   /** A full list begins. Objects that have not come by the next bookmark no longer exist. */
@@ -25,7 +25,13 @@ export class Watch {
   constructor(
     private listener: Listener,
     private firstDelay = 500,
+    private source = events,
   ) {}
+
+  /** The next connection begins with a full list. */
+  forget() {
+    this.complete = 0;
+  }
 
   /** Runs until `stop` is aborted. A later call continues from there. */
   async follow(stop: AbortSignal) {
@@ -34,7 +40,7 @@ export class Watch {
       const before = this.complete;
       const error = await this.read(stop).catch((thrown: unknown) => thrown);
       if (stop.aborted) return;
-      if (error instanceof ApiError && error.reason === 'compacted') this.complete = 0;
+      if (hasRule(error, 'compacted')) this.forget();
       this.listener.interrupted(error);
       delay = before === this.complete ? Math.min(delay * 2, DELAY_MAX) : this.firstDelay;
       await pause(delay * (0.5 + Math.random() / 2));
@@ -48,18 +54,16 @@ export class Watch {
     let quiet: ReturnType<typeof setTimeout> | undefined;
     let timer = setTimeout(close, SILENCE_MAX);
     try {
-      const response = await fetchOk(`/api/v1/watch?startRevision=${this.complete}`, {
-        headers: { Accept: 'text/event-stream' },
-        signal: connection.signal,
-      });
-      if (!this.complete) this.listener.listing();
-      else quiet = setTimeout(() => this.listener.connected(), QUIET_START);
-
-      for await (const frames of records(response, '\n\n')) {
+      let isOpen = false;
+      for await (const frames of this.source(`/api/v1/watch?startRevision=${this.complete}`, connection.signal)) {
+        if (stop.aborted) return;
+        if (!isOpen && !this.complete) this.listener.listing();
+        else if (!isOpen) quiet = setTimeout(() => this.listener.connected(), QUIET_START);
+        isOpen = true;
         clearTimeout(timer);
         timer = setTimeout(close, SILENCE_MAX);
         for (const frame of frames) this.receive(frame);
-        // A failure can be the first message, so the HTTP status alone proves nothing.
+        // A failure can be the first message, so an open stream alone proves nothing.
         if (frames.length) this.listener.connected();
       }
     } finally {
@@ -71,11 +75,8 @@ export class Watch {
   }
 
   private receive(frame: string) {
-    const lines = frame.split('\n');
-    const data = lines.find((line) => line.startsWith('data:'))?.slice(5);
-    if (!data || lines.includes('event: end')) return;
-    if (lines.includes('event: failure')) throw new ApiError(0, JSON.parse(data));
-    const change: ObjectChange = JSON.parse(data);
+    const change = dataOf<ObjectChange>(frame);
+    if (!change) return;
     const revision = Number(change.revision ?? 0);
     if (change.kind === 'CHANGE_KIND_BOOKMARK') this.complete = revision;
     // More changes with the same revision may follow.

@@ -1,142 +1,97 @@
-// The panel with a VM's serial console, screen and log.
+// The panel with a VM's serial console, screen and log, and the window that has only this panel.
 
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import { reserved } from '../actions/permission';
 import type { Vm } from '../api/schema';
-import { isRunning, nodeOf } from '../model/states';
+import { isRunning, nodeOf, vmState } from '../model/states';
+import { Missing, useTitle } from '../parts/layout';
 import { parameter, setParameter } from '../state/route';
 import { hasRole } from '../state/session';
+import { vms } from '../state/store';
 import { capital, nameOf } from '../text/format';
-import { connect, type Viewer } from './connection';
-import { Log, lastLines } from './log';
+import { isTouch } from './keyboard';
+import { Log } from './log';
+import { Screen } from './screen';
+import { Serial } from './serial';
 
-async function loadViewer(name: string, screen: boolean) {
-  if (screen) return (await import('./screen')).createViewer;
-  const [{ createViewer }, earlier] = await Promise.all([import('./serial'), lastLines(name)]);
-  return (parent: HTMLElement) => createViewer(parent, earlier);
+const VIEWS = ['serial', 'screen', 'log'];
+
+/** Installers and Windows write nothing to the serial console. */
+function firstView({ spec }: Vm): string {
+  if (!hasRole('operator')) return 'log';
+  return !spec?.noScreen && (spec?.os === 'windows' || spec?.disks?.some((disk) => disk.cdrom)) ? 'screen' : 'serial';
 }
 
-function Interactive({ vm, screen }: { vm: Vm; screen: boolean }) {
-  const name = nameOf(vm);
-  const display = useRef<HTMLDivElement>(null);
-  const exit = useRef<HTMLButtonElement>(null);
-  const [viewer, setViewer] = useState<Viewer | null>(null);
-  const [state, setState] = useState('loading…');
-  const [reconnects, setReconnects] = useState(0);
-  useEffect(() => {
-    let created: Viewer | undefined;
-    loadViewer(name, screen).then(
-      (create) => {
-        if (!display.current?.isConnected) return;
-        created = create(display.current);
-        // The terminal sends Tab to the guest, so Tab must not lead into it.
-        display.current.querySelector('textarea')?.setAttribute('tabindex', '-1');
-        if (!screen) created.focus();
-        setViewer(created);
-      },
-      () => setState('The console could not be loaded. Reload the page.'),
-    );
-    return () => created?.dispose();
-  }, []);
-  useEffect(
-    () => (viewer ? connect(`/api/v1/vms/${name}/${screen ? 'screen' : 'console'}`, viewer, setState) : undefined),
-    [viewer, reconnects, nodeOf(vm)],
-  );
-
-  const closed = state.startsWith('closed');
-  function enter() {
-    if (closed) setReconnects(reconnects + 1);
-    viewer?.focus();
-  }
-
-  function leave(event: KeyboardEvent) {
-    if (!(event.ctrlKey && event.key === ']') && !(event.shiftKey && event.key === 'Escape')) return;
-    event.preventDefault();
-    event.stopPropagation();
-    exit.current?.focus();
-  }
-
-  return (
-    <>
-      <div class="display" onKeyDownCapture={leave}>
-        <div ref={display} class="guest" />
-      </div>
-      <footer>
-        <button ref={exit} type="button" aria-keyshortcuts="c" onClick={enter}>
-          {closed ? 'Connect again' : 'Type here'}
-        </button>
-        {screen && (
-          <button type="button" onClick={() => viewer?.ctrlAltDel?.()}>
-            Send Ctrl+Alt+Del
-          </button>
-        )}
-        <span class="wide-only">Ctrl+] leaves the console</span>
-        <span class="grow num">{state}</span>
-      </footer>
-    </>
-  );
-}
-
-/** Only one user can have a serial console. So this shows its output, and connects only when asked. */
-function Serial({ vm }: { vm: Vm }) {
-  const [wanted, setWanted] = useState(false);
-  if (wanted) return <Interactive vm={vm} screen={false} />;
-  return (
-    <>
-      <Log key={nodeOf(vm)} method="TailVmLog" name={nameOf(vm)} />
-      <footer>
-        <button type="button" aria-keyshortcuts="c" onClick={() => setWanted(true)}>
-          Connect to type
-        </button>
-        <span class="wide-only">This disconnects anyone else who uses the console</span>
-        <span class="grow num">read-only</span>
-      </footer>
-    </>
-  );
-}
-
-function obstacle(vm: Vm, view: string): string | undefined {
-  if (!hasRole('operator')) return 'This needs the role operator.';
+function refusal(vm: Vm, view: string): string | undefined {
+  if (view !== 'log' && !hasRole('operator')) return 'This needs the role operator.';
   if (view === 'screen' && vm.spec?.noScreen) return 'The VM has no screen.';
-  if (vm.status?.phase === 'VM_PHASE_UNKNOWN') return `The VM may still be running: ${vm.status.reason}.`;
+  return undefined;
+}
+
+/** Why there is nothing to connect to now. */
+function obstacleOf(vm: Vm): string | undefined {
+  const { text, reason } = vmState(vm);
+  if (text === 'unknown') return `The VM may still be running: ${reason}.`;
   return isRunning(vm) || vm.status?.phase === 'VM_PHASE_SHUTTING_DOWN' ? undefined : 'The VM is not running.';
 }
 
-export function Console({ vm }: { vm: Vm }) {
+function View({ vm, view }: { vm: Vm; view: string }) {
+  const reason = reserved(`vm/${nameOf(vm)}`) ?? refusal(vm, view);
+  if (reason) return <p class="display">{reason}</p>;
+  if (view === 'log') return <Log key={nodeOf(vm)} method="TailVmLog" name={nameOf(vm)} />;
+  return view === 'screen' ? (
+    <Screen vm={vm} obstacle={obstacleOf(vm)} />
+  ) : (
+    <Serial vm={vm} obstacle={obstacleOf(vm)} />
+  );
+}
+
+export function Console({ vm, alone }: { vm: Vm; alone?: boolean }) {
   const panel = useRef<HTMLElement>(null);
-  const view = parameter('view') || (hasRole('operator') ? 'serial' : 'log');
-  const closed = reserved(`vm/${nameOf(vm)}`);
-  const reason = closed ?? obstacle(vm, view);
+  const [first] = useState(() => firstView(vm));
+  const view = VIEWS.find((one) => one === parameter('view')) ?? first;
+  const returnKeys = () => isTouch() || panel.current?.querySelector<HTMLElement>('.guest textarea')?.focus();
+
+  function choose(one: string) {
+    setParameter('view', one);
+    returnKeys();
+  }
+  function fullScreen() {
+    if (document.fullscreenElement) document.exitFullscreen();
+    else panel.current?.requestFullscreen();
+    returnKeys();
+  }
+  const ownWindow = () =>
+    open(`/console/${nameOf(vm)}?view=${view}`, `console-${vm.meta?.uid}`, 'popup,width=1060,height=880');
+
   return (
     <section ref={panel} class="console" aria-label="Console">
       <header>
-        {['serial', 'screen', 'log'].map((one) => (
-          <button type="button" aria-pressed={one === view} onClick={() => setParameter('view', one)}>
+        {alone && <h1 class="small">{nameOf(vm)}</h1>}
+        {VIEWS.map((one) => (
+          <button type="button" aria-pressed={one === view} onClick={() => choose(one)}>
             {capital(one)}
           </button>
         ))}
         <span class="grow" />
+        {!alone && (
+          <button type="button" onClick={ownWindow}>
+            Own window
+          </button>
+        )}
         {document.fullscreenEnabled && (
-          <button
-            type="button"
-            aria-keyshortcuts="f"
-            onClick={() =>
-              document.fullscreenElement ? document.exitFullscreen() : panel.current?.requestFullscreen()
-            }
-          >
+          <button type="button" aria-keyshortcuts="f" onClick={fullScreen}>
             Full screen
           </button>
         )}
       </header>
-      {view === 'log' && !closed ? (
-        <Log key={nodeOf(vm)} method="TailVmLog" name={nameOf(vm)} />
-      ) : reason ? (
-        <p class="display">{reason}</p>
-      ) : view === 'screen' ? (
-        <Interactive vm={vm} screen />
-      ) : (
-        <Serial vm={vm} />
-      )}
+      <View vm={vm} view={view} />
     </section>
   );
+}
+
+export function ConsoleWindow({ name }: { name: string }) {
+  const vm = vms.get(name);
+  useTitle(vm ? name : 'Console');
+  return <main class="alone">{vm ? <Console vm={vm} alone /> : <Missing what={`VM ${name}`} />}</main>;
 }

@@ -1,11 +1,15 @@
 // Follows the log of a VM or a node, as plain text.
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { stream } from '../api/call';
-import { asError } from '../api/error';
+import { follow, stream } from '../api/call';
+import { asError, hasRule, hasStatus } from '../api/error';
 import { fromBase64, pause } from '../api/streams';
 import { visible } from '../state/query';
 
 const CHARACTERS_KEPT = 200_000;
+const EMPTY = {
+  TailVmLog: 'Waiting for output… A guest that does not use its serial console shows only on Screen.',
+  TailNodeLog: 'Waiting for output…',
+};
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what is removed.
 const plain = (text: string) => text.replace(/\x1b\[[0-?]*[ -/]*[@-~]|[\x00-\x08\x0b-\x1f\x7f-\x9f]/g, '');
@@ -27,18 +31,21 @@ export function Log({ method, name }: { method: 'TailVmLog' | 'TailNodeLog'; nam
   const element = useRef<HTMLPreElement>(null);
   const atEnd = useRef(true);
 
-  async function follow(stop: AbortSignal) {
+  async function read(stop: AbortSignal) {
     while (!stop.aborted) {
       const decoder = new TextDecoder();
       let all = '';
       try {
-        for await (const { data } of stream(method, { name, lines: 500, follow: true }, stop)) {
+        for await (const { data } of follow(method, { name, lines: 500, follow: true }, stop)) {
           all = (all + decoder.decode(fromBase64(data), { stream: true })).slice(-CHARACTERS_KEPT);
           setText(all);
           setProblem('');
         }
       } catch (error) {
-        if (!stop.aborted) setProblem(`\nThe log is not available: ${asError(error).message}`);
+        if (stop.aborted) return;
+        if (hasRule(error, 'strict-roles')) return setProblem('With strict roles, the log needs the role operator.');
+        setProblem(`\nThe log is not available: ${asError(error).message}`);
+        if (hasStatus(error, 403)) return;
       }
       await pause(3000);
     }
@@ -46,7 +53,7 @@ export function Log({ method, name }: { method: 'TailVmLog' | 'TailNodeLog'; nam
 
   useEffect(() => {
     const stop = new AbortController();
-    if (visible.value) follow(stop.signal);
+    if (visible.value) read(stop.signal);
     return () => stop.abort();
   }, [name, visible.value]);
   useLayoutEffect(() => {
@@ -61,7 +68,7 @@ export function Log({ method, name }: { method: 'TailVmLog' | 'TailNodeLog'; nam
         atEnd.current = box.scrollHeight - box.scrollTop - box.clientHeight < 20;
       }}
     >
-      {plain(text) + problem || 'Waiting for output…'}
+      {plain(text) + problem || EMPTY[method]}
     </pre>
   );
 }

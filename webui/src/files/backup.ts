@@ -7,10 +7,10 @@ import { bytes } from '../text/format';
 import { collected, fill, type Sink } from './sink';
 import { PIECE } from './volume';
 
-export async function downloadBackup() {
+export async function downloadBackup(_: object, { signal }: Context) {
   const sink = collected(`pvc-${new Date().toISOString().slice(0, 10)}.backup`);
   let size = 0;
-  for await (const piece of stream('BackupCluster', {})) {
+  for await (const piece of stream('BackupCluster', {}, signal)) {
     const data = fromBase64(piece.data);
     await sink.write(size, data);
     size += data.length;
@@ -24,14 +24,14 @@ export async function downloadFile(pieces: AsyncIterable<BackupFilePiece>, sink:
   progress('Opening the backup. This may take a minute.');
   await fill(sink, async () => {
     let size = 0;
-    let total = '';
+    let total = 0;
     for await (const piece of pieces) {
-      if (piece.file?.kind === 'BACKUP_FILE_KIND_FILE') total = ` of ${bytes(piece.file.sizeBytes)}`;
+      if (piece.file?.kind === 'BACKUP_FILE_KIND_FILE') total = Number(piece.file.sizeBytes ?? 0);
       const data = fromBase64(piece.data);
       if (!data.length) continue;
       await sink.write(size, data);
       size += data.length;
-      progress(bytes(size) + total);
+      progress(bytes(size) + (total ? ` of ${bytes(total)}` : ''), { done: size, total });
     }
     return size;
   });
@@ -58,7 +58,7 @@ export async function restoreBackup({
     const last = offset + PIECE >= file.size;
     progress(last ? 'Checking and restoring…' : `${bytes(offset)} of ${bytes(file.size)}`);
     const request = { backup, offset: String(offset), data: toBase64(await pieceAt(file, offset)), last };
-    const answer = await patiently(() => call('RestoreCluster', request), signal);
+    const answer = await patiently(() => call('RestoreCluster', request, signal), signal);
     if (answer.done) return answer;
     offset = Number(answer.nextOffset ?? 0);
   }

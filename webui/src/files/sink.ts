@@ -21,7 +21,7 @@ export interface Folder {
 
 export const savingNote = () =>
   globalThis.showSaveFilePicker
-    ? 'Keep this dialog open until it is done.'
+    ? 'Keep this tab open until it is done.'
     : 'This browser collects each file before it saves it. For large disks, use Chromium or the command.';
 
 /** `write` returns the size of the file. If it fails, nothing is saved. */

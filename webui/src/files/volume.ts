@@ -1,11 +1,11 @@
 // Uploads and downloads the content of volumes.
 
 import type { Context } from '../actions/action';
-import { call, finish } from '../api/call';
-import { hasStatus } from '../api/error';
+import { call, caller, finish, signedIn } from '../api/call';
+import { hasRule, hasStatus, isTemporary } from '../api/error';
 import type { CreateVolumeRequest, Task, VolumePiece } from '../api/schema';
 import { fromBase64, pause, toBase64 } from '../api/streams';
-import { bytes, MIB } from '../text/format';
+import { bytes, MIB, nameOf } from '../text/format';
 import { appended, type Checksum, EMPTY, hex, padded } from './checksum';
 import { fill, type Sink } from './sink';
 
@@ -43,30 +43,56 @@ export async function send(name: string, uid: string | undefined, file: Blob, co
       const answer = await call('UploadVolume', { name, ...place, ...content, crc32: hex(sum) }, signal);
       sent = await checksumTo(file, sum, Number(answer.receivedBytes ?? 0));
       failures = 0;
+      progress(`${name}: ${bytes(sent.bytes)} of ${bytes(file.size)}`, { done: sent.bytes, total: file.size });
     } catch (error) {
-      if (signal?.aborted || !hasStatus(error, 0, 409, 503, 504) || ++failures === ATTEMPTS) throw error;
-      await pause(1000);
+      if (hasStatus(error, 401)) await signedIn(signal);
+      else if (!isTemporary(error) || ++failures === ATTEMPTS) throw error;
+      else {
+        progress(`Waiting: ${(error as Error).message}`);
+        await pause(1000);
+      }
     }
-    progress(`${name}: ${bytes(sent.bytes)} of ${bytes(file.size)}`);
   }
 }
+
+/** The task of the caller's own upload that a closed tab has left under this name. */
+async function interrupted({ name, spec }: CreateVolumeRequest): Promise<Task | undefined> {
+  const volume = await call('GetVolume', { name });
+  const { import: source, image } = volume.spec ?? {};
+  if (volume.status?.phase !== 'VOLUME_PHASE_CREATING' || !source || source.url || !image !== !spec?.image) return;
+  const { tasks = [] } = await call('ListTasks', { subject: `volume/${name}`, state: 'TASK_STATE_RUNNING' });
+  return tasks.find((task) => task.subjectUid === volume.meta?.uid && task.actor === caller.value?.identity);
+}
+
+/** The volumes that this tab is sending. */
+const sending = new Set<string>();
 
 export async function upload(request: CreateVolumeRequest, file: Blob | undefined, context: Context): Promise<Task> {
   if (!file?.size) throw new Error('The file is empty');
   const { name = '' } = request;
-  const task = await call('CreateVolume', request);
+  const task = await call('CreateVolume', request, context.signal).catch(async (error) => {
+    const earlier = hasRule(error, 'name-taken') && !sending.has(name) && (await interrupted(request));
+    if (!earlier) throw error;
+    return earlier;
+  });
   const uid = task.subjectUid;
+  sending.add(name);
   try {
     await send(name, uid, file, context);
-    await finish(task);
+    context.progress('Checking…');
+    await finish(task, undefined, context.signal);
   } catch (error) {
+    // The right file can still continue it.
+    if (hasRule(error, 'same-file')) throw error;
     // The incomplete volume would block its name. If it can't be deleted, it stays in the list.
-    await call('CancelTask', { name: task.meta?.name })
+    await call('CancelTask', { name: nameOf(task) })
       .catch(async () => {
         if ((await call('GetVolume', { name })).meta?.uid === uid) await call('DeleteVolume', { name });
       })
       .catch(() => undefined);
     throw error;
+  } finally {
+    sending.delete(name);
   }
   return task;
 }
@@ -88,7 +114,7 @@ export async function download(
       crc32 = piece.crc32;
       if (data.length) await sink.write(offset, data);
       sum = appended(padded(sum, offset), data);
-      progress(`${name}: ${bytes(offset)} of ${bytes(size)}`);
+      progress(`${name}: ${bytes(offset)} of ${bytes(size)}`, { done: offset, total: size });
     }
     sum = padded(sum, size);
     // Hosts of version 0.1 send none.

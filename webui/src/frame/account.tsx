@@ -64,7 +64,7 @@ export function Account({ close }: { close: () => void }) {
             X: 'Select the row',
             F: 'Filter the list, or show the console in full screen',
             C: 'Type into the console. Ctrl+] or Shift+Esc leaves it',
-            Esc: 'Close the dialog, or go back',
+            Esc: 'Close the dialog and keep its input, or go back',
             '?': 'This dialog',
           }}
         />

@@ -1,22 +1,30 @@
 // What surrounds every page: the navigation, the top bar and the dialogs.
+
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { caller } from '../api/call';
+import { socketProblem } from '../api/events';
+import { ConsoleWindow } from '../console/console';
 import { isDown } from '../model/states';
 import { ActionDialog } from '../parts/action-dialog';
 import { Icon, Logo, State } from '../parts/icon';
 import { Missing } from '../parts/layout';
+import { openIncidents, unexplained, useOpenIncidents } from '../state/incidents';
 import { visible } from '../state/query';
 import { address } from '../state/route';
 import { cluster, leaderMissing, loaded, networks, newFaults, nodes, staleSince, vms, watch } from '../state/store';
 import { number } from '../text/format';
 import { Account } from './account';
+import { Dock } from './dock';
 import { onKey } from './keys';
-import { Notices, RunningTasks } from './notices';
+import { Notices, useClusterStatus } from './notices';
 import { Search } from './search';
 import { OBJECT_PAGES, PARENTS, SECTIONS } from './sections';
 
 function Count({ path }: { path: string }) {
-  const problems = { '/nodes': nodes.all.filter(isDown), '/tasks': newFaults() }[path]?.length;
+  const problems = {
+    '/nodes': nodes.all.filter(isDown),
+    '/tasks': [...openIncidents.value, ...unexplained(newFaults())],
+  }[path]?.length;
   const total = { '/vms': vms, '/nodes': nodes, '/networks': networks }[path]?.all.length;
   if (problems)
     return (
@@ -91,19 +99,28 @@ function TopBar() {
   );
 }
 
-export function Frame() {
+/** Draws nothing, so that its answers do not draw the page again. */
+function Sources() {
+  // A hidden tab keeps its watch for the title, unless that holds one of the browser's six connections.
+  const isWanted = visible.value || !socketProblem.value;
+  useClusterStatus();
+  useOpenIncidents();
+  // Another role may see other values.
+  useLayoutEffect(() => watch.forget(), [caller.value?.role]);
+  useLayoutEffect(() => {
+    const stop = new AbortController();
+    if (isWanted) watch.follow(stop.signal);
+    return () => stop.abort();
+  }, [isWanted, caller.value?.role]);
+  return null;
+}
+
+function Pages({ first, name }: { first: string; name: string }) {
   const main = useRef<HTMLElement>(null);
-  const [, first = '', name = ''] = address.value.pathname.split('/');
   const ObjectPage = name ? OBJECT_PAGES.get(first) : undefined;
   const Page = SECTIONS.find((section) => section.path === `/${first}`)?.page;
   const page = ObjectPage ? `${first}/${name}` : first;
 
-  // A hidden tab gives up its connection: over HTTP/1.1, all tabs share six.
-  useEffect(() => {
-    const stop = new AbortController();
-    if (visible.value) watch.follow(stop.signal);
-    return () => stop.abort();
-  }, [visible.value]);
   useLayoutEffect(() => {
     addEventListener('keydown', onKey);
     return () => removeEventListener('keydown', onKey);
@@ -127,8 +144,18 @@ export function Frame() {
           <Missing what="such page" />
         )}
       </main>
-      <RunningTasks />
+      <Dock />
       <ActionDialog />
     </div>
+  );
+}
+
+export function Frame() {
+  const [, first = '', name = ''] = address.value.pathname.split('/');
+  return (
+    <>
+      <Sources />
+      {first === 'console' ? <ConsoleWindow name={name} /> : <Pages first={first} name={name} />}
+    </>
   );
 }

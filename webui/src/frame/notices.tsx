@@ -1,15 +1,19 @@
-// What every page must tell: no leader, a lost connection, recovery that is off, and tasks.
+// What every page must tell: no leader, a lost connection, recovery that is off, and what has failed.
 
-import { useEffect } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
 import { clusterActions } from '../actions/cluster';
 import { confirmEmpty } from '../actions/nodes';
+import { caller } from '../api/call';
 import { hasStatus } from '../api/error';
+import { socketProblem } from '../api/events';
 import { Button, Menu } from '../parts/buttons';
+import { Help } from '../parts/feedback';
 import { Subject } from '../parts/layout';
-import { Progress } from '../parts/progress';
 import { useQuery } from '../state/query';
+import { outage } from '../state/quorum';
 import { cluster, leaderMissing, ownTasks, staleSince, statusLacksLeader, tasks } from '../state/store';
-import { clock, count, nameOf, some } from '../text/format';
+import { dismiss, isActive, transfers } from '../state/transfers';
+import { capital, clock, milliseconds, some } from '../text/format';
 
 function FailedTasks() {
   const failed = ownTasks.value
@@ -17,7 +21,7 @@ function FailedTasks() {
     .filter((task) => task.state === 'TASK_STATE_FAILED');
   const [first] = failed;
   if (!first) return null;
-  const dismiss = () => {
+  const forget = () => {
     ownTasks.value = ownTasks.value.filter((name) => tasks.get(name)?.state === 'TASK_STATE_RUNNING');
   };
   return (
@@ -26,31 +30,88 @@ function FailedTasks() {
         {first.kind} of <Subject of={first.subject} /> failed: {first.message}{' '}
         {failed.length > 1 && <a href="/tasks?q=failed">({failed.length - 1} more)</a>}
       </p>
-      <button type="button" onClick={dismiss}>
+      <button type="button" onClick={forget}>
         Dismiss
       </button>
     </div>
   );
 }
 
-export function Notices() {
+const EndedTransfers = () => (
+  <>
+    {transfers.value
+      .filter((transfer) => !isActive(transfer))
+      .map((transfer) => (
+        <div
+          key={transfer.stop}
+          class={transfer.error ? 'notice bad ended' : 'notice good ended'}
+          role={transfer.error ? 'alert' : 'status'}
+        >
+          <p class="grow">
+            {transfer.title} {transfer.error ? `failed: ${transfer.error.message}` : 'is done.'}
+          </p>
+          {transfer.page && (
+            <a class="button" href={transfer.page} onClick={() => dismiss(transfer)}>
+              Open
+            </a>
+          )}
+          <button type="button" onClick={() => dismiss(transfer)}>
+            Dismiss
+          </button>
+        </div>
+      ))}
+  </>
+);
+
+/** In milliseconds. */
+const SESSION_WARNING = 300_000;
+
+function SessionEnd() {
+  const [now, setNow] = useState(Date.now());
+  useEffect(() => {
+    const timer = setInterval(() => setNow(Date.now()), 20_000);
+    return () => clearInterval(timer);
+  }, []);
+  const end = caller.value?.expireTime;
+  if (!end || milliseconds(end) - now > SESSION_WARNING) return null;
+  return (
+    <p class="notice">Your session ends at {clock(end)}. Open forms and uploads wait until you have signed in again.</p>
+  );
+}
+
+function NoLeader() {
+  const { message, help } = outage.value ?? {};
+  return (
+    <div class="notice bad">
+      <div>
+        <p>
+          <b>The cluster has no leader.</b>{' '}
+          {message ? `${message}.` : 'Nothing can be changed or recovered until most coordinators are back.'} This is
+          the last known state.
+        </p>
+        <Help text={capital(help)} />
+      </div>
+    </div>
+  );
+}
+
+/** Keeps the cluster's status and its quorum up to date. */
+export function useClusterStatus() {
   const { data, error } = useQuery('GetClusterStatus', {});
+  const quorum = useQuery('GetQuorum', {}).data;
   useEffect(() => {
     const noQuorum = data?.problems?.some((problem) => problem.includes('does not reach a quorum'));
-    statusLacksLeader.value = noQuorum || hasStatus(error, 503, 504);
+    outage.value = quorum?.lostTime ? quorum : undefined;
+    statusLacksLeader.value = Boolean(outage.value) || noQuorum || hasStatus(error, 503, 504);
     if (data) cluster.value = leaderMissing.value ? { ...data, leader: undefined } : data;
-  }, [data, error]);
+  }, [data, error, quorum]);
+}
+
+export function Notices() {
   const { disarmed, brake, awaitedNodes } = cluster.value;
   return (
     <>
-      {leaderMissing.value && (
-        <div class="notice bad">
-          <p>
-            <b>The cluster has no leader.</b> Nothing can be changed or recovered until most coordinators are back. This
-            is the last known state.
-          </p>
-        </div>
-      )}
+      {leaderMissing.value && <NoLeader />}
       {staleSince.value && !leaderMissing.value && (
         <p class="notice">The connection was lost. This is the state of {clock(staleSince.value)}. Reconnecting…</p>
       )}
@@ -79,25 +140,14 @@ export function Notices() {
           <Menu label="Confirm that a node is off" actions={() => awaitedNodes.map(confirmEmpty)} />
         </div>
       ) : null}
+      {socketProblem.value && (
+        <p class="notice">
+          {socketProblem.value} Consoles do not work, and more than three open windows may block each other.
+        </p>
+      )}
+      <SessionEnd />
       <FailedTasks />
+      <EndedTransfers />
     </>
-  );
-}
-
-export function RunningTasks() {
-  const running = tasks.all.filter((task) => task.state === 'TASK_STATE_RUNNING');
-  if (!running.length) return null;
-  return (
-    <footer class="dock">
-      <a href="/tasks">
-        <b>{count(running.length, 'task')} running</b>
-      </a>
-      {running.slice(0, 2).map((task) => (
-        <span key={nameOf(task)} class="line">
-          {task.kind} <Subject of={task.subject} />
-          <Progress task={task} />
-        </span>
-      ))}
-    </footer>
   );
 }

@@ -2,7 +2,7 @@
 import type { Vm } from '../api/schema';
 import { MIB, nameOf } from '../text/format';
 import { parseSize } from '../text/units';
-import { nodeOf, vmState } from './states';
+import { descriptionOf, nodeOf, vmState } from './states';
 
 type Test = (vm: Vm) => boolean;
 
@@ -27,6 +27,7 @@ function parseTerm(term: string, lookup: Lookup): Test | undefined {
   if (!key) {
     const texts = (vm: Vm) => [
       nameOf(vm),
+      descriptionOf(vm).toLowerCase(),
       ...(vm.spec?.tags ?? []),
       ...lookup.addresses(vm),
       ...(term.includes(':') ? (vm.spec?.nics ?? []).map((nic) => nic.mac) : []),

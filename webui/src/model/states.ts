@@ -1,6 +1,7 @@
 // The states of VMs, nodes, volumes and tasks as a word, a tone and a reason.
 import type { Node, Task, Vm, Volume } from '../api/schema';
-import { sum, word } from '../text/format';
+import { isMissing } from '../state/quorum';
+import { nameOf, some, sum, word } from '../text/format';
 import { shortId } from './backups';
 
 export type Tone = 'ok' | 'off' | 'busy' | 'warn' | 'bad';
@@ -30,17 +31,26 @@ export const isRunning = (vm: Vm) =>
   vm.status?.phase === 'VM_PHASE_RUNNING' || vm.status?.phase === 'VM_PHASE_MIGRATING';
 export const isOff = (vm: Vm) => vm.status?.phase === 'VM_PHASE_STOPPED' || vm.status?.phase === 'VM_PHASE_FAILED';
 export const assignedMib = (vms: Vm[]) => sum(vms, (vm) => (isOff(vm) ? 0 : vm.spec?.memoryMib));
-export const isReachable = (node: Node) => node.status?.reachability === 'REACHABILITY_REACHABLE';
+export const isReachable = (node: Node) =>
+  node.status?.reachability === 'REACHABILITY_REACHABLE' && !isMissing(nameOf(node));
+/** It is the note with this name. */
+export const descriptionOf = (vm: Vm) => vm.spec?.meta?.description ?? '';
 export const isDown = (node: Node) => nodeState(node).tone === 'bad';
 
 export function vmState({ status, desired }: Vm): Condition {
   if (status?.waits) return condition('waiting', status.waits.reason);
   const phase = word(status?.phase, 'VM_PHASE');
   if (phase === 'stopped' && desired === 'POWER_DISABLED') return condition('disabled');
+  if (phase === 'running' && isMissing(status?.placement?.node))
+    return condition('unknown', 'its node does not answer');
+  const pending = some(
+    status?.pendingSettings?.map((setting) => setting.name ?? ''),
+    3,
+  );
   const note = status?.migration
     ? `to ${status.migration.to}`
     : status?.restartPending
-      ? 'needs a restart to apply changes'
+      ? `needs a restart to apply changes${pending && `: ${pending}`}`
       : '';
   return condition(phase, status?.reason || note);
 }
@@ -49,6 +59,7 @@ export function nodeState(node: Node): Condition {
   const { status, spec } = node;
   const fence = word(status?.fence?.phase, 'FENCE_PHASE');
   if (fence) return { text: fence, tone: fence === 'returned' ? 'busy' : 'bad', reason: status?.fence?.reason };
+  if (isMissing(nameOf(node))) return { text: 'unreachable', tone: 'bad', reason: 'it is missing from the quorum' };
   if (status?.reachability === 'REACHABILITY_NEVER_SEEN') return { text: 'never seen', tone: 'off' };
   if (status?.leaving) return { text: isReachable(node) ? 'shutting down' : 'shut down', tone: 'warn' };
   if (spec?.maintenance)

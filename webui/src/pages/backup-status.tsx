@@ -119,7 +119,9 @@ export function Status({ repositories }: { repositories: Repository[] }) {
 
 function Screenshot({ name }: { name: string }) {
   const png = useQuery('GetTestScreenshot', { name }, 0).data?.png;
-  return png ? <img class="screenshot" alt="The screen at the end of the test" src={`data:image/png;base64,${png}`} /> : null;
+  return png ? (
+    <img class="screenshot" alt="The screen at the end of the test" src={`data:image/png;base64,${png}`} />
+  ) : null;
 }
 
 export function VmBackups({ vm }: { vm: Vm }) {

@@ -1,18 +1,13 @@
-// Who has access to the cluster, and who changed what.
+// Who has access to the cluster.
 
 import { accessActions, certificateActions, revokeToken, userActions } from '../actions/access';
 import { holders, rollAuthority, STEPS } from '../actions/authority';
-import type { AuditEntry } from '../api/schema';
 import { Button, Buttons } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
-import { FilterField, filtered } from '../parts/filter-field';
 import { Commands, Facts, Panel } from '../parts/layout';
 import { Table } from '../parts/table';
 import { useQuery } from '../state/query';
-import { parameter } from '../state/route';
 import { dateTime, milliseconds, nameOf, word } from '../text/format';
-
-export const AUDIT_PAGE = 1000;
 
 export const Users = () => (
   <>
@@ -53,7 +48,10 @@ export const Tokens = () => (
             actions={(token) => [revokeToken(nameOf(token))]}
             columns={(column) => ({
               Name: nameOf,
-              Kind: (token) => (token.user ? `session of ${token.user}` : word(token.kind, 'TOKEN_KIND')),
+              Kind: (token) =>
+                token.user || token.identity
+                  ? `session of ${token.user || token.identity}`
+                  : word(token.kind, 'TOKEN_KIND'),
               Role: (token) => word(token.role, 'ROLE'),
               Expires: column.time((token) => token.expireTime),
               'Created by': (token) => token.createdBy,
@@ -110,43 +108,6 @@ export function Certificates() {
         </Loaded>
       </Panel>
       <Commands lines={['pvc certificate list', 'pvc cluster ca status']} />
-    </>
-  );
-}
-
-export const AuditTable = ({ entries }: { entries: AuditEntry[] }) => (
-  <Table
-    whole
-    rows={entries}
-    id={() => undefined}
-    empty="No changes were found."
-    columns={(column) => ({
-      Time: column.time((entry) => entry.time),
-      By: (entry) => entry.actor,
-      Change: column.long((entry) => entry.summary),
-    })}
-  />
-);
-
-export function Audit() {
-  const beforeRevision = parameter('before') || undefined;
-  const query = useQuery('ListAudit', { pageSize: AUDIT_PAGE, beforeRevision }, 15);
-  const entries = query.data?.entries ?? [];
-  const tools = (
-    <>
-      {beforeRevision && <a href="/cluster/audit">Newest</a>}
-      {entries.length >= AUDIT_PAGE && <a href={`/cluster/audit?before=${entries.at(-1)?.revision}`}>Older</a>}
-      <FilterField placeholder="User or object" />
-    </>
-  );
-  return (
-    <>
-      <Panel title="Audit log" tools={tools}>
-        <Loaded query={query}>
-          {() => <AuditTable entries={filtered(entries, (entry) => [entry.actor, entry.summary])} />}
-        </Loaded>
-      </Panel>
-      <Commands lines={['pvc cluster audit']} />
     </>
   );
 }

@@ -1,21 +1,34 @@
 // The cluster's members and settings, and the tabs for administrators.
+
 import { clusterActions, editCluster } from '../actions/cluster';
 import { memberActions } from '../actions/nodes';
 import { nodeState } from '../model/states';
 import { Button, Buttons } from '../parts/buttons';
+import { Command } from '../parts/feedback';
 import { Commands, Facts, Heading, Panel, Tabs } from '../parts/layout';
 import { rolesOf } from '../parts/memory-map';
 import { Table } from '../parts/table';
 import { cluster, nodes } from '../state/store';
-import { bytes, duration, nameOf, number, word } from '../text/format';
-import { Audit, Certificates, Tokens, Users } from './cluster-access';
+import { bytes, capital, duration, nameOf, number, word } from '../text/format';
+import { Certificates, Tokens, Users } from './cluster-access';
+import { Audit } from './cluster-audit';
 import { NewHosts, Upgrade } from './cluster-hosts';
+import { Notifications, SingleSignOn } from './cluster-outside';
 
 function Summary() {
-  const { members, settings, disarmed, clusterId, level } = cluster.value;
+  const { members, settings, disarmed, clusterId, level, recommendations = [] } = cluster.value;
   const rows = nodes.all.map((node) => ({ ...node, member: members?.find((member) => member.node === nameOf(node)) }));
   return (
     <>
+      {recommendations.length > 0 && (
+        <Panel title="Recommended">
+          <ul class="in quiet">
+            {recommendations.map((text) => (
+              <li>{capital(text)}</li>
+            ))}
+          </ul>
+        </Panel>
+      )}
       <Panel title="Members">
         <Table
           rows={rows}
@@ -60,6 +73,7 @@ function Summary() {
                   : 'never',
                 'Floating address':
                   settings.floatingAddress && `${settings.floatingAddress} on ${settings.floatingDevice}`,
+                'Strict roles': settings.strictRoles ? 'on' : 'off',
                 'Feature level': level,
                 ID: clusterId,
               }}
@@ -86,6 +100,12 @@ function Summary() {
               restore it. For VMs with their disks, see <a href="/backups">Backups</a>.
             </p>
           </Panel>
+          <Panel title="Support bundle">
+            <div class="in field">
+              <p class="quiet">It has the state, and each host's settings and log, without secrets.</p>
+              <Command text="pvc cluster report report.tar.gz" />
+            </div>
+          </Panel>
         </div>
       </div>
       <Commands lines={['pvc cluster status', 'pvc cluster backup pvc.backup']} />
@@ -105,7 +125,9 @@ export const ClusterPage = () => (
         Summary: <Summary />,
         Users: <Users />,
         Tokens: <Tokens />,
+        'Single sign-on': <SingleSignOn />,
         Certificates: <Certificates />,
+        Notifications: <Notifications />,
         Audit: <Audit />,
         Upgrade: <Upgrade />,
         'New hosts': <NewHosts />,

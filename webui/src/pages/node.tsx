@@ -1,22 +1,24 @@
 // The page of one node.
+
 import { nodeActions } from '../actions/nodes';
 import { addOsd } from '../actions/osds';
 import type { Node } from '../api/schema';
 import { Log } from '../console/log';
-import { findFailures } from '../model/failures';
 import { isDown, isReachable, nodeState } from '../model/states';
 import { Button, Menu } from '../parts/buttons';
-import { Faults } from '../parts/faults';
 import { Loaded } from '../parts/feedback';
-import { AffectedVms, FenceSteps, failureOf, useAllEvents } from '../parts/fence';
+import { AffectedVms, FenceSteps } from '../parts/fence';
 import { History, Why } from '../parts/history';
 import { State } from '../parts/icon';
+import { Causes } from '../parts/incidents';
 import { Commands, Facts, Heading, Missing, Panel, Tabs, Tags } from '../parts/layout';
 import { rolesOf } from '../parts/memory-map';
 import { Table } from '../parts/table';
 import { Load, UsageTab } from '../parts/usage';
 import { VmTable } from '../parts/vm-table';
+import { isOfNode, openIncidents } from '../state/incidents';
 import { useQuery } from '../state/query';
+import { isMissing } from '../state/quorum';
 import { newFaults, nodes, vmsOnNode } from '../state/store';
 import { bytes, mebibytes, nameOf, word } from '../text/format';
 import { pvc } from '../text/shell';
@@ -24,21 +26,24 @@ import { pvc } from '../text/shell';
 function Summary({ node }: { node: Node }) {
   const name = nameOf(node);
   const { spec = {}, status = {} } = node;
-  const failure = failureOf(node, findFailures(useAllEvents().data?.events));
+  const incident = openIncidents.value.find((one) => isOfNode(one, node));
   const why = useQuery('ExplainNode', { name }, 10, node.meta?.revision);
   const { edit, setBmc, checkBmc } = nodeActions(node);
   return (
     <>
-      {(isDown(node) || status.fence) && <FenceSteps node={node} failure={failure} />}
-      <Faults of={newFaults().filter((fault) => fault.subject === `node/${name}`)} />
-      {!isDown(node) && (
+      {((isDown(node) && !isMissing(name)) || status.fence) && <FenceSteps node={node} incident={incident} />}
+      <Causes
+        incidents={incident ? [incident] : []}
+        of={newFaults().filter((fault) => fault.subject === `node/${name}`)}
+      />
+      {!(isDown(node) && incident) && (
         <Panel title="VMs">
           <VmTable rows={vmsOnNode(name)} empty="No VM is placed here." />
         </Panel>
       )}
       <div class="columns uneven">
         <div class="stack">
-          <AffectedVms node={node} failure={failure} />
+          {incident && <AffectedVms incident={incident} />}
           <Why title="Why is it in this state?" query={why} />
           {!isDown(node) && <Load subject={`node/${name}`} />}
         </div>

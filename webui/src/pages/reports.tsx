@@ -1,17 +1,19 @@
 // Reports for printing: what happened, what is full soon, and who changed what.
-import { findFailures, lastRecovery } from '../model/failures';
+
 import { blockerOf } from '../model/fence-blocker';
 import { assignedMib, isReachable } from '../model/states';
 import { Loaded } from '../parts/feedback';
 import { Events } from '../parts/history';
+import { IncidentTable } from '../parts/incidents';
 import { Commands, Heading, Panel, Tabs } from '../parts/layout';
 import { Table } from '../parts/table';
 import { Charts, useUsage } from '../parts/usage';
+import { useIncidents } from '../state/incidents';
 import { useQuery } from '../state/query';
 import { parameter, setParameter } from '../state/route';
 import { cluster, faults, nodes, tasks, vmsOnNode, vmsWithVolume, volumes } from '../state/store';
-import { between, count, dateTime, duration, mebibytes, milliseconds, nameOf, some } from '../text/format';
-import { AUDIT_PAGE, AuditTable } from './cluster-access';
+import { count, dateTime, duration, mebibytes, milliseconds, nameOf, some } from '../text/format';
+import { Changes } from './report-changes';
 import { taskColumns } from './tasks';
 import { volumeColumns } from './volumes';
 
@@ -35,18 +37,22 @@ const Period = () => (
 
 function Activity() {
   const query = useQuery('ListEvents', {}, 60);
+  const { data: all, ...state } = useIncidents();
+  // One that began earlier counts if it lasted into the period.
+  const incidents = all?.filter(
+    ({ closed, endTime, startTime }) => !closed || inPeriod({ time: endTime ?? startTime }),
+  );
   const failed = tasks.all.filter((task) => task.state === 'TASK_STATE_FAILED' && inPeriod({ time: task.endTime }));
   return (
     <>
       <Period />
-      <Loaded query={query}>
-        {({ events = [] }) => {
-          const failures = findFailures(events).filter(inPeriod);
-          const recent = events.filter(inPeriod);
+      <Loaded query={{ ...state, data: incidents }}>
+        {(incidents) => {
+          const recent = query.data?.events?.filter(inPeriod) ?? [];
           return (
             <>
               <p class="statement">
-                {count(failures.length, 'node failure')}, {count(failed.length, 'failed task')},{' '}
+                {count(incidents.length, 'incident')}, {count(failed.length, 'failed task')},{' '}
                 {count(faults.all.length, 'open fault')}.
               </p>
               {recent.length >= EVENTS_MAX && (
@@ -54,25 +60,8 @@ function Activity() {
                   There were too many events. Those before {dateTime(recent.at(-1)?.time)} are missing.
                 </p>
               )}
-              <Panel title="Node failures">
-                <Table
-                  whole
-                  rows={failures}
-                  id={(one) => one.node + one.time}
-                  empty="No node was fenced."
-                  columns={(column) => ({
-                    Detected: column.time((one) => one.time),
-                    Node: column.link('node', (one) => one.node),
-                    'Fenced after': (one) => between(one.time, one.fenced),
-                    'Last VM started after': (one) => between(one.time, lastRecovery(one)),
-                    VMs: column.long((one) =>
-                      some(
-                        one.recoveries.map(({ vm, to }) => `${vm} to ${to}`),
-                        30,
-                      ),
-                    ),
-                  })}
-                />
+              <Panel title="Incidents">
+                <IncidentTable incidents={incidents} />
               </Panel>
               <Panel title="Open faults">
                 <Table
@@ -98,13 +87,13 @@ function Activity() {
               </Panel>
               <Charts subject="cluster" kinds={['CPU', 'Memory']} />
               <Panel title="Events">
-                <Events events={recent} subjects />
+                <Loaded query={query}>{() => <Events events={recent} subjects />}</Loaded>
               </Panel>
             </>
           );
         }}
       </Loaded>
-      <Commands lines={['pvc cluster history --all', 'pvc task list --state failed']} />
+      <Commands lines={['pvc cluster incidents', 'pvc cluster history --all', 'pvc task list --state failed']} />
     </>
   );
 }
@@ -180,41 +169,13 @@ function Capacity() {
   );
 }
 
-function Changes() {
-  const query = useQuery('ListAudit', { pageSize: AUDIT_PAGE }, 60);
-  return (
-    <>
-      <Period />
-      <Loaded query={query}>
-        {({ entries = [] }) => {
-          const changes = entries.filter((entry) => inPeriod(entry) && /^(user|admin|token)\//.test(entry.actor ?? ''));
-          const actors = [...new Set(changes.map((entry) => entry.actor ?? ''))].sort();
-          const oldest = entries.at(-1) ?? {};
-          return (
-            <>
-              <p class="statement">
-                {count(changes.length, 'change')}
-                {actors.length > 0 && ` by ${some(actors, 3)}`}.
-              </p>
-              {inPeriod(oldest) && (
-                <p class="quiet">
-                  This report has no entries before {dateTime(oldest.time)}. The <a href="/cluster/audit">audit log</a>{' '}
-                  may have older ones.
-                </p>
-              )}
-              {actors.map((actor) => (
-                <Panel key={actor} title={actor}>
-                  <AuditTable entries={changes.filter((entry) => entry.actor === actor)} />
-                </Panel>
-              ))}
-            </>
-          );
-        }}
-      </Loaded>
-      <Commands lines={['pvc cluster audit']} />
-    </>
-  );
-}
+const ChangesTab = () => (
+  <>
+    <Period />
+    <Changes hours={hours()} />
+    <Commands lines={[`pvc cluster audit --kind change --since ${hours()}h`]} />
+  </>
+);
 
 export const ReportsPage = () => (
   <>
@@ -226,6 +187,6 @@ export const ReportsPage = () => (
         Print or save as PDF
       </button>
     </Heading>
-    <Tabs base="/reports" tabs={{ Activity: <Activity />, Capacity: <Capacity />, Changes: <Changes /> }} />
+    <Tabs base="/reports" tabs={{ Activity: <Activity />, Capacity: <Capacity />, Changes: <ChangesTab /> }} />
   </>
 );

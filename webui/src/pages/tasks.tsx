@@ -5,8 +5,8 @@ import { caller } from '../api/call';
 import type { Task } from '../api/schema';
 import { taskState } from '../model/states';
 import type { ColumnKinds } from '../parts/columns';
-import { Faults } from '../parts/faults';
 import { FilterField, filtered, QuickFilter } from '../parts/filter-field';
+import { Causes } from '../parts/incidents';
 import { Commands, Heading, Panel } from '../parts/layout';
 import { Progress, Stages } from '../parts/progress';
 import { Table } from '../parts/table';
@@ -55,7 +55,7 @@ export function TasksPage() {
         title="Tasks and faults"
         about={`${count(faults.all.length, 'fault')}, ${count(running.length, 'running task')}`}
       />
-      <Faults of={[...new Set([...newFaults(), ...faults.all])]} />
+      <Causes of={[...new Set([...newFaults(), ...faults.all])]} />
       <RunningTable running={running} />
       <Panel
         title="Finished tasks"

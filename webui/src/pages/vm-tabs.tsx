@@ -1,14 +1,17 @@
 // The tabs with a VM's disks, NICs, snapshots, settings and XML.
+
 import { detachDisk, deviceActions, nicActions } from '../actions/vm-devices';
+import { vmPowerActions } from '../actions/vm-power';
 import { vmSettingActions } from '../actions/vm-settings';
 import { volumeActions } from '../actions/volumes';
 import type { Disk, NicRate, Vm } from '../api/schema';
+import { descriptionOf } from '../model/states';
 import { Button, Buttons, Menu } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
 import { Commands, Facts, Panel, Subject } from '../parts/layout';
 import { Snapshots } from '../parts/snapshots';
 import { Table } from '../parts/table';
-import { useAddresses } from '../parts/vm-table';
+import { useAddresses } from '../state/addresses';
 import { useQuery } from '../state/query';
 import { networks, volumes } from '../state/store';
 import { bytes, dateTime, mebibytes, nameOf, number, word, yesNo } from '../text/format';
@@ -68,7 +71,7 @@ export function Nics({ vm }: Props) {
             },
             Link: column.state((nic) => (nic.linkDown ? { text: 'down', tone: 'off' } : { text: 'up', tone: 'ok' })),
             MAC: column.mono((nic) => nic.mac),
-            Addresses: column.mono((nic) => addresses([nic]).join(', ')),
+            Addresses: column.mono((nic) => addresses.ofNic(nic).join(', ')),
             Model: (nic) => nic.model,
             'Inbound limit': (nic) => limit(nic.rateIn),
             'Outbound limit': (nic) => limit(nic.rateOut),
@@ -91,11 +94,31 @@ export function VmSnapshots({ vm }: Props) {
   );
 }
 
+function Pending({ vm }: Props) {
+  if (!vm.status?.restartPending) return null;
+  return (
+    <Panel title="Waiting for a restart" tools={<Button action={vmPowerActions([nameOf(vm)]).restart} />}>
+      <Table
+        rows={vm.status.pendingSettings}
+        id={(setting) => setting.name}
+        empty="The guest does not have all of the settings yet, such as changes of cloud-init or of addresses."
+        columns={(column) => ({
+          Setting: (setting) => setting.name,
+          'Running now': column.long((setting) => setting.running),
+          'After the restart': { value: (setting) => setting.next, look: 'long' },
+        })}
+      />
+    </Panel>
+  );
+}
+
 export function Settings({ vm }: Props) {
   const { spec = {}, status, meta } = vm;
-  const { edit, notes, json, machine, password, keys, guest, seed, reseed } = vmSettingActions(vm);
+  const named = Object.entries(spec.meta ?? {}).filter(([name]) => name !== 'description');
+  const { edit, describe, notes, json, machine, password, keys, guest, seed, reseed } = vmSettingActions(vm);
   return (
     <>
+      <Pending vm={vm} />
       <div class="columns">
         <Panel
           title="Settings"
@@ -130,12 +153,11 @@ export function Settings({ vm }: Props) {
           />
         </Panel>
         <div class="stack">
+          <Panel title="Description" tools={<Button action={describe} />}>
+            <p class="in quiet prose">{descriptionOf(vm) || 'There is no description.'}</p>
+          </Panel>
           <Panel title="Notes" tools={<Button action={notes} />}>
-            {spec.meta && Object.keys(spec.meta).length ? (
-              <Facts of={spec.meta} />
-            ) : (
-              <p class="in quiet">There are no notes.</p>
-            )}
+            {named.length ? <Facts of={Object.fromEntries(named)} /> : <p class="in quiet">There are no notes.</p>}
           </Panel>
           <Panel title="Guest system">
             <div class="in line wrap">

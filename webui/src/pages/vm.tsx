@@ -1,17 +1,19 @@
 // The page of one VM.
+
 import { makeRoom } from '../actions/room';
 import { vmPowerActions } from '../actions/vm-power';
 import { vmSettingActions } from '../actions/vm-settings';
 import type { Vm } from '../api/schema';
 import { Console } from '../console/console';
-import { isOff, nodeOf, vmState } from '../model/states';
+import { descriptionOf, isOff, nodeOf, vmState } from '../model/states';
 import { Buttons, Menu } from '../parts/buttons';
 import { Faults } from '../parts/faults';
 import { History, Why } from '../parts/history';
 import { State } from '../parts/icon';
 import { AdminMark, Commands, Facts, Heading, Missing, Panel, Subject, Tabs, Tags } from '../parts/layout';
 import { Load, UsageTab } from '../parts/usage';
-import { useAddresses } from '../parts/vm-table';
+import { wayIn } from '../parts/way-in';
+import { useAddresses } from '../state/addresses';
 import { useQuery } from '../state/query';
 import { networkName, newFaults, vms, volumes } from '../state/store';
 import { clock, count, mebibytes, nameOf, some } from '../text/format';
@@ -34,8 +36,10 @@ function Summary({ vm }: { vm: Vm }) {
             <Panel title="Details">
               <Facts
                 of={{
+                  Description: descriptionOf(vm) && <span class="prose">{descriptionOf(vm)}</span>,
                   Size: `${count(spec.vcpus ?? 0, 'vCPU')}, ${mebibytes(spec.memoryMib)}`,
-                  Addresses: addresses(spec.nics).join(', '),
+                  Addresses: addresses.ofVm(vm).join(', '),
+                  'From outside': wayIn(vm, addresses.ofNic),
                   Networks: spec.nics?.map((nic) => nic.bridge || networkName(nic.network)).join(', '),
                   Disks: spec.disks?.map((disk) => disk.volume).join(', '),
                   Tags: Boolean(spec.tags?.length) && <Tags of={spec.tags} />,
@@ -73,7 +77,7 @@ export function VmPage({ name }: { name: string }) {
   const subject = `vm/${name}`;
   const state = vmState(vm);
   const power = vmPowerActions([name]);
-  const { edit, clone, save, rename } = vmSettingActions(vm);
+  const { edit, describe, clone, save, rename } = vmSettingActions(vm);
   const room = makeRoom(vm);
   const shown = vm.status?.waits
     ? [room, power.start, edit]
@@ -90,7 +94,15 @@ export function VmPage({ name }: { name: string }) {
         </>
       )}
       {vm.status?.since && ` since ${clock(vm.status.since)}`}
-      {state.reason && ` (${state.reason})`}.{vm.status?.migratedFrom && ` Its home node is ${vm.status.migratedFrom}.`}
+      {vm.status?.restartPending && state.reason ? (
+        <>
+          {' '}
+          (<a href={`/vms/${name}/settings`}>{state.reason}</a>)
+        </>
+      ) : (
+        state.reason && ` (${state.reason})`
+      )}
+      .{vm.status?.migratedFrom && ` Its home node is ${vm.status.migratedFrom}.`}
       <AdminMark of={subject} />
     </>
   );
@@ -100,7 +112,7 @@ export function VmPage({ name }: { name: string }) {
         <Buttons actions={shown} />
         <Menu
           actions={() =>
-            [edit, clone, save, rename, ...(isOff(vm) ? [room] : []), ...Object.values(power)].filter(
+            [edit, describe, clone, save, rename, ...(isOff(vm) ? [room] : []), ...Object.values(power)].filter(
               (one) => !shown.includes(one),
             )
           }

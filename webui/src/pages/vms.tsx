@@ -7,7 +7,8 @@ import { Button, Menu } from '../parts/buttons';
 import { FilterField } from '../parts/filter-field';
 import { State } from '../parts/icon';
 import { Commands, Heading } from '../parts/layout';
-import { useAddresses, VmTable } from '../parts/vm-table';
+import { VmTable } from '../parts/vm-table';
+import { useAddresses } from '../state/addresses';
 import { parameter, setParameter } from '../state/route';
 import { networkName, vms } from '../state/store';
 import { count, number } from '../text/format';
@@ -43,7 +44,7 @@ export function VmsPage() {
   const addresses = useAddresses();
   const { matches, problem } = parseFilter(parameter('q'), {
     networkName,
-    addresses: (vm) => addresses(vm.spec?.nics),
+    addresses: addresses.ofVm,
   });
   const rows = vms.all.filter(matches);
   const total = count(vms.all.length, 'VM');
@@ -62,9 +63,7 @@ export function VmsPage() {
           rows={rows}
           empty={
             problem ??
-            (vms.all.length
-              ? 'No VM matches the filter.'
-              : 'There are no VMs yet. Add an image, then create a VM from it.')
+            (vms.all.length ? 'No VM matches the filter.' : 'There are no VMs yet. The overview leads to the first.')
           }
         />
       </div>

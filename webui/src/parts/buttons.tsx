@@ -1,8 +1,10 @@
 // Buttons and menus that begin actions.
-import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useState } from 'preact/hooks';
 import type { Action } from '../actions/action';
-import { begin, obstacleOf } from './action-dialog';
+import { obstacleOf } from '../actions/permission';
+import { begin } from './action-dialog';
 import { Icon } from './icon';
+import { Popup } from './popup';
 
 export type Actions = Action[] | Record<string, Action>;
 
@@ -38,47 +40,6 @@ export const Buttons = ({ actions }: { actions: Actions }) => (
   </>
 );
 
-function moveFocus(event: KeyboardEvent) {
-  const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-  if (!step) return;
-  event.preventDefault();
-  const buttons = [...(event.currentTarget as HTMLElement).querySelectorAll('button')];
-  buttons.at((buttons.indexOf(event.target as HTMLButtonElement) + step) % buttons.length)?.focus();
-}
-
-function Popup({ anchor, actions, close }: { anchor: HTMLElement; actions: Actions; close: () => void }) {
-  const popup = useRef<HTMLFieldSetElement>(null);
-  useLayoutEffect(() => {
-    const element = popup.current;
-    if (!element) return;
-    element.showPopover();
-    const { right, bottom } = anchor.getBoundingClientRect();
-    element.style.left = `${Math.max(8, right - element.offsetWidth)}px`;
-    element.style.top = `${Math.max(8, Math.min(bottom + 4, innerHeight - element.offsetHeight - 8))}px`;
-    element.querySelector('button')?.focus();
-  }, []);
-  return (
-    <fieldset
-      ref={popup}
-      class="menu"
-      aria-label="Actions"
-      popover="auto"
-      onKeyDown={moveFocus}
-      onToggle={(event) => event.newState === 'closed' && close()}
-    >
-      {Object.values(actions).map((action) => (
-        <Button
-          action={action}
-          before={() => {
-            anchor.focus();
-            close();
-          }}
-        />
-      ))}
-    </fieldset>
-  );
-}
-
 export function Menu({ label = 'More actions', actions }: { label?: string; actions: () => Actions }) {
   const [anchor, setAnchor] = useState<HTMLElement | null>(null);
   return (
@@ -92,7 +53,19 @@ export function Menu({ label = 'More actions', actions }: { label?: string; acti
       >
         <Icon name="more" />
       </button>
-      {anchor && <Popup anchor={anchor} actions={actions()} close={() => setAnchor(null)} />}
+      {anchor && (
+        <Popup label="Actions" anchor={anchor} close={() => setAnchor(null)}>
+          {Object.values(actions()).map((action) => (
+            <Button
+              action={action}
+              before={() => {
+                anchor.focus();
+                setAnchor(null);
+              }}
+            />
+          ))}
+        </Popup>
+      )}
     </>
   );
 }

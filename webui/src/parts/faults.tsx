@@ -4,7 +4,7 @@ import { nodeActions } from '../actions/nodes';
 import { makeRoom } from '../actions/room';
 import type { Fault } from '../api/schema';
 import { backupFaultPage } from '../model/backups';
-import { nodes, urgency, vms } from '../state/store';
+import { nodes, vms } from '../state/store';
 import { capital, clock, nameOf } from '../text/format';
 import { Button } from './buttons';
 import { Help } from './feedback';
@@ -20,7 +20,7 @@ const titleOf = (fault: Fault) =>
     .replace(/\b(vm|bmc|osd|pg|dns|dhcp|frr)(?=s?\b)/g, (short) => short.toUpperCase());
 
 /** For the waiting VM with the highest priority. */
-function FirstWaiting() {
+export function FirstWaiting() {
   const [vm] = vms.all
     .filter((one) => one.status?.waits)
     .sort((a, b) => (b.spec?.priority ?? 0) - (a.spec?.priority ?? 0));
@@ -34,12 +34,12 @@ function FirstWaiting() {
   ) : null;
 }
 
-function FaultCard({ fault }: { fault: Fault }) {
+export function FaultCard({ fault }: { fault: Fault }) {
   const node = nodes.get(fault.subject?.match(/^node\/(.*)/)?.[1]);
   const title = titleOf(fault);
   const page = backupFaultPage(fault);
   const acknowledged = fault.state === 'FAULT_STATE_ACKNOWLEDGED';
-  const tone = acknowledged ? 'off' : urgency(fault) ? 'bad' : 'warn';
+  const tone = acknowledged ? 'off' : fault.severity === 'SEVERITY_CRITICAL' ? 'bad' : 'warn';
   return (
     <li class={`fault tone-${tone}`}>
       <div class="line">

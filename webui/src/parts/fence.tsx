@@ -1,10 +1,8 @@
 // The failure of a node: the fence step by step, and where its VMs went.
-import type { Node, Vm } from '../api/schema';
-import { type Failure, lastRecovery, outcome } from '../model/failures';
-import { isDown, isReachable, isRunning, nodeOf, vmState } from '../model/states';
-import { useQuery } from '../state/query';
-import { nodes, vms, vmsOnNode } from '../state/store';
-import { between, clock, count, milliseconds, nameOf, word } from '../text/format';
+import type { Incident, Node } from '../api/schema';
+import { isReachable, nodeOf, vmState } from '../model/states';
+import { vms } from '../state/store';
+import { between, clock, count, milliseconds, word } from '../text/format';
 import { Panel } from './layout';
 import { Table } from './table';
 
@@ -14,45 +12,25 @@ const PROOFS: Record<string, string> = {
   lease: 'Its lease expired, and its guard has stopped all VMs.',
 };
 
-/** The events of the whole cluster. They are fetched again at once when a fence proceeds. */
-export const useAllEvents = () =>
-  useQuery(
-    'ListEvents',
-    {},
-    nodes.all.some(isDown) ? 3 : 10,
-    nodes.all.map((node) => node.status?.fence?.phase).join(),
-  );
-
-/** The node's last failure, unless it has become unreachable again since then. */
-export function failureOf(node: Node, failures: Failure[]): Failure | undefined {
-  const failure = failures.find((one) => one.node === nameOf(node));
-  return isDown(node) && !node.status?.fence ? undefined : failure;
-}
-
-/** The VMs that should run, and that are still on a failed node or were taken from it. */
-export function affectedBy(node: Node, failure?: Failure): Vm[] {
-  const moved = failure?.recoveries.flatMap((one) => vms.get(one.vm) ?? []) ?? [];
-  const left = isDown(node) ? vmsOnNode(nameOf(node)) : [];
-  return [...new Set([...left, ...moved])].filter((vm) => vm.desired === 'POWER_ON');
-}
-
-export function FenceSteps({ node, failure }: { node: Node; failure?: Failure }) {
+export function FenceSteps({ node, incident }: { node: Node; incident?: Incident }) {
   const { fence, since } = node.status ?? {};
   const proof = fence?.proof;
-  const affected = affectedBy(node, failure);
+  const affected = incident?.vms ?? [];
+  const waiting = affected.filter(({ fate }) => fate === 'VM_FATE_UNKNOWN' || fate === 'VM_FATE_DOWN');
+  const restarts = affected.flatMap((vm) => vm.restartTime ?? []).sort((a, b) => milliseconds(a) - milliseconds(b));
   const back = fence?.phase === 'FENCE_PHASE_RETURNED';
   const requested = fence?.byPerson && isReachable(node) && !back;
   const steps = [
     {
       title: requested ? 'Requested' : 'Unreachable',
       done: true,
-      time: failure?.time ?? since,
+      time: incident?.startTime ?? since,
       text: requested ? 'An administrator requested the fence.' : 'Its heartbeats stopped.',
     },
     {
       title: 'Fence begins',
       done: fence,
-      time: failure?.fenceBegan,
+      time: proof ? undefined : fence?.since,
       text: fence?.reason ?? 'The cluster checks whether the node has failed.',
     },
     {
@@ -65,9 +43,9 @@ export function FenceSteps({ node, failure }: { node: Node; failure?: Failure })
     },
     {
       title: 'VMs recover',
-      done: proof && affected.every(isRunning),
-      time: lastRecovery(failure),
-      text: outcome(affected),
+      done: proof && !waiting.length,
+      time: restarts.at(-1),
+      text: waiting.length ? `${count(waiting.length, 'VM')} must start on other nodes.` : 'No VM is waiting for it.',
     },
     {
       title: 'Node returns',
@@ -97,31 +75,34 @@ export function FenceSteps({ node, failure }: { node: Node; failure?: Failure })
   );
 }
 
-export function AffectedVms({ node, failure }: { node: Node; failure?: Failure }) {
-  const affected = affectedBy(node, failure);
-  const running = new Map(failure?.recoveries.map((one) => [one.vm, one.running]));
-  if (!affected.length) return null;
+/** The VMs of a node's incident, as they are now. */
+export function AffectedVms({ incident }: { incident: Incident }) {
+  const rows = (incident.vms ?? []).flatMap((then) => {
+    const now = vms.get(then.name) ?? vms.all.find((vm) => vm.meta?.uid === then.uid);
+    return now ? { ...now, restartTime: then.restartTime } : [];
+  });
+  if (incident.kind !== 'INCIDENT_KIND_NODE' || !rows.length) return null;
   return (
     <Panel
-      title={`Where the VMs of ${nameOf(node)} are`}
+      title={`Where the VMs of ${incident.nodes?.[0]} are`}
       tools={
         <span class="faint">
-          {count(affected.length, 'VM')}
-          {failure && ` at the failure, ${clock(failure.time)}`}
+          {count((incident.vms?.length ?? 0) + (incident.moreVms ?? 0), 'VM')} at the failure,{' '}
+          {clock(incident.startTime)}
         </span>
       }
     >
       <Table
-        rows={affected}
-        id={nameOf}
+        rows={rows}
+        id={(vm) => vm.meta?.uid}
         empty=""
         columns={(column) => ({
-          VM: column.link('vm', nameOf),
+          VM: column.link('vm', (vm) => vm.meta?.name),
           State: column.state(vmState),
           Node: column.link('node', nodeOf),
-          'From detection to start': {
-            value: (vm) => milliseconds(running.get(nameOf(vm))),
-            show: (vm) => between(failure?.time, running.get(nameOf(vm))),
+          'Restarted after': {
+            value: (vm) => milliseconds(vm.restartTime),
+            show: (vm) => between(incident.startTime, vm.restartTime),
           },
           Note: column.long((vm) => vmState(vm).reason),
         })}

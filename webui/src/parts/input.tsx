@@ -1,7 +1,8 @@
 // One field of a form, with its label and hint.
 
 import { effect } from '@preact/signals';
-import { useEffect, useState } from 'preact/hooks';
+import type { ComponentChildren } from 'preact';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Values } from '../actions/action';
 import type { Choice, Field } from '../actions/field';
 
@@ -11,6 +12,9 @@ interface Props {
   change(value: string, files?: File[]): void;
   /** The values of the whole form. */
   values?: Values;
+  files?: File[];
+  /** What is wrong with it. */
+  remark?: ComponentChildren;
 }
 
 function Suggestions({ field, values = {} }: Props) {
@@ -36,7 +40,28 @@ function Suggestions({ field, values = {} }: Props) {
   );
 }
 
-function Control({ field, value, change }: Props) {
+/** A page can't fill such a field by its value, only with the files themselves. */
+function FileControl({ field, value, change, files = [], attributes }: Props & { attributes: object }) {
+  const element = useRef<HTMLInputElement>(null);
+  useLayoutEffect(() => {
+    if (!element.current || Boolean(element.current.files?.length) === Boolean(value)) return;
+    const list = new DataTransfer();
+    for (const file of value ? files : []) list.items.add(file);
+    element.current.files = list.files;
+  }, [value]);
+  return (
+    <input
+      {...attributes}
+      ref={element}
+      type="file"
+      multiple={field.input === 'files'}
+      onChange={({ currentTarget: { files } }) => change(files?.[0]?.name ?? '', [...(files ?? [])])}
+    />
+  );
+}
+
+function Control(props: Props) {
+  const { field, value, change, remark } = props;
   // Undefined: any text can be typed. That is also the fallback if the choices can't be fetched.
   const [choices, setChoices] = useState<Choice[] | undefined>(field.choices && []);
   // Choices that come from the watch follow it.
@@ -50,7 +75,8 @@ function Control({ field, value, change }: Props) {
   const common = {
     id: `field-${field.path}`,
     required: field.required,
-    'aria-describedby': field.hint ? `hint-${field.path}` : undefined,
+    'aria-invalid': remark ? true : undefined,
+    'aria-describedby': remark || field.hint ? `hint-${field.path}` : undefined,
   };
   const editable = {
     ...common,
@@ -88,14 +114,7 @@ function Control({ field, value, change }: Props) {
       );
     case 'file':
     case 'files':
-      return (
-        <input
-          {...common}
-          type="file"
-          multiple={field.input === 'files'}
-          onChange={({ currentTarget: { files } }) => change(files?.[0]?.name ?? '', [...(files ?? [])])}
-        />
-      );
+      return <FileControl {...props} attributes={common} />;
     case 'password':
       return <input {...editable} type="password" autocomplete="new-password" />;
     default:
@@ -103,8 +122,17 @@ function Control({ field, value, change }: Props) {
   }
 }
 
+function hintOf({ field: { hint, meaning }, value }: Props) {
+  try {
+    return (value.trim() && meaning?.(value)) || hint;
+  } catch {
+    return hint;
+  }
+}
+
 export function Input(props: Props) {
-  const { path, label, hint, input = '', required } = props.field;
+  const { path, label, input = '', required } = props.field;
+  const hint = hintOf(props);
   return (
     <div class={`field ${input}`}>
       <div class="line">
@@ -117,10 +145,10 @@ export function Input(props: Props) {
       </div>
       <Control {...props} />
       {props.field.suggestions && <Suggestions {...props} />}
-      {hint && (
-        <p class="faint small" id={`hint-${path}`}>
-          {hint}
-        </p>
+      {(props.remark || hint) && (
+        <div class="below" id={`hint-${path}`}>
+          {props.remark ?? <p class="faint small">{hint}</p>}
+        </div>
       )}
     </div>
   );
@@ -129,11 +157,15 @@ export function Input(props: Props) {
 interface FormProps {
   fields: Field[];
   values: Values;
+  files?: File[];
   change(path: string, value: string, files?: File[]): void;
+  remark?(field: Field): ComponentChildren;
 }
 
-export function Inputs({ fields, values, change }: FormProps) {
-  const shown = fields.filter(({ path, after }) => !after || [path, ...after].some((one) => values[one]));
+export function Inputs({ fields, values, files, change, remark }: FormProps) {
+  const shown = fields.filter(
+    (field) => !field.after || remark?.(field) || [field.path, ...field.after].some((one) => values[one]),
+  );
   return (
     <>
       {[...new Set(shown.map((field) => field.group))].map((group) => (
@@ -145,6 +177,8 @@ export function Inputs({ fields, values, change }: FormProps) {
                 key={field.path}
                 field={field}
                 values={values}
+                files={files}
+                remark={remark?.(field)}
                 value={values[field.path] ?? ''}
                 change={(value, files) => change(field.path, value, files)}
               />

@@ -1,15 +1,17 @@
 // The building blocks of pages: headings, panels, tabs, lists of facts and links.
 
 import type { ComponentChildren as Children } from 'preact';
-import { useEffect } from 'preact/hooks';
+import { useLayoutEffect } from 'preact/hooks';
 import { isAdminOnly } from '../actions/permission';
+import { tabPath } from '../frame/tabs';
+import { alarm } from '../state/incidents';
 import { address } from '../state/route';
 import { cluster, loaded, networkName } from '../state/store';
 import { Command } from './feedback';
 
 export function useTitle(title: string) {
-  const whole = [title, cluster.value.settings?.name, 'PVC'].filter(Boolean).join(' · ');
-  useEffect(() => {
+  const whole = [alarm() && `⚠ ${alarm()}`, title, cluster.value.settings?.name, 'PVC'].filter(Boolean).join(' · ');
+  useLayoutEffect(() => {
     document.title = whole;
   }, [whole]);
 }
@@ -53,7 +55,7 @@ export function Tabs({ base, tabs }: { base: string; tabs: Record<string, Childr
     .map(([label, content], index) => ({
       label,
       content,
-      path: index ? `${base}/${label.toLowerCase().replaceAll(' ', '-')}` : base,
+      path: tabPath(base, label, index),
     }));
   const open = all.find((tab) => tab.path === address.value.pathname) ?? all[0];
   return (
@@ -121,6 +123,7 @@ const LISTS: Record<string, string> = {
   pool: '/storage',
   repository: '/backups/repositories',
   'backup-plan': '/backups/plans',
+  notifier: '/cluster/notifications',
 };
 
 /** A link to an object such as "vm/web1". Objects without a page are plain text. */

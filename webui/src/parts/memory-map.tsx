@@ -5,6 +5,7 @@ import type { Node, NodeFailure, Vm } from '../api/schema';
 import { blockerOf } from '../model/fence-blocker';
 import { assignedMib, isDown, isOff, isReachable, nodeState, vmState } from '../model/states';
 import { useQuery } from '../state/query';
+import { isMissing, outage } from '../state/quorum';
 import { cluster, nodes, vmsOnNode } from '../state/store';
 import { capital, clock, count, mebibytes, nameOf, some } from '../text/format';
 import { Button } from './buttons';
@@ -40,6 +41,11 @@ function Row({ node, free, failure }: { node: Node; free: number; failure?: Node
   const placed = vmsOnNode(name)
     .filter((vm) => !isOff(vm))
     .sort((a, b) => troubled(b) - troubled(a) || Number(b.spec?.memoryMib) - Number(a.spec?.memoryMib));
+  const since =
+    node.status?.fence?.since ??
+    (isMissing(name) && node.status?.reachability === 'REACHABILITY_REACHABLE'
+      ? outage.value?.lostTime
+      : node.status?.since);
   const rest = placed.slice(BLOCKS);
   const waiting = failure?.waiting ?? [];
   const risk = blockerOf(failure) || (waiting.length > 0 && `${count(waiting.length, 'VM')} would wait`);
@@ -50,7 +56,7 @@ function Row({ node, free, failure }: { node: Node; free: number; failure?: Node
       </span>
       {isDown(node) ? (
         <a class="strip dead" href={`/nodes/${name}`}>
-          {capital(state.text)} since {clock(node.status?.fence?.since ?? node.status?.since)}
+          {capital(state.text)} since {clock(since)}
         </a>
       ) : (
         <div>

@@ -2,17 +2,11 @@
 
 import type { Usage } from '../api/schema';
 import { useQuery } from '../state/query';
-import { bytes, clock, count, milliseconds, number } from '../text/format';
+import { bytes, count, milliseconds, number } from '../text/format';
 import { pvc } from '../text/shell';
+import { Chart, type ChartKind } from './chart';
 import { Loaded } from './feedback';
 import { Commands, Facts, Meter, Panel } from './layout';
-
-type Figure = Exclude<keyof Usage, 'subject' | 'time' | 'fullTime'>;
-interface Kind {
-  series: [string, Figure][];
-  limit?: Figure;
-  format(value?: number): string;
-}
 
 const rate = (value?: number) => `${bytes(value)}/s`;
 const KINDS = {
@@ -33,48 +27,7 @@ const KINDS = {
     format: rate,
   },
   Space: { series: [['used', 'storageUsedBytes']], limit: 'storageBytes', format: bytes },
-} satisfies Record<string, Kind>;
-
-/** Measurements that are further apart are not joined by a line. */
-const GAP = 11 * 60_000;
-
-function Chart({ kind, points }: { kind: keyof typeof KINDS; points: Usage[] }) {
-  const { series, limit, format }: Kind = KINDS[kind];
-  const times = points.map((point) => milliseconds(point.time));
-  const [start, end] = [Math.min(...times), Math.max(...times)];
-  const peak = Math.max(...points.flatMap((point) => series.map(([, figure]) => point[figure] ?? 0)));
-  const top = Math.max(1, peak, ...points.map((point) => (limit && point[limit]) || 0));
-  const line = (figure: Figure) =>
-    times
-      .map((time, index) => {
-        const pen = time - (times[index - 1] ?? 0) > GAP ? 'M' : 'L';
-        return `${pen}${(100 * (time - start)) / (end - start || 1)} ${100 - (100 * (points[index]?.[figure] ?? 0)) / top}h0`;
-      })
-      .join('');
-  return (
-    <figure class="chart">
-      <figcaption class="line wrap">
-        <b class="grow">{kind}</b>
-        {series.map(([label, figure], index) => (
-          <span class={`key series${index}`}>
-            {format(points.at(-1)?.[figure])} {label}
-          </span>
-        ))}
-      </figcaption>
-      <span class="faint">{format(top)}</span>
-      <svg viewBox="0 0 100 100" preserveAspectRatio="none" role="img" aria-label={`${kind}: at most ${format(peak)}`}>
-        <path class="grid" d="M0 0h100M0 50h100M0 100h100" />
-        {series.map(([, figure], index) => (
-          <path class={`series${index}`} d={line(figure)} />
-        ))}
-      </svg>
-      <div class="line faint">
-        <span class="grow">{clock(points[0]?.time)}</span>
-        {clock(points.at(-1)?.time)}
-      </div>
-    </figure>
-  );
-}
+} satisfies Record<string, ChartKind>;
 
 const NOTHING = 'There are no measurements yet.';
 
@@ -97,7 +50,7 @@ export function Charts({
           return points.length ? (
             <div class="in charts">
               {kinds.map((kind) => (
-                <Chart kind={kind} points={points} />
+                <Chart title={kind} kind={KINDS[kind]} points={points} />
               ))}
             </div>
           ) : (

@@ -1,30 +1,15 @@
 // A table of VMs, with actions for one of them or for a selection.
-import { useMemo, useState } from 'preact/hooks';
+import { useState } from 'preact/hooks';
 import { vmPowerActions } from '../actions/vm-power';
-import type { Nic, Vm } from '../api/schema';
-import { isRunning, nodeOf, vmState } from '../model/states';
-import { useQuery } from '../state/query';
-import { networkName, networks } from '../state/store';
+import type { Vm } from '../api/schema';
+import { descriptionOf, isRunning, nodeOf, vmState } from '../model/states';
+import { useAddresses } from '../state/addresses';
+import { networkName } from '../state/store';
 import { mebibytes, nameOf, number } from '../text/format';
 import { Buttons, Menu } from './buttons';
 import { Meter, Subject, Tags } from './layout';
 import { Table } from './table';
 import { useUsage } from './usage';
-
-/** Returns a function that gives the leased, reserved and fixed IP addresses of NICs. */
-export function useAddresses() {
-  const leases = useQuery('ListLeases', {}, 20).data?.leases;
-  return useMemo(() => {
-    const known = new Map<string, (string | undefined)[]>();
-    const add = (key: string, ...addresses: (string | undefined)[]) =>
-      known.set(key, [...(known.get(key) ?? []), ...addresses]);
-    for (const { vni, mac, address } of leases ?? []) add(`${vni} ${mac}`, address);
-    for (const { vni, reservations = [] } of networks.all)
-      for (const { mac, ipv4, ipv6 } of reservations) add(`${vni} ${mac}`, ipv4, ipv6);
-    const ofNic = (nic: Nic) => [...(known.get(`${nic.network} ${nic.mac}`) ?? []), ...(nic.addresses ?? [])];
-    return (nics: Nic[] = []) => [...new Set(nics.flatMap(ofNic))].flatMap((address) => address || []);
-  }, [leases, networks.all]);
-}
 
 const Percent = ({ of }: { of?: number }) =>
   of === undefined ? null : (
@@ -80,14 +65,14 @@ export function VmTable({ rows, empty }: { rows: Vm[]; empty: string }) {
           vCPUs: column.amount((vm) => vm.spec?.vcpus, number, 'wide-only'),
           CPU: { value: (vm) => cpu(vm) ?? -1, show: (vm) => <Percent of={cpu(vm)} />, look: 'wide-only' },
           Memory: column.amount((vm) => vm.spec?.memoryMib, mebibytes, 'wide-only'),
-          Address: { value: (vm) => addresses(vm.spec?.nics)[0], look: 'mono wide-only' },
+          Address: { value: (vm) => addresses.ofVm(vm)[0], look: 'mono wide-only' },
           Network: {
             value: (vm) => vm.spec?.nics?.map((nic) => nic.bridge || networkName(nic.network)).join(', '),
             look: 'wide-only',
           },
           Tags: { value: (vm) => vm.spec?.tags?.join(), show: (vm) => <Tags of={vm.spec?.tags} />, look: 'wide-only' },
           Note: {
-            value: (vm) => vmState(vm).reason,
+            value: (vm) => vmState(vm).reason || descriptionOf(vm).split('\n')[0]?.slice(0, 100),
             look: 'long quiet wide-only',
           },
         })}

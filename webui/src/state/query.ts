@@ -56,7 +56,7 @@ export function useQuery<M extends Method>(
       stop.abort();
       clearTimeout(timer);
     };
-  }, [key, note, cached, version, visible.value, refreshes.value]);
+  }, [key, note, cached, seconds, version, visible.value, refreshes.value]);
   if (state.key === key) return state;
   return { note: note ?? (leaderMissing.value && !cached ? 'Waiting for a leader.' : undefined) };
 }

@@ -12,6 +12,12 @@ export function go(to: string) {
   update();
 }
 
+/** Like `go`, but the present address leaves the history. */
+export function replace(to: string) {
+  history.replaceState(null, '', to);
+  update();
+}
+
 export const parameter = (name: string) => address.value.searchParams.get(name) ?? '';
 
 export function setParameter(name: string, value: string) {

@@ -1,7 +1,7 @@
 // All objects of the cluster, kept up to date by the watch.
 import { batch, computed, signal } from '@preact/signals';
-import { callAll, caller } from '../api/call';
-import { ApiError, hasStatus } from '../api/error';
+import { callAll, endSession } from '../api/call';
+import { ApiError, asError, hasStatus } from '../api/error';
 import type { ClusterStatus, Fault, Meta, Network, Node, Profile, Rule, Task, Vm, Volume } from '../api/schema';
 import { Watch } from '../api/watch';
 import { Collection } from './collection';
@@ -59,7 +59,7 @@ export const vmsInNetwork = vmsBy((vm) => vm.spec?.nics?.map((nic) => nic.networ
 export const vmsWithVolume = vmsBy((vm) => vm.spec?.disks?.map((disk) => disk.volume));
 export const networkName = (number = '') => networks.get(number)?.spec?.description || number;
 
-/** The kinds of faults that mean an outage, the most urgent first. */
+/** These come first among the critical faults, in this order. */
 const URGENT = [
   'fence-stuck',
   'storm-brake',
@@ -74,7 +74,7 @@ const URGENT = [
 /** Higher is more urgent. 0: a warning. */
 export function urgency(fault: Fault): number {
   const index = URGENT.findIndex((kind) => fault.meta?.name?.startsWith(kind));
-  return index < 0 ? 0 : URGENT.length - index;
+  return index < 0 ? Number(fault.severity === 'SEVERITY_CRITICAL') : URGENT.length - index + 1;
 }
 
 export const newFaults = () =>
@@ -132,7 +132,7 @@ export const watch = new Watch({
     watchLacksLeader.value = false;
   },
   interrupted(error) {
-    if (hasStatus(error, 401)) caller.value = null;
+    if (hasStatus(error, 401)) endSession(asError(error).message);
     staleSince.value ??= new Date().toISOString();
     if (error instanceof ApiError && /^no-(leader|quorum)$/.test(error.reason ?? '')) watchLacksLeader.value = true;
     // If this fails too, the next interruption tries again.

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import * as access from '../../src/actions/access';
 import type { Action } from '../../src/actions/action';
+import { exportAudit } from '../../src/actions/audit';
 import { rollAuthority } from '../../src/actions/authority';
 import { addPlan, planActions } from '../../src/actions/backup-plans';
 import { backUp, backupActions, downloadFromBackup } from '../../src/actions/backups';
@@ -11,7 +12,9 @@ import * as cluster from '../../src/actions/cluster';
 import { buildCommand } from '../../src/actions/form';
 import * as networks from '../../src/actions/networks';
 import * as nodes from '../../src/actions/nodes';
+import { addNotifier, notifierActions } from '../../src/actions/notifiers';
 import { addOsd, osdActions } from '../../src/actions/osds';
+import { removeProvider, setProvider } from '../../src/actions/provider';
 import { addRepository, repositoryActions, restoreCluster } from '../../src/actions/repositories';
 import * as rules from '../../src/actions/rules';
 import { snapshotActions, takeSnapshot } from '../../src/actions/snapshots';
@@ -35,6 +38,9 @@ const ACTIONS: Action[] = [
   access.certificateActions({ identity: 'X', serial: 'X' }),
   [access.revokeToken('X'), rollAuthority({})],
   addRepository,
+  addNotifier,
+  notifierActions('X'),
+  [setProvider({}), removeProvider, exportAudit({ search: 'X', who: 'X', about: 'X', since: 'X', until: 'X' })],
   ...repositories.map(repositoryActions),
   planActions(object, repositories),
   [addPlan(repositories), backUp('vm/X', repositories), restoreCluster],

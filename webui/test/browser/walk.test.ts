@@ -11,6 +11,7 @@ import { eventually, startCluster, VAULT } from '../support/cluster';
 import { assertUnderstood } from '../support/commands';
 import { createObjects, MARKUP, PASSWORD } from '../support/objects';
 import { changeCluster, changeNetworks, changeVms, read } from './actions';
+import { hasKeys } from './screen';
 
 test('the web interface on a local cluster', async (context) => {
   const cluster = await startCluster(context);
@@ -55,6 +56,12 @@ test('the web interface on a local cluster', async (context) => {
     });
   }
 
+  const setHidden = (value: boolean) =>
+    page.evaluate((value) => {
+      Object.defineProperty(document, 'hidden', { value, configurable: true });
+      document.dispatchEvent(new Event('visibilitychange'));
+    }, value);
+
   async function everyPage(more?: () => Promise<unknown>) {
     for (const path of allPages(dead)) {
       await tab.visit(path);
@@ -97,7 +104,7 @@ test('the web interface on a local cluster', async (context) => {
       await tab.fill({ Name: 'db1', Profile: 'tiny', Image: 'system' });
       await eventually(async () => {
         await page.locator('dialog [type=submit]').click();
-        assert.match(await page.innerText('dialog [role=alert]'), /db1/);
+        assert.match(await page.innerText('dialog [role=alert]'), /^Name: .*exists/);
       });
       await tab.checkAccessibility();
       await tab.submit({ Name: 'web1' });
@@ -106,17 +113,13 @@ test('the web interface on a local cluster', async (context) => {
     async 'its console and screen work'() {
       await typeIntoGuest('kept=42; echo \\<b id=markup\\>is-$kept', '<b id=markup>is-42');
       await tab.check();
-      // A screen that has lost its connection does not connect again by itself.
-      await tab.retry(async () => {
-        await tab.press('Log');
-        await tab.press('Screen');
-        await page.waitForFunction(() => (document.querySelector('canvas')?.width ?? 0) >= 640);
-      });
+      await tab.press('Screen');
+      await page.waitForFunction(() => (document.querySelector('canvas')?.width ?? 0) >= 640);
       await tab.press('Log');
       await tab.sees('is-42', '.console');
-      await tab.press('Serial');
+      await tab.press('Screen');
     },
-    async 'it moves while it runs'() {
+    async 'it moves while it runs, and its screen keeps the keyboard'() {
       const Node = (await hostOfVm()) === 'hv2' ? 'hv3' : 'hv2';
       await tab.retry(async () => {
         if ((await hostOfVm()) !== Node) {
@@ -125,6 +128,8 @@ test('the web interface on a local cluster', async (context) => {
         }
         await tab.sees(`running on ${Node}`, '.heading');
       });
+      await tab.sees(/connected$/, '.console footer');
+      await hasKeys(tab);
       // The guest is not asked: without KVM, QEMU 7.2 crashes a few percent of the guests that it moves.
       const { tasks = [] } = await read('ListTasks', {});
       assert.ok(tasks.some(({ state, stages }) => state === 'TASK_STATE_SUCCEEDED' && stages?.includes('transfer')));
@@ -192,14 +197,28 @@ test('the web interface on a local cluster', async (context) => {
     async 'its host dies, and the VM comes back'() {
       dead = await hostOfVm();
       await tab.visit('/');
+      await setHidden(true);
       await cluster.local('power', dead, 'off');
-      await tab.sees(new RegExp(`${dead} has been unreachable.*Its VM is not recovered yet`), 'h1');
+      await eventually(async () => assert.match(await page.title(), new RegExp(`${dead}.* failed`)));
+      await setHidden(false);
+      await tab.sees(`${dead} is unreachable`, 'h1');
+      await tab.sees(/May still be running: web1.*Show its \d+ faults?/, '.incident');
+      await page.locator('.fault', { hasText: `${dead}: node unreachable` }).waitFor({ state: 'detached' });
+      await page
+        .locator('.incident', { hasText: 'running: web1' })
+        .getByRole('button', { name: /^Show its/ })
+        .click();
+      await tab.sees(`${dead}: node unreachable`, '.incident .fault');
+      await tab.picture('incident');
       await tab.visit(`/nodes/${dead}`);
       await tab.act(['Confirm it is off']);
       await tab.sees('user/ada confirmed that it is off');
       await tab.visit('/');
-      await tab.sees('Its VM is running on another node', 'h1');
-      await tab.sees('after the failure was detected');
+      await tab.sees(`${dead} is down`, 'h1');
+      await tab.sees(/a user confirmed.*Restarted on hv\d within .*: web1/, '.incident');
+      await tab.visit('/reports');
+      await tab.sees(new RegExp(`${dead} is down.*Restarted on hv\\d`), 'tr');
+      await tab.picture('report');
       await tab.visit('/vms/web1');
       await tab.retry(async () => {
         await tab.press('Move');
@@ -211,6 +230,15 @@ test('the web interface on a local cluster', async (context) => {
       await everyPage(async () => {
         await tab.settled();
         await tab.checkAccessibility();
+        for (const link of await page.locator('.tabs a').all())
+          assert.ok(
+            allPages(dead).includes((await link.getAttribute('href')) ?? ''),
+            `The search lacks a tab of ${page.url()}`,
+          );
+        assert.ok(
+          !(await page.locator('.tabs').count()) ||
+            page.url().endsWith((await page.getAttribute('.tabs [aria-current]', 'href')) ?? '-'),
+        );
         const commands = await page.locator('.commands code').allInnerTexts();
         assert.ok(commands.length, page.url());
         for (const command of commands) await assertUnderstood(command);
@@ -237,12 +265,22 @@ test('the web interface on a local cluster', async (context) => {
     },
     async 'every page works without a leader'() {
       await page.setViewportSize(DESKTOP);
-      await cluster.local('power', await hostOfVm(), 'off');
+      const second = await hostOfVm();
+      await cluster.local('power', second, 'off');
       await everyPage(() => tab.sees('The cluster has no leader'));
       await tab.load(`${cluster.origin}/vms`);
       await tab.sees('The cluster has no leader');
       await tab.sees('web1', 'tr');
       await tab.checkAccessibility();
+      const missing = `${[dead, second].sort().join(' and ')} do not answer`;
+      await tab.sees(new RegExp(`${missing}.*Power them on`), '.notice');
+      await page.context().clearCookies();
+      await tab.load(`${cluster.origin}/nodes`);
+      await tab.sees(missing, '.sign-in');
+      await signIn('ada');
+      await tab.sees(new RegExp(`^${second}unreachable`), 'tr');
+      await tab.sees('1 of 3 reachable');
+      await tab.picture('no-quorum');
     },
   });
 });

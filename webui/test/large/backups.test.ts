@@ -34,7 +34,7 @@ test('backups', async (context) => {
   await runSteps(context, tab, {
     async 'a wrong directory is corrected in the form'() {
       await tab.visit('/backups');
-      assert.match(String(await tab.answer(['Add directory'], { Name: 'vault', Directory: 'vault' })), /location/);
+      assert.match(String(await tab.answer(['Add directory'], { Name: 'vault', Directory: 'vault' })), /^Directory: /);
       await tab.act(['Add directory'], { Name: 'vault', Directory: VAULT, 'Key of an existing repository': KEY });
       await tab.sees(/ready.*Keysaved/);
     },

@@ -165,6 +165,7 @@ test('images, exports and imports', async (context) => {
         );
         await cluster.shows(`storage volume list x${name} -o name`, /^\S+-data\n$/);
         await tab.act(IMPORT, { Files, 'Another name': name });
+        await page.getByRole('link', { name: 'Open', exact: true }).click();
         await tab.sees(name, 'h1');
         await hasDisk(`${name}-root`);
         assert.deepEqual(await specOf(name), await specOf('web2'));
@@ -201,6 +202,7 @@ test('images, exports and imports', async (context) => {
       await cluster.lacks('storage volume list', /mail/);
       await pack(sha256(readFileSync(path('system.vmdk'))));
       await tab.act(IMPORT, { Files, Network: '20' });
+      await tab.sees('Import of mail.ova is done');
       await cluster.typed(`vm import ${Files} --name post --nic network=20`);
       assert.deepEqual(await specOf('mail-server-2-0'), await specOf('post'));
       await hasDisk('mail-server-2-0-root');

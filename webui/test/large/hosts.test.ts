@@ -142,7 +142,7 @@ test('hosts and certificates', async (context) => {
       await Promise.all(['hv4', 'hv5'].map((host) => cluster.local('cut', host)));
       await tab.visit('/');
       await tab.sees('hv4, hv5 became unreachable together');
-      await tab.sees('hv4, hv5 are unreachable', 'h1');
+      for (const host of ['hv4', 'hv5']) await tab.sees(`${host} is unreachable`, 'h1');
       await cluster.shows('node power hv4 status', /\bon\b/);
       await tab.act(['Fence these nodes']);
       await cluster.shows('node list', /hv4.*fenced.*\n.*hv5.*fenced/);

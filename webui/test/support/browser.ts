@@ -1,39 +1,39 @@
 // Drives Chromium, and checks what must hold on every page.
+
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import axe from 'axe-core';
 import type { Browser, Page } from 'playwright-core';
+import { OBJECT_TABS, SECTION_TABS, tabsAt } from '../../src/frame/tabs';
 import { launch } from './chromium';
 import { eventually, PATIENCE, startCluster } from './cluster';
 
 export const DESKTOP = { width: 1440, height: 940 };
 export const PHONE = { width: 390, height: 844 };
 
-const below = (base: string, tabs = '') => [
-  base,
-  ...tabs
-    .split(' ')
-    .filter(Boolean)
-    .map((tab) => `${base}/${tab}`),
-];
+const below = (base: string, tabs = SECTION_TABS[base] ?? {}) => tabsAt(base, tabs).map((tab) => tab.path);
 
+/** The tabs are those that the search knows. */
 export const allPages = (node: string) => [
   '/',
   '/vms',
-  ...below('/vms/web1', 'usage disks nics snapshots backups settings events xml'),
+  ...below('/vms/web1', OBJECT_TABS.vms),
   '/nodes',
-  ...below(`/nodes/${node}`, 'usage disks events log'),
+  ...below(`/nodes/${node}`, OBJECT_TABS.nodes),
   '/networks',
-  ...below('/networks/1001', 'dhcp firewall nat events'),
-  ...below('/storage', 'volumes ceph'),
+  ...below('/networks/1001', OBJECT_TABS.networks),
+  ...below('/storage'),
   '/volumes/web1-root',
-  ...below('/backups', 'all-backups plans repositories'),
+  ...below('/backups'),
   '/images',
   '/rules',
   '/tasks',
-  ...below('/reports', 'capacity changes'),
-  ...below('/cluster', 'users tokens certificates audit upgrade new-hosts'),
+  ...below('/reports'),
+  ...below('/cluster'),
 ];
+
+/** A directory for screenshots. Without it, none are taken. */
+const PICTURES = process.env.PVC_TEST_PICTURES;
 
 export class Tab {
   /** Uncaught errors and violations of the content security policy. */
@@ -44,9 +44,9 @@ export class Tab {
 
   static async open(context: Pick<TestContext, 'after'>, browser: Browser): Promise<Tab> {
     context.after(() => browser.close());
-    const page = await browser.newPage({ viewport: DESKTOP });
+    const page = await (await browser.newContext({ viewport: DESKTOP, ignoreHTTPSErrors: true })).newPage();
     const tab = new Tab(page);
-    page.setDefaultTimeout(PATIENCE);
+    page.context().setDefaultTimeout(PATIENCE);
     page.on('pageerror', (error) => tab.problems.push(String(error.stack)));
     await page.exposeFunction('reportViolation', (text: string) => tab.problems.push(text));
     await page.addInitScript(
@@ -89,6 +89,22 @@ export class Tab {
     await ((await inMenu.count()) ? inMenu : this.button(name)).press('Enter');
   }
 
+  /** Closes the dialog. Escape would keep its input for the next time. */
+  async dismiss() {
+    const button = this.page.locator('dialog .dismiss');
+    if (await button.count()) await button.press('Enter');
+    else await this.page.keyboard.press('Escape');
+  }
+
+  async picture(name: string) {
+    const size = this.page.viewportSize();
+    if (!PICTURES || !size) return;
+    for (const one of [PHONE, size]) {
+      await this.page.setViewportSize(one);
+      await this.page.screenshot({ path: `${PICTURES}/${name}-${one.width}.png` });
+    }
+  }
+
   async fill(byLabel: Record<string, string>) {
     for (const [label, value] of Object.entries(byLabel)) {
       const field = this.page.locator('form').getByLabel(label, { exact: true });
@@ -111,6 +127,8 @@ export class Tab {
       await this.page.waitForFunction(() => !document.querySelector('dialog [role=status]')?.textContent);
       assert.deepEqual(await this.page.locator('dialog').allInnerTexts(), []);
     }, this.patience);
+    await this.page.locator('.transfer').waitFor({ state: 'detached' });
+    assert.deepEqual(await this.page.locator('.ended[role=alert]').allInnerTexts(), []);
   }
 
   /** Presses buttons one after the other, then fills and submits the dialog. Types the name that it asks for. */
@@ -119,15 +137,16 @@ export class Tab {
     await this.submit();
   }
 
-  /** Like `act`, for a dialog that stays with a result or a refusal. Returns their texts, and closes it. */
+  /** Like `act`, for a result, a refusal or a transfer that fails. Returns their texts, and closes it. */
   async answer(buttons: string[], byLabel: Record<string, string> = {}): Promise<string[]> {
     await this.begin(buttons, byLabel);
     await this.page.locator('dialog [type=submit][aria-disabled=false]').press('Enter');
-    const answer = this.page.locator('dialog [role=alert], dialog .field .command');
+    const answer = this.page.locator('dialog [role=alert], dialog .field > .command, .ended[role=alert]');
     await answer.first().waitFor();
     const texts = await answer.allInnerTexts();
     await this.check();
-    await this.page.keyboard.press('Escape');
+    if (await this.page.locator('dialog').count()) await this.dismiss();
+    else await this.page.locator('.ended[role=alert] button').click();
     return texts;
   }
 
@@ -141,7 +160,7 @@ export class Tab {
   async retry<T>(work: () => Promise<T>): Promise<T> {
     this.waitUpTo(PATIENCE / 4);
     return eventually(async () => {
-      if (await this.page.locator('dialog').count()) await this.page.keyboard.press('Escape');
+      if (await this.page.locator('dialog').count()) await this.dismiss();
       return work();
     }).finally(() => this.waitUpTo(PATIENCE));
   }
@@ -195,6 +214,7 @@ export async function runSteps(context: TestContext, tab: Tab, steps: Record<str
       await step();
       passed = true;
     });
+    if (!passed) await tab.picture('failure');
     if (!passed) assert.fail(`${tab.page.url()} shows:\n${(await tab.page.innerText('body')).replace(/\s+/g, ' ')}`);
   }
 }

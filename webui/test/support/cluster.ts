@@ -13,7 +13,7 @@ export const PATIENCE = Number(process.env.PVC_TEST_PATIENCE ?? 180) * 1000;
 export const PROGRAMS = resolve(process.env.PVC_PROGRAMS ?? '../target/debug');
 export const run = promisify(execFile);
 
-const BUILT_GUEST = '../target/guest';
+const BUILT_GUEST = process.env.PVC_GUEST ?? '../target/guest';
 const GUEST = '/var/lib/pvc/volumes/shared/guest';
 export const BOOT = { kernel: `${GUEST}/vmlinuz`, initrd: `${GUEST}/initramfs.cpio`, cmdline: 'console=ttyS0 quiet' };
 
@@ -54,6 +54,8 @@ export async function startCluster(context: Pick<TestContext, 'after'>, ...upOpt
   const lacks = (command: string, pattern: RegExp) =>
     eventually(async () => assert.doesNotMatch(await pvc(...command.split(' ')), pattern));
   const typed = (command: string) => pvc('-y', ...command.split(' '));
+  /** This machine's address in the hosts' network. */
+  const machine = async (): Promise<string> => JSON.parse(await local('status', '-o', 'json')).machine_address;
   const remove = () => {
     process.off('exit', remove);
     const { status, stderr } = spawnSync(`${PROGRAMS}/pvc-local`, [...common, 'down'], options);
@@ -86,7 +88,7 @@ export async function startCluster(context: Pick<TestContext, 'after'>, ...upOpt
       return response;
     });
   };
-  return { local, pvc, json, shows, lacks, typed, folder, link, origin, token, state: join(folder, name) };
+  return { local, pvc, json, shows, lacks, typed, machine, folder, link, origin, token, state: join(folder, name) };
 }
 
 export type Cluster = Awaited<ReturnType<typeof startCluster>>;

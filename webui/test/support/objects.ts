@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { accessActions } from '../../src/actions/access';
 import type { Action, Values } from '../../src/actions/action';
 import { editCluster } from '../../src/actions/cluster';
-import { buildCommand, initialValues } from '../../src/actions/form';
+import { buildCommand, initialValues, withValue } from '../../src/actions/form';
 import { createNetwork, reserve } from '../../src/actions/networks';
 import { perform } from '../../src/actions/perform';
 import { createAffinity, firewallActions } from '../../src/actions/rules';
@@ -18,12 +18,15 @@ export const MARKUP = `<img id="markup" src=x onerror='alert(1)'>`;
 export const PASSWORD = 'correct horse battery';
 
 /** Fills the form by its labels, checks the command, sends the request, and waits for its task. */
-export async function act(action: Action, byLabel: Values = {}) {
-  const values = initialValues(action);
+export async function act(given: Action, byLabel: Values = {}) {
+  // A page opens the form with the present object.
+  const { latest } = given;
+  const action = latest ? { ...(await eventually(latest)), latest } : given;
+  let values = initialValues(action);
   for (const [label, text] of Object.entries(byLabel)) {
     const field = action.fields?.find((one) => one.label === label);
     assert.ok(field, `${action.label} has no field ${label}`);
-    values[field.path] = text;
+    values = withValue(action, values, field.path, text);
   }
   await assertUnderstood(buildCommand(action, values));
   // On a busy machine, nodes can be unreachable for a moment, and requests are refused meanwhile.

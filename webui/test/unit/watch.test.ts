@@ -1,7 +1,10 @@
 // The watch, against a server whose streams break at random places.
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { ApiError } from '../../src/api/error';
 import type { ObjectChange, Vm } from '../../src/api/schema';
+import { records } from '../../src/api/streams';
 import { Watch } from '../../src/api/watch';
 import { Collection } from '../../src/state/collection';
 import { nameOf } from '../../src/text/format';
@@ -28,30 +31,30 @@ function unreliableServer(seed: number) {
       });
     }
   }
-  async function answer(url: string) {
+  async function* answer(url: string): AsyncGenerator<string> {
     if (now < REVISIONS) write();
     const [from, revision] = [Number(url.split('=')[1]), String(now)];
     const compacted = JSON.stringify({ details: [{ reason: 'compacted' }] });
-    if (from && from < now - 3)
-      return seed % 2
-        ? new Response(compacted, { status: 400 })
-        : new Response(`event: failure\ndata: ${compacted}\n\n`);
+    if (from && from < now - 3) {
+      if (seed % 2) throw new ApiError(400, JSON.parse(compacted));
+      return yield `event: failure\ndata: ${compacted}\n\n`;
+    }
     const changes = from
       ? log.filter((change) => Number(change.revision) > from)
       : [...state.values()].map((vm) => ({ object: { vm }, revision }));
     const text = [...changes, { kind: 'CHANGE_KIND_BOOKMARK', revision }]
       .map((change) => `: alive\n\nid: 1\ndata: ${JSON.stringify(change)}\n\n`)
       .join('');
-    return new Response(text.slice(0, below(text.length * 1.3)));
+    const sent = text.slice(0, below(text.length * 1.3));
+    const cut = below(sent.length);
+    yield* [sent.slice(0, cut), sent.slice(cut)];
   }
   return { state, answer };
 }
 
-test('no change is lost through interruptions and compactions', async (context) => {
-  let server = unreliableServer(0);
-  context.mock.method(globalThis, 'fetch', (url: string) => server.answer(url));
+test('no change is lost through interruptions and compactions', async () => {
   for (let seed = 1; seed <= 30; seed++) {
-    server = unreliableServer(seed);
+    const server = unreliableServer(seed);
     const vms = new Collection<Vm>();
     const stop = new AbortController();
     let interruptions = 0;
@@ -67,6 +70,7 @@ test('no change is lost through interruptions and compactions', async (context) 
         interrupted: () => assert.ok(++interruptions < 500, 'the watch never catches up'),
       },
       0,
+      (url) => records(server.answer(url), '\n\n'),
     ).follow(stop.signal);
     vms.publish();
     assert.deepEqual(vms.all.map(nameOf).sort(), [...server.state.values()].map(nameOf).sort(), `seed ${seed}`);

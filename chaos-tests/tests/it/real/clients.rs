@@ -155,6 +155,7 @@ async fn http_on_a_real_cluster() {
     let admin = cluster.admin();
     let request = v1::CreateApiTokenRequest {
         name: "web".to_owned(),
+        session: false,
         role: v1::Role::Operator.into(),
         ..Default::default()
     };

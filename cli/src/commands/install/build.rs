@@ -108,6 +108,10 @@ async fn make_nodes(cx: &mut Context<'_>, plan: &Plan, hosts: &[Host], pvc: &Pvc
         if index == 0 {
             answers.remove("coordinator");
             host.bootstrap("init", &answers).await?;
+            // A later run must not undo the choice of an admin.
+            if pvc.json(&["cluster", "status"]).await?["nodes"] == 1 {
+                pvc.run(&["cluster", "set", "--strict-roles", "on"]).await?;
+            }
         } else {
             pvc.join(host, answers, false).await?;
         }

@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, future, stream};
-use pvc_proto::v1::{ChangeVmSshKeysRequest, GetVmGuestRequest, SetVmPasswordRequest, VmPhase};
+use pvc_proto::v1::{
+    ChangeVmSshKeysRequest, GetVmGuestRequest, GuestAddresses, ListGuestAddressesRequest,
+    SetVmPasswordRequest, VmPhase,
+};
 
 use crate::args::guest::{Password, SshKeys};
 use crate::args::vm::VmList;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::safe::shown_lines;
+use crate::output::table::{Columns, table, text};
 use crate::show::words::name;
 use crate::{input, listing, show, spec};
 
@@ -31,6 +35,17 @@ pub async fn list(cx: &mut Context<'_>, list: &VmList) -> Result<(), Failure> {
     let guests: BTreeMap<_, _> = answers.filter_map(future::ready).collect().await;
     let names = || vms.iter().map(|vm| name(vm.meta.as_ref()).to_owned()).collect();
     cx.reply(&guests, |colour| show::vm::table_with_addresses(&vms, &guests, colour), names)
+}
+
+pub async fn addresses(cx: &mut Context<'_>) -> Result<(), Failure> {
+    let reply = cx.call(ListGuestAddressesRequest { cached: false }).await?;
+    let columns: &Columns<GuestAddresses> =
+        &[(text("VM"), |it| it.vm.as_str().into()), (text("ADDRESSES"), |it| it.addresses.join(" ").into())];
+    cx.reply(
+        &reply,
+        |colour| table(columns, &reply.vms, colour),
+        || reply.vms.iter().map(|it| it.vm.clone()).collect(),
+    )
 }
 
 pub async fn set_password(cx: &mut Context<'_>, given: Password) -> Result<(), Failure> {

@@ -21,6 +21,7 @@ pub mod failures;
 mod fault_name;
 mod fencing;
 mod guards;
+mod incidents;
 mod levels;
 mod liveness;
 mod network_faults;
@@ -158,6 +159,7 @@ fn housekeeping(leader: &Coordinator) -> Vec<Drive> {
         driven(leader, alarms::Alarms::new),
         driven(leader, voters::Voters::new),
         driven(leader, failures::Failures::new),
+        driven(leader, incidents::Incidents),
         driven(leader, network_faults::NetworkFaults::new),
         driven(leader, storage_faults::StorageFaults::new),
         driven(leader, ceph::CephCare::new),

@@ -54,6 +54,12 @@ fn repository(world: &World, named: &str, writes: bool) -> Result<Arc<Repository
     Ok(found.clone())
 }
 
+/// Of all VMs.
+pub(super) fn states(world: &World, now: pvc_model::Timestamp) -> Vec<v1::BackupState> {
+    let plans = slots::of_all(world, now);
+    world.vms.values().filter(|vm| !world.is_test_vm(vm)).map(|vm| state::of(world, &plans, vm)).collect()
+}
+
 #[tonic::async_trait]
 impl BackupService for Backups {
     async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> Reply<v1::ListBackupsResponse> {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use pvc_model::phase::{VmPhase, vm_phase};
-use pvc_model::{Name, Rejection, Vm, World};
+use pvc_model::{Name, Rejection, Role, Vm, World};
 use pvc_proto::convert::{FieldPath, ssh_keys};
 use pvc_proto::domain_xml;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
@@ -31,7 +31,11 @@ const PASSWORD_BYTES_MAX: usize = 256;
 const AGENT: &str = "guest agent to ask";
 
 /// The XML of the running guest, or the XML with which a host would start the VM. Includes the VM's spec.
-pub(in crate::services) async fn dump(shared: &Shared, vm: &Name) -> Result<v1::DumpVmResponse, Status> {
+pub(in crate::services) async fn dump(
+    shared: &Shared,
+    caller: &Identified,
+    vm: &Name,
+) -> Result<v1::DumpVmResponse, Status> {
     let world = fresh(shared).await?;
     let vm = world.vm(vm).map_err(refuse)?;
     let volumes = vm.spec.disks.iter().filter_map(|disk| world.volumes.get(&disk.volume));
@@ -47,7 +51,12 @@ pub(in crate::services) async fn dump(shared: &Shared, vm: &Name) -> Result<v1::
             Err(status) if status.code() == tonic::Code::Unavailable => failure = failure.or(Some(status)),
             answer => {
                 let answer = answer?;
-                let xml = domain_xml::print(&answer.xml, &(&vm.spec).into());
+                let mut spec = v1::VmSpec::from(&vm.spec);
+                let is_hidden = world.has_strict_roles()
+                    && (caller.role == Some(Role::Viewer) || caller.vm(&world, &vm.meta.name).is_err());
+                let secret = spec.cloud_init.iter_mut().filter(|it| is_hidden && !it.user_data.is_empty());
+                secret.for_each(|it| it.user_data = pvc_proto::wire::HIDDEN.to_owned());
+                let xml = domain_xml::print(&answer.xml, &spec);
                 return Ok(v1::DumpVmResponse { xml, ..answer });
             }
         }
@@ -94,6 +103,10 @@ pub(in crate::services) async fn log(
     let lines = log_lines(lines)?;
     let world = fresh(shared).await?;
     let vm = caller.vm(&world, vm).map_err(refuse)?;
+    if world.has_strict_roles() && caller.role == Some(Role::Viewer) {
+        let detail = "with strict roles, the log of a console needs the role operator";
+        return Err(status::denied("strict-roles", &vm.subject(), detail, "ask an admin"));
+    }
     let Some(node) = ran_on(vm) else {
         let detail = "it has never been started, so its console has said nothing";
         let help = format!("pvc vm start {}", vm.meta.name);
@@ -233,9 +246,14 @@ pub(in crate::services) async fn change_ssh_keys(
 }
 
 /// The cloud-init data of a VM: the files of its seed disk.
-pub(in crate::services) async fn seed(shared: &Shared, vm: &Name) -> Result<v1::VmSeed, Status> {
+pub(in crate::services) async fn seed(
+    shared: &Shared,
+    caller: &Identified,
+    vm: &Name,
+) -> Result<v1::VmSeed, Status> {
     let world = fresh(shared).await?;
-    let vm = world.vm(vm).map_err(refuse)?;
+    let vm = if world.has_strict_roles() { caller.vm(&world, vm) } else { world.vm(vm).map(AsRef::as_ref) }
+        .map_err(refuse)?;
     let network = |vni: pvc_model::network::Vni| world.networks.get(&vni.name()).map(|network| &**network);
     let seed = pvc_seed::of_vm(vm, network).map_err(|error| status::internal(&error.to_string()))?;
     let Some(seed) = seed else {

@@ -236,8 +236,8 @@ impl VmService for Vms {
     }
 
     async fn dump_vm(&self, request: Request<v1::DumpVmRequest>) -> Reply<v1::DumpVmResponse> {
-        let vm = vm(&request.into_inner().name)?;
-        Ok(Response::new(host::dump(&self.0, &vm).await?))
+        let vm = vm(&request.get_ref().name)?;
+        Ok(Response::new(host::dump(&self.0, &Identified::of(&request)?, &vm).await?))
     }
 
     type TailVmLogStream = Answers<v1::LogChunk>;
@@ -266,8 +266,8 @@ impl VmService for Vms {
     }
 
     async fn get_vm_seed(&self, request: Request<v1::GetVmSeedRequest>) -> Reply<v1::VmSeed> {
-        let vm = vm(&request.into_inner().name)?;
-        Ok(Response::new(host::seed(&self.0, &vm).await?))
+        let vm = vm(&request.get_ref().name)?;
+        Ok(Response::new(host::seed(&self.0, &Identified::of(&request)?, &vm).await?))
     }
 
     async fn list_vm_snapshots(

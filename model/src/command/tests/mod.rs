@@ -15,6 +15,7 @@ mod guarding;
 mod host_networks;
 mod identity;
 mod images;
+mod incidents;
 mod instant;
 mod joining;
 mod layouts;

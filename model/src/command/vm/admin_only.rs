@@ -6,13 +6,17 @@
 
 use crate::change::{Changes, Collection, Object, ObjectKey};
 use crate::feature;
-use crate::rejection::Rejection;
+use crate::nic::Nic;
+use crate::rejection::{Rejection, RejectionKind};
 use crate::task::{Subject, Task};
 use crate::vm::{Vm, VmSpec};
-use crate::world::World;
+use crate::world::{Stored as _, World};
 
 /// Refuses changes that somebody who is no admin may not make.
 pub(in crate::command) fn refuse_changes(world: &World, changes: &Changes) -> Result<(), Rejection> {
+    if world.has_strict_roles() {
+        refuse_host_networks(world, changes)?;
+    }
     let put = changes.puts().iter().find_map(|object| match object {
         Object::Vm(vm) if vm.spec.admin_only => Some(object.key()),
         Object::Volume(volume) if volume.spec.admin_only => Some(object.key()),
@@ -24,6 +28,29 @@ pub(in crate::command) fn refuse_changes(world: &World, changes: &Changes) -> Re
         Some(key) => Err(Rejection::admin_only(format!("{}/{}", key.collection.noun(), key.name))),
         None => Ok(()),
     }
+}
+
+/// A bridge counts too, because it may be that of any network. NICs that an admin has added may stay as they are.
+fn refuse_host_networks(world: &World, changes: &Changes) -> Result<(), Rejection> {
+    for vm in changes.puts().iter().filter_map(Vm::of) {
+        let old = world.vm_by_uid(vm.uid());
+        let is_new = |nic: &&Nic| {
+            let is_same = |was: &Nic| {
+                (&was.attachment, was.mac, was.spoof_check, &was.addresses)
+                    == (&nic.attachment, nic.mac, nic.spoof_check, &nic.addresses)
+            };
+            !old.is_some_and(|old| old.spec.nics.iter().any(is_same))
+        };
+        let has_interface = old.is_none_or(|old| old.spec.raw_xml != vm.spec.raw_xml)
+            && vm.spec.raw_xml.contains("<interface");
+        if has_interface || vm.spec.nics.iter().filter(is_new).any(|nic| nic.attachment.network().is_none()) {
+            let detail =
+                "with strict roles, only an admin attaches a VM to a network or a bridge of the hosts";
+            return Err(Rejection::new(RejectionKind::Denied, "strict-roles", vm.subject(), detail)
+                .help("use a client network: pvc network list"));
+        }
+    }
+    Ok(())
 }
 
 /// The VM or volume that a task works on.

@@ -156,6 +156,7 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
         // The intent stays, because the node has nothing to do until the next start, which changes the
         // intent.
         vm.spec_generation += 1;
+        vm.note_running_settings(old);
     }
     nic::complete_macs(draft, &mut vm);
     identity::complete(draft, Some(&old.spec), &mut vm.spec);

@@ -2,11 +2,10 @@
 import './strict-styles';
 import { FitAddon } from '@xterm/addon-fit';
 import { Terminal } from '@xterm/xterm';
-import type { Viewer } from './connection';
 import { dropUnusedStyles } from './strict-styles';
 
 /** `earlier` is plain text that the guest has written before. */
-export function createViewer(parent: HTMLElement, earlier: string): Viewer {
+export function openTerminal(parent: HTMLElement, earlier: string, typed: (text: string) => void) {
   const terminal = new Terminal({
     fontFamily: 'ui-monospace, "DejaVu Sans Mono", monospace',
     fontSize: 13,
@@ -19,22 +18,20 @@ export function createViewer(parent: HTMLElement, earlier: string): Viewer {
   const fit = new FitAddon();
   terminal.loadAddon(fit);
   terminal.open(parent);
+  // The terminal sends Tab to the guest, so Tab must not lead into it.
+  terminal.textarea?.setAttribute('tabindex', '-1');
   fit.fit();
   terminal.write(earlier.replaceAll('\n', '\r\n'));
   const resizes = new ResizeObserver(() => fit.fit());
   resizes.observe(parent);
-  let current: WebSocket | undefined;
-  terminal.onData((text) => current?.readyState === WebSocket.OPEN && current.send(new TextEncoder().encode(text)));
+  terminal.onData(typed);
   return {
-    attach(socket) {
-      current = socket;
-      socket.onmessage = ({ data }) => terminal.write(new Uint8Array(data));
-    },
+    write: (data: ArrayBuffer) => terminal.write(new Uint8Array(data)),
+    focus: () => terminal.focus(),
     dispose() {
       resizes.disconnect();
       terminal.dispose();
       dropUnusedStyles();
     },
-    focus: () => terminal.focus(),
   };
 }

@@ -1,5 +1,7 @@
-//! A day of measurements of VMs, nodes and pools. They are in this coordinator's memory, never in the store: 13 KiB for each
-//! subject. No decision depends on them.
+//! A day of measurements of VMs, nodes and pools. They are in this coordinator's memory, 13 KiB for each subject, and on its
+//! disk, but never in the store. No decision depends on them.
+
+mod files;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -7,6 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pvc_model::Timestamp;
 use pvc_proto::convert::wire_time;
+use pvc_proto::internal::v1::GuestTotals;
 use pvc_proto::v1::Usage;
 
 const SLOT_MS: u64 = 300_000;
@@ -60,6 +63,8 @@ struct Series {
     slots: VecDeque<Slot>,
     /// How many measurements the last slot has.
     count: f32,
+    /// Of a VM.
+    totals: Option<GuestTotals>,
 }
 
 impl Series {
@@ -99,6 +104,17 @@ pub struct Measurements(Arc<Mutex<HashMap<String, Series>>>);
 impl Measurements {
     pub fn add(&self, subject: String, now: Timestamp, usage: Usage) {
         self.0.lock().entry(subject).or_default().add(now, usage);
+    }
+
+    pub fn set_totals(&self, subject: &str, totals: Option<GuestTotals>) {
+        self.0.lock().get_mut(subject).into_iter().for_each(|series| series.totals = totals);
+    }
+
+    /// Of the running VMs, by subject.
+    pub fn totals(&self, now: Timestamp) -> Vec<(String, GuestTotals)> {
+        let all = self.0.lock();
+        let fresh = all.iter().filter(|(_, series)| series.measured_ms + FRESH_MS > now.0);
+        fresh.filter_map(|(subject, series)| Some((subject.clone(), series.totals?))).collect()
     }
 
     /// Forgets subjects that no longer exist, or were not measured for a day. Those that were measured since `now` are kept unchecked.

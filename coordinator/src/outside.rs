@@ -1,0 +1,48 @@
+//! Requests to servers outside the cluster: mail, webhooks, the OpenID provider. The daemon has the adapter.
+
+use async_trait::async_trait;
+
+/// It has secrets, so it is never logged.
+#[derive(Clone, Default)]
+pub struct OutsideRequest {
+    /// http, https, smtp or smtps. Redirects are not followed.
+    pub url: String,
+    /// "Name: value", without line breaks.
+    pub headers: Vec<String>,
+    /// None: a GET.
+    pub body: Option<Vec<u8>>,
+    pub login: Option<(String, String)>,
+    /// Empty: only the system's CAs; no proxy.
+    pub ca_pem: String,
+    pub proxy: String,
+    pub envelope: Option<Envelope>,
+}
+
+#[derive(Clone)]
+pub struct Envelope {
+    pub from: String,
+    pub to: Vec<String>,
+    pub needs_tls: bool,
+}
+
+pub struct OutsideAnswer {
+    /// Of HTTP or SMTP.
+    pub status: u16,
+    pub body: Vec<u8>,
+}
+
+#[async_trait]
+pub trait Outside: Send + Sync {
+    /// Ends within a timeout. An error has no secret.
+    async fn send(&self, request: OutsideRequest) -> Result<OutsideAnswer, String>;
+}
+
+/// For coordinators without a network.
+pub struct NoOutside;
+
+#[async_trait]
+impl Outside for NoOutside {
+    async fn send(&self, _: OutsideRequest) -> Result<OutsideAnswer, String> {
+        Err("this coordinator has no network".to_owned())
+    }
+}

@@ -1,0 +1,111 @@
+//! Merges the audit logs of all coordinators. Also `PeerService`, by which they ask each other.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use pvc_model::Node;
+use pvc_model::node::NodeRole;
+use pvc_proto::internal::v1::peer_service_client::PeerServiceClient;
+use pvc_proto::internal::v1::peer_service_server::PeerService;
+use pvc_proto::internal::v1::{AuditGap, AuditPart, PeerLook, PeerLookRequest};
+use pvc_proto::v1::{ListAuditRequest, ListAuditResponse};
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::hosts::in_time_of;
+use super::objects::Reply;
+use super::shared::{Shared, refuse};
+use crate::audit::query::{Key, Query};
+use crate::status;
+
+const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
+/// A search may read all files.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub struct Peers(pub Shared);
+
+#[tonic::async_trait]
+impl PeerService for Peers {
+    async fn look(&self, _: Request<PeerLookRequest>) -> Reply<PeerLook> {
+        Ok(Response::new(PeerLook { has_leader: self.0.core.store().in_contact() }))
+    }
+
+    async fn read_audit(&self, request: Request<ListAuditRequest>) -> Reply<AuditPart> {
+        read_own(&self.0, request.get_ref()).await.map(Response::new)
+    }
+}
+
+fn peer(shared: &Shared, node: &Node) -> Result<PeerServiceClient<Channel>, Status> {
+    Ok(PeerServiceClient::new(shared.hosts.channel(&node.meta.name, &node.status.address)?))
+}
+
+pub(super) async fn look(shared: &Shared, node: &Node) -> Result<PeerLook, Status> {
+    in_time_of(LOOK_TIMEOUT, &node.meta.name, peer(shared, node)?.look(PeerLookRequest {})).await
+}
+
+async fn read_own(shared: &Shared, request: &ListAuditRequest) -> Result<AuditPart, Status> {
+    let (query, log, core) =
+        (Query::parse(request).map_err(refuse)?, shared.audit.clone(), shared.core.clone());
+    let part =
+        tokio::task::spawn_blocking(move || log.read(&core, &query)).await.map_err(|_| status::stopping())?;
+    part.map_err(|error| {
+        status::unreachable(
+            &format!("node/{}", shared.node),
+            &format!("its audit log can't be read: {error}"),
+        )
+    })
+}
+
+async fn read(shared: &Shared, node: &Node, request: &ListAuditRequest) -> Result<AuditPart, Status> {
+    if node.meta.name == shared.node {
+        return read_own(shared, request).await;
+    }
+    // A dead host must not cost the long timeout.
+    look(shared, node).await?;
+    in_time_of(READ_TIMEOUT, &node.meta.name, peer(shared, node)?.read_audit(request.clone())).await
+}
+
+pub(super) async fn list(shared: &Shared, request: ListAuditRequest) -> Result<ListAuditResponse, Status> {
+    let query = Query::parse(&request).map_err(refuse)?;
+    // With a quorum, this replica then has every acknowledged change.
+    let world = shared.world(0).await.unwrap_or_else(|_| shared.core.world());
+    let nodes: Vec<_> = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator).collect();
+    let parts = join_all(nodes.iter().map(|node| read(shared, node, &request)).collect::<Vec<_>>()).await;
+    let (mut entries, mut gaps, mut lacking) = (Vec::new(), Vec::new(), None::<Vec<AuditGap>>);
+    let mut is_cut_at = None;
+    for (node, part) in nodes.iter().zip(parts) {
+        match part {
+            Ok(part) => {
+                // What follows a coordinator's last entry may be missing, if its page was full.
+                let (_, next) = query.page(part.entries.clone());
+                is_cut_at = is_cut_at.max(next.as_ref().map(Key::of));
+                entries.extend(part.entries);
+                lacking = Some(lacking.map_or(part.gaps.clone(), |others| common(&others, &part.gaps)));
+            }
+            Err(status) => gaps.push(format!(
+                "the accesses and refusals at {} are missing: {}",
+                node.meta.name,
+                status.message()
+            )),
+        }
+    }
+    let lacking = lacking.ok_or_else(|| status::unreachable("cluster", &gaps.join("; ")))?;
+    gaps.extend(lacking.iter().map(|gap| {
+        format!("no coordinator that answers has the changes of revisions {} to {}", gap.first, gap.last)
+    }));
+    entries.retain(|entry| Some(Key::of(entry)) > is_cut_at);
+    let (entries, next) = query.page(entries);
+    let last = entries.last().filter(|_| next.is_some() || is_cut_at.is_some());
+    Ok(ListAuditResponse {
+        next_cursor: last.map(|last| Key::of(last).cursor()).unwrap_or_default(),
+        entries,
+        gaps,
+    })
+}
+
+fn common(some: &[AuditGap], others: &[AuditGap]) -> Vec<AuditGap> {
+    let both = some.iter().flat_map(|a| {
+        others.iter().map(move |b| AuditGap { first: a.first.max(b.first), last: a.last.min(b.last) })
+    });
+    both.filter(|gap| gap.first <= gap.last).take(100).collect()
+}

@@ -1,0 +1,159 @@
+//! Sends the notifications. A message is queued in the store first, and removed when it was accepted. So a new leader may send it
+//! again, but none is lost. Without a quorum, one coordinator sends by itself.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use pvc_model::change::Collection;
+use pvc_model::command::NotifierCommand;
+use pvc_model::fault::Severity;
+use pvc_model::notifier::{Item, Notifier, NotifierKind, QUEUE_MAX};
+use pvc_model::{Command, Name, Uid};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::deliver;
+use crate::core::controllers::ACTOR;
+use crate::services::shared::Shared;
+
+const TICK: Duration = Duration::from_secs(1);
+/// News are collected for this long, so that one cause is one message.
+const GATHER_FOR: Duration = Duration::from_secs(5);
+/// A message waits at most so long for the VMs of a dead host.
+const UNFOLD_FOR: Duration = Duration::from_secs(18);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// So many failures in a row are a fault.
+const FAILURES_MAX: u32 = 3;
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
+const NO_QUORUM_AFTER: Duration = Duration::from_secs(20);
+
+/// Runs until the server shuts down.
+pub async fn drive_notifiers(shared: Shared) {
+    let (mut workers, mut changes) =
+        (BTreeMap::<Uid, AbortOnDropHandle<()>>::new(), shared.core.changes_of(Collection::Notifiers));
+    loop {
+        let world = shared.core.world();
+        workers.retain(|uid, _| world.notifiers.values().any(|notifier| notifier.meta.uid == *uid));
+        for (name, notifier) in &world.notifiers {
+            let (shared, name) = (shared.clone(), name.clone());
+            let work = async move {
+                tokio::join!(
+                    keep_gathering(&shared, &name),
+                    keep_sending(&shared, &name),
+                    keep_warning(&shared, &name)
+                );
+            };
+            workers.entry(notifier.meta.uid).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(work)));
+        }
+        if !matches!(shared.closing.run_until_cancelled(changes.changed()).await, Some(Ok(()))) {
+            return;
+        }
+    }
+}
+
+/// A later pass repeats what has failed.
+async fn submit(shared: &Shared, name: &Name, command: NotifierCommand) {
+    drop(
+        shared
+            .core
+            .submit(Command::Notifier { name: name.clone(), command: command.into() }, ACTOR, None)
+            .await,
+    );
+}
+
+/// None: this coordinator does not lead.
+fn led(shared: &Shared, name: &Name) -> Option<std::sync::Arc<Notifier>> {
+    shared.core.leading().and_then(|_| shared.core.world().notifiers.get(name).cloned())
+}
+
+async fn keep_gathering(shared: &Shared, name: &Name) {
+    let mut since = None::<Instant>;
+    loop {
+        sleep(TICK).await;
+        let notifier = led(shared, name).filter(|notifier| notifier.status.queue.len() < QUEUE_MAX);
+        let news = notifier.map(|notifier| notifier.news(&shared.core.world(), shared.wall_now()));
+        let Some(news) = news.filter(|news| !news.items.is_empty()) else {
+            since = None;
+            continue;
+        };
+        if since.get_or_insert_with(Instant::now).elapsed()
+            >= if news.is_early { UNFOLD_FOR } else { GATHER_FOR }
+        {
+            submit(shared, name, NotifierCommand::Gather).await;
+            since = None;
+        }
+    }
+}
+
+async fn keep_sending(shared: &Shared, name: &Name) {
+    let (mut failures, mut pause) = (0, TICK / 2);
+    loop {
+        sleep(std::mem::replace(&mut pause, TICK / 2)).await;
+        let Some(notifier) = led(shared, name) else { continue };
+        let (number, sent) = match (notifier.spec.kind, notifier.status.queue.first()) {
+            // A deposed leader must not say that all is well.
+            (NotifierKind::Heartbeat, _) if shared.core.store().in_contact() => {
+                (0, deliver(shared, &notifier, "heartbeat", &[], 0).await)
+            }
+            (_, Some(next)) => (
+                next.number,
+                deliver(shared, &notifier, &next.number.to_string(), &next.items, next.more).await,
+            ),
+            _ => continue,
+        };
+        failures = if sent.is_ok() { 0 } else { failures + 1 };
+        match sent {
+            // An idle cluster commits nothing.
+            Ok(()) if number == 0 && notifier.status.problem.is_empty() => pause = HEARTBEAT_EVERY,
+            Ok(()) => submit(shared, name, NotifierCommand::Delivered { number }).await,
+            Err(problem) => {
+                tracing::warn!(notifier = %name, problem, "a notification was not delivered");
+                if failures >= FAILURES_MAX && notifier.status.problem.is_empty() {
+                    submit(shared, name, NotifierCommand::Failed { problem }).await;
+                }
+                pause = PAUSE_MAX.min(TICK * (1 << failures.min(8)));
+            }
+        }
+    }
+}
+
+/// The end of the outage is announced as an incident.
+async fn keep_warning(shared: &Shared, name: &Name) {
+    let mut announced = None;
+    loop {
+        sleep(TICK).await;
+        let Some(outage) = shared.quorum.outage(shared).filter(|outage| outage.seen_for >= NO_QUORUM_AFTER)
+        else {
+            continue;
+        };
+        let is_first = outage.present.first().is_none_or(|other| shared.node < *other);
+        let notifier = shared
+            .core
+            .world()
+            .notifiers
+            .get(name)
+            .filter(|it| it.spec.kind != NotifierKind::Heartbeat)
+            .cloned();
+        let Some(notifier) =
+            notifier.filter(|_| is_first && !outage.others_have_leader && announced != Some(outage.since))
+        else {
+            continue;
+        };
+        let (title, text) = (outage.message(&shared.node), outage.help().to_owned());
+        let item = Item {
+            name: "quorum".to_owned(),
+            severity: Severity::Critical,
+            ended: false,
+            time: outage.since,
+            title,
+            text,
+        };
+        match deliver(shared, &notifier, &format!("quorum-{}", outage.since.0), &[item], 0).await {
+            Ok(()) => announced = Some(outage.since),
+            Err(problem) => {
+                tracing::warn!(notifier = %name, problem, "the loss of the quorum was not announced");
+                sleep(PAUSE_MAX / 4).await;
+            }
+        }
+    }
+}

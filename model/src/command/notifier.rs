@@ -1,0 +1,121 @@
+//! Notifiers and their queues. What must never happen here: news count as announced without a message in the queue.
+
+use super::cluster::raise;
+use super::draft::Draft;
+use crate::bmc::Sealed;
+use crate::change::{Changes, Collection, Object};
+use crate::context::Context;
+use crate::feature;
+use crate::name::Name;
+use crate::notifier::{
+    Item, NOTIFIERS_MAX, News, Notification, Notifier, NotifierSpec, NotifierStatus, QUEUE_MAX,
+};
+use crate::rejection::{Rejection, RejectionKind};
+use crate::world::World;
+
+const MESSAGE_BYTES_MAX: usize = 16 << 10;
+const ITEMS_MAX: usize = 30;
+
+#[derive(Clone, Debug)]
+pub enum NotifierCommand {
+    Create {
+        spec: NotifierSpec,
+        secrets: Sealed,
+    },
+    Delete,
+    /// The rest are the leader's. This one makes a message of the news.
+    Gather,
+    /// 0: a heartbeat.
+    Delivered {
+        number: u64,
+    },
+    Failed {
+        problem: String,
+    },
+    SealAnew {
+        old: Sealed,
+        new: Sealed,
+    },
+}
+
+pub(super) fn decide(
+    world: &World,
+    name: &Name,
+    command: &NotifierCommand,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let subject = format!("notifier/{name}");
+    feature::refuse_below(world, feature::INCIDENTS, &subject, "a notifier")?;
+    if let NotifierCommand::Create { spec, secrets } = command {
+        check_room(world, name, &subject)?;
+        let mut draft = Draft::new(world, format!("add {subject}"), context);
+        let (meta, status) = (draft.new_meta(name.clone()), NotifierStatus::default());
+        draft.put(Object::Notifier(Notifier { meta, spec: spec.clone(), secrets: secrets.clone(), status }));
+        return Ok(draft.finish_replying(Collection::Notifiers, name));
+    }
+    let old = world.get::<Notifier>(name)?;
+    let (mut new, mut draft) = (Notifier::clone(old), Draft::new(world, "", context));
+    let now = draft.context.now;
+    match command {
+        NotifierCommand::Create { .. } => {}
+        NotifierCommand::Delete => {
+            draft.changes.summary = format!("remove {subject}");
+            draft.delete(Collection::Notifiers, name);
+        }
+        NotifierCommand::Gather => gather(&mut new.status, old.news(world, now)),
+        NotifierCommand::Delivered { number } => {
+            new.status.queue.retain(|message| message.number != *number);
+            (new.status.delivered, new.status.problem) = (Some(now), String::new());
+        }
+        NotifierCommand::Failed { problem } => {
+            new.status.problem.clone_from(problem);
+            let (message, help) =
+                (format!("notifier {name} can't deliver: {problem}"), format!("pvc notify test {name}"));
+            raise(&mut draft, &old.fault(), &subject, message, help);
+        }
+        NotifierCommand::SealAnew { old, new: sealed } if new.secrets == *old => new.secrets = sealed.clone(),
+        NotifierCommand::SealAnew { .. } => {}
+    }
+    if matches!(command, NotifierCommand::Delete | NotifierCommand::Delivered { .. })
+        && world.faults.contains_key(&old.fault())
+    {
+        draft.delete(Collection::Faults, &old.fault());
+    }
+    if new != **old {
+        draft.put(Object::Notifier(new));
+    }
+    Ok(draft.finish())
+}
+
+fn check_room(world: &World, name: &Name, subject: &str) -> Result<(), Rejection> {
+    if world.notifiers.contains_key(name) {
+        let taken = Rejection::new(
+            RejectionKind::AlreadyExists,
+            "name-taken",
+            subject,
+            "a notifier of that name exists",
+        );
+        return Err(taken.help(format!("pvc notify remove {name}")));
+    }
+    if world.notifiers.len() >= NOTIFIERS_MAX {
+        let detail = format!("a cluster has at most {NOTIFIERS_MAX} notifiers");
+        return Err(Rejection::new(RejectionKind::Exhausted, "notifiers-at-most", subject, detail));
+    }
+    Ok(())
+}
+
+fn gather(status: &mut NotifierStatus, News { mut items, faults, incidents, .. }: News) {
+    if items.is_empty() || status.queue.len() >= QUEUE_MAX {
+        return;
+    }
+    items.sort_by_key(|item| (item.ended, std::cmp::Reverse(item.severity)));
+    let mut bytes = 0;
+    let fits = |item: &&Item| {
+        bytes += item.name.len() + item.title.len() + item.text.len();
+        bytes <= MESSAGE_BYTES_MAX
+    };
+    let fitting = items.iter().take(ITEMS_MAX).take_while(fits).count();
+    let more = items.split_off(fitting).len() as u32;
+    (status.faults, status.incidents, status.count) = (faults, incidents, status.count + 1);
+    status.queue.push(Notification { number: status.count, items, more });
+}

@@ -1,0 +1,171 @@
+//! Each outage has one true record, and one message for its start and its end.
+
+use crate::bmc::Sealed;
+use crate::command::Command::*;
+use crate::command::NotifierCommand;
+use crate::fault::Severity;
+use crate::fence::ProofKind;
+use crate::incident::{Incident, KEPT};
+use crate::node::{NodeFacts, Reachability};
+use crate::notifier::{NotifierKind, NotifierSpec, QUEUE_MAX};
+use crate::testing::{Cluster, name};
+use crate::time::Timestamp;
+use crate::vm::ObservedPhase;
+
+fn cluster() -> Cluster {
+    let mut c = Cluster::newest(&["hv1", "hv2", "hv3"]);
+    c.now += 3_600_000;
+    boot(&mut c, "first");
+    c.running("a", "hv2");
+    let spec = NotifierSpec {
+        kind: NotifierKind::Json,
+        severity: Severity::Warning,
+        server: "https://example.org".into(),
+        to: Vec::new(),
+        from: String::new(),
+        user: String::new(),
+        no_tls: false,
+        ca_pem: String::new(),
+        proxy: String::new(),
+    };
+    notify(&mut c, NotifierCommand::Create { spec, secrets: Sealed::default() });
+    c.now += 60_000;
+    c
+}
+
+fn boot(c: &mut Cluster, id: &str) {
+    let facts = c.world.nodes[&name("hv2")].status.facts.clone();
+    c.tells_facts("hv2", NodeFacts { boot_id: id.into(), ..facts });
+}
+
+fn notify(c: &mut Cluster, command: NotifierCommand) -> usize {
+    c.ok(Notifier { name: name("ops"), command: command.into() })
+}
+
+fn after(c: &mut Cluster, seconds: u64) -> Incident {
+    c.now += seconds * 1000;
+    c.ok(AdvanceIncidents);
+    assert_eq!(c.ok(AdvanceIncidents), 0);
+    Incident::clone(c.world.incidents.values().rfind(|it| it.node().is_some()).unwrap())
+}
+
+fn is_back(c: &mut Cluster) {
+    c.ok(SetReachability { node: name("hv2"), reachability: Reachability::Reachable });
+}
+
+fn raise(c: &mut Cluster, fault: &str, subject: &str) {
+    c.ok(RaiseFault {
+        name: name(fault),
+        subject: subject.into(),
+        message: "bad".into(),
+        help: String::new(),
+    });
+}
+
+/// The next message, which is then delivered.
+fn message(c: &mut Cluster) -> Vec<String> {
+    notify(c, NotifierCommand::Gather);
+    let Some(message) = c.world.notifiers[&name("ops")].status.queue.first().cloned() else {
+        return Vec::new();
+    };
+    notify(c, NotifierCommand::Delivered { number: message.number });
+    message.items.iter().map(|item| format!("{}\n{}", item.title, item.text)).collect()
+}
+
+#[test]
+fn a_dead_host_is_one_message_that_says_where_its_vms_run() {
+    let mut c = cluster();
+    c.unreachable("hv2");
+    raise(&mut c, "node-unreachable.hv2", "node/hv2");
+    raise(&mut c, "capacity-short", "cluster");
+    assert!(after(&mut c, 0).sentences().contains(&"May still be running: a.".to_owned()));
+    assert!(c.world.notifiers[&name("ops")].news(&c.world, Timestamp(c.now)).is_early);
+    c.ok(BeginFence { node: name("hv2"), reason: "it is unreachable".into() });
+    c.ok(AcceptProof { node: name("hv2"), epoch: 1, kind: ProofKind::Power });
+    after(&mut c, 2);
+    c.sees("a", ObservedPhase::Running);
+    after(&mut c, 1);
+    let [start] = &message(&mut c)[..] else { panic!("one item") };
+    assert!(start.starts_with("hv2 is down\n") && start.contains("\nRestarted on hv1 within "), "{start}");
+    after(&mut c, 600);
+    assert_eq!(message(&mut c), [""; 0]);
+
+    boot(&mut c, "second");
+    is_back(&mut c);
+    c.ok(FenceReturned { node: name("hv2") });
+    assert!(!after(&mut c, 1).closed && message(&mut c).is_empty());
+    assert!(after(&mut c, 10).closed && c.world.incidents.len() == 1);
+    let [end] = &message(&mut c)[..] else { panic!("one item") };
+    assert!(end.starts_with("hv2 was down for 10 min"), "{end}");
+    c.ok(ClearFault { name: name("node-unreachable.hv2") });
+    c.now += 120_000;
+    assert_eq!(message(&mut c), ["cluster: bad\n"], "a fault that outlasts its incident");
+}
+
+#[test]
+fn a_node_that_returns_unfenced_has_a_cause() {
+    for (has_booted, title, vms) in
+        [(false, "hv2 was unreachable", "Kept running: a."), (true, "hv2 was down", "Restarted on hv2: a.")]
+    {
+        let mut c = cluster();
+        c.unreachable("hv2");
+        after(&mut c, 5);
+        is_back(&mut c);
+        after(&mut c, 1);
+        boot(&mut c, if has_booted { "second" } else { "first" });
+        let incident = after(&mut c, 10);
+        assert!(incident.closed && incident.title().starts_with(title), "{incident:?}");
+        assert_eq!((incident.cause.contains("lost power"), &*incident.sentences()[1]), (has_booted, vms));
+        assert_eq!((incident.severity() == Severity::Critical, c.world.incidents.len()), (has_booted, 1));
+    }
+}
+
+#[test]
+fn an_outage_without_a_quorum_is_found_afterwards() {
+    let mut c = cluster();
+    let lost = Timestamp(c.now);
+    c.now += 300_000;
+    boot(&mut c, "second");
+    for _ in 0..2 {
+        c.ok(QuorumIsBack { lost, missing: [].into() });
+    }
+    assert!(after(&mut c, 0).title().starts_with("hv2 was down for 5 min"));
+    after(&mut c, 10);
+    let items = message(&mut c);
+    assert!(
+        items.len() == 2 && items.iter().any(|it| it.starts_with("The cluster had no quorum for 5 min")),
+        "{items:?}"
+    );
+}
+
+#[test]
+fn maintenance_is_no_incident_and_old_incidents_go() {
+    let mut c = cluster();
+    c.ok(FlushNode { node: name("hv3"), stop_unmovable: false });
+    c.unreachable("hv3");
+    assert!(c.world.incidents.is_empty());
+    for _ in 0..KEPT + 5 {
+        c.unreachable("hv2");
+        is_back(&mut c);
+        after(&mut c, 1);
+    }
+    assert_eq!((c.world.incidents.len(), c.world.open_incidents().count()), (KEPT, 1));
+}
+
+#[test]
+fn messages_wait_until_they_are_delivered() {
+    let mut c = cluster();
+    for _ in 0..QUEUE_MAX {
+        raise(&mut c, "clock.hv1", "node/hv1");
+        notify(&mut c, NotifierCommand::Gather);
+        c.ok(ClearFault { name: name("clock.hv1") });
+        notify(&mut c, NotifierCommand::Gather);
+    }
+    notify(&mut c, NotifierCommand::Failed { problem: "no answer".into() });
+    raise(&mut c, "disk-slow.hv3", "node/hv3");
+    assert!(c.world.faults.contains_key(&name("notifier.ops")));
+    let all: Vec<_> =
+        std::iter::repeat_with(|| message(&mut c)).take_while(|it| !it.is_empty()).flatten().collect();
+    assert_eq!(all[..2], ["node/hv1: bad\n", "The fault clock.hv1 has ended\n"]);
+    assert_eq!((all.len(), &*all[QUEUE_MAX], c.world.faults.len()), (QUEUE_MAX + 1, "node/hv3: bad\n", 1));
+}

@@ -1,0 +1,65 @@
+//! Settings of a running VM that wait for its next start.
+
+use crate::event::fields::{boot, listed, on, word};
+use crate::vm::{Vm, VmSpec};
+use crate::written::clip;
+
+const VALUE_CHARS_MAX: usize = 200;
+
+/// The settings that may need a restart. Their names are stored.
+fn settings(spec: &VmSpec) -> [(&'static str, String); 17] {
+    let models: Vec<_> = spec.nics.iter().map(|nic| nic.model.as_str()).collect();
+    let order: Vec<_> = spec.boot_order.iter().map(word).collect();
+    let all = [
+        ("vCPUs", spec.vcpus.to_string()),
+        ("Memory", format!("{} MiB", spec.memory_mib)),
+        ("Most vCPUs", spec.max_vcpus.to_string()),
+        ("Most memory", format!("{} MiB", spec.max_memory_mib)),
+        ("Sockets", spec.sockets.to_string()),
+        ("Threads", spec.threads.to_string()),
+        ("CPU model", if spec.cpu_model.is_empty() { "default".to_owned() } else { spec.cpu_model.clone() }),
+        ("Machine", word(&spec.machine)),
+        ("Firmware", word(&spec.firmware)),
+        ("TPM", on(spec.tpm).to_owned()),
+        ("Operating system", word(&spec.os)),
+        ("Screen", on(spec.screen).to_owned()),
+        ("I/O thread", on(spec.io_thread).to_owned()),
+        ("Boot order", listed(&order)),
+        ("Direct boot", boot(spec.boot.as_deref())),
+        ("NIC models", listed(&models)),
+        ("XML", format!("{} bytes", spec.raw_xml.len())),
+    ];
+    all.map(|(name, value)| (name, clip(&value, VALUE_CHARS_MAX).into_owned()))
+}
+
+impl Vm {
+    /// Whether the running guest needs a restart to match its spec.
+    pub fn is_restart_pending(&self) -> bool {
+        // 0 means that no guest runs.
+        self.current_observation()
+            .is_some_and(|seen| ![0, self.spec_generation].contains(&seen.spec_generation))
+    }
+
+    /// Call this for a change that needs a restart.
+    pub(crate) fn note_running_settings(&mut self, old: &Vm) {
+        if !old.is_restart_pending() {
+            self.running_settings.clear();
+        }
+        let changed = settings(&old.spec).into_iter().zip(settings(&self.spec)).filter(|(was, is)| was != is);
+        for ((name, was), _) in changed.filter(|_| !old.is_proven_off()) {
+            self.running_settings.entry(name.to_owned()).or_insert(was);
+        }
+    }
+
+    /// Each with its name, its running value and its next one. Changes of cloud-init and of addresses are not listed.
+    pub fn pending_settings(&self) -> Vec<(&'static str, &str, String)> {
+        if !self.is_restart_pending() {
+            return Vec::new();
+        }
+        let pending = |(name, next): (&'static str, String)| {
+            let running = self.running_settings.get(name).filter(|running| **running != next)?;
+            Some((name, running.as_str(), next))
+        };
+        settings(&self.spec).into_iter().filter_map(pending).collect()
+    }
+}

@@ -1,0 +1,142 @@
+//! Works on encoded messages without decoding them: reads their fields, and hides user-data.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
+
+use crate::descriptors;
+
+/// Stands in the place of user-data.
+pub const HIDDEN: &str = "# hidden by strict roles\n";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Value<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
+}
+
+/// The number, the value and all bytes of each field. It ends at the first that is cut off or malformed.
+pub fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u32, Value<'_>, &[u8])> {
+    std::iter::from_fn(move || {
+        let whole = rest;
+        let (number, kind) = decode_key(&mut rest).ok()?;
+        let length = match kind {
+            WireType::Varint => {
+                let value = Value::Number(decode_varint(&mut rest).ok()?);
+                return Some((number, value, &whole[..whole.len() - rest.len()]));
+            }
+            WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
+            WireType::SixtyFourBit => 8,
+            WireType::ThirtyTwoBit => 4,
+            WireType::StartGroup | WireType::EndGroup => return None,
+        };
+        let value = Value::Bytes(rest.split_off(..length)?);
+        Some((number, value, &whole[..whole.len() - rest.len()]))
+    })
+    .fuse()
+}
+
+/// A message that has user-data, itself or deep inside.
+#[derive(Default)]
+struct Carrier {
+    user_data: Option<u32>,
+    admin_only: Option<u32>,
+    inner: Vec<(u32, String)>,
+}
+
+static CARRIERS: LazyLock<HashMap<String, Carrier>> = LazyLock::new(|| {
+    let (pool, mut found) = (descriptors::decode(), HashMap::<String, Carrier>::new());
+    let mut count = usize::MAX;
+    // The last pass finds no further message, and completes the known ones.
+    while std::mem::replace(&mut count, found.len()) != found.len() {
+        for message in pool.all_messages() {
+            let number = |name| message.get_field_by_name(name).map(|field| field.number());
+            let inner = message
+                .fields()
+                .filter_map(|it| Some((it.number(), it.kind().as_message()?.full_name().to_owned())));
+            let inner: Vec<_> = inner.filter(|(_, name)| found.contains_key(name)).collect();
+            let user_data = number("user_data").filter(|_| message.name() == "CloudInit");
+            if user_data.is_some() || !inner.is_empty() {
+                found.insert(
+                    message.full_name().to_owned(),
+                    Carrier { user_data, admin_only: number("admin_only"), inner },
+                );
+            }
+        }
+    }
+    found
+});
+
+pub fn has_user_data(message: &str) -> bool {
+    CARRIERS.contains_key(message)
+}
+
+/// Hides the user-data of admin-only VMs; with `all`, any. `message`: its full name.
+pub fn hide_user_data(message: &str, bytes: &[u8], all: bool) -> Vec<u8> {
+    let Some(carrier) = CARRIERS.get(message) else { return bytes.to_vec() };
+    let is_admin_only = |(number, value, _)| Some(number) == carrier.admin_only && value != Value::Number(0);
+    let all = all || carrier.admin_only.is_some() && fields(bytes).any(is_admin_only);
+    let mut out = Vec::with_capacity(bytes.len());
+    for (number, value, whole) in fields(bytes) {
+        let new = match (value, carrier.inner.iter().find(|(it, _)| *it == number)) {
+            (Value::Bytes(inner), Some((_, message))) => hide_user_data(message, inner, all),
+            (Value::Bytes([_, ..]), None) if all && Some(number) == carrier.user_data => HIDDEN.into(),
+            _ => {
+                out.extend(whole);
+                continue;
+            }
+        };
+        encode_key(number, WireType::LengthDelimited, &mut out);
+        encode_varint(new.len() as u64, &mut out);
+        out.extend(new);
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use prost::Message as _;
+
+    use super::*;
+    use crate::v1;
+
+    fn list(user_data: [&str; 2], name: &str) -> v1::ListVmsResponse {
+        let vm = |(user_data, admin_only): (&str, bool)| {
+            let cloud_init =
+                Some(v1::CloudInit { user_data: user_data.into(), user: name.into(), ..Default::default() });
+            v1::Vm {
+                spec: Some(v1::VmSpec { cloud_init, admin_only, vcpus: 300, ..Default::default() }),
+                ..Default::default()
+            }
+        };
+        v1::ListVmsResponse {
+            vms: user_data.into_iter().zip([false, true]).map(vm).collect(),
+            revision: 7,
+            next_page_token: name.into(),
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn only_user_data_is_hidden(secret in ".{1,300}", name in ".{0,200}", cut in 0..900usize) {
+            let bytes = list([&secret; 2], &name).encode_to_vec();
+            let hidden = |all| v1::ListVmsResponse::decode(&hide_user_data("pvc.v1.ListVmsResponse", &bytes, all)[..]).unwrap();
+            prop_assert_eq!(hidden(false), list([&secret, HIDDEN], &name));
+            prop_assert_eq!(hidden(true), list([HIDDEN; 2], &name));
+            prop_assert!(fields(&bytes[..cut.min(bytes.len())]).zip(fields(&bytes)).all(|(part, whole)| part == whole));
+        }
+    }
+
+    #[test]
+    fn watches_and_profiles_have_user_data() {
+        assert!(
+            ["pvc.v1.ObjectChange", "pvc.v1.ListProfilesResponse", "pvc.v1.VmChange"]
+                .into_iter()
+                .all(has_user_data)
+        );
+        assert!(!has_user_data("pvc.v1.ListNodesResponse"));
+    }
+}
