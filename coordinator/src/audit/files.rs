@@ -93,7 +93,7 @@ impl<'a> Series<'a> {
         Ok(lines)
     }
 
-    /// More than a page of the matching entries, if there are so many.
+    /// A page of the matching entries, and the one that follows it.
     pub fn newest(&self, query: &Query) -> io::Result<Vec<AuditEntry>> {
         let mut found = BTreeMap::<Key, AuditEntry>::new();
         for part in self.parts()?.iter().rev().filter(|part| part.first <= query.last_revision()) {
@@ -102,11 +102,11 @@ impl<'a> Series<'a> {
                 let Ok(entry) = serde_json::from_str::<AuditEntry>(line) else { continue };
                 let is_rest_of_revision = entry.kind() == AuditKind::Change
                     && found.first_key_value().is_some_and(|(_, it)| it.revision == entry.revision);
-                if found.len() > query.page_size && !is_rest_of_revision {
-                    return Ok(found.into_values().collect());
-                }
                 if query.matches(&entry) {
-                    found.insert(Key::of(&entry), entry);
+                    let is_beyond_page = found.len() >= query.page_size && !is_rest_of_revision;
+                    if found.insert(Key::of(&entry), entry).is_none() && is_beyond_page {
+                        return Ok(found.into_values().collect());
+                    }
                 }
             }
         }
@@ -127,6 +127,21 @@ mod tests {
             summary: "x".repeat(bytes),
             ..AuditEntry::default()
         }
+    }
+
+    #[test]
+    fn a_page_that_ends_within_a_revision_has_a_successor() {
+        let folder = tempfile::tempdir().unwrap();
+        let series = Series::new(folder.path(), AuditKind::Change);
+        let change = |(revision, sequence)| AuditEntry {
+            kind: AuditKind::Change.into(),
+            sequence,
+            ..entry(revision, 1)
+        };
+        series.append(&[(1, 0), (2, 0), (2, 1), (2, 2)].map(change)).unwrap();
+        let query = Query::parse(&ListAuditRequest { page_size: 2, ..Default::default() }).unwrap();
+        let (page, next) = query.page(series.newest(&query).unwrap());
+        assert_eq!((page.len(), next), (3, Some(change((1, 0)))));
     }
 
     #[test]
