@@ -164,7 +164,7 @@ def the_dashboard_has_data(site: Site) -> None:
 def the_support_bundle_has_no_secret(site: Site) -> None:
     Path("user-data").write_text("#cloud-config\npassword: planted-user-data\n")
     Path("password").write_text("planted-password")
-    pvc("vm define secret --vcpus 1 --memory 32M --user-data user-data")
+    pvc("vm define secret --vcpus 1 --memory 32M --user-data user-data --meta pin=planted-note")
     pvc("user add bob --role viewer --password-file password")
     pvc("cluster report report.tar.gz")
     secrets = [b"planted", b"PRIVATE KEY", b"argon2", Path("token").read_bytes()[-20:]]

@@ -50,9 +50,16 @@ type Object<L> = <Answer<L> as ListAnswer>::Object;
 
 /// Fetches all pages of the list.
 pub async fn fetch<L: Listing>(cx: &mut Context<'_>, listing: &L) -> Result<Answer<L>, Failure> {
-    let mut all = cx.call(listing.request()).await?;
+    all_pages(cx, || listing.request()).await
+}
+
+pub async fn all_pages<R: ListRequest<Answer: ListAnswer>>(
+    cx: &mut Context<'_>,
+    first: impl Fn() -> R,
+) -> Result<R::Answer, Failure> {
+    let mut all = cx.call(first()).await?;
     while !all.next_page_token().is_empty() {
-        let mut request = listing.request();
+        let mut request = first();
         request.set_page_token(all.next_page_token().to_owned());
         all.append(cx.call(request).await?);
     }

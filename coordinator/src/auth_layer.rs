@@ -20,14 +20,14 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Router, http};
 use pvc_identity::PeerIdentity;
 use pvc_model::{Command, Name, Timestamp, World};
-use pvc_proto::{Method, ServedBy};
+use pvc_proto::{CALLER_ADDRESS, Method, ServedBy};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 use tower::ServiceExt;
 
-use crate::audit::calls::{self, CALLER_ADDRESS, Tap};
+use crate::audit::calls::{self, Tap};
 use crate::bodies::{in_time, while_valid};
 use crate::peers::{Line, Peers};
 use crate::raft_transport::EXPELLED;
@@ -44,6 +44,7 @@ use crate::strict;
 const UNSURE: Duration = Duration::from_secs(1);
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
+const SIGN_IN: &str = "/pvc.v1.UserService/SignIn";
 pub(crate) const HEARTBEAT: &str = "/pvc.internal.v1.AgentService/Heartbeat";
 
 /// The authentication layer for one coordinator's routes.
@@ -106,9 +107,7 @@ impl AuthLayer {
     /// its data does not know all members. It must not refuse such a caller permanently, but only send it to
     /// the next coordinator.
     async fn admit_by_newest(&self, shown: Shown) -> Result<Caller, Status> {
-        if let Some(refusal) = self.0.shared.quorum.refusal(&self.0.shared) {
-            return Err(refusal);
-        }
+        self.0.shared.quorum.require(&self.0.shared)?;
         match self.0.shared.core.linearizable_world().await {
             Ok(world) => self.admit(&world, &shown.path, &shown.credentials()),
             Err(error) => {
@@ -328,10 +327,11 @@ async fn enter(
         request = request.map(in_time);
     }
     auth.note(&request);
-    let needs_leader = method.is_some_and(|method| method.served_by == ServedBy::Leader);
+    let is_reader = request.uri().path() == SIGN_IN && shared.quorum.admits_readers(shared);
+    let needs_leader = method.is_some_and(|method| method.served_by == ServedBy::Leader) && !is_reader;
     // A leader may keep its role without a quorum.
     if needs_leader && caller.node().is_none() {
-        shared.quorum.refusal(shared).map_or(Ok(()), Err)?;
+        shared.quorum.require(shared)?;
     }
     if needs_leader && shared.core.leading().is_none() {
         if request.uri().path() == HEARTBEAT

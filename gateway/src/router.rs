@@ -116,7 +116,6 @@ pub const HAND_WRITTEN: &[(&str, Option<&str>)] = &[
     ("/api/v1/openapi.json", None),
     (session::PATH, Some("pvc.v1.UserService.SignIn")),
     (session::PATH, Some("pvc.v1.UserService.SignOut")),
-    (session::PATH, Some("pvc.v1.UserService.SignInToRead")),
     (session::PATH, Some("pvc.v1.ProviderService.GetSignInOptions")),
     (session::PATH, Some("pvc.v1.ProviderService.FinishOidcSignIn")),
     (session::OIDC_PATH, Some("pvc.v1.ProviderService.BeginOidcSignIn")),

@@ -12,7 +12,7 @@ use pvc_proto::v1::provider_service_client::ProviderServiceClient;
 use pvc_proto::v1::user_service_client::UserServiceClient;
 use pvc_proto::v1::{
     BeginOidcSignInRequest, FinishOidcSignInRequest, GetSignInOptionsRequest, OidcFlow, SignInOptions,
-    SignInRequest, SignInToReadRequest, SignOutRequest, WhoAmIRequest,
+    SignInRequest, SignOutRequest, WhoAmIRequest,
 };
 use serde::Deserialize;
 use tonic::Code;
@@ -48,11 +48,8 @@ pub async fn begin(State(gateway): State<Gateway>, request: Request) -> Result<R
             ApiToken::find(&token).map_err(|error| Failure::unauthenticated(error.to_string()))?.expose()
         }
         Proof::Password { name, password } => {
-            let mut users = UserServiceClient::new(gateway.upstream.clone());
-            let session = match sign_in_options(&gateway).await?.no_quorum.is_empty() {
-                true => users.sign_in(SignInRequest { name, password, lifetime_seconds: 0 }).await,
-                false => users.sign_in_to_read(SignInToReadRequest { name, password }).await,
-            };
+            let request = SignInRequest { name, password, lifetime_seconds: 0, allow_read_only: true };
+            let session = UserServiceClient::new(gateway.upstream.clone()).sign_in(request).await;
             session.map_err(|status| Failure::of(&status))?.into_inner().secret
         }
         Proof::Oidc { flow, code, state } => {
@@ -69,24 +66,20 @@ pub async fn begin(State(gateway): State<Gateway>, request: Request) -> Result<R
     Ok(([(SET_COOKIE, cookie(&token, seconds))], Json(who)).into_response())
 }
 
-async fn sign_in_options(gateway: &Gateway) -> Result<SignInOptions, Failure> {
-    match ProviderServiceClient::new(gateway.upstream.clone())
-        .get_sign_in_options(GetSignInOptionsRequest {})
-        .await
-    {
-        Ok(options) => Ok(options.into_inner()),
-        Err(status) if status.code() == Code::Unavailable => Err(Failure::of(&status)),
-        // An older coordinator does not know the method.
-        Err(_) => Ok(SignInOptions::default()),
-    }
-}
-
 pub async fn options(
     State(gateway): State<Gateway>,
     request: Request,
 ) -> Result<Json<SignInOptions>, Failure> {
     let _places = rest::admit(&gateway, &request)?;
-    sign_in_options(&gateway).await.map(Json)
+    match ProviderServiceClient::new(gateway.upstream.clone())
+        .get_sign_in_options(GetSignInOptionsRequest {})
+        .await
+    {
+        Ok(options) => Ok(Json(options.into_inner())),
+        Err(status) if status.code() == Code::Unavailable => Err(Failure::of(&status)),
+        // An older coordinator does not know the method.
+        Err(_) => Ok(Json(SignInOptions::default())),
+    }
 }
 
 pub async fn begin_oidc(State(gateway): State<Gateway>, request: Request) -> Result<Json<OidcFlow>, Failure> {

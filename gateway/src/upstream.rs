@@ -29,9 +29,6 @@ const DEADLINE_PART: f64 = 0.9;
 /// The time for methods with the option `slow`.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The audit log gets the caller's address from this header.
-const CALLER_ADDRESS: &str = "pvc-caller-address";
-
 tokio::task_local! {
     /// The address of the caller whose request this task serves.
     pub(crate) static CALLER: Option<std::net::IpAddr>;
@@ -100,7 +97,7 @@ impl Service<Request<Body>> for Upstream {
         if let Some(header) =
             CALLER.try_with(|address| address.as_ref()?.to_string().parse().ok()).ok().flatten()
         {
-            request.headers_mut().insert(CALLER_ADDRESS, header);
+            request.headers_mut().insert(pvc_proto::CALLER_ADDRESS, header);
         }
         let answer = self.coordinators.call(request);
         Box::pin(async move {

@@ -33,6 +33,9 @@ pub mod method;
 pub mod spec_file;
 pub mod wire;
 
+/// The gateway and forwarding coordinators name the caller's address in this header, for the audit log.
+pub const CALLER_ADDRESS: &str = "pvc-caller-address";
+
 pub use descriptors::{DESCRIPTORS, descriptors};
 pub use field_mask::FieldMask;
 pub use method::{Method, ServedBy, method, methods};

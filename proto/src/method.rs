@@ -221,7 +221,6 @@ mod tests {
             "/pvc.v1.ProviderService/BeginOidcSignIn",
             "/pvc.v1.ProviderService/FinishOidcSignIn",
             "/pvc.v1.UserService/SignIn",
-            "/pvc.v1.UserService/SignInToRead",
         ];
         assert_eq!(open, [&signing_in[..], &joining, &installing].concat());
     }

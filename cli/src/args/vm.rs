@@ -23,8 +23,6 @@ pub enum VmCommand {
     Define(Define),
     /// List VMs
     List(VmList),
-    /// List the addresses that guest agents report
-    Addresses,
     /// Show the details of a VM
     Info { vm: String },
     /// Print a VM's libvirt XML or its spec

@@ -6,16 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 use pvc_client::{Client, Connection, Connections, Coordinators, Options, coordinator_address};
-use pvc_proto::v1::{
-    GetSignInOptionsRequest, SignInRequest, SignInToReadRequest, SignOutRequest, WhoAmIRequest,
-};
+use pvc_proto::v1::{GetSignInOptionsRequest, SignInRequest, SignOutRequest, WhoAmIRequest};
 
 use super::connection::{own, read_token};
 use super::user::PasswordSource;
 use crate::args::parse_duration;
 use crate::call::Session;
 use crate::context::Context;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::input;
 use crate::show::words::time;
 
@@ -72,18 +70,20 @@ pub async fn login(cx: &mut Context<'_>, asked: Login) -> Result<(), Failure> {
 /// Returns the token of the session.
 async fn sign_in(cx: &mut Context<'_>, session: &Session, given: Login) -> Result<String, Failure> {
     let lifetime_seconds = given.expires.as_secs();
-    let Some(name) = given.user else { return super::oidc::sign_in(cx, session, lifetime_seconds).await };
-    let password = given.source.read(cx, "Password: ")?;
-    let options = match session.call(GetSignInOptionsRequest {}).await {
-        Err(failure) if failure.exit == Exit::Unreachable => return Err(failure),
-        // An older coordinator does not know the method.
-        options => options.unwrap_or_default(),
+    let Some(name) = given.user else {
+        let options = session.call(GetSignInOptionsRequest {}).await?;
+        if !options.no_quorum.is_empty() {
+            cx.io.note("without a quorum, only local users can sign in: pvc login NAME");
+        }
+        return super::oidc::sign_in(cx, session, lifetime_seconds).await;
     };
-    if options.no_quorum.is_empty() {
-        return Ok(session.call(SignInRequest { name, password, lifetime_seconds }).await?.secret);
+    let password = given.source.read(cx, "Password: ")?;
+    let answer =
+        session.call(SignInRequest { name, password, lifetime_seconds, allow_read_only: true }).await?;
+    if !answer.no_quorum.is_empty() {
+        cx.io.note(format!("{}\nthis session can only read, and ends with the outage", answer.no_quorum));
     }
-    cx.io.note(format!("{}\nthis session can only read, and ends with the outage", options.no_quorum));
-    Ok(session.call(SignInToReadRequest { name, password }).await?.secret)
+    Ok(answer.secret)
 }
 
 /// The connection that gets the token, and its name.

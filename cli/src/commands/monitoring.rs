@@ -14,6 +14,7 @@ use pvc_proto::v1::{
 use super::output_file::OutputFile;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::listing;
 use crate::output::Tone;
 use crate::output::page::paint;
 use crate::output::safe::shown;
@@ -37,13 +38,7 @@ pub async fn incidents(cx: &mut Context<'_>, open: bool) -> Result<(), Failure> 
         ));
         request.set_consistency(Consistency::Cached);
     }
-    let mut reply = cx.call(request.clone()).await?;
-    while !reply.next_page_token.is_empty() {
-        let mut page =
-            cx.call(ListIncidentsRequest { page_token: reply.next_page_token, ..request.clone() }).await?;
-        reply.incidents.append(&mut page.incidents);
-        reply.next_page_token = page.next_page_token;
-    }
+    let reply = listing::all_pages(cx, || request.clone()).await?;
     let all = &reply.incidents;
     let names = || all.iter().map(|it| name(it.meta.as_ref()).to_owned()).collect();
     let text = |colour| {

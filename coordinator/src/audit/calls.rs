@@ -11,9 +11,9 @@ use futures::StreamExt as _;
 use parking_lot::Mutex;
 use pvc_identity::Identity;
 use pvc_model::written::clip;
-use pvc_proto::Method;
 use pvc_proto::v1::{AuditEntry, AuditKind};
 use pvc_proto::wire::{Value, fields};
+use pvc_proto::{CALLER_ADDRESS, Method};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
@@ -21,8 +21,6 @@ use crate::core::Origin;
 use crate::services::Shared;
 use crate::services::authz::ON_BEHALF_OF;
 
-/// The gateway and forwarding coordinators name the caller's address in this header.
-pub const CALLER_ADDRESS: &str = "pvc-caller-address";
 const HEAD_BYTES_MAX: usize = 1024;
 /// The prefix of a gRPC message.
 const PREFIX_BYTES: usize = 5;

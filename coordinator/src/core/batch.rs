@@ -109,12 +109,12 @@ impl Batch {
         // The entry's index is not known yet. Any number that no stored object has makes a stale edit fail.
         self.world.apply(&changes, self.base_revision + 1);
         let mut deletes: Vec<_> = changes.deletes().iter().map(store_key).collect();
-        let told = happened(&before, &self.world, &changes);
-        let events = self.events(&told, &changes, &request.actor, size);
+        let object_events = happened(&before, &self.world, &changes);
+        let events = self.events(&object_events, &changes, &request.actor, size);
         let detail = if changes.summary.is_empty() {
             Bytes::new()
         } else {
-            audit_detail::encode(request.pass.origin, &told)
+            audit_detail::encode(request.pass.origin, &object_events)
         };
         self.bytes += size + events.bytes() + detail.len();
         puts.extend(events.puts);
@@ -140,8 +140,14 @@ impl Batch {
     }
 
     /// The events of one decision. Empty if the command would become too large with them.
-    fn events(&mut self, told: &[ObjectEvents], changes: &Changes, actor: &str, size: usize) -> Recorded {
-        let recorded = self.events.record(&self.view, told, Timestamp(self.now_ms), actor);
+    fn events(
+        &mut self,
+        object_events: &[ObjectEvents],
+        changes: &Changes,
+        actor: &str,
+        size: usize,
+    ) -> Recorded {
+        let recorded = self.events.record(&self.view, object_events, Timestamp(self.now_ms), actor);
         let objects = changes.puts().len() + changes.deletes().len();
         let fits = objects + recorded.operations() <= COMMAND_OBJECTS_MAX
             && size + recorded.bytes() <= COMMAND_BYTES_MAX;

@@ -27,7 +27,8 @@ pub struct Peers(pub Shared);
 #[tonic::async_trait]
 impl PeerService for Peers {
     async fn look(&self, _: Request<PeerLookRequest>) -> Reply<PeerLook> {
-        Ok(Response::new(PeerLook { has_leader: self.0.core.store().in_contact() }))
+        let missed = self.0.quorum.missed().iter().map(ToString::to_string).collect();
+        Ok(Response::new(PeerLook { has_leader: self.0.core.store().in_contact(), missed }))
     }
 
     async fn read_audit(&self, request: Request<ListAuditRequest>) -> Reply<AuditPart> {

@@ -1,80 +1,83 @@
-//! `GuestAddressService`. Agents are asked only while somebody wants to know.
+//! `GuestAddressService`. Agents are queried only while a client lists addresses.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt as _, future, stream};
+use futures::{Stream, StreamExt as _, future, stream};
 use parking_lot::Mutex;
-use pvc_model::{Name, World};
+use pvc_model::{Name, Rejection, World};
 use pvc_proto::internal::v1::HostGuestRequest;
 use pvc_proto::v1::guest_address_service_server::GuestAddressService;
-use pvc_proto::v1::{GuestAddressList, GuestAddresses, ListGuestAddressesRequest};
+use pvc_proto::v1::{GuestAddressList, GuestAddresses, ListGuestAddressesRequest, VmGuest};
 use tokio::time::Instant;
 use tonic::{Request, Response};
 
 use super::hosts::in_time;
 use super::objects::Reply;
-use super::shared::Shared;
+use super::shared::{Shared, name, refuse};
 use super::states::is_running;
 use super::vm::host::host;
 
 const FRESH_FOR: Duration = Duration::from_secs(60);
 const AT_ONCE: usize = 16;
-/// A guest decides what its agent says.
+const NAMES_MAX: usize = 100;
+/// A guest decides what its agent reports.
 const ADDRESSES_MAX: usize = 8;
 
 #[derive(Clone)]
 pub struct GuestAddressCache {
     shared: Shared,
     known: Arc<Mutex<Vec<GuestAddresses>>>,
-    /// Held while the agents are asked. Then it has the time of that.
-    asking: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    /// The time of the last refresh. Locked during one.
+    refreshed: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
 impl GuestAddressCache {
     pub fn new(shared: Shared) -> Self {
-        GuestAddressCache { shared, known: Arc::default(), asking: Arc::default() }
+        GuestAddressCache { shared, known: Arc::default(), refreshed: Arc::default() }
     }
 
-    async fn ask(&self, world: &World, name: Name) -> Option<GuestAddresses> {
+    async fn query(&self, world: &World, name: Name) -> Option<GuestAddresses> {
         let vm = world.vms.get(&name).filter(|vm| is_running(world, vm))?;
         let node = &vm.placement.as_ref()?.node;
-        let guest = in_time(
-            node,
-            host(&self.shared, world, node)
-                .await
-                .ok()?
-                .ask_guest(HostGuestRequest { uid: vm.uid().to_string() }),
-        )
-        .await
-        .ok()?;
-        let all = guest
-            .devices
-            .iter()
-            .flat_map(|device| &device.addresses)
-            .filter_map(|text| text.split('/').next()?.parse().ok());
-        let is_useful = |address: &IpAddr| match address {
-            IpAddr::V4(it) => !it.is_loopback() && !it.is_link_local(),
-            IpAddr::V6(it) => !it.is_loopback() && !it.is_unicast_link_local(),
-        };
-        Some(GuestAddresses {
-            vm: name.to_string(),
-            addresses: all.filter(is_useful).take(ADDRESSES_MAX).map(|it| it.to_string()).collect(),
-        })
+        let mut host = host(&self.shared, world, node).await.ok()?;
+        let guest =
+            in_time(node, host.ask_guest(HostGuestRequest { uid: vm.uid().to_string() })).await.ok()?;
+        Some(GuestAddresses { vm: name.to_string(), addresses: addresses(&guest), guest: Some(guest) })
     }
 
-    async fn refresh(&self) {
-        let world = self.shared.core.world();
-        let names = stream::iter(world.vms.keys().cloned().collect::<Vec<_>>());
-        let found = names
-            .map(|name| self.ask(&world, name))
+    fn query_all(&self, world: &World, names: Vec<Name>) -> impl Stream<Item = GuestAddresses> {
+        stream::iter(names)
+            .map(move |name| self.query(world, name))
             .buffered(AT_ONCE)
             .filter_map(future::ready)
-            .collect()
-            .await;
-        *self.known.lock() = found;
     }
+
+    fn refresh_if_due(&self) {
+        let Ok(mut refreshed) = self.refreshed.clone().try_lock_owned() else { return };
+        if refreshed.is_some_and(|at| at.elapsed() < FRESH_FOR) {
+            return;
+        }
+        let cache = self.clone();
+        tokio::spawn(async move {
+            let world = cache.shared.core.world();
+            let found = cache.query_all(&world, world.vms.keys().cloned().collect());
+            let found = found.map(|it| GuestAddresses { guest: None, ..it }).collect().await;
+            *cache.known.lock() = found;
+            *refreshed = Some(Instant::now());
+        });
+    }
+}
+
+fn addresses(guest: &VmGuest) -> Vec<String> {
+    let all = guest.devices.iter().flat_map(|device| &device.addresses);
+    let all = all.filter_map(|text| text.split('/').next()?.parse().ok());
+    let is_useful = |address: &IpAddr| match address {
+        IpAddr::V4(it) => !it.is_loopback() && !it.is_link_local(),
+        IpAddr::V6(it) => !it.is_loopback() && !it.is_unicast_link_local(),
+    };
+    all.filter(is_useful).take(ADDRESSES_MAX).map(|it| it.to_string()).collect()
 }
 
 #[tonic::async_trait]
@@ -83,19 +86,17 @@ impl GuestAddressService for GuestAddressCache {
         &self,
         request: Request<ListGuestAddressesRequest>,
     ) -> Reply<GuestAddressList> {
-        if !request.get_ref().cached {
-            let mut asked = self.asking.lock().await;
-            self.refresh().await;
-            *asked = Some(Instant::now());
-        } else if let Ok(mut asked) = self.asking.clone().try_lock_owned()
-            && asked.is_none_or(|at| at.elapsed() >= FRESH_FOR)
-        {
-            let cache = self.clone();
-            tokio::spawn(async move {
-                cache.refresh().await;
-                *asked = Some(Instant::now());
-            });
+        let names = &request.get_ref().vms;
+        if names.is_empty() {
+            self.refresh_if_due();
+            return Ok(Response::new(GuestAddressList { vms: self.known.lock().clone() }));
         }
-        Ok(Response::new(GuestAddressList { vms: self.known.lock().clone() }))
+        if names.len() > NAMES_MAX {
+            let detail = format!("it names {} VMs; the limit is {NAMES_MAX}", names.len());
+            return Err(refuse(Rejection::invalid("too-many", "request", detail)));
+        }
+        let names = names.iter().map(|it| name("vm", "vms", it)).collect::<Result<_, _>>()?;
+        let world = self.shared.world(0).await?;
+        Ok(Response::new(GuestAddressList { vms: self.query_all(&world, names).collect().await }))
     }
 }

@@ -15,6 +15,7 @@ use pvc_model::token::TokenKind;
 use pvc_model::user::User;
 use pvc_model::{Command, Meta, Name, Object, Role, Timestamp, Token, World};
 use pvc_proto::convert::wire_time;
+use pvc_proto::internal::v1::PeerLook;
 use pvc_proto::v1;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
@@ -30,12 +31,20 @@ const LOST_AFTER: Duration = Duration::from_secs(5);
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 /// The saved time is older by up to `SAVE_EVERY`, so a shorter gap may be a restart of the only coordinator's daemon.
 const OFF_SECONDS_MIN: u64 = 20;
+/// A new leader asks for the missing voters within this time.
+const MISSED_KEPT: Duration = Duration::from_secs(30);
 const READERS_MAX: usize = 100;
 const READER_SECONDS: u64 = 3600;
 
 /// Clones share it.
 #[derive(Clone, Default)]
-pub struct Quorum(Arc<Mutex<Option<Outage>>>);
+pub struct Quorum {
+    outage: Arc<Mutex<Option<Outage>>>,
+    missed: Arc<Mutex<Option<Missed>>>,
+}
+
+/// The voters that were missing in the last outage, and when that was last checked.
+type Missed = (BTreeSet<Name>, Instant);
 
 #[derive(Clone)]
 pub(super) struct Outage {
@@ -61,6 +70,10 @@ impl Outage {
         }
     }
 
+    pub fn message_with_help(&self, me: &Name) -> String {
+        format!("{}; {}", self.message(me), self.help())
+    }
+
     pub fn help(&self) -> &'static str {
         match self.missing.is_empty() {
             true => "see `journalctl -u pvcd` on the coordinators",
@@ -74,13 +87,18 @@ impl Outage {
 
 impl Quorum {
     pub(super) fn outage(&self, shared: &Shared) -> Option<Outage> {
-        self.0.lock().clone().filter(|_| !shared.core.store().in_contact())
+        self.outage.lock().clone().filter(|_| !shared.core.store().in_contact())
     }
 
-    /// For a call that needs a quorum.
-    pub fn refusal(&self, shared: &Shared) -> Option<Status> {
-        let outage = self.outage(shared)?;
-        Some(status::of(
+    /// A coordinator that alone is cut off sends users to the others.
+    pub fn admits_readers(&self, shared: &Shared) -> bool {
+        self.outage(shared).is_some_and(|outage| !outage.others_have_leader)
+    }
+
+    /// Refuses at once what would wait for a quorum in vain.
+    pub fn require(&self, shared: &Shared) -> Result<(), Status> {
+        let Some(outage) = self.outage(shared) else { return Ok(()) };
+        Err(status::of(
             Code::Unavailable,
             "no-quorum",
             "cluster",
@@ -104,7 +122,7 @@ impl Quorum {
 
     /// The world in which callers are identified.
     pub fn with_readers(&self, mut world: World) -> World {
-        self.0
+        self.outage
             .lock()
             .iter()
             .flat_map(|outage| &outage.readers)
@@ -132,18 +150,21 @@ impl Quorum {
             description: "a session without a quorum".to_owned(),
             secret_hash: secret.secret_hash(),
         };
-        if let Some(Outage { readers, .. }) = &mut *self.0.lock() {
+        if let Some(Outage { readers, .. }) = &mut *self.outage.lock() {
             readers.drain(..(readers.len() + 1).saturating_sub(READERS_MAX));
             readers.push(token.clone());
         }
         Ok(token)
     }
 
-    async fn note_outage(&self, shared: &Shared, since: Timestamp, seen_for: Duration) -> BTreeSet<Name> {
-        let world = shared.core.world();
-        let others: Vec<_> =
-            world.nodes.values().filter(|node| votes(node) && node.meta.name != shared.node).collect();
-        let looks = join_all(others.iter().map(|node| look(shared, node)).collect::<Vec<_>>()).await;
+    /// The voters that were missing in an outage that lasts, or has just ended.
+    pub(super) fn missed(&self) -> BTreeSet<Name> {
+        let missed = self.missed.lock().clone();
+        missed.filter(|(_, at)| at.elapsed() < MISSED_KEPT).map(|(names, _)| names).unwrap_or_default()
+    }
+
+    async fn note_outage(&self, shared: &Shared, since: Timestamp, seen_for: Duration) {
+        let (others, looks) = look_at_others(shared).await;
         let others_have_leader = looks.iter().flatten().any(|look| look.has_leader);
         let answers = |wanted: bool| {
             // An older release does not know the method.
@@ -154,16 +175,32 @@ impl Quorum {
                 .iter()
                 .zip(&looks)
                 .filter(|(_, look)| has_answered(look) == wanted)
-                .map(|(node, _)| node.meta.name.clone())
+                .map(|(node, _)| node.clone())
                 .collect()
         };
         let (missing, present): (BTreeSet<Name>, _) = (answers(false), answers(true));
-        let mut outage = self.0.lock();
+        let earlier = if self.outage.lock().is_some() { self.missed() } else { BTreeSet::new() };
+        *self.missed.lock() = Some((&earlier | &missing, Instant::now()));
+        let mut outage = self.outage.lock();
         let readers = outage.take().map(|outage| outage.readers).unwrap_or_default();
-        *outage =
-            Some(Outage { since, seen_for, missing: missing.clone(), present, others_have_leader, readers });
-        missing
+        *outage = Some(Outage { since, seen_for, missing, present, others_have_leader, readers });
     }
+}
+
+/// The other voters, and their answers.
+async fn look_at_others(shared: &Shared) -> (Vec<Name>, Vec<Result<PeerLook, Status>>) {
+    let world = shared.core.world();
+    let others: Vec<_> =
+        world.nodes.values().filter(|node| votes(node) && node.meta.name != shared.node).collect();
+    let looks = join_all(others.iter().map(|node| look(shared, node)).collect::<Vec<_>>()).await;
+    (others.iter().map(|node| node.meta.name.clone()).collect(), looks)
+}
+
+/// Who was missing, according to a coordinator that ran throughout. Empty: all were off.
+async fn missed_by_a_witness(shared: &Shared) -> BTreeSet<Name> {
+    let (_, looks) = look_at_others(shared).await;
+    let witness = looks.into_iter().flatten().find(|look| !look.missed.is_empty());
+    witness.iter().flat_map(|look| &look.missed).filter_map(|name| name.parse().ok()).collect()
 }
 
 async fn save(file: &Path, time: Timestamp) {
@@ -180,21 +217,25 @@ pub async fn watch_quorum(shared: Shared, file: PathBuf) {
     let saved = std::fs::read_to_string(&file).ok().and_then(|text| text.parse().ok()).map(Timestamp);
     let mut was_off = saved.filter(|time| time.plus_seconds(OFF_SECONDS_MIN) <= shared.wall_now());
     let (mut contact, mut saved_at) = ((Instant::now(), saved.unwrap_or(shared.wall_now())), None::<Instant>);
-    // The voters that were missing during the outage. None: there was none.
-    let mut missing = None::<BTreeSet<Name>>;
+    let mut was_lost = false;
     while shared.closing.run_until_cancelled(sleep(TICK)).await.is_some() {
         if !shared.core.store().in_contact() {
             if contact.0.elapsed() >= LOST_AFTER && !shared.core.world().nodes.is_empty() {
-                let now_missing = shared.quorum.note_outage(&shared, contact.1, contact.0.elapsed()).await;
-                missing.get_or_insert_default().extend(now_missing);
+                shared.quorum.note_outage(&shared, contact.1, contact.0.elapsed()).await;
+                was_lost = true;
+                // It has not seen how the outage began.
+                if was_off.is_some() {
+                    *shared.quorum.missed.lock() = None;
+                }
             }
             continue;
         }
-        *shared.quorum.0.lock() = None;
+        *shared.quorum.outage.lock() = None;
         // A leader has all committed entries, among them that of its own absence. So its last contact is that of the cluster.
         let leads = shared.core.store().status().borrow().role == raft_store::Role::Leader;
-        if leads && (was_off.is_some() || missing.is_some()) {
-            let missing = missing.clone().filter(|_| was_off.is_none()).unwrap_or_default();
+        if leads && (was_off.is_some() || was_lost) {
+            let missing =
+                if was_off.is_some() { missed_by_a_witness(&shared).await } else { shared.quorum.missed() };
             if shared
                 .core
                 .submit(Command::QuorumIsBack { lost: contact.1, missing }, ACTOR, None)
@@ -204,7 +245,7 @@ pub async fn watch_quorum(shared: Shared, file: PathBuf) {
                 continue;
             }
         }
-        (contact, was_off, missing) = ((Instant::now(), shared.wall_now()), None, None);
+        (contact, was_off, was_lost) = ((Instant::now(), shared.wall_now()), None, false);
         if saved_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY) {
             save(&file, contact.1).await;
             saved_at = Some(Instant::now());

@@ -101,7 +101,7 @@ impl Shared {
         match v1::Consistency::try_from(consistency) {
             Ok(v1::Consistency::Cached) => Ok(self.core.world()),
             Ok(v1::Consistency::Unspecified | v1::Consistency::Linearizable) => {
-                self.quorum.refusal(self).map_or(Ok(()), Err)?;
+                self.quorum.require(self)?;
                 self.core.linearizable_world().await.map_err(|error| status::read(&error))
             }
             Err(error) => {

@@ -182,9 +182,11 @@ pub(super) fn answer(
 ) -> Reply<v1::CreateTokenResponse> {
     let name = reply_name(committed, Collection::Tokens)?;
     match committed.world.tokens.get(name) {
-        Some(token) if is_stored(&token.secret_hash) => {
-            Ok(Response::new(v1::CreateTokenResponse { token: Some(token_view(token)), secret }))
-        }
+        Some(token) if is_stored(&token.secret_hash) => Ok(Response::new(v1::CreateTokenResponse {
+            token: Some(token_view(token)),
+            secret,
+            no_quorum: String::new(),
+        })),
         Some(_) | None => {
             let detail =
                 "an earlier call with this request ID has created it, and only that call showed its secret";

@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 use super::caller::Caller;
 use super::objects::{Reply, Shown};
 use super::passwords::Passwords;
+use super::quorum::Outage;
 use super::shared::{Shared, name, refuse};
 use super::token;
 use super::vm::host::fresh;
@@ -75,6 +76,24 @@ impl Users {
                 calls::refusal(&self.shared, origin, &actor, "sign in", status);
             },
         )
+    }
+
+    async fn sign_in_to_read(
+        &self,
+        origin: Origin,
+        typed: &str,
+        password: String,
+        outage: &Outage,
+    ) -> Reply<v1::CreateTokenResponse> {
+        let user = self.check_sign_in(&self.shared.core.world(), origin, typed, password).await?;
+        let secret = ApiToken::generate();
+        let token = self.shared.quorum.admit_reader(&self.shared, &user, &secret)?;
+        calls::access(&self.shared, origin, &token.created_by, "sign in to read, without a quorum");
+        Ok(Response::new(v1::CreateTokenResponse {
+            token: Some(convert::token_view(&token)),
+            secret: secret.expose(),
+            no_quorum: outage.message_with_help(&self.shared.node),
+        }))
     }
 }
 
@@ -145,7 +164,12 @@ impl UserService for Users {
 
     async fn sign_in(&self, request: Request<v1::SignInRequest>) -> Reply<v1::CreateTokenResponse> {
         let origin = Caller::of(&request)?.pass.origin;
-        let v1::SignInRequest { name: typed, password, lifetime_seconds } = request.into_inner();
+        let v1::SignInRequest { name: typed, password, lifetime_seconds, allow_read_only } =
+            request.into_inner();
+        if let Some(outage) = self.shared.quorum.outage(&self.shared).filter(|_| allow_read_only) {
+            return self.sign_in_to_read(origin, &typed, password, &outage).await;
+        }
+        self.shared.quorum.require(&self.shared)?;
         let user = self.check_sign_in(&fresh(&self.shared).await?, origin, &typed, password).await?;
         let secret = ApiToken::generate();
         let command = UserCommand::BeginSession {
@@ -157,28 +181,6 @@ impl UserService for Users {
         let caller = Caller::new(format!("user/{}", user.meta.name), None).coming_from(origin);
         let committed = self.shared.submit(&caller, about(&typed, command)?, "").await?;
         token::answer(&committed, secret.expose(), |stored| secret.matches_hash(stored))
-    }
-
-    async fn sign_in_to_read(
-        &self,
-        request: Request<v1::SignInToReadRequest>,
-    ) -> Reply<v1::CreateTokenResponse> {
-        let (origin, v1::SignInToReadRequest { name, password }) =
-            (Caller::of(&request)?.pass.origin, request.into_inner());
-        if self.shared.quorum.refusal(&self.shared).is_none() {
-            return Err(refuse(
-                Rejection::precondition("quorum-lost", "sign-in", "the cluster has a quorum")
-                    .help("sign in as usual"),
-            ));
-        }
-        let user = self.check_sign_in(&self.shared.core.world(), origin, &name, password).await?;
-        let secret = ApiToken::generate();
-        let token = self.shared.quorum.admit_reader(&self.shared, &user, &secret)?;
-        calls::access(&self.shared, origin, &token.created_by, "sign in to read, without a quorum");
-        Ok(Response::new(v1::CreateTokenResponse {
-            token: Some(convert::token_view(&token)),
-            secret: secret.expose(),
-        }))
     }
 
     async fn sign_out(&self, request: Request<v1::SignOutRequest>) -> Reply<v1::SignOutResponse> {

@@ -127,8 +127,7 @@ fn every_method_is_there_and_its_streams_are_told() {
         let full = format!("{}.{}", method.service, method.name);
         let by_hand = HAND_WRITTEN.iter().any(|(_, served)| *served == Some(full.as_str()));
         assert!(by_hand || method.http.is_some(), "{short}.{} is not served", method.name);
-        let id =
-            if ["SignInToRead", "FinishOidcSignIn"].contains(&method.name) { "SignIn" } else { method.name };
+        let id = if method.name == "FinishOidcSignIn" { "SignIn" } else { method.name };
         let (_, _, operation) = operations(&document)
             .find(|(_, _, operation)| operation["operationId"] == id)
             .unwrap_or_else(|| panic!("{full} is not in the document"));

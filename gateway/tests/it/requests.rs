@@ -16,7 +16,9 @@ async fn every_route_of_the_document_answers() {
         for method in operations.as_object().unwrap().keys() {
             let is_upload = method == "put" && path.ends_with("/content");
             if is_upload
-                || ["/console", "/screen", "/session"].iter().any(|own_test| path.ends_with(own_test))
+                || ["/console", "/screen", "/session", "/session/oidc"]
+                    .iter()
+                    .any(|own_test| path.ends_with(own_test))
             {
                 continue;
             }

@@ -141,7 +141,7 @@ fn put(draft: &mut Draft<'_>, mut incident: Incident) {
     draft.put(Object::Incident(incident));
 }
 
-/// From a new leader that has had no quorum since `began`. `missing`: empty if it was off itself.
+/// From a new leader that has had no quorum since `began`. `missing`: empty if all coordinators were off.
 pub(super) fn quorum_is_back(
     world: &World,
     began: Timestamp,

@@ -10,7 +10,7 @@ const distinct = (addresses: (string | undefined)[]) => [...new Set(addresses)].
 
 export function useAddresses() {
   const leases = useQuery('ListLeases', {}, 10).data?.leases;
-  const guests = useQuery('ListGuestAddresses', { cached: true }, 10).data?.vms;
+  const guests = useQuery('ListGuestAddresses', {}, 10).data?.vms;
   return useMemo(() => {
     const known = new Map<string, (string | undefined)[]>();
     const add = (key: string, ...addresses: (string | undefined)[]) =>

@@ -2,50 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use futures::{StreamExt as _, future, stream};
-use pvc_proto::v1::{
-    ChangeVmSshKeysRequest, GetVmGuestRequest, GuestAddresses, ListGuestAddressesRequest,
-    SetVmPasswordRequest, VmPhase,
-};
+use pvc_proto::v1::{ChangeVmSshKeysRequest, ListGuestAddressesRequest, SetVmPasswordRequest, VmPhase};
 
 use crate::args::guest::{Password, SshKeys};
 use crate::args::vm::VmList;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::safe::shown_lines;
-use crate::output::table::{Columns, table, text};
 use crate::show::words::name;
 use crate::{input, listing, show, spec};
 
-/// How many guests are asked at the same time.
-const ASKED_AT_ONCE: usize = 16;
+/// Each guest whose agent hangs costs a timeout.
+const GUESTS_PER_REQUEST: usize = 16;
 
 /// Lists VMs with their addresses. Programs get the answers of the guests, by the names of their VMs.
 pub async fn list(cx: &mut Context<'_>, list: &VmList) -> Result<(), Failure> {
     let vms = listing::fetch(cx, list).await?.vms;
-    let session = &cx.session()?;
     let running = vms.iter().filter(|vm| show::vm::phase(vm) == VmPhase::Running);
     let running: Vec<String> = running.map(|vm| name(vm.meta.as_ref()).to_owned()).collect();
-    let ask = |name: String| async move {
-        // Many guests have no agent.
-        let guest = session.call(GetVmGuestRequest { name: name.clone() }).await.ok()?;
-        Some((name, guest))
-    };
-    let answers = stream::iter(running).map(ask).buffer_unordered(ASKED_AT_ONCE);
-    let guests: BTreeMap<_, _> = answers.filter_map(future::ready).collect().await;
+    let mut guests = BTreeMap::new();
+    for vms in running.chunks(GUESTS_PER_REQUEST) {
+        let list = cx.call(ListGuestAddressesRequest { vms: vms.to_vec() }).await?;
+        guests.extend(list.vms.into_iter().filter_map(|it| Some((it.vm, it.guest?))));
+    }
     let names = || vms.iter().map(|vm| name(vm.meta.as_ref()).to_owned()).collect();
     cx.reply(&guests, |colour| show::vm::table_with_addresses(&vms, &guests, colour), names)
-}
-
-pub async fn addresses(cx: &mut Context<'_>) -> Result<(), Failure> {
-    let reply = cx.call(ListGuestAddressesRequest { cached: false }).await?;
-    let columns: &Columns<GuestAddresses> =
-        &[(text("VM"), |it| it.vm.as_str().into()), (text("ADDRESSES"), |it| it.addresses.join(" ").into())];
-    cx.reply(
-        &reply,
-        |colour| table(columns, &reply.vms, colour),
-        || reply.vms.iter().map(|it| it.vm.clone()).collect(),
-    )
 }
 
 pub async fn set_password(cx: &mut Context<'_>, given: Password) -> Result<(), Failure> {

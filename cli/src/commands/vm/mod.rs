@@ -37,7 +37,6 @@ pub async fn run(cx: &mut Context<'_>, command: VmCommand) -> Result<(), Failure
         VmCommand::Vcpu(command) => edit::vcpu(cx, command).await,
         VmCommand::Memory(command) => edit::memory(cx, command).await,
         VmCommand::Network(command) => network::run(cx, command).await,
-        VmCommand::Addresses => guest::addresses(cx).await,
         VmCommand::List(list) if list.addresses => guest::list(cx, &list).await,
         VmCommand::List(list) => listing::run(cx, &list, list.watch).await,
         VmCommand::Info { vm } => {

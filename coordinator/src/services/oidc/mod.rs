@@ -171,8 +171,7 @@ impl ProviderService for Providers {
         if outage.as_ref().is_some_and(|outage| outage.others_have_leader) {
             return Err(status::not_leader(None));
         }
-        let no_quorum =
-            outage.map(|it| format!("{}; {}", it.message(&self.shared.node), it.help())).unwrap_or_default();
+        let no_quorum = outage.map(|it| it.message_with_help(&self.shared.node)).unwrap_or_default();
         Ok(Response::new(v1::SignInOptions {
             provider: issuer.map(|url| url.host).unwrap_or_default(),
             no_quorum,

@@ -62,7 +62,7 @@ async fn a_migration_moves_the_one_copy() {
     assert_eq!(world.boots(spec.uid), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_target_that_dies_leaves_the_guest_where_it_was() {
     let (world, hv1, hv2) = world();
     let (source, spec) = (world.hypervisor(&hv1), guest(""));
