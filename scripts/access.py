@@ -86,6 +86,8 @@ def accesses_and_refusals(api: Api) -> None:
     (download,) = audit("--who alice --about volume/disk --since 10m")
     assert (download["kind"], download["address"]) == ("AUDIT_KIND_ACCESS", api.hosts.outside_address()), download
     assert audit("--who alice --kind refusal")[0]["summary"] == "DeleteUser user/alice"
+    watch = f"curl -s --noproxy * -m 4 --oauth2-bearer {api.admin} -H Accept:text/event-stream {api.url}/api/v1/watch?kinds=vm"
+    assert subprocess.run(watch.split(), capture_output=True, check=False).stdout and not audit("--who service/api")
     for _ in range(300):
         api.call("GET", "vms", "pvct1.aaaaaaaa." + "A" * len(api.admin.split(".")[2]))
     assert 10 < len(audit("--kind refusal -l 1000")) < 100

@@ -23,6 +23,8 @@ pub struct Envelope {
     pub from: String,
     pub to: Vec<String>,
     pub needs_tls: bool,
+    /// Fail if the server refuses any recipient. Otherwise the others get the mail.
+    pub needs_all: bool,
 }
 
 pub struct OutsideAnswer {

@@ -1,6 +1,8 @@
 //! Server-sent events over a WebSocket. With HTTP/1.1, a browser has six connections for all its tabs, and each stream would hold
 //! one. WebSockets don't count.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{FromRequestParts as _, Request};
@@ -8,6 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use http::header::{ACCEPT, UPGRADE};
 use http::{HeaderValue, Method};
+use tokio::time::timeout;
 
 use crate::failure::Failure;
 use crate::rest;
@@ -15,6 +18,7 @@ use crate::router::Gateway;
 
 /// The browser sends nothing but the protocol's own frames.
 const MESSAGE_BYTES_MAX: usize = 1024;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn is_wanted(request: &Request) -> bool {
     let upgrade = request.headers().get(UPGRADE);
@@ -61,8 +65,13 @@ async fn pump(mut socket: WebSocket, events: Body) {
             },
         };
         let is_last = matches!(message, Message::Close(_));
-        if socket.send(message).await.is_err() || is_last {
+        if socket.send(message).await.is_err() {
             return;
+        }
+        if is_last {
+            // Firefox drops what it has not delivered yet when the connection ends before its own close frame.
+            let closed = async { while let Some(Ok(_)) = socket.recv().await {} };
+            return timeout(CLOSE_TIMEOUT, closed).await.unwrap_or_default();
         }
     }
 }

@@ -69,6 +69,10 @@ pub async fn turned_away(shared: &Shared, method: Option<&Method>, request: Requ
     if !matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) {
         return;
     }
+    // A gateway probes its coordinator with such calls. It refuses its own callers without a token.
+    if status.get_details_error_info().is_some_and(|info| info.reason == "token-needed") {
+        return;
+    }
     let (origin, path) = (origin(&request, method), request.uri().path().to_owned());
     let subject = status.get_details_error_info().and_then(|mut info| info.metadata.remove("subject"));
     let actor = subject

@@ -67,7 +67,7 @@ impl ClusterService for ClusterInfo {
             identity: caller.identity.clone(),
             role: caller.role.map_or(v1::Role::Unspecified, v1::Role::from).into(),
             expire_time: caller
-                .token(&self.shared.core.world())
+                .token(&self.shared.quorum.with_readers(self.shared.core.world()))
                 .and_then(|token| v1::Token::from(token).expire_time),
             answered_by: self.shared.node.to_string(),
         }))

@@ -13,6 +13,7 @@ use crate::incident::{Fate, Incident, IncidentKind, IncidentVm, KEPT, VMS_MAX};
 use crate::name::Name;
 use crate::node::{Node, Reachability};
 use crate::phase::{VmPhase, vm_phase};
+use crate::task::{Task, TaskKind, TaskState};
 use crate::time::Timestamp;
 use crate::vm::{ObservedPhase, Power, Vm};
 use crate::world::World;
@@ -151,9 +152,7 @@ pub(super) fn quorum_is_back(
     let mut draft = Draft::new(world, "", context);
     let is_known =
         world.incidents.values().any(|it| it.kind == IncidentKind::Quorum && it.ended > Some(began));
-    let voters = || world.nodes.values().filter(|node| crate::primary::votes(node));
-    let is_planned = voters().filter(|node| node.status.leaving.is_some()).count() * 2 > voters().count();
-    if is_known || is_planned || world.level() < feature::INCIDENTS {
+    if is_known || was_planned(world, began) || world.level() < feature::INCIDENTS {
         return draft.finish();
     }
     let guarded =
@@ -169,6 +168,18 @@ pub(super) fn quorum_is_back(
     let ended = Some(draft.context.now);
     put(&mut draft, Incident { ended, cause, ..incident });
     draft.finish()
+}
+
+/// Hosts that are back no longer count as leaving, so the task of a shutdown counts too.
+fn was_planned(world: &World, lost: Timestamp) -> bool {
+    let voters = || world.nodes.values().filter(|node| crate::primary::votes(node));
+    let is_shutdown = |task: &Task| {
+        matches!(task.kind, TaskKind::ClusterShutdown { .. })
+            && task.state == TaskState::Succeeded
+            && task.ended.is_some_and(|end| end.0.abs_diff(lost.0) <= SAME_OUTAGE_SECONDS * 1000)
+    };
+    voters().filter(|node| node.status.leaving.is_some()).count() * 2 > voters().count()
+        || world.tasks.values().any(|task| is_shutdown(task))
 }
 
 /// Level-triggered: brings the open incidents up to date.
@@ -221,7 +232,9 @@ fn follow_node(world: &World, incident: &mut Incident, node: Option<&Node>, now:
     // Without a quorum, nobody has noticed the outage.
     let hides = |quorum: &&std::sync::Arc<Incident>| {
         let is_close = |end: Timestamp| end.0.abs_diff(created.0) <= SAME_OUTAGE_SECONDS * 1000;
-        let has_booted_since = incident.host_restarted && quorum.nodes.is_empty();
+        // An outage that began with a missed heartbeat is a later one.
+        let has_booted_since =
+            incident.host_restarted && incident.began == created && quorum.nodes.is_empty();
         let was_never_back = quorum.ended.is_some_and(|end| created.0 <= end.0 + 3 * GRACE_MS);
         quorum.kind == IncidentKind::Quorum
             && quorum.ended.is_some_and(is_close)

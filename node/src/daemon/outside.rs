@@ -56,8 +56,7 @@ impl Curl {
             lines.extend([line("proto", "=smtp,smtps"), line("mail-from", &envelope.from)]);
             lines.extend(envelope.to.iter().map(|to| line("mail-rcpt", to)));
             lines.extend(body.map(|path| line("upload-file", &path)));
-            // One wrong address must not silence the others.
-            lines.push("mail-rcpt-allowfails\n".to_owned());
+            lines.extend((!envelope.needs_all).then(|| "mail-rcpt-allowfails\n".to_owned()));
             lines.extend(envelope.needs_tls.then(|| "ssl-reqd\n".to_owned()));
         } else {
             lines.extend([line("url", url), line("proto", "=http,https"), line("user-agent", "pvcd")]);

@@ -34,6 +34,10 @@ impl Url {
         if !is_host || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(at.refuse("bad-url", "must have a host, and only ASCII characters without blanks"));
         }
+        let port = host.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
+        if port.is_some_and(|port| !matches!(port.parse::<u16>(), Ok(1..))) {
+            return Err(at.refuse("bad-url", "must have a port from 1 to 65535"));
+        }
         Ok(Url { scheme, host: host.to_owned(), path: path.to_owned() })
     }
 

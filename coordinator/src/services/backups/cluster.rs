@@ -265,7 +265,7 @@ pub(super) async fn restore(
     }
     Ok(match problems.is_empty() {
         true => BackupOutcome::Done(format!(
-            "{summary}. The repository is read-only, its plans are paused, and users are disabled"
+            "{summary}. The repository is read-only, its plans are paused, and users are disabled. Notifiers and the OpenID provider are not restored"
         )),
         false => BackupOutcome::Failed(format!("{summary}, but not {}", some(&problems, "; "))),
     })

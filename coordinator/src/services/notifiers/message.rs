@@ -127,7 +127,9 @@ impl Message<'_> {
             (spec.user.is_empty() && !password.is_empty())
                 .then(|| format!("Authorization: Bearer {password}")),
         );
-        let envelope = || Envelope { from: spec.from.clone(), to: spec.to.clone(), needs_tls: !spec.no_tls };
+        let needs_all = self.items.iter().any(|item| item.name == super::TEST);
+        let envelope =
+            || Envelope { from: spec.from.clone(), to: spec.to.clone(), needs_tls: !spec.no_tls, needs_all };
         OutsideRequest {
             url: url.to_owned(),
             headers,

@@ -94,7 +94,7 @@ impl NotifierService for Notifiers {
             world.get::<Notifier>(&name("notifier", "name", &request.get_ref().name)?).map_err(refuse)?;
         let (title, text) = ("A test".to_owned(), format!("The notifier {} works.", notifier.meta.name));
         let item =
-            Item { name: "test".to_owned(), severity: Severity::Warning, ended: true, time, title, text };
+            Item { name: TEST.to_owned(), severity: Severity::Warning, ended: true, time, title, text };
         let sent = deliver(&self.0, notifier, &format!("test-{}", time.0), &[item], 0).await;
         sent.map_err(|why| {
             status::of(Code::FailedPrecondition, "notifier-delivers", &notifier.subject(), &why, "", None)
@@ -102,6 +102,9 @@ impl NotifierService for Notifiers {
         Ok(Response::new(v1::TestNotifierResponse {}))
     }
 }
+
+/// The name of the item in a test message.
+const TEST: &str = "test";
 
 /// `id` is the same in each attempt, so that receivers can recognise copies.
 async fn deliver(

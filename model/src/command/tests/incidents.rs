@@ -136,6 +136,14 @@ fn an_outage_without_a_quorum_is_found_afterwards() {
         items.len() == 2 && items.iter().any(|it| it.starts_with("The cluster had no quorum for 5 min")),
         "{items:?}"
     );
+
+    c.now += 20_000;
+    c.unreachable("hv2");
+    after(&mut c, 10);
+    boot(&mut c, "third");
+    is_back(&mut c);
+    let title = after(&mut c, 1).title();
+    assert!(title.starts_with("hv2 was down for 13 s"), "a later outage has its own start: {title}");
 }
 
 #[test]
