@@ -104,7 +104,9 @@ def a_confined_vm_runs_with_kvm(first: Host, server: Server, guest: pathlib.Path
 def a_confined_vm_is_backed_up_and_restored(first: Host, server: Server) -> None:
     """QEMU opens files and sockets that libvirt does not know."""
     pvc(first, "backup", "repository", "add", "vault", "--directory", f"{SHARED}/vault")
-    pvc(first, "vm", "define", "saved", "--vcpus", "1", "--memory", "32M", "--disk", "saved:64M", "--home", server.name)
+    pvc(first, "storage", "pool", "add", "own", "--local-directory", "/var/lib/libvirt/images", "--nodes", server.name)
+    wait_for("the pool can be used", lambda: "GiB" in pvc(first, "storage", "pool", "list"), within=PATIENCE, every=2)
+    pvc(first, "vm", "define", "saved", "--vcpus", "1", "--memory", "32M", "--disk", "saved:64M,pool=own", "--home", server.name)
     pvc(first, "vm", "start", "saved", "--node", server.name)
     pvc(first, "backup", "create", "saved")
     summary = asked(first, "backup", "create", "saved")["message"]
