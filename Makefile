@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help monitoring test-access backups bench-backup sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help imports monitoring test-access backups bench-backup sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -52,6 +52,7 @@ help:
 	@echo "make migrations   live migrations that are cancelled, lose their link or their target, or do not converge"
 	@echo "make disasters    the commands of docs/recover.md, on clusters with Ceph and data"
 	@echo "make monitoring   power cuts as mail, Prometheus and the incidents tell them; the audit log after 20,000 changes"
+	@echo "make imports      VMs of VMware, Proxmox and libvirt, whole, damaged and interrupted"
 	@echo "make backups      backups and instant restores of writing guests while daemons die, on both releases and Ceph; single files;"
 	@echo "                  S3 with object lock, for which micromamba installs SeaweedFS into target"
 	@echo "make devices      LVM thin pools and encrypted OSDs on the disks of an emulated machine (RELEASE=trixie: Debian 13)"
@@ -122,7 +123,7 @@ test: deps lint sushy-tools test-python
 		"nice $(MAKE) test-computing" "nice $(MAKE) test-store"
 	$(LINTING) $(MAKE) test-timing
 
-LONG := test-examples test-demo repo images web api-vms hosts tutorial layouts kvm ceph volumes migrations disasters backups monitoring devices chaos
+LONG := test-examples test-demo repo images web api-vms hosts tutorial layouts kvm ceph volumes migrations disasters backups monitoring imports devices chaos
 test-long:
 	@scripts/test-long.sh $(TARGET)/test-long $(LONG)
 
@@ -179,6 +180,10 @@ monitoring: deps
 	scripts/build-webui.sh $(TARGET)/debug
 	$(AS_ROOT) scripts/monitoring.py $(TARGET)/debug
 	$(AS_ROOT) scripts/access.py $(TARGET)/debug changes_outlive_a_power_cut
+
+imports: deps
+	$(COMPILE)
+	$(AS_ROOT) scripts/imports.py $(TARGET)/debug
 
 web: test-packages
 	scripts/install-deps.sh files

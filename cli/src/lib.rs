@@ -16,6 +16,7 @@ mod input;
 pub mod io;
 mod listing;
 pub mod output;
+mod python_pvc;
 mod ready;
 mod saved_vm;
 mod screen;
@@ -26,6 +27,7 @@ mod upload;
 
 use std::ffi::OsString;
 
+use clap::error::ErrorKind::{InvalidSubcommand, UnknownArgument, ValueValidation};
 use clap::{CommandFactory, Parser};
 use pvc_model::written::clip;
 
@@ -58,12 +60,20 @@ pub async fn run(
 
 /// Parses a command line. Prints help and errors, and then returns the exit code as `Err`.
 pub fn parse(args: impl IntoIterator<Item = impl Into<OsString> + Clone>, io: &mut Io) -> Result<Cli, Exit> {
-    Cli::try_parse_from(args).map_err(|error| {
+    let line: Vec<OsString> = args.into_iter().map(Into::into).collect();
+    let parsed = Cli::try_parse_from(&line).or_else(|error| match python_pvc::translated(&line) {
+        translated if error.use_stderr() && translated != line => Cli::try_parse_from(translated),
+        _ => Err(error),
+    });
+    parsed.map_err(|error| {
         let to_stderr = error.use_stderr();
         let colour = if to_stderr { io.err_colour() } else { io.out_colour() };
         let rendered = error.render();
         let text = if colour { rendered.ansi().to_string() } else { rendered.to_string() };
-        let text = if to_stderr { short_words(&text) } else { text };
+        let mut text = if to_stderr { short_words(&text) } else { text };
+        if matches!(error.kind(), InvalidSubcommand | UnknownArgument | ValueValidation) {
+            text.extend(python_pvc::hint(&line).map(|hint| format!("\n{hint}\n")));
+        }
         let stream = if to_stderr { &mut io.err } else { &mut io.out };
         // Ignore errors: the stream may be closed.
         let _ = stream.write_all(text.as_bytes()).and_then(|()| stream.flush());

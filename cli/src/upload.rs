@@ -1,6 +1,7 @@
 //! Sends a file to the cluster, piece by piece. The cluster says how much it has, so an upload can break off and go on.
 //! Each piece carries the checksum of the file so far, so only the same file can continue it.
 
+mod parts;
 mod source;
 
 use std::collections::VecDeque;
@@ -16,6 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::call::Session;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+pub use parts::{Part, Window};
 pub use source::Source;
 
 /// How long a transfer is retried without any progress. Its host can reboot in this time.

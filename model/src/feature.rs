@@ -86,6 +86,9 @@ pub const INCIDENTS: u32 = 3;
 /// From this level on, there are strict roles, OpenID Connect, and sessions without a local user.
 pub const ACCESS: u32 = 3;
 
+/// From this level on, nodes verify SHA-1 and SHA-512 of an imported file, and checksums of its parts.
+pub const FILE_CHECKSUMS: u32 = 3;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 3 };

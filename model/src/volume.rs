@@ -49,7 +49,7 @@ impl VolumeSpec {
 }
 
 /// A file with a disk image or a CD image.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Import {
     /// The file is the content of the disk, whatever it looks like.
     pub raw: bool,
@@ -57,6 +57,17 @@ pub struct Import {
     pub url: String,
     /// In hexadecimal digits. Empty: it is not checked.
     pub sha256: String,
+    pub checksums: Vec<FileChecksum>,
+}
+
+/// SHA-1, SHA-256 or SHA-512 of a range of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileChecksum {
+    /// Their number tells the algorithm.
+    pub digits: String,
+    pub offset: u64,
+    /// 0: up to the end.
+    pub length: u64,
 }
 
 /// What the file was that a volume was filled with.

@@ -18,11 +18,13 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ("host", "pvc-host", &["pvc-atomic-file", "pvc-identity"]),
     ("proto", "pvc-proto", &["pvc-model"]),
     ("seed", "pvc-seed", &["pvc-model"]),
+    ("import", "pvc-import", &["pvc-model", "pvc-proto"]),
     ("client", "pvc-client", &["pvc-atomic-file", "pvc-model", "pvc-proto", "pvc-identity"]),
     (
         "coordinator",
         "pvc-coordinator",
         &[
+            "pvc-import",
             "pvc-atomic-file",
             "pvc-model",
             "pvc-proto",
@@ -38,6 +40,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         "node",
         "pvc-node",
         &[
+            "pvc-import",
             "pvc-atomic-file",
             "pvc-model",
             "pvc-proto",
@@ -56,6 +59,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         "cli",
         "pvc-cli",
         &[
+            "pvc-import",
             "pvc-atomic-file",
             "pvc-model",
             "pvc-proto",

@@ -21,6 +21,12 @@ pub enum ImageCommand {
         /// SHA-256 that the file must have
         #[arg(long, value_name = "DIGITS")]
         sha256: Option<String>,
+        /// SHA-512 that the file must have
+        #[arg(long, value_name = "DIGITS")]
+        sha512: Option<String>,
+        /// File on this computer that has the checksum, such as a distribution's SHA512SUMS. Its signature is not verified
+        #[arg(long, value_name = "FILE")]
+        checksum_file: Option<std::path::PathBuf>,
         /// Storage pool
         #[arg(short, long, default_value = "shared")]
         pool: String,

@@ -54,6 +54,12 @@ pub enum NodeCommand {
     Primary { node: String },
     /// Transfer the primary's role to any other coordinator
     Secondary { node: String },
+    /// Exit with 0 if a node is the primary, otherwise with 1
+    #[command(hide = true)]
+    IsPrimary {
+        /// Default: this host
+        node: Option<String>,
+    },
     /// Put a node into maintenance: move its VMs away, and place no new ones there
     Flush {
         node: String,

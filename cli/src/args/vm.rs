@@ -185,7 +185,7 @@ pub enum VmCommand {
     Clone(vm_copy::Clone),
     /// Save a VM in a new directory, with its disks
     Export(vm_copy::Export),
-    /// Create a VM from a directory that `export` has made, or from an OVA file
+    /// Create a VM from a directory that `export` has made, or from the files of VMware, Proxmox or libvirt
     Import(vm_copy::Import),
     /// Set the password of a user in a VM. The VM needs the package qemu-guest-agent
     Password(Password),

@@ -32,17 +32,34 @@ pub struct Export {
 
 #[derive(Clone, Debug, Args)]
 pub struct Import {
-    /// Directory that `pvc vm export` has made, or an OVA file
+    /// Directory that `pvc vm export` has made; an OVA, zip or vzdump archive; or a descriptor beside its disks: .ovf, .vmx,
+    /// Proxmox's .conf, libvirt's .xml
     pub source: PathBuf,
-    /// NIC of the VM, as for `vm create`, instead of the saved ones. A VM from an OVA has only these. Can be repeated
+    /// Only list each setting as kept, changed or dropped
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Attach the NICs of the source's network OLD to a network, or to bridge=NAME. An empty NEW drops them. Can be repeated
+    #[arg(long = "network", value_name = "OLD=NEW")]
+    pub networks: Vec<String>,
+    /// NIC of the VM, as for `vm create`, instead of the saved ones. That of another hypervisor keeps its MAC address and model.
+    /// Can be repeated
     #[arg(long = "nic", value_name = "network=NETWORK")]
     pub nics: Vec<String>,
-    /// Another name for the VM. It is then a copy, with new volume names, MAC addresses and UUID
+    /// Another name for the VM. An export is then a copy, with new volume names, MAC addresses and UUID
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// Storage pool for the disks
-    #[arg(short, long, default_value = "shared")]
-    pub pool: String,
+    /// Storage pool for the disks, or for those of the source's storage OLD. Can be repeated [default: shared]
+    #[arg(short, long = "pool", value_name = "[OLD=]POOL")]
+    pub pools: Vec<String>,
+    /// Which VM of an OVF with several
+    #[arg(long, value_name = "NAME")]
+    pub vm: Option<String>,
+    /// Which of an OVF's deployment sizes, instead of its default
+    #[arg(long, value_name = "SIZE")]
+    pub size: Option<String>,
+    /// Import the VM without the devices that PVC does not offer, such as PCI devices of its host
+    #[arg(long)]
+    pub drop_devices: bool,
 }
 
 #[derive(Debug, Subcommand)]

@@ -79,6 +79,17 @@ pub async fn run(cx: &mut Context<'_>, command: NodeCommand) -> Result<(), Failu
         NodeCommand::Power { node, to, force } => bmc::power(cx, node, to, force).await,
         NodeCommand::Primary { node } => hand_over(cx, node, String::new()).await,
         NodeCommand::Secondary { node } => hand_over(cx, String::new(), node).await,
+        NodeCommand::IsPrimary { node } => {
+            let host = || std::fs::read_to_string("/proc/sys/kernel/hostname");
+            let node =
+                node.map_or_else(|| host().map(|name| name.trim().split('.').take(1).collect()), Ok)?;
+            let primary = cx.call(pvc_proto::v1::GetClusterStatusRequest {}).await?.primary;
+            if primary.is_some_and(|primary| primary.node == node) {
+                Ok(())
+            } else {
+                Err(Failure::only_exit(crate::failure::Exit::Other))
+            }
+        }
         NodeCommand::Flush { node, dry_run: true, .. } => {
             let plan = cx.call(PlanFlushRequest { name: node.clone(), consistency: 0 }).await?;
             let moved = || plan.moves.iter().map(|one| one.vm.clone()).collect();

@@ -10,6 +10,7 @@ pub mod certificate;
 pub mod cluster;
 pub mod enrollment;
 pub mod event;
+pub mod import;
 pub mod network;
 pub mod network_parts;
 pub mod network_state;

@@ -5,10 +5,12 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::SystemTime;
 
-use pvc_client::content::{Checksum, PIECE_BYTES, is_blank, next_data, read_at};
+use pvc_client::content::{Checksum, PIECE_BYTES, is_blank};
 
+use super::parts::{Part, Parts, Window};
 use crate::failure::{Exit, Failure};
 
 /// How many written zeroes are read for one request.
@@ -16,10 +18,9 @@ const ZEROES_MAX: u64 = 256 << 20;
 /// A piece ends with the last of these blocks that is not blank.
 const BLOCK: usize = 4096;
 
-/// A file on this computer, or a part of it.
+/// A file on this computer, or parts of several.
 pub struct Source {
-    file: File,
-    begin: u64,
+    parts: Parts,
     pub(super) length: u64,
     path: String,
     modified: SystemTime,
@@ -28,9 +29,18 @@ pub struct Source {
 
 impl Source {
     pub fn of_file(name: &str, file: File) -> io::Result<Self> {
-        let found = file.metadata()?;
-        let (length, modified) = (found.len(), found.modified()?);
-        Ok(Source { file, begin: 0, length, path: name.to_owned(), modified, crc32: None })
+        Source::of_parts(name, vec![Part::Plain(Window::whole(Arc::new(file))?)])
+    }
+
+    pub fn of_parts(name: &str, parts: Vec<Part>) -> io::Result<Self> {
+        let parts = Parts::new(parts);
+        Ok(Source {
+            length: parts.length(),
+            modified: parts.modified()?,
+            parts,
+            path: name.to_owned(),
+            crc32: None,
+        })
     }
 
     /// The file has no name, so these bytes may be a secret.
@@ -50,14 +60,6 @@ impl Source {
         Ok(source)
     }
 
-    /// A member of an archive.
-    pub fn part(self, begin: u64, length: u64) -> Result<Self, Failure> {
-        if length == 0 || begin.checked_add(length).is_none_or(|end| end > self.length) {
-            return Err(unreadable(&self.path, "it is not complete"));
-        }
-        Ok(Source { begin, length, ..self })
-    }
-
     /// Refuses another checksum before the upload ends. Empty: any will do.
     pub fn exported_with(self, crc32: &str) -> Self {
         Source { crc32: Some(crc32.to_owned()).filter(|crc32| !crc32.is_empty()), ..self }
@@ -68,7 +70,7 @@ impl Source {
         if self.length > bytes_max {
             return Err(unreadable(&self.path, format!("it has more than {bytes_max} bytes")));
         }
-        read_at(&self.file, self.begin, self.length as usize).map_err(|error| unreadable(&self.path, error))
+        self.parts.read(0, self.length as usize).map_err(|error| unreadable(&self.path, error))
     }
 
     fn not_as_exported(&self, detail: String) -> Failure {
@@ -79,8 +81,7 @@ impl Source {
 
     /// `sum`: of all that was read.
     pub(super) fn require_intact(&self, sum: Checksum) -> Result<(), Failure> {
-        let modified = self.file.metadata().and_then(|found| found.modified());
-        if modified.map_err(|error| unreadable(&self.path, error))? != self.modified {
+        if self.parts.modified().map_err(|error| unreadable(&self.path, error))? != self.modified {
             let failure = Failure::new(Exit::Refused, &self.path, "it was changed during the upload");
             return Err(failure.rule("file-unchanged"));
         }
@@ -99,9 +100,9 @@ impl Source {
         let mut at = range.start;
         for _ in 0..ZEROES_MAX / PIECE_BYTES {
             let length = PIECE_BYTES.min(range.end - at) as usize;
-            let mut data = read_at(&self.file, self.begin + at, length).map_err(failed)?;
-            let next = next_data(&self.file, self.begin + at + data.len() as u64).map_err(failed)?;
-            let next = next.map_or(range.end, |next| range.end.min(next - self.begin));
+            let mut data = self.parts.read(at, length).map_err(failed)?;
+            let next = self.parts.next_data(at + data.len() as u64).map_err(failed)?;
+            let next = next.map_or(range.end, |next| range.end.min(next));
             // The node tells the format from the first piece.
             if at > 0 {
                 let blocks =
@@ -143,7 +144,8 @@ mod tests {
         file.write_all_at(&vec![0; 5 << 20], 0).unwrap();
         file.write_all_at(b"data", begin + place).unwrap();
         file.write_all_at(b"the next member", begin + length + (8 << 20)).unwrap();
-        let source = Source::of_file("disk", file).unwrap().part(begin, length).unwrap();
+        let window = Window::whole(Arc::new(file)).unwrap().within(begin, length).unwrap();
+        let source = Source::of_parts("disk", vec![Part::Plain(window)]).unwrap();
         let (mut offset, mut sent) = (0, Vec::new());
         while offset < length {
             let (data, next) = source.piece(offset..length).unwrap();

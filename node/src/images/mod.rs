@@ -28,6 +28,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use pvc_import::checksums::algorithm;
 use pvc_model::Name;
 use pvc_model::volume::{Import, Imported, Volume, VolumePhase};
 use pvc_proto::v1;
@@ -126,14 +127,15 @@ impl Job<'_> {
                 let hashed =
                     !self.import.sha256.is_empty() || is_cheap && !self.uploads.skips_hash(self.new.uid);
                 let file = receive::confirming(self, written, writer.verify(hashed, self.new.work)).await?;
-                self.check(&file)?;
+                receive::confirming(self, written, Box::pin(self.check(&file, writer.read()))).await?;
                 (writer, self.plain_format(&file), file)
             }
             Arrived::Staged(path) => {
                 let source = Source::file(path.clone(), Arc::new(unreadable)).await?;
                 let length = source.size();
                 let file = source.digest(length, true, self.new.work).await?;
-                self.check(&file)?;
+                let again = Source::file(path.clone(), Arc::new(unreadable));
+                receive::confirming(self, file.checksum, Box::pin(self.check(&file, again))).await?;
                 let extract = Box::pin(self.extract(path, &file));
                 let (writer, format) = receive::confirming(self, file.checksum, extract).await?;
                 (writer, format, file)
@@ -165,11 +167,38 @@ impl Job<'_> {
         intake.finish().await.map(Some)
     }
 
-    fn check(&self, file: &Digest) -> Result<(), StorageError> {
-        match &self.import.sha256 {
-            wanted if wanted.is_empty() || *wanted == file.sha256 => Ok(()),
-            wanted => Err(bad(format!("its SHA-256 is {}, not {wanted}", file.sha256))),
+    /// `source` reads the file again.
+    async fn check(
+        &self,
+        file: &Digest,
+        source: impl Future<Output = Result<Source, StorageError>>,
+    ) -> Result<(), StorageError> {
+        let Import { sha256, checksums, .. } = self.import;
+        if !sha256.is_empty() && *sha256 != file.sha256 {
+            return Err(bad(format!("its SHA-256 is {}, not {sha256}", file.sha256)));
         }
+        if checksums.is_empty() {
+            return Ok(());
+        }
+        let (mut source, bytes) = (source.await?, file.checksum.bytes);
+        let mut result = Ok(());
+        for sum in checksums {
+            let (name, algorithm) =
+                algorithm(&sum.digits).ok_or_else(|| bad("a checksum is of an unknown kind"))?;
+            let end = if sum.length == 0 { bytes } else { sum.offset.saturating_add(sum.length).min(bytes) };
+            let found = source.hash(sum.offset..end, algorithm, self.new.work).await?;
+            if found != sum.digits {
+                let part = if (sum.offset, end) == (0, bytes) {
+                    String::new()
+                } else {
+                    format!(" from byte {} to {end}", sum.offset)
+                };
+                result = Err(bad(format!("its {name}{part} is {found}, not {}", sum.digits)));
+                break;
+            }
+        }
+        source.close().await;
+        result
     }
 
     fn plain_format(&self, image: &Digest) -> Format {

@@ -46,7 +46,7 @@ async fn import(pieces: Vec<HostUploadRequest>) -> (Vec<Result<u64, Refusal>>, R
     driver.identify(&Proof::New).await.unwrap();
     let name = &"a".parse().unwrap();
     let new = NewVolume { pool: name, driver, uid, worker: name, work: &Work::unattended() };
-    let import = &Import { raw: false, url: String::new(), sha256: String::new() };
+    let import = &Import::default();
     let agent = async {
         let mut recorded = None;
         loop {

@@ -113,5 +113,5 @@ pub use vm::{observed, power_filter, vm_phase_filter};
 pub use vm_spec::{migration_method, optional_migration_method, vm_spec};
 pub use vm_update::{ChangedFields, spec_patch};
 pub use vm_view::{encode_vm_view, vm_view};
-pub use volume::{optional_uid, volume_spec, volume_status, volume_view};
+pub use volume::{import, optional_uid, volume_spec, volume_status, volume_view};
 pub use why::explanation;

@@ -1,8 +1,8 @@
 //! Volumes.
 
 use pvc_model::volume::{
-    BackupBase, CloneSource, Import, Imported, Overlay, RollBack, RollBackPhase, SnapshotLabel, VolumePhase,
-    VolumeSnapshot, VolumeSpec, VolumeStatus,
+    BackupBase, CloneSource, FileChecksum, Import, Imported, Overlay, RollBack, RollBackPhase, SnapshotLabel,
+    VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus,
 };
 use pvc_model::{Rejection, Uid, Volume, World};
 
@@ -15,6 +15,7 @@ wire_enum!(v1::VolumePhase, VolumePhase, { Creating, Ready, Deleting, Failed });
 wire_enum!(v1::RollBackPhase, RollBackPhase, { Asked, Done, Failed });
 
 const URL_BYTES_MAX: usize = 2048;
+const CHECKSUMS_MAX: usize = 1024;
 
 /// The default pool.
 pub(crate) const POOL_DEFAULT: &str = pvc_model::pool::DEFAULT;
@@ -45,6 +46,7 @@ impl From<&VolumeSpec> for v1::VolumeSpec {
                 url: import.url.clone(),
                 sha256: import.sha256.clone(),
                 raw: import.raw,
+                checksums: import.checksums.iter().map(wire_checksum).collect(),
             }),
         }
     }
@@ -137,7 +139,19 @@ pub fn volume_spec(at: &FieldPath<'_>, wire: &v1::VolumeSpec) -> Result<VolumeSp
     })
 }
 
-fn import(at: &FieldPath<'_>, wire: &v1::Import) -> Result<Import, Rejection> {
+fn wire_checksum(sum: &FileChecksum) -> v1::FileChecksum {
+    v1::FileChecksum { digits: sum.digits.clone(), offset: sum.offset, length: sum.length }
+}
+
+fn checksum(at: &FieldPath<'_>, wire: &v1::FileChecksum) -> Result<FileChecksum, Rejection> {
+    let digits = wire.digits.trim().to_ascii_lowercase();
+    if ![40, 64, 128].contains(&digits.len()) || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(at.field("digits").refuse("bad-checksum", "must be 40, 64 or 128 hexadecimal digits"));
+    }
+    Ok(FileChecksum { digits, offset: wire.offset, length: wire.length })
+}
+
+pub fn import(at: &FieldPath<'_>, wire: &v1::Import) -> Result<Import, Rejection> {
     let url = wire.url.trim();
     let is_web = ["http://", "https://"].iter().any(|scheme| {
         url.get(..scheme.len()).is_some_and(|beginning| beginning.eq_ignore_ascii_case(scheme))
@@ -157,7 +171,9 @@ fn import(at: &FieldPath<'_>, wire: &v1::Import) -> Result<Import, Rejection> {
     if !sha256.is_empty() && !is_sum {
         return Err(at.field("sha256").refuse("bad-checksum", "must be 64 hexadecimal digits"));
     }
-    Ok(Import { url: url.to_owned(), sha256, raw: wire.raw })
+    at.field("checksums").at_most(wire.checksums.len(), CHECKSUMS_MAX, "checksums")?;
+    let checksums = each(&wire.checksums, |index, wire| checksum(&at.item("checksums", index), wire))?;
+    Ok(Import { url: url.to_owned(), sha256, raw: wire.raw, checksums })
 }
 
 pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<VolumeStatus, Rejection> {

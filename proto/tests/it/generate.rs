@@ -117,8 +117,10 @@ fn snapshot() -> impl Strategy<Value = VolumeSnapshot> {
 }
 
 prop_compose! {
-    fn import()(url in "(https?://[a-z.]{1,20}/[a-z0-9/._-]{0,20})?", sha256 in "([0-9a-f]{64})?", raw: bool) -> Import {
-        Import { url, sha256, raw }
+    fn import()(url in "(https?://[a-z.]{1,20}/[a-z0-9/._-]{0,20})?", sha256 in "([0-9a-f]{64})?", raw: bool,
+        checksums in prop::collection::vec(("[0-9a-f]{40}|[0-9a-f]{128}", any::<u64>(), any::<u64>()), 0..3)) -> Import {
+        let checksums = checksums.into_iter().map(|(digits, offset, length)| pvc_model::volume::FileChecksum { digits, offset, length });
+        Import { url, sha256, raw, checksums: checksums.collect() }
     }
 }
 

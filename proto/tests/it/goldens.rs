@@ -135,7 +135,7 @@ fn volume() {
     volume.spec.import = Some(Box::new(Import {
         url: "https://images.example/a.qcow2".into(),
         sha256: sha256.clone(),
-        raw: false,
+        ..Import::default()
     }));
     volume.status.imported = Some(Box::new(Imported {
         format: "qcow2".into(),

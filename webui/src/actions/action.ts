@@ -31,6 +31,9 @@ export interface Context {
   signal?: AbortSignal;
 }
 
+/** What a form has now. */
+export type Input = Pick<Context, 'values' | 'files' | 'signal'>;
+
 interface Details<Request, Answer, P extends string> {
   /** The dialog's heading. Default: the label. */
   title?: string;
@@ -59,6 +62,8 @@ interface Details<Request, Answer, P extends string> {
   prepare?(): Promise<Action>;
   /** Fetches lines that say what would be done. */
   preview?(): Promise<string[]>;
+  /** The same for the chosen files. It is fetched again when the form changes. */
+  plan?(request: Request, input: Input): Promise<string[]>;
   /** Replaces the plain call of the method. */
   run?(request: Request, context: Context): Promise<Answer>;
   /** A text that is shown afterwards, or several by their headings. */

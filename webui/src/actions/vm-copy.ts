@@ -1,16 +1,16 @@
 // Actions that copy whole VMs with their disks: clone, export and import.
 import { call, finish, patiently, stream } from '../api/call';
-import type { ImportVmRequest, Task, TaskFile, Vm } from '../api/schema';
+import type { ImportSetting, ImportVmRequest, Task, TaskFile, Vm, VmImportPlan } from '../api/schema';
 import { toBase64 } from '../api/streams';
 import { hex } from '../files/checksum';
-import { openSavedVm } from '../files/saved-vm';
+import { joined, openSavedVm } from '../files/saved-vm';
 import { chooseFolder, type Folder, fill, type Sink, savingNote } from '../files/sink';
 import { download, send } from '../files/volume';
-import { nameOf } from '../text/format';
+import { nameOf, word } from '../text/format';
 import { pvc } from '../text/shell';
-import { action, type Context } from './action';
+import { action, type Context, type Input } from './action';
 import { poolChoices } from './choices';
-import { check, file, NO_FLAG, named, text } from './field';
+import { advanced, check, file, NO_FLAG, named, pairs, text } from './field';
 import { openVm } from './vm-create';
 import { chosenNics, nicFields } from './vm-lists';
 
@@ -89,12 +89,29 @@ export const exportVm = (vm: Vm) =>
     run: (_, context) => save(nameOf(vm), context),
   });
 
+async function planImport(options: ImportVmRequest, { values, files: chosen = [], signal }: Input) {
+  const { request: saved, files } = await openSavedVm(chosen);
+  const request = { ...options, ...saved, nics: chosenNics(values) };
+  return { request, files, plan: await call('PlanVmImport', { request }, signal) };
+}
+
+function planLines({ settings = [], advice = [], obstacles = [] }: VmImportPlan): string[] {
+  const line = ({ result, name, detail }: ImportSetting) =>
+    `${word(result, 'IMPORT_RESULT').padEnd(8)} ${name}: ${detail}`;
+  return [
+    ...obstacles.map((obstacle) => `refused: ${obstacle}\n`),
+    ...settings.map(line),
+    ...advice.map((one) => `\n${one}`),
+  ];
+}
+
 async function load(options: ImportVmRequest, context: Context): Promise<Task> {
-  const { request, files } = await openSavedVm(context.files ?? []);
-  const task = await call('ImportVm', { ...options, ...request, nics: chosenNics(context.values) }, context.signal);
+  const { request, files, plan } = await planImport(options, context);
+  const contents = new Map(plan.files?.map(({ name, parts = [] }) => [name, joined(parts, files)]));
+  const task = await call('ImportVm', request, context.signal);
   return transfer(task, async () => {
     for (const { name = '', volume, volumeUid, crc32, arrived } of task.files ?? []) {
-      const content = files.get(name);
+      const content = contents.get(name);
       if (arrived || !content) continue;
       if (volume) await send(volume, volumeUid, content, context, crc32);
       else {
@@ -115,11 +132,23 @@ export const importVm = action(
     confirm: 'The upload goes on in the background. Keep this tab open.',
     background: ({ name, _files }) => `Import of ${name?.trim() || _files}`,
     fields: [
-      file('_files', 'Files', NO_FLAG, { input: 'files', hint: 'An OVA file, or all files of an export.' }),
-      text('name', 'Another name', '--name', { hint: 'It also gets new MAC addresses then.' }),
+      file('_files', 'Files', NO_FLAG, {
+        input: 'files',
+        hint: 'An OVA file; all files of an export; or an .ovf, .vmx, .conf or .xml with its disks.',
+      }),
+      text('name', 'Another name', '--name', { hint: 'An export also gets new MAC addresses then.' }),
       text('pool', 'Storage pool', '--pool', { choices: poolChoices }),
-      ...nicFields('Instead of the saved NICs. A VM from an OVA has only these.'),
+      ...nicFields('Instead of the saved NICs, in their order.'),
+      pairs('networks', 'Mapped networks', '--network', { ...advanced, hint: 'One OLD=NEW per line.' }),
+      pairs('pools', 'Mapped pools', '--pool', { ...advanced, hint: 'One OLD=NEW per line.' }),
+      text('vm', 'VM in the OVF', '--vm', { ...advanced, refusals: /^choice-exists$/ }),
+      text('size', 'Deployment size', '--size', advanced),
+      check('dropDevices', 'Drop the devices that PVC does not offer', '--drop-devices', {
+        ...advanced,
+        refusals: /^devices-offered$/,
+      }),
     ],
+    plan: async (options, input) => planLines((await planImport(options, input)).plan),
     run: load,
     next: (_, task) => `/vms/${task.subject?.replace('vm/', '')}`,
   },

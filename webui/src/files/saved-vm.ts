@@ -1,28 +1,47 @@
-// The files of a saved VM: those of an export, or the members of an OVA archive. The cluster reads the descriptor.
-import type { ImportVmRequest } from '../api/schema';
+// The files of a saved VM: a descriptor with its disks, or the members of an OVA archive. The cluster reads the descriptor.
+import type { FilePart, ImportVmRequest } from '../api/schema';
+import { toBase64 } from '../api/streams';
 import { MIB } from '../text/format';
 import { tarMembers } from './tar';
 
-async function textOf(name: string, file?: Blob): Promise<string> {
-  if (!file) return '';
-  if (file.size > MIB) throw new Error(`${name} is larger than 1 MiB`);
-  const bytes = new Uint8Array(await file.arrayBuffer());
-  return new TextDecoder(bytes[0] === 0xff ? 'utf-16le' : bytes[0] === 0xfe ? 'utf-16be' : 'utf-8').decode(bytes);
+const DESCRIPTOR = /\.(yaml|ovf|vmx|conf|xml)$/i;
+const VMDK_DESCRIPTOR_BYTES_MAX = MIB / 8;
+/** The gateway takes 1 MiB, and Base64 adds a third. */
+const TEXT_BYTES_MAX = 700 * 1024;
+
+async function smallFiles(descriptor: string, files: Map<string, Blob>) {
+  const isSmall = ([name, { size }]: [string, Blob]) =>
+    name === descriptor || /\.mf$/i.test(name) || (/\.vmdk$/i.test(name) && size <= VMDK_DESCRIPTOR_BYTES_MAX);
+  const small = [...files].filter(isSmall);
+  if (small.reduce((sum, [, file]) => sum + file.size, 0) > TEXT_BYTES_MAX)
+    throw new Error('The descriptors are larger than 700 KiB. pvc vm import takes them');
+  return Promise.all(
+    small.map(async ([name, file]) => ({ name, data: toBase64(new Uint8Array(await file.arrayBuffer())) })),
+  );
 }
 
 export async function openSavedVm(chosen: File[]): Promise<{ request: ImportVmRequest; files: Map<string, Blob> }> {
-  const [described, ...more] = chosen.filter((file) => /\.(yaml|ova|ovf)$/i.test(file.name));
-  if (!described || more.length) throw new Error('Choose one OVA file, or one NAME.yaml together with its disks');
-  const isArchive = /\.ova$/i.test(described.name);
-  const files = isArchive ? await tarMembers(described) : new Map(chosen.map((file) => [file.name, file]));
-  const find = (ending: RegExp) => [...files.keys()].find((name) => ending.test(name)) ?? '';
-  const [descriptorName, manifest] = [isArchive ? find(/\.ovf$/i) : described.name, find(/\.mf$/i)];
-  if (!descriptorName) throw new Error('The OVA file has no description of a VM (NAME.ovf)');
+  if (chosen.some((file) => /\.(zip|vma(\.\w+)?)$/i.test(file.name)))
+    throw new Error('A browser can’t unpack zip and vzdump archives. pvc vm import takes them');
+  const archive = chosen.find((file) => /\.ova$/i.test(file.name));
+  const files = archive ? await tarMembers(archive) : new Map<string, Blob>(chosen.map((file) => [file.name, file]));
+  const [descriptorName, ...more] = [...files.keys()].filter((name) => (archive ? /\.ovf$/i : DESCRIPTOR).test(name));
+  if (!descriptorName || more.length || (archive && chosen.length > 1))
+    throw new Error('Choose one OVA file with one NAME.ovf in it, or one descriptor together with its disks');
   const request = {
     descriptorName,
-    descriptorContent: await textOf(descriptorName, files.get(descriptorName)),
-    manifest: await textOf(manifest, files.get(manifest)),
+    contents: await smallFiles(descriptorName, files),
     files: [...files].map(([name, file]) => ({ name, sizeBytes: String(file.size) })),
   };
   return { request, files };
+}
+
+/** One file of the import's task. */
+export function joined(parts: FilePart[], files: Map<string, Blob>): Blob {
+  const pieces = parts.map(({ file = '', offset = 0, sizeBytes = 0, sparse }) => {
+    const whole = files.get(file);
+    if (!whole || sparse) throw new Error('A browser can’t join a split sparse disk. pvc vm import takes it');
+    return whole.slice(Number(offset), Number(sizeBytes) ? Number(offset) + Number(sizeBytes) : undefined);
+  });
+  return new Blob(pieces);
 }

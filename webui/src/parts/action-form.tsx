@@ -4,7 +4,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Action, Result } from '../actions/action';
 import { type Clash, Conflict } from '../actions/conflict';
 import { type Field, NO_FLAG, text } from '../actions/field';
-import { buildCommand, FieldError } from '../actions/form';
+import { buildCommand, buildRequest, FieldError } from '../actions/form';
 import { PartialFailure } from '../actions/perform';
 import { obstacleOf } from '../actions/permission';
 import { ApiError, asError } from '../api/error';
@@ -21,6 +21,28 @@ function Preview({ load }: { load: () => Promise<string[]> }) {
   return (
     <pre class="text" tabIndex={0}>
       {lines.join('\n') || 'No VM has to move.'}
+    </pre>
+  );
+}
+
+/** In milliseconds: a plan waits for a pause in the typing. */
+const PLAN_DELAY = 400;
+
+function Plan({ action, input: { values, files } }: { action: Action; input: FormInput }) {
+  const [lines, setLines] = useState(['Planning…']);
+  useEffect(() => {
+    const stop = new AbortController();
+    const load = async () => action.plan?.(buildRequest(action, values), { values, files, signal: stop.signal });
+    const show = (found: string[] = []) => stop.signal.aborted || setLines(found);
+    const timer = setTimeout(() => load().then(show, (error) => show([asError(error).message])), PLAN_DELAY);
+    return () => {
+      clearTimeout(timer);
+      stop.abort();
+    };
+  }, [values, files]);
+  return (
+    <pre class="text" tabIndex={0}>
+      {lines.join('\n')}
     </pre>
   );
 }
@@ -113,6 +135,7 @@ function Fields({ action, input, error }: { action: Action; input: FormInput; er
           {inputs(true)}
         </details>
       )}
+      {action.plan && Boolean(input.files?.length) && <Plan action={action} input={input} />}
     </>
   );
 }

@@ -207,6 +207,23 @@ test('images, exports and imports', async (context) => {
       assert.deepEqual(await specOf('mail-server-2-0'), await specOf('post'));
       await hasDisk('mail-server-2-0-root');
     },
+    async 'a VM of Proxmox shows its plan, which follows the form'() {
+      writeFileSync(
+        path('7.conf'),
+        'name: pve\nmemory: 64\nscsi0: a:system\nnet0: e1000=BC:24:11:00:00:07,bridge=br7\n',
+      );
+      await tab.visit('/vms');
+      await tab.press('Import VM');
+      await page.getByLabel('Files').setInputFiles([path('7.conf'), path('system')]);
+      await tab.sees(/refused: the network "br7" of net0 is not mapped/, 'pre');
+      await page.getByText('More options').click();
+      await page.getByLabel('Mapped networks').fill('br7=20');
+      await tab.sees(/kept +net0: e1000 of "br7", network 20/, 'pre');
+      await page.locator('dialog button[type=submit]').click();
+      await cluster.shows('vm network get pve', /bc:24:11:00:00:07/);
+      await tab.sees(/Import of 7\.conf.* is done/);
+      await hasDisk('pve-root');
+    },
     async 'a cluster with VMs refuses a restore'() {
       // With these notes, the backup needs several pieces.
       const notes = () =>

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use pvc_import::checksums;
 use pvc_proto::v1::{
     CancelTaskRequest, CreateVolumeRequest, DeleteVolumeRequest, GetTaskRequest, GetVolumeRequest, Import,
     ListVolumesRequest, Task, Volume, VolumePhase, VolumeSpec, WatchVolumesRequest,
@@ -22,8 +23,11 @@ use crate::upload;
 
 pub async fn run(cx: &mut Context<'_>, command: ImageCommand) -> Result<(), Failure> {
     match command {
-        ImageCommand::Add { name, source, sha256, pool, wait } => {
-            let import = Import { sha256: sha256.unwrap_or_default(), ..Import::default() };
+        ImageCommand::Add { name, source, sha256, sha512, checksum_file, pool, wait } => {
+            let listed = checksum_file.map(|file| listed_checksum(&file, &source)).transpose()?;
+            let given =
+                [given_checksum("--sha256", sha256, 64)?, given_checksum("--sha512", sha512, 128)?, listed];
+            let import = with_checksums(given.into_iter().flatten());
             let is_web = |scheme: &str| source.to_lowercase().starts_with(scheme);
             if is_web("http://") || is_web("https://") {
                 let spec = spec_of(pool, Import { url: source, ..import });
@@ -49,6 +53,41 @@ pub async fn run(cx: &mut Context<'_>, command: ImageCommand) -> Result<(), Fail
         ImageCommand::Build(build) => image_build::run(cx, build).await,
         ImageCommand::Remove { name, wait } => remove(cx, name, wait).await,
     }
+}
+
+/// An empty one may come from a variable that is not set.
+fn given_checksum(option: &str, digits: Option<String>, count: usize) -> Result<Option<String>, Failure> {
+    let digits = digits.map(|digits| digits.trim().to_ascii_lowercase());
+    if digits.as_ref().is_some_and(|digits| digits.len() != count || checksums::algorithm(digits).is_none()) {
+        return Err(
+            Failure::usage(option, format!("it must be {count} hexadecimal digits")).rule("bad-checksum")
+        );
+    }
+    Ok(digits)
+}
+
+fn listed_checksum(file: &Path, source: &str) -> Result<String, Failure> {
+    let refuse = |detail| Failure::usage(file.display().to_string(), detail).rule("bad-checksum");
+    let path =
+        if source.contains("://") { source.split(['?', '#']).next().unwrap_or_default() } else { source };
+    let name = path.rsplit('/').next().unwrap_or_default();
+    let sums = checksums::read(&crate::input::file(file)?).map_err(refuse)?;
+    checksums::find(&sums, name)
+        .map(str::to_owned)
+        .ok_or_else(|| refuse(format!("it has no checksum of {name}")))
+}
+
+/// Clusters of older releases know only the field `sha256`.
+fn with_checksums(all: impl Iterator<Item = String>) -> Import {
+    let mut import = Import::default();
+    for digits in all {
+        if digits.len() == 64 && import.sha256.is_empty() {
+            import.sha256 = digits;
+        } else {
+            import.checksums.push(pvc_proto::v1::FileChecksum { digits, ..Default::default() });
+        }
+    }
+    import
 }
 
 pub(in crate::commands) fn spec_of(pool: String, import: Import) -> VolumeSpec {
@@ -104,6 +143,7 @@ fn other_option(first: &VolumeSpec, later: &VolumeSpec) -> Option<&'static str> 
         (differs(&first.node, &later.node), "--node"),
         (first_file.raw != later_file.raw, "--raw"),
         (differs(&first_file.sha256, &later_file.sha256), "--sha256"),
+        (!later_file.checksums.is_empty() && first_file.checksums != later_file.checksums, "checksum"),
     ];
     options.into_iter().find_map(|(is_other, option)| is_other.then_some(option))
 }

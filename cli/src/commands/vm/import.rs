@@ -1,33 +1,30 @@
-//! `pvc vm import`: sends the files of an exported directory or of an OVA file to the task that imports them.
+//! `pvc vm import`: sends the files of a saved VM to the task that imports them.
 
 use futures::future;
-use pvc_proto::v1::{ImportVmRequest, Task, UploadFirmwareFileRequest};
+use pvc_proto::v1::{ImportVmRequest, PlanVmImportRequest, Task, UploadFirmwareFileRequest, VmImportPlan};
 
 use super::get;
 use crate::args::vm_copy;
 use crate::call::request_id;
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::saved_vm::SavedVm;
 use crate::show::words::name;
-use crate::{download, follow, spec, upload};
+use crate::{download, follow, show, spec, upload};
 
 const FIRMWARE_BYTES_MAX: u64 = 2 << 20;
 
 pub async fn run(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Failure> {
-    let vm_copy::Import { source, nics, name: new_name, pool } = import;
-    let saved = SavedVm::open(&source)?;
-    let nics = nics.iter().map(|nic| spec::nic::nic(nic)).collect::<Result<_, _>>()?;
-    let request = ImportVmRequest {
-        name: new_name.unwrap_or_default(),
-        pool,
-        nics,
-        request_id: request_id(),
-        ..saved.request()
-    };
+    let mut saved = SavedVm::open(&import.source)?;
+    let request = with_options(saved.request()?, &import)?;
+    let plan = cx.call(PlanVmImportRequest { request: Some(request.clone()) }).await?;
+    if import.dry_run {
+        cx.reply(&plan, |colour| show::import::plan(&plan, colour), || vec![plan.name.clone()])?;
+        return if plan.obstacles.is_empty() { Ok(()) } else { Err(Failure::only_exit(Exit::Refused)) };
+    }
     let task = cx.call(request).await?;
     let id = name(task.meta.as_ref());
-    match send(cx, &task, &saved).await {
+    match send(cx, &task, &plan, &mut saved).await {
         Ok(()) => {}
         Err(failure) if failure.rule == "same-file" => {
             return Err(
@@ -45,13 +42,50 @@ pub async fn run(cx: &mut Context<'_>, import: vm_copy::Import) -> Result<(), Fa
     let vm = get(cx, vm_name).await?;
     let has_nic = vm.spec.as_ref().is_some_and(|spec| !spec.nics.is_empty());
     let hint = if has_nic { "" } else { "; it has no NIC yet: pvc vm network add" };
-    cx.done(&vm, vm_name, format!("vm/{vm_name} imported from {}{hint}", source.display()))
+    if !cx.global.quiet {
+        show::import::notes(&plan).for_each(|note| cx.io.note(note));
+    }
+    cx.done(&vm, vm_name, format!("vm/{vm_name} imported from {}{hint}", import.source.display()))
+}
+
+fn with_options(mut request: ImportVmRequest, import: &vm_copy::Import) -> Result<ImportVmRequest, Failure> {
+    for pool in &import.pools {
+        match pool.rsplit_once('=') {
+            Some((old, new)) => drop(request.pools.insert(old.to_owned(), new.to_owned())),
+            None => request.pool.clone_from(pool),
+        }
+    }
+    for network in &import.networks {
+        let (old, new) = network
+            .split_once('=')
+            .ok_or_else(|| Failure::usage(format!("--network {network}"), "it must be OLD=NEW"))?;
+        request.networks.insert(old.to_owned(), new.to_owned());
+    }
+    Ok(ImportVmRequest {
+        name: import.name.clone().unwrap_or_default(),
+        nics: import.nics.iter().map(|nic| spec::nic::nic(nic)).collect::<Result<_, _>>()?,
+        vm: import.vm.clone().unwrap_or_default(),
+        size: import.size.clone().unwrap_or_default(),
+        drop_devices: import.drop_devices,
+        request_id: request_id(),
+        ..request
+    })
 }
 
 /// Returns when the task has ended.
-async fn send(cx: &mut Context<'_>, task: &Task, saved: &SavedVm) -> Result<(), Failure> {
+async fn send(
+    cx: &mut Context<'_>,
+    task: &Task,
+    plan: &VmImportPlan,
+    saved: &mut SavedVm,
+) -> Result<(), Failure> {
     let missing: Vec<_> = task.files.iter().filter(|file| !file.arrived).collect();
-    let sources = missing.iter().map(|file| saved.source(file)).collect::<Result<Vec<_>, _>>()?;
+    let mut sources = Vec::new();
+    for file in &missing {
+        let parts =
+            plan.files.iter().find(|planned| planned.name == file.name).map(|planned| &planned.parts[..]);
+        sources.push(saved.source(&file.name, parts.unwrap_or_default())?.exported_with(&file.crc32));
+    }
     let mut uploads = Vec::new();
     for (file, source) in missing.iter().zip(&sources) {
         if file.volume.is_empty() {

@@ -137,7 +137,7 @@ fn restored_vm(
     let (at, old) = (root.field("spec"), name("vm", "subject", backup.subject.trim_start_matches("vm/"))?);
     if options.name.as_ref().is_some_and(|new| *new != old) {
         uid = None;
-        let copy = rename(&at, &mut spec, &old, vm, true).map_err(refuse)?;
+        let copy = rename(&at, &mut spec, &old, vm).map_err(refuse)?;
         if !spec.raw_xml.is_empty() {
             document::adapt_copy(shared, &at, &mut spec, &copy).map_err(refuse)?;
         }

@@ -58,7 +58,7 @@ impl RestoredDisk {
 }
 
 fn raw() -> Import {
-    Import { raw: true, url: String::new(), sha256: String::new() }
+    Import { raw: true, ..Import::default() }
 }
 
 pub(super) fn request(

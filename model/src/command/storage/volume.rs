@@ -57,6 +57,14 @@ pub(in crate::command) fn make(
     if spec.image || spec.import.is_some() {
         feature::refuse_below(&draft.world, feature::IMAGES, &subject, "an image")?;
     }
+    if spec.import.as_ref().is_some_and(|import| !import.checksums.is_empty()) {
+        feature::refuse_below(
+            &draft.world,
+            feature::FILE_CHECKSUMS,
+            &subject,
+            "a checksum other than SHA-256",
+        )?;
+    }
     if spec.admin_only {
         feature::refuse_below(&draft.world, feature::WEB, &subject, "an admin-only volume")?;
     }

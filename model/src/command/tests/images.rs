@@ -11,7 +11,7 @@ use crate::volume::{CloneSource, Import, Imported, VolumePhase, VolumeSpec};
 const GIB: u64 = 1 << 30;
 
 fn add(image: &str) -> Command {
-    let import = Import { url: String::new(), sha256: String::new(), raw: false };
+    let import = Import::default();
     let spec =
         VolumeSpec { image: true, import: Some(Box::new(import)), ..VolumeSpec::new(name("shared"), 0) };
     CreateVolume { name: name(image), spec }

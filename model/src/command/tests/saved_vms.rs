@@ -81,7 +81,7 @@ fn import(crc32: &str) -> Command {
         crc32: crc32.into(),
         ..TaskFile::default()
     };
-    let raw = Import { raw: true, url: String::new(), sha256: String::new() };
+    let raw = Import { raw: true, ..Import::default() };
     ImportVm(Box::new(ImportPlan {
         name: name("b"),
         uid: Some(Uid::from_random(5)),

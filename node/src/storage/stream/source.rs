@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use pvc_client::content::{Checksum, PIECE_BYTES, is_blank};
-use ring::digest::{Context, SHA256};
+use ring::digest::{Algorithm, Context, SHA256};
 
 use super::{Allocation, Device, Fail};
 use crate::storage::{StorageError, Work};
@@ -60,6 +60,10 @@ impl Sums {
             hash.update(data);
         }
     }
+}
+
+fn digits(hash: Context) -> String {
+    hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Source {
@@ -137,9 +141,26 @@ impl Source {
             work.report("verifying", sums.checksum.bytes, length);
         }
         self.close().await;
-        let digits =
-            |hash: Context| hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
         Ok(Digest { checksum: sums.checksum, sha256: sums.hash.map(digits).unwrap_or_default(), head })
+    }
+
+    /// In hexadecimal digits.
+    pub async fn hash(
+        &mut self,
+        range: Range<u64>,
+        algorithm: &'static Algorithm,
+        work: &Work,
+    ) -> Result<String, StorageError> {
+        let mut hash = Context::new(algorithm);
+        for start in range.clone().step_by(DIGEST_STEP_BYTES as usize) {
+            raft_store::reuse_large_buffers();
+            hash = self
+                .device
+                .fold(start..range.end.min(start + DIGEST_STEP_BYTES), hash, Context::update)
+                .await?;
+            work.report("verifying", start, self.size());
+        }
+        Ok(digits(hash))
     }
 
     pub async fn close(self) {

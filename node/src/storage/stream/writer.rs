@@ -170,6 +170,10 @@ impl Writer {
         Ok(digest)
     }
 
+    pub async fn read(&self) -> Result<Source, StorageError> {
+        self.target.read().await
+    }
+
     /// Records that the content is an imported file that has passed all checks.
     pub async fn approve(&mut self, imported: Imported) -> Result<(), StorageError> {
         self.state.imported = Some(imported);

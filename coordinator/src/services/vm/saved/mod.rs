@@ -1,7 +1,7 @@
 //! `SavedVmService`: exports and imports of whole VMs.
 
 pub(in crate::services) mod descriptor;
-mod ovf;
+mod foreign;
 pub(in crate::services) mod plan;
 
 use futures::{StreamExt as _, stream};
@@ -95,8 +95,18 @@ impl SavedVmService for SavedVms {
 
     async fn import_vm(&self, request: Request<v1::ImportVmRequest>) -> Reply<v1::Task> {
         let (caller, world) = (Caller::of(&request)?, fresh(&self.0).await?);
-        let plan = |request| plan::plan(&self.0, &world, &caller, &request).map_err(refuse);
-        self.0.start(request, |request| Ok(Command::ImportVm(Box::new(plan(request)?)))).await
+        let command = |request| plan::plan(&self.0, &world, &caller, &request)?.command();
+        self.0.start(request, |request| command(request).map_err(refuse)).await
+    }
+
+    async fn plan_vm_import(&self, request: Request<v1::PlanVmImportRequest>) -> Reply<v1::VmImportPlan> {
+        let (caller, world) = (Caller::of(&request)?, fresh(&self.0).await?);
+        let request = request.into_inner().request.unwrap_or_default();
+        let mut planned = plan::plan(&self.0, &world, &caller, &request).map_err(refuse)?;
+        if let Ok(command) = planned.command() {
+            planned.report.obstacles.extend(self.0.core.check(&world, &command, &caller.identity).err());
+        }
+        Ok(Response::new(planned.into_view()))
     }
 
     async fn upload_firmware_file(&self, request: Request<v1::UploadFirmwareFileRequest>) -> Reply<v1::Task> {

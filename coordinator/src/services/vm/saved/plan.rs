@@ -1,22 +1,22 @@
-//! `ImportVm`: turns a descriptor into the plan of an import.
+//! `ImportVm`: turns a descriptor into the plan of an import. `foreign` has those of other hypervisors.
 
+use pvc_import::{FILES_MAX, Report};
 use pvc_model::command::{ImportPlan, disk_file, name_of_copy, prepare_copy};
 use pvc_model::task::TaskFile;
 use pvc_model::volume::Import;
-use pvc_model::written::clip;
-use pvc_model::{Name, Rejection, World};
+use pvc_model::written::{self, clip};
+use pvc_model::{Command, Name, Rejection, World};
 use pvc_proto::convert::{FieldPath, vm_spec};
 use pvc_proto::v1;
 
 use super::descriptor::Descriptor;
-use super::{FIRMWARE_KINDS, ovf};
+use super::{FIRMWARE_KINDS, foreign};
 use crate::services::caller::Caller;
 use crate::services::shared::Shared;
 use crate::services::vm::{document, numbered};
 
 const TEXT_BYTES_MAX: usize = 1 << 20;
 const FILE_NAME_CHARS_MAX: usize = 255;
-const FILES_MAX: usize = 1024;
 
 /// A VM as its descriptor has it.
 struct Saved {
@@ -26,7 +26,64 @@ struct Saved {
     files: Vec<(TaskFile, Option<(usize, Import)>)>,
 }
 
+/// An import, and what users learn about it beforehand.
+pub(super) struct Planned {
+    pub import: ImportPlan,
+    pub files: Vec<v1::ImportFile>,
+    pub report: Report,
+}
+
+impl Planned {
+    pub fn command(&self) -> Result<Command, Rejection> {
+        match self.report.obstacles.first() {
+            Some(obstacle) => Err(obstacle.clone()),
+            None => Ok(Command::ImportVm(Box::new(self.import.clone()))),
+        }
+    }
+
+    pub fn into_view(self) -> v1::VmImportPlan {
+        let Report { settings, obstacles, advice, .. } = self.report;
+        let sentence = |it: &Rejection| {
+            if it.help.is_empty() { it.detail.clone() } else { format!("{}: {}", it.detail, it.help) }
+        };
+        let obstacles = obstacles.iter().map(sentence).collect();
+        v1::VmImportPlan {
+            name: self.import.name.to_string(),
+            settings,
+            obstacles,
+            advice,
+            files: self.files,
+        }
+    }
+}
+
 pub(super) fn plan(
+    shared: &Shared,
+    world: &World,
+    caller: &Caller,
+    request: &v1::ImportVmRequest,
+) -> Result<Planned, Rejection> {
+    if pvc_import::ending(&request.descriptor_name) != "yaml" {
+        return foreign::plan(world, request);
+    }
+    let import = plan_of_export(shared, world, caller, request)?;
+    let whole = |(file, _): &(TaskFile, _)| {
+        let part =
+            v1::FilePart { file: file.name.clone(), size_bytes: file.size_bytes, ..v1::FilePart::default() };
+        v1::ImportFile { name: file.name.clone(), parts: vec![part] }
+    };
+    let mut report = Report::default();
+    report.kept("settings", "as they were exported");
+    if request.descriptor_name.rsplit_once('.').is_some_and(|(stem, _)| stem != import.name.as_str()) {
+        report.changed("identity", "a copy has new volume names, MAC addresses and UUID");
+    }
+    if !request.nics.is_empty() {
+        report.changed("NICs", "those of the request");
+    }
+    Ok(Planned { files: import.files.iter().map(whole).collect(), import, report })
+}
+
+fn plan_of_export(
     shared: &Shared,
     world: &World,
     caller: &Caller,
@@ -34,14 +91,17 @@ pub(super) fn plan(
 ) -> Result<ImportPlan, Rejection> {
     let origin = clip(&request.descriptor_name, FILE_NAME_CHARS_MAX).into_owned();
     let at = FieldPath::new(&origin);
-    at.field("descriptor_content").at_most(request.descriptor_content.len(), TEXT_BYTES_MAX, "bytes")?;
-    at.field("manifest").at_most(request.manifest.len(), TEXT_BYTES_MAX, "bytes")?;
     at.field("files").at_most(request.files.len(), FILES_MAX, "files")?;
-    let saved = match origin.rsplit_once('.').map(|(stem, ending)| (stem, ending.to_lowercase())) {
-        Some((_, ending)) if ending == "ovf" => of_ovf(&origin, request)?,
-        Some((stem, ending)) if ending == "yaml" => of_export(&origin, stem, request)?,
-        _ => return Err(at.field("descriptor_name").refuse("descriptor-kind", "must end in .yaml or .ovf")),
-    };
+    if !(request.networks.is_empty()
+        && request.pools.is_empty()
+        && request.vm.is_empty()
+        && request.size.is_empty())
+    {
+        let detail = "an export has no VMs or sizes to choose from, and no networks or pools to map";
+        return Err(Rejection::invalid("choice-exists", &origin, detail)
+            .help("--nic and --pool POOL replace its own"));
+    }
+    let saved = of_export(&origin, request)?;
     let Saved { name: old_name, descriptor: Descriptor { mut spec, mut uid, machine_type, .. }, files } =
         saved;
     let name = at.field("name").optional_name(&request.name)?.unwrap_or_else(|| old_name.clone());
@@ -51,7 +111,7 @@ pub(super) fn plan(
     if name != old_name {
         uid = None;
         spec.cloud_init.iter_mut().for_each(|cloud_init| cloud_init.instance_id.clear());
-        let copy = rename(&at, &mut spec, &old_name, &name, origin.ends_with("yaml"))?;
+        let copy = rename(&at, &mut spec, &old_name, &name)?;
         if !spec.raw_xml.is_empty() {
             document::adapt_copy(shared, &at, &mut spec, &copy)?;
         }
@@ -72,19 +132,16 @@ pub(super) fn plan(
     Ok(ImportPlan { spec: vm_spec(&at, &spec)?, name, uid: uid.or(own_uid), machine_type, files })
 }
 
-/// Makes the spec that of a copy. `keeps_serials`: the guest has seen the serial numbers that its volumes' names give.
+/// Makes the spec that of a copy. Its disks keep the serial numbers that their volumes' names gave them.
 pub(in crate::services) fn rename(
     at: &FieldPath<'_>,
     spec: &mut v1::VmSpec,
     old: &Name,
     new: &Name,
-    keeps_serials: bool,
 ) -> Result<v1::VmCopy, Rejection> {
-    if keeps_serials {
-        let mut parsed = vm_spec(at, spec)?;
-        prepare_copy(&mut parsed);
-        *spec = (&parsed).into();
-    }
+    let mut parsed = vm_spec(at, spec)?;
+    prepare_copy(&mut parsed);
+    *spec = (&parsed).into();
     let mut copy = v1::VmCopy::default();
     for (index, disk) in spec.disks.iter_mut().enumerate().filter(|(_, disk)| !disk.cdrom) {
         let renamed = name_of_copy(&at.item("disks", index).name(&disk.volume)?, old, new)?.to_string();
@@ -97,17 +154,22 @@ pub(in crate::services) fn rename(
     Ok(copy)
 }
 
-fn of_export(origin: &str, stem: &str, request: &v1::ImportVmRequest) -> Result<Saved, Rejection> {
-    let descriptor = Descriptor::read(&request.descriptor_content)
+fn of_export(origin: &str, request: &v1::ImportVmRequest) -> Result<Saved, Rejection> {
+    let (at, stem) = (FieldPath::new(origin), origin.rsplit_once('.').unwrap_or_default().0);
+    let content = request.contents.iter().find(|file| file.name == request.descriptor_name);
+    let bytes = content.map_or(request.descriptor_content.as_bytes(), |file| &file.data);
+    at.field("descriptor_content").at_most(bytes.len(), TEXT_BYTES_MAX, "bytes")?;
+    let text = written::text(bytes)
+        .map_err(|error| Rejection::invalid("spec-must-fit", origin, error.to_string()))?;
+    let descriptor = Descriptor::read(&text)
         .map_err(|wrong| Rejection::invalid("spec-must-fit", origin, wrong.to_string()).help(wrong.help))?;
-    let at = FieldPath::new(origin);
     let name = at.field("descriptor_name").name(stem)?;
     let described = |name: &str| descriptor.files.iter().find(|file| file.name == name).cloned();
     let mut files = Vec::new();
     for (index, disk) in descriptor.spec.disks.iter().enumerate().filter(|(_, disk)| !disk.cdrom) {
         let name = disk_file(&at.item("disks", index).field("volume").name(&disk.volume)?);
         let file = described(&name).unwrap_or(TaskFile { name, ..TaskFile::default() });
-        let import = Import { raw: true, url: String::new(), sha256: String::new() };
+        let import = Import { raw: true, ..Import::default() };
         files.push((present(origin, request, file)?, Some((index, import))));
     }
     let has_disk = !files.is_empty();
@@ -122,41 +184,6 @@ fn of_export(origin: &str, stem: &str, request: &v1::ImportVmRequest) -> Result<
         }
     }
     Ok(Saved { name, descriptor, files })
-}
-
-fn of_ovf(origin: &str, request: &v1::ImportVmRequest) -> Result<Saved, Rejection> {
-    let text = request.descriptor_content.trim_start_matches('\u{feff}');
-    let machine = ovf::read(text).map_err(|detail| Rejection::invalid("file-must-be-ova", origin, detail))?;
-    let ovf::Machine { name, mut spec, disks } = machine;
-    let mut files = Vec::new();
-    for (index, content) in disks.into_iter().enumerate() {
-        let volume = if index == 0 { format!("{name}-root") } else { format!("{name}-disk{}", index + 1) };
-        // A system from another hypervisor may have no drivers for virtio.
-        let mut disk = v1::Disk { volume, bus: v1::DiskBus::Sata.into(), ..v1::Disk::default() };
-        match content {
-            ovf::Content::Blank { bytes } => disk.create_bytes = bytes,
-            ovf::Content::File(href) => {
-                let is_literal = request.files.iter().any(|file| file.name == href);
-                let name = if is_literal { href.clone() } else { href.replace("%20", " ") };
-                let sums = [&name, &href].map(|name| ovf::sha256(&request.manifest, name));
-                let sha256 = sums.into_iter().find(|sum| !sum.is_empty()).unwrap_or_default();
-                if !sha256.is_empty()
-                    && (sha256.len() != 64 || !sha256.bytes().all(|digit| digit.is_ascii_hexdigit()))
-                {
-                    return Err(Rejection::invalid(
-                        "bad-checksum",
-                        origin,
-                        "a SHA-256 in its manifest is not 64 hexadecimal digits",
-                    ));
-                }
-                let file = present(origin, request, TaskFile { name, ..TaskFile::default() })?;
-                files.push((file, Some((index, Import { raw: false, url: String::new(), sha256 }))));
-            }
-        }
-        spec.disks.push(disk);
-    }
-    let descriptor = Descriptor { spec, uid: None, machine_type: String::new(), files: Vec::new() };
-    Ok(Saved { name: FieldPath::new(origin).name(&name)?, descriptor, files })
 }
 
 /// The file with its size. Refuses one that the client does not have, or not completely.

@@ -1,0 +1,54 @@
+//! Checksum files: the manifest of an OVF, and what distributions publish beside their images.
+
+use ring::digest;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sum {
+    /// Empty: the line names none.
+    pub file: String,
+    /// In lower case. Their number tells the algorithm.
+    pub digits: String,
+}
+
+/// None: it is none of SHA-1, SHA-256 and SHA-512.
+pub fn algorithm(digits: &str) -> Option<(&'static str, &'static digest::Algorithm)> {
+    match digits.len() {
+        _ if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) => None,
+        40 => Some(("SHA-1", &digest::SHA1_FOR_LEGACY_USE_ONLY)),
+        64 => Some(("SHA-256", &digest::SHA256)),
+        128 => Some(("SHA-512", &digest::SHA512)),
+        _ => None,
+    }
+}
+
+/// Reads `SHA256(file)= digits`, `digits  file` and lone digits. Comments and a PGP signature are passed over.
+pub fn read(text: &str) -> Result<Vec<Sum>, String> {
+    let lines = text.lines().map(str::trim).take_while(|line| *line != "-----BEGIN PGP SIGNATURE-----");
+    let is_noise =
+        |line: &str| line.is_empty() || ["#", "-----", "Hash:"].iter().any(|start| line.starts_with(start));
+    let sum = |(index, line): (usize, &str)| {
+        sum_of(line).ok_or_else(|| format!("line {} is no checksum of SHA-1, SHA-256 or SHA-512", index + 1))
+    };
+    lines.enumerate().filter(|(_, line)| !is_noise(line)).map(sum).collect()
+}
+
+fn sum_of(line: &str) -> Option<Sum> {
+    let (first, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+    let (file, digits) = if algorithm(first).is_some() {
+        (rest.trim_start().trim_start_matches('*'), first)
+    } else {
+        let (tag, rest) = line.split_once('(')?;
+        let (file, digits) = rest.rsplit_once('=')?;
+        let bits = algorithm(digits.trim())?.0.trim_start_matches("SHA-");
+        let tags = ["SHA", "SHA-", "SHA2-"].map(|start| format!("{start}{bits}"));
+        tags.contains(&tag.trim().to_uppercase()).then_some(())?;
+        (file.trim_end().strip_suffix(')')?, digits.trim())
+    };
+    Some(Sum { file: file.trim_start_matches("./").to_owned(), digits: digits.to_ascii_lowercase() })
+}
+
+/// The strongest checksum of the file with this name, whatever its directory is.
+pub fn find<'s>(sums: &'s [Sum], name: &str) -> Option<&'s str> {
+    let is_it = |sum: &&Sum| sum.file.is_empty() || sum.file.rsplit('/').next() == Some(name);
+    sums.iter().filter(is_it).map(|sum| sum.digits.as_str()).max_by_key(|digits| digits.len())
+}

@@ -1,0 +1,273 @@
+//! The files beside a descriptor, and how a disk is put together from them.
+//!
+//! What must never happen here: a plan names a file that the request has not listed.
+
+use std::collections::BTreeMap;
+
+use percent_encoding::percent_decode_str;
+use pvc_model::Rejection;
+use pvc_model::written::{self, TextError};
+use pvc_proto::v1::{FileChecksum, FilePart, ImportVmRequest};
+
+use crate::checksums::{self, Sum};
+use crate::report::Report;
+use crate::{FILES_MAX, TEXT_BYTES_MAX, ending, unreadable, vmdk};
+
+/// The size of OVMF's variables in its 4 MiB builds, which the hosts have.
+const VARIABLES_BYTES: u64 = 540_672;
+const NAME_BYTES_MAX: usize = 255;
+
+/// One file of the import's task: its parts, one after the other.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Upload {
+    pub name: String,
+    pub parts: Vec<FilePart>,
+    /// It is what the guest sees, so its format must not be guessed.
+    pub raw: bool,
+    pub checksums: Vec<FileChecksum>,
+}
+
+impl Upload {
+    pub fn size_bytes(&self) -> u64 {
+        self.parts.iter().fold(0, |sum, part| sum.saturating_add(part.size_bytes))
+    }
+}
+
+pub struct Files<'r> {
+    sizes: BTreeMap<&'r str, u64>,
+    contents: BTreeMap<&'r str, &'r [u8]>,
+    /// By the names of the files that are there.
+    sums: Vec<Sum>,
+}
+
+impl<'r> Files<'r> {
+    pub fn of(request: &'r ImportVmRequest) -> Result<Self, Rejection> {
+        let text_bytes: usize = request.contents.iter().map(|file| file.data.len()).sum();
+        if request.files.len() > FILES_MAX || text_bytes + request.descriptor_content.len() > TEXT_BYTES_MAX {
+            let detail =
+                format!("the limits are {FILES_MAX} files, and {} MiB of descriptors", TEXT_BYTES_MAX >> 20);
+            return Err(Rejection::invalid("too-large", "", detail));
+        }
+        let listed = request.files.iter().filter(|file| is_beside(&file.name));
+        let mut files = Files {
+            sizes: listed.map(|file| (file.name.as_str(), file.size_bytes)).collect(),
+            contents: request.contents.iter().map(|file| (file.name.as_str(), &file.data[..])).collect(),
+            sums: Vec::new(),
+        };
+        files.read_manifest(&request.descriptor_name)?;
+        Ok(files)
+    }
+
+    fn read_manifest(&mut self, descriptor: &str) -> Result<(), Rejection> {
+        let stem = |name: &str| name.rsplit_once('.').map(|(stem, _)| stem.to_lowercase());
+        let all: Vec<&str> = self.contents.keys().copied().filter(|name| ending(name) == "mf").collect();
+        let own = all.iter().find(|name| stem(name) == stem(descriptor) || all.len() == 1);
+        let Some(name) = own.filter(|_| ending(descriptor) == "ovf") else { return Ok(()) };
+        let sums = checksums::read(&decode(name, self.contents[name])?)
+            .map_err(|detail| Rejection::invalid("bad-checksum", "", format!("{name}: {detail}")))?;
+        let of_file =
+            |sum: Sum| Some(Sum { file: self.find(sum.file.rsplit('/').next()?)?.0.to_owned(), ..sum });
+        self.sums = sums.into_iter().filter_map(of_file).collect();
+        Ok(())
+    }
+
+    pub fn descriptor(&self, request: &ImportVmRequest) -> Result<String, Rejection> {
+        let name = request.descriptor_name.as_str();
+        let bytes = self.contents.get(name).copied().unwrap_or(request.descriptor_content.as_bytes());
+        self.verify(name, bytes)?;
+        decode("it", bytes)
+    }
+
+    fn digits_of(&self, name: &str) -> Vec<&str> {
+        self.sums.iter().filter(|sum| sum.file == name).map(|sum| sum.digits.as_str()).collect()
+    }
+
+    fn verify(&self, name: &str, bytes: &[u8]) -> Result<(), Rejection> {
+        for digits in self.digits_of(name) {
+            let Some((title, algorithm)) = checksums::algorithm(digits) else { continue };
+            if hex::encode(ring::digest::digest(algorithm, bytes)) != digits {
+                return Err(Rejection::invalid(
+                    "bad-checksum",
+                    "",
+                    format!("the {title} of {name} is not the one in the manifest"),
+                )
+                .help("copy it again; if you changed it on purpose, delete its line in the .mf file"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The file's real name, and its size. Descriptors escape names, and Windows ignores their case.
+    pub fn find(&self, name: &str) -> Option<(&'r str, u64)> {
+        let names = [name.to_owned(), percent_decode_str(name).decode_utf8_lossy().into_owned()];
+        let exact = names.iter().find_map(|name| self.sizes.get_key_value(name.as_str()));
+        let similar = || {
+            let lower = names.each_ref().map(|name| name.to_lowercase());
+            let mut all = self.sizes.iter().filter(move |(there, _)| lower.contains(&there.to_lowercase()));
+            all.next().filter(|_| all.next().is_none())
+        };
+        exact.or_else(similar).map(|(name, size)| (*name, *size))
+    }
+
+    /// The first of these names that is there, otherwise the first of all.
+    pub fn first_of(&self, stem: &str, endings: &[&str]) -> String {
+        let mut names = endings.iter().map(|ending| format!("{stem}{ending}"));
+        names.find(|name| self.find(name).is_some()).unwrap_or_else(|| format!("{stem}{}", endings[0]))
+    }
+
+    /// A disk or a CD. `raw`: the descriptor says so.
+    pub fn image(&self, name: &str, raw: bool, report: &mut Report) -> Result<Upload, Rejection> {
+        let name = local(name)?;
+        let mut upload = Upload { name: name.to_owned(), raw, ..Upload::default() };
+        let Some((name, size_bytes)) = self.present(name, report) else { return Ok(upload) };
+        name.clone_into(&mut upload.name);
+        match self.contents.get(name).filter(|bytes| !raw && vmdk::is_descriptor(bytes)) {
+            Some(bytes) => {
+                self.verify(name, bytes)?;
+                upload.raw = true;
+                for extent in vmdk::extents(name, &decode(name, bytes)?)? {
+                    self.add_extent(&mut upload, extent, report)?;
+                }
+            }
+            None => self.append(
+                &mut upload,
+                FilePart { file: name.to_owned(), size_bytes, ..FilePart::default() },
+                report,
+            ),
+        }
+        Ok(upload)
+    }
+
+    /// A file of an OVF that is in pieces: NAME.000000000 and so on. `size_bytes`: of the whole.
+    pub fn chunks(
+        &self,
+        name: &str,
+        size_bytes: Option<u64>,
+        report: &mut Report,
+    ) -> Result<Upload, Rejection> {
+        let name = local(name)?;
+        let chunk = |index: usize| format!("{name}.{index:09}");
+        if self.find(&chunk(0)).is_none() {
+            return self.image(name, false, report);
+        }
+        let mut upload = Upload { name: name.to_owned(), ..Upload::default() };
+        for (file, size_bytes) in (0..).map_while(|index| self.find(&chunk(index))) {
+            self.append(
+                &mut upload,
+                FilePart { file: file.to_owned(), size_bytes, ..FilePart::default() },
+                report,
+            );
+        }
+        let has_gap = self.find(&chunk(upload.parts.len() + 1)).is_some();
+        if has_gap || size_bytes.is_some_and(|whole| whole != upload.size_bytes()) {
+            let detail = format!(
+                "the chunks of {name:?} are not complete: they end after {} bytes",
+                upload.size_bytes()
+            );
+            report.obstacle("file-complete", detail, "copy them again");
+        }
+        Ok(upload)
+    }
+
+    /// None: the hosts' firmware could not use them. `padded`: they are at the beginning of a volume.
+    pub fn variables(&self, name: &str, padded: bool) -> Option<Upload> {
+        let (file, _) = self
+            .find(name)
+            .filter(|(_, size)| *size == VARIABLES_BYTES || padded && *size > VARIABLES_BYTES)?;
+        let part = FilePart { file: file.to_owned(), size_bytes: VARIABLES_BYTES, ..FilePart::default() };
+        Some(Upload { name: format!("{file}.nvram"), parts: vec![part], raw: true, checksums: Vec::new() })
+    }
+
+    fn present(&self, name: &str, report: &mut Report) -> Option<(&'r str, u64)> {
+        let found = self.find(name);
+        let problem = match found {
+            None => "is missing",
+            Some((_, 0)) => "is empty",
+            Some(_) => return found,
+        };
+        report.obstacle(
+            "file-beside-descriptor",
+            format!("its file {name:?} {problem}"),
+            "put it beside the descriptor",
+        );
+        None
+    }
+
+    fn add_extent(
+        &self,
+        upload: &mut Upload,
+        extent: FilePart,
+        report: &mut Report,
+    ) -> Result<(), Rejection> {
+        if extent.file.is_empty() {
+            upload.parts.push(extent);
+        } else if let Some((file, size)) = self.present(local(&extent.file)?, report) {
+            let needed = extent.offset.saturating_add(extent.size_bytes);
+            if !extent.sparse && size < needed {
+                report.obstacle(
+                    "file-complete",
+                    format!("{file} has {size} bytes, not {needed}"),
+                    "copy it again",
+                );
+            }
+            self.append(upload, FilePart { file: file.to_owned(), ..extent }, report);
+        }
+        Ok(())
+    }
+
+    fn append(&self, upload: &mut Upload, part: FilePart, report: &mut Report) {
+        let is_whole =
+            !part.sparse && part.offset == 0 && self.sizes.get(part.file.as_str()) == Some(&part.size_bytes);
+        for digits in self.digits_of(&part.file) {
+            if is_whole {
+                upload.checksums.push(FileChecksum {
+                    digits: digits.to_owned(),
+                    offset: upload.size_bytes(),
+                    length: part.size_bytes,
+                });
+            } else {
+                report.dropped(
+                    "checksum",
+                    format_args!("only the data of {} is sent, so its checksum is not verified", part.file),
+                );
+            }
+        }
+        upload.parts.push(part);
+    }
+}
+
+fn is_beside(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX
+        && !matches!(name, "" | "." | "..")
+        && !name.contains(|c: char| c == '/' || c == '\\' || c.is_control())
+}
+
+fn local(name: &str) -> Result<&str, Rejection> {
+    Some(name.strip_prefix("./").unwrap_or(name)).filter(|name| is_beside(name)).ok_or_else(|| {
+        Rejection::invalid("file-beside-descriptor", "", format!("{name:?} is not a file beside it"))
+            .help("put the file beside the descriptor, and write only its name there")
+    })
+}
+
+/// The last part of a path, of Linux or Windows.
+pub fn base_name(path: &str) -> &str {
+    path.rsplit(['/', '\\']).next().unwrap_or_default()
+}
+
+/// VMware names the encoding of its files in a line of their own.
+fn decode(name: &str, bytes: &[u8]) -> Result<String, Rejection> {
+    let by_line = || {
+        let lossy = String::from_utf8_lossy(bytes).to_lowercase();
+        let line =
+            lossy.lines().find_map(|line| line.trim_start_matches(['.', ' ']).strip_prefix("encoding"))?;
+        let encoding = encoding_rs::Encoding::for_label(line.trim_matches([' ', '=', '"']).as_bytes())?;
+        Some(encoding.decode_without_bom_handling_and_without_replacement(bytes)?.into_owned())
+    };
+    // ESXi pads descriptors of disks.
+    let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    match written::text(if bytes[..end].contains(&0) { bytes } else { &bytes[..end] }) {
+        Err(error @ TextError::NotUtf8 { .. }) => by_line().ok_or(error),
+        other => other,
+    }
+    .map_err(|error| unreadable(format!("{name} is no text: {error}")))
+}

@@ -1,0 +1,167 @@
+//! The disks of a libvirt domain. Their files are beside the XML, under the last part of their paths.
+
+use std::collections::BTreeSet;
+
+use pvc_model::Rejection;
+use pvc_proto::v1::DiskBus;
+
+use super::{boot_place, pci_address};
+use crate::files::{Files, base_name};
+use crate::machine::{Disk, Machine};
+use crate::xml::{self, Element, attribute, attribute_of, child, children, value};
+use crate::{ending, has_parent, unreadable};
+
+const DISKS_MAX: usize = 256;
+const READ: [&str; 11] = [
+    "source",
+    "driver",
+    "target",
+    "address",
+    "serial",
+    "readonly",
+    "boot",
+    "alias",
+    "backingStore",
+    "iotune",
+    "auth",
+];
+
+/// Returns the places in the boot order, with the labels.
+pub(super) fn read(
+    machine: &mut Machine,
+    devices: &Element,
+    files: &Files<'_>,
+) -> Result<Vec<(u32, String)>, Rejection> {
+    let mut elements: Vec<&Element> = children(devices, "disk").collect();
+    if elements.len() > DISKS_MAX {
+        return Err(unreadable(format!("its VM has more than {DISKS_MAX} disks")));
+    }
+    // libvirt's own order: buses as they first appear, and the disks of one by their names.
+    let buses: Vec<&str> = elements.iter().map(|disk| bus_of(disk)).collect();
+    elements.sort_by_key(|disk| (buses.iter().position(|bus| *bus == bus_of(disk)), index_of(disk)));
+    let (mut booted, mut names) = (Vec::new(), BTreeSet::new());
+    for element in elements {
+        let (label, path) = (attribute_of(element, "target", "dev"), path_of(element));
+        let name = files.first_of(base_name(path), &["", ".raw", ".img", ".qcow2"]);
+        let is_here = files.find(&name).is_some();
+        match attribute(element, "device") {
+            "cdrom" if is_here => {
+                machine.disks.push(Disk::cd(label, files.image(&name, true, &mut machine.report)?))
+            }
+            "cdrom" if path.is_empty() => machine.report.dropped(label, "an empty CD drive"),
+            "cdrom" => {
+                machine.report.dropped(label, format_args!("a CD drive whose image is not here: {path}"))
+            }
+            "floppy" => machine.report.dropped(label, "a floppy drive"),
+            "lun" => machine.report.device(label, "a SCSI device of the host"),
+            _ if path.starts_with("/dev/shm/vhostmd") => machine.report.dropped(label, "the host's metrics"),
+            _ if !names.insert(name.clone()) => {
+                return Err(unreadable(format!(
+                    "two of its disks have files with the name {name:?}; rename one, here and in the XML"
+                )));
+            }
+            _ => read_disk(machine, element, devices, &name, files)?,
+        }
+        booted.extend(boot_place(element).map(|place| (place, label.to_owned())));
+    }
+    Ok(booted)
+}
+
+fn path_of(disk: &Element) -> &str {
+    let paths = ["file", "dev", "name", "volume"].map(|key| attribute_of(disk, "source", key));
+    paths.into_iter().find(|path| !path.is_empty()).unwrap_or_default()
+}
+
+fn bus_of(disk: &Element) -> &str {
+    match (attribute_of(disk, "target", "bus"), attribute_of(disk, "target", "dev").get(..2)) {
+        ("", Some("vd")) => "virtio",
+        ("", Some("sd")) => "scsi",
+        ("", _) => "ide",
+        (bus, _) => bus,
+    }
+}
+
+/// 0 for "sda", 26 for "sdaa".
+fn index_of(disk: &Element) -> u32 {
+    let letters = attribute_of(disk, "target", "dev").bytes().skip(2).take(3).filter(u8::is_ascii_lowercase);
+    letters.fold(0, |index, letter| index * 26 + u32::from(letter - b'a') + 1).saturating_sub(1)
+}
+
+fn read_disk(
+    machine: &mut Machine,
+    element: &Element,
+    devices: &Element,
+    name: &str,
+    files: &Files<'_>,
+) -> Result<(), Rejection> {
+    let (label, path, old_bus) = (attribute_of(element, "target", "dev"), path_of(element), bus_of(element));
+    let format = attribute_of(element, "driver", "type");
+    // A file of another name was converted.
+    let is_as_named = name == base_name(path);
+    if is_as_named
+        && format != "raw"
+        && child(element, "backingStore").is_some_and(|store| child(store, "source").is_some())
+    {
+        return Err(has_parent(label));
+    }
+    if !xml::all(element, "encryption").is_empty() {
+        return Err(unreadable(format!("the disk {label:?} is encrypted by QEMU")));
+    }
+    let is_raw = if is_as_named {
+        format == "raw" || format.is_empty() && attribute(element, "type") != "file"
+    } else {
+        ending(name) != "qcow2"
+    };
+    let is_virtio_scsi =
+        |it: &Element| attribute(it, "type") == "scsi" && attribute(it, "model").starts_with("virtio");
+    let bus = match old_bus {
+        "virtio" => DiskBus::Virtio,
+        "scsi" if children(devices, "controller").any(is_virtio_scsi) => DiskBus::Scsi,
+        "sata" => DiskBus::Sata,
+        _ => {
+            machine.report.changed(label, format_args!("a SATA disk, instead of {old_bus}"));
+            DiskBus::Sata
+        }
+    };
+    let mut disk = Disk::new(label, bus, Some(files.image(name, is_raw, &mut machine.report)?));
+    let directory = path.strip_suffix(base_name(path)).unwrap_or_default().trim_end_matches('/');
+    disk.storage = Some(attribute_of(element, "source", "pool"))
+        .filter(|pool| !pool.is_empty())
+        .unwrap_or(directory)
+        .to_owned();
+    match value(element, "serial") {
+        serial if !serial.is_empty() => machine.set_serial(&mut disk, &serial),
+        _ if bus == DiskBus::Scsi => machine.set_serial(&mut disk, &scsi_alias(element)),
+        _ => {}
+    }
+    if bus == DiskBus::Virtio {
+        disk.settings.pci_address = pci_address(machine, element, true).unwrap_or_default();
+    }
+    disk.settings.read_only = child(element, "readonly").is_some() && bus != DiskBus::Sata;
+    let mut others: Vec<&str> =
+        element.elements().map(xml::kind).filter(|kind| !READ.contains(kind)).collect();
+    for limit in children(element, "iotune").flat_map(Element::elements) {
+        match (xml::kind(limit), limit.own_text().parse::<u64>()) {
+            ("total_bytes_sec", Ok(bytes)) => disk.settings.max_bytes_per_second = bytes,
+            ("total_iops_sec", Ok(count)) => {
+                disk.settings.max_iops = u32::try_from(count).unwrap_or(u32::MAX)
+            }
+            (kind, _) => others.push(kind),
+        }
+    }
+    machine.report.dropped_all(label, others);
+    machine.disks.push(disk);
+    Ok(())
+}
+
+/// What a SCSI disk without a serial number is called in /dev/disk/by-id. libvirt puts 7 disks on a controller.
+fn scsi_alias(disk: &Element) -> String {
+    let index = index_of(disk);
+    let [controller, bus, target, unit] = match child(disk, "address") {
+        Some(address) => {
+            ["controller", "bus", "target", "unit"].map(|key| attribute(address, key).parse().unwrap_or(0))
+        }
+        None => [index / 7, 0, 0, index % 7],
+    };
+    format!("drive-scsi{controller}-{bus}-{target}-{unit}")
+}

@@ -1,0 +1,254 @@
+//! The domain XML of libvirt, also as `virt-v2v -o local` writes it. It becomes a spec, so the VM has all features of one.
+
+mod disks;
+
+use pvc_model::Rejection;
+use pvc_model::pci::PciAddress;
+use pvc_proto::v1::Firmware;
+
+use crate::files::{Files, base_name};
+use crate::machine::{Machine, is_true, number};
+use crate::unreadable;
+use crate::xml::{self, Element, all, attribute, attribute_of, child, children, value};
+
+/// The children of `domain` that are read.
+const READ: [&str; 11] = [
+    "name",
+    "uuid",
+    "title",
+    "description",
+    "memory",
+    "currentMemory",
+    "vcpu",
+    "cpu",
+    "os",
+    "devices",
+    "commandline",
+];
+/// Every VM has these.
+const STANDARD: [&str; 13] = [
+    "emulator",
+    "controller",
+    "input",
+    "console",
+    "serial",
+    "channel",
+    "graphics",
+    "video",
+    "memballoon",
+    "rng",
+    "panic",
+    "features",
+    "clock",
+];
+const HOST_DEVICES: [(&str, &str); 7] = [
+    ("hostdev", "a device of the host"),
+    ("filesystem", "a directory of the host"),
+    ("smartcard", "a smart card"),
+    ("shmem", "shared memory"),
+    ("memory", "a memory module"),
+    ("parallel", "a parallel port"),
+    ("lease", "a lease"),
+];
+
+pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
+    let domain = xml::parse(text)?;
+    let (os, devices) = (child(&domain, "os"), child(&domain, "devices"));
+    let Some((os, devices)) = os.zip(devices).filter(|_| xml::kind(&domain) == "domain") else {
+        return Err(unreadable("it is no domain of libvirt"));
+    };
+    if !matches!(attribute_of(os, "type", "arch"), "" | "x86_64" | "i686")
+        || !matches!(value(os, "type").as_str(), "" | "hvm")
+    {
+        return Err(unreadable("it is no fully virtualised VM for x86 processors"));
+    }
+    let mut machine = Machine::new(&value(&domain, "name"), is_windows(&domain));
+    machine.set_description(&[value(&domain, "title"), value(&domain, "description")].join("\n"));
+    if child(&domain, "uuid").is_some() {
+        machine.set_uuid(&value(&domain, "uuid"));
+    }
+    read_processor_and_memory(&mut machine, &domain)?;
+    read_firmware(&mut machine, os, files);
+    let mut booted = disks::read(&mut machine, devices, files)?;
+    booted.extend(read_nics(&mut machine, devices));
+    read_boot_order(&mut machine, os, booted);
+    read_other_devices(&mut machine, &domain, devices);
+    Ok(machine)
+}
+
+fn is_windows(domain: &Element) -> bool {
+    match all(domain, "os").iter().map(|os| attribute(os, "id")).find(|id| !id.is_empty()) {
+        Some(id) => id.contains("microsoft.com/win"),
+        None => !all(domain, "hyperv").is_empty(),
+    }
+}
+
+fn read_processor_and_memory(machine: &mut Machine, domain: &Element) -> Result<(), Rejection> {
+    let limit = child(domain, "vcpu").map_or(Ok(1), |vcpu| number("vcpu", &vcpu.own_text()))?;
+    let count = attribute_of(domain, "vcpu", "current").parse().unwrap_or(limit);
+    let cpu = child(domain, "cpu");
+    let topology = cpu.and_then(|cpu| child(cpu, "topology")).map(|topology| {
+        let of = |key| attribute(topology, key).parse::<u32>().unwrap_or(1);
+        (of("cores").saturating_mul(of("dies")), of("threads"))
+    });
+    machine.set_vcpus(count, limit, topology);
+    let model =
+        cpu.map(|cpu| format!("{} {}", attribute(cpu, "mode"), value(cpu, "model"))).unwrap_or_default();
+    let model = Some(model.trim()).filter(|model| !model.is_empty()).unwrap_or("qemu64");
+    machine.report.changed("cpu", format_args!("the best model that all hosts have, instead of {model}"));
+    let others = cpu.into_iter().flat_map(Element::elements).map(xml::kind);
+    machine.report.dropped_all("cpu", others.filter(|kind| !["model", "topology"].contains(kind)));
+    let memory =
+        child(domain, "memory").ok_or_else(|| unreadable("it does not say how much memory the VM has"))?;
+    machine.set_memory(bytes(memory)?);
+    if child(domain, "currentMemory")
+        .map(bytes)
+        .transpose()?
+        .is_some_and(|current| Ok(current) != bytes(memory))
+    {
+        machine.report.dropped("currentMemory", "the guest gets all of its memory");
+    }
+    Ok(())
+}
+
+fn bytes(element: &Element) -> Result<u64, Rejection> {
+    let unit = attribute(element, "unit").to_lowercase();
+    let power = ["b", "k", "m", "g", "t"]
+        .iter()
+        .position(|letter| unit.starts_with(letter))
+        .or(unit.is_empty().then_some(1));
+    let base: u64 = if unit.len() == 2 { 1000 } else { 1024 };
+    let count: u64 = number(xml::kind(element), &element.own_text())?;
+    power
+        .and_then(|power| count.checked_mul(base.pow(power as u32)))
+        .ok_or_else(|| unreadable(format!("its memory is no size: {count} {unit}")))
+}
+
+fn read_firmware(machine: &mut Machine, os: &Element, files: &Files<'_>) {
+    let is_efi = attribute(os, "firmware") == "efi" || attribute_of(os, "loader", "type") == "pflash";
+    let is_enrolled = |feature: &&Element| {
+        attribute(feature, "name") == "enrolled-keys" && is_true(attribute(feature, "enabled"))
+    };
+    let template = attribute_of(os, "nvram", "template");
+    let has_keys = all(os, "feature").iter().any(is_enrolled)
+        || template.contains(".ms.")
+        || template.contains("secboot");
+    let firmware = crate::vmx::firmware(is_efi, has_keys);
+    machine.set_machine(attribute_of(os, "type", "machine").contains("q35"), firmware);
+    if firmware != Firmware::Bios && attribute_of(os, "nvram", "format") != "qcow2" {
+        machine.variables = files.variables(base_name(&value(os, "nvram")), false);
+    }
+    if child(os, "kernel").is_some() {
+        machine.report.device("kernel", "a kernel on the host");
+    }
+    let read = ["type", "loader", "nvram", "firmware", "boot", "kernel"];
+    machine.report.dropped_all("os", os.elements().map(xml::kind).filter(|kind| !read.contains(kind)));
+}
+
+/// None: it has none, or one that a spec can't have.
+fn pci_address(machine: &Machine, device: &Element, is_express: bool) -> Option<String> {
+    let address = child(device, "address").filter(|address| attribute(address, "type") == "pci")?;
+    let of = |key| match attribute(address, key) {
+        "" => Some(0),
+        text => text
+            .strip_prefix("0x")
+            .map_or_else(|| text.parse().ok(), |digits| u8::from_str_radix(digits, 16).ok()),
+    };
+    let (bus, slot) = (of("bus")?, of("slot")?);
+    let is_free = match (machine.spec.machine.as_str(), bus) {
+        ("pc", 0) => (2..32).contains(&slot),
+        ("pc", _) => (1..32).contains(&slot),
+        (_, 0) => (3..31).contains(&slot),
+        (_, _) => slot == 0 && is_express,
+    };
+    (is_free && of("function") == Some(0)).then(|| PciAddress { bus, slot }.to_string())
+}
+
+/// The number in a device's own `boot` element.
+fn boot_place(device: &Element) -> Option<u32> {
+    attribute_of(device, "boot", "order").parse().ok()
+}
+
+/// Returns the places in the boot order, with the labels.
+fn read_nics(machine: &mut Machine, devices: &Element) -> Vec<(u32, String)> {
+    // Without addresses, libvirt gives NICs the first free slots. Slot 2 is the screen's, if there is one.
+    let is_unplaced = machine.spec.machine == "pc"
+        && all(devices, "address").iter().all(|it| attribute(it, "type") != "pci");
+    let first_slot = if child(devices, "video").or(child(devices, "graphics")).is_some() { 3 } else { 2 };
+    let mut booted = Vec::new();
+    for (index, interface) in children(devices, "interface").enumerate() {
+        let label = format!("nic{}", index + 1);
+        if matches!(attribute(interface, "type"), "hostdev" | "vhostuser" | "vdpa") {
+            machine.report.device(&label, "a NIC of the host");
+            continue;
+        }
+        let source = ["network", "bridge", "dev"].map(|key| attribute_of(interface, "source", key));
+        let mut network = source
+            .into_iter()
+            .find(|name| !name.is_empty())
+            .unwrap_or(attribute(interface, "type"))
+            .to_owned();
+        if let Some(vlan) = child(interface, "vlan") {
+            network = format!("{network}.{}", attribute_of(vlan, "tag", "id"));
+        }
+        let model = Some(attribute_of(interface, "model", "type"))
+            .filter(|model| !model.is_empty())
+            .unwrap_or("rtl8139");
+        let address = pci_address(machine, interface, model.starts_with("virtio") || model == "e1000e");
+        let address = address.or_else(|| is_unplaced.then(|| format!("00:{:02x}", first_slot + index)));
+        let nic = machine.add_nic(&label, &network, model, attribute_of(interface, "mac", "address"));
+        nic.settings.pci_address = address.unwrap_or_default();
+        nic.settings.link_down = attribute_of(interface, "link", "state") == "down";
+        nic.settings.queues = attribute_of(interface, "driver", "queues").parse().unwrap_or(0);
+        let read = ["source", "vlan", "model", "mac", "address", "link", "driver", "boot", "target", "alias"];
+        machine
+            .report
+            .dropped_all(&label, interface.elements().map(xml::kind).filter(|kind| !read.contains(kind)));
+        booted.extend(boot_place(interface).map(|place| (place, label)));
+    }
+    booted
+}
+
+fn read_boot_order(machine: &mut Machine, os: &Element, mut booted: Vec<(u32, String)>) {
+    let first =
+        |is_cd| machine.disks.iter().find(|disk| disk.settings.cdrom == is_cd).map(|disk| disk.label.clone());
+    let of_kind = |boot: &Element| match attribute(boot, "dev") {
+        "hd" => first(false),
+        "cdrom" => first(true),
+        "network" => Some("nic1".to_owned()),
+        _ => None,
+    };
+    booted.sort();
+    let labels: Vec<String> =
+        booted.into_iter().map(|(_, label)| label).chain(children(os, "boot").filter_map(of_kind)).collect();
+    machine.set_boot_order(&labels.iter().map(String::as_str).collect::<Vec<_>>());
+}
+
+fn read_other_devices(machine: &mut Machine, domain: &Element, devices: &Element) {
+    if child(domain, "commandline").is_some() {
+        machine.report.device("commandline", "arguments for QEMU");
+    }
+    let mut others: Vec<&str> =
+        domain.elements().map(xml::kind).filter(|kind| !READ.contains(kind)).collect();
+    for device in devices.elements() {
+        match xml::kind(device) {
+            "disk" | "interface" => {}
+            "tpm" if attribute_of(device, "backend", "type") == "emulator" => machine.set_tpm(),
+            "tpm" => machine.report.device("tpm", "the host's TPM"),
+            "serial" if attribute(device, "type") == "dev" => {
+                machine.report.device("serial", "a serial port of the host")
+            }
+            kind => match HOST_DEVICES.iter().find(|(name, _)| *name == kind) {
+                Some((_, what)) => machine.report.device(kind, what),
+                None => others.push(kind),
+            },
+        }
+    }
+    let standard: Vec<&str> = STANDARD.into_iter().filter(|kind| others.contains(kind)).collect();
+    if !standard.is_empty() {
+        machine
+            .report
+            .changed("standard devices", format_args!("PVC's own, instead of: {}", standard.join(", ")));
+    }
+    machine.report.dropped_all("other settings", others.into_iter().filter(|kind| !STANDARD.contains(kind)));
+}

@@ -1,0 +1,238 @@
+//! A VM as its source has it, and the settings that all readers treat alike.
+
+use pvc_model::nic::NicModel;
+use pvc_model::vm::{Mac, SERIAL_CHARS_MAX};
+use pvc_model::written::show_bytes;
+use pvc_model::{Rejection, Uid};
+use pvc_proto::v1::{self, DiskBus, Firmware, VmSpec};
+
+use crate::files::Upload;
+use crate::report::Report;
+use crate::unreadable;
+
+pub const MIB: u64 = 1 << 20;
+/// Leaves room for "-disk10" in the names of volumes.
+const NAME_CHARS_MAX: usize = 50;
+const NOTE_CHARS_MAX: usize = 1024;
+
+pub struct Machine {
+    /// As the source has it.
+    pub title: String,
+    pub uid: Option<Uid>,
+    /// Without disks and NICs.
+    pub spec: VmSpec,
+    /// The guest boots from the first one that is no CD.
+    pub disks: Vec<Disk>,
+    pub nics: Vec<Nic>,
+    /// UEFI variables.
+    pub variables: Option<Upload>,
+    /// Release 0.1.0 imported an OVA without its NICs, so that needs no mapping.
+    pub nics_are_optional: bool,
+    pub report: Report,
+}
+
+pub struct Disk {
+    pub label: String,
+    /// The source's name of its storage. Empty: it has none.
+    pub storage: String,
+    pub settings: v1::Disk,
+    /// None: it is blank.
+    pub content: Option<Upload>,
+}
+
+pub struct Nic {
+    pub label: String,
+    /// The source's name of its network.
+    pub network: String,
+    /// What Linux probably calls it now.
+    pub guest_name: Option<String>,
+    pub settings: v1::Nic,
+}
+
+impl Disk {
+    pub fn new(label: &str, bus: DiskBus, content: Option<Upload>) -> Self {
+        let settings = v1::Disk { bus: bus.into(), ..v1::Disk::default() };
+        Disk { label: label.to_owned(), storage: String::new(), settings, content }
+    }
+
+    pub fn cd(label: &str, content: Upload) -> Self {
+        let mut disk = Disk::new(label, DiskBus::Sata, Some(content));
+        disk.settings.cdrom = true;
+        disk
+    }
+}
+
+impl Machine {
+    pub fn new(title: &str, is_windows: bool) -> Self {
+        let os = if is_windows { "windows" } else { "linux" }.to_owned();
+        let mut report = Report::default();
+        report.kept("operating system", if is_windows { "Windows" } else { "Linux, or another one" });
+        let spec = VmSpec { os, firmware: Firmware::Bios.into(), tpm: Some(false), ..VmSpec::default() };
+        let (title, disks, nics) = (title.to_owned(), Vec::new(), Vec::new());
+        Machine { title, uid: None, spec, disks, nics, variables: None, nics_are_optional: false, report }
+    }
+
+    pub fn is_windows(&self) -> bool {
+        self.spec.os == "windows"
+    }
+
+    /// `topology`: the cores of a socket, and the threads of a core. It is that of `limit` vCPUs.
+    pub fn set_vcpus(&mut self, count: u32, limit: u32, topology: Option<(u32, u32)>) {
+        self.spec.vcpus = count;
+        if limit > count {
+            self.spec.max_vcpus = limit;
+            self.report.kept("vCPUs", format_args!("{count}, and up to {limit}"));
+        } else {
+            self.report.kept("vCPUs", count);
+        }
+        let Some((cores, threads)) = topology else { return };
+        let per_socket = cores.saturating_mul(threads);
+        if per_socket == 0 || !limit.is_multiple_of(per_socket) {
+            return self
+                .report
+                .dropped("cores per socket", format_args!("{cores} do not divide {limit} vCPUs"));
+        }
+        let sockets = limit / per_socket;
+        // A topology in the spec restricts later changes of the vCPUs.
+        let is_default = threads == 1 && if self.is_windows() { sockets == 1 } else { cores == 1 };
+        if !is_default {
+            (self.spec.sockets, self.spec.threads) = (sockets, if threads > 1 { threads } else { 0 });
+        }
+        self.report.kept("cores per socket", cores);
+    }
+
+    pub fn set_memory(&mut self, bytes: u64) {
+        self.spec.memory_mib = bytes.div_ceil(MIB);
+        self.report.kept("memory", show_bytes(bytes));
+    }
+
+    pub fn set_firmware(&mut self, firmware: Firmware) {
+        self.spec.set_firmware(firmware);
+        let name = match firmware {
+            Firmware::Unspecified | Firmware::Bios => "BIOS",
+            Firmware::Uefi => "UEFI",
+            Firmware::SecureBoot => "UEFI with Secure Boot",
+        };
+        self.report.kept("firmware", name);
+    }
+
+    /// Only the machine q35 has Secure Boot. Another machine would rename the guest's devices.
+    pub fn set_machine(&mut self, is_q35: bool, firmware: Firmware) {
+        self.spec.machine = if is_q35 { "q35" } else { "pc" }.to_owned();
+        self.report.kept("machine", format_args!("{}, in its newest version", self.spec.machine));
+        if firmware == Firmware::SecureBoot && !is_q35 {
+            self.report.dropped("Secure Boot", "it needs the machine q35");
+            return self.set_firmware(Firmware::Uefi);
+        }
+        self.set_firmware(firmware);
+    }
+
+    pub fn set_tpm(&mut self) {
+        self.spec.tpm = Some(true);
+        self.report.changed("TPM", "a new, empty TPM 2.0; BitLocker will ask for its recovery key");
+    }
+
+    pub fn set_description(&mut self, text: &str) {
+        let text = text.trim();
+        if text.is_empty() {
+            return;
+        }
+        let kept: String = text.chars().take(NOTE_CHARS_MAX).collect();
+        if kept == text {
+            self.report.kept("description", text.lines().next().unwrap_or_default());
+        } else {
+            self.report.changed("description", format_args!("cut to {NOTE_CHARS_MAX} characters"));
+        }
+        self.spec.meta.insert("description".to_owned(), kept);
+    }
+
+    pub fn set_uuid(&mut self, text: &str) {
+        self.uid = text.trim().parse().ok();
+        if self.uid.is_none() {
+            self.report.changed("UUID", format_args!("a new one, because {text:?} is no UUID"));
+        }
+    }
+
+    /// The disk's identity in /dev/disk/by-id.
+    pub fn set_serial(&mut self, disk: &mut Disk, serial: &str) {
+        let is_valid = serial.len() <= SERIAL_CHARS_MAX
+            && serial.chars().all(|c| c.is_ascii_alphanumeric() || "._+-".contains(c));
+        if is_valid && self.disks.iter().all(|other| other.settings.serial != serial) {
+            serial.clone_into(&mut disk.settings.serial);
+        } else {
+            self.report.changed(&disk.label, format_args!("it gets another serial number than {serial:?}"));
+        }
+    }
+
+    /// Returns the new NIC, for further settings.
+    pub fn add_nic(&mut self, label: &str, network: &str, model: &str, mac: &str) -> &mut Nic {
+        let lower = model.to_lowercase();
+        let lower = lower.strip_prefix("virtio").map_or(lower.as_str(), |_| "virtio");
+        let known = NicModel::ALL.into_iter().find(|known| known.as_str() == lower);
+        if known.is_none() && !model.is_empty() {
+            self.report.changed(label, format_args!("the model {model} becomes e1000"));
+        }
+        let model = known.unwrap_or(NicModel::E1000).as_str().to_owned();
+        let parsed = mac.parse::<Mac>().ok().filter(|mac| !mac.is_zero());
+        if parsed.is_none() && !mac.is_empty() {
+            self.report.changed(label, format_args!("a new MAC address, because {mac:?} is not valid"));
+        }
+        let settings = v1::Nic {
+            model,
+            mac: parsed.map(|mac| mac.to_string()).unwrap_or_default(),
+            ..v1::Nic::default()
+        };
+        let network = if network.is_empty() { label } else { network }.to_owned();
+        self.nics.push(Nic { label: label.to_owned(), network, guest_name: None, settings });
+        self.nics.last_mut().expect("it was just added")
+    }
+
+    /// Moves this disk to the front.
+    pub fn boot_from(&mut self, label: &str) {
+        if let Some(index) = self.disks.iter().position(|disk| disk.label.eq_ignore_ascii_case(label)) {
+            self.disks[..=index].rotate_right(1);
+        }
+    }
+
+    /// By the labels of disks, CDs and NICs. Those that the VM does not have are passed over.
+    pub fn set_boot_order(&mut self, labels: &[&str]) {
+        let mut kinds = Vec::new();
+        for label in labels {
+            let kind = match self.disks.iter().find(|disk| disk.label == *label) {
+                Some(disk) if disk.settings.cdrom => "cdrom",
+                Some(_) => "disk",
+                None if self.nics.iter().any(|nic| nic.label == *label) => "network",
+                None => continue,
+            };
+            if !kinds.contains(&kind) {
+                kinds.push(kind);
+                self.boot_from(label);
+            }
+        }
+        if !kinds.is_empty() {
+            self.report.kept("boot order", kinds.join(", "));
+        }
+        if !kinds.contains(&"disk") {
+            kinds.push("disk");
+        }
+        if kinds != ["disk"] {
+            self.spec.boot_order = kinds.into_iter().map(str::to_owned).collect();
+        }
+    }
+}
+
+/// "my-server-2-0" for "My Server 2.0". Empty: it has no letter or digit of ASCII.
+pub fn name_of(title: &str) -> String {
+    let short = title.chars().take(NAME_CHARS_MAX).collect::<String>().to_ascii_lowercase();
+    let words: Vec<&str> =
+        short.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    words.join("-")
+}
+
+pub fn number<T: std::str::FromStr>(setting: &str, text: &str) -> Result<T, Rejection> {
+    text.trim().parse().map_err(|_| unreadable(format!("{setting} must be a number, not {text:?}")))
+}
+
+pub fn is_true(text: &str) -> bool {
+    ["1", "true", "yes", "on"].iter().any(|word| text.trim().eq_ignore_ascii_case(word))
+}

@@ -1,0 +1,128 @@
+//! The disks and CDs of an OVF, in the order in which the guest finds them.
+
+use std::collections::BTreeSet;
+
+use pvc_model::Rejection;
+use pvc_proto::v1::DiskBus;
+
+use super::Chosen;
+use super::items::{CDS, DISKS, Item, bytes};
+use crate::files::{Files, Upload};
+use crate::machine::{Disk, MIB, Machine};
+use crate::xml::{Element, all, attribute, children};
+use crate::{has_parent, unreadable};
+
+struct Reader<'a, 'e> {
+    chosen: &'a Chosen<'e>,
+    files: &'a Files<'a>,
+    references: Vec<&'e Element>,
+    disks: Vec<&'e Element>,
+    /// The ids of the references that a drive has.
+    used: BTreeSet<&'e str>,
+}
+
+pub(super) fn read(machine: &mut Machine, chosen: &Chosen<'_>, files: &Files<'_>) -> Result<(), Rejection> {
+    let within = |section, name| children(chosen.root, section).flat_map(|it| children(it, name)).collect();
+    let (references, disks) = (within("References", "File"), within("DiskSection", "Disk"));
+    let mut reader = Reader { chosen, files, references, disks, used: BTreeSet::new() };
+    for item in in_order(chosen) {
+        reader.drive(machine, item)?;
+    }
+    for item in chosen.items.iter().filter(|item| CDS.contains(&item.kind())) {
+        reader.drive(machine, item)?;
+    }
+    let unused = reader.references.iter().filter(|file| !reader.used.contains(attribute(file, "id")));
+    machine.report.dropped_all("other files", unused.map(|file| attribute(file, "href")));
+    Ok(())
+}
+
+/// By kind of controller, its number, and the place on it. A boot order comes first.
+fn in_order<'c>(chosen: &'c Chosen<'_>) -> Vec<&'c Item> {
+    let controller = |disk: &Item| {
+        chosen.items.iter().find(|item| !item.id().is_empty() && item.id() == disk.value("Parent"))
+    };
+    let mut disks: Vec<&Item> = chosen.items.iter().filter(|item| DISKS.contains(&item.kind())).collect();
+    let kind = |disk: &Item| controller(disk).map(Item::kind);
+    let kinds: Vec<_> = disks.iter().map(|disk| kind(disk)).collect();
+    let boot: Vec<&str> =
+        children(chosen.system, "BootOrderSection").map(|it| attribute(it, "instanceId")).collect();
+    let place = |item: &Item, key| item.value(key).parse::<u32>().unwrap_or(u32::MAX);
+    disks.sort_by_cached_key(|disk| {
+        let booted = boot.iter().position(|id| *id == disk.id()).unwrap_or(usize::MAX);
+        let bus = controller(disk).map(|it| (place(it, "Address"), place(it, "InstanceID")));
+        (booted, kinds.iter().position(|first| *first == kind(disk)), bus, place(disk, "AddressOnParent"))
+    });
+    disks
+}
+
+impl<'e> Reader<'_, 'e> {
+    fn drive(&mut self, machine: &mut Machine, item: &Item) -> Result<(), Rejection> {
+        let (label, resource, is_cd) = (item.label(), item.value("HostResource"), CDS.contains(&item.kind()));
+        // "ovf:/disk/vmdisk1"
+        let (path, id) = resource.rsplit_once('/').unwrap_or(("", resource));
+        let disk = self
+            .disks
+            .iter()
+            .copied()
+            .find(|disk| !path.ends_with("file") && attribute(disk, "diskId") == id);
+        if disk.is_some_and(|disk| !attribute(disk, "parentRef").is_empty()) {
+            return Err(has_parent(id));
+        }
+        let file_id = disk.map_or(id, |disk| attribute(disk, "fileRef"));
+        let file = self
+            .references
+            .iter()
+            .copied()
+            .find(|file| !file_id.is_empty() && attribute(file, "id") == file_id);
+        let drive = match (file, disk) {
+            (Some(file), _) if is_cd => Disk::cd(&label, self.upload(machine, file)?),
+            (Some(file), _) => Disk::new(&label, DiskBus::Sata, Some(self.upload(machine, file)?)),
+            (None, _) if is_cd => {
+                machine.report.dropped(&label, "an empty CD drive");
+                return Ok(());
+            }
+            (None, Some(disk)) if file_id.is_empty() => {
+                let mut blank = Disk::new(&label, DiskBus::Sata, None);
+                blank.settings.create_bytes = self.capacity(disk)?;
+                blank
+            }
+            (None, _) => return Err(unreadable(format!("it does not describe the disk {resource:?}"))),
+        };
+        machine.disks.push(drive);
+        Ok(())
+    }
+
+    fn upload(&mut self, machine: &mut Machine, file: &'e Element) -> Result<Upload, Rejection> {
+        self.used.insert(attribute(file, "id"));
+        match attribute(file, "chunkSize") {
+            "" => self.files.image(attribute(file, "href"), false, &mut machine.report),
+            _ => self.files.chunks(
+                attribute(file, "href"),
+                attribute(file, "size").parse().ok(),
+                &mut machine.report,
+            ),
+        }
+    }
+
+    /// It may be a property: "${disksize}".
+    fn capacity(&self, disk: &Element) -> Result<u64, Rejection> {
+        let given = attribute(disk, "capacity");
+        let of_property = |key: &str| {
+            let property =
+                all(self.chosen.root, "Property").into_iter().find(|it| attribute(it, "key") == key)?;
+            let is_for_size = |it: &&Element| {
+                attribute(it, "configuration").split_whitespace().any(|size| size == self.chosen.size)
+            };
+            Some(attribute(children(property, "Value").find(is_for_size).unwrap_or(property), "value"))
+        };
+        let number =
+            given.strip_prefix("${").and_then(|rest| of_property(rest.strip_suffix('}')?)).unwrap_or(given);
+        let size = bytes(number, attribute(disk, "capacityAllocationUnits")).filter(|size| *size > 0);
+        size.and_then(|size| size.checked_next_multiple_of(MIB)).ok_or_else(|| {
+            unreadable(format!(
+                "the capacity of the disk {:?} is no size: {given:?}",
+                attribute(disk, "diskId")
+            ))
+        })
+    }
+}

@@ -1,0 +1,165 @@
+//! The drives of a VM of Proxmox. They keep the serial numbers and the slots by which the guest finds them.
+
+use percent_encoding::percent_decode_str;
+use pvc_model::Rejection;
+use pvc_model::written::parse_bytes;
+use pvc_proto::v1::DiskBus;
+
+use crate::ending;
+use crate::files::{Files, base_name};
+use crate::machine::{Disk, MIB, Machine};
+use crate::settings::Settings;
+
+/// virtio0 to virtio5 are on the first bus, from this slot on.
+const FIRST_SLOT: u32 = 0x0a;
+const DISKS_ON_FIRST_BUS: u32 = 6;
+
+/// Finds the file of a volume.
+pub struct Volumes<'a> {
+    pub files: &'a Files<'a>,
+    /// Of a vzdump archive: "scsi0:drive-scsi0:storage:raw:".
+    pub dumped: Vec<&'a str>,
+}
+
+impl Volumes<'_> {
+    /// Its name, and whether it is raw. None: the archive does not have the drive.
+    pub fn file(&self, drive: &str, volume: &str) -> Option<(String, bool)> {
+        if !self.dumped.is_empty() {
+            let device = self
+                .dumped
+                .iter()
+                .find_map(|line| line.strip_prefix(drive)?.strip_prefix(':')?.split(':').next())?;
+            return Some((device.to_owned(), true));
+        }
+        // "local:104/vm-104-disk-0.qcow2", "ceph:vm-104-disk-0"
+        let name = base_name(volume.rsplit(':').next().unwrap_or_default());
+        let has_ending = ["raw", "qcow2", "vmdk", "img", "iso"].contains(&ending(name).as_str());
+        let name = match name.rsplit_once('.').filter(|_| has_ending) {
+            Some((stem, given)) => self.files.first_of(stem, &[&format!(".{given}"), ".raw", ".qcow2"]),
+            None => self.files.first_of(name, &[".raw", "", ".img", ".qcow2"]),
+        };
+        let is_raw = !["qcow2", "vmdk"].contains(&ending(&name).as_str());
+        Some((name, is_raw))
+    }
+}
+
+pub(super) fn read(
+    machine: &mut Machine,
+    conf: &mut Settings,
+    volumes: &Volumes<'_>,
+) -> Result<(), Rejection> {
+    let controller = Some(conf.take("scsihw").to_lowercase())
+        .filter(|it| !it.is_empty())
+        .unwrap_or_else(|| "lsi".to_owned());
+    let scsi = if controller.starts_with("virtio-scsi") { DiskBus::Scsi } else { DiskBus::Sata };
+    for (word, bus) in
+        [("ide", DiskBus::Sata), ("sata", DiskBus::Sata), ("scsi", scsi), ("virtio", DiskBus::Virtio)]
+    {
+        for (numbers, label) in conf.devices(word) {
+            let mut options = Settings::of_list(&conf.take(&label), "file");
+            let volume = if options.has("volume") { options.take("volume") } else { options.take("file") };
+            if options.take("media").eq_ignore_ascii_case("cdrom")
+                || matches!(volume.as_str(), "none" | "cdrom")
+            {
+                read_cd(machine, &label, &volume, volumes.files)?;
+                continue;
+            }
+            let Some(mut disk) = read_content(machine, &label, &volume, &mut options, volumes)? else {
+                continue;
+            };
+            disk.settings.set_bus(bus);
+            if bus == DiskBus::Sata && word != "sata" {
+                let old = if word == "ide" { word } else { &controller };
+                machine.report.changed(&label, format_args!("a SATA disk, instead of {old}"));
+            }
+            read_identity(machine, &mut disk, (word, numbers[0]), &options.take("serial"));
+            read_options(machine, &mut disk, options)?;
+            machine.disks.push(disk);
+        }
+    }
+    for (_, label) in conf.devices("unused") {
+        machine.report.dropped(&label, format_args!("{} is not attached", conf.take(&label)));
+    }
+    Ok(())
+}
+
+fn read_cd(machine: &mut Machine, label: &str, volume: &str, files: &Files<'_>) -> Result<(), Rejection> {
+    let name = base_name(volume.rsplit(':').next().unwrap_or_default());
+    if name.contains("cloudinit") {
+        let detail = "the drive of cloud-init. Turn cloud-init off in the guest first, or it forgets its addresses and host keys";
+        machine.report.dropped(label, detail);
+    } else if let Some((name, _)) = files.find(name) {
+        machine.disks.push(Disk::cd(label, files.image(name, true, &mut machine.report)?));
+    } else if matches!(volume, "none" | "cdrom") {
+        machine.report.dropped(label, "a CD drive without an image");
+    } else {
+        machine.report.dropped(label, format_args!("a CD drive whose image is not here: {volume}"));
+    }
+    Ok(())
+}
+
+fn read_content(
+    machine: &mut Machine,
+    label: &str,
+    volume: &str,
+    options: &mut Settings,
+    volumes: &Volumes<'_>,
+) -> Result<Option<Disk>, Rejection> {
+    let Some((name, is_raw)) = volumes.file(label, volume) else {
+        machine
+            .report
+            .dropped(label, format_args!("{volume} is not in the archive: it was left out of the backup"));
+        return Ok(None);
+    };
+    if volume.starts_with("/dev/") && volumes.files.find(&name).is_none() {
+        machine.report.device(label, "a disk of the host");
+        return Ok(None);
+    }
+    let content = volumes.files.image(&name, is_raw, &mut machine.report)?;
+    let (size, there) = (options.take("size"), content.size_bytes());
+    let size = size.parse().ok().or_else(|| parse_bytes(&size).ok()).unwrap_or(0);
+    if is_raw && (1..size).contains(&there) {
+        machine.report.obstacle(
+            "file-complete",
+            format!("{name} has {there} bytes, but {label} has {size}"),
+            "copy it again",
+        );
+    }
+    let mut disk = Disk::new(label, DiskBus::Sata, Some(content));
+    disk.storage = volume.split_once(':').map(|(storage, _)| storage.to_owned()).unwrap_or_default();
+    Ok(Some(disk))
+}
+
+/// Without a serial number of its own, a disk has the one that QEMU derives from its place.
+fn read_identity(machine: &mut Machine, disk: &mut Disk, (word, number): (&str, u32), serial: &str) {
+    let (is_pc, number) = (machine.spec.machine == "pc", number.min(100));
+    let serial = match word {
+        _ if !serial.is_empty() => percent_decode_str(serial).decode_utf8_lossy().into_owned(),
+        "scsi" => format!("drive-scsi{number}"),
+        "ide" if is_pc => format!("QM{:05}", number + 1),
+        "sata" => format!("QM{:05}", if is_pc { 5 } else { 13 } + 2 * number),
+        _ => String::new(),
+    };
+    if !serial.is_empty() {
+        machine.set_serial(disk, &serial);
+    }
+    if word == "virtio" && is_pc && number < DISKS_ON_FIRST_BUS {
+        disk.settings.pci_address = format!("00:{:02x}", FIRST_SLOT + number);
+    }
+}
+
+fn read_options(machine: &mut Machine, disk: &mut Disk, mut options: Settings) -> Result<(), Rejection> {
+    if disk.settings.bus() != DiskBus::Sata {
+        disk.settings.read_only = options.take_flag("ro");
+        machine.spec.io_thread |= options.take_flag("iothread");
+    }
+    disk.settings.max_iops = options.take_number("iops")?.unwrap_or(0);
+    disk.settings.max_bytes_per_second =
+        options.take_number::<f64>("mbps")?.map_or(0, |mib| (mib * MIB as f64) as u64);
+    // Every disk has discard.
+    machine.report.dropped_all(
+        &disk.label,
+        options.into_pairs().filter(|pair| pair != "discard=on" && !pair.starts_with("format=")),
+    );
+    Ok(())
+}

@@ -1,0 +1,159 @@
+//! The .vmx file of ESXi, Workstation and Fusion.
+
+use pvc_model::Rejection;
+use pvc_proto::v1::{DiskBus, Firmware};
+
+use crate::files::{Files, base_name};
+use crate::machine::{Disk, MIB, Machine, is_true};
+use crate::settings::Settings;
+use crate::unreadable;
+
+/// In the order in which VMware's BIOS looks for a system.
+const BUSES: [&str; 4] = ["ide", "scsi", "sata", "nvme"];
+/// They describe the file, not the VM.
+const OF_THE_FILE: [&str; 3] = [".encoding", "config.version", "virtualhw.version"];
+
+pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
+    let mut vmx = Settings::of_lines(text, '=')?.map_values(unquote);
+    let os = vmx.take("guestos").to_lowercase();
+    if os.starts_with("arm-") {
+        return Err(unreadable("it is a VM for ARM processors"));
+    }
+    let mut machine = Machine::new(&vmx.take("displayname"), os.starts_with("win"));
+    machine.set_description(&vmx.take("annotation"));
+    let vcpus = vmx.take_number("numvcpus")?.unwrap_or(1);
+    machine.set_vcpus(vcpus, vcpus, vmx.take_number("cpuid.corespersocket")?.map(|cores| (cores, 1)));
+    let mib = vmx
+        .take_number::<u32>("memsize")?
+        .ok_or_else(|| unreadable("it does not say how much memory the VM has"))?;
+    machine.set_memory(u64::from(mib) * MIB);
+    let (is_efi, is_secure) =
+        (vmx.take("firmware").eq_ignore_ascii_case("efi"), vmx.take_flag("uefi.secureboot.enabled"));
+    machine.set_firmware(firmware(is_efi, is_secure));
+    if vmx.take_below("vtpm.").take_flag("present") {
+        machine.set_tpm();
+    }
+    if vmx.has("uuid.bios") {
+        machine.set_uuid(&uuid(&vmx.take("uuid.bios")));
+    }
+    for bus in BUSES {
+        read_bus(&mut machine, &mut vmx, bus, files)?;
+    }
+    machine.boot_from(vmx.take("bios.hddorder").split(',').next().unwrap_or_default().trim());
+    read_nics(&mut machine, &mut vmx);
+    for (word, what) in [("pcipassthru", "a PCI device of the host"), ("nvdimm", "persistent memory")] {
+        for (_, label) in vmx.devices(word) {
+            if vmx.take_below(&format!("{label}.")).take_flag("present") {
+                machine.report.device(&label, what);
+            }
+        }
+    }
+    if !vmx.take("checkpoint.vmstate").is_empty() {
+        machine.report.dropped("suspended state", "the guest boots as after a power cut");
+    }
+    machine
+        .report
+        .dropped_all("other settings", vmx.into_keys().filter(|key| !OF_THE_FILE.contains(&key.as_str())));
+    Ok(machine)
+}
+
+pub fn firmware(is_efi: bool, is_secure: bool) -> Firmware {
+    match (is_efi, is_secure) {
+        (false, _) => Firmware::Bios,
+        (true, false) => Firmware::Uefi,
+        (true, true) => Firmware::SecureBoot,
+    }
+}
+
+/// "|22" is a quotation mark.
+fn unquote(value: &str) -> String {
+    let text = value.strip_prefix('"').map_or(value, |rest| rest.split('"').next().unwrap_or_default());
+    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    while let [first, tail @ ..] = rest {
+        let escaped = tail.get(..2).filter(|_| *first == b'|').and_then(|digits| hex::decode(digits).ok());
+        rest = &tail[if escaped.is_some() { 2 } else { 0 }..];
+        bytes.push(escaped.map_or(*first, |byte| byte[0]));
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// From "56 4d 10 20 30 40 50 60-70 80 90 a0 b0 c0 d0 01".
+fn uuid(text: &str) -> String {
+    let mut digits = text.replace([' ', '-'], "");
+    if digits.len() == 32 && digits.is_ascii() {
+        [20, 16, 12, 8].into_iter().for_each(|at| digits.insert(at, '-'));
+    }
+    digits
+}
+
+fn read_bus(
+    machine: &mut Machine,
+    vmx: &mut Settings,
+    bus: &str,
+    files: &Files<'_>,
+) -> Result<(), Rejection> {
+    let mut absent = Vec::new();
+    for (numbers, label) in vmx.devices(bus) {
+        let mut device = vmx.take_below(&format!("{label}."));
+        if numbers.len() == 1 {
+            if device.has("present") && !device.take_flag("present") {
+                absent.push(numbers[0]);
+            } else if bus != "sata" {
+                machine.report.changed(&label, "its disks become SATA disks");
+            }
+        } else if device.take_flag("present") && !absent.contains(&numbers[0]) {
+            read_drive(machine, &label, device, files)?;
+        }
+    }
+    Ok(())
+}
+
+fn read_drive(
+    machine: &mut Machine,
+    label: &str,
+    mut drive: Settings,
+    files: &Files<'_>,
+) -> Result<(), Rejection> {
+    let (kind, file) = (drive.take("devicetype").to_lowercase(), drive.take("filename"));
+    if kind.contains("cdrom") {
+        match files.find(base_name(&file)).filter(|_| kind == "cdrom-image") {
+            Some((name, _)) => {
+                machine.disks.push(Disk::cd(label, files.image(name, true, &mut machine.report)?))
+            }
+            None => machine.report.dropped(label, format_args!("a CD drive whose image is not here: {file}")),
+        }
+    } else if kind.contains("passthru") {
+        machine.report.device(label, "a SCSI device of the host");
+    } else {
+        let content = files.image(&file, false, &mut machine.report)?;
+        machine.disks.push(Disk::new(label, DiskBus::Sata, Some(content)));
+        machine.report.dropped_all(label, drive.into_pairs().filter(|pair| !pair.ends_with('=')));
+    }
+    Ok(())
+}
+
+fn read_nics(machine: &mut Machine, vmx: &mut Settings) {
+    for (_, label) in vmx.devices("ethernet") {
+        let mut nic = vmx.take_below(&format!("{label}."));
+        if !nic.take_flag("present") {
+            continue;
+        }
+        let mut macs = ["generatedaddress", "address"].map(|key| nic.take(key));
+        if nic.take("addresstype").eq_ignore_ascii_case("static") {
+            macs.reverse();
+        }
+        let networks = ["networkname", "dvs.portgroupid", "vnet", "connectiontype"].map(|key| nic.take(key));
+        let first =
+            |texts: &[String]| texts.iter().find(|text| !text.is_empty()).cloned().unwrap_or_default();
+        let (connected, slot) = (nic.take("startconnected"), nic.take("pcislotnumber"));
+        let added = machine.add_nic(&label, &first(&networks), &nic.take("virtualdev"), &first(&macs));
+        added.settings.link_down = !connected.is_empty() && !is_true(&connected);
+        added.guest_name = guest_name(&slot);
+        machine.report.dropped_all(&label, nic.into_keys());
+    }
+}
+
+/// Linux names a NIC after VMware's number of its slot.
+pub fn guest_name(slot: &str) -> Option<String> {
+    slot.parse::<u16>().ok().map(|slot| format!("ens{slot}"))
+}

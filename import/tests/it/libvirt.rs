@@ -1,0 +1,64 @@
+use pvc_proto::v1::ImportResult::Dropped;
+use pvc_proto::v1::{DiskBus, Firmware};
+
+use crate::source::{MIB, Source, files, reports};
+
+const XML: &str = "<domain type='kvm'>
+  <name>Build_2</name><uuid>3f1c9a52-7d0e-4b6a-9c11-5e2b8d400002</uuid><title>Übersetzer</title>
+  <memory>524288</memory><vcpu current='2'>8</vcpu>
+  <cpu mode='host-passthrough'><topology sockets='2' cores='2' threads='2'/></cpu><cputune/>
+  <os><type arch='x86_64' machine='pc-q35-rhel9.4.0'>hvm</type><loader type='pflash'>/x</loader><nvram>/n/b_VARS.fd</nvram></os>
+  <devices>
+    <controller type='scsi' model='virtio-scsi'/>
+    <disk type='file' device='disk'><driver type='qcow2'/><source file='/images/data.qcow2'/><target dev='vdb' bus='virtio'/>
+      <address type='pci' bus='0x05' slot='0x00' function='0x0'/><iotune><read_iops_sec>5</read_iops_sec></iotune></disk>
+    <disk type='network' device='disk'><source protocol='rbd' name='vms/build_sdb'/><target dev='sdb' bus='scsi'/><boot order='1'/></disk>
+    <disk type='file' device='cdrom'><target dev='sdc' bus='sata'/></disk>
+    <interface type='network'><mac address='52:54:00:00:00:02'/><source network='default'/><model type='virtio'/>
+      <filterref filter='clean-traffic'/><address type='pci' bus='0x01' slot='0x00' function='0x0'/></interface>
+    <sound model='ich9'/>
+  </devices>
+</domain>";
+
+pub fn example() -> Source {
+    let source = Source::new("build.xml", XML).network("default", "100");
+    source.file("data.qcow2", MIB).file("build_sdb.raw", MIB).file("b_VARS.fd", 540_672)
+}
+
+#[test]
+fn a_domain_becomes_a_spec_with_its_identities() {
+    let placed = example().plan();
+    let spec = &placed.spec;
+    assert_eq!((spec.vcpus, spec.max_vcpus, spec.sockets, spec.threads, spec.memory_mib), (2, 8, 2, 2, 512));
+    assert_eq!((&*placed.name, &*spec.machine, spec.firmware()), ("build-2", "q35", Firmware::Uefi));
+    assert_eq!(files(&placed), ["build_sdb.raw", "data.qcow2"]);
+    assert_eq!(
+        Vec::from_iter(placed.uploads.iter().map(|(it, disk)| (it.raw, *disk))),
+        [(true, Some(0)), (false, Some(1)), (true, None)]
+    );
+    assert_eq!((spec.disks[0].bus(), &*spec.disks[0].serial), (DiskBus::Scsi, "drive-scsi0-0-0-1"));
+    assert_eq!((&*spec.disks[1].pci_address, &*spec.nics[0].pci_address), ("05:00", "01:00"));
+    reports(&placed, Dropped, &["cputune", "sound", "filterref", "read_iops_sec", "empty CD"]);
+}
+
+#[test]
+fn a_nic_without_an_address_gets_the_slot_that_libvirt_gave_it() {
+    let plain =
+        example().edit("pc-q35-rhel9.4.0", "pc-i440fx-2.7").edit("address type='pci'", "address type='none'");
+    assert_eq!(plain.plan().spec.nics[0].pci_address, "00:02");
+    assert_eq!(plain.edit("<sound ", "<video ").plan().spec.nics[0].pci_address, "00:03");
+}
+
+#[test]
+fn refusals_name_the_cause() {
+    for (old, new, cause) in [
+        ("<iotune>", "<backingStore><source file='/base'/></backingStore><iotune>", "only the changes"),
+        ("vms/build_sdb", "/other/data.qcow2", "two of its disks"),
+        ("<sound ", "<hostdev ", "hostdev"),
+        ("x86_64", "aarch64", "x86"),
+        ("domain", "network", "no domain"),
+        ("/images/data", "/images/other", "is missing"),
+    ] {
+        example().edit(old, new).is_refused(cause);
+    }
+}

@@ -1,0 +1,133 @@
+use pvc_proto::v1::ImportResult::{Changed, Dropped};
+use pvc_proto::v1::{DiskBus, Firmware};
+
+use crate::source::{MIB, Source, files, reports};
+
+const CONF: &str = "#Git%3A for%20all
+agent: 1
+bios: ovmf
+boot: order=ide2;scsi1;net1
+cipassword: planted
+cores: 3
+efidisk0: local-lvm:vm-7-disk-9,efitype=4m,size=4M
+ide2: local:iso/setup.iso,media=cdrom
+ide3: local-lvm:vm-7-cloudinit,media=cdrom
+memory: current=1536
+name: git.example.org
+net0: e1000=BC:24:11:00:00:07,bridge=vmbr0,tag=20,firewall=1,mtu=1400
+net1: model=virtio,macaddr=BC:24:11:00:00:08,bridge=vmbr1,link_down=1,rate=12.5,queues=2
+ostype: l26
+scsi0: local:7/vm-7-disk-0.qcow2,size=32G,iops=500,cache=unsafe
+scsi1: ceph:vm-7-disk-1,discard=on,iothread=1,size=4M
+scsihw: virtio-scsi-single
+smbios1: uuid=6a0d44c8-1b7f-4e23-b5d9-0c8e7f310007
+sockets: 2
+tags: prod;Team_B
+unused0: ceph:vm-7-disk-3
+vcpus: 4
+virtio2: ceph:vm-7-disk-2,backup=0,serial=logs%2D1,size=1M
+
+[before]
+memory: 128
+scsi5: ceph:vm-7-disk-5
+";
+
+pub fn example() -> Source {
+    let source =
+        Source::new("7.conf", CONF).network("vmbr0.20", "20").network("net1", "30").file("setup.iso", MIB);
+    source
+        .file("vm-7-disk-0.qcow2", MIB)
+        .file("vm-7-disk-1.raw", 4 * MIB)
+        .file("vm-7-disk-2", MIB)
+        .file("vm-7-disk-9.raw", 4 * MIB)
+}
+
+#[test]
+fn the_guest_finds_its_disks_and_nics_where_they_were() {
+    let placed = example().plan();
+    let spec = &placed.spec;
+    assert_eq!((spec.vcpus, spec.max_vcpus, spec.sockets, spec.memory_mib), (4, 6, 2, 1536));
+    assert_eq!(
+        (&*spec.machine, spec.firmware(), &*spec.meta["description"]),
+        ("pc", Firmware::Uefi, "Git: for all")
+    );
+    assert_eq!(files(&placed), ["vm-7-disk-1.raw", "vm-7-disk-0.qcow2", "vm-7-disk-2", "setup.iso"]);
+    assert_eq!(Vec::from_iter(placed.uploads.iter().map(|(it, _)| it.raw)), [true, false, true, true, true]);
+    assert_eq!(placed.uploads[4].0.size_bytes(), 540_672);
+    let disks = spec.disks[..3].iter().map(|it| (it.bus(), &*it.serial, &*it.pci_address, it.max_iops));
+    let expected = [
+        (DiskBus::Scsi, "drive-scsi1", "", 0),
+        (DiskBus::Scsi, "drive-scsi0", "", 500),
+        (DiskBus::Virtio, "logs-1", "00:0c", 0),
+    ];
+    assert_eq!(Vec::from_iter(disks), expected);
+    let nics =
+        spec.nics.iter().map(|it| (&*it.network, &*it.model, &*it.mac, &*it.pci_address, it.link_down));
+    let expected = [
+        ("20", "e1000", "bc:24:11:00:00:07", "00:12", false),
+        ("30", "virtio", "bc:24:11:00:00:08", "00:13", true),
+    ];
+    assert_eq!(Vec::from_iter(nics), expected);
+    assert_eq!((spec.nics[1].rate_out.unwrap().average_kbit, spec.nics[1].queues), (104_857, 2));
+    assert_eq!(
+        (spec.boot_order.join(" "), spec.tags.join(" ")),
+        ("cdrom disk network".into(), "prod team-b".into())
+    );
+    reports(
+        &placed,
+        Dropped,
+        &["firewall", "mtu=1400", "cache=unsafe", "cloud-init", "vm-7-disk-3", "[before]", "cipassword"],
+    );
+    assert!(!format!("{placed:?}").contains("planted"));
+}
+
+#[test]
+fn what_can_not_stay_is_reported() {
+    let placed = example()
+        .edit("scsihw: virtio-scsi-single", "machine: pc-q35-8.1+pve0\ntpmstate0: local:7/tpm.raw")
+        .plan();
+    assert_eq!((placed.spec.disks[0].bus(), &*placed.spec.nics[0].pci_address), (DiskBus::Sata, ""));
+    reports(&placed, Changed, &["instead of lsi", "BitLocker", "net0: Linux gives it another name"]);
+    reports(&example().without("vm-7-disk-9.raw").plan(), Dropped, &["UEFI variables"]);
+}
+
+#[test]
+fn a_vzdump_archive_has_only_some_disks() {
+    let dumped = example()
+        .edit("\n[before]", "#qmdump#map:scsi1:drive-scsi1:ceph:raw:\n[before]")
+        .file("drive-scsi1", 4 * MIB);
+    let placed = dumped.plan();
+    assert_eq!(
+        (files(&placed), &*placed.spec.meta["description"]),
+        (vec!["drive-scsi1", "setup.iso"], "Git: for all")
+    );
+    reports(&placed, Dropped, &["virtio2: ceph:vm-7-disk-2 is not in the archive"]);
+}
+
+#[test]
+fn storages_are_mapped_to_pools() {
+    let mapped = example().with(|it| drop(it.pools.insert("ceph".into(), "vms".into())));
+    mapped.is_refused("no pool is given for \"local\"");
+    let disks = mapped.with(|it| it.pool = "rest".into()).plan().spec.disks;
+    assert_eq!(Vec::from_iter(disks.iter().map(|it| &it.pool)), ["vms", "rest", "vms", "rest"]);
+}
+
+#[test]
+fn refusals_name_the_cause() {
+    for device in [
+        "hostpci0: 01:00",
+        "usb1: host=1-2",
+        "args: -foo",
+        "serial1: /dev/ttyS0",
+        "sata0: /dev/disk/by-id/ata-X",
+    ] {
+        let source = example().edit("agent: 1", device);
+        source.is_refused(device.split(':').next().unwrap());
+        reports(&source.with(|it| it.drop_devices = true).plan(), Dropped, &["can't be imported"]);
+    }
+    example().file("vm-7-disk-1.raw", MIB).is_refused("but scsi1 has 4194304");
+    example().without("vm-7-disk-2").is_refused("\"vm-7-disk-2.raw\" is missing");
+    example().edit("agent: 1", "rootfs: local:7").is_refused("container");
+    example().edit("agent: 1", "server { listen 80; }").is_refused("line 2");
+    example().edit("tag=20", "tag=21").is_refused("\"vmbr0.21\" of net0 is not mapped");
+}

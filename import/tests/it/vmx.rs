@@ -1,0 +1,93 @@
+use pvc_proto::v1::Firmware;
+use pvc_proto::v1::ImportResult::{Changed, Dropped};
+
+use crate::source::{MIB, Source, files, reports};
+
+const VMX: &str = r#".encoding = "UTF-8"
+displayName = "Wiki 7"
+annotation = "Für alle|0A|22Team|22"
+guestOS = "ubuntu-64"
+numvcpus = "6"
+cpuid.coresPerSocket = "3"
+memSize = "768"
+firmware = "efi"
+uefi.secureBoot.enabled = "TRUE"
+uuid.bios = "56 4d 01 02 03 04 05 06-07 08 09 0a 0b 0c 0d 0e"
+scsi0.present = "TRUE"
+scsi0:10.present = "TRUE"
+scsi0:10.fileName = "split.vmdk"
+scsi0:2.present = "TRUE"
+scsi0:2.fileName = "wiki.vmdk"
+scsi0:3.present = "FALSE"
+scsi0:3.fileName = "removed.vmdk"
+sata0:0.present = "TRUE"
+sata0:0.deviceType = "cdrom-image"
+sata0:0.fileName = "/vmfs/volumes/isos/setup.iso"
+ethernet0.present = "TRUE"
+ethernet0.virtualDev = "vlance"
+ethernet0.networkName = "DMZ"
+ethernet0.addressType = "static"
+ethernet0.address = "00:50:56:00:00:07"
+ethernet0.generatedAddress = "00:0c:29:00:00:01"
+ethernet0.startConnected = "FALSE"
+sound.present = "TRUE"
+"#;
+const FLAT: &str =
+    "# Disk DescriptorFile\nparentCID=ffffffff\ncreateType=\"vmfs\"\nRW 4096 VMFS \"wiki-flat.vmdk\"\n\0\0\0";
+const SPLIT: &str = "createType=\"custom\"\r\nRW 2048 SPARSE \"split-s001.vmdk\"\r\nRW 8 ZERO\r\nRW 2040 FLAT \"split f2.vmdk\" 8\r\n";
+
+pub fn example() -> Source {
+    let source = Source::new("wiki.vmx", VMX)
+        .network("DMZ", "bridge=br0")
+        .small("wiki.vmdk", FLAT)
+        .small("split.vmdk", SPLIT);
+    source.file("wiki-flat.vmdk", 2 * MIB).file("split-s001.vmdk", 70_000).file("split f2.vmdk", MIB)
+}
+
+#[test]
+fn disks_are_put_together_from_their_extents() {
+    let placed = example().plan();
+    let (spec, nic) = (&placed.spec, &placed.spec.nics[0]);
+    assert_eq!(
+        (spec.vcpus, spec.sockets, spec.memory_mib, spec.firmware()),
+        (6, 2, 768, Firmware::SecureBoot)
+    );
+    assert_eq!(spec.meta["description"], "Für alle\n\"Team\"");
+    assert_eq!(placed.uid.unwrap().to_string(), "564d0102-0304-0506-0708-090a0b0c0d0e");
+    assert_eq!(
+        (&*nic.bridge, &*nic.mac, &*nic.model, nic.link_down),
+        ("br0", "00:50:56:00:00:07", "e1000", true)
+    );
+    assert_eq!(files(&placed), ["wiki.vmdk", "split.vmdk"]);
+    let parts = placed.uploads[1].0.parts.iter().map(|it| (&*it.file, it.offset, it.size_bytes, it.sparse));
+    assert_eq!(
+        Vec::from_iter(parts),
+        [("split-s001.vmdk", 0, MIB, true), ("", 0, 4096, false), ("split f2.vmdk", 4096, MIB - 4096, false)]
+    );
+    assert!(placed.uploads.iter().all(|(upload, _)| upload.raw));
+    reports(&placed, Dropped, &["setup.iso", "sound.present"]);
+    reports(&placed, Changed, &["vlance becomes e1000"]);
+    assert_eq!(
+        files(&example().edit("sound.present = \"TRUE\"", "bios.hddOrder = \"scsi0:10\"").plan()),
+        ["split.vmdk", "wiki.vmdk"]
+    );
+}
+
+#[test]
+fn a_declared_encoding_and_other_letter_case_give_the_same() {
+    let latin: Vec<u8> = VMX.replace("UTF-8", "windows-1252").chars().map(|c| c as u8).collect();
+    assert_eq!(example().with_text(latin).plan(), example().plan());
+    assert_eq!(example().edit("memSize", "MEMSIZE").edit("TRUE", "true").plan(), example().plan());
+}
+
+#[test]
+fn refusals_name_the_cause() {
+    example().small("wiki.vmdk", FLAT.replace("ffffffff", "0badcafe")).is_refused("only the changes");
+    example().small("wiki.vmdk", FLAT.replace("wiki-flat", "/etc/wiki")).is_refused("not a file beside it");
+    example().small("wiki.vmdk", FLAT.replace("VMFS", "VMFSRDM")).is_refused("device of the host");
+    example().file("wiki-flat.vmdk", MIB).is_refused("1048576 bytes, not 2097152");
+    example().edit("\"wiki.vmdk", "\"/vmfs/volumes/other/wiki.vmdk").is_refused("not a file beside it");
+    example().edit("sound.", "pciPassthru0.").is_refused("pcipassthru0");
+    example().edit("\"768\"", "\"lots\"").is_refused("memsize must be a number");
+    example().edit("DMZ", "LAN").is_refused("not mapped");
+}
