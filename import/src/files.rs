@@ -2,6 +2,7 @@
 //!
 //! What must never happen here: a plan names a file that the request has not listed.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
@@ -15,6 +16,8 @@ use crate::{FILES_MAX, TEXT_BYTES_MAX, ending, unreadable, vmdk};
 
 /// The size of OVMF's variables in its 4 MiB builds, which the hosts have.
 const VARIABLES_BYTES: u64 = 540_672;
+/// Many disks may name the same files.
+const PARTS_MAX: usize = 2 * FILES_MAX;
 const NAME_BYTES_MAX: usize = 255;
 
 /// One file of the import's task: its parts, one after the other.
@@ -35,6 +38,10 @@ impl Upload {
 
 pub struct Files<'r> {
     sizes: BTreeMap<&'r str, u64>,
+    /// By their names in lower case. None: several have it.
+    similar: BTreeMap<String, Option<&'r str>>,
+    /// Of all disks so far.
+    parts: Cell<usize>,
     contents: BTreeMap<&'r str, &'r [u8]>,
     /// By the names of the files that are there.
     sums: Vec<Sum>,
@@ -53,7 +60,12 @@ impl<'r> Files<'r> {
             sizes: listed.map(|file| (file.name.as_str(), file.size_bytes)).collect(),
             contents: request.contents.iter().map(|file| (file.name.as_str(), &file.data[..])).collect(),
             sums: Vec::new(),
+            similar: BTreeMap::new(),
+            parts: Cell::new(0),
         };
+        for name in files.sizes.keys() {
+            files.similar.entry(name.to_lowercase()).and_modify(|only| *only = None).or_insert(Some(*name));
+        }
         files.read_manifest(&request.descriptor_name)?;
         Ok(files)
     }
@@ -67,6 +79,9 @@ impl<'r> Files<'r> {
             .map_err(|detail| Rejection::invalid("bad-checksum", "", format!("{name}: {detail}")))?;
         let of_file =
             |sum: Sum| Some(Sum { file: self.find(sum.file.rsplit('/').next()?)?.0.to_owned(), ..sum });
+        if sums.len() > PARTS_MAX {
+            return Err(unreadable(format!("{name} has more than {PARTS_MAX} checksums")));
+        }
         self.sums = sums.into_iter().filter_map(of_file).collect();
         Ok(())
     }
@@ -102,9 +117,9 @@ impl<'r> Files<'r> {
         let names = [name.to_owned(), percent_decode_str(name).decode_utf8_lossy().into_owned()];
         let exact = names.iter().find_map(|name| self.sizes.get_key_value(name.as_str()));
         let similar = || {
-            let lower = names.each_ref().map(|name| name.to_lowercase());
-            let mut all = self.sizes.iter().filter(move |(there, _)| lower.contains(&there.to_lowercase()));
-            all.next().filter(|_| all.next().is_none())
+            names
+                .iter()
+                .find_map(|name| self.sizes.get_key_value((*self.similar.get(&name.to_lowercase())?)?))
         };
         exact.or_else(similar).map(|(name, size)| (*name, *size))
     }
@@ -126,6 +141,7 @@ impl<'r> Files<'r> {
                 self.verify(name, bytes)?;
                 upload.raw = true;
                 for extent in vmdk::extents(name, &decode(name, bytes)?)? {
+                    self.count_part()?;
                     self.add_extent(&mut upload, extent, report)?;
                 }
             }
@@ -152,6 +168,7 @@ impl<'r> Files<'r> {
         }
         let mut upload = Upload { name: name.to_owned(), ..Upload::default() };
         for (file, size_bytes) in (0..).map_while(|index| self.find(&chunk(index))) {
+            self.count_part()?;
             self.append(
                 &mut upload,
                 FilePart { file: file.to_owned(), size_bytes, ..FilePart::default() },
@@ -176,6 +193,14 @@ impl<'r> Files<'r> {
             .filter(|(_, size)| *size == VARIABLES_BYTES || padded && *size > VARIABLES_BYTES)?;
         let part = FilePart { file: file.to_owned(), size_bytes: VARIABLES_BYTES, ..FilePart::default() };
         Some(Upload { name: format!("{file}.nvram"), parts: vec![part], raw: true, checksums: Vec::new() })
+    }
+
+    fn count_part(&self) -> Result<(), Rejection> {
+        self.parts.update(|count| count + 1);
+        if self.parts.get() > PARTS_MAX {
+            return Err(unreadable(format!("its disks have more than {PARTS_MAX} parts")));
+        }
+        Ok(())
     }
 
     fn present(&self, name: &str, report: &mut Report) -> Option<(&'r str, u64)> {

@@ -48,9 +48,10 @@ fn in_order<'c>(chosen: &'c Chosen<'_>) -> Vec<&'c Item> {
         children(chosen.system, "BootOrderSection").map(|it| attribute(it, "instanceId")).collect();
     let place = |item: &Item, key| item.value(key).parse::<u32>().unwrap_or(u32::MAX);
     disks.sort_by_cached_key(|disk| {
+        let own_kind = kind(disk);
         let booted = boot.iter().position(|id| *id == disk.id()).unwrap_or(usize::MAX);
         let bus = controller(disk).map(|it| (place(it, "Address"), place(it, "InstanceID")));
-        (booted, kinds.iter().position(|first| *first == kind(disk)), bus, place(disk, "AddressOnParent"))
+        (booted, kinds.iter().position(|first| *first == own_kind), bus, place(disk, "AddressOnParent"))
     });
     disks
 }

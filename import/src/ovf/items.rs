@@ -41,7 +41,7 @@ pub fn configs(hardware: &Element) -> Settings {
 }
 
 pub fn of_size(hardware: &Element, size: &str) -> Result<Vec<Item>, Rejection> {
-    let mut items: Vec<Item> = Vec::new();
+    let (mut items, mut count) = (Vec::<Item>::new(), 0);
     for element in hardware.elements().filter(|element| xml::kind(element).ends_with("Item")) {
         let sizes = attribute(element, "configuration");
         let is_bound = matches!(attribute(element, "bound"), "min" | "max");
@@ -57,7 +57,8 @@ pub fn of_size(hardware: &Element, size: &str) -> Result<Vec<Item>, Rejection> {
             Some(earlier) => earlier.values.extend(item.values),
             None => items.push(item),
         }
-        if items.len() > ITEMS_MAX {
+        count += 1;
+        if count > ITEMS_MAX {
             return Err(unreadable(format!("its VM has more than {ITEMS_MAX} devices")));
         }
     }

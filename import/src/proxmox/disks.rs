@@ -5,6 +5,7 @@ use pvc_model::Rejection;
 use pvc_model::written::parse_bytes;
 use pvc_proto::v1::DiskBus;
 
+use super::DUMPED;
 use crate::ending;
 use crate::files::{Files, base_name};
 use crate::machine::{Disk, MIB, Machine};
@@ -18,10 +19,36 @@ const DISKS_ON_FIRST_BUS: u32 = 6;
 pub struct Volumes<'a> {
     pub files: &'a Files<'a>,
     /// Of a vzdump archive: "scsi0:drive-scsi0:storage:raw:".
-    pub dumped: Vec<&'a str>,
+    dumped: Vec<&'a str>,
+    /// Of all drives. Each storage has names of its own, so two may be equal.
+    stems: Vec<&'a str>,
 }
 
-impl Volumes<'_> {
+/// "vm-104-disk-0" and "qcow2" of "local:104/vm-104-disk-0.qcow2".
+fn stem_and_format(volume: &str) -> (&str, &str) {
+    let name = base_name(volume.rsplit(':').next().unwrap_or_default().trim());
+    name.rsplit_once('.')
+        .filter(|(_, format)| ["raw", "qcow2", "vmdk", "img"].contains(format))
+        .unwrap_or((name, "raw"))
+}
+
+impl<'a> Volumes<'a> {
+    pub fn of(lines: &[&'a str], files: &'a Files<'a>) -> Self {
+        let dumped =
+            lines.iter().filter_map(|line| line.strip_prefix(DUMPED)?.strip_prefix("map:")).collect();
+        let volume = |line: &&'a str| {
+            let (key, options) = line.split_once(':')?;
+            let word = key.trim().trim_end_matches(|c: char| c.is_ascii_digit()).to_lowercase();
+            ["ide", "sata", "scsi", "virtio", "efidisk"].contains(&word.as_str()).then_some(())?;
+            options.split(',').find(|option| option.contains(':'))
+        };
+        Volumes {
+            files,
+            dumped,
+            stems: lines.iter().filter_map(volume).map(|it| stem_and_format(it).0).collect(),
+        }
+    }
+
     /// Its name, and whether it is raw. None: the archive does not have the drive.
     pub fn file(&self, drive: &str, volume: &str) -> Option<(String, bool)> {
         if !self.dumped.is_empty() {
@@ -31,13 +58,10 @@ impl Volumes<'_> {
                 .find_map(|line| line.strip_prefix(drive)?.strip_prefix(':')?.split(':').next())?;
             return Some((device.to_owned(), true));
         }
-        // "local:104/vm-104-disk-0.qcow2", "ceph:vm-104-disk-0"
-        let name = base_name(volume.rsplit(':').next().unwrap_or_default());
-        let has_ending = ["raw", "qcow2", "vmdk", "img", "iso"].contains(&ending(name).as_str());
-        let name = match name.rsplit_once('.').filter(|_| has_ending) {
-            Some((stem, given)) => self.files.first_of(stem, &[&format!(".{given}"), ".raw", ".qcow2"]),
-            None => self.files.first_of(name, &[".raw", "", ".img", ".qcow2"]),
-        };
+        let (stem, format) = stem_and_format(volume);
+        let is_twice = self.stems.iter().filter(|other| **other == stem).count() > 1;
+        let endings = [&format!(".{format}"), ".raw", "", ".img", ".qcow2"];
+        let name = self.files.first_of(if is_twice { drive } else { stem }, &endings);
         let is_raw = !["qcow2", "vmdk"].contains(&ending(&name).as_str());
         Some((name, is_raw))
     }

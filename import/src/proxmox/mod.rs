@@ -63,9 +63,7 @@ pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
         comments.map(str::to_owned).chain([conf.take("description")]).collect::<Vec<_>>().join("\n");
     machine.set_description(&percent_decode_str(&description).decode_utf8_lossy());
     read_processor_and_memory(&mut machine, &mut conf)?;
-    let dumped: Vec<&str> =
-        lines.iter().filter_map(|line| line.strip_prefix(DUMPED)?.strip_prefix("map:")).collect();
-    let volumes = disks::Volumes { files, dumped };
+    let volumes = disks::Volumes::of(&lines, files);
     read_firmware(&mut machine, &mut conf, &volumes);
     disks::read(&mut machine, &mut conf, &volumes)?;
     for (numbers, label) in conf.devices("net") {

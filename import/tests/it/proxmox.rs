@@ -105,6 +105,14 @@ fn a_vzdump_archive_has_only_some_disks() {
 }
 
 #[test]
+fn volumes_with_one_name_on_two_storages_need_files_with_the_names_of_their_drives() {
+    let source = example().edit("ceph:vm-7-disk-2", "other:vm-7-disk-1");
+    source.is_refused("\"scsi1.raw\" is missing");
+    let placed = source.file("scsi1.raw", 4 * MIB).file("virtio2.qcow2", MIB).plan();
+    assert_eq!(files(&placed)[..3], ["scsi1.raw", "vm-7-disk-0.qcow2", "virtio2.qcow2"]);
+}
+
+#[test]
 fn storages_are_mapped_to_pools() {
     let mapped = example().with(|it| drop(it.pools.insert("ceph".into(), "vms".into())));
     mapped.is_refused("no pool is given for \"local\"");

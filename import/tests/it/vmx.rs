@@ -89,5 +89,8 @@ fn refusals_name_the_cause() {
     example().edit("\"wiki.vmdk", "\"/vmfs/volumes/other/wiki.vmdk").is_refused("not a file beside it");
     example().edit("sound.", "pciPassthru0.").is_refused("pcipassthru0");
     example().edit("\"768\"", "\"lots\"").is_refused("memsize must be a number");
+    let many = format!("createType=x\n{}", "RW 8 ZERO\n".repeat(4000));
+    let thrice = example().small("wiki.vmdk", &many).small("split.vmdk", &many).small("removed.vmdk", &many);
+    thrice.edit("FALSE", "TRUE").is_refused("more than 8192 parts");
     example().edit("DMZ", "LAN").is_refused("not mapped");
 }

@@ -213,15 +213,14 @@ test('images, exports and imports', async (context) => {
         'name: pve\nmemory: 64\nscsi0: a:system\nnet0: e1000=BC:24:11:00:00:07,bridge=br7\n',
       );
       await tab.visit('/vms');
-      await tab.press('Import VM');
-      await page.getByLabel('Files').setInputFiles([path('7.conf'), path('system')]);
+      await tab.begin(IMPORT, { Files: `${path('7.conf')}\n${path('system')}` });
       await tab.sees(/refused: the network "br7" of net0 is not mapped/, 'pre');
       await page.getByText('More options').click();
-      await page.getByLabel('Mapped networks').fill('br7=20');
+      await tab.fill({ 'Mapped networks': 'br7=20' });
       await tab.sees(/kept +net0: e1000 of "br7", network 20/, 'pre');
-      await page.locator('dialog button[type=submit]').click();
+      await tab.picture('import-plan');
+      await tab.submit();
       await cluster.shows('vm network get pve', /bc:24:11:00:00:07/);
-      await tab.sees(/Import of 7\.conf.* is done/);
       await hasDisk('pve-root');
     },
     async 'a cluster with VMs refuses a restore'() {

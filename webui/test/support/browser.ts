@@ -150,7 +150,7 @@ export class Tab {
     return texts;
   }
 
-  private async begin(buttons: string[], byLabel: Record<string, string>) {
+  async begin(buttons: string[], byLabel: Record<string, string>) {
     for (const name of buttons) await this.press(name);
     const [asked, name = ''] = /Type "(.*)" to confirm/.exec(await this.page.innerText('dialog')) ?? [];
     await this.fill(asked ? { ...byLabel, [asked]: name } : byLabel);
