@@ -1,4 +1,4 @@
-//! The commands of the Python PVC. They matter only for a command line that is none of ours.
+//! The commands of the Python PVC. Used only after a command line has failed to parse.
 
 use std::ffi::OsString;
 
@@ -83,6 +83,8 @@ mod tests {
         ] {
             assert!(hint(&words(line)).unwrap().contains(ours), "{line}");
         }
-        assert_eq!(hint(&words("pvc vm strat a")), None);
+        for typo in ["pvc vm strat a", "pvc storage volume list --bogus"] {
+            assert_eq!(hint(&words(typo)), None);
+        }
     }
 }

@@ -51,7 +51,7 @@ fn head(reader: impl Read) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// Its first bytes tell the kind.
+/// Detects the format by its magic number.
 pub(super) fn archive(path: &Path) -> io::Result<Files> {
     match &head(File::open(path)?)?[..] {
         b"PK\x03\x04" => zip(path),

@@ -46,7 +46,7 @@ impl ReadAt for Window {
 pub enum Part {
     Plain(Window),
     Sparse(Extent<Window>),
-    /// With their number.
+    /// The length in bytes.
     Zeroes(u64),
 }
 
