@@ -6,7 +6,7 @@ use ring::digest;
 pub struct Sum {
     /// Empty: the line names none.
     pub file: String,
-    /// In lower case. Their number tells the algorithm.
+    /// Hexadecimal, in lower case. The length identifies the algorithm.
     pub digits: String,
 }
 

@@ -254,7 +254,7 @@ fn noted(facts: &[(&str, &String)]) -> String {
         .collect()
 }
 
-/// A guest with a fixed address would fall silent under the spoof check.
+/// The spoof check would drop the packets of a guest with a static address.
 fn attach(nic: &mut v1::Nic, new: &str) {
     match new.strip_prefix("bridge=") {
         Some(bridge) => bridge.clone_into(&mut nic.bridge),

@@ -63,7 +63,7 @@ pub struct Import {
 /// SHA-1, SHA-256 or SHA-512 of a range of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileChecksum {
-    /// Their number tells the algorithm.
+    /// Hexadecimal. The length identifies the algorithm.
     pub digits: String,
     pub offset: u64,
     /// 0: up to the end.
