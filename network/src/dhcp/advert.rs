@@ -110,10 +110,7 @@ pub(super) fn withdrawal(old: &[u8], new: Option<&[u8]>) -> Option<Vec<u8>> {
     const DOMAINS: u8 = 31;
     let kept: Vec<&[u8]> = new.map(options).unwrap_or_default();
     let mut message = new.unwrap_or(old).get(..HEAD)?.to_vec();
-    if new.is_none() {
-        // Its lifetime as a router.
-        message[6..8].fill(0);
-    }
+    set_router_lifetime(&mut message, new);
     let before = message.len();
     for option in options(old).into_iter().filter(|option| !kept.contains(option)) {
         let lifetimes = match option[0] {
@@ -126,6 +123,11 @@ pub(super) fn withdrawal(old: &[u8], new: Option<&[u8]>) -> Option<Vec<u8>> {
         message[begin + lifetimes.start..begin + lifetimes.end].fill(0);
     }
     (new.is_none() || message.len() > before).then_some(message)
+}
+
+/// Gives a withdrawal the router lifetime of the link's `present` advertisement. None: the link has no router.
+pub(super) fn set_router_lifetime(withdrawal: &mut [u8], present: Option<&[u8]>) {
+    withdrawal[6..8].copy_from_slice(present.map_or(&[0, 0], |present| &present[6..8]));
 }
 
 /// The options of a message, each with its header.

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-use super::advert::withdrawal;
+use super::advert::{set_router_lifetime, withdrawal};
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 2);
@@ -200,6 +200,8 @@ fn take(links: &mut BTreeMap<u32, Link>, adverts: &Adverts) -> Vec<Withdrawn> {
 fn withdraw(socket: &Socket, withdrawn: &mut Vec<Withdrawn>, links: &mut BTreeMap<u32, Link>) {
     let now = Instant::now();
     for one in withdrawn.iter_mut().filter(|one| one.due <= now) {
+        // The link may have lost its router since the first round.
+        set_router_lifetime(&mut one.message, links.get(&one.index).map(|link| &link.message[..]));
         // If the device is gone, there is nobody to inform.
         let to = SocketAddrV6::new(ALL_NODES, 0, 0, one.index);
         let _ = socket.send_to(&one.message, &SockAddr::from(to));

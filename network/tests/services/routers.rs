@@ -48,11 +48,16 @@ fn what_a_router_said_is_taken_back() {
         until_has(&guest, "-deprecated", "fd00:b:").await;
         until_has(&guest, "deprecated", "fd00:a:").await;
         assert!(!routes6(&guest).await.is_empty());
+        // The repeats of the two withdrawals then alternate.
+        sleep(Duration::from_secs(1)).await;
         let none = change(&new, |managed| managed.ipv6.as_mut().unwrap().gateway = None);
         settle(&mut dhcp, &plan(GatewayRole::Primary, &[&none])).await;
         until_has(&guest, "deprecated", "fd00:b:").await;
-        let routes = guest.cmd().args(["ip", "-6", "route", "show", "default"]).run(LONG).await.unwrap();
-        assert_eq!(routes.stdout_text(), "");
+        for _ in 0..12 {
+            let routes = guest.cmd().args(["ip", "-6", "route", "show", "default"]).run(LONG).await.unwrap();
+            assert_eq!(routes.stdout_text(), "");
+            sleep(Duration::from_millis(250)).await;
+        }
     });
 }
 
