@@ -1,5 +1,5 @@
 # What people type. Everything says what it installs before it does, and runs as root or by sudo.
-.PHONY: help imports monitoring test-access backups bench-backup sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
+.PHONY: help fuzz imports monitoring test-access backups bench-backup sushy-tools layouts kvm tutorial migrations scale test-long test-demo volumes disasters bench-volumes test-packages api-vms webui test-web web ceph devices demo demo-build demo-down deps test check lint chaos bench bench-micro bench-failover bench-network figures fix guest dist-docs python test-hosts images test-release test-computing test-store test-timing test-on-hosts test-others test-python test-python-cluster test-examples hosts deb repo clean
 
 CARGO ?= cargo
 # Debian's own: the packages that deps installs are for it.
@@ -52,7 +52,8 @@ help:
 	@echo "make migrations   live migrations that are cancelled, lose their link or their target, or do not converge"
 	@echo "make disasters    the commands of docs/recover.md, on clusters with Ceph and data"
 	@echo "make monitoring   power cuts as mail, Prometheus and the incidents tell them; the audit log after 20,000 changes"
-	@echo "make imports      VMs of VMware, Proxmox and libvirt, whole, damaged and interrupted"
+	@echo "make imports      VMs of VMware, Proxmox and libvirt, whole, damaged and interrupted; the move of a Python PVC"
+	@echo "make fuzz         the readers of vzdump and sparse vmdk, ten minutes each. Needs a C++ compiler"
 	@echo "make backups      backups and instant restores of writing guests while daemons die, on both releases and Ceph; single files;"
 	@echo "                  S3 with object lock, for which micromamba installs SeaweedFS into target"
 	@echo "make devices      LVM thin pools and encrypted OSDs on the disks of an emulated machine (RELEASE=trixie: Debian 13)"
@@ -184,6 +185,10 @@ monitoring: deps
 imports: deps
 	$(COMPILE)
 	$(AS_ROOT) scripts/imports.py $(TARGET)/debug
+	$(AS_ROOT) scripts/moving-in.py $(TARGET)/debug
+
+fuzz:
+	scripts/fuzz.py $(TARGET)/fuzz
 
 web: test-packages
 	scripts/install-deps.sh files

@@ -17,40 +17,9 @@ cluster up --hosts 2
 address() { cluster exec "$1" -- ip -4 -o address show eth2 | awk -F '[ /]+' 'NR == 1 { print $4 }'; }
 monitor=$(address hv1)
 
-# Its programs run in hv1, so that they end with the cluster.
-cluster exec hv1 -- bash -es >"$work/key" <<END
-exec 3>&1 >/dev/null
-mkdir -p /var/lib/pvc/site/{mon,osd} && cd /var/lib/pvc/site
-export CEPH_CONF=\$PWD/ceph.conf
-cat >ceph.conf <<CONF
-[global]
-fsid = $(cat /proc/sys/kernel/random/uuid)
-mon_host = $monitor
-public_network = ${monitor%.*}.0/24
-mon_data = \$PWD/mon
-osd_data = \$PWD/osd
-keyring = \$PWD/keyring
-run_dir = \$PWD
-log_to_file = false
-mon_cluster_log_to_file = false
-osd_objectstore = memstore
-osd_pool_default_size = 1
-CONF
-ceph-authtool -C keyring -g -n mon. --cap mon 'allow *'
-for name in client.admin osd.0 mgr.a; do
-  ceph-authtool keyring -g -n \$name --cap mon 'allow *' --cap osd 'allow *' --cap mgr 'allow *'
-done
-ceph-mon -i a --mkfs
-ceph-mon -i a 2>/dev/null 3>&-
-ceph mon enable-msgr2
-ceph-mgr -i a 2>/dev/null 3>&-
-ceph osd create
-ceph-osd -i 0 --mkfs
-ceph-osd -i 0 2>/dev/null 3>&-
-ceph osd pool create vms 8
-timeout 120 rbd pool init vms
-$(grep -o 'ceph auth get-or-create-key[^>]*' "$(dirname "$0")/../docs/ceph.md") >&3
-END
+cluster exec hv1 -- bash -s "$monitor" <"$(dirname "$0")/realhosts/site-ceph.sh"
+login=$(grep -o 'ceph auth get-or-create-key[^>]*' "$(dirname "$0")/../docs/ceph.md")
+cluster exec hv1 -- env CEPH_CONF=/var/lib/pvc/site/ceph.conf sh -c "$login" >"$work/key"
 
 site() { cluster exec hv1 -- "$1" -c /var/lib/pvc/site/ceph.conf "${@:2}"; }
 # connect_as USER MONITOR-CAPS POOL

@@ -9,7 +9,6 @@ Needs root.
 import hashlib
 import os
 import shutil
-import struct
 import subprocess
 import sys
 import time
@@ -19,6 +18,7 @@ from typing import Any
 
 from realhosts.servers import PROJECT
 from realhosts.volumes import MIB, Cluster, cluster, make_disk, pvc, refused, run, run_steps, until, volumes
+from realhosts.vzdump import CLUSTER, write_vzdump
 
 OVF = (PROJECT / "cli/tests/appliance.ovf").read_text()
 CONF = """\
@@ -33,7 +33,6 @@ smbios1: uuid=6a0d44c8-1b7f-4e23-b5d9-0c8e7f310007
 virtio1: ceph:vm-7-disk-1,backup=0,size=8M
 """
 NETWORK = "--network vmbr7.20=bridge=vmbr0"
-CLUSTER, BLOCK = 65536, 4096
 
 
 def fresh(name: str) -> Path:
@@ -110,33 +109,8 @@ def a_vmx_with_split_disks(hosts: Cluster) -> None:
     is_refused("vm import vmx", "only the changes")
 
 
-def write_vzdump(path: str, disk: bytes) -> None:
-    """Its clusters are in reverse order."""
-
-    def sealed(header: bytearray, at: int) -> bytearray:
-        header[at : at + 16] = hashlib.md5(header).digest()
-        return header
-
-    header = bytearray(12289)
-    for pointer, blob in {
-        2044: "qemu-server.conf\0",
-        3068: f"{CONF}#qmdump#map:scsi0:drive-scsi0:ceph:raw:\n",
-        4128: "drive-scsi0\0",
-    }.items():
-        struct.pack_into(">I", header, pointer, len(header) - 12288)
-        header += struct.pack("<H", len(blob)) + blob.encode()
-    struct.pack_into(">4sI40xIII", header, 0, b"VMA\0", 1, 12288, len(header) - 12288, len(header))
-    struct.pack_into(">Q", header, 4136, len(disk))
-    with open(path, "wb") as file:
-        file.write(sealed(header, 32))
-        for start in reversed(range(0, len(disk), CLUSTER)):
-            blocks = {bit: block for bit in range(16) if any(block := disk[start + bit * BLOCK :][:BLOCK])}
-            extent = struct.pack(">4s2xH32xHxBI464x", b"VMAE", len(blocks), sum(1 << bit for bit in blocks), 1, start // CLUSTER)
-            file.write(sealed(bytearray(extent), 24) + b"".join(blocks.values()))
-
-
 def vzdump_archives(hosts: Cluster) -> None:
-    write_vzdump("dump.vma", Path("disk").read_bytes())
+    write_vzdump("dump.vma", CONF, Path("disk").read_bytes())
     run("zstd -q dump.vma")
     run("gzip -k dump.vma")
     plan = pvc(f"vm import dump.vma.zst --dry-run {NETWORK}")

@@ -6,9 +6,7 @@ use std::ffi::OsString;
 const PAGE: &str = include_str!("../../docs/python-pvc.md");
 
 /// What its playbooks and timers call.
-const SPELLINGS: [(&str, &str); 11] = [
-    ("cluster maintenance on", "cluster disarm --yes"),
-    ("cluster maintenance off", "cluster arm"),
+const SPELLINGS: [(&str, &str); 9] = [
     ("cluster task", "task list"),
     ("vm snapshot create", "vm snapshot add"),
     ("vm volume get", "vm disk list"),

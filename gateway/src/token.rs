@@ -33,6 +33,9 @@ fn of_cookie(headers: &HeaderMap) -> Result<String, Failure> {
             "the cookie counts only for the web interface's own requests; a reverse proxy must pass the \
                  Host header on, with its port",
         )),
+        None if headers.contains_key("x-api-key") => Err(Failure::unauthenticated(
+            "X-Api-Key belongs to the API of the Python PVC, which this is not: see python-pvc.md in the manual",
+        )),
         None => Err(Failure::unauthenticated("there is no token")),
     }
 }

@@ -1,5 +1,6 @@
 //! Checksum files: the manifest of an OVF, and what distributions publish beside their images.
 
+use pvc_proto::v1::{FileChecksum, Import};
 use ring::digest;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,4 +52,14 @@ fn sum_of(line: &str) -> Option<Sum> {
 pub fn find<'s>(sums: &'s [Sum], name: &str) -> Option<&'s str> {
     let is_it = |sum: &&Sum| sum.file.is_empty() || sum.file.rsplit('/').next() == Some(name);
     sums.iter().filter(is_it).map(|sum| sum.digits.as_str()).max_by_key(|digits| digits.len())
+}
+
+/// A SHA-256 of the whole file goes into the field that all releases know. A length of 0 means the whole file too.
+pub fn import_with(mut checksums: Vec<FileChecksum>, file_bytes: u64) -> Import {
+    let is_whole = |sum: &FileChecksum| {
+        sum.digits.len() == 64 && sum.offset == 0 && [0, file_bytes].contains(&sum.length)
+    };
+    let sha256 =
+        checksums.iter().position(is_whole).map(|index| checksums.remove(index).digits).unwrap_or_default();
+    Import { sha256, checksums, ..Import::default() }
 }

@@ -10,6 +10,7 @@ mod machine;
 mod ovf;
 mod place;
 mod proxmox;
+pub mod python;
 mod report;
 mod settings;
 mod vmdk;
@@ -62,7 +63,8 @@ fn read(request: &ImportVmRequest) -> Result<machine::Machine, Rejection> {
         "ovf" => ovf::read(&text, &files, &request.vm, &request.size),
         "vmx" => vmx::read(&text, &files),
         "conf" => proxmox::read(&text, &files),
-        "xml" => libvirt::read(&text, &files),
+        "xml" => libvirt::read(&text, Some(&files)),
+        "json" => Err(python::export::refusal(&text)),
         _ => Err(Rejection::invalid(
             "descriptor-kind",
             "",

@@ -36,8 +36,10 @@ pub struct Disk {
     /// The source's name of its storage. Empty: it has none.
     pub storage: String,
     pub settings: v1::Disk,
-    /// None: it is blank.
+    /// None: it is blank, or an image.
     pub content: Option<Upload>,
+    /// The RBD image that is adopted, in the pool `storage`.
+    pub image: Option<String>,
 }
 
 pub struct Nic {
@@ -52,7 +54,7 @@ pub struct Nic {
 impl Disk {
     pub fn new(label: &str, bus: DiskBus, content: Option<Upload>) -> Self {
         let settings = v1::Disk { bus: bus.into(), ..v1::Disk::default() };
-        Disk { label: label.to_owned(), storage: String::new(), settings, content }
+        Disk { label: label.to_owned(), storage: String::new(), settings, content, image: None }
     }
 
     pub fn cd(label: &str, content: Upload) -> Self {

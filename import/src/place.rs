@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_model::Uid;
+use pvc_model::name::NAME_LENGTH_MAX;
 use pvc_model::vm::Mac;
 use pvc_model::written::{clip, show_bytes};
 use pvc_proto::v1::{self, DiskBus, Firmware, ImportVmRequest, VmSpec};
 
 use crate::files::Upload;
 use crate::machine::{Disk, Machine, Nic, name_of};
-use crate::report::Report;
+use crate::report::{Report, quoted};
 
 /// Which VM has an identity now.
 pub struct Cluster<'a> {
@@ -24,6 +25,8 @@ pub struct Placed {
     pub spec: VmSpec,
     /// Each with the index of its disk. None: it has the UEFI variables.
     pub uploads: Vec<(Upload, Option<usize>)>,
+    /// The RBD images that are adopted, each with the index of its disk.
+    pub images: Vec<(String, usize)>,
     pub report: Report,
 }
 
@@ -31,7 +34,7 @@ pub fn place(machine: Machine, request: &ImportVmRequest, cluster: &Cluster<'_>)
     let Machine { title, uid, spec, mut disks, nics, variables, nics_are_optional, report } = machine;
     let names = [request.name.clone(), name_of(&title), "imported".to_owned()];
     let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
-    let mut placed = Placed { name, uid: None, spec, uploads: Vec::new(), report };
+    let mut placed = Placed { name, uid: None, spec, uploads: Vec::new(), images: Vec::new(), report };
     if placed.name == title {
         placed.report.kept("name", &title);
     } else {
@@ -105,12 +108,14 @@ impl Placed {
     }
 
     fn add_disk(&mut self, disk: Disk, pools: &mut Mapping<'_>, default_pool: &str) {
-        let Disk { label, storage, mut settings, content } = disk;
+        let Disk { label, storage, mut settings, content, image } = disk;
         let number = self.spec.disks.iter().filter(|other| other.cdrom == settings.cdrom).count() + 1;
+        let stem: String = self.name.chars().take(NAME_LENGTH_MAX - "-disk100".len()).collect();
+        let stem = stem.trim_end_matches('.');
         settings.volume = match (settings.cdrom, number) {
-            (true, _) => format!("{}-cd{number}", self.name),
-            (false, 1) => format!("{}-root", self.name),
-            (false, _) => format!("{}-disk{number}", self.name),
+            (true, _) => format!("{stem}-cd{number}"),
+            (false, 1) => format!("{stem}-root"),
+            (false, _) => format!("{stem}-disk{number}"),
         };
         let mapped = pools.find(&label, &storage);
         if mapped.is_none() && default_pool.is_empty() && !pools.pairs.is_empty() && !settings.cdrom {
@@ -128,10 +133,12 @@ impl Placed {
             DiskBus::Sata => "SATA",
             DiskBus::Virtio | DiskBus::Unspecified => "virtio",
         };
-        let origin = content.as_ref().map_or_else(
-            || format!("a blank disk of {}", show_bytes(settings.create_bytes)),
-            |it| it.name.clone(),
-        );
+        let origin = match (&content, &image) {
+            (Some(upload), _) => upload.name.clone(),
+            (None, Some(image)) => format!("{storage}/{image}"),
+            (None, None) => format!("a blank disk of {}", show_bytes(settings.create_bytes)),
+        };
+        self.images.extend(image.map(|image| (image, self.spec.disks.len())));
         let detail = format!("{origin} becomes volume {} ({bus})", settings.volume);
         self.report.kept(
             &label,
@@ -185,7 +192,7 @@ impl Placed {
                 (Some(new), None) => attach(&mut nic.settings, new),
                 (None, None) => {
                     let help =
-                        format!("--network '{}=NETWORK'", clip(&nic.network, 80).replace('\'', "'\\''"));
+                        format!("--network {}", quoted(&format!("{}=NETWORK", clip(&nic.network, 80))));
                     self.report.dropped(&nic.label, format_args!("its network is not mapped: {help}"));
                     // NICs in the request take the place of all saved ones.
                     if request.nics.is_empty() && !(are_optional && request.networks.is_empty()) {

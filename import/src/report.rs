@@ -41,6 +41,14 @@ impl Report {
         self.add(ImportResult::Dropped, name, detail);
     }
 
+    pub(crate) fn compare(&mut self, name: &str, old: &str, new: &str) {
+        if old == new {
+            self.kept(name, new)
+        } else {
+            self.changed(name, format_args!("{old:?} becomes {new}"))
+        }
+    }
+
     /// Settings without a counterpart, several in a line.
     pub(crate) fn dropped_all(&mut self, name: &str, keys: impl IntoIterator<Item = impl AsRef<str>>) {
         let mut keys: Vec<String> =
@@ -58,7 +66,20 @@ impl Report {
         self.devices.push(format!("{} ({what})", clip(name, NAME_CHARS_MAX)));
     }
 
+    /// Each with its help.
+    pub fn obstacle_sentences(&self) -> Vec<String> {
+        let sentence = |it: &Rejection| {
+            if it.help.is_empty() { it.detail.clone() } else { format!("{}: {}", it.detail, it.help) }
+        };
+        self.obstacles.iter().map(sentence).collect()
+    }
+
     pub(crate) fn obstacle(&mut self, rule: &'static str, detail: String, help: impl Into<String>) {
         self.obstacles.push(Rejection::invalid(rule, "", detail).help(help));
     }
+}
+
+/// One word of a shell's command line.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "'\\''"))
 }

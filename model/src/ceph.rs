@@ -163,8 +163,7 @@ pub fn holds_all_disks(world: &World, node: &Name) -> bool {
         return false;
     }
     world.vms_concerning(node).all(|vm| {
-        let names_no_other_disk = vm.spec.raw_xml.is_empty();
-        names_no_other_disk
+        vm.writes_only_to_volumes()
             && vm.volume_names().filter_map(|name| world.volumes.get(name)).all(|volume| {
                 volume.spec.image || volume.spec.node.is_some() || ceph.pools.contains(&volume.spec.pool)
             })

@@ -89,6 +89,9 @@ pub const ACCESS: u32 = 3;
 /// From this level on, nodes verify SHA-1 and SHA-512 of an imported file, and checksums of its parts.
 pub const FILE_CHECKSUMS: u32 = 3;
 
+/// From this level on, RBD images can be adopted as volumes.
+pub const ADOPTION: u32 = 3;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 3 };

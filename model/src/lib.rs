@@ -17,6 +17,7 @@ pub mod context;
 pub mod cpu;
 pub mod disk_move;
 pub mod document;
+mod document_storage;
 pub mod enrollment;
 pub mod event;
 pub mod fault;

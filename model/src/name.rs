@@ -30,6 +30,13 @@ impl Name {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// "db-old" for "DB_old". A valid name stays. None: the text has no letter or digit of ASCII.
+    pub fn resembling(text: &str) -> Option<Name> {
+        let short = text.chars().take(NAME_LENGTH_MAX).collect::<String>().to_ascii_lowercase();
+        let words = short.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        short.parse().or_else(|_| words.collect::<Vec<_>>().join("-").parse()).ok()
+    }
 }
 
 impl FromStr for Name {

@@ -45,6 +45,7 @@ pub enum TaskKind {
     VmImport {
         files: Vec<TaskFile>,
     },
+    VmAdopt,
     /// The subject is the VM that runs the script. `keep`: it stays if the script fails.
     ImageBuild {
         image: Name,
@@ -62,6 +63,8 @@ pub enum TaskKind {
         pool: Name,
     },
     VolumeDelete,
+    VolumeAdopt,
+    VolumeRelease,
     VolumeSnapshotCreate {
         snapshot: Name,
     },
@@ -170,6 +173,9 @@ impl TaskKind {
             TaskKind::VolumeResize => "volume.resize",
             TaskKind::VolumeMove { .. } => "volume.move",
             TaskKind::VolumeDelete => "volume.delete",
+            TaskKind::VmAdopt => "vm.adopt",
+            TaskKind::VolumeAdopt => "volume.adopt",
+            TaskKind::VolumeRelease => "volume.release",
             TaskKind::VolumeSnapshotCreate { .. } => "volume.snapshot",
             TaskKind::VolumeSnapshotDelete { .. } => "volume.snapshot-delete",
             TaskKind::VolumeRollBack { .. } => "volume.roll-back",
@@ -215,6 +221,7 @@ impl TaskKind {
             TaskKind::VolumeResize => &["resize"],
             TaskKind::VolumeMove { .. } => &["copy"],
             TaskKind::VolumeDelete => &["delete"],
+            TaskKind::VmAdopt | TaskKind::VolumeAdopt | TaskKind::VolumeRelease => &["rename"],
             TaskKind::VolumeSnapshotCreate { .. } | TaskKind::VmSnapshotCreate { .. } => &["snapshot"],
             TaskKind::VolumeSnapshotDelete { .. } | TaskKind::VmSnapshotDelete { .. } => &["delete"],
             TaskKind::VolumeRollBack { .. } | TaskKind::VmRollBack { .. } => &["copy"],

@@ -109,6 +109,8 @@ pub struct VolumeSnapshot {
     pub backup_to: Option<Name>,
     /// That backup gets a copy, because views have failed.
     pub copied: bool,
+    /// Its name before the volume was adopted. Empty: it was taken later.
+    pub adopted_as: String,
 }
 
 /// A hidden snapshot from the last backup.
@@ -129,6 +131,15 @@ pub struct Overlay {
     pub disk: u32,
     /// The volume whose place it has taken. It is deleted with the overlay, after the merge.
     pub replaced: Option<Uid>,
+}
+
+/// The volume is an RBD image that others have created. It was renamed, not copied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Adopted {
+    /// Its earlier name, in the same pool.
+    pub image: String,
+    /// Deleting the volume renames the image back, and keeps its data. Set until the adoption has succeeded, and by a release.
+    pub keeps_image: bool,
 }
 
 /// When, by whom and why a snapshot was taken.
@@ -154,6 +165,7 @@ impl VolumeSnapshot {
             label: None,
             backup_to: None,
             copied: false,
+            adopted_as: String::new(),
         }
     }
 
@@ -209,6 +221,7 @@ pub struct VolumeStatus {
     /// At most one for each repository.
     pub backup_bases: Vec<BackupBase>,
     pub overlay: Option<Box<Overlay>>,
+    pub adopted: Option<Box<Adopted>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -101,6 +101,7 @@ pub async fn of_host(subject: &Subject<'_>) -> Vec<Check> {
         host::disk_space(),
     ];
     found.extend(services::libvirt().await);
+    found.extend(services::python_pvc().await);
     found.push(services::frr());
     found.extend(network::foreign_firewalls().await);
     found

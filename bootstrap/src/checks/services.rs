@@ -57,6 +57,16 @@ pub async fn libvirt() -> Option<Check> {
     })
 }
 
+/// The Python PVC's daemon would manage the same guests, bridges and firewall, also after the next boot.
+pub async fn python_pvc() -> Option<Check> {
+    let show = ["show", "--property=ActiveState,UnitFileState", "--value", "pvcnoded.service"];
+    let states = tool::run("systemctl", &show, LIMIT).await.ok()?;
+    let state = states.lines().find(|state| ["active", "activating", "enabled"].contains(state))?;
+    let help =
+        "flush the node there, then `systemctl disable --now pvcnoded`; see python-pvc.md in the manual";
+    Some(Check::new("Python PVC", Level::Error, format!("its pvcnoded is {state}")).help(help))
+}
+
 pub fn frr() -> Check {
     const NAME: &str = "FRRouting";
     match frr_state() {

@@ -121,6 +121,11 @@ pub enum ClusterCommand {
         #[command(flatten)]
         repository: Box<super::repository::FromRepository>,
     },
+    /// Take over the networks, VMs and volumes of a Python PVC from its backup. The disks stay in its Ceph, and VMs arrive off
+    Import(Box<super::cluster_import::Import>),
+    /// `disarm` and `arm`, which also succeed if nothing changes
+    #[command(hide = true)]
+    Maintenance { state: OnOff },
     /// Disable automatic fencing and recovery, for example during work on the network or the power supply
     Disarm {
         /// Reason, shown to other administrators

@@ -8,6 +8,7 @@ pub mod backup;
 pub mod bmc;
 pub mod certificate;
 pub mod cluster;
+pub mod cluster_import;
 pub mod connection;
 pub mod connectivity;
 pub mod enrollment;

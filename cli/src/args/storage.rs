@@ -241,6 +241,21 @@ pub enum VolumeCommand {
     List(VolumeList),
     /// Show the details of a volume
     Info { name: String },
+    /// Take an RBD image over as a volume, with its snapshots. It is renamed, not copied. Refused while it is open
+    Adopt {
+        #[arg(value_name = "POOL/IMAGE")]
+        image: String,
+        /// Name of the volume [default: like the image's]
+        name: Option<String>,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Undo an adoption: the image gets its earlier name, and keeps its data
+    Release {
+        name: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Rename a volume, also while a VM uses it
     Rename { name: String, new_name: String },
     /// Move a volume to another storage pool, also while its VM runs

@@ -149,7 +149,8 @@ async fn check(
     checksum: String,
 ) -> Result<Shown, Failure> {
     let backup = Backup::read(reader).await.map_err(|error| {
-        let help = "take another backup: pvc cluster backup FILE";
+        let help =
+            "take another backup: pvc cluster backup FILE; for that of a Python PVC: pvc cluster import FILE";
         Failure::new(Exit::Refused, file, error.to_string()).rule("backup-whole").help(help)
     })?;
     let mut objects = BTreeMap::new();

@@ -101,6 +101,18 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Restore { repository, .. } => {
             super::backups::repository::restore_cluster(cx, *repository).await
         }
+        ClusterCommand::Import(import) => super::cluster_import::run(cx, *import).await,
+        ClusterCommand::Maintenance { state } => {
+            let command = if state == OnOff::On {
+                ClusterCommand::Disarm { reason: String::new() }
+            } else {
+                ClusterCommand::Arm
+            };
+            match Box::pin(run(cx, command)).await {
+                Err(failure) if ["recovery-armed", "recovery-disarmed"].contains(&&*failure.rule) => Ok(()),
+                result => result,
+            }
+        }
         ClusterCommand::Disarm { reason } => {
             let request = DisarmRecoveryRequest { reason, request_id: request_id() };
             let status = cx.call(request).await?;

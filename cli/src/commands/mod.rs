@@ -9,6 +9,7 @@ mod backups;
 mod bmc;
 mod certificate;
 mod cluster;
+mod cluster_import;
 mod connection;
 mod enrollment;
 mod history;

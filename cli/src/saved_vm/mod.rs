@@ -41,7 +41,8 @@ pub struct SavedVm {
 
 fn is_descriptor(name: &str) -> bool {
     let ending = ending(name);
-    ending == "yaml" || DESCRIPTORS.contains(&ending.as_str())
+    // The cluster says what to do with the JSON files of the Python PVC.
+    ending == "yaml" || ending == "json" || DESCRIPTORS.contains(&ending.as_str())
 }
 
 impl SavedVm {
@@ -174,6 +175,11 @@ fn find_descriptor(files: &Files, endings: &[&str]) -> io::Result<String> {
         Some([name]) => return Ok((*name).to_owned()),
         Some([first, second, ..]) => {
             format!("it has several descriptors, such as {first} and {second}; give one of them as a file")
+        }
+        _ if let Some(name) =
+            ["snapshot.json", "pvcbackup.json"].into_iter().find(|name| files.contains_key(*name)) =>
+        {
+            return Ok(name.to_owned());
         }
         _ if files.keys().any(|name| ending(name) == "ova") => {
             "it has no descriptor, but an OVA file; give that one".to_owned()

@@ -1,6 +1,6 @@
 //! The plan of an import.
 
-use pvc_proto::v1::{ImportResult, ImportSetting, VmImportPlan};
+use pvc_proto::v1::{ClusterImport, ImportResult, ImportSetting, VmImportPlan};
 
 use crate::output::Tone;
 use crate::output::page::paint;
@@ -16,15 +16,48 @@ fn result(setting: &ImportSetting) -> (&'static str, Tone) {
 }
 
 pub fn plan(plan: &VmImportPlan, colour: bool) -> String {
+    settings(&plan.settings, colour) + &remarks(&plan.advice, &plan.obstacles, colour)
+}
+
+/// All obstacles come last, because the settings fill many screens.
+pub fn cluster_plan(plan: &ClusterImport, colour: bool) -> String {
+    let parts = plan.parts.iter().map(|part| {
+        format!(
+            "{}\n{}{}\n",
+            shown(&part.subject),
+            settings(&part.settings, colour),
+            remarks(&part.advice, &[], colour)
+        )
+    });
+    let obstacles =
+        plan.parts.iter().flat_map(|part| part.obstacles.iter().map(|it| format!("{}: {it}", part.subject)));
+    parts.collect::<Vec<_>>().concat().trim_end().to_owned()
+        + "\n"
+        + &remarks(&[], &obstacles.collect::<Vec<_>>(), colour)
+}
+
+/// What an import has not kept.
+pub fn cluster_changes(plan: &ClusterImport, colour: bool) -> String {
+    let mut plan = plan.clone();
+    plan.parts.iter_mut().for_each(|part| part.settings.retain(|it| it.result() != ImportResult::Kept));
+    plan.parts.retain(|part| !part.settings.is_empty() || !part.advice.is_empty());
+    cluster_plan(&plan, colour)
+}
+
+fn settings(settings: &[ImportSetting], colour: bool) -> String {
     let columns: &Columns<ImportSetting> = &[
         (text("SETTING"), |it| (&it.name).into()),
         (text("RESULT"), |it| Cell::toned(result(it).0, result(it).1)),
         (text("DETAIL"), |it| (&it.detail).into()),
     ];
-    let advice = plan.advice.iter().map(|advice| format!("\n{}\n", shown_lines(advice)));
+    if settings.is_empty() { String::new() } else { table(columns, settings, colour) }
+}
+
+fn remarks(advice: &[String], obstacles: &[String], colour: bool) -> String {
+    let advice = advice.iter().map(|advice| format!("\n{}\n", shown_lines(advice)));
     let obstacles =
-        plan.obstacles.iter().map(|it| format!("\n{} {}\n", paint("refused:", Tone::Bad, colour), shown(it)));
-    [table(columns, &plan.settings, colour)].into_iter().chain(advice).chain(obstacles).collect()
+        obstacles.iter().map(|it| format!("\n{} {}\n", paint("refused:", Tone::Bad, colour), shown(it)));
+    advice.chain(obstacles).collect()
 }
 
 /// What an import has not kept.

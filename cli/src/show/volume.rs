@@ -61,7 +61,12 @@ fn phase(volume: &Volume) -> VolumePhase {
 
 /// The state in one word.
 pub fn state(volume: &Volume) -> String {
-    choice(phase(volume).as_str_name(), "VOLUME_PHASE_")
+    let keeps_image =
+        volume.status.as_ref().and_then(|status| status.adopted.as_ref()).is_some_and(|it| it.keeps_image);
+    match phase(volume) {
+        VolumePhase::Deleting if keeps_image => "releasing".to_owned(),
+        phase => choice(phase.as_str_name(), "VOLUME_PHASE_"),
+    }
 }
 
 fn tone(volume: &Volume) -> Tone {
@@ -119,6 +124,10 @@ pub fn page(volume: &Volume, used: &str, colour: bool) -> String {
         .row("UID", &meta.uid)
         .row("Pool", &spec.pool)
         .row("Node", &spec.node)
+        .row(
+            "Adopted from",
+            status.adopted.as_ref().map(|it| format!("{}/{}", spec.pool, it.image)).unwrap_or_default(),
+        )
         .toned("State", state(volume), tone(volume))
         .row("Reason", &status.reason)
         .row("Size", size(volume))

@@ -9,11 +9,8 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("cli/src/commands/api/found.rs", "DeleteNetwork DeleteRule RevokeCertificate", INSTALLER),
     ("cli/src/commands/api/found.rs", "DeleteVm ShutdownVm", INSTALLER),
     ("cli/src/commands/enrollment.rs", "CloseEnrollment OpenEnrollment", "it sends only one of them"),
-    (
-        "cli/src/commands/layout.rs",
-        "ApplyLayout PlanLayout",
-        "the plan changes nothing; it is a POST for its body",
-    ),
+    ("cli/src/commands/cluster_import.rs", "ImportCluster PlanClusterImport", PLAN),
+    ("cli/src/commands/layout.rs", "ApplyLayout PlanLayout", PLAN),
     ("cli/src/commands/storage/image.rs", "CancelTask DeleteVolume", FILES),
     ("webui/src/actions/room.ts", "MigrateVm StartVm", COMPLETE),
     ("webui/src/actions/vm-copy.ts", "ExportVm FinishExport", FILES),
@@ -22,6 +19,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("webui/src/files/volume.ts", "CancelTask CreateVolume DeleteVolume", FILES),
 ];
 const INSTALLER: &str = "an installer that needs root, and creates the HTTP API";
+const PLAN: &str = "the plan changes nothing; it is a POST for its body";
 const FILES: &str = "only the client has the files";
 const COMPLETE: &str = "each request is an operation of its own, and leaves nothing temporary";
 

@@ -16,6 +16,7 @@ mod call_stream;
 mod caller;
 pub(crate) mod certificate;
 mod cluster;
+mod cluster_import;
 mod cluster_status;
 mod enrollment;
 mod event;
@@ -105,6 +106,7 @@ use pvc_proto::internal::v1::raft_service_server::RaftServiceServer;
 use pvc_proto::v1::ListVmsRequest;
 use pvc_proto::v1::backup_plan_service_server::BackupPlanServiceServer;
 use pvc_proto::v1::backup_service_server::BackupServiceServer;
+use pvc_proto::v1::cluster_import_service_server::ClusterImportServiceServer;
 use pvc_proto::v1::cluster_service_server::ClusterServiceServer;
 use pvc_proto::v1::enrollment_service_server::EnrollmentServiceServer;
 use pvc_proto::v1::event_service_server::EventServiceServer;
@@ -155,6 +157,7 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(MigrationServiceServer::new(migration::Migrations(shared.clone())))
         .add_service(vms)
         .add_service(SavedVmServiceServer::new(SavedVms(shared.clone())))
+        .add_service(ClusterImportServiceServer::new(cluster_import::ClusterImports(shared.clone())))
         .add_service(BackupServiceServer::new(Backups(shared.clone())))
         .add_service(BackupPlanServiceServer::new(BackupPlans(shared.clone())))
         .add_service(RepositoryServiceServer::new(Repositories(shared.clone())))

@@ -1,9 +1,9 @@
 //! `NetworkService`.
 
 use pvc_model::command::NetworkCommand;
-use pvc_model::network::Network;
 use pvc_model::network::acl::{Acl, AclRule, Matches};
 use pvc_model::network::check_acl::check_acl;
+use pvc_model::network::{Network, Vni};
 use pvc_model::vm::Nic;
 use pvc_model::{Command, Name, Rejection, World};
 use pvc_proto::call::ChangeRequest;
@@ -24,28 +24,31 @@ use super::shared::{Shared, name, optional_name, refuse};
 /// Serves client networks, their DHCP leases, and the fabric.
 pub struct Networks(pub Shared);
 
+fn is_raw(rule: &AclRule) -> bool {
+    matches!(rule.matches, Matches::Raw(_))
+}
+
+/// Checks the users' own firewall statements with the packet filter. Typed rules need no check, because they are always valid.
+pub(super) async fn try_raw_rules(shared: &Shared, vni: Vni, rules: &[AclRule]) -> Result<(), Rejection> {
+    let acl = Acl { rules: rules.iter().filter(|rule| is_raw(rule)).cloned().collect() };
+    if acl.rules.is_empty() {
+        return Ok(());
+    }
+    let subject = format!("network/{vni}");
+    // Statements that could break out of their chain are refused before any packet filter gets them.
+    check_acl(&subject, &acl)?;
+    let Some((rule, said)) = shared.core.rule_check().refused(vni, &acl).await else { return Ok(()) };
+    let help = "test rules on any host with `nft -c -f FILE`; nft(8) describes the language";
+    Err(Rejection::invalid("acl-refused", subject, format!("rule {rule}: nft refuses it: {said}")).help(help))
+}
+
 impl Networks {
-    /// Checks the users' own firewall statements with the packet filter. Typed rules need no check, because
-    /// they are always valid.
     async fn try_rules(&self, network: &Name, rules: &[AclRule]) -> Result<(), Status> {
-        let raw = |rule: &&AclRule| matches!(rule.matches, Matches::Raw(_));
-        let acl = Acl { rules: rules.iter().filter(raw).cloned().collect() };
-        if acl.rules.is_empty() {
+        if !rules.iter().any(is_raw) {
             return Ok(());
         }
-        let world = self.0.core.world();
-        let network = world.network(network).map_err(refuse)?;
-        let subject = network.subject();
-        // Statements that could break out of their chain are refused before any packet filter gets them.
-        check_acl(&subject, &acl).map_err(refuse)?;
-        match self.0.core.rule_check().refused(network.vni, &acl).await {
-            None => Ok(()),
-            Some((rule, said)) => {
-                let detail = format!("rule {rule}: nft refuses it: {said}");
-                let help = "test rules on any host with `nft -c -f FILE`; nft(8) describes the language";
-                Err(refuse(Rejection::invalid("acl-refused", subject, detail).help(help)))
-            }
-        }
+        let vni = self.0.core.world().network(network).map_err(refuse)?.vni;
+        try_raw_rules(&self.0, vni, rules).await.map_err(refuse)
     }
 
     /// Carries out a request whose answer is the fabric.

@@ -1,4 +1,4 @@
-//! The disks of a libvirt domain. Their files are beside the XML, under the last part of their paths.
+//! The disks of a libvirt domain. Their files are beside the XML, under the last part of their paths; or they stay in Ceph.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ const READ: [&str; 11] = [
 pub(super) fn read(
     machine: &mut Machine,
     devices: &Element,
-    files: &Files<'_>,
+    files: Option<&Files<'_>>,
 ) -> Result<Vec<(u32, String)>, Rejection> {
     let mut elements: Vec<&Element> = children(devices, "disk").collect();
     if elements.len() > DISKS_MAX {
@@ -42,19 +42,24 @@ pub(super) fn read(
     let (mut booted, mut names) = (Vec::new(), BTreeSet::new());
     for element in elements {
         let (label, path) = (attribute_of(element, "target", "dev"), path_of(element));
-        let name = files.first_of(base_name(path), &["", ".raw", ".img", ".qcow2"]);
-        let is_here = files.find(&name).is_some();
-        match attribute(element, "device") {
-            "cdrom" if is_here => {
+        let name = files.map_or_else(
+            || path.to_owned(),
+            |files| files.first_of(base_name(path), &["", ".raw", ".img", ".qcow2"]),
+        );
+        match (attribute(element, "device"), files) {
+            ("cdrom", Some(files)) if files.find(&name).is_some() => {
                 machine.disks.push(Disk::cd(label, files.image(&name, true, &mut machine.report)?))
             }
-            "cdrom" if path.is_empty() => machine.report.dropped(label, "an empty CD drive"),
-            "cdrom" => {
+            ("cdrom", _) if path.is_empty() => machine.report.dropped(label, "an empty CD drive"),
+            ("cdrom", _) => {
                 machine.report.dropped(label, format_args!("a CD drive whose image is not here: {path}"))
             }
-            "floppy" => machine.report.dropped(label, "a floppy drive"),
-            "lun" => machine.report.device(label, "a SCSI device of the host"),
+            ("floppy", _) => machine.report.dropped(label, "a floppy drive"),
+            ("lun", _) => machine.report.device(label, "a SCSI device of the host"),
             _ if path.starts_with("/dev/shm/vhostmd") => machine.report.dropped(label, "the host's metrics"),
+            (_, None) if attribute_of(element, "source", "protocol") != "rbd" => {
+                machine.report.device(label, "a disk outside Ceph")
+            }
             _ if !names.insert(name.clone()) => {
                 return Err(unreadable(format!(
                     "two of its disks have files with the name {name:?}; rename one, here and in the XML"
@@ -92,12 +97,12 @@ fn read_disk(
     element: &Element,
     devices: &Element,
     name: &str,
-    files: &Files<'_>,
+    files: Option<&Files<'_>>,
 ) -> Result<(), Rejection> {
     let (label, path, old_bus) = (attribute_of(element, "target", "dev"), path_of(element), bus_of(element));
     let format = attribute_of(element, "driver", "type");
     // A file of another name was converted.
-    let is_as_named = name == base_name(path);
+    let is_as_named = files.is_none() || name == base_name(path);
     if is_as_named
         && format != "raw"
         && child(element, "backingStore").is_some_and(|store| child(store, "source").is_some())
@@ -123,7 +128,14 @@ fn read_disk(
             DiskBus::Sata
         }
     };
-    let mut disk = Disk::new(label, bus, Some(files.image(name, is_raw, &mut machine.report)?));
+    if files.is_none()
+        && (!is_raw || child(element, "source").is_some_and(|source| child(source, "snapshot").is_some()))
+    {
+        return Err(unreadable(format!("the disk {label:?} is not a raw image, or is a snapshot")));
+    }
+    let mut disk =
+        Disk::new(label, bus, files.map(|files| files.image(name, is_raw, &mut machine.report)).transpose()?);
+    disk.image = files.is_none().then(|| base_name(path).to_owned());
     let directory = path.strip_suffix(base_name(path)).unwrap_or_default().trim_end_matches('/');
     disk.storage = Some(attribute_of(element, "source", "pool"))
         .filter(|pool| !pool.is_empty())
@@ -150,8 +162,22 @@ fn read_disk(
         }
     }
     machine.report.dropped_all(label, others);
+    read_driver(machine, &mut disk, element);
     machine.disks.push(disk);
     Ok(())
+}
+
+/// Every disk here has `discard='unmap'`.
+fn read_driver(machine: &mut Machine, disk: &mut Disk, element: &Element) {
+    let mut others = Vec::new();
+    for (key, value) in child(element, "driver").into_iter().flat_map(Element::attributes) {
+        match (key, value) {
+            ("name" | "type", _) | ("discard", "unmap") => {}
+            ("cache", "none") => value.clone_into(&mut disk.settings.cache),
+            _ => others.push(format!("{key}={value}")),
+        }
+    }
+    machine.report.dropped_all(&disk.label, others);
 }
 
 /// What a SCSI disk without a serial number is called in /dev/disk/by-id. libvirt puts 7 disks on a controller.

@@ -51,11 +51,12 @@ const HOST_DEVICES: [(&str, &str); 7] = [
     ("lease", "a lease"),
 ];
 
-pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
+/// Without `files`, the disks stay in Ceph.
+pub fn read(text: &str, files: Option<&Files<'_>>) -> Result<Machine, Rejection> {
     let domain = xml::parse(text)?;
     let (os, devices) = (child(&domain, "os"), child(&domain, "devices"));
     let Some((os, devices)) = os.zip(devices).filter(|_| xml::kind(&domain) == "domain") else {
-        return Err(unreadable("it is no domain of libvirt"));
+        return Err(unreadable("it is no domain of libvirt: that is a <domain> with <os> and <devices>"));
     };
     if !matches!(attribute_of(os, "type", "arch"), "" | "x86_64" | "i686")
         || !matches!(value(os, "type").as_str(), "" | "hvm")
@@ -124,7 +125,7 @@ fn bytes(element: &Element) -> Result<u64, Rejection> {
         .ok_or_else(|| unreadable(format!("its memory is no size: {count} {unit}")))
 }
 
-fn read_firmware(machine: &mut Machine, os: &Element, files: &Files<'_>) {
+fn read_firmware(machine: &mut Machine, os: &Element, files: Option<&Files<'_>>) {
     let is_efi = attribute(os, "firmware") == "efi" || attribute_of(os, "loader", "type") == "pflash";
     let is_enrolled = |feature: &&Element| {
         attribute(feature, "name") == "enrolled-keys" && is_true(attribute(feature, "enabled"))
@@ -136,13 +137,15 @@ fn read_firmware(machine: &mut Machine, os: &Element, files: &Files<'_>) {
     let firmware = crate::vmx::firmware(is_efi, has_keys);
     machine.set_machine(attribute_of(os, "type", "machine").contains("q35"), firmware);
     if firmware != Firmware::Bios && attribute_of(os, "nvram", "format") != "qcow2" {
-        machine.variables = files.variables(base_name(&value(os, "nvram")), false);
+        machine.variables = files.and_then(|files| files.variables(base_name(&value(os, "nvram")), false));
     }
     if child(os, "kernel").is_some() {
         machine.report.device("kernel", "a kernel on the host");
     }
     let read = ["type", "loader", "nvram", "firmware", "boot", "kernel"];
-    machine.report.dropped_all("os", os.elements().map(xml::kind).filter(|kind| !read.contains(kind)));
+    machine
+        .report
+        .dropped_all("options in <os>", os.elements().map(xml::kind).filter(|kind| !read.contains(kind)));
 }
 
 /// None: it has none, or one that a spec can't have.
@@ -169,6 +172,16 @@ fn boot_place(device: &Element) -> Option<u32> {
     attribute_of(device, "boot", "order").parse().ok()
 }
 
+/// The name by which users map it.
+pub fn network_of(interface: &Element) -> String {
+    let source = ["network", "bridge", "dev"].map(|key| attribute_of(interface, "source", key));
+    let network = source.into_iter().find(|name| !name.is_empty()).unwrap_or(attribute(interface, "type"));
+    match child(interface, "vlan") {
+        Some(vlan) => format!("{network}.{}", attribute_of(vlan, "tag", "id")),
+        None => network.to_owned(),
+    }
+}
+
 /// Returns the places in the boot order, with the labels.
 fn read_nics(machine: &mut Machine, devices: &Element) -> Vec<(u32, String)> {
     // Without addresses, libvirt gives NICs the first free slots. Slot 2 is the screen's, if there is one.
@@ -182,15 +195,7 @@ fn read_nics(machine: &mut Machine, devices: &Element) -> Vec<(u32, String)> {
             machine.report.device(&label, "a NIC of the host");
             continue;
         }
-        let source = ["network", "bridge", "dev"].map(|key| attribute_of(interface, "source", key));
-        let mut network = source
-            .into_iter()
-            .find(|name| !name.is_empty())
-            .unwrap_or(attribute(interface, "type"))
-            .to_owned();
-        if let Some(vlan) = child(interface, "vlan") {
-            network = format!("{network}.{}", attribute_of(vlan, "tag", "id"));
-        }
+        let network = network_of(interface);
         let model = Some(attribute_of(interface, "model", "type"))
             .filter(|model| !model.is_empty())
             .unwrap_or("rtl8139");
@@ -227,6 +232,11 @@ fn read_boot_order(machine: &mut Machine, os: &Element, mut booted: Vec<(u32, St
 fn read_other_devices(machine: &mut Machine, domain: &Element, devices: &Element) {
     if child(domain, "commandline").is_some() {
         machine.report.device("commandline", "arguments for QEMU");
+    }
+    let (old, new) =
+        (attribute_of(domain, "clock", "offset"), if machine.is_windows() { "localtime" } else { "utc" });
+    if !old.is_empty() && old != new {
+        machine.report.changed("clock", format_args!("{new}, instead of {old}"));
     }
     let mut others: Vec<&str> =
         domain.elements().map(xml::kind).filter(|kind| !READ.contains(kind)).collect();

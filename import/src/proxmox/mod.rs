@@ -15,7 +15,7 @@ use crate::unreadable;
 /// In vzdump's copy, comments that begin so say which drives the archive has.
 const DUMPED: &str = "#qmdump#";
 /// One of these shows that the file is a VM's.
-const USUAL: [&str; 6] = ["memory", "cores", "ostype", "boot", "bootdisk", "smbios1"];
+const USUAL: [&str; 7] = ["scsi0", "memory", "cores", "ostype", "boot", "bootdisk", "smbios1"];
 const NIC_MODELS: [&str; 14] = [
     "virtio",
     "e1000",

@@ -10,7 +10,7 @@ const XML: &str = "<domain type='kvm'>
   <os><type arch='x86_64' machine='pc-q35-rhel9.4.0'>hvm</type><loader type='pflash'>/x</loader><nvram>/n/b_VARS.fd</nvram></os>
   <devices>
     <controller type='scsi' model='virtio-scsi'/>
-    <disk type='file' device='disk'><driver type='qcow2'/><source file='/images/data.qcow2'/><target dev='vdb' bus='virtio'/>
+    <disk type='file' device='disk'><driver type='qcow2' cache='none' discard='ignore'/><source file='/images/data.qcow2'/><target dev='vdb' bus='virtio'/>
       <address type='pci' bus='0x05' slot='0x00' function='0x0'/><iotune><read_iops_sec>5</read_iops_sec></iotune></disk>
     <disk type='network' device='disk'><source protocol='rbd' name='vms/build_sdb'/><target dev='sdb' bus='scsi'/><boot order='1'/></disk>
     <disk type='file' device='cdrom'><target dev='sdc' bus='sata'/></disk>
@@ -38,7 +38,12 @@ fn a_domain_becomes_a_spec_with_its_identities() {
     );
     assert_eq!((spec.disks[0].bus(), &*spec.disks[0].serial), (DiskBus::Scsi, "drive-scsi0-0-0-1"));
     assert_eq!((&*spec.disks[1].pci_address, &*spec.nics[0].pci_address), ("05:00", "01:00"));
-    reports(&placed, Dropped, &["cputune", "sound", "filterref", "read_iops_sec", "empty CD"]);
+    assert_eq!(spec.disks[1].cache, "none");
+    reports(
+        &placed,
+        Dropped,
+        &["discard=ignore", "cputune", "sound", "filterref", "read_iops_sec", "empty CD"],
+    );
 }
 
 #[test]

@@ -5,5 +5,7 @@ mod damage;
 mod libvirt;
 mod ovf;
 mod proxmox;
+mod python;
+mod python_rules;
 mod source;
 mod vmx;

@@ -71,6 +71,11 @@ pub enum Command {
         task: Name,
     },
     ImportVm(Box<ImportPlan>),
+    AdoptVm(Box<super::vm::adoption::VmAdoption>),
+    AdoptVolume(super::storage::adoption::Adoption),
+    ReleaseVolume {
+        name: Name,
+    },
     Backup(Box<BackupCommand>),
     /// A host has stored this file of an import.
     FirmwareArrived {

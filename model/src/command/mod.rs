@@ -83,12 +83,14 @@ pub use notifier::NotifierCommand;
 pub use primary::{Ending, PrimaryReport};
 pub use provider::ProviderCommand;
 pub use report::{GuestFacts, VmReport};
+pub use storage::adoption::{Adoption, adopted_snapshot_names};
 pub use storage::osd_replace::OsdProgress;
 pub use storage::volume::SNAPSHOTS_MAX;
-pub use storage::volume_checks::{require_quiet, stored_snapshot, task_snapshot};
+pub use storage::volume_checks::{SIZE_MAX, SIZE_MIN, require_quiet, stored_snapshot, task_snapshot};
 pub use storage::worker::VolumeReport;
 pub use task::ENDED_TASKS_MAX;
 pub use user::UserCommand;
+pub use vm::adoption::VmAdoption;
 pub use vm::clone::{name_of_copy, spec_of_clone};
 pub use vm::define::{NOTES_MAX, SpecEdit, SpecPatch, TAGS_MAX};
 pub use vm::export::{RENEWAL_SECONDS, disk_file, exported_vm};
@@ -120,6 +122,7 @@ pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result
             restore::refuse_while_restoring(world, name.as_str())?;
         }
         Command::ImportVm(plan) => restore::refuse_while_restoring(world, plan.name.as_str())?,
+        Command::AdoptVm(_) | Command::AdoptVolume(_) => restore::refuse_while_restoring(world, "cluster")?,
         Command::Backup(backup) if matches!(**backup, BackupCommand::Restore(_)) => {
             restore::refuse_while_restoring(world, "cluster")?
         }
@@ -185,6 +188,9 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::FinishExport { task } => vm::export::finish(world, task, context),
         Command::RenewTransfer { task } => vm::export::renew(world, task, context),
         Command::ImportVm(plan) => vm::import::request(world, plan, context),
+        Command::AdoptVm(plan) => vm::adoption::request(world, plan, context),
+        Command::AdoptVolume(adoption) => storage::adoption::request(world, adoption, context),
+        Command::ReleaseVolume { name } => storage::adoption::release(world, name, context),
         Command::FirmwareArrived { task, file } => vm::import::firmware_arrived(world, task, file, context),
         Command::BuildImage { name, spec, keep } => {
             vm::image_build::request(world, name, spec, *keep, context)

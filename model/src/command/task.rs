@@ -42,6 +42,8 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         TaskKind::VmStart
         | TaskKind::ClusterNetwork
         | TaskKind::VmImport { .. }
+        | TaskKind::VmAdopt
+        | TaskKind::VolumeAdopt
         | TaskKind::VmRollBackAndStart { .. }
         | TaskKind::OsdReplace { .. }
         | TaskKind::VmShutdown
@@ -65,6 +67,7 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         | TaskKind::VmDelete
         | TaskKind::VolumeResize
         | TaskKind::VolumeDelete
+        | TaskKind::VolumeRelease
         | TaskKind::VolumeSnapshotDelete { .. }
         | TaskKind::VolumeRollBack { .. }
         | TaskKind::VmSnapshotDelete { .. }

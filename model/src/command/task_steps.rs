@@ -8,7 +8,7 @@ use super::commands::Command;
 use super::draft::Draft;
 use super::storage::volume::to_be_deleted;
 use super::storage::worker::{change, give_worker};
-use super::storage::{disk_move, snapshots, volume_move};
+use super::storage::{adoption, disk_move, snapshots, volume_move};
 use super::vm::steps;
 use super::{balance, drain, leave, ready, upgrade_steps};
 use crate::change::{Changes, Collection, Object};
@@ -154,6 +154,11 @@ fn node_task(draft: &mut Draft<'_>, task: &Task, node: &Node) {
 
 fn volume_task(draft: &mut Draft<'_>, task: &Task, volume: Option<&Volume>) {
     let name = &task.meta.name;
+    match task.kind {
+        TaskKind::VolumeAdopt => return adoption::step(draft, task, volume),
+        TaskKind::VolumeRelease => return adoption::release_step(draft, task, volume),
+        _ => {}
+    }
     let Some(volume) = volume else {
         if matches!(task.kind, TaskKind::VolumeMove { .. }) {
             return volume_move::give_up(draft, task);

@@ -6,6 +6,12 @@ use crate::volume::{Volume, VolumePhase};
 use crate::written::show_bytes;
 
 pub(super) fn events(old: Option<&Volume>, new: &Volume) -> Vec<Said> {
+    if let Some(adopted) =
+        new.status.adopted.as_ref().filter(|_| old.is_none_or(|old| old.spec.size_bytes == 0))
+    {
+        let text = format!("adopted from {}/{}", new.spec.pool, adopted.image);
+        return old.is_none().then(|| said("settings", text)).into_iter().collect();
+    }
     let Some(old) = old else {
         let (pool, size) = (&new.spec.pool, show_bytes(new.spec.size_bytes));
         let source = new.spec.clone_of.as_ref().map(|source| match &source.snapshot {
@@ -43,6 +49,9 @@ pub(super) fn events(old: Option<&Volume>, new: &Volume) -> Vec<Said> {
         match new.status.phase {
             VolumePhase::Failed => {
                 events.push(said("state", format!("it could not be created{}", because(&new.status.reason))));
+            }
+            VolumePhase::Deleting if new.status.adopted.as_ref().is_some_and(|it| it.keeps_image) => {
+                events.push(said("settings", "its image is being given back"));
             }
             VolumePhase::Deleting => events.push(said("settings", "it is being removed")),
             VolumePhase::Creating | VolumePhase::Ready => {}

@@ -18,7 +18,7 @@ use crate::images::{Job, Stage, Uploads};
 use crate::storage::across::{self, NewVolume, clone_across};
 use crate::storage::overlay::{self, Backing};
 pub use crate::storage::pools::Pools;
-use crate::storage::{Origin, Proof, StatePart, StorageDriver, StorageError, Work};
+use crate::storage::{ForeignImage, Origin, Proof, StatePart, StorageDriver, StorageError, Work};
 
 /// The next thing to do for a volume.
 #[derive(Clone, Debug, PartialEq)]
@@ -26,6 +26,9 @@ enum Step {
     Create,
     Import(Import),
     Clone(Origin),
+    /// Its findings are stored before the image is changed, so that each step of the adoption can be undone.
+    Inspect(String),
+    Adopt(ForeignImage),
     /// From another pool.
     CloneAcross(Name, Origin),
     /// The volume of an instant restore.
@@ -48,6 +51,13 @@ fn next_step(volume: &Volume, view: &NodeView) -> Option<Step> {
         VolumePhase::Creating => {
             if let Some(import) = &volume.spec.import {
                 return Some(Step::Import(Import::clone(import)));
+            }
+            if let Some(image) = foreign_image(volume) {
+                return Some(if image.size_bytes == 0 {
+                    Step::Inspect(image.name)
+                } else {
+                    Step::Adopt(image)
+                });
             }
             if status.overlay.is_some() {
                 return Some(Step::Overlay);
@@ -79,6 +89,16 @@ fn next_step(volume: &Volume, view: &NodeView) -> Option<Step> {
     Some(match snapshot.deleting {
         true => Step::DeleteSnapshot(snapshot.clone()),
         false => Step::Snapshot(snapshot.clone()),
+    })
+}
+
+/// None: the volume was not adopted.
+fn foreign_image(volume: &Volume) -> Option<ForeignImage> {
+    let name = volume.status.adopted.as_ref()?.image.clone();
+    Some(ForeignImage {
+        name,
+        size_bytes: volume.spec.size_bytes,
+        snapshots: volume.status.snapshots.clone(),
     })
 }
 
@@ -151,6 +171,13 @@ pub async fn work(
             Ok(Stage::AwaitsUpload) => return Some(waiting(&volume, "waits for the upload of its file")),
             Err(error) => Err(error),
         },
+        Step::Inspect(image) => match pool.inspect(image).await {
+            Ok(ForeignImage { size_bytes, snapshots, .. }) => {
+                return Some(report(&volume, VolumeStatus { size_bytes, snapshots, ..status }, Ok(())));
+            }
+            Err(error) => Err(error),
+        },
+        Step::Adopt(image) => pool.adopt(uid, image).await.map(|()| status.size_bytes = image.size_bytes),
         Step::Clone(origin) => pool
             .clone_volume(uid, origin, volume.spec.size_bytes, &attended)
             .await
@@ -199,6 +226,11 @@ pub async fn work(
         Step::Delete => {
             return Some(match delete(&**pool, &volume).await {
                 Ok(()) => VolumeReport { name: volume.meta.name.clone(), uid, status, deleted: true },
+                Err(error @ StorageError::Foreign { .. }) => report(
+                    &volume,
+                    VolumeStatus { phase: VolumePhase::Failed, ..status },
+                    Err(error.to_string()),
+                ),
                 Err(error) => report(&volume, status, Err(error.to_string())),
             });
         }
@@ -341,7 +373,17 @@ async fn delete(pool: &dyn StorageDriver, volume: &Volume) -> Result<(), Storage
     for vm in &volume.status.firmware_of {
         pool.delete_state(*vm).await?;
     }
-    pool.delete(volume.meta.uid).await
+    let (uid, status) = (volume.meta.uid, &volume.status);
+    let Some(image) =
+        foreign_image(volume).filter(|_| status.adopted.as_ref().is_some_and(|it| it.keeps_image))
+    else {
+        return pool.delete(uid).await;
+    };
+    let unwanted = status.snapshots.iter().filter(|it| it.deleting).map(VolumeSnapshot::stored_name);
+    for snapshot in unwanted.chain(status.backup_bases.iter().map(|base| &base.snapshot)) {
+        pool.delete_snapshot(uid, snapshot).await?;
+    }
+    pool.release(uid, &image).await
 }
 
 pub(super) fn report(volume: &Volume, mut status: VolumeStatus, outcome: Result<(), String>) -> VolumeReport {

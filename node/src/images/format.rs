@@ -94,6 +94,11 @@ pub fn look(head: &[u8]) -> Result<Content, String> {
     if at(0, b"# Disk DescriptorFile") {
         return Err("it only describes a disk, whose data are in another file: give that one".to_owned());
     }
+    if at(0, b"rbd image v2") || at(0, b"rbd diff v") {
+        return Err("it is an export of Ceph, not a disk: read it with `rbd import --export-format 2` or `rbd import-diff`, \
+                    then `pvc storage volume adopt`"
+            .to_owned());
+    }
     if at(0, b"conectix") {
         // A fixed one has no mark at its beginning. It is a raw image with 512 bytes at its end, which do no harm.
         return vhd(head).map(|()| Content::Disk(Format::Vhd));

@@ -5,7 +5,7 @@
 //! not at all, so a host may die at any time. Two hosts never work on one volume at once, because the cluster assigns
 //! it to one node, its worker.
 //!
-//! A driver never changes anything in its pool that it has not created. It creates nothing if the pool is not there.
+//! A driver never changes anything in its pool that it has not created or adopted. It creates nothing if the pool is not there.
 
 pub mod across;
 mod copy;
@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use pvc_model::volume::VolumeSnapshot;
 use pvc_model::{Name, Uid};
 use tokio_util::sync::CancellationToken;
 
@@ -89,6 +90,15 @@ pub struct StoredVolume {
 pub struct StoredSnapshot {
     pub name: Name,
     pub size_bytes: u64,
+}
+
+/// An image that others have created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignImage {
+    pub name: String,
+    pub size_bytes: u64,
+    /// With the names that they get, and `adopted_as`.
+    pub snapshots: Vec<VolumeSnapshot>,
 }
 
 /// The space of a pool, in bytes.
@@ -203,6 +213,8 @@ pub enum StorageError {
     /// The file that a new volume should be filled with.
     #[error("the file can't be used: {detail}")]
     BadFile { detail: String },
+    #[error("{image}: {detail}")]
+    Foreign { image: String, detail: String },
     /// A snapshot of a running guest's disks.
     #[error("the disks were not copied: {detail}")]
     NotCopied { detail: String },
@@ -233,6 +245,10 @@ fn no_directory() -> StorageError {
     StorageError::NotCopied {
         detail: "only some of them are in directories; shut the VM down first".to_owned(),
     }
+}
+
+fn no_images(image: &str) -> StorageError {
+    StorageError::Foreign { image: image.to_owned(), detail: "its pool is not in Ceph".to_owned() }
 }
 
 /// Deletes unfinished files whose names begin with `prefix`. Errors are ignored.
@@ -269,6 +285,21 @@ pub trait StorageDriver: Send + Sync + 'static {
         size_bytes: u64,
         work: &Work,
     ) -> Result<u64, StorageError>;
+
+    /// Changes nothing. Fails if the image can't be adopted.
+    async fn inspect(&self, image: &str) -> Result<ForeignImage, StorageError> {
+        Err(no_images(image))
+    }
+
+    /// Makes the image this volume. Fails if it is open, or has changed since `inspect`; then call `release`.
+    async fn adopt(&self, _volume: Uid, image: &ForeignImage) -> Result<(), StorageError> {
+        Err(no_images(&image.name))
+    }
+
+    /// Undoes as much of `adopt` as was done. After [`StorageError::Foreign`], the volume is as before.
+    async fn release(&self, _volume: Uid, image: &ForeignImage) -> Result<(), StorageError> {
+        Err(no_images(&image.name))
+    }
 
     /// None: volumes of this pool can't be made from files.
     fn staging(&self) -> Option<Staging> {

@@ -3,6 +3,7 @@
 //! Ceph's own `rbd` does the work: it can be ended, and fail, without this daemon. A guest that starts takes its images from
 //! everybody else first, so a late host can't go on with older work.
 
+mod adoption;
 mod parts;
 mod programs;
 mod removal;
@@ -18,8 +19,8 @@ use pvc_process::Exit;
 
 use super::stream::{Allocation, Source, Target};
 use super::{
-    DiskSource, Origin, Proof, RbdImage, Space, Staging, StatePart, StorageDriver, StorageError,
-    StoredSnapshot, StoredVolume, Work, remove_parts,
+    DiskSource, ForeignImage, Origin, Proof, RbdImage, Space, Staging, StatePart, StorageDriver,
+    StorageError, StoredSnapshot, StoredVolume, Work, remove_parts,
 };
 use crate::ceph::{CephAccess, Places};
 
@@ -117,6 +118,18 @@ impl StorageDriver for RbdStorage {
             self.resize(volume, size_bytes).await?;
         }
         Ok(size.max(size_bytes))
+    }
+
+    async fn inspect(&self, image: &str) -> Result<ForeignImage, StorageError> {
+        self.inspect_image(image).await
+    }
+
+    async fn adopt(&self, volume: Uid, image: &ForeignImage) -> Result<(), StorageError> {
+        self.adopt_image(volume, image).await
+    }
+
+    async fn release(&self, volume: Uid, image: &ForeignImage) -> Result<(), StorageError> {
+        self.release_image(volume, image).await
     }
 
     fn staging(&self) -> Option<Staging> {

@@ -106,6 +106,9 @@ fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
         | TaskKind::VolumeCreate
         | TaskKind::VolumeResize
         | TaskKind::VolumeDelete
+        | TaskKind::VmAdopt
+        | TaskKind::VolumeAdopt
+        | TaskKind::VolumeRelease
         | TaskKind::ClusterBalance
         | TaskKind::ClusterNetwork
         | TaskKind::ClusterUpgrade => Vec::new(),
@@ -173,6 +176,9 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
         "volume.resize" => TaskKind::VolumeResize,
         "volume.move" => TaskKind::VolumeMove { pool: name("pool")? },
         "volume.delete" => TaskKind::VolumeDelete,
+        "vm.adopt" => TaskKind::VmAdopt,
+        "volume.adopt" => TaskKind::VolumeAdopt,
+        "volume.release" => TaskKind::VolumeRelease,
         "volume.snapshot" => TaskKind::VolumeSnapshotCreate { snapshot: name("snapshot")? },
         "volume.snapshot-delete" => TaskKind::VolumeSnapshotDelete { snapshot: name("snapshot")? },
         "volume.roll-back" => TaskKind::VolumeRollBack { snapshot: name("snapshot")? },

@@ -1,8 +1,8 @@
 //! Volumes.
 
 use pvc_model::volume::{
-    BackupBase, CloneSource, FileChecksum, Import, Imported, Overlay, RollBack, RollBackPhase, SnapshotLabel,
-    VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus,
+    Adopted, BackupBase, CloneSource, FileChecksum, Import, Imported, Overlay, RollBack, RollBackPhase,
+    SnapshotLabel, VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus,
 };
 use pvc_model::{Rejection, Uid, Volume, World};
 
@@ -68,6 +68,7 @@ impl From<&VolumeSnapshot> for v1::VolumeSnapshot {
             description: s.label.as_ref().map(|label| label.description.clone()).unwrap_or_default(),
             backup_to: wire_name(s.backup_to.as_ref()),
             copied: s.copied,
+            adopted_as: s.adopted_as.clone(),
         }
     }
 }
@@ -111,6 +112,10 @@ impl From<&VolumeStatus> for v1::VolumeStatus {
                 disk: overlay.disk,
                 replaced: wire_uid(overlay.replaced),
             }),
+            adopted: status
+                .adopted
+                .as_ref()
+                .map(|it| v1::Adopted { image: it.image.clone(), keeps_image: it.keeps_image }),
         }
     }
 }
@@ -196,6 +201,7 @@ pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<Volu
             }),
             backup_to: at.field("backup_to").optional_name(&s.backup_to)?,
             copied: s.copied,
+            adopted_as: s.adopted_as.clone(),
         })
     };
     let vm = |(index, uid): (usize, &String)| optional_uid(&at.item("firmware_of", index), uid);
@@ -233,6 +239,10 @@ pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<Volu
             .map(|wire| overlay(&at.field("overlay"), wire))
             .transpose()?
             .map(Box::new),
+        adopted: wire
+            .adopted
+            .as_ref()
+            .map(|it| Box::new(Adopted { image: it.image.clone(), keeps_image: it.keeps_image })),
     })
 }
 

@@ -112,6 +112,7 @@ fn snapshot() -> impl Strategy<Value = VolumeSnapshot> {
                 label,
                 backup_to,
                 copied: memory,
+                adopted_as: if ready { "Old_1" } else { "" }.to_owned(),
             }
         })
 }
@@ -165,6 +166,7 @@ prop_compose! {
         let status = VolumeStatus {
             phase, reason, size_bytes, snapshots, worker, task, made_with, witness, firmware_of, imported: imported.map(Box::new),
             roll_back: roll_back.map(Box::new), backup_bases: Vec::new(), overlay: None,
+            adopted: Some(Box::new(pvc_model::volume::Adopted { image: "Old_1".into(), keeps_image: true })),
         };
         Volume { meta, spec, status }
     }
@@ -181,6 +183,9 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
         TaskKind::VolumeCreate,
         TaskKind::VolumeResize,
         TaskKind::VolumeDelete,
+        TaskKind::VmAdopt,
+        TaskKind::VolumeAdopt,
+        TaskKind::VolumeRelease,
         TaskKind::ClusterBalance,
         TaskKind::ClusterShutdown { grace_seconds: 60 },
         TaskKind::ClusterUpgrade,

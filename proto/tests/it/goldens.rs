@@ -110,6 +110,7 @@ fn volume() {
         roll_back: None,
         backup_bases: Vec::new(),
         overlay: None,
+        adopted: None,
     };
     let mut volume = Volume { meta: meta("web1-root"), spec, status };
     check("volume.bin", Object::Volume(volume.clone()));

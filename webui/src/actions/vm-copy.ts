@@ -95,7 +95,7 @@ async function planImport(options: ImportVmRequest, { values, files: chosen = []
   return { request, files, plan: await call('PlanVmImport', { request }, signal) };
 }
 
-function planLines({ settings = [], advice = [], obstacles = [] }: VmImportPlan): string[] {
+export function planLines({ settings = [], advice = [], obstacles = [] }: VmImportPlan): string[] {
   const line = ({ result, name, detail }: ImportSetting) =>
     `${word(result, 'IMPORT_RESULT').padEnd(8)} ${name}: ${detail}`;
   return [

@@ -7,7 +7,7 @@ import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Values } from './action';
 import { nodeChoices, poolChoices } from './choices';
-import { ARGUMENT, advanced, check, file, named, required, size, text } from './field';
+import { ARGUMENT, advanced, check, file, NO_FLAG, named, required, size, text } from './field';
 
 const pool = text('spec.pool', 'Storage pool', '--pool', { choices: poolChoices });
 const node = text('spec.node', 'Node, in a local pool', '--node', { ...advanced, choices: nodeChoices });
@@ -37,6 +37,21 @@ export const createVolume = {
     run: (request, context) => upload(request, context.files?.[0], context),
   }),
 };
+
+export const adoptVolume = action(
+  'Adopt RBD image',
+  'AdoptVolume',
+  {},
+  ({ pool = '', image = '' }) => pvc`storage volume adopt ${`${pool}/${image}`}`,
+  {
+    confirm: 'The image becomes a volume, with its snapshots. It is renamed, not copied. Shut its VM down first.',
+    fields: [
+      text('pool', 'Storage pool', NO_FLAG, { ...required, choices: poolChoices }),
+      text('image', 'Image', NO_FLAG, required),
+      text('name', 'Name of the volume', ARGUMENT),
+    ],
+  },
+);
 
 export const createImage = {
   url: action('Add from URL', 'CreateVolume', { spec: { image: true } }, pvc`image add`, {
@@ -110,6 +125,12 @@ export function volumeActions(volume: Volume) {
         );
         return {};
       },
+    }),
+    ...(volume.status?.adopted && {
+      release: action('Release', 'ReleaseVolume', { name }, command('release'), {
+        confirm: `The image is renamed back to ${volume.status.adopted.image}, and leaves this cluster with its data.`,
+        next,
+      }),
     }),
     remove: action('Delete', 'DeleteVolume', { name }, image ? pvc`image remove ${name}` : command('remove'), {
       confirm: `${name} is deleted with all its data and snapshots.`,

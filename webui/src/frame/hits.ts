@@ -4,6 +4,7 @@ import type { Action } from '../actions/action';
 import { addPlan } from '../actions/backup-plans';
 import { backUp } from '../actions/backups';
 import { clusterActions, editCluster, upgradeActions } from '../actions/cluster';
+import { importCluster } from '../actions/cluster-import';
 import { addPeer, createNetwork, networkActions, reserve } from '../actions/networks';
 import { enrollmentActions, memberActions, nodeActions } from '../actions/nodes';
 import { addNotifier } from '../actions/notifiers';
@@ -18,7 +19,7 @@ import { createProfile, createVm, defineVm } from '../actions/vm-create';
 import { deviceActions } from '../actions/vm-devices';
 import { vmPowerActions } from '../actions/vm-power';
 import { vmSettingActions } from '../actions/vm-settings';
-import { createImage, createVolume, volumeActions } from '../actions/volumes';
+import { adoptVolume, createImage, createVolume, volumeActions } from '../actions/volumes';
 import type { Network, Node, Repository, Vm, Volume } from '../api/schema';
 import type { Hit } from '../model/search';
 import { descriptionOf, nodeState, vmState } from '../model/states';
@@ -104,7 +105,13 @@ const ofVolume = (volume: Volume) =>
   actions(nameOf(volume), volumeActions(volume), volume.spec?.image ? [] : [takeSnapshot({ volume: nameOf(volume) })]);
 
 const general = ({ repositories }: Known) => [
-  ...actions('', [createVm(), importVm, createProfile, createAffinity], defineVm, createImage, createVolume),
+  ...actions(
+    '',
+    [createVm(), importVm, importCluster, adoptVolume, createProfile, createAffinity],
+    defineVm,
+    createImage,
+    createVolume,
+  ),
   ...actions('Networks', createNetwork, [addPeer]),
   ...actions('Storage', storageActions, [addOsd()]),
   ...actions('Backups', addRepository, [addPlan(repositories), restoreCluster]),

@@ -2,9 +2,9 @@
 
 import { addOsd, osdActions } from '../actions/osds';
 import { poolActions, storageActions } from '../actions/storage';
-import { createVolume } from '../actions/volumes';
+import { adoptVolume, createVolume } from '../actions/volumes';
 import type { CephStatus, Osd, StoragePool } from '../api/schema';
-import { Button, Buttons } from '../parts/buttons';
+import { Button, Buttons, Menu } from '../parts/buttons';
 import { Help, Loaded } from '../parts/feedback';
 import { State } from '../parts/icon';
 import { Commands, Facts, Heading, Panel, Tabs } from '../parts/layout';
@@ -144,6 +144,7 @@ export const StoragePage = () => (
     >
       <Button action={createVolume.upload} />
       <Button action={createVolume.blank} look="main" />
+      <Menu actions={() => ({ adoptVolume })} />
     </Heading>
     <Tabs base="/storage" tabs={{ Pools: <Pools />, Volumes: <Volumes />, Ceph: <Ceph /> }} />
   </>

@@ -1,4 +1,5 @@
 // The list of all VMs, with a filter.
+import { importCluster } from '../actions/cluster-import';
 import { importVm } from '../actions/vm-copy';
 import { createVm, defineVm } from '../actions/vm-create';
 import { parseFilter } from '../model/filter';
@@ -52,7 +53,7 @@ export function VmsPage() {
     <>
       <Heading title="VMs" about={parameter('q') ? `${number(rows.length)} of ${total}` : total}>
         <Button action={createVm()} look="main" />
-        <Menu actions={() => ({ importVm, ...defineVm })} />
+        <Menu actions={() => ({ importVm, importCluster, ...defineVm })} />
       </Heading>
       <div class="sheet">
         <div class="toolbar line wrap">

@@ -1,15 +1,18 @@
 // Ceph from its founding to the replacement of a disk, all by the forms. `pvc` checks the effects.
 import assert from 'node:assert/strict';
+import { resolve } from 'node:path';
 import { test } from 'node:test';
 import type { Node, Storage, Volume } from '../../src/api/schema';
 import { runSteps, signedIn } from '../support/browser';
 import { eventually } from '../support/cluster';
 
 const CEPH = ['ceph', '-c', '/var/lib/pvc/ceph/ceph.conf', '-k', '/var/lib/pvc/ceph/admin.keyring'];
+const BACKUP = resolve('../import/tests/it/python-pvc.json');
 
 test('Ceph', async (context) => {
   const { cluster, tab, page } = await signedIn(context);
   const storage = () => cluster.json<Storage>('storage status');
+  const rbd = (...words: string[]) => cluster.local('exec', 'hv1', '--', 'rbd', ...CEPH.slice(1), ...words);
   const osdsAre = (expected: string) =>
     eventually(async () => {
       const { osds = [] } = await storage();
@@ -56,6 +59,25 @@ test('Ceph', async (context) => {
       await tab.act(['More actions', 'Move to pool'], { 'Storage pool': 'vms' });
       await tab.sees(/^vms$/, 'dd');
       assert.equal((await cluster.json<Volume>('storage volume info data')).spec?.pool, 'vms');
+    },
+    async 'an image is adopted and released'() {
+      await rbd('create', '--size=4M', 'vms/Old_1');
+      await tab.visit('/storage');
+      await tab.act(['More actions', 'Adopt RBD image'], { 'Storage pool': 'vms', Image: 'Old_1' });
+      await cluster.shows('storage volume info old-1', /4 ?M/);
+      await tab.visit('/volumes/old-1');
+      await tab.act(['More actions', 'Release']);
+      await eventually(async () => assert.match(await rbd('ls', 'vms'), /Old_1/));
+    },
+    async 'a VM of a Python PVC is imported after its plan'() {
+      await rbd('create', '--size=4M', 'vms/wiki_sda');
+      await tab.visit('/vms');
+      await tab.begin(['More actions', 'Import Python PVC'], { Backup: BACKUP, 'Only these VMs': 'wiki' });
+      await tab.sees(/kept +sda: vms\/wiki_sda becomes volume wiki-root/, 'pre');
+      await tab.picture('cluster-import');
+      await tab.submit();
+      await cluster.shows('storage volume info wiki-root', /vms\/wiki_sda/);
+      await cluster.typed('vm remove wiki');
     },
     async 'a flag is set, shown and cleared'() {
       const flags = () => cluster.local('exec', 'hv1', '--', ...CEPH, 'osd', 'dump');

@@ -4,9 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use pvc_import::checksums;
+use pvc_model::feature::FILE_CHECKSUMS;
 use pvc_proto::v1::{
-    CancelTaskRequest, CreateVolumeRequest, DeleteVolumeRequest, GetTaskRequest, GetVolumeRequest, Import,
-    ListVolumesRequest, Task, Volume, VolumePhase, VolumeSpec, WatchVolumesRequest,
+    CancelTaskRequest, CreateVolumeRequest, DeleteVolumeRequest, FileChecksum, GetClusterStatusRequest,
+    GetTaskRequest, GetVolumeRequest, Import, ListVolumesRequest, Task, Volume, VolumePhase, VolumeSpec,
+    WatchVolumesRequest,
 };
 
 use super::image_build;
@@ -27,7 +29,10 @@ pub async fn run(cx: &mut Context<'_>, command: ImageCommand) -> Result<(), Fail
             let listed = checksum_file.map(|file| listed_checksum(&file, &source)).transpose()?;
             let given =
                 [given_checksum("--sha256", sha256, 64)?, given_checksum("--sha512", sha512, 128)?, listed];
-            let import = with_checksums(given.into_iter().flatten());
+            let given =
+                given.into_iter().flatten().map(|digits| FileChecksum { digits, ..FileChecksum::default() });
+            let import = checksums::import_with(given.collect(), 0);
+            refuse_unknown_checksums(cx, &import).await?;
             let is_web = |scheme: &str| source.to_lowercase().starts_with(scheme);
             if is_web("http://") || is_web("https://") {
                 let spec = spec_of(pool, Import { url: source, ..import });
@@ -77,17 +82,13 @@ fn listed_checksum(file: &Path, source: &str) -> Result<String, Failure> {
         .ok_or_else(|| refuse(format!("it has no checksum of {name}")))
 }
 
-/// Clusters of older releases know only the field `sha256`.
-fn with_checksums(all: impl Iterator<Item = String>) -> Import {
-    let mut import = Import::default();
-    for digits in all {
-        if digits.len() == 64 && import.sha256.is_empty() {
-            import.sha256 = digits;
-        } else {
-            import.checksums.push(pvc_proto::v1::FileChecksum { digits, ..Default::default() });
-        }
+/// A cluster of an older release would ignore them without a word.
+async fn refuse_unknown_checksums(cx: &mut Context<'_>, import: &Import) -> Result<(), Failure> {
+    if import.checksums.is_empty() || cx.call(GetClusterStatusRequest {}).await?.level >= FILE_CHECKSUMS {
+        return Ok(());
     }
-    import
+    let failure = Failure::new(Exit::Refused, "cluster", "it verifies only SHA-256").rule("feature-level");
+    Err(failure.help("upgrade all nodes, or use --sha256"))
 }
 
 pub(in crate::commands) fn spec_of(pool: String, import: Import) -> VolumeSpec {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use pvc_proto::v1::{
-    CreateVolumeRequest, CreateVolumeSnapshotRequest, DeleteVolumeRequest, DeleteVolumeSnapshotRequest,
-    DownloadVolumeRequest, GetVolumeRequest, GetVolumeUsageRequest, Import, ListVolumesRequest,
-    MoveVolumeRequest, RenameVolumeRequest, RenameVolumeSnapshotRequest, ResizeVolumeRequest,
-    RollBackVolumeRequest, Task, Volume, VolumeSpec, WatchVolumesRequest,
+    AdoptVolumeRequest, CreateVolumeRequest, CreateVolumeSnapshotRequest, DeleteVolumeRequest,
+    DeleteVolumeSnapshotRequest, DownloadVolumeRequest, GetVolumeRequest, GetVolumeUsageRequest, Import,
+    ListVolumesRequest, MoveVolumeRequest, ReleaseVolumeRequest, RenameVolumeRequest,
+    RenameVolumeSnapshotRequest, ResizeVolumeRequest, RollBackVolumeRequest, Task, Volume, VolumeSpec,
+    WatchVolumesRequest,
 };
 
 use crate::args::Wait;
@@ -52,6 +53,17 @@ pub async fn run(cx: &mut Context<'_>, command: VolumeCommand) -> Result<(), Fai
             let volume = get(cx, &name).await?;
             let used = usage(cx, &name).await.unwrap_or_default();
             cx.reply(&volume, |colour| show::volume::page(&volume, &used, colour), || vec![name])
+        }
+        VolumeCommand::Adopt { image, name, wait } => {
+            let (pool, image) =
+                image.split_once('/').ok_or_else(|| Failure::usage(&image, "it must be POOL/IMAGE"))?;
+            let (pool, image, name) = (pool.to_owned(), image.to_owned(), name.unwrap_or_default());
+            let task = cx.call(AdoptVolumeRequest { pool, image, name, request_id: request_id() }).await?;
+            follow::finish(cx, task, wait).await
+        }
+        VolumeCommand::Release { name, wait } => {
+            let task = cx.call(ReleaseVolumeRequest { name, request_id: request_id() }).await?;
+            follow::finish(cx, task, wait).await
         }
         VolumeCommand::Rename { name, new_name } => {
             let request = RenameVolumeRequest {

@@ -20,6 +20,11 @@ use crate::spec::flags::{method_of, pair};
 use crate::spec::size::show_mib;
 
 pub async fn define(cx: &mut Context<'_>, define: Define) -> Result<(), Failure> {
+    // The Python PVC takes a file in the place of the name.
+    if define.xml.is_none() && define.vm.ends_with(".xml") && std::path::Path::new(&define.vm).is_file() {
+        return Err(Failure::usage(&define.vm, "it is a file, not the VM's name")
+            .help("pvc vm define NAME --xml FILE"));
+    }
     let (vm, sentence) = defined(cx, &define, false).await?;
     cx.done(&vm, &define.vm, sentence)
 }

@@ -55,13 +55,8 @@ fn with_options(mut request: ImportVmRequest, import: &vm_copy::Import) -> Resul
             None => request.pool.clone_from(pool),
         }
     }
-    for network in &import.networks {
-        let (old, new) = network
-            .split_once('=')
-            .ok_or_else(|| Failure::usage(format!("--network {network}"), "it must be OLD=NEW"))?;
-        request.networks.insert(old.to_owned(), new.to_owned());
-    }
     Ok(ImportVmRequest {
+        networks: crate::commands::cluster_import::pairs("--network", &import.networks)?,
         name: import.name.clone().unwrap_or_default(),
         nics: import.nics.iter().map(|nic| spec::nic::nic(nic)).collect::<Result<_, _>>()?,
         vm: import.vm.clone().unwrap_or_default(),

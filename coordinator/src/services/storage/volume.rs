@@ -1,6 +1,7 @@
 //! `VolumeService`.
 
-use pvc_model::{Command, Volume, World};
+use pvc_model::command::Adoption;
+use pvc_model::{Command, Name, Volume, World};
 use pvc_proto::convert::{FieldPath, volume_spec, volume_view};
 use pvc_proto::v1;
 use pvc_proto::v1::volume_service_server::VolumeService;
@@ -52,6 +53,29 @@ impl VolumeService for Volumes {
             Ok(Command::CreateVolume { name, spec: spec.map_err(refuse)? })
         };
         self.0.start(request, command).await
+    }
+
+    async fn adopt_volume(&self, request: Request<v1::AdoptVolumeRequest>) -> Reply<v1::Task> {
+        let command = |request: v1::AdoptVolumeRequest| {
+            let volume = match Name::resembling(&request.image).filter(|_| request.name.is_empty()) {
+                Some(volume) => volume,
+                None => name("volume", "name", &request.name)?,
+            };
+            Ok(Command::AdoptVolume(Adoption {
+                volume,
+                pool: name("pool", "pool", &request.pool)?,
+                image: request.image,
+            }))
+        };
+        self.0.start(request, command).await
+    }
+
+    async fn release_volume(&self, request: Request<v1::ReleaseVolumeRequest>) -> Reply<v1::Task> {
+        self.0
+            .start(request, |request| {
+                Ok(Command::ReleaseVolume { name: name("volume", "name", &request.name)? })
+            })
+            .await
     }
 
     async fn rename_volume(&self, request: Request<v1::RenameVolumeRequest>) -> Reply<v1::Volume> {

@@ -1,5 +1,6 @@
 //! Decisions about pools, volumes and snapshots.
 
+pub(super) mod adoption;
 pub(super) mod bases;
 pub(super) mod ceph;
 pub(super) mod disk_copies;

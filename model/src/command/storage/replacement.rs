@@ -73,6 +73,7 @@ pub(super) fn exchange(volume: &Volume, copy: Volume) -> (Volume, Volume) {
     moved.status.backup_bases.clear();
     let mut left = copy;
     left.status.overlay = moved.status.overlay.take();
+    std::mem::swap(&mut left.status.adopted, &mut moved.status.adopted);
     left.meta.uid = volume.meta.uid;
     left.spec = VolumeSpec { clone_of: None, ..volume.spec.clone() };
     left.status.size_bytes = volume.status.size_bytes;

@@ -121,6 +121,7 @@ pub(in crate::command) fn make(
             roll_back: None,
             backup_bases: Vec::new(),
             overlay: None,
+            adopted: None,
         },
     };
     give_worker(&draft.world, &mut volume);
@@ -268,7 +269,7 @@ pub(in crate::command) fn note_firmware(draft: &mut Draft<'_>, vm: Uid, first_di
     }
 }
 
-fn with_work(
+pub(super) fn with_work(
     world: &World,
     volume: Volume,
     summary: String,
@@ -281,7 +282,7 @@ fn with_work(
     with_task(draft, &name, kind)
 }
 
-fn with_task(mut draft: Draft<'_>, name: &Name, kind: TaskKind) -> Changes {
+pub(super) fn with_task(mut draft: Draft<'_>, name: &Name, kind: TaskKind) -> Changes {
     let volume = draft.world.volumes.get(name).cloned().expect("the caller has just put it");
     let task = draft.start_task(kind, Subject::Volume { uid: volume.meta.uid, name: name.clone() });
     let mut volume = Volume::clone(&volume);

@@ -14,7 +14,7 @@ pub const SIZE_MIN: u64 = 1 << 20;
 /// The largest volume: 64 TiB.
 pub const SIZE_MAX: u64 = 64 << 40;
 
-const TASK_SNAPSHOT: &str = "copy-";
+pub(super) const TASK_SNAPSHOT: &str = "copy-";
 
 /// Refuses a pool if it is certain that no node has it.
 pub(in crate::command) fn check_pool(world: &World, subject: &str, pool: &Name) -> Result<(), Rejection> {

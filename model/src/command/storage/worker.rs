@@ -7,6 +7,7 @@ use crate::name::{Name, Uid};
 use crate::node::Node;
 use crate::rejection::Rejection;
 use crate::storage::Pools;
+use crate::task::TaskKind;
 use crate::volume::{RollBackPhase, Volume, VolumePhase, VolumeStatus};
 use crate::world::World;
 
@@ -178,7 +179,22 @@ pub(in crate::command) fn report(draft: &mut Draft<'_>, node: &Name, report: &Vo
     }
     let mut volume = Volume::clone(&old);
     let status = &mut volume.status;
+    let is_release = status
+        .task
+        .as_ref()
+        .and_then(|task| draft.world.tasks.get(task))
+        .is_some_and(|task| task.kind == TaskKind::VolumeRelease);
+    // The image can't get its old name. The worker has deleted the bases of backups before.
+    if is_release && report.status.phase == VolumePhase::Failed {
+        status.phase = VolumePhase::Ready;
+        status.backup_bases.clear();
+    }
     status.reason = report.status.reason.clone();
+    // The first report of an adoption says what the image is.
+    if status.adopted.is_some() && status.phase == VolumePhase::Creating && volume.spec.size_bytes == 0 {
+        status.snapshots.clone_from(&report.status.snapshots);
+        volume.spec.size_bytes = report.status.size_bytes;
+    }
     status.size_bytes = report.status.size_bytes;
     if let Some(imported) = &report.status.imported
         && status.phase == VolumePhase::Creating

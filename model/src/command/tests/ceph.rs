@@ -64,6 +64,25 @@ fn ceph_fences_only_where_it_has_all_disks() {
 }
 
 #[test]
+fn a_vm_from_xml_keeps_the_proof_while_its_guest_has_only_volumes() {
+    let mut c = Cluster::newest(&["hv1"]);
+    c.ok(SetCeph(Box::new(own("hv1"))));
+    let with = |devices: &str| VmSpec {
+        raw_xml: format!("<domain><os/><devices>{devices}</devices></domain>"),
+        ..spec()
+    };
+    c.ok(CreateVm { name: name("a"), spec: with("<rng/>") });
+    c.running_as_made("a", "hv1");
+    assert!(holds_all_disks(&c.world, &name("hv1")));
+    // After the second and third change, the guest may still have that disk.
+    for spec in [with("<disk type='file'><source file='/nfs/a'/></disk>"), with("<hub/>"), spec()] {
+        let patch = crate::command::SpecPatch { spec: Some(spec), ..Default::default() };
+        c.ok(UpdateVm { name: name("a"), patch: patch.into(), expected_revision: 0 });
+        assert!(!holds_all_disks(&c.world, &name("hv1")));
+    }
+}
+
+#[test]
 fn no_host_reboots_while_copies_are_missing() {
     let mut c = Cluster::newest(&["hv1", "hv2"]);
     let may = |c: &Cluster, reboot: bool| {

@@ -1,6 +1,7 @@
 mod acls;
 mod admin_only;
 mod adopting;
+mod adoption;
 mod backups;
 mod bmc;
 mod ceph;

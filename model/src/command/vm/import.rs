@@ -4,7 +4,7 @@
 use super::{define, unfinished};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
-use crate::command::storage::{volume, volume_checks, worker};
+use crate::command::storage::{adoption, volume, volume_checks, worker};
 use crate::context::Context;
 use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
@@ -157,7 +157,8 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     if task.cancel_requested {
         return unfinished::undo(draft, task, vm, "", false);
     }
-    let is_idle = draft.context.now.millis_since(task.meta.updated) > IDLE_HOURS_MAX * 3_600_000;
+    let is_idle = task.kind != TaskKind::VmAdopt
+        && draft.context.now.millis_since(task.meta.updated) > IDLE_HOURS_MAX * 3_600_000;
     let abandoned = || is_idle.then(|| format!("nothing was uploaded for {IDLE_HOURS_MAX} hours"));
     let failed = volumes.iter().find(|volume| volume.status.phase == VolumePhase::Failed);
     let failed = failed.map(|volume| format!("volume {}: {}", volume.meta.name, volume.status.reason));
@@ -183,7 +184,10 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         return draft.set_stage(name, 0, reason.trim_end_matches([':', ' ']));
     }
     for volume in &volumes {
-        worker::change(draft, volume, |volume| volume.status.task = None);
+        worker::change(draft, volume, |volume| {
+            volume.status.task = None;
+            adoption::complete(volume);
+        });
     }
     draft.end_task(name, TaskState::Succeeded, "");
 }

@@ -1,6 +1,7 @@
 //! Decisions about VMs.
 
 pub(super) mod admin_only;
+pub(super) mod adoption;
 pub(super) mod clone;
 pub(super) mod define;
 pub(super) mod disks;

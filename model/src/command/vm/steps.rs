@@ -30,7 +30,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         TaskKind::VmDelete => remove(draft, task, vm),
         TaskKind::VmClone { .. } if vm.desired == Power::On => start(draft, task, vm),
         TaskKind::VmClone { start, .. } => clone::step(draft, task, vm, *start),
-        TaskKind::VmImport { .. } => import::step(draft, task, vm),
+        TaskKind::VmImport { .. } | TaskKind::VmAdopt => import::step(draft, task, vm),
         TaskKind::ImageBuild { image, keep } => image_build::step(draft, task, vm, image, *keep),
         TaskKind::VmRollBackAndStart { .. } if task.stage == snapshots::START_STAGE => start(draft, task, vm),
         TaskKind::VmRollBackAndStart { snapshot } => snapshots::step(draft, task, vm, snapshot),
@@ -46,6 +46,8 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         | TaskKind::VolumeResize
         | TaskKind::VolumeMove { .. }
         | TaskKind::VolumeDelete
+        | TaskKind::VolumeAdopt
+        | TaskKind::VolumeRelease
         | TaskKind::VolumeSnapshotCreate { .. }
         | TaskKind::VolumeSnapshotDelete { .. }
         | TaskKind::NodeFlush { .. }

@@ -21,9 +21,9 @@ pub(in crate::command) fn refuse(world: &World, name: &Name) -> Result<(), Rejec
         return Ok(());
     };
     match vm.task.as_ref().and_then(|task| world.tasks.get(task)).map(|task| &task.kind) {
-        Some(TaskKind::VmClone { .. } | TaskKind::VmImport { .. } | TaskKind::Backup(_)) => {
-            define::refuse_busy(vm)
-        }
+        Some(
+            TaskKind::VmClone { .. } | TaskKind::VmImport { .. } | TaskKind::VmAdopt | TaskKind::Backup(_),
+        ) => define::refuse_busy(vm),
         _ => Ok(()),
     }
 }

@@ -14,6 +14,9 @@ use crate::storage::{StorageError, StoredSnapshot, Work};
 
 #[derive(Deserialize)]
 pub(super) struct Info {
+    /// Empty: the image has format 1.
+    #[serde(default)]
+    pub id: String,
     pub size: u64,
     features: Vec<String>,
     pub parent: Option<Parent>,
@@ -37,9 +40,15 @@ struct Lock {
 }
 
 #[derive(Deserialize)]
-struct SnapshotInfo {
-    name: String,
-    size: u64,
+pub(super) struct SnapshotInfo {
+    pub name: String,
+    pub size: u64,
+    /// "true" or "false".
+    #[serde(default)]
+    pub protected: String,
+    /// In the host's time zone: "Tue Dec  1 12:00:00 2026".
+    #[serde(default)]
+    pub timestamp: String,
 }
 
 impl RbdStorage {

@@ -1,6 +1,6 @@
 //! The import of another hypervisor's VM. `pvc-import` reads its descriptor.
 
-use pvc_import::{Cluster, Placed, Upload};
+use pvc_import::{Cluster, Placed, checksums};
 use pvc_model::command::ImportPlan;
 use pvc_model::task::TaskFile;
 use pvc_model::{Rejection, World};
@@ -16,7 +16,7 @@ pub(super) fn plan(world: &World, request: &v1::ImportVmRequest) -> Result<Plann
         mac_user: &|mac| world.mac_user(mac).map(ToString::to_string),
         uid_user: &|uid| world.vm_by_uid(uid).map(|vm| vm.meta.name.to_string()),
     };
-    let Placed { name, uid, mut spec, uploads, report } = pvc_import::plan(request, &cluster)?;
+    let Placed { name, uid, mut spec, uploads, report, .. } = pvc_import::plan(request, &cluster)?;
     numbered(world, spec.nics.iter_mut().map(|nic| &mut nic.network));
     let subject = format!("vm/{name}");
     let at = FieldPath::new(&subject);
@@ -25,19 +25,12 @@ pub(super) fn plan(world: &World, request: &v1::ImportVmRequest) -> Result<Plann
     for (upload, disk) in uploads {
         let file =
             TaskFile { name: upload.name.clone(), size_bytes: upload.size_bytes(), ..TaskFile::default() };
-        let import = convert::import(&at.field(&upload.name), &import_of(&upload))?;
+        let import = checksums::import_with(upload.checksums.clone(), upload.size_bytes());
+        let import = convert::import(&at.field(&upload.name), &v1::Import { raw: upload.raw, ..import })?;
         task_files.push((file, disk.map(|index| (spec.disks[index].volume.clone(), import))));
         files.push(v1::ImportFile { name: upload.name, parts: upload.parts });
     }
     let import =
         ImportPlan { name: at.name(&name)?, uid, spec, machine_type: String::new(), files: task_files };
     Ok(Planned { import, files, report })
-}
-
-/// A node computes the SHA-256 of the whole file anyway.
-fn import_of(upload: &Upload) -> v1::Import {
-    let mut checksums = upload.checksums.clone();
-    let whole = checksums.iter().position(|sum| sum.digits.len() == 64 && sum.length == upload.size_bytes());
-    let sha256 = whole.map(|index| checksums.remove(index).digits).unwrap_or_default();
-    v1::Import { raw: upload.raw, sha256, checksums, ..v1::Import::default() }
 }

@@ -42,11 +42,8 @@ impl Planned {
     }
 
     pub fn into_view(self) -> v1::VmImportPlan {
-        let Report { settings, obstacles, advice, .. } = self.report;
-        let sentence = |it: &Rejection| {
-            if it.help.is_empty() { it.detail.clone() } else { format!("{}: {}", it.detail, it.help) }
-        };
-        let obstacles = obstacles.iter().map(sentence).collect();
+        let obstacles = self.report.obstacle_sentences();
+        let Report { settings, advice, .. } = self.report;
         v1::VmImportPlan {
             name: self.import.name.to_string(),
             settings,

@@ -1,0 +1,139 @@
+//! Decides whether a VM's own XML gives its guest other storage than its volumes.
+//!
+//! What must never happen here: an unknown element counts as harmless. Ceph's proof would start a second writer.
+
+use quick_xml::Reader;
+use quick_xml::events::{BytesStart, Event};
+
+use crate::vm::{Vm, VmSpec};
+
+/// Devices through which no guest writes to a disk.
+const HARMLESS: [&str; 21] = [
+    "emulator",
+    "controller",
+    "interface",
+    "serial",
+    "parallel",
+    "console",
+    "channel",
+    "graphics",
+    "video",
+    "audio",
+    "sound",
+    "input",
+    "hub",
+    "memballoon",
+    "panic",
+    "iommu",
+    "watchdog",
+    "rng",
+    "tpm",
+    "vsock",
+    "redirfilter",
+];
+
+impl Vm {
+    /// Whether it is certain that the guest writes to nothing but the volumes of its spec.
+    pub fn writes_only_to_volumes(&self) -> bool {
+        let is_current = self.spec_generation == 1
+            || self.is_proven_off()
+            || self.current_observation().is_some_and(|seen| seen.spec_generation == self.spec_generation);
+        // A guest that was started before a change still has the disks of the earlier XML.
+        if self.spec.raw_xml.is_empty() {
+            return is_current || !self.running_settings.contains_key("XML");
+        }
+        is_current && names_only_volumes(&self.spec) == Some(true)
+    }
+}
+
+fn attribute(element: &BytesStart<'_>, key: &str) -> Option<String> {
+    Some(element.try_get_attribute(key).ok()??.value.into_owned())
+}
+
+/// None: the XML is not well-formed.
+fn names_only_volumes(spec: &VmSpec) -> Option<bool> {
+    let (mut reader, mut path) = (Reader::from_str(&spec.raw_xml), Vec::<String>::new());
+    let (mut is_foreign, mut is_read_only, mut is_volume) = (false, false, false);
+    loop {
+        let event = reader.read_event().ok()?;
+        if let Event::Start(element) | Event::Empty(element) = &event {
+            path.push(element.name().as_ref().to_owned());
+            match path.iter().skip(1).map(String::as_str).collect::<Vec<_>>()[..] {
+                // Arguments for QEMU.
+                [extension] if extension.contains(':') || attribute(element, "xmlns").is_some() => {
+                    return Some(false);
+                }
+                ["os", "nvram", _] | ["devices", "tpm", "backend", "source"] => return Some(false),
+                ["os", "loader"] if attribute(element, "readonly").as_deref() == Some("no") => {
+                    return Some(false);
+                }
+                ["devices", "disk"] => {
+                    is_volume = attribute(element, "type").as_deref() == Some("volume");
+                    (is_foreign, is_read_only) =
+                        (false, attribute(element, "device").as_deref() == Some("cdrom"));
+                }
+                ["devices", "disk", "readonly"] => is_read_only = true,
+                ["devices", "disk", "source"] => {
+                    let volume = attribute(element, "volume")
+                        .filter(|_| is_volume && attribute(element, "pool").is_none());
+                    is_foreign |= !volume
+                        .is_some_and(|volume| spec.disks.iter().any(|disk| disk.volume == *volume.as_str()));
+                }
+                ["devices", device] if !HARMLESS.contains(&device) => return Some(false),
+                _ => {}
+            }
+        }
+        let is_in = |parent: &str, name: &str| path.len() == 3 && path[1] == parent && path[2] == name;
+        match event {
+            Event::Eof => return Some(path.is_empty()),
+            // The path of UEFI variables.
+            Event::Text(text) if text.trim().is_empty() => {}
+            Event::Text(_) | Event::CData(_) | Event::GeneralRef(_) if is_in("os", "nvram") => {
+                return Some(false);
+            }
+            Event::End(_) | Event::Empty(_) if is_in("devices", "disk") && is_foreign && !is_read_only => {
+                return Some(false);
+            }
+            Event::End(_) | Event::Empty(_) => drop(path.pop()),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vm::Disk;
+
+    fn is_harmless(os: &str, devices: &str, rest: &str) -> bool {
+        let raw_xml = format!(
+            "<domain><metadata><a:b/></metadata><os>{os}</os><devices><rng/>{devices}</devices>{rest}</domain>"
+        );
+        let disks = vec![Disk::new("root".parse().unwrap(), "vms".parse().unwrap())];
+        names_only_volumes(&VmSpec { raw_xml, disks, ..VmSpec::new(1, 64) }) == Some(true)
+    }
+
+    #[test]
+    fn only_volumes_and_read_only_disks_are_harmless() {
+        let root = "<disk type='volume'><source volume='root'/></disk>";
+        let read_only =
+            "<disk device='cdrom'><source file='/a'/></disk><disk><source file='/b'/><readonly/></disk>";
+        assert!(is_harmless("<nvram template='/t'> </nvram>", &format!("{read_only}{root}"), ""));
+        for device in [
+            "<disk type='file'><source file='/nfs/a'/></disk>",
+            "<disk type='file'><source volume='root' file='/nfs/a'/></disk>",
+            "<disk type='network'><source protocol='rbd' name='vms/other'/></disk>",
+            "<disk type='volume'><source pool='nfs' volume='root'/></disk>",
+            "<disk type='volume'><source volume='other'/></disk>",
+            "<hostdev/>",
+            "<filesystem/>",
+            "<memory model='nvdimm'/>",
+            "<future/>",
+            "<disk>",
+        ] {
+            assert!(!is_harmless("", &format!("{read_only}{device}{root}"), ""), "{device}");
+        }
+        assert!(!is_harmless("<nvram>/nfs/a</nvram>", root, ""));
+        assert!(!is_harmless("", root, "<qemu:commandline/>"));
+    }
+}
