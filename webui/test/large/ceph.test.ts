@@ -68,6 +68,7 @@ test('Ceph', async (context) => {
       await tab.visit('/volumes/old-1');
       await tab.act(['More actions', 'Release']);
       await eventually(async () => assert.match(await rbd('ls', 'vms'), /Old_1/));
+      await rbd('rm', 'vms/Old_1');
     },
     async 'a VM of a Python PVC is imported after its plan'() {
       await rbd('create', '--size=4M', 'vms/wiki_sda');
