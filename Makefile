@@ -49,7 +49,7 @@ help:
 	@echo "make kvm          emulated servers with KVM, AppArmor, a bond, a VLAN, a watchdog and a PCI device"
 	@echo "make ceph         whole Debian 12 and 13 hosts found one Ceph cluster; then disks, monitors and hosts die under 16 writing VMs"
 	@echo "make volumes      every operation on volumes in directories and Ceph, while the host that works on it dies"
-	@echo "make migrations   live migrations that are cancelled, lose their link or their target, or do not converge"
+	@echo "make migrations   live migrations that are cancelled, lose their link or their target, do not converge, or take many passes"
 	@echo "make disasters    the commands of docs/recover.md, on clusters with Ceph and data"
 	@echo "make monitoring   power cuts as mail, Prometheus and the incidents tell them; the audit log after 20,000 changes"
 	@echo "make imports      VMs of VMware, Proxmox and libvirt, whole, damaged and interrupted; the move of a Python PVC"
@@ -230,7 +230,7 @@ volumes: deps
 
 migrations: deps
 	$(COMPILE)
-	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture migrations_end
+	PVC_PACKAGES=pvc-local $(TEST_ONLY) -- --ignored --nocapture --test-threads 1 migrations_
 
 disasters: deps
 	$(COMPILE)

@@ -24,11 +24,6 @@ pub struct Heartbeat {
     pub count: u64,
 }
 
-/// The guest's kernel has reported a fatal error.
-#[derive(Debug, thiserror::Error)]
-#[error("the guest's kernel has died; on its console is {0:?}")]
-pub struct Died(String);
-
 async fn tail(client: &Client, vm: &str) -> Result<String, CallError> {
     let mut request =
         tonic::Request::new(TailVmLogRequest { name: vm.to_owned(), lines: LINES, follow: false });
@@ -87,9 +82,6 @@ pub async fn next_heartbeat(client: &Client, vm: &str) -> anyhow::Result<Heartbe
             match outcome {
                 Ok(text) => {
                     let last = text.lines().last().unwrap_or_default().trim_end();
-                    if is_of_a_dying_kernel(last) {
-                        return Err(Died(last.to_owned()).into());
-                    }
                     bail!("the guest's heartbeat has stopped; the last line on its console is {last:?}");
                 }
                 Err(error) => bail!("the guest's console cannot be read: {error}"),
@@ -97,16 +89,6 @@ pub async fn next_heartbeat(client: &Client, vm: &str) -> anyhow::Result<Heartbe
         }
         sleep(AGAIN_AFTER).await;
     }
-}
-
-/// What the guest's kernel has said when it died, if its log shows that. The VM may have been restarted since.
-pub async fn death(client: &Client, vm: &str) -> Option<Died> {
-    let text = tail(client, vm).await.ok()?;
-    text.lines().map(str::trim_end).find(|line| is_of_a_dying_kernel(line)).map(|line| Died(line.to_owned()))
-}
-
-fn is_of_a_dying_kernel(line: &str) -> bool {
-    ["is not a head", "soft lockup", "Kernel panic"].iter().any(|words| line.contains(words))
 }
 
 fn own_lines(log: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
@@ -137,8 +119,6 @@ mod tests {
         assert_eq!(count_boots(log), 1);
         let last = Heartbeat { uptime: Duration::from_millis(3620), count: 2 };
         assert_eq!(last_heartbeat(log), Some(last));
-        assert!(is_of_a_dying_kernel("[    6.402901] virtio_net virtio0: output.0:id 0 is not a head!"));
-        assert!(!is_of_a_dying_kernel("PVC 1.50 ready"));
         assert_eq!(last_heartbeat("PVC x heartbeat 1\nPVC 1 heartbeat one"), None);
     }
 }

@@ -29,9 +29,6 @@ use moving::{Moved, pings_in_words};
 use say::{Teller, seconds};
 use vm::Boot;
 
-/// Maximum number of migrations until the guest survives one.
-const MOVES_MAX: u32 = 4;
-
 /// The results for the summary.
 struct Outcome {
     up: Duration,
@@ -91,32 +88,9 @@ async fn play(
 
     tell.chapter("The VM moves to another host while it runs");
     let hosts: Vec<String> = state.hosts.iter().map(|host| host.name.to_string()).collect();
-    let moved = move_it(&client, &state, tell, address, &hosts).await?;
+    let moved = moving::migrate(&client, tell, address, &hosts).await?;
     let replaced = kill_leader(&client, &state, tell, address).await?;
     Ok(Outcome { up: took, boot, moved, replaced })
-}
-
-/// Migrates the VM. Without KVM, QEMU 7.2 can lose data that the guest writes during the migration, and a few percent
-/// of the guests crash. In that case the VM is started and migrated again.
-async fn move_it(
-    client: &Client,
-    state: &ClusterState,
-    tell: &Teller,
-    address: std::net::Ipv4Addr,
-    hosts: &[String],
-) -> anyhow::Result<Moved> {
-    for _ in 1..MOVES_MAX {
-        match moving::migrate(client, tell, address, hosts).await {
-            Err(error) if !state.kvm && error.is::<console::Died>() => {
-                tell.line(&format!("{error}: without KVM, QEMU may lose what a guest writes while it moves"));
-                tell.line("the VM is started again, and moves once more");
-                vm::stop(client, tell).await?;
-                vm::start(client, tell, address).await?;
-            }
-            moved => return moved,
-        }
-    }
-    moving::migrate(client, tell, address, hosts).await
 }
 
 async fn kill_leader(

@@ -77,11 +77,6 @@ pub async fn migrate(
     let moved =
         Moved { from, to, took, message: task.message, pings, before, after, apart: looked.elapsed() };
     tell_of(&moved, tell);
-    if !moved.is_unbroken()
-        && let Some(died) = console::death(client, vm::NAME).await
-    {
-        return Err(died.into());
-    }
     Ok(moved)
 }
 

@@ -97,8 +97,13 @@ async fn boot_guest(bench: &Bench, kernel: &Path, initramfs: &Path, hv1: &str) -
     let octets: Vec<u8> = hv1.split('.').map(|octet| octet.parse().unwrap()).collect();
     let address = format!("10.{}.0.101", octets[1] + 1);
     let at = "/var/lib/pvc/volumes/shared";
+    // The arguments pad its RAM as pvcd does, without which QEMU 7.2 loses writes in a migration.
     let xml = format!(
-        "<domain type='qemu'><name>g1</name><memory unit='MiB'>128</memory><vcpu>1</vcpu>
+        "<domain type='qemu' xmlns:qemu='http://libvirt.org/schemas/domain/qemu/1.0'>
+         <qemu:commandline><qemu:arg value='-object'/><qemu:arg value='memory-backend-ram,id=padded,size=131080k'/>
+         <qemu:arg value='-machine'/><qemu:arg value='memory-backend=padded'/>
+         <qemu:arg value='-m'/><qemu:arg value='131080k'/></qemu:commandline>
+         <name>g1</name><memory unit='MiB'>128</memory><vcpu>1</vcpu>
          <os><type arch='x86_64' machine='pc'>hvm</type><kernel>{at}/vmlinuz</kernel><initrd>{at}/initramfs</initrd>
          <cmdline>console=ttyS0 quiet pvc.name=g1 pvc.ip={address}/24</cmdline></os><features><acpi/></features>
          <cpu mode='custom' match='exact'><model fallback='allow'>qemu64</model></cpu>

@@ -11,6 +11,7 @@ mod copies;
 mod disasters;
 mod disk_moves;
 mod firmware;
+mod guest_memory;
 mod host_image;
 mod host_networks;
 mod identity;

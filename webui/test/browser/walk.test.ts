@@ -130,7 +130,6 @@ test('the web interface on a local cluster', async (context) => {
       });
       await tab.sees(/connected$/, '.console footer');
       await hasKeys(tab);
-      // The guest is not asked: without KVM, QEMU 7.2 crashes a few percent of the guests that it moves.
       const { tasks = [] } = await read('ListTasks', {});
       assert.ok(tasks.some(({ state, stages }) => state === 'TASK_STATE_SUCCEEDED' && stages?.includes('transfer')));
       await tab.visit('/');

@@ -52,7 +52,7 @@ use self::threads::{CallError, Terms, Threads};
 use super::{
     Console, DiskCopy, DiskMirror, Ending, Guest, GuestNic, GuestSpec, GuestState, HostFacts, Hypervisor,
     HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress, MigrationReport,
-    MirrorProgress, NicPort, ResolvedDisk, Stamp, Views, xml,
+    MirrorProgress, NicPort, ResolvedDisk, Stamp, Views, VirtType, xml,
 };
 use crate::storage::{DiskSource, Work};
 
@@ -269,7 +269,12 @@ impl Hypervisor for Libvirt {
     }
 
     async fn start(&self, spec: &GuestSpec) -> Result<(), HypervisorError> {
-        let (uid, xml, starting) = (spec.uid, self.render(spec)?, self.starting.clone());
+        let (uid, mut xml, starting) = (spec.uid, self.render(spec)?, self.starting.clone());
+        if spec.virt_type == VirtType::Qemu {
+            let version = self.ask("report QEMU's version", |c| Ok(c.get_hyp_version()?)).await?;
+            xml = xml::with_padded_ram(&xml, version)
+                .map_err(|source| HypervisorError::Render { uid, source })?;
+        }
         let terms = self.terms(self.config.long_deadline, true);
         let work = move |c: &Arc<Connection>| {
             starting.lock().insert(uid);
@@ -595,7 +600,8 @@ impl Hypervisor for Libvirt {
     }
 
     async fn xml(&self, uid: Uid) -> Result<String, HypervisorError> {
-        self.ask("describe the guest", move |c| Ok(find(c, uid)?.get_xml_desc(0)?)).await
+        let document = self.ask("describe the guest", move |c| Ok(find(c, uid)?.get_xml_desc(0)?)).await?;
+        Ok(xml::without_padded_ram(&document))
     }
 
     fn render(&self, spec: &GuestSpec) -> Result<String, HypervisorError> {

@@ -4,6 +4,7 @@
 //! `raw`). This module does not model the whole schema of libvirt.
 
 mod disk;
+mod emulation;
 mod firmware;
 mod live;
 mod machine;
@@ -25,6 +26,7 @@ pub use disk::{
     MirrorJob, backup, disk_as_it_is, disk_limits, disks, drive_with_cd, mirror_job, mirror_target, new_disk,
     with_ceph, with_copies,
 };
+pub use emulation::{with_padded_ram, without_padded_ram};
 pub use live::{
     boot_files, has_file_disk, machines, read_stamp, with_domain_type, with_stamp, without_cpu_check,
     without_dynamic_labels,
