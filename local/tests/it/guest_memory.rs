@@ -1,4 +1,4 @@
-//! A guest's memory arrives whole, however many passes its migration takes.
+//! A guest survives migrations that take many passes over its memory.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use tokio::time::timeout;
 use crate::bench::{Bench, nothing_is_left};
 use crate::writer::{HOSTS, Writer};
 
-/// Without the padding of its RAM, QEMU 7.2 without KVM often crashes the guest within ten.
+/// Without the padding of its RAM, QEMU 7.2 without KVM usually crashes the guest within ten migrations.
 const MIGRATIONS: usize = 40;
-const WRITES_WITHIN: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 #[ignore = "it takes five minutes: make migrations"]
@@ -25,7 +25,7 @@ async fn migrations_lose_no_write_to_memory() {
         let from = writer.node().await;
         let to = HOSTS.iter().find(|host| **host != from).unwrap();
         bench.typed(&format!("vm move w --node {to} --method live")).await;
-        let writes = timeout(WRITES_WITHIN, writer.goes_on()).await.is_ok();
+        let writes = timeout(WRITE_TIMEOUT, writer.goes_on()).await.is_ok();
         let log = bench.typed("vm log w --lines 100").await;
         assert!(writes && !log.contains("Call Trace"), "after migration {round}: {log}");
     }
