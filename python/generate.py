@@ -25,6 +25,8 @@ PACKAGE = "pvc.v1"
 OUT = HERE / "pvc" / "v1"
 # Names that the client class uses in addition to the API's methods.
 TAKEN = {"iterate", "wait", "close", "leader"}
+# All other names in a generated method. It has no local variables, which could hide an argument.
+RESERVED = {"self", "timeout", "_first", "METHODS"}
 # Lists that replace the existing ones and therefore must be given. Otherwise a forgotten list would delete everything.
 MUST_BE_GIVEN = {("ReplaceAclRequest", "rules")}
 FIELD = descriptor_pb2.FieldDescriptorProto
@@ -198,17 +200,21 @@ class Api:
         # The object's name may be given as a positional argument: client.get_vm("web1").
         first = self.messages[method.input_type].field[:1]
         named = 1 if first and first[0].type == FIELD.TYPE_STRING else 0
-        for field in filter(keyword.iskeyword, fields):
+        for field in RESERVED.union(keyword.kwlist).intersection(fields):
             sys.exit(f"{method}: the field {field} can't be an argument in Python: give it another name")
         asks = last(method.input_type)
         words = [field if (asks, field) in MUST_BE_GIVEN else f"{field}=None" for field in fields]
         arguments = ", ".join(["self", *words[:named], "*", *words[named:], "timeout=None"])
+        prelude = ""
+        # A list needs no subject, so its first argument is always the repository.
+        if fields[:2] == ["repository", "subject"] and "page_token" not in fields:
+            arguments = ", ".join(["self", "_first=None", "/", "*", *words, "timeout=None"])
+            prelude = "        repository, subject = self._repository_and_subject(_first, repository, subject)\n"
         given = ", ".join(f"{field}={field}" for field in fields)
         returns = "" if method.server_streaming else f" -> v1.{answer}"
         return (
-            f"    def {name}({arguments}){returns}:\n{said}"
-            f'        method = METHODS["{name}"]\n'
-            f"        return self.{kind}(method, method.request({given}), timeout)\n"
+            f"    def {name}({arguments}){returns}:\n{said}{prelude}"
+            f'        return self.{kind}(METHODS["{name}"], METHODS["{name}"].request({given}), timeout)\n'
         )
 
     def is_watch(self, method: MethodDescriptorProto) -> bool:

@@ -29,3 +29,16 @@ class Caller:
 
     def _watch(self, method: Method, request: Any, timeout: Optional[float]) -> Any:
         raise NotImplementedError
+
+    @staticmethod
+    def _repository_and_subject(
+        first: Optional[str], repository: Optional[str], subject: Optional[str]
+    ) -> tuple[Optional[str], Optional[str]]:
+        """The positional argument of a backup method is its subject, or its repository if the subject is named."""
+        if first is None:
+            return repository, subject
+        if subject is None:
+            return repository, first if "/" in first or first == "cluster" else f"vm/{first}"
+        if repository is None:
+            return first, subject
+        raise TypeError(f"{first!r} is given in addition to repository and subject")

@@ -1,0 +1,62 @@
+"""Every generated method puts each of its arguments into its request."""
+
+import inspect
+
+import pytest
+
+from pvc.v1.api import METHODS, Api
+
+
+class Echo(Api):
+    """Returns what a client would send."""
+
+    def _unary(self, method, request, timeout):
+        return method, request, timeout
+
+    _stream = _both_ways = _watch = _unary
+
+
+def example(field):
+    """A value that is not the default, and differs from those of the other fields where its type allows that."""
+    if field.message_type and field.message_type.GetOptions().map_entry:
+        key, value = field.message_type.fields
+        return {example(key): example(value)}
+    if field.enum_type:
+        value = field.enum_type.values[-1].number
+    else:
+        by_type = {field.TYPE_MESSAGE: {}, field.TYPE_STRING: field.name, field.TYPE_BYTES: field.name.encode(), field.TYPE_BOOL: True}
+        value = by_type.get(field.type, field.number)
+    return [value] if field.label == field.LABEL_REPEATED else value
+
+
+def test_every_method_sends_its_arguments():
+    for name, method in METHODS.items():
+        call = getattr(Echo(), name)
+        if "requests" in inspect.signature(call).parameters:
+            requests = [method.request()]
+            assert call(requests, timeout=7) == (method, requests, 7)
+            continue
+        fields = method.request.DESCRIPTOR.fields
+        common = {field.name: example(field) for field in fields if not field.containing_oneof}
+        for choice in [{}, *({field.name: example(field)} for field in fields if field.containing_oneof)]:
+            assert call(**common, **choice, timeout=7) == (method, method.request(**common, **choice), 7)
+
+
+@pytest.mark.parametrize("name", ["create_backup", "restore_backup", "test_backup", "browse_backup", "download_backup_file"])
+def test_the_subject_of_a_backup_may_come_first(name):
+    def sent(*first, **named):
+        _, request, _ = getattr(Echo(), name)(*first, **named)
+        return request.repository, request.subject
+
+    assert sent("web1") == ("", "vm/web1")
+    assert sent("cluster") == ("", "cluster")
+    assert sent("volume/data", repository="vault") == ("vault", "volume/data")
+    assert sent("vault", subject="vm/web1") == ("vault", "vm/web1")
+    assert sent(repository="vault") == ("vault", "")
+    with pytest.raises(TypeError):
+        sent("web2", repository="vault", subject="vm/web1")
+
+
+def test_backups_are_listed_by_their_repository():
+    _, request, _ = Echo().list_backups("vault")
+    assert (request.repository, request.subject) == ("vault", "")
