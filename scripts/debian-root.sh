@@ -15,7 +15,7 @@ packages=(
   libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils ipmitool openipmi
   frr nftables dnsmasq-base pdns-server pdns-backend-remote bubblewrap bzip2 curl xz-utils zstd
   bind9-dnsutils udhcpc isc-dhcp-client
-  python3-grpcio python3-protobuf
+  python3-grpcio python3-protobuf python3-pytest python3-pytest-timeout
 )
 
 suffix=
@@ -55,8 +55,11 @@ if [ "$(cat "$dir/etc/pvc-test-root" 2>/dev/null)" != "$made" ]; then
   mmdebstrap --quiet --variant=minbase --include="$list" \
     --aptopt='Acquire::Languages "none"' \
     --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
-    --dpkgopt='path-exclude=/usr/share/doc/*' \
+    --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt=force-unsafe-io \
     "$release" "$dir" >&2
+  # One flush replaces dpkg's for each file. Hosts in tests keep dpkg's default.
+  sed -i /force-unsafe-io/d "$dir/etc/dpkg/dpkg.cfg.d/99mmdebstrap"
+  sync --file-system "$dir"
   echo "$made" >"$dir/etc/pvc-test-root"
 fi
 echo "$dir"

@@ -1,6 +1,7 @@
 #!/bin/bash
-# Runs ruff and mypy on Python files, and shellcheck on shell scripts. Tests get no mypy. The files in lint-exempt.txt get none of
-# them, so a new file is checked without being named anywhere. `make lint` installs the programs.
+# Runs ruff and mypy on Python files, and shellcheck on shell scripts. Tests get no mypy, but their rig does.
+# The files in lint-exempt.txt get none of them, so a new file is checked without being named anywhere.
+# `make lint` installs the programs.
 #
 #   scripts/lint.sh RUFF PYTHON       # PYTHON is the interpreter that has mypy
 set -euo pipefail
@@ -29,7 +30,7 @@ while IFS= read -r -d '' file; do
   read -r -n 100 first <"$file" || true
   if [[ $file == *.py || $first == '#!'*python* ]]; then
     pythons+=("$file")
-    [[ /$file =~ /tests?/|/test_[^/]*$ ]] || typed+=("$PWD/$file")
+    [[ $file != tests/rig/* && /$file =~ /tests?/|/test_[^/]*$ ]] || typed+=("$PWD/$file")
   elif [[ $file == *.sh || $first =~ $shell_line ]]; then
     shells+=("$file")
   fi

@@ -1,71 +1,30 @@
-"""A local cluster for tests of volumes: sparse disks, what its pools hold, and what its hosts are doing."""
+"""A local cluster with the product's defaults: what its pools hold, what its hosts are doing, and how they fail."""
 
 import contextlib
-import errno
 import json
 import os
-import random
 import re
+import shutil
 import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
+from unittest import mock
 
-MIB = 1 << 20
-TIMEOUT = 900
+from .disks import compare
+from .process import RigError, pvc, run, wait_for
+
 THIN_POOL = "vg0/data"
-T = TypeVar("T")
-
-
-def run(line: str) -> str:
-    done = subprocess.run(line.split(), capture_output=True, text=True, timeout=TIMEOUT)
-    if done.returncode:
-        raise RuntimeError(f"{line}: {done.stderr[-1000:]}")
-    return done.stdout
-
-
-def until(what: str, probe: Callable[[], T | None], every: float = 1) -> T:
-    deadline, last = time.monotonic() + TIMEOUT / 3, None
-    while time.monotonic() < deadline:
-        try:
-            if found := probe():
-                return found
-        except (RuntimeError, OSError, subprocess.CalledProcessError) as error:
-            last = error
-        time.sleep(every)
-    raise TimeoutError(f"{what}: {last}")
-
-
-def make_disk(path: str, size: int, extents: int, extent_bytes: int) -> None:
-    """Random extents at equal distances, behind a boot sector."""
-    numbers = random.Random(path)
-    with open(path, "wb") as file:
-        file.truncate(size)
-        for number in range(extents):
-            os.pwrite(file.fileno(), numbers.randbytes(extent_bytes), size // extents // 4096 * 4096 * number)
-        os.pwrite(file.fileno(), b"\x55\xaa", 510)
-
-
-def compare(first: str, second: str) -> None:
-    """Reads only where one of the files has data."""
-    assert os.path.getsize(first) == os.path.getsize(second), f"{first} and {second} differ in size"
-    with open(first, "rb") as one, open(second, "rb") as other:
-        for file in (one, other):
-            try:
-                at = file.seek(0, os.SEEK_DATA)
-                while os.pread(one.fileno(), MIB, at) == os.pread(other.fileno(), MIB, at):
-                    at = file.seek(at + MIB, os.SEEK_DATA)
-                raise AssertionError(f"{first} and {second} differ in the MiB from {at}")
-            except OSError as error:
-                if error.errno != errno.ENXIO:
-                    raise
-
-
-def pvc(line: str) -> Any:
-    return json.loads(run(f"pvc -y -o json {line}"))
+# Tests in an LVM thin pool need the disks of the emulated machine that tests/hosts/devices.sh starts.
+HAS_THIN_POOL = "/usr/local/bin/run" in Path("/proc/cmdline").read_text()
+# The activity of a host that writes a volume: in a directory, in Ceph and in LVM.
+DEVICE = r"^/dev/(dm-|mapper/)"
+WRITES = (r"volume.*data\.part$", r"qemu-nbd.*none rbd:", DEVICE)
+# What becomes of a host after its crash.
+FATES = ["returns", "stays_dead"]
 
 
 def volume(line: str) -> Any:
@@ -78,7 +37,7 @@ def volumes() -> list[Any]:
 
 @contextlib.contextmanager
 def running(line: str) -> Iterator["subprocess.Popen[bytes]"]:
-    with subprocess.Popen(f"pvc -y -q storage volume {line}".split()) as command:
+    with subprocess.Popen(f"pvc -y -q {line}".split()) as command:
         try:
             yield command
         finally:
@@ -98,6 +57,20 @@ def activity(pid: int) -> str:
     return "\n".join(lines)
 
 
+def wait_for_activity(daemons: dict[str, int], pattern: str, every: float) -> str:
+    """Returns the first host on which an open file or a command line matches."""
+
+    def busy() -> list[str]:
+        return [host for host, pid in daemons.items() if re.search(pattern, activity(pid), re.MULTILINE)]
+
+    return wait_for("the work", busy, every=every)[0]
+
+
+def wait_for_writer(daemons: dict[str, int]) -> str:
+    """Returns the host that writes a new volume, in any kind of pool."""
+    return wait_for_activity(daemons, "|".join(WRITES), every=0.005)
+
+
 def counter(pid: int, file: str, name: str) -> int:
     return int(Path(f"/proc/{pid}/{file}").read_text().split(f"{name}:")[1].split()[0])
 
@@ -105,16 +78,29 @@ def counter(pid: int, file: str, name: str) -> int:
 class Cluster:
     def __init__(self, name: str, state: Path) -> None:
         self.command, self.folder = f"pvc-local --name {name} --state {state}", state / name
+        self.has_bmcs = False
+        self.dead: set[str] = set()
 
     def local(self, line: str) -> str:
         return run(f"{self.command} {line}")
 
+    def status(self) -> Any:
+        return json.loads(self.local("status -o json"))
+
     def daemons(self) -> dict[str, int]:
-        return {host["host"]: host["pvcd"] for host in json.loads(self.local("status -o json"))["hosts"]}
+        """The pid of pvcd on each host that is alive."""
+        return {host["host"]: host["pvcd"] for host in self.status()["hosts"] if host["host"] not in self.dead}
+
+    def set_bmcs(self) -> None:
+        """With them, the cluster fences a dead host without an operator, and then powers it on."""
+        for host in self.status()["hosts"]:
+            password = self.folder / "bmcs" / host["host"] / "password"
+            pvc(f"node bmc set {host['host']} --address {host['bmc_address']} --user ADMIN --password-file {password}")
+        self.has_bmcs = True
 
     def outside_address(self) -> str:
         """This machine's address in the cluster's network."""
-        host = json.loads(self.local("status -o json"))["hosts"][0]["address"]
+        host = self.status()["hosts"][0]["address"]
         return str(json.loads(run(f"ip -j route get {host}"))[0]["prefsrc"])
 
     def ceph(self, line: str) -> str:
@@ -166,58 +152,66 @@ class Cluster:
 
         def lacks(pattern: str) -> bool:
             if left := [name for name in self.stored(pool) if re.search(pattern, name)]:
-                raise RuntimeError(f"{len(left)} are left, such as {left[:4]}")
+                raise RigError(f"{len(left)} are left, such as {left[:4]}")
             return True
 
-        until("idle volumes", lambda: not any(one["status"]["worker"] for one in volumes()))
-        until("no unfinished data", lambda: lacks(r"\.(part|checkpoint)$"))
+        wait_for("idle volumes", lambda: not any(one["status"]["worker"] for one in volumes()))
+        wait_for("no unfinished data", lambda: lacks(r"\.(part|checkpoint)$"), every=1)
         for one in volumes():
             volume(f"remove {one['meta']['name']}")
         # Ceph trims deleted snapshots in the background.
-        until("no data", lambda: lacks(""))
+        wait_for("no data", lambda: lacks(""), every=1)
 
-    def crash(self, host: str, pid: int) -> None:
-        """The host stays off long enough to lose its work to another one."""
+    def crash(self, host: str, pid: int, fate: str = "returns") -> None:
+        """Cuts the power. The daemon `pid` is stopped first, so that it dies at this very point of its work."""
         os.kill(pid, signal.SIGSTOP)
+        if fate == "stays_dead":
+            # The BMC would power it on after the fence.
+            self.local(f"kill {host} --what bmc")
         self.local(f"kill {host} --what host")
-        time.sleep(6)
-        self.local(f"start {host}")
-        until("its return", lambda: self.local("status -o json").count('"reachable"') == len(self.daemons()))
+        self.dead.add(host)
+        if fate == "stays_dead":
+            wait_for(f"{host} is unreachable", lambda: not is_reachable(host))
+            # Ceph's blocklist is a proof that needs no operator.
+            if not (self.ceph_files / "ceph.conf").exists():
+                pvc(f"node fence {host} --confirm-off")
+        if self.has_bmcs:
+            wait_for(f"{host} is fenced", lambda: pvc(f"node info {host}")["status"].get("fence", {}).get("proof"))
+        else:
+            # Long enough to lose its work.
+            time.sleep(6)
+        if fate == "returns":
+            self.revive()
+
+    def revive(self) -> None:
+        """Powers the crashed hosts on."""
+        for host in self.dead:
+            self.local(f"start {host}")
+        wait_for("the hosts return", lambda: all(map(is_reachable, self.dead)))
+        self.dead.clear()
+
+    def keep_logs(self, folder: Path) -> None:
+        folder.mkdir(parents=True, exist_ok=True)
+        for log in self.folder.glob("hosts/*/var-log*/**/*.log"):
+            shutil.copyfile(log, folder / f"{log.relative_to(self.folder).parts[1]}-{log.name}")
+        for log in Path(f"/run/pvc-{self.folder.name}-router").glob("*.log"):
+            shutil.copyfile(log, folder / f"router-{log.name}")
+
+
+def is_reachable(node: str) -> bool:
+    return bool(pvc(f"node info {node}")["status"]["reachability"] == "REACHABILITY_REACHABLE")
 
 
 @contextlib.contextmanager
-def cluster(programs: Path, options: str) -> Iterator[Cluster]:
-    """Meanwhile the working directory is a temporary one."""
-    os.environ["PATH"] = f"{programs.resolve()}:{os.environ['PATH']}"
-    with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
-        name = f"v{os.getpid()}"
-        os.environ.update(XDG_CONFIG_HOME=folder, PVC_CONNECTION=name)
-        made = Cluster(name, Path(folder, "state"))
-        try:
-            until("a cluster", lambda: [made.local(f"up {options}")])
-            pvc("cluster disarm")
-            yield made
-        except Exception:
-            for log in made.folder.glob("hosts/*/var-log-pvc/pvcd.log"):
-                print(log, *log.read_text().splitlines()[-10:], sep="\n")
-            raise
-        finally:
-            made.local("down")
-
-
-def refused(line: str, words: str) -> None:
-    try:
-        run(f"pvc -y {line}")
-    except RuntimeError as error:
-        assert words in str(error), error
-    else:
-        raise AssertionError(f"not refused: {line}")
-
-
-def run_steps(steps: list[Callable[..., None]], names: list[str], *arguments: Any) -> None:
-    """Without names, all."""
-    assert set(names) <= {step.__name__ for step in steps}, f"unknown steps: {names}"
-    begun = time.monotonic()
-    for step in (step for step in steps if step.__name__ in names or not names):
-        step(*arguments)
-        print(f"{time.monotonic() - begun:6.0f} s  {step.__name__.replace('_', ' ')}", flush=True)
+def local_cluster(programs: Path, options: str, logs: Path, start: str = "up") -> Iterator[Cluster]:
+    """Meanwhile `pvc` talks to this cluster, and the working directory is a temporary one. `start` is a command of pvc-local."""
+    name, path = f"v{os.getpid()}", f"{programs.resolve()}:{os.environ['PATH']}"
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory())
+        stack.enter_context(contextlib.chdir(folder))
+        stack.enter_context(mock.patch.dict(os.environ, PATH=path, XDG_CONFIG_HOME=folder, PVC_CONNECTION=name))
+        cluster = Cluster(name, Path(folder, "state"))
+        stack.callback(cluster.local, "down")
+        stack.callback(cluster.keep_logs, logs)
+        cluster.local(f"{start} {options}")
+        yield cluster

@@ -6,23 +6,30 @@ Prints one line of JSON when they are ready. Each line of input adds a pvcd that
 removes the hosts.
 """
 
-import importlib
 import json
 import pathlib
+import signal
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts"))
-upgrades = importlib.import_module("upgrade-hosts")
+TESTS = pathlib.Path(__file__).resolve().parents[3] / "tests"
+sys.path[:0] = [str(TESTS), str(TESTS / "hosts")]
+
+import test_upgrade as upgrades
+from rig.paths import TEST_PACKAGES
+from rig.process import pvc
+
+# The hosts are removed when pytest ends the test.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
 LISTEN = "127.0.0.1:7380"
 
-with upgrades.Lab("target/test-packages") as lab:
+with upgrades.Lab(TEST_PACKAGES) as lab:
     hosts = [lab.host(name, "bookworm") for name in ("hv1", "hv2", "hv3")]
     lab.power_on(*hosts)
     upgrades.a_cluster_is_made(hosts)
     first = hosts[0]
     first.run("pvc-bootstrap", "service-certificate", "api", "--out", f"{upgrades.SHARED}/api")
-    token = upgrades.asked(first, "token", "create", "web", "--role", "admin")["secret"]
+    token = pvc("token create web --role admin", on=first)["secret"]
     coordinators = ",".join(f"{host.address}:{upgrades.PORT}" for host in hosts)
     options = ["--insecure-http", "--listen", LISTEN, "--coordinators", coordinators, "--credentials", lab.shared / "api"]
     inside = ["nsenter", "--net", "--target", str(first.leader())]

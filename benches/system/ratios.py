@@ -1,0 +1,21 @@
+"""PVC's CPU time as a multiple of its peer's, as docs/figures.md has it. A benchmark fails only if it has become clearly worse."""
+
+STORED = {
+    # Beside qemu-img convert; the median of the default disks.
+    "import": 4.4,
+    "export": 5.8,
+    # Beside restic.
+    "first backup": 0.22,
+    "1 % changed": 0.021,
+    "restore": 0.55,
+}
+# In a virtual machine, the ratios of one build vary by about this factor.
+TOLERANCE = 2
+
+
+def has_regressed(name: str, ratio: float, goal: float) -> bool:
+    """Also prints the verdict."""
+    regressed = ratio > STORED[name] * TOLERANCE
+    verdict = "REGRESSION" if regressed else "no regression"
+    print(f"{name}: {ratio:.3g}×; goal {goal}×: {'met' if ratio <= goal else 'missed'}; stored {STORED[name]}×: {verdict}")
+    return regressed

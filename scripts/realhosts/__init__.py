@@ -1,1 +1,0 @@
-"""Whole Debian hosts with systemd, for tests: see host.py."""
