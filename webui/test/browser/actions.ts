@@ -14,13 +14,10 @@ import { vmSettingActions } from '../../src/actions/vm-settings';
 import { createVolume, volumeActions } from '../../src/actions/volumes';
 import { call } from '../../src/api/call';
 import { MIB } from '../../src/text/format';
-import { eventually } from '../support/cluster';
 import { act, MARKUP, PASSWORD } from '../support/objects';
 
-export const read: typeof call = (method, request) => eventually(() => call(method, request));
-
 export async function changeVms() {
-  const vm = (name = 'db1') => read('GetVm', { name });
+  const vm = (name = 'db1') => call('GetVm', { name });
   await act(createVm(), { Name: 'db1', 'Disk size': '8M', Memory: '128M', 'Start the VM': '' });
   await act(vmSettingActions(await vm()).edit, {
     Memory: '0.25 GiB',
@@ -30,10 +27,10 @@ export async function changeVms() {
   });
   await act(vmSettingActions(await vm()).notes, { 'Set notes': `owner=${MARKUP}` });
   await act(createVolume.blank, { Name: 'data', Size: '4M' });
-  const data = volumeActions(await read('GetVolume', { name: 'data' }));
+  const data = volumeActions(await call('GetVolume', { name: 'data' }));
   await act(data.resize, { 'New size': '6M' });
   await act(data.clone, { Name: 'spare' });
-  assert.equal((await read('GetVolume', { name: 'spare' })).status?.sizeBytes, String(6 * MIB));
+  assert.equal((await call('GetVolume', { name: 'spare' })).status?.sizeBytes, String(6 * MIB));
   await act(deviceActions('db1').addDisk, { Volume: 'data', Bus: 'scsi' });
   await act(deviceActions('db1').addNic, { Network: '1001', 'Inbound limit in kbit/s': '1000' });
   await act(nicActions('db1', (await vm()).spec?.nics?.[0] ?? {}).edit, {
@@ -56,7 +53,7 @@ export async function changeVms() {
 }
 
 export async function changeNetworks() {
-  const lan = () => read('GetNetwork', { name: '1001' });
+  const lan = () => call('GetNetwork', { name: '1001' });
   await act(networkActions(await lan()).edit, { 'DHCP range': '10.1.0.100 - 10.1.0.150' });
   await act(firewallRuleActions(await lan(), (await lan()).acl?.[0] ?? {}).edit, { Ports: '443' });
   const { spec, acl } = await lan();
@@ -70,16 +67,16 @@ export async function changeNetworks() {
   });
   await act(removeFromNetwork('1001').forward('print'));
   await act(createNetwork.bridged, { VLAN: '20', Name: 'office' });
-  await act(networkActions(await read('GetNetwork', { name: '20' })).remove);
+  await act(networkActions(await call('GetNetwork', { name: '20' })).remove);
   await act(editFabric(), { "Without forwarders, use the hosts' resolvers": '' });
-  assert.ok((await read('GetFabric', {})).fabric?.noHostResolvers);
+  assert.ok((await call('GetFabric', {})).fabric?.noHostResolvers);
 }
 
 export async function changeCluster() {
-  await act(nodeActions(await read('GetNode', { name: 'hv1' })).edit, { 'After a fence': 'manual' });
-  assert.equal((await read('GetNode', { name: 'hv1' })).spec?.onReturn, 'ON_RETURN_MANUAL');
-  await act(affinityActions(await read('GetRule', { name: 'spread' })).edit, { 'Or all VMs with this tag': 'front' });
-  await act(profileActions(await read('GetProfile', { name: 'tiny' })).edit, { 'Variables with defaults': 'site=lab' });
+  await act(nodeActions(await call('GetNode', { name: 'hv1' })).edit, { 'After a fence': 'manual' });
+  assert.equal((await call('GetNode', { name: 'hv1' })).spec?.onReturn, 'ON_RETURN_MANUAL');
+  await act(affinityActions(await call('GetRule', { name: 'spread' })).edit, { 'Or all VMs with this tag': 'front' });
+  await act(profileActions(await call('GetProfile', { name: 'tiny' })).edit, { 'Variables with defaults': 'site=lab' });
   await act(clusterActions.disarm, { Reason: 'new switch' });
   await act(clusterActions.arm);
   await act(accessActions.apiToken, { Name: 'ci', 'Valid for': '2d' });

@@ -10,7 +10,6 @@ import { MIB, nameOf } from '../../src/text/format';
 import type { Tab } from '../support/browser';
 import { type Cluster, eventually } from '../support/cluster';
 import { act, MARKUP, PASSWORD } from '../support/objects';
-import { read } from './actions';
 
 const DISK = randomBytes(4 * MIB).fill('55aa', 510, 512, 'hex');
 
@@ -18,7 +17,7 @@ export function formSteps(cluster: Cluster, tab: Tab) {
   const { page } = tab;
   const field = (label: string) => page.locator('dialog').getByLabel(label, { exact: true });
   const send = () => page.locator('dialog [type=submit][aria-disabled=false]').press('Enter');
-  const spec = async () => (await read('GetVm', { name: 'first' })).spec ?? {};
+  const spec = async () => (await call('GetVm', { name: 'first' })).spec ?? {};
   const File = join(cluster.folder, 'disk.raw');
   writeFileSync(File, DISK);
 
@@ -40,7 +39,7 @@ export function formSteps(cluster: Cluster, tab: Tab) {
   }
 
   async function endSession() {
-    const { tokens = [] } = await read('ListTokens', {});
+    const { tokens = [] } = await call('ListTokens', {});
     for (const token of tokens.filter(({ user }) => user === 'ada')) await act(revokeToken(nameOf(token)));
     await tab.sees('The session of user/ada has ended');
   }
@@ -89,7 +88,7 @@ export function formSteps(cluster: Cluster, tab: Tab) {
       await tab.checkAccessibility();
       await tab.picture('refusal');
       await tab.submit({ 'IPv4 gateway': '10.7.0.1' });
-      const { managed } = (await read('GetNetwork', { name: '1001' })).spec ?? {};
+      const { managed } = (await call('GetNetwork', { name: '1001' })).spec ?? {};
       assert.deepEqual([managed?.nat, managed?.ipv4?.dhcp?.first], [true, '10.7.0.64']);
     },
     async 'an upload goes on in the background, and through the end of a session'() {

@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict';
 import { call } from '../../src/api/call';
-import { HOLD } from '../../src/console/key-queue';
 import { DESKTOP, PHONE, type Tab } from '../support/browser';
 import { type Cluster, eventually } from '../support/cluster';
 import { startGuest } from '../support/guests';
@@ -14,19 +13,18 @@ export const hasKeys = (tab: Tab) => tab.page.locator('.guest .keys:focus').wait
 export function screenSteps(cluster: Cluster, tab: Tab) {
   const { page } = tab;
   const connected = () => tab.sees(/connected$/, '.console footer');
-  const arrives = (line: string, patience?: number) =>
+  const arrives = (line: string) =>
     eventually(async () => {
       const log = await cluster.pvc('vm', 'log', 'desk', '--lines', '1000');
       assert.ok(log.includes(`got:${line}:`), `${line} is not in:\n${log.match(/got:.*/g)?.join('\n')}`);
-    }, patience);
-
-  /** A very slow connection may come too late for the input, so it is tried again from the log. */
-  const withoutWaiting = (line: string, work: () => Promise<void>) =>
-    eventually(async () => {
-      await tab.press('Log');
-      await work();
-      await arrives(line, 2 * HOLD);
     });
+
+  /** Begins at the log, so that `work` types while its connection is still being made. */
+  async function withoutWaiting(line: string, work: () => Promise<void>) {
+    await tab.press('Log');
+    await work();
+    await arrives(line);
+  }
 
   return {
     async 'a guest gets an address from the proposed network, and a port is forwarded to it'() {

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import { call } from '../../src/api/call';
 import { nodeOf } from '../../src/model/states';
 import { MIB } from '../../src/text/format';
 import { allPages, DESKTOP, PHONE, runSteps, Tab } from '../support/browser';
@@ -10,50 +11,44 @@ import { launch } from '../support/chromium';
 import { eventually, startCluster, VAULT } from '../support/cluster';
 import { assertUnderstood } from '../support/commands';
 import { createObjects, MARKUP, PASSWORD } from '../support/objects';
-import { changeCluster, changeNetworks, changeVms, read } from './actions';
+import { changeCluster, changeNetworks, changeVms } from './actions';
 import { hasKeys } from './screen';
 
 test('the web interface on a local cluster', async (context) => {
   const cluster = await startCluster(context);
   const tab = await Tab.open(context, await launch(cluster));
   const { page } = tab;
-  const hostOfVm = async () => nodeOf(await read('GetVm', { name: 'web1' }));
+  const hostOfVm = async () => nodeOf(await call('GetVm', { name: 'web1' }));
   const disk = Buffer.alloc(2 * MIB)
     .fill('55aa', 510, 512, 'hex')
     .fill('data', MIB, MIB + 4096);
   let dead = '';
 
-  const signOut = () =>
-    tab.retry(async () => {
-      await tab.load(cluster.origin);
-      await tab.settled();
-      if (!(await page.locator('.bar').count())) return;
-      await page.keyboard.press('?');
-      await tab.press('Sign out');
-      await tab.sees('Sign in', 'h1');
-    });
+  async function signOut() {
+    await tab.load(cluster.origin);
+    await page.locator('.bar').waitFor();
+    await tab.settled();
+    await page.keyboard.press('?');
+    await tab.press('Sign out');
+    await tab.sees('Sign in', 'h1');
+  }
 
   const signIn = (Name: string) => signInWith({ Name, Password: PASSWORD }, `user/${Name}`);
-  const signInWith = (fields: Record<string, string>, identity: string) =>
-    tab.retry(async () => {
-      if (await page.locator('.sign-in').count()) {
-        await tab.fill(fields);
-        await tab.press('Sign in');
-      }
-      await tab.sees(identity, '.bar');
-    });
+  async function signInWith(fields: Record<string, string>, identity: string) {
+    await tab.fill(fields);
+    await tab.press('Sign in');
+    await tab.sees(identity, '.bar');
+  }
 
-  /** Input is lost while the guest boots or the console reconnects, so it is typed until the answer appears. */
   async function typeIntoGuest(line: string, answer: string) {
-    await tab.retry(async () => {
-      await page.locator('.console footer button').press('c');
-      await tab.sees(/connected$/, '.console footer');
-      await page.keyboard.press('Control+u');
-      await page.keyboard.insertText(line);
-      await page.keyboard.press('Enter');
-      await page.keyboard.press('Control+]');
-      await page.locator('.xterm-rows', { hasText: answer }).waitFor({ timeout: 3000 });
-    });
+    // The guest reads its console only when its shell has started.
+    await cluster.shows('vm log web1 --lines 1000', /built-in shell/);
+    await page.locator('.console footer button').press('c');
+    await tab.sees(/connected$/, '.console footer');
+    await page.keyboard.insertText(line);
+    await page.keyboard.press('Enter');
+    await page.keyboard.press('Control+]');
+    await tab.sees(answer, '.xterm-rows');
   }
 
   const setHidden = (value: boolean) =>
@@ -85,10 +80,8 @@ test('the web interface on a local cluster', async (context) => {
     async 'a user signs in with a password'() {
       await signOut();
       await tab.fill({ Name: 'ada', Password: 'not the password' });
-      await tab.retry(async () => {
-        await tab.press('Sign in');
-        assert.match(await page.getByRole('alert').innerText(), /password/);
-      });
+      await tab.press('Sign in');
+      assert.match(await page.getByRole('alert').innerText(), /password/);
       await tab.checkAccessibility();
       await signIn('ada');
     },
@@ -102,10 +95,8 @@ test('the web interface on a local cluster', async (context) => {
       await tab.sees(/system.*ready/, 'tr');
       await tab.press('Create VM');
       await tab.fill({ Name: 'db1', Profile: 'tiny', Image: 'system' });
-      await eventually(async () => {
-        await page.locator('dialog [type=submit]').click();
-        assert.match(await page.innerText('dialog [role=alert]'), /^Name: .*exists/);
-      });
+      await page.locator('dialog [type=submit]').click();
+      assert.match(await page.innerText('dialog [role=alert]'), /^Name: .*exists/);
       await tab.checkAccessibility();
       await tab.submit({ Name: 'web1' });
       await tab.sees('running on', '.heading');
@@ -121,16 +112,12 @@ test('the web interface on a local cluster', async (context) => {
     },
     async 'it moves while it runs, and its screen keeps the keyboard'() {
       const Node = (await hostOfVm()) === 'hv2' ? 'hv3' : 'hv2';
-      await tab.retry(async () => {
-        if ((await hostOfVm()) !== Node) {
-          await tab.press('Move');
-          await tab.submit({ Node });
-        }
-        await tab.sees(`running on ${Node}`, '.heading');
-      });
+      await tab.press('Move');
+      await tab.submit({ Node });
+      await tab.sees(`running on ${Node}`, '.heading');
       await tab.sees(/connected$/, '.console footer');
       await hasKeys(tab);
-      const { tasks = [] } = await read('ListTasks', {});
+      const { tasks = [] } = await call('ListTasks', {});
       assert.ok(tasks.some(({ state, stages }) => state === 'TASK_STATE_SUCCEEDED' && stages?.includes('transfer')));
       await tab.visit('/');
     },
@@ -161,17 +148,12 @@ test('the web interface on a local cluster', async (context) => {
       await tab.press('Download');
       assert.ok(disk.equals(readFileSync(await saved(() => tab.submit()))));
       await tab.visit('/cluster');
-      await cluster.pvc(
-        'cluster',
-        'backup',
-        '--verify',
-        await tab.retry(() => saved(() => tab.button('Download backup').click())),
-      );
+      await cluster.pvc('cluster', 'backup', '--verify', await saved(() => tab.button('Download backup').click()));
     },
     async 'backups are set up, and a VM is restored as a copy'() {
       await page.keyboard.type('gb');
       await tab.act(['Add directory'], { Name: 'vault', Directory: VAULT });
-      const [Key = ''] = await tab.retry(() => tab.answer(['Show key']));
+      const [Key = ''] = await tab.answer(['Show key']);
       await tab.act(['Confirm key'], { Key });
       await tab.sees('There is no plan yet');
       await tab.act(['Add plan'], { Name: 'nightly', 'VMs with these tags': 'chosen' });
@@ -219,10 +201,8 @@ test('the web interface on a local cluster', async (context) => {
       await tab.sees(new RegExp(`${dead} is down.*Restarted on hv\\d`), 'tr');
       await tab.picture('report');
       await tab.visit('/vms/web1');
-      await tab.retry(async () => {
-        await tab.press('Move');
-        await page.locator(`option[value=${dead}]:disabled`).waitFor({ state: 'attached' });
-      });
+      await tab.press('Move');
+      await page.locator(`option[value=${dead}]:disabled`).waitFor({ state: 'attached' });
       await page.keyboard.press('Escape');
     },
     async 'every page works with a dead host, is accessible, and shows real commands'() {

@@ -123,7 +123,8 @@ test('running guests', async (context) => {
       await tab.visit('/');
       await tab.sees(/hv3.*64 MiB/, '.host');
       await cluster.local('power', 'hv3', 'off');
-      await eventually(() => cluster.typed('node fence hv3 --confirm-off'));
+      await cluster.shows('node info hv3 -o json', /REACHABILITY_UNREACHABLE/);
+      await cluster.typed('node fence hv3 --confirm-off');
       await tab.press('Make room');
       await tab.sees(/hv2 lacks 192 MiB.*small \(192 MiB\) migrates from hv2 to hv1/, 'dialog');
       await tab.checkAccessibility();

@@ -94,7 +94,7 @@ test('behind nginx', async (context) => {
       const task = await call('CreateVolume', { name: 'data', spec: { import: {} } });
       const curl = ['-fsS', '--noproxy', '*', '--cacert', ca, '--oauth2-bearer', cluster.token];
       const content = `${origin}/api/v1/volumes/data/content`;
-      await eventually(() => run('curl', [...curl, '-T', File, content]));
+      await run('curl', [...curl, '-T', File, content]);
       await finish(task);
       await run('curl', [
         ...curl,

@@ -1,8 +1,8 @@
 // Upgrades by the forms. They need systemd and Debian packages, so this runs on whole hosts.
+// pytest builds the packages: see tests/cluster/test_web.py.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import type { UpgradePlan } from '../../src/api/schema';
@@ -10,10 +10,8 @@ import { runSteps, Tab } from '../support/browser';
 import { launchBeside } from '../support/chromium';
 import { eventually, PROGRAMS, run } from '../support/cluster';
 
-const skip = !existsSync('../target/test-packages') && 'this needs: make test-packages';
-
-test('upgrades', { skip }, async (context) => {
-  const lab = spawn('python3', ['-B', 'test/support/whole-hosts.py', `${PROGRAMS}/pvc-api`, 'dist'], {
+test('upgrades', async (context) => {
+  const lab = spawn('/usr/bin/python3', ['-B', 'test/support/whole-hosts.py', `${PROGRAMS}/pvc-api`, 'dist'], {
     stdio: ['pipe', 'pipe', 'inherit'],
   });
   const removed = once(lab, 'exit');
@@ -59,10 +57,8 @@ test('upgrades', { skip }, async (context) => {
     async 'an upgrade that stops is continued, and cancelled'() {
       lab.stdin.write('\n');
       await lines.next();
-      await eventually(async () => {
-        await tab.press('Check for updates');
-        await tab.page.locator('td', { hasText: /^100$/ }).nth(2).waitFor({ timeout: 20_000 });
-      });
+      await tab.press('Check for updates');
+      await tab.page.locator('td', { hasText: /^100$/ }).nth(2).waitFor();
       await tab.act(['Start upgrade'], { 'Only these nodes': 'hv3' });
       await tab.sees('earlier version is installed again', '.fault');
       await tab.act(['Continue']);

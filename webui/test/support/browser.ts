@@ -38,7 +38,6 @@ const PICTURES = process.env.PVC_TEST_PICTURES;
 export class Tab {
   /** Uncaught errors and violations of the content security policy. */
   private problems: string[] = [];
-  private patience = PATIENCE;
 
   private constructor(readonly page: Page) {}
 
@@ -56,11 +55,9 @@ export class Tab {
   }
 
   async load(url: string) {
-    await eventually(async () => {
-      await this.page.goto('about:blank');
-      await this.page.goto(url);
-      assert.ok(await this.page.evaluate(() => Boolean(document.querySelector('main'))));
-    });
+    await this.page.goto('about:blank');
+    await this.page.goto(url);
+    await this.page.locator('main').waitFor({ state: 'attached' });
   }
 
   /** Opens a page without loading the interface again. */
@@ -116,17 +113,12 @@ export class Tab {
     }
   }
 
-  /** Submits the dialog. A refusal can be temporary on a busy machine, so it is submitted again then. */
+  /** Submits the dialog, which must close without an error. */
   async submit(byLabel: Record<string, string> = {}) {
     await this.fill(byLabel);
-    let sent = false;
-    await eventually(async () => {
-      if (sent && !(await this.page.locator('dialog').count())) return;
-      await this.page.locator('dialog [type=submit][aria-disabled=false]').press('Enter');
-      sent = true;
-      await this.page.waitForFunction(() => !document.querySelector('dialog [role=status]')?.textContent);
-      assert.deepEqual(await this.page.locator('dialog').allInnerTexts(), []);
-    }, this.patience);
+    await this.page.locator('dialog [type=submit][aria-disabled=false]').press('Enter');
+    await this.page.waitForFunction(() => !document.querySelector('dialog [role=status]')?.textContent);
+    assert.deepEqual(await this.page.locator('dialog').allInnerTexts(), []);
     await this.page.locator('.transfer').waitFor({ state: 'detached' });
     assert.deepEqual(await this.page.locator('.ended[role=alert]').allInnerTexts(), []);
   }
@@ -154,20 +146,6 @@ export class Tab {
     for (const name of buttons) await this.press(name);
     const [asked, name = ''] = /Type "(.*)" to confirm/.exec(await this.page.innerText('dialog')) ?? [];
     await this.fill(asked ? { ...byLabel, [asked]: name } : byLabel);
-  }
-
-  /** Repeats something after temporary errors. Each try begins without a dialog, and waits less long. */
-  async retry<T>(work: () => Promise<T>): Promise<T> {
-    this.waitUpTo(PATIENCE / 4);
-    return eventually(async () => {
-      if (await this.page.locator('dialog').count()) await this.dismiss();
-      return work();
-    }).finally(() => this.waitUpTo(PATIENCE));
-  }
-
-  private waitUpTo(patience: number) {
-    this.patience = patience;
-    this.page.setDefaultTimeout(patience);
   }
 
   /** A page that is changing may look wrong for a moment. Markup and errors must never happen. */

@@ -1,7 +1,7 @@
 // A real local cluster for one test. It is removed when the test or the process ends.
 import assert from 'node:assert/strict';
 import { execFile, spawnSync } from 'node:child_process';
-import { chmodSync, cpSync, existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { chmodSync, cpSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import type { TestContext } from 'node:test';
@@ -23,9 +23,9 @@ export const VAULT = '/var/lib/pvc/volumes/shared/vault';
 const direct = fetch;
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => process.exit(1));
 
-/** Repeats a check until it no longer throws. */
-export async function eventually<T>(check: () => Promise<T>, patience = PATIENCE): Promise<T> {
-  const deadline = Date.now() + patience;
+/** Repeats a check until it no longer throws. The check must only read: a repeated action would hide its failure. */
+export async function eventually<T>(check: () => Promise<T>): Promise<T> {
+  const deadline = Date.now() + PATIENCE;
   for (;;) {
     try {
       return await check();
@@ -33,6 +33,16 @@ export async function eventually<T>(check: () => Promise<T>, patience = PATIENCE
       if (Date.now() > deadline) throw error;
     }
     await pause(250);
+  }
+}
+
+/** pytest names the directory, and removes it if the test passes. */
+function keepLogs(hosts: string) {
+  const kept = process.env.PVC_TEST_LOGS;
+  if (!kept || !existsSync(hosts)) return;
+  for (const host of readdirSync(hosts)) {
+    const logs = join(hosts, host, 'var-log-pvc');
+    if (existsSync(logs)) cpSync(logs, join(kept, host), { recursive: true });
   }
 }
 
@@ -58,6 +68,7 @@ export async function startCluster(context: Pick<TestContext, 'after'>, ...upOpt
   const machine = async (): Promise<string> => JSON.parse(await local('status', '-o', 'json')).machine_address;
   const remove = () => {
     process.off('exit', remove);
+    keepLogs(join(folder, name, 'hosts'));
     const { status, stderr } = spawnSync(`${PROGRAMS}/pvc-local`, [...common, 'down'], options);
     if (status !== 0) throw new Error(`The cluster in ${folder} was not removed: ${stderr}`);
     rmSync(folder, { recursive: true, force: true });
@@ -65,28 +76,17 @@ export async function startCluster(context: Pick<TestContext, 'after'>, ...upOpt
   process.on('exit', remove);
   context.after(remove);
 
-  // These commands have time limits of their own, and complete what an earlier run has left.
-  const setUp = (...words: string[]) =>
-    local(...words).catch((error: Error) => {
-      console.error(`Trying again after: ${error.message}`);
-      return local(...words);
-    });
-  await setUp('up', ...upOptions);
+  await local('up', ...upOptions);
   // A finished build saves the download of the guest's packages.
   const guest = join(folder, name, 'shared/guest');
   if (existsSync(`${BUILT_GUEST}/guest.toml`)) cpSync(BUILT_GUEST, guest, { recursive: true });
-  await setUp('guest', 'build', guest);
-  const link = await setUp('web', '--webui', resolve('dist'), '--port', '0');
+  await local('guest', 'build', guest);
+  const link = await local('web', '--webui', resolve('dist'), '--port', '0');
   const [origin = '', token = ''] = link.split('/#token=');
   globalThis.fetch = (path, init) => {
     const headers = new Headers(init?.headers);
     headers.set('Authorization', `Bearer ${token}`);
-    // With the same Idempotency-Key, a write that an election interrupts is made only once.
-    return eventually(async () => {
-      const response = await direct(origin + path, { ...init, headers });
-      if (response.status === 503) throw new Error(await response.text());
-      return response;
-    });
+    return direct(origin + path, { ...init, headers });
   };
   return { local, pvc, json, shows, lacks, typed, machine, folder, link, origin, token, state: join(folder, name) };
 }

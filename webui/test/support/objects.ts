@@ -10,7 +10,7 @@ import { createAffinity, firewallActions } from '../../src/actions/rules';
 import { createProfile } from '../../src/actions/vm-create';
 import { finish } from '../../src/api/call';
 import type { Task } from '../../src/api/schema';
-import { BOOT, eventually } from './cluster';
+import { BOOT } from './cluster';
 import { assertUnderstood } from './commands';
 
 /** If a page took this for HTML, it would have an element with the id "markup". */
@@ -21,7 +21,7 @@ export const PASSWORD = 'correct horse battery';
 export async function act(given: Action, byLabel: Values = {}) {
   // A page opens the form with the present object.
   const { latest } = given;
-  const action = latest ? { ...(await eventually(latest)), latest } : given;
+  const action = latest ? { ...(await latest()), latest } : given;
   let values = initialValues(action);
   for (const [label, text] of Object.entries(byLabel)) {
     const field = action.fields?.find((one) => one.label === label);
@@ -29,8 +29,7 @@ export async function act(given: Action, byLabel: Values = {}) {
     values = withValue(action, values, field.path, text);
   }
   await assertUnderstood(buildCommand(action, values));
-  // On a busy machine, nodes can be unreachable for a moment, and requests are refused meanwhile.
-  const answer = (await eventually(() => perform(action, { values, progress() {} }))) as Task | undefined;
+  const answer = (await perform(action, { values, progress() {} })) as Task | undefined;
   if (answer?.state?.startsWith('TASK_STATE')) await finish(answer);
 }
 
