@@ -29,6 +29,7 @@ use std::ffi::OsString;
 
 use clap::error::ErrorKind::{InvalidSubcommand, UnknownArgument, ValueValidation};
 use clap::{CommandFactory, Parser};
+use futures::future::LocalBoxFuture;
 use pvc_model::written::clip;
 
 use crate::args::Cli;
@@ -87,7 +88,14 @@ fn short_words(text: &str) -> String {
 }
 
 /// Runs a parsed command and prints its error, if any.
-pub async fn execute(cli: Cli, io: &mut Io, session: Option<Session>) -> Exit {
+///
+/// Not an `async fn`: all commands would be compiled again in each crate that polls it.
+#[inline(never)]
+pub fn execute(cli: Cli, io: &mut Io, session: Option<Session>) -> LocalBoxFuture<'_, Exit> {
+    Box::pin(execute_and_report(cli, io, session))
+}
+
+async fn execute_and_report(cli: Cli, io: &mut Io, session: Option<Session>) -> Exit {
     if cli.global.no_color {
         io.colour_allowed = false;
     }

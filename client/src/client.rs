@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use http::uri::PathAndQuery;
 use jiff::Timestamp;
 use pvc_proto::call::{Call, StreamCall};
 use pvc_proto::internal::v1::agent_service_client::AgentServiceClient;
 use pvc_proto::internal::v1::join_service_client::JoinServiceClient;
-use pvc_proto::v1;
 use pvc_proto::v1::cluster_service_client::ClusterServiceClient;
 use pvc_proto::v1::event_service_client::EventServiceClient;
 use pvc_proto::v1::network_service_client::NetworkServiceClient;
@@ -18,9 +16,8 @@ use pvc_proto::v1::task_service_client::TaskServiceClient;
 use pvc_proto::v1::token_service_client::TokenServiceClient;
 use pvc_proto::v1::vm_service_client::VmServiceClient;
 use pvc_proto::v1::volume_service_client::VolumeServiceClient;
-use tonic::client::Grpc;
+use pvc_proto::{grpc, v1};
 use tonic::{Request, Status, Streaming};
-use tonic_prost::ProstCodec;
 
 use crate::connection::{Connection, ConnectionError};
 use crate::coordinators::{Coordinators, OnWait, Options};
@@ -74,20 +71,18 @@ impl Client {
 
     /// Calls the method that the request belongs to.
     pub async fn call<Q: Call>(&self, request: Request<Q>) -> Result<Q::Answer, Status> {
-        let path = PathAndQuery::from_static(Q::PATH);
-        let answer = self.grpc().unary(request, path, ProstCodec::default()).await?;
+        let answer = self.grpc().unary(Q::PATH, request).await?;
         Ok(answer.into_inner())
     }
 
     /// Like [`Client::call`], for a method that gives a stream of answers.
     pub async fn stream<Q: StreamCall>(&self, request: Request<Q>) -> Result<Streaming<Q::Answer>, Status> {
-        let path = PathAndQuery::from_static(Q::PATH);
-        let answers = self.grpc().server_streaming(request, path, ProstCodec::default()).await?;
+        let answers = self.grpc().server_streaming(Q::PATH, request).await?;
         Ok(answers.into_inner())
     }
 
-    fn grpc(&self) -> Grpc<Coordinators> {
-        Grpc::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    fn grpc(&self) -> grpc::Client<Coordinators> {
+        grpc::Client::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     services! {

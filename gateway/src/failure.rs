@@ -4,8 +4,6 @@
 //! whose `reason` is the rule, and whose metadata names the subject and a command that helps.
 
 use axum::response::{IntoResponse, Response};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
@@ -75,6 +73,9 @@ impl Failure {
 
     /// A refusal by a coordinator.
     pub fn of(status: &tonic::Status) -> Self {
+        if status.code() == Code::InvalidArgument && status.details().is_empty() {
+            return Self::invalid(RULE_FORM, status.message());
+        }
         let details = status.get_error_details_vec();
         let rule = details.iter().find_map(|detail| match detail {
             ErrorDetail::ErrorInfo(info) => Some(info.reason.as_str()),
@@ -94,39 +95,6 @@ impl Failure {
                 .then(|| wait.map_or(RETRY_AFTER_SECONDS, |delay| delay.as_secs().max(RETRY_AFTER_SECONDS))),
             details: details.into_iter().filter_map(detail_json).collect(),
         }
-    }
-
-    /// A refusal that the transcoder has converted. Its JSON body contains the code, the message and the encoded
-    /// details.
-    pub fn of_transcoded(body: &[u8]) -> Self {
-        let body: Value = serde_json::from_slice(body).unwrap_or_default();
-        let code = body["code"].as_i64().map_or(Code::Unknown, |code| Code::from(code as i32));
-        let message = body["message"].as_str().unwrap_or_default();
-        Self::of_parts(code, message, body["details"].as_array().map_or(&[], Vec::as_slice))
-    }
-
-    /// Like [`Failure::of_transcoded`], from the transcoder's own status type.
-    pub fn of_rest(status: &rest_over_grpc::handling::Status) -> Self {
-        Self::of_parts(Code::from(status.code().as_i32()), status.message(), status.details())
-    }
-
-    fn of_parts(code: Code, message: &str, details: &[Value]) -> Self {
-        let encoded = details
-            .iter()
-            .find(|detail| detail["kind"] == "grpc-status-details-bin")
-            .and_then(|detail| detail["value"].as_str())
-            .and_then(|value| STANDARD.decode(value).ok());
-        match encoded {
-            Some(encoded) => Self::of(&tonic::Status::with_details(code, message, encoded.into())),
-            // Refused before it was sent to a coordinator.
-            None if code == Code::InvalidArgument => Self::invalid(RULE_FORM, message),
-            None => Self::of(&tonic::Status::new(code, message)),
-        }
-    }
-
-    /// Whether the request itself was malformed, so that it was not sent to a coordinator.
-    pub fn is_of_form(&self) -> bool {
-        self.details.iter().any(|detail| detail["reason"] == RULE_FORM)
     }
 
     pub fn http(&self) -> StatusCode {

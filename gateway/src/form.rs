@@ -1,28 +1,26 @@
 //! Explains what is wrong with a request's body or query, in terms of the API: which field, what it must be, an example. Most of
 //! this runs only after the request was refused, because the transcoder's messages mention its internals.
 
-use std::sync::LazyLock;
-
 use axum::extract::Query;
 use http::{Method, Uri};
-use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 use pvc_model::written::clip;
 use serde_json::Value;
 
+use crate::route::Route;
+
 /// The maximum number of characters of a value that a message repeats.
 const SHOWN_MAX: usize = 60;
-
-static POOL: LazyLock<Option<DescriptorPool>> =
-    LazyLock::new(|| DescriptorPool::decode(pvc_proto::DESCRIPTORS).ok());
 
 /// Routes with a list that replaces the existing one. JSON can distinguish a missing list from an empty one, a protobuf
 /// message can't. A request without the list is refused, because the caller has probably forgotten it.
 const MUST_BE_NAMED: &[(&str, &str, &str)] = &[("POST", "/api/v1/networks/{network}/acl:replace", "rules")];
 
 /// An error message if the body lacks such a list, because the request would delete everything.
-pub fn forgotten(verb: &Method, path: &str, body: &[u8]) -> Option<String> {
-    let (.., field) =
-        MUST_BE_NAMED.iter().find(|(of, template, _)| verb.as_str() == *of && fits(template, path))?;
+pub fn forgotten(route: &Route, body: &[u8]) -> Option<String> {
+    let (.., field) = MUST_BE_NAMED
+        .iter()
+        .find(|(of, template, _)| route.rule.verb == *of && route.rule.path == *template)?;
     let is_named = match serde_json::from_slice(body) {
         Ok(Value::Object(fields)) => fields.get(*field).is_some_and(|value| !value.is_null()),
         // This is a different mistake, which is reported elsewhere.
@@ -36,16 +34,10 @@ pub fn forgotten(verb: &Method, path: &str, body: &[u8]) -> Option<String> {
     (!is_named).then_some(said)
 }
 
-/// The API method that has this route.
-pub fn method_of(verb: &Method, path: &str) -> Option<&'static pvc_proto::Method> {
-    pvc_proto::methods().iter().find(|method| {
-        method.http.as_ref().is_some_and(|rule| rule.verb == verb.as_str() && fits(rule.path, path))
-    })
-}
-
 /// None: this module knows no error in it.
 pub fn explain(verb: &Method, uri: &Uri, body: &[u8]) -> Option<String> {
-    let message = POOL.as_ref()?.get_message_by_name(method_of(verb, uri.path())?.input)?;
+    let message =
+        pvc_proto::descriptors().get_message_by_name(Route::find(verb, uri.path())?.method.input)?;
     if let Some(mistake) = query(uri, &message) {
         return Some(mistake);
     }
@@ -76,25 +68,12 @@ fn query(uri: &Uri, message: &MessageDescriptor) -> Option<String> {
     })
 }
 
-fn field_named(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
+pub fn field_named(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
     message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name))
 }
 
 fn field_names(message: &MessageDescriptor) -> String {
     message.fields().map(|field| field.json_name().to_owned()).collect::<Vec<_>>().join(", ")
-}
-
-/// Whether a path like "/api/v1/vms/web1:start" matches a template like "/api/v1/vms/{name}:start".
-fn fits(template: &str, path: &str) -> bool {
-    let (template, path) = (template.split('/'), path.split('/'));
-    template.clone().count() == path.clone().count()
-        && template.zip(path).all(|(wanted, given)| match wanted.split_once('}') {
-            Some((variable, verb)) if variable.starts_with('{') => match verb {
-                "" => !given.contains(':'),
-                verb => given.ends_with(verb),
-            },
-            _ => wanted == given,
-        })
 }
 
 fn shown(value: &Value) -> String {
@@ -192,6 +171,10 @@ mod tests {
 
     fn explain(verb: &Method, target: &str, body: &[u8]) -> Option<String> {
         super::explain(verb, &target.parse().unwrap(), body)
+    }
+
+    fn forgotten(verb: &Method, path: &str, body: &[u8]) -> Option<String> {
+        super::forgotten(&Route::find(verb, path).unwrap(), body)
     }
 
     #[test]

@@ -23,6 +23,7 @@ pub mod metrics;
 mod pages;
 mod ready;
 pub mod rest;
+mod route;
 pub mod router;
 pub mod server;
 mod session;
@@ -30,6 +31,7 @@ mod socket;
 pub mod stream;
 pub mod tls_files;
 pub mod token;
+mod transcode;
 mod upload;
 pub mod upstream;
 

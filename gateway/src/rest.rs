@@ -1,5 +1,5 @@
 //! Serves every method of the API that has an HTTP rule: reads JSON, calls the coordinators, and answers with JSON or a
-//! stream. The mapping of paths to methods and the parsing of fields are generated from the .proto files.
+//! stream. The mapping of paths to methods and the parsing of fields come from the .proto files.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
-use http::{Method, StatusCode};
+use futures::StreamExt as _;
+use http::Method;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use http_body_util::{BodyExt as _, Limited};
 use pvc_identity::Place;
-use rest_over_grpc::transcoding::{Transcode as _, TranscodeResponse};
+use pvc_proto::grpc::Client;
 use tokio::sync::SemaphorePermit;
 use tonic::metadata::MetadataMap;
 
@@ -20,112 +20,90 @@ use crate::failure::{Failure, RULE_FORM};
 use crate::form;
 use crate::listener::is_loopback;
 use crate::lists::is_list;
+use crate::route::Route;
 use crate::router::{Gateway, IDEMPOTENCY_KEY};
 use crate::server::Peer;
-use crate::stream::{self, Framing};
+use crate::stream::{self, Framing, Messages};
 use crate::token;
-use crate::upstream::{Upstream, longer_timeout};
+use crate::transcode::Transcoder;
+use crate::upstream::longer_timeout;
 
 const REQUEST_ID_CHARS_MAX: usize = 64;
-
-type Answer = BoxFuture<'static, Option<TranscodeResponse>>;
-
-/// The generated routes, connected to the coordinators.
-#[derive(Clone)]
-pub struct Routes(Arc<dyn Fn(Call) -> Answer + Send + Sync>);
-
-struct Call {
-    method: Method,
-    target: String,
-    headers: HeaderMap,
-    body: Bytes,
-}
-
-impl Routes {
-    pub fn new(upstream: Upstream) -> Self {
-        let transcoder = pvc_proto::rest::transcoder(upstream, guard, request_id);
-        Self(Arc::new(move |call: Call| {
-            let transcoder = transcoder.clone();
-            Box::pin(async move {
-                transcoder.try_transcode(call.method.as_str(), &call.target, call.headers, &call.body).await
-            })
-        }))
-    }
-}
-
-/// Ensures that every call has a well-formed token, whatever its route.
-fn guard(metadata: &MetadataMap) -> Result<(), tonic::Status> {
-    token::of_headers(metadata.as_ref())
-        .map(drop)
-        .map_err(|failure| tonic::Status::unauthenticated(failure.message().to_owned()))
-}
-
-fn request_id(metadata: &MetadataMap) -> String {
-    let given = metadata.get(IDEMPOTENCY_KEY.as_str()).and_then(|value| value.to_str().ok());
-    given.unwrap_or_default().to_owned()
-}
+/// The largest message that is accepted from a coordinator.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Answers one request.
 pub async fn handle(State(gateway): State<Gateway>, request: Request) -> Response {
-    match answer(&gateway, request).await {
-        Ok(response) => response,
-        Err(failure) => failure.into_response(),
-    }
+    let method = request.method().clone();
+    let key = match idempotency_key(request.headers()) {
+        Ok(key) => key,
+        Err(failure) => return failure.into_response(),
+    };
+    let response = answer(&gateway, request, key.to_str().unwrap_or_default()).await;
+    with_key(response.into_response(), &method, key)
 }
 
-pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, Failure> {
+pub(crate) async fn answer(
+    gateway: &Gateway,
+    request: Request,
+    request_id: &str,
+) -> Result<Response, Failure> {
     let token = token::of_headers(request.headers())?;
-    let key = idempotency_key(request.headers())?;
     let _places = admit(gateway, &request)?;
     let (parts, body) = request.into_parts();
     let body = read_body(gateway, body).await?;
-    if let Some(said) = form::forgotten(&parts.method, parts.uri.path(), &body) {
-        return Err(Failure::invalid(RULE_FORM, said));
-    }
-    let mut headers = HeaderMap::new();
-    headers.insert(AUTHORIZATION, bearer(&token)?);
-    headers.insert(IDEMPOTENCY_KEY, key.clone());
-    for accept in parts.headers.get_all(ACCEPT) {
-        headers.append(ACCEPT, accept.clone());
+    let no_route = || Failure::no_route(&parts.method, parts.uri.path());
+    let route = Route::find(&parts.method, parts.uri.path()).ok_or_else(no_route)?;
+    let method = route.method;
+    let transcoder = Transcoder::of(method).ok_or_else(no_route)?;
+    if let Some(mistake) = form::forgotten(&route, &body) {
+        return Err(Failure::invalid(RULE_FORM, mistake));
     }
     let target = stream::resume_target(&parts.uri, &parts.headers);
-    let begins_with_list = stream::begins_with_list(&target);
-    let call = Call { method: parts.method.clone(), target, headers, body: body.clone() };
-    let method = form::method_of(&parts.method, parts.uri.path());
-    let timeout = method.and_then(longer_timeout).unwrap_or(gateway.limits.answer_timeout);
-    let answered = tokio::time::timeout(timeout, async {
-        let _turn = if method.is_some_and(is_list) { Some(gateway.lists.enter().await?) } else { None };
-        Ok((gateway.routes.0)(call).await)
-    });
-    let response = match answered.await.unwrap_or_else(|_| Err(no_answer(&parts.method)))? {
-        None => return Err(Failure::no_route(&parts.method, parts.uri.path())),
-        Some(TranscodeResponse::Unary(response)) => unary(response).unwrap_or_else(|failure| {
-            let explained = failure.is_of_form().then(|| form::explain(&parts.method, &parts.uri, &body));
-            explained.flatten().map_or(failure, |said| Failure::invalid(RULE_FORM, said)).into_response()
-        }),
-        Some(TranscodeResponse::Streaming(response)) => {
-            let permit = Arc::clone(&gateway.streams).try_acquire_owned();
-            let permit = permit.map_err(|_| {
-                Failure::unavailable("streams-open", "too many streams are open at this gateway")
-            })?;
-            let (content_type, _, frames) = response.into_parts();
-            let framing = Framing::of(&content_type);
-            let frames = stream::decorate(
-                frames,
-                framing,
-                begins_with_list,
-                gateway.limits.keep_alive,
-                gateway.shutdown.clone(),
-                permit,
-            );
-            let mut response = Response::new(Body::from_stream(frames));
-            response.headers_mut().insert(CONTENT_TYPE, content_type);
-            // Tells reverse proxies not to buffer events.
-            response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-            response
+    let query = target.split_once('?').map_or("", |(_, query)| query);
+    let message = transcoder.request(&route, query, &body, request_id).map_err(|error| {
+        let explained = form::explain(&parts.method, &parts.uri, &body);
+        Failure::invalid(RULE_FORM, explained.unwrap_or_else(|| error.to_string()))
+    })?;
+    let call = with_token(message, &token)?;
+
+    let mut client = Client::new(gateway.upstream.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let refused = |status| Failure::of(&status);
+    let respond = async {
+        let _turn = if is_list(method) { Some(gateway.lists.enter().await?) } else { None };
+        if method.server_streaming {
+            let messages = client.server_streaming(method.path, call).await.map_err(refused)?.into_inner();
+            let messages = messages.map(move |message| transcoder.response(message?)).boxed();
+            return streamed(gateway, messages, Framing::accepted(&parts.headers), &target);
         }
+        let message = client.unary(method.path, call).await.map_err(refused)?.into_inner();
+        let json = transcoder.response(message).map_err(refused)?;
+        Ok(([(CONTENT_TYPE, "application/json")], json).into_response())
     };
-    Ok(with_key(response, &parts.method, key))
+    let timeout = longer_timeout(method).unwrap_or(gateway.limits.answer_timeout);
+    tokio::time::timeout(timeout, respond).await.unwrap_or_else(|_| Err(no_answer(&parts.method)))
+}
+
+fn streamed(
+    gateway: &Gateway,
+    messages: Messages,
+    framing: Framing,
+    target: &str,
+) -> Result<Response, Failure> {
+    let permit = Arc::clone(&gateway.streams)
+        .try_acquire_owned()
+        .map_err(|_| Failure::unavailable("streams-open", "too many streams are open at this gateway"))?;
+    let frames = stream::decorate(
+        messages,
+        framing,
+        stream::begins_with_list(target),
+        gateway.limits.keep_alive,
+        gateway.shutdown.clone(),
+        permit,
+    );
+    // Reverse proxies must not buffer events.
+    let headers = [("content-type", framing.content_type()), ("x-accel-buffering", "no")];
+    Ok((headers, Body::from_stream(frames)).into_response())
 }
 
 /// Counts a request against the limits for as long as the result is kept.
@@ -158,15 +136,6 @@ fn with_key(mut response: Response, method: &Method, key: HeaderValue) -> Respon
         response.headers_mut().insert(IDEMPOTENCY_KEY, key);
     }
     response
-}
-
-fn unary(response: rest_over_grpc::transcoding::HttpResponse) -> Result<Response, Failure> {
-    let response: http::Response<Vec<u8>> = response.into();
-    if response.status() == StatusCode::OK {
-        Ok(([(CONTENT_TYPE, "application/json")], response.into_body()).into_response())
-    } else {
-        Err(Failure::of_transcoded(response.body()))
-    }
 }
 
 fn no_answer(method: &Method) -> Failure {

@@ -25,7 +25,7 @@ use crate::console;
 use crate::failure::Failure;
 use crate::lists::ListQueue;
 use crate::metrics::Metrics;
-use crate::rest::{self, Routes};
+use crate::rest;
 use crate::server::Peer;
 use crate::upstream::{CALLER, Upstream};
 use crate::{config, download, pages, ready, session, socket, token, upload};
@@ -66,7 +66,6 @@ impl Default for Limits {
 #[derive(Clone)]
 pub struct Gateway {
     pub(crate) upstream: Upstream,
-    pub(crate) routes: Routes,
     pub(crate) limits: Limits,
     pub(crate) requests: Arc<Semaphore>,
     pub(crate) askers: Arc<Crowd>,
@@ -88,7 +87,6 @@ impl Gateway {
     ) -> Self {
         let upstream = Upstream::new(coordinators, metrics.clone());
         Self {
-            routes: Routes::new(upstream.clone()),
             upstream,
             limits,
             requests: Arc::new(Semaphore::new(limits.requests)),

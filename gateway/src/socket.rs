@@ -34,14 +34,8 @@ pub async fn stream(gateway: &Gateway, request: Request) -> Response {
     };
     parts.headers.insert(ACCEPT, HeaderValue::from_static("text/event-stream"));
     // A page can't read the status of a refused upgrade, so a refusal is an event.
-    let events = match rest::answer(gateway, Request::from_parts(parts, Body::empty())).await {
-        Ok(answer) if answer.status().is_success() => answer.into_body(),
-        Ok(refusal) => {
-            let json = axum::body::to_bytes(refusal.into_body(), gateway.limits.body_bytes)
-                .await
-                .unwrap_or_default();
-            failure_event(String::from_utf8_lossy(&json).trim())
-        }
+    let events = match rest::answer(gateway, Request::from_parts(parts, Body::empty()), "").await {
+        Ok(answer) => answer.into_body(),
         Err(failure) => failure_event(&failure.json().to_string()),
     };
     upgrade.on_upgrade(|socket| pump(socket, events))

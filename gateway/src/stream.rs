@@ -11,10 +11,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
-use http::header::{HeaderMap, HeaderName, HeaderValue};
+use http::header::{ACCEPT, HeaderMap, HeaderName};
 use http::uri::Uri;
-use rest_over_grpc::transcoding::FrameStream;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
@@ -34,14 +34,41 @@ pub enum Framing {
 }
 
 impl Framing {
-    pub fn of(content_type: &HeaderValue) -> Self {
-        match content_type.as_bytes() {
-            b"text/event-stream" => Self::Events,
-            b"application/x-ndjson" => Self::Lines,
-            _ => Self::Array,
+    /// The first of those with the highest quality in the `Accept` headers.
+    pub fn accepted(headers: &HeaderMap) -> Self {
+        let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+        let mut best = Self::Array;
+        let mut best_quality = 0.0;
+        for range in values.flat_map(|value| value.split(',')) {
+            let range = range.to_ascii_lowercase().replace([' ', '\t'], "");
+            let mut parts = range.split(';');
+            let framing = match parts.next() {
+                Some("text/event-stream") => Self::Events,
+                Some("application/x-ndjson" | "application/jsonl") => Self::Lines,
+                Some("application/json" | "application/*" | "*/*") => Self::Array,
+                _ => continue,
+            };
+            let quality = parts.find_map(|part| part.strip_prefix("q="));
+            let quality: f32 = quality.map_or(1.0, |number| number.parse().unwrap_or_default());
+            if quality > best_quality {
+                best = framing;
+                best_quality = quality;
+            }
+        }
+        best
+    }
+
+    pub fn content_type(self) -> &'static str {
+        match self {
+            Self::Events => "text/event-stream",
+            Self::Lines => "application/x-ndjson",
+            Self::Array => "application/json",
         }
     }
 }
+
+/// The messages of a stream, each as one line of JSON.
+pub type Messages = BoxStream<'static, Result<Vec<u8>, tonic::Status>>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
@@ -78,7 +105,8 @@ pub fn begins_with_list(target: &str) -> bool {
 
 struct State {
     in_list: bool,
-    frames: Option<FrameStream>,
+    has_sent: bool,
+    messages: Option<Messages>,
     framing: Framing,
     keep_alive: Duration,
     shutdown: CancellationToken,
@@ -87,14 +115,22 @@ struct State {
 
 /// The body of a streaming answer. Holds `permit` until it ends.
 pub fn decorate(
-    frames: FrameStream,
+    messages: Messages,
     framing: Framing,
     in_list: bool,
     keep_alive: Duration,
     shutdown: CancellationToken,
     permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<Bytes, StreamError>> + Send {
-    let state = State { frames: Some(frames), framing, in_list, keep_alive, shutdown, _permit: permit };
+    let state = State {
+        messages: Some(messages),
+        framing,
+        in_list,
+        has_sent: false,
+        keep_alive,
+        shutdown,
+        _permit: permit,
+    };
     futures::stream::unfold(state, |mut state| async move {
         let item = state.next().await?;
         Some((item, state))
@@ -105,7 +141,7 @@ pub fn decorate(
 
 impl State {
     async fn next(&mut self) -> Option<Result<Bytes, StreamError>> {
-        let frames = self.frames.as_mut()?;
+        let messages = self.messages.as_mut()?;
         let quiet = async {
             match self.framing {
                 Framing::Events => tokio::time::sleep(self.keep_alive).await,
@@ -115,36 +151,46 @@ impl State {
         let item = tokio::select! {
             biased;
             () = self.shutdown.cancelled() => {
-                self.frames = None;
+                self.messages = None;
                 // Without a last event, a browser connects again by itself.
                 let stopping = Failure::unavailable("gateway-running", "the gateway is stopping");
                 return (self.framing != Framing::Events).then(|| self.failure(&stopping));
             }
-            item = frames.next() => item,
+            item = messages.next() => item,
             () = quiet => return Some(Ok(Bytes::from_static(KEEP_ALIVE))),
         };
         match item {
-            Some(Ok(frame)) => Some(Ok(self.frame(frame))),
+            Some(Ok(json)) => Some(Ok(self.frame(&json))),
             Some(Err(status)) => {
-                self.frames = None;
-                Some(self.failure(&Failure::of_rest(&status)))
+                self.messages = None;
+                Some(self.failure(&Failure::of(&status)))
             }
             None => {
-                self.frames = None;
-                (self.framing == Framing::Events).then_some(Ok(Bytes::from_static(END)))
+                self.messages = None;
+                let end = match self.framing {
+                    Framing::Events => END,
+                    Framing::Lines => return None,
+                    Framing::Array if self.has_sent => b"]",
+                    Framing::Array => b"[]",
+                };
+                Some(Ok(Bytes::from_static(end)))
             }
         }
     }
 
-    fn frame(&mut self, frame: Vec<u8>) -> Bytes {
-        match (self.framing, complete_revision(&frame, &mut self.in_list)) {
-            (Framing::Events, Some(revision)) => {
-                let mut with_id = format!("id: {revision}\n").into_bytes();
-                with_id.extend_from_slice(&frame);
-                with_id.into()
+    fn frame(&mut self, json: &[u8]) -> Bytes {
+        let frame = match self.framing {
+            Framing::Events => {
+                let id =
+                    complete_revision(json, &mut self.in_list).map(|revision| format!("id: {revision}\n"));
+                [id.unwrap_or_default().as_bytes(), b"data: ", json, b"\n\n"].concat()
             }
-            _ => frame.into(),
-        }
+            Framing::Lines => [json, b"\n"].concat(),
+            Framing::Array if self.has_sent => [b",", json].concat(),
+            Framing::Array => [b"[", json].concat(),
+        };
+        self.has_sent = true;
+        frame.into()
     }
 
     fn failure(&self, failure: &Failure) -> Result<Bytes, StreamError> {
@@ -157,14 +203,13 @@ impl State {
     }
 }
 
-/// The revision up to which all is sent with the frame `data: {…}`. More changes with the frame's own revision may follow.
-fn complete_revision(frame: &[u8], in_list: &mut bool) -> Option<u64> {
+/// The revision up to which all is sent with this message. More changes with its own revision may follow.
+fn complete_revision(json: &[u8], in_list: &mut bool) -> Option<u64> {
     #[derive(Deserialize)]
     struct Change {
         kind: String,
         revision: String,
     }
-    let json = frame.strip_prefix(b"data: ")?;
     let change: Change = serde_json::from_slice(json).ok()?;
     let revision: u64 = change.revision.parse().ok()?;
     if change.kind == pvc_proto::v1::ChangeKind::Bookmark.as_str_name() {
@@ -176,7 +221,22 @@ fn complete_revision(frame: &[u8], in_list: &mut bool) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderValue;
+
     use super::*;
+
+    #[test]
+    fn the_caller_chooses_the_framing() {
+        for (accept, framing) in [
+            ("text/html", Framing::Array),
+            ("Text/Event-Stream; charset=utf-8, */*", Framing::Events),
+            ("*/*; q=0.5, application/jsonl", Framing::Lines),
+            ("text/event-stream;q=0", Framing::Array),
+        ] {
+            let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accept))]);
+            assert_eq!(Framing::accepted(&headers), framing, "{accept}");
+        }
+    }
 
     #[test]
     fn resumes_where_the_browser_was() {
@@ -220,7 +280,7 @@ mod tests {
         ];
         let ids = sent.map(|(kind, revision)| {
             let change = json!({"kind": format!("CHANGE_KIND_{kind}"), "revision": revision.to_string()});
-            complete_revision(format!("data: {change}\n\n").as_bytes(), &mut in_list)
+            complete_revision(change.to_string().as_bytes(), &mut in_list)
         });
         assert_eq!(ids, [None, None, Some(7), Some(8), Some(8), Some(9)]);
         assert!(!begins_with_list("/api/v1/watch?kinds=vm&start_revision=7"));

@@ -52,6 +52,7 @@ pub mod storage;
 pub mod task;
 #[cfg(test)]
 mod testing;
+mod thread_safe;
 pub mod time;
 pub mod token;
 pub mod upgrade;

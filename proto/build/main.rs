@@ -1,21 +1,16 @@
-//! Generates every form of the API from the files below `proto/`: messages and gRPC (tonic), JSON (pbjson), the
-//! traits of `src/call.rs`, and the descriptor set, from which roles are read. With the feature `rest`, also the
-//! HTTP routes, the OpenAPI document and the forwarding services.
+//! Generates every form of the API from the files below `proto/`: messages (prost), gRPC services, JSON (pbjson), the
+//! traits of `src/call.rs`, the OpenAPI document, and the descriptor set, from which roles and HTTP routes are read.
 
 use std::path::PathBuf;
 
 use prost_reflect::DescriptorPool;
 
 mod calls;
-#[cfg(feature = "rest")]
 mod comments;
-#[cfg(feature = "rest")]
-mod forward;
-#[cfg(feature = "rest")]
 mod openapi;
 mod positions;
-#[cfg(feature = "rest")]
 mod rest;
+mod services;
 
 /// `pbjson_types` has this type too, but not its JSON form.
 const FIELD_MASK: (&str, &str) = (".google.protobuf.FieldMask", "crate::field_mask::FieldMask");
@@ -47,24 +42,26 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("descriptors.bin"), positions::strip(&encoded)?)?;
     std::fs::write(out.join("calls.rs"), calls::render(&DescriptorPool::decode(encoded.as_slice())?))?;
 
-    let mut names = tonic_prost_build::Config::new();
-    names.enable_type_names();
-    tonic_prost_build::configure()
-        .compile_well_known_types(true)
+    prost_build::Config::new()
+        .enable_type_names()
+        .service_generator(Box::<services::Services>::default())
+        .compile_well_known_types()
         .extern_path(".google.protobuf", "::pbjson_types")
         .extern_path(FIELD_MASK.0, FIELD_MASK.1)
-        .btree_map(".")
+        .btree_map(["."])
         // Raft's payloads and the data of volumes are shared buffers, so that they are not copied.
-        .bytes(".pvc.internal.v1.RaftCall")
-        .bytes(".pvc.internal.v1.RaftReply")
-        .bytes(".pvc.internal.v1.SnapshotChunk")
-        .bytes(".pvc.internal.v1.StreamedCall")
-        .bytes(".pvc.internal.v1.StreamedReply")
-        .bytes(".pvc.internal.v1.HostUploadRequest")
-        .bytes(".pvc.internal.v1.DiskPiece")
-        .bytes(".pvc.v1.UploadVolumeRequest")
-        .bytes(".pvc.v1.VolumePiece")
-        .compile_fds_with_config(compiler.file_descriptor_set(), names)?;
+        .bytes([
+            ".pvc.internal.v1.RaftCall",
+            ".pvc.internal.v1.RaftReply",
+            ".pvc.internal.v1.SnapshotChunk",
+            ".pvc.internal.v1.StreamedCall",
+            ".pvc.internal.v1.StreamedReply",
+            ".pvc.internal.v1.HostUploadRequest",
+            ".pvc.internal.v1.DiskPiece",
+            ".pvc.v1.UploadVolumeRequest",
+            ".pvc.v1.VolumePiece",
+        ])
+        .compile_fds(compiler.file_descriptor_set())?;
     pbjson_build::Builder::new()
         .register_descriptors(&encoded)?
         .extern_path(".google.protobuf", "::pbjson_types")
@@ -72,7 +69,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(["."])
         .emit_fields()
         .build(&[".pvc.v1"])?;
-    #[cfg(feature = "rest")]
     rest::generate(&encoded, &out)?;
     Ok(())
 }

@@ -6,18 +6,19 @@
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 
 use crate::descriptors;
+use crate::grpc::Payload;
 use crate::v1::{self, ChangeKind};
 
 /// The request of a method that gives one answer.
-pub trait Call: prost::Message + 'static {
-    type Answer: prost::Message + Default + 'static;
+pub trait Call: prost::Message + Payload {
+    type Answer: prost::Message + Default + Payload;
     /// "/pvc.v1.VmService/GetVm".
     const PATH: &'static str;
 }
 
 /// The request of a method that gives a stream of answers.
-pub trait StreamCall: prost::Message + 'static {
-    type Answer: prost::Message + Default + 'static;
+pub trait StreamCall: prost::Message + Payload {
+    type Answer: prost::Message + Default + Payload;
     const PATH: &'static str;
 }
 

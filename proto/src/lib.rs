@@ -10,11 +10,8 @@ pub mod v1 {
     #![allow(clippy::all, clippy::pedantic)]
     include!(concat!(env!("OUT_DIR"), "/pvc.v1.rs"));
     include!(concat!(env!("OUT_DIR"), "/pvc.v1.serde.rs"));
-    #[cfg(feature = "rest")]
-    include!(concat!(env!("OUT_DIR"), "/pvc.v1.rest.rs"));
 }
 
-#[cfg(feature = "rest")]
 pub mod rest;
 
 /// Messages between the parts of PVC. They may change with every version.
@@ -29,6 +26,7 @@ pub mod call;
 pub mod convert;
 mod descriptors;
 mod field_mask;
+pub mod grpc;
 pub mod method;
 pub mod spec_file;
 pub mod wire;

@@ -26,6 +26,8 @@ pub struct HttpRule {
     pub verb: &'static str,
     /// "/api/v1/vms/{name}".
     pub path: &'static str,
+    /// The HTTP body is the request's message.
+    pub has_body: bool,
 }
 
 /// One method of one service.
@@ -164,7 +166,7 @@ fn http_rule(rule: &DynamicMessage) -> Option<HttpRule> {
     };
     verbs.iter().find_map(|(field, verb)| {
         let path = set(field).flatten()?;
-        Some(HttpRule { verb, path: leak(path) })
+        Some(HttpRule { verb, path: leak(path), has_body: rule.has_field_by_name("body") })
     })
 }
 
@@ -197,7 +199,7 @@ mod tests {
     fn one_method_in_full() {
         let found = method("/pvc.v1.VmService/UpdateVm").unwrap();
         assert_eq!((found.service, found.name), ("pvc.v1.VmService", "UpdateVm"));
-        assert_eq!(found.http, Some(HttpRule { verb: "PATCH", path: "/api/v1/vms/{name}" }));
+        assert_eq!(found.http, Some(HttpRule { verb: "PATCH", path: "/api/v1/vms/{name}", has_body: true }));
         assert_eq!((found.role, found.served_by), (Role::Operator, ServedBy::Leader));
         assert_eq!((found.input, found.output), ("pvc.v1.UpdateVmRequest", "pvc.v1.Vm"));
         assert!(

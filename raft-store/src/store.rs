@@ -36,6 +36,13 @@ pub struct Store {
     pub(crate) inner: Arc<Inner>,
 }
 
+// Without explicit impls, rustc derives both traits again in each `async_trait` method, through all types of openraft.
+const _: fn(&Store) -> &(dyn Send + Sync) = |Store { inner }| inner;
+// SAFETY: the constant above compiles only if the only field is Send.
+unsafe impl Send for Store {}
+// SAFETY: the constant above compiles only if the only field is Sync.
+unsafe impl Sync for Store {}
+
 pub(crate) struct Inner {
     pub raft: Raft<TypeConfig, StateMachine>,
     pub options: Options,

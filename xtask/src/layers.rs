@@ -119,6 +119,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
             "raft-store",
         ],
     ),
+    ("workspace-hack", "workspace-hack", &[]),
     ("xtask", "xtask", &["pvc-cli", "pvc-gateway", "pvc-bootstrap", "pvc-local", "pvc-node", "pvc-host"]),
 ];
 

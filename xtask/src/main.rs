@@ -1,16 +1,16 @@
 //! Maintenance tasks of the repository: `cargo xtask NAME`. A check never writes files.
 
 mod circles;
-#[cfg(feature = "dist")]
 mod dist;
-#[cfg(feature = "dist")]
+#[cfg(test)]
+mod features;
 mod guides;
-#[cfg(all(test, feature = "dist"))]
+#[cfg(test)]
 mod hints;
 mod layers;
 #[cfg(test)]
 mod links;
-#[cfg(all(test, feature = "dist"))]
+#[cfg(test)]
 mod released;
 
 use std::path::{Path, PathBuf};
@@ -28,20 +28,16 @@ struct Args {
 enum Chore {
     /// Check the dependencies of crates and files, where libraries are used, and the length of source files
     Layers,
-    /// Check that the programs accept every command in README.md and docs/. Needs --features dist
-    #[cfg(feature = "dist")]
+    /// Check that the programs accept every command in README.md and docs/
     Guides,
-    /// Write man pages and completions of all programs to target/dist. Needs --features dist
-    #[cfg(feature = "dist")]
+    /// Write man pages and completions of all programs to target/dist
     Dist,
 }
 
 fn main() -> anyhow::Result<()> {
     match Args::parse().chore {
         Chore::Layers => layers::check(&root()),
-        #[cfg(feature = "dist")]
         Chore::Guides => guides::check(&root()),
-        #[cfg(feature = "dist")]
         Chore::Dist => dist::write(&root().join("target/dist")),
     }
 }

@@ -48,6 +48,7 @@ use super::world::WorldFeed;
 pub struct Coordinator {
     pub(super) shared: Arc<Shared>,
 }
+pvc_model::thread_safe!(Coordinator { shared });
 
 pub(super) struct Shared {
     pub store: Store,

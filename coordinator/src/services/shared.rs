@@ -68,6 +68,23 @@ pub struct Shared {
     /// Cancelled when the server shuts down. All streams end then.
     pub closing: CancellationToken,
 }
+pvc_model::thread_safe!(Shared {
+    core,
+    node,
+    cluster_id,
+    vault,
+    hosts,
+    holders,
+    renewals,
+    rotation,
+    usage,
+    lists,
+    image,
+    audit,
+    quorum,
+    outside,
+    closing
+});
 
 impl Shared {
     /// The time that users see. No safety decision depends on it.

@@ -121,7 +121,8 @@ fn connected(vms: Vms) -> VmServiceClient<Channel> {
         Ok(request)
     };
     let mut routes = RoutesBuilder::default();
-    routes.add_service(VmServiceServer::with_interceptor(vms, caller));
+    routes
+        .add_service(tonic::service::interceptor::InterceptedService::new(VmServiceServer::new(vms), caller));
     VmServiceClient::new(serve(routes))
 }
 

@@ -41,6 +41,7 @@ macro_rules! define {
             /// Every call checks them. Computed at the first use after a change of the tokens.
             pub(crate) revoked: Arc<OnceLock<Vec<crate::certificate::Certificate>>>,
         }
+        crate::thread_safe!(World { revision, $($map,)* index, common, revoked });
     };
     // There is only one cluster. None: it has its default settings.
     (@cluster $type:ty) => { Option<Arc<$type>> };

@@ -1,0 +1,8 @@
+#!/bin/sh
+# Cargo calls this in place of rustc for our own crates: see .cargo/config.toml. In debug builds, Clippy's driver
+# compiles them, so that programs, tests and lints come from one compilation. It turns some optimisations off, so
+# other profiles get rustc, and so does a toolchain without Clippy.
+case "$*" in
+  */debug/deps*) clippy-driver --version >/dev/null 2>&1 && exec clippy-driver "$@" ;;
+esac
+exec "$@"
