@@ -118,12 +118,6 @@ pub struct Cluster {
     adjust: fn(&mut Host),
 }
 
-/// Benchmarks use the disk. Tests use memory: beside other tests, an fsync can take longer than their requests may.
-fn cluster_folder() -> TempDir {
-    let parent = if cfg!(test) { PathBuf::from("/dev/shm") } else { std::env::temp_dir() };
-    tempfile::tempdir_in(parent).expect("a folder")
-}
-
 fn free_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound")
 }
@@ -142,7 +136,7 @@ impl Cluster {
     }
 
     async fn founded_with(adjust: fn(&mut Host)) -> Cluster {
-        let folder = cluster_folder();
+        let folder = tempfile::tempdir().expect("a folder");
         let cluster_id = uuid::Uuid::new_v4().to_string();
         let ca = Ca::create(&cluster_id, Timestamp::now()).expect("a CA");
         let mut cluster = Cluster { folder, cluster_id, ca, hosts: Vec::new(), adjust };

@@ -94,7 +94,7 @@ fn a_follower_with_a_slow_disk_slows_nobody() {
     );
     println!("{:?}", child.others(from));
     assert!(with > before / 4.0, "{before} writes/s before, {with} with it");
-    assert!(pause < Duration::from_secs(2), "a write has waited for the slow disk: {pause:?}");
+    assert!(pause < Duration::from_secs(1), "{pause:?}");
     assert_eq!(child.leader(), leader);
     child.faults("");
     child.acknowledged_after(child.now(), 50, 60);

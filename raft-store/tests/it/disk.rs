@@ -14,9 +14,6 @@ use crate::network::{CLUSTER, Network, key, member, put};
 pub const CHILD_DIR: &str = "RAFT_STORE_CHILD_DIR";
 /// Set there too, if its values are to have another size.
 pub const CHILD_VALUE_BYTES: &str = "RAFT_STORE_CHILD_VALUE_BYTES";
-/// A step on the real disk that takes longer counts as a hang. Beside other tests' writes, a start can be fifty times
-/// slower than usual.
-pub const HANG: Duration = Duration::from_secs(300);
 
 pub fn options(dir: &Path) -> Options {
     let mut options = Options::new(Engine::Disk { dir: dir.to_owned() }, member(1), CLUSTER);
@@ -35,7 +32,7 @@ pub async fn open(dir: &Path) -> Result<(Store, u64), OpenError> {
         let _ = store.found().await;
     }
     let mut leadership = store.leadership();
-    let leads = tokio::time::timeout(HANG, leadership.wait_for(Option::is_some)).await;
+    let leads = tokio::time::timeout(Duration::from_secs(20), leadership.wait_for(Option::is_some)).await;
     let term = leads.expect("a sole member leads").unwrap().unwrap().term;
     Ok((store, term))
 }

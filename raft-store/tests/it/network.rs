@@ -237,18 +237,6 @@ impl Cluster {
     }
 }
 
-/// Repeats its requests, because a busy machine can cost the leader its lease.
-pub async fn make_voter(members: &[Store], id: MemberId) {
-    for store in members.iter().cycle().take(600) {
-        drop(store.add_learner(member(id)).await);
-        if let Ok(()) | Err(raft_store::MembersError::AlreadyVoter { .. }) = store.promote(id).await {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("member {id} does not become a voter");
-}
-
 pub fn member(id: MemberId) -> Member {
     Member::new(id, format!("member-{id}"))
 }

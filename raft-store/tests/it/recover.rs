@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use raft_store::{Engine, MembersError, OpenError, Options, Outcome, Recovery, Store};
 
-use crate::disk::HANG;
 use crate::network::{CLUSTER, Network, key, member, put};
 
 const RECOVERED: &str = "test-cluster.1";
@@ -58,7 +57,7 @@ impl Lab {
             if i == writes - 10 {
                 // Member 3 gets the writes so far. The remaining two are a quorum without it.
                 let so_far = first.view().revision;
-                stores[2].applied(so_far, HANG).await.unwrap();
+                stores[2].applied(so_far, Duration::from_secs(20)).await.unwrap();
                 lab.network.cut(3);
             }
             first.propose(term, vec![put(&format!("n{i}"), "1")], 1_700_000_000_000 + i).await.unwrap();
@@ -76,7 +75,7 @@ impl Lab {
 
 async fn leads(store: &Store) -> u64 {
     let mut leadership = store.leadership();
-    let led = tokio::time::timeout(HANG, leadership.wait_for(Option::is_some)).await;
+    let led = tokio::time::timeout(Duration::from_secs(20), leadership.wait_for(Option::is_some)).await;
     led.expect("a sole member leads").unwrap().unwrap().term
 }
 
@@ -119,7 +118,7 @@ async fn a_survivor_goes_on_alone_and_the_lost_ones_are_refused_for_ever() {
     store.add_learner(member(4)).await.unwrap();
     store.promote(4).await.unwrap();
     store.propose(term, vec![put("more", "1")], 0).await.unwrap();
-    new.applied(store.view().revision, HANG).await.unwrap();
+    new.applied(store.view().revision, Duration::from_secs(10)).await.unwrap();
     assert_eq!(new.view().get(&key("more")).unwrap().value, "1");
     assert!(one.view().get(&key("more")).is_none() && three.view().get(&key("more")).is_none());
 

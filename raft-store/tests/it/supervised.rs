@@ -21,7 +21,7 @@ use raft_store::{Checkpoint, Engine, MemberId, Options, Store, Transaction};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::disk::spawn;
-use crate::network::{CLUSTER, Network, key, make_voter, member};
+use crate::network::{CLUSTER, Network, key, member};
 use crate::power::trace::watched;
 
 const CHILD: &str = "RAFT_STORE_CHILD_SUPERVISED";
@@ -113,8 +113,8 @@ async fn live(dir: PathBuf, members: u64) {
     if first.found().await.is_ok() {
         for id in 2..=members {
             start(&dir, &network, id, &running).await;
-            let stores = running.lock().clone();
-            make_voter(&stores, id).await;
+            first.add_learner(member(id)).await.unwrap();
+            first.promote(id).await.unwrap();
         }
     } else {
         for id in 2..=members {

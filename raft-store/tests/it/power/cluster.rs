@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::model::{Chance, Disk};
 use super::trace::{Event, parse, watched};
-use crate::disk::{HANG, collect_and_kill, spawn};
+use crate::disk::{collect_and_kill, spawn};
 use crate::network::{CLUSTER, Network, key, member};
 
 /// Set in the environment of a child process: the directory in which its members write.
@@ -180,8 +180,8 @@ async fn live(dir: &Path) {
     first.found().await.unwrap();
     for id in 2..=3 {
         members.start(dir, id).await;
-        let running = Vec::from_iter(members.running.lock().values().cloned());
-        crate::network::make_voter(&running, id).await;
+        first.add_learner(member(id)).await.unwrap();
+        first.promote(id).await.unwrap();
     }
     say("ready");
     for writer in 0..WRITERS {
@@ -318,10 +318,10 @@ async fn look(dir: &Path, ids: &[MemberId], acknowledged: &[(u64, u64)]) -> Foun
         }
     }
     if found.errors.is_empty() {
-        match timeout(HANG, agree(&stores)).await {
+        match timeout(Duration::from_secs(60), agree(&stores)).await {
             Ok(Ok(leader)) => found.missing = missing(&leader, acknowledged),
             Ok(Err(error)) => found.errors.push(error),
-            Err(_) => found.errors.push(format!("no agreement in {HANG:?}")),
+            Err(_) => found.errors.push("no agreement in a minute".into()),
         }
     }
     for store in stores {
@@ -364,7 +364,7 @@ async fn agree(stores: &[Store]) -> Result<Store, String> {
             leader.status().borrow().members.iter().filter(|m| m.voter).map(|m| m.member.id).collect();
         let mut backups = BTreeMap::new();
         for store in stores.iter().filter(|store| voters.contains(&store.options().me.id)) {
-            if store.applied(view.revision, HANG).await.is_err() {
+            if store.applied(view.revision, Duration::from_secs(20)).await.is_err() {
                 break;
             }
             let mut bytes = Vec::new();

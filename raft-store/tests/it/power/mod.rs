@@ -7,10 +7,11 @@ mod model;
 pub mod trace;
 
 use std::path::Path;
+use std::time::Duration;
 
 use raft_store::Store;
 
-use crate::disk::{CHILD_DIR, CHILD_VALUE_BYTES, HANG, collect_and_kill, open, spawn};
+use crate::disk::{CHILD_DIR, CHILD_VALUE_BYTES, collect_and_kill, open, spawn};
 pub use model::{Chance, Disk};
 use trace::{Event, parse, watched};
 
@@ -50,7 +51,8 @@ async fn look(disk: &Disk, seed: u64) -> Cut {
     let dir = tempfile::tempdir().unwrap();
     disk.write_to(dir.path(), [0, 30, 70, 100][seed as usize % 4], &mut chance);
     let ids: Vec<&str> = disk.said.lines().filter_map(|line| Some(line.split_once("ack ")?.1)).collect();
-    let found: Result<Result<(Store, u64), _>, _> = tokio::time::timeout(HANG, open(dir.path())).await;
+    let found: Result<Result<(Store, u64), _>, _> =
+        tokio::time::timeout(Duration::from_secs(30), open(dir.path())).await;
     match found {
         Ok(Ok((store, _))) => {
             let view = store.view();
