@@ -1,13 +1,34 @@
 //! Gives rustic_core access to the files.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
 
 use crate::store::{self, CONFIG, Store};
 
-pub struct Backend(pub Arc<Store>);
+pub struct Backend {
+    store: Arc<Store>,
+    /// While there is a journal, deletions are only noted in it.
+    pub journal: Mutex<Option<Journal>>,
+}
+
+/// The paths of the files that rustic_core changes.
+#[derive(Default)]
+pub struct Journal {
+    /// These are deleted at once.
+    pub expendable: BTreeSet<String>,
+    pub written: BTreeSet<String>,
+    pub to_delete: BTreeSet<String>,
+}
+
+impl Backend {
+    pub fn new(store: Arc<Store>) -> Self {
+        Backend { store, journal: Mutex::default() }
+    }
+}
 
 fn path(kind: FileType, id: &Id) -> String {
     if kind == FileType::Config { CONFIG.to_owned() } else { store::path(kind.dirname(), *id) }
@@ -23,15 +44,16 @@ fn found(path: &str, read: crate::Result<Option<Bytes>>) -> RusticResult<Bytes> 
 
 impl ReadBackend for Backend {
     fn location(&self) -> String {
-        self.0.location.clone()
+        self.store.location.clone()
     }
 
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
         let files = match kind {
-            FileType::Config => {
-                self.0.read(CONFIG).map(|it| Vec::from_iter(it.map(|it| (Id::default(), it.len() as u64))))
-            }
-            _ => self.0.list(kind.dirname()),
+            FileType::Config => self
+                .store
+                .read(CONFIG)
+                .map(|it| Vec::from_iter(it.map(|it| (Id::default(), it.len() as u64)))),
+            _ => self.store.list(kind.dirname()),
         };
         let sized = |(id, size)| (id, u32::try_from(size).unwrap_or(u32::MAX));
         Ok(files.map_err(rustic)?.into_iter().map(sized).collect())
@@ -39,7 +61,7 @@ impl ReadBackend for Backend {
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
         let path = path(kind, id);
-        found(&path, self.0.read(&path))
+        found(&path, self.store.read(&path))
     }
 
     fn read_partial(
@@ -51,7 +73,7 @@ impl ReadBackend for Backend {
         length: u32,
     ) -> RusticResult<Bytes> {
         let path = path(kind, id);
-        found(&path, self.0.read_range(&path, offset, length))
+        found(&path, self.store.read_range(&path, offset, length))
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {
@@ -61,10 +83,21 @@ impl ReadBackend for Backend {
 
 impl WriteBackend for Backend {
     fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
-        self.0.write(&path(kind, id), content.slice().concat().into()).map_err(rustic)
+        let path = path(kind, id);
+        if let Some(journal) = self.journal.lock().as_mut() {
+            journal.written.insert(path.clone());
+        }
+        self.store.write(&path, content.slice().concat().into()).map_err(rustic)
     }
 
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
-        self.0.remove(&path(kind, id)).map_err(rustic)
+        let path = path(kind, id);
+        if let Some(journal) =
+            self.journal.lock().as_mut().filter(|journal| !journal.expendable.contains(&path))
+        {
+            journal.to_delete.insert(path);
+            return Ok(());
+        }
+        self.store.remove(&path).map_err(rustic)
     }
 }

@@ -34,6 +34,10 @@ pub enum Error {
     NoBackup(String),
     #[error("the repository is damaged: {0}; `pvc backup repository verify` finds the affected backups")]
     Damaged(String),
+    #[error("nothing is pruned while the repository is damaged; run `pvc backup repository repair`")]
+    NeedsRepair,
+    #[error("{0} has returned other data than was written, so the old files are kept")]
+    ReadBack(String),
     #[error("{0}")]
     NotCopied(String),
     #[error("{0}")]

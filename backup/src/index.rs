@@ -1,11 +1,12 @@
 //! Where each blob is. In memory, that takes 52 bytes for each MiB of distinct data.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 use serde::{Deserialize, Serialize};
 
+use crate::cipher::Cipher;
 use crate::repository::Repository;
 use crate::store::{INDEXES, PACKS, path};
 use crate::{Error, Result};
@@ -33,6 +34,14 @@ pub struct Blob {
     pub uncompressed_length: u32,
 }
 
+impl Blob {
+    /// Its verified content. None: it is damaged in this pack.
+    pub fn open(&self, cipher: &Cipher, pack: &[u8]) -> Option<Vec<u8>> {
+        let sealed = pack.get(self.offset as usize..)?.get(..self.length as usize)?;
+        cipher.open_blob(self.id, sealed, self.uncompressed_length)
+    }
+}
+
 #[derive(Default)]
 pub struct Index {
     /// Sorted by ID, each with its position in `packs`.
@@ -47,6 +56,12 @@ pub struct Index {
 
 impl Index {
     pub fn load(repository: &Repository) -> Result<Self> {
+        Self::load_without(repository, &BTreeSet::new())
+    }
+
+    /// The index as it will be when these packs and index files are deleted.
+    pub fn load_without(repository: &Repository, deleted: &BTreeSet<String>) -> Result<Self> {
+        let stays = |pack: &Pack| !deleted.contains(&path(PACKS, pack.id));
         let files = repository.load_all::<IndexFile>(INDEXES)?;
         // Packs are written before their index, so they are listed after it.
         let mut index =
@@ -54,7 +69,10 @@ impl Index {
         for file in files {
             let (id, file) = file?;
             match file {
-                Some(file) => file.packs.into_iter().for_each(|pack| index.add(repository, pack)),
+                _ if deleted.contains(&path(INDEXES, id)) => {}
+                Some(file) => {
+                    file.packs.into_iter().filter(stays).for_each(|pack| index.add(repository, pack))
+                }
                 None => index.damaged_files.push(path(INDEXES, id)),
             }
         }
@@ -72,7 +90,7 @@ impl Index {
     }
 
     /// Relies on all packs but these.
-    pub fn distrust(&mut self, damaged_files: &std::collections::BTreeSet<String>) {
+    pub fn distrust(&mut self, damaged_files: &BTreeSet<String>) {
         self.packs
             .iter_mut()
             .for_each(|(id, is_sound)| *is_sound = !damaged_files.contains(&path(PACKS, *id)));
@@ -90,11 +108,26 @@ impl Index {
         self.copies(kind, id).any(|(_, (_, is_sound))| is_sound)
     }
 
-    pub fn blobs_of(&self, pack: Id) -> impl Iterator<Item = &Blob> {
-        self.blobs
-            .iter()
-            .filter(move |(_, position)| self.packs[*position as usize].0 == pack)
-            .map(|(blob, _)| blob)
+    pub fn packs_with(&self, blob: &Blob) -> impl Iterator<Item = Id> {
+        self.copies(blob.kind, blob.id).map(|(_, (pack, _))| pack)
+    }
+
+    pub fn indexed_packs(&self) -> HashSet<Id> {
+        self.packs.iter().map(|(id, _)| *id).collect()
+    }
+
+    pub fn blobs_by_pack(&self, is_wanted: impl Fn(Id) -> bool) -> HashMap<Id, Vec<Blob>> {
+        // After an interrupted prune, two index files list the same pack.
+        let mut seen = HashSet::new();
+        let wanted: Vec<Option<Id>> =
+            self.packs.iter().map(|(id, _)| (is_wanted(*id) && seen.insert(*id)).then_some(*id)).collect();
+        let mut by_pack: HashMap<Id, Vec<Blob>> = HashMap::new();
+        for (blob, position) in &self.blobs {
+            if let Some(pack) = wanted[*position as usize] {
+                by_pack.entry(pack).or_default().push(*blob);
+            }
+        }
+        by_pack
     }
 
     /// The verified content of a blob.

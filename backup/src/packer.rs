@@ -45,6 +45,7 @@ pub struct Packer {
     uploads: Window<Result<Pack>>,
     unindexed: Vec<Pack>,
     indexed_at: Duration,
+    may_use_reserve: bool,
     pub stored_bytes: u64,
 }
 
@@ -56,8 +57,14 @@ impl Packer {
             uploads: Window::new(UPLOADS_AT_ONCE),
             unindexed: Vec::new(),
             indexed_at: uptime(),
+            may_use_reserve: false,
             stored_bytes: 0,
         }
+    }
+
+    /// It may use the room that backups leave free, because no prune makes room before the repair.
+    pub fn for_repair(repository: &Repository) -> Self {
+        Packer { may_use_reserve: true, ..Packer::new(repository) }
     }
 
     pub fn add(&mut self, Sealed { kind, id, plain_bytes, data }: Sealed) -> Result<()> {
@@ -83,9 +90,12 @@ impl Packer {
         data.extend(&header);
         data.extend((header.len() as u32).to_le_bytes());
         self.stored_bytes += data.len() as u64;
+        let may_use_reserve = self.may_use_reserve;
         let uploaded = self.uploads.push(move || {
             let id = id_of(&data);
-            repository.store.require_room((data.len() * UPLOADS_AT_ONCE) as u64)?;
+            if !may_use_reserve {
+                repository.store.require_room((data.len() * UPLOADS_AT_ONCE) as u64)?;
+            }
             repository.store.write(&path(PACKS, id), data.into())?;
             Ok(Pack { id, blobs })
         });

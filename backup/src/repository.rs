@@ -26,6 +26,7 @@ pub struct Repository {
     pub store: Arc<Store>,
     pub cipher: Arc<Cipher>,
     pub rustic: Arc<rustic_core::Repository<OpenStatus>>,
+    pub backend: Arc<Backend>,
     pub read_only: bool,
     /// What the last verification has found.
     pub damaged_files: Arc<HashSet<String>>,
@@ -40,7 +41,8 @@ impl Repository {
         let may_create = matches!(work, Work::Open(_)) && access.id.is_empty() && !spec.read_only;
         let store = Arc::new(Store::open(&spec, &secrets.credentials.unwrap_or_default(), may_create)?);
         let location = store.location.clone();
-        let backends = RepositoryBackends::new(Arc::new(Backend(store.clone())), None);
+        let backend = Arc::new(Backend::new(store.clone()));
+        let backends = RepositoryBackends::new(backend.clone(), None);
         let closed = rustic_core::Repository::new(&RepositoryOptions::default().no_cache(true), &backends)?;
         let password = Credentials::Password(secrets.key);
         let rustic = match (store.read(CONFIG)?, serde_json::from_str(&secrets.master_key)) {
@@ -72,12 +74,13 @@ impl Repository {
             return Err(Error::OldFormat(location));
         }
         let cipher = Cipher::new(&rustic.key()).ok_or(Error::WrongKey(location))?;
-        // A verification must see the files themselves.
-        let is_cached = !access.cache_dir.is_empty() && !matches!(work, Work::Verify(_));
+        // A verification or a prune must see the files themselves.
+        let is_cached = !access.cache_dir.is_empty() && !matches!(work, Work::Verify(_) | Work::Prune(_));
         Ok(Repository {
             store,
             cipher: Arc::new(cipher),
             rustic: Arc::new(rustic),
+            backend,
             read_only: spec.read_only,
             damaged_files: Arc::new(access.damaged_files.iter().cloned().collect()),
             cache: is_cached.then(|| PathBuf::from(&access.cache_dir).join(id)),

@@ -1,6 +1,7 @@
-//! Finds damaged files, and the backups that need what is lost. A file's name is the hash of its content.
+//! Finds damaged files, and the backups that need what is lost.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use pvc_model::backup::DAMAGE_MAX;
 use pvc_model::written::{counted, show_bytes};
@@ -9,8 +10,8 @@ use pvc_proto::v1::DamagedBackup;
 use rustic_core::Id;
 use rustic_core::repofile::{BlobType, SnapshotFile};
 
-use crate::cipher::id_of;
-use crate::index::Index;
+use crate::cipher::{Cipher, id_of};
+use crate::index::{Blob, Index};
 use crate::lock::Lock;
 use crate::repository::Repository;
 use crate::store::{PACKS, SNAPSHOTS, path};
@@ -19,11 +20,39 @@ use crate::{Channel, Error, Result, catalog, maintain, window};
 
 const READS_AT_ONCE: usize = 2;
 
-struct Findings {
+pub struct Findings {
     files: BTreeSet<String>,
     backups: Vec<DamagedBackup>,
     stored_bytes: u64,
     read_bytes: u64,
+    indexed_packs: HashSet<Id>,
+}
+
+impl Findings {
+    pub fn has_damage(&self) -> bool {
+        !self.files.is_empty() || !self.backups.is_empty()
+    }
+
+    pub fn into_result(mut self, mut summary: String) -> JobResult {
+        if self.has_damage() {
+            let files = counted(self.files.len(), "file");
+            let backups = counted(self.backups.len(), "backup");
+            summary = format!("damaged: {files} and {backups}; {summary}");
+        }
+        self.backups.truncate(DAMAGE_MAX);
+        JobResult {
+            summary,
+            stored_bytes: self.stored_bytes,
+            damaged_files: self.files.into_iter().take(DAMAGE_MAX).collect(),
+            damaged_backups: self.backups,
+            ..JobResult::default()
+        }
+    }
+}
+
+/// A file's name is the hash of its content. That alone proves too little: a blob may have been damaged before it was packed.
+pub fn is_intact(cipher: &Cipher, name: Id, content: &[u8], blobs: &[Blob]) -> bool {
+    id_of(content) == name && blobs.iter().all(|blob| blob.open(cipher, content).is_some())
 }
 
 pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_>) -> Result<JobResult> {
@@ -34,27 +63,18 @@ pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_
     let mut found = examine(repository, &is_read, channel)?;
     drop(lock);
     let mut summary = format!("{} of {} read", show_bytes(found.read_bytes), show_bytes(found.stored_bytes));
-    if job.repair && !(found.files.is_empty() && found.backups.is_empty()) {
+    if job.repair && found.has_damage() {
         let _lock = Lock::take(repository, true, channel)?;
         maintain::repair(repository, &found.files)?;
         summary += &format!("; {} removed", counted(found.files.len(), "damaged file"));
-        found = examine(repository, &|_| false, channel)?;
+        // The blobs of a pack can be checked only when an index lists them.
+        let indexed_before = found.indexed_packs;
+        found = examine(repository, &|pack| !indexed_before.contains(&pack), channel)?;
     }
-    if !found.files.is_empty() || !found.backups.is_empty() {
-        let (files, backups) = (counted(found.files.len(), "file"), counted(found.backups.len(), "backup"));
-        summary = format!("damaged: {files} and {backups}; {summary}");
-    }
-    found.backups.truncate(DAMAGE_MAX);
-    Ok(JobResult {
-        summary,
-        stored_bytes: found.stored_bytes,
-        damaged_files: found.files.into_iter().take(DAMAGE_MAX).collect(),
-        damaged_backups: found.backups,
-        ..JobResult::default()
-    })
+    Ok(found.into_result(summary))
 }
 
-fn examine(
+pub fn examine(
     repository: &Repository,
     is_read: &dyn Fn(Id) -> bool,
     channel: &mut Channel<'_>,
@@ -65,16 +85,17 @@ fn examine(
     let mut files: BTreeSet<String> = index.damaged_files.iter().cloned().collect();
     let packs: Vec<(Id, u64)> =
         index.stored.iter().map(|(id, size)| (*id, *size)).filter(|(id, _)| is_read(*id)).collect();
-    let (store, read_bytes, mut done) =
-        (repository.store.clone(), packs.iter().map(|(_, size)| size).sum::<u64>(), 0);
-    let check = move |(id, size)| {
-        store
-            .read(&path(PACKS, id))
-            .map(|content| (id, size, content.is_some_and(|content| id_of(&content) == id)))
+    let read_bytes: u64 = packs.iter().map(|(_, size)| size).sum();
+    let blobs = Arc::new(index.blobs_by_pack(is_read));
+    let Repository { store, cipher, .. } = repository.clone();
+    let check = move |id: Id| -> Result<bool> {
+        let blobs = blobs.get(&id).map(Vec::as_slice).unwrap_or_default();
+        Ok(store.read(&path(PACKS, id))?.is_some_and(|content| is_intact(&cipher, id, &content, blobs)))
     };
-    for checked in window::map(packs, READS_AT_ONCE, check) {
-        let (id, size, is_sound) = checked?;
-        files.extend((!is_sound).then(|| path(PACKS, id)));
+    let checks = window::map(packs.iter().map(|(id, _)| *id), READS_AT_ONCE, check);
+    let mut done = 0;
+    for (&(id, size), is_sound) in packs.iter().zip(checks) {
+        files.extend((!is_sound?).then(|| path(PACKS, id)));
         done += size;
         channel.progress(
             done * 100 / read_bytes.max(1),
@@ -96,7 +117,13 @@ fn examine(
         }
     }
     backups.sort_by(|a, b| (&a.subject, &a.id).cmp(&(&b.subject, &b.id)));
-    Ok(Findings { files, backups, stored_bytes: index.stored.values().sum(), read_bytes })
+    Ok(Findings {
+        files,
+        backups,
+        stored_bytes: index.stored.values().sum(),
+        read_bytes,
+        indexed_packs: index.indexed_packs(),
+    })
 }
 
 /// Backups share most of their trees, so each is read once.

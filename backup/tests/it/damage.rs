@@ -105,3 +105,104 @@ fn a_prune_that_is_killed_loses_nothing() {
     vault.has(&id, &disk);
     vault.restic("check --read-data");
 }
+
+/// Each of its chunks is a piece.
+fn full_disk(chunks: u64) -> Disk {
+    Disk::new(1, chunks * MIB, &Vec::from_iter((0..chunks).map(|chunk| (chunk * MIB, MIB))))
+}
+
+#[test]
+fn a_prune_reports_a_damaged_blob_instead_of_repacking_it() {
+    let mut vault = Vault::new();
+    let mut disk = full_disk(4);
+    vault.store(&disk, "1");
+    disk.pieces.retain(|offset, _| *offset < 2 * MIB);
+    let hit = vault.store(&disk, "1");
+    let pack = vault.files("data").remove(0);
+    flip_a_bit(&pack);
+
+    let found = vault.prune().unwrap();
+    assert_eq!(Vec::from_iter(found.damaged_files.iter().map(|file| vault.path().join(file))), [pack]);
+    assert_eq!(found.damaged_backups[0].id, hit);
+    assert_eq!(vault.verify(false).damaged_files, found.damaged_files, "the damage has not spread");
+
+    vault.verify(true);
+    let again = vault.store(&disk, "1");
+    assert!(vault.prune().unwrap().stored_bytes < 3 * MIB);
+    vault.has(&again, &disk);
+    vault.restic("check --read-data");
+}
+
+#[test]
+fn a_damaged_blob_in_a_pack_with_the_right_name_is_found() {
+    let mut vault = Vault::new();
+    let disk = full_disk(4);
+    let hit = vault.store(&disk, "");
+    let pack = vault.files("data").remove(0);
+    flip_a_bit(&pack);
+    let name = hex::encode(ring::digest::digest(&ring::digest::SHA256, &fs::read(&pack).unwrap()));
+    let renamed = format!("data/{}/{name}", &name[..2]);
+    fs::create_dir_all(vault.path().join(&renamed).parent().unwrap()).unwrap();
+    fs::rename(pack, vault.path().join(&renamed)).unwrap();
+
+    assert_eq!(vault.verify(true).damaged_files, [renamed.as_str()], "as soon as it is indexed");
+    assert_eq!(vault.verify(false).damaged_files, [renamed]);
+    let repaired = vault.verify(true);
+    assert!(repaired.damaged_files.is_empty());
+    assert_eq!(repaired.damaged_backups[0].id, hit);
+    let again = vault.store(&disk, "");
+    vault.has(&again, &disk);
+    vault.restic("check --read-data");
+}
+
+#[test]
+fn nothing_is_pruned_while_damage_is_known() {
+    let mut vault = Vault::new();
+    let disk = full_disk(2);
+    vault.store(&disk, "");
+    flip_a_bit(&vault.files("data")[0]);
+    vault.access.damaged_files = vault.verify(false).damaged_files;
+    vault.store(&disk, "");
+    let refusal = vault.prune().unwrap_err().to_string();
+    assert!(refusal.contains("nothing is pruned"), "{refusal}");
+}
+
+/// Whichever of the two packs a prune prefers, it has the damaged copy of one chunk.
+#[test]
+fn a_prune_reads_the_copy_that_stays() {
+    let mut vault = Vault::new();
+    let disk = full_disk(2);
+    vault.store(&disk, "");
+    let first = vault.files("data").remove(0);
+    flip_a_bit(&first);
+    vault.access.damaged_files = vault.verify(false).damaged_files;
+    let id = vault.store(&disk, "");
+    vault.access.damaged_files.clear();
+    let second = vault.files("data").into_iter().find(|pack| *pack != first).unwrap();
+    let mut content = fs::read(&second).unwrap();
+    content[(MIB + MIB / 2) as usize] ^= 1;
+    fs::write(second, content).unwrap();
+
+    let found = vault.prune().unwrap();
+    assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
+    assert_eq!(found.damaged_files.len(), 2);
+    assert_eq!(vault.verify(true).damaged_backups, []);
+    assert!(vault.prune().unwrap().stored_bytes < 3 * MIB);
+    vault.has(&id, &disk);
+}
+
+#[test]
+fn a_repair_saves_the_intact_blobs_of_a_pack_whose_index_is_lost() {
+    let mut vault = Vault::new();
+    let mut disk = full_disk(4);
+    let hit = vault.store(&disk, "");
+    let index = vault.files("index").remove(0);
+    disk.pieces.remove(&MIB);
+    let spared = vault.store(&disk, "");
+    flip_a_bit(&vault.files("data")[0]);
+    remove(&index);
+
+    let repaired = vault.verify(true);
+    assert_eq!(Vec::from_iter(repaired.damaged_backups.into_iter().map(|backup| backup.id)), [hit]);
+    vault.has(&spared, &disk);
+}

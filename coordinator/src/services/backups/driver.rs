@@ -10,7 +10,7 @@ use pvc_model::written::clip;
 use pvc_model::{Command, Name, Role, Task, Uid, World};
 use pvc_proto::convert::FieldPath;
 use pvc_proto::internal::v1::job::Work as JobWork;
-use pvc_proto::internal::v1::{JobMark, RepositorySecrets, VerifyJob};
+use pvc_proto::internal::v1::{JobMark, JobResult, RepositorySecrets, VerifyJob};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
@@ -177,13 +177,15 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
             .await
             .map(|_| None);
     }
-    let verify = async |work| {
-        let found = run(JobWork::Verify(work)).await?.result;
-        let backups = found.damaged_backups.into_iter().map(|it| (it.id, it.subject)).collect();
-        let (damage, summary) =
-            (Damage { files: found.damaged_files, backups }, format!("{undeleted}{}", found.summary));
-        Ok::<_, Status>(BackupOutcome::Verified { stored_bytes: found.stored_bytes, damage, summary })
+    let findings = |found: JobResult| {
+        let backups = found.damaged_backups.into_iter().map(|backup| (backup.id, backup.subject)).collect();
+        BackupOutcome::Verified {
+            stored_bytes: found.stored_bytes,
+            damage: Damage { files: found.damaged_files, backups },
+            summary: format!("{undeleted}{}", found.summary),
+        }
     };
+    let verify = async |work| Ok::<_, Status>(findings(run(JobWork::Verify(work)).await?.result));
     Ok(Some(match &job.work {
         Work::Create { plan, .. } => {
             create::run(shared, &world, (task, job), repository, plan.as_ref()).await?
@@ -203,7 +205,14 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
             let result = run(JobWork::ExtendLocks(JobMark {})).await?.result;
             BackupOutcome::Locked { days: result.lock_days, summary: result.summary }
         }
-        Work::Prune => BackupOutcome::Done(run(JobWork::Prune(JobMark {})).await?.result.summary),
+        Work::Prune => {
+            let result = run(JobWork::Prune(JobMark {})).await?.result;
+            if result.damaged_files.is_empty() && result.damaged_backups.is_empty() {
+                BackupOutcome::Done(result.summary)
+            } else {
+                findings(result)
+            }
+        }
         Work::Copy { from } => {
             let source = secrets::access(shared, world.get::<Repository>(from).map_err(refuse)?)?;
             BackupOutcome::Done(run(JobWork::Copy(source)).await?.result.summary)

@@ -199,6 +199,12 @@ pub(super) fn begin(
             "it can't be copied into itself",
         ));
     }
+    if *work == Work::Prune && !repository.status.damage.is_empty() {
+        let detail = "nothing is pruned while it is damaged";
+        return Err(Rejection::precondition("repository-intact", repository.subject(), detail).help(
+            format!("run `pvc backup repository repair {name}`, and remove the backups that stay damaged"),
+        ));
+    }
     if let Work::Remove { backup } = work {
         refuse_read(world, repository, |read| read == backup)?;
     }

@@ -1,7 +1,7 @@
 //! When a backup may be listed, and that a restore keeps the old disks until the new ones are complete.
 
 use super::saved_vms::{MIB, begin, settle, with_vm};
-use crate::backup::{Boot, RepositorySpec, Work};
+use crate::backup::{Boot, Damage, RepositorySpec, Work};
 use crate::bmc::Sealed;
 use crate::command::Command::*;
 use crate::command::{
@@ -120,5 +120,25 @@ fn a_disk_is_replaced_only_by_a_complete_one() {
         assert_eq!(c.world.volumes[&name("data")].meta.uid, kept.meta.uid);
         assert_eq!(c.world.volumes.len(), 2);
         c.ok(StartVm { name: name("a"), node: None });
+    }
+}
+
+#[test]
+fn no_prune_begins_while_damage_is_known() {
+    let start = |work| Command::from(BackupCommand::Begin { repository: name("vault"), work });
+    let found = |damage| BackupOutcome::Verified { stored_bytes: 0, damage, summary: String::new() };
+    for damage in [
+        Damage { files: vec!["data/ab/abcd".into()], backups: Vec::new() },
+        Damage { files: Vec::new(), backups: vec![("cd".into(), "vm/a".into())] },
+    ] {
+        let mut c = with_repository();
+        let prune = begin(&mut c, start(Work::Prune));
+        c.ok(end(&prune, found(damage)));
+        assert_eq!(settle(&mut c, &prune).0, Failed);
+        assert_eq!(c.rule(start(Work::Prune)), "repository-intact");
+
+        let repair = begin(&mut c, start(Work::Verify { daily: false, repair: true }));
+        c.ok(end(&repair, found(Damage::default())));
+        c.ok(start(Work::Prune));
     }
 }
