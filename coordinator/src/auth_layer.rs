@@ -321,7 +321,7 @@ async fn enter(
         caller.pass.certificate = Some(certificate);
     }
     if caller.node().is_none() {
-        caller.pass.origin = calls::origin(&request, method);
+        caller.pass.origin = calls::origin(&request, method, caller.pass.origin.actor_id);
     }
     if caller.node().is_none() && method.is_some_and(|method| !method.client_streaming) {
         request = request.map(in_time);
@@ -349,7 +349,12 @@ async fn enter(
     let tap = method.filter(|_| caller.node().is_none()).and_then(|method| Tap::of(method, &mut request));
     let mut response = next.run(request).await;
     if let Some(tap) = tap {
-        tap.finish(shared, caller.pass.origin, &caller.identity, Status::from_header_map(response.headers()));
+        tap.finish(
+            shared,
+            &caller.pass.origin,
+            &caller.identity,
+            Status::from_header_map(response.headers()),
+        );
     }
     if let Some(method) = method {
         response = strict::guard(response, method, caller.role, &shared.core);

@@ -92,9 +92,12 @@ pub const FILE_CHECKSUMS: u32 = 3;
 /// From this level on, RBD images can be adopted as volumes.
 pub const ADOPTION: u32 = 3;
 
+/// From this level on, single users of the OpenID provider can have roles.
+pub const USER_ROLES: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
-pub const OURS: Levels = Levels { oldest: FIRST, newest: 3 };
+pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };
 
 /// The cluster levels that a build can work with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

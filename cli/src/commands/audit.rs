@@ -65,6 +65,7 @@ const COLUMNS: &Columns<AuditEntry> = &[
         AuditKind::Refusal => Cell::toned(format!("refused: {} [{}]", entry.summary, entry.rule), Tone::Bad),
         _ => entry.summary.as_str().into(),
     }),
+    (optional("USER ID"), |entry| entry.actor_id.as_str().into()),
     (optional("FROM"), |entry| entry.address.as_str().into()),
     (optional("CHANGES"), |entry| entry.changes.join("; ").into()),
 ];

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum as _};
 use pvc_model::written::first_line;
 use pvc_proto::v1::{
     BeginOidcSignInRequest, DeleteProviderRequest, FinishOidcSignInRequest, GetProviderRequest, GroupRole,
-    Provider, ProviderSpec, SetProviderRequest,
+    Provider, ProviderSpec, SetProviderRequest, UserRole,
 };
 
 use crate::args::token::RoleWord;
@@ -46,8 +46,11 @@ pub struct Set {
     #[arg(long, value_name = "FILE")]
     client_secret_file: Option<PathBuf>,
     /// Give a group a role. Can be repeated
-    #[arg(long = "role", value_name = "GROUP=ROLE", required = true, value_parser = group_role)]
+    #[arg(long = "role", value_name = "GROUP=ROLE", required_unless_present = "user_roles", value_parser = group_role)]
     roles: Vec<GroupRole>,
+    /// Give one user a role, by the claim sub or by a verified mail address. Can be repeated
+    #[arg(long = "user-role", value_name = "USER=ROLE", value_parser = user_role)]
+    user_roles: Vec<UserRole>,
     /// Request this scope. Can be repeated [default: profile, email, groups, if offered]
     #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
@@ -80,6 +83,11 @@ fn group_role(text: &str) -> Result<GroupRole, String> {
     Ok(GroupRole { group: group.to_owned(), role: role.wire() })
 }
 
+fn user_role(text: &str) -> Result<UserRole, &'static str> {
+    let parsed = group_role(text).map_err(|_| "expected USER=viewer, USER=operator or USER=admin")?;
+    Ok(UserRole { user: parsed.group, role: parsed.role })
+}
+
 pub async fn run(cx: &mut Context<'_>, command: OidcCommand) -> Result<(), Failure> {
     let provider = match command {
         OidcCommand::Info => cx.call(GetProviderRequest::default()).await?,
@@ -99,6 +107,7 @@ fn request(given: Set) -> Result<SetProviderRequest, Failure> {
         client_id,
         client_secret_file,
         roles,
+        user_roles,
         scopes,
         name_claim,
         groups_claim,
@@ -114,6 +123,7 @@ fn request(given: Set) -> Result<SetProviderRequest, Failure> {
         issuer,
         client_id,
         roles,
+        user_roles,
         scopes,
         name_claim,
         groups_claim,
@@ -132,10 +142,13 @@ fn request(given: Set) -> Result<SetProviderRequest, Failure> {
 fn page(provider: &Provider, colour: bool) -> String {
     let spec = provider.spec.clone().unwrap_or_default();
     let role = |it: &GroupRole| format!("{}: {}", it.group, choice(it.role().as_str_name(), "ROLE_"));
+    let of_user =
+        |entry: &UserRole| format!("{}: {}", entry.user, choice(entry.role().as_str_name(), "ROLE_"));
     Page::new(colour)
         .row("Issuer", &spec.issuer)
         .row("Client", &spec.client_id)
         .section("Roles", &spec.roles.iter().map(role).collect::<Vec<_>>())
+        .section("Roles of users", &spec.user_roles.iter().map(of_user).collect::<Vec<_>>())
         .row("Scopes", spec.scopes.join(" "))
         .row("Name claim", &spec.name_claim)
         .row("Groups claim", &spec.groups_claim)

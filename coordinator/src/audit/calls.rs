@@ -19,15 +19,17 @@ use tonic_types::StatusExt as _;
 
 use crate::core::Origin;
 use crate::services::Shared;
-use crate::services::authz::ON_BEHALF_OF;
+use crate::services::authz::{ON_BEHALF_OF, provider_user};
 
 const HEAD_BYTES_MAX: usize = 1024;
 /// The prefix of a gRPC message.
 const PREFIX_BYTES: usize = 5;
 const HEAD_TIMEOUT: Duration = Duration::from_millis(200);
 
-pub fn origin(request: &Request, method: Option<&Method>) -> Origin {
-    let Some(caller) = request.extensions().get::<pvc_client::Caller>() else { return Origin::default() };
+pub fn origin(request: &Request, method: Option<&Method>, actor_id: String) -> Origin {
+    let Some(caller) = request.extensions().get::<pvc_client::Caller>() else {
+        return Origin { actor_id, ..Origin::default() };
+    };
     let is_proxy = caller.peer.as_ref().is_some_and(|peer| match peer.identity {
         Identity::Service(_) => true,
         Identity::Node(_) => request.headers().contains_key(ON_BEHALF_OF),
@@ -39,24 +41,26 @@ pub fn origin(request: &Request, method: Option<&Method>) -> Origin {
     Origin {
         address: Some(named.unwrap_or(caller.remote_addr.ip()).to_canonical()),
         method: method.map_or("", |method| method.name),
+        actor_id,
     }
 }
 
-pub fn refusal(shared: &Shared, origin: Origin, actor: &str, summary: &str, status: &Status) {
+pub fn refusal(shared: &Shared, origin: &Origin, actor: &str, summary: &str, status: &Status) {
     let rule = status
         .get_details_error_info()
         .map_or_else(|| status.code().description().to_owned(), |info| info.reason);
     shared.audit.record(shared, AuditEntry { rule, ..entry(AuditKind::Refusal, origin, actor, summary) });
 }
 
-pub fn access(shared: &Shared, origin: Origin, actor: &str, summary: &str) {
+pub fn access(shared: &Shared, origin: &Origin, actor: &str, summary: &str) {
     shared.audit.record(shared, entry(AuditKind::Access, origin, actor, summary));
 }
 
-fn entry(kind: AuditKind, origin: Origin, actor: &str, summary: &str) -> AuditEntry {
+fn entry(kind: AuditKind, origin: &Origin, actor: &str, summary: &str) -> AuditEntry {
     AuditEntry {
         kind: kind.into(),
         actor: clip(actor, 200).into_owned(),
+        actor_id: origin.actor_id.clone(),
         summary: clip(summary, 600).into_owned(),
         address: origin.address.map(|address| address.to_string()).unwrap_or_default(),
         method: origin.method.to_owned(),
@@ -73,7 +77,10 @@ pub async fn turned_away(shared: &Shared, method: Option<&Method>, request: Requ
     if status.get_details_error_info().is_some_and(|info| info.reason == "token-needed") {
         return;
     }
-    let (origin, path) = (origin(&request, method), request.uri().path().to_owned());
+    let authorization = request.headers().get("authorization").and_then(|header| header.to_str().ok());
+    let actor_id = authorization.and_then(|header| provider_user(&shared.core.world(), header));
+    let origin = origin(&request, method, actor_id.unwrap_or_default());
+    let path = request.uri().path().to_owned();
     let subject = status.get_details_error_info().and_then(|mut info| info.metadata.remove("subject"));
     let actor = subject
         .filter(|subject| subject.contains('/') && !subject.starts_with('/'))
@@ -90,7 +97,7 @@ pub async fn turned_away(shared: &Shared, method: Option<&Method>, request: Requ
     };
     let summary =
         method.map_or(path, |method| summary(method, &head.and_then(Result::ok).unwrap_or_default()));
-    refusal(shared, origin, &actor, &summary, status);
+    refusal(shared, &origin, &actor, &summary, status);
 }
 
 /// The beginning of a request, which is copied while the service reads it.
@@ -115,7 +122,7 @@ impl Tap {
     }
 
     /// `failure`: the status in the answer's head.
-    pub fn finish(self, shared: &Shared, origin: Origin, actor: &str, failure: Option<Status>) {
+    pub fn finish(self, shared: &Shared, origin: &Origin, actor: &str, failure: Option<Status>) {
         let summary = || summary(self.0, &self.1.lock());
         match failure.filter(|status| status.code() != Code::Ok) {
             None if self.0.audit.is_some() => access(shared, origin, actor, &summary()),

@@ -24,8 +24,8 @@ pub(super) struct Pending {
 
 struct Window {
     since: Instant,
-    /// By actor, address and, for an access, its summary. A resumed download repeats its access.
-    seen: HashMap<[String; 3], u32>,
+    /// By actor, its ID, address and, for an access, its summary. A resumed download repeats its access.
+    seen: HashMap<[String; 4], u32>,
     refusals: u32,
     /// The number of refusals beyond the limits, and the last of them.
     left_out: Option<(u64, AuditEntry)>,
@@ -39,6 +39,7 @@ impl Pending {
         let (window, is_refusal) = (self.window.get_or_insert_with(new), entry.kind() == AuditKind::Refusal);
         let key = [
             entry.actor.clone(),
+            entry.actor_id.clone(),
             entry.address.clone(),
             if is_refusal { String::new() } else { entry.summary.clone() },
         ];

@@ -101,10 +101,13 @@ impl Query {
         let mut words = texts()
             .flat_map(|text| text.split([' ', ',', ':', ';']))
             .filter(|word| word.contains('/') || *word == "cluster");
-        let mut all = texts().chain([&entry.actor, &entry.address, &entry.method, &entry.rule]);
+        let mut all =
+            texts().chain([&entry.actor, &entry.actor_id, &entry.address, &entry.method, &entry.rule]);
         key < self.before
             && self.times.contains(&Timestamp(key.0[2]))
-            && (self.who.is_empty() || names(&entry.actor, &self.who))
+            && (self.who.is_empty()
+                || names(&entry.actor, &self.who)
+                || entry.actor_id.to_lowercase() == self.who)
             && (self.about.is_empty() || words.any(|word| names(word, &self.about)))
             && (self.search.is_empty() || all.any(|text| text.to_lowercase().contains(&self.search)))
     }

@@ -10,7 +10,7 @@ use super::pass::Origin;
 
 const CHANGES_BYTES_MAX: usize = 3000;
 
-pub(super) fn encode(origin: Origin, events: &[ObjectEvents]) -> Bytes {
+pub(super) fn encode(origin: &Origin, events: &[ObjectEvents]) -> Bytes {
     let all = events.iter().flat_map(|object| object.said.iter().map(|said| (&object.subject, &said.text)));
     let mut bytes = 0;
     let fits = |line: &String| {
@@ -22,7 +22,13 @@ pub(super) fn encode(origin: Origin, events: &[ObjectEvents]) -> Bytes {
     let more = all.count() - changes.len();
     changes.extend((more > 0).then(|| format!("and {}", counted(more, "more change"))));
     let address = origin.address.map(|address| address.to_string()).unwrap_or_default();
-    AuditEntry { address, method: origin.method.to_owned(), changes, ..AuditEntry::default() }
-        .encode_to_vec()
-        .into()
+    AuditEntry {
+        address,
+        method: origin.method.to_owned(),
+        actor_id: origin.actor_id.clone(),
+        changes,
+        ..AuditEntry::default()
+    }
+    .encode_to_vec()
+    .into()
 }

@@ -114,7 +114,7 @@ impl Batch {
         let detail = if changes.summary.is_empty() {
             Bytes::new()
         } else {
-            audit_detail::encode(request.pass.origin, &object_events)
+            audit_detail::encode(&request.pass.origin, &object_events)
         };
         self.bytes += size + events.bytes() + detail.len();
         puts.extend(events.puts);

@@ -16,10 +16,12 @@ pub struct Pass {
 }
 
 /// Where a request comes from, for the audit log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     pub address: Option<std::net::IpAddr>,
     pub method: &'static str,
+    /// The `sub` of a user of the OpenID provider. Empty for other callers.
+    pub actor_id: String,
 }
 
 impl Pass {

@@ -249,7 +249,15 @@ fn bearer_of(token: &Token) -> Option<Caller> {
         TokenKind::Join { .. } | TokenKind::Certificate(_) => return None,
     };
     caller.pass.token = Some(token.meta.uid);
+    caller.pass.origin.actor_id = token.provider_user().unwrap_or_default().to_owned();
     Some(caller)
+}
+
+/// The `sub` of the user whose session an `authorization` header shows, even if the call is refused.
+pub fn provider_user(world: &World, header: &str) -> Option<String> {
+    let shown: ApiToken = header.strip_prefix("Bearer ")?.parse().ok()?;
+    let session = world.tokens.values().find(|token| shown.matches_hash(&token.secret_hash))?;
+    session.provider_user().map(str::to_owned)
 }
 
 fn refuse_token(subject: &str, detail: &str) -> Status {

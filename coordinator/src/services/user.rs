@@ -62,7 +62,7 @@ impl Users {
     async fn check_sign_in(
         &self,
         world: &World,
-        origin: Origin,
+        origin: &Origin,
         typed: &str,
         password: String,
     ) -> Result<Arc<User>, Status> {
@@ -80,7 +80,7 @@ impl Users {
 
     async fn sign_in_to_read(
         &self,
-        origin: Origin,
+        origin: &Origin,
         typed: &str,
         password: String,
         outage: &Outage,
@@ -163,14 +163,14 @@ impl UserService for Users {
     }
 
     async fn sign_in(&self, request: Request<v1::SignInRequest>) -> Reply<v1::CreateTokenResponse> {
-        let origin = Caller::of(&request)?.pass.origin;
+        let origin = Caller::of(&request)?.pass.origin.clone();
         let v1::SignInRequest { name: typed, password, lifetime_seconds, allow_read_only } =
             request.into_inner();
         if let Some(outage) = self.shared.quorum.outage(&self.shared).filter(|_| allow_read_only) {
-            return self.sign_in_to_read(origin, &typed, password, &outage).await;
+            return self.sign_in_to_read(&origin, &typed, password, &outage).await;
         }
         self.shared.quorum.require(&self.shared)?;
-        let user = self.check_sign_in(&fresh(&self.shared).await?, origin, &typed, password).await?;
+        let user = self.check_sign_in(&fresh(&self.shared).await?, &origin, &typed, password).await?;
         let secret = ApiToken::generate();
         let command = UserCommand::BeginSession {
             checked: user.meta.revision,

@@ -2,11 +2,12 @@
 
 use jiff::Timestamp as Date;
 use pvc_coordinator::services::Caller;
-use pvc_coordinator::services::authz::{AuthContext, Credentials, admit};
+use pvc_coordinator::services::authz::{AuthContext, Credentials, admit, provider_user};
 use pvc_identity::{ApiToken, Identity, PeerIdentity};
 use pvc_model::change::Object;
 use pvc_model::feature::OURS;
 use pvc_model::node::NodeRole;
+use pvc_model::token::{Token, TokenKind};
 use pvc_model::{Command, Context, Node, Role, Timestamp, World, decide};
 use pvc_proto::Method;
 use tonic::{Code, Status};
@@ -362,5 +363,32 @@ fn the_former_host_of_a_node_is_refused() {
             call(new).expect("the present host");
             assert_eq!(rule(&call(old).expect_err("the former host")), "node-enrolled", "{path}");
         }
+    }
+}
+
+#[test]
+fn users_of_the_provider_with_one_name_differ_in_the_audit_log() {
+    let mut bench = Bench::new();
+    for id in ["viewer", "operator"] {
+        let session = Token {
+            kind: TokenKind::Visit { identity: "oidc/ada".into(), role: Role::Viewer },
+            description: format!("session of the provider's user {id}"),
+            ..Token::clone(&bench.world.tokens[&name(id)])
+        };
+        bench.world.tokens.insert(name(id), session.into());
+    }
+    let coordinator = peer_of(CLUSTER, "node/hv1", NOW + 1);
+    for (token, id) in [(&bench.viewer, "viewer"), (&bench.operator, "operator")] {
+        let header = format!("Bearer {}", token.expose());
+        let session = format!("token/{id}");
+        let direct = Credentials { authorization: Some(&header), ..Credentials::default() };
+        let forwarded =
+            Credentials { peer: Some(&coordinator), on_behalf_of: Some(&session), ..Credentials::default() };
+        for credentials in [direct, forwarded] {
+            let caller = bench.admit("/pvc.v1.VmService/ListVms", &credentials).expect("admitted");
+            assert_eq!(caller.identity, "oidc/ada");
+            assert_eq!(caller.pass.origin.actor_id, id);
+        }
+        assert_eq!(provider_user(&bench.world, &header).as_deref(), Some(id));
     }
 }

@@ -7,7 +7,7 @@ use crate::bmc::Sealed;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::name::Name;
-use crate::provider::{IDENTITY_PREFIX, Provider, ProviderSpec, name};
+use crate::provider::{IDENTITY_PREFIX, Provider, ProviderSpec, SESSION_PREFIX, name};
 use crate::rejection::Rejection;
 use crate::role::Role;
 use crate::token::{Token, TokenKind};
@@ -54,6 +54,9 @@ pub(super) fn decide(
     let (old, mut draft) = (world.get::<Provider>(&name()), Draft::new(world, "", context));
     match command.clone() {
         ProviderCommand::Set { spec, secret } => {
+            if !spec.user_roles.is_empty() {
+                feature::refuse_below(world, feature::USER_ROLES, SUBJECT, "a role for a single user")?;
+            }
             draft.changes.summary = format!("set {SUBJECT}");
             if old.as_ref().is_ok_and(|old| old.spec != spec) {
                 end_sessions(&mut draft, 0, |_| true);
@@ -83,7 +86,7 @@ pub(super) fn decide(
             let seconds =
                 token::lifetime(SUBJECT, lifetime_seconds, SESSION_DEFAULT_SECONDS, SESSION_MAX_SECONDS)?;
             let (identity, description) =
-                (format!("{IDENTITY_PREFIX}{name}"), format!("session of the provider's user {id}"));
+                (format!("{IDENTITY_PREFIX}{name}"), format!("{SESSION_PREFIX}{id}"));
             draft.changes.summary = format!("sign in as the provider's user {id}");
             // The user's groups have changed.
             end_sessions(&mut draft, 0, |it| it.description == description && it.kind.role() != Some(role));

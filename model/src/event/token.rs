@@ -1,9 +1,12 @@
 //! Events of users, tokens and certificates: who has which access, and since when. They never contain a secret.
 
+use std::collections::BTreeMap;
+
 use super::fields::{differences, listed, on, word};
 use super::{Said, said};
 use crate::notifier::Notifier;
 use crate::provider::{Provider, ProviderSpec};
+use crate::role::Role;
 use crate::token::{Token, TokenKind};
 use crate::user::User;
 
@@ -67,6 +70,7 @@ pub(super) fn provider_events(old: Option<&Provider>, new: &Provider) -> Vec<Sai
             issuer,
             client_id,
             roles: _,
+            user_roles: _,
             scopes,
             name_claim,
             groups_claim,
@@ -88,10 +92,22 @@ pub(super) fn provider_events(old: Option<&Provider>, new: &Provider) -> Vec<Sai
         ]
     };
     let (old, new) = (&old.map(|old| old.spec.clone()).unwrap_or_default(), &new.spec);
-    let role = |spec: &ProviderSpec, group: &str| spec.roles.get(group).map_or("none", |role| role.as_str());
-    let groups = new.roles.keys().chain(old.roles.keys().filter(|group| !new.roles.contains_key(*group)));
-    let roles = groups.filter(|group| role(old, group) != role(new, group));
-    let roles = roles
-        .map(|group| format!("role of the group {group:?} {} to {}", role(old, group), role(new, group)));
+    let roles = role_changes("group", &old.roles, &new.roles).chain(role_changes(
+        "user",
+        &old.user_roles,
+        &new.user_roles,
+    ));
     roles.chain(differences(fields(old), fields(new))).map(|text| said("access", text)).collect()
+}
+
+fn role_changes(
+    kind: &str,
+    old: &BTreeMap<String, Role>,
+    new: &BTreeMap<String, Role>,
+) -> impl Iterator<Item = String> {
+    let shown = |role: Option<&Role>| role.map_or("none", |role| role.as_str());
+    let holders = new.keys().chain(old.keys().filter(|holder| !new.contains_key(*holder)));
+    holders.filter(|holder| old.get(*holder) != new.get(*holder)).map(move |holder| {
+        format!("role of the {kind} {holder:?} {} to {}", shown(old.get(holder)), shown(new.get(holder)))
+    })
 }

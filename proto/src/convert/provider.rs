@@ -11,6 +11,7 @@ use super::url::{self, Url, line};
 use crate::v1;
 
 const GROUPS_MAX: usize = 64;
+const USERS_MAX: usize = 64;
 const WORDS_MAX: usize = 16;
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 
@@ -26,18 +27,28 @@ pub fn provider_spec(at: &FieldPath<'_>, wire: Option<&v1::ProviderSpec>) -> Res
     let required = |field, text: &str| {
         at.field(field).present(Some(line(&at.field(field), text)?).filter(|it| !it.is_empty()))
     };
-    let group = |it: &v1::GroupRole| match role(&at.field("roles"), it.role)? {
-        Role::Node => {
-            Err(at.field("roles").refuse("user-role", "a user is a viewer, an operator or an admin"))
-        }
-        role => Ok((required("roles", &it.group)?, role)),
+    let grant = |field, holder: &str, granted| match role(&at.field(field), granted)? {
+        Role::Node => Err(at.field(field).refuse("user-role", "a user is a viewer, an operator or an admin")),
+        role => Ok((required(field, holder)?, role)),
     };
     at.field("roles").at_most(wire.roles.len(), GROUPS_MAX, "groups")?;
-    at.field("roles").present(wire.roles.first())?;
+    at.field("user_roles").at_most(wire.user_roles.len(), USERS_MAX, "users")?;
+    if wire.user_roles.is_empty() {
+        at.field("roles").present(wire.roles.first())?;
+    }
     Ok(ProviderSpec {
         issuer: Url::secure(&at.field("issuer"), wire.issuer.trim().trim_end_matches(DISCOVERY))?.whole(),
         client_id: required("client_id", &wire.client_id)?,
-        roles: wire.roles.iter().map(group).collect::<Result<_, _>>()?,
+        roles: wire
+            .roles
+            .iter()
+            .map(|entry| grant("roles", &entry.group, entry.role))
+            .collect::<Result<_, _>>()?,
+        user_roles: wire
+            .user_roles
+            .iter()
+            .map(|entry| grant("user_roles", &entry.user, entry.role))
+            .collect::<Result<_, _>>()?,
         scopes: words(&at.field("scopes"), &wire.scopes)?,
         name_claim: line(&at.field("name_claim"), &wire.name_claim)?,
         groups_claim: line(&at.field("groups_claim"), &wire.groups_claim)?,
@@ -54,6 +65,7 @@ impl From<&Provider> for v1::Provider {
             issuer,
             client_id,
             roles,
+            user_roles,
             scopes,
             name_claim,
             groups_claim,
@@ -66,10 +78,15 @@ impl From<&Provider> for v1::Provider {
             .into_iter()
             .map(|(group, role)| v1::GroupRole { group, role: v1::Role::from(role).into() })
             .collect();
+        let user_roles = user_roles
+            .into_iter()
+            .map(|(user, role)| v1::UserRole { user, role: v1::Role::from(role).into() })
+            .collect();
         let spec = v1::ProviderSpec {
             issuer,
             client_id,
             roles,
+            user_roles,
             scopes,
             name_claim,
             groups_claim,

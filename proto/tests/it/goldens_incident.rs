@@ -83,6 +83,7 @@ fn provider() {
         issuer: "https://id.example.org/realms/main".into(),
         client_id: "pvc".into(),
         roles: [("/Ops Team".to_owned(), Role::Operator)].into(),
+        user_roles: [].into(),
         scopes: vec!["groups".into()],
         name_claim: "email".into(),
         groups_claim: "realm_access.roles".into(),
@@ -91,6 +92,15 @@ fn provider() {
         ca_pem: CA.into(),
         proxy: "http://proxy:3128".into(),
     };
+    let of_users = ProviderSpec {
+        roles: [].into(),
+        user_roles: [("ada@example.org".to_owned(), Role::Admin)].into(),
+        ..spec.clone()
+    };
+    check(
+        "provider-user-roles.bin",
+        Object::Provider(Provider { meta: meta("oidc"), spec: of_users, secret: Sealed(vec![1, 2]) }),
+    );
     check(
         "provider.bin",
         Object::Provider(Provider { meta: meta("oidc"), spec, secret: Sealed(vec![1, 2]) }),

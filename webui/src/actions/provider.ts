@@ -1,7 +1,7 @@
 // Actions for single sign-on by OpenID Connect.
 import { call } from '../api/call';
 import { hasStatus } from '../api/error';
-import type { GroupRole, ProviderSpec } from '../api/schema';
+import type { GroupRole, ProviderSpec, UserRole } from '../api/schema';
 import { word } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Path } from './action';
@@ -9,20 +9,29 @@ import { editing } from './conflict';
 import { advanced, area, check, type Field, lines, list, required, rows, secret, text } from './field';
 
 /** Groups of directories have "=" in their names. */
-function parseRole(row: string): GroupRole {
+function parseRole(row: string, holder: 'GROUP' | 'USER'): GroupRole {
   const [, group, role] = /^(.*\S)\s*=\s*(viewer|operator|admin)$/i.exec(row) ?? [];
-  if (!role) throw new Error('expected GROUP=viewer, GROUP=operator or GROUP=admin');
+  if (!role) throw new Error(`expected ${holder}=viewer, ${holder}=operator or ${holder}=admin`);
   return { group, role: `ROLE_${role.toUpperCase()}` as GroupRole['role'] };
+}
+
+function parseUserRole(row: string): UserRole {
+  const { group, role } = parseRole(row, 'USER');
+  return { user: group, role };
 }
 
 const SETTINGS: Field<Path<ProviderSpec>>[] = [
   text('issuer', 'Issuer', '--issuer', { ...required, hint: 'Such as https://id.example.org/realms/main.' }),
   text('clientId', 'Client ID', '--client-id', required),
   lines('roles', 'Roles', '--role', {
-    ...required,
-    parse: (typed) => rows(typed).map(parseRole),
+    parse: (typed) => rows(typed).map((row) => parseRole(row, 'GROUP')),
     show: (roles: GroupRole[]) => roles.map(({ group, role }) => `${group}=${word(role, 'ROLE')}`).join('\n'),
     hint: 'One GROUP=ROLE per line. A user gets the highest role of their groups, and no access without one.',
+  }),
+  lines('userRoles', 'Single users', '--user-role', {
+    parse: (typed) => rows(typed).map(parseUserRole),
+    show: (roles: UserRole[]) => roles.map(({ user, role }) => `${user}=${word(role, 'ROLE')}`).join('\n'),
+    hint: 'One USER=ROLE per line. USER is the claim sub, or a verified mail address.',
   }),
   list('scopes', 'Scopes', '--scope', { ...advanced, hint: 'Default: profile, email and groups, if offered.' }),
   text('nameClaim', 'Claim with the name', '--name-claim', advanced),

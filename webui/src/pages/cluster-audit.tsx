@@ -40,7 +40,7 @@ export const AuditTable = ({ entries }: { entries: AuditEntry[] }) => (
     empty="No entries were found."
     columns={(column) => ({
       Time: column.time((entry) => entry.time),
-      By: (entry) => entry.actor,
+      By: (entry) => (entry.actorId ? `${entry.actor} (${entry.actorId})` : entry.actor),
       What: { value: (entry) => entry.summary, show: (entry) => <What entry={entry} />, look: 'long' },
       From: column.mono((entry) => entry.address),
     })}

@@ -70,6 +70,7 @@ export function SingleSignOn() {
                   Issuer: spec.issuer,
                   'Client ID': spec.clientId,
                   'Redirect URI': redirect,
+                  'Single users': spec.userRoles?.map(({ user, role }) => `${user}: ${word(role, 'ROLE')}`).join(', '),
                   Roles: spec.roles?.map(({ group, role }) => (
                     <p>
                       {group}: {word(role, 'ROLE')}

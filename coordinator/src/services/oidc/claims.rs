@@ -3,8 +3,7 @@
 
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk};
 use jsonwebtoken::{DecodingKey, Validation, decode, decode_header};
-use pvc_model::provider::ProviderSpec;
-use pvc_model::written::clip;
+use pvc_model::provider::{MailAddress, Person, ProviderSpec};
 use serde::Deserialize;
 use serde_json::Value;
 use tonic::Status;
@@ -13,13 +12,6 @@ use super::client::{Client, unusable};
 use super::failed;
 
 const NAME_CLAIMS: [&str; 3] = ["preferred_username", "email", "sub"];
-
-pub(super) struct Person {
-    /// The claim `sub`.
-    pub id: String,
-    pub name: String,
-    pub groups: Vec<String>,
-}
 
 #[derive(Deserialize)]
 struct Tokens {
@@ -37,45 +29,73 @@ pub(super) async fn identify(
         (client.post(&client.discovery.token_endpoint, grant).await?, client.spec);
     // Sign-ins are rare, and without a cache, new keys count at once.
     let keys: Value = client.get(&client.discovery.jwks_uri, None).await?;
-    let mut claims = verified(spec, &keys, &tokens.id_token, nonce)
+    let claims = verified(spec, &keys, &tokens.id_token, nonce)
         .map_err(|why| failed(&format!("the provider's ID token {why}")))?;
-    let groups_claim = if spec.groups_claim.is_empty() { "groups" } else { &spec.groups_claim };
-    let name_claim = if spec.name_claim.is_empty() { NAME_CLAIMS[0] } else { &spec.name_claim };
-    let is_incomplete =
-        !spec.no_userinfo && [groups_claim, name_claim].iter().any(|name| claim(&claims, name).is_null());
     let access = tokens
         .access_token
-        .filter(|token| is_incomplete && token.bytes().all(|byte| byte.is_ascii_graphic()));
+        .filter(|token| needs_userinfo(spec, &claims) && token.bytes().all(|byte| byte.is_ascii_graphic()));
+    let mut userinfo = Value::Null;
     if let Some((endpoint, token)) = client.discovery.userinfo_endpoint.as_ref().zip(access) {
-        let more: serde_json::Map<String, Value> = client.get(endpoint, Some(&token)).await?;
-        if more.get("sub") != Some(&claims["sub"]) {
+        userinfo = client.get(endpoint, Some(&token)).await?;
+        if userinfo.get("sub") != Some(&claims["sub"]) {
             return Err(failed("the provider's userinfo is of another user"));
         }
-        for (name, value) in more {
-            claims.as_object_mut().map(|claims| claims.entry(name).or_insert(value));
-        }
     }
-    let text = |name: &str| {
-        claim(&claims, name)
-            .as_str()
-            .map(|text| text.trim().replace(char::is_control, " "))
-            .filter(|text| !text.is_empty())
+    person(spec, &claims, &userinfo)
+}
+
+fn groups_claim(spec: &ProviderSpec) -> &str {
+    if spec.groups_claim.is_empty() { "groups" } else { &spec.groups_claim }
+}
+
+fn name_claims(spec: &ProviderSpec) -> Vec<&str> {
+    if spec.name_claim.is_empty() { NAME_CLAIMS.to_vec() } else { vec![&spec.name_claim] }
+}
+
+fn needs_userinfo(spec: &ProviderSpec, id_token: &Value) -> bool {
+    let mut needed = vec![groups_claim(spec), name_claims(spec)[0]];
+    if needed.contains(&"email") || spec.user_roles.keys().any(|user| user.contains('@')) {
+        needed.extend(["email", "email_verified"]);
+    }
+    !spec.no_userinfo && needed.iter().any(|name| claim(id_token, name).is_null())
+}
+
+fn text(value: &Value) -> Option<String> {
+    value.as_str().map(|text| text.trim().replace(char::is_control, " ")).filter(|text| !text.is_empty())
+}
+
+/// `email_verified` vouches only for the address beside it. Without one, it can still disown that of the `other` claims.
+fn mail_address(claims: &Value, other: &Value) -> Option<MailAddress> {
+    let mark = &claims["email_verified"];
+    // Some providers send it as a string.
+    let verified = (!mark.is_null()).then(|| mark.as_bool().unwrap_or(mark == "true"));
+    let address =
+        text(&claims["email"]).or_else(|| text(&other["email"]).filter(|_| verified == Some(false)))?;
+    Some(MailAddress { address, verified })
+}
+
+fn person(spec: &ProviderSpec, id_token: &Value, userinfo: &Value) -> Result<Person, Status> {
+    let value = |name: &str| match claim(id_token, name) {
+        Value::Null => claim(userinfo, name),
+        found => found,
     };
-    let name =
-        if spec.name_claim.is_empty() { NAME_CLAIMS.into_iter().find_map(text) } else { text(name_claim) };
-    let groups = claim(&claims, groups_claim);
-    let groups = groups
-        .as_array()
-        .map_or(std::slice::from_ref(groups), Vec::as_slice)
-        .iter()
-        .filter_map(Value::as_str);
+    let id = text(&id_token["sub"])
+        .filter(|id| id.len() <= 255)
+        .ok_or_else(|| unusable("its users have no valid claim sub"))?;
+    let names: Vec<String> = name_claims(spec).into_iter().map(value).filter_map(text).collect();
+    if names.is_empty() {
+        return Err(unusable(&format!("it sends no claim {}", spec.name_claim)));
+    }
+    let groups = value(groups_claim(spec));
+    let groups = groups.as_array().map_or(std::slice::from_ref(groups), Vec::as_slice);
     Ok(Person {
-        id: text("sub")
-            .filter(|id| id.len() <= 255)
-            .ok_or_else(|| unusable("its users have no valid claim sub"))?,
-        name: clip(&name.ok_or_else(|| unusable(&format!("it sends no claim {name_claim}")))?, 100)
-            .into_owned(),
-        groups: groups.map(str::to_owned).collect(),
+        id,
+        names,
+        groups: groups.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        addresses: mail_address(id_token, userinfo)
+            .into_iter()
+            .chain(mail_address(userinfo, id_token))
+            .collect(),
     })
 }
 
@@ -127,6 +147,30 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_mark_counts_for_its_own_address_in_the_token_or_in_userinfo() {
+        let admins = || [("ada@example.org".to_owned(), pvc_model::Role::Admin)].into();
+        let by_group = ProviderSpec { groups_claim: "email".into(), roles: admins(), ..Default::default() };
+        let by_user = ProviderSpec { user_roles: admins(), ..Default::default() };
+        let marked = |mark: Value| json!({"sub": "1", "preferred_username": "ada", "email": "ada@example.org", "email_verified": mark});
+        let admits = |spec: &ProviderSpec, id_token: &Value, userinfo: &Value| {
+            spec.role_of(&person(spec, id_token, userinfo).unwrap()).is_some()
+        };
+        let unmarked = marked(Value::Null);
+        for spec in [&by_group, &by_user] {
+            for (mark, counts) in
+                [(json!(true), true), (json!("true"), true), (json!(false), false), (json!("false"), false)]
+            {
+                let claims = marked(mark);
+                assert_eq!(admits(spec, &claims, &Value::Null), counts, "{claims}");
+                assert_eq!(admits(spec, &unmarked, &claims), counts, "{claims}");
+            }
+        }
+        assert!(needs_userinfo(&by_group, &unmarked) && !needs_userinfo(&by_group, &marked(json!(true))));
+        assert!(!admits(&by_group, &unmarked, &json!({"email_verified": false})));
+        assert!(!admits(&by_user, &unmarked, &json!({"email": "eve@example.org", "email_verified": true})));
+    }
 
     #[test]
     fn only_the_providers_token_for_this_sign_in_counts() {

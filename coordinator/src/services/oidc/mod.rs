@@ -12,7 +12,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pvc_identity::{ApiToken, Secret};
 use pvc_model::bmc::Sealed;
 use pvc_model::command::ProviderCommand;
-use pvc_model::provider::{self, IDENTITY_PREFIX, Provider};
+use pvc_model::provider::{self, IDENTITY_PREFIX, Person, Provider};
+use pvc_model::written::clip;
 use pvc_model::{Command, Rejection, Revision, World};
 use pvc_proto::convert::{FieldPath, Url, provider_spec};
 use pvc_proto::v1;
@@ -26,11 +27,13 @@ use super::secrets::{self, PROVIDER};
 use super::shared::{Shared, name, refuse};
 use super::token;
 use crate::audit::calls;
+use crate::core::Origin;
 use crate::status;
 use client::{Cache, Client, query};
 
 const FLOW_OWNER: &str = "oidc-flow";
 const FLOW_SECONDS: u64 = 600;
+const NAME_CHARS_MAX: usize = 100;
 const TEXT_BYTES_MAX: usize = 16 << 10;
 
 pub struct Providers {
@@ -67,6 +70,19 @@ fn failed(detail: &str) -> Status {
     status::unauthenticated("sign-in-valid", "sign-in", detail, "sign in again")
 }
 
+fn without_role(identity: &str, person: &Person) -> Status {
+    let groups = if person.groups.is_empty() {
+        "the provider names none".to_owned()
+    } else {
+        person.groups.join(", ")
+    };
+    let mut detail = format!("no group of yours has a role here ({groups}), nor has your ID {}", person.id);
+    if let Some(mail) = person.addresses.iter().find(|mail| mail.verified == Some(false)) {
+        detail += &format!("; the provider has not verified {}", mail.address);
+    }
+    status::denied("group-needed", identity, &detail, "ask an admin")
+}
+
 fn configured(world: &World) -> Result<Arc<Provider>, Status> {
     let missing = || {
         Rejection::precondition("provider-needed", "cluster", "it has no OpenID provider")
@@ -97,7 +113,7 @@ impl Providers {
         &self,
         provider: &Provider,
         request: &v1::FinishOidcSignInRequest,
-    ) -> Result<claims::Person, Status> {
+    ) -> Result<Person, Status> {
         let at = FieldPath::new("sign-in");
         at.at_most(request.flow.len().max(request.code.len()), TEXT_BYTES_MAX, "bytes").map_err(refuse)?;
         let flow = self
@@ -225,39 +241,31 @@ impl ProviderService for Providers {
         request: Request<v1::FinishOidcSignInRequest>,
     ) -> Reply<v1::CreateTokenResponse> {
         let (origin, request, provider) = (
-            Caller::of(&request)?.pass.origin,
+            Caller::of(&request)?.pass.origin.clone(),
             request.into_inner(),
             configured(&self.shared.world(0).await?)?,
         );
-        let record = |actor: &str, status: &Status| {
+        let record = |origin: &Origin, actor: &str, status: &Status| {
             calls::refusal(&self.shared, origin, actor, "sign in at the OpenID provider", status)
         };
         let person = self.identify(&provider, &request).await.inspect_err(|status| {
             if status.code() == tonic::Code::Unauthenticated {
-                record("anonymous", status);
+                record(&origin, "anonymous", status);
             }
         })?;
-        let identity = format!("{IDENTITY_PREFIX}{}", person.name);
-        let Some(role) = provider.spec.role_of(person.groups.iter().map(String::as_str)) else {
-            let groups = if person.groups.is_empty() {
-                "the provider names none".to_owned()
-            } else {
-                person.groups.join(", ")
-            };
-            let status = status::denied(
-                "group-needed",
-                &identity,
-                &format!("no group of yours has a role here ({groups})"),
-                "ask an admin",
-            );
-            record(&identity, &status);
+        let user_name = clip(person.name(), NAME_CHARS_MAX).into_owned();
+        let identity = format!("{IDENTITY_PREFIX}{user_name}");
+        let origin = Origin { actor_id: person.id.clone(), ..origin };
+        let Some(role) = provider.spec.role_of(&person) else {
+            let status = without_role(&identity, &person);
+            record(&origin, &identity, &status);
             return Err(status);
         };
         let secret = ApiToken::generate();
         let command = ProviderCommand::BeginSession {
             checked: provider.meta.revision,
             id: person.id,
-            name: person.name,
+            name: user_name,
             role,
             token: name("token", "id", &format!("session-{}", secret.id))?,
             secret_hash: secret.secret_hash(),
