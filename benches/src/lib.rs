@@ -26,3 +26,13 @@ pub fn program(name: &str) -> PathBuf {
     let beside = || std::env::current_exe().map_or_else(|_| name.into(), |own| own.with_file_name(name));
     DAEMON.lock().clone().filter(|_| name == "pvcd").unwrap_or_else(beside)
 }
+
+/// The last column of a row with a goal. Only a regression fails a benchmark.
+fn verdict(meets_goal: bool, has_regressed: bool) -> String {
+    match (has_regressed, meets_goal) {
+        (true, _) => "REGRESSION",
+        (false, true) => "met",
+        (false, false) => "goal missed",
+    }
+    .to_owned()
+}

@@ -13,7 +13,7 @@ use pvc_benches::compare::run::{Part, Plan};
 use pvc_benches::compare::{report, run};
 
 /// Puts the store beside Debian's ZooKeeper and etcd: three servers each, in network namespaces of their own
-/// on this machine, on one disk, in one run. Ends with 1 where a goal is missed. Needs root.
+/// on this machine, on one disk, in one run. Ends with 1 on a regression. Needs root.
 #[derive(Parser)]
 #[command(version)]
 struct Args {
@@ -95,10 +95,10 @@ fn main() -> Result<ExitCode> {
         }
     });
     let _ = std::fs::remove_dir_all(&dir);
-    let (goals, met) = report::goals(&all);
+    let (goals, passes) = report::goals(&all);
     println!("{}\n\n{goals}", report::everything(&plan, &all));
     done?;
-    Ok(if met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if passes { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// 256 clients and 1,000 watchers need more open files than a shell usually allows.

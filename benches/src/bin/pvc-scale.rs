@@ -11,7 +11,7 @@ use pvc_benches::scale::report::{self, LARGE};
 use pvc_benches::scale::{Release, upgrade};
 
 /// Runs three coordinators with simulated hypervisors on the loopback device, and prints the CPU time of the leader. Ends with 1
-/// where a goal is missed.
+/// on a regression.
 #[derive(Parser)]
 #[command(version)]
 struct Args {
@@ -53,20 +53,26 @@ async fn main() -> Result<ExitCode> {
     for size in args.sizes {
         runs.insert(size, measure(size, Release::Current).await?);
     }
-    let (mut baseline, mut upgraded) = (None, Ok(()));
+    let mut baseline = None;
+    let mut failures = Vec::new();
     if let Some(old) = args.baseline {
         let old = old.canonicalize().with_context(|| old.display().to_string())?;
         eprintln!("scale: an upgrade from the baseline");
-        upgraded = until_interrupted(upgrade::run(&old, &pvc_benches::program("pvcd"))).await;
+        let upgraded = until_interrupted(upgrade::run(&old, &pvc_benches::program("pvcd"))).await;
+        failures.extend(upgraded.err().map(|error| format!("the upgrade from the baseline: {error:#}")));
         if runs.contains_key(&LARGE) {
             pvc_benches::use_daemon(old);
             let measured = measure(LARGE, Release::Baseline).await;
-            baseline = measured.inspect_err(|error| eprintln!("scale: the baseline failed: {error:#}")).ok();
+            baseline = measured
+                .inspect_err(|error| {
+                    failures.push(format!("the baseline, so no factor was checked: {error:#}"))
+                })
+                .ok();
         }
     }
-    let (table, mut missed) = report::report(&runs, baseline.as_ref());
-    missed.extend(upgraded.err().map(|error| format!("the upgrade from the baseline: {error:#}")));
-    println!("{table}");
-    missed.iter().for_each(|goal| println!("MISSED: {goal}"));
-    Ok(if missed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let report = report::report(&runs, baseline.as_ref());
+    println!("{}", report.table);
+    failures.extend(report.regressions.iter().map(|title| format!("a regression of {title}")));
+    failures.iter().for_each(|failure| println!("FAILED: {failure}"));
+    Ok(if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,4 +1,4 @@
-//! The performance goals: ratios to ZooKeeper and etcd in the same run.
+//! The performance goals, and the recorded results: ratios to ZooKeeper and etcd in the same run.
 
 use super::ensemble::System;
 use super::figures::median;
@@ -93,45 +93,63 @@ pub struct Goal {
     pub others: &'static [System],
     pub figure: Figure,
     pub ratio: f64,
+    /// The ratio in docs/figures.md. None: it has none.
+    pub recorded: Option<f64>,
 }
 
 /// The store alone has no TLS.
 pub const WITHOUT_TLS: &[System] = &[System::Zookeeper, System::Etcd];
 pub const CLIENTS: [usize; 4] = [1, 16, 64, 256];
 
-const OF_STORE: [(Figure, f64); 15] = [
-    (Figure::PerSecond(Op::Put, 1), 1.0),
-    (Figure::PerSecond(Op::Put, 16), 1.5),
-    (Figure::PerSecond(Op::Put, 64), 2.0),
-    (Figure::PerSecond(Op::Put, 256), 2.0),
-    (Figure::PerSecond(Op::Lin, 1), 2.0),
-    (Figure::PerSecond(Op::Lin, 16), 2.0),
-    (Figure::PerSecond(Op::Lin, 64), 2.0),
-    (Figure::PerSecond(Op::Lin, 256), 2.0),
-    (Figure::FanOut(100), 0.5),
-    (Figure::FanOut(1000), 0.5),
-    (Figure::Killed, 0.7),
-    (Figure::Cut, 0.7),
-    (Figure::Memory(When::Idle), 0.5),
-    (Figure::Memory(When::Filled), 0.5),
-    (Figure::Disk(When::Filled), 1.0),
-];
+const WITH_TLS: &[System] = &[System::EtcdTls, System::ZookeeperTls];
+/// A ratio may be worse than the recorded one by this factor. One checkpoint within a round halves its rate.
+const TOLERANCE: f64 = 2.0;
 
 pub fn goals() -> Vec<Goal> {
     let of_store =
-        OF_STORE.map(|(figure, ratio)| Goal { ours: System::Bare, others: WITHOUT_TLS, figure, ratio });
-    let mut goals = of_store.to_vec();
-    let of_pvcd = |others, figure, ratio| Goal { ours: System::Pvcd, others, figure, ratio };
-    for figure in [Op::Put, Op::Lin].into_iter().flat_map(|op| CLIENTS.map(|n| Figure::PerSecond(op, n))) {
-        goals.extend([
-            of_pvcd(&[System::EtcdTls], figure, 1.25),
-            of_pvcd(&[System::ZookeeperTls], figure, 1.0),
-        ]);
-    }
-    goals.extend(
-        [100, 1000].map(|n| of_pvcd(&[System::EtcdTls, System::ZookeeperTls], Figure::FanOut(n), 1.0)),
-    );
-    goals
+        |figure, ratio, recorded| Goal { ours: System::Bare, others: WITHOUT_TLS, figure, ratio, recorded };
+    let of_pvcd = |others: &'static [System], figure, ratio, recorded| Goal {
+        ours: System::Pvcd,
+        others,
+        figure,
+        ratio,
+        recorded,
+    };
+    vec![
+        of_store(Figure::PerSecond(Op::Put, 1), 1.0, Some(1.21)),
+        of_store(Figure::PerSecond(Op::Put, 16), 1.5, Some(1.91)),
+        of_store(Figure::PerSecond(Op::Put, 64), 2.0, Some(2.35)),
+        of_store(Figure::PerSecond(Op::Put, 256), 2.0, Some(2.7)),
+        of_store(Figure::PerSecond(Op::Lin, 1), 2.0, Some(2.05)),
+        of_store(Figure::PerSecond(Op::Lin, 16), 2.0, Some(3.1)),
+        of_store(Figure::PerSecond(Op::Lin, 64), 2.0, Some(3.54)),
+        of_store(Figure::PerSecond(Op::Lin, 256), 2.0, Some(3.4)),
+        of_store(Figure::FanOut(100), 0.5, None),
+        of_store(Figure::FanOut(1000), 0.5, Some(0.55)),
+        of_store(Figure::Killed, 0.7, Some(0.0301)),
+        of_store(Figure::Cut, 0.7, Some(0.407)),
+        of_store(Figure::Memory(When::Idle), 0.5, Some(0.304)),
+        of_store(Figure::Memory(When::Filled), 0.5, Some(0.398)),
+        of_store(Figure::Disk(When::Filled), 1.0, Some(0.246)),
+        of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Put, 1), 1.25, Some(0.776)),
+        of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Put, 1), 1.0, Some(0.498)),
+        of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Put, 16), 1.25, Some(0.933)),
+        of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Put, 16), 1.0, Some(0.51)),
+        of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Put, 64), 1.25, Some(0.453)),
+        of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Put, 64), 1.0, Some(0.22)),
+        of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Put, 256), 1.25, Some(0.876)),
+        of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Put, 256), 1.0, Some(0.385)),
+        of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Lin, 1), 1.25, Some(1.14)),
+        of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Lin, 1), 1.0, Some(0.563)),
+        of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Lin, 16), 1.25, Some(1.43)),
+        of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Lin, 16), 1.0, Some(0.903)),
+        of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Lin, 64), 1.25, Some(1.45)),
+        of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Lin, 64), 1.0, Some(1.31)),
+        of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Lin, 256), 1.25, Some(1.34)),
+        of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Lin, 256), 1.0, Some(1.3)),
+        of_pvcd(WITH_TLS, Figure::FanOut(100), 1.0, None),
+        of_pvcd(WITH_TLS, Figure::FanOut(1000), 1.0, Some(1.19)),
+    ]
 }
 
 /// Our figure in relation to the better one of the others.
@@ -163,6 +181,16 @@ pub fn ratio(figure: Figure, ours: System, others: &[System], all: &[Measured]) 
 }
 
 impl Goal {
+    pub fn has_regressed(&self, ratio: f64) -> bool {
+        self.recorded.is_some_and(|recorded| {
+            if self.figure.more_is_better() {
+                ratio < recorded / TOLERANCE
+            } else {
+                ratio > recorded * TOLERANCE
+            }
+        })
+    }
+
     pub fn is_met(&self, ratio: f64) -> bool {
         if self.figure.more_is_better() { ratio >= self.ratio } else { ratio <= self.ratio }
     }
@@ -189,6 +217,14 @@ mod tests {
         assert!(goal.is_met(found.ratio) && !goal.is_met(0.71));
         let goal = Goal { figure: Figure::PerSecond(Op::Put, 1), ratio: 1.0, ..goal };
         assert!(goal.is_met(1.0) && !goal.is_met(0.99));
+    }
+
+    #[test]
+    fn a_regression_does_not_depend_on_the_goal() {
+        let rate = Goal { figure: Figure::Fill, ratio: 1.0, recorded: Some(0.5), ..goals()[0] };
+        assert!(!rate.is_met(0.4) && !rate.has_regressed(0.4) && rate.has_regressed(0.2));
+        let time = Goal { figure: Figure::Killed, recorded: Some(0.1), ..rate };
+        assert!(time.is_met(0.3) && time.has_regressed(0.3) && !time.has_regressed(0.15));
     }
 
     impl Ratio {

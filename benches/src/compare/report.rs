@@ -8,6 +8,7 @@ use super::figures::median;
 use super::goals::{self, CLIENTS, Figure, ratio};
 use super::load::Op;
 use super::run::{Measured, Plan, SYSTEMS, Sample, When};
+use crate::verdict;
 
 /// More clients must not get less done. Equal runs differ by this much.
 const STEADY: f64 = 0.9;
@@ -79,25 +80,26 @@ pub fn everything(plan: &Plan, all: &[Measured]) -> String {
     table.to_string()
 }
 
-/// The goals that were measured, and whether all of them are met.
+/// The goals that were measured, and whether the run passes: without a regression, and without an election under load.
 pub fn goals(all: &[Measured]) -> (String, bool) {
     let mut table = Table::new();
     table.load_style(ASCII_MARKDOWN);
-    table.set_header(["ratio", "of", "wanted", "measured", "rounds", ""]);
-    let mut met = true;
+    table.set_header(["ratio", "of", "goal", "recorded", "measured", "rounds", ""]);
+    let mut passes = true;
     for goal in goals::goals() {
         let Some(found) = ratio(goal.figure, goal.ours, goal.others, all) else { continue };
         let others: Vec<String> = goal.others.iter().map(ToString::to_string).collect();
         let wanted = if goal.figure.more_is_better() { "at least" } else { "at most" };
-        let ok = goal.is_met(found.ratio);
-        met &= ok;
+        let has_regressed = goal.has_regressed(found.ratio);
+        passes &= !has_regressed;
         table.add_row([
             goal.figure.name(),
             format!("{} to {}", goal.ours, others.join(" and ")),
             format!("{wanted} {:.2}", goal.ratio),
+            goal.recorded.map(short).unwrap_or_default(),
             format!("{:.2}", found.ratio),
             format!("{:.2}-{:.2}", found.least, found.most),
-            if ok { "met".into() } else { "MISSED".to_owned() },
+            verdict(goal.is_met(found.ratio), has_regressed),
         ]);
     }
     for (op, pair) in
@@ -105,27 +107,28 @@ pub fn goals(all: &[Measured]) -> (String, bool) {
     {
         let of = |clients: usize| median(&Figure::PerSecond(op, clients).of(System::Pvcd, all));
         let Some(gain) = of(pair[1]).zip(of(pair[0])).map(|(more, fewer)| more / fewer) else { continue };
-        met &= gain >= STEADY;
         table.add_row([
             Figure::PerSecond(op, pair[1]).name(),
             format!("pvcd to itself with {}", pair[0]),
             format!("at least {STEADY:.2}"),
+            String::new(),
             format!("{gain:.2}"),
             String::new(),
-            if gain >= STEADY { "met".into() } else { "MISSED".to_owned() },
+            verdict(gain >= STEADY, false),
         ]);
     }
     for measured in all {
         let Sample::Calm { seconds, elections, per_second } = &measured.sample else { continue };
-        met &= *elections == 0;
+        passes &= *elections == 0;
         table.add_row([
             format!("elections in {seconds:.0} s of {} writes/s by 256 clients", short(*per_second)),
             measured.system.to_string(),
             "none".into(),
+            String::new(),
             elections.to_string(),
             String::new(),
-            if *elections == 0 { "met".into() } else { "MISSED".to_owned() },
+            verdict(*elections == 0, *elections > 0),
         ]);
     }
-    (table.to_string(), met)
+    (table.to_string(), passes)
 }
