@@ -15,6 +15,8 @@
 
 pub mod cli;
 
+pub use guest::{Guest, GuestError, build_if_missing as build_guest};
+
 // The parts of the commands
 mod bring_up;
 mod ceph;

@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn only_present_nodes_and_valid_tokens_get_in() {
-    let bench = Bench::new("x");
+    let bench = Bench::new();
     bench.require_pvcd();
     bench.local(&["up", "--hosts", "2"]).await;
     let of_libvirt = |host| {

@@ -12,7 +12,9 @@ use crate::bench::{Bench, eventually, nothing_is_left};
 const LONG: Duration = Duration::from_secs(900);
 
 /// These fail before an image is needed.
-pub async fn mistakes_leave_nothing(bench: &Bench) {
+#[tokio::test]
+async fn mistakes_leave_nothing() {
+    let bench = &Bench::up(&[]).await;
     bench.refused("api status", "it has no API VMs").await;
     bench.typed("vm define pvc-api-1 --vcpus 1 --memory 64M").await;
     bench.refused("api deploy", "it was not made by").await;
@@ -30,6 +32,7 @@ pub async fn mistakes_leave_nothing(bench: &Bench) {
         bench.refused(&format!("api deploy {options}"), words).await;
     }
     nothing_is_deployed(bench).await;
+    bench.down().await;
 }
 
 async fn nothing_is_deployed(bench: &Bench) {
@@ -111,7 +114,7 @@ async fn boots(bench: &Bench, vm: &str) {
 #[tokio::test]
 #[ignore = "builds Debian and boots it many times; `make api-vms` runs it"]
 async fn the_interface_stays_at_its_address() {
-    let mut bench = Bench::new("w");
+    let mut bench = Bench::new();
     bench.limit = LONG;
     let image = bench.home().join("api.img");
     let builder = Cmd::new(Path::new(env!("CARGO_BIN_EXE_pvc-local")).with_file_name("pvc-bootstrap"));
@@ -127,7 +130,6 @@ async fn the_interface_stays_at_its_address() {
             ))
             .await;
     }
-    mistakes_leave_nothing(&bench).await;
 
     let deploy = format!("api deploy --image-file {}", image.display());
     let url = bench.field(&deploy, "/address").await;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use pvc_process::Cmd;
 
-use crate::bench::{Bench, eventually, nothing_is_left};
+use crate::bench::{Bench, eventually};
 use crate::writer::{HOSTS, SOON, Writer, assert_has};
 
 /// As the hosts see it.
@@ -69,26 +69,50 @@ pub async fn has_all_earlier_writes(bench: &Bench, writer: &Writer<'_>, pool: &s
     disk
 }
 
-#[tokio::test]
-async fn backups_outlive_daemons_damage_and_their_cluster() {
-    let bench = Bench::new("b");
-    bench.require_pvcd();
-    bench.local(&["up"]).await;
-    bench.typed("cluster disarm").await;
+/// A cluster that can fence its hosts, with a repository.
+async fn cluster(hosts: &str) -> Bench {
+    let bench = Bench::up(&["--hosts", hosts]).await;
+    bench.set_bmcs().await;
     add_repository(&bench).await;
-    let writer = Writer::start(&bench, "w", "pool=shared").await;
-    let disk = has_all_earlier_writes(&bench, &writer, "shared").await;
-    a_vm_is_copied_and_replaced(&bench, &writer, &disk).await;
-    a_plan_outlives_daemons(&bench, &writer).await;
-    a_backup_boots(&bench, &writer).await;
-    a_lost_target_fails_only_the_backup(&bench, &writer).await;
-    damage_changes_no_vm(&bench, &writer).await;
-    the_cluster_comes_back(&bench).await;
-    bench.local(&["down"]).await;
-    nothing_is_left(&bench);
+    bench
 }
 
-async fn a_vm_is_copied_and_replaced(bench: &Bench, writer: &Writer<'_>, disk: &[u8]) {
+/// Adds the volume "data", and a plan that needs 12 s for it. Returns the volume's content.
+async fn add_slow_plan(bench: &Bench) -> Vec<u8> {
+    shell(bench, "head -c 24M /dev/urandom > ~/data.raw").await;
+    let data = bench.home().join("data.raw");
+    bench.typed(&format!("storage volume import --raw data {}", data.display())).await;
+    bench.typed("backup plan add nightly --rate 2M --keep 1 --test weekly --test-text written").await;
+    fs::read(data).unwrap()
+}
+
+#[tokio::test]
+#[ignore = "it waits for a slow backup, a fence and two boots"]
+async fn a_backup_whose_host_stays_dead_does_not_hold_its_vm() {
+    let bench = &cluster("3").await;
+    let writer = Writer::start(bench, "w", "pool=shared").await;
+    let node = writer.node().await;
+    add_slow_plan(bench).await;
+    bench.typed("vm disk add w data").await;
+    bench.shows("vm dump w", &bench.field("storage volume info data", "/meta/uid").await).await;
+    bench.typed("backup plan run nightly").await;
+    bench.shows("task list vm/w --state running", "transfer").await;
+    bench.lose(&node).await;
+    writer.goes_on().await;
+    assert_ne!(writer.node().await, node);
+    bench.shows("task list vm/w --state failed", "backup").await;
+    assert_eq!(newest(bench, "w").await, "", "the interrupted backup is listed");
+    bench.typed("backup plan remove nightly").await;
+    has_all_earlier_writes(bench, &writer, "shared").await;
+    writer.lost_nothing().await;
+    bench.down().await;
+}
+
+#[tokio::test]
+async fn a_backup_of_a_writing_guest_copies_and_replaces_it() {
+    let bench = &cluster("3").await;
+    let writer = &Writer::start(bench, "w", "pool=shared").await;
+    let disk = has_all_earlier_writes(bench, writer, "shared").await;
     bench.refused("backup restore w", "--replace").await;
     bench.refused("backup restore w --replace", "off").await;
     bench.typed("backup restore w --as copy").await;
@@ -104,14 +128,16 @@ async fn a_vm_is_copied_and_replaced(bench: &Bench, writer: &Writer<'_>, disk: &
     bench.typed("backup restore w --replace").await;
     bench.typed("vm start w").await;
     writer.goes_on().await;
+    bench.down().await;
 }
 
-async fn a_plan_outlives_daemons(bench: &Bench, writer: &Writer<'_>) {
+#[tokio::test]
+#[ignore = "it waits for a slow backup and a restore test"]
+async fn a_backup_plan_outlives_daemons() {
+    let bench = &cluster("3").await;
+    let writer = &Writer::start(bench, "w", "pool=shared").await;
     bench.shows("backup status", "uncovered").await;
-    shell(bench, "head -c 24M /dev/urandom > ~/data.raw").await;
-    let data = bench.home().join("data.raw");
-    bench.typed(&format!("storage volume import --raw data {}", data.display())).await;
-    bench.typed("backup plan add nightly --rate 2M --keep 1 --test weekly --test-text written").await;
+    let data = add_slow_plan(bench).await;
     let written = writer.written();
     bench.typed("backup plan run nightly").await;
     bench.shows("task list volume/data --state running", "transfer").await;
@@ -123,22 +149,28 @@ async fn a_plan_outlives_daemons(bench: &Bench, writer: &Writer<'_>) {
     bench.shows("backup status", "good").await;
     bench.shows("backup status", "passed").await;
     assert_has(&by_restic(bench, &newest(bench, "w").await).await, &written);
-    assert!(by_restic(bench, &newest(bench, "volume/data").await).await == fs::read(data).unwrap());
+    assert!(by_restic(bench, &newest(bench, "volume/data").await).await == data);
     bench.typed("backup repository prune vault").await;
     bench.typed("backup repository verify vault").await;
     shell(bench, "restic check --no-lock --read-data").await;
+    volumes_stay(bench, 2).await;
+    writer.lost_nothing().await;
+    bench.down().await;
 }
 
 /// Those of tests and restores go when their tasks end.
-async fn only_two_volumes_stay(bench: &Bench) {
-    eventually("no volume but these two", SOON, async || {
-        (bench.typed("-o name storage volume list").await.lines().count() == 2).then_some(())
+async fn volumes_stay(bench: &Bench, count: usize) {
+    eventually("no temporary volume", SOON, async || {
+        (bench.typed("-o name storage volume list").await.lines().count() == count).then_some(())
     })
     .await;
 }
 
-async fn a_backup_boots(bench: &Bench, writer: &Writer<'_>) {
-    only_two_volumes_stay(bench).await;
+#[tokio::test]
+#[ignore = "it needs three boots"]
+async fn a_backup_boots() {
+    let bench = &cluster("3").await;
+    let writer = &Writer::start(bench, "w", "pool=shared").await;
     writer.lost_nothing().await;
     bench.typed("backup create w").await;
     bench.refused("backup test w --text absent --within 10s", "did not show").await;
@@ -148,20 +180,33 @@ async fn a_backup_boots(bench: &Bench, writer: &Writer<'_>) {
     assert!(fs::read(picture).unwrap().starts_with(b"\x89PNG"));
     bench.typed("backup restore w --replace --instant").await;
     writer.goes_on().await;
-    only_two_volumes_stay(bench).await;
+    volumes_stay(bench, 1).await;
     writer.goes_on().await;
+    writer.lost_nothing().await;
+    bench.down().await;
 }
 
-async fn a_lost_target_fails_only_the_backup(bench: &Bench, writer: &Writer<'_>) {
+#[tokio::test]
+async fn a_lost_target_fails_only_the_backup() {
+    let bench = &cluster("1").await;
+    let writer = &Writer::start(bench, "w", "pool=shared").await;
     let away = vault(bench).with_file_name("away");
     fs::rename(vault(bench), &away).unwrap();
     bench.refused("backup create w", "is it mounted").await;
     writer.goes_on().await;
     assert!(!vault(bench).exists());
     fs::rename(away, vault(bench)).unwrap();
+    bench.typed("backup create w").await;
+    writer.lost_nothing().await;
+    bench.down().await;
 }
 
-async fn damage_changes_no_vm(bench: &Bench, writer: &Writer<'_>) {
+#[tokio::test]
+async fn a_damaged_backup_changes_no_vm() {
+    let bench = &cluster("1").await;
+    let writer = &Writer::start(bench, "w", "pool=shared").await;
+    bench.typed("backup create w").await;
+    writer.goes_on().await;
     writer.lost_nothing().await;
     let disk = content(bench, "w").await;
     shell(bench, "find $RESTIC_REPOSITORY/data -type f | sort > ~/packs").await;
@@ -174,12 +219,21 @@ async fn damage_changes_no_vm(bench: &Bench, writer: &Writer<'_>) {
     bench.refused("backup repository verify vault", "damaged").await;
     bench.shows("cluster fault list", "damaged").await;
     bench.typed("backup create w").await;
+    bench.refused("backup repository prune vault", "nothing is pruned").await;
     bench.typed("backup repository repair vault").await;
     bench.typed(&format!("backup restore w@{damaged} --replace")).await;
     assert!(content(bench, "w").await == disk, "the new backup has healed the old one");
+    bench.down().await;
 }
 
-async fn the_cluster_comes_back(bench: &Bench) {
+#[tokio::test]
+async fn backups_bring_a_lost_cluster_back() {
+    let bench = &cluster("3").await;
+    let writer = &Writer::start(bench, "w", "pool=shared").await;
+    writer.lost_nothing().await;
+    let data = add_slow_plan(bench).await;
+    bench.typed("backup create w").await;
+    bench.typed("backup create volume/data").await;
     bench.typed("network add 4711 --description kept --domain kept.test --ipnet 10.47.11.0/24 --gateway 10.47.11.1").await;
     bench.typed("backup create --cluster").await;
     let (uid, disk) = (bench.field("vm info w", "/meta/uid").await, content(bench, "w").await);
@@ -192,9 +246,10 @@ async fn the_cluster_comes_back(bench: &Bench) {
     bench.typed(&format!("{restore} {}", key(bench))).await;
     assert_eq!(bench.field("vm info w", "/meta/uid").await, uid);
     assert!(content(bench, "w").await == disk);
-    assert!(content(bench, "data").await == fs::read(bench.home().join("data.raw")).unwrap());
+    assert!(content(bench, "data").await == data);
     bench.shows("network list", "kept.test").await;
     bench.shows("backup plan list", "paused").await;
     bench.refused("backup create w", "read-only").await;
-    only_two_volumes_stay(bench).await;
+    volumes_stay(bench, 2).await;
+    bench.down().await;
 }

@@ -2,12 +2,18 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use pvc_local::Guest;
 use pvc_process::{Cmd, CmdError};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
+use crate::writer::HOSTS;
+
+/// Of each daemon, after a failure.
+const LOG_LINES: usize = 40;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_pvc-local");
 const COMMAND_LIMIT: Duration = Duration::from_secs(240);
 
@@ -22,10 +28,58 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// `letter` distinguishes the tests of one run: each has another one.
-    pub fn new(letter: &str) -> Self {
-        // Several test runs on the same machine must use different names.
-        Self::named(format!("i{letter}{}", std::process::id() % 1_000_000))
+    /// Its name is unique among the tests of this process and of others.
+    pub fn new() -> Self {
+        static COUNT: AtomicU8 = AtomicU8::new(0);
+        Self::named(format!("i{:02x}{:x}", COUNT.fetch_add(1, Ordering::Relaxed), std::process::id()))
+    }
+
+    /// A running cluster with the product's defaults. `options`: those of `pvc-local up`.
+    pub async fn up(options: &[&str]) -> Self {
+        let bench = Self::new();
+        bench.require_pvcd();
+        bench.local(&[&["up"], options].concat()).await;
+        eventually("the newest feature level", COMMAND_LIMIT, async || {
+            let status = bench.json("cluster status").await;
+            (status["level"] == status["levelBest"]).then_some(())
+        })
+        .await;
+        bench
+    }
+
+    /// Removes the cluster, and checks that nothing is left.
+    pub async fn down(&self) {
+        self.local(&["down"]).await;
+        nothing_is_left(self);
+    }
+
+    /// Tells the cluster the BMC of each host, so that a fence cuts its power.
+    pub async fn set_bmcs(&self) {
+        for host in self.status().await["hosts"].as_array().unwrap() {
+            let name = host["host"].as_str().unwrap();
+            let address = host["bmc_address"].as_str().unwrap();
+            let password = self.state().join(format!("{}/bmcs/{name}/password", self.name));
+            let login = format!("--user ADMIN --password-file {}", password.display());
+            self.typed(&format!("node bmc set {name} --address {address} {login}")).await;
+        }
+    }
+
+    /// The host dies. It stays away even when its fence powers it on again.
+    pub async fn lose(&self, host: &str) {
+        self.local(&["cut", host]).await;
+        self.local(&["power", host, "off"]).await;
+    }
+
+    /// Copies the test guest into the directory `guest` of the shared pool.
+    pub async fn share_guest(&self) {
+        let shared = self.state().join(&self.name).join("shared/guest");
+        if !shared.exists() {
+            let guest = guest().await;
+            fs::create_dir_all(&shared).unwrap();
+            for file in [guest.kernel, guest.initramfs] {
+                fs::copy(&file, shared.join(file.file_name().unwrap())).unwrap();
+            }
+        }
     }
 
     /// Uses the given name for the cluster.
@@ -124,10 +178,13 @@ impl Bench {
         assert!(said.as_ref().is_err_and(|error| error.to_string().contains(words)), "{line}: {said:?}");
     }
 
+    pub async fn json(&self, line: &str) -> serde_json::Value {
+        serde_json::from_str(&self.typed(&format!("-o json {line}")).await).unwrap()
+    }
+
     /// The value at `pointer` in the command's JSON. Empty: there is no text there.
     pub async fn field(&self, line: &str, pointer: &str) -> String {
-        let answer: serde_json::Value =
-            serde_json::from_str(&self.typed(&format!("-o json {line}")).await).unwrap();
+        let answer = self.json(line).await;
         answer.pointer(pointer).and_then(|value| value.as_str()).unwrap_or_default().to_owned()
     }
 
@@ -152,19 +209,27 @@ impl Bench {
 
 impl Drop for Bench {
     fn drop(&mut self) {
+        for host in HOSTS.into_iter().filter(|_| std::thread::panicking()) {
+            let log = fs::read_to_string(self.disk(host, "var-log-pvc/pvcd.log")).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            println!("--- {host}\n{}", lines[lines.len().saturating_sub(LOG_LINES)..].join("\n"));
+        }
         // Remove the hosts after a failed test. A successful test has already removed them.
         let _ = self.command(&["down"]).run_blocking(COMMAND_LIMIT);
     }
 }
 
 /// The test guest. It is built only once for all test runs.
-pub async fn guest() -> (PathBuf, PathBuf) {
-    let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("guest");
-    let cmd = Cmd::new(PROGRAM).args(["guest", "build", out.to_str().unwrap()]);
-    let out = cmd.run(COMMAND_LIMIT).await.unwrap_or_else(|error| panic!("{error}"));
-    let paths = out.stdout_text().into_owned();
-    let mut lines = paths.lines().map(PathBuf::from);
-    (lines.next().unwrap(), lines.next().unwrap())
+pub async fn guest() -> Guest {
+    let _building = lock("guest");
+    pvc_local::build_guest(&Path::new(env!("CARGO_TARGET_TMPDIR")).join("guest")).await.unwrap()
+}
+
+/// Waits until no other test on this machine holds the lock of this name. Closing the file releases it.
+pub fn lock(name: &str) -> fs::File {
+    let file = fs::File::create(format!("/run/pvc-test-{name}.lock")).unwrap();
+    file.lock().unwrap();
+    file
 }
 
 /// Calls `probe` until it returns a value. Fails with the message `what` after the limit.

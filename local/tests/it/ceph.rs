@@ -3,31 +3,44 @@
 mod daily;
 mod replace;
 
-use crate::bench::{Bench, eventually, nothing_is_left};
+use crate::bench::{Bench, eventually};
 use crate::writer::{SOON, Writer};
-use crate::{backups, disk_moves, firmware, host_image, host_networks, local_pools};
+use crate::{backups, disk_moves, firmware, host_networks, local_pools, released_ceph, released_metrics};
 
 #[tokio::test]
-async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
-    let bench = Bench::new("s");
-    bench.require_pvcd();
-    bench.local(&["up", "--ceph"]).await;
-    // On a busy machine, a host can be silent for seconds before its turn has come.
-    bench.typed("cluster disarm").await;
-    host_image::place(&bench).await;
+#[ignore = "it needs Ceph and four boots"]
+async fn disk_moves_and_backups_cross_all_kinds_of_pools() {
+    let bench = Bench::up(&["--ceph"]).await;
     backups::add_repository(&bench).await;
+    local_pools::add_pool(&bench).await;
     local_pools::move_with_their_vms(&bench).await;
     disk_moves::lose_no_write(&bench).await;
     firmware::follows_its_vm(&bench).await;
+    bench.down().await;
+}
+
+#[tokio::test]
+async fn a_backup_and_a_fence_in_ceph_lose_no_write() {
+    let bench = Bench::up(&["--ceph"]).await;
+    backups::add_repository(&bench).await;
+    local_pools::add_pool(&bench).await;
     let writer = Writer::start(&bench, "w", "pool=vms").await;
     bench.typed("vm snapshot add w s").await;
     bench.typed("storage volume resize w 128M").await;
     bench.shows("vm info w", " MiB of 128 MiB").await;
     backups::has_all_earlier_writes(&bench, &writer, "own").await;
 
-    crate::released_ceph::images_are_read(&bench).await;
-    crate::released_ceph::metrics_keep_their_names(&bench).await;
+    released_ceph::images_are_read(&bench).await;
+    released_metrics::those_of_ceph_keep_their_names(&bench).await;
+    a_frozen_host_loses_its_disks(&bench, &writer).await;
+    bench.down().await;
+}
 
+#[tokio::test]
+#[ignore = "Ceph moves host by host, which takes minutes"]
+async fn a_fence_holds_after_changes_of_pools_osds_and_networks() {
+    let bench = Bench::up(&["--ceph"]).await;
+    let writer = Writer::start(&bench, "w", "pool=vms").await;
     daily::counts_memory(&bench).await;
     daily::protects_pools(&bench).await;
 
@@ -40,10 +53,11 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
     // The fence then meets a guest that Ceph knows by an address of the earlier network.
     host_networks::carry_a_migration(&bench, &writer).await;
     host_networks::carry_ceph(&bench, &writer).await;
+    a_frozen_host_loses_its_disks(&bench, &writer).await;
+    bench.down().await;
+}
 
-    host_image::is_copied(&bench).await;
-
-    bench.typed("cluster arm").await;
+async fn a_frozen_host_loses_its_disks(bench: &Bench, writer: &Writer<'_>) {
     let old = writer.node().await;
     bench.local(&["kill", &old, "--what", "bmc"]).await;
     bench.local(&["freeze", &old]).await;
@@ -59,6 +73,4 @@ async fn a_frozen_host_loses_its_disks_and_no_write_is_lost() {
     .await;
     writer.goes_on().await;
     writer.lost_nothing().await;
-    bench.local(&["down"]).await;
-    nothing_is_left(&bench);
 }

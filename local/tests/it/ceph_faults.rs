@@ -11,7 +11,7 @@ use crate::writer::{HOSTS, SOON, Writer};
 #[tokio::test]
 #[ignore = "it needs the whole machine for twenty minutes: make ceph"]
 async fn guests_lose_no_write_whatever_fails() {
-    let bench = &Bench::new("f");
+    let bench = &Bench::new();
     bench.local(&["up", "--ceph"]).await;
     let count = std::env::var("PVC_WRITERS").map_or(16, |count| count.parse().unwrap());
     let mut writers = Vec::new();

@@ -6,18 +6,15 @@ use std::time::Duration;
 
 use pvc_process::Cmd;
 
-use crate::bench::{Bench, eventually, guest, nothing_is_left};
-use crate::{images, networks, primary};
+use crate::bench::{Bench, eventually, guest};
 
 const SOON: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn three_hosts_become_a_cluster_and_stay_one() {
-    let bench = Bench::new("c");
+async fn the_demo_runs_twice() {
+    let bench = Bench::new();
     bench.require_pvcd();
-    up_survives_being_cut_off(&bench).await;
-    let (kernel, _) = guest().await;
-    let guest = kernel.parent().unwrap().to_str().unwrap().to_owned();
+    let guest = guest().await.kernel.parent().unwrap().display().to_string();
     // In the second round, everything already exists.
     for round in ["first", "second"] {
         let told = bench.local(&["demo", "--guest", &guest]).await;
@@ -27,29 +24,15 @@ async fn three_hosts_become_a_cluster_and_stay_one() {
         assert!(lost_while_moving(&told) <= 5, "{round}: {told}");
         assert_eq!(told.contains("$ pvc vm define"), round == "first", "{told}");
     }
-    networks::carry_a_guest(&bench).await;
-    images::become_disks(&bench).await;
-    crate::identity::is_kept(&bench).await;
-    crate::copies::of_xml_vms_have_their_own_volumes(&bench).await;
-    the_python_client_works(&bench).await;
-    crate::users::come_and_go(&bench).await;
-    crate::users::operators_stay_out_of_admin_only_vms(&bench).await;
-    crate::api_vms::mistakes_leave_nothing(&bench).await;
-    crate::users::see_what_is_used(&bench).await;
-    crate::redfish::fences(&bench, "hv3").await;
-    // A fence that is late would switch one host off while the next step kills another.
-    bench.typed("cluster disarm").await;
-    primary::moves_as_it_should(&bench).await;
-    a_killed_leader_is_replaced_and_comes_back(&bench).await;
-    a_wiped_voter_does_not_vote(&bench).await;
-    a_wiped_founder_does_not_found(&bench).await;
-    bench.local(&["down"]).await;
-    nothing_is_left(&bench);
+    bench.down().await;
     assert!(!bench.connections().exists(), "the connection is gone too");
 }
 
 /// `up` continues after having been killed at any moment.
-async fn up_survives_being_cut_off(bench: &Bench) {
+#[tokio::test]
+async fn up_survives_being_cut_off() {
+    let bench = Bench::new();
+    bench.require_pvcd();
     for after in [300, 600, 900, 1500, 2500, 4000, 6000] {
         let _ = bench.local_within(&["up"], Duration::from_millis(after)).await;
     }
@@ -61,13 +44,17 @@ async fn up_survives_being_cut_off(bench: &Bench) {
     assert_eq!((raft("leader"), raft("voter")), (1, 2), "{status}");
     let connections = fs::read_to_string(bench.connections()).unwrap();
     assert!(connections.contains(&format!("default = \"{}\"", bench.name)), "{connections}");
+    bench.down().await;
 }
 
-async fn the_python_client_works(bench: &Bench) {
+#[tokio::test]
+async fn the_python_client_works() {
+    let bench = &Bench::up(&[]).await;
     let python =
         Cmd::new("make").args(["-C", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), "test-python-cluster"]);
     let python = python.env("HOME", bench.home()).env("PVC_TEST_START", "1");
     python.run(bench.limit).await.unwrap_or_else(|error| panic!("{error}"));
+    bench.down().await;
 }
 
 /// The number of pings that were lost during the migration, from the demo's output.
@@ -91,7 +78,9 @@ async fn raft(bench: &Bench, host: &str) -> serde_json::Value {
     hosts.iter().find(|known| known["host"] == host).unwrap()["raft"].clone()
 }
 
-async fn a_killed_leader_is_replaced_and_comes_back(bench: &Bench) {
+#[tokio::test]
+async fn a_killed_leader_is_replaced_and_comes_back() {
+    let bench = &Bench::up(&[]).await;
     let old = leader(bench).await.expect("somebody leads");
     // Kill the host by its name, because `leader` may already mean another host.
     bench.local(&["kill", &old, "--hold"]).await;
@@ -109,6 +98,7 @@ async fn a_killed_leader_is_replaced_and_comes_back(bench: &Bench) {
         (raft(bench, &old).await == "voter" && bench.reachable().await == 3).then_some(())
     })
     .await;
+    bench.down().await;
 }
 
 /// Deletes a host's data, as if its disk was lost.
@@ -122,7 +112,9 @@ fn log(bench: &Bench, host: &str) -> String {
     fs::read_to_string(bench.disk(host, "var-log-pvc/pvcd.log")).unwrap_or_default()
 }
 
-async fn a_wiped_voter_does_not_vote(bench: &Bench) {
+#[tokio::test]
+async fn a_wiped_voter_does_not_vote() {
+    let bench = &Bench::up(&[]).await;
     let host = if leader(bench).await.as_deref() == Some("hv3") { "hv2" } else { "hv3" };
     wipe(bench, host).await;
     let told = async || log(bench, host).contains("does not become a voter").then_some(());
@@ -131,13 +123,17 @@ async fn a_wiped_voter_does_not_vote(bench: &Bench) {
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert!(leader(bench).await.is_some(), "the others go on");
     assert!(bench.reachable().await >= 2, "{}", bench.status().await);
+    bench.down().await;
 }
 
-async fn a_wiped_founder_does_not_found(bench: &Bench) {
+#[tokio::test]
+async fn a_wiped_founder_does_not_found() {
+    let bench = &Bench::up(&[]).await;
     wipe(bench, "hv1").await;
     let told = async || log(bench, "hv1").contains("has already created its cluster").then_some(());
     eventually("the refusal of a founder without its data", SOON, told).await;
     let error = bench.try_local(&["up"]).await.unwrap_err().to_string();
     assert!(error.contains("never created a second time"), "{error}");
     assert!(error.contains("pvc node remove hv1"), "{error}");
+    bench.down().await;
 }

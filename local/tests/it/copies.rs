@@ -6,7 +6,9 @@ use crate::bench::Bench;
 
 const MAC: &str = "52:54:00:aa:bb:cc";
 
-pub async fn of_xml_vms_have_their_own_volumes(bench: &Bench) {
+#[tokio::test]
+async fn copies_of_xml_vms_have_their_own_volumes() {
+    let bench = &Bench::up(&["--hosts", "1"]).await;
     let home = bench.home().display().to_string();
     let document = format!(
         "<domain type='kvm'><memory unit='MiB'>32</memory><vcpu>1</vcpu><os><type>hvm</type></os><devices>
@@ -32,4 +34,5 @@ pub async fn of_xml_vms_have_their_own_volumes(bench: &Bench) {
     }
     bench.typed("storage volume remove xa-root").await;
     bench.typed("network remove 4711").await;
+    bench.down().await;
 }

@@ -3,22 +3,15 @@
 
 use std::fs;
 
-use tokio::sync::Mutex;
-
-use crate::bench::{Bench, eventually, nothing_is_left};
+use crate::bench::{Bench, eventually, lock, nothing_is_left};
 use crate::manual::DISK;
 use crate::writer::{HOSTS, SOON, Writer};
 
-/// Each test needs the whole machine.
-static MACHINE: Mutex<()> = Mutex::const_new(());
-
 /// `guest_host`: where the guest runs when `disaster` begins.
-async fn survives(letter: &str, guest_host: &str, disaster: impl AsyncFnOnce(&Bench, &Writer<'_>)) {
-    let _alone = MACHINE.lock().await;
-    let bench = &Bench::new(letter);
-    let _logs = LogsOnFailure(bench);
-    bench.local(&["up"]).await;
-    bench.typed("cluster disarm").await;
+async fn survives(guest_host: &str, disaster: impl AsyncFnOnce(&Bench, &Writer<'_>)) {
+    // Each test needs the whole machine.
+    let _alone = lock("disaster");
+    let bench = &Bench::new();
     bench.local(&["up", "--ceph"]).await;
     let writer = Writer::start(bench, "web1", "pool=vms").await;
     if writer.node().await != guest_host {
@@ -51,18 +44,6 @@ async fn survives(letter: &str, guest_host: &str, disaster: impl AsyncFnOnce(&Be
     nothing_is_left(bench);
 }
 
-struct LogsOnFailure<'b>(&'b Bench);
-
-impl Drop for LogsOnFailure<'_> {
-    fn drop(&mut self) {
-        for host in HOSTS.into_iter().filter(|_| std::thread::panicking()) {
-            let log = fs::read_to_string(self.0.disk(host, "var-log-pvc/pvcd.log")).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            println!("--- {host}\n{}", lines[lines.len().saturating_sub(25)..].join("\n"));
-        }
-    }
-}
-
 /// The hosts lose their power, and come back with nothing but their OSD disks. The guests' logs stay for the comparison.
 async fn reinstall(bench: &Bench, hosts: &[&str]) {
     for host in hosts {
@@ -83,14 +64,12 @@ async fn reinstall(bench: &Bench, hosts: &[&str]) {
 #[tokio::test]
 #[ignore = "make test-long"]
 async fn the_founding_host_dies_and_is_reinstalled() {
-    survives("da", "hv1", async |bench, writer| {
+    survives("hv1", async |bench, writer| {
         bench.stop_daemon("hv1").await.unwrap();
         bench.root("hv1", "pvc node list").await.expect("it knows the other coordinators");
         bench.connect_as_root_of("hv3");
-        bench.typed("cluster arm").await;
         reinstall(bench, &["hv1"]).await;
         writer.goes_on().await;
-        bench.typed("cluster disarm").await;
         // The page joins through hv2, which is to be a follower.
         bench.typed("cluster leader --to hv3").await;
         bench.follow("A host is dead").await;
@@ -102,7 +81,7 @@ async fn the_founding_host_dies_and_is_reinstalled() {
 #[tokio::test]
 #[ignore = "make test-long"]
 async fn two_of_three_coordinators_are_lost() {
-    survives("db", "hv2", async |bench, _| {
+    survives("hv2", async |bench, _| {
         reinstall(bench, &["hv2", "hv3"]).await;
         bench.follow("The quorum is lost").await;
         // The next new member begins with a snapshot in which its leader has another member id.
@@ -116,7 +95,7 @@ async fn two_of_three_coordinators_are_lost() {
 #[tokio::test]
 #[ignore = "make test-long"]
 async fn the_state_is_lost_under_a_running_guest() {
-    survives("dc", "hv2", async |bench, writer| {
+    survives("hv2", async |bench, writer| {
         // The keys in the backup are outdated then.
         bench.typed("storage ceph rotate-keys").await;
         for host in HOSTS {
@@ -136,7 +115,7 @@ async fn the_state_is_lost_under_a_running_guest() {
 #[tokio::test]
 #[ignore = "make test-long"]
 async fn every_system_disk_is_lost() {
-    survives("dd", "hv3", async |bench, _| {
+    survives("hv3", async |bench, _| {
         reinstall(bench, &HOSTS).await;
         bench.follow("Every system disk is lost").await;
         bench.connect_as_root_of("hv1");
@@ -155,7 +134,7 @@ async fn every_system_disk_is_lost() {
 #[tokio::test]
 #[ignore = "make test-long"]
 async fn an_osd_is_renamed_crashes_and_loses_its_directory() {
-    survives("de", "hv1", async |bench, _| {
+    survives("hv1", async |bench, _| {
         let renamed = "/var/lib/pvc/renamed.img";
         bench.root("hv3", &format!("mv {DISK} {renamed}")).await.unwrap();
         let crash =
@@ -172,6 +151,16 @@ async fn an_osd_is_renamed_crashes_and_loses_its_directory() {
             (!bench.typed("cluster fault list").await.contains("OSD 2 on hv3")).then_some(())
         })
         .await;
+        let faults = bench.typed("cluster fault list").await;
+        if faults.contains("osd-crashed") {
+            for host in HOSTS {
+                println!(
+                    "--- {host}\n{}",
+                    bench.root(host, "tail -n 80 /run/pvc/ceph/osd.*.log").await.unwrap()
+                );
+            }
+            panic!("another OSD has crashed: {faults}");
+        }
     })
     .await;
 }
@@ -179,7 +168,7 @@ async fn an_osd_is_renamed_crashes_and_loses_its_directory() {
 #[tokio::test]
 #[ignore = "make test-long"]
 async fn a_removed_coordinator_comes_back() {
-    survives("df", "hv1", async |bench, _| {
+    survives("hv1", async |bench, _| {
         bench.local(&["kill", "hv3", "--what", "host"]).await;
         bench.typed("cluster voter remove hv3").await;
         let forgotten =

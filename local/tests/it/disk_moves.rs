@@ -4,7 +4,48 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
 use crate::bench::{Bench, eventually};
+use crate::local_pools;
 use crate::writer::{SOON, Writer};
+
+#[tokio::test]
+async fn a_disk_move_between_directories_loses_no_write() {
+    let bench = &Bench::up(&[]).await;
+    bench.set_bmcs().await;
+    local_pools::add_pool(bench).await;
+    let writer = Writer::start(bench, "nomad", "pool=own,cache=none").await;
+    for pool in ["shared", "own"] {
+        bench.typed(&format!("storage volume move nomad {pool}")).await;
+        let uid = bench.field("storage volume info nomad", "/meta/uid").await;
+        bench.shows("vm dump nomad", &format!("/{pool}/{uid}.raw")).await;
+        writer.goes_on().await;
+    }
+    bench.typed("vm stop nomad").await;
+    bench.typed("storage volume move nomad shared").await;
+    writer.lost_nothing().await;
+    assert_eq!(writer.boots(), 1, "the guest has restarted");
+    bench.down().await;
+}
+
+#[tokio::test]
+#[ignore = "it needs Ceph and two boots"]
+async fn a_disk_move_whose_host_stays_dead_loses_no_write() {
+    let bench = &Bench::up(&["--ceph"]).await;
+    bench.set_bmcs().await;
+    let writer = Writer::start(bench, "nomad", "pool=shared").await;
+    let node = writer.node().await;
+    bench.typed("storage volume resize nomad 512M").await;
+    let task = bench.field("storage volume move nomad vms --no-wait", "/meta/name").await;
+    bench.shows("-o json vm info nomad", "DISK_MOVE_PHASE_COPYING").await;
+    bench.lose(&node).await;
+    writer.goes_on().await;
+    assert_ne!(writer.node().await, node);
+    eventually("the end of the move", SOON, async || {
+        (bench.field(&format!("task info {task}"), "/state").await != "TASK_STATE_RUNNING").then_some(())
+    })
+    .await;
+    writer.lost_nothing().await;
+    bench.down().await;
+}
 
 /// Needs the pool "vms" in Ceph, and "own" on hv1 and hv2.
 pub async fn lose_no_write(bench: &Bench) {
@@ -35,8 +76,6 @@ pub async fn lose_no_write(bench: &Bench) {
     bench.typed("vm migrate nomad").await;
     writer.goes_on().await;
     writer.lost_nothing().await;
-    let mut boots: Vec<String> = writer.written().into_iter().map(|(_, boot)| boot).collect();
-    boots.dedup();
-    assert_eq!(boots.len(), 1, "the guest has restarted");
+    assert_eq!(writer.boots(), 1, "the guest has restarted");
     bench.typed("vm remove nomad").await;
 }

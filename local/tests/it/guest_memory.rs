@@ -15,9 +15,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 #[tokio::test]
 #[ignore = "it takes five minutes: make migrations"]
 async fn migrations_lose_no_write_to_memory() {
-    let bench = &Bench::new("g");
+    let bench = &Bench::new();
     bench.local(&["up"]).await;
-    bench.typed("cluster disarm").await;
     let writer = Writer::start(bench, "w", "pool=shared").await;
     // A short pause needs more passes, and each of them can miss a write.
     bench.typed("vm modify w --field migration_max_downtime_ms=1").await;

@@ -9,7 +9,7 @@ const FACTS: &str = "release = 'trixie'\\npvcd = '1'\\ndisk-bytes = 1\\nseed-off
 const SUMMARY: &str = "sha256sum disk.img boot/grub/* && grep -o 20[0-9-]*T image.toml && test $(du -m disk.img | cut -f1) -lt 9";
 
 /// hv2 has an older one, and hv3 has none.
-pub async fn place(bench: &Bench) {
+async fn place(bench: &Bench) {
     for (host, day) in [("hv1", 2), ("hv2", 1)] {
         let files = "touch boot/grub/empty && head -c 3000000 /dev/urandom | tee boot/grub/a >disk.img && truncate -s 64M disk.img";
         let facts = format!("printf \"{FACTS}\\ncreated = '2026-01-0{day}T00:00:00Z'\\n\" >image.toml");
@@ -20,7 +20,10 @@ pub async fn place(bench: &Bench) {
     }
 }
 
-pub async fn is_copied(bench: &Bench) {
+#[tokio::test]
+async fn coordinators_copy_the_newest_image_for_new_hosts() {
+    let bench = &Bench::up(&[]).await;
+    place(bench).await;
     let summary = async |host| bench.root(host, &format!("cd {FOLDER} && {SUMMARY}")).await.ok();
     let newest = summary("hv1").await.filter(|summary| summary.contains("2026-01-02"));
     for host in HOSTS {
@@ -29,4 +32,5 @@ pub async fn is_copied(bench: &Bench) {
         })
         .await;
     }
+    bench.down().await;
 }

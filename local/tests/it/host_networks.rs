@@ -98,9 +98,8 @@ fn busy_kernel() -> Vec<u8> {
 #[tokio::test]
 #[ignore = "it waits for timeouts for five minutes: make migrations"]
 async fn migrations_end_whatever_happens() {
-    let bench = &Bench::new("m");
+    let bench = &Bench::new();
     bench.local(&["up"]).await;
-    bench.typed("cluster disarm").await;
     let writer = &Writer::start(bench, "w", "pool=shared").await;
     set(bench, "--migration-network").await;
     let (from, to) = ends(writer).await;
@@ -175,9 +174,8 @@ async fn change_addresses(bench: &Bench, how: &str) {
 #[tokio::test]
 #[ignore = "Ceph moves host by host, which takes minutes: make layouts"]
 async fn addresses_change_under_a_writing_guest() {
-    let bench = &Bench::new("a");
+    let bench = &Bench::new();
     bench.local(&["up", "--ceph"]).await;
-    bench.typed("cluster disarm").await;
     let writer = Writer::start(bench, "w", "pool=vms").await;
     let old = bench.field("node info hv3", "/status/address").await.replace(":7741", "");
     for host in HOSTS {

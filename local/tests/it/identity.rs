@@ -8,13 +8,16 @@ use pvc_proto::domain_xml::tree::{self, Element};
 use crate::bench::{Bench, eventually};
 use crate::writer::SOON;
 
-pub async fn is_kept(bench: &Bench) {
+#[tokio::test]
+async fn a_vm_stays_the_same_machine() {
+    let bench = &Bench::up(&[]).await;
     // A bridge for the conventional PCI device changes the numbers of the later buses.
     for machine in ["--machine pc", "--firmware uefi --tpm"] {
         let devices = "--disk same-root:64G --nic bridge=vmbr0,model=vmxnet3 --nic bridge=vmbr0";
         bench.typed(&format!("vm create same --vcpus 1 --memory 128M {devices} {machine} --start")).await;
         is_kept_by(bench, machine.contains("uefi")).await;
     }
+    bench.down().await;
 }
 
 async fn is_kept_by(bench: &Bench, has_firmware: bool) {

@@ -15,7 +15,10 @@ const BOOTED: Duration = Duration::from_secs(90);
 const MARK: &[u8] = b"this came with the image";
 const MIB: usize = 1 << 20;
 
-pub async fn become_disks(bench: &Bench) {
+#[tokio::test]
+async fn images_become_disks() {
+    let bench = &Bench::up(&["--hosts", "2"]).await;
+    bench.share_guest().await;
     let file = bench.home().join("system.img");
     let mut disk = vec![0; 8 * MIB];
     disk[510..512].copy_from_slice(b"\x55\xaa");
@@ -55,6 +58,7 @@ pub async fn become_disks(bench: &Bench) {
     for image in ["system", "tools"] {
         bench.pvc(&["-y", "image", "remove", image]).await;
     }
+    bench.down().await;
 }
 
 /// After going back to a snapshot with memory, the guest is not booted.

@@ -18,8 +18,8 @@ const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test]
 async fn two_hosts_from_nothing_to_nothing() {
-    let bench = Bench::new("h");
-    let (kernel, initramfs) = guest().await;
+    let bench = Bench::new();
+    let guest = guest().await;
     bench.local(&["up", "--hosts", "2", "--no-pvcd"]).await;
     bench.local(&["up", "--hosts", "2", "--no-pvcd"]).await;
     let differs = bench.try_local(&["up", "--hosts", "3", "--no-pvcd"]).await.unwrap_err();
@@ -30,7 +30,7 @@ async fn two_hosts_from_nothing_to_nothing() {
 
     shows_the_certificate_of_its_node(&bench, &hv1).await;
     upstream::routes_are_learned_and_lost(&bench).await;
-    let guest_address = boot_guest(&bench, &kernel, &initramfs, &hv1).await;
+    let guest_address = boot_guest(&bench, &guest.kernel, &guest.initramfs, &hv1).await;
     assert!(answers_ping(&guest_address).await, "the machine reaches guests");
     moves_there_and_back_over_tls(&bench, &hv1, &hv2, &guest_address).await;
 

@@ -1,4 +1,6 @@
 //! Tests `pvc-local` as a user would run it, with real namespaces, libvirt and qemu. Needs root.
+//!
+//! Each test has a cluster of its own, with fencing armed. The ignored ones are for `make test-long`.
 
 mod access;
 mod api_vms;
@@ -10,6 +12,7 @@ mod cluster;
 mod copies;
 mod disasters;
 mod disk_moves;
+mod fences;
 mod firmware;
 mod guest_memory;
 mod host_image;
@@ -26,6 +29,7 @@ mod recipes;
 mod redfish;
 mod released;
 mod released_ceph;
+mod released_metrics;
 mod restore;
 mod translation;
 mod uploads;

@@ -65,9 +65,7 @@ impl Bench {
             ["pvc-bootstrap", "init"] => {
                 self.local(&["start", host]).await;
                 let pool = "--storage shared=/var/lib/pvc/volumes/shared";
-                self.root(host, &format!("{line} {answers} {pool} --address $(hostname -i)")).await?;
-                // On a busy machine, a host can be silent for seconds.
-                self.root(host, "pvc -yq cluster disarm").await
+                self.root(host, &format!("{line} {answers} {pool} --address $(hostname -i)")).await
             }
             ["pvc-bootstrap", "join", ..] => self.root(host, &format!("{line} {answers}")).await,
             ["pvc-bootstrap", "rejoin", ..] => {

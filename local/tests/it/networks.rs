@@ -83,7 +83,10 @@ impl Seen<'_> {
     }
 }
 
-pub async fn carry_a_guest(bench: &Bench) {
+#[tokio::test]
+async fn a_client_network_carries_a_guest() {
+    let bench = &Bench::up(&[]).await;
+    bench.share_guest().await;
     let connections = Connections::read(&bench.connections()).unwrap();
     let client = Client::new(&connections.connections[&bench.name]).unwrap();
     let seen = Seen { bench, client, status: bench.status().await };
@@ -99,6 +102,7 @@ pub async fn carry_a_guest(bench: &Bench) {
     all_is_the_same_with_another_primary(&seen, &addresses).await;
     it_is_not_removed_under_a_guest(&seen).await;
     remove(&seen).await;
+    bench.down().await;
 }
 
 async fn define(seen: &Seen<'_>) {

@@ -80,7 +80,9 @@ impl Seen<'_> {
     }
 }
 
-pub async fn moves_as_it_should(bench: &Bench) {
+#[tokio::test]
+async fn the_floating_address_follows_the_primary() {
+    let bench = &Bench::up(&[]).await;
     let connections = Connections::read(&bench.connections()).unwrap();
     let connection = connections.connections[&bench.name].clone();
     let mut seen = Seen { bench, connection, address: String::new() };
@@ -95,6 +97,7 @@ pub async fn moves_as_it_should(bench: &Bench) {
     the_api_answers_there(&seen).await;
     a_frozen_daemon_is_followed_and_lets_go_when_it_wakes(&seen).await;
     a_dead_host_is_followed(&seen).await;
+    bench.down().await;
 }
 
 async fn the_api_answers_there(seen: &Seen<'_>) {

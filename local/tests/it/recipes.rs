@@ -18,7 +18,7 @@ fn code(language: &str) -> String {
 
 #[tokio::test]
 async fn the_manual_s_examples_keep_the_bytes_of_a_disk() {
-    let bench = Bench::new("rp");
+    let bench = Bench::new();
     bench.require_pvcd();
     bench.local(&["up", "--hosts", "1"]).await;
     let output = bench.local(&["web", "--port", "0"]).await;

@@ -4,7 +4,10 @@ use crate::bench::{Bench, eventually};
 use crate::writer::SOON;
 
 /// The host still runs when it is cut off, so only its BMC can end it.
-pub async fn fences(bench: &Bench, host: &str) {
+#[tokio::test]
+async fn a_fence_by_redfish_ends_a_host_that_is_cut_off() {
+    let bench = &Bench::up(&[]).await;
+    let host = "hv3";
     let command = bench.local(&["redfish", host]).await;
     let command = command.trim().trim_start_matches("pvc ");
     eventually("a Redfish server", SOON, async || {
@@ -23,4 +26,5 @@ pub async fn fences(bench: &Bench, host: &str) {
     .await;
     bench.local(&["heal"]).await;
     eventually("its return", SOON, async || (bench.reachable().await == 3).then_some(())).await;
+    bench.down().await;
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use pvc_process::Cmd;
 use serde_json::Value;
 
-use crate::bench::{Bench, eventually, nothing_is_left};
+use crate::bench::{Bench, eventually, lock};
 
 /// The stored data contains this name.
 const NAME: &str = "compat";
@@ -21,7 +21,8 @@ pub fn release(format: u32) -> PathBuf {
 }
 
 /// Fields that depend on the present state, not on the stored data.
-const OF_NOW: [&str; 11] = [
+const OF_NOW: [&str; 12] = [
+    "nextTime",
     "revision",
     "updateTime",
     "status",
@@ -117,7 +118,8 @@ async fn unpack(archive: PathBuf, into: &Path) {
 }
 
 /// Guests find the same hardware and the same bytes.
-async fn vms_are_the_same(bench: &Bench, release: &Path) {
+async fn vms_are_the_same(bench: &Bench, format: u32) {
+    let release = release(format);
     for (vm, was) in files(&release.join("domains")) {
         let dump = bench.typed(&format!("vm dump {vm}")).await;
         let hardware: Vec<&str> = dump.lines().filter(|line| !line.contains("<pvc:vm")).collect();
@@ -126,7 +128,7 @@ async fn vms_are_the_same(bench: &Bench, release: &Path) {
     // The stored nodes count as reachable before they have reported their new release.
     eventually("a higher feature level", bench.limit, async || {
         let status: Value = serde_json::from_str(&bench.typed("cluster status -o json").await).unwrap();
-        (status["level"].as_u64() > Some(2)).then_some(())
+        (status["level"].as_u64() > Some(format.into())).then_some(())
     })
     .await;
     let home = bench.home().display().to_string();
@@ -141,25 +143,67 @@ async fn vms_are_the_same(bench: &Bench, release: &Path) {
     bench.typed("vm snapshot roll-back web1 first").await;
 }
 
-/// One test for all releases, because their clusters have the same name and addresses.
-#[tokio::test]
-async fn released_clusters_and_their_backups_are_opened_whole() {
-    for format in [1, 2] {
-        let (release, bench) = (release(format), Bench::named(NAME.to_owned()));
-        bench.require_pvcd();
-        unpack(release.join("local-cluster.tar.gz"), bench.state()).await;
-        up_when_its_addresses_are_free(&bench).await;
-        compare(&bench, &release, &[]).await;
-        if format > 1 {
-            vms_are_the_same(&bench, &release).await;
-        }
-        bench.local(&["down"]).await;
+/// Uses the disk that `vms_are_the_same` has exported.
+async fn backups_are_restored_and_continued(bench: &Bench) {
+    bench.typed("backup restore web1 --disk web1-root --as restored").await;
+    let restored = bench.home().join("restored.img");
+    bench.typed(&format!("storage volume export restored {}", restored.display())).await;
+    assert!(fs::read(restored).unwrap() == fs::read(bench.home().join("web1-root.img")).unwrap());
+    bench.typed("backup restore win1 --as win2").await;
+    bench.typed("backup create web1").await;
+    assert_eq!(bench.json("backup list web1").await["backups"].as_array().unwrap().len(), 2);
+}
 
-        bench.local(&["up", "--hosts", "1"]).await;
-        let backup = release.join("cluster.backup");
-        bench.pvc(&["cluster", "restore", backup.to_str().expect("text"), "-y"]).await;
-        compare(&bench, &release, &NOT_RESTORED).await;
-        bench.local(&["down"]).await;
-        nothing_is_left(&bench);
+async fn the_audit_log_is_whole(bench: &Bench, release: &Path) {
+    let export = bench.home().join("audit.jsonl");
+    bench.typed(&format!("cluster audit --export {}", export.display())).await;
+    let entries = |file: PathBuf| -> Vec<Value> {
+        fs::read_to_string(file).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    };
+    let now = entries(export);
+    for was in entries(release.join("audit.jsonl")) {
+        let is_same =
+            |entry: &Value| was.as_object().unwrap().iter().all(|(key, value)| entry[key] == *value);
+        assert!(now.iter().any(is_same), "{was} is gone");
     }
+}
+
+async fn is_opened_whole(format: u32) {
+    // The clusters of all releases have the same name and addresses.
+    let _alone = lock(NAME);
+    let release = release(format);
+    let bench = Bench::named(NAME.to_owned());
+    bench.require_pvcd();
+    unpack(release.join("local-cluster.tar.gz"), bench.state()).await;
+    up_when_its_addresses_are_free(&bench).await;
+    compare(&bench, &release, &[]).await;
+    if format >= 2 {
+        vms_are_the_same(&bench, format).await;
+    }
+    if format >= 3 {
+        backups_are_restored_and_continued(&bench).await;
+        the_audit_log_is_whole(&bench, &release).await;
+    }
+    bench.down().await;
+
+    let bench = Bench::up(&["--hosts", "1"]).await;
+    let backup = release.join("cluster.backup");
+    bench.pvc(&["cluster", "restore", backup.to_str().expect("text"), "-y"]).await;
+    compare(&bench, &release, &NOT_RESTORED).await;
+    bench.down().await;
+}
+
+#[tokio::test]
+async fn a_cluster_of_format_1_is_opened_whole() {
+    is_opened_whole(1).await;
+}
+
+#[tokio::test]
+async fn a_cluster_of_format_2_is_opened_whole() {
+    is_opened_whole(2).await;
+}
+
+#[tokio::test]
+async fn a_cluster_of_format_3_is_opened_whole() {
+    is_opened_whole(3).await;
 }

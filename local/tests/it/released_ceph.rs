@@ -1,26 +1,9 @@
-//! What was released and needs Ceph and a running VM: the names of metrics, and what is stored in a pool.
+//! What a release has stored in a pool of Ceph.
 
 use std::fs;
 
-use crate::access::metrics;
-use crate::bench::{Bench, eventually};
+use crate::bench::Bench;
 use crate::released::release;
-use crate::writer::SOON;
-
-pub async fn metrics_keep_their_names(bench: &Bench) {
-    let token = bench.field("token create scrape --role viewer", "/secret").await;
-    let mut scraped = String::new();
-    for name in fs::read_to_string(release(2).join("metrics.txt")).unwrap().lines() {
-        let sample = name.strip_suffix('}').map_or(format!("\n{name} "), |labelled| format!("\n{labelled}="));
-        eventually(name, SOON, async || {
-            if !scraped.contains(&sample) {
-                scraped = metrics(bench, &token).await;
-            }
-            scraped.contains(&sample).then_some(())
-        })
-        .await;
-    }
-}
 
 /// Replaces a volume's image by one that is made as the release made it.
 pub async fn images_are_read(bench: &Bench) {

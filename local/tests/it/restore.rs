@@ -4,7 +4,8 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::bench::{Bench, eventually, guest, nothing_is_left};
+use crate::bench::{Bench, eventually, nothing_is_left};
+use crate::writer::Writer;
 
 const SOON: Duration = Duration::from_secs(120);
 const HOSTS: [&str; 3] = ["hv1", "hv2", "hv3"];
@@ -31,12 +32,9 @@ impl Bench {
 
 #[tokio::test]
 async fn a_destroyed_cluster_is_restored_around_its_running_guest() {
-    let bench = Bench::new("r");
-    bench.require_pvcd();
-    bench.local(&["up"]).await;
-    let (kernel, _) = guest().await;
-    let folder = kernel.parent().expect("in a folder").to_str().expect("text").to_owned();
-    bench.local(&["demo", "--guest", &folder]).await;
+    let bench = Bench::up(&[]).await;
+    bench.set_bmcs().await;
+    let writer = Writer::start(&bench, "web1", "pool=shared").await;
     let file = bench.home().join("cluster.pvc");
     let file = file.to_str().expect("text");
     let told = bench.pvc(&["cluster", "backup", file]).await;
@@ -63,14 +61,14 @@ async fn a_destroyed_cluster_is_restored_around_its_running_guest() {
     bench.pvc(&["cluster", "restore", file, "-y"]).await;
     let adopted = async || {
         let info = bench.pvc(&["vm", "list"]).await;
-        info.lines().any(|line| line.contains("demo1") && line.contains("running")).then_some(())
+        info.lines().any(|line| line.contains("web1") && line.contains("running")).then_some(())
     };
     eventually("the guest as a VM of the new cluster", SOON, adopted).await;
     assert_eq!(bench.emulator().await.as_ref(), Some(&before), "the same process on the same host");
     let status = bench.pvc(&["cluster", "status"]).await;
     assert!(!status.contains("Guests not counted"), "{status}");
     // The VM belongs to the new cluster now, so the cluster can stop it.
-    bench.pvc(&["vm", "stop", "demo1", "-y"]).await;
+    writer.lost_nothing().await;
     assert_eq!(bench.emulator().await, None);
     bench.local(&["down"]).await;
     nothing_is_left(&bench);

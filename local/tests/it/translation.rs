@@ -143,7 +143,7 @@ impl Site<'_> {
 
 #[tokio::test]
 async fn guests_and_the_outside_reach_each_other() {
-    let bench = Bench::new("t");
+    let bench = Bench::new();
     bench.require_pvcd();
     bench.local(&["up"]).await;
     let (site, cable) = lay_out(&bench).await;

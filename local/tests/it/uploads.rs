@@ -14,7 +14,7 @@ const MIB: usize = 1 << 20;
 
 #[tokio::test]
 async fn only_the_same_file_continues_an_upload_over_http() {
-    let bench = Bench::new("hu");
+    let bench = Bench::new();
     bench.require_pvcd();
     bench.local(&["up", "--hosts", "1"]).await;
     let output = bench.local(&["web", "--port", "0"]).await;

@@ -4,8 +4,11 @@ use std::fs;
 use std::time::Duration;
 
 use crate::bench::{Bench, eventually};
+use crate::writer::Writer;
 
-pub async fn come_and_go(bench: &Bench) {
+#[tokio::test]
+async fn users_come_and_go() {
+    let bench = &Bench::up(&[]).await;
     let file = |name: &str, password: &str| {
         let path = bench.home().join(name);
         fs::write(&path, password).unwrap();
@@ -72,9 +75,12 @@ pub async fn come_and_go(bench: &Bench) {
     assert!(!root("token list").await.contains("hers"));
     bench.typed(&format!("connection use {}", bench.name)).await;
     bench.typed(&format!("connection remove {}-login", bench.name)).await;
+    bench.down().await;
 }
 
-pub async fn operators_stay_out_of_admin_only_vms(bench: &Bench) {
+#[tokio::test]
+async fn operators_stay_out_of_admin_only_vms() {
+    let bench = &Bench::up(&["--hosts", "1"]).await;
     let file = bench.home().join("password");
     fs::write(&file, "battery staple").unwrap();
     let file = file.display();
@@ -99,16 +105,22 @@ pub async fn operators_stay_out_of_admin_only_vms(bench: &Bench) {
     bench.typed(&format!("connection remove {}-login", bench.name)).await;
     bench.typed(&export).await;
     bench.typed("vm remove safe").await;
+    bench.down().await;
 }
 
-pub async fn see_what_is_used(bench: &Bench) {
+#[tokio::test]
+async fn users_see_what_is_used() {
+    let bench = &Bench::up(&[]).await;
+    bench.set_bmcs().await;
+    Writer::start(bench, "web1", "pool=shared").await;
     eventually("a measurement of the VM", Duration::from_secs(120), async || {
         let reply: serde_json::Value =
-            serde_json::from_str(&bench.typed("usage vm/demo1 -o json").await).unwrap();
+            serde_json::from_str(&bench.typed("usage vm/web1 -o json").await).unwrap();
         let figure = |name| reply["usage"][0][name].as_f64();
         (figure("cpusUsed")? > 0.0 && figure("memoryUsedBytes")? > 1e7).then_some(())
     })
     .await;
     bench.shows("usage pool", "pool/shared").await;
     bench.shows("cluster failures", "if hv2 died, no VM would wait").await;
+    bench.down().await;
 }

@@ -1,10 +1,11 @@
 //! A guest that writes numbered blocks, and reports each one on its console when it is safe. Afterwards its disk must have all of
 //! them. A lost write fails that check, and so does a second writer, because both would use the same numbers.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
-use crate::bench::{Bench, eventually, guest};
+use crate::bench::{Bench, eventually};
 
 pub const HOSTS: [&str; 3] = ["hv1", "hv2", "hv3"];
 pub const SOON: Duration = Duration::from_secs(240);
@@ -19,14 +20,7 @@ pub struct Writer<'b> {
 impl<'b> Writer<'b> {
     /// Its volume has its name. `disk`: options such as "pool=vms".
     pub async fn start(bench: &'b Bench, name: &str, disk: &str) -> Self {
-        let shared = bench.state().join(&bench.name).join("shared/guest");
-        if !shared.exists() {
-            let (kernel, initrd) = guest().await;
-            fs::create_dir_all(&shared).unwrap();
-            for file in [kernel, initrd] {
-                fs::copy(&file, shared.join(file.file_name().unwrap())).unwrap();
-            }
-        }
+        bench.share_guest().await;
         let at = "/var/lib/pvc/volumes/shared/guest";
         let line = format!(
             "vm create {name} --disk {name}:64M,{disk} --vcpus 1 --memory 160M --start --kernel {at}/vmlinuz \
@@ -66,6 +60,10 @@ impl<'b> Writer<'b> {
             is_whole.then_some((number.parse().ok()?, boot.to_owned()))
         };
         String::from_utf8_lossy(&HOSTS.map(log).join(&b'\n')).lines().filter_map(block).collect()
+    }
+
+    pub fn boots(&self) -> usize {
+        self.written().into_iter().map(|(_, boot)| boot).collect::<BTreeSet<_>>().len()
     }
 
     pub async fn goes_on(&self) {

@@ -12,9 +12,8 @@ const FOLDER: &str = "/var/lib/pvc/ceph";
 #[tokio::test]
 #[ignore = "make test-long"]
 async fn a_guest_writes_through_changes_of_keys_and_classes() {
-    let bench = &Bench::new("k");
+    let bench = &Bench::new();
     bench.local(&["up", "--ceph"]).await;
-    bench.typed("cluster disarm").await;
     let writer = Writer::start(bench, "w", "pool=vms,bus=virtio").await;
     attaches_after_libvirt_has_restarted(bench).await;
     rotates_keys(bench, &writer).await;

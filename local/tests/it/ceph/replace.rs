@@ -10,9 +10,8 @@ const FLAGS: [&str; 2] = ["nobackfill", "norecover"];
 #[tokio::test]
 #[ignore = "make test-long"]
 async fn a_guest_writes_through_interrupted_replacements() {
-    let bench = &Bench::new("o");
+    let bench = &Bench::new();
     bench.local(&["up", "--ceph"]).await;
-    bench.typed("cluster disarm").await;
     let writer = Writer::start(bench, "w", "pool=vms").await;
     for flag in FLAGS {
         bench.typed(&format!("storage osd set {flag}")).await;
