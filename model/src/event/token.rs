@@ -100,10 +100,10 @@ pub(super) fn provider_events(old: Option<&Provider>, new: &Provider) -> Vec<Sai
     roles.chain(differences(fields(old), fields(new))).map(|text| said("access", text)).collect()
 }
 
-fn role_changes(
+fn role_changes<'a>(
     kind: &str,
-    old: &BTreeMap<String, Role>,
-    new: &BTreeMap<String, Role>,
+    old: &'a BTreeMap<String, Role>,
+    new: &'a BTreeMap<String, Role>,
 ) -> impl Iterator<Item = String> {
     let shown = |role: Option<&Role>| role.map_or("none", |role| role.as_str());
     let holders = new.keys().chain(old.keys().filter(|holder| !new.contains_key(*holder)));
