@@ -14,7 +14,20 @@ from pathlib import Path
 
 import pytest
 
-from rig.cluster import DEVICE, FATES, HAS_THIN_POOL, THIN_POOL, WRITES, Cluster, counter, running, volume, volumes, wait_for_activity
+from rig.cluster import (
+    DEVICE,
+    FATES,
+    HAS_THIN_POOL,
+    THIN_POOL,
+    WRITES,
+    Cluster,
+    counter,
+    running,
+    volume,
+    volumes,
+    wait_for_activity,
+    wait_for_writer,
+)
 from rig.disks import MIB, compare, make_disk
 from rig.process import TIMEOUT, pvc, refused, run, wait_for
 
@@ -120,6 +133,11 @@ def first_object_goes(hosts: Cluster, number: int) -> Callable[[], bool]:
 def test_the_working_host_dies(hosts: Cluster, pool: str, fate: str, name: str) -> None:
     operation = OPERATIONS[name]
     directory = "own" if pool == "shared" else "shared"
+    if directory == "own" and fate == "stays_dead" and name.startswith("move"):
+        # Another host can finish the move only if it reaches both pools.
+        directory = "second"
+        (hosts.folder / "shared/second").mkdir()
+        pvc("storage pool add second --directory /var/lib/pvc/volumes/shared/second")
     pools = {"pool": pool, "directory": directory, "other": "vms2" if pool == "vms" else directory}
     for line in operation.before:
         write_each_extent(hosts, 0, 34) if line == "overwrite" else volume(line.format(**pools))
@@ -155,6 +173,22 @@ def test_the_working_host_dies(hosts: Cluster, pool: str, fate: str, name: str) 
         compare("disk", "saved")
     for exported, file in operation.result.items():
         hosts.holds(exported, file)
+    hosts.revive()
+    hosts.empty(pool)
+
+
+@pytest.mark.parametrize("pool", ["shared"])
+def test_a_move_to_the_local_pool_of_a_dead_host_is_cancelled(hosts: Cluster, pool: str) -> None:
+    """The volume must be usable again without that host."""
+    volume("import a disk --pool shared")
+    daemons = hosts.daemons()
+    with running("storage volume move a own") as command:
+        host = wait_for_writer(daemons)
+        hosts.crash(host, daemons[host], "stays_dead")
+        (task,) = pvc("task list volume/a --state running")["tasks"]
+        pvc("task cancel", task["meta"]["name"])
+        assert command.wait(60) != 0
+    hosts.holds("a", "disk")
     hosts.revive()
     hosts.empty(pool)
 

@@ -113,7 +113,7 @@ class Cluster:
 
     def directories(self) -> list[Path]:
         own = (self.folder.glob(f"hosts/*/var-lib-pvc/{place}") for place in ("own", "pools/*", "ceph/staging"))
-        return [self.folder / "shared", *(directory for found in own for directory in found)]
+        return [self.folder / "shared", *self.folder.glob("shared/second"), *(directory for found in own for directory in found)]
 
     def files(self) -> list[Path]:
         found = (file for directory in self.directories() for file in directory.iterdir())
