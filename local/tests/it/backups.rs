@@ -187,6 +187,7 @@ async fn a_backup_boots() {
 }
 
 #[tokio::test]
+#[ignore = "it needs a boot, and pvc-backup has a quick test of it"]
 async fn a_lost_target_fails_only_the_backup() {
     let bench = &cluster("1").await;
     let writer = &Writer::start(bench, "w", "pool=shared").await;

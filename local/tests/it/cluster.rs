@@ -79,6 +79,7 @@ async fn raft(bench: &Bench, host: &str) -> serde_json::Value {
 }
 
 #[tokio::test]
+#[ignore = "the test of the demo kills a leader too"]
 async fn a_killed_leader_is_replaced_and_comes_back() {
     let bench = &Bench::up(&[]).await;
     let old = leader(bench).await.expect("somebody leads");

@@ -19,9 +19,9 @@ async fn a_disk_move_between_directories_loses_no_write() {
         bench.shows("vm dump nomad", &format!("/{pool}/{uid}.raw")).await;
         writer.goes_on().await;
     }
-    bench.typed("vm stop nomad").await;
-    bench.typed("storage volume move nomad shared").await;
     writer.lost_nothing().await;
+    bench.typed("storage volume move nomad shared").await;
+    writer.compare_disk().await;
     assert_eq!(writer.boots(), 1, "the guest has restarted");
     bench.down().await;
 }

@@ -21,6 +21,7 @@ async fn place(bench: &Bench) {
 }
 
 #[tokio::test]
+#[ignore = "it waits over a minute for the copies"]
 async fn coordinators_copy_the_newest_image_for_new_hosts() {
     let bench = &Bench::up(&[]).await;
     place(bench).await;

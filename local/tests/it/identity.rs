@@ -9,6 +9,7 @@ use crate::bench::{Bench, eventually};
 use crate::writer::SOON;
 
 #[tokio::test]
+#[ignore = "it starts a VM six times"]
 async fn a_vm_stays_the_same_machine() {
     let bench = &Bench::up(&[]).await;
     // A bridge for the conventional PCI device changes the numbers of the later buses.

@@ -17,6 +17,7 @@ const LOCAL: &str = "qemu:///system";
 const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test]
+#[ignore = "it takes a minute, and the other tests use the same hosts"]
 async fn two_hosts_from_nothing_to_nothing() {
     let bench = Bench::new();
     let guest = guest().await;

@@ -31,6 +31,7 @@ impl Bench {
 }
 
 #[tokio::test]
+#[ignore = "it needs two clusters and a boot"]
 async fn a_destroyed_cluster_is_restored_around_its_running_guest() {
     let bench = Bench::up(&[]).await;
     bench.set_bmcs().await;

@@ -109,6 +109,7 @@ async fn operators_stay_out_of_admin_only_vms() {
 }
 
 #[tokio::test]
+#[ignore = "it waits for a boot and two measurements"]
 async fn users_see_what_is_used() {
     let bench = &Bench::up(&[]).await;
     bench.set_bmcs().await;

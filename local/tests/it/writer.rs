@@ -76,8 +76,14 @@ impl<'b> Writer<'b> {
 
     /// Switches the VM off, and compares its disk. Returns the number of blocks.
     pub async fn lost_nothing(&self) -> usize {
-        let (name, file) = (&self.name, self.bench.home().join("exported.raw"));
-        self.bench.typed(&format!("vm stop {name}")).await;
+        self.bench.typed(&format!("vm stop {}", self.name)).await;
+        self.compare_disk().await
+    }
+
+    /// The same for a VM that is off.
+    pub async fn compare_disk(&self) -> usize {
+        let name = &self.name;
+        let file = self.bench.home().join("exported.raw");
         self.bench.typed(&format!("storage volume export {name} {}", file.display())).await;
         let (disk, written) = (fs::read(&file).unwrap(), self.written());
         fs::remove_file(file).unwrap();
