@@ -13,8 +13,18 @@ use crate::bench::{Bench, eventually, lock};
 /// The stored data contains this name.
 const NAME: &str = "compat";
 
-/// Lists that a restore into a cluster of one host leaves as they are.
-const NOT_RESTORED: [&str; 5] = ["network-list", "network-peer-list", "node-list", "token-list", "user-list"];
+/// Lists that differ after a restore into a new cluster of one host. It has no repositories and no notifiers,
+/// and its backup plans are paused.
+const NOT_RESTORED: [&str; 8] = [
+    "backup-plan-list",
+    "backup-repository-list",
+    "notify-list",
+    "network-list",
+    "network-peer-list",
+    "node-list",
+    "token-list",
+    "user-list",
+];
 
 pub fn release(format: u32) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../compat/{format}"))
@@ -190,6 +200,9 @@ async fn is_opened_whole(format: u32) {
     let backup = release.join("cluster.backup");
     bench.pvc(&["cluster", "restore", backup.to_str().expect("text"), "-y"]).await;
     compare(&bench, &release, &NOT_RESTORED).await;
+    if format >= 3 {
+        assert_eq!(bench.field("backup plan list", "/plans/0/spec/keep").await, "8w");
+    }
     bench.down().await;
 }
 
