@@ -31,6 +31,8 @@ pub enum FormError {
     UnknownParameter(String),
     #[error("the query parameter `{0}` takes only one value")]
     RepeatedParameter(String),
+    #[error("{value:?} is not a valid value for `{name}`")]
+    Value { name: String, value: String },
     #[error("the request is invalid: {0}")]
     Json(#[from] serde_json::Error),
 }
@@ -81,13 +83,13 @@ impl Transcoder {
         }
         let mut seen = BTreeSet::new();
         for (name, values) in parameters(query)? {
-            let json_name = set(&mut fields, &self.input, &name, values)?;
+            let json_name = self.set_checked(&mut fields, &name, &values)?;
             if !seen.insert(json_name) {
                 return Err(FormError::RepeatedParameter(name));
             }
         }
         for variable in &route.variables {
-            set(&mut fields, &self.input, variable.field, vec![percent_decoded(variable.value)?])?;
+            self.set_checked(&mut fields, variable.field, &[percent_decoded(variable.value)?])?;
         }
         if let Some(field) = self.input.get_field_by_name("request_id") {
             let id = entry(&mut fields, &field);
@@ -96,6 +98,21 @@ impl Transcoder {
             }
         }
         Ok(fields.into())
+    }
+
+    /// Like [`set`]. It parses the field alone first, so that an error can name it.
+    fn set_checked(
+        &self,
+        fields: &mut Map<String, Value>,
+        name: &str,
+        values: &[String],
+    ) -> Result<String, FormError> {
+        let mut alone = Map::new();
+        set(&mut alone, &self.input, name, values)?;
+        if (self.parse)(&serde_json::to_vec(&alone)?).is_err() {
+            return Err(FormError::Value { name: name.to_owned(), value: values.join(",") });
+        }
+        set(fields, &self.input, name, values)
     }
 }
 
@@ -137,7 +154,7 @@ fn set(
     fields: &mut Map<String, Value>,
     message: &MessageDescriptor,
     name: &str,
-    values: Vec<String>,
+    values: &[String],
 ) -> Result<String, FormError> {
     let unknown = || FormError::UnknownParameter(name.to_owned());
     let mut parts = name.split('.');
@@ -161,7 +178,7 @@ fn set(
             json_name.push_str(field.json_name());
         }
     }
-    *target = match &values[..] {
+    *target = match values {
         _ if field.is_list() => values.iter().map(|text| scalar(&field, text)).collect(),
         [text] => scalar(&field, text),
         _ => return Err(FormError::RepeatedParameter(name.to_owned())),
@@ -238,6 +255,12 @@ mod tests {
         for body in [r#"{"spec": {"vcpus": 1, "vcpus": 2}}"#, "[]", "null", "{} {}"] {
             assert!(fields("POST", "vms", body).is_err(), "{body}");
         }
+    }
+
+    #[test]
+    fn a_wrong_value_is_named_with_its_field() {
+        let error = fields("DELETE", "storage/osds/osd.1", "").unwrap_err();
+        assert_eq!(error.to_string(), "\"osd.1\" is not a valid value for `id`");
     }
 
     proptest! {
