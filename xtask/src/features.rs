@@ -4,6 +4,10 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 /// The lines of `cargo tree`: packages with their features.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "xtask does not depend on pvc-process, and nextest sets the deadline"
+)]
 fn packages(selection: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--frozen", "--prefix", "none", "--format", "{p} [{f}]"])
