@@ -65,6 +65,7 @@ test('Ceph', async (context) => {
       await tab.visit('/storage');
       await tab.act(['More actions', 'Adopt RBD image'], { 'Storage pool': 'vms', Image: 'Old_1' });
       await cluster.shows('storage volume info old-1', /4 ?M/);
+      await cluster.shows('task list', /volume\.adopt.*succeeded/);
       await tab.visit('/volumes/old-1');
       await tab.act(['More actions', 'Release']);
       await eventually(async () => assert.match(await rbd('ls', 'vms'), /Old_1/));
@@ -114,6 +115,7 @@ test('Ceph', async (context) => {
         await tab.act(['Actions for osd.0', `Mark ${mark}`]);
         await osdsAre(mark === 'in' ? '0,1,2,3' : '0 out,1,2,3');
       }
+      await eventually(() => cluster.local('exec', 'hv1', '--', ...CEPH, 'osd', 'safe-to-destroy', '0'));
       await tab.act(['Actions for osd.0', 'Remove']);
       await osdsAre('1,2,3');
     },

@@ -95,6 +95,7 @@ test('hosts and certificates', async (context) => {
       await tab.visit('/cluster/new-hosts');
       assert.match(String(await tab.answer(['Open enrollment'], range)), /pvc-bootstrap image/);
       await cluster.local('exec', 'hv1', '--', 'sh', '-c', EMPTY_IMAGE);
+      await eventually(async () => assert.ok((await cluster.json<Node>('node info hv1')).status?.newHostImage));
       await tab.act(['Open enrollment'], range);
       await cluster.shows('node enroll --show', /\.50/);
       await tab.sees('hv1', 'dd');
