@@ -11,6 +11,8 @@ use std::process::Command;
 fn packages(selection: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--frozen", "--prefix", "none", "--format", "{p} [{f}]"])
+        // Without a target, the tree merges packages of build scripts with those of programs.
+        .args(["--target", "host-tuple"])
         .args(selection)
         .current_dir(crate::root())
         .output()
