@@ -130,13 +130,14 @@ $(PVC_WEED):
 # ---- Checks and tests
 
 .PHONY: lint lint-built check test test-phases test-pure test-clusters test-long test-release test-store-validated fuzz
-NEXTEST := $(AS_USER) $(CARGO) nextest
+# The runners must not inherit --jobs: a test builds the packages with make.
+NEXTEST := env -u MAKEFLAGS $(AS_USER) $(CARGO) nextest
 # $(call nextest,PROFILE[,RUNNER]). The profiles are in .config/nextest.toml.
 nextest = $(NEXTEST) run --locked --workspace --profile $(1) $(if $(K),--no-tests pass '$(K)') \
 	$(if $(2),--config 'target."cfg(unix)".runner = "$(strip $(2))"')
 # Cargo runs as the user, and tests that create hosts as root.
 SUDO_RUNNER := $(if $(AS_ROOT)$(SUDO_UID),sudo -E)
-PYTEST := $(if $(AS_ROOT),sudo -E env "PATH=$(PATH):/usr/sbin:/sbin") $(PYTHON) -m pytest
+PYTEST := env -u MAKEFLAGS $(if $(AS_ROOT),sudo -E env "PATH=$(PATH):/usr/sbin:/sbin") $(PYTHON) -m pytest
 PHASES := $(TARGET)/phases.txt
 JUNIT := $(TARGET)/pytest.xml target/nextest/*/junit.xml
 phase = /usr/bin/time --quiet --append --output $(PHASES) --format '$(1) %e %U %S %x'
