@@ -139,7 +139,7 @@ nextest = $(NEXTEST) run --locked --workspace --profile $(1) $(if $(K),--no-test
 SUDO_RUNNER := $(if $(AS_ROOT)$(SUDO_UID),sudo -E)
 PYTEST := env -u MAKEFLAGS $(if $(AS_ROOT),sudo -E env "PATH=$(PATH):/usr/sbin:/sbin") $(PYTHON) -m pytest
 PHASES := $(TARGET)/phases.txt
-JUNIT := $(TARGET)/pytest.xml target/nextest/*/junit.xml
+JUNIT := $(TARGET)/pytest.xml $(patsubst %,target/nextest/%/junit.xml,pure system timing)
 phase = /usr/bin/time --quiet --append --output $(PHASES) --format '$(1) %e %U %S %x'
 
 lint: python $(RUFF)
@@ -178,16 +178,15 @@ test-pure:
 test-clusters:
 	@status=0; \
 	$(call phase,system) $(call nextest,system,$(SUDO_RUNNER)) || status=1; \
-	$(call phase,other-release) $(MAKE) -o deps test-release || status=1; \
 	$(call phase,pytest) sh -c '$(PYTEST) -m "not long" --junitxml $(TARGET)/pytest.xml $(if $(K),-k "$(K)" || [ $$? = 5 ])' || status=1; \
 	exit $$status
 
 # The same test programs, with FRRouting, libvirt and so on of the Debian release that this machine does not have.
 OTHER_RELEASE := $(shell grep -qs trixie /etc/os-release && echo bookworm || echo trixie)
-test-release: deps
+test-release: nextest programs
 	$(AS_ROOT) scripts/debian-root.sh bookworm
 	$(AS_ROOT) scripts/debian-root.sh trixie
-	$(if $(K),,$(AS_ROOT) scripts/in-release.sh $(OTHER_RELEASE) sh -c 'apt-get update -qq && $(DEBUG)/pvc-local guest build /run/guest')
+	$(AS_ROOT) scripts/in-release.sh $(OTHER_RELEASE) sh -c 'apt-get update -qq && $(DEBUG)/pvc-local guest build /run/guest'
 	$(call nextest,other-release,$(SUDO_RUNNER) $(CURDIR)/scripts/in-release.sh $(OTHER_RELEASE))
 
 # The store's tests with openraft's own checks, and with more power cuts and writes.
@@ -198,7 +197,7 @@ test-store-validated: nextest
 test-long: tools python build webui $(PVC_WEED)
 	scripts/install-deps.sh files
 	@$(if $(SUDO_RUNNER),CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER='$(SUDO_RUNNER)') \
-		scripts/test-long.py --nextest '$(NEXTEST)' --pytest '$(PYTEST)' --target test-store-validated \
+		scripts/test-long.py --nextest '$(NEXTEST)' --pytest '$(PYTEST)' --target test-release --target test-store-validated \
 		--results tests/long-results.csv --logs $(TARGET)/test-long $(if $(MINUTES),--minutes $(MINUTES)) \
 		$(K) $(foreach name,$(LONG),$(or $(long-$(name)),$(name)))
 

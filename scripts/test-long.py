@@ -126,7 +126,8 @@ def main() -> int:
     # A skipped test must not count as passed. With this, it fails.
     os.environ["CI"] = "true"
     tests = rust_tests(options.nextest) + python_tests(options.pytest)
-    tests += [Test(f"make {target}", ["make", target]) for target in options.target]
+    # K has selected the target, and must not select among its tests.
+    tests += [Test(f"make {target}", ["make", target, "K="]) for target in options.target]
     records = read_records(options.results, tests)
     selected = [test for test in tests if any(word in test.name for word in options.words or [""])]
     if not selected:
