@@ -52,7 +52,7 @@ impl ReadBackend for Backend {
             FileType::Config => self
                 .store
                 .read(CONFIG)
-                .map(|it| Vec::from_iter(it.map(|it| (Id::default(), it.len() as u64)))),
+                .map(|config| Vec::from_iter(config.map(|bytes| (Id::default(), bytes.len() as u64)))),
             _ => self.store.list(kind.dirname()),
         };
         let sized = |(id, size)| (id, u32::try_from(size).unwrap_or(u32::MAX));
