@@ -95,7 +95,7 @@ impl Bench {
     /// Checks that the daemon exists next to this program. It does if the whole workspace was built.
     pub fn require_pvcd(&self) {
         let pvcd = Path::new(PROGRAM).with_file_name("pvcd");
-        assert!(pvcd.exists(), "there is no {}: build it by `cargo build -p pvc-node`", pvcd.display());
+        assert!(pvcd.exists(), "there is no {}: run `make build`", pvcd.display());
     }
 
     fn command(&self, args: &[&str]) -> Cmd {
@@ -160,7 +160,7 @@ impl Bench {
 
     pub async fn try_pvc(&self, args: &[&str]) -> Result<String, CmdError> {
         let pvc = Path::new(PROGRAM).with_file_name("pvc");
-        assert!(pvc.exists(), "there is no {}: build it by `cargo build -p pvc-cli`", pvc.display());
+        assert!(pvc.exists(), "there is no {}: run `make build`", pvc.display());
         let cmd = Cmd::new(pvc).args(args).env("HOME", self.home());
         let cmd = cmd.env("XDG_CONFIG_HOME", self.home().join(".config"));
         let out = cmd.run(self.limit).await?;

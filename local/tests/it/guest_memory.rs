@@ -13,7 +13,7 @@ const MIGRATIONS: usize = 40;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-#[ignore = "it takes five minutes: make migrations"]
+#[ignore = "it takes five minutes"]
 async fn migrations_lose_no_write_to_memory() {
     let bench = &Bench::new();
     bench.local(&["up"]).await;

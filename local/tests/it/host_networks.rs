@@ -96,7 +96,7 @@ fn busy_kernel() -> Vec<u8> {
 }
 
 #[tokio::test]
-#[ignore = "it waits for timeouts for five minutes: make migrations"]
+#[ignore = "it waits for timeouts for five minutes"]
 async fn migrations_end_whatever_happens() {
     let bench = &Bench::new();
     bench.local(&["up"]).await;
@@ -159,6 +159,52 @@ async fn migrations_end_whatever_happens() {
     nothing_is_left(bench);
 }
 
+#[tokio::test]
+#[ignore = "it waits for timeouts"]
+async fn migrations_end_when_the_link_fails_in_the_final_pause() {
+    let bench = &Bench::up(&[]).await;
+    let writer = &Writer::start(bench, "w", "pool=shared").await;
+    set(bench, "--migration-network").await;
+    let (from, to) = ends(writer).await;
+    // With these, the pause begins at once and lasts for seconds.
+    bench.typed("vm modify w --field migration_max_downtime_ms=60000").await;
+    bench.root(&from, "tc qdisc add dev eth2 root tbf rate 80mbit burst 256k latency 50ms").await.unwrap();
+
+    for restarts_daemon in [false, true] {
+        let task = bench.field(&format!("vm move w --node {to} --no-wait"), "/meta/name").await;
+        let is_paused = "grep -q \"state='paused' reason='migration'\" /run/libvirt/qemu/w.xml";
+        eventually("the pause", SOON, async || bench.root(&from, is_paused).await.ok()).await;
+        bench.local(&["cut", &from, to, "--net", "upstream"]).await;
+        let began = Instant::now();
+        if restarts_daemon {
+            bench.local(&["kill", &from, "--what", "pvcd"]).await;
+            bench.typed(&format!("task cancel {task}")).await;
+        }
+        bench.shows(&format!("task info {task}"), if restarts_daemon { "cancelled" } else { "failed" }).await;
+        assert!(bench.root(&from, is_paused).await.is_err(), "the task has ended before the migration");
+        writer.goes_on().await;
+        println!(
+            "writes again after {:?}\n{}",
+            began.elapsed(),
+            bench.typed(&format!("task info {task}")).await
+        );
+        assert_eq!(writer.node().await, from);
+        eventually("no guest at the target", SOON, async || {
+            bench.root(to, "! pidof qemu-system-x86_64").await.ok()
+        })
+        .await;
+        bench.local(&["heal"]).await;
+    }
+
+    // A long pause on a link that works is no failure.
+    bench.root(&from, "tc qdisc change dev eth2 root tbf rate 24mbit burst 256k latency 50ms").await.unwrap();
+    let (bytes, took) = moved(bench, writer).await;
+    assert!(bytes > GUEST_BYTES && took > Duration::from_secs(15), "{bytes} in {took:?}");
+    assert_eq!(writer.boots(), 1);
+    writer.lost_nothing().await;
+    bench.down().await;
+}
+
 /// By root on a host, because this machine does not reach the new addresses.
 async fn change_addresses(bench: &Bench, how: &str) {
     let task =
@@ -172,7 +218,7 @@ async fn change_addresses(bench: &Bench, how: &str) {
 }
 
 #[tokio::test]
-#[ignore = "Ceph moves host by host, which takes minutes: make layouts"]
+#[ignore = "Ceph moves host by host, which takes minutes"]
 async fn addresses_change_under_a_writing_guest() {
     let bench = &Bench::new();
     bench.local(&["up", "--ceph"]).await;

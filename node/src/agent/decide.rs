@@ -404,6 +404,8 @@ fn send(
         }
         // The daemon has lost track of the migration. The hypervisors continue by themselves.
         (Some(guest), _) if guest.outgoing => {}
+        // A new daemon can't tell the direction while QEMU is busy with the last step.
+        (Some(guest), _) if guest.incoming => {}
         (Some(_), Some(Sending::Failed(why) | Sending::Unknown(why))) => {
             verdict.word = word(MigrationEvent::Failed, &why);
         }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal};
 use tokio::time::Instant;
 
 use crate::hypervisor::xml::METADATA_NAMESPACE;
@@ -23,7 +23,31 @@ pub const STATE_DIR: &str = "/run/libvirt/qemu";
 #[derive(Debug)]
 pub struct Emulator {
     pub uuid: String,
+    pid: Pid,
     held: OwnedFd,
+}
+
+impl Emulator {
+    /// Duplicates of its open sockets.
+    pub fn sockets(&self) -> io::Result<Vec<OwnedFd>> {
+        let mut sockets = Vec::new();
+        for entry in fs::read_dir(format!("/proc/{}/fd", self.pid.as_raw_nonzero()))? {
+            let entry = entry?;
+            let Ok(number) = entry.file_name().to_string_lossy().parse() else { continue };
+            if !fs::read_link(entry.path())
+                .is_ok_and(|target| target.to_string_lossy().starts_with("socket:"))
+            {
+                continue;
+            }
+            match pidfd_getfd(&self.held, number, PidfdGetfdFlags::empty()) {
+                Ok(socket) => sockets.push(socket),
+                // It was closed meanwhile, or the process has ended.
+                Err(rustix::io::Errno::BADF | rustix::io::Errno::SRCH) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(sockets)
+    }
 }
 
 /// What libvirt's state file says about a guest.
@@ -51,7 +75,8 @@ pub fn emulators(state_dir: &Path) -> io::Result<Vec<Emulator>> {
     Ok(found)
 }
 
-fn emulator(path: &Path) -> io::Result<Option<Emulator>> {
+/// The process that this state file names. None: it has ended, or is no guest of PVC.
+pub fn emulator(path: &Path) -> io::Result<Option<Emulator>> {
     let text = match fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -71,7 +96,7 @@ fn emulator(path: &Path) -> io::Result<Option<Emulator>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    Ok(is_of(&command, &uuid).then_some(Emulator { uuid, held }))
+    Ok(is_of(&command, &uuid).then_some(Emulator { uuid, pid, held }))
 }
 
 /// Parses a state file. None: the guest is not PVC's.

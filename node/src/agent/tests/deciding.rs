@@ -123,6 +123,21 @@ async fn a_guest_whose_source_has_died_on_the_way_is_given_up_soon() {
     assert_eq!(decided(&vm, Some(&arrived), &mut memory).action, Action::Nothing);
 }
 
+/// Until QEMU answers, a new daemon sees a guest in the last step of its migration as incoming.
+#[test]
+fn a_source_that_does_not_know_the_job_neither_sends_again_nor_reports_a_failure() {
+    let (mut vm, _) = on_its_way();
+    let paused = Guest { state: GuestState::Paused, ..guest(&vm, true, 1) };
+    for cancel in [false, true] {
+        let migration = vm.migration.as_mut().expect("it is on its way");
+        migration.phase = MigrationPhase::Transferring;
+        migration.cancel = cancel;
+        let verdict = decided_by("hv1", &vm, Some(&paused), &mut VmMemory::default());
+        assert_eq!(verdict.action, Action::Nothing);
+        assert_eq!(verdict.word, None);
+    }
+}
+
 /// Otherwise the agent would look at it again and again, without a pause.
 #[tokio::test(start_paused = true)]
 async fn a_guest_that_is_not_ready_for_its_disks_is_not_looked_at_all_the_time() {

@@ -18,6 +18,7 @@ mod jobs;
 mod listing;
 mod memory;
 mod migrate;
+mod migration_sockets;
 mod mirror;
 mod nics;
 mod qmp;
@@ -225,6 +226,14 @@ fn start(connection: &Connection, uid: Uid, xml: &str) -> Result<(), CallError> 
 impl Hypervisor for Libvirt {
     async fn guests(&self) -> Result<Vec<Guest>, HypervisorError> {
         let seen = self.ask("list its guests", |c| listing::list(c)).await?;
+        // Before any call that waits for QEMU.
+        for guest in seen.iter().filter(|guest| guest.state != GuestState::Running) {
+            if (guest.maybe_moving || self.notices.is_leaving(guest.uid))
+                && let Err(error) = migration_sockets::set_timeouts(&guest.name)
+            {
+                tracing::warn!(vm = %guest.name, %error, "could not set the timeouts of a migration");
+            }
+        }
         if !self.cleared.swap(true, Ordering::AcqRel) {
             let terms = Terms { suspects: false, ..self.terms(self.config.long_deadline, true) };
             let views = self.views.clone();
