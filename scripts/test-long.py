@@ -7,6 +7,7 @@
 import argparse
 import csv
 import dataclasses
+import fcntl
 import json
 import math
 import os
@@ -69,13 +70,17 @@ def read_records(file: Path, tests: list[Test]) -> dict[str, Record]:
     return {test.name: known.get(test.name, Record(test.name)) for test in tests}
 
 
-def write_records(file: Path, records: dict[str, Record]) -> None:
-    partial = file.with_suffix(".part")
-    with partial.open("w") as output:
-        writer = csv.writer(output, lineterminator="\n")
-        writer.writerow(field.name for field in dataclasses.fields(Record))
-        writer.writerows(dataclasses.astuple(records[name]) for name in sorted(records))
-    partial.replace(file)
+def save_record(file: Path, tests: list[Test], record: Record) -> None:
+    """Keeps what a run of other tests has recorded meanwhile."""
+    with open(__file__) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        records = read_records(file, tests) | {record.test: record}
+        partial = file.with_suffix(".part")
+        with partial.open("w") as output:
+            writer = csv.writer(output, lineterminator="\n")
+            writer.writerow(field.name for field in dataclasses.fields(Record))
+            writer.writerows(dataclasses.astuple(records[name]) for name in sorted(records))
+        partial.replace(file)
 
 
 def current_commit() -> str:
@@ -147,10 +152,10 @@ def main() -> int:
             has_release_build = True
         outcomes.append(run(test, records[test.name], options.logs))
         records[test.name].commit = commit
-        write_records(options.results, records)
+        save_record(options.results, tests, records[test.name])
 
     print(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed, {len(selected) - len(outcomes)} not started")
-    passing = sum(record.result == "passed" for record in records.values())
+    passing = sum(record.result == "passed" for record in read_records(options.results, tests).values())
     print(f"{passing} of all {len(records)} long tests passed in their last run: see {options.results}")
     return 0 if all(outcomes) else 1
 
