@@ -28,6 +28,8 @@ use crate::agent::SharedView;
 const EVERY: Duration = Duration::from_secs(3);
 /// Monitors that reach each other have a quorum within this time.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(15);
+/// A monitor that has lost its quorum answers until twice `mon_lease` has passed.
+const STALE_QUORUM: Duration = Duration::from_secs(5);
 
 pub struct Deps {
     pub me: Name,
@@ -229,6 +231,7 @@ impl CephDaemons {
     async fn recover_monitor(&mut self, monitor: &Monitor<'_>, access: &CephAccess) -> Result<(), String> {
         self.keep_monitor(monitor, None).await?;
         let deadline = Instant::now() + QUORUM_TIMEOUT;
+        tokio::time::sleep(STALE_QUORUM).await;
         while access.client().monitors().await.is_err() {
             if Instant::now() >= deadline {
                 self.stop(&format!("mon.{}", monitor.me)).await?;
