@@ -52,7 +52,7 @@ if [ "$(cat "$dir/etc/pvc-test-root" 2>/dev/null)" != "$made" ]; then
   rm -rf --one-file-system "$dir"
   list=$(IFS=,; echo "${packages[*]}")
   # Exclude manuals and translations, which are a third of the size. The tests start the services.
-  mmdebstrap --quiet --variant=minbase --include="$list" \
+  mmdebstrap --variant=minbase --include="$list" \
     --aptopt='Acquire::Languages "none"' \
     --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
     --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt=force-unsafe-io \

@@ -55,11 +55,7 @@ struct Args {
 fn main() -> Result<ExitCode> {
     let args = Args::parse();
     let bare = args.bare.unwrap_or_else(|| pvc_benches::program("raft-store-server"));
-    anyhow::ensure!(
-        bare.exists(),
-        "{} is not there: cargo build --release -p raft-store-server",
-        bare.display()
-    );
+    anyhow::ensure!(bare.exists(), "{} is not there: run make release-tools", bare.display());
     let bare = bare.canonicalize()?;
     raft_store_server::hosts::step_aside()?;
     raise_limit_of_files();

@@ -10,6 +10,7 @@ work=$PWD
 cluster() { pvc-local --name "$PVC_CONNECTION" --state "$state" "$@"; }
 trap 'echo "failed in line $LINENO"; pvc storage status; pvc why node hv2' ERR
 soon() { timeout 120 sh -c "until $1; do sleep 1; done"; }
+pools_are_usable() { soon "pvc -o json storage pool list >pools && ! grep '\"problem\": \"[^\"]' pools"; }
 
 address() { cluster exec "$1" -- ip -4 -o address show eth2 | awk -F '[ /]+' 'NR == 1 { print $4 }'; }
 monitor=$(address hv1)
@@ -34,7 +35,8 @@ first_byte() { site rbd export --no-progress "vms/$(site rbd ls vms)" - >"$work/
 pvc storage ceph connect --monitor "$monitor" --key-file "$work/key"
 pvc storage pool add vms
 pvc vm create a --vcpus 1 --memory 32M --disk a-root:8M,pool=vms
-soon "pvc vm start a --node hv1"
+pools_are_usable
+pvc vm start a --node hv1
 pvc vm snapshot add a first
 
 caps='profile rbd, allow r, allow command "osd blocklist"'
@@ -42,7 +44,7 @@ caps='profile rbd, allow r, allow command "osd blocklist"'
 [[ $(connect_as stranger "$caps" other || true) == *"can't read pool vms"* ]]
 connect_as second "$caps" vms
 soon "pvc cluster fault list | grep 'still used by vm/a'"
-soon "pvc vm move a --node hv2"
+pvc vm move a --node hv2
 soon "! pvc cluster fault list | grep -q old-key"
 site ceph auth rm client.pvc
 pvc storage status
@@ -61,8 +63,10 @@ site ceph osd blocklist rm "$first"
 soon "pvc-local --name $PVC_CONNECTION --state $state exec hv1 -- ceph -c /var/lib/pvc/site/ceph.conf osd blocklist ls | grep '^$first:0/0 2099'"
 
 cluster heal
-soon "pvc node ready hv2 --no-return"
-soon "pvc vm move a --node hv2"
+soon "pvc -o json node info hv2 | grep FENCE_PHASE_RETURNED"
+pvc node ready hv2 --no-return
+pools_are_usable
+pvc vm move a --node hv2
 write hv2 33
 (($(first_byte) == 33))
 

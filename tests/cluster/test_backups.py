@@ -298,7 +298,7 @@ def test_a_bucket(hosts: Cluster, pool: str) -> None:
     guest = new_guest(hosts, pool, "remote")
     guest.back_up()
     with s3_server(hosts.outside_address()) as options:
-        wait_for("the bucket", lambda: pvc(f"backup repository add offsite --key-file {KEY} {options}"))
+        pvc(f"backup repository add offsite --key-file {KEY} {options}")
         pvc("backup repository copy vault offsite")
         for _ in range(2):
             pvc("backup restore remote --repository offsite --disk remote --as probe")
@@ -307,7 +307,8 @@ def test_a_bucket(hosts: Cluster, pool: str) -> None:
             guest.scatter(2)
             pvc("backup create remote --repository offsite")
         pvc("backup repository verify offsite")
-        wait_for("its removal", lambda: [pvc("backup repository remove offsite")])
+        wait_for("the end of its maintenance", lambda: not pvc("task list --state running").get("tasks"))
+        pvc("backup repository remove offsite")
     guest.remove()
     assert_clean(hosts, pool)
 

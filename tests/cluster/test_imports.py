@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -156,7 +157,8 @@ def test_guests_keep_their_identities(hosts: Cluster) -> None:
     xml = hosts.local("exec hv1 virsh -c qemu:///system dumpxml pve")
     pvc("vm stop pve")
     first = pvc("vm info pve")
-    (directory / "pve.xml").write_text(xml)
+    # Without KVM on Debian 12, PVC adds arguments for the memory. An import rightly refuses any.
+    (directory / "pve.xml").write_text(re.sub(r"<qemu:commandline>.*</qemu:commandline>", "", xml, flags=re.DOTALL))
     for disk in first["spec"]["disks"]:
         shutil.copy(hosts.image(disk["volume"]), directory)
     has(hosts, "pve", "disk", "disguised")

@@ -93,7 +93,7 @@ def test_a_site_moves_host_by_host(site: OldSite) -> None:
     pvc(f"cluster import {BACKUP}")
     assert vms() == ["shop-1", "wiki"] and [name for name in site.images() if name in IMAGES] == ["standby_sda"]
     site.hosts.holds("spare-disk", "Spare_disk")
-    wait_for("a start on the new host", lambda: pvc("vm start wiki --node hv2"))
+    pvc("vm start wiki --node hv2")
     pvc("vm migrate wiki --node hv1")
 
     pvc("backup repository add vault --directory /var/lib/pvc/volumes/shared/vault")

@@ -62,7 +62,9 @@ soon '[ "$(lvs --noheadings -o lv_name vg0 | xargs)" = "data foreign" ]'
 pvc storage pool remove thin
 
 step "disks in use are refused"
-pvc storage ceph init || pvc storage ceph init
+# The command waits for a minute, and an emulated machine may need longer.
+said=$(pvc storage ceph init) || grep 'the cluster keeps trying' <<<"$said"
+soon "pvc storage status | grep 'monitors: hv'"
 echo , | sfdisk -q /dev/vdd
 mkswap -q /dev/vdd1
 swapon /dev/vdd1

@@ -32,7 +32,9 @@ rm -rf /run/udev
 printf 'activation {\nudev_sync=0\nudev_rules=0\nmonitoring=0\n}\nglobal {\nlocking_dir="/tmp/lvm"\n}\n' >/etc/lvm/lvmlocal.conf
 modprobe dm-crypt
 up
-soon "pvc storage ceph init || pvc storage status | grep 'monitors: hv1'"
+# The command waits for a minute, and an emulated machine may need longer.
+said=$(pvc storage ceph init) || grep 'the cluster keeps trying' <<<"$said"
+soon "pvc storage status | grep 'monitors: hv'"
 pvc storage osd add hv1 /dev/vdc /dev/vdd --db /dev/vde --db-size 2900M --encrypt
 # Both replicas are on the only host.
 ceph osd crush rule create-replicated disks default osd

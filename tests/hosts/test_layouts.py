@@ -176,13 +176,22 @@ def all_comes_back_after_a_power_cut(site: Site) -> None:
         return [sorted(line for line in network_of(host).splitlines() if ".250/" not in line) for host in site.servers]
 
     before = networks()
+    running_since = pvc("vm info web1", on=site.servers[0])["status"]["observed"]["since"]
     for host in site.servers:
         host.configures_itself = True
         host.pull_the_plug()
     for host in site.servers:
         restart(site, host)
     assert networks() == before, f"{before} became {networks()}"
-    wait_for("the VM runs again", lambda: pvc("vm move web1 --node hv3", on=site.servers[0]), within=180, every=3)
+
+    def has_restarted() -> bool:
+        nodes = pvc("node list", on=site.servers[0])["nodes"]
+        are_back = all(node["status"]["reachability"].endswith("_REACHABLE") and not node["status"]["problem"] for node in nodes)
+        status = pvc("vm info web1", on=site.servers[0])["status"]
+        return are_back and status["phase"].endswith("RUNNING") and status["observed"]["since"] != running_since
+
+    wait_for("the VM runs again", has_restarted, within=180, every=3)
+    pvc("vm move web1 --node hv3", on=site.servers[0])
 
 
 def test_layouts_change_under_a_running_vm(lab: Lab, guest: pathlib.Path) -> None:
