@@ -150,13 +150,31 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
 /// If the node's daemon has started again and is reachable, the host is up. It takes VMs again unless
 /// something else prevents it. Until the node is reachable, its silence still counts as announced.
 pub(super) fn settle(draft: &mut Draft<'_>, name: &Name) {
-    let Some(node) = draft.world.nodes.get(name).filter(|node| node.is_reachable()).cloned() else { return };
-    if node.status.leaving.as_ref().is_none_or(|leaving| leaving.session >= node.status.session) {
+    // During a shutdown of the cluster, its task decides that.
+    if draft.world.cluster_shutdown().is_some() {
         return;
     }
-    // During a shutdown of the cluster, its task decides that.
-    if draft.world.cluster_shutdown().is_none() {
+    if let Some(node) = draft.world.nodes.get(name).filter(|node| node.is_reachable()).cloned()
+        && node.status.leaving.as_ref().is_some_and(|leaving| leaving.session < node.status.session)
+    {
         come_back(draft, &node);
+    }
+    settle_missed(draft);
+}
+
+/// Nodes that were unreachable at the end of a shutdown of the cluster have stayed on. They come back when no other host is about
+/// to power off.
+fn settle_missed(draft: &mut Draft<'_>) {
+    let world = draft.world.clone();
+    let reachable = world.nodes.values().filter(|node| node.is_reachable());
+    let leaving: Vec<_> = reachable.filter_map(|node| Some((node, node.status.leaving.as_ref()?))).collect();
+    if leaving.iter().any(|(_, leaving)| leaving.power_off) {
+        return;
+    }
+    for (node, _) in leaving.iter().filter(|(_, leaving)| leaving.with_cluster) {
+        if !draft.is_full() {
+            come_back(draft, node);
+        }
     }
 }
 

@@ -73,6 +73,30 @@ fn vms_end_first_then_hypervisors_then_coordinators_and_all_return() {
 }
 
 #[test]
+fn a_node_that_has_missed_its_order_comes_back_with_the_others() {
+    let (mut c, _) = shutting_down();
+    c.sees("hv2", ObservedPhase::Stopped);
+    c.unreachable("hv2");
+    c.sees("hv1", ObservedPhase::Stopped);
+    advance(&mut c);
+    assert_eq!(ordered_off(&c), ["hv1"]);
+    c.ok(SetReachability { node: name("hv2"), reachability: Reachability::Reachable });
+    assert!(!c.vm("hv2").should_run(), "its storage is about to go");
+    boots(&mut c, "hv1");
+    assert!(c.vm("hv2").should_run());
+}
+
+#[test]
+fn a_node_that_has_missed_the_cancellation_comes_back() {
+    let (mut c, task) = shutting_down();
+    c.sees("hv2", ObservedPhase::Stopped);
+    c.unreachable("hv2");
+    c.ok(CancelTask { name: task });
+    c.ok(SetReachability { node: name("hv2"), reachability: Reachability::Reachable });
+    assert!(c.vm("hv2").should_run());
+}
+
+#[test]
 fn after_a_power_failure_in_the_middle_no_host_is_powered_off() {
     let (mut c, task) = shutting_down();
     for node in ["hv1", "hv2"] {
