@@ -181,19 +181,18 @@ pub fn carry_out(sim: &Sim) -> Result<()> {
     match &sim.what {
         What::Seed { seed, verbose } => {
             count_panics();
-            let again = format!("PVC_SEED={seed} cargo test -p pvc-chaos-tests seeds -- --nocapture");
+            let again = format!("cargo run --bin pvc-sim -- seed {seed} --verbose");
             report(&format!("seed {seed}"), &run(script::play(*seed, *verbose)), &again)
         }
         What::StoreSeed { seed, verbose } => {
             count_panics();
-            let again = format!("cargo run -p pvc-chaos-tests -- store-seed {seed} --verbose");
+            let again = format!("cargo run --bin pvc-sim -- store-seed {seed} --verbose");
             report(&format!("store, seed {seed}"), &run(store::script::play(*seed, *verbose)), &again)
         }
         What::StoreCalm { seed, seconds, stall_ms } => {
             count_panics();
             let calm = stay_calm(*seed, Duration::from_secs(*seconds), *stall_ms);
-            let again =
-                format!("cargo run -p pvc-chaos-tests -- store-calm --seed {seed} --seconds {seconds}");
+            let again = format!("cargo run --bin pvc-sim -- store-calm --seed {seed} --seconds {seconds}");
             report(&format!("calm store, seed {seed}"), &run(calm), &again)
         }
         What::Processes { seed, seconds, bare, failures, verbose } => {
@@ -216,7 +215,7 @@ pub fn carry_out(sim: &Sim) -> Result<()> {
         What::Story { name, seed, verbose } => {
             count_panics();
             let story = stories::find(name).with_context(|| format!("there is no story {name:?}"))?;
-            let again = format!("cargo run -p pvc-chaos-tests -- story {name} --seed {seed} --verbose");
+            let again = format!("cargo run --bin pvc-sim -- story {name} --seed {seed} --verbose");
             report(&format!("story {name}, seed {seed}"), &run(story(*seed, *verbose)), &again)
         }
         What::Stories => {
@@ -255,8 +254,7 @@ pub fn carry_out(sim: &Sim) -> Result<()> {
                 tally = Some(lived);
                 outcome
             });
-            let again =
-                format!("cargo run -p pvc-chaos-tests -- age {seed} --node-hours {node_hours} --verbose");
+            let again = format!("cargo run --bin pvc-sim -- age {seed} --node-hours {node_hours} --verbose");
             report(&format!("the age of seed {seed}"), &outcome, &again)?;
             tally.iter().for_each(|tally| print!("{tally}"));
             Ok(())
@@ -317,6 +315,6 @@ fn play_scenario(scenario: &Scenario, verbose: bool) -> Result<()> {
     if !outcome.violations.is_empty() {
         println!("{}", scenario.text);
     }
-    let again = format!("cargo run -p pvc-chaos-tests -- scenario {name:?} --verbose");
+    let again = format!("cargo run --bin pvc-sim -- scenario {name:?} --verbose");
     report(&name, &outcome, &again)
 }

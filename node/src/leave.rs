@@ -22,7 +22,7 @@ pub const HOLD_UP: Duration = Duration::from_secs(900);
 const LEADERLESS: Duration = Duration::from_secs(60);
 const AGAIN: Duration = Duration::from_secs(1);
 /// The other coordinators need the quorum to get their orders, and the client to see the end of the task.
-const POWER_OFF_DELAY: Duration = Duration::from_secs(3);
+pub const POWER_OFF_DELAY: Duration = Duration::from_secs(3);
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What `leave` depends on.
@@ -82,7 +82,7 @@ pub async fn leave(mut deps: Deps) -> Left {
     }
 }
 
-fn order_to_power_off(view: &NodeView) -> Option<&Leaving> {
+pub fn order_to_power_off(view: &NodeView) -> Option<&Leaving> {
     let leaving = view.node.as_ref()?.status.leaving.as_ref();
     leaving.filter(|leaving| leaving.power_off && leaving.session == view.session)
 }

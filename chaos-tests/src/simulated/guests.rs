@@ -8,14 +8,14 @@ use crate::invariants::{Invariant, Invariants};
 
 pub struct GuestWatch {
     guests: FakeWorld,
-    pool: FakeStorage,
+    pools: Vec<FakeStorage>,
     invariants: Invariants,
     seen: usize,
 }
 
 impl GuestWatch {
-    pub fn new(guests: FakeWorld, pool: FakeStorage, invariants: Invariants) -> GuestWatch {
-        GuestWatch { guests, pool, invariants, seen: 0 }
+    pub fn new(guests: FakeWorld, pools: Vec<FakeStorage>, invariants: Invariants) -> GuestWatch {
+        GuestWatch { guests, pools, invariants, seen: 0 }
     }
 
     /// Number of events processed so far.
@@ -44,7 +44,8 @@ impl GuestWatch {
         if written.is_empty() {
             return;
         }
-        let volumes: Vec<String> = self.pool.volumes().iter().map(ToString::to_string).collect();
+        let volumes: Vec<String> =
+            self.pools.iter().flat_map(FakeStorage::volumes).map(|uid| uid.to_string()).collect();
         for (disk, guest, host) in written {
             let stem = disk
                 .file()

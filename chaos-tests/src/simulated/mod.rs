@@ -20,5 +20,7 @@ pub mod transport;
 
 /// The cluster's ID.
 pub const CLUSTER: &str = "simulated";
-/// The only storage pool. All hosts share it.
+/// The storage pool of new volumes. All hosts share it.
 pub const POOL: &str = "shared";
+/// Another shared pool, to which volumes move.
+pub const SECOND_POOL: &str = "second";

@@ -15,7 +15,7 @@ use super::firmware;
 use super::link::WorkProgress;
 use super::view::NodeView;
 use crate::images::{Job, Stage, Uploads};
-use crate::storage::across::{self, NewVolume, clone_across};
+use crate::storage::across::{self, NewVolume};
 use crate::storage::overlay::{self, Backing};
 pub use crate::storage::pools::Pools;
 use crate::storage::{ForeignImage, Origin, Proof, StatePart, StorageDriver, StorageError, Work};
@@ -188,7 +188,8 @@ pub async fn work(
                 return Some(waiting(&volume, &why));
             };
             match prepare_copy(&**from, new.driver, &volume).await {
-                Ok(()) => clone_across(&**from, origin, new, volume.spec.size_bytes)
+                Ok(()) => pool
+                    .clone_across(&**from, origin, new, volume.spec.size_bytes)
                     .await
                     .map(|size| status.size_bytes = size),
                 Err(error) => Err(error),

@@ -3,7 +3,7 @@
 use pvc_model::{Name, Uid};
 
 use super::stream::{Source, Target, Writer, blocking};
-use super::{Origin, StorageDriver, StorageError, Work, remove_parts};
+use super::{StorageDriver, StorageError, Work, remove_parts};
 
 /// A volume that this node is creating.
 #[derive(Clone, Copy)]
@@ -58,18 +58,7 @@ impl NewVolume<'_> {
     }
 }
 
-/// Creates a volume with the content of one in another pool. It is at least as large as its origin. Returns its size. An existing
-/// volume is left unchanged.
-pub async fn clone_across(
-    from: &dyn StorageDriver,
-    origin: &Origin,
-    new: NewVolume<'_>,
-    size_bytes: u64,
-) -> Result<u64, StorageError> {
-    fill(from.open(origin), new, size_bytes).await
-}
-
-/// The same for any source.
+/// Creates a volume with this content. It is at least as large as the source. Returns its size. An existing volume is left unchanged.
 pub async fn fill(
     source: impl Future<Output = Result<Source, StorageError>>,
     new: NewVolume<'_>,

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pvc_model::{Name, Uid};
 
+use super::across::NewVolume;
 use super::stream::Source;
 use super::{
     DiskSource, Origin, Proof, Space, StatePart, StorageDriver, StorageError, StoredSnapshot, StoredVolume,
@@ -70,6 +71,21 @@ impl FakeStorage {
     /// The volumes that really exist, regardless of the faults.
     pub fn volumes(&self) -> Vec<Uid> {
         self.pool.lock().volumes.keys().copied().collect()
+    }
+
+    /// The same for the snapshots of a volume.
+    pub fn snapshots(&self, volume: Uid) -> Vec<Name> {
+        let pool = self.pool.lock();
+        pool.volumes.get(&volume).iter().flat_map(|stored| stored.snapshots.keys().cloned()).collect()
+    }
+
+    pub fn name(&self) -> Name {
+        self.pool.lock().name.clone()
+    }
+
+    /// Where a guest finds a volume.
+    pub fn source(pool: &Name, volume: Uid) -> DiskSource {
+        DiskSource::RawFile { path: PathBuf::from(format!("/fake/{pool}/{volume}.raw")) }
     }
 
     async fn run<T>(
@@ -262,6 +278,20 @@ impl StorageDriver for FakeStorage {
         .await
     }
 
+    /// There are no bytes to stream.
+    async fn clone_across(
+        &self,
+        from: &dyn StorageDriver,
+        origin: &Origin,
+        new: NewVolume<'_>,
+        size_bytes: u64,
+    ) -> Result<u64, StorageError> {
+        let uid = origin.volume;
+        let found = from.list().await?.into_iter().find(|volume| volume.uid == uid);
+        let found = found.ok_or(StorageError::NoSuchVolume { pool: self.name(), uid })?;
+        self.run(Some(new.work), |pool| pool.make(new.uid, size_bytes.max(found.size_bytes))).await
+    }
+
     async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError> {
         self.run(None, |pool| {
             let have_bytes = pool.volume(volume)?.size_bytes;
@@ -360,7 +390,7 @@ impl StorageDriver for FakeStorage {
                 return Err(StorageError::NoSuchVolume { pool: pool.name.clone(), uid: volume });
             }
             pool.volume(volume)?;
-            Ok(DiskSource::RawFile { path: PathBuf::from(format!("/fake/{}/{volume}.raw", pool.name)) })
+            Ok(Self::source(&pool.name, volume))
         })
         .await
     }

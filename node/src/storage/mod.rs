@@ -29,6 +29,7 @@ use pvc_model::volume::VolumeSnapshot;
 use pvc_model::{Name, Uid};
 use tokio_util::sync::CancellationToken;
 
+use across::NewVolume;
 use stream::{Allocation, Source, Target};
 
 /// How a hypervisor reaches a disk.
@@ -285,6 +286,17 @@ pub trait StorageDriver: Send + Sync + 'static {
         size_bytes: u64,
         work: &Work,
     ) -> Result<u64, StorageError>;
+
+    /// The same for an origin in another pool.
+    async fn clone_across(
+        &self,
+        from: &dyn StorageDriver,
+        origin: &Origin,
+        new: NewVolume<'_>,
+        size_bytes: u64,
+    ) -> Result<u64, StorageError> {
+        across::fill(from.open(origin), new, size_bytes).await
+    }
 
     /// Changes nothing. Fails if the image can't be adopted.
     async fn inspect(&self, image: &str) -> Result<ForeignImage, StorageError> {

@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 use super::storage::StorageCuts;
 use crate::invariants::Invariants;
-use crate::simulated::POOL;
 use crate::simulated::host_power::HostPower;
 use crate::simulated::leases::Leases;
 use crate::simulated::net::{Net, Place};
 use crate::simulated::replicas::Replicas;
 use crate::simulated::transport::Directory;
+use crate::simulated::{POOL, SECOND_POOL};
 use crate::trace::Trace;
 
 /// The primary's floating address.
@@ -37,6 +37,7 @@ pub struct SimContext {
     pub guests: FakeWorld,
     pub host_power: HostPower,
     pub pool: FakeStorage,
+    pub second_pool: FakeStorage,
     pub storage_cuts: StorageCuts,
     /// The network segment with the floating address.
     pub segment: FakeSegment,
@@ -64,6 +65,7 @@ impl SimContext {
             storage_cuts: StorageCuts::default(),
             frozen: Arc::default(),
             pool: FakeStorage::new(POOL.parse().expect("a name"), POOL_BYTES),
+            second_pool: FakeStorage::new(SECOND_POOL.parse().expect("a name"), POOL_BYTES),
             segment: FakeSegment::default(),
             replicas: Replicas::new(invariants.clone(), leases.clone()),
             leases,
@@ -71,5 +73,9 @@ impl SimContext {
             trace,
             invariants,
         }
+    }
+
+    pub fn pools(&self) -> Vec<FakeStorage> {
+        vec![self.pool.clone(), self.second_pool.clone()]
     }
 }

@@ -29,13 +29,13 @@ use super::link::SimLink;
 use super::storage::ReachedPool;
 use crate::dice::Dice;
 use crate::invariants::Invariant;
+use crate::simulated::CLUSTER;
 use crate::simulated::clock::Clock;
 use crate::simulated::host_power::{FakeBmcNetwork, FakeProbe};
 use crate::simulated::hypervisor::Watched;
 use crate::simulated::leases::LeaseBook;
 use crate::simulated::net::{Endpoint, Place};
 use crate::simulated::transport::Wire;
-use crate::simulated::{CLUSTER, POOL};
 
 /// Delay before opening a failed store again, like a supervisor's restart.
 const OPEN_AGAIN: Duration = Duration::from_secs(2);
@@ -145,8 +145,12 @@ impl Daemon {
         let place = host.place;
         let asking = Asking::new(sim.net.clone(), place, sim.coordinators.clone(), dice);
         let mut pools = Pools::new();
-        let pool = ReachedPool { inner: sim.pool.clone(), here: place, cuts: sim.storage_cuts.clone() };
-        pools.insert(POOL.parse().expect("a name"), Arc::new(pool));
+        for inner in sim.pools() {
+            pools.insert(
+                inner.name(),
+                Arc::new(ReachedPool { inner, here: place, cuts: sim.storage_cuts.clone() }),
+            );
+        }
         let (boots, drawn) = (host.boots, AtomicU64::new(0));
         let deps = Deps {
             me: place.node(),
@@ -270,6 +274,11 @@ impl Daemon {
     /// Starts the daemon's work for a shutdown of its host. `None` if it was already started.
     pub fn leave(&self) -> Option<JoinHandle<Left>> {
         self.way.lock().take().map(|deps| tokio::spawn(leave::leave(deps)))
+    }
+
+    /// Whether a shutdown of the cluster has told it to power its host off.
+    pub fn is_ordered_off(&self) -> bool {
+        self.way.lock().as_ref().is_some_and(|way| leave::order_to_power_off(&way.view.borrow()).is_some())
     }
 
     /// Whether the daemon has ended by itself.

@@ -42,7 +42,7 @@ pub enum Trouble {
     SlowDisk,
     FullDisk,
     LostCheckpoint,
-    /// The storage pool that all hosts share fails.
+    /// A storage pool that all hosts share fails.
     Pool,
     /// A BMC is dead, slow or stuck.
     Bmc,
@@ -145,7 +145,7 @@ impl Nemesis {
                 cluster.disk(place).lose_checkpoint();
                 self.down.push(place);
             }
-            Pool => cluster.sim.pool.faults(|faults| {
+            Pool => cluster.sim.pools()[usize::from(self.dice.per_mille(300))].faults(|faults| {
                 faults.fail = self.dice.roll(3) as u32;
                 faults.lie = self.dice.per_mille(500);
                 faults.delay = self.dice.millis(0, 500);
@@ -213,7 +213,9 @@ impl Nemesis {
     pub fn heal(&mut self, cluster: &mut Cluster) {
         cluster.sim.trace.say("all trouble is over");
         cluster.sim.net.heal();
-        cluster.sim.pool.faults(|faults| *faults = Default::default());
+        for pool in cluster.sim.pools() {
+            pool.faults(|faults| *faults = Default::default());
+        }
         self.down.clear();
         let places = cluster.places();
         for place in &places {

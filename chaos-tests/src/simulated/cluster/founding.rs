@@ -70,9 +70,10 @@ impl Cluster {
                 held: false,
                 restart_at: None,
                 leaving: None,
+                ordered_off: None,
             });
         }
-        let watch = GuestWatch::new(sim.guests.clone(), sim.pool.clone(), sim.invariants.clone());
+        let watch = GuestWatch::new(sim.guests.clone(), sim.pools(), sim.invariants.clone());
         let mut cluster = Cluster { sim, dice, machines, watch, roles: RoleWatch::default() };
         let founding = cluster.enrol_all(topology);
         if tokio::time::timeout(FOUNDED_WITHIN, founding).await.is_err() {

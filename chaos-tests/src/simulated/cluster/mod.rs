@@ -6,6 +6,7 @@ pub mod checks;
 pub mod clients;
 pub mod context;
 pub mod daemon;
+mod disk_workload;
 pub mod faults;
 pub(super) mod founding;
 pub mod guard;
@@ -23,7 +24,7 @@ use std::time::Duration;
 use pvc_coordinator::core::power::PowerState;
 use pvc_coordinator::core::{Coordinator, SubmitError};
 use pvc_model::{Command, World};
-use pvc_node::leave::Left;
+use pvc_node::leave::{Left, POWER_OFF_DELAY};
 use pvc_node::primary::Record;
 use raft_store::{MemberId, MemoryDisk, Store};
 use tokio::task::JoinHandle;
@@ -42,6 +43,8 @@ use crate::simulated::net::Place;
 const TICK: Duration = Duration::from_millis(50);
 /// Delay before a daemon that has ended by itself is restarted.
 const RESTART_AFTER: Duration = Duration::from_secs(2);
+/// After a shutdown of the cluster, a host is powered on again this long after its order.
+const POWER_RETURNS_AFTER: Duration = Duration::from_secs(10);
 
 /// A host and its running daemon.
 pub(crate) struct Machine {
@@ -56,6 +59,8 @@ pub(crate) struct Machine {
     restart_at: Option<Instant>,
     /// The daemon's work during a shutdown of the host.
     leaving: Option<JoinHandle<Left>>,
+    /// When a shutdown of the cluster ordered it off.
+    ordered_off: Option<Instant>,
 }
 
 pub struct Cluster {
@@ -269,6 +274,7 @@ impl Cluster {
             }
         }
         for place in self.places() {
+            self.follow_cluster_shutdown(place);
             if self.machine(place).leaving.as_ref().is_some_and(JoinHandle::is_finished) {
                 self.power_off(place);
             }
@@ -284,6 +290,17 @@ impl Cluster {
                 machine.restart_at = None;
                 self.boot(place);
             }
+        }
+    }
+
+    fn follow_cluster_shutdown(&mut self, place: Place) {
+        let machine = self.machine(place);
+        if machine.daemon.as_ref().is_some_and(Daemon::is_ordered_off) {
+            if machine.ordered_off.get_or_insert_with(Instant::now).elapsed() >= POWER_OFF_DELAY {
+                self.shut_down(place);
+            }
+        } else if machine.ordered_off.take_if(|at| at.elapsed() >= POWER_RETURNS_AFTER).is_some() {
+            self.power_on(place);
         }
     }
 

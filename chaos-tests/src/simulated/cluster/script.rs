@@ -15,6 +15,7 @@ use super::checks::healed::ailments;
 use super::checks::history::{self, End};
 use super::checks::watching::Onlooker;
 use super::clients::{CallState, Clients};
+use super::disk_workload;
 use super::faults::Nemesis;
 use super::workload::{self, VMS, any_size, name, spec};
 use crate::dice::Dice;
@@ -259,6 +260,8 @@ impl Fixture {
             let mut ailments = ailments(&self.cluster);
             if self.clients.waiting() > 0 {
                 ailments.push("somebody still waits for an answer".to_owned());
+            } else if let Some(finish) = disk_workload::finish_export(&self.cluster.world()) {
+                self.clients.send(finish);
             }
             let view = self.cluster.leader().map(|(_, leader)| leader.store().view());
             let same = |before: &View| view.as_ref().is_some_and(|view| view.revision == before.revision);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use pvc_model::{Name, Uid};
+use pvc_node::storage::across::NewVolume;
 use pvc_node::storage::fake::FakeStorage;
 use pvc_node::storage::stream::Source;
 use pvc_node::storage::{
@@ -15,7 +16,6 @@ use pvc_node::storage::{
     Work,
 };
 
-use crate::simulated::POOL;
 use crate::simulated::net::Place;
 
 /// Hosts that cannot reach the pool. Clones share it.
@@ -42,7 +42,7 @@ pub struct ReachedPool {
 impl ReachedPool {
     fn reached(&self) -> Result<&FakeStorage, StorageError> {
         if self.cuts.0.lock().contains(&self.here) {
-            let pool: Name = POOL.parse().expect("a name");
+            let pool = self.inner.name();
             let detail = "its network does not answer".to_owned();
             return Err(StorageError::PoolUnusable { pool, detail });
         }
@@ -123,6 +123,16 @@ impl StorageDriver for ReachedPool {
         work: &Work,
     ) -> Result<u64, StorageError> {
         self.reached()?.clone_volume(volume, origin, size_bytes, work).await
+    }
+
+    async fn clone_across(
+        &self,
+        from: &dyn StorageDriver,
+        origin: &Origin,
+        new: NewVolume<'_>,
+        size_bytes: u64,
+    ) -> Result<u64, StorageError> {
+        self.reached()?.clone_across(from, origin, new, size_bytes).await
     }
 
     async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError> {

@@ -1,14 +1,13 @@
 //! The normal work of the cluster's users. Commands are chosen at random, based on the present state.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use pvc_model::command::SpecPatch;
 use pvc_model::vm::{Disk, MigrationMethod, Power, VmSpec};
-use pvc_model::volume::{CloneSource, VolumeSpec};
-use pvc_model::{Command, Name, Vm, Volume, World};
+use pvc_model::{Command, Name, World};
 
 use super::clients::mark;
+use super::disk_workload;
 use crate::dice::Dice;
 use crate::simulated::POOL;
 
@@ -50,6 +49,9 @@ pub fn next(dice: &Dice, world: &World, number: usize) -> Option<Command> {
     if dice.per_mille(120) {
         return None;
     }
+    if dice.per_mille(300) {
+        return disk_workload::next(dice, world);
+    }
     let vm = name(VMS[dice.roll(VMS.len() as u64) as usize]);
     let Some(known) = world.vms.get(&vm) else {
         return Some(Command::CreateVm { spec: any_size(dice, spec(&vm)), name: vm });
@@ -58,9 +60,9 @@ pub fn next(dice: &Dice, world: &World, number: usize) -> Option<Command> {
     let on = (known.desired == Power::On) != dice.per_mille(100);
     match dice.roll(100) {
         0..15 => Some(edit(world, vm, number)),
-        15..27 => volume_work(dice, world),
-        27..33 => cancel(dice, world),
-        33..35 => node_work(dice, world),
+        15..23 => cancel(dice, world),
+        23..25 => node_work(dice, world),
+        25 => Some(Command::ShutDownCluster { grace_seconds: 1 + dice.roll(5) as u32 }),
         _ if on => while_on(dice, world, vm),
         _ => while_off(dice, world, vm),
     }
@@ -121,43 +123,6 @@ pub fn edit(world: &World, vm: Name, number: usize) -> Command {
         patch.set_notes.insert(mark(number), "done".to_owned());
     }
     Command::UpdateVm { name: vm, patch: Box::new(patch), expected_revision: 0 }
-}
-
-/// Volumes that do not belong to a VM at first. They are created, copied, attached and detached.
-const VOLUMES: [&str; 2] = ["v1", "v2"];
-
-fn volume_work(dice: &Dice, world: &World) -> Option<Command> {
-    let volumes: Vec<&Arc<Volume>> = world.volumes.values().collect();
-    let volume = dice.pick(&volumes)?;
-    let (name, snapshot) = (volume.meta.name.clone(), name("snap"));
-    let size_bytes = volume.spec.size_bytes;
-    Some(match dice.roll(8) {
-        0 => Command::ResizeVolume { name, size_bytes: size_bytes + (1 << 20), expected_revision: 0 },
-        1 => Command::CreateVolumeSnapshot { volume: name, snapshot, description: String::new() },
-        2 => Command::DeleteVolumeSnapshot { volume: name, snapshot },
-        3 => Command::DeleteVolume { name, expected_revision: 0 },
-        4 => attach(dice, world)?,
-        _ => {
-            let source = CloneSource { volume: name, snapshot: dice.per_mille(500).then_some(snapshot) };
-            let clone_of = dice.per_mille(700).then_some(source);
-            let spec = VolumeSpec { clone_of, ..VolumeSpec::new(self::name(POOL), 1 << 20) };
-            Command::CreateVolume { name: self::name(dice.pick(&VOLUMES)?), spec }
-        }
-    })
-}
-
-/// Attaches one of the free volumes to a VM as an additional disk, or detaches it.
-fn attach(dice: &Dice, world: &World) -> Option<Command> {
-    let vms: Vec<&Arc<Vm>> = world.vms.values().collect();
-    let vm = dice.pick(&vms)?;
-    let mut spec = vm.spec.clone();
-    let volume = name(dice.pick(&VOLUMES)?);
-    match spec.disks.iter().position(|disk| disk.volume == volume) {
-        Some(there) => drop(spec.disks.remove(there)),
-        None => spec.disks.push(Disk::new(volume, name(POOL))),
-    }
-    let patch = Box::new(SpecPatch { spec: Some(spec), ..SpecPatch::default() });
-    Some(Command::UpdateVm { name: vm.meta.name.clone(), patch, expected_revision: vm.meta.revision })
 }
 
 fn node_work(dice: &Dice, world: &World) -> Option<Command> {

@@ -8,7 +8,6 @@ use pvc_coordinator::core::power::PowerState;
 use pvc_coordinator::core::{LeaderContext, SubmitError};
 use pvc_model::vm::VmSpec;
 use pvc_model::{Command, Name, Uid};
-use pvc_node::storage::fake::FakeStorage;
 use tokio::time::Instant;
 
 use super::context::LongrunContext;
@@ -19,7 +18,6 @@ use super::stillness::Stillness;
 use super::tally::Tally;
 use crate::dice::Dice;
 use crate::invariants::Invariant;
-use crate::simulated::POOL;
 use crate::simulated::guests::GuestWatch;
 use crate::simulated::net::Place;
 use crate::simulated::run::Outcome;
@@ -64,8 +62,7 @@ pub async fn live(seed: u64, order: Order) -> (Outcome, Tally) {
     let dice = Dice::new(seed, "ages");
     let voters = if dice.per_mille(300) { 5 } else { 3 };
     let context = LongrunContext::new(seed, voters, 2 + dice.roll(9) as u8, sabotage, verbose);
-    let pool = FakeStorage::new(POOL.parse().expect("a name"), 1 << 30);
-    let watch = GuestWatch::new(context.guests.clone(), pool, context.invariants.clone());
+    let watch = GuestWatch::new(context.guests.clone(), Vec::new(), context.invariants.clone());
     let hosts = context.places.iter().map(|place| AgeHost::new(&context, *place)).collect();
     let mut life =
         Life { context, hosts, elections: Elections::default(), dice, tally: Tally::default(), watch };

@@ -71,7 +71,7 @@ fn sim() -> (SimContext, GuestWatch) {
     for place in [Place(1), Place(2)] {
         sim.guests.add_host(&place.node(), &place.to_string());
     }
-    let watch = GuestWatch::new(sim.guests.clone(), sim.pool.clone(), sim.invariants.clone());
+    let watch = GuestWatch::new(sim.guests.clone(), sim.pools(), sim.invariants.clone());
     (sim, watch)
 }
 

@@ -12,7 +12,7 @@ use pvc_model::{Name, Uid};
 use tempfile::TempDir;
 
 use super::{Allocation, Writer};
-use crate::storage::across::{NewVolume, clone_across};
+use crate::storage::across::NewVolume;
 use crate::storage::directory::DirectoryStorage;
 use crate::storage::{Origin, Proof, StorageDriver as _, StorageError, Work};
 
@@ -61,7 +61,7 @@ impl Interrupted {
         let [(from, _), (driver, _)] = &self.pools;
         let new =
             NewVolume { pool: &name("pool"), driver, uid: self.origin.volume, worker: &name(worker), work };
-        assert_eq!(clone_across(from, &self.origin, new, 2 * TIB).await?, 2 * TIB);
+        assert_eq!(new.driver.clone_across(from, &self.origin, new, 2 * TIB).await?, 2 * TIB);
         Ok(*pieces.lock())
     }
 

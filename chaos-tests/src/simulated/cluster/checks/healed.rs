@@ -4,9 +4,11 @@ use pvc_model::node::Reachability;
 use pvc_model::phase::{VmPhase, vm_phase};
 use pvc_model::primary::PrimaryPhase;
 use pvc_model::vm::Power;
-use pvc_model::volume::VolumePhase;
+use pvc_model::volume::{RollBackPhase, Volume, VolumePhase};
 use pvc_model::{Vm, World};
+use pvc_node::hypervisor::GuestState;
 
+use super::disks;
 use super::roles::address;
 use crate::simulated::cluster::Cluster;
 
@@ -38,7 +40,7 @@ pub fn ailments(cluster: &Cluster) -> Vec<String> {
     of_primary(cluster, &world, &mut ailments);
     of_world(&world, &mut ailments);
     of_guests(cluster, &world, &mut ailments);
-    of_pool(cluster, &world, &mut ailments);
+    ailments.extend(disks::ailments(&cluster.sim, &world));
     ailments
 }
 
@@ -57,6 +59,9 @@ fn of_world(world: &World, ailments: &mut Vec<String>) {
         if node.status.reachability != Reachability::Reachable || !node.status.facts.problem.is_empty() {
             let (reachability, problem) = (node.status.reachability, &node.status.facts.problem);
             ailments.push(format!("node {name} is {reachability:?} {problem}"));
+        }
+        if let Some(leaving) = &node.status.leaving {
+            ailments.push(format!("node {name} is still leaving: {leaving:?}"));
         }
     }
     let fenced = world.nodes.values().filter_map(|n| Some((&n.meta.name, n.status.fence.as_ref()?)));
@@ -80,11 +85,14 @@ fn of_world(world: &World, ailments: &mut Vec<String>) {
     }
 }
 
-/// Whether one of the VM's volumes could not be created. The VM cannot start then and reports this. Only an
+/// Whether one of the VM's volumes could not be created or rolled back. The VM cannot start then and reports this. Only an
 /// administrator can repair it.
 fn lacks_a_volume(world: &World, vm: &Vm) -> bool {
-    let failed = |name| world.volumes.get(name).is_none_or(|v| v.status.phase == VolumePhase::Failed);
-    vm.spec.disks.iter().any(|disk| failed(&disk.volume))
+    let has_failed = |volume: &Volume| {
+        volume.status.phase == VolumePhase::Failed
+            || volume.status.roll_back.as_ref().is_some_and(|asked| asked.phase == RollBackPhase::Failed)
+    };
+    vm.spec.disks.iter().any(|disk| world.volumes.get(&disk.volume).is_none_or(|volume| has_failed(volume)))
 }
 
 fn waits_in_vain(world: &World, task: &pvc_model::Task) -> bool {
@@ -113,21 +121,9 @@ fn of_guests(cluster: &Cluster, world: &World, ailments: &mut Vec<String>) {
                 ailments.push(format!("guest {} on {place} is nobody's", guest.uid));
             } else if guest.incoming {
                 ailments.push(format!("guest {} is half-received on {place}", guest.uid));
+            } else if guest.state == GuestState::Paused {
+                ailments.push(format!("guest {} is paused on {place}", guest.uid));
             }
-        }
-    }
-}
-
-fn of_pool(cluster: &Cluster, world: &World, ailments: &mut Vec<String>) {
-    let stored = cluster.sim.pool.volumes();
-    for uid in &stored {
-        if !world.volumes.values().any(|volume| volume.meta.uid == *uid) {
-            ailments.push(format!("the pool still keeps volume {uid}, which is nobody's"));
-        }
-    }
-    for (name, volume) in &world.volumes {
-        if volume.status.phase == VolumePhase::Ready && !stored.contains(&volume.meta.uid) {
-            ailments.push(format!("volume {name} is ready and not in the pool"));
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use pvc_model::change::Collection;
-use pvc_model::task::{Subject, Task};
+use pvc_model::task::{Subject, Task, TaskKind, TaskState};
 use pvc_model::vm::Power;
 use pvc_model::{Command, Name, Uid, World};
 use raft_store::View;
@@ -45,6 +45,7 @@ fn is_asked_for(task: &Task, command: &Command) -> bool {
         Command::FlushNode { .. } | Command::ReadyNode { .. } | Command::BalanceCluster => {
             matches!(task.subject, Subject::Node { .. } | Subject::Cluster { .. })
         }
+        Command::ShutDownCluster { .. } => matches!(task.subject, Subject::Cluster { .. }),
         _ => true,
     }
 }
@@ -73,8 +74,12 @@ fn acknowledged(number: usize, deed: &Deed, deeds: &[Deed], end: &End<'_>, invar
         lost("has no task".to_owned());
     }
     let Some(uid) = *vm else { return };
+    let mut later_tasks =
+        end.world.tasks.values().filter(|task| task.subject.uid() == uid && task.meta.revision >= *revision);
     match end.world.vm_by_uid(uid) {
-        None if may_be_deleted(uid, deeds) => {}
+        None if may_be_deleted(uid, deeds) || later_tasks.any(|task| is_abandoned_clone(task)) => {}
+        // It restores the notes too.
+        Some(_) if later_tasks.any(|task| is_rollback(task)) => {}
         None => lost(format!("concerns VM {uid}, which is gone, and nobody deleted it")),
         Some(vm) => {
             if let Command::UpdateVm { patch, .. } = &deed.command
@@ -86,12 +91,21 @@ fn acknowledged(number: usize, deed: &Deed, deeds: &[Deed], end: &End<'_>, invar
     }
 }
 
+fn is_abandoned_clone(task: &Task) -> bool {
+    matches!(task.kind, TaskKind::VmClone { .. }) && task.state != TaskState::Succeeded
+}
+
+fn is_rollback(task: &Task) -> bool {
+    matches!(task.kind, TaskKind::VmRollBack { .. } | TaskKind::VmRollBackAndStart { .. })
+}
+
 /// Whether a command may succeed without a change, because everything was already as requested.
 fn may_change_nothing(command: &Command) -> bool {
     match command {
         Command::UpdateNode { .. } | Command::FenceNode { .. } => true,
         // Someone else may have requested the same already.
         Command::FlushNode { .. } | Command::ReadyNode { .. } | Command::BalanceCluster => true,
+        Command::ShutDownCluster { .. } | Command::FinishExport { .. } => true,
         Command::Arm | Command::Disarm { .. } | Command::HandOverPrimary { .. } => true,
         Command::UpdateVm { patch, .. } => patch.set_notes.is_empty(),
         _ => false,
@@ -130,6 +144,10 @@ fn power(deeds: &[Deed], end: &End<'_>, invariants: &Invariants) {
     for (number, deed) in deeds.iter().enumerate() {
         let Some(wanted) = power_wanted(&deed.command) else {
             anything_cancelled |= matches!(deed.command, Command::CancelTask { .. });
+            // It powers the VM off, and starts it only if the rollback succeeds.
+            if let Command::RollBackAndStartVm { vm, .. } = &deed.command {
+                unclear.push(vm);
+            }
             continue;
         };
         match &deed.told {

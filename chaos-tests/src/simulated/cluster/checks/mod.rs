@@ -1,5 +1,6 @@
 //! The rules of whole clusters, one module for each. A check only reads and reports violations; it changes nothing.
 
+mod disks;
 pub mod healed;
 pub mod history;
 pub mod roles;

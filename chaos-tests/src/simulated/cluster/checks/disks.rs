@@ -1,0 +1,59 @@
+//! Compares the volumes of a calm cluster with what its pools hold and its guests write to.
+
+use pvc_model::volume::{Volume, VolumePhase};
+use pvc_model::{Name, World};
+use pvc_node::storage::fake::FakeStorage;
+
+use crate::simulated::cluster::context::SimContext;
+
+pub fn ailments(sim: &SimContext, world: &World) -> Vec<String> {
+    let mut ailments = Vec::new();
+    for pool in sim.pools() {
+        of_pool(&pool, world, &mut ailments);
+    }
+    for volume in world.volumes.values() {
+        of_leftovers(volume, &mut ailments);
+    }
+    for (disk, guest, host) in sim.guests.written_disks() {
+        let Some(vm) = world.vm_by_uid(guest) else { continue };
+        let is_disk = |volume: &Volume| disk == FakeStorage::source(&volume.spec.pool, volume.meta.uid);
+        if !world.volumes_of(vm).any(|volume| is_disk(volume)) {
+            ailments.push(format!("vm {} on {host} writes to {disk:?}, which is not its disk", vm.meta.name));
+        }
+    }
+    ailments
+}
+
+fn of_pool(pool: &FakeStorage, world: &World, ailments: &mut Vec<String>) {
+    let stored = pool.volumes();
+    let volumes: Vec<_> = world.volumes.values().filter(|volume| volume.spec.pool == pool.name()).collect();
+    for uid in &stored {
+        if !volumes.iter().any(|volume| volume.meta.uid == *uid) {
+            ailments.push(format!("the pool still keeps volume {uid}, which is nobody's"));
+        }
+    }
+    for volume in volumes.iter().filter(|volume| volume.status.phase == VolumePhase::Ready) {
+        let name = &volume.meta.name;
+        if !stored.contains(&volume.meta.uid) {
+            ailments.push(format!("volume {name} is ready and not in the pool"));
+        }
+        let kept = pool.snapshots(volume.meta.uid);
+        for snapshot in &volume.status.snapshots {
+            if snapshot.ready && !kept.contains(snapshot.stored_name()) {
+                ailments.push(format!("snapshot {name}@{} is ready and not in the pool", snapshot.name));
+            }
+        }
+    }
+}
+
+fn of_leftovers(volume: &Volume, ailments: &mut Vec<String>) {
+    let name = &volume.meta.name;
+    if let Some(task) = &volume.status.task {
+        ailments.push(format!("volume {name} is still held by task {task}"));
+    }
+    let is_temporary =
+        |name: &&Name| ["moving-", "copy-"].iter().any(|prefix| name.as_str().starts_with(prefix));
+    let names = volume.status.snapshots.iter().map(|snapshot| &snapshot.name).chain([name]);
+    ailments
+        .extend(names.filter(is_temporary).map(|left| format!("{left} is left of a task on volume {name}")));
+}
