@@ -76,7 +76,8 @@ class Guest:
 
     def on_host(self, *words: str) -> str:
         """`pvc-local exec` would leave the root directory of in-release.sh."""
-        enter = ["nsenter", f"--target={self.hosts.daemons()[self.node()]}", "--mount", "--pid", "--root", "--wd"]
+        inits = {host["host"]: host["init"] for host in self.hosts.status()["hosts"]}
+        enter = ["nsenter", f"--target={inits[self.node()]}", "--mount", "--pid", "--root", "--wd"]
         return command(*enter, *words, within=TIMEOUT)
 
     def virsh(self, *commands: str) -> str:

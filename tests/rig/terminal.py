@@ -24,7 +24,8 @@ def type_answers(host: Host, words: list[str], answers: list[tuple[str, str]], w
     ever, which is an error after `within` seconds.
     """
     ours, theirs = pty.openpty()
-    command = [str(word) for word in host.entering() + words]
+    # Ctrl+C is for the program. It would also end nsenter, and so hang the terminal up.
+    command = ["env", "--ignore-signal=INT", *map(str, host.entering()), "env", "--default-signal=INT", *map(str, words)]
 
     def take_terminal() -> None:
         fcntl.ioctl(theirs, termios.TIOCSCTTY, 0)
