@@ -45,7 +45,7 @@ cluster 3 coordinators 2 hypervisors with bmcs
 guests a on hv4 unrecovered, b on hv4
 power off hv4
 within 10s: b runs elsewhere than hv4
-within 10s: a waits with "not recovered by itself"
+within 10s: a waits with "not recovered automatically"
 for 20s: a runs nowhere
 admin: start a
 within 10s: a runs
