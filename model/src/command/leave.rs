@@ -35,7 +35,10 @@ pub(super) fn leave(
     let policy = node.spec.on_shutdown;
     let summary = format!("the host of node/{name} shuts down; its VMs: {}", policy.as_str());
     let mut draft = Draft::new(world, summary, context);
-    if node.status.leaving.is_some() {
+    // It has missed the end of a shutdown of the cluster, and would otherwise be brought back.
+    let is_left_over =
+        |leaving: &Leaving| leaving.with_cluster && !leaving.power_off && world.cluster_shutdown().is_none();
+    if node.status.leaving.as_ref().is_some_and(|leaving| !is_left_over(leaving)) {
         return Ok(draft.finish_replying(Collection::Nodes, name));
     }
     let since = draft.context.now;
