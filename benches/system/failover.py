@@ -4,8 +4,8 @@
     benches/system/failover.py PROGRAMS [--runs N] [--dead-runs N] [--ceph-runs N]
 
 Needs root. Each run cuts the power of the host that the guest runs on and waits for the
-guest's first words on its console elsewhere: first with the host's BMC alive, then with one that dies before its host,
-where all hosts are set to stop their guests when they are cut off, and last with a dead BMC and a disk in Ceph. From
+guest's first words on its console elsewhere: first with the host's BMC alive, then with a hung kernel in place of the power
+cut, then with a BMC that dies before its host, where all hosts are set to stop their guests when they are cut off, and last with a dead BMC and a disk in Ceph. From
 outside `pvcd` the processes of all hosts are looked at all the while: a guest that runs twice ends the measurement. Prints
 a table of each, with its goals; ends with 2 where a guest ran twice.
 """
@@ -25,8 +25,9 @@ from rig.paths import LOGS
 from rig.process import pvc, wait_for
 
 TARGETS = (("half of all runs", 0.50, 3.5), ("99 of 100 runs", 0.99, 10.0))
-DEAD_BMC_TARGETS = (("half of all runs", 0.50, 20.0),)
-CEPH_TARGETS = (("half of all runs", 0.50, 7.0),)
+FENCE_DELAY = 30.0
+DELAYED_TARGETS = (("half of all runs", 0.50, FENCE_DELAY + 2),)
+DEAD_BMC_TARGETS = (("half of all runs", 0.50, FENCE_DELAY + 10),)
 # Often, because the time until the guest speaks is measured by polling.
 POLLING = {"within": 90, "every": 0.05}
 VM = "demo1"
@@ -37,7 +38,7 @@ EMULATOR = b"qemu-system"
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--runs", type=int, default=20)
-    parser.add_argument("--dead-runs", type=int, help="with a dead BMC; as many as --runs unless it is said")
+    parser.add_argument("--dead-runs", type=int, help="with a hung kernel, and with a dead BMC; as many as --runs unless it is said")
     parser.add_argument("--ceph-runs", type=int, default=10, help="with a dead BMC and Ceph")
     parser.add_argument("programs", type=Path, help="a folder such as target/release")
     return parser.parse_args()
@@ -122,7 +123,7 @@ def ceph_is_healthy():
     return lines and all("OSD_SLOW_PING" in line for line in lines if line.startswith("- "))
 
 
-def run(cluster, wanted_proof):
+def run(cluster, wanted_proof, hangs):
     """One death; the seconds of each part, measured from it. For any proof but `power`, the BMC dies first."""
     host = placed_on(vm_info())
     dead_bmc = wanted_proof != "power"
@@ -133,7 +134,11 @@ def run(cluster, wanted_proof):
     if dead_bmc:
         cluster.local(f"kill {host} --what bmc")
     died = time.time()
-    cluster.local(f"kill {host} --what host")
+    if hangs:
+        # Nothing answers, and the power stays on.
+        cluster.local(f"cut {host}")
+    else:
+        cluster.local(f"kill {host} --what host")
     ended = time.time()
     elsewhere = lambda vm: vm if placed_on(vm) not in ("", host) else None
     moved = wait_for("the guest is placed elsewhere", lambda: elsewhere(vm_info()), **POLLING)
@@ -159,6 +164,8 @@ def run(cluster, wanted_proof):
     print(
         f"{host} died (cut in {ended - died:.2f} s): {told}; {host} -> {placed_on(moved)} by {proof}", file=sys.stderr
     )
+    if hangs:
+        cluster.local("heal")
     cluster.local(f"start {host}")
     wait_for("the host is back", lambda: "RETURNED" in str(node_status(host).get("fence", {})), **POLLING)
     pvc(f"node ready {host} --no-return")
@@ -190,20 +197,21 @@ def main():
     guest = build_guest(options.programs.resolve())
     watches = []
 
-    def watched(cluster, count, proof):
+    def watched(cluster, count, proof, hangs=False):
         if not count:
             return []
         watch = Watch(vm_info()["meta"]["uid"])
         watches.append(watch)
         watch.start()
-        parts = [run(cluster, proof) for _ in range(count)]
+        parts = [run(cluster, proof, hangs) for _ in range(count)]
         watch.over.set()
         return parts
 
-    runs, dead, ceph = [], [], []
+    runs, hung, dead, ceph = [], [], [], []
     if options.runs or dead_runs:
         with local_cluster(options.programs, f"--guest {guest}", LOGS / "failover", start="demo") as cluster:
             runs = watched(cluster, options.runs, "power")
+            hung = watched(cluster, dead_runs, "power", hangs=True)
             if dead_runs:
                 rely_on_guards(cluster)
             dead = watched(cluster, dead_runs, "lease")
@@ -213,8 +221,9 @@ def main():
             ceph = watched(cluster, options.ceph_runs, "storage")
     print("Without KVM the guest's own boot takes some 5 s of `speaks`; the targets are for `runs`.")
     table("its BMC alive", runs, TARGETS)
+    table("its kernel hung", hung, DELAYED_TARGETS)
     table("its BMC dead too", dead, DEAD_BMC_TARGETS)
-    table("its BMC dead too, its disk in Ceph", ceph, CEPH_TARGETS)
+    table("its BMC dead too, its disk in Ceph", ceph, DELAYED_TARGETS)
     looks, twice = sum(watch.looks for watch in watches), sum(watch.twice for watch in watches)
     print(f"looked {looks} times for a guest that runs twice: {twice} times found")
     if twice:

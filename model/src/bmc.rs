@@ -66,7 +66,7 @@ impl fmt::Debug for Sealed {
 pub enum Wiring {
     /// Both report the same identity.
     Verified,
-    /// One of them reports none, or an administrator has confirmed that the BMC is this node's.
+    /// One of them reports none or one that other hosts have too, or an administrator has confirmed that the BMC is this node's.
     NotVerified,
     /// They report different identities.
     Wrong,
@@ -80,10 +80,18 @@ impl Bmc {
     /// `found`: the identity that the BMC reports now, or reported when it was set.
     pub fn wiring(&self, found: &str, system_uuid: &str) -> Wiring {
         match wiring(found, system_uuid) {
+            Wiring::Verified if is_placeholder(found) => Wiring::NotVerified,
             Wiring::Wrong if self.trusted => Wiring::NotVerified,
             wiring => wiring,
         }
     }
+}
+
+/// Whether it is one of the UUIDs that firmware has until its manufacturer sets one.
+pub(crate) fn is_placeholder(uuid: &str) -> bool {
+    ["03000200-0400-0500-0006-000700080009", "12345678-1234-5678-90ab-cddeefaabbcc"]
+        .iter()
+        .any(|placeholder| wiring(uuid, placeholder) == Wiring::Verified)
 }
 
 /// Compares a BMC's GUID with a host's UUID. Manufacturers send the bytes of the GUID in three orders: as the

@@ -62,6 +62,8 @@ pub struct ClusterSpec {
     /// A voter that has not answered for this many seconds is replaced by a standby. None: never
     /// automatically.
     pub replace_voter_after_seconds: Option<u32>,
+    /// 0: the default. See [`crate::fence::delay`].
+    pub fence_delay_seconds: u32,
     pub admission: Admission,
     /// 1 to 16.
     pub migrations_per_node: u32,
@@ -88,6 +90,7 @@ impl Default for ClusterSpec {
             admission: Admission::Warn,
             migrations_per_node: MIGRATIONS_PER_NODE_DEFAULT,
             migration_bandwidth_mib: 0,
+            fence_delay_seconds: 0,
             host_networks: HostNetworks::default(),
             layout: None,
             balance: Balance::Manual,

@@ -16,6 +16,7 @@ pub const KINDS: &[&str] = &[
     "ca-expiring",
     "bmc-unreachable",
     "bmc-wrong",
+    "bmc-contradicted",
     "guard-missing",
     "vms-wait-for-a-node",
     "vms-failed",

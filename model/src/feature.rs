@@ -95,6 +95,9 @@ pub const ADOPTION: u32 = 3;
 /// From this level on, single users of the OpenID provider can have roles.
 pub const USER_ROLES: u32 = 4;
 
+/// From this level on, the fence delay can be set.
+pub const FENCE_DELAY: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };

@@ -11,10 +11,14 @@
 //! What must never happen: a VM leaves a node for which no proof was accepted.
 
 mod blocker;
+mod distrust;
 
 pub use blocker::{Blocker, blocker};
+pub(crate) use distrust::contradiction;
+pub use distrust::{BMC_CONTRADICTED, Distrust, distrust};
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::name::Name;
@@ -31,6 +35,45 @@ pub const DAEMON_PATIENCE: Duration = Duration::from_secs(30);
 /// After a fence, a returned node must be healthy for this long. Until then it takes only VMs that find no
 /// other place.
 pub const HEALTHY_FOR: Duration = Duration::from_secs(60);
+/// In seconds. The shortest delay ends when the node becomes unreachable.
+pub const DELAY_RANGE: RangeInclusive<u32> = 3..=600;
+/// Switches need seconds to drop a silent link or to change their topology.
+const DELAY_DEFAULT: u32 = 30;
+/// After a time without quorum, hosts that are not back yet keep their power and their disks for this long.
+pub const LATE_HOSTS_GET: Duration = Duration::from_secs(300);
+
+/// How long a host must be silent before it is powered off or blocked. `seconds`: the setting, in which 0 is the default.
+pub fn delay(seconds: u32) -> Duration {
+    Duration::from_secs(if seconds == 0 { DELAY_DEFAULT } else { seconds }.into())
+}
+
+/// What the leader knows about the absence of a node.
+#[derive(Clone, Copy, Debug)]
+pub struct Absence {
+    /// Since any coordinator has heard it.
+    pub silent_for: Duration,
+    /// The quorum was lost less than [`LATE_HOSTS_GET`] ago, and the node has not been back since.
+    pub is_late: bool,
+}
+
+/// Whether the node's host may be powered off or blocked now. Either ends its VMs, which may be healthy.
+pub fn may_cut_off(world: &World, node: &Node, absence: Absence) -> bool {
+    let Some(fence) = node.status.fence.as_ref().filter(|fence| fence.denies_lease()) else { return false };
+    let brake = world.cluster.as_ref().and_then(|cluster| cluster.status.brake.as_ref());
+    let is_awaited = match brake.filter(|brake| brake.nodes.contains(&node.meta.name)) {
+        Some(brake) if brake.holds() => return false,
+        // A person has said that it is dead.
+        Some(_) => false,
+        None => absence.is_late,
+    };
+    fence.by_person || world.is_armed() && !is_awaited && absence.silent_for > world.fence_delay()
+}
+
+impl World {
+    pub fn fence_delay(&self) -> Duration {
+        delay(self.cluster.as_ref().map_or(0, |cluster| cluster.spec.fence_delay_seconds))
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FencePhase {

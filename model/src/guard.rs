@@ -67,7 +67,7 @@ pub struct Guard {
 
 impl Guard {
     /// The longest `strike_after` that the leader accepts, because it has to wait for this time.
-    pub const STRIKE_AFTER_MAX: Duration = Duration::from_secs(60);
+    pub const STRIKE_AFTER_MAX: Duration = Duration::from_secs(*crate::fence::DELAY_RANGE.end() as u64 + 10);
 
     /// Time after the last heartbeat that may have been acknowledged, by which certainly no guest runs on the
     /// node.

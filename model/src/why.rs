@@ -225,7 +225,8 @@ fn leaving(leaving: &Leaving) -> Finding {
 /// The fence and its proof.
 fn fence(fence: &Fence, waits_for_admin: bool) -> Finding {
     let proof = match &fence.proof {
-        None => "no proof yet".to_string(),
+        None if fence.by_person => "no proof yet".to_string(),
+        None => "no proof yet; a host that has power is cut off only after the fence delay".to_string(),
         Some(proof) => format!("proof: {}, by {}", proof.kind.as_str(), proof.by),
     };
     let now = match fence.phase {

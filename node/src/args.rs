@@ -20,7 +20,7 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Stop this host's VMs when it has had no lease for ten seconds and its isolation is `stop`. Runs as a process of
+    /// Stop this host's VMs when it has had no lease for the fence delay and its isolation is `stop`. Runs as a process of
     /// its own, so that it survives the daemon
     Guard(Guard),
     /// Check the configuration and start nothing. Finds unknown keys, invalid values, and devices and directories that

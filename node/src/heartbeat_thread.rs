@@ -63,7 +63,7 @@ mod tests {
     use crate::agent::lease::{LEASE, Lease};
     use crate::agent::tests::leader::Leader;
     use crate::agent::tests::{NoLoad, name};
-    use crate::guard::{Answer, Ask, GuardError, SinceBoot, Terms, Watch, since_boot};
+    use crate::guard::{Answer, Armed, Ask, GuardError, STRIKE_AFTER, SinceBoot, Terms, Watch, since_boot};
 
     fn heartbeats(leader: &Leader, lease: &Lease) -> Heartbeats {
         Heartbeats {
@@ -88,7 +88,7 @@ mod tests {
 
         fn armed(self) -> Self {
             let now = since_boot();
-            self.0.lock().take(Ask::Arm { until: now + LEASE }, now);
+            self.0.lock().take(Ask::Arm(Armed { until: now + LEASE, strike_after: STRIKE_AFTER }), now);
             self
         }
 

@@ -262,6 +262,8 @@ def test_a_bond_with_a_vlan(first: Host, server: Server) -> None:
 
 def test_the_watchdog_resets_the_server(first: Host, server: Server) -> None:
     """Within the time that the guard promises to the cluster."""
+    # The shortest promise.
+    pvc("cluster set --fence-delay 3s", on=first)
     pvc("node update", server.name, "--isolation", "stop", on=first)
     guard = wait_for("the guard is armed", lambda: status(first, server).get("guard"), within=PATIENCE, every=1)
     assert guard["kind"] == "GUARD_KIND_DEVICE" and "i6300ESB" in guard["device"], f"the guard does not use the watchdog: {guard}"

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use pvc_model::command::SpecPatch;
+use pvc_model::command::{ClusterPatch, SpecPatch};
 use pvc_model::fence::OnReturn;
 use pvc_model::guard::Isolation;
 use pvc_model::leaving::OnShutdown;
@@ -21,6 +21,11 @@ pub enum AdminCommand {
     CancelTaskOf(Name),
     CancelBalancing,
     Priority(Name, u32),
+}
+
+pub fn set_fence_delay(seconds: u32) -> Command {
+    let patch = ClusterPatch { fence_delay_seconds: Some(seconds), ..ClusterPatch::default() };
+    Command::UpdateCluster { patch, expected_revision: 0 }
 }
 
 impl AdminCommand {
@@ -72,6 +77,7 @@ impl AdminCommand {
             })
         };
         let command = match words.as_slice() {
+            ["fence", "delay", seconds] => set_fence_delay(number(seconds)?),
             ["fence", node] => fence(node, false, false)?,
             ["fence", node, "--confirm-off"] => fence(node, true, false)?,
             ["fence", node, "--force"] => fence(node, false, true)?,

@@ -4,7 +4,7 @@
 //!
 //! A line that is not understood must never be ignored.
 
-mod admin;
+pub(crate) mod admin;
 pub mod check;
 pub mod event;
 pub mod hosts;

@@ -111,8 +111,15 @@ impl Draft {
 
 fn topology(text: &str) -> Result<Topology, String> {
     let (hosts, with) = text.split_once(" with ").unwrap_or((text, ""));
-    let mut topology =
-        Topology { coordinators: 0, hypervisors: 0, clock_skew_max_ms: 0, ..Topology::default() };
+    // With the shortest delay, the steps of a fence meet the most other events.
+    let fence_delay_seconds = Some(*pvc_model::fence::DELAY_RANGE.start());
+    let mut topology = Topology {
+        coordinators: 0,
+        hypervisors: 0,
+        clock_skew_max_ms: 0,
+        fence_delay_seconds,
+        ..Topology::default()
+    };
     let words: Vec<&str> = hosts.split_whitespace().collect();
     for pair in words.chunks(2) {
         let [count, kind] = pair else { return Err(format!("how many, and of which kind? {hosts:?}")) };
@@ -134,11 +141,12 @@ fn topology(text: &str) -> Result<Topology, String> {
             "guards" => topology.guards = true,
             "wrong clocks" => topology.clock_skew_max_ms = 3_600_000,
             "short logs" => topology.checkpoint = Checkpoint { entries: 40, bytes: 1 << 20, keep: 10 },
-            with => match with.strip_prefix("patience ") {
-                Some(patience) => topology.patience = number(patience)?,
-                None => {
+            with => match with.rsplit_once(' ') {
+                Some(("patience", patience)) => topology.patience = number(patience)?,
+                Some(("fence delay", seconds)) => topology.fence_delay_seconds = Some(number(seconds)?),
+                _ => {
                     return Err(format!(
-                        "a cluster has bmcs, guards, wrong clocks, short logs or patience N, not {with:?}"
+                        "a cluster has bmcs, guards, wrong clocks, short logs, patience N or fence delay N, not {with:?}"
                     ));
                 }
             },

@@ -29,6 +29,7 @@ pub enum ClusterCommand {
             "name",
             "web_address",
             "replace_voter_after",
+            "fence_delay",
             "admission",
             "migrations_per_node",
             "migration_bandwidth",
@@ -49,6 +50,9 @@ pub enum ClusterCommand {
         /// Replace a voter with a standby after it has been unreachable for this time: 5s to 1d, or `never`
         #[arg(long, value_name = "TIME", value_parser = parse_replace_after)]
         replace_voter_after: Option<u32>,
+        /// How long a host must be silent before it is powered off or blocked: 3s to 10m. One that is off is recovered sooner
+        #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
+        fence_delay: Option<u32>,
         /// What to do about the start of a VM that leaves too little capacity to recover from the death of any one node
         #[arg(long, value_enum)]
         admission: Option<AdmissionWord>,
@@ -223,6 +227,11 @@ fn parse_replace_after(text: &str) -> Result<u32, String> {
         Ok(seconds @ 5..=86_400) => Ok(seconds),
         _ => Err("5s to 1d, or never".to_owned()),
     }
+}
+
+fn parse_seconds(text: &str) -> Result<u32, String> {
+    let seconds = parse_duration(text).map_err(|error| error.to_string())?.as_secs();
+    u32::try_from(seconds).map_err(|_| "it is too long".to_owned())
 }
 
 /// In MiB per second. 0: no limit.

@@ -38,7 +38,7 @@ pub enum NodeCommand {
         #[arg(long, value_enum)]
         on_return: Option<OnReturnWord>,
         /// What happens to the node's VMs when it is cut off from the cluster. keep: they continue to run. stop: the
-        /// node's guard stops them after ten seconds, so that they can start elsewhere even if the BMC is dead
+        /// node's guard stops them after the fence delay, so that they can start elsewhere even if the BMC is dead
         #[arg(long, value_enum)]
         isolation: Option<IsolationWord>,
         /// What happens to the node's VMs when its host shuts down. move: they move away and return later. stop: they

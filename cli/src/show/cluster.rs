@@ -77,6 +77,7 @@ pub fn page(status: &ClusterStatus, colour: bool) -> String {
         .row("Floating address", floating(status))
         .row("Host networks", host_networks(status).join("; "))
         .row("Silent voters", silent_voters(status))
+        .row("Fence delay", fence_delay(status).unwrap_or_default())
         .row("Strict roles", yes_no(has_strict_roles(status)))
         .row("Placement", placement(status))
         .section("Guests not counted", &status.awaited_nodes)
@@ -197,8 +198,15 @@ pub fn settings(status: &ClusterStatus) -> String {
     let name =
         if status.name == status.cluster_id { String::new() } else { format!("; name: {}", status.name) };
     let general = [silent_voters(status), placement(status)].into_iter().chain(host_networks(status));
+    let general = general.chain(fence_delay(status).map(|delay| format!("fence delay: {delay}")));
     let general = general.chain(has_strict_roles(status).then(|| "strict roles".to_owned()));
     format!("{}; floating address: {}{name}", Vec::from_iter(general).join("; "), floating(status))
+}
+
+/// None: the coordinator is of a release without one.
+fn fence_delay(status: &ClusterStatus) -> Option<String> {
+    let seconds = status.settings.as_ref()?.fence_delay_seconds;
+    (seconds > 0).then(|| format!("{seconds} s"))
 }
 
 fn has_strict_roles(status: &ClusterStatus) -> bool {

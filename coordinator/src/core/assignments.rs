@@ -67,7 +67,7 @@ pub struct Assignments {
     pub pools: Option<Vec<Pool>>,
     /// Client networks. A full message contains the whole fabric.
     pub network: NetworkDelta,
-    /// Whether `count_guests` or the feature level has changed.
+    /// Whether `count_guests`, the feature level or the fence delay has changed.
     news: bool,
 }
 
@@ -163,7 +163,7 @@ impl SentState {
         let restoring = world.cluster.as_ref().is_some_and(|cluster| cluster.restoring().is_some());
         let counts = world.awaits(node) && !restoring;
         let news = std::mem::replace(&mut self.counts, counts) != counts;
-        let news = news || older.level() != world.level();
+        let news = news || older.level() != world.level() || older.fence_delay() != world.fence_delay();
         let mut message = Assignments { news, ..self.nothing(world.revision) };
         if [Collection::Nodes, Collection::Cluster, Collection::Pools]
             .iter()

@@ -118,6 +118,8 @@ impl Coordinator {
         coordinator.spawn(decisions, pipeline.run(stop.clone()));
         coordinator.spawn(decisions, stop.clone().run_until_cancelled_owned(following).map(|_ended| ()));
         coordinator.spawn(&here, stop.clone().run_until_cancelled_owned(measuring).map(|_ended| ()));
+        let watching = super::quorum_outage::watch(coordinator.clone());
+        coordinator.spawn(&here, stop.clone().run_until_cancelled_owned(watching).map(|_ended| ()));
         coordinator.spawn(&here, controllers::supervise(coordinator.clone(), stop));
         tasks.close();
         Ok(coordinator)

@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pvc_model::Name;
+use pvc_model::fence::Absence;
 use pvc_model::health::StoreHealth;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+
+use super::quorum_outage::QuorumOutage;
 
 /// A node's heartbeat.
 #[derive(Clone, Debug, PartialEq)]
@@ -114,6 +117,8 @@ struct Inner {
 #[derive(Debug)]
 pub struct Heartbeats {
     inner: Mutex<Inner>,
+    /// It outlasts the terms.
+    pub(super) quorum_outage: Mutex<Option<QuorumOutage>>,
     /// Notified when a node is heard for the first time in this term, or after a silence.
     pub(super) noticed: Notify,
     noticed_by_all: watch::Sender<()>,
@@ -139,6 +144,7 @@ impl Default for Heartbeats {
         };
         Heartbeats {
             inner: Mutex::new(inner),
+            quorum_outage: Mutex::default(),
             noticed: Notify::new(),
             noticed_by_all: watch::Sender::new(()),
             progress_changed: watch::Sender::new(()),
@@ -206,6 +212,9 @@ impl Heartbeats {
         let moved = inner.take_progress(node, progress);
         let acknowledged = inner.withheld.as_ref() != Some(node);
         drop(inner);
+        if let Some(outage) = self.quorum_outage.lock().as_mut() {
+            outage.back.insert(node.clone());
+        }
         if news {
             self.noticed.notify_one();
             self.noticed_by_all.send_replace(());
@@ -279,6 +288,16 @@ impl Heartbeats {
             _ => Duration::ZERO,
         };
         before + inner.silence_in_term(node)
+    }
+
+    /// A freeze of this process does not restart it, or a leader that often stalls would never reach the fence delay.
+    pub fn absence_of(&self, node: &Name) -> Absence {
+        let is_late = self.quorum_outage.lock().as_ref().is_some_and(|outage| outage.awaits(node));
+        let since_freeze = self.silence_of(node);
+        let inner = self.inner.lock();
+        let here = inner.heard.get(node).map_or(inner.term_began, |heard| heard.at).elapsed();
+        let elsewhere = inner.hearsay.get(node).map_or(Duration::MAX, |(_, at)| at.elapsed());
+        Absence { silent_for: here.max(since_freeze).min(elsewhere), is_late }
     }
 
     /// Time since the node's last heartbeat that was acknowledged. An earlier leader may have acknowledged

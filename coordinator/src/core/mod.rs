@@ -28,6 +28,7 @@ mod pass;
 pub mod power;
 mod probe;
 mod queue;
+mod quorum_outage;
 mod reports;
 mod routing;
 mod rule_check;

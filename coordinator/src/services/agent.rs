@@ -268,6 +268,7 @@ fn message(told: &core::Assignments) -> Assignments {
         incarnation: told.incarnation,
         count_guests: told.count_guests,
         level: told.world.level(),
+        fence_delay_seconds: told.world.fence_delay().as_secs() as u32,
         primary: told
             .primary
             .as_ref()

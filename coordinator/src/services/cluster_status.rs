@@ -57,7 +57,10 @@ pub(super) fn cluster_status(shared: &Shared) -> v1::ClusterStatus {
         problems: problems.told,
         revision: world.revision,
         store: Some(figures(shared, &world, store)),
-        settings: Some((&world.settings()).into()),
+        settings: Some(v1::ClusterSpec {
+            fence_delay_seconds: world.fence_delay().as_secs() as u32,
+            ..(&world.settings()).into()
+        }),
         incarnation: world.incarnation(),
         awaited_nodes: awaited_nodes(&world),
         level: world.level(),

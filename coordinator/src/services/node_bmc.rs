@@ -129,8 +129,11 @@ pub async fn check(shared: &Shared, node: &str) -> Result<v1::CheckNodeBmcRespon
     let access = access(&world, &node)?;
     let begun = Instant::now();
     let failed = |error: PowerError| refused(&format!("node/{node}"), &error);
-    let power = shared.core.power().status(&access).await.map_err(failed)?;
     let identity = shared.core.power().identity(&access).await.map_err(failed)?;
+    // The check also describes a BMC that is not the enrolled one.
+    let mut found = access.clone();
+    found.bmc.identity.clone_from(&identity);
+    let power = shared.core.power().status(&found).await.map_err(failed)?;
     let took_ms = millis(begun.elapsed());
     let wiring = bmc_wiring(&world, world.node(&node).map_err(refuse)?, &access.bmc, &identity);
     Ok(v1::CheckNodeBmcResponse {
@@ -214,7 +217,7 @@ fn refused(subject: &str, error: &PowerError) -> Status {
         ),
         PowerError::WrongPassword { .. } => ("bmc-password", "set it again: pvc node bmc set"),
         PowerError::Sealed { .. } => ("bmc-password-opens", "set it again: pvc node bmc set"),
-        PowerError::Refused { .. } => ("bmc-willing", ""),
+        PowerError::Refused { .. } | PowerError::Withdrawn => ("bmc-willing", ""),
         PowerError::AnotherIdentity { .. } => {
             ("bmc-same-identity", "if it was replaced, set it again: pvc node bmc set")
         }

@@ -2,6 +2,7 @@
 //! that are still pending when a node is heard again, and announced silences.
 
 mod blocklist;
+mod proofs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use pvc_coordinator::core::power::FakeBmcs;
 use pvc_coordinator::core::{Coordinator, CoordinatorOptions, Probe};
 use pvc_model::bmc::{Bmc, BmcAdapter, Sealed};
 use pvc_model::ceph::Ceph;
+use pvc_model::command::ClusterPatch;
 use pvc_model::feature::OURS;
 use pvc_model::fence::{FencePhase, HostLiveness, ProofKind};
 use pvc_model::leaving::OnShutdown;
@@ -28,6 +30,7 @@ use super::commit_pipeline::token;
 /// Together with the three coordinators there are seven nodes. Three that fall silent together are a storm.
 const HYPERVISORS: [&str; 4] = ["hv4", "hv5", "hv6", "hv7"];
 const HV4_IN_CEPH: [&str; 2] = ["10.1.0.4:0/0", "10.2.0.4:0/0"];
+const FENCE_DELAY: Duration = Duration::from_secs(30);
 const STORAGE: &str = "10.1.0.4:7443";
 
 /// The addresses at which hosts answer. All others are silent.
@@ -140,6 +143,13 @@ impl House {
         }
     }
 
+    /// For tests of the orders themselves: they are sent as soon as the fence begins.
+    async fn use_shortest_delay(&self) {
+        let patch = ClusterPatch { fence_delay_seconds: Some(3), ..ClusterPatch::default() };
+        let set = Command::UpdateCluster { patch, expected_revision: 0 };
+        self.cluster.leader().await.1.submit(set, "admin/test", None).await.expect("set");
+    }
+
     /// The cluster has its own Ceph, and no other disks.
     async fn use_ceph(&self) {
         let leader = self.cluster.leader().await.1;
@@ -190,7 +200,7 @@ async fn those_that_are_merely_quiet_count_in_the_brake() {
     let house = House::new().await;
     house.silence(&["hv5", "hv6", "hv7"]);
     house.until("a brake", async || house.cluster.leader().await.1.world().brake().is_some()).await;
-    sleep(Duration::from_secs(20)).await;
+    sleep(Duration::from_secs(50)).await;
     assert_eq!(house.offs(), Vec::<String>::new(), "none of them is powered off");
     let world = house.cluster.leader().await.1.world();
     assert_eq!(world.brake().map(|brake| brake.nodes.len()), Some(3));
@@ -200,6 +210,7 @@ async fn those_that_are_merely_quiet_count_in_the_brake() {
 #[tokio::test(start_paused = true)]
 async fn a_fence_is_not_called_off_while_its_bmc_may_still_strike() {
     let house = House::new().await;
+    house.use_shortest_delay().await;
     house.rack.slow("bmc-hv4:623", Duration::from_secs(4));
     house.silence(&["hv4"]);
     house.until("fenced", async || house.phase("hv4").await == Some(FencePhase::Fencing)).await;
@@ -210,6 +221,7 @@ async fn a_fence_is_not_called_off_while_its_bmc_may_still_strike() {
     house.until("an order", async || !house.offs().is_empty()).await;
     assert!(begun.elapsed() > Duration::from_secs(1), "it was heard before the BMC struck");
     assert_ne!(house.phase("hv4").await, None, "it never got its lease back in between");
+    house.silence(&["hv4"]);
     house.until("proven", async || house.phase("hv4").await >= Some(FencePhase::Fenced)).await;
 }
 
@@ -296,7 +308,7 @@ async fn ceph_fences_a_host_whose_bmc_is_dead() {
     house.silence(&["hv4"]);
     let begun = Instant::now();
     house.until("fenced", async || house.phase("hv4").await == Some(FencePhase::Fenced)).await;
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < FENCE_DELAY + Duration::from_secs(2), "{:?}", begun.elapsed());
     let proof = house.node("hv4").await.status.fence.and_then(|fence| fence.proof).expect("a proof");
     assert_eq!(proof.kind, ProofKind::Storage);
     assert_eq!(Vec::from_iter(house.ceph.blocked()), HV4_IN_CEPH);
@@ -311,6 +323,7 @@ async fn a_host_that_ceph_has_blocked_is_fenced_though_it_is_heard() {
     let house = House::new().await;
     house.use_ceph().await;
     house.rack.slow("bmc-hv4:623", Duration::from_secs(3600));
+    house.use_shortest_delay().await;
     house.ceph.set_delay(Duration::from_secs(2));
     house.silence(&["hv4"]);
     house.until("fencing", async || house.phase("hv4").await == Some(FencePhase::Fencing)).await;

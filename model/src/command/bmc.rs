@@ -6,6 +6,7 @@ use crate::bmc::{self, Bmc, REDFISH_BYTES_MAX, USER_BYTES_MAX, Wiring};
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::feature;
+use crate::fence;
 use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
@@ -24,6 +25,9 @@ pub(super) fn set(
     let mut node = Node::clone(old);
     node.spec.bmc = Some(bmc);
     let mut draft = Draft::new(world, format!("set the BMC of node/{name}"), context);
+    if let Some(fault) = fence::contradiction(world, name) {
+        draft.delete(Collection::Faults, fault);
+    }
     node.meta.updated = draft.context.now;
     draft.put(Object::Node(node));
     Ok(draft.finish_replying(Collection::Nodes, name))
@@ -107,19 +111,25 @@ fn check_wiring(world: &World, node: &Node, bmc: &Bmc) -> Result<(), Rejection> 
 /// The other node that this BMC belongs to, judged by the identity that the BMC reports.
 fn owner_of<'a>(world: &'a World, node: &Node, identity: &str) -> Option<&'a Node> {
     let is = |node: &Node| bmc::wiring(identity, &node.status.facts.system_uuid) == Wiring::Verified;
-    let mut others = world.nodes.values().filter(|other| other.meta.name != node.meta.name);
-    let other = others.find(|other| is(other))?;
-    (!is(node)).then_some(&**other)
+    if identity.is_empty() || is(node) || bmc::is_placeholder(identity) {
+        return None;
+    }
+    world.nodes.values().map(AsRef::as_ref).find(|other| is(other))
 }
 
 /// Whether a BMC that now reports the identity `found` is the node's. It must be the one that was set, and
 /// not another node's.
 pub fn bmc_wiring(world: &World, node: &Node, bmc: &Bmc, found: &str) -> Wiring {
     let replaced = !bmc.identity.is_empty() && bmc.identity != found;
-    if replaced || owner_of(world, node, found).is_some() {
-        return Wiring::Wrong;
+    let own = &node.status.facts.system_uuid;
+    let is_shared = || {
+        world.nodes.values().filter(|any| any.status.facts.system_uuid.eq_ignore_ascii_case(own)).count() > 1
+    };
+    match bmc.wiring(found, own) {
+        _ if replaced || owner_of(world, node, found).is_some() => Wiring::Wrong,
+        Wiring::Verified if is_shared() => Wiring::NotVerified,
+        wiring => wiring,
     }
-    bmc.wiring(found, &node.status.facts.system_uuid)
 }
 
 /// What a user wants a node's BMC to do.

@@ -12,6 +12,7 @@ use crate::cluster::{
 use crate::context::Context;
 use crate::fault::{self, Fault, is_known};
 use crate::feature::{Levels, raise_to};
+use crate::fence::DELAY_RANGE;
 use crate::name::Name;
 use crate::network::check_translation::outside_user;
 use crate::node::{Node, NodeRole};
@@ -76,6 +77,7 @@ pub struct ClusterPatch {
     pub web_address: Option<String>,
     /// 0: never.
     pub replace_voter_after_seconds: Option<u32>,
+    pub fence_delay_seconds: Option<u32>,
     pub admission: Option<Admission>,
     pub migrations_per_node: Option<u32>,
     /// 0: no limit.
@@ -111,6 +113,20 @@ pub(super) fn update(
                 format!("replace_voter_after_seconds: {least} to {most}, or 0 for never, not {seconds}");
             return Err(Rejection::invalid("out-of-range", SUBJECT, detail));
         }
+    }
+    if let Some(seconds) =
+        patch.fence_delay_seconds.filter(|seconds| u64::from(*seconds) != world.fence_delay().as_secs())
+    {
+        if !DELAY_RANGE.contains(&seconds) {
+            let detail = format!(
+                "fence_delay_seconds: {} to {}, not {seconds}",
+                DELAY_RANGE.start(),
+                DELAY_RANGE.end()
+            );
+            return Err(Rejection::invalid("out-of-range", SUBJECT, detail));
+        }
+        crate::feature::refuse_below(world, crate::feature::FENCE_DELAY, SUBJECT, "a fence delay")?;
+        spec.fence_delay_seconds = seconds;
     }
     if let Some(count) = patch.migrations_per_node {
         if !MIGRATIONS_PER_NODE_RANGE.contains(&count) {

@@ -107,7 +107,7 @@ pub(super) fn networks_of(layout: &crate::layout::Layout) -> String {
     layout.networks.iter().map(network).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 17] {
+pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 18] {
     let ClusterSpec {
         name,
         web_address,
@@ -115,6 +115,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 17] {
         admission,
         migrations_per_node,
         migration_bandwidth_mib,
+        fence_delay_seconds,
         host_networks,
         layout,
         balance,
@@ -135,6 +136,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 17] {
         ("name", format!("{name:?}")),
         ("web address", format!("{web_address:?}")),
         ("replacement of an unreachable voter", replaced),
+        ("fence delay", format!("{} s", crate::fence::delay(*fence_delay_seconds).as_secs())),
         ("admission control", word(admission)),
         ("migrations per node", migrations_per_node.to_string()),
         (

@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::task::Subject;
 use crate::world::World;
 
-/// A fence that has found no proof for this long waits for a person. The upgrade does not.
+/// A fence that has found no proof for this long after its delay waits for a person. The upgrade does not.
 const FENCES_WITHIN: u64 = 180_000;
 
 /// Why no node may be upgraded now. None: the cluster is calm.
@@ -21,7 +21,8 @@ fn unrest(world: &World, sight: &Sight) -> Option<Obstacle> {
         return Some(Obstacle::new(why, "pvc cluster fault list"));
     }
     let fenced = |node: &&std::sync::Arc<Node>| {
-        let fresh = |fence: &Fence| sight.now.millis_since(fence.since) < FENCES_WITHIN;
+        let within = FENCES_WITHIN + world.fence_delay().as_millis() as u64;
+        let fresh = |fence: &Fence| sight.now.millis_since(fence.since) < within;
         node.status.fence.as_ref().is_some_and(|fence| fence.phase == FencePhase::Fencing && fresh(fence))
     };
     if let Some(node) = world.nodes.values().find(fenced) {

@@ -83,6 +83,8 @@ pub struct Assignments {
     pub count_guests: bool,
     /// The cluster's feature level.
     pub level: u32,
+    /// 0: the default.
+    pub fence_delay_seconds: u32,
     /// The primary and its address. None: unchanged, or no primary if `full` is set.
     pub primary: Option<PrimaryRole>,
     /// Client networks that concern the node, and their DHCP leases.

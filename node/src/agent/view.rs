@@ -28,6 +28,8 @@ pub struct NodeView {
     pub count_guests: bool,
     /// The cluster's feature level. 0: a coordinator of an older release does not send it.
     pub level: u32,
+    /// 0: the default.
+    pub fence_delay_seconds: u32,
     pub primary: Option<Primary>,
     pub floating: Option<Floating>,
     /// All coordinators with the addresses of their daemons.
@@ -101,6 +103,7 @@ impl NodeView {
         self.incarnation = told.incarnation;
         self.count_guests = told.count_guests;
         self.level = told.level;
+        self.fence_delay_seconds = told.fence_delay_seconds;
     }
 
     pub fn volume(&self, name: &Name) -> Option<&Volume> {

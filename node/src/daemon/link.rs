@@ -268,6 +268,7 @@ fn assignments(told: &wire::Assignments) -> Result<Assignments, Rejection> {
         incarnation: told.incarnation,
         count_guests: told.count_guests,
         level: told.level,
+        fence_delay_seconds: told.fence_delay_seconds,
         primary: told
             .primary
             .as_ref()

@@ -11,13 +11,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pvc_model::Name;
 use pvc_model::guard::{Guard, Isolation};
+use pvc_model::{Name, fence};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Answer, Ask, GuardPort};
+use super::{Answer, Armed, Ask, GuardPort, strike_after};
 use crate::agent::SharedView;
 use crate::agent::lease::{Lease, Restraint};
 use crate::agent::link::{CoordinatorLink, LinkError};
@@ -118,8 +118,14 @@ impl Keeper {
         if !wanted && !self.maybe_armed && stored.is_none() {
             return Next::WhenTold;
         }
-        let answer = self.ask(wanted).await;
-        let relied = answer.as_ref().filter(|answer| wanted && answer.armed && !answer.stopping);
+        let due = strike_after(fence::delay(view.fence_delay_seconds));
+        // It never strikes later than the leader may believe.
+        let promised = stored.as_ref().map_or(due, |guard| guard.strike_after.min(due));
+        let answer = self.ask(wanted, promised).await;
+        // After a change of the fence delay, it is withdrawn, disarmed and armed again.
+        let is_current = |answer: &Answer| answer.strike_after == due || !answer.adjustable;
+        let relied =
+            answer.as_ref().filter(|answer| wanted && answer.armed && !answer.stopping && is_current(answer));
         if let Some(guard) = relied.map(Answer::guard) {
             (self.maybe_armed, self.released) = (true, false);
             if stored.as_ref() != Some(&guard) {
@@ -131,10 +137,10 @@ impl Keeper {
     }
 
     /// Pets the guard if there is a lease. None: the guard does not answer.
-    async fn ask(&mut self, wanted: bool) -> Option<Answer> {
+    async fn ask(&mut self, wanted: bool, strike_after: Duration) -> Option<Answer> {
         let end = self.deps.lease.covered_until(pvc_model::Revision::MAX);
         let ask = match end.map(|end| self.deps.port.by_its_clock(end)) {
-            Some(until) if wanted => Ask::Arm { until },
+            Some(until) if wanted => Ask::Arm(Armed { until, strike_after }),
             Some(until) => Ask::Pet { until },
             None => Ask::Look,
         };

@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use pvc_atomic_file::AtomicFile;
 use serde::{Deserialize, Serialize};
 
-use super::SinceBoot;
+use super::{Armed, STRIKE_AFTER, SinceBoot};
 
 #[derive(Serialize, Deserialize)]
-struct Armed {
+struct Stored {
     boot: String,
-    until: SinceBoot,
+    #[serde(flatten)]
+    armed: Armed,
 }
 
 /// The file of this host's guard.
@@ -31,26 +32,27 @@ impl Memory {
 
     /// None: the guard is not armed. A file that can't be read was written by an armed guard. So the guard counts as
     /// armed, with a lease that ended at `now`.
-    pub fn read(&self, now: SinceBoot) -> Option<SinceBoot> {
+    pub fn read(&self, now: SinceBoot) -> Option<Armed> {
+        let unreadable = Some(Armed { until: now, strike_after: STRIKE_AFTER });
         let text = match fs::read(&self.path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
-            Err(_) => return Some(now),
+            Err(_) => return unreadable,
         };
-        match serde_json::from_slice::<Armed>(&text) {
-            Ok(armed) => (armed.boot == self.boot).then_some(armed.until),
-            Err(_) => Some(now),
+        match serde_json::from_slice::<Stored>(&text) {
+            Ok(stored) => (stored.boot == self.boot).then_some(stored.armed),
+            Err(_) => unreadable,
         }
     }
 
-    pub fn write(&self, until: Option<SinceBoot>) -> io::Result<()> {
-        let Some(until) = until else {
+    pub fn write(&self, armed: Option<Armed>) -> io::Result<()> {
+        let Some(armed) = armed else {
             return match fs::remove_file(&self.path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
             };
         };
-        let text = serde_json::to_vec(&Armed { boot: self.boot.clone(), until })?;
+        let text = serde_json::to_vec(&Stored { boot: self.boot.clone(), armed })?;
         AtomicFile::unsynced(0o644).write(&self.path, text)
     }
 }
@@ -65,14 +67,15 @@ mod tests {
     fn it_is_read_as_it_was_left_and_ends_with_the_boot() {
         let dir = tempfile::tempdir().expect("a directory");
         let memory = Memory::at(dir.path()).expect("there is a boot");
-        let (now, until) = (Duration::from_secs(9), Duration::from_secs(7));
+        let now = Duration::from_secs(9);
+        let armed = Armed { until: Duration::from_secs(7), strike_after: Duration::from_secs(34) };
         assert_eq!(memory.read(now), None);
-        memory.write(Some(until)).expect("written");
-        assert_eq!(memory.read(now), Some(until));
+        memory.write(Some(armed)).expect("written");
+        assert_eq!(memory.read(now), Some(armed));
         let after = Memory { boot: "another".into(), path: memory.path.clone() };
         assert_eq!(after.read(now), None, "the guests of then ended with that boot");
         fs::write(&memory.path, "{").expect("written");
-        assert_eq!(memory.read(now), Some(now), "armed it was");
+        assert_eq!(memory.read(now), Some(Armed { until: now, strike_after: STRIKE_AFTER }), "armed it was");
         memory.write(None).expect("removed");
         assert_eq!(memory.read(now), None);
         memory.write(None).expect("nothing to remove");

@@ -32,10 +32,29 @@ use tokio::time::Instant;
 pub use keeper::Keeper;
 pub use watch::{GuardAction, Terms, Watch};
 
-/// This long after the end of the lease, no guest runs any more. A daemon that was killed is restarted long before.
+/// The shortest [`strike_after`], and that of earlier releases. A daemon that was killed is restarted long before.
 pub const STRIKE_AFTER: Duration = Duration::from_secs(10);
 /// A watchdog that was not petted for this long resets the host. The guard itself strikes earlier by the same time.
 pub const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// This long after the end of the lease, no guest runs any more. None is stopped before the fence delay has passed.
+pub fn strike_after(fence_delay: Duration) -> Duration {
+    STRIKE_AFTER.max(fence_delay + WATCHDOG_TIMEOUT)
+}
+
+/// What an armed guard has promised.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Armed {
+    /// The end of the host's lease.
+    pub until: SinceBoot,
+    /// The leader relies on it, so it stays the same until the guard is disarmed.
+    #[serde(default = "shortest_strike_after")]
+    pub strike_after: Duration,
+}
+
+fn shortest_strike_after() -> Duration {
+    STRIKE_AFTER
+}
 
 /// Time since the host was booted, including sleep. It is the only clock that the guard and the daemon share.
 pub type SinceBoot = Duration;
@@ -46,8 +65,8 @@ pub type SinceBoot = Duration;
 pub enum Ask {
     /// Only return the guard's state.
     Look,
-    /// Arm the guard. The host has a lease until this moment; strike when it has been over for too long.
-    Arm { until: SinceBoot },
+    /// Arm the guard. If it is armed already, this only renews the end of the lease.
+    Arm(Armed),
     /// Renew the end of the lease, if the guard is armed. This never arms it.
     Pet { until: SinceBoot },
     /// Disarm the guard, because nobody relies on it any more.
@@ -66,6 +85,9 @@ pub struct Answer {
     /// The name that the watchdog reports. Empty: there is none.
     pub device: String,
     pub strike_after: Duration,
+    /// False: it is of an earlier release, and ignores the `strike_after` of a request.
+    #[serde(default)]
+    pub adjustable: bool,
 }
 
 /// [`GuardKind`], in the messages between the two processes.

@@ -67,12 +67,12 @@ impl Post {
 
     fn take(&mut self, ask: Ask) -> Result<Answer, String> {
         let now = since_boot();
-        let before = self.watch.armed_until();
-        if before.is_none() && matches!(ask, Ask::Arm { .. }) && self.watchdog.is_none() {
+        let before = self.watch.armed();
+        if before.is_none() && matches!(ask, Ask::Arm(_)) && self.watchdog.is_none() {
             self.take_dog();
         }
         self.watch.take(ask, now);
-        let after = self.watch.armed_until();
+        let after = self.watch.armed();
         if after != before
             && let Err(error) = self.memory.write(after)
         {

@@ -13,12 +13,15 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::keeper::{Deps, Keeper, stop};
-use super::{Answer, Ask, GuardAction, GuardError, GuardPort, STRIKE_AFTER, SinceBoot, Terms, Watch};
+use super::{Answer, Ask, GuardAction, GuardError, GuardPort, SinceBoot, Terms, Watch};
 use crate::agent::Agent;
 use crate::agent::lease::{LEASE, Lease};
 use crate::agent::tests::leader::Leader;
 use crate::agent::tests::{deps, name};
 use crate::hypervisor::fake::{FakeWorld, Timing};
+
+/// With the default fence delay.
+const STRIKE_AFTER: Duration = Duration::from_secs(34);
 
 /// The guard's process, as the daemon sees it.
 #[derive(Clone)]
@@ -134,6 +137,13 @@ impl House {
             sleep(Duration::from_millis(10)).await;
             let dead = *self.port.dead.lock();
             assert!(dead || self.stored().is_none() || self.port.is_armed(), "relied upon, and not armed");
+            let armed = self.port.watch.lock().armed();
+            if let Some((armed, stored)) = armed.zip(self.stored()) {
+                assert!(
+                    armed.strike_after <= stored.strike_after,
+                    "it strikes later than the leader believes"
+                );
+            }
         }
     }
 }
@@ -179,7 +189,7 @@ async fn a_daemon_that_is_killed_and_back_in_time_loses_nothing() {
     assert_eq!(house.port.action(), GuardAction::Watch);
     assert!(house.relied().is_some(), "and it says so anew");
     house.kill();
-    house.pass(13.0).await;
+    house.pass(37.0).await;
     assert_eq!(house.port.action(), GuardAction::Strike, "nobody else pets it");
 }
 
@@ -248,7 +258,7 @@ async fn a_daemon_that_stops_in_order_leaves_its_guests_alone() {
     stop(&daemon.stops, daemon.keeper).await;
     daemon.agent.abort();
     assert!(house.port.is_armed() && house.stored().is_some());
-    house.pass(13.0).await;
+    house.pass(37.0).await;
     assert_eq!(house.port.action(), GuardAction::Strike);
 }
 
@@ -265,4 +275,27 @@ async fn a_guard_that_does_not_answer_is_relied_upon_no_more_until_it_does() {
     house.port.watch.lock().stop();
     house.pass(5.0).await;
     assert!(!house.port.is_armed() && house.stored().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_follows_the_fence_delay_and_is_never_later_than_recorded() {
+    let house = House::armed().await;
+    house.leader.submit(Command::RaiseLevel { leader: pvc_model::feature::OURS }).expect("raised");
+    let set = |seconds| {
+        let patch =
+            pvc_model::command::ClusterPatch { fence_delay_seconds: Some(seconds), ..Default::default() };
+        house.leader.submit(Command::UpdateCluster { patch, expected_revision: 0 }).expect("a setting");
+    };
+    for round in 0..60_u32 {
+        set([3, 600, 20][round as usize % 3]);
+        house.leader.leave_untold("hv1", round % 7 == 3);
+        house.leader.lose_answers((round % 5 == 1).into());
+        house.pass(0.1 + 0.23 * f64::from(round % 8)).await;
+    }
+    house.leader.leave_untold("hv1", false);
+    for (delay, strike_after) in [(600, 604), (3, 10)] {
+        set(delay);
+        house.pass(5.0).await;
+        assert_eq!(house.relied().map(|guard| guard.strike_after.as_secs()), Some(strike_after));
+    }
 }

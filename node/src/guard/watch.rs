@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Answer, Ask, Kind, STRIKE_AFTER, SinceBoot, WATCHDOG_TIMEOUT};
+use super::{Answer, Armed, Ask, Kind, STRIKE_AFTER, SinceBoot, WATCHDOG_TIMEOUT};
 use crate::agent::lease::LEASE;
 
 /// Longer than a daemon needs to notice that the guard answers again.
@@ -24,10 +24,10 @@ impl Terms {
 
     /// How long after the lease's end the guard itself strikes. With a watchdog this is earlier, so that the watchdog
     /// can reset the host in time if the strike fails, or if the guard froze just before it.
-    fn own_strike(&self) -> Duration {
+    fn own_strike(&self, strike_after: Duration) -> Duration {
         match self.kind {
-            Kind::Device | Kind::Softdog => STRIKE_AFTER - WATCHDOG_TIMEOUT,
-            Kind::Process => STRIKE_AFTER,
+            Kind::Device | Kind::Softdog => strike_after.saturating_sub(WATCHDOG_TIMEOUT),
+            Kind::Process => strike_after,
         }
     }
 }
@@ -46,41 +46,49 @@ pub enum GuardAction {
 #[derive(Clone, Debug)]
 pub struct Watch {
     terms: Terms,
-    /// The latest lease end that it knows of. None: it is not armed.
-    until: Option<SinceBoot>,
+    armed: Option<Armed>,
     stopping: bool,
 }
 
 impl Watch {
     /// A guard that is not armed.
     pub fn new(terms: Terms) -> Self {
-        Watch { terms, until: None, stopping: false }
+        Watch { terms, armed: None, stopping: false }
     }
 
     /// Continues from what an earlier guard of this host has stored since the same boot. If the time to strike has
     /// already passed, the daemon gets a moment to renew the lease's end, because it may have had a lease all the time.
-    pub fn take_over(terms: Terms, armed: Option<SinceBoot>, now: SinceBoot) -> Self {
-        let earliest = (now + TAKE_OVER_GRACE).saturating_sub(terms.own_strike());
-        Watch { terms, until: armed.map(|until| until.max(earliest)), stopping: false }
+    pub fn take_over(terms: Terms, mut armed: Option<Armed>, now: SinceBoot) -> Self {
+        if let Some(armed) = &mut armed {
+            let earliest = (now + TAKE_OVER_GRACE).saturating_sub(terms.own_strike(armed.strike_after));
+            armed.until = armed.until.max(earliest);
+        }
+        Watch { terms, armed, stopping: false }
+    }
+
+    pub fn armed(&self) -> Option<Armed> {
+        self.armed
     }
 
     /// The end of the last known lease. None: the guard is not armed.
     pub fn armed_until(&self) -> Option<SinceBoot> {
-        self.until
+        self.armed.map(|armed| armed.until)
     }
 
     /// Handles a request of the daemon. No lease lasts longer than [`LEASE`] from now, and a known end never becomes
     /// earlier.
     pub fn take(&mut self, ask: Ask, now: SinceBoot) {
         let lease = |until: SinceBoot| until.min(now + LEASE);
-        match ask {
-            Ask::Look => {}
+        match (ask, &mut self.armed) {
+            (Ask::Look, _) | (Ask::Pet { .. }, None) => {}
             // A lease that is over does not arm the guard, because it would strike at once, without a chance to be
             // petted. A guard that was told to end is not armed either.
-            Ask::Arm { until } if self.until.is_none() && (until <= now || self.stopping) => {}
-            Ask::Arm { until } => self.until = self.until.max(Some(lease(until))),
-            Ask::Pet { until } => self.until = self.until.map(|known| known.max(lease(until))),
-            Ask::Disarm => self.until = None,
+            (Ask::Arm(asked), None) if asked.until <= now || self.stopping => {}
+            (Ask::Arm(asked), None) => self.armed = Some(Armed { until: lease(asked.until), ..asked }),
+            (Ask::Arm(Armed { until, .. }) | Ask::Pet { until }, Some(armed)) => {
+                armed.until = armed.until.max(lease(until))
+            }
+            (Ask::Disarm, _) => self.armed = None,
         }
     }
 
@@ -95,21 +103,24 @@ impl Watch {
     }
 
     pub fn action(&self, now: SinceBoot) -> GuardAction {
-        match self.until {
+        match self.armed {
             None => GuardAction::Rest,
-            Some(until) if now < until + self.terms.own_strike() => GuardAction::Watch,
+            Some(armed) if now < armed.until + self.terms.own_strike(armed.strike_after) => {
+                GuardAction::Watch
+            }
             Some(_) => GuardAction::Strike,
         }
     }
 
     pub fn answer(&self, now: SinceBoot) -> Answer {
         Answer {
-            armed: self.until.is_some(),
+            armed: self.armed.is_some(),
             striking: self.action(now) == GuardAction::Strike,
             stopping: self.stopping,
             kind: self.terms.kind,
             device: self.terms.device.clone(),
-            strike_after: STRIKE_AFTER,
+            strike_after: self.armed.map_or(STRIKE_AFTER, |armed| armed.strike_after),
+            adjustable: true,
         }
     }
 }
@@ -124,7 +135,7 @@ mod tests {
 
     fn armed(terms: Terms) -> Watch {
         let mut watch = Watch::new(terms);
-        watch.take(Ask::Arm { until: ms(102_500) }, ms(100_000));
+        watch.take(Ask::Arm(Armed { until: ms(102_500), strike_after: STRIKE_AFTER }), ms(100_000));
         watch
     }
 
@@ -159,7 +170,7 @@ mod tests {
         watch.take(Ask::Pet { until: ms(1_000_000) }, ms(999_000));
         watch.take(Ask::Look, ms(999_000));
         assert_eq!(watch.action(ms(2_000_000)), GuardAction::Rest, "petting arms nobody");
-        watch.take(Ask::Arm { until: ms(1_999_999) }, ms(2_000_000));
+        watch.take(Ask::Arm(Armed { until: ms(1_999_999), strike_after: STRIKE_AFTER }), ms(2_000_000));
         assert_eq!(watch.action(ms(2_100_000)), GuardAction::Rest, "nor does a lease that is over");
         let mut watch = armed(Terms::process());
         watch.take(Ask::Disarm, ms(101_000));
@@ -171,14 +182,33 @@ mod tests {
         let mut watch = armed(Terms::process());
         watch.take(Ask::Pet { until: ms(500_000) }, ms(101_000));
         assert_eq!(watch.armed_until(), Some(ms(103_500)));
-        watch.take(Ask::Arm { until: ms(101_500) }, ms(101_100));
+        watch.take(Ask::Arm(Armed { until: ms(101_500), strike_after: STRIKE_AFTER }), ms(101_100));
         assert_eq!(watch.armed_until(), Some(ms(103_500)));
+    }
+
+    #[test]
+    fn its_time_changes_only_when_it_is_armed_anew() {
+        let mut watch = armed(Terms::process());
+        let longer = Ask::Arm(Armed { until: ms(102_500), strike_after: ms(34_000) });
+        watch.take(longer, ms(100_000));
+        assert_eq!(watch.action(ms(112_500)), GuardAction::Strike);
+        watch.take(Ask::Disarm, ms(100_000));
+        watch.take(longer, ms(100_000));
+        let successor = Watch::take_over(Terms::process(), watch.armed(), ms(101_000));
+        assert_eq!(successor.action(ms(136_499)), GuardAction::Watch);
+        assert_eq!(successor.action(ms(136_500)), GuardAction::Strike);
+    }
+
+    #[test]
+    fn a_daemon_of_an_earlier_release_arms_it_with_its_time() {
+        let ask: Ask = serde_json::from_str(r#"{"arm":{"until":{"secs":7,"nanos":0}}}"#).expect("a request");
+        assert_eq!(ask, Ask::Arm(Armed { until: ms(7000), strike_after: ms(10_000) }));
     }
 
     #[test]
     fn the_next_process_goes_on_where_it_was_left() {
         let before = armed(Terms::process());
-        let after = |now| Watch::take_over(Terms::process(), before.armed_until(), ms(now));
+        let after = |now| Watch::take_over(Terms::process(), before.armed(), ms(now));
         let watch = after(105_000);
         assert_eq!(
             (watch.action(ms(112_499)), watch.action(ms(112_500))),

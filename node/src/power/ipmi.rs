@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_coordinator::core::power::{PowerError, PowerState};
+use pvc_coordinator::core::power::{Permit, PowerError, PowerState};
 use pvc_model::bmc;
 
 /// An IPMI request: network function, command, data.
@@ -142,9 +142,11 @@ pub(super) async fn switch(
     before: PowerState,
     to: PowerState,
     limits: Limits,
+    permit: Permit<'_>,
 ) -> Result<(), PowerError> {
     let begun = tokio::time::Instant::now();
     let mut ordered = None;
+    let mut was_sent = false;
     let mut trouble = None;
     let mut reads = before;
     while reads != to {
@@ -157,7 +159,13 @@ pub(super) async fn switch(
                 after: limits.read_back,
             }));
         }
-        let due = ordered.is_none_or(|at: tokio::time::Instant| at.elapsed() >= limits.again);
+        let permitted = permit();
+        // An order that was sent may still take effect, even without an answer.
+        if !permitted && !was_sent {
+            return Err(PowerError::Withdrawn);
+        }
+        let due = permitted && ordered.is_none_or(|at: tokio::time::Instant| at.elapsed() >= limits.again);
+        was_sent |= due;
         let looked = async {
             if due {
                 order(transport, to).await?;
@@ -229,12 +237,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn it_is_off_when_it_reads_so_and_not_before() {
         let mut transport = scripted(&[ON, ON, Err(silent()), ON, OFF]);
-        switch(&mut transport, PowerState::On, PowerState::Off, Limits::default()).await.expect("off");
+        switch(&mut transport, PowerState::On, PowerState::Off, Limits::default(), &|| true)
+            .await
+            .expect("off");
         assert_eq!(transport.status.len(), 1, "it has looked until it read off");
         assert_eq!(transport.orders, [0]);
 
         let mut transport = scripted(&[OFF]);
-        switch(&mut transport, PowerState::Off, PowerState::Off, Limits::default())
+        switch(&mut transport, PowerState::Off, PowerState::Off, Limits::default(), &|| true)
             .await
             .expect("off already");
         assert_eq!(transport.orders, [] as [u8; 0], "nothing was ordered");
@@ -244,8 +254,9 @@ mod tests {
     async fn a_bmc_that_takes_the_order_and_does_nothing_has_failed() {
         let begun = tokio::time::Instant::now();
         let mut transport = scripted(&[ON]);
-        let error =
-            switch(&mut transport, PowerState::On, PowerState::Off, Limits::default()).await.unwrap_err();
+        let error = switch(&mut transport, PowerState::On, PowerState::Off, Limits::default(), &|| true)
+            .await
+            .unwrap_err();
         assert!(matches!(error, PowerError::NotReadBack { reads: PowerState::On, .. }), "{error}");
         assert!(begun.elapsed() < Duration::from_secs(14));
         assert_eq!(transport.orders.len(), 4, "it was ordered again and again");
@@ -254,8 +265,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_bmc_that_falls_silent_after_the_order_has_not_read_off() {
         let mut transport = scripted(&[ON, Err(silent())]);
-        let error =
-            switch(&mut transport, PowerState::On, PowerState::Off, Limits::default()).await.unwrap_err();
+        let error = switch(&mut transport, PowerState::On, PowerState::Off, Limits::default(), &|| true)
+            .await
+            .unwrap_err();
         assert!(matches!(error, PowerError::Unreachable { .. }), "{error}");
     }
 
@@ -263,15 +275,34 @@ mod tests {
     async fn a_refusal_that_stands_ends_it_and_one_that_passes_does_not() {
         let mut transport = scripted(&[ON]);
         transport.order = Err(TransportError::Completion(0xd4));
-        let error =
-            switch(&mut transport, PowerState::On, PowerState::Off, Limits::default()).await.unwrap_err();
+        let error = switch(&mut transport, PowerState::On, PowerState::Off, Limits::default(), &|| true)
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains("needs the privilege OPERATOR"), "{error}");
         assert_eq!(transport.orders.len(), 1);
         transport.order = Err(TransportError::Completion(0xc0));
-        let error =
-            switch(&mut transport, PowerState::On, PowerState::Off, Limits::default()).await.unwrap_err();
+        let error = switch(&mut transport, PowerState::On, PowerState::Off, Limits::default(), &|| true)
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains("it is busy (completion code 0xc0)"), "{error}");
         assert!(transport.orders.len() > 10, "it was ordered until the time was over");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_order_is_sent_or_repeated_without_a_permit() {
+        let mut transport = scripted(&[ON]);
+        let refused =
+            switch(&mut transport, PowerState::On, PowerState::Off, Limits::default(), &|| false).await;
+        assert_eq!(refused, Err(PowerError::Withdrawn));
+        assert!(transport.orders.is_empty());
+        let begun = tokio::time::Instant::now();
+        let permit = || begun.elapsed() < Duration::from_secs(1);
+        let ended = switch(&mut transport, PowerState::On, PowerState::Off, Limits::default(), &permit).await;
+        assert!(
+            matches!(ended, Err(PowerError::NotReadBack { .. })),
+            "it waits for the first order: {ended:?}"
+        );
+        assert_eq!(transport.orders.len(), 1);
     }
 
     #[tokio::test]

@@ -16,6 +16,7 @@ mod ipmi;
 mod ipmitool;
 mod native;
 mod redfish;
+mod refusals;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,7 +26,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use pvc_coordinator::core::power::{BmcAccess, Power, PowerError, PowerState};
+use pvc_coordinator::core::power::{BmcAccess, Permit, Power, PowerError, PowerState};
 use pvc_identity::{Secret, Vault};
 use pvc_model::bmc::BmcAdapter;
 use pvc_process::{RealRunner, Runner};
@@ -33,7 +34,8 @@ use pvc_process::{RealRunner, Runner};
 use ipmi::{IpmiTransport, Limits, TransportError};
 use ipmitool::{Interface, Ipmitool};
 use native::Native;
-use redfish::{Redfish, Refusals};
+use redfish::Redfish;
+use refusals::{CHECK_PAUSE_MAX, POWER_PAUSE_MAX, Refusals};
 
 /// Time limits of a whole call, however many clients are tried.
 const ASK_LIMIT: Duration = Duration::from_secs(15);
@@ -83,8 +85,8 @@ impl BmcPower {
         Ok(Target { address: access.bmc.address.clone(), user: access.bmc.user.clone(), password })
     }
 
-    fn redfish<'a>(&'a self, access: &'a BmcAccess) -> Result<Redfish<'a>, PowerError> {
-        Ok(Redfish { target: self.target(access)?, bmc: &access.bmc, refusals: &self.refusals })
+    fn redfish<'a>(&'a self, access: &'a BmcAccess, pause_max: Duration) -> Result<Redfish<'a>, PowerError> {
+        Ok(Redfish { target: self.target(access)?, bmc: &access.bmc, refusals: &self.refusals, pause_max })
     }
 
     fn transport(&self, client: Client, target: &Arc<Target>) -> Box<dyn IpmiTransport> {
@@ -139,26 +141,36 @@ impl BmcPower {
         Err(refused.unwrap_or(unspoken))
     }
 
-    async fn switch(&self, access: &BmcAccess, to: PowerState) -> Result<(), PowerError> {
+    async fn switch(&self, access: &BmcAccess, to: PowerState, permit: Permit<'_>) -> Result<(), PowerError> {
         if access.bmc.is_redfish() {
-            return within(REDFISH_SWITCH_LIMIT, access, self.redfish(access)?.switch(to)).await;
+            return within(
+                REDFISH_SWITCH_LIMIT,
+                access,
+                self.redfish(access, POWER_PAUSE_MAX)?.switch(to, permit),
+            )
+            .await;
         }
-        within(SWITCH_LIMIT, access, self.switch_by_ipmi(access, to)).await
+        within(SWITCH_LIMIT, access, self.switch_by_ipmi(access, to, permit)).await
     }
 
-    async fn switch_by_ipmi(&self, access: &BmcAccess, to: PowerState) -> Result<(), PowerError> {
+    async fn switch_by_ipmi(
+        &self,
+        access: &BmcAccess,
+        to: PowerState,
+        permit: Permit<'_>,
+    ) -> Result<(), PowerError> {
         let (mut transport, before) = self.reach(access).await?;
         let switched = async {
             self.check_identity(access, &mut *transport).await?;
-            ipmi::switch(&mut *transport, before, to, self.limits).await
+            ipmi::switch(&mut *transport, before, to, self.limits, permit).await
         };
         let switched = switched.await;
         transport.close().await;
         switched
     }
 
-    /// After a changed cable or DHCP lease, another BMC may have this address. Then a command would switch another
-    /// host.
+    /// After a changed cable or DHCP lease, another BMC may have this address. Then it would read or switch the power of
+    /// another host.
     async fn check_identity(
         &self,
         access: &BmcAccess,
@@ -206,27 +218,32 @@ impl Power for BmcPower {
     async fn status(&self, access: &BmcAccess) -> Result<PowerState, PowerError> {
         within(ASK_LIMIT, access, async {
             if access.bmc.is_redfish() {
-                return self.redfish(access)?.status().await;
+                return self.redfish(access, POWER_PAUSE_MAX)?.status().await;
             }
             let (mut transport, state) = self.reach(access).await?;
+            let is_enrolled = self.check_identity(access, &mut *transport).await;
             transport.close().await;
-            Ok(state)
+            is_enrolled.map(|()| state)
         })
         .await
     }
 
     async fn off(&self, access: &BmcAccess) -> Result<(), PowerError> {
-        self.switch(access, PowerState::Off).await
+        self.off_while(access, &|| true).await
+    }
+
+    async fn off_while(&self, access: &BmcAccess, permit: Permit<'_>) -> Result<(), PowerError> {
+        self.switch(access, PowerState::Off, permit).await
     }
 
     async fn on(&self, access: &BmcAccess) -> Result<(), PowerError> {
-        self.switch(access, PowerState::On).await
+        self.switch(access, PowerState::On, &|| true).await
     }
 
     async fn identity(&self, access: &BmcAccess) -> Result<String, PowerError> {
         within(ASK_LIMIT, access, async {
             if access.bmc.is_redfish() {
-                return self.redfish(access)?.identity().await;
+                return self.redfish(access, CHECK_PAUSE_MAX)?.identity().await;
             }
             let (mut transport, _) = self.reach(access).await?;
             let told = ipmi::identity(&mut *transport).await;

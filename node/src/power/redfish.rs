@@ -1,10 +1,8 @@
 //! Power control by Redfish. Only `PowerState: Off` of the enrolled system counts as off: an accepted request and `PoweringOff` do not.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use pvc_coordinator::core::power::{PowerError, PowerState};
+use pvc_coordinator::core::power::{Permit, PowerError, PowerState};
 use pvc_model::bmc::{self, Bmc, Wiring};
 use pvc_model::written::clip;
 use serde_json::{Value, json};
@@ -12,25 +10,21 @@ use tokio::time::{Instant, sleep};
 
 use super::Target;
 use super::https::{self, not_spoken};
+use super::refusals::Refusals;
 
 pub(super) const READ_BACK: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A request that has had no effect is repeated after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(15);
-/// BMCs lock a user after a few wrong passwords. So a refused one is not sent again for this long.
-const REFUSED_FOR: Duration = Duration::from_secs(15 * 60);
 const SYSTEMS_MAX: usize = 64;
 const DETAIL_CHARS_MAX: usize = 200;
-
-/// The time of the last failed login, by the ciphertext of its password. `pvc node bmc set` creates a new ciphertext, so its login is
-/// never blocked.
-#[derive(Default)]
-pub(super) struct Refusals(Mutex<BTreeMap<Vec<u8>, Instant>>);
 
 pub(super) struct Redfish<'a> {
     pub target: Target,
     pub bmc: &'a Bmc,
     pub refusals: &'a Refusals,
+    /// The longest time for which a refused password is not sent again.
+    pub pause_max: Duration,
 }
 
 struct System {
@@ -66,18 +60,25 @@ impl Redfish<'_> {
         Ok(self.enrolled(self.find().await?)?.power.unwrap_or(PowerState::On))
     }
 
-    pub async fn switch(&self, to: PowerState) -> Result<(), PowerError> {
+    pub async fn switch(&self, to: PowerState, permit: Permit<'_>) -> Result<(), PowerError> {
         let began = Instant::now();
         let mut system = self.enrolled(self.find().await?)?;
         let (mut next_request, mut failure) = (began, None);
+        let mut may_take_effect = false;
         while system.power != Some(to) {
             if began.elapsed() >= READ_BACK {
                 let (address, reads) = (self.target.address.clone(), system.power.unwrap_or(PowerState::On));
                 return Err(failure.unwrap_or(PowerError::NotReadBack { address, reads, after: READ_BACK }));
             }
-            if Instant::now() >= next_request {
+            let permitted = permit();
+            if !permitted && !may_take_effect && system.power.is_some() {
+                return Err(PowerError::Withdrawn);
+            }
+            if permitted && Instant::now() >= next_request {
                 // BMCs also answer with an error if the power is already changing. So the state decides.
                 failure = self.reset(&system, to).await.err();
+                may_take_effect |=
+                    !matches!(failure, Some(PowerError::Refused { .. } | PowerError::WrongPassword { .. }));
                 next_request =
                     Instant::now() + if failure.is_some() { REPEAT_AFTER / 5 } else { REPEAT_AFTER };
             } else {
@@ -85,6 +86,8 @@ impl Redfish<'_> {
             }
             match self.system(&system.path).await.and_then(|now| self.enrolled(now)) {
                 Ok(now) => system = now,
+                // It has just accepted this password.
+                Err(error @ PowerError::WrongPassword { .. }) => failure = Some(error),
                 Err(error) if error.is_wrong() => return Err(error),
                 Err(error) => failure = Some(error),
             }
@@ -138,20 +141,20 @@ impl Redfish<'_> {
 
     async fn request(&self, path: &str, body: Option<&Value>) -> Result<Value, PowerError> {
         let (address, sealed) = (self.target.address.clone(), &self.bmc.password.0);
-        let was_refused = {
-            let mut refusals = self.refusals.0.lock();
-            refusals.retain(|_, at| at.elapsed() < REFUSED_FOR);
-            refusals.contains_key(sealed)
-        };
-        if was_refused {
+        if self.refusals.must_wait(sealed, self.pause_max) {
             return Err(PowerError::WrongPassword { address });
         }
         match https::request(&self.target, &self.bmc.tls_key, path, body).await? {
-            (200..300, answer) => Ok(answer),
+            (200..300, answer) => {
+                self.refusals.forget(sealed);
+                Ok(answer)
+            }
             (401, _) => {
-                self.refusals.0.lock().insert(sealed.clone(), Instant::now());
+                self.refusals.record(sealed);
                 Err(PowerError::WrongPassword { address })
             }
+            // Unlike after a refusal, the request may have been carried out.
+            (status @ (500 | 502 | 504), _) => Err(not_spoken(&address, format!("HTTP status {status}"))),
             (status, answer) => {
                 let error = &answer["error"];
                 let message =

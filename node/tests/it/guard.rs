@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use pvc_node::guard::socket::SocketPort;
-use pvc_node::guard::{Answer, Ask, GuardPort, Kind, STRIKE_AFTER, since_boot};
+use pvc_node::guard::{Answer, Armed, Ask, GuardPort, Kind, STRIKE_AFTER, since_boot};
 use tokio::time::{Instant, sleep};
 
 const LEASE: Duration = Duration::from_millis(2500);
@@ -107,7 +107,7 @@ impl Host {
     }
 
     async fn arm(&self) -> Answer {
-        self.ask(Ask::Arm { until: since_boot() + LEASE }).await
+        self.ask(Ask::Arm(Armed { until: since_boot() + LEASE, strike_after: STRIKE_AFTER })).await
     }
 
     fn log(&self) -> String {

@@ -126,6 +126,7 @@ async fn another_bmc_at_the_address_switches_nothing() {
         access.bmc.identity = "00112233-4455-6677-8899-000000000000".to_owned();
         let error = lab.power.off(&access).await.expect_err("another one");
         assert!(matches!(error, PowerError::AnotherIdentity { ref found, .. } if found == GUID), "{error:?}");
+        assert_eq!(lab.power.status(&access).await, Err(error), "nor does its reading count");
     }
     assert!(sim.has_power() && sim.orders() == 0);
 }

@@ -84,10 +84,12 @@ impl Drop for Sushy {
 #[tokio::test]
 async fn only_the_nodes_blade_is_powered_off_and_read_back() {
     let lab = Lab::new();
-    let Some((_sushy, access)) = Sushy::start(&lab).await else { return };
+    let Some((sushy, access)) = Sushy::start(&lab).await else { return };
     let mut other = access.clone();
     other.bmc.identity = OTHER_BLADE.to_owned();
     assert_eq!(lab.power.identity(&access).await.as_deref(), Ok(GUID));
+    assert_eq!(lab.power.off_while(&access, &|| false).await, Err(PowerError::Withdrawn));
+    assert!(!sushy.log().contains("POST"), "{}", sushy.log());
     lab.power.off(&access).await.expect("off");
     assert_eq!(lab.power.status(&access).await, Ok(PowerState::Off));
     assert_eq!(lab.power.status(&other).await, Ok(PowerState::On));

@@ -45,6 +45,7 @@ pub fn cluster_patch(at: &FieldPath<'_>, wire: &v1::UpdateClusterRequest) -> Res
         web_address: wire.web_address.clone(),
         migrations_per_node: wire.migrations_per_node,
         migration_bandwidth_mib: wire.migration_bandwidth_mib,
+        fence_delay_seconds: wire.fence_delay_seconds,
         storage_network: subnet("storage_network", &wire.storage_network)?,
         migration_network: subnet("migration_network", &wire.migration_network)?,
         balance: optional_balance(at, wire.balance)?,
@@ -65,6 +66,7 @@ impl From<&ClusterSpec> for v1::ClusterSpec {
             web_address: spec.web_address.clone(),
             migrations_per_node: spec.migrations_per_node,
             migration_bandwidth_mib: spec.migration_bandwidth_mib,
+            fence_delay_seconds: spec.fence_delay_seconds,
             storage_network: spec.host_networks.storage.map(|it| it.to_string()).unwrap_or_default(),
             migration_network: spec.host_networks.migration.map(|it| it.to_string()).unwrap_or_default(),
             layout: spec.layout.as_deref().map(Into::into),
@@ -139,6 +141,7 @@ impl TryFrom<&v1::Cluster> for Cluster {
                     count => count,
                 },
                 migration_bandwidth_mib: spec.migration_bandwidth_mib,
+                fence_delay_seconds: spec.fence_delay_seconds,
                 host_networks: HostNetworks {
                     storage: optional_subnet(&of_spec.field("storage_network"), &spec.storage_network)?,
                     migration: optional_subnet(&of_spec.field("migration_network"), &spec.migration_network)?,

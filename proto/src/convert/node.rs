@@ -289,7 +289,8 @@ pub fn node_view(world: &World, node: &Node, leader: Option<&Name>, load: Option
     if let (Some(shown), Some(bmc)) = (shown, &node.spec.bmc) {
         shown.has_password = !bmc.password.0.is_empty();
         shown.sealed_password.clear();
-        shown.wiring = v1::Wiring::from(bmc.wiring(&bmc.identity, &node.status.facts.system_uuid)).into();
+        shown.wiring =
+            v1::Wiring::from(pvc_model::command::bmc_wiring(world, node, bmc, &bmc.identity)).into();
     }
     view
 }

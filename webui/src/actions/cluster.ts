@@ -29,6 +29,9 @@ export const editCluster = (settings: ClusterSpec = {}) =>
         }),
         text('migrationNetwork', 'Migration network', '--migration-network', { hint: 'Such as 10.0.20.0/24.' }),
         text('storageNetwork', 'Storage network', '--storage-network', { hint: 'Ceph moves there host by host.' }),
+        time('fenceDelaySeconds', 'Fence delay', '--fence-delay', {
+          hint: 'How long a host must be silent before it is powered off or blocked.',
+        }),
         time('replaceVoterAfterSeconds', 'Replace a failed voter after', '--replace-voter-after', {
           empty: 0,
           cleared: 'never',

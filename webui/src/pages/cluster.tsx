@@ -62,6 +62,7 @@ function Summary() {
                 'Web address': settings.webAddress,
                 'Admission control': word(settings.admission, 'ADMISSION'),
                 Balancing: word(settings.balance, 'BALANCE'),
+                'Fence delay': settings.fenceDelaySeconds ? `${settings.fenceDelaySeconds} s` : '',
                 'Migrations per node': settings.migrationsPerNode,
                 'Bandwidth of a migration': settings.migrationBandwidthMib
                   ? `${settings.migrationBandwidthMib} MiB/s`

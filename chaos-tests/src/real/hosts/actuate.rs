@@ -126,6 +126,14 @@ pub async fn isolate(place: &Place, sight: &Sight) -> Result<()> {
     Ok(())
 }
 
+pub async fn set_fence_delay(place: &Place, seconds: u32) -> Result<()> {
+    let output = place.pvc(&words_of(["cluster", "set", "--fence-delay", &format!("{seconds}s")])).await?;
+    if output.code != 0 {
+        bail!("the fence delay can't be set: {}", output.stderr_text());
+    }
+    Ok(())
+}
+
 /// The arguments that create and start a guest.
 pub fn guest_words(place: &Place, guest: &Guest) -> Result<Vec<Words>, String> {
     let Command::CreateVm { name, spec } = &guest.create else { return Err("no guest".to_owned()) };

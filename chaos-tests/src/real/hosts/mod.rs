@@ -141,6 +141,9 @@ impl Player<'_> {
         let up = ["up", "--hosts", &hosts, "--voters", &voters].map(str::to_owned);
         self.place.local(&up).await?;
         self.observer.wait_for_nodes().await?;
+        if let Some(seconds) = topology.fence_delay_seconds {
+            actuate::set_fence_delay(self.place, seconds).await?;
+        }
         if topology.bmcs {
             actuate::set_bmcs(self.place, &self.observer.look().await?).await?;
         }

@@ -115,7 +115,14 @@ impl Cluster {
             address: Some(Some(FLOATING.parse().expect("an address"))),
             device: Some("br0".parse().expect("a device")),
         };
-        let patch = ClusterPatch { floating, ..ClusterPatch::default() };
+        core.submit(Command::RaiseLevel { leader: pvc_model::feature::OURS }, "pvc", None)
+            .await
+            .expect("all are new");
+        let patch = ClusterPatch {
+            floating,
+            fence_delay_seconds: topology.fence_delay_seconds,
+            ..ClusterPatch::default()
+        };
         let set = Command::UpdateCluster { patch, expected_revision: 0 };
         core.submit(set, "admin/founder", None).await.expect("a setting");
         for place in self.places().into_iter().filter(|_| topology.bmcs) {

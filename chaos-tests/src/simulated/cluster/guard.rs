@@ -76,7 +76,7 @@ impl SimGuard {
     pub fn set(&self, manner: Manner) {
         let mut state = self.state.lock();
         if state.manner == Manner::Absent && manner != Manner::Absent {
-            let left = state.watch.armed_until();
+            let left = state.watch.armed();
             state.watch = Watch::take_over(Terms::process(), left, state.begun.elapsed());
         }
         (state.manner, state.frozen) = (manner, false);
@@ -128,6 +128,7 @@ impl GuardPort for SimGuard {
         let mut answer = state.watch.answer(now);
         if state.manner == Manner::Hasty {
             answer.strike_after = Duration::ZERO;
+            answer.adjustable = false;
         }
         Ok(answer)
     }

@@ -245,6 +245,7 @@ impl Serving {
 pub(crate) fn translate(told: core::Assignments) -> Assignments {
     Assignments {
         level: told.world.level(),
+        fence_delay_seconds: told.world.fence_delay().as_secs() as u32,
         revision: told.revision,
         full: told.full,
         vms: told.vms.iter().map(|vm| (**vm).clone()).collect(),

@@ -64,6 +64,8 @@ fn topology(dice: &Dice) -> Topology {
         clock_skew_max_ms: if dice.per_mille(300) { 3_600_000 } else { 2_000 },
         bmcs: dice.per_mille(700),
         guards: dice.per_mille(300),
+        // Most storms end before the default has passed.
+        fence_delay_seconds: dice.per_mille(700).then(|| 3 + dice.roll(3) as u32),
         patience: 1,
     }
 }

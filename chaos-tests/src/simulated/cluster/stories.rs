@@ -91,7 +91,9 @@ async fn two_hundred_creates(seed: u64, verbose: bool) -> Outcome {
 /// For each pair of hosts and each leader, all messages in one direction are lost. There is another path, so this must
 /// not have any effect: no host loses its lease, no guest ends, and no BMC is contacted.
 async fn one_way_cuts(seed: u64, verbose: bool) -> Outcome {
-    let mut fixture = Fixture::set(&Topology { bmcs: true, ..topology(3, 1) }, seed, verbose).await;
+    let mut fixture =
+        Fixture::set(&Topology { bmcs: true, fence_delay_seconds: Some(3), ..topology(3, 1) }, seed, verbose)
+            .await;
     fixture.start_guests(4).await;
     fixture.heal().await;
     let before = fixture.cluster.guest_event_count();
@@ -291,7 +293,9 @@ async fn every_task_on_disks(seed: u64, verbose: bool) -> Outcome {
 /// In a long storm, most commands are refused. Here tasks on disks begin on a healthy cluster, and then meet faults and each other.
 async fn disks_in_short_storms(seed: u64, verbose: bool) -> Outcome {
     let dice = Dice::new(seed, "story");
-    let mut fixture = Fixture::set(&Topology { bmcs: true, ..topology(1, 2) }, seed, verbose).await;
+    let mut fixture =
+        Fixture::set(&Topology { bmcs: true, fence_delay_seconds: Some(3), ..topology(1, 2) }, seed, verbose)
+            .await;
     fixture.start_guests(3).await;
     for _ in 0..12 {
         for pool in fixture.cluster.sim.pools() {

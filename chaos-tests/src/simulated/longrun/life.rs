@@ -18,6 +18,7 @@ use super::stillness::Stillness;
 use super::tally::Tally;
 use crate::dice::Dice;
 use crate::invariants::Invariant;
+use crate::scenario::admin::set_fence_delay;
 use crate::simulated::guests::GuestWatch;
 use crate::simulated::net::Place;
 use crate::simulated::run::Outcome;
@@ -112,6 +113,9 @@ impl Life {
             world.nodes.values().all(|node| node.is_reachable() && node.status.facts.memory_mib > 0)
         };
         self.wait_for("all nodes are heard", FOUNDED_WITHIN, heard).await;
+        // Its rules against false fences are hardest to keep with the shortest delay.
+        self.decree(Command::RaiseLevel { leader: pvc_model::feature::OURS }).await;
+        self.decree(set_fence_delay(*pvc_model::fence::DELAY_RANGE.start())).await;
         for command in vms {
             self.decree(command).await;
         }

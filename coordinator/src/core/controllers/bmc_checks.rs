@@ -9,6 +9,7 @@ use futures::StreamExt as _;
 use pvc_model::bmc::Wiring;
 use pvc_model::change::Collection;
 use pvc_model::command::bmc_wiring;
+use pvc_model::fence::{BMC_CONTRADICTED, Distrust, distrust};
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
@@ -124,6 +125,7 @@ impl BmcChecks {
         let mut commands = Vec::new();
         let mut known = Vec::new();
         for (name, check) in &self.checks {
+            known.push(fault_name(BMC_CONTRADICTED, name));
             for kind in [UNREACHABLE, WRONG] {
                 let fault = fault_name(kind, name);
                 let stands = world.faults.get(&fault);
@@ -159,7 +161,7 @@ impl BmcChecks {
         // Faults of nodes that were removed or have no BMC any more.
         let ours = |fault: &&Name| {
             let is = |kind: &str| fault.as_str().strip_prefix(kind).is_some_and(|rest| rest.starts_with('.'));
-            is(UNREACHABLE) || is(WRONG)
+            is(UNREACHABLE) || is(WRONG) || is(BMC_CONTRADICTED)
         };
         let stale = world.faults.keys().filter(ours).filter(|fault| !known.contains(fault));
         commands.extend(stale.map(|fault| Command::ClearFault { name: fault.clone() }));
@@ -185,7 +187,10 @@ fn judge(world: &World, access: &BmcAccess, answer: Result<String, PowerError>) 
             "the BMC at {} belongs to another host: it reports the system GUID {found}",
             bmc.address
         )),
-        Ok(_) => Found::Well,
+        Ok(_) => match world.nodes.get(&access.node).and_then(|node| distrust(world, node)) {
+            Some(shared @ Distrust::SharedUuid(_)) => Found::Wrong(shared.to_string()),
+            _ => Found::Well,
+        },
     }
 }
 

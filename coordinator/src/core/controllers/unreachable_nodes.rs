@@ -24,7 +24,7 @@ const ASK_FROM: f64 = 0.6;
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// When several nodes fell silent together and the network is repaired, the last one is heard at most this
-/// long after the others.
+/// long after the others, or within the fence delay.
 const LAST_HEARD: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -44,7 +44,15 @@ pub(super) struct UnreachableNodes {
 #[derive(Default)]
 struct Known {
     known: Mutex<BTreeMap<Name, ProbeResult>>,
+    answered: Mutex<BTreeMap<Name, Answered>>,
     told: Notify,
+}
+
+/// When a host has answered probes during its node's present silence.
+#[derive(Clone, Copy)]
+pub(super) struct Answered {
+    pub first: Instant,
+    pub last: Instant,
 }
 
 impl UnreachableNodes {
@@ -83,7 +91,9 @@ impl UnreachableNodes {
             if !quiet || never || settled {
                 self.forget(name);
             } else if self.asked.get(name).is_none_or(|at| now.duration_since(*at) >= ASK_EVERY) {
-                self.asked.insert(name.clone(), now);
+                if self.asked.insert(name.clone(), now).is_none() {
+                    self.results.answered.lock().remove(name);
+                }
                 self.probe(coordinator, name, world.doors(node));
             }
         }
@@ -102,6 +112,15 @@ impl UnreachableNodes {
         let (coordinator, results, node) = (coordinator.clone(), self.results.clone(), node.clone());
         self.knocks.spawn(async move {
             let told = probe::ask(coordinator.probe(), &doors).await;
+            if told.liveness == HostLiveness::Answers {
+                let now = Instant::now();
+                results
+                    .answered
+                    .lock()
+                    .entry(node.clone())
+                    .or_insert(Answered { first: now, last: now })
+                    .last = now;
+            }
             results.known.lock().insert(node, told);
             results.told.notify_one();
         });
@@ -109,6 +128,10 @@ impl UnreachableNodes {
 
     pub fn liveness(&self, node: &Name) -> HostLiveness {
         self.results.known.lock().get(node).map_or(HostLiveness::Unknown, |results| results.liveness)
+    }
+
+    pub fn answered(&self, node: &Name) -> Option<Answered> {
+        self.results.answered.lock().get(node).copied()
     }
 
     /// The networks on which the node's host answers, as text. Empty if it answers on none.
@@ -151,7 +174,7 @@ impl UnreachableNodes {
         let alone = nodes.len() == 1;
         if alone && !known.is_empty() {
             let since = *self.left_over.get_or_insert(now);
-            if now.duration_since(since) >= LAST_HEARD {
+            if now.duration_since(since) >= LAST_HEARD.max(world.fence_delay()) {
                 nodes.clear();
             }
         } else {

@@ -171,12 +171,18 @@ impl FakeBmcs {
         rack.hosts.get(&bmc.host).copied()
     }
 
-    async fn switch(&self, access: &BmcAccess, to: PowerState) -> Result<(), PowerError> {
-        let (address, expected) = (access.bmc.address.clone(), &access.bmc.identity);
+    async fn reach_enrolled(&self, access: &BmcAccess) -> Result<(), PowerError> {
+        let expected = access.bmc.identity.clone();
         let found = self.reach(access).await?;
-        if !expected.is_empty() && found != *expected {
-            return Err(PowerError::AnotherIdentity { address, expected: expected.clone(), found });
+        if !expected.is_empty() && found != expected {
+            return Err(PowerError::AnotherIdentity { address: access.bmc.address.clone(), expected, found });
         }
+        Ok(())
+    }
+
+    async fn switch(&self, access: &BmcAccess, to: PowerState) -> Result<(), PowerError> {
+        let address = access.bmc.address.clone();
+        self.reach_enrolled(access).await?;
         self.order(&address, to);
         match self.read(&address) {
             Some(now) if now == to => Ok(()),
@@ -213,7 +219,7 @@ impl fmt::Debug for FakeBmcs {
 #[async_trait]
 impl Power for FakeBmcs {
     async fn status(&self, access: &BmcAccess) -> Result<PowerState, PowerError> {
-        self.reach(access).await?;
+        self.reach_enrolled(access).await?;
         let address = &access.bmc.address;
         self.read(address).ok_or_else(|| PowerError::Unreachable { address: address.clone() })
     }

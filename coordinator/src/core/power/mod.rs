@@ -3,7 +3,7 @@
 //! through its options.
 //!
 //! An implementation must never report "off" for a host whose power was not read back as off. It must never
-//! switch a host through a BMC whose identity differs from the enrolled one.
+//! read or switch the power through a BMC whose identity differs from the enrolled one.
 
 mod fake;
 
@@ -76,6 +76,8 @@ pub enum PowerError {
     NotSpoken { address: String, detail: String },
     #[error("the password of the BMC can't be decrypted: {detail}")]
     Sealed { detail: String },
+    #[error("the host is no longer to be powered off")]
+    Withdrawn,
 }
 
 impl PowerError {
@@ -91,6 +93,9 @@ impl PowerError {
     }
 }
 
+/// Whether an order may be sent now.
+pub type Permit<'a> = &'a (dyn Fn() -> bool + Sync);
+
 /// Operations on the power of hosts. Each call returns within a limited time.
 #[async_trait]
 pub trait Power: fmt::Debug + Send + Sync {
@@ -98,6 +103,11 @@ pub trait Power: fmt::Debug + Send + Sync {
 
     /// Switches the host off. Succeeds when the power is read back as off, also if it was off before.
     async fn off(&self, access: &BmcAccess) -> Result<(), PowerError>;
+
+    /// Like `off`, and asks `permit` before each order. An adapter that waits before an order, or repeats it, must implement this.
+    async fn off_while(&self, access: &BmcAccess, permit: Permit<'_>) -> Result<(), PowerError> {
+        if permit() { self.off(access).await } else { Err(PowerError::Withdrawn) }
+    }
 
     /// Switches the host on. Succeeds when the power is read back as on.
     async fn on(&self, access: &BmcAccess) -> Result<(), PowerError>;

@@ -7,7 +7,7 @@ use pvc_model::fence::FencePhase;
 use pvc_model::node::NodeRole;
 use tokio::time::sleep;
 
-use super::{HV4_IN_CEPH, House, name};
+use super::{FENCE_DELAY, HV4_IN_CEPH, House, name};
 
 const A_WHILE: Duration = Duration::from_secs(20);
 
@@ -18,7 +18,7 @@ async fn without_hv4(denied: Option<&str>) -> House {
     house.ceph.deny(denied);
     house.rack.slow("bmc-hv4:623", Duration::from_secs(3600));
     house.silence(&["hv4"]);
-    sleep(A_WHILE).await;
+    sleep(FENCE_DELAY + A_WHILE).await;
     house
 }
 

@@ -1,6 +1,8 @@
 //! Tests which BMC settings a node accepts, and when a user may switch off its power.
 
+use crate::bmc::Wiring;
 use crate::bmc::{Bmc, BmcAdapter, Sealed};
+use crate::command::bmc_wiring;
 use crate::command::{Command, PowerOrder};
 use crate::node::NodeFacts;
 use crate::rejection::Rejection;
@@ -123,4 +125,25 @@ fn power_is_not_taken_from_under_a_vm() {
     cluster.ok(off("hv2", true));
     cluster.ok(off("hv1", false));
     assert_eq!(cluster.rule(off("hv9", true)), "must-exist");
+}
+
+#[test]
+fn a_placeholder_or_a_shared_uuid_verifies_nothing() {
+    for (uuid, wiring) in [
+        (OTHER, Wiring::Verified),
+        (HV2, Wiring::NotVerified),
+        ("03000200-0400-0500-0006-000700080009", Wiring::NotVerified),
+    ] {
+        let mut cluster = cluster();
+        let facts =
+            Some(NodeFacts { system_uuid: uuid.into(), cpus: 4, memory_mib: 4096, ..NodeFacts::default() });
+        cluster.ok(Command::Report { node: name("hv3"), session: 1, vms: vec![], volumes: vec![], facts });
+        let bmc = bmc("10.0.0.23", uuid);
+        set(&mut cluster, "hv3", bmc.clone()).expect("it may be the right one");
+        assert_eq!(
+            bmc_wiring(&cluster.world, &cluster.world.nodes[&name("hv3")], &bmc, uuid),
+            wiring,
+            "{uuid}"
+        );
+    }
 }

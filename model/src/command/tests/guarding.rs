@@ -122,7 +122,7 @@ fn only_a_guard_that_is_wanted_and_strikes_in_time_is_taken() {
     let mut c = Cluster::of(&["hv1", "hv2", "hv3"]);
     assert_eq!(c.rule(word(1, 0, Some(guard()))), "isolation-stop");
     c.ok(isolate(Isolation::Stop));
-    let late = Guard { strike_after: Duration::from_secs(61), ..guard() };
+    let late = Guard { strike_after: Duration::from_secs(611), ..guard() };
     assert_eq!(c.rule(word(1, 0, Some(late))), "guard-in-time");
     assert_eq!(hv2(&c).status.guard, None);
 }

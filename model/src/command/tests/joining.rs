@@ -239,3 +239,22 @@ fn a_new_host_replaces_a_node_only_after_its_fence_and_with_a_token_for_it() {
     let node = &c.world.nodes[&name("hv2")];
     assert!(node.meta.uid == uid && node.is_fenced() && node.status.member_id != 0);
 }
+
+#[test]
+fn the_fence_delay_has_limits_and_waits_for_the_upgrade() {
+    let set = |seconds| {
+        let patch = ClusterPatch { fence_delay_seconds: Some(seconds), ..ClusterPatch::default() };
+        UpdateCluster { patch, expected_revision: 0 }
+    };
+    let mut old = Cluster::of(&["hv1"]);
+    assert_eq!(old.world.fence_delay().as_secs(), 30);
+    assert_eq!(old.rule(set(60)), "feature-level");
+    let mut c = Cluster::newest(&["hv1"]);
+    for seconds in [0, 2, 601] {
+        assert_eq!(c.rule(set(seconds)), "out-of-range");
+    }
+    for seconds in [3, 600, 30] {
+        c.ok(set(seconds));
+        assert_eq!(c.world.fence_delay().as_secs(), u64::from(seconds));
+    }
+}

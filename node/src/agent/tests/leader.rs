@@ -290,6 +290,7 @@ impl AssignmentStream for Stream {
             host_addresses: None,
             incarnation: world.incarnation(),
             count_guests: world.awaits(me),
+            fence_delay_seconds: world.settings().fence_delay_seconds,
             primary: Some(PrimaryRole {
                 primary: world.primary().cloned(),
                 floating: world.settings().floating,

@@ -17,7 +17,7 @@ use crate::guard::emulators::{STATE_DIR, emulator};
 
 /// Where the target's QEMU receives memory and local disks.
 const PORTS: RangeInclusive<u16> = 49152..=49215;
-/// It counts only while nothing is acknowledged, so a slow link does not reach it.
+/// It counts only while the target takes no data, so a slow link does not reach it.
 const TIMEOUT_MS: u32 = 10_000;
 /// For a connection on which QEMU only waits for an answer.
 const KEEPALIVE: Duration = Duration::from_secs(2);

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pvc_model::{Name, World};
+use pvc_model::bmc::Bmc;
+use pvc_model::{Name, Node, World};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::super::super::leader_context::LeaderContext;
 use super::super::super::power::{BmcAccess, PowerError, PowerState};
+use super::reading::Reading;
 
 /// A BMC that failed is asked again after this time.
 const AGAIN: Duration = Duration::from_secs(2);
@@ -29,11 +31,13 @@ pub(super) enum Order {
 /// The state of the requests for one fence.
 struct Asked {
     epoch: u64,
+    bmc: Bmc,
+    last_order: Order,
     /// A request in progress, and how long to wait for its answer.
     pending: Option<(Order, Instant)>,
     again: Instant,
     failure: Option<String>,
-    read_off: bool,
+    reading: Reading,
     powered_on: bool,
 }
 
@@ -48,6 +52,7 @@ struct Answer {
     node: Name,
     epoch: u64,
     order: Order,
+    began: Instant,
     result: Result<PowerState, PowerError>,
 }
 
@@ -66,57 +71,73 @@ impl<S: LeaderContext> Bmcs<S> {
     /// Sends an order to the BMC, unless a request is in progress or was answered a moment ago.
     pub fn ask(&mut self, access: BmcAccess, epoch: u64, order: Order) {
         let now = Instant::now();
-        let fresh =
-            || Asked { epoch, pending: None, again: now, failure: None, read_off: false, powered_on: false };
+        let fresh = || Asked {
+            epoch,
+            bmc: access.bmc.clone(),
+            last_order: order,
+            pending: None,
+            again: now,
+            failure: None,
+            reading: Reading::NotOff,
+            powered_on: false,
+        };
         let asked = self.asked.entry(access.node.clone()).or_insert_with(fresh);
-        if asked.epoch != epoch {
+        if asked.epoch != epoch || asked.bmc != access.bmc && asked.pending.is_none() {
             *asked = fresh();
         }
-        if asked.pending.is_some_and(|(_, until)| until > now) || asked.again > now {
+        let is_too_soon = asked.last_order == order && asked.again > now;
+        if asked.pending.is_some_and(|(_, until)| until > now) || is_too_soon {
             return;
         }
+        asked.last_order = order;
         asked.pending = Some((order, now + CALL_PATIENCE));
         let coordinator = self.coordinator.clone();
         let answers = self.answers.clone();
         while self.calls.try_join_next().is_some() {}
         self.calls.spawn(async move {
             let power = coordinator.power();
+            let permit = || super::may_cut_off(&coordinator, &access.node, epoch);
             let result = match order {
                 Order::Look => power.status(&access).await,
-                Order::Off => power.off(&access).await.map(|()| PowerState::Off),
+                Order::Off => power.off_while(&access, &permit).await.map(|()| PowerState::Off),
                 Order::On => power.on(&access).await.map(|()| PowerState::On),
             };
-            answers.waiting.lock().push(Answer { node: access.node, epoch, order, result });
+            answers.waiting.lock().push(Answer { node: access.node, epoch, order, began: now, result });
             answers.told.notify_one();
         });
     }
 
-    /// Processes the BMCs' answers. Returns the nodes whose power was read as off, each with the epoch of its
-    /// fence.
-    pub fn read_off(&mut self) -> Vec<(Name, u64)> {
-        let mut off = Vec::new();
+    /// Processes the BMCs' answers.
+    pub fn hear(&mut self) {
         let answers = std::mem::take(&mut *self.answers.waiting.lock());
-        for Answer { node, epoch, order, result } in answers {
+        for Answer { node, epoch, order, began, result } in answers {
             let Some(asked) = self.asked.get_mut(&node).filter(|asked| asked.epoch == epoch) else {
                 continue;
             };
             asked.pending = None;
             asked.again = Instant::now() + AGAIN;
             asked.failure = None;
+            asked.reading = asked.reading.answered(result == Ok(PowerState::Off), began, Instant::now());
             match result {
-                Ok(PowerState::Off) if order != Order::On => {
-                    asked.read_off = true;
-                    off.push((node, epoch));
-                }
                 Ok(PowerState::On) if order == Order::On => asked.powered_on = true,
-                Ok(_) => {}
+                Ok(_) | Err(PowerError::Withdrawn) => {}
                 Err(error) => {
                     tracing::warn!(%node, %error, ?order, "its BMC did not carry out the power command");
                     asked.failure = Some(error.to_string());
                 }
             }
         }
-        off
+    }
+
+    /// Compares the readings with what else the leader knows. `quiet_for`: since the host's last sign of life.
+    pub fn reading(&mut self, node: &Node, epoch: u64, quiet_for: Duration) -> Reading {
+        let is_current =
+            |asked: &&mut Asked| asked.epoch == epoch && node.spec.bmc.as_ref() == Some(&asked.bmc);
+        let Some(asked) = self.asked.get_mut(&node.meta.name).filter(is_current) else {
+            return Reading::NotOff;
+        };
+        asked.reading = asked.reading.compared(quiet_for, Instant::now());
+        asked.reading
     }
 
     /// Whether an order to switch the node off may still be carried out.
@@ -127,7 +148,9 @@ impl<S: LeaderContext> Bmcs<S> {
 
     /// Whether the power was read as off for this fence, and the node was not switched on again.
     pub fn is_off(&self, node: &Name, epoch: u64) -> bool {
-        self.asked.get(node).is_some_and(|asked| asked.epoch == epoch && asked.read_off && !asked.powered_on)
+        self.asked.get(node).is_some_and(|asked| {
+            asked.epoch == epoch && asked.reading != Reading::NotOff && !asked.powered_on
+        })
     }
 
     pub fn has_powered_on(&self, node: &Name, epoch: u64) -> bool {

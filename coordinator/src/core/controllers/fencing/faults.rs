@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use pvc_model::fence::FencePhase;
+use pvc_model::fence::{BMC_CONTRADICTED, Distrust, FencePhase, LATE_HOSTS_GET, distrust};
 use pvc_model::{Command, Name, Node, World, ceph};
 
 use super::super::super::leader_context::LeaderContext;
@@ -11,8 +11,8 @@ use super::super::fault_name::{cluster_fault, fault_name};
 use super::bmcs::Bmcs;
 
 /// The faults to raise and to clear now.
-pub(super) fn faults<S: LeaderContext>(world: &World, bmcs: &Bmcs<S>) -> Vec<Command> {
-    let mut commands = stuck(world, bmcs);
+pub(super) fn faults<S: LeaderContext>(leader: &S, world: &World, bmcs: &Bmcs<S>) -> Vec<Command> {
+    let mut commands = stuck(leader, world, bmcs);
     commands.extend(cluster_fault(
         world,
         "storm-brake",
@@ -49,7 +49,7 @@ pub(super) fn faults<S: LeaderContext>(world: &World, bmcs: &Bmcs<S>) -> Vec<Com
 
 /// A fence that can't find a proof needs a person. A fence that relies on the node's guard gets its proof
 /// with time.
-fn stuck<S: LeaderContext>(world: &World, bmcs: &Bmcs<S>) -> Vec<Command> {
+fn stuck<S: LeaderContext>(leader: &S, world: &World, bmcs: &Bmcs<S>) -> Vec<Command> {
     let mut commands = Vec::new();
     // The usual case: there is no fault to raise or to clear.
     let told_of = |node: &&Arc<Node>| node.status.fence.is_some() || !world.faults.is_empty();
@@ -60,8 +60,16 @@ fn stuck<S: LeaderContext>(world: &World, bmcs: &Bmcs<S>) -> Vec<Command> {
         let told = match (&fencing, &node.spec.bmc) {
             (None, _) => None,
             (Some(_), _) if node.relied_guard().is_some() => None,
+            (Some(_), _) if ceph_will_block(leader, world, name) => None,
+            (Some(fence), _) if !fence.by_person && is_spared_as_late(leader, world, node) => Some(format!(
+                "the cluster was without a quorum, so its host gets {} minutes to return; `pvc node fence {name} --force` does not wait",
+                LATE_HOSTS_GET.as_secs() / 60
+            )),
             (Some(_), None) => Some(format!("it has no BMC that could power it off{}", of_ceph(world, node))),
-            (Some(_), Some(_)) => bmcs.failure(name).map(|why| why + &of_ceph(world, node)),
+            (Some(_), Some(_)) => {
+                let why = distrust(world, node).map(|why| why.to_string()).or_else(|| bmcs.failure(name));
+                why.map(|why| why + &of_ceph(world, node))
+            }
         };
         let stands = world.faults.get(&fault);
         match told {
@@ -85,6 +93,32 @@ fn stuck<S: LeaderContext>(world: &World, bmcs: &Bmcs<S>) -> Vec<Command> {
     commands
 }
 
+pub(super) fn contradicted(node: &Name) -> Command {
+    Command::RaiseFault {
+        name: fault_name(BMC_CONTRADICTED, node),
+        subject: format!("node/{node}"),
+        message: Distrust::Contradicted.to_string(),
+        help: format!("check whether it has powered off another server; then: pvc node bmc set {node}"),
+    }
+}
+
+/// Whether the host would have been cut off by now, but for a time without quorum.
+fn is_spared_as_late(leader: &impl LeaderContext, world: &World, node: &Node) -> bool {
+    let name = &node.meta.name;
+    let absence = leader.heartbeats().absence_of(name);
+    let has_means = node.spec.bmc.is_some() || ceph::holds_all_disks(world, name);
+    has_means
+        && absence.is_late
+        && absence.silent_for > world.fence_delay() + leader.grace()
+        && !super::braked(world, name)
+}
+
+/// Whether the storage fence only waits for the delay, or has only just been requested.
+fn ceph_will_block(leader: &impl LeaderContext, world: &World, node: &Name) -> bool {
+    ceph::holds_all_disks(world, node)
+        && leader.heartbeats().absence_of(node).silent_for <= world.fence_delay() + leader.grace()
+}
+
 /// Why the storage fence has given no proof either. Empty without Ceph.
 fn of_ceph(world: &World, node: &Node) -> String {
     let name = &node.meta.name;
@@ -94,6 +128,8 @@ fn of_ceph(world: &World, node: &Node) -> String {
         format!("; Ceph can't block it: {why}")
     } else if super::braked(world, name) {
         "; the storm brake keeps Ceph from blocking it".to_owned()
+    } else if !world.is_armed() {
+        "; automatic recovery is disarmed".to_owned()
     } else if !ceph::holds_all_disks(world, name) {
         "; its VMs may have disks outside Ceph".to_owned()
     } else {

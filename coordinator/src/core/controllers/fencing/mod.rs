@@ -5,13 +5,14 @@
 //! where it is. The state in this module may be lost at any moment.
 //!
 //! What must never happen here:
-//! - a BMC is asked to cut a node's power before the fence is committed, or while the storm brake holds the
-//!   node
+//! - a BMC is asked to cut a node's power unless `fence::may_cut_off` allows it at that moment
+//! - "off" counts as a proof while the host answers
 //! - Ceph blocks a node before the fence is committed, or lets it write again while VMs of before run there
 //! - a lease counts as expired before the node's guard has certainly stopped its guests
 
 mod bmcs;
 mod faults;
+mod reading;
 mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::fence::{
-    Fence, FencePhase, HEALTHY_FOR, HostLiveness, OnReturn, ProofKind, Verdict, is_worked_on, verdict,
+    Fence, FencePhase, HEALTHY_FOR, HostLiveness, OnReturn, ProofKind, Verdict, distrust, is_worked_on,
+    verdict,
 };
 use pvc_model::{Command, Name, Node, Timestamp, World, ceph};
 use tokio::time::Instant;
@@ -33,6 +35,7 @@ use super::super::power::BmcAccess;
 use super::unreachable_nodes::UnreachableNodes;
 use super::{ACTOR, Controller, Outcome, outcome_of};
 use bmcs::{Bmcs, Order};
+use reading::Reading;
 use storage::{Blocked, Blocks};
 
 /// Time between two checks while any node is silent or fenced.
@@ -46,6 +49,15 @@ const POWER_ON_AFTER: Duration = Duration::from_secs(10);
 const ORDERS_END: Duration = Duration::from_secs(10);
 /// After this many heartbeats of a session, the node has certainly checked its guests.
 const SETTLED_BEATS: u64 = 6;
+/// The daemon of a host whose network has just returned sends a heartbeat within this time.
+const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
+
+/// How far this leader is with blocking a node in Ceph.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Blocking {
+    Delayed,
+    Requested,
+}
 
 pub(super) struct Fencing<S> {
     coordinator: S,
@@ -55,6 +67,7 @@ pub(super) struct Fencing<S> {
     unreachable: UnreachableNodes,
     bmcs: Bmcs<S>,
     blocks: Blocks<S>,
+    blocking: BTreeMap<Name, Blocking>,
     /// The phase and epoch of each fenced or returned node, and since when this leader has seen it in them.
     standing: BTreeMap<Name, (FencePhase, u64, Instant)>,
 }
@@ -74,6 +87,7 @@ impl<S: LeaderContext> Fencing<S> {
             begun: Instant::now(),
             inherited,
             unreachable,
+            blocking: BTreeMap::new(),
             standing: BTreeMap::new(),
         }
     }
@@ -91,11 +105,8 @@ impl<S: LeaderContext> Fencing<S> {
                     commands.extend(self.begin(world, node));
                 }
                 None => {}
-                Some((FencePhase::Fencing, epoch)) if node.is_reachable() && !wanted(node) => {
-                    commands.extend(self.call_off(world, node, epoch));
-                }
                 Some((FencePhase::Fencing, epoch)) => {
-                    commands.extend(self.look_for_proof(world, node, epoch))
+                    commands.extend(self.follow_fencing(world, node, epoch))
                 }
                 Some((FencePhase::Fenced, _)) => commands.extend(self.follow_fenced(world, node)),
                 Some((FencePhase::Returned, _)) => commands.extend(self.follow_returned(node)),
@@ -105,8 +116,9 @@ impl<S: LeaderContext> Fencing<S> {
         self.bmcs.retain(world);
         commands.extend(self.blocks.reconcile(world));
         self.inherited.retain(|name| fenced(name));
+        self.blocking.retain(|name, _| world.nodes.get(name).is_some_and(|node| node.is_denied_lease()));
         self.standing.retain(|name, _| fenced(name));
-        commands.extend(faults::faults(world, &self.bmcs));
+        commands.extend(faults::faults(&self.coordinator, world, &self.bmcs));
         commands
     }
 
@@ -180,6 +192,26 @@ impl<S: LeaderContext> Fencing<S> {
         self.bmcs.may_strike(name) || inherited && self.begun.elapsed() < ORDERS_END
     }
 
+    fn follow_fencing(&mut self, world: &World, node: &Node, epoch: u64) -> Option<Command> {
+        let name = &node.meta.name;
+        let unanswered_for = self.unreachable.answered(name).map_or(Duration::MAX, |at| at.last.elapsed());
+        let quiet_for = self.coordinator.heartbeats().absence_of(name).silent_for.min(unanswered_for);
+        let is_trusted = distrust(world, node).is_none();
+        match self.bmcs.reading(node, epoch, quiet_for) {
+            Reading::Off { .. } if is_trusted => {
+                let is_dead = quiet_for > self.coordinator.grace() && is_silent(&self.coordinator, name);
+                is_dead.then(|| Command::AcceptProof { node: name.clone(), epoch, kind: ProofKind::Power })
+            }
+            Reading::Doubted { .. } if is_trusted => {
+                self.bmcs.ask(BmcAccess::of(node)?, epoch, Order::Look);
+                None
+            }
+            Reading::Contradicted if is_trusted => Some(faults::contradicted(name)),
+            _ if node.is_reachable() && !wanted(node) => self.call_off(world, node, epoch),
+            _ => self.look_for_proof(world, node, epoch),
+        }
+    }
+
     /// Ends the fence of a node that is heard again and was not proven to be off.
     fn call_off(&mut self, world: &World, node: &Node, epoch: u64) -> Option<Command> {
         let name = &node.meta.name;
@@ -187,7 +219,9 @@ impl<S: LeaderContext> Fencing<S> {
             return None;
         }
         // This leader or an earlier one may have taken the disks from the node's VMs. Then they can't go on there.
-        if ceph::holds_all_disks(world, name) {
+        let may_be_blocked =
+            self.inherited.contains(name) || self.blocking.get(name) == Some(&Blocking::Requested);
+        if may_be_blocked && ceph::holds_all_disks(world, name) {
             match self.blocks.blocked(world, node) {
                 Some(Blocked::No) => {}
                 Some(Blocked::Fully) => return Some(by_storage(name, epoch)),
@@ -209,8 +243,8 @@ impl<S: LeaderContext> Fencing<S> {
     fn look_for_proof(&mut self, world: &World, node: &Node, epoch: u64) -> Option<Command> {
         // A new leader has not waited for the grace period yet: the node may have recovered since the fence
         // began.
-        let silent = self.coordinator.heartbeats().silence_of(&node.meta.name) > self.coordinator.grace();
-        if self.is_own(node) || !silent && !wanted(node) {
+        let name = &node.meta.name;
+        if self.is_own(node) || !is_silent(&self.coordinator, name) && !wanted(node) {
             return None;
         }
         // Without a quorum, or after a freeze of this process, there may be another leader. It may have ended
@@ -218,20 +252,28 @@ impl<S: LeaderContext> Fencing<S> {
         if !self.coordinator.quorum_acked() {
             return None;
         }
-        // A node whose heartbeats reach another coordinator still runs its guests. It keeps its power until
-        // it falls silent there too, or until a person wants it off.
-        let spared = !wanted(node) && self.liveness(&node.meta.name) == HostLiveness::Heard;
-        if let Some(access) = BmcAccess::of(node).filter(|_| !spared) {
-            let braked = braked(world, &node.meta.name);
-            self.bmcs.ask(access, epoch, if braked { Order::Look } else { Order::Off });
+        let is_returning =
+            self.unreachable.answered(name).is_some_and(|at| at.first.elapsed() < RECONNECTS_WITHIN);
+        let may_cut_off = may_cut_off(&self.coordinator, name, epoch) && (wanted(node) || !is_returning);
+        if let Some(access) = BmcAccess::of(node).filter(|_| distrust(world, node).is_none()) {
+            self.bmcs.ask(access, epoch, if may_cut_off { Order::Off } else { Order::Look });
         }
-        if !spared && !braked(world, &node.meta.name) && ceph::holds_all_disks(world, &node.meta.name) {
-            if self.blocks.blocked(world, node) == Some(Blocked::Fully) {
-                return Some(by_storage(&node.meta.name, epoch));
+        if !braked(world, name) && ceph::holds_all_disks(world, name) {
+            if may_cut_off && self.blocks.blocked(world, node) == Some(Blocked::Fully) {
+                return Some(by_storage(name, epoch));
+            } else if may_cut_off {
+                self.block(world, node);
+            } else if self.liveness(name) == HostLiveness::Silent && !self.blocking.contains_key(name) {
+                self.blocking.insert(name.clone(), Blocking::Delayed);
+                self.blocks.mark_osds_down(world, name);
             }
-            self.blocks.ask(world, node, storage::Order::Block);
         }
         self.by_lease(node, epoch)
+    }
+
+    fn block(&mut self, world: &World, node: &Node) {
+        self.blocking.insert(node.meta.name.clone(), Blocking::Requested);
+        self.blocks.ask(world, node, storage::Order::Block);
     }
 
     /// Whether the node's lease expired so long ago that its guard has certainly stopped its guests.
@@ -284,6 +326,10 @@ impl<S: LeaderContext> Fencing<S> {
             // off, so its return waits for the end of that order.
             return (empty && !self.may_strike(node)).then(|| Command::FenceReturned { node: name.clone() });
         }
+        // Another proof has ended the delay. Ceph would wait for the dead guests to release their disks.
+        if self.blocking.get(name) == Some(&Blocking::Delayed) && self.coordinator.quorum_acked() {
+            self.block(world, node);
+        }
         let by_power = fence.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::Power);
         let off = self.bmcs.is_off(name, epoch) || by_power && !self.bmcs.has_powered_on(name, epoch);
         if off && since.elapsed() >= POWER_ON_AFTER {
@@ -307,6 +353,19 @@ impl<S: LeaderContext> Fencing<S> {
     }
 }
 
+/// Judged by the present state, because an order to a BMC may be sent long after it was decided.
+fn may_cut_off(leader: &impl LeaderContext, name: &Name, epoch: u64) -> bool {
+    let world = leader.world();
+    let Some(node) = world.nodes.get(name).filter(|node| node.status.fences == epoch) else { return false };
+    leader.quorum_acked()
+        && (wanted(node) || is_silent(leader, name))
+        && pvc_model::fence::may_cut_off(&world, node, leader.heartbeats().absence_of(name))
+}
+
+fn is_silent(leader: &impl LeaderContext, node: &Name) -> bool {
+    leader.heartbeats().silence_of(node) > leader.grace()
+}
+
 fn braked(world: &World, node: &Name) -> bool {
     world.brake().is_some_and(|brake| brake.nodes.contains(node))
 }
@@ -328,10 +387,8 @@ impl<S: LeaderContext> Controller for Fencing<S> {
     async fn reconcile(&mut self) -> Outcome {
         let world = self.coordinator.world();
         self.blocks.hear();
-        let proven = self.bmcs.read_off().into_iter();
-        let proven = proven.map(|(node, epoch)| Command::AcceptProof { node, epoch, kind: ProofKind::Power });
-        let mut commands: Vec<Command> = proven.collect();
-        commands.extend(self.commands(&world));
+        self.bmcs.hear();
+        let commands = self.commands(&world);
         let submits = commands.into_iter().map(|command| self.submit(command));
         outcome_of(futures::future::join_all(submits).await.into_iter().flatten())
     }

@@ -120,6 +120,20 @@ impl<S: LeaderContext> Blocks<S> {
         });
     }
 
+    /// Lets the guests of other hosts go on without the node's OSDs. One that lives announces itself again.
+    pub fn mark_osds_down(&mut self, world: &World, node: &Name) {
+        let coordinator = self.coordinator.clone();
+        let world = world.clone();
+        let node = node.clone();
+        while self.calls.try_join_next().is_some() {}
+        self.calls.spawn(async move {
+            let Some(ceph) = Ceph::of(coordinator.ceph(), &world) else { return };
+            if let Err(error) = ceph.mark_osds_down(&node).await {
+                tracing::warn!(%node, %error, "the OSDs of a silent host still count as alive");
+            }
+        });
+    }
+
     /// Processes Ceph's answers.
     pub fn hear(&mut self) {
         let answers = std::mem::take(&mut *self.answers.waiting.lock());

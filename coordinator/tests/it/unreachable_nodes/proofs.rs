@@ -1,0 +1,140 @@
+//! When a proof may be sought, and which readings of a BMC are none.
+
+use pvc_coordinator::core::power::{BmcFault, PowerState};
+
+use super::*;
+
+const BMC: &str = "bmc-hv4:623";
+
+async fn why_stuck(house: &House) -> String {
+    let world = house.cluster.leader().await.1.world();
+    world.faults.get(&name("fence-stuck.hv4")).map(|fault| fault.message.clone()).unwrap_or_default()
+}
+
+async fn set_identity(house: &House, identity: &str) {
+    let bmc = Bmc { identity: identity.into(), ..house.node("hv4").await.spec.bmc.expect("it has one") };
+    let set = Command::SetNodeBmc { name: name("hv4"), bmc: Box::new(bmc), expected_revision: 0 };
+    house.cluster.leader().await.1.submit(set, "admin/test", None).await.expect("set");
+}
+
+#[tokio::test(start_paused = true)]
+async fn ceph_blocks_a_host_after_the_delay_and_not_before() {
+    let house = House::new().await;
+    house.use_ceph().await;
+    house.rack.fail(BMC, BmcFault::Dead);
+    house.silence(&["hv4"]);
+    sleep(Duration::from_secs(29)).await;
+    assert_eq!(why_stuck(&house).await, "", "no person is needed");
+    house.hear("hv4");
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(house.phase("hv4").await, None);
+    house.silence(&["hv4"]);
+    sleep(Duration::from_secs(32)).await;
+    assert_eq!(house.phase("hv4").await, Some(FencePhase::Fenced));
+}
+
+#[tokio::test(start_paused = true)]
+async fn off_is_no_proof_from_a_bmc_whose_host_has_gone_on_answering() {
+    let house = House::new().await;
+    house.rack.set_power("another", PowerState::Off);
+    house.rack.wire(BMC, "another");
+    house.answering.0.lock().insert(STORAGE.to_owned());
+    house.silence(&["hv4"]);
+    house.until("fencing", async || house.phase("hv4").await.is_some()).await;
+    // A few probes are lost.
+    house.answering.0.lock().clear();
+    sleep(Duration::from_millis(1500)).await;
+    house.answering.0.lock().insert(STORAGE.to_owned());
+    house.until("a fault", async || why_stuck(&house).await.contains("the host still answered")).await;
+    house.answering.0.lock().clear();
+    // Nor is it believed in the next fence.
+    house.hear("hv4");
+    house.until("called off", async || house.phase("hv4").await.is_none()).await;
+    house.silence(&["hv4"]);
+    sleep(Duration::from_secs(35)).await;
+    assert_eq!(house.phase("hv4").await, Some(FencePhase::Fencing));
+
+    let identity = pvc_model::bmc::identity([4; 16]);
+    house.rack.add("hv4", BMC, &identity);
+    set_identity(&house, &identity).await;
+    house
+        .until("proven by the right BMC", async || house.phase("hv4").await == Some(FencePhase::Fenced))
+        .await;
+    assert_eq!(house.rack.power("hv4"), PowerState::Off);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bmc_that_turns_out_to_be_another_nodes_gets_no_order() {
+    let house = House::new().await;
+    let system_uuid = pvc_model::bmc::identity([5; 16]);
+    house.rack.add("hv5", BMC, &system_uuid);
+    set_identity(&house, &system_uuid).await;
+    let facts = NodeFacts { system_uuid, ..house.node("hv5").await.status.facts };
+    house
+        .cluster
+        .leader()
+        .await
+        .1
+        .report(&name("hv5"), 1, vec![], vec![], Some(facts), None)
+        .await
+        .expect("reported");
+    house.silence(&["hv4"]);
+    sleep(Duration::from_secs(40)).await;
+    assert_eq!(house.offs(), Vec::<String>::new());
+    assert!(why_stuck(&house).await.contains("identity of another host"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bmc_that_fits_two_nodes_is_a_fault_and_gets_no_order() {
+    let house = House::new().await;
+    let leader = house.cluster.leader().await.1;
+    let uuid = pvc_model::bmc::identity([5; 16]);
+    for node in ["hv4", "hv5"] {
+        let facts = NodeFacts { system_uuid: uuid.clone(), ..house.node(node).await.status.facts };
+        leader.report(&name(node), 1, vec![], vec![], Some(facts), None).await.expect("reported");
+    }
+    house.rack.add("hv5", BMC, &uuid);
+    set_identity(&house, &uuid).await;
+    house.silence(&["hv4"]);
+    sleep(Duration::from_secs(35)).await;
+    house.until("a fault", async || leader.world().faults.contains_key(&name("bmc-wrong.hv4"))).await;
+    assert_eq!(house.offs(), Vec::<String>::new());
+    assert!(why_stuck(&house).await.contains("node hv5, which has the same system UUID"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ceph_learns_at_once_of_a_host_that_is_off() {
+    let house = House::new().await;
+    house.use_ceph().await;
+    house.rack.set_power("hv4", PowerState::Off);
+    house.silence(&["hv4"]);
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(house.phase("hv4").await, Some(FencePhase::Fenced));
+    assert_eq!(Vec::from_iter(house.ceph.blocked()), HV4_IN_CEPH);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_returns_at_the_last_moment_needs_no_answer_of_ceph() {
+    let house = House::new().await;
+    house.use_ceph().await;
+    house.ceph.set_delay(Duration::from_secs(3600));
+    house.silence(&["hv4"]);
+    sleep(Duration::from_secs(28)).await;
+    house.answering.0.lock().insert(STORAGE.to_owned());
+    sleep(Duration::from_secs(4)).await;
+    house.hear("hv4");
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(house.offs(), Vec::<String>::new());
+    assert_eq!(house.phase("hv4").await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_stalls_again_and_again_reaches_the_delay() {
+    let house = House::new().await;
+    house.silence(&["hv4"]);
+    for _ in 0..4 {
+        house.cluster.leader().await.1.heartbeats().rearm();
+        sleep(Duration::from_secs(10)).await;
+    }
+    assert_eq!(house.phase("hv4").await, Some(FencePhase::Fenced));
+}
