@@ -30,7 +30,7 @@ cut hv4, hv5, hv6 off
 within 10s: the brake holds
 admin: release-brake
 within 30s: a runs elsewhere than hv4, hv5, hv6; b runs elsewhere than hv4, hv5, hv6
-now: hv4, hv5, hv6 were switched off; c runs elsewhere than hv4, hv5, hv6
+within 1s: hv4, hv5, hv6 were switched off; c runs elsewhere than hv4, hv5, hv6
 finally: well
 
 # A released brake holds again for another host

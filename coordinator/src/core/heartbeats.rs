@@ -290,6 +290,10 @@ impl Heartbeats {
         before + inner.silence_in_term(node)
     }
 
+    pub fn was_heard_in_term(&self, node: &Name) -> bool {
+        self.inner.lock().heard.contains_key(node)
+    }
+
     /// A freeze of this process does not restart it, or a leader that often stalls would never reach the fence delay.
     pub fn absence_of(&self, node: &Name) -> Absence {
         let is_late = self.quorum_outage.lock().as_ref().is_some_and(|outage| outage.awaits(node));

@@ -206,6 +206,23 @@ async fn those_that_are_merely_quiet_count_in_the_brake() {
     assert_eq!(world.brake().map(|brake| brake.nodes.len()), Some(3));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_keeps_nodes_in_the_brake_that_are_not_marked_yet() {
+    let house = House::new().await;
+    house.silence(&["hv5", "hv6"]);
+    sleep(Duration::from_millis(800)).await;
+    house.silence(&["hv7"]);
+    house
+        .until("a fence", async || house.phase("hv5").await.is_some() && house.phase("hv6").await.is_some())
+        .await;
+    assert!(house.node("hv7").await.is_reachable());
+    let (id, leader) = house.cluster.leader().await;
+    let next = house.cluster.coordinators.keys().find(|other| **other != id).expect("there are three");
+    leader.store().transfer_leadership(*next).await.expect("handed over");
+    sleep(Duration::from_secs(40)).await;
+    assert_eq!(house.offs(), Vec::<String>::new());
+}
+
 /// A node must not get its lease back and then lose its power.
 #[tokio::test(start_paused = true)]
 async fn a_fence_is_not_called_off_while_its_bmc_may_still_strike() {

@@ -34,6 +34,8 @@ pub(super) struct UnreachableNodes {
     /// Nodes that were already unreachable and fenced when the term began. They don't count for the storm
     /// brake.
     old: BTreeSet<Name>,
+    /// Nodes without a heartbeat in this term. A brake of the former leader may hold one that is not marked as unreachable yet.
+    unheard: BTreeSet<Name>,
     asked: BTreeMap<Name, Instant>,
     /// Since when the storm brake has held only one node.
     left_over: Option<Instant>,
@@ -70,6 +72,7 @@ impl UnreachableNodes {
     pub fn follow<S: LeaderContext>(&mut self, coordinator: &S, world: &World, now: Instant) {
         let grace = coordinator.grace();
         while self.knocks.try_join_next().is_some() {}
+        self.unheard.clear();
         for node in world.nodes.values() {
             let name = &node.meta.name;
             let silent_for = coordinator.heartbeats().silence_of(name);
@@ -78,6 +81,9 @@ impl UnreachableNodes {
             let excused = node.is_excused(silent_for)
                 || is_worked_on(world, node)
                 || coordinator.heartbeats().heard_elsewhere(name).is_some();
+            if !excused && !coordinator.heartbeats().was_heard_in_term(name) {
+                self.unheard.insert(name.clone());
+            }
             let lost = node.status.reachability == Reachability::Unreachable && !excused;
             if lost {
                 self.since.entry(name.clone()).or_insert(now);
@@ -167,7 +173,10 @@ impl UnreachableNodes {
             nodes.clear();
         }
         let held = brake.iter().flat_map(|brake| &brake.nodes);
-        nodes.extend(held.filter(|name| self.since.contains_key(*name)).cloned());
+        let is_silent = |name: &&Name| {
+            self.since.contains_key(*name) || self.asked.contains_key(*name) || self.unheard.contains(*name)
+        };
+        nodes.extend(held.filter(is_silent).cloned());
         let known = brake.map(|brake| brake.nodes.clone()).unwrap_or_default();
         // A single remaining node is no storm, because the network works again for the others. It gets some
         // time to be heard too.
