@@ -93,7 +93,14 @@ impl Sabotage {
 /// Runs a test without faults, except for this one.
 pub async fn sabotaged(seed: u64, how: Option<Sabotage>) -> Outcome {
     let guards = matches!(how, Some(Sabotage::DeafGuard | Sabotage::HastyWait | Sabotage::NoWait));
-    let topology = Topology { bmcs: how == Some(Sabotage::LeaseWhileFenced), guards, ..Topology::default() };
+    // A sabotage lasts only seconds.
+    let fence_delay_seconds = Some(*pvc_model::fence::DELAY_RANGE.start());
+    let topology = Topology {
+        bmcs: how == Some(Sabotage::LeaseWhileFenced),
+        guards,
+        fence_delay_seconds,
+        ..Topology::default()
+    };
     let mut fixture = Fixture::set(&topology, seed, false).await;
     fixture.start_guests(2).await;
     match how {

@@ -46,6 +46,8 @@ fn is_asked_for(task: &Task, command: &Command) -> bool {
             matches!(task.subject, Subject::Node { .. } | Subject::Cluster { .. })
         }
         Command::ShutDownCluster { .. } => matches!(task.subject, Subject::Cluster { .. }),
+        // Each node comes back from a cancelled shutdown.
+        Command::CancelTask { .. } => !matches!(task.kind, TaskKind::NodeReady { .. }),
         _ => true,
     }
 }
