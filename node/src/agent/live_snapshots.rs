@@ -27,8 +27,12 @@ impl LiveSnapshot {
     /// The request that this volume belongs to. None: it needs no snapshot of a running guest now.
     pub fn of(volume: &Volume, view: &NodeView, me: &Name) -> Option<Self> {
         let (guest, name) = request(volume)?;
-        let same =
-            |other: &&Volume| volumes::has_work_here(other, me) && request(other) == Some((guest, name));
+        // Another task may take a snapshot of the same name. A failure of this one must not delete it.
+        let same = |other: &&Volume| {
+            volumes::has_work_here(other, me)
+                && request(other) == Some((guest, name))
+                && other.status.task == volume.status.task
+        };
         let volumes = view.volumes().filter(same).cloned().collect();
         Some(LiveSnapshot { guest, name: name.clone(), volumes })
     }

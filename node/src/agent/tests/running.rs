@@ -103,3 +103,25 @@ async fn snapshots_of_a_running_guest_are_whole_or_none() {
     assert_eq!(ready(&lab), 2);
     lab.assert_task(TaskState::Failed);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_snapshot_leaves_its_namesake_on_another_disk() {
+    let lab = lab().await;
+    let disks = lab.vm("a").spec.disks;
+    lab.pool.faults(|faults| faults.copy = Duration::from_secs(4));
+    for disk in &disks {
+        lab.ok(CreateVolumeSnapshot {
+            volume: disk.volume.clone(),
+            snapshot: name("s"),
+            description: String::new(),
+        });
+        lab.pass(2.5).await;
+    }
+    lab.pass(1.2).await;
+    lab.pool.faults(|faults| faults.fail = 1);
+    lab.pass(20.0).await;
+    let world = lab.leader.world();
+    let first = &world.volumes[&disks[0].volume];
+    assert!(world.volumes[&disks[1].volume].status.snapshots.is_empty(), "the second has failed");
+    assert_eq!(lab.pool.snapshots(first.meta.uid), [first.status.snapshots[0].stored_name().clone()]);
+}
