@@ -276,7 +276,7 @@ impl Daemon {
         self.way.lock().take().map(|deps| tokio::spawn(leave::leave(deps)))
     }
 
-    /// Whether a shutdown of the cluster has told it to power its host off.
+    /// Whether a cluster shutdown has requested the power-off of its host.
     pub fn is_ordered_off(&self) -> bool {
         self.way.lock().as_ref().is_some_and(|way| leave::order_to_power_off(&way.view.borrow()).is_some())
     }

@@ -50,7 +50,7 @@ const ORDERS_END: Duration = Duration::from_secs(10);
 /// After this many heartbeats of a session, the node has certainly checked its guests.
 const SETTLED_BEATS: u64 = 6;
 /// The daemon of a host whose network has just returned sends a heartbeat within this time.
-const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How far this leader is with blocking a node in Ceph.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -253,7 +253,7 @@ impl<S: LeaderContext> Fencing<S> {
             return None;
         }
         let is_returning =
-            self.unreachable.answered(name).is_some_and(|at| at.first.elapsed() < RECONNECTS_WITHIN);
+            self.unreachable.answered(name).is_some_and(|at| at.first.elapsed() < RECONNECT_TIMEOUT);
         let may_cut_off = may_cut_off(&self.coordinator, name, epoch) && (wanted(node) || !is_returning);
         if let Some(access) = BmcAccess::of(node).filter(|_| distrust(world, node).is_none()) {
             self.bmcs.ask(access, epoch, if may_cut_off { Order::Off } else { Order::Look });
