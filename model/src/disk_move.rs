@@ -9,8 +9,6 @@
 //! knows which of them the cluster has chosen.
 
 use crate::name::{Name, Uid};
-use crate::rejection::Rejection;
-use crate::vm::Vm;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskMove {
@@ -50,11 +48,4 @@ pub struct DiskMoveReport {
     pub phase: DiskMovePhase,
     /// Empty: it has succeeded.
     pub error: String,
-}
-
-/// Refuses what would disturb the move.
-pub fn refuse(vm: &Vm) -> Result<(), Rejection> {
-    let Some(DiskMove { task, volume, .. }) = vm.disk_move.as_deref() else { return Ok(()) };
-    Err(Rejection::precondition("vm-busy", vm.subject(), format!("task {task} is moving its disk {volume}"))
-        .help(format!("pvc task watch {task}, or pvc task cancel {task}")))
 }

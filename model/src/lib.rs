@@ -10,6 +10,7 @@ pub mod ceph;
 pub mod ceph_upgrade;
 pub mod certificate;
 pub mod change;
+pub mod claim;
 pub mod cluster;
 mod collections;
 pub mod command;

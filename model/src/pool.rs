@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use crate::Meta;
 use crate::name::Name;
-use crate::vm::{MigrationMethod, ObservedPhase, Vm};
-use crate::volume::Volume;
+use crate::node::Node;
+use crate::vm::{DiskBus, MigrationMethod, ObservedPhase, Vm};
+use crate::volume::{Volume, VolumeSnapshot};
 use crate::world::World;
 
 /// The pool of a disk or volume that names none.
@@ -80,6 +81,19 @@ impl World {
         only.unwrap_or(named).clone()
     }
 
+    /// The reachable nodes that can read the volume.
+    pub fn readers_of<'w>(&'w self, volume: &Volume) -> impl Iterator<Item = &'w Name> + use<'w> {
+        let pool = volume.spec.pool.clone();
+        let holder = volume.spec.node.clone();
+        let has_pool = move |node: &&Arc<Node>| {
+            let facts = &node.status.facts;
+            let works = facts.storage.pools.get(&pool).is_some_and(|state| state.problem.is_empty());
+            let holds = holder.as_ref().is_none_or(|holder| *holder == node.meta.name);
+            holds && node.is_reachable() && (works || facts.pool_directories.contains_key(&pool))
+        };
+        self.nodes.values().filter(has_pool).map(|node| &node.meta.name)
+    }
+
     /// The VM's volumes in local pools.
     pub fn local_volumes<'w>(&'w self, vm: &'w Vm) -> impl Iterator<Item = &'w Arc<Volume>> {
         // Plans ask this for each VM and node, and most clusters have no local pool.
@@ -88,27 +102,66 @@ impl World {
     }
 }
 
-/// Why the VM's local volumes can't come to this node. None: they are there, or a live migration can copy them.
-pub fn holds_back(world: &World, vm: &Vm, node: &Name) -> Option<String> {
-    world.local_volumes(vm).find_map(|volume| {
-        let holder = volume.spec.node.as_ref().filter(|holder| *holder != node)?;
-        Some(format!("volume {} is on node {holder}, and {}", volume.meta.name, stays(vm, volume)?))
-    })
+/// Why a VM's local volumes can't come to a node.
+pub enum HoldBack {
+    /// It ends by itself.
+    ForNow(String),
+    ForGood(String),
+    /// The QEMU of Debian 12 aborts when it has received this SCSI disk with an I/O thread.
+    IoThread(Name),
 }
 
-fn stays(vm: &Vm, volume: &Volume) -> Option<&'static str> {
-    let runs =
-        vm.should_run() && vm.current_observation().is_some_and(|seen| seen.phase == ObservedPhase::Running);
+const ONLY_LIVE: &str = "only a live migration copies it";
+
+/// None: the VM's local volumes are on this node, or a live migration can copy them there.
+pub fn holds_back(world: &World, vm: &Vm, node: &Name) -> Option<HoldBack> {
+    let elsewhere = || world.local_volumes(vm).filter(|volume| volume.spec.node.as_ref() != Some(node));
+    let first = |stays: &dyn Fn(&Volume) -> Option<&'static str>| {
+        elsewhere().find_map(|volume| {
+            let holder = volume.spec.node.as_ref()?;
+            Some(format!("volume {} is on node {holder}, and {}", volume.meta.name, stays(volume)?))
+        })
+    };
+    let has_qemu_7 =
+        || world.nodes.get(node).is_some_and(|to| to.status.facts.hypervisor.contains("QEMU 7."));
+    let is_scsi = |volume: &&Arc<Volume>| {
+        vm.spec.disks.iter().any(|disk| disk.volume == volume.meta.name && disk.real_bus() == DiskBus::Scsi)
+    };
+    let aborts =
+        || elsewhere().find(is_scsi).filter(|_| vm.spec.io_thread && vm.should_run() && has_qemu_7());
+    (first(&|volume| stays_for_good(world, vm, volume)).map(HoldBack::ForGood))
+        .or_else(|| aborts().map(|volume| HoldBack::IoThread(volume.meta.name.clone())))
+        .or_else(|| first(&|volume| stays_for_now(vm, volume)).map(HoldBack::ForNow))
+}
+
+fn stays_for_good(world: &World, vm: &Vm, volume: &Volume) -> Option<&'static str> {
+    let cannot_start = vm.current_observation().is_some_and(|seen| {
+        matches!(seen.phase, ObservedPhase::Pending | ObservedPhase::Backoff | ObservedPhase::Failed)
+    });
     let disk = vm.spec.disks.iter().find(|disk| disk.volume == volume.meta.name);
-    if !runs || vm.spec.migration_method != MigrationMethod::Live {
-        Some("only a live migration copies it")
-    } else if disk.is_none() || volume.has_work() || volume.status.task.is_some() {
-        Some("it is being changed")
+    let is_running = |task: Name| world.tasks.get(&task).is_some_and(|task| !task.is_over());
+    let is_kept = |snapshot: &VolumeSnapshot| !snapshot.deleting && !snapshot.owner().is_some_and(is_running);
+    if vm.spec.migration_method != MigrationMethod::Live || cannot_start && vm.task.is_none() {
+        Some(ONLY_LIVE)
     } else if disk.is_some_and(|disk| disk.cdrom || disk.read_only) {
         Some("CDs and read-only disks are not copied")
-    } else if !volume.status.snapshots.is_empty() {
-        Some("its snapshots can't be copied")
+    } else if disk.is_none() {
+        Some("the guest has not released it")
+    } else if volume.has_work() && !volume.status.reason.is_empty() {
+        Some("a change of it keeps failing")
     } else {
-        None
+        volume.status.snapshots.iter().any(is_kept).then_some("its snapshots can't be copied")
+    }
+}
+
+fn stays_for_now(vm: &Vm, volume: &Volume) -> Option<&'static str> {
+    let runs =
+        vm.should_run() && vm.current_observation().is_some_and(|seen| seen.phase == ObservedPhase::Running);
+    if !runs {
+        Some(ONLY_LIVE)
+    } else if volume.has_work() || volume.status.task.is_some() {
+        Some("it is being changed")
+    } else {
+        (!volume.status.snapshots.is_empty()).then_some("a backup, a clone or an export is reading it")
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::Meta;
 use crate::name::{Name, Uid};
-use crate::vm::{Vm, VmSpec};
+use crate::vm::{ObservedPhase, Vm, VmSpec};
 use crate::volume::{Volume, VolumePhase, VolumeSnapshot};
 use crate::world::{Stored as _, World};
+use crate::{Meta, feature};
 
 /// The longest description, in characters.
 pub const DESCRIPTION_CHARS_MAX: usize = 256;
@@ -30,6 +30,10 @@ impl VmSnapshot {
     /// The snapshots of one VM are next to each other, and stay when the VM is renamed.
     pub fn key(vm: Uid, task: &Name) -> Name {
         format!("{vm}-{task}").parse().expect("a task's name is short")
+    }
+
+    pub fn vm(&self) -> Option<Uid> {
+        self.meta.name.as_str().rsplit_once('-')?.0.parse().ok()
     }
 
     /// The volume that had this name then.
@@ -97,6 +101,15 @@ impl World {
             }
         }
         snapshot
+    }
+
+    /// The VM whose guest runs with this volume as a disk, if one host has that guest and can copy the disk.
+    pub(crate) fn running_user(&self, volume: &Volume) -> Option<&Arc<Vm>> {
+        let mut users = self.users_of_volume(&volume.meta.name).filter_map(|name| self.vms.get(name));
+        let vm = users.next().filter(|_| users.next().is_none() && self.level() >= feature::IMAGES)?;
+        let runs = vm.current_observation().is_some_and(|seen| seen.phase == ObservedPhase::Running);
+        let has_disk = vm.spec.disks.iter().any(|disk| disk.volume == volume.meta.name);
+        (runs && has_disk && vm.should_run() && vm.migration.is_none() && !volume.spec.image).then_some(vm)
     }
 
     /// The VM's disks without images and CDs.

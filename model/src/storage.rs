@@ -131,7 +131,7 @@ impl<'w> Pools<'w> {
     }
 
     /// Why the VM's local volumes can't come to a node.
-    pub fn hold_back(&self, vm: &Vm, node: &Name) -> Option<String> {
+    pub fn hold_back(&self, vm: &Vm, node: &Name) -> Option<crate::pool::HoldBack> {
         crate::pool::holds_back(self.world, vm, node)
     }
 

@@ -1,7 +1,7 @@
 //! Tasks: long operations that continue after a failure of the leader. A task contains no code. Its next step
 //! follows from the objects that it works on, so any leader can continue it.
 
-use crate::backup::BackupTask;
+use crate::backup::{BackupTask, RestoreMode, Work};
 use crate::bmc::{PowerChange, PowerOrder};
 use crate::name::Name;
 use crate::time::Timestamp;
@@ -33,6 +33,10 @@ pub enum TaskKind {
         method: crate::vm::MigrationMethod,
     },
     VmDelete,
+    /// Waits for the new volume of a running VM's disk.
+    VmAttach {
+        volume: Name,
+    },
     /// The subject is the clone.
     VmClone {
         source: Name,
@@ -147,6 +151,22 @@ impl TaskKind {
         if let TaskKind::NodePower(change) = self { Some(change) } else { None }
     }
 
+    /// Whether the task makes its VM, and removes it again if it fails.
+    pub fn creates_vm(&self) -> bool {
+        match self {
+            TaskKind::VmClone { .. }
+            | TaskKind::VmImport { .. }
+            | TaskKind::VmAdopt
+            | TaskKind::ImageBuild { .. } => true,
+            TaskKind::Backup(job) => matches!(job.work, Work::Restore { mode: RestoreMode::NewVm, .. }),
+            _ => false,
+        }
+    }
+
+    pub fn attaches(&self, disk: &Name) -> bool {
+        matches!(self, TaskKind::VmAttach { volume } if volume == disk)
+    }
+
     /// The node to which the task moves its VM.
     pub fn target(&self) -> Option<&Name> {
         match self {
@@ -170,6 +190,7 @@ impl TaskKind {
             TaskKind::VmMove { .. } => "vm.move",
             TaskKind::VmRebalance { .. } => "vm.rebalance",
             TaskKind::VmDelete => "vm.remove",
+            TaskKind::VmAttach { .. } => "vm.attach-disk",
             TaskKind::VmClone { .. } => "vm.clone",
             TaskKind::VmExport { .. } => "vm.export",
             TaskKind::VmImport { .. } => "vm.import",
@@ -229,7 +250,7 @@ impl TaskKind {
             TaskKind::ImageBuild { .. } => &["run script", "shut down", "clean up"],
             TaskKind::OsdReplace { .. } => &["add", "move data"],
             TaskKind::VmRollBackAndStart { .. } => &["power off", "copy", "start"],
-            TaskKind::VolumeCreate => &["create"],
+            TaskKind::VolumeCreate | TaskKind::VmAttach { .. } => &["create"],
             TaskKind::VolumeResize => &["resize"],
             TaskKind::VolumeMove { .. } => &["copy"],
             TaskKind::VolumeDelete => &["delete"],
@@ -266,6 +287,17 @@ pub enum Subject {
 }
 
 impl Subject {
+    /// The name that the object had at the request. None: it is the cluster.
+    pub fn name(&self) -> Option<&Name> {
+        match self {
+            Subject::Vm { name, .. }
+            | Subject::Volume { name, .. }
+            | Subject::Node { name, .. }
+            | Subject::Repository { name, .. } => Some(name),
+            Subject::Cluster { .. } => None,
+        }
+    }
+
     pub fn uid(&self) -> Uid {
         match self {
             Subject::Vm { uid, .. }
@@ -303,6 +335,8 @@ pub struct Task {
     pub kind: TaskKind,
     pub subject: Subject,
     pub actor: String,
+    /// The actor is no admin, and the task's later steps may do no more than the actor.
+    pub below_admin: bool,
     pub state: TaskState,
     /// Index into `kind.stages()`.
     pub stage: u32,
@@ -318,6 +352,11 @@ pub struct Task {
 impl Task {
     pub fn is_over(&self) -> bool {
         self.state != TaskState::Running
+    }
+
+    /// Whether only the start of its VM is left.
+    pub fn is_starting(&self) -> bool {
+        self.stage_name() == "start"
     }
 
     pub fn stage_name(&self) -> &'static str {

@@ -1,6 +1,6 @@
 //! A small cluster for tests of decisions. Commands and reports change its state.
 
-use crate::change::Object;
+use crate::change::{Changes, Object};
 use crate::command::{
     Command, MigrationEvent, MigrationReport, NetworkCommand, VmReport, VolumeReport, decide,
 };
@@ -37,6 +37,7 @@ pub fn bridged_network(vni: Vni) -> Command {
 }
 
 /// A cluster whose log index is `world.revision`.
+#[derive(Clone)]
 pub struct Cluster {
     pub world: World,
     pub now: u64,
@@ -121,12 +122,25 @@ impl Cluster {
     }
 
     fn run_by(&mut self, actor: &str, command: Command) -> Result<usize, Rejection> {
+        self.decide_by(actor, command).map(|changes| changes.puts().len() + changes.deletes().len())
+    }
+
+    pub fn decide(&mut self, command: Command) -> Result<Changes, Rejection> {
+        self.decide_by("admin/test", command)
+    }
+
+    /// Panics if the decision breaks a rule of [`World::check`]. An actor whose name begins with "operator/" is no admin.
+    pub fn decide_by(&mut self, actor: &str, command: Command) -> Result<Changes, Rejection> {
         self.commands += 1;
         let mut context = Context::new(Timestamp(self.now), actor, [self.commands, 7]);
+        context.below_admin = actor.starts_with("operator/");
         let changes = decide(&self.world, &command, &mut context)?;
         if !changes.is_empty() {
             let before = self.world.clone();
             self.world.apply(&changes, before.revision + 1);
+            if let Some(violation) = self.world.check_decision(&before, &changes).first() {
+                panic!("{violation}");
+            }
             for told in happened(&before, &self.world, &changes) {
                 let said =
                     told.said.into_iter().map(|said| (told.uid, format!("{}: {}", said.topic, said.text)));
@@ -136,7 +150,7 @@ impl Cluster {
                 }
             }
         }
-        Ok(changes.puts().len() + changes.deletes().len())
+        Ok(changes)
     }
 
     /// The events of an object since the last call: "power: it should run".

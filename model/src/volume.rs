@@ -7,6 +7,9 @@ use crate::name::{Name, Uid};
 use crate::time::Timestamp;
 use crate::vm::Vm;
 
+/// The temporary snapshot of a task that clones, exports or backs up a VM has this prefix, and then the task's name.
+pub(crate) const TASK_SNAPSHOT: &str = "copy-";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumePhase {
     /// Requested; its worker is creating it.
@@ -169,6 +172,11 @@ impl VolumeSnapshot {
         }
     }
 
+    /// The task that has taken it for itself. That may have ended.
+    pub fn owner(&self) -> Option<Name> {
+        self.name.as_str().strip_prefix(TASK_SNAPSHOT)?.parse().ok()
+    }
+
     pub fn stored_name(&self) -> &Name {
         self.stored_as.as_ref().unwrap_or(&self.name)
     }
@@ -247,6 +255,11 @@ impl Volume {
                 asked && self.spec.clone_of.is_none() && self.meta.created == vm.meta.created
             }
         }
+    }
+
+    /// What the volume is copied from, while it is being created.
+    pub fn pending_source(&self) -> Option<&CloneSource> {
+        self.spec.clone_of.as_ref().filter(|_| self.status.phase == VolumePhase::Creating)
     }
 
     /// The VM that runs while a snapshot of the volume is taken.

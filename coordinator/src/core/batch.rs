@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 
 use super::audit_detail;
 use super::commit_pipeline::{Committed, Request};
+use super::environment::Environment;
 use super::error::SubmitError;
 use super::events::{Numbers, Recorded};
 use super::fingerprint::{Fingerprint, same};
@@ -76,7 +77,7 @@ impl Batch {
     }
 
     /// Decides one command. Returns it if the entry is full.
-    pub fn take(&mut self, request: Request, seed: [u64; 2]) -> Option<Request> {
+    pub fn take(&mut self, request: Request, environment: &dyn Environment) -> Option<Request> {
         if let Err(rejection) = request.pass.check(&self.world) {
             self.answers.push((Answer::Refused(rejection), request.answer));
             return None;
@@ -85,7 +86,7 @@ impl Batch {
             self.answers.push((answer, request.answer));
             return None;
         }
-        let mut context = Context::new(Timestamp(self.now_ms), request.actor.clone(), seed);
+        let mut context = Context::new(Timestamp(self.now_ms), request.actor.clone(), environment.seed());
         context.stored_bytes = stored_bytes;
         context.below_admin = request.pass.below_admin;
         let decided = decide(&self.world, &request.command, &mut context)
@@ -108,6 +109,7 @@ impl Batch {
         let before = self.world.clone();
         // The entry's index is not known yet. Any number that no stored object has makes a stale edit fail.
         self.world.apply(&changes, self.base_revision + 1);
+        environment.decided(&before, &self.world, &changes);
         let mut deletes: Vec<_> = changes.deletes().iter().map(store_key).collect();
         let object_events = happened(&before, &self.world, &changes);
         let events = self.events(&object_events, &changes, &request.actor, size);

@@ -183,7 +183,7 @@ impl CommitPipeline {
             if request.answer.is_closed() {
                 continue;
             }
-            let rest = batch.take(request, self.environment.seed());
+            let rest = batch.take(request, &*self.environment);
             let before = std::mem::replace(&mut now, self.environment.cpu_time());
             self.stats.longest_decision_us.fetch_max((now - before).as_micros() as u64, Ordering::Relaxed);
             if let Some(request) = rest {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pvc_model::{Changes, World};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Wall clock and randomness. Monotonic time comes from tokio, which the simulator runs on virtual time.
@@ -14,6 +15,8 @@ pub trait Environment: Send + Sync + 'static {
     fn cpu_time(&self) -> Duration {
         Duration::ZERO
     }
+    /// Is shown every decision before it is proposed. Tests and the simulator check it here.
+    fn decided(&self, _before: &World, _after: &World, _changes: &Changes) {}
 }
 
 /// The environment of a real host.

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use futures::future::join_all;
+use pvc_model::change::Collection;
 use pvc_model::command::{NetworkChangeCommand, layouts_of};
 use pvc_model::fence::HostLiveness;
 use pvc_model::layout::{ChangeStep, ChangeWork, Layout, NetworkChange, NodeTurn, TrialState};
@@ -20,7 +22,7 @@ use tonic::{Request, Response, Status};
 use super::hosts::{in_time, in_time_of};
 use super::objects::Reply;
 use super::shared::{Shared, refuse};
-use crate::core::controllers::ACTOR;
+use crate::core::controllers::{ACTOR, Controller, Outcome, is_due, outcome_of};
 use crate::core::{HandOver, LeaderContext as _};
 
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -121,27 +123,38 @@ impl LayoutService for Layouts {
     }
 }
 
-/// Runs until the server shuts down.
-pub async fn drive_network_changes(shared: Shared) {
-    let (mut hand_over, mut interval) = (HandOver::default(), IDLE_INTERVAL);
-    while shared.closing.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-        let world = shared.core.world();
-        interval = if world.network_change().is_some() { INTERVAL } else { IDLE_INTERVAL };
-        if shared.core.leading().is_none() {
-            continue;
-        }
+pub(super) struct NetworkChanges {
+    shared: Shared,
+    hand_over: HandOver,
+}
+
+impl NetworkChanges {
+    pub fn new(shared: Shared) -> Self {
+        NetworkChanges { shared, hand_over: HandOver::default() }
+    }
+}
+
+#[async_trait]
+impl Controller for NetworkChanges {
+    const NAME: &'static str = "network-changes";
+    /// Most steps follow from what the host answers, so it is asked regularly.
+    const READS: &'static [Collection] = &[];
+
+    async fn reconcile(&mut self) -> Outcome {
+        let core = &self.shared.core;
+        let world = core.world();
         let command = match world.network_change() {
-            Some(_) => step(&shared, &mut hand_over).await,
+            Some(_) => step(&self.shared, &mut self.hand_over).await,
             None => world.node_due_for_layout().map(|_| NetworkChangeCommand::ApplyDueLayout),
         };
-        let is_due = |command: &Command| {
-            !shared.core.check(&shared.core.world(), command, ACTOR).is_ok_and(|it| it.is_empty())
-        };
-        if let Some(command) = command.map(Command::NetworkChange).filter(is_due)
-            && let Err(error) = shared.core.submit(command, ACTOR, None).await
-        {
-            tracing::debug!(%error, "a step of the change of the hosts' networks was not stored");
+        match command.map(Command::NetworkChange).filter(|command| is_due(core, &core.world(), command)) {
+            Some(command) => outcome_of([core.submit(command, ACTOR, None).await]),
+            None => Outcome::Settled,
         }
+    }
+
+    fn timer(&self) -> Option<Duration> {
+        Some(if self.shared.core.world().network_change().is_some() { INTERVAL } else { IDLE_INTERVAL })
     }
 }
 

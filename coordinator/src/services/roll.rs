@@ -12,10 +12,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use pvc_identity::{Ca, Roots};
 use pvc_model::authority::{Roll, RollOrder, RollStep};
 use pvc_model::bmc::Sealed;
 use pvc_model::certificate::Certificate;
+use pvc_model::change::Collection;
 use pvc_model::node::NodeRole;
 use pvc_model::{Command, Name, Node, Role, Timestamp, World};
 use pvc_proto::convert::wire_time;
@@ -29,7 +31,7 @@ use super::caller::Caller;
 use super::certificate::{self, NOTED_BY};
 use super::shared::Shared;
 use crate::core::ceph::KEYS_OWNER;
-use crate::core::controllers::ACTOR;
+use crate::core::controllers::{ACTOR, Controller, Outcome};
 use crate::core::power::BmcAccess;
 use crate::status;
 
@@ -44,24 +46,36 @@ pub async fn get(shared: &Shared) -> Result<v1::Authority, Status> {
     view(shared, &world, waits)
 }
 
-/// Takes the steps that need nobody's consent, while this coordinator leads. Runs until the server shuts down.
-pub async fn drive_ca_rotation(shared: Shared) {
-    let caller = Caller::new(ACTOR.to_owned(), Some(Role::Admin));
-    while shared.closing.run_until_cancelled(tokio::time::sleep(STEP_INTERVAL)).await.is_some() {
+/// Takes the steps that need nobody's consent.
+pub(super) struct CaRotation(pub Shared);
+
+#[async_trait]
+impl Controller for CaRotation {
+    const NAME: &'static str = "ca-rotation";
+    const READS: &'static [Collection] = &[Collection::Cluster];
+    const COOLDOWN: Duration = STEP_INTERVAL;
+
+    async fn reconcile(&mut self) -> Outcome {
+        let shared = &self.0;
         let world = shared.core.world();
-        let Some(roll) = world.roll().filter(|_| shared.core.leading().is_some()) else { continue };
+        let Some(roll) = world.roll() else { return Outcome::Settled };
         let is_recent =
             roll.signs_since.is_some_and(|since| shared.wall_now() < since.plus_seconds(RENEWAL_SECONDS));
         if roll.step == RollStep::Sign
-            && (is_recent || !ending(&shared, &world).is_empty())
-            && waits_for(&shared, &world, roll).is_empty()
+            && (is_recent || !ending(shared, &world).is_empty())
+            && waits_for(shared, &world, roll).is_empty()
         {
-            continue;
+            return Outcome::Settled;
         }
-        let may_end = !is_recent;
-        if let Err(status) = step(&shared, &caller, &v1::RollAuthorityRequest::default(), may_end).await {
-            tracing::debug!(%status, "the rotation of the CA has not continued");
+        let caller = Caller::new(ACTOR.to_owned(), Some(Role::Admin));
+        match step(shared, &caller, &v1::RollAuthorityRequest::default(), !is_recent).await {
+            Ok(_) => Outcome::Settled,
+            Err(status) => Outcome::Blocked(status.message().to_owned()),
         }
+    }
+
+    fn timer(&self) -> Option<Duration> {
+        self.0.core.world().roll().map(|_| STEP_INTERVAL)
     }
 }
 

@@ -46,6 +46,10 @@ impl Environment for TestEnvironment {
         CPU_TIME.set(CPU_TIME.get() + COMMAND_COST.get());
         CPU_TIME.get()
     }
+
+    fn decided(&self, before: &pvc_model::World, after: &pvc_model::World, changes: &pvc_model::Changes) {
+        assert_eq!(after.check_decision(before, changes), [], "{}", changes.summary);
+    }
 }
 
 #[derive(Default)]

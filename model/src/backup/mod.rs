@@ -1,8 +1,14 @@
 //! Backups: repositories, plans, and each VM's last backup. The list of all backups is in the repository.
+//!
+//! ```text
+//! schedule: it is due ─▶ snapshot ─▶ transfer: a host's job writes it ─▶ clean up: the snapshot is deleted
+//! ```
+//! `command::backup` decides about each arrow. The leader runs the job of each task that [has one](BackupTask::has_job).
 
 mod keep;
 mod plan;
 mod record;
+pub mod schedule;
 mod test;
 mod work;
 

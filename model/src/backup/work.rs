@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::TestRun;
 use crate::name::Name;
-use crate::task::{TaskFile, TaskKind};
+use crate::task::{Task, TaskFile, TaskKind};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupTask {
@@ -12,6 +12,18 @@ pub struct BackupTask {
     pub work: Work,
     /// Of a backup: as in an export. Of a restore: the new volumes, each named after its disk in the backup, such as "disk0".
     pub files: Vec<TaskFile>,
+}
+
+impl BackupTask {
+    /// Whether a host has something to do for the task.
+    pub fn has_job(&self, task: &Task) -> bool {
+        let is_due = match self.work {
+            Work::Create { .. } => task.stage == Work::TRANSFER_STAGE,
+            Work::Restore { .. } => !matches!(task.stage, Work::START_STAGE | Work::CLEANUP_STAGE),
+            _ => true,
+        };
+        is_due && !task.cancel_requested
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

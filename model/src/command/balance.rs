@@ -10,10 +10,10 @@ use super::relocate::begin;
 use crate::change::{Changes, Collection};
 use crate::context::Context;
 use crate::name::{Name, Uid};
-use crate::plan;
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::world::World;
+use crate::{claim, plan};
 
 /// How many moves one decision begins.
 const MOVES_MAX: usize = 16;
@@ -66,7 +66,7 @@ pub(super) fn balance(world: &World, context: &mut Context) -> Result<Changes, R
     }
     let mut draft = Draft::new(world, "balance the cluster", context);
     let uid = world.cluster.as_ref().map_or(Uid::from_random(0), |cluster| cluster.meta.uid);
-    let task = draft.start_task(TaskKind::ClusterBalance, Subject::Cluster { uid });
+    let task = draft.start_task(TaskKind::ClusterBalance, Subject::Cluster { uid })?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
@@ -94,7 +94,8 @@ pub(super) fn advance(world: &World, name: &Name, plan: &BalancePlan, context: &
     for step in plan.steps.iter().filter(|step| !tired.contains(&step.vm)) {
         let Some(vm) = world.vms.get(&step.vm) else { continue };
         // A VM's second step can only follow its first.
-        let is_next = vm.placed_on(&step.from) && vm.task.is_none() && touched.insert(&step.vm);
+        let is_next =
+            vm.placed_on(&step.from) && claim::is_free(world, &claim::idle(vm)) && touched.insert(&step.vm);
         if !is_next {
             continue;
         }

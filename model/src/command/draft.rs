@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::storage::volume_checks::without_tasks;
 use crate::change::{Changes, Collection, Object, ObjectKey};
+use crate::claim::{self, Answer, Claim, Rank};
 use crate::context::Context;
 use crate::name::Name;
 use crate::node::Node;
@@ -26,20 +27,28 @@ pub(super) struct Draft<'a> {
     pub world: World,
     pub changes: Changes,
     pub context: &'a mut Context,
+    /// The task that this draft works for. Its own claims are not in the way.
+    pub task: Option<Name>,
     /// The stored sizes of changed objects. They are measured only when a loop needs them.
     sizes: BTreeMap<ObjectKey, usize>,
 }
 
 impl<'a> Draft<'a> {
     pub fn new(world: &World, summary: impl Into<String>, context: &'a mut Context) -> Self {
-        Draft { world: world.clone(), changes: Changes::new(summary), context, sizes: BTreeMap::new() }
+        Draft {
+            world: world.clone(),
+            changes: Changes::new(summary),
+            context,
+            task: None,
+            sizes: BTreeMap::new(),
+        }
     }
 
     /// Continues a decision that has made these changes.
     pub fn after(world: &World, changes: Changes, context: &'a mut Context) -> Self {
         let mut world = world.clone();
         world.apply(&changes, world.revision);
-        Draft { world, changes, context, sizes: BTreeMap::new() }
+        Draft { world, changes, context, task: None, sizes: BTreeMap::new() }
     }
 
     /// Whether this step must end.
@@ -102,8 +111,46 @@ impl<'a> Draft<'a> {
         self.changes.delete(key);
     }
 
-    /// Starts a task. Its name consists of eight hexadecimal digits and is not in use.
-    pub fn start_task(&mut self, kind: TaskKind, subject: Subject) -> Name {
+    /// Adds the changes of another decision, which was made on this draft's world.
+    pub fn include(&mut self, changes: &Changes) {
+        for key in changes.deletes() {
+            self.delete(key.collection, &key.name);
+        }
+        for object in changes.puts() {
+            self.put(object.clone());
+        }
+    }
+
+    /// Refuses if others hold what a user's command wants.
+    pub fn require(&self, wanted: &[Claim]) -> Result<(), Rejection> {
+        claim::require(&self.world, wanted, self.task.as_ref())
+    }
+
+    /// Takes resources from their holders, as far as the rank allows. `by` names who takes them. After a refusal, a holder may
+    /// have been cancelled, so that a later try succeeds.
+    pub fn take(&mut self, rank: Rank, wanted: &[Claim], by: &str) -> Result<(), Rejection> {
+        let world = self.world.clone();
+        let conflicts = claim::conflicts(&world, wanted, self.task.as_ref());
+        let answered = |answer| conflicts.iter().filter(move |conflict| conflict.answer(rank) == answer);
+        let holders = |answer| answered(answer).filter_map(|conflict| Some(&conflict.task?.meta.name));
+        holders(Answer::CancelAndWait).for_each(|task| self.cancel_task(task));
+        if let Some(conflict) = answered(Answer::Refuse).chain(answered(Answer::CancelAndWait)).next() {
+            return Err(conflict.refusal());
+        }
+        holders(Answer::Cancel).for_each(|task| self.cancel_task(task));
+        for task in holders(Answer::Supersede) {
+            self.end_task(task, TaskState::Cancelled, format!("superseded by {by}"));
+        }
+        Ok(())
+    }
+
+    /// Starts a task if it can have its claims.
+    pub fn start_task(&mut self, kind: TaskKind, subject: Subject) -> Result<Name, Rejection> {
+        self.start_task_at(Rank::User, kind, subject)
+    }
+
+    /// The task's name consists of eight hexadecimal digits and is not in use.
+    pub fn start_task_at(&mut self, rank: Rank, kind: TaskKind, subject: Subject) -> Result<Name, Rejection> {
         let name = loop {
             let candidate = format!("{:08x}", self.context.draw() as u32);
             let name: Name = candidate.parse().expect("eight hexadecimal digits are a name");
@@ -111,13 +158,13 @@ impl<'a> Draft<'a> {
                 break name;
             }
         };
-        let meta = self.new_meta(name.clone());
         let now = self.context.now;
-        self.put_task(Task {
-            meta,
+        let task = Task {
+            meta: self.new_meta(name.clone()),
             kind,
             subject,
             actor: self.context.actor.clone(),
+            below_admin: self.context.below_admin,
             state: TaskState::Running,
             stage: 0,
             stage_since: now,
@@ -125,8 +172,29 @@ impl<'a> Draft<'a> {
             started: now,
             ended: None,
             cancel_requested: false,
-        });
-        name
+        };
+        self.take(rank, &claim::of_task(&self.world, &task), &format!("task {name}"))?;
+        self.put_task(task);
+        Ok(name)
+    }
+
+    /// Refuses if others hold what the volume's new work needs. `task`: the task that the work belongs to.
+    pub fn require_for_work(&self, volume: &Volume, task: Option<&Name>) -> Result<(), Rejection> {
+        let mut wanted = claim::of_work(&self.world, volume);
+        if let Some(old) = self.world.volumes.get(&volume.meta.name) {
+            let held = claim::of_work(&self.world, old);
+            wanted.retain(|claim| !held.contains(claim));
+        }
+        claim::require(&self.world, &wanted, task.or(self.task.as_ref()))
+    }
+
+    /// The task's next step follows that.
+    pub fn cancel_task(&mut self, name: &Name) {
+        if let Some(task) =
+            self.world.tasks.get(name).filter(|task| !task.is_over() && !task.cancel_requested)
+        {
+            self.put_task(Task { cancel_requested: true, ..Task::clone(task) });
+        }
     }
 
     /// Ends a running task, and releases the object that it has worked on.
@@ -180,10 +248,10 @@ impl<'a> Draft<'a> {
     }
 
     /// Makes all changes of `change`, or none.
-    pub fn attempt(
+    pub fn attempt<T>(
         &mut self,
-        change: impl FnOnce(&mut Self) -> Result<(), Rejection>,
-    ) -> Result<(), Rejection> {
+        change: impl FnOnce(&mut Self) -> Result<T, Rejection>,
+    ) -> Result<T, Rejection> {
         let before = (self.world.clone(), self.changes.clone(), self.sizes.clone());
         change(self).inspect_err(|_| (self.world, self.changes, self.sizes) = before)
     }

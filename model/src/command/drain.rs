@@ -2,10 +2,13 @@
 //! follow from where the VMs are, so any leader can continue it.
 
 use super::draft::Draft;
-use super::moves::{busy, empty, guests_on, keep, release, running_task, start_moves, told, with_time_left};
+use super::moves::{
+    Moves, empty, guests_on, is_given_up, keep, release, running_task, start_moves, told, with_time_left,
+};
 use super::pacing::Slots;
 use super::ready::start_released;
 use crate::change::{Changes, Collection, Object};
+use crate::claim::{self, Mode, NodePart, Rank};
 use crate::context::Context;
 use crate::name::Name;
 use crate::node::Node;
@@ -22,16 +25,14 @@ pub(super) fn flush(
 ) -> Result<Changes, Rejection> {
     let node = world.node(name)?;
     let subject = format!("node/{name}");
-    if let Some(running) = running_task(world, node) {
-        if matches!(running.kind, TaskKind::NodeFlush { .. }) {
-            // The node is being emptied already. The caller gets the same task.
-            let task = running.meta.name.clone();
-            return Ok(
-                Changes::new("").replying(crate::ObjectKey { collection: Collection::Tasks, name: task })
-            );
-        }
-        return Err(busy(&subject, running));
+    if let Some(running) =
+        running_task(world, node).filter(|task| matches!(task.kind, TaskKind::NodeFlush { .. }))
+    {
+        // The node is being emptied already. The caller gets the same task.
+        let task = running.meta.name.clone();
+        return Ok(Changes::new("").replying(crate::ObjectKey { collection: Collection::Tasks, name: task }));
     }
+    claim::require(world, &[Mode::Exclusive.node(name, NodePart::Maintenance)], None)?;
     if !node.is_reachable() {
         let detail = "it is not reachable, so nothing can be moved away from it";
         return Err(Rejection::precondition("node-reachable", subject, detail)
@@ -55,6 +56,12 @@ pub(super) fn flush(
             "pvc node flush {name} --dry-run shows the plan; --stop-unmovable shuts them down until {name} is ready"
         )));
     }
+    let is_protected = |vm: &Name| context.below_admin && world.vms[vm].spec.admin_only;
+    if let Some((vm, _)) = drain.stuck.iter().find(|(vm, _)| is_protected(vm)) {
+        return Err(
+            Rejection::admin_only(format!("vm/{vm}")).help("it fits nowhere else, and would be shut down")
+        );
+    }
     let mut draft = Draft::new(world, format!("flush {subject}"), context);
     let mut node = Node::clone(node);
     let of = Subject::Node { uid: node.meta.uid, name: name.clone() };
@@ -62,7 +69,7 @@ pub(super) fn flush(
     node.meta.updated = draft.context.now;
     draft.put(Object::Node(node));
     let vms = u32::try_from(drain.moves.len() + drain.stuck.len()).unwrap_or(u32::MAX);
-    let task = draft.start_task(TaskKind::NodeFlush { vms, stop_unmovable }, of);
+    let task = draft.start_task(TaskKind::NodeFlush { vms, stop_unmovable }, of)?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
@@ -82,20 +89,16 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
     for (vm, to) in &drain.off {
         keep(draft, vm, of, to);
     }
-    let mut held = Vec::new();
     let slots = Slots::of(&draft.world);
     let moving = slots.from(of);
-    let mut begun = 0;
+    let mut moves = Moves::default();
     if node.is_reachable() {
-        begun = start_moves(draft, task, &drain, slots, &mut held);
-        for (vm, why) in &drain.stuck {
-            held.push((vm.clone(), why.clone()));
-        }
-        if stop_unmovable {
-            held.retain(|(vm, _)| {
-                !release(draft, task, vm, drain.stuck.iter().any(|(stuck, _)| stuck == vm))
-            });
-        }
+        moves = start_moves(draft, task, &drain, slots, Rank::Background);
+        let world = draft.world.clone();
+        let may_stop = |vm: &Name| stop_unmovable && !(task.below_admin && world.vms[vm].spec.admin_only);
+        let mut stop = |vm: &Name| may_stop(vm) && release(draft, vm, Rank::Background);
+        moves.held.retain(|(vm, _)| !(is_given_up(&world, task, vm) && stop(vm)));
+        moves.held.extend(drain.stuck.into_iter().filter(|(vm, _)| !stop(vm)));
     }
     if draft.is_full() {
         return;
@@ -105,14 +108,12 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
         let mut message = format!(
             "{left} of {} VMs are still here, {} of them are moving",
             total.max(left),
-            moving + begun
+            moving + moves.begun
         );
         if !node.is_reachable() {
             message.push_str("; the node is not reachable");
         }
-        if !held.is_empty() {
-            message.push_str(&format!("; waiting: {}", told(&held)));
-        }
+        message.push_str(&moves.waiting());
         return draft.set_stage(name, 0, &with_time_left(draft, task, message, total, left));
     }
     if draft.world.awaits(of) {

@@ -5,10 +5,13 @@
 //! What must never happen here: a node is marked as empty while a guest runs there or may run there.
 
 use super::draft::{Draft, refuse_stale};
-use super::moves::{empty, guests_on, keep, release, running_task, start_moves, told, with_time_left};
+use super::moves::{
+    Moves, empty, guests_on, is_given_up, keep, release, running_task, start_moves, with_time_left,
+};
 use super::pacing::Slots;
 use super::ready::begin_return;
 use crate::change::{Changes, Collection, Object};
+use crate::claim::Rank;
 use crate::context::Context;
 use crate::leaving::{Leaving, OnShutdown};
 use crate::name::Name;
@@ -71,7 +74,8 @@ pub(super) fn announce(draft: &mut Draft<'_>, node: &Node, leaving: Leaving) {
     set(draft, node, Leaving { empty, ..leaving });
     if policy != OnShutdown::Keep {
         let of = Subject::Node { uid: node.meta.uid, name: name.clone() };
-        draft.start_task(TaskKind::NodeShutdown { vms: left }, of);
+        // Nothing holds the node any more.
+        draft.start_task(TaskKind::NodeShutdown { vms: left }, of).ok();
     }
 }
 
@@ -86,23 +90,20 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
         return draft.end_task(name, TaskState::Cancelled, "what is left there ends with its host");
     }
     let late = leaving.is_late(draft.context.now);
-    let mut held = Vec::new();
     let slots = Slots::of(&draft.world);
     let moving = slots.from(of);
-    let mut begun = 0;
+    let mut moves = Moves::default();
     if leaving.policy == OnShutdown::Move {
         let drain = plan::drain(&draft.world, of);
         for (vm, to) in &drain.off {
             keep(draft, vm, of, to);
         }
         if node.is_reachable() && !late {
-            begun = start_moves(draft, task, &drain, slots, &mut held);
-            for (vm, why) in &drain.stuck {
-                if !release(draft, task, vm, true) {
-                    held.push((vm.clone(), why.clone()));
-                }
-            }
-            held.retain(|(vm, _)| !release(draft, task, vm, false));
+            moves = start_moves(draft, task, &drain, slots, Rank::Evacuation);
+            let world = draft.world.clone();
+            let mut stop = |vm: &Name| release(draft, vm, Rank::PowerOff);
+            moves.held.retain(|(vm, _)| !(is_given_up(&world, task, vm) && stop(vm)));
+            moves.held.extend(drain.stuck.into_iter().filter(|(vm, _)| !stop(vm)));
         }
     }
     if node.is_reachable() && (late || leaving.policy == OnShutdown::Stop) {
@@ -113,7 +114,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
             .map(|vm| vm.meta.name.clone())
             .collect();
         for vm in here {
-            release(draft, task, &vm, true);
+            release(draft, &vm, Rank::PowerOff);
         }
     }
     if draft.is_full() {
@@ -126,7 +127,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
             _ => format!(
                 "{left} of {} VMs are still here, {} of them are moving",
                 total.max(left),
-                moving + begun
+                moving + moves.begun
             ),
         };
         if !node.is_reachable() {
@@ -134,9 +135,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
         } else if late {
             message.push_str("; there is little time: the remaining VMs are shut down");
         }
-        if !held.is_empty() {
-            message.push_str(&format!("; waiting: {}", told(&held)));
-        }
+        message.push_str(&moves.waiting());
         return draft.set_stage(name, 0, &with_time_left(draft, task, message, total, left));
     }
     if draft.world.awaits(of) {
@@ -196,7 +195,8 @@ pub(super) fn come_back(draft: &mut Draft<'_>, node: &Node) {
         return;
     }
     let of = Subject::Node { uid: node.meta.uid, name: name.clone() };
-    begin_return(draft, name, of);
+    // A `node ready` that is running does the same.
+    begin_return(draft, name, of).ok();
 }
 
 pub(super) fn set(draft: &mut Draft<'_>, node: &Node, leaving: Leaving) {

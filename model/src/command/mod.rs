@@ -8,11 +8,11 @@
 //! ```text
 //! decide                                the rules for all commands; each file decides about its own
 //! task_steps                            lets tasks go on after each command
-//! upgrade_steps, upgrade_turn, upgrade  upgrades of all nodes
+//! upgrade_…, network_change/, rolling   changes of one node after the other
 //! report, node, drain, leave, fence …   whole nodes, and many VMs
 //! relocate, recovery, backup/           where a VM runs; its backups
 //! vm/, storage/, network/, rule …       single objects
-//! draft                                 the world with the changes so far
+//! draft                                 the world with the changes so far; it checks the claims
 //! ```
 
 mod adopt;
@@ -51,6 +51,7 @@ mod refused_start;
 mod relocate;
 mod report;
 mod restore;
+mod rolling;
 mod rule;
 mod shutdown;
 mod storage;
@@ -103,6 +104,7 @@ pub use vm::image_build::BUILD_END;
 pub use vm::import::{ImportPlan, imported_vm};
 
 use crate::change::Changes;
+use crate::claim::{self, Mode, VmPart};
 use crate::context::Context;
 use crate::rejection::Rejection;
 use crate::world::World;
@@ -114,7 +116,8 @@ use storage::volume::OnRemoval;
 pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result<Changes, Rejection> {
     if let Some(vm) = command.vm() {
         adopt::refuse_unconfirmed(world, vm)?;
-        vm::unfinished::refuse(world, vm)?;
+        let definition = world.vms.get(vm).map(|vm| Mode::Shared.vm(vm.uid(), VmPart::Definition));
+        claim::require(world, definition.as_slice(), None)?;
     }
     match command {
         Command::CreateVm { name, .. }

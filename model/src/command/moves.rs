@@ -1,15 +1,17 @@
 //! What the tasks have in common that move all VMs of a node.
 
+use std::sync::Arc;
+
 use super::draft::Draft;
 use super::pacing::{Slots, Tries};
 use super::placement::{place_on, remember_home, settle_home};
 use super::relocate::begin;
+use crate::claim::{self, Mode, Rank, VmPart};
 use crate::fence::may_run_on;
 use crate::name::Name;
 use crate::node::Node;
 use crate::plan::{self, Drain};
-use crate::rejection::Rejection;
-use crate::task::{Subject, Task, TaskKind};
+use crate::task::{Task, TaskKind};
 use crate::vm::{MigrationMethod, ObservedPhase, Power, Vm};
 use crate::world::World;
 use crate::written::clip;
@@ -18,20 +20,11 @@ use crate::written::clip;
 const NAMED_MAX: usize = 5;
 /// After so many failures to move a VM, `--stop-unmovable` shuts it down.
 pub(super) const FAILURES_MAX: usize = 3;
+/// Only this ends other tasks.
+const SHUTDOWN: &str = "the shutdown of its host";
 
 pub(super) fn running_task<'w>(world: &'w World, node: &Node) -> Option<&'w Task> {
-    let of_node = |task: &&Task| matches!(&task.subject, Subject::Node { uid, .. } if *uid == node.meta.uid);
-    world.running_node_tasks().map(AsRef::as_ref).filter(|task| task.kind.power().is_none()).find(of_node)
-}
-
-pub(super) fn busy(subject: &str, running: &Task) -> Rejection {
-    let (task, kind, who) = (&running.meta.name, running.kind.as_str(), &running.actor);
-    Rejection::precondition(
-        "node-busy",
-        subject,
-        format!("task {task} ({kind}, requested by {who}) is running"),
-    )
-    .help(format!("pvc task watch {task}, or pvc task cancel {task}"))
+    world.running_tasks_of(node.meta.uid).map(AsRef::as_ref).find(|task| task.kind.power().is_none())
 }
 
 /// Formats VMs and reasons: "vm/a: no node can run it: …; vm/b: …".
@@ -62,41 +55,62 @@ pub(super) fn empty(world: &World, node: &Name) -> String {
     message
 }
 
-/// Starts as many moves as are allowed at the same time, and returns how many. VMs that can't be moved now
-/// are added to `held`.
+/// What [`start_moves`] has done. The VMs are listed with the reasons.
+#[derive(Default)]
+pub(super) struct Moves {
+    pub begun: u32,
+    /// Another task holds them for now.
+    pub busy: Vec<(Name, String)>,
+    /// Their moves have failed, or were refused.
+    pub held: Vec<(Name, String)>,
+}
+
+impl Moves {
+    /// The end of the task's message.
+    pub fn waiting(self) -> String {
+        let all = [self.held, self.busy].concat();
+        if all.is_empty() { String::new() } else { format!("; waiting: {}", told(&all)) }
+    }
+}
+
+/// Starts as many moves as are allowed at the same time.
 pub(super) fn start_moves(
     draft: &mut Draft<'_>,
     task: &Task,
     drain: &Drain,
     mut slots: Slots,
-    held: &mut Vec<(Name, String)>,
-) -> u32 {
-    let mut begun = 0;
+    rank: Rank,
+) -> Moves {
+    let mut moves = Moves::default();
     for (vm_name, to) in &drain.moves {
         if draft.is_full() {
             break;
         }
         let Some(vm) = draft.world.vms.get(vm_name).cloned() else { continue };
         let Some(from) = vm.placement.as_ref().map(|p| p.node.clone()) else { continue };
-        if vm.task.is_some() || vm.disk_move.is_some() || !slots.free(&from, to) {
+        let Some(method) = method_now(&vm).filter(|_| slots.free(&from, to) && !vm.release) else { continue };
+        // A VM that still reads from its backup can't move, so the copy of its data goes on.
+        let is_restored = draft.world.volumes_of(&vm).any(|volume| volume.status.overlay.is_some());
+        let rank = if is_restored { Rank::Background } else { rank };
+        if let Err(refused) = draft.take(rank, &claim::of_migration(&draft.world, &vm, method), SHUTDOWN) {
+            moves.busy.push((vm_name.clone(), refused.detail));
             continue;
         }
-        let Some(method) = method_now(&vm) else { continue };
         let tries = Tries::of(&draft.world, &vm, task);
         if let Some(why) = tries.rest(draft.context.now.0) {
-            held.push((vm_name.clone(), why));
+            moves.held.push((vm_name.clone(), why));
             continue;
         }
         let kind = TaskKind::VmMigrate { to: to.clone(), method };
         match begin(draft, &vm, to, method, false, kind) {
             Ok(_) => {
                 slots.take(&from, to);
-                begun += 1;
+                moves.begun += 1;
             }
-            Err(refused) => held.push((vm_name.clone(), refused.detail)),
+            Err(refused) => moves.held.push((vm_name.clone(), refused.detail)),
         }
     }
-    begun
+    moves
 }
 
 /// How the VM can be moved in its present state. None: it can't be moved now, but perhaps soon.
@@ -118,17 +132,19 @@ pub(super) fn method_now(vm: &Vm) -> Option<MigrationMethod> {
     }
 }
 
-/// Shuts down a VM that fits on no other node (`at_once`) or can't be moved. Returns whether it did.
-pub(super) fn release(draft: &mut Draft<'_>, task: &Task, vm: &Name, at_once: bool) -> bool {
-    let Some(vm) = draft.world.vms.get(vm).cloned() else { return false };
-    let is_busy = vm.task.is_some() || vm.migration.is_some() || vm.disk_move.is_some();
-    if draft.is_full() || is_busy || !draft.world.is_confirmed(&vm) {
+/// Whether so many moves of the VM have failed that it counts as unmovable.
+pub(super) fn is_given_up(world: &World, task: &Task, vm: &Name) -> bool {
+    world.vms.get(vm).is_some_and(|vm| Tries::of(world, vm, task).failed() >= FAILURES_MAX)
+}
+
+/// Shuts a VM down until its node is ready. Returns whether it did.
+pub(super) fn release(draft: &mut Draft<'_>, vm: &Name, rank: Rank) -> bool {
+    let is_due = |vm: &&Arc<Vm>| vm.should_run() && draft.world.is_confirmed(vm);
+    let Some(uid) = draft.world.vms.get(vm).filter(is_due).map(|vm| vm.uid()) else { return false };
+    if draft.is_full() || draft.take(rank, &[Mode::Exclusive.vm(uid, VmPart::Power)], SHUTDOWN).is_err() {
         return false;
     }
-    if !at_once && Tries::of(&draft.world, &vm, task).failed() < FAILURES_MAX {
-        return false;
-    }
-    let mut vm = Vm::clone(&vm);
+    let mut vm = Vm::clone(&draft.world.vms[vm]);
     vm.release = true;
     let most = draft.world.cluster_shutdown().map_or(u32::MAX, |(_, grace_seconds)| grace_seconds);
     vm.off_grace_seconds = vm.spec.shutdown_grace_seconds.min(most);

@@ -22,7 +22,7 @@ pub(super) struct Tries {
 impl Tries {
     pub fn of(world: &World, vm: &Vm, since: &Task) -> Self {
         let mut tries = Tries { failed: 0, last: 0, why: String::new() };
-        for task in world.failed_tasks_of(vm.uid()).filter(|task| task.started >= since.started) {
+        for task in world.failed_tasks_of(vm.uid()).filter(|task| is_move_since(task, since)) {
             tries.failed += 1;
             let ended = task.ended.map_or(0, |at| at.0);
             if ended >= tries.last {
@@ -54,9 +54,13 @@ impl Tries {
     }
 }
 
+fn is_move_since(task: &Task, since: &Task) -> bool {
+    task.kind.target().is_some() && task.started >= since.started
+}
+
 /// VMs with a failed move since a task began.
 pub(super) fn failed_since(world: &World, since: &Task) -> BTreeSet<Name> {
-    let failed = world.failed_tasks().filter(|task| task.started >= since.started);
+    let failed = world.failed_tasks().filter(|task| is_move_since(task, since));
     failed.filter_map(|task| world.vm_by_uid(task.subject.uid())).map(|vm| vm.meta.name.clone()).collect()
 }
 

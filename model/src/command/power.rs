@@ -2,8 +2,9 @@
 //!
 //! What must never happen here: one request cuts the power of two boots of a host, or cuts it long after the user has asked.
 
+use std::sync::Arc;
+
 use super::draft::Draft;
-use super::moves::busy;
 use crate::bmc::{Bmc, PowerChange, PowerOrder};
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
@@ -68,15 +69,10 @@ pub(super) fn order(
         return Ok(draft.finish_replying(Collection::Nodes, name));
     }
     let subject = Subject::Node { uid: node.meta.uid, name: name.clone() };
-    for running in world.running_node_tasks().filter(|task| task.subject == subject) {
-        match running.kind.power() {
-            // Older clients repeat a slow call, and have no request ID.
-            Some(change) if change.order == order => {
-                return Ok(draft.finish_replying(Collection::Tasks, &running.meta.name));
-            }
-            Some(_) => return Err(busy(&subject.to_string(), running)),
-            None => {}
-        }
+    // Older clients repeat a slow call, and have no request ID.
+    let is_same = |task: &&Arc<Task>| task.kind.power().is_some_and(|change| change.order == order);
+    if let Some(running) = world.running_tasks_of(node.meta.uid).find(is_same) {
+        return Ok(draft.finish_replying(Collection::Tasks, &running.meta.name));
     }
     if order == PowerOrder::Cycle && blocker(world, node) == Some(Blocker::Quorum) {
         let detail = "the cluster has no quorum without it, so nobody could power it on again";
@@ -85,7 +81,7 @@ pub(super) fn order(
     }
     let boot_id = node.status.facts.boot_id.clone();
     let change = PowerChange { order, force, boot_id, failed_rule: String::new() };
-    let task = draft.start_task(TaskKind::NodePower(change), subject);
+    let task = draft.start_task(TaskKind::NodePower(change), subject)?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 

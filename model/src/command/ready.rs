@@ -1,11 +1,12 @@
 //! Making a node ready again after maintenance, a fence or a shutdown of its host. Its VMs return to it.
 
 use super::draft::Draft;
-use super::moves::{FAILURES_MAX, busy, keep, method_now, running_task, told, with_time_left};
+use super::moves::{FAILURES_MAX, keep, method_now, running_task, told, with_time_left};
 use super::pacing::{Slots, Tries};
 use super::recovery;
 use super::relocate::begin;
 use crate::change::{Changes, Collection, Object};
+use crate::claim::{self, Mode, NodePart};
 use crate::context::Context;
 use crate::fence::{Fence, FencePhase};
 use crate::name::Name;
@@ -24,15 +25,12 @@ pub(super) fn ready(
 ) -> Result<Changes, Rejection> {
     let node = world.node(name)?;
     let subject = format!("node/{name}");
-    if let Some(running) = running_task(world, node) {
-        if matches!(running.kind, TaskKind::NodeReady { .. }) && !no_return {
-            let task = running.meta.name.clone();
-            return Ok(
-                Changes::new("").replying(crate::ObjectKey { collection: Collection::Tasks, name: task })
-            );
-        }
-        return Err(busy(&subject, running));
+    let returning = running_task(world, node).filter(|task| matches!(task.kind, TaskKind::NodeReady { .. }));
+    if let Some(running) = returning.filter(|_| !no_return) {
+        let task = running.meta.name.clone();
+        return Ok(Changes::new("").replying(crate::ObjectKey { collection: Collection::Tasks, name: task }));
     }
+    claim::require(world, &[Mode::Exclusive.node(name, NodePart::Maintenance)], None)?;
     refuse_fenced(node)?;
     let mut draft = Draft::new(world, format!("create {subject} ready"), context);
     let mut node = Node::clone(node);
@@ -46,7 +44,7 @@ pub(super) fn ready(
     }
     if no_return {
         start_released(&mut draft, name);
-        let task = draft.start_task(TaskKind::NodeReady { vms: 0 }, of);
+        let task = draft.start_task(TaskKind::NodeReady { vms: 0 }, of)?;
         draft.end_task(
             &task,
             TaskState::Succeeded,
@@ -54,7 +52,7 @@ pub(super) fn ready(
         );
         return Ok(draft.finish_replying(Collection::Tasks, &task));
     }
-    let task = begin_return(&mut draft, name, of);
+    let task = begin_return(&mut draft, name, of)?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
@@ -77,7 +75,7 @@ pub(super) fn refuse_fenced(node: &Node) -> Result<(), Rejection> {
 
 /// Starts the VMs that were shut down for this node, and begins to bring back the VMs that have left it.
 /// Returns the task.
-pub(super) fn begin_return(draft: &mut Draft<'_>, node: &Name, of: Subject) -> Name {
+pub(super) fn begin_return(draft: &mut Draft<'_>, node: &Name, of: Subject) -> Result<Name, Rejection> {
     start_released(draft, node);
     let vms = u32::try_from(plan::returning(&draft.world, node).len()).unwrap_or(u32::MAX);
     draft.start_task(TaskKind::NodeReady { vms }, of)
@@ -85,7 +83,7 @@ pub(super) fn begin_return(draft: &mut Draft<'_>, node: &Name, of: Subject) -> N
 
 /// Starts the VMs again that were shut down because they fit on no other node.
 pub(super) fn start_released(draft: &mut Draft<'_>, node: &Name) {
-    recovery::start_released(draft, |other| other.meta.name == *node);
+    recovery::start_released(draft, |other| other.meta.name == *node && other.status.leaving.is_none());
 }
 
 /// Continues bringing a node's VMs back home.
@@ -103,7 +101,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
             return;
         }
         let Some(vm) = draft.world.vms.get(&vm_name).cloned() else { continue };
-        if vm.task.is_some() || vm.migration.is_some() || vm.disk_move.is_some() {
+        if !claim::is_free(&draft.world, &claim::of_migration(&draft.world, &vm, vm.spec.migration_method)) {
             under_way += 1;
             continue;
         }

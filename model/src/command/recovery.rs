@@ -11,12 +11,13 @@ use super::draft::Draft;
 use super::migration::end_at_source;
 use super::placement::{place_on, remember_home, settle_home};
 use super::storage::unusable_pools;
+use super::vm::attach;
 use crate::change::Changes;
 use crate::context::Context;
 use crate::name::Name;
 use crate::node::Node;
 use crate::plan;
-use crate::task::{TaskKind, TaskState};
+use crate::task::TaskState;
 use crate::vm::{MigrationPhase, Observed, ObservedPhase, Power, Vm, Waiting};
 use crate::world::World;
 
@@ -145,14 +146,9 @@ fn mark_orphaned(draft: &mut Draft<'_>, vm: &Vm) {
         start_refused: false,
     });
     vm.waits = vm.release.then_some(Waiting { reason, since: now });
-    let moving = vm.task.clone().filter(|task| {
-        draft.world.tasks.get(task).is_some_and(|task| {
-            matches!(
-                task.kind,
-                TaskKind::VmMigrate { .. } | TaskKind::VmUnmigrate { .. } | TaskKind::VmMove { .. }
-            )
-        })
-    });
+    let is_move = |task: &Name| draft.world.tasks.get(task).is_some_and(|task| task.kind.target().is_some());
+    let moving = vm.task.clone().filter(is_move);
+    attach::cancel_all(draft, &vm);
     draft.put_vm(vm);
     if let Some(task) = moving {
         draft.end_task(&task, TaskState::Failed, "its node was fenced meanwhile; it is recovered elsewhere");

@@ -4,15 +4,15 @@ use super::adopt::refuse_unconfirmed;
 use super::draft::Draft;
 use super::placement::{place_on, settle_home};
 use super::storage::disk_copies;
-use super::vm::define::{refuse_busy, refuse_deleting, require_off};
+use super::vm::define::{refuse_deleting, require_off};
 use crate::change::{Changes, Collection};
 use crate::context::Context;
 use crate::name::Name;
-use crate::plan;
 use crate::rejection::Rejection;
 use crate::task::{Subject, TaskKind, TaskState};
 use crate::vm::{Migration, MigrationMethod, MigrationPhase, ObservedPhase, Power, Vm};
 use crate::world::World;
+use crate::{claim, plan};
 
 pub(super) fn migrate(
     world: &World,
@@ -82,7 +82,7 @@ fn relocate(
 ) -> Result<Changes, Rejection> {
     let old = world.vm(name)?;
     refuse_deleting(old)?;
-    refuse_busy(old)?;
+    claim::require(world, &claim::idle(old), None)?;
     world.node(to)?;
     let mut draft = Draft::new(world, format!("{} {} to node/{to}", verb(&kind), old.subject()), context);
     let subject = Subject::Vm { uid: old.uid(), name: name.clone() };
@@ -93,8 +93,19 @@ fn relocate(
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
-/// Begins to move a VM to another node as part of another decision. Returns the task.
+/// Begins to move a VM to another node as part of another decision. Returns the task. A refusal changes nothing.
 pub(super) fn begin(
+    draft: &mut Draft<'_>,
+    old: &Vm,
+    to: &Name,
+    method: MigrationMethod,
+    permanent: bool,
+    kind: TaskKind,
+) -> Result<Name, Rejection> {
+    draft.attempt(|draft| start_move(draft, old, to, method, permanent, kind))
+}
+
+fn start_move(
     draft: &mut Draft<'_>,
     old: &Vm,
     to: &Name,
@@ -105,7 +116,6 @@ pub(super) fn begin(
     let name = &old.meta.name;
     refuse_unconfirmed(&draft.world, name)?;
     refuse_deleting(old)?;
-    refuse_busy(old)?;
     draft
         .world
         .volumes_of(old)
@@ -138,7 +148,7 @@ pub(super) fn begin(
                 return Err(Rejection::precondition("vm-must-run", old.subject(), detail)
                     .help(format!("pvc vm info {name}, or choose --method shutdown")));
             }
-            let task = draft.start_task(kind, subject);
+            let task = draft.start_task(kind, subject)?;
             vm.migration = Some(Box::new(Migration {
                 from,
                 to: to.clone(),
@@ -160,7 +170,7 @@ pub(super) fn begin(
                     format!("volume {} is local, and only a live migration copies it", volume.meta.name);
                 return Err(Rejection::precondition("volume-on-node", old.subject(), detail));
             }
-            let task = draft.start_task(kind, subject);
+            let task = draft.start_task(kind, subject)?;
             vm.release = true;
             let is_blocked = draft.world.hang_of(old).is_some();
             vm.off_grace_seconds = if is_blocked { 0 } else { vm.spec.shutdown_grace_seconds };
@@ -209,7 +219,7 @@ fn already_there(
         return Err(Rejection::precondition("target-differs", old.subject(), detail)
             .help(format!("pvc vm info {}", old.meta.name)));
     }
-    let task = draft.start_task(kind, subject);
+    let task = draft.start_task(kind, subject)?;
     let mut vm = Vm::clone(old);
     vm.spec.home = Some(to.clone());
     vm.migrated_from = None;
@@ -227,7 +237,7 @@ fn move_stopped(
     subject: Subject,
 ) -> Result<Name, Rejection> {
     require_off(&vm, "moved")?;
-    let task = draft.start_task(kind, subject);
+    let task = draft.start_task(kind, subject)?;
     place_on(&mut vm, to);
     settle_home(&mut vm, to, true);
     draft.put_vm(vm);

@@ -50,10 +50,10 @@ pub(super) fn begin(world: &World, grace_seconds: u32, context: &mut Context) ->
         );
     }
     for other in world.running_cluster_tasks().filter(|_| earlier.is_none()) {
-        draft.put_task(Task { cancel_requested: true, ..Task::clone(other) });
+        draft.cancel_task(&other.meta.name);
     }
     let uid = world.cluster.as_ref().map_or(Uid::from_random(0), |cluster| cluster.meta.uid);
-    let task = draft.start_task(TaskKind::ClusterShutdown { grace_seconds }, Subject::Cluster { uid });
+    let task = draft.start_task(TaskKind::ClusterShutdown { grace_seconds }, Subject::Cluster { uid })?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 

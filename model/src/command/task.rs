@@ -43,6 +43,7 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         TaskKind::ClusterShutdown { .. } => old.stage < super::shutdown::POWER_STAGE,
         TaskKind::Backup(job) => super::backup::is_cancellable(old, job) || old.cancel_requested,
         TaskKind::VmStart
+        | TaskKind::VmAttach { .. }
         | TaskKind::ClusterNetwork
         | TaskKind::VmImport { .. }
         | TaskKind::VmAdopt
@@ -82,11 +83,21 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         return Err(Rejection::precondition("task-cancellable", subject, detail)
             .help(format!("pvc task watch {name}")));
     }
+    refuse_attached(world, old)?;
     let mut draft = Draft::new(world, format!("cancel {subject}"), context);
-    let mut task = Task::clone(old);
-    task.cancel_requested = true;
-    draft.put_task(task);
+    draft.put_task(Task { cancel_requested: true, ..Task::clone(old) });
     Ok(draft.finish_replying(Collection::Tasks, name))
+}
+
+/// The cancellation of a new volume deletes it.
+fn refuse_attached(world: &World, task: &Task) -> Result<(), Rejection> {
+    let volume = task.subject.name().filter(|_| task.kind == TaskKind::VolumeCreate);
+    let Some((volume, user)) = volume.and_then(|volume| Some((volume, world.volume_user(volume)?))) else {
+        return Ok(());
+    };
+    let detail = format!("a cancellation would delete it, and it is a disk of vm/{user}");
+    Err(Rejection::precondition("volume-unused", task.subject.to_string(), detail)
+        .help(format!("remove it there first: pvc vm disk remove {user} {volume}")))
 }
 
 /// The leader's request to look at a task again. `decide` lets the task go on.

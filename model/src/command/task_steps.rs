@@ -17,7 +17,7 @@ use crate::name::Name;
 use crate::node::Node;
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::volume::{Volume, VolumePhase};
-use crate::world::World;
+use crate::world::{Stored as _, World};
 
 /// Limits for one decision: of all steps, and of those that plan for a whole node. The leader sends `AdvanceTask` for the rest.
 const STEPS_MAX: usize = 256;
@@ -55,6 +55,13 @@ fn due(world: &World, command: &Command, changes: &Changes) -> BTreeSet<Name> {
         _ => None,
     };
     let mut due: BTreeSet<Name> = changes.puts().iter().filter_map(task_of).collect();
+    for volume in changes.puts().iter().filter_map(Volume::of) {
+        let user = world.volume_user(&volume.meta.name).and_then(|user| world.vms.get(user));
+        let tasks = user.into_iter().flat_map(|user| world.running_tasks_of(user.uid()));
+        due.extend(
+            tasks.filter(|task| task.kind.attaches(&volume.meta.name)).map(|task| task.meta.name.clone()),
+        );
+    }
     for key in changes.deletes().iter().filter(|key| key.collection == Collection::Volumes) {
         due.extend(world.volumes.get(&key.name).and_then(|volume| volume.status.task.clone()));
         due.extend(world.users_of_volume(&key.name).filter_map(|vm| world.vms.get(vm)?.task.clone()));
@@ -99,6 +106,16 @@ fn step(draft: &mut Draft<'_>, name: &Name) {
     let Some(task) = draft.world.tasks.get(name).filter(|t| !t.is_over()).cloned() else {
         return;
     };
+    // The tasks that it starts are its requester's too.
+    let actor = std::mem::replace(&mut draft.context.actor, task.actor.clone());
+    let below_admin = std::mem::replace(&mut draft.context.below_admin, task.below_admin);
+    step_by_kind(draft, task);
+    draft.context.actor = actor;
+    draft.context.below_admin = below_admin;
+}
+
+fn step_by_kind(draft: &mut Draft<'_>, task: Arc<Task>) {
+    let name = &task.meta.name;
     if snapshots::step(draft, &task) {
         return;
     }
@@ -185,7 +202,8 @@ fn volume_task(draft: &mut Draft<'_>, task: &Task, volume: Option<&Volume>) {
     if done {
         return draft.end_task(name, TaskState::Succeeded, "");
     }
-    if task.cancel_requested && status.phase == VolumePhase::Creating {
+    let is_unused = draft.world.volume_user(&volume.meta.name).is_none();
+    if task.cancel_requested && status.phase == VolumePhase::Creating && is_unused {
         let mut volume = to_be_deleted(&draft.world, volume);
         give_worker(&draft.world, &mut volume);
         draft.put_volume(volume);

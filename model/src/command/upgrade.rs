@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
-use super::ready;
+use super::rolling::give_back;
 use crate::change::{Changes, Collection, ObjectKey};
 use crate::context::Context;
 use crate::feature;
@@ -61,7 +61,7 @@ pub(super) fn begin(
     let version = common_offer(&hosts).map_err(|obstacle| told("same-version-offered", obstacle))?;
     let mut draft = Draft::new(world, format!("upgrade the cluster to pvcd {version}"), context);
     let mut upgrade = Upgrade {
-        task: start_task(&mut draft),
+        task: start_task(&mut draft)?,
         phase: UpgradePhase::Running,
         reason: String::new(),
         options,
@@ -141,7 +141,7 @@ pub(super) fn resume(world: &World, back: bool, context: &mut Context) -> Result
     let mut draft = Draft::new(world, what, context);
     clear_fault(&mut draft);
     let mut upgrade = Upgrade {
-        task: start_task(&mut draft),
+        task: start_task(&mut draft)?,
         phase: UpgradePhase::Running,
         reason: String::new(),
         back: back || last.back,
@@ -183,25 +183,11 @@ pub(super) fn cancel(world: &World, context: &mut Context) -> Result<Changes, Re
         }
     }
     clear_fault(&mut draft);
-    let task = start_task(&mut draft);
+    let task = start_task(&mut draft)?;
     upgrade.task.clone_from(&task);
     store(&mut draft, upgrade);
     draft.end_task(&task, TaskState::Cancelled, "the nodes stay as they are");
     Ok(draft.finish_replying(Collection::Tasks, &task))
-}
-
-/// Ends the maintenance of a node that the upgrade has emptied. Its VMs return.
-pub(super) fn give_back(draft: &mut Draft<'_>, name: &Name) -> Result<(), Rejection> {
-    let world = draft.world.clone();
-    let changes = ready::ready(&world, name, false, draft.context)?;
-    absorb(draft, &changes);
-    Ok(())
-}
-
-/// Adds the changes of another decision, which was made about the world of this draft.
-pub(super) fn absorb(draft: &mut Draft<'_>, changes: &Changes) {
-    changes.deletes().iter().for_each(|key| draft.delete(key.collection, &key.name));
-    changes.puts().iter().for_each(|object| draft.put(object.clone()));
 }
 
 pub(super) fn store(draft: &mut Draft<'_>, upgrade: Upgrade) {
@@ -217,7 +203,7 @@ fn clear_fault(draft: &mut Draft<'_>) {
     }
 }
 
-fn start_task(draft: &mut Draft<'_>) -> Name {
+fn start_task(draft: &mut Draft<'_>) -> Result<Name, Rejection> {
     let uid = draft.world.cluster.as_ref().map_or(Uid::from_random(0), |cluster| cluster.meta.uid);
     draft.start_task(TaskKind::ClusterUpgrade, Subject::Cluster { uid })
 }

@@ -6,9 +6,10 @@
 
 use super::cluster::raise;
 use super::draft::Draft;
+use super::rolling::CALM_WITHIN;
 use super::upgrade::{STOPPED, store};
 use super::upgrade_renewal;
-use super::upgrade_turn::{CALM_WITHIN, Taken, Turn, guests, reboots};
+use super::upgrade_turn::{Taken, Turn, guests, reboots};
 use crate::change::Changes;
 use crate::context::Context;
 use crate::name::Name;

@@ -3,25 +3,17 @@
 use std::sync::Arc;
 
 use super::draft::Draft;
-use super::drain;
-use super::moves::{guests_on, running_task};
-use super::upgrade::{absorb, give_back};
+use super::rolling::{self, CALM_WITHIN, Emptying, MINUTE, Yielding, give_back};
 use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
-use crate::task::{Task, TaskKind, TaskState};
+use crate::task::TaskState;
 use crate::upgrade::{
     DAEMON, Guest, HostPackages, NodeUpgrade, Obstacle, OrderState, Sight, Upgrade, UpgradeStep, others_away,
 };
 use crate::vm::{ObservedPhase, Power, Vm};
 use crate::world::World;
 
-const MINUTE: u64 = 60_000;
-/// How long the upgrade waits until the next node may begin, or until a silent host is back.
-pub(super) const CALM_WITHIN: u64 = 10 * MINUTE;
-/// After this time, the node goes on even if nobody has taken over its roles. Its daemon also hands them over when it
-/// stops.
-pub(super) const YIELDS_WITHIN: u64 = MINUTE;
 const INSTALLS_WITHIN: u64 = 60 * MINUTE;
 const REBOOTS_WITHIN: u64 = 20 * MINUTE;
 const SETTLES_WITHIN: u64 = 5 * MINUTE;
@@ -116,8 +108,8 @@ impl<'t, 'd> Turn<'t, 'd> {
             UpgradeStep::Installing => self.install(),
             UpgradeStep::Rebooting => self.reboot(),
             UpgradeStep::Settling => self.settle(),
-            UpgradeStep::Returning => match running_task(&self.draft.world, &self.node) {
-                Some(task) => Ok(Move::Stay(task.message.clone())),
+            UpgradeStep::Returning => match rolling::moving(&self.draft.world, &self.node) {
+                Some(message) => Ok(Move::Stay(message)),
                 None => self.to(UpgradeStep::Done, "is upgraded"),
             },
             UpgradeStep::Waiting | UpgradeStep::Done | UpgradeStep::Renewing => stay(""),
@@ -135,54 +127,31 @@ impl<'t, 'd> Turn<'t, 'd> {
 
     /// Moves the VMs away.
     fn empty(&mut self) -> Result<Move, Obstacle> {
-        let name = self.name;
-        if let Some(task) = running_task(&self.draft.world, &self.node) {
-            return Ok(Move::Stay(task.message.clone()));
+        match rolling::empty(self.draft, &self.node, &mut self.own.emptied).map_err(refused)? {
+            Emptying::Waits(message) => Ok(Move::Stay(message)),
+            Emptying::Begun => self.to(UpgradeStep::Emptying, "is emptied for its reboot"),
+            Emptying::Done => self.to(UpgradeStep::Yielding, "is empty"),
+            Emptying::Interrupted => {
+                Err(Obstacle::new("its maintenance was ended", format!("pvc node history {}", self.name)))
+            }
         }
-        if self.own.emptied && !self.node.spec.maintenance {
-            return Err(Obstacle::new("its maintenance was ended", format!("pvc node history {name}")));
-        }
-        let world = self.draft.world.clone();
-        if self.node.spec.maintenance && guests_on(&world, name) == 0 && !world.awaits(name) {
-            return self.to(UpgradeStep::Yielding, "is empty");
-        }
-        let changes = drain::flush(&world, name, false, self.draft.context).map_err(refused)?;
-        self.own.emptied |= !self.node.spec.maintenance;
-        absorb(self.draft, &changes);
-        self.to(UpgradeStep::Emptying, "is emptied for its reboot")
     }
 
     /// Ends the turn before anything was installed.
     fn call_off(&mut self) {
-        if !self.own.emptied {
-            return;
+        if self.own.emptied {
+            let is_over =
+                rolling::cancel_flush(self.draft, &self.node) || give_back(self.draft, self.name).is_ok();
+            self.own.emptied = !is_over;
         }
-        let flush = running_task(&self.draft.world, &self.node)
-            .filter(|task| matches!(task.kind, TaskKind::NodeFlush { .. }))
-            .cloned();
-        let called_off = match flush {
-            // The node takes VMs again when its task ends.
-            Some(flush) => {
-                self.draft.put_task(Task { cancel_requested: true, ..flush });
-                true
-            }
-            None => give_back(self.draft, self.name).is_ok(),
-        };
-        self.own.emptied = !called_off;
     }
 
     /// Waits until others have taken over the node's roles. Then the host gets its order.
     fn yield_roles(&mut self) -> Result<Move, Obstacle> {
-        // The cluster may have changed since the turn began.
-        match others_away(self.sight, self.name) {
-            Some(obstacle) if self.since > CALM_WITHIN => return Err(obstacle),
-            Some(obstacle) => return Ok(Move::Stay(obstacle.why)),
-            None => {}
-        }
-        if self.since < YIELDS_WITHIN
-            && let Some(role) = roles(&self.draft.world, self.sight, self.name)
-        {
-            return Ok(Move::Stay(role));
+        match rolling::yield_roles(&self.draft.world, self.sight, self.name, self.since) {
+            Yielding::Blocked(obstacle) if self.since > CALM_WITHIN => return Err(obstacle),
+            Yielding::Blocked(Obstacle { why, .. }) | Yielding::HandsOver(why) => return Ok(Move::Stay(why)),
+            Yielding::Done => {}
         }
         let Some(host) = self.host else { return stay("it does not answer") };
         let updates = self.upgrade.options.all_packages && !self.upgrade.back;
@@ -270,8 +239,8 @@ impl<'t, 'd> Turn<'t, 'd> {
         if !self.own.emptied {
             return self.to(UpgradeStep::Done, "is upgraded");
         }
-        if let Some(task) = running_task(&self.draft.world, &self.node) {
-            return Ok(Move::Stay(task.message.clone()));
+        if let Some(message) = rolling::moving(&self.draft.world, &self.node) {
+            return Ok(Move::Stay(message));
         }
         give_back(self.draft, self.name).map_err(refused)?;
         self.own.emptied = false;
@@ -317,21 +286,6 @@ fn refused(rejection: Rejection) -> Obstacle {
 
 pub(super) fn reboots(upgrade: &Upgrade, own: &NodeUpgrade) -> bool {
     upgrade.options.reboot && !own.rebooted
-}
-
-/// What the node must hand over before its daemon restarts. None: nothing, or nobody can take it.
-pub(super) fn roles(world: &World, sight: &Sight, name: &Name) -> Option<String> {
-    if !sight.voters.iter().any(|(voter, well)| voter != name && *well) {
-        return None;
-    }
-    if sight.leader.as_ref() == Some(name) {
-        return Some("the leadership".to_owned());
-    }
-    if world.primary().is_some_and(|primary| primary.node == *name) {
-        return Some("the primary's role".to_owned());
-    }
-    let moves = |vm: &&Arc<Vm>| vm.migration.as_ref().is_some_and(|m| m.from == *name || m.to == *name);
-    world.vms_concerning(name).find(moves).map(|vm| format!("{} is migrating", vm.subject()))
 }
 
 /// The guests that run on the node.

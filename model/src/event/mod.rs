@@ -11,6 +11,7 @@ mod node;
 mod profile;
 mod rule;
 mod settings;
+mod task;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -93,11 +94,11 @@ pub fn happened(before: &World, after: &World, changes: &Changes) -> Vec<ObjectE
         Object::BackupPlan(new) => Some(told(before, new, backup::plan_events)),
         Object::Notifier(new) => Some(told(before, new, token::notifier_events)),
         Object::Provider(new) => Some(told(before, new, token::provider_events)),
+        Object::Task(new) => task::events(before, after, new),
         // These have no events of their own.
         Object::BackupRecord(_)
         | Object::Incident(_)
         | Object::VmSnapshot(_)
-        | Object::Task(_)
         | Object::Fault(_)
         | Object::Lease(_) => None,
     });

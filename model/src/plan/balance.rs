@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use super::Table;
 use super::room::Room;
+use crate::claim;
 use crate::name::Name;
 use crate::vm::Vm;
 use crate::world::World;
@@ -92,10 +93,9 @@ pub fn may_move(world: &World, vm: &Vm) -> bool {
 /// Whether the VM runs on a reachable node, and nothing else is being done with it.
 pub(super) fn is_settled(world: &World, vm: &Vm) -> bool {
     let heard = vm.runs_on().and_then(|node| world.nodes.get(node)).is_some_and(|node| node.is_reachable());
-    let idle =
-        vm.task.is_none() && vm.migration.is_none() && vm.disk_move.is_none() && !vm.deleting && !vm.release;
     let runs = vm.current_observation().is_some_and(|o| o.phase == crate::vm::ObservedPhase::Running);
-    idle && heard && runs && vm.should_run() && world.is_confirmed(vm)
+    let is_free = || claim::is_free(world, &claim::of_migration(world, vm, vm.spec.migration_method));
+    heard && runs && vm.should_run() && world.is_confirmed(vm) && is_free()
 }
 
 /// Nodes are indexes into the table.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::recover::{Plan, UNFOUND, seat_all};
 use super::{NoPlace, Table};
+use crate::claim;
 use crate::leaving::OnShutdown;
 use crate::name::Name;
 use crate::node::Node;
@@ -15,7 +16,7 @@ use crate::world::World;
 pub struct Drain {
     /// VMs that run here, and their new nodes, in the order of the moves.
     pub moves: Vec<(Name, Name)>,
-    /// VMs that run here and fit on no other node, with the reason.
+    /// VMs that run here and fit on no other node, with the reason. Waiting would not help them.
     pub stuck: Vec<(Name, String)>,
     /// VMs that are off, and the nodes where they are placed in the meantime. VMs that may be placed on no
     /// other node stay. This does no harm, because they use nothing on the host.
@@ -31,6 +32,7 @@ pub fn drain(world: &World, node: &Name) -> Drain {
     let emptied = world.nodes.iter().filter(|(_, node)| node.spec.maintenance || moves(node));
     leaving.extend(emptied.map(|(name, _)| name.clone()));
     let mut table = Table::of(world).without(&leaving);
+    table.is_patient = true;
     let mut plan = Plan::default();
     let running_on = |at| world.vms_placed_on(at).filter(|vm| vm.runs_on().is_some() && !is_released(vm));
     let (moving, staying): (Vec<&Vm>, Vec<&Vm>) =
@@ -46,6 +48,7 @@ pub fn drain(world: &World, node: &Name) -> Drain {
     let unknown = |vm: &&Vm| (vm.meta.name.clone(), UNFOUND.to_string());
     plan.waiting.extend(unfound.iter().map(unknown));
     seat_all(&mut table, moving, &mut plan);
+    table.is_patient = false;
     let here = |vm: &Name| world.vms.get(vm).is_some_and(|vm| vm.placed_on(node));
     plan.moves.retain(|(vm, _)| here(vm));
     plan.waiting.retain(|(vm, _)| here(vm));
@@ -54,7 +57,8 @@ pub fn drain(world: &World, node: &Name) -> Drain {
 
 fn off(world: &World, node: &Name, table: &Table<'_>) -> Vec<(Name, Name)> {
     let off = world.vms_placed_on(node).filter(|vm| vm.desired != Power::On && vm.is_proven_off());
-    let free = off.filter(|vm| vm.task.is_none() && !vm.deleting && world.is_confirmed(vm));
+    let free =
+        off.filter(|vm| !vm.deleting && world.is_confirmed(vm) && claim::is_free(world, &claim::idle(vm)));
     free.filter_map(|vm| Some((vm.meta.name.clone(), table.choose(vm, None).ok()?))).collect()
 }
 

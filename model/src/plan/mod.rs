@@ -76,11 +76,16 @@ pub fn check_target(world: &World, vm: &Vm, node: &Name) -> Result<(), Rejection
     world.node(node)?;
     match Table::of(world).obstacle(vm, node) {
         None => Ok(()),
-        Some(why) => {
-            Err(Rejection::precondition("target-takes-vm", vm.subject(), format!("node {node} {why}"))
-                .help("choose another node, or none: see `pvc node list`"))
-        }
+        Some(why) => Err(why.own_rejection(vm, node).unwrap_or_else(|| {
+            Rejection::precondition("target-takes-vm", vm.subject(), format!("node {node} {why}"))
+                .help("choose another node, or none: see `pvc node list`")
+        })),
     }
+}
+
+/// Whether the node takes no VM at all.
+pub fn is_closed(world: &World, node: &Name) -> bool {
+    world.nodes.get(node).is_none_or(|node| room::Room::of(world, node).closed.is_some())
 }
 
 /// The best node for `vm` ([`Table::choose`]). If there is none, the refusal lists the reason for each node.

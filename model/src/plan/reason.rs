@@ -34,6 +34,8 @@ pub enum Obstacle {
     },
     /// A volume of the VM is on another node, and stays there for this reason.
     LocalVolume(String),
+    /// The node's QEMU would abort after it has received this local SCSI disk, because the VM has an I/O thread.
+    IoThread(Name),
     Memory {
         free_mib: u64,
         needed_mib: u64,
@@ -62,6 +64,19 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
+    /// The refusal of an obstacle that has a rule of its own.
+    pub(super) fn own_rejection(&self, vm: &Vm, node: &Name) -> Option<Rejection> {
+        let Obstacle::IoThread(_) = self else { return None };
+        let help = format!(
+            "choose a node with Debian 13; or pvc vm modify {} --field io_thread=false, and restart it",
+            vm.meta.name
+        );
+        Some(
+            Rejection::precondition("io-thread-migration", vm.subject(), format!("node {node} {self}"))
+                .help(help),
+        )
+    }
+
     /// The reason without details that differ between nodes, for one node and for several.
     fn in_short(&self) -> [&'static str; 2] {
         match self {
@@ -82,6 +97,7 @@ impl Obstacle {
             Obstacle::Machine(_) => ["lacks its machine type", "lack its machine type"],
             Obstacle::Pool { .. } => ["lacks a storage pool of it", "lack a storage pool of it"],
             Obstacle::LocalVolume(_) => ["lacks a local disk of it", "lack a local disk of it"],
+            Obstacle::IoThread(_) => ["can't receive a local disk of it", "can't receive a local disk of it"],
             Obstacle::Memory { .. } => ["has too little memory free", "have too little memory free"],
             Obstacle::Vcpus { .. } => ["has too many vCPUs placed", "have too many vCPUs placed"],
             Obstacle::Together { .. } => {
@@ -116,6 +132,12 @@ impl fmt::Display for Obstacle {
             Obstacle::Machine(machine) => write!(f, "has no machine type {machine} (an older qemu)"),
             Obstacle::Pool { pool, why } => write!(f, "can't use storage pool {pool}: {why}"),
             Obstacle::LocalVolume(why) => write!(f, "lacks a disk of it: {why}"),
+            Obstacle::IoThread(volume) => {
+                write!(
+                    f,
+                    "has QEMU 7, which can't receive the local SCSI disk {volume} of a VM with an I/O thread"
+                )
+            }
             Obstacle::Memory { free_mib, needed_mib } => {
                 write!(f, "has {free_mib} MiB free, the VM needs {needed_mib} MiB")
             }
@@ -140,6 +162,9 @@ pub struct NoPlace {
 
 impl NoPlace {
     pub fn rejection(&self, vm: &Vm) -> Rejection {
+        if let Some(own) = self.reasons.iter().find_map(|(node, why)| why.own_rejection(vm, node)) {
+            return own;
+        }
         let rule = "a-node-takes-vm";
         let rejection = if self.reasons.is_empty() {
             Rejection::precondition(rule, vm.subject(), self.to_string())

@@ -9,6 +9,7 @@ use super::rules::{About, Rules};
 use super::{NoPlace, Obstacle};
 use crate::machine;
 use crate::name::{Name, Uid};
+use crate::pool::HoldBack;
 use crate::storage::Pools;
 use crate::vm::Vm;
 use crate::world::World;
@@ -25,6 +26,8 @@ pub struct Table<'w> {
     /// VMs that the plan has placed, with the index of their new node. They count there, and no longer on
     /// their old node.
     sent: BTreeMap<Uid, usize>,
+    /// What keeps a VM only for now is no obstacle.
+    pub(super) is_patient: bool,
 }
 
 /// A VM, with what is looked up once for all nodes.
@@ -45,7 +48,14 @@ impl<'w> Table<'w> {
         let rooms: Vec<Room<'w>> = world.nodes.values().map(|node| Room::of(world, node)).collect();
         let open = rooms.iter().enumerate().filter(|(_, room)| room.closed.is_none());
         let open = open.map(|(index, room)| room.order(index)).collect();
-        Table { rooms, open, rules: Rules::of(world), pools: Pools::of(world), sent: BTreeMap::new() }
+        Table {
+            rooms,
+            open,
+            rules: Rules::of(world),
+            pools: Pools::of(world),
+            sent: BTreeMap::new(),
+            is_patient: false,
+        }
     }
 
     /// The same table, except that these nodes can take no VMs.
@@ -151,8 +161,11 @@ impl<'w> Table<'w> {
         if machine::lacks(there.machines, &vm.machine_type) {
             return Some(Obstacle::Machine(vm.machine_type.clone()));
         }
-        if let Some(why) = self.pools.hold_back(vm, there.name) {
-            return Some(Obstacle::LocalVolume(why));
+        match self.pools.hold_back(vm, there.name) {
+            Some(HoldBack::ForNow(_)) if self.is_patient => {}
+            Some(HoldBack::ForNow(why) | HoldBack::ForGood(why)) => return Some(Obstacle::LocalVolume(why)),
+            Some(HoldBack::IoThread(volume)) => return Some(Obstacle::IoThread(volume)),
+            None => {}
         }
         if let Some((pool, why)) = self.pools.lack_of(vm, there.name) {
             return Some(Obstacle::Pool { pool, why });

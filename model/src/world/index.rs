@@ -33,16 +33,19 @@ pub(super) enum Group {
     VolumeWithUid(Uid),
     VolumesOfWorker(Name),
     VolumesOfTask(Name),
+    PendingCopiesOf(Name),
     VolumesWithFirmwareOf(Uid),
     BusyVolumes,
     FailedVolumes,
     RunningTasks,
+    RunningTasksOf(Uid),
     RunningMoves,
     RunningNodeTasks,
     RunningClusterTasks,
     RunningBackupTasks,
     FailedTasks,
     FailedTasksOf(Uid),
+    SnapshotsWithVolume(Uid),
     LeasesOf(Vni, Option<Mac>),
     RulesOfVm(Name),
     RulesOfTag(Name),
@@ -71,6 +74,7 @@ fn groups_of_volume(volume: &Volume) -> Vec<Group> {
     let mut groups = vec![Group::VolumeWithUid(volume.meta.uid)];
     groups.extend(status.worker.clone().map(Group::VolumesOfWorker));
     groups.extend(status.task.clone().map(Group::VolumesOfTask));
+    groups.extend(volume.pending_source().map(|source| Group::PendingCopiesOf(source.volume.clone())));
     groups.extend(status.firmware_of.iter().copied().map(Group::VolumesWithFirmwareOf));
     groups.extend(volume.has_work().then_some(Group::BusyVolumes));
     groups.extend((status.phase == VolumePhase::Failed).then_some(Group::FailedVolumes));
@@ -78,15 +82,16 @@ fn groups_of_volume(volume: &Volume) -> Vec<Group> {
 }
 
 fn groups_of_task(task: &Task) -> Vec<Group> {
-    match (task.state, &task.subject) {
-        (TaskState::Failed, subject) => vec![Group::FailedTasks, Group::FailedTasksOf(subject.uid())],
-        _ if task.is_over() => Vec::new(),
-        _ if task.kind.backup().is_some() => vec![Group::RunningTasks, Group::RunningBackupTasks],
-        (_, Subject::Node { .. }) => vec![Group::RunningTasks, Group::RunningNodeTasks],
-        (_, Subject::Cluster { .. }) => vec![Group::RunningTasks, Group::RunningClusterTasks],
-        _ if task.kind.target().is_some() => vec![Group::RunningTasks, Group::RunningMoves],
-        _ => vec![Group::RunningTasks],
-    }
+    let subject = task.subject.uid();
+    let special = match (task.state, &task.subject) {
+        (TaskState::Failed, _) => return vec![Group::FailedTasks, Group::FailedTasksOf(subject)],
+        _ if task.is_over() => return Vec::new(),
+        _ if task.kind.backup().is_some() => Some(Group::RunningBackupTasks),
+        (_, Subject::Node { .. }) => Some(Group::RunningNodeTasks),
+        (_, Subject::Cluster { .. }) => Some(Group::RunningClusterTasks),
+        _ => task.kind.target().map(|_| Group::RunningMoves),
+    };
+    [Group::RunningTasks, Group::RunningTasksOf(subject)].into_iter().chain(special).collect()
 }
 
 /// What the indexes hold about one object.
@@ -107,6 +112,11 @@ impl Entry {
             }
             Collection::Volumes => world.volumes.get(name).map(|volume| groups_of_volume(volume)),
             Collection::Tasks => world.tasks.get(name).map(|task| groups_of_task(task)),
+            Collection::VmSnapshots => {
+                let record = world.vm_snapshots.get(name);
+                record
+                    .map(|record| record.volumes.values().copied().map(Group::SnapshotsWithVolume).collect())
+            }
             Collection::Leases => world.leases.get(name).map(|it| vec![Group::LeasesOf(it.network, it.mac)]),
             Collection::Rules => world.rules.get(name).map(|rule| {
                 let named = rule.spec.vms.iter().cloned().map(Group::RulesOfVm);

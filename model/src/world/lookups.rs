@@ -10,6 +10,7 @@ use crate::name::{Name, Uid};
 use crate::network::Vni;
 use crate::network::lease::AddressLease;
 use crate::rule::AffinityRule;
+use crate::snapshot::VmSnapshot;
 use crate::task::Task;
 use crate::vm::Vm;
 use crate::volume::Volume;
@@ -125,6 +126,16 @@ impl World {
         self.group(Group::VolumesOfTask(task.clone()))
     }
 
+    /// Volumes that are being copied from this one, or from one of its snapshots.
+    pub fn pending_copies_of<'w>(&'w self, source: &Name) -> impl Found<'w, Volume> + use<'w> {
+        self.group(Group::PendingCopiesOf(source.clone()))
+    }
+
+    /// Snapshots of VMs that had this volume as a disk then.
+    pub(crate) fn snapshots_with_volume(&self, volume: Uid) -> impl Found<'_, VmSnapshot> {
+        self.group(Group::SnapshotsWithVolume(volume))
+    }
+
     /// Volumes beside which the firmware of this VM has left its state.
     pub fn volumes_with_firmware_of(&self, vm: Uid) -> impl Found<'_, Volume> {
         self.group(Group::VolumesWithFirmwareOf(vm))
@@ -141,6 +152,10 @@ impl World {
 
     pub fn running_tasks(&self) -> impl Found<'_, Task> {
         self.group(Group::RunningTasks)
+    }
+
+    pub fn running_tasks_of(&self, subject: Uid) -> impl Found<'_, Task> {
+        self.group(Group::RunningTasksOf(subject))
     }
 
     /// Running tasks that move one VM to another node.

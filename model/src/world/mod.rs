@@ -1,11 +1,13 @@
 //! All objects of the cluster at one revision, by name. Cloning takes constant time.
 
+mod check;
 mod index;
 mod lookups;
 mod stored;
 #[cfg(test)]
 mod tests;
 
+pub use check::Violation;
 pub use index::NodeVms;
 pub use stored::Stored;
 

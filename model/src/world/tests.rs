@@ -49,7 +49,10 @@ fn act(c: &mut Cluster, (action, vm, other): (u8, usize, usize)) {
             return c.tells(migration.to.as_str(), text, events[other % 3]);
         }
         (3..8, Some(known)) if known.placement.is_some() => {
-            return c.sees(text, PHASES[other * usize::from(action % 2)]);
+            let can_start =
+                c.world.volumes_of(&known).all(|volume| volume.status.phase != VolumePhase::Failed);
+            let phase = PHASES[other * usize::from(action % 2)];
+            return c.sees(text, if can_start { phase } else { ObservedPhase::Pending });
         }
         (8, _) => Command::StopVm { name: vm },
         (9 | 10, _) => Command::MigrateVm { name: vm, node: Some(node), method: None },

@@ -263,7 +263,8 @@ pub(super) fn close_views(hypervisor: &dyn Hypervisor, node: &NodeView) {
     hypervisor.views().inspect(|views| views.retain(&is_wanted));
 }
 
+/// It comes before all deletions. Otherwise a disk with one would be copied later than the others.
 fn request(volume: &Volume) -> Option<(Uid, &Name)> {
-    let pending = volume.status.snapshots.iter().find(|one| one.deleting || !one.ready)?;
-    Some((pending.of_running.filter(|_| !pending.deleting)?, &pending.name))
+    let pending = volume.status.snapshots.iter().find(|one| !one.ready && !one.deleting)?;
+    Some((pending.of_running?, &pending.name))
 }

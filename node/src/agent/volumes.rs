@@ -252,6 +252,9 @@ pub async fn work(
             }
             if let Step::RollBack(asked) = &step {
                 status.roll_back = Some(Box::new(RollBack { phase: RollBackPhase::Failed, ..asked.clone() }));
+                if matches!(error, StorageError::NoSuchSnapshot { .. }) {
+                    status.snapshots.retain(|one| one.name != asked.snapshot);
+                }
             }
             Some(report(&volume, status, Err(error.to_string())))
         }
@@ -281,8 +284,12 @@ async fn snapshot(
     work: &Work,
 ) -> Result<u64, StorageError> {
     if let Some(vm) = wanted.state_of {
-        let others = pools.iter().filter(|(name, _)| **name != volume.spec.pool);
-        let others: Vec<&dyn StorageDriver> = others.map(|(_, other)| &**other).collect();
+        let mut others: Vec<&dyn StorageDriver> = Vec::new();
+        for (_, other) in pools.iter().filter(|(name, _)| **name != volume.spec.pool) {
+            // A new pool has no identity until it gets its first volume.
+            let is_new = other.identify(&Proof::Holds(Vec::new())).await.is_ok_and(|found| found.is_empty());
+            others.extend((!is_new).then_some(&**other));
+        }
         // A rollback to a snapshot without the firmware state would delete that state.
         if let Err(error) = firmware::gather(vm, true, pool, others).await
             && pool.states(vm).await?.is_empty()

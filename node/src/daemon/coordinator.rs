@@ -154,12 +154,9 @@ impl CoordinatorPart {
             shared.clone(),
             config.data_dir.join("last-quorum"),
         ));
-        threads.api.spawn(pvc_coordinator::services::drive_notifiers(shared.clone()));
+        threads.api.spawn(pvc_coordinator::services::warn_of_lost_quorum(shared.clone()));
         threads.api.spawn(pvc_coordinator::services::watch_ca_expiry(shared.clone()));
-        threads.api.spawn(pvc_coordinator::services::drive_ca_rotation(shared.clone()));
-        threads.api.spawn(pvc_coordinator::services::drive_osd_replacements(shared.clone()));
-        threads.api.spawn(pvc_coordinator::services::drive_backups(shared.clone()));
-        threads.api.spawn(pvc_coordinator::services::drive_network_changes(shared.clone()));
+        threads.api.spawn(pvc_coordinator::services::run_controllers(shared.clone()));
         let copying = enrollment::keep_copying(
             config.data_dir.join(pvc_host::new_host_image::FOLDER),
             shared.clone(),

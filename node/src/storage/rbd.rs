@@ -180,6 +180,10 @@ impl StorageDriver for RbdStorage {
         work: &Work,
     ) -> Result<(), StorageError> {
         let (image, name) = (self.image(volume), self.snapshot_of(volume, snapshot.as_str()));
+        if !self.snapshots(volume).await?.iter().any(|found| found.name == *snapshot) {
+            let snapshot = snapshot.clone();
+            return Err(StorageError::NoSuchSnapshot { pool: self.pool.clone(), uid: volume, snapshot });
+        }
         self.break_locks(&image).await?;
         // A rollback first resets the object map, and skips the objects that neither map has. After an interrupted one,
         // objects that are newer than the snapshot would so stay for good.

@@ -13,6 +13,8 @@ use super::vm_spec::each;
 use super::volume::optional_uid;
 use crate::v1;
 
+const BELOW_ADMIN: &str = "below_admin";
+
 wire_enum!(v1::TaskState, TaskState, { Running, Succeeded, Failed, Cancelled });
 
 /// Reads a filter. Unset means no filter.
@@ -27,7 +29,7 @@ impl From<&Task> for v1::Task {
             kind: task.kind.as_str().to_string(),
             subject: task.subject.to_string(),
             subject_uid: task.subject.uid().to_string(),
-            arguments: arguments(&task.kind),
+            arguments: arguments(task),
             actor: task.actor.clone(),
             state: v1::TaskState::from(task.state).into(),
             stage: task.stage_name().to_string(),
@@ -61,8 +63,8 @@ fn file(at: &FieldPath<'_>, wire: &v1::TaskFile) -> Result<TaskFile, Rejection> 
     Ok(TaskFile { name, volume, size_bytes, crc32, arrived })
 }
 
-fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
-    let pairs: Vec<(&str, String)> = match kind {
+fn arguments(task: &Task) -> BTreeMap<String, String> {
+    let mut pairs: Vec<(&str, String)> = match &task.kind {
         TaskKind::VmMigrate { to, method }
         | TaskKind::VmUnmigrate { to, method }
         | TaskKind::VmMove { to, method }
@@ -99,6 +101,7 @@ fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
             all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
         }
         TaskKind::Backup(job) => super::backup_task::arguments(job),
+        TaskKind::VmAttach { volume } => vec![("volume", volume.to_string())],
         TaskKind::VolumeMove { pool } => vec![("pool", pool.to_string())],
         TaskKind::NodeFlush { vms, stop_unmovable } => {
             vec![("vms", vms.to_string()), ("stop_unmovable", stop_unmovable.to_string())]
@@ -122,6 +125,7 @@ fn arguments(kind: &TaskKind) -> BTreeMap<String, String> {
         | TaskKind::ClusterNetwork
         | TaskKind::ClusterUpgrade => Vec::new(),
     };
+    pairs.extend(task.below_admin.then(|| (BELOW_ADMIN, true.to_string())));
     pairs.into_iter().map(|(key, value)| (key.to_string(), value)).collect()
 }
 
@@ -180,6 +184,7 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
         "cluster.upgrade" => TaskKind::ClusterUpgrade,
         "cluster.network" => TaskKind::ClusterNetwork,
         "vm.remove" => TaskKind::VmDelete,
+        "vm.attach-disk" => TaskKind::VmAttach { volume: name("volume")? },
         "vm.clone" => TaskKind::VmClone { source: name("source")?, start: flag("start") },
         "vm.export" => {
             let off_at = wire.arguments.contains_key("off_at").then(|| number(&arguments, wire, "off_at"));
@@ -254,6 +259,7 @@ impl TryFrom<&v1::Task> for Task {
             kind: kind(&at, wire)?,
             subject: task_subject(&at, wire)?,
             actor: wire.actor.clone(),
+            below_admin: wire.arguments.get(BELOW_ADMIN).is_some_and(|yes| yes == "true"),
             state: TaskState::from_wire(wire.state, &at.field("state"))?,
             stage: wire.stage_index,
             stage_since: at.field("stage_time").time(wire.stage_time.as_ref())?,

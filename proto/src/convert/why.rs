@@ -31,7 +31,7 @@ impl From<PlacementReason> for v1::PlacementReason {
             Obstacle::Fence(_) => Kind::Fence,
             Obstacle::Leaving => Kind::Draining,
             Obstacle::Problem(_) => Kind::HostProblem,
-            Obstacle::LocalVolume(_) => Kind::LocalVolume,
+            Obstacle::LocalVolume(_) | Obstacle::IoThread(_) => Kind::LocalVolume,
             Obstacle::Machine(machine_type) => {
                 wire.machine_type = machine_type;
                 Kind::MachineType

@@ -219,6 +219,7 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
             overwrite
         }),
         name().prop_map(|snapshot| TaskKind::VmRollBackAndStart { snapshot }),
+        name().prop_map(|volume| TaskKind::VmAttach { volume }),
         name().prop_map(|pool| TaskKind::VolumeMove { pool }),
         any::<u32>().prop_map(|vms| TaskKind::NodeShutdown { vms }),
         name().prop_map(|snapshot| TaskKind::VolumeSnapshotCreate { snapshot }),
@@ -253,11 +254,14 @@ prop_compose! {
         stage in any::<u32>(),
         times in [time(), time()],
         ended in option::of(time()),
-        cancel_requested in any::<bool>(),
+        flags in any::<[bool; 2]>(),
     ) -> Task {
+        let [cancel_requested, below_admin] = flags;
         let [actor, message] = texts;
         let [stage_since, started] = times;
-        Task { meta, kind, subject, actor, state, stage, stage_since, message, started, ended, cancel_requested }
+        Task {
+            meta, kind, subject, actor, below_admin, state, stage, stage_since, message, started, ended, cancel_requested,
+        }
     }
 }
 

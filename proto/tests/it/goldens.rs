@@ -154,6 +154,7 @@ fn task() {
         kind: TaskKind::VmMigrate { to: name("hv2"), method: MigrationMethod::Live },
         subject: Subject::Vm { uid: uid(77), name: name("web1") },
         actor: "admin/root".into(),
+        below_admin: false,
         state: TaskState::Cancelled,
         stage: 1,
         stage_since: Timestamp(1_795_000_003_000),
@@ -172,6 +173,8 @@ fn task() {
     check("task-upgrade.bin", of(TaskKind::ClusterUpgrade, Subject::Cluster { uid: uid(79) }));
     let kind = TaskKind::VmRebalance { to: name("hv2"), method: MigrationMethod::Live };
     check("task-rebalance.bin", of(kind, task.subject.clone()));
+    let kind = TaskKind::VmAttach { volume: name("data") };
+    check("task-attach-disk.bin", Object::Task(Task { kind, below_admin: true, ..task.clone() }));
 }
 
 fn token_of(kind: TokenKind) -> Object {

@@ -15,7 +15,7 @@ use pvc_chaos_tests::simulated::replicas::Replicas;
 use pvc_chaos_tests::simulated::run::{count_panics, run};
 use pvc_model::task::{Subject, Task, TaskKind, TaskState};
 use pvc_model::vm::DiskBus;
-use pvc_model::{Command, Meta, Object, Rejection, Timestamp, Uid, World};
+use pvc_model::{Changes, Command, Meta, Object, Rejection, Timestamp, Uid, Vm, World};
 use pvc_node::hypervisor::{GuestSpec, Hypervisor, ResolvedDisk, Stamp, VirtType};
 use pvc_node::storage::StorageDriver;
 use raft_store::{Engine, Member, MemoryDisk, Options, Pause, Store, Transport};
@@ -167,6 +167,7 @@ fn task(name_: &str, actor: String) -> Object {
         kind: TaskKind::VmStart,
         subject: Subject::Vm { uid: Uid::from_random(2), name: name("a") },
         actor,
+        below_admin: false,
         state: TaskState::Succeeded,
         stage: 0,
         stage_since: Timestamp(1),
@@ -175,6 +176,21 @@ fn task(name_: &str, actor: String) -> Object {
         ended: None,
         cancel_requested: false,
     })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_that_takes_a_disk_from_a_vm_is_noticed() {
+    let (sim, _) = sim();
+    let before = World::default();
+    let meta = task("a", actor(0)).meta().clone();
+    let mut changes = Changes::new("create vm a without its volume");
+    changes.put(Object::Vm(Vm::new(meta, spec(&name("a")), 0)));
+    let mut after = before.clone();
+    after.apply(&changes, 1);
+    sim.invariants.check_decision(&after, &after, &changes);
+    assert_eq!(rules(&sim.invariants), []);
+    sim.invariants.check_decision(&before, &after, &changes);
+    assert_eq!(rules(&sim.invariants), [Invariant::WorldIsConsistent]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,14 +1,13 @@
 //! `pvc vm disk` and `pvc vm cd`.
 
-use pvc_proto::v1::{Disk, UpdateVmRequest};
+use pvc_proto::v1::{Disk, ListTasksRequest, UpdateVmRequest, Vm};
 
 use super::edit::{send, when};
 use super::get;
 use crate::args::vm_disk::{CdCommand, DiskCommand};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::show;
-use crate::spec;
+use crate::{follow, show, spec};
 
 pub async fn disk(cx: &mut Context<'_>, command: DiskCommand) -> Result<(), Failure> {
     match command {
@@ -71,5 +70,26 @@ async fn change(cx: &mut Context<'_>, request: UpdateVmRequest, sentence: String
         let detail = "the leader has an older version, and has not changed its disks";
         return Err(Failure::new(Exit::Other, format!("vm/{name}"), detail).help("finish the upgrade first"));
     }
+    for disk in &request.add_disks {
+        await_hot_plug(cx, name, &vm, disk).await?;
+    }
     cx.done(&vm, name, sentence + &when(name, &vm))
+}
+
+/// A running VM gets a new volume by a task, which the change of `vm` has started. Others' volumes may take hours.
+async fn await_hot_plug(cx: &mut Context<'_>, name: &str, vm: &Vm, disk: &Disk) -> Result<(), Failure> {
+    if disk.create_bytes == 0 && disk.image.is_empty() {
+        return Ok(());
+    }
+    let changed = vm.meta.as_ref().and_then(|meta| meta.update_time);
+    let request = ListTasksRequest { subject: format!("vm/{name}"), ..ListTasksRequest::default() };
+    let task = cx.call(request).await?.tasks.into_iter().find(|task| {
+        task.kind == "vm.attach-disk"
+            && task.arguments.get("volume") == Some(&disk.volume)
+            && task.start_time == changed
+    });
+    match task {
+        Some(task) => follow::succeeded(cx, task).await,
+        None => Ok(()),
+    }
 }

@@ -17,6 +17,7 @@ mod ceph;
 mod ceph_move;
 mod ceph_upgrade;
 mod clocks;
+mod consistency;
 mod driver;
 pub mod failures;
 mod fault_name;
@@ -24,6 +25,7 @@ mod fencing;
 mod findings;
 mod guards;
 mod incidents;
+mod jobs;
 mod levels;
 mod liveness;
 mod network_faults;
@@ -55,6 +57,7 @@ use super::leader_context::LeaderContext;
 pub use driver::Drive;
 pub(crate) use fault_name::{cluster_fault, fault_name};
 pub(crate) use findings::{Finding, fault_commands};
+pub(crate) use jobs::{Blocker, Jobs};
 
 /// The actor that is recorded for the controllers' commands.
 pub const ACTOR: &str = "pvc";
@@ -91,31 +94,44 @@ pub trait Controller: Send + Sync {
     }
 }
 
-/// Starts the controllers at the beginning of each term, and stops them at its end.
+/// Runs the controllers that need only the core.
 pub(super) async fn supervise(coordinator: Coordinator, stop: CancellationToken) {
+    let start = || {
+        arm_heartbeats(&coordinator);
+        let here = Handle::current();
+        let options = &coordinator.shared.options;
+        let [decisions, background] =
+            [&options.decisions, &options.background].map(|it| it.as_ref().unwrap_or(&here));
+        let [liveness, fencing, recovery, tasks] = watch_over_nodes(&coordinator);
+        let primary = driven(&coordinator, primary::Primary::new);
+        let first = [
+            (liveness, &here),
+            (fencing, &here),
+            (recovery, decisions),
+            (tasks, background),
+            (primary, &here),
+        ];
+        let others = housekeeping(&coordinator).into_iter().map(|drive| (drive, background));
+        first.into_iter().chain(others).map(|(drive, runtime)| (drive, runtime.clone())).collect()
+    };
+    in_each_term(&coordinator, &stop, start).await;
+}
+
+/// Starts controllers, each on its runtime, at the beginning of each term in which this coordinator leads, and stops them at
+/// its end.
+pub(crate) async fn in_each_term(
+    coordinator: &Coordinator,
+    stop: &CancellationToken,
+    start: impl Fn() -> Vec<(Drive, Handle)>,
+) {
     let mut leading = coordinator.leadership();
     loop {
         let term = *leading.borrow_and_update();
         let running = TaskTracker::new();
         let over = stop.child_token();
         if term.is_some() {
-            arm_heartbeats(&coordinator);
-            let here = Handle::current();
-            let options = &coordinator.shared.options;
-            let [decisions, background] =
-                [&options.decisions, &options.background].map(|it| it.as_ref().unwrap_or(&here));
-            let [liveness, fencing, recovery, tasks] = watch_over_nodes(&coordinator);
-            let primary = driven(&coordinator, primary::Primary::new);
-            let first = [
-                (liveness, &here),
-                (fencing, &here),
-                (recovery, decisions),
-                (tasks, background),
-                (primary, &here),
-            ];
-            let others = housekeeping(&coordinator).into_iter().map(|drive| (drive, background));
-            for (drive, runtime) in first.into_iter().chain(others) {
-                running.spawn_on(over.clone().run_until_cancelled_owned(coordinator.held(drive)), runtime);
+            for (drive, runtime) in start() {
+                running.spawn_on(over.clone().run_until_cancelled_owned(coordinator.held(drive)), &runtime);
             }
         }
         running.close();
@@ -164,6 +180,7 @@ fn housekeeping(leader: &Coordinator) -> Vec<Drive> {
         driven(leader, voters::Voters::new),
         driven(leader, failures::Failures::new),
         driven(leader, blocked_vms::BlockedVms::new),
+        driven(leader, consistency::Consistency),
         driven(leader, incidents::Incidents),
         driven(leader, network_faults::NetworkFaults::new),
         driven(leader, storage_faults::StorageFaults::new),
@@ -180,16 +197,20 @@ fn housekeeping(leader: &Coordinator) -> Vec<Drive> {
 }
 
 fn driven<S: LeaderContext, C: Controller + 'static>(leader: &S, new: fn(S) -> C) -> Drive {
-    Box::pin(driver::drive(leader.clone(), new(leader.clone())))
+    drive(leader, new(leader.clone()))
+}
+
+pub(crate) fn drive<S: LeaderContext, C: Controller + 'static>(leader: &S, controller: C) -> Drive {
+    Box::pin(driver::drive(leader.clone(), controller))
 }
 
 /// Whether the command must be submitted: it changes something, or is refused. A refusal then blocks the controller, and so is seen.
-fn is_due(leader: &impl LeaderContext, world: &World, command: &Command) -> bool {
+pub(crate) fn is_due(leader: &impl LeaderContext, world: &World, command: &Command) -> bool {
     !leader.check(world, command, ACTOR).is_ok_and(|changes| changes.is_empty())
 }
 
 /// Combines the results of a controller's commands. The first failure makes the outcome `Blocked`.
-fn outcome_of(
+pub(crate) fn outcome_of(
     results: impl IntoIterator<Item = Result<super::commit_pipeline::Committed, SubmitError>>,
 ) -> Outcome {
     let mut outcome = Outcome::Settled;

@@ -1,5 +1,6 @@
 //! Lets a host write the backup of a VM or a volume.
 
+use pvc_model::backup::schedule::reader;
 use pvc_model::backup::{BackupTask, Repository, Work};
 use pvc_model::command::{BackupOutcome, backed_up, task_snapshot};
 use pvc_model::task::Subject;
@@ -12,7 +13,6 @@ use tonic::Status;
 
 use super::job::{Files, Job};
 use crate::services::shared::{Shared, refuse};
-use crate::services::storage::volume_download::all_readers;
 use crate::services::vm::host::fresh;
 use crate::services::vm::saved::descriptor::Descriptor;
 use crate::services::vm::saved::{SavedVms, firmware_request};
@@ -26,23 +26,6 @@ fn require_unchanged(world: &World, task: &Name) -> Result<(), Status> {
     let task = world.task(task).map_err(refuse)?;
     backed_up(world, task)
         .map_err(|why| refuse(Rejection::precondition("disks-unchanged", task.subject.to_string(), why)))
-}
-
-/// The VM's own node if it can, so that the load is spread like the VMs. Only that one has a view.
-fn reader<'w>(world: &'w World, task: &Task, volumes: &[&Volume]) -> Option<&'w Name> {
-    let mut nodes: Vec<&Name> =
-        world.nodes.values().filter(|it| it.is_reachable()).map(|it| &it.meta.name).collect();
-    for volume in volumes {
-        let able: Vec<&Name> = all_readers(world, volume).collect();
-        nodes.retain(|node| able.contains(node));
-    }
-    let own = world.vm_by_uid(task.subject.uid()).and_then(|vm| nodes.iter().find(|node| vm.placed_on(node)));
-    let may_be_view = |volume: &&Volume| {
-        !world.keeps_bases(&volume.spec.pool)
-            && volume.snapshot(&task_snapshot(&task.meta.name)).is_some_and(|it| !it.copied)
-    };
-    let other = nodes.get(task.subject.uid().as_u128() as usize % nodes.len().max(1));
-    own.or(other.filter(|_| !volumes.iter().any(may_be_view))).copied()
 }
 
 /// The descriptor and the firmware state.

@@ -1,29 +1,27 @@
 //! Does the work of the backup tasks, on the leader. A new leader starts their jobs again; what is stored is not stored twice.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pvc_model::backup::{BackupTask, Damage, GoodBackup, Repository, RepositorySpec, Work};
+use async_trait::async_trait;
+use pvc_model::backup::{BackupTask, Damage, GoodBackup, Repository, Work};
 use pvc_model::change::Collection;
 use pvc_model::command::{BackupCommand, BackupOutcome};
 use pvc_model::written::clip;
-use pvc_model::{Command, Name, Role, Task, Uid, World};
+use pvc_model::{Command, Name, Role, Task, Uid};
 use pvc_proto::convert::FieldPath;
 use pvc_proto::internal::v1::job::Work as JobWork;
 use pvc_proto::internal::v1::{JobMark, JobResult, RepositorySecrets, VerifyJob};
 use tokio::time::{Instant, sleep};
-use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
 
 use super::job::{self, detail, is_outage};
-use super::{catalog, cluster, create, overlays, probe, restore, schedule, secrets, test};
-use crate::core::controllers::ACTOR;
+use super::{catalog, cluster, create, overlays, probe, restore, secrets, test};
+use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::core::{Committed, Progress};
 use crate::services::caller::Caller;
 use crate::services::shared::{Shared, refuse};
 use crate::services::vm::host::fresh;
 
-const TICK: Duration = Duration::from_secs(5);
 const COOLDOWN: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// A task fails if its hosts stay unreachable for this long. A restore also waits for its repository.
@@ -41,73 +39,70 @@ pub(super) async fn submit(shared: &Shared, command: impl Into<Command>) -> Resu
     shared.submit(&own_caller(), command.into(), "").await
 }
 
-/// Whether a host has something to do for it.
-fn has_job(task: &Task, job: &BackupTask) -> bool {
-    let is_due = match job.work {
-        Work::Create { .. } => task.stage == Work::TRANSFER_STAGE,
-        Work::Restore { .. } => !matches!(task.stage, Work::START_STAGE | Work::CLEANUP_STAGE),
-        _ => true,
-    };
-    is_due && !task.cancel_requested
+/// What runs for as long as the state wants it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Job {
+    /// A test has one job before its start, and another one after it.
+    Task {
+        name: Name,
+        has_started: bool,
+    },
+    Overlay(Uid),
+    RestoreTests,
+    /// A repository with other settings is probed at once.
+    Probe {
+        repository: Name,
+        settings: String,
+    },
 }
 
-/// Keeps one worker running for each wanted key.
-fn run_for<K: Ord, F: Future<Output = ()> + Send + 'static>(
-    running: &mut BTreeMap<K, AbortOnDropHandle<()>>,
-    wanted: BTreeSet<K>,
-    work: impl Fn(&K) -> F,
-) {
-    running.retain(|key, _| wanted.contains(key));
-    for key in wanted {
-        running.entry(key).or_insert_with_key(|key| AbortOnDropHandle::new(tokio::spawn(work(key))));
+pub(in crate::services) struct BackupJobs {
+    shared: Shared,
+    jobs: Jobs<Job>,
+}
+
+impl BackupJobs {
+    pub fn new(shared: Shared) -> Self {
+        BackupJobs { shared, jobs: Jobs::default() }
     }
 }
 
-/// Runs until the server shuts down.
-pub async fn drive_backups(shared: Shared) {
-    // A test has a job before its start, and another one after it.
-    let mut tasks: BTreeMap<(Name, bool), AbortOnDropHandle<()>> = BTreeMap::new();
-    let (mut overlays, mut tests) = (BTreeMap::<Uid, AbortOnDropHandle<()>>::new(), None);
-    let mut probes: BTreeMap<Name, (RepositorySpec, AbortOnDropHandle<()>)> = BTreeMap::new();
-    let read = [Collection::Tasks, Collection::Repositories, Collection::BackupPlans];
-    let ([mut of_tasks, mut of_repositories, mut of_plans], mut passed) =
-        (read.map(|it| shared.core.changes_of(it)), None);
-    while !shared.closing.is_cancelled() {
-        let is_leader = shared.core.leading().is_some();
-        let world = if is_leader { shared.core.world() } else { World::default() };
-        let wanted = world.backup_tasks().filter(|(task, job)| has_job(task, job));
-        let wanted = wanted.map(|(it, _)| (it.meta.name.clone(), it.stage >= Work::START_STAGE));
-        run_for(&mut tasks, wanted.collect(), |(name, _)| drive(shared.clone(), name.clone()));
-        let wanted = world.overlays().map(|(volume, _)| volume.meta.uid);
-        run_for(&mut overlays, wanted.collect(), |volume| overlays::keep(shared.clone(), *volume));
-        let test = || AbortOnDropHandle::new(tokio::spawn(test::keep_testing(shared.clone())));
-        tests = (!world.backup_plans.is_empty()).then(|| tests.take().unwrap_or_else(test));
-        probes.retain(|name, (spec, _)| world.repositories.get(name).is_some_and(|it| it.spec == *spec));
-        for (name, repository) in world.repositories.iter().filter(|(_, it)| it.is_open()) {
-            let probe =
-                || AbortOnDropHandle::new(tokio::spawn(probe::keep_probing(shared.clone(), name.clone())));
-            probes.entry(name.clone()).or_insert_with(|| (repository.spec.clone(), probe()));
-        }
-        // A pass looks at all VMs, so other tasks don't cause one.
-        let settings = world
-            .repositories
-            .values()
-            .map(|it| &it.meta)
-            .chain(world.backup_plans.values().map(|it| &it.meta));
-        let seen = (settings.map(|meta| meta.revision).sum::<u64>(), world.backup_tasks().count());
-        if is_leader && passed.is_none_or(|(before, at): (_, Instant)| before != seen || at.elapsed() >= TICK)
-        {
-            passed = Some((seen, Instant::now()));
-            schedule::pass(&shared).await;
-        }
-        sleep(COOLDOWN).await;
-        tokio::select! {
-            _ = of_tasks.changed(), if !world.repositories.is_empty() => {}
-            _ = of_repositories.changed() => {}
-            _ = of_plans.changed() => {}
-            () = sleep(TICK) => {}
-            () = shared.closing.cancelled() => {}
-        }
+#[async_trait]
+impl Controller for BackupJobs {
+    const NAME: &'static str = "backup-jobs";
+    const READS: &'static [Collection] =
+        &[Collection::Tasks, Collection::Repositories, Collection::BackupPlans];
+    const COOLDOWN: Duration = COOLDOWN;
+
+    async fn reconcile(&mut self) -> Outcome {
+        let world = self.shared.core.world();
+        let tasks = world.backup_tasks().filter(|(task, job)| job.has_job(task));
+        let tasks = tasks.map(|(task, _)| Job::Task {
+            name: task.meta.name.clone(),
+            has_started: task.stage >= Work::START_STAGE,
+        });
+        let overlays = world.overlays().map(|(volume, _)| Job::Overlay(volume.meta.uid));
+        let tests = (!world.backup_plans.is_empty()).then_some(Job::RestoreTests);
+        let open = world.repositories.values().filter(|repository| repository.is_open());
+        let probes = open.map(|repository| Job::Probe {
+            repository: repository.meta.name.clone(),
+            settings: format!("{:?}", repository.spec),
+        });
+        let wanted = tasks.chain(overlays).chain(tests).chain(probes);
+        self.jobs.keep(wanted, |job, blocker| run(self.shared.clone(), job.clone(), blocker))
+    }
+
+    fn timer(&self) -> Option<Duration> {
+        self.jobs.timer()
+    }
+}
+
+async fn run(shared: Shared, job: Job, blocker: Blocker) {
+    match job {
+        Job::Task { name, .. } => drive(shared, name, blocker).await,
+        Job::Overlay(volume) => overlays::keep(shared, volume).await,
+        Job::RestoreTests => test::keep_testing(shared).await,
+        Job::Probe { repository, .. } => probe::keep_probing(shared, repository).await,
     }
 }
 
@@ -119,7 +114,7 @@ impl Drop for ClearsProgress<'_> {
     }
 }
 
-async fn drive(shared: Shared, task: Name) {
+async fn drive(shared: Shared, task: Name, blocker: Blocker) {
     let (_progress, mut failing_since) = (ClearsProgress(&shared, &task), None);
     let outcome = loop {
         let begun = Instant::now();
@@ -148,8 +143,13 @@ async fn drive(shared: Shared, task: Name) {
             }
         }
     };
-    while submit(&shared, BackupCommand::End { task: task.clone(), outcome: outcome.clone() }).await.is_err()
-    {
+    loop {
+        let ended =
+            submit(&shared, BackupCommand::End { task: task.clone(), outcome: outcome.clone() }).await;
+        blocker.note(&ended);
+        if ended.is_ok() {
+            return;
+        }
         sleep(RETRY_AFTER).await;
     }
 }
@@ -158,7 +158,7 @@ async fn drive(shared: Shared, task: Name) {
 async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, Status> {
     let world = fresh(shared).await?;
     let Some((task, job)) =
-        world.backup_tasks().find(|(task, job)| task.meta.name == *name && has_job(task, job))
+        world.backup_tasks().find(|(task, job)| task.meta.name == *name && job.has_job(task))
     else {
         return Ok(None);
     };

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pvc_model::backup::schedule::covered;
 use pvc_model::backup::{BackupPlan, Repository, Slots, Verdict};
 use pvc_model::task::TaskState;
 use pvc_model::written::counted;
 use pvc_model::{Command, Meta, Name, Volume, World};
 
-use super::schedule::covered;
 use super::state;
 use crate::core::controllers::{Finding, fault_commands, fault_name};
 

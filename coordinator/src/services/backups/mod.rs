@@ -20,7 +20,7 @@ mod test;
 
 use std::sync::Arc;
 
-pub use driver::drive_backups;
+pub(super) use driver::BackupJobs;
 pub use plans::BackupPlans;
 use pvc_model::backup::{Boot, Repository, Work};
 use pvc_model::command::BackupCommand;
@@ -31,6 +31,7 @@ use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::v1;
 use pvc_proto::v1::backup_service_server::BackupService;
 pub use repositories::Repositories;
+pub(super) use schedule::BackupSchedule;
 pub(super) use secrets::seal_anew;
 use tonic::{Request, Response, Status};
 

@@ -1,19 +1,18 @@
 //! Sends the notifications. A message is queued in the store first, and removed when it was accepted. So a new leader may send it
 //! again, but none is lost. Without a quorum, one coordinator sends by itself.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::command::NotifierCommand;
 use pvc_model::fault::Severity;
 use pvc_model::notifier::{Item, Notifier, NotifierKind, QUEUE_MAX};
-use pvc_model::{Command, Name, Uid};
+use pvc_model::{Command, Name, Uid, World};
 use tokio::time::{Instant, sleep};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::deliver;
-use crate::core::controllers::ACTOR;
+use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::services::shared::Shared;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -27,24 +26,61 @@ const FAILURES_MAX: u32 = 3;
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
 const NO_QUORUM_AFTER: Duration = Duration::from_secs(20);
 
-/// Runs until the server shuts down.
-pub async fn drive_notifiers(shared: Shared) {
-    let (mut workers, mut changes) =
-        (BTreeMap::<Uid, AbortOnDropHandle<()>>::new(), shared.core.changes_of(Collection::Notifiers));
+/// A notifier that is added again under its name gets new jobs.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    name: Name,
+    uid: Uid,
+}
+
+fn keys(world: &World) -> impl Iterator<Item = Key> {
+    world.notifiers.values().map(|notifier| Key { name: notifier.meta.name.clone(), uid: notifier.meta.uid })
+}
+
+pub(in crate::services) struct Notifications {
+    shared: Shared,
+    gathering: Jobs<Key>,
+    sending: Jobs<Key>,
+}
+
+impl Notifications {
+    pub fn new(shared: Shared) -> Self {
+        Notifications { shared, gathering: Jobs::default(), sending: Jobs::default() }
+    }
+}
+
+#[async_trait]
+impl Controller for Notifications {
+    const NAME: &'static str = "notifications";
+    const READS: &'static [Collection] = &[Collection::Notifiers];
+
+    async fn reconcile(&mut self) -> Outcome {
+        let world = self.shared.core.world();
+        let shared = &self.shared;
+        let gathered = self
+            .gathering
+            .keep(keys(&world), |key, blocker| keep_gathering(shared.clone(), key.name.clone(), blocker));
+        let sent = self
+            .sending
+            .keep(keys(&world), |key, blocker| keep_sending(shared.clone(), key.name.clone(), blocker));
+        if gathered == Outcome::Settled { sent } else { gathered }
+    }
+
+    fn timer(&self) -> Option<Duration> {
+        self.sending.timer()
+    }
+}
+
+/// Runs on every coordinator, until the server shuts down. Without a quorum there is no leader, and so no controller.
+pub async fn warn_of_lost_quorum(shared: Shared) {
+    let mut jobs = Jobs::default();
+    let mut changes = shared.core.changes_of(Collection::Notifiers);
     loop {
-        let world = shared.core.world();
-        workers.retain(|uid, _| world.notifiers.values().any(|notifier| notifier.meta.uid == *uid));
-        for (name, notifier) in &world.notifiers {
-            let (shared, name) = (shared.clone(), name.clone());
-            let work = async move {
-                tokio::join!(
-                    keep_gathering(&shared, &name),
-                    keep_sending(&shared, &name),
-                    keep_warning(&shared, &name)
-                );
-            };
-            workers.entry(notifier.meta.uid).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(work)));
-        }
+        jobs.keep(keys(&shared.core.world()), |key, _| {
+            let shared = shared.clone();
+            let name = key.name.clone();
+            async move { keep_warning(&shared, &name).await }
+        });
         if !matches!(shared.closing.run_until_cancelled(changes.changed()).await, Some(Ok(()))) {
             return;
         }
@@ -52,64 +88,63 @@ pub async fn drive_notifiers(shared: Shared) {
 }
 
 /// A later pass repeats what has failed.
-async fn submit(shared: &Shared, name: &Name, command: NotifierCommand) {
-    drop(
-        shared
-            .core
-            .submit(Command::Notifier { name: name.clone(), command: command.into() }, ACTOR, None)
-            .await,
-    );
+async fn submit(shared: &Shared, name: &Name, command: NotifierCommand, blocker: &Blocker) {
+    let command = Command::Notifier { name: name.clone(), command: command.into() };
+    blocker.note(&shared.core.submit(command, ACTOR, None).await);
 }
 
-/// None: this coordinator does not lead.
-fn led(shared: &Shared, name: &Name) -> Option<std::sync::Arc<Notifier>> {
-    shared.core.leading().and_then(|_| shared.core.world().notifiers.get(name).cloned())
+fn find(shared: &Shared, name: &Name) -> Option<std::sync::Arc<Notifier>> {
+    shared.core.world().notifiers.get(name).cloned()
 }
 
-async fn keep_gathering(shared: &Shared, name: &Name) {
+async fn keep_gathering(shared: Shared, name: Name, blocker: Blocker) {
     let mut since = None::<Instant>;
     loop {
         sleep(TICK).await;
-        let notifier = led(shared, name).filter(|notifier| notifier.status.queue.len() < QUEUE_MAX);
+        let notifier = find(&shared, &name).filter(|notifier| notifier.status.queue.len() < QUEUE_MAX);
         let news = notifier.map(|notifier| notifier.news(&shared.core.world(), shared.wall_now()));
         let Some(news) = news.filter(|news| !news.items.is_empty()) else {
             since = None;
+            blocker.clear();
             continue;
         };
         if since.get_or_insert_with(Instant::now).elapsed()
             >= if news.is_early { UNFOLD_FOR } else { GATHER_FOR }
         {
-            submit(shared, name, NotifierCommand::Gather).await;
+            submit(&shared, &name, NotifierCommand::Gather, &blocker).await;
             since = None;
         }
     }
 }
 
-async fn keep_sending(shared: &Shared, name: &Name) {
+async fn keep_sending(shared: Shared, name: Name, blocker: Blocker) {
     let (mut failures, mut pause) = (0, TICK / 2);
     loop {
         sleep(std::mem::replace(&mut pause, TICK / 2)).await;
-        let Some(notifier) = led(shared, name) else { continue };
+        let Some(notifier) = find(&shared, &name) else { continue };
         let (number, sent) = match (notifier.spec.kind, notifier.status.queue.first()) {
             // A deposed leader must not say that all is well.
             (NotifierKind::Heartbeat, _) if shared.core.store().in_contact() => {
-                (0, deliver(shared, &notifier, "heartbeat", &[], 0).await)
+                (0, deliver(&shared, &notifier, "heartbeat", &[], 0).await)
             }
             (_, Some(next)) => (
                 next.number,
-                deliver(shared, &notifier, &next.number.to_string(), &next.items, next.more).await,
+                deliver(&shared, &notifier, &next.number.to_string(), &next.items, next.more).await,
             ),
             _ => continue,
         };
         failures = if sent.is_ok() { 0 } else { failures + 1 };
         match sent {
             // An idle cluster commits nothing.
-            Ok(()) if number == 0 && notifier.status.problem.is_empty() => pause = HEARTBEAT_EVERY,
-            Ok(()) => submit(shared, name, NotifierCommand::Delivered { number }).await,
+            Ok(()) if number == 0 && notifier.status.problem.is_empty() => {
+                blocker.clear();
+                pause = HEARTBEAT_EVERY;
+            }
+            Ok(()) => submit(&shared, &name, NotifierCommand::Delivered { number }, &blocker).await,
             Err(problem) => {
                 tracing::warn!(notifier = %name, problem, "a notification was not delivered");
                 if failures >= FAILURES_MAX && notifier.status.problem.is_empty() {
-                    submit(shared, name, NotifierCommand::Failed { problem }).await;
+                    submit(&shared, &name, NotifierCommand::Failed { problem }, &blocker).await;
                 }
                 pause = PAUSE_MAX.min(TICK * (1 << failures.min(8)));
             }

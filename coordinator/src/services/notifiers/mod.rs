@@ -3,7 +3,8 @@
 mod driver;
 mod message;
 
-pub use driver::drive_notifiers;
+pub(super) use driver::Notifications;
+pub use driver::warn_of_lost_quorum;
 use pvc_model::command::NotifierCommand;
 use pvc_model::fault::Severity;
 use pvc_model::notifier::{Item, Notifier, NotifierKind};

@@ -2,46 +2,68 @@
 //!
 //! What must never happen here: another OSD is removed that has got the number of the old one. Such an OSD is marked in.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use async_trait::async_trait;
+use pvc_model::change::Collection;
 use pvc_model::command::OsdProgress;
 use pvc_model::task::{TaskKind, TaskState};
 use pvc_model::{Command, Name, Task};
 use pvc_proto::v1;
-use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use super::{Storage, osds};
-use crate::core::controllers::ACTOR;
+use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::services::shared::Shared;
+use crate::status;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const ADD_STAGE: u32 = 0;
 const MOVE_STAGE: u32 = 1;
 
-/// Runs until the server shuts down.
-pub async fn drive_osd_replacements(shared: Shared) {
-    let mut steps: BTreeMap<Name, JoinHandle<()>> = BTreeMap::new();
-    while shared.closing.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-        steps.retain(|_, step| !step.is_finished());
-        let world = shared.core.world();
-        let tasks =
-            world.running_cluster_tasks().filter(|task| matches!(task.kind, TaskKind::OsdReplace { .. }));
-        for name in tasks.filter(|_| shared.core.leading().is_some()).map(|task| &task.meta.name) {
-            // Preparing a disk takes minutes, and must not delay other tasks.
-            steps
-                .entry(name.clone())
-                .or_insert_with(|| tokio::spawn(step(Storage(shared.clone()), name.clone())));
-        }
+pub(in crate::services) struct OsdReplacements {
+    shared: Shared,
+    /// Preparing a disk takes minutes, and must not delay other tasks.
+    jobs: Jobs<Name>,
+}
+
+impl OsdReplacements {
+    pub fn new(shared: Shared) -> Self {
+        OsdReplacements { shared, jobs: Jobs::default() }
     }
 }
 
-async fn step(storage: Storage, name: Name) {
-    let Ok(world) = storage.0.core.linearizable_world().await else { return };
-    let Some(task) = world.tasks.get(&name).filter(|task| !task.is_over()) else { return };
-    let progress = work(&storage, task).await.unwrap_or_else(|status| {
+#[async_trait]
+impl Controller for OsdReplacements {
+    const NAME: &'static str = "osd-replacements";
+    const READS: &'static [Collection] = &[Collection::Tasks];
+    const COOLDOWN: Duration = Duration::from_millis(500);
+
+    async fn reconcile(&mut self) -> Outcome {
+        let world = self.shared.core.world();
+        let tasks =
+            world.running_cluster_tasks().filter(|task| matches!(task.kind, TaskKind::OsdReplace { .. }));
+        let work = |task: &Name, blocker| replace(Storage(self.shared.clone()), task.clone(), blocker);
+        self.jobs.keep(tasks.map(|task| task.meta.name.clone()), work)
+    }
+
+    fn timer(&self) -> Option<Duration> {
+        self.jobs.timer()
+    }
+}
+
+async fn replace(storage: Storage, task: Name, blocker: Blocker) {
+    loop {
+        blocker.note(&step(&storage, &task).await);
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+async fn step(storage: &Storage, name: &Name) -> Result<(), Status> {
+    let world = storage.0.core.linearizable_world().await.map_err(|error| status::read(&error))?;
+    let Some(task) = world.tasks.get(name).filter(|task| !task.is_over()) else { return Ok(()) };
+    let progress = work(storage, task).await.unwrap_or_else(|status| {
         let details = status.get_error_details();
         let detail = details.error_info().and_then(|info| info.metadata.get("detail").cloned());
         let help =
@@ -58,10 +80,8 @@ async fn step(storage: Storage, name: Name) {
             ),
         }
     });
-    let command = Command::AdvanceOsdReplacement { task: name, progress };
-    if let Err(error) = storage.0.core.submit(command, ACTOR, None).await {
-        tracing::debug!(%error, "the progress of an OSD's replacement was not stored");
-    }
+    let command = Command::AdvanceOsdReplacement { task: name.clone(), progress };
+    storage.0.core.submit(command, ACTOR, None).await.map(drop).map_err(|error| status::submit(&error, None))
 }
 
 async fn work(storage: &Storage, task: &Task) -> Result<OsdProgress, Status> {

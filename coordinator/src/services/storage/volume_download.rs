@@ -95,7 +95,7 @@ pub(in crate::services) async fn read(
         offset: asked.offset,
     };
     let mut failure = None;
-    let mut readers: Vec<_> = all_readers(&world, volume).collect();
+    let mut readers: Vec<_> = world.readers_of(volume).collect();
     readers.sort_by_key(|node| **node != shared.node);
     for node in readers.into_iter().take(HOSTS_MAX) {
         let answer = match transfers(shared, &world, node, Line::Download).await {
@@ -150,19 +150,5 @@ pub(in crate::services) fn no_reader(volume: &Volume) -> Status {
 }
 
 pub(in crate::services) fn readers<'w>(world: &'w World, volume: &Volume) -> impl Iterator<Item = &'w Name> {
-    all_readers(world, volume).take(HOSTS_MAX)
-}
-
-pub(in crate::services) fn all_readers<'w>(
-    world: &'w World,
-    volume: &Volume,
-) -> impl Iterator<Item = &'w Name> {
-    let (pool, holder) = (volume.spec.pool.clone(), volume.spec.node.clone());
-    let has_pool = move |node: &&pvc_model::Node| {
-        let facts = &node.status.facts;
-        let works = facts.storage.pools.get(&pool).is_some_and(|state| state.problem.is_empty());
-        let holds = holder.as_ref().is_none_or(|holder| *holder == node.meta.name);
-        holds && node.is_reachable() && (works || facts.pool_directories.contains_key(&pool))
-    };
-    world.nodes.values().map(|node| &**node).filter(has_pool).map(|node| &node.meta.name)
+    world.readers_of(volume).take(HOSTS_MAX)
 }

@@ -8,9 +8,8 @@ use super::record;
 use crate::backup::{BackupTask, Repository, Work};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
-use crate::command::storage::snapshots::running_user;
 use crate::command::storage::volume_checks::{
-    refuse_busy, require_quiet, require_ready, require_rolled_back, task_snapshot,
+    require_idle, require_quiet, require_ready, require_rolled_back, task_snapshot,
 };
 use crate::command::storage::{bases, worker};
 use crate::command::vm::export;
@@ -46,9 +45,9 @@ pub(super) fn of_vm(
     let vm = world.vm(name)?;
     check(world, &vm.subject(), vm.uid(), repository)?;
     let is_steady =
-        |volume: &Arc<Volume>| running_user(world, volume).is_some() || require_quiet(world, volume).is_ok();
+        |volume: &Arc<Volume>| world.running_user(volume).is_some() || require_quiet(world, volume).is_ok();
     if !world.writable_disks(vm).all(is_steady) {
-        world.writable_disks(vm).try_for_each(|volume| refuse_busy(volume))?;
+        world.writable_disks(vm).try_for_each(|volume| require_idle(world, volume, None))?;
         return Err(Rejection::precondition(
             "vm-steady",
             vm.subject(),
@@ -83,8 +82,8 @@ pub(super) fn of_volume(
     let uid = volume.meta.uid;
     check(world, &volume.subject(), uid, repository)?;
     require_ready(volume)?;
-    refuse_busy(volume)?;
-    require_rolled_back(volume)?;
+    require_idle(world, volume, None)?;
+    require_rolled_back(world, volume)?;
     if let Some(user) = world.volume_user(name).filter(|_| !volume.spec.image) {
         return Err(Rejection::precondition(
             "volume-unused",
@@ -102,7 +101,7 @@ pub(super) fn of_volume(
     };
     let mut draft = Draft::new(world, format!("back up {}", volume.subject()), context);
     let work = Work::Create { plan: plan.cloned(), off_at: Some(0), summary: String::new() };
-    let task = draft.start_task(work.kind(repository, vec![file]), Subject::Volume { uid, name });
+    let task = draft.start_task(work.kind(repository, vec![file]), Subject::Volume { uid, name })?;
     record::attempt(&mut draft, uid, repository, plan, &task);
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }

@@ -1,13 +1,12 @@
 //! Repositories, and the tasks that work on a whole one.
 
-use std::mem::discriminant;
-
 use crate::Revision;
 use crate::backup::{
     BackupTask, DAMAGE_MAX, Damage, REPOSITORIES_MAX, Repository, RepositorySpec, RepositoryStatus, Work,
 };
 use crate::bmc::Sealed;
 use crate::change::{Changes, Collection, Object};
+use crate::claim::{self, Mode, RepositoryPart};
 use crate::command::draft::{Draft, check_revision};
 use crate::command::storage::volume_checks::refuse_overlay;
 use crate::context::Context;
@@ -48,7 +47,7 @@ pub(super) fn create(
         status,
     };
     draft.put(Object::Repository(repository.clone()));
-    Ok(with_task(draft, &repository, then))
+    with_task(draft, &repository, then)
 }
 
 fn refuse_twice(world: &World, name: &Name, spec: &RepositorySpec) -> Result<(), Rejection> {
@@ -70,11 +69,11 @@ fn refuse_twice(world: &World, name: &Name, spec: &RepositorySpec) -> Result<(),
     }
 }
 
-fn with_task(mut draft: Draft<'_>, repository: &Repository, work: &Work) -> Changes {
+fn with_task(mut draft: Draft<'_>, repository: &Repository, work: &Work) -> Result<Changes, Rejection> {
     let (uid, name) = (repository.meta.uid, &repository.meta.name);
     let task = draft
-        .start_task(work.clone().kind(name, Vec::new()), Subject::Repository { uid, name: name.clone() });
-    draft.finish_replying(Collection::Tasks, &task)
+        .start_task(work.clone().kind(name, Vec::new()), Subject::Repository { uid, name: name.clone() })?;
+    Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
 pub(super) fn update(
@@ -125,7 +124,11 @@ fn refuse_used(world: &World, repository: &Repository, counts: fn(bool) -> bool)
         )
         .help(format!("pvc backup plan remove {}", plan.meta.name)));
     }
-    refuse_task(world, repository, |_| true)
+    claim::require(
+        world,
+        &[Mode::Exclusive.repository(&repository.meta.name, RepositoryPart::Existence)],
+        None,
+    )
 }
 
 /// Refuses while a volume reads from such a backup.
@@ -136,25 +139,6 @@ fn refuse_read(
 ) -> Result<(), Rejection> {
     let mut overlays = world.overlays().filter(|(_, it)| it.repository == repository.meta.name);
     overlays.find(|(_, it)| is_meant(&it.backup)).map_or(Ok(()), |(volume, _)| refuse_overlay(volume))
-}
-
-fn refuse_task(
-    world: &World,
-    repository: &Repository,
-    conflicts: impl Fn(&Work) -> bool,
-) -> Result<(), Rejection> {
-    let name = &repository.meta.name;
-    let mut tasks = world.backup_tasks().filter(|(_, job)| {
-        job.repository == *name || matches!(&job.work, Work::Copy { from } if from == name)
-    });
-    let Some((task, job)) = tasks.find(|(_, job)| conflicts(&job.work)) else { return Ok(()) };
-    let (task, kind) = (&task.meta.name, job.work.as_str());
-    Err(Rejection::precondition(
-        "repository-busy",
-        repository.subject(),
-        format!("task {task} ({kind}) uses it"),
-    )
-    .help(format!("pvc task watch {task}")))
 }
 
 pub(super) fn change(
@@ -208,12 +192,6 @@ pub(super) fn begin(
     if let Work::Remove { backup } = work {
         refuse_read(world, repository, |read| read == backup)?;
     }
-    refuse_task(world, repository, |other| match (work, other) {
-        (Work::Remove { backup }, Work::Restore { backup: used, .. } | Work::Remove { backup: used }) => {
-            backup == used
-        }
-        _ => discriminant(work) == discriminant(other),
-    })?;
     let mut draft = Draft::new(world, format!("{} of {}", work.as_str(), repository.subject()), context);
     let now = Some(draft.context.now);
     edit(&mut draft, name, |it| match work {
@@ -223,7 +201,7 @@ pub(super) fn begin(
         Work::SaveCluster => it.status.cluster_saved = now,
         _ => {}
     });
-    Ok(with_task(draft, repository, work))
+    with_task(draft, repository, work)
 }
 
 pub(super) fn opened(draft: &mut Draft<'_>, job: &BackupTask, id: &str, secrets: &Sealed) {

@@ -10,9 +10,11 @@ use std::sync::Arc;
 use super::test;
 use crate::backup::{BackupTask, Boot, RestoreMode, Verdict, Work};
 use crate::change::Collection;
+use crate::claim::{Mode, VolumePart};
 use crate::command::draft::Draft;
-use crate::command::storage::volume_checks::{refuse_pending_clone, refuse_taken};
+use crate::command::storage::volume_checks::refuse_taken;
 use crate::command::storage::{replacement, worker};
+use crate::command::vm::requester::on_behalf_of;
 use crate::command::vm::{define, import, power, steps, unfinished};
 use crate::name::Name;
 use crate::rejection::Rejection;
@@ -63,7 +65,8 @@ pub(super) fn exchange(
             if replaced.status.task.as_ref() != Some(&task.meta.name) {
                 refuse_taken(&world, name)?;
             }
-            refuse_pending_clone(&world, replaced)?;
+            draft.require(&[Mode::Exclusive.volume(name, VolumePart::Existence)])?;
+            restored.status.made_with = replaced.status.made_with;
             let mut left = Volume::clone(replaced);
             left.meta.name = new.meta.name.clone();
             let is_first = old.spec.firmware_disk().is_some_and(|disk| disk.volume == *name);
@@ -83,10 +86,7 @@ pub(super) fn exchange(
                     refuse_taken(&draft.world, &left.meta.name)?;
                     draft.put_volume(left);
                 }
-                None => {
-                    restored.status.made_with = replaced.status.made_with;
-                    replacement::delete(draft, left);
-                }
+                None => replacement::delete(draft, left),
             }
         }
         let disks = vm.spec.disks.iter_mut().filter(|disk| disk.volume == *name);
@@ -102,7 +102,7 @@ pub(super) fn exchange(
 pub(super) fn replace(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, settings: &RestoredVm) {
     let is_due = task.stage == Work::REPLACE_STAGE && !task.cancel_requested;
     if is_due && matches!(job.work, Work::Restore { mode: RestoreMode::InPlace, .. }) {
-        match draft.attempt(|draft| exchange(draft, task, Some(settings))) {
+        match on_behalf_of(draft, &task.meta.name, |draft| exchange(draft, task, Some(settings))) {
             Ok(()) => draft.set_stage(&task.meta.name, Work::FIRMWARE_STAGE, ""),
             Err(refusal) => fail(draft, task, job, &refusal.detail),
         }
@@ -133,7 +133,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, mode: R
         RestoreMode::NewVm => draft.set_stage(name, Work::FIRMWARE_STAGE, ""),
         RestoreMode::NewVolume => finish(draft, task, ""),
         RestoreMode::InPlace => draft.set_stage(name, Work::REPLACE_STAGE, ""),
-        RestoreMode::Disk => match draft.attempt(|draft| exchange(draft, task, None)) {
+        RestoreMode::Disk => match on_behalf_of(draft, name, |draft| exchange(draft, task, None)) {
             Ok(()) => finish(draft, task, ""),
             Err(refusal) => fail(draft, task, job, &refusal.detail),
         },
@@ -158,7 +158,7 @@ pub(super) fn firmware_written(draft: &mut Draft<'_>, task: &Task, job: &BackupT
         Boot::Instant => release(draft, task),
         Boot::Test(_) => {}
     }
-    match power::started(&draft.world, &vm, None) {
+    match power::started(&draft.world, &vm, None, Some(&task.meta.name)) {
         Ok(vm) => {
             draft.put_vm(vm);
             draft.set_stage(&task.meta.name, Work::START_STAGE, "");

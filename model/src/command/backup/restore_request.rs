@@ -4,10 +4,11 @@ use super::restore::{RESTORING, RestoredVm, exchange};
 use crate::backup::{Boot, Repository, RestoreMode, Work, short};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
-use crate::command::storage::volume_checks::{refuse_pending_clone, refuse_taken, refuse_task};
+use crate::command::storage::volume_checks::refuse_taken;
 use crate::command::storage::{volume, worker};
 use crate::command::vm::define;
 use crate::command::vm::import::{self, ImportPlan};
+use crate::command::vm::requester::rehearse;
 use crate::context::Context;
 use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
@@ -66,12 +67,7 @@ pub(super) fn request(
     plan: &RestorePlan,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    let repository = world.get::<Repository>(&plan.repository)?.require_open()?;
-    let removal = Work::Remove { backup: plan.backup.clone() };
-    if world.backup_tasks().any(|(_, job)| job.work == removal) {
-        let detail = format!("backup {} is being removed", short(&plan.backup));
-        return Err(Rejection::precondition("repository-busy", repository.subject(), detail));
-    }
+    world.get::<Repository>(&plan.repository)?.require_open()?;
     let summary = format!("restore {} from backup {}", plan.name, short(&plan.backup));
     let mut draft = Draft::new(world, summary, context);
     let task = match &plan.target {
@@ -145,7 +141,7 @@ fn new_volume(draft: &mut Draft<'_>, plan: &RestorePlan, image: bool) -> Result<
     let file = make(draft, &plan.name, disk, spec, None)?;
     let subject = Subject::Volume { uid: draft.world.volumes[&plan.name].meta.uid, name: plan.name.clone() };
     let task =
-        draft.start_task(work(plan, RestoreMode::NewVolume).kind(&plan.repository, vec![file]), subject);
+        draft.start_task(work(plan, RestoreMode::NewVolume).kind(&plan.repository, vec![file]), subject)?;
     claim(draft, &task, &plan.name);
     Ok(task)
 }
@@ -159,7 +155,7 @@ fn over_vm(
     let world = draft.world.clone();
     let vm = world.vm(&plan.name)?;
     define::refuse_deleting(vm)?;
-    define::refuse_busy(vm)?;
+    draft.require(&crate::claim::idle(vm))?;
     define::require_off(vm, "restored")?;
     if plan.admin_only != vm.spec.admin_only {
         let detail = "only one of the VM and the backup is admin-only";
@@ -168,9 +164,7 @@ fn over_vm(
     for disk in &plan.disks {
         let is_its_own = vm.spec.disks.iter().any(|has| has.volume == disk.volume);
         match world.volumes.get(&disk.volume) {
-            Some(old) if is_its_own && !old.spec.image => {
-                refuse_task(old).and(refuse_pending_clone(&world, old))?
-            }
+            Some(old) if is_its_own && !old.spec.image => {}
             None if settings.is_some() => {}
             _ => {
                 let detail = format!("volume {} is not its disk now", disk.volume);
@@ -181,7 +175,7 @@ fn over_vm(
     }
     let mode = if settings.is_some() { RestoreMode::InPlace } else { RestoreMode::Disk };
     let subject = Subject::Vm { uid: vm.uid(), name: plan.name.clone() };
-    let task = draft.start_task(work(plan, mode).kind(&plan.repository, Vec::new()), subject);
+    let task = draft.start_task(work(plan, mode).kind(&plan.repository, Vec::new()), subject)?;
     let beside = world.local_volumes(vm).find_map(|volume| volume.spec.node.clone());
     let mut files = Vec::new();
     for disk in &plan.disks {
@@ -199,6 +193,6 @@ fn over_vm(
     draft.put_task(stored.clone());
     draft.put_vm(Vm { task: Some(task.clone()), ..Vm::clone(vm) });
     // Nothing is copied for a restore that would be refused at its end.
-    exchange(&mut Draft::new(&draft.world, "", draft.context), &stored, settings)?;
+    rehearse(draft, &task, |trial| exchange(trial, &stored, settings))?;
     Ok(task)
 }

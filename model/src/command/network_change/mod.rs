@@ -14,7 +14,7 @@ use self::record::{fail, stop_due};
 use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
 use super::host_networks;
-use super::upgrade_turn::CALM_WITHIN;
+use super::rolling::CALM_WITHIN;
 use crate::change::{Changes, Collection};
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -51,7 +51,7 @@ pub(super) fn decide(
         NetworkChangeCommand::ChangeAddresses { addresses, subnet } => {
             readdress(world, addresses, *subnet, context)
         }
-        NetworkChangeCommand::ApplyDueLayout => Ok(apply_due(world, context)),
+        NetworkChangeCommand::ApplyDueLayout => apply_due(world, context),
         NetworkChangeCommand::Advance { sight, host } => Ok(advance(world, sight, host.as_ref(), context)),
     }
 }
@@ -112,15 +112,15 @@ fn apply(
     layouts.retain(|(node, own)| !node.has_layout(own));
     let waiting = layouts.into_iter().map(|(node, _)| node.meta.name.clone()).collect();
     let work = ChangeWork::Layout { layout: layout.clone(), for_all: nodes.is_empty() };
-    Ok(begin(Draft::new(world, "apply a layout to hosts", context), work, waiting))
+    begin(Draft::new(world, "apply a layout to hosts", context), work, waiting)
 }
 
-fn apply_due(world: &World, context: &mut Context) -> Changes {
+fn apply_due(world: &World, context: &mut Context) -> Result<Changes, Rejection> {
     let Some(node) = world.node_due_for_layout().filter(|_| refuse_unless_idle(world).is_ok()) else {
-        return Changes::default();
+        return Ok(Changes::default());
     };
     let Some(layout) = node.spec.layout.clone().or(world.settings().layout) else {
-        return Changes::default();
+        return Ok(Changes::default());
     };
     let draft = Draft::new(world, format!("apply the layout to the new node/{}", node.meta.name), context);
     begin(
@@ -173,19 +173,19 @@ fn readdress(
         }
     }
     let waiting = addresses.keys().cloned().collect();
-    Ok(begin(
+    begin(
         Draft::new(world, "change the addresses of nodes", context),
         ChangeWork::Addresses(addresses),
         waiting,
-    ))
+    )
 }
 
-fn begin(mut draft: Draft<'_>, work: ChangeWork, waiting: BTreeSet<Name>) -> Changes {
+fn begin(mut draft: Draft<'_>, work: ChangeWork, waiting: BTreeSet<Name>) -> Result<Changes, Rejection> {
     let uid = the_cluster(&mut draft).meta.uid;
-    let task = draft.start_task(TaskKind::ClusterNetwork, Subject::Cluster { uid });
+    let task = draft.start_task(TaskKind::ClusterNetwork, Subject::Cluster { uid })?;
     let (since, failure) = (draft.context.now, String::new());
     store(&mut draft, Some(NetworkChange { task: task.clone(), work, waiting, turn: None, since, failure }));
-    draft.finish_replying(Collection::Tasks, &task)
+    Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
 fn store(draft: &mut Draft<'_>, change: Option<NetworkChange>) {

@@ -1,14 +1,11 @@
 //! One node's turn in a change of the hosts' networks. The node is in maintenance and empty meanwhile, so it is not fenced.
 
 use super::super::draft::Draft;
-use super::super::drain;
-use super::super::moves::{guests_on, running_task};
-use super::super::upgrade::{absorb, give_back};
-use super::super::upgrade_turn::{CALM_WITHIN, YIELDS_WITHIN, roles};
+use super::super::rolling::{self, CALM_WITHIN, Emptying, YIELDS_WITHIN, Yielding, give_back};
 use super::record::{change_node, fail, set_address};
 use crate::layout::{ChangeStep, ChangeWork, NetworkChange, NodeTurn, TRIAL_SECONDS, TrialState};
 use crate::node::Node;
-use crate::upgrade::{Sight, others_away};
+use crate::upgrade::Sight;
 
 /// How long the leader tries to reach a new address.
 const ANSWERS_WITHIN: u64 = 2 * YIELDS_WITHIN;
@@ -56,7 +53,7 @@ pub(super) fn take(
         }
         ChangeStep::Switching => turn.wait("its daemon restarts at the new address"),
         ChangeStep::Settling => turn.settle(),
-        ChangeStep::Returning => turn.task_message().map_or(Move::End, Move::Stay),
+        ChangeStep::Returning => rolling::moving(&turn.draft.world, &turn.node).map_or(Move::End, Move::Stay),
     };
     let Turn { own, .. } = turn;
     let at = |step| Some(NodeTurn { step, ..own.clone() });
@@ -95,31 +92,19 @@ impl Turn<'_, '_> {
         }
     }
 
-    fn task_message(&self) -> Option<String> {
-        running_task(&self.draft.world, &self.node).map(|task| task.message.clone())
-    }
-
     fn empty(&mut self) -> Move {
-        let (world, name) = (self.draft.world.clone(), &self.own.node);
-        if let Some(message) = self.task_message() {
-            return Move::Stay(message);
-        }
-        if self.own.emptied && !self.node.spec.maintenance {
-            return Move::Fail("its maintenance was ended".to_owned());
-        }
-        let is_empty = guests_on(&world, name) == 0;
+        let name = &self.own.node;
         // Somebody has changed the daemon's address by hand. Only the cluster's record must follow.
         let is_record = self.own.layout.is_none() && self.node.listens_elsewhere();
-        if self.node.spec.maintenance && is_empty || is_record {
+        if is_record && !self.own.emptied && rolling::moving(&self.draft.world, &self.node).is_none() {
             return Move::To(ChangeStep::Yielding);
         }
-        match drain::flush(&world, name, false, self.draft.context) {
-            Ok(changes) => {
-                self.own.emptied |= !self.node.spec.maintenance;
-                absorb(self.draft, &changes);
-                Move::Stay("its VMs move away".to_owned())
-            }
-            Err(rejection) if rejection.rule == "last-node" && is_empty => {
+        match rolling::empty(self.draft, &self.node, &mut self.own.emptied) {
+            Ok(Emptying::Waits(message)) => Move::Stay(message),
+            Ok(Emptying::Begun) => Move::Stay("its VMs move away".to_owned()),
+            Ok(Emptying::Done) => Move::To(ChangeStep::Yielding),
+            Ok(Emptying::Interrupted) => Move::Fail("its maintenance was ended".to_owned()),
+            Err(rejection) if rejection.rule == "last-node" && rolling::is_empty(&self.draft.world, name) => {
                 self.own.emptied = true;
                 change_node(self.draft, name, |node| node.spec.maintenance = true);
                 Move::To(ChangeStep::Yielding)
@@ -132,12 +117,10 @@ impl Turn<'_, '_> {
 
     fn yield_roles(&mut self, work: &ChangeWork) -> Move {
         let name = &self.own.node;
-        if let Some(obstacle) = others_away(self.sight, name) {
-            return self.wait(&obstacle.why);
-        }
-        if let Some(role) = roles(&self.draft.world, self.sight, name).filter(|_| self.since < YIELDS_WITHIN)
-        {
-            return Move::Stay(format!("it hands over {role}"));
+        match rolling::yield_roles(&self.draft.world, self.sight, name, self.since) {
+            Yielding::Blocked(obstacle) => return self.wait(&obstacle.why),
+            Yielding::HandsOver(role) => return Move::Stay(format!("it hands over {role}")),
+            Yielding::Done => {}
         }
         let ChangeWork::Addresses(addresses) = work else { return Move::To(ChangeStep::Trying) };
         let Some(address) = addresses.get(name) else { return Move::To(ChangeStep::Settling) };
@@ -171,10 +154,9 @@ impl Turn<'_, '_> {
 
     fn settle(&mut self) -> Move {
         let (node, name) = (&self.node, &self.own.node);
-        if let Some(task) = running_task(&self.draft.world, node).cloned() {
-            // A flush that is still running. The node takes VMs again when it is cancelled.
-            if self.own.emptied && !task.cancel_requested {
-                self.draft.put_task(crate::task::Task { cancel_requested: true, ..task });
+        if rolling::moving(&self.draft.world, node).is_some() {
+            if self.own.emptied {
+                rolling::cancel_flush(self.draft, node);
             }
             return self.wait("its running task has not ended");
         }

@@ -3,9 +3,7 @@
 //! What must never happen here: an adoption that fails or is cancelled deletes the image.
 
 use super::volume::{SNAPSHOTS_MAX, make, to_be_deleted, with_task, with_work};
-use super::volume_checks::{
-    SIZE_MIN, TASK_SNAPSHOT, refuse_busy, refuse_pending_clone, require_ready, require_rolled_back,
-};
+use super::volume_checks::{SIZE_MIN, require_idle, require_ready, require_rolled_back};
 use super::worker::change;
 use crate::change::Changes;
 use crate::command::draft::Draft;
@@ -14,7 +12,7 @@ use crate::feature;
 use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
 use crate::task::{Task, TaskKind, TaskState};
-use crate::volume::{Adopted, Volume, VolumePhase, VolumeSpec};
+use crate::volume::{Adopted, TASK_SNAPSHOT, Volume, VolumePhase, VolumeSpec};
 use crate::world::World;
 
 const IMAGE_BYTES_MAX: usize = 255;
@@ -106,7 +104,7 @@ pub(in crate::command) fn request(
 ) -> Result<Changes, Rejection> {
     let mut draft = Draft::new(world, format!("adopt volume/{}", adoption.volume), context);
     begin(&mut draft, adoption, None)?;
-    Ok(with_task(draft, &adoption.volume, TaskKind::VolumeAdopt))
+    with_task(draft, &adoption.volume, TaskKind::VolumeAdopt)
 }
 
 /// From now on, an adopted volume is like any other.
@@ -154,13 +152,12 @@ pub(in crate::command) fn release(
         return Err(Rejection::precondition("volume-unused", subject, format!("it is a disk of vm/{user}"))
             .help(format!("pvc vm undefine {user} removes the VM and keeps its volumes")));
     }
-    refuse_busy(old)?;
+    require_idle(world, old, None)?;
     require_ready(old)?;
-    require_rolled_back(old)?;
-    refuse_pending_clone(world, old)?;
+    require_rolled_back(world, old)?;
     let mut volume = to_be_deleted(world, old);
     volume.status.adopted.iter_mut().for_each(|adopted| adopted.keeps_image = true);
-    Ok(with_work(world, volume, format!("release {subject}"), TaskKind::VolumeRelease, context))
+    with_work(world, volume, format!("release {subject}"), TaskKind::VolumeRelease, context)
 }
 
 pub(in crate::command) fn release_step(draft: &mut Draft<'_>, task: &Task, volume: Option<&Volume>) {

@@ -5,6 +5,7 @@
 
 use super::volume_checks::task_snapshot;
 use super::worker;
+use crate::claim::{self, Mode, VolumePart};
 use crate::command::draft::Draft;
 use crate::name::Name;
 use crate::volume::{BackupBase, Volume, VolumeSnapshot};
@@ -56,7 +57,9 @@ pub(in crate::command) fn sweep(draft: &mut Draft<'_>) {
         if draft.is_full() {
             return;
         }
-        if !volume.has_work() && volume.status.task.is_none() {
+        if !volume.has_work()
+            && claim::is_free(&world, &[Mode::Exclusive.volume(&volume.meta.name, VolumePart::Work)])
+        {
             worker::change(draft, volume, |volume| delete(volume, is_unused));
         }
     }

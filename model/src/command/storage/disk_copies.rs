@@ -9,7 +9,7 @@ use super::replacement::{awaits_deletion, begin_copy, delete, replace_data};
 use crate::command::draft::Draft;
 use crate::name::Name;
 use crate::rejection::Rejection;
-use crate::vm::{DiskBus, Migration, Vm};
+use crate::vm::{Migration, Vm};
 use crate::volume::{Volume, VolumePhase, VolumeSpec};
 use crate::world::World;
 
@@ -29,7 +29,6 @@ pub(in crate::command) fn begin(
     task: &Name,
 ) -> Result<BTreeMap<Name, Name>, Rejection> {
     let world = draft.world.clone();
-    refuse_io_thread(&world, vm, to)?;
     let mut copies = BTreeMap::new();
     for (index, volume) in world.local_volumes(vm).enumerate() {
         let copy: Name = format!("moving-{task}-{index}").parse().expect("a task's name is short");
@@ -38,22 +37,6 @@ pub(in crate::command) fn begin(
         copies.insert(volume.meta.name.clone(), copy);
     }
     Ok(copies)
-}
-
-/// The QEMU of Debian 12 aborts when it has received a SCSI disk that has an I/O thread.
-fn refuse_io_thread(world: &World, vm: &Vm, to: &Name) -> Result<(), Rejection> {
-    let is_local = |name: &Name| world.local_volumes(vm).any(|volume| volume.meta.name == *name);
-    let disk = vm.spec.disks.iter().find(|disk| disk.real_bus() == DiskBus::Scsi && is_local(&disk.volume));
-    let aborts = vm.spec.io_thread && world.node(to)?.status.facts.hypervisor.contains("QEMU 7.");
-    let Some(disk) = disk.filter(|_| aborts) else { return Ok(()) };
-    let detail = format!(
-        "QEMU 7 on node {to} can't receive the local SCSI disk {} of a VM with an I/O thread",
-        disk.volume
-    );
-    Err(Rejection::precondition("io-thread-migration", vm.subject(), detail).help(format!(
-        "choose a node with Debian 13; or pvc vm modify {} --field io_thread=false, and restart it",
-        vm.meta.name
-    )))
 }
 
 /// Whether QEMU can begin to fill the copies.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::replacement::{copy_name, delete, exchange, set_pool_of_disks};
+use super::volume_checks::require_idle;
 use super::worker::change;
 use crate::command::draft::Draft;
 use crate::disk_move::{DiskMove, DiskMovePhase, DiskMoveReport, Location};
@@ -12,19 +13,18 @@ use crate::task::{Subject, Task, TaskState};
 use crate::vm::{DiskCache, ObservedPhase, Vm};
 use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
-use crate::{feature, storage};
+use crate::{claim, feature, storage};
 
 /// The VM whose running guest writes to the volume. None: the move needs its VMs to be off.
 pub(super) fn running_user<'w>(world: &'w World, volume: &Volume) -> Option<&'w Arc<Vm>> {
-    let vm =
-        super::snapshots::running_user(world, volume).filter(|_| world.level() >= feature::LIVE_DISKS)?;
+    let vm = world.running_user(volume).filter(|_| world.level() >= feature::LIVE_DISKS)?;
     let disk = vm.spec.disks.iter().find(|disk| disk.volume == volume.meta.name)?;
     (!disk.cdrom && !disk.read_only && world.is_confirmed(vm)).then_some(vm)
 }
 
 pub(super) fn check(world: &World, vm: &Vm, volume: &Volume, pool: &Name) -> Result<(), Rejection> {
-    crate::command::vm::define::refuse_busy(vm)?;
-    world.volumes_of(vm).try_for_each(|volume| super::volume_checks::refuse_busy(volume))?;
+    claim::require(world, &claim::idle(vm), None)?;
+    world.volumes_of(vm).try_for_each(|volume| require_idle(world, volume, None))?;
     let must_be_off = |detail: &str| {
         let name = &vm.meta.name;
         Err(Rejection::precondition(

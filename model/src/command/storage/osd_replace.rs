@@ -49,7 +49,7 @@ pub(in crate::command) fn request(
     let task = draft.start_task(
         TaskKind::OsdReplace { id, device: device.to_owned(), overwrite },
         Subject::Cluster { uid },
-    );
+    )?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 

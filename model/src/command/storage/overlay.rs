@@ -3,11 +3,11 @@
 //! What must never happen here: an overlay is deleted before its copy has all its writes.
 
 use super::replacement::{begin_copy, copy_name, delete};
-use super::volume_checks::{refuse_task, require_ready, require_users_off};
+use super::volume_checks::{require_ready, require_users_off};
 use super::{disk_move, worker};
 use crate::change::{Changes, Collection};
+use crate::claim;
 use crate::command::draft::Draft;
-use crate::command::vm::define;
 use crate::context::Context;
 use crate::name::Name;
 use crate::rejection::Rejection;
@@ -26,16 +26,17 @@ pub(in crate::command) fn merge(
         return Err(Rejection::precondition("volume-restored", old.subject(), "it has all its data"));
     }
     require_ready(old)?;
-    refuse_task(old)?;
     // The restore itself, for example, is about to start the VM.
-    world.volume_user(name).and_then(|vm| world.vms.get(vm)).map_or(Ok(()), |vm| define::refuse_busy(vm))?;
+    if let Some(vm) = world.volume_user(name).and_then(|vm| world.vms.get(vm)) {
+        claim::require(world, &claim::idle(vm), None)?;
+    }
     let running = disk_move::running_user(world, old);
     if running.is_none() {
         require_users_off(world, old)?;
     }
     let mut draft = Draft::new(world, format!("copy the backup's data into {}", old.subject()), context);
     let kind = TaskKind::VolumeMove { pool: old.spec.pool.clone() };
-    let task = draft.start_task(kind, Subject::Volume { uid: old.meta.uid, name: name.clone() });
+    let task = draft.start_task(kind, Subject::Volume { uid: old.meta.uid, name: name.clone() })?;
     let blank = VolumeSpec::new(old.spec.pool.clone(), old.status.size_bytes);
     begin_copy(
         &mut draft,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::volume::{make, to_be_deleted};
-use super::volume_checks::refuse_pending_clone;
 use super::worker::give_worker;
+use crate::claim::{self, Mode, VolumePart};
 use crate::command::draft::Draft;
 use crate::name::Name;
 use crate::rejection::Rejection;
@@ -98,9 +98,12 @@ pub(in crate::command) fn delete(draft: &mut Draft<'_>, old: Volume) {
     // A user may have taken it over.
     let is_left = |it: &Arc<Volume>| {
         it.meta.name.as_str().starts_with(REPLACED)
-            && it.status.task.is_none()
             && draft.world.volume_user(&it.meta.name).is_none()
-            && refuse_pending_clone(&draft.world, it).is_ok()
+            && claim::is_free(
+                &draft.world,
+                &[VolumePart::Work, VolumePart::Existence]
+                    .map(|part| Mode::Exclusive.volume(&it.meta.name, part)),
+            )
     };
     if let Some(replaced) = replaced.filter(is_left) {
         delete(draft, Volume::clone(&replaced));

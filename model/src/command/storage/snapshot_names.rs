@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::snapshots::refuse_cloned;
-use super::volume_checks::{refuse_busy, snapshot_exists, snapshot_not_found};
+use super::volume_checks::{require_idle, snapshot_exists, snapshot_not_found};
 use crate::change::{Changes, Collection, Object, ObjectKey};
+use crate::claim::{Mode, VolumePart};
 use crate::command::draft::Draft;
 use crate::context::Context;
 use crate::name::Name;
@@ -80,8 +80,8 @@ fn rename(
     }
     let mut draft = Draft::new(world, format!("rename snapshot {snapshot} to {new_name}"), context);
     for old in volumes {
-        refuse_busy(old)?;
-        refuse_cloned(world, old, snapshot)?;
+        require_idle(world, old, None)?;
+        draft.require(&[Mode::Exclusive.volume(&old.meta.name, VolumePart::Snapshot(snapshot.clone()))])?;
         if has(old, new_name) {
             return Err(snapshot_exists(format!("{}@{new_name}", old.subject())));
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::volume::SNAPSHOTS_MAX;
 use super::volume_checks::{
-    refuse_busy, refuse_image, require_quiet, require_ready, require_rolled_back, snapshot_exists,
+    refuse_image, require_idle, require_quiet, require_ready, require_rolled_back, snapshot_exists,
     snapshot_not_found,
 };
 use super::worker::give_worker;
@@ -17,8 +17,8 @@ use crate::rejection::{Rejection, RejectionKind};
 use crate::snapshot::VmSnapshot;
 use crate::storage;
 use crate::task::{Subject, Task, TaskKind, TaskState};
-use crate::vm::{ObservedPhase, Vm};
-use crate::volume::{RollBack, RollBackPhase, SnapshotLabel, Volume, VolumePhase, VolumeSnapshot};
+use crate::vm::Vm;
+use crate::volume::{RollBack, RollBackPhase, SnapshotLabel, Volume, VolumeSnapshot};
 use crate::world::World;
 
 /// What happens with a snapshot.
@@ -91,7 +91,7 @@ pub(in crate::command) fn of_volume(
 ) -> Result<Changes, Rejection> {
     let old = world.volume(name)?;
     let subject = Subject::Volume { uid: old.meta.uid, name: name.clone() };
-    let (mut draft, task) = begin(world, subject, request, context);
+    let (mut draft, task) = begin(world, subject, request, context)?;
     request_all(&mut draft, &task, &[old], request)?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
@@ -102,12 +102,12 @@ pub(in crate::command) fn begin<'c>(
     subject: Subject,
     request: &Request<'_>,
     context: &'c mut Context,
-) -> (Draft<'c>, Name) {
+) -> Result<(Draft<'c>, Name), Rejection> {
     let Request { act, snapshot, .. } = *request;
     let summary = format!("{} snapshot {subject}@{snapshot}", act.in_words());
     let mut draft = Draft::new(world, summary, context);
-    let task = draft.start_task(act.task(&subject, snapshot.clone()), subject);
-    (draft, task)
+    let task = draft.start_task(act.task(&subject, snapshot.clone()), subject)?;
+    Ok((draft, task))
 }
 
 /// All volumes are changed by one decision, so their snapshots fit together. They belong to the task until it releases them.
@@ -126,7 +126,9 @@ pub(in crate::command) fn request_all(
         feature::refuse_below(&draft.world, feature::VM_SNAPSHOTS, &subject, "a description")?;
     }
     for old in volumes {
+        require_idle(&draft.world, old, Some(task))?;
         let mut volume = asked(&draft.world, old, request, id, label.clone())?;
+        draft.require_for_work(&volume, Some(task))?;
         volume.status.task = Some(task.clone());
         give_worker(&draft.world, &mut volume);
         draft.put_volume(volume);
@@ -142,7 +144,6 @@ fn asked(
     id: Uid,
     label: Option<SnapshotLabel>,
 ) -> Result<Volume, Rejection> {
-    refuse_busy(old)?;
     let Request { act, snapshot, vm, memory, .. } = *request;
     let subject = format!("{}@{snapshot}", old.subject());
     let mut volume = Volume::clone(old);
@@ -156,10 +157,10 @@ fn asked(
         (Act::Take, Some(_)) => return Err(snapshot_exists(subject)),
         (Act::Take, None) => {
             require_ready(old)?;
-            let running = running_user(world, old);
+            let running = world.running_user(old);
             if running.is_none() {
                 require_quiet(world, old)?;
-                require_rolled_back(old)?;
+                require_rolled_back(world, old)?;
                 if memory {
                     let detail = format!("vm/{} does not run, so it has no memory", vm_name(vm));
                     return Err(Rejection::precondition("vm-must-run", subject, detail)
@@ -191,9 +192,8 @@ fn asked(
             });
         }
         (Act::Delete, Some(found)) => {
-            refuse_cloned(world, old, snapshot)?;
             if old.unfinished_roll_back() == Some(snapshot) {
-                require_rolled_back(old)?;
+                require_rolled_back(world, old)?;
             }
             found.deleting = true;
         }
@@ -202,7 +202,6 @@ fn asked(
             require_ready(old)?;
             refuse_image(old)?;
             require_quiet(world, old)?;
-            refuse_copied(world, old)?;
             let state_of = found.state_of.filter(|uid| vm.is_some_and(|vm| vm.uid() == *uid));
             let phase = RollBackPhase::Asked;
             volume.status.roll_back =
@@ -216,67 +215,6 @@ fn asked(
 
 fn vm_name(vm: Option<&Vm>) -> String {
     vm.map(|vm| vm.meta.name.to_string()).unwrap_or_default()
-}
-
-/// Refuses while a volume is being made from this snapshot.
-pub(in crate::command) fn refuse_cloned(
-    world: &World,
-    volume: &Volume,
-    snapshot: &Name,
-) -> Result<(), Rejection> {
-    let of_it = |other: &&Arc<Volume>| {
-        other.status.phase == VolumePhase::Creating
-            && other.spec.clone_of.as_ref().is_some_and(|source| {
-                source.volume == volume.meta.name && source.snapshot.as_ref() == Some(snapshot)
-            })
-    };
-    let Some(copy) = world.busy_volumes().find(of_it) else { return Ok(()) };
-    let copy = &copy.meta.name;
-    let detail = format!("volume {copy} is being made from it");
-    Err(Rejection::precondition("snapshot-unused", format!("{}@{snapshot}", volume.subject()), detail)
-        .help(format!("pvc storage volume info {copy}")))
-}
-
-/// The VM whose guest runs with this volume as a disk, if the guest's host can copy the disk meanwhile.
-pub(in crate::command) fn running_user<'w>(world: &'w World, volume: &Volume) -> Option<&'w Arc<Vm>> {
-    let mut users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
-    let vm = users.next().filter(|_| users.next().is_none() && world.level() >= feature::IMAGES)?;
-    let runs = vm.current_observation().is_some_and(|seen| seen.phase == ObservedPhase::Running);
-    let has_disk = vm.spec.disks.iter().any(|disk| disk.volume == volume.meta.name);
-    let moves = vm.migration.is_some() || vm.disk_move.is_some();
-    (runs && has_disk && vm.should_run() && !moves && !volume.spec.image).then_some(vm)
-}
-
-/// Refuses to start a VM while one of its disks is copied: the copy would be half old and half new.
-pub(in crate::command) fn refuse_copied_disks(world: &World, vm: &Vm) -> Result<(), Rejection> {
-    world.volumes_of(vm).filter(|volume| !volume.spec.image).try_for_each(|volume| {
-        let status = &volume.status;
-        let is_taken =
-            status.snapshots.iter().any(|one| !one.ready && !one.deleting && one.of_running.is_none());
-        let goes_back = status.roll_back.as_ref().is_some_and(|one| one.phase == RollBackPhase::Asked);
-        if is_taken || goes_back {
-            let what = if goes_back { "going back to a snapshot" } else { "copied to a snapshot" };
-            let detail = format!("its disk {} is being {what}", volume.meta.name);
-            return Err(Rejection::precondition("disk-not-copied", vm.subject(), detail)
-                .help("pvc task list shows how far it is"));
-        }
-        require_rolled_back(volume)?;
-        refuse_copied(world, volume)
-    })
-}
-
-/// Refuses while another volume is being made from the present content of this one.
-fn refuse_copied(world: &World, volume: &Volume) -> Result<(), Rejection> {
-    let of_it = |other: &&Arc<Volume>| {
-        let source = other.spec.clone_of.as_ref().filter(|source| source.snapshot.is_none());
-        other.status.phase == VolumePhase::Creating
-            && source.is_some_and(|source| source.volume == volume.meta.name)
-    };
-    let Some(copy) = world.busy_volumes().find(of_it) else { return Ok(()) };
-    let copy = &copy.meta.name;
-    let detail = format!("volume {copy} is being made from it");
-    Err(Rejection::precondition("disk-not-copied", volume.subject(), detail)
-        .help(format!("pvc storage volume info {copy}")))
 }
 
 /// How far one volume is.
@@ -343,6 +281,9 @@ pub(in crate::command) fn advance(
     for volume in volumes {
         let mut volume = Volume::clone(&volume);
         volume.status.task = None;
+        if volume.unfinished_roll_back().is_none() {
+            volume.status.roll_back = None;
+        }
         if act == Act::Take && (cancelled || failure.is_some()) {
             // A snapshot of only some of the disks is of no use.
             let taken = volume.status.snapshots.iter_mut().filter(|one| one.name == *snapshot);

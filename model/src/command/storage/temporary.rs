@@ -27,9 +27,18 @@ pub(in crate::command) fn take(
     if !is_base && volumes.iter().all(|volume| require_quiet(world, volume).is_ok()) {
         return Ok(None);
     }
-    let snapshot = task_snapshot(task);
-    request_all(draft, task, volumes, &Request::new(Act::Take, &snapshot, Some(vm)))?;
-    Ok(Some(snapshot))
+    request(draft, task, Some(vm), volumes)?;
+    Ok(Some(task_snapshot(task)))
+}
+
+/// `vm`: the snapshot gets its firmware state.
+pub(in crate::command) fn request(
+    draft: &mut Draft<'_>,
+    task: &Name,
+    vm: Option<&Vm>,
+    volumes: &[&Arc<Volume>],
+) -> Result<(), Rejection> {
+    request_all(draft, task, volumes, &Request::new(Act::Take, &task_snapshot(task), vm))
 }
 
 pub(in crate::command) fn find<'v>(volume: &'v Volume, task: &Name) -> Option<&'v VolumeSnapshot> {

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::volume_checks::{
-    check_pool, check_size, clone_of_snapshot, holder, is_moving, refuse_busy, refuse_image,
-    refuse_pending_clone, refuse_taken, refuse_task, require_quiet, require_ready, require_rolled_back,
-    snapshot_not_found,
+    check_pool, check_size, clone_of_snapshot, holder, refuse_image, refuse_taken, require_idle,
+    require_quiet, require_ready, require_rolled_back, snapshot_not_found,
 };
 use super::worker::give_worker;
 use crate::Revision;
 use crate::change::{Changes, Collection, ObjectKey};
+use crate::claim::{Mode, VolumePart};
 use crate::command::draft::{Draft, check_revision};
 use crate::context::Context;
 use crate::feature;
@@ -41,7 +41,7 @@ pub(in crate::command) fn create(
 ) -> Result<Changes, Rejection> {
     let mut draft = Draft::new(world, format!("create volume/{name}"), context);
     make(&mut draft, name, spec, None)?;
-    Ok(with_task(draft, name, TaskKind::VolumeCreate))
+    with_task(draft, name, TaskKind::VolumeCreate)
 }
 
 /// Stores a new volume, which its worker will create. `made_with`: the VM that needs it.
@@ -76,23 +76,24 @@ pub(in crate::command) fn make(
         let volume = draft.world.volume(&source.volume)?;
         spec.admin_only |= volume.spec.admin_only;
         require_ready(volume)?;
-        // Its old data is deleted soon.
-        if is_moving(&draft.world, volume) {
-            refuse_busy(volume)?;
-        }
+        draft.require(&[Mode::Shared.volume(&source.volume, VolumePart::Location)])?;
         if volume.spec.pool != spec.pool {
             feature::refuse_below(&draft.world, feature::CEPH, &subject, "a copy in another pool")?;
         }
         let source_bytes = match &source.snapshot {
-            Some(wanted) => {
-                let clone = clone_of_snapshot(&draft.world, wanted);
-                let found = volume.status.snapshots.iter().find(|s| s.name == *wanted && !s.deleting);
-                let found = found.filter(|s| if clone.is_some() { clone == made_with } else { s.ready });
-                found.ok_or_else(|| snapshot_not_found(volume, wanted))?.size_bytes
-            }
+            Some(wanted) => match clone_of_snapshot(&draft.world, wanted) {
+                // The clone's task takes it.
+                Some(clone) if Some(clone) == made_with => volume.status.size_bytes,
+                owner => {
+                    let found = volume
+                        .snapshot(wanted)
+                        .filter(|found| found.ready && !found.deleting && owner.is_none());
+                    found.ok_or_else(|| snapshot_not_found(volume, wanted))?.size_bytes
+                }
+            },
             None => {
                 require_quiet(&draft.world, volume)?;
-                require_rolled_back(volume)?;
+                require_rolled_back(&draft.world, volume)?;
                 volume.status.size_bytes
             }
         };
@@ -124,6 +125,7 @@ pub(in crate::command) fn make(
             adopted: None,
         },
     };
+    draft.require_for_work(&volume, None)?;
     give_worker(&draft.world, &mut volume);
     draft.put_volume(volume);
     Ok(())
@@ -146,7 +148,7 @@ pub(in crate::command) fn resize(
     let subject = old.subject();
     check_revision(&subject, expected, old.meta.revision)?;
     require_ready(old)?;
-    refuse_busy(old)?;
+    require_idle(world, old, None)?;
     refuse_image(old)?;
     check_size(&subject, size_bytes)?;
     if size_bytes <= old.spec.size_bytes {
@@ -159,7 +161,7 @@ pub(in crate::command) fn resize(
     }
     let mut volume = Volume::clone(old);
     volume.spec.size_bytes = size_bytes;
-    Ok(with_work(world, volume, format!("resize {subject}"), TaskKind::VolumeResize, context))
+    with_work(world, volume, format!("resize {subject}"), TaskKind::VolumeResize, context)
 }
 
 /// Pools know volumes by their UUID, so nothing changes there.
@@ -180,15 +182,15 @@ pub(in crate::command) fn rename(
     }
     refuse_taken(world, new_name)?;
     require_ready(old)?;
-    refuse_busy(old)?;
-    refuse_pending_clone(world, old)?;
+    require_idle(world, old, None)?;
+    let mut draft = Draft::new(world, format!("rename {subject} to volume/{new_name}"), context);
+    draft.require(&[Mode::Exclusive.volume(name, VolumePart::Existence)])?;
     let users: Vec<Arc<Vm>> =
         world.users_of_volume(name).filter_map(|user| world.vms.get(user)).cloned().collect();
     if let Some(user) = users.iter().find(|user| !user.spec.raw_xml.is_empty()) {
         let detail = format!("vm/{} may name it in its own XML", user.meta.name);
         return Err(Rejection::precondition("volume-not-in-xml", subject, detail));
     }
-    let mut draft = Draft::new(world, format!("rename {subject} to volume/{new_name}"), context);
     let mut volume = Volume::clone(old);
     volume.meta.name = new_name.clone();
     draft.delete(Collection::Volumes, name);
@@ -234,10 +236,8 @@ pub(in crate::command) fn delete(
         return Err(Rejection::precondition("volume-unused", subject, detail)
             .help(format!("pvc vm remove {user} removes the VM with its volumes")));
     }
-    refuse_pending_clone(world, old)?;
-    refuse_task(old)?;
     let volume = to_be_deleted(world, old);
-    Ok(with_work(world, volume, format!("delete {subject}"), TaskKind::VolumeDelete, context))
+    with_work(world, volume, format!("delete {subject}"), TaskKind::VolumeDelete, context)
 }
 
 /// With it goes what the firmware of VMs remembered that are no more, or are removed with it.
@@ -275,19 +275,20 @@ pub(super) fn with_work(
     summary: String,
     kind: TaskKind,
     context: &mut Context,
-) -> Changes {
+) -> Result<Changes, Rejection> {
     let mut draft = Draft::new(world, summary, context);
+    draft.require_for_work(&volume, None)?;
     let name = volume.meta.name.clone();
     draft.put_volume(volume);
     with_task(draft, &name, kind)
 }
 
-pub(super) fn with_task(mut draft: Draft<'_>, name: &Name, kind: TaskKind) -> Changes {
+pub(super) fn with_task(mut draft: Draft<'_>, name: &Name, kind: TaskKind) -> Result<Changes, Rejection> {
     let volume = draft.world.volumes.get(name).cloned().expect("the caller has just put it");
-    let task = draft.start_task(kind, Subject::Volume { uid: volume.meta.uid, name: name.clone() });
+    let task = draft.start_task(kind, Subject::Volume { uid: volume.meta.uid, name: name.clone() })?;
     let mut volume = Volume::clone(&volume);
     volume.status.task = Some(task.clone());
     give_worker(&draft.world, &mut volume);
     draft.put_volume(volume);
-    draft.finish_replying(Collection::Tasks, &task)
+    Ok(draft.finish_replying(Collection::Tasks, &task))
 }

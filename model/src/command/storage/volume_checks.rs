@@ -1,11 +1,12 @@
 //! What must be true of a volume before something is done to it.
 
+use crate::claim::{self, Mode, VmPart, VolumePart};
 use crate::name::{Name, Uid};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
 use crate::task::TaskKind;
 use crate::vm::{Disk, DiskCache};
-use crate::volume::{Volume, VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus};
+use crate::volume::{TASK_SNAPSHOT, Volume, VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus};
 use crate::world::World;
 
 /// The smallest volume: 1 MiB.
@@ -13,8 +14,6 @@ pub const SIZE_MIN: u64 = 1 << 20;
 
 /// The largest volume: 64 TiB.
 pub const SIZE_MAX: u64 = 64 << 40;
-
-pub(super) const TASK_SNAPSHOT: &str = "copy-";
 
 /// Refuses a pool if it is certain that no node has it.
 pub(in crate::command) fn check_pool(world: &World, subject: &str, pool: &Name) -> Result<(), Rejection> {
@@ -86,13 +85,6 @@ pub(in crate::command) fn refuse_taken(world: &World, name: &Name) -> Result<(),
         .help("see `pvc storage volume list`"))
 }
 
-/// Refuses while another volume is being made from this one.
-pub(in crate::command) fn refuse_pending_clone(world: &World, volume: &Volume) -> Result<(), Rejection> {
-    let Some(copy) = pending_clone(world, &volume.meta.name) else { return Ok(()) };
-    let detail = format!("volume {copy} is being cloned from it");
-    Err(Rejection::precondition("volume-unused", volume.subject(), detail))
-}
-
 /// The name of the temporary snapshot of a task that clones, exports or backs up a VM.
 pub fn task_snapshot(task: &Name) -> Name {
     format!("{TASK_SNAPSHOT}{task}").parse().expect("a task's name is short")
@@ -117,11 +109,6 @@ pub(in crate::command) fn clone_of_snapshot(world: &World, snapshot: &Name) -> O
         TaskKind::VmExport { .. } | TaskKind::Backup(_) => Some(task.meta.uid),
         _ => None,
     }
-}
-
-fn pending_clone<'a>(world: &'a World, name: &Name) -> Option<&'a Name> {
-    let of_it = |v: &Volume| v.spec.clone_of.as_ref().is_some_and(|c| c.volume == *name);
-    world.busy_volumes().find(|v| v.status.phase == VolumePhase::Creating && of_it(v)).map(|v| &v.meta.name)
 }
 
 pub(in crate::command) fn snapshot_not_found(volume: &Volume, snapshot: &Name) -> Rejection {
@@ -151,8 +138,14 @@ pub(in crate::command) fn require_ready(volume: &Volume) -> Result<(), Rejection
         .help(format!("pvc storage volume info {}", volume.meta.name)))
 }
 
-pub(in crate::command) fn refuse_busy(volume: &Volume) -> Result<(), Rejection> {
-    refuse_overlay(volume).and(refuse_task(volume))
+/// Refuses unless the volume has its content, and no other task than `own` works on it.
+pub(in crate::command) fn require_idle(
+    world: &World,
+    volume: &Volume,
+    own: Option<&Name>,
+) -> Result<(), Rejection> {
+    refuse_overlay(volume)?;
+    claim::require(world, &[Mode::Exclusive.volume(&volume.meta.name, VolumePart::Work)], own)
 }
 
 /// Its content in the pool is not the disk's.
@@ -163,18 +156,10 @@ pub(in crate::command) fn refuse_overlay(volume: &Volume) -> Result<(), Rejectio
         .help("wait until its data is copied: pvc task list"))
 }
 
-pub(in crate::command) fn refuse_task(volume: &Volume) -> Result<(), Rejection> {
-    let Some(task) = &volume.status.task else {
-        return Ok(());
-    };
-    Err(Rejection::precondition("volume-busy", volume.subject(), format!("task {task} is changing it"))
-        .help(format!("pvc task watch {task}, or pvc task cancel {task}")))
-}
-
 /// Refuses until a rollback that has begun has succeeded.
-pub(in crate::command) fn require_rolled_back(volume: &Volume) -> Result<(), Rejection> {
+pub(in crate::command) fn require_rolled_back(world: &World, volume: &Volume) -> Result<(), Rejection> {
     let Some(snapshot) = volume.unfinished_roll_back() else { return Ok(()) };
-    refuse_busy(volume)?;
+    claim::require(world, &[Mode::Shared.volume(&volume.meta.name, VolumePart::Content)], None)?;
     let detail = format!("its rollback to {snapshot} failed, so its content may be half old and half new");
     Err(Rejection::precondition("roll-back-complete", volume.subject(), detail)
         .help(format!("repeat it: pvc storage volume snapshot rollback {} {snapshot}", volume.meta.name)))
@@ -200,7 +185,7 @@ pub(in crate::command) fn require_users_off(world: &World, volume: &Volume) -> R
     let mut users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
     match users.find(|vm| vm.desired == crate::vm::Power::On || !vm.is_proven_off()) {
         Some(vm) => {
-            crate::disk_move::refuse(vm)?;
+            claim::require(world, &[Mode::Shared.vm(vm.uid(), VmPart::Qemu)], None)?;
             let name = &vm.meta.name;
             let detail = format!("vm/{name} uses it as a disk, and must be off for this");
             Err(Rejection::precondition("vm-must-be-off", volume.subject(), detail)
@@ -208,11 +193,6 @@ pub(in crate::command) fn require_users_off(world: &World, volume: &Volume) -> R
         }
         None => Ok(()),
     }
-}
-
-pub(in crate::command) fn is_moving(world: &World, volume: &Volume) -> bool {
-    let task = volume.status.task.as_ref().and_then(|task| world.tasks.get(task));
-    task.is_some_and(|task| matches!(task.kind, TaskKind::VolumeMove { .. }))
 }
 
 /// What stays equal while tasks take and delete their snapshots.

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use super::disk_move;
 use super::replacement::{awaits_deletion, begin_copy, copy_name, delete, replace_data, set_pool_of_disks};
 use super::volume_checks::{
-    check_cache, check_pool, refuse_busy, refuse_pending_clone, require_ready, require_users_off,
-    task_of_snapshot,
+    check_cache, check_pool, require_idle, require_ready, require_users_off, task_of_snapshot,
 };
 use crate::Revision;
 use crate::change::{Changes, Collection};
@@ -35,7 +34,7 @@ pub(in crate::command) fn request(
     check_revision(&subject, expected, old.meta.revision)?;
     feature::refuse_below(world, feature::CEPH, &subject, "a move to another pool")?;
     require_ready(old)?;
-    refuse_busy(old)?;
+    require_idle(world, old, None)?;
     if old.spec.pool == *pool {
         let detail = format!("it is in pool {pool} already");
         return Err(Rejection::precondition("another-pool", subject, detail));
@@ -46,20 +45,13 @@ pub(in crate::command) fn request(
         Some(vm) => disk_move::check(world, vm, old, pool)?,
         None => require_users_off(world, old)?,
     }
-    if let Some(snapshot) = old.status.snapshots.first() {
-        if let Some(task) = task_of_snapshot(world, &snapshot.name) {
-            return Err(Rejection::precondition(
-                "volume-busy",
-                subject,
-                format!("task {task} is copying it"),
-            )
-            .help(format!("pvc task watch {task}, or pvc task cancel {task}")));
-        }
+    if let Some(snapshot) =
+        old.status.snapshots.iter().find(|one| task_of_snapshot(world, &one.name).is_none())
+    {
         let detail = format!("it has snapshots, such as {}, which can't move", snapshot.name);
         return Err(Rejection::precondition("no-snapshots", subject, detail)
             .help(format!("pvc storage volume snapshot list {name}")));
     }
-    refuse_pending_clone(world, old)?;
     let mut users = world.users_of_volume(name).filter_map(|user| world.vms.get(user));
     if let Some(user) = users.find(|user| !user.spec.raw_xml.is_empty()) {
         let detail = format!("vm/{} may name it in its own XML", user.meta.name);
@@ -67,7 +59,8 @@ pub(in crate::command) fn request(
     }
     let mut draft = Draft::new(world, format!("move {subject} to pool {pool}"), context);
     let kind = TaskKind::VolumeMove { pool: pool.clone() };
-    let task = draft.start_task(kind, Subject::Volume { uid: old.meta.uid, name: name.clone() });
+    let task = draft.start_task(kind, Subject::Volume { uid: old.meta.uid, name: name.clone() })?;
+    draft.task = Some(task.clone());
     let copy = copy_name(&task);
     // A running guest fills a blank volume itself.
     let clone_of = running.is_none().then(|| CloneSource { volume: name.clone(), snapshot: None });

@@ -32,7 +32,9 @@ pub(in crate::command) fn give_worker(world: &World, volume: &mut Volume) {
         return;
     }
     if let Some(vm) = volume.copied_from().and_then(|vm| world.vm_by_uid(vm)) {
-        volume.status.worker = vm.placement.as_ref().map(|placement| placement.node.clone());
+        // A node that has begun reports that the guest is gone. Before that, it may delete what another one has made.
+        let placed = vm.placement.as_ref().map(|placement| placement.node.clone());
+        volume.status.worker = volume.status.worker.take().filter(heard).or(placed);
         volume.status.witness = None;
         return;
     }
@@ -91,8 +93,7 @@ pub(in crate::command) fn change(draft: &mut Draft<'_>, volume: &Volume, change:
 
 /// The volume that a new one is copied from.
 fn source<'w>(world: &'w World, volume: &Volume) -> Option<&'w Volume> {
-    let source = volume.spec.clone_of.as_ref().filter(|_| volume.status.phase == VolumePhase::Creating)?;
-    world.volumes.get(&source.volume).map(AsRef::as_ref)
+    world.volumes.get(&volume.pending_source()?.volume).map(AsRef::as_ref)
 }
 
 /// Whether the snapshot from which a new volume is copied is still being taken.
@@ -205,15 +206,21 @@ pub(in crate::command) fn report(draft: &mut Draft<'_>, node: &Name, report: &Vo
     if status.phase == VolumePhase::Creating {
         status.phase = report.status.phase;
     }
+    let done = |name: &Name| report.status.snapshots.iter().find(|s| s.name == *name);
     if let (Some(asked), Some(seen)) = (&mut status.roll_back, &report.status.roll_back)
         && asked.id == seen.id
     {
         match seen.phase {
             RollBackPhase::Done => status.roll_back = None,
-            phase => asked.phase = phase,
+            phase => {
+                asked.phase = phase;
+                // The pool does not have the snapshot, so nothing was written. Without it, the volume can be used again.
+                status
+                    .snapshots
+                    .retain(|snapshot| snapshot.name != asked.snapshot || done(&snapshot.name).is_some());
+            }
         }
     }
-    let done = |name: &Name| report.status.snapshots.iter().find(|s| s.name == *name);
     status.snapshots.retain_mut(|snapshot| match done(&snapshot.name) {
         Some(seen) => {
             snapshot.ready |= seen.ready;

@@ -195,7 +195,16 @@ fn disks_are_not_copied_at_different_times_because_one_still_deletes_a_snapshot(
     let id = begin(&mut c, "b", false);
     c.ok(CancelTask { name: id.clone() });
     assert!(work(&mut c, &id));
-    assert_eq!(c.rule(clone(&c, "c", false)), "volume-busy");
+    let second = begin(&mut c, "c", false);
+    let has_snapshot = |c: &Cluster| {
+        c.world
+            .volumes
+            .values()
+            .any(|volume| volume.snapshot(&crate::command::task_snapshot(&second)).is_some())
+    };
+    assert!(!has_snapshot(&c));
+    assert!(c.world.tasks[&second].message.contains("waits for other clones"));
     while work(&mut c, &id) {}
-    begin(&mut c, "c", false);
+    c.ok(AdvanceTask { name: second.clone() });
+    assert!(has_snapshot(&c));
 }

@@ -6,7 +6,7 @@ use crate::backup::{Boot, TestCriteria, TestRun, Verdict, Work};
 use crate::change::Object;
 use crate::command::Command::*;
 use crate::command::{
-    BackupCommand, BackupOutcome, RestorePlan, RestoreTarget, RestoredDisk, RestoredVm, VmReport,
+    BackupCommand, BackupOutcome, RestorePlan, RestoreTarget, RestoredDisk, RestoredVm, SpecPatch, VmReport,
 };
 use crate::disk_move::{DiskMovePhase, DiskMoveReport};
 use crate::pool::{Pool, PoolKind, PoolSpec};
@@ -98,6 +98,27 @@ fn the_overlay_and_the_old_disk_stay_until_the_merge_is_complete() {
     assert_eq!(has(&c), [true; 2]);
     report(&mut c, &last, DiskMovePhase::Switching, "");
     assert_eq!((settle(&mut c, &last).0, has(&c), c.world.overlays().count()), (Succeeded, [false; 2], 0));
+}
+
+#[test]
+fn no_running_guest_gets_an_overlay_that_is_being_merged_without_it() {
+    let mut c = with_repository();
+    let task = boot(&mut c, "a", "root", Boot::Instant);
+    settle(&mut c, &task);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(merge());
+    let with_disks = |disks| {
+        let patch = Box::new(SpecPatch { spec: Some(VmSpec { disks, ..spec() }), ..SpecPatch::default() });
+        UpdateVm { name: name("a"), patch, expected_revision: 0 }
+    };
+    c.ok(with_disks(vec![disk("other", MIB)]));
+    c.ok(StartVm { name: name("a"), node: None });
+    c.sees("a", ObservedPhase::Running);
+    let mut spec = c.vm("a").spec;
+    spec.disks.push(disk("root", 0));
+    let patch = Box::new(SpecPatch { spec: Some(spec), ..SpecPatch::default() });
+    assert_eq!(c.rule(UpdateVm { name: name("a"), patch, expected_revision: 0 }), "disk-not-copied");
 }
 
 #[test]

@@ -103,9 +103,7 @@ fn start_elsewhere_waits_for_the_old_node_to_confirm() {
     assert_eq!(phase(&c, "a"), VmPhase::Unknown);
     assert_eq!(c.world.tasks[&task].message, "node hv1 is unreachable");
     // Nobody has confirmed that the guest is off, so the VM can't start on another node.
-    let mut vm = c.vm("a");
-    vm.task = None;
-    c.put(crate::Object::Vm(vm));
+    c.ok(CancelTask { name: task });
     assert_eq!(c.rule(StartVm { name: name("a"), node: Some(name("hv2")) }), "vm-must-be-off");
 }
 

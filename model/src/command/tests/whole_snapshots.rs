@@ -3,7 +3,7 @@
 use crate::Command;
 use crate::command::Command::*;
 use crate::command::{SpecPatch, decide};
-use crate::task::TaskState::{Cancelled, Failed, Succeeded};
+use crate::task::TaskState::{Cancelled, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{ObservedPhase, Power, VmSpec};
 use crate::{Context, Timestamp};
@@ -144,17 +144,18 @@ fn a_running_vm_is_powered_off_only_for_a_rollback_that_is_possible() {
 }
 
 #[test]
-fn a_snapshot_that_goes_while_the_vm_is_powered_off_changes_nothing() {
+fn nothing_gets_in_while_the_vm_is_powered_off_for_a_rollback() {
     let mut c = cluster();
     change(&mut c, |spec| spec.vcpus = 2);
     c.running_as_made("a", "hv1");
     c.ok(RollBackAndStartVm { vm: name("a"), snapshot: name("s") });
     let task = c.world.running_tasks().next().unwrap().meta.name.clone();
-    c.ok(DeleteVolumeSnapshot { volume: name("data"), snapshot: name("s") });
+    assert_eq!(c.rule(DeleteVolumeSnapshot { volume: name("data"), snapshot: name("s") }), "volume-busy");
     c.sees("a", ObservedPhase::Stopped);
     c.ok(AdvanceTask { name: task.clone() });
-    assert_eq!((c.world.tasks[&task].state, c.vm("a").spec.vcpus), (Failed, 2));
-    assert!(c.world.volumes[&name("root")].status.roll_back.is_none());
+    c.work_volumes();
+    c.sees("a", ObservedPhase::Running);
+    assert_eq!((c.world.tasks[&task].state, c.vm("a").spec.vcpus), (Succeeded, 1));
 }
 
 #[test]

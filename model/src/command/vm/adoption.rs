@@ -39,7 +39,7 @@ pub(in crate::command) fn request(
     vm.spec.node_limit.clone_from(&spec.node_limit);
     vm.desired = if *disabled { Power::Disabled } else { Power::Off };
     draft.put_vm(vm);
-    let task = draft.start_task(TaskKind::VmAdopt, Subject::Vm { uid: *uid, name: name.clone() });
+    let task = draft.start_task(TaskKind::VmAdopt, Subject::Vm { uid: *uid, name: name.clone() })?;
     unfinished::claim(&mut draft, world, &task, name);
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }

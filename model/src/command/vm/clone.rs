@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The first decision defines the clone and its volumes, so their names are reserved. Until the copies are complete, a failure
-//! or a cancellation removes them, the clone and the snapshot.
+//! or a cancellation removes them, the clone and the snapshot. Clones of one source take their snapshots one after the other.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use super::{define, identity, power, unfinished};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::temporary;
+use crate::command::storage::volume_checks::task_snapshot;
 use crate::command::storage::worker::change;
 use crate::context::Context;
 use crate::feature;
@@ -74,12 +75,17 @@ pub(in crate::command) fn request(
     let mut draft = Draft::new(world, format!("clone {} to vm/{name}", original.subject()), context);
     let uid = draft.context.draw_uid();
     let kind = TaskKind::VmClone { source: source.clone(), start };
-    let task = draft.start_task(kind, Subject::Vm { uid, name: name.clone() });
+    let task = draft.start_task(kind, Subject::Vm { uid, name: name.clone() })?;
 
     let mut spec = spec.clone();
     let sources = spec.disks.iter().filter_map(|disk| disk.image.as_ref());
     let sources: Vec<&Arc<Volume>> = sources.map(|name| world.volume(name)).collect::<Result<_, _>>()?;
-    let snapshot = temporary::take(&mut draft, &task, original, &sources)?;
+    let must_queue =
+        world.level() >= feature::CLAIMS && sources.iter().any(|source| is_used_by_clone(world, source));
+    let snapshot = match must_queue {
+        true => Some(task_snapshot(&task)),
+        false => temporary::take(&mut draft, &task, original, &sources)?,
+    };
     let copied = spec.disks.iter_mut().filter(|disk| disk.image.is_some());
     copied.for_each(|disk| disk.image_snapshot.clone_from(&snapshot));
     define::define(&mut draft, name, &spec, Some(uid))?;
@@ -87,11 +93,59 @@ pub(in crate::command) fn request(
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
+/// Whether the snapshot of another clone is being taken or deleted.
+fn is_used_by_clone(world: &World, source: &Volume) -> bool {
+    let pending = source.status.snapshots.iter().filter(|snapshot| !snapshot.ready || snapshot.deleting);
+    let mut owners = pending.filter_map(|snapshot| world.tasks.get(&snapshot.owner()?));
+    owners.any(|task| matches!(task.kind, TaskKind::VmClone { .. }))
+}
+
+/// The sources of a clone that has not requested its snapshot yet.
+fn queued_sources(world: &World, task: &Task, copies: &[Arc<Volume>]) -> Option<Vec<Arc<Volume>>> {
+    let name = &task.meta.name;
+    let of_snapshot =
+        |copy: &&Arc<Volume>| copy.pending_source().is_some_and(|origin| origin.snapshot.is_some());
+    let is_untouched = |source: &&Arc<Volume>| {
+        temporary::find(source, name).is_none() && source.status.task.as_ref() != Some(name)
+    };
+    let sources =
+        copies.iter().filter(of_snapshot).map(|copy| source(world, copy).filter(is_untouched).cloned());
+    sources.collect::<Option<Vec<_>>>().filter(|sources| task.stage == SNAPSHOT_STAGE && !sources.is_empty())
+}
+
+/// Requests the snapshot of a queued clone, or says what it waits for.
+fn take_turn(draft: &mut Draft<'_>, task: &Name, sources: &[Arc<Volume>], copies: &[Arc<Volume>]) {
+    // This spares each of a thousand queued clones a look at all the others, and a new message at each turn.
+    if sources.iter().any(|source| is_used_by_clone(&draft.world, source)) {
+        return draft.set_stage(task, SNAPSHOT_STAGE, "waits for other clones of its source");
+    }
+    let sources: Vec<&Arc<Volume>> = sources.iter().collect();
+    if let Err(refusal) = draft.attempt(|draft| temporary::request(draft, task, None, &sources)) {
+        return draft.set_stage(
+            task,
+            SNAPSHOT_STAGE,
+            &format!("waits for {}: {}", refusal.subject, refusal.detail),
+        );
+    }
+    for copy in copies {
+        // The source may have grown meanwhile.
+        let size_bytes = source(&draft.world, copy).map_or(0, |source| source.status.size_bytes);
+        change(draft, copy, |copy| copy.spec.size_bytes = copy.spec.size_bytes.max(size_bytes));
+    }
+    draft.set_stage(task, SNAPSHOT_STAGE, "");
+}
+
 /// The next step, until the clone is ordered to start.
 pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, clone: &Vm, start: bool) {
     let (name, copies) = (&task.meta.name, unfinished::volumes(&draft.world, task, clone));
     if unfinished::is_undone(&draft.world, clone) {
         return undo(draft, task, clone, &task.message);
+    }
+    if let Some(sources) = queued_sources(&draft.world, task, &copies) {
+        return match task.cancel_requested {
+            true => undo(draft, task, clone, ""),
+            false => take_turn(draft, name, &sources, &copies),
+        };
     }
     if let Some(failure) = copies.iter().find_map(|copy| failure(&draft.world, copy)) {
         return undo(draft, task, clone, &failure);
@@ -118,7 +172,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, clone: &Vm, s
     if !start {
         return draft.end_task(name, TaskState::Succeeded, "");
     }
-    match power::started(&draft.world, clone, None) {
+    match power::started(&draft.world, clone, None, Some(name)) {
         Ok(started) => {
             draft.put_vm(started);
             draft.set_stage(name, START_STAGE, "");

@@ -4,22 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use super::{disks, hardware, identity, nic};
+use super::{attach, disks, hardware, identity, nic};
 use crate::Revision;
 use crate::change::{Changes, Collection};
+use crate::claim::{self, Mode, VmPart, VolumePart};
 use crate::command::draft::{Draft, check_revision};
 use crate::command::placement::place_on;
 use crate::command::storage::volume;
-use crate::command::storage::volume_checks::{is_moving, refuse_pending_clone};
 use crate::context::Context;
-use crate::disk_move;
 use crate::feature;
 use crate::machine::{self, Wanted};
 use crate::name::{Name, Uid};
 use crate::plan;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage;
-use crate::task::{Subject, TaskKind};
+use crate::task::{Subject, Task, TaskKind};
 use crate::vm::{Disk, DiskBus, LeavingDisk, Mac, Nic, NicChange, Power, Vm, VmSpec};
 use crate::world::World;
 
@@ -111,6 +110,7 @@ pub(in crate::command) fn update(
     hardware::refuse_keyless_secure_boot(world, old, &vm.spec)?;
     let mut draft = Draft::new(world, format!("modify {subject}"), context);
     replace(&mut draft, old, vm)?;
+    attach::begin(&mut draft, old)?;
     Ok(draft.finish_replying(Collection::Vms, name))
 }
 
@@ -120,7 +120,11 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
     forget_removed_home(world, old, &mut vm.spec);
     check_spec(world, Some(&old.spec), &vm)?;
     if vm.spec.disks != old.spec.disks {
-        disk_move::refuse(old)?;
+        let volumes = |vm: &Vm| -> Vec<Name> {
+            vm.spec.disks.iter().filter(|disk| !disk.cdrom).map(|disk| disk.volume.clone()).collect()
+        };
+        let mode = if volumes(&vm) == volumes(old) { Mode::Shared } else { Mode::Exclusive };
+        draft.require(&[mode.vm(old.uid(), VmPart::Disks)])?;
     }
     let live = !old.is_proven_off() && can_change_live(world, old, &vm.spec);
     let disks = if live { &old.spec.disks } else { &vm.spec.disks };
@@ -283,7 +287,7 @@ pub(in crate::command) fn rename(
     let new_subject = format!("vm/{new_name}");
     refuse_taken(world, new_name)?;
     require_off(old, "renamed")?;
-    refuse_busy(old)?;
+    claim::require(world, &claim::idle(old), None)?;
     let mut vm = Vm::clone(old);
     vm.meta.name = new_name.clone();
     let mut draft = Draft::new(world, format!("rename {} to {new_subject}", old.subject()), context);
@@ -303,13 +307,13 @@ pub(in crate::command) fn delete(
     let old = world.vm(name)?;
     check_revision(&old.subject(), expected, old.meta.revision)?;
     refuse_deleting(old)?;
-    refuse_busy(old)?;
+    claim::require(world, &claim::idle(old), None)?;
     require_off(old, "removed")?;
     let delete_volumes = volumes != volume::OnRemoval::Stay;
     let verb = if delete_volumes { "remove" } else { "undefine" };
     let mut draft = Draft::new(world, format!("{verb} {}", old.subject()), context);
     let subject = Subject::Vm { uid: old.uid(), name: name.clone() };
-    let task = draft.start_task(TaskKind::VmDelete, subject);
+    let task = draft.start_task(TaskKind::VmDelete, subject)?;
     let mut vm = Vm::clone(old);
     vm.deleting = true;
     vm.delete_volumes = delete_volumes;
@@ -324,8 +328,15 @@ pub(in crate::command) fn delete(
         volume::detach_others(&draft.world, &mut vm);
     }
     if delete_volumes {
-        let mut own = world.volumes_of(&vm).filter(|volume| !volume.spec.image && !is_moving(world, volume));
-        own.try_for_each(|volume| refuse_pending_clone(world, volume))?;
+        let own = world.volumes_of(&vm).filter(|volume| !volume.spec.image);
+        let wanted: Vec<_> =
+            own.map(|volume| Mode::Exclusive.volume(&volume.meta.name, VolumePart::Existence)).collect();
+        // A move gives up when its volume is gone.
+        let is_move = |task: &Task| matches!(task.kind, TaskKind::VolumeMove { .. });
+        let conflicts = claim::conflicts(world, &wanted, None);
+        if let Some(conflict) = conflicts.iter().find(|conflict| !conflict.task.is_some_and(is_move)) {
+            return Err(conflict.refusal());
+        }
     }
     vm.task = Some(task.clone());
     draft.put_vm(vm);
@@ -408,14 +419,6 @@ pub(in crate::command) fn refuse_deleting(vm: &Vm) -> Result<(), Rejection> {
         return Err(Rejection::precondition("vm-being-removed", vm.subject(), "it is being removed"));
     }
     Ok(())
-}
-
-pub(in crate::command) fn refuse_busy(vm: &Vm) -> Result<(), Rejection> {
-    disk_move::refuse(vm)?;
-    let Some(task) = &vm.task else { return Ok(()) };
-    let detail = format!("task {task} is changing it");
-    Err(Rejection::precondition("vm-busy", vm.subject(), detail)
-        .help(format!("pvc task watch {task}, or pvc task cancel {task}")))
 }
 
 /// Refuses unless it is proven that the VM is off. `participle` completes the refusal: "only a VM that is off

@@ -1,9 +1,12 @@
 //! The volumes behind a VM's disks: which ones it may have, and where new ones are created.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::claim::{self, Mode, VolumePart};
 use crate::command::draft::Draft;
-use crate::command::storage::snapshots::refuse_copied_disks;
 use crate::command::storage::volume;
-use crate::command::storage::volume_checks::{check_cache, refuse_overlay};
+use crate::command::storage::volume_checks::{check_cache, refuse_overlay, require_rolled_back};
 use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::vm::{Disk, Power, Vm};
@@ -36,7 +39,10 @@ pub(in crate::command) fn check(world: &World, vm: &Vm, disk: &Disk) -> Result<(
         return Err(Rejection::precondition("image-unchanged", subject, detail)
             .help(format!("--image {} gives the VM a copy of it", disk.volume)));
     }
-    if volume.status.made_with != Some(vm.uid()) || disk.cdrom {
+    let has_it = |old: &Arc<Vm>| old.volume_names().any(|had| *had == disk.volume);
+    let is_its_own =
+        volume.status.made_with == Some(vm.uid()) || world.vm_by_uid(vm.uid()).is_some_and(has_it);
+    if !is_its_own || disk.cdrom {
         refuse_overlay(volume)?;
     }
     if vm.leaving_disks.iter().any(|leaving| leaving.volume == disk.volume) {
@@ -70,13 +76,26 @@ pub(in crate::command) fn refuse_shared_volumes(world: &World, vm: &Vm) -> Resul
     Ok(())
 }
 
+/// Refuses to let a guest write to its disks while one of them is copied or rolled back, or after a rollback has failed. `own`:
+/// the task that asks.
+pub(in crate::command) fn require_writable(
+    world: &World,
+    vm: &Vm,
+    own: Option<&Name>,
+) -> Result<(), Rejection> {
+    world.volumes_of(vm).filter(|volume| !volume.spec.image).try_for_each(|volume| {
+        claim::require(world, &[Mode::Exclusive.volume(&volume.meta.name, VolumePart::Content)], own)?;
+        require_rolled_back(world, volume)
+    })
+}
+
 /// Creates the volumes that the VM's disks lack. `old`: the VM before the change.
 pub(in crate::command) fn provide(draft: &mut Draft<'_>, old: Option<&Vm>, vm: &Vm) -> Result<(), Rejection> {
     // A running guest gets new disks at once, so they must pass the checks of a start.
     if let Some(old) = old.filter(|old| old.desired == Power::On || !old.is_proven_off()) {
         let mut added = vm.clone();
         added.spec.disks.retain(|disk| !old.volume_names().any(|had| *had == disk.volume));
-        refuse_copied_disks(&draft.world, &added)?;
+        require_writable(&draft.world, &added, draft.task.as_ref())?;
     }
     for disk in &vm.spec.disks {
         let pool = pool_of(&draft.world, disk);
@@ -94,10 +113,14 @@ pub(in crate::command) fn provide(draft: &mut Draft<'_>, old: Option<&Vm>, vm: &
         }
     }
     if old.is_some_and(|old| old.spec.disks == vm.spec.disks) {
-        Ok(())
-    } else {
-        check_local(&draft.world, vm)
+        return Ok(());
     }
+    check_local(&draft.world, vm)?;
+    let volumes =
+        |vm: &Vm| -> BTreeSet<Name> { vm.spec.disks.iter().map(|disk| disk.volume.clone()).collect() };
+    let had = old.map(volumes).unwrap_or_default();
+    let attach = |volume| Mode::Exclusive.volume(volume, VolumePart::Attachment);
+    draft.require(&had.symmetric_difference(&volumes(vm)).map(attach).collect::<Vec<_>>())
 }
 
 /// A disk that is to be a copy never gets an older volume that only has its name.

@@ -12,7 +12,7 @@ use crate::backup::Work;
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::temporary;
-use crate::command::storage::volume_checks::{refuse_busy, require_ready, require_rolled_back};
+use crate::command::storage::volume_checks::{require_idle, require_ready, require_rolled_back};
 use crate::context::Context;
 use crate::name::Name;
 use crate::rejection::Rejection;
@@ -70,10 +70,11 @@ pub(in crate::command) fn begin(
     let (world, name) = (&draft.world.clone(), &vm.meta.name);
     define::refuse_deleting(vm)?;
     let mut files = Vec::new();
-    for volume in disks(world, vm) {
+    for disk in vm.spec.disks.iter().filter(|disk| !disk.cdrom) {
+        let volume = world.volume(&disk.volume)?;
         require_ready(volume)?;
-        refuse_busy(volume)?;
-        require_rolled_back(volume)?;
+        require_idle(world, volume, None)?;
+        require_rolled_back(world, volume)?;
         let (name, size_bytes) = (&volume.meta.name, volume.status.size_bytes);
         let volume = Some((name.clone(), volume.meta.uid));
         files.push(TaskFile { name: disk_file(name), volume, size_bytes, ..TaskFile::default() });
@@ -82,7 +83,7 @@ pub(in crate::command) fn begin(
     files.extend(firmware_kinds(vm).into_iter().map(firmware));
 
     let subject = Subject::Vm { uid: vm.uid(), name: name.clone() };
-    let task = draft.start_task(kind(files.clone(), None), subject);
+    let task = draft.start_task(kind(files.clone(), None), subject)?;
     let writable: Vec<_> = world.writable_disks(vm).collect();
     if temporary::take(draft, &task, vm, &writable)?.is_none() {
         let kind = kind(files, Some(vm.boot_generation));

@@ -4,6 +4,7 @@
 
 use super::{define, power, unfinished};
 use crate::change::{Changes, Collection};
+use crate::claim::{self, Mode, VolumePart};
 use crate::command::draft::Draft;
 use crate::command::storage::volume::to_be_deleted;
 use crate::command::storage::{volume_checks, worker};
@@ -54,9 +55,11 @@ pub(in crate::command) fn request(
     kept_disk(image)?;
     let mut draft = Draft::new(world, format!("build image {image}"), context);
     define::define(&mut draft, &name, spec, None)?;
-    let vm = power::started(&draft.world, &draft.world.vms[&name], None)?;
-    let task = draft
-        .start_task(TaskKind::ImageBuild { image: image.clone(), keep }, Subject::Vm { uid: vm.uid(), name });
+    let vm = power::started(&draft.world, &draft.world.vms[&name], None, None)?;
+    let task = draft.start_task(
+        TaskKind::ImageBuild { image: image.clone(), keep },
+        Subject::Vm { uid: vm.uid(), name },
+    )?;
     draft.put_vm(vm);
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
@@ -64,7 +67,7 @@ pub(in crate::command) fn request(
 pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm, image: &Name, keep: bool) {
     let name = &task.meta.name;
     // A migration, or a user's command, comes first.
-    if vm.task.is_some() {
+    if !claim::is_free(&draft.world, &claim::idle(vm)) {
         return;
     }
     let disk = draft.world.volumes_of(vm).find(|volume| volume.meta.name == *image).cloned();
@@ -93,7 +96,9 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm, imag
     if vm.desired == Power::On {
         draft.put_vm(power::off(vm, Power::Off, GRACE_SECONDS));
     }
-    let is_free = vm.desired != Power::On && vm.is_proven_off() && disk.status.task.is_none();
+    let is_free = vm.desired != Power::On
+        && vm.is_proven_off()
+        && claim::is_free(&draft.world, &[Mode::Exclusive.volume(image, VolumePart::Work)]);
     if !is_free || !unfinished::delete_vm(draft, vm) {
         return draft.set_stage(name, SHUTDOWN_STAGE, "");
     }

@@ -89,7 +89,7 @@ pub(in crate::command) fn begin(
         machine_type: known_machine(world, spec, &plan.machine_type),
         ..Vm::clone(&draft.world.vms[name])
     });
-    let task = draft.start_task(kind(files), Subject::Vm { uid, name: name.clone() });
+    let task = draft.start_task(kind(files), Subject::Vm { uid, name: name.clone() })?;
     unfinished::claim(draft, world, &task, name);
     Ok(task)
 }

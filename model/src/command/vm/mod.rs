@@ -2,6 +2,7 @@
 
 pub(super) mod admin_only;
 pub(super) mod adoption;
+pub(super) mod attach;
 pub(super) mod clone;
 pub(super) mod define;
 pub(super) mod disks;
@@ -13,6 +14,7 @@ pub(super) mod import;
 pub(super) mod nic;
 pub(super) mod power;
 pub(super) mod profile;
+pub(super) mod requester;
 pub(super) mod snapshots;
 pub(super) mod steps;
 pub(super) mod unfinished;

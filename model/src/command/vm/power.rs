@@ -1,12 +1,12 @@
 //! Starting, shutting down, stopping, restarting and disabling VMs.
 
-use super::define::{refuse_busy, refuse_deleting};
-use super::disks::refuse_shared_volumes;
+use super::define::refuse_deleting;
+use super::disks::{refuse_shared_volumes, require_writable};
 use crate::change::{Changes, Collection, Object};
+use crate::claim::{self, Rank};
 use crate::cluster::Admission;
 use crate::command::draft::Draft;
 use crate::command::storage::overlay;
-use crate::command::storage::snapshots::refuse_copied_disks;
 use crate::context::Context;
 use crate::cpu;
 use crate::machine;
@@ -14,7 +14,7 @@ use crate::name::Name;
 use crate::plan;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage;
-use crate::task::{Subject, Task, TaskKind, TaskState};
+use crate::task::{Subject, TaskKind};
 use crate::vm::{ObservedPhase, Placement, Power, Vm};
 use crate::world::World;
 
@@ -26,9 +26,11 @@ pub(in crate::command) fn start(
 ) -> Result<Changes, Rejection> {
     let old = world.vm(name)?;
     refuse_deleting(old)?;
-    refuse_busy(old)?;
+    if !old.is_proven_off() {
+        claim::require(world, &claim::idle(old), None)?;
+    }
     if let Some(vm) = wake(world, old, node) {
-        return run_task(world, vm, TaskKind::VmStart, "wake", context);
+        return run_task(world, vm, TaskKind::VmStart, Rank::User, "wake", context);
     }
     let given_up = old.current_observation().is_some_and(|o| o.phase == ObservedPhase::Failed);
     if old.desired == Power::On && !given_up && old.waits.is_none() && !plan::is_released(old) {
@@ -39,14 +41,19 @@ pub(in crate::command) fn start(
     }
     let mut draft = Draft::new(world, format!("start {}", old.subject()), context);
     overlay::yield_to_start(&mut draft, old);
-    let vm = started(&draft.world, old, node)?;
-    Ok(with_task(draft, vm, TaskKind::VmStart))
+    let vm = started(&draft.world, old, node, None)?;
+    with_task(draft, vm, TaskKind::VmStart, Rank::User)
 }
 
-/// The VM with the order to start.
-pub(in crate::command) fn started(world: &World, old: &Vm, node: Option<&Name>) -> Result<Vm, Rejection> {
+/// The VM with the order to start. `own`: the running task that starts it.
+pub(in crate::command) fn started(
+    world: &World,
+    old: &Vm,
+    node: Option<&Name>,
+    own: Option<&Name>,
+) -> Result<Vm, Rejection> {
     refuse_shared_volumes(world, old)?;
-    refuse_copied_disks(world, old)?;
+    require_writable(world, old, own)?;
     let mut vm = Vm::clone(old);
     vm.refused_by.clear();
     settle_machine(world, &mut vm);
@@ -126,12 +133,11 @@ pub(in crate::command) fn shutdown(
     let old = world.vm(name)?;
     refuse_deleting(old)?;
     refuse_off(old)?;
-    refuse_busy(old)?;
     let vm = off(old, Power::Off, grace(old, grace_seconds)?);
-    run_task(world, vm, TaskKind::VmShutdown, "shut down", context)
+    run_task(world, vm, TaskKind::VmShutdown, Rank::User, "shut down", context)
 }
 
-/// Switches the VM off at once. This cancels any other change of its power state.
+/// Switches the VM off at once. This cancels what needs its guest.
 pub(in crate::command) fn stop(
     world: &World,
     name: &Name,
@@ -142,9 +148,8 @@ pub(in crate::command) fn stop(
     if old.desired != Power::On && old.is_proven_off() {
         refuse_off(old)?;
     }
-    refuse_moving(old)?;
     let vm = off(old, if old.desired == Power::Disabled { Power::Disabled } else { Power::Off }, 0);
-    run_task(world, vm, TaskKind::VmStop, "stop", context)
+    run_task(world, vm, TaskKind::VmStop, Rank::PowerOff, "stop", context)
 }
 
 pub(in crate::command) fn restart(
@@ -155,7 +160,7 @@ pub(in crate::command) fn restart(
 ) -> Result<Changes, Rejection> {
     let old = world.vm(name)?;
     refuse_deleting(old)?;
-    refuse_busy(old)?;
+    claim::require(world, &claim::idle(old), None)?;
     if old.desired != Power::On {
         return Err(Rejection::precondition("vm-must-run", old.subject(), "it is off")
             .help(format!("pvc vm start {name}")));
@@ -170,7 +175,7 @@ pub(in crate::command) fn restart(
     vm.off_grace_seconds = grace(old, grace_seconds)?;
     vm.boot_generation += 1;
     vm.intent += 1;
-    run_task(world, vm, TaskKind::VmRestart, "restart", context)
+    run_task(world, vm, TaskKind::VmRestart, Rank::User, "restart", context)
 }
 
 pub(in crate::command) fn disable(
@@ -186,14 +191,20 @@ pub(in crate::command) fn disable(
         return Err(Rejection::precondition("vm-not-disabled", old.subject(), "it is already disabled")
             .help(format!("pvc vm start {name}")));
     }
-    if force {
-        refuse_moving(old)?;
-    } else {
-        refuse_busy(old)?;
-    }
     let grace = if force { 0 } else { grace(old, grace_seconds)? };
-    let vm = off(old, Power::Disabled, grace);
-    run_task(world, vm, TaskKind::VmDisable, "disable", context)
+    // The node of a VM that is off has nothing to do.
+    let vm = match old.runs_on() {
+        Some(_) => off(old, Power::Disabled, grace),
+        None => Vm { desired: Power::Disabled, ..Vm::clone(old) },
+    };
+    run_task(
+        world,
+        vm,
+        TaskKind::VmDisable,
+        if force { Rank::PowerOff } else { Rank::User },
+        "disable",
+        context,
+    )
 }
 
 pub(in crate::command) fn off(old: &Vm, desired: Power, grace_seconds: u32) -> Vm {
@@ -229,40 +240,21 @@ fn refuse_off(vm: &Vm) -> Result<(), Rejection> {
     })
 }
 
-/// Refuses if the guest is migrating. It then exists on two hosts, and must be on one again before its power
-/// state is changed.
-fn refuse_moving(vm: &Vm) -> Result<(), Rejection> {
-    if vm.migration.is_some() { refuse_busy(vm) } else { Ok(()) }
-}
-
 fn run_task(
     world: &World,
     vm: Vm,
     kind: TaskKind,
+    rank: Rank,
     verb: &str,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    Ok(with_task(Draft::new(world, format!("{verb} {}", vm.subject()), context), vm, kind))
+    with_task(Draft::new(world, format!("{verb} {}", vm.subject()), context), vm, kind, rank)
 }
 
-/// Stores the VM with its new task. The new task replaces a task that the VM already has.
-fn with_task(mut draft: Draft<'_>, mut vm: Vm, kind: TaskKind) -> Changes {
+/// Stores the VM with its new task.
+fn with_task(mut draft: Draft<'_>, vm: Vm, kind: TaskKind, rank: Rank) -> Result<Changes, Rejection> {
     let subject = Subject::Vm { uid: vm.uid(), name: vm.meta.name.clone() };
-    let task = draft.start_task(kind, subject);
-    if let Some(superseded) = vm.task.take() {
-        supersede(&mut draft, &superseded, &task);
-    }
-    vm.task = Some(task.clone());
-    draft.put_vm(vm);
-    draft.finish_replying(Collection::Tasks, &task)
-}
-
-fn supersede(draft: &mut Draft<'_>, old: &Name, by: &Name) {
-    let running = draft.world.tasks.get(old).filter(|t| !t.is_over());
-    if let Some(mut task) = running.map(|t| Task::clone(t)) {
-        task.state = TaskState::Cancelled;
-        task.message = format!("superseded by task {by}");
-        task.ended = Some(draft.context.now);
-        draft.put_task(task);
-    }
+    let task = draft.start_task_at(rank, kind, subject)?;
+    draft.put_vm(Vm { task: Some(task.clone()), ..vm });
+    Ok(draft.finish_replying(Collection::Tasks, &task))
 }

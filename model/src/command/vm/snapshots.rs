@@ -4,8 +4,10 @@
 
 use std::sync::Arc;
 
+use super::requester::{on_behalf_of, rehearse};
 use super::{define, power};
 use crate::change::{Changes, Collection, Object};
+use crate::claim;
 use crate::command::draft::Draft;
 use crate::command::storage::snapshots::{self, Act, Request, begin, request_all};
 use crate::command::storage::volume::SNAPSHOTS_MAX;
@@ -47,7 +49,7 @@ pub(in crate::command) fn take(
         return Err(not_found(vm, snapshot, "it has no disk"));
     }
     let request = Request { memory, description, ..Request::new(Act::Take, snapshot, Some(vm)) };
-    let (mut draft, task) = begin(world, subject, &request, context);
+    let (mut draft, task) = begin(world, subject, &request, context)?;
     request_all(&mut draft, &task, &volumes, &request)?;
     if world.recorded_snapshot(vm.uid(), snapshot).is_some() {
         return Err(snapshot_exists(format!("{}@{snapshot}", vm.subject())));
@@ -86,7 +88,7 @@ pub(in crate::command) fn delete(
         None => world.writable_disks(vm).filter(|volume| volume.snapshot(snapshot).is_some()).collect(),
     };
     let request = Request::new(Act::Delete, snapshot, Some(vm));
-    let (mut draft, task) = begin(world, subject, &request, context);
+    let (mut draft, task) = begin(world, subject, &request, context)?;
     request_all(&mut draft, &task, &volumes, &request)?;
     match recorded.and_then(|recorded| recorded.record) {
         Some(record) => draft.delete(Collection::VmSnapshots, &record.meta.name),
@@ -107,8 +109,8 @@ pub(in crate::command) fn roll_back(
 ) -> Result<Changes, Rejection> {
     let (vm, subject) = find(world, name)?;
     refuse_host_resources(world, vm, snapshot, context)?;
-    let (mut draft, task) = begin(world, subject, &Request::new(Act::RollBack, snapshot, Some(vm)), context);
-    restore(&mut draft, &task, vm, snapshot)?;
+    let (mut draft, task) = begin(world, subject, &Request::new(Act::RollBack, snapshot, Some(vm)), context)?;
+    on_behalf_of(&mut draft, &task, |draft| restore(draft, &task, vm, snapshot))?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
@@ -121,15 +123,15 @@ pub(in crate::command) fn roll_back_and_start(
     let (vm, subject) = find(world, name)?;
     feature::refuse_below(world, feature::VM_SNAPSHOTS, &vm.subject(), "a rollback with a start")?;
     refuse_host_resources(world, vm, snapshot, context)?;
-    define::refuse_busy(vm)?;
     let mut draft =
         Draft::new(world, format!("roll back to snapshot {subject}@{snapshot}, and start"), context);
-    let task = draft.start_task(TaskKind::VmRollBackAndStart { snapshot: snapshot.clone() }, subject);
+    let task = draft.start_task(TaskKind::VmRollBackAndStart { snapshot: snapshot.clone() }, subject)?;
     // The VM is not powered off for a rollback that would be refused.
-    let mut trial = Draft::new(world, "", draft.context);
-    let as_if_off = Vm { desired: Power::Off, placement: None, leaving_disks: Vec::new(), ..vm.clone() };
-    trial.put_vm(as_if_off.clone());
-    restore(&mut trial, &task, &as_if_off, snapshot)?;
+    rehearse(&mut draft, &task, |trial| {
+        let as_if_off = Vm { desired: Power::Off, placement: None, leaving_disks: Vec::new(), ..vm.clone() };
+        trial.put_vm(as_if_off.clone());
+        restore(trial, &task, &as_if_off, snapshot)
+    })?;
     if vm.desired == Power::On || !vm.is_proven_off() {
         draft.put_vm(power::off(vm, Power::Off, 0));
     }
@@ -174,7 +176,7 @@ fn restore(draft: &mut Draft<'_>, task: &Name, old: &Vm, snapshot: &Name) -> Res
                 old.meta.name
             ))
         })?;
-        define::refuse_busy(old)?;
+        draft.require(&claim::idle(old))?;
         vm.spec = settings(&world, record, &old.spec);
         if !record.machine_type.is_empty() || vm.spec.machine != old.spec.machine {
             vm.machine_type.clone_from(&record.machine_type);
@@ -226,7 +228,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm, snap
             return draft.end_task(name, TaskState::Cancelled, "nothing was rolled back");
         }
         if vm.is_proven_off() {
-            match draft.attempt(|draft| restore(draft, name, vm, snapshot)) {
+            match on_behalf_of(draft, name, |draft| restore(draft, name, vm, snapshot)) {
                 Ok(()) => draft.set_stage(name, COPY_STAGE, ""),
                 Err(refusal) => draft.end_task(
                     name,
@@ -243,7 +245,9 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm, snap
             draft.end_task(name, TaskState::Cancelled, "it is rolled back, and stays off");
         }
         Some((TaskState::Succeeded, _)) => {
-            let started = define::refuse_busy(vm).and_then(|()| power::started(&draft.world, vm, None));
+            // A task of an earlier release has not held the VM.
+            let started = claim::require(&draft.world, &claim::idle(vm), Some(name))
+                .and_then(|()| power::started(&draft.world, vm, None, Some(name)));
             match started {
                 Ok(started) => {
                     draft.put_vm(Vm { task: Some(name.clone()), ..started });

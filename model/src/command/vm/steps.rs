@@ -1,6 +1,6 @@
 //! The next step of a task that works on a VM.
 
-use super::{clone, image_build, import, snapshots, unfinished};
+use super::{attach, clone, image_build, import, snapshots, unfinished};
 use crate::command::draft::Draft;
 use crate::command::migration::end_at_source;
 use crate::command::placement::{place_on, remember_home, settle_home};
@@ -9,10 +9,10 @@ use crate::command::storage::volume::{note_firmware, to_be_deleted};
 use crate::command::storage::worker::give_worker;
 use crate::name::Name;
 use crate::phase::{VmPhase, vm_phase};
-use crate::storage;
 use crate::task::{Task, TaskKind, TaskState};
-use crate::vm::{MigrationMethod, MigrationPhase, ObservedPhase, Power, Vm};
+use crate::vm::{MigrationMethod, MigrationPhase, ObservedPhase, Power, Vm, Waiting};
 use crate::volume::VolumePhase;
+use crate::{plan, storage};
 
 /// How many seconds the target of a migration may take to prepare.
 const PREPARE_SECONDS_MAX: u64 = 60;
@@ -28,6 +28,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         TaskKind::VmMove { to, method } => relocate(draft, task, vm, to, *method, true),
         TaskKind::VmRebalance { to, method } => relocate(draft, task, vm, to, *method, false),
         TaskKind::VmDelete => remove(draft, task, vm),
+        TaskKind::VmAttach { volume } => attach::step(draft, task, vm, volume),
         TaskKind::VmClone { .. } if vm.desired == Power::On => start(draft, task, vm),
         TaskKind::VmClone { start, .. } => clone::step(draft, task, vm, *start),
         TaskKind::VmImport { .. } | TaskKind::VmAdopt => import::step(draft, task, vm),
@@ -129,10 +130,16 @@ fn go_off(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     }
     if task.cancel_requested {
         let mut vm = vm.clone();
-        vm.desired = Power::On;
+        // Without a guest, this would be a start that nobody has requested or checked.
+        let (desired, message) = match (vm.has_guest(), &task.kind) {
+            (true, _) => (Power::On, "it stays on"),
+            (false, TaskKind::VmDisable) => (Power::Off, "it stays off"),
+            (false, _) => (vm.desired, "it stays off"),
+        };
+        vm.desired = desired;
         vm.intent += 1;
         draft.put_vm(vm);
-        return draft.end_task(name, TaskState::Cancelled, "it stays on");
+        return draft.end_task(name, TaskState::Cancelled, message);
     }
     let (phase, reason) = vm_phase(&draft.world, vm);
     let why = if matches!(phase, VmPhase::Unknown | VmPhase::Blocked) { reason } else { String::new() };
@@ -197,6 +204,10 @@ fn by_shutdown(draft: &mut Draft<'_>, task: &Task, vm: &Vm, to: &Name, permanent
         if !vm.is_proven_off() {
             return draft.set_stage(name, 0, "");
         }
+        // Minutes may have passed since the target was checked.
+        if let Err(refusal) = plan::check_target(&draft.world, vm, to) {
+            return stay(draft, task, vm, &refusal.detail);
+        }
         let mut vm = vm.clone();
         let from = vm.placement.as_ref().map(|p| p.node.clone());
         vm.release = false;
@@ -213,8 +224,34 @@ fn by_shutdown(draft: &mut Draft<'_>, task: &Task, vm: &Vm, to: &Name, permanent
     match boot(draft, vm) {
         Boot::Running => draft.end_task(name, TaskState::Succeeded, ""),
         Boot::Failed(reason) => draft.end_task(name, TaskState::Failed, reason),
+        Boot::Waiting(_) if task.cancel_requested => {
+            draft.end_task(
+                name,
+                TaskState::Cancelled,
+                format!("it has moved already, and starts on node {to}"),
+            );
+        }
         Boot::Waiting(why) => draft.set_stage(name, 1, &why),
     }
+}
+
+/// Ends a migration by shutdown whose target can't take the VM any more. The VM is off.
+fn stay(draft: &mut Draft<'_>, task: &Task, vm: &Vm, why: &str) {
+    let source = vm.placement.as_ref().and_then(|placement| draft.world.nodes.get(&placement.node));
+    let mut vm = vm.clone();
+    let outcome = if source.is_some_and(|source| source.status.leaving.is_none()) {
+        vm.release = false;
+        vm.boot_generation += 1;
+        vm.intent += 1;
+        "it starts again where it was"
+    } else if plan::place(&draft.world, &vm, None).is_ok() {
+        vm.waits = Some(Waiting { reason: why.to_owned(), since: draft.context.now });
+        "it starts on another node"
+    } else {
+        "it starts when its host is back"
+    };
+    draft.put_vm(vm);
+    draft.end_task(&task.meta.name, TaskState::Failed, format!("{why}; {outcome}"));
 }
 
 /// Deletes the volumes first and then the VM, so that the VM's name stays taken while one of its volumes is

@@ -2,31 +2,16 @@
 
 use std::sync::Arc;
 
-use super::define;
 use crate::change::Collection;
 use crate::command::draft::Draft;
 use crate::command::rule::forget_vm;
 use crate::command::storage::volume::to_be_deleted;
 use crate::command::storage::worker;
 use crate::name::Name;
-use crate::rejection::Rejection;
-use crate::task::{Task, TaskKind, TaskState};
-use crate::vm::{Power, Vm};
+use crate::task::{Task, TaskState};
+use crate::vm::Vm;
 use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
-
-/// Refuses all commands about such a VM.
-pub(in crate::command) fn refuse(world: &World, name: &Name) -> Result<(), Rejection> {
-    let Some(vm) = world.vms.get(name).filter(|vm| vm.desired != Power::On || world.is_test_vm(vm)) else {
-        return Ok(());
-    };
-    match vm.task.as_ref().and_then(|task| world.tasks.get(task)).map(|task| &task.kind) {
-        Some(
-            TaskKind::VmClone { .. } | TaskKind::VmImport { .. } | TaskKind::VmAdopt | TaskKind::Backup(_),
-        ) => define::refuse_busy(vm),
-        _ => Ok(()),
-    }
-}
 
 /// Gives the new VM and its new volumes to the task. `before`: the world without them.
 pub(in crate::command) fn claim(draft: &mut Draft<'_>, before: &World, task: &Name, name: &Name) {

@@ -12,12 +12,16 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use pvc_model::{Name, Uid};
 
 use super::DirectoryStorage;
 use crate::storage::copy::copy;
 use crate::storage::{Origin, StorageError, StoredSnapshot, StoredVolume, Work};
+
+/// A file that has gone back to a snapshot has this time of change, until something writes to it.
+pub(super) const UNWRITTEN: SystemTime = SystemTime::UNIX_EPOCH;
 
 impl DirectoryStorage {
     /// All files that have had the content, oldest first. Only the last one is sure to exist.
@@ -54,7 +58,10 @@ impl DirectoryStorage {
             let (source, length) = self.origin_path(&Origin { volume, snapshot: Some(snapshot.clone()) })?;
             let from = File::open(&source).map_err(self.failed(format!("open {}", source.display()), 0))?;
             let size = size_bytes.max(length);
-            self.make(&new, size, |to| copy(&from, to, size, work))?;
+            self.make(&new, size, |to| {
+                copy(&from, to, size, work)?;
+                Ok(to.set_modified(UNWRITTEN)?)
+            })?;
             let pointer = before[before.len() - 1].with_extension("next");
             self.make(&pointer, 0, |file| Ok(file.write_all(name.as_bytes())?))?;
             before = self.contents(volume)?;

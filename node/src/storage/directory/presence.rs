@@ -60,7 +60,7 @@ impl DirectoryStorage {
         self.look(proof)?.ok_or_else(|| self.unmarked())
     }
 
-    fn unmarked(&self) -> StorageError {
+    pub(super) fn unmarked(&self) -> StorageError {
         let marker = marker::path(&self.directory, &self.pool);
         self.unusable(format!(
             "{} is missing, so the {} is not mounted there",

@@ -6,8 +6,8 @@
 //! VM.ID.memory                             the memory for its next start
 //! VM.memory                                the memory with which it is being started
 //! ```
-//! ID is the request by which its disks went back to the snapshot. It is in the names of their files too, so memory that does not
-//! fit its disks any more is recognised.
+//! ID is the request by which its disks went back to the snapshot. It is in the names of their files too, and their times show
+//! later writes. So memory that does not fit its disks any more is recognised.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -15,11 +15,13 @@ use std::path::{Path, PathBuf};
 use pvc_model::{Name, Uid};
 
 use super::DirectoryStorage;
+use super::content::UNWRITTEN;
 use crate::storage::{DiskSource, Proof, StatePart, StorageError};
 
 impl DirectoryStorage {
     pub(super) fn state_parts(&self, vm: Uid) -> Result<Vec<StatePart>, StorageError> {
-        self.require(&Proof::Holds(Vec::new()))?;
+        // All pools are searched, so this does not show that the cluster has used this one.
+        self.look(&Proof::Holds(Vec::new()))?.ok_or_else(|| self.unmarked())?;
         let mut found = Vec::new();
         for part in StatePart::ALL {
             found.extend(self.size_of(&self.directory.join(part.file_name(vm)))?.map(|_| part));
@@ -86,7 +88,10 @@ impl DirectoryStorage {
             match renamed {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(self.failed(format!("rename {}", next.display()), 0)(error)),
-                Ok(()) if requests.iter().all(|request| *request == Some(*id)) => {
+                Ok(())
+                    if requests.iter().all(|request| *request == Some(*id))
+                        && disks.iter().all(is_unwritten) =>
+                {
                     fitting = Some(taken.clone())
                 }
                 Ok(()) => self.remove(&taken)?,
@@ -127,6 +132,13 @@ impl DirectoryStorage {
 /// The request by which a disk has got its present content from a snapshot.
 fn request_of(disk: &DiskSource) -> Option<Uid> {
     disk.file()?.file_stem()?.to_str()?.split_once('.')?.1.parse().ok()
+}
+
+fn is_unwritten(disk: &DiskSource) -> bool {
+    // Opening it makes NFS ask the server.
+    let modified =
+        disk.file().and_then(|file| std::fs::File::open(file).ok()?.metadata().ok()?.modified().ok());
+    modified == Some(UNWRITTEN)
 }
 
 #[cfg(test)]
@@ -183,6 +195,26 @@ mod tests {
         let left: Vec<_> =
             std::fs::read_dir(directory.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
         assert_eq!(left, [".pvc-pool-shared"]);
+    }
+
+    #[tokio::test]
+    async fn memory_is_of_no_use_after_another_guest_has_written_to_a_disk() {
+        use std::os::unix::fs::FileExt as _;
+        let (_directory, pool, name) = with_snapshot().await;
+        back(&pool, 1, &name, 70).await;
+        back(&pool, 2, &name, 70).await;
+        let disks = disks(&pool).await;
+        let file = std::fs::OpenOptions::new().write(true).open(disks[1].file().unwrap()).unwrap();
+        file.write_all_at(b"repaired", 512).unwrap();
+        assert_eq!(pool.take_memory(uid(VM), &disks).await.unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn a_new_pool_stays_usable_when_it_is_searched_for_firmware_state() {
+        let directory = tempfile::tempdir().unwrap();
+        let pool = DirectoryStorage::new("new".parse().unwrap(), directory.path().to_owned());
+        pool.states(uid(VM)).await.expect_err("it may also be a pool that is not mounted");
+        assert_eq!(pool.identify(&Proof::Holds(Vec::new())).await.unwrap(), "");
     }
 
     #[tokio::test]

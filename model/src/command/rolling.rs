@@ -1,0 +1,111 @@
+//! The steps that an upgrade and a change of the hosts' networks take with one node after the other.
+//!
+//! ```text
+//! empty it ─▶ it hands over its roles ─▶ the change itself ─▶ it takes VMs again
+//! ```
+
+use std::sync::Arc;
+
+use super::draft::Draft;
+use super::moves::{guests_on, running_task};
+use super::{drain, ready};
+use crate::name::Name;
+use crate::node::Node;
+use crate::rejection::Rejection;
+use crate::task::TaskKind;
+use crate::upgrade::{Obstacle, Sight, others_away};
+use crate::vm::Vm;
+use crate::world::World;
+
+pub(super) const MINUTE: u64 = 60_000;
+/// How long the next node waits for its turn, or a silent host is waited for.
+pub(super) const CALM_WITHIN: u64 = 10 * MINUTE;
+/// After this time, the node goes on even if nobody has taken over its roles. Its daemon also hands them over when it
+/// stops.
+pub(super) const YIELDS_WITHIN: u64 = MINUTE;
+
+pub(super) enum Emptying {
+    /// With the message of the node's running task.
+    Waits(String),
+    Begun,
+    Done,
+    /// A user has ended the maintenance.
+    Interrupted,
+}
+
+pub(super) enum Yielding {
+    /// Another coordinator is away, so this node must stay.
+    Blocked(Obstacle),
+    /// It still has this.
+    HandsOver(String),
+    Done,
+}
+
+/// The message of the task that moves the node's VMs. None: there is none.
+pub(super) fn moving(world: &World, node: &Node) -> Option<String> {
+    running_task(world, node).map(|task| task.message.clone())
+}
+
+/// Moves the VMs away. `emptied`: the turn has put the node into maintenance, and so must end it.
+pub(super) fn empty(draft: &mut Draft<'_>, node: &Node, emptied: &mut bool) -> Result<Emptying, Rejection> {
+    let world = draft.world.clone();
+    let name = &node.meta.name;
+    if let Some(message) = moving(&world, node) {
+        return Ok(Emptying::Waits(message));
+    }
+    if *emptied && !node.spec.maintenance {
+        return Ok(Emptying::Interrupted);
+    }
+    if node.spec.maintenance && is_empty(&world, name) {
+        return Ok(Emptying::Done);
+    }
+    let changes = drain::flush(&world, name, false, draft.context)?;
+    *emptied |= !node.spec.maintenance;
+    draft.include(&changes);
+    Ok(Emptying::Begun)
+}
+
+/// After a restore, that is known only when the node has reported its guests.
+pub(super) fn is_empty(world: &World, node: &Name) -> bool {
+    guests_on(world, node) == 0 && !world.awaits(node)
+}
+
+/// `since`: milliseconds since the step began.
+pub(super) fn yield_roles(world: &World, sight: &Sight, node: &Name, since: u64) -> Yielding {
+    // The cluster may have changed since the turn began.
+    if let Some(obstacle) = others_away(sight, node) {
+        return Yielding::Blocked(obstacle);
+    }
+    roles(world, sight, node).filter(|_| since < YIELDS_WITHIN).map_or(Yielding::Done, Yielding::HandsOver)
+}
+
+/// What the node must hand over before its daemon restarts. None: nothing, or nobody can take it.
+fn roles(world: &World, sight: &Sight, name: &Name) -> Option<String> {
+    if !sight.voters.iter().any(|(voter, well)| voter != name && *well) {
+        return None;
+    }
+    if sight.leader.as_ref() == Some(name) {
+        return Some("the leadership".to_owned());
+    }
+    if world.primary().is_some_and(|primary| primary.node == *name) {
+        return Some("the primary's role".to_owned());
+    }
+    let moves = |vm: &&Arc<Vm>| vm.migration.as_ref().is_some_and(|m| m.from == *name || m.to == *name);
+    world.vms_concerning(name).find(moves).map(|vm| format!("{} is migrating", vm.subject()))
+}
+
+/// Returns whether a flush was running. The node takes VMs again when that has ended.
+pub(super) fn cancel_flush(draft: &mut Draft<'_>, node: &Node) -> bool {
+    let flush =
+        running_task(&draft.world, node).filter(|task| matches!(task.kind, TaskKind::NodeFlush { .. }));
+    let Some(flush) = flush.map(|task| task.meta.name.clone()) else { return false };
+    draft.cancel_task(&flush);
+    true
+}
+
+/// Ends the node's maintenance. Its VMs return.
+pub(super) fn give_back(draft: &mut Draft<'_>, name: &Name) -> Result<(), Rejection> {
+    let changes = ready::ready(&draft.world, name, false, draft.context)?;
+    draft.include(&changes);
+    Ok(())
+}
