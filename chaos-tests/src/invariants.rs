@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pvc_model::{Changes, World};
 
 use crate::trace::Trace;
 
@@ -28,6 +29,8 @@ pub enum Invariant {
     PausesAreSpared,
     /// If a VM that should run has not run or written for a minute, a critical fault says so.
     OutagesAreReported,
+    /// No decision causes what `World::check` forbids.
+    WorldIsConsistent,
     /// Each term has at most one leader.
     OneLeader,
     /// All coordinators show the same objects at the same revision, and revisions only increase.
@@ -87,6 +90,12 @@ impl Invariants {
         if all.len() < KEPT_MAX && !all.contains(&violation) {
             self.trace.say(format!("!! {violation}"));
             all.push(violation);
+        }
+    }
+
+    pub fn check_decision(&self, before: &World, after: &World, changes: &Changes) {
+        for violation in after.check_decision(before, changes) {
+            self.violated(Invariant::WorldIsConsistent, format!("{violation}, after `{}`", changes.summary));
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pvc_coordinator::core::{Coordinator, CoordinatorOptions, Environment};
-use pvc_model::Name;
+use pvc_model::{Changes, Name, World};
 use pvc_node::agent::heartbeat::{InTask, LoadSource};
 use pvc_node::agent::incarnation::Incarnation;
 use pvc_node::agent::lease::Lease;
@@ -28,7 +28,7 @@ use super::guard::SimGuard;
 use super::link::SimLink;
 use super::storage::ReachedPool;
 use crate::dice::Dice;
-use crate::invariants::Invariant;
+use crate::invariants::{Invariant, Invariants};
 use crate::simulated::CLUSTER;
 use crate::simulated::clock::Clock;
 use crate::simulated::host_power::{FakeBmcNetwork, FakeProbe};
@@ -63,6 +63,7 @@ pub struct Host {
 struct HostEnvironment {
     clock: Clock,
     dice: Dice,
+    invariants: Invariants,
 }
 
 impl Environment for HostEnvironment {
@@ -72,6 +73,10 @@ impl Environment for HostEnvironment {
 
     fn seed(&self) -> [u64; 2] {
         [self.dice.bits(), self.dice.bits()]
+    }
+
+    fn decided(&self, before: &World, after: &World, changes: &Changes) {
+        self.invariants.check_decision(before, after, changes);
     }
 }
 
@@ -238,7 +243,8 @@ impl Daemon {
                 tokio::time::sleep(OPEN_AGAIN).await;
             };
             let clock = Clock::new(sim.begun, host.clock_skew.clone());
-            let environment = HostEnvironment { clock: clock.clone(), dice };
+            let environment =
+                HostEnvironment { clock: clock.clone(), dice, invariants: sim.invariants.clone() };
             let (net, host_power, pause) = (sim.net.clone(), sim.host_power.clone(), host.pause.clone());
             let bmc_network =
                 FakeBmcNetwork { here: place, host_power: host_power.clone(), pause: pause.clone() };

@@ -6,7 +6,7 @@ use pvc_model::command::{SpecPatch, spec_of_clone};
 use pvc_model::task::TaskKind;
 use pvc_model::vm::Disk;
 use pvc_model::volume::{CloneSource, VolumeSpec};
-use pvc_model::{Command, Name, Vm, Volume, World};
+use pvc_model::{Command, Vm, Volume, World};
 
 use super::workload::name;
 use crate::dice::Dice;
@@ -82,12 +82,15 @@ fn on_a_volume(dice: &Dice, world: &World) -> Option<Command> {
 
 fn on_a_vm(dice: &Dice, world: &World) -> Option<Command> {
     let vms: Vec<&Arc<Vm>> = world.vms.values().collect();
-    let found = dice.pick(&vms)?;
+    on_vm(dice, world, dice.pick(&vms)?)
+}
+
+pub fn on_vm(dice: &Dice, world: &World, found: &Vm) -> Option<Command> {
     let vm = found.meta.name.clone();
     let snapshot = name(SNAPSHOT);
     let has_snapshot = believes_in_snapshot(dice, world.volumes_of(found).next()?);
     Some(match dice.roll(10) {
-        0 => attach_or_detach(found, name(dice.pick(&VOLUMES)?)),
+        0 => attach_or_detach(found, Disk::new(name(dice.pick(&VOLUMES)?), name(POOL))),
         1 => Command::ExportVm { name: vm },
         2..4 => clone_or_remove_the_last(dice, world, found)?,
         _ if !has_snapshot => Command::CreateVmSnapshot {
@@ -116,11 +119,11 @@ fn clone_or_remove_the_last(dice: &Dice, world: &World, source: &Vm) -> Option<C
     })
 }
 
-fn attach_or_detach(vm: &Vm, volume: Name) -> Command {
+pub fn attach_or_detach(vm: &Vm, disk: Disk) -> Command {
     let mut spec = vm.spec.clone();
-    match spec.disks.iter().position(|disk| disk.volume == volume) {
+    match spec.disks.iter().position(|listed| listed.volume == disk.volume) {
         Some(there) => drop(spec.disks.remove(there)),
-        None => spec.disks.push(Disk::new(volume, name(POOL))),
+        None => spec.disks.push(disk),
     }
     let patch = Box::new(SpecPatch { spec: Some(spec), ..SpecPatch::default() });
     Command::UpdateVm { name: vm.meta.name.clone(), patch, expected_revision: vm.meta.revision }

@@ -5,6 +5,7 @@ pub mod asking;
 pub mod checks;
 pub mod clients;
 pub mod context;
+mod crossings;
 pub mod daemon;
 mod disk_workload;
 pub mod faults;

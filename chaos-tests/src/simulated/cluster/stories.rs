@@ -9,6 +9,7 @@ use pvc_model::task::TaskState;
 use tokio::time::Instant;
 
 use super::clients::CallState;
+use super::crossings::operations_meet;
 use super::disk_workload;
 use super::partial_failures::partial_failure;
 use super::script::Fixture;
@@ -49,6 +50,7 @@ stories! {
     "one-way-cuts" => one_way_cuts,
     "every-task-on-disks" => every_task_on_disks,
     "disks-in-short-storms" => disks_in_short_storms,
+    "operations-meet" => operations_meet,
     "a-partial-failure" => partial_failure,
 }
 

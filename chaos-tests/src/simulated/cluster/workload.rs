@@ -73,7 +73,7 @@ fn any_node(dice: &Dice, world: &World) -> Option<Name> {
     dice.pick(&nodes).map(|node| Name::clone(node))
 }
 
-fn while_on(dice: &Dice, world: &World, vm: Name) -> Option<Command> {
+pub(super) fn while_on(dice: &Dice, world: &World, vm: Name) -> Option<Command> {
     let method = match dice.roll(6) {
         0 => Some(MigrationMethod::Shutdown),
         1 => None,
@@ -108,7 +108,7 @@ fn while_off(dice: &Dice, world: &World, vm: Name) -> Option<Command> {
     })
 }
 
-fn cancel(dice: &Dice, world: &World) -> Option<Command> {
+pub(super) fn cancel(dice: &Dice, world: &World) -> Option<Command> {
     let running: Vec<Name> = world.running_tasks().map(|task| task.meta.name.clone()).collect();
     Some(Command::CancelTask { name: dice.pick(&running).cloned()? })
 }
