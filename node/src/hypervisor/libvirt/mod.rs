@@ -15,10 +15,13 @@ mod disks;
 mod events;
 mod host_cpu;
 mod host_facts;
+mod inventory;
 mod jobs;
+mod lifecycle;
 mod listing;
 mod memory;
 mod migrate;
+mod migration_control;
 mod migration_sockets;
 mod mirror;
 mod nics;
@@ -33,7 +36,7 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -50,22 +53,18 @@ use virt::sys;
 
 use self::connection::Connection;
 use self::events::Notices;
-use self::jobs::Job;
 use self::threads::{CallError, Terms, Threads};
 use super::{
-    Console, DiskCopy, DiskMirror, Ending, Guest, GuestNic, GuestSpec, GuestState, HostFacts, Hypervisor,
+    Console, DiskCopy, DiskMirror, Ending, Guest, GuestNic, GuestSpec, HostFacts, Hypervisor,
     HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress, MigrationReport,
-    MirrorProgress, NicPort, ResolvedDisk, Stamp, Views, VirtType, xml,
+    MirrorProgress, NicPort, ResolvedDisk, Stamp, Views, xml,
 };
 use crate::storage::{DiskSource, Work};
 
 /// How long the agent in a guest may take to answer.
 const AGENT_SECONDS: i32 = 5;
-/// A migration that is still there after this many checks hangs in its cancellation.
-const CANCEL_LOOKS: usize = 10;
 /// Opening or closing a view takes less.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-const CANCEL_LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The address of libvirt, and the deadlines for its calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -180,21 +179,6 @@ impl Libvirt {
         };
         self.change_guest(request, uid, change).await
     }
-
-    /// The jobs of these guests. Jobs that libvirt does not report in time are left out, so that one busy guest does
-    /// not hide all others.
-    async fn jobs(&self, uids: Vec<Uid>) -> Result<HashMap<Uid, Job>, HypervisorError> {
-        if uids.is_empty() {
-            return Ok(HashMap::new());
-        }
-        let deadline = self.config.deadline.min(Duration::from_secs(2));
-        let terms = Terms { deadline, changes: false, suspects: false };
-        match self.threads.run("list its jobs", terms, move |c| listing::jobs(c, &uids)).await {
-            Ok(jobs) => Ok(jobs.into_iter().collect()),
-            Err(HypervisorError::Deadline { .. }) => Ok(HashMap::new()),
-            Err(error) => Err(error),
-        }
-    }
 }
 
 /// The guest's domain, running or not.
@@ -205,79 +189,10 @@ fn find(connection: &Connection, uid: Uid) -> Result<Domain, CallError> {
     })
 }
 
-fn start(connection: &Connection, uid: Uid, xml: &str) -> Result<(), CallError> {
-    let is_here = || match Domain::lookup_by_uuid_string(connection, &uid.to_string()) {
-        Ok(domain) => domain.is_active(),
-        Err(e) if e.code() == ErrorNumber::NoDomain => Ok(false),
-        Err(e) => Err(e),
-    };
-    let already = || Err(CallError::Said(HypervisorError::AlreadyHere { uid }));
-    if is_here()? {
-        return already();
-    }
-    match Domain::create_xml(connection, xml, 0) {
-        Ok(_) => Ok(()),
-        // Another request may have started the guest first.
-        Err(e) if matches!(e.code(), ErrorNumber::OperationFailed | ErrorNumber::DomExist) => {
-            if is_here()? {
-                already()
-            } else {
-                Err(e.into())
-            }
-        }
-        Err(e) => Err(e.into()),
-    }
-}
-
 #[async_trait]
 impl Hypervisor for Libvirt {
     async fn guests(&self) -> Result<Vec<Guest>, HypervisorError> {
-        let seen = self.ask("list its guests", |c| listing::list(c)).await?;
-        // Before any call that waits for QEMU.
-        for guest in seen.iter().filter(|guest| guest.state != GuestState::Running) {
-            if (guest.maybe_moving || self.notices.is_leaving(guest.uid))
-                && let Err(error) = migration_sockets::set_timeouts(&guest.name)
-            {
-                tracing::warn!(vm = %guest.name, %error, "could not set the timeouts of a migration");
-            }
-        }
-        if !self.cleared.swap(true, Ordering::AcqRel) {
-            let terms = Terms { suspects: false, ..self.terms(self.config.long_deadline, true) };
-            let views = self.views.clone();
-            let look = move |c: &Arc<Connection>| {
-                let found = view::all(c)?;
-                views.lock().extend(found);
-                backup::clear_all(c)
-            };
-            if let Err(error) = self.threads.run("end old copies", terms, look).await {
-                tracing::warn!(%error, "could not look for copies of disks that an earlier daemon has begun");
-            }
-        }
-        // Query a guest's job only if it may have one, because the query may have to wait for the emulator.
-        let starting = self.starting.lock().clone();
-        let unsure = seen.iter().filter(|s| {
-            let moves = s.maybe_moving || s.known_outgoing != Some(false) || self.notices.is_leaving(s.uid);
-            moves && !starting.contains(&s.uid)
-        });
-        let jobs = self.jobs(unsure.map(|s| s.uid).collect()).await?;
-        let guests: Vec<Guest> = seen
-            .into_iter()
-            .map(|s| {
-                let leaving = self.notices.is_leaving(s.uid) || s.known_outgoing == Some(true);
-                let (incoming, outgoing) = match jobs.get(&s.uid) {
-                    Some(Job::Incoming) => (s.maybe_moving, false),
-                    Some(Job::Outgoing(_)) => (false, true),
-                    Some(Job::None) => (false, false),
-                    // The job is unknown. A guest that may still be arriving must not count as arrived.
-                    None => (s.maybe_moving && !leaving && !starting.contains(&s.uid), leaving),
-                };
-                let pressed = s.state == GuestState::Running && self.notices.was_pressed(s.uid);
-                let state = if pressed { GuestState::ShuttingDown } else { s.state };
-                Guest { uid: s.uid, name: s.name, state, stamp: s.stamp, incoming, outgoing }
-            })
-            .collect();
-        self.notices.set_arriving(guests.iter().filter(|g| g.incoming).map(|g| g.uid).collect());
-        Ok(guests)
+        self.list_guests().await
     }
 
     fn endings(&self) -> Vec<Ending> {
@@ -285,93 +200,23 @@ impl Hypervisor for Libvirt {
     }
 
     async fn start(&self, spec: &GuestSpec) -> Result<(), HypervisorError> {
-        let (uid, mut xml, starting) = (spec.uid, self.render(spec)?, self.starting.clone());
-        if spec.virt_type == VirtType::Qemu {
-            let version = self.ask("report QEMU's version", |c| Ok(c.get_hyp_version()?)).await?;
-            xml = xml::with_padded_ram(&xml, version)
-                .map_err(|source| HypervisorError::Render { uid, source })?;
-        }
-        let terms = self.terms(self.config.long_deadline, true);
-        let work = move |c: &Arc<Connection>| {
-            starting.lock().insert(uid);
-            let started = start(c, uid, &xml);
-            starting.lock().remove(&uid);
-            started
-        };
-        let started = self.threads.run("start the guest", terms, work).await;
-        if let Err(HypervisorError::Refused { .. }) = &started
-            && let Err(unfit @ HypervisorError::Unfit { .. }) = self.fits(spec).await
-        {
-            return Err(unfit);
-        }
-        started
+        self.boot(spec).await
     }
 
     async fn go_on_from(&self, spec: &GuestSpec, memory: &Path) -> Result<(), HypervisorError> {
-        let (spec, memory, starting) = (spec.clone(), memory.to_owned(), self.starting.clone());
-        let terms = self.terms(self.config.long_deadline, true);
-        let work = move |c: &Arc<Connection>| {
-            starting.lock().insert(spec.uid);
-            let restored = memory::restore(c, &spec, &memory);
-            starting.lock().remove(&spec.uid);
-            restored
-        };
-        self.threads.run("continue from the guest's memory", terms, work).await
+        self.restore(spec, memory).await
     }
 
     async fn power_button(&self, uid: Uid) -> Result<(), HypervisorError> {
-        let press = move |c: &Arc<Connection>| match find(c, uid)?
-            .shutdown_flags(sys::VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN)
-        {
-            Ok(_) => Ok(()),
-            // The test driver has no power button, only one way to shut down.
-            Err(e) if matches!(e.code(), ErrorNumber::InvalidArg | ErrorNumber::NoSupport) => {
-                find(c, uid)?.shutdown()?;
-                Ok(())
-            }
-            Err(e) if e.code() == ErrorNumber::OperationInvalid && !find(c, uid)?.is_active()? => {
-                Err(CallError::Said(HypervisorError::NoSuchGuest { uid }))
-            }
-            Err(e) => Err(e.into()),
-        };
-        // Record it before the call, because the guest may end before the answer arrives.
-        self.notices.pressed(uid);
-        let pressed = self.change("press the power button", press).await;
-        if matches!(&pressed, Err(e) if !e.outcome_unknown()) {
-            self.notices.not_pressed(uid);
-        }
-        pressed
+        self.press_power_button(uid).await
     }
 
     async fn power_off(&self, uid: Uid) -> Result<(), HypervisorError> {
-        let terms = self.terms(self.config.long_deadline, true);
-        let destroy = move |c: &Arc<Connection>| {
-            let domain = match find(c, uid) {
-                Err(CallError::Said(HypervisorError::NoSuchGuest { .. })) => return Ok(()),
-                found => found?,
-            };
-            match domain.destroy() {
-                Ok(()) => Ok(()),
-                Err(e) if e.code() == ErrorNumber::NoDomain => Ok(()),
-                Err(e) if e.code() == ErrorNumber::OperationInvalid && !domain.is_active()? => Ok(()),
-                Err(e) => Err(e.into()),
-            }
-        };
-        self.threads.run("power the guest off", terms, destroy).await
+        self.destroy(uid).await
     }
 
     async fn resume(&self, uid: Uid) -> Result<(), HypervisorError> {
-        let go_on = move |c: &Arc<Connection>| {
-            let domain = find(c, uid)?;
-            match domain.get_state()? {
-                (sys::VIR_DOMAIN_PMSUSPENDED, _) => domain.pm_wakeup(0)?,
-                (sys::VIR_DOMAIN_PAUSED, _) => domain.resume()?,
-                _ => return Ok(()),
-            };
-            size::set_clock(&domain);
-            Ok(())
-        };
-        self.change("resume the guest", go_on).await
+        self.unpause(uid).await
     }
 
     async fn stamp(&self, uid: Uid, stamp: Stamp) -> Result<(), HypervisorError> {
@@ -534,56 +379,15 @@ impl Hypervisor for Libvirt {
     }
 
     async fn migration_progress(&self, uid: Uid) -> Result<Option<MigrationProgress>, HypervisorError> {
-        let tell = move |c: &Arc<Connection>| match listing::jobs(c, &[uid])?.first() {
-            Some((_, Job::Outgoing(figures))) => Ok(Some((*figures).into())),
-            Some((_, Job::None)) => {
-                let domain = find(c, uid)?;
-                if jobs::has_failed(&domain) {
-                    jobs::close_if_cancelling(&domain)?;
-                }
-                Ok(None)
-            }
-            Some((_, Job::Incoming)) | None => Ok(None),
-        };
-        let terms = Terms { suspects: false, ..self.terms(self.config.deadline, false) };
-        self.threads.run("read the migration's progress", terms, tell).await
+        self.read_migration_progress(uid).await
     }
 
     async fn set_migration_pause(&self, uid: Uid, milliseconds: u32) -> Result<(), HypervisorError> {
-        let set = move |c: &Arc<Connection>| {
-            Ok(find(c, uid)?.migrate_set_max_downtime(milliseconds.into(), 0).map(drop)?)
-        };
-        let terms = Terms { suspects: false, ..self.terms(self.config.deadline, false) };
-        self.threads.run("set the migration's pause", terms, set).await
+        self.set_max_downtime(uid, milliseconds).await
     }
 
     async fn cancel_migration(&self, uid: Uid) -> Result<(), HypervisorError> {
-        // libvirt may miss the end of a cancelled disk copy, and then shows no job. Another abort wakes it.
-        let is_leaving = self.notices.is_leaving(uid);
-        let abort = move |c: &Arc<Connection>| {
-            let domain = match find(c, uid) {
-                Err(CallError::Said(HypervisorError::NoSuchGuest { .. })) => return Ok(()),
-                found => found?,
-            };
-            if !is_leaving && !matches!(jobs::query(&domain)?, Job::Outgoing(_)) {
-                return Ok(());
-            }
-            match jobs::abort(&domain) {
-                Ok(()) => Ok(()),
-                // The migration has ended in the meantime.
-                Err(e) if matches!(e.code(), ErrorNumber::OperationInvalid | ErrorNumber::NoDomain) => Ok(()),
-                Err(e) => Err(e.into()),
-            }
-        };
-        self.change("cancel the migration", abort).await?;
-        for _ in 0..CANCEL_LOOKS {
-            if self.migration_progress(uid).await?.is_none() {
-                return Ok(());
-            }
-            tokio::time::sleep(CANCEL_LOOK_EVERY).await;
-        }
-        let close = move |c: &Arc<Connection>| Ok(jobs::close_if_cancelling(&find(c, uid)?)?);
-        self.change("close the migration's connections", close).await
+        self.abort_migration(uid).await
     }
 
     async fn console(&self, uid: Uid, take_over: bool) -> Result<Box<dyn Console>, HypervisorError> {

@@ -1,0 +1,130 @@
+//! Starts, resumes and ends guests.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use pvc_model::Uid;
+use virt::domain::Domain;
+use virt::error::ErrorNumber;
+use virt::sys;
+
+use super::connection::Connection;
+use super::threads::CallError;
+use super::{Libvirt, find, memory, size};
+use crate::hypervisor::{GuestSpec, Hypervisor as _, HypervisorError, VirtType, xml};
+
+impl Libvirt {
+    pub(super) async fn boot(&self, spec: &GuestSpec) -> Result<(), HypervisorError> {
+        let (uid, mut xml, starting) = (spec.uid, self.render(spec)?, self.starting.clone());
+        if spec.virt_type == VirtType::Qemu {
+            let version = self.ask("report QEMU's version", |c| Ok(c.get_hyp_version()?)).await?;
+            xml = xml::with_padded_ram(&xml, version)
+                .map_err(|source| HypervisorError::Render { uid, source })?;
+        }
+        let terms = self.terms(self.config.long_deadline, true);
+        let work = move |c: &Arc<Connection>| {
+            starting.lock().insert(uid);
+            let started = start(c, uid, &xml);
+            starting.lock().remove(&uid);
+            started
+        };
+        let started = self.threads.run("start the guest", terms, work).await;
+        if let Err(HypervisorError::Refused { .. }) = &started
+            && let Err(unfit @ HypervisorError::Unfit { .. }) = self.fits(spec).await
+        {
+            return Err(unfit);
+        }
+        started
+    }
+
+    pub(super) async fn restore(&self, spec: &GuestSpec, memory: &Path) -> Result<(), HypervisorError> {
+        let (spec, memory, starting) = (spec.clone(), memory.to_owned(), self.starting.clone());
+        let terms = self.terms(self.config.long_deadline, true);
+        let work = move |c: &Arc<Connection>| {
+            starting.lock().insert(spec.uid);
+            let restored = memory::restore(c, &spec, &memory);
+            starting.lock().remove(&spec.uid);
+            restored
+        };
+        self.threads.run("continue from the guest's memory", terms, work).await
+    }
+
+    pub(super) async fn press_power_button(&self, uid: Uid) -> Result<(), HypervisorError> {
+        let press = move |c: &Arc<Connection>| match find(c, uid)?
+            .shutdown_flags(sys::VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN)
+        {
+            Ok(_) => Ok(()),
+            // The test driver has no power button, only one way to shut down.
+            Err(e) if matches!(e.code(), ErrorNumber::InvalidArg | ErrorNumber::NoSupport) => {
+                find(c, uid)?.shutdown()?;
+                Ok(())
+            }
+            Err(e) if e.code() == ErrorNumber::OperationInvalid && !find(c, uid)?.is_active()? => {
+                Err(CallError::Said(HypervisorError::NoSuchGuest { uid }))
+            }
+            Err(e) => Err(e.into()),
+        };
+        // Record it before the call, because the guest may end before the answer arrives.
+        self.notices.pressed(uid);
+        let pressed = self.change("press the power button", press).await;
+        if matches!(&pressed, Err(e) if !e.outcome_unknown()) {
+            self.notices.not_pressed(uid);
+        }
+        pressed
+    }
+
+    pub(super) async fn destroy(&self, uid: Uid) -> Result<(), HypervisorError> {
+        let terms = self.terms(self.config.long_deadline, true);
+        let destroy = move |c: &Arc<Connection>| {
+            let domain = match find(c, uid) {
+                Err(CallError::Said(HypervisorError::NoSuchGuest { .. })) => return Ok(()),
+                found => found?,
+            };
+            match domain.destroy() {
+                Ok(()) => Ok(()),
+                Err(e) if e.code() == ErrorNumber::NoDomain => Ok(()),
+                Err(e) if e.code() == ErrorNumber::OperationInvalid && !domain.is_active()? => Ok(()),
+                Err(e) => Err(e.into()),
+            }
+        };
+        self.threads.run("power the guest off", terms, destroy).await
+    }
+
+    pub(super) async fn unpause(&self, uid: Uid) -> Result<(), HypervisorError> {
+        let go_on = move |c: &Arc<Connection>| {
+            let domain = find(c, uid)?;
+            match domain.get_state()? {
+                (sys::VIR_DOMAIN_PMSUSPENDED, _) => domain.pm_wakeup(0)?,
+                (sys::VIR_DOMAIN_PAUSED, _) => domain.resume()?,
+                _ => return Ok(()),
+            };
+            size::set_clock(&domain);
+            Ok(())
+        };
+        self.change("resume the guest", go_on).await
+    }
+}
+
+fn start(connection: &Connection, uid: Uid, xml: &str) -> Result<(), CallError> {
+    let is_here = || match Domain::lookup_by_uuid_string(connection, &uid.to_string()) {
+        Ok(domain) => domain.is_active(),
+        Err(e) if e.code() == ErrorNumber::NoDomain => Ok(false),
+        Err(e) => Err(e),
+    };
+    let already = || Err(CallError::Said(HypervisorError::AlreadyHere { uid }));
+    if is_here()? {
+        return already();
+    }
+    match Domain::create_xml(connection, xml, 0) {
+        Ok(_) => Ok(()),
+        // Another request may have started the guest first.
+        Err(e) if matches!(e.code(), ErrorNumber::OperationFailed | ErrorNumber::DomExist) => {
+            if is_here()? {
+                already()
+            } else {
+                Err(e.into())
+            }
+        }
+        Err(e) => Err(e.into()),
+    }
+}
