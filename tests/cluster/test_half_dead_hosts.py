@@ -107,6 +107,46 @@ def test_a_frozen_qemu_that_is_to_migrate_costs_no_host(start_cluster):
     wait_for_recovery("db")
 
 
+def test_a_qemu_that_freezes_in_its_migration(start_cluster, guest):
+    hosts = start_cluster("--hosts 2")
+    start_writer(hosts, guest, "hv2", "shared")
+    pvc("cluster set --migration-bandwidth 1M")
+    pvc("vm migrate db --no-wait")
+    wait_for("the transfer", lambda: "Data processed" in hosts.local("exec hv2 virsh domjobinfo db"), every=1)
+    hosts.local("exec hv2 pkill -STOP -F /run/libvirt/qemu/db.pid")
+    wait_until_blocked("db", "QEMU does not answer")
+    assert not fault("node-unfit.hv2")
+    earlier = writes("db")
+    wait_for_recovery("db")
+    assert_writer_goes_on(earlier)
+
+
+def test_a_qemu_that_freezes_while_its_disk_is_copied(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    start("db", "hv1", "--disk db:64M")
+    # A pull backup is a job of libvirt like a snapshot's copy, but it lasts.
+    scratch = "<disk name='vda' type='file'><scratch file='/var/lib/libvirt/qemu/scratch'/></disk>"
+    server = "<server transport='unix' socket='/var/lib/libvirt/qemu/copy'/>"
+    (hosts.folder / "shared/copy.xml").write_text(f"<domainbackup mode='pull'>{server}<disks>{scratch}</disks></domainbackup>")
+    hosts.local(f"exec hv1 virsh backup-begin db {SHARED}/copy.xml")
+    hosts.local("exec hv1 pkill -STOP -F /run/libvirt/qemu/db.pid")
+    wait_until_blocked("db", "QEMU does not answer")
+    hosts.local("exec hv1 pkill -CONT -F /run/libvirt/qemu/db.pid")
+    wait_for("its end", lambda: running_on("db"), within=30, every=1)
+
+
+def test_more_frozen_qemus_than_a_connection_has_requests(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    frozen = [f"db{number}" for number in range(7)]
+    for vm in [*frozen, "web"]:
+        start(vm, "hv1")
+    for vm in frozen:
+        hosts.local(f"exec hv1 pkill -STOP -F /run/libvirt/qemu/{vm}.pid")
+    for vm in frozen:
+        wait_until_blocked(vm, "QEMU does not answer")
+    assert running_on("web") and not fault("node-unfit.hv1")
+
+
 @pytest.mark.needs("bindfs")
 def test_writes_that_fail_are_a_fault_also_after_a_remount(start_cluster, guest):
     hosts = start_cluster("--hosts 1")

@@ -9,7 +9,7 @@ use pvc_model::Uid;
 use pvc_model::vm::Mac;
 use pvc_node::hypervisor::fake::FakeHypervisor;
 use pvc_node::hypervisor::{
-    Console, DiskCopy, DiskMirror, Ending, Guest, GuestNic, GuestSpec, HostFacts, Hypervisor,
+    Console, DiskCopy, DiskMirror, EmulatorState, Ending, Guest, GuestNic, GuestSpec, HostFacts, Hypervisor,
     HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress, MigrationReport,
     MirrorProgress, NicPort, ResolvedDisk, Stamp, Unwritable,
 };
@@ -36,12 +36,11 @@ impl Hypervisor for Watched {
         self.pause.hold(self.inner.guests()).await
     }
 
-    async fn completed_io(&self) -> Result<BTreeMap<Uid, u64>, HypervisorError> {
-        self.pause.hold(self.inner.completed_io()).await
-    }
-
-    async fn hung_emulators(&self) -> Result<BTreeSet<Uid>, HypervisorError> {
-        self.pause.hold(self.inner.hung_emulators()).await
+    async fn probe_guests(
+        &self,
+        guests: &BTreeSet<Uid>,
+    ) -> Result<BTreeMap<Uid, EmulatorState>, HypervisorError> {
+        self.pause.hold(self.inner.probe_guests(guests)).await
     }
 
     async fn check_writable(&self, directories: &[PathBuf]) -> Result<(), Unwritable> {

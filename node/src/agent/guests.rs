@@ -217,10 +217,18 @@ impl Agent {
         let memory = self.memories.entry(uid).or_default();
         // NICs can be changed during other work, except while the guest migrates to another host.
         let at_nics = memory.nics.busy && matches!(action, Action::Migrate { .. } | Action::Nics);
-        let busy = at_nics || (memory.doing.is_some() && action != Action::CancelMigration);
-        // These calls would hang too, and keep the guest from being ended.
-        let would_hang = self.facts.storage.blocked.contains_key(&uid)
-            && matches!(action, Action::Nics | Action::Change | Action::SaveTpm { last: false });
+        let is_blocked = self.facts.storage.blocked.contains_key(&uid);
+        // Other work on a blocked guest may end only with the guest.
+        let overtakes = is_blocked
+            && action == Action::PowerOff
+            && memory
+                .begun
+                .as_ref()
+                .is_some_and(|(last, _)| !matches!(last, Action::Start | Action::PowerOff));
+        let busy = at_nics || (memory.doing.is_some() && action != Action::CancelMigration && !overtakes);
+        // These calls would hang too.
+        let would_hang =
+            is_blocked && matches!(action, Action::Nics | Action::Change | Action::SaveTpm { last: false });
         if action == Action::Nothing || busy || would_hang {
             return None;
         }

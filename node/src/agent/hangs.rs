@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::view::NodeView;
 use super::{Agent, Done, volumes};
+use crate::hypervisor::EmulatorState;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Completed I/O shows for this long that a pool works. Quiet guests write about twice a minute.
@@ -20,11 +21,9 @@ const PROGRESS_WINDOW: Duration = Duration::from_secs(60);
 const BLOCKED_MAX: usize = 2000;
 
 pub(super) struct Probe {
-    hung_emulators: BTreeSet<Uid>,
+    guests: BTreeMap<Uid, EmulatorState>,
     /// The pools that were silent at its beginning.
     pools: Vec<Name>,
-    /// By volume.
-    completed_io: BTreeMap<Uid, u64>,
     disk_problem: String,
 }
 
@@ -92,11 +91,19 @@ impl Hangs {
     pub fn record(&mut self, probe: Probe, view: &NodeView) {
         self.is_probing = false;
         self.disk_problem = probe.disk_problem;
-        self.emulators = probe.hung_emulators;
+        let were_hung = std::mem::take(&mut self.emulators);
+        let mut completed_io = BTreeMap::new();
+        for (uid, state) in probe.guests {
+            match state {
+                EmulatorState::Answers(io) => completed_io.extend(io.completed),
+                EmulatorState::Silent if !were_hung.contains(&uid) => {}
+                EmulatorState::Silent | EmulatorState::Hung => self.emulators.extend([uid]),
+            }
+        }
         for (name, pool) in self.silent_pools.iter_mut().filter(|(name, _)| probe.pools.contains(name)) {
             pool.probes += 1;
             for volume in view.volumes().filter(|volume| volume.spec.pool == *name && !volume.spec.image) {
-                let Some(count) = probe.completed_io.get(&volume.meta.uid).copied() else { continue };
+                let Some(count) = completed_io.get(&volume.meta.uid).copied() else { continue };
                 if pool.completed_io.insert(volume.meta.uid, count).is_some_and(|before| before < count) {
                     pool.last_progress = Some(Instant::now());
                 }
@@ -116,9 +123,12 @@ impl Hangs {
             let pool = hung.min_by_key(|pool| is_in_ceph(view, pool)).cloned();
             pool.map(Hang::Pool).or_else(|| self.emulators.contains(&vm.uid()).then_some(Hang::Emulator))
         };
-        let vms = view.vms.values().filter(|vm| vm.placed_on(node) && vm.has_guest());
-        vms.filter_map(|vm| Some((vm.uid(), hang(vm)?))).take(BLOCKED_MAX).collect()
+        running_vms(view, node).filter_map(|vm| Some((vm.uid(), hang(vm)?))).take(BLOCKED_MAX).collect()
     }
+}
+
+fn running_vms<'v>(view: &'v NodeView, node: &Name) -> impl Iterator<Item = &'v Vm> {
+    view.vms.values().map(|vm| &**vm).filter(|vm| vm.placed_on(node) && vm.has_guest())
 }
 
 /// A guest works without its CDs.
@@ -140,15 +150,17 @@ impl Agent {
         self.hangs.is_probing = true;
         self.hangs.last_probe = Some(now);
         let pools: Vec<Name> = self.hangs.silent_pools.keys().cloned().collect();
+        let guests: BTreeSet<Uid> = running_vms(&self.view, &self.deps.me).map(Vm::uid).collect();
         let deps = self.deps.clone();
         self.works.spawn(async move {
             let directories = [deps.settings.console_dir.clone(), deps.settings.seeds_dir.clone()];
-            let (writable, completed_io) =
-                tokio::join!(deps.hypervisor.check_writable(&directories), deps.hypervisor.completed_io());
+            let (writable, guests) = tokio::join!(
+                deps.hypervisor.check_writable(&directories),
+                deps.hypervisor.probe_guests(&guests)
+            );
             Done::Hangs(Probe {
-                hung_emulators: deps.hypervisor.hung_emulators().await.unwrap_or_default(),
+                guests: guests.unwrap_or_default(),
                 pools,
-                completed_io: completed_io.unwrap_or_default(),
                 disk_problem: writable.err().map(|error| error.to_string()).unwrap_or_default(),
             })
         });

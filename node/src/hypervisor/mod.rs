@@ -11,6 +11,7 @@
 pub mod fake;
 pub mod libvirt;
 mod nic;
+mod probe;
 mod view;
 pub mod xml;
 
@@ -26,6 +27,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 pub use self::nic::{GuestNic, LiveNic, NicPort};
+pub use self::probe::{EmulatorState, GuestIo};
 pub use self::view::{ViewOrder, ViewedDisk, Views};
 use crate::storage::overlay::Backing;
 use crate::storage::{DiskSource, Work};
@@ -533,11 +535,12 @@ pub trait Hypervisor: Send + Sync + 'static {
         Ok(BTreeMap::new())
     }
 
-    /// The number of completed reads and flushes, by volume. Writes do not count: a cache may have taken them.
-    async fn completed_io(&self) -> Result<BTreeMap<Uid, u64>, HypervisorError>;
-
-    /// The guests whose emulator has long left a query unanswered. [`Hypervisor::completed_io`] sends such queries.
-    async fn hung_emulators(&self) -> Result<BTreeSet<Uid>, HypervisorError>;
+    /// Queries the emulators of these guests. A guest is left out if it is not here, or could not be queried. Fails if the
+    /// hypervisor itself does not answer.
+    async fn probe_guests(
+        &self,
+        guests: &BTreeSet<Uid>,
+    ) -> Result<BTreeMap<Uid, EmulatorState>, HypervisorError>;
 
     /// Whether a read or a write of the guest has failed since its start, as far as this daemon has seen.
     fn has_io_errors(&self, _uid: Uid) -> bool {

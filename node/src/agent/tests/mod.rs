@@ -79,6 +79,8 @@ pub struct Lab {
     pub leader: Leader,
     pub hosts: FakeWorld,
     pub pool: Arc<FakeStorage>,
+    /// A second pool, for the agents that start from now on.
+    pub fast_pool: Option<Arc<FakeStorage>>,
     nodes: Vec<Name>,
     agents: Vec<Option<JoinHandle<AgentError>>>,
     /// What each daemon uses when its host is shut down.
@@ -100,7 +102,7 @@ impl Lab {
         let agents = nodes.iter().map(|_| None).collect();
         let ways = nodes.iter().map(|_| None).collect();
         let firmware = nodes.iter().map(|_| tempfile::tempdir().expect("a directory")).collect();
-        let mut lab = Lab { leader, hosts, pool, nodes, agents, ways, firmware };
+        let mut lab = Lab { leader, hosts, pool, fast_pool: None, nodes, agents, ways, firmware };
         for index in 0..lab.nodes.len() {
             lab.boot_agent(index);
         }
@@ -113,6 +115,9 @@ impl Lab {
         let me = self.nodes[index].clone();
         let mut pools = Pools::new();
         pools.insert(name("shared"), self.pool.clone());
+        if let Some(pool) = &self.fast_pool {
+            pools.insert(name("fast"), pool.clone());
+        }
         let deps = Deps {
             pools: PoolSet::new(pools, None),
             settings: Settings {

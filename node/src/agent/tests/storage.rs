@@ -1,13 +1,16 @@
 //! Storage that is not available, locked or full, and guests that are paused because of it.
 
 use pvc_model::command::Command::*;
+use pvc_model::disk_move::DiskMovePhase;
+use pvc_model::feature::OURS;
+use pvc_model::hang::Remedy;
 use pvc_model::phase::VmPhase;
 use pvc_model::task::TaskState;
 use pvc_model::vm::{Disk, DiskBus, VmSpec};
 
 use super::{Lab, name, spec};
 use crate::hypervisor::GuestState;
-use crate::storage::fake::PoolFaults;
+use crate::storage::fake::{FakeStorage, PoolFaults};
 
 fn with_disk() -> VmSpec {
     let disk = Disk {
@@ -137,4 +140,27 @@ async fn a_guest_that_sleeps_is_woken_by_a_start_and_by_nothing_else() {
         assert_eq!((lab.reason("a").as_str(), lab.boots("a")), ("", 1));
         lab.pass(10.0).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_qemu_that_freezes_while_its_disk_moves_is_restarted() {
+    let mut lab = lab(&["hv1"]).await;
+    lab.fast_pool = Some(FakeStorage::new(name("fast"), 10 << 30).into());
+    lab.kill_agent(0);
+    lab.boot_agent(0);
+    lab.pass(3.0).await;
+    lab.ok(RaiseLevel { leader: OURS });
+    lab.ok(StartVm { name: name("a"), node: None });
+    lab.pass(3.0).await;
+    let uid = lab.vm("a").uid();
+    lab.hosts.faults(&name("hv1"), |faults| faults.frozen_guests.extend([uid]));
+    lab.ok(MoveVolume { name: name("a-root"), pool: name("fast"), expected_revision: 0 });
+    lab.pass(20.0).await;
+    assert_eq!(lab.phase("a"), VmPhase::Blocked);
+    assert_eq!(lab.vm("a").disk_move.map(|disk_move| disk_move.phase), Some(DiskMovePhase::Copying));
+    lab.ok(RecoverBlocked { node: name("hv1"), remedy: Remedy::Restart, vms: [uid].into() });
+    lab.pass(5.0).await;
+    lab.ok(Recover);
+    lab.pass(5.0).await;
+    assert_eq!((lab.phase("a"), lab.boots("a")), (VmPhase::Running, 2));
 }

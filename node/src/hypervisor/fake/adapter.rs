@@ -13,9 +13,9 @@ use super::nics::no_bridge;
 use super::world::{Host, State, TransferEnd};
 use super::{FakeHypervisor, FakeWorld};
 use crate::hypervisor::{
-    Console, DiskCopy, DiskMirror, EndReason, Ending, Guest, GuestNic, GuestSpec, GuestState, HostFacts,
-    Hypervisor, HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress,
-    MigrationReport, MirrorProgress, NicPort, ResolvedDisk, Stamp, Unwritable,
+    Console, DiskCopy, DiskMirror, EmulatorState, EndReason, Ending, Guest, GuestNic, GuestSpec, GuestState,
+    HostFacts, Hypervisor, HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder,
+    MigrationProgress, MigrationReport, MirrorProgress, NicPort, ResolvedDisk, Stamp, Unwritable,
 };
 use crate::storage::{DiskSource, Work};
 
@@ -60,14 +60,12 @@ impl Hypervisor for FakeHypervisor {
         Ok(self.world.guests_on(&self.host))
     }
 
-    async fn completed_io(&self) -> Result<BTreeMap<Uid, u64>, HypervisorError> {
-        self.reach("measure its guests").await?;
-        Ok(self.world.look(|state| state.count_io(&self.host)))
-    }
-
-    async fn hung_emulators(&self) -> Result<BTreeSet<Uid>, HypervisorError> {
-        self.reach("check its emulators").await?;
-        Ok(self.world.faults_of(&self.host).frozen_guests)
+    async fn probe_guests(
+        &self,
+        guests: &BTreeSet<Uid>,
+    ) -> Result<BTreeMap<Uid, EmulatorState>, HypervisorError> {
+        self.reach("probe its guests").await?;
+        Ok(self.world.look(|state| state.probe(&self.host, guests)))
     }
 
     async fn check_writable(&self, _: &[PathBuf]) -> Result<(), Unwritable> {
@@ -184,6 +182,10 @@ impl Hypervisor for FakeHypervisor {
     /// Its volumes have no content to copy.
     async fn mirror_disk(&self, uid: Uid, mirror: &DiskMirror) -> Result<MirrorProgress, HypervisorError> {
         self.reach("move the disk").await?;
+        let mut changes = self.changes();
+        while self.world.faults_of(&self.host).frozen_guests.contains(&uid) && changes.changed().await.is_ok()
+        {
+        }
         self.world.look(|s| s.mirror_disk(&self.host, uid, mirror))
     }
 

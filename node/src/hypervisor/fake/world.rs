@@ -12,8 +12,8 @@ use super::journal::{Happening, Journal};
 use super::nics::no_bridge;
 use super::{Faults, Timing};
 use crate::hypervisor::{
-    EndReason, Ending, Guest, GuestSpec, GuestState, MigrationOrder, MigrationProgress, MigrationReport,
-    Stamp,
+    EmulatorState, EndReason, Ending, Guest, GuestIo, GuestSpec, GuestState, MigrationOrder,
+    MigrationProgress, MigrationReport, Stamp,
 };
 use crate::storage::DiskSource;
 
@@ -254,21 +254,20 @@ impl State {
     }
 
     /// Healthy guests write between any two readings.
-    pub fn count_io(&mut self, host: &Name) -> BTreeMap<Uid, u64> {
-        let Some(host) = self.hosts.get_mut(host) else { return BTreeMap::new() };
-        let mut counters = BTreeMap::new();
-        for (_, guest) in host.guests.iter_mut().filter(|(uid, _)| !host.faults.frozen_guests.contains(uid)) {
-            guest.flushes += u64::from(!host.faults.hung_io);
-            counters.extend(
-                guest
-                    .spec
-                    .disks
-                    .iter()
-                    .flat_map(|disk| disk.source.uuids())
-                    .map(|volume| (volume, guest.flushes)),
-            );
-        }
-        counters
+    pub fn probe(&mut self, host: &Name, wanted: &BTreeSet<Uid>) -> BTreeMap<Uid, EmulatorState> {
+        let Some(Host { guests, faults, .. }) = self.hosts.get_mut(host) else { return BTreeMap::new() };
+        let state = |uid: &Uid, guest: &mut FakeGuest| {
+            if faults.frozen_guests.contains(uid) {
+                return EmulatorState::Hung;
+            }
+            guest.flushes += u64::from(!faults.hung_io);
+            let volumes = guest.spec.disks.iter().flat_map(|disk| disk.source.uuids());
+            EmulatorState::Answers(GuestIo {
+                completed: volumes.map(|volume| (volume, guest.flushes)).collect(),
+            })
+        };
+        let guests = guests.iter_mut().filter(|(uid, _)| wanted.contains(uid));
+        guests.map(|(uid, guest)| (*uid, state(uid, guest))).collect()
     }
 
     pub fn stand(&mut self, uid: Uid, state: GuestState) {

@@ -1,7 +1,7 @@
 //! Reads what guests have used. libvirt's bulk statistics of disks are not used: they ask the storage for sizes, so an emulator
 //! would hang while its storage is away.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::mem::zeroed;
 use std::ptr::null_mut;
@@ -11,33 +11,30 @@ use virt::domain::Domain;
 use virt::sys;
 
 use super::connection::Connection;
+use super::monitors::Monitor;
 use super::threads::CallError;
-use crate::hypervisor::{Counters, xml};
+use crate::hypervisor::{Counters, GuestIo, xml};
 use crate::storage::DiskSource;
-
-const MONITOR_TIMEOUT_MS: u64 = 15_000;
 
 pub(super) fn read_all(connection: &Connection) -> Result<BTreeMap<Uid, Counters>, CallError> {
     let domains = connection.list_all_domains(sys::VIR_CONNECT_LIST_DOMAINS_RUNNING)?;
     let entry = |domain: &Domain| Some((domain.get_uuid_string().ok()?.parse().ok()?, read(domain)?));
-    Ok(domains.iter().filter(|domain| is_idle(domain)).filter_map(entry).collect())
+    Ok(domains.iter().filter(|domain| Monitor::of(domain) == Monitor::Idle).filter_map(entry).collect())
 }
 
-pub(super) fn completed_io(connection: &Connection) -> Result<BTreeMap<Uid, u64>, CallError> {
-    let mut counts = BTreeMap::new();
-    let domains = connection.list_all_domains(sys::VIR_CONNECT_LIST_DOMAINS_RUNNING)?;
-    for domain in domains.iter().filter(|domain| is_idle(domain)) {
-        let disks = domain.get_xml_desc(0).ok().and_then(|text| xml::disks(&text).ok()).unwrap_or_default();
-        if disks.is_empty() {
-            // Only a query shows that an emulator hangs.
-            reads_and_flushes(domain, "");
-        }
-        for disk in disks {
-            let Some(count) = reads_and_flushes(domain, &disk.target) else { continue };
-            counts.extend(disk.source.iter().flat_map(DiskSource::uuids).map(|volume| (volume, count)));
-        }
+/// Waits for the emulator.
+pub(super) fn io(domain: &Domain) -> GuestIo {
+    let mut completed = BTreeMap::new();
+    let disks = domain.get_xml_desc(0).ok().and_then(|text| xml::disks(&text).ok()).unwrap_or_default();
+    if disks.is_empty() {
+        // Only a query shows that an emulator hangs.
+        reads_and_flushes(domain, "");
     }
-    Ok(counts)
+    for disk in disks {
+        let Some(count) = reads_and_flushes(domain, &disk.target) else { continue };
+        completed.extend(disk.source.iter().flat_map(DiskSource::uuids).map(|volume| (volume, count)));
+    }
+    GuestIo { completed }
 }
 
 fn reads_and_flushes(domain: &Domain, disk: &str) -> Option<u64> {
@@ -58,33 +55,6 @@ fn reads_and_flushes(domain: &Domain, disk: &str) -> Option<u64> {
         sys::virTypedParamsGetLLong(fields.as_mut_ptr(), length, c"flush_operations".as_ptr(), &mut flushes);
     }
     (reads + flushes).try_into().ok()
-}
-
-/// Whether a query would be answered at once. So at most one query waits for an emulator that hangs.
-fn is_idle(domain: &Domain) -> bool {
-    control_info(domain).is_some_and(|info| info.state == sys::VIR_DOMAIN_CONTROL_OK)
-}
-
-/// Whether a query has been waiting for the emulator for long. Each further one would wait too.
-pub(super) fn is_hung(domain: &Domain) -> bool {
-    control_info(domain).is_some_and(|info| {
-        info.state == sys::VIR_DOMAIN_CONTROL_OCCUPIED && info.stateTime >= MONITOR_TIMEOUT_MS
-    })
-}
-
-pub(super) fn hung_emulators(connection: &Connection) -> Result<BTreeSet<Uid>, CallError> {
-    let domains = connection.list_all_domains(sys::VIR_CONNECT_LIST_DOMAINS_ACTIVE)?;
-    let hung = domains.iter().filter(|domain| is_hung(domain));
-    Ok(hung.filter_map(|domain| domain.get_uuid_string().ok()?.parse().ok()).collect())
-}
-
-/// Never waits for the emulator.
-fn control_info(domain: &Domain) -> Option<sys::virDomainControlInfo> {
-    // SAFETY: the structure has only numbers, and the domain is alive.
-    unsafe {
-        let mut info: sys::virDomainControlInfo = zeroed();
-        (sys::virDomainGetControlInfo(domain.as_ptr(), &mut info, 0) == 0).then_some(info)
-    }
 }
 
 fn read(domain: &Domain) -> Option<Counters> {

@@ -5,12 +5,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
+use futures::future::try_join_all;
 use pvc_model::Uid;
 
 use super::connection::Connection;
 use super::jobs::Job;
+use super::monitors::BUSY_TIMEOUT;
 use super::threads::Terms;
 use super::{Libvirt, backup, listing, migration_sockets, view};
 use crate::hypervisor::{Guest, GuestState, HypervisorError};
@@ -68,12 +69,19 @@ impl Libvirt {
     /// The jobs of these guests. Jobs that libvirt does not report in time are left out, so that one busy guest does
     /// not hide all others.
     async fn jobs(&self, uids: Vec<Uid>) -> Result<HashMap<Uid, Job>, HypervisorError> {
+        const REQUEST: &str = "list its jobs";
+        let deadline = self.config.deadline.min(BUSY_TIMEOUT);
+        let waits =
+            uids.into_iter().map(async |uid| match self.await_monitor(REQUEST, uid, deadline).await {
+                Err(HypervisorError::Deadline { .. }) => Ok(None),
+                free => free.map(|()| Some(uid)),
+            });
+        let uids: Vec<Uid> = try_join_all(waits).await?.into_iter().flatten().collect();
         if uids.is_empty() {
             return Ok(HashMap::new());
         }
-        let deadline = self.config.deadline.min(Duration::from_secs(2));
         let terms = Terms { deadline, changes: false, suspects: false };
-        match self.threads.run("list its jobs", terms, move |c| listing::jobs(c, &uids)).await {
+        match self.threads.run(REQUEST, terms, move |c| listing::jobs(c, &uids)).await {
             Ok(jobs) => Ok(jobs.into_iter().collect()),
             Err(HypervisorError::Deadline { .. }) => Ok(HashMap::new()),
             Err(error) => Err(error),

@@ -88,9 +88,6 @@ pub(super) fn jobs(connection: &Arc<Connection>, uids: &[Uid]) -> Result<Vec<(Ui
     let mut found = Vec::new();
     for uid in uids {
         let domain = Domain::lookup_by_uuid_string(connection, &uid.to_string());
-        if domain.as_ref().is_ok_and(super::counters::is_hung) {
-            continue;
-        }
         let job = match domain.and_then(|domain| jobs::query(&domain)) {
             Ok(job) => job,
             Err(e) if e.code() == ErrorNumber::NoDomain => continue,

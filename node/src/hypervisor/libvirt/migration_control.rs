@@ -21,6 +21,8 @@ impl Libvirt {
         &self,
         uid: Uid,
     ) -> Result<Option<MigrationProgress>, HypervisorError> {
+        const REQUEST: &str = "read the migration's progress";
+        self.await_monitor(REQUEST, uid, self.config.deadline).await?;
         let tell = move |c: &Arc<Connection>| match listing::jobs(c, &[uid])?.first() {
             Some((_, Job::Outgoing(figures))) => Ok(Some((*figures).into())),
             Some((_, Job::None)) => {
@@ -33,7 +35,7 @@ impl Libvirt {
             Some((_, Job::Incoming)) | None => Ok(None),
         };
         let terms = Terms { suspects: false, ..self.terms(self.config.deadline, false) };
-        self.threads.run("read the migration's progress", terms, tell).await
+        self.threads.run(REQUEST, terms, tell).await
     }
 
     pub(super) async fn set_max_downtime(&self, uid: Uid, milliseconds: u32) -> Result<(), HypervisorError> {
@@ -45,6 +47,8 @@ impl Libvirt {
     }
 
     pub(super) async fn abort_migration(&self, uid: Uid) -> Result<(), HypervisorError> {
+        const REQUEST: &str = "cancel the migration";
+        self.await_monitor(REQUEST, uid, self.config.deadline).await?;
         // libvirt may miss the end of a cancelled disk copy, and then shows no job. Another abort wakes it.
         let is_leaving = self.notices.is_leaving(uid);
         let abort = move |c: &Arc<Connection>| {
@@ -62,7 +66,7 @@ impl Libvirt {
                 Err(e) => Err(e.into()),
             }
         };
-        self.change("cancel the migration", abort).await?;
+        self.change(REQUEST, abort).await?;
         for _ in 0..CANCEL_LOOKS {
             if self.read_migration_progress(uid).await?.is_none() {
                 return Ok(());

@@ -24,6 +24,7 @@ mod migrate;
 mod migration_control;
 mod migration_sockets;
 mod mirror;
+mod monitors;
 mod nics;
 mod qmp;
 mod screen;
@@ -55,7 +56,7 @@ use self::connection::Connection;
 use self::events::Notices;
 use self::threads::{CallError, Terms, Threads};
 use super::{
-    Console, DiskCopy, DiskMirror, Ending, Guest, GuestNic, GuestSpec, HostFacts, Hypervisor,
+    Console, DiskCopy, DiskMirror, EmulatorState, Ending, Guest, GuestNic, GuestSpec, HostFacts, Hypervisor,
     HypervisorError, LiveDisk, LiveNic, MigrateError, MigrationOrder, MigrationProgress, MigrationReport,
     MirrorProgress, NicPort, ResolvedDisk, Stamp, Views, xml,
 };
@@ -97,6 +98,7 @@ pub struct Libvirt {
     threads: Arc<Threads>,
     /// For counters. A hung emulator keeps one of these threads, and one of libvirtd.
     measuring: Threads,
+    monitors: monitors::Monitors,
     system_disk: system_disk::SystemDisk,
     /// Guests that libvirt is starting now because of our request.
     starting: Arc<Mutex<HashSet<Uid>>>,
@@ -117,6 +119,7 @@ impl Libvirt {
         let threads = Arc::new(Threads::new(config.uri.clone(), notices.clone()));
         Libvirt {
             measuring: Threads::new(config.uri.clone(), Arc::new(Notices::new())),
+            monitors: monitors::Monitors::new(config.uri.clone()),
             system_disk: system_disk::SystemDisk::default(),
             config,
             notices,
@@ -470,13 +473,11 @@ impl Hypervisor for Libvirt {
         self.measuring.run("measure its guests", terms, |c| counters::read_all(c)).await
     }
 
-    async fn completed_io(&self) -> Result<BTreeMap<Uid, u64>, HypervisorError> {
-        let terms = Terms { suspects: false, ..self.terms(self.config.deadline, false) };
-        self.measuring.run("count its guests' I/O", terms, |c| counters::completed_io(c)).await
-    }
-
-    async fn hung_emulators(&self) -> Result<BTreeSet<Uid>, HypervisorError> {
-        self.ask("check its emulators", |c| counters::hung_emulators(c)).await
+    async fn probe_guests(
+        &self,
+        guests: &BTreeSet<Uid>,
+    ) -> Result<BTreeMap<Uid, EmulatorState>, HypervisorError> {
+        self.monitors.probe(guests).await
     }
 
     fn has_io_errors(&self, uid: Uid) -> bool {
