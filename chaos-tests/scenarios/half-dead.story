@@ -29,6 +29,22 @@ for 115s: a stays
 within 10s: a was started twice; a runs; fault vms-restarted stands
 finally: well
 
+# A VM whose writes fail is restarted, but not again and again
+cluster 1 coordinator 1 hypervisor with bmcs, fence delay 30
+guests a on hv2, b on hv2
+always: b stays; nobody was switched off
+guest a fails to write
+within 20s: a shows "blocked"; fault vm-stalled.a stands
+for 115s: a stays
+within 10s: a was started twice; a shows "running"
+guest a fails to write
+within 20s: a shows "blocked"
+for 150s: a was started twice; fault vm-stalled.a stands
+admin: stop a
+within 5s: a shows "stopped"
+admin: start a
+finally: well
+
 # When the storage of {whom} hangs, the host is fenced
 each whom: hv1 | hv2
 cluster 3 coordinators with bmcs, fence delay 30

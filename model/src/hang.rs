@@ -11,6 +11,7 @@ use crate::fence::{self, FencePhase};
 use crate::name::Name;
 use crate::node::Node;
 use crate::plan::Table;
+use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, ObservedPhase, Power, Vm};
 use crate::world::World;
 
@@ -18,6 +19,8 @@ use crate::world::World;
 pub const TIMEOUT_RANGE: RangeInclusive<u32> = 30..=3600;
 /// Longer than the 90 s for which an NFS server refuses I/O after its restart.
 pub const TIMEOUT_DEFAULT: u32 = 120;
+/// Writes that fail again so soon after a restart for them have a cause that moves with the VM, such as a broken volume.
+const RELAPSE_SECONDS: u64 = 3600;
 
 /// What a blocked VM waits for.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +29,8 @@ pub enum Hang {
     Emulator,
     #[error("storage pool {0} does not answer on its node")]
     Pool(Name),
+    #[error("its writes to a disk fail")]
+    WriteErrors,
 }
 
 impl Hang {
@@ -52,6 +57,8 @@ pub enum NoRemedy {
     Disarmed,
     #[error("it is not to be restarted")]
     Unwanted,
+    #[error("a restart has not helped")]
+    Relapsed,
     #[error("Ceph itself has failed")]
     CephFailed,
     #[error("no node has both its storage and room for it")]
@@ -125,6 +132,9 @@ fn remedy(world: &World, table: &mut Table<'_>, node: &Node, vm: &Vm) -> Result<
     if !(vm.should_run() || is_ending) || !may_restart || !world.is_confirmed(vm) {
         return Err(NoRemedy::Unwanted);
     }
+    if !is_ending && has_relapsed(world, vm) {
+        return Err(NoRemedy::Relapsed);
+    }
     if has_ceph_failed(world) && world.volumes_of(vm).any(|volume| world.is_ceph_pool(&volume.spec.pool)) {
         return Err(NoRemedy::CephFailed);
     }
@@ -135,6 +145,17 @@ fn remedy(world: &World, table: &mut Table<'_>, node: &Node, vm: &Vm) -> Result<
     let next = table.choose(&ended, needs_fence.then_some(&node.meta.name)).map_err(|_| NoRemedy::NoPlace)?;
     table.send(vm, &next);
     Ok(if needs_fence { Remedy::Fence } else { Remedy::Restart })
+}
+
+fn has_relapsed(world: &World, vm: &Vm) -> bool {
+    let (Some(restart), Some(since)) = (&vm.last_restart, stalled_since(world, vm)) else { return false };
+    world.hang_of(vm) == Some(&Hang::WriteErrors)
+        && restart.reason == Hang::WriteErrors.to_string()
+        && since < restart.time.plus_seconds(RELAPSE_SECONDS)
+}
+
+fn stalled_since(world: &World, vm: &Vm) -> Option<Timestamp> {
+    Some(world.faults.get(&fault::named("vm-stalled", &vm.meta.name))?.first)
 }
 
 /// A leader that does not reach Ceph may be on the host with the broken link.
@@ -167,9 +188,7 @@ fn check_fence(
     if world.ceph().is_some_and(|ceph| ceph.hosts.needed.contains(name)) {
         return Err(NoRemedy::NeededByCeph);
     }
-    let faults =
-        remedies.iter().filter_map(|(vm, _)| world.faults.get(&fault::named("vm-stalled", &vm.meta.name)));
-    let blocked_since = faults.map(|fault| fault.first).min();
+    let blocked_since = remedies.iter().filter_map(|(vm, _)| stalled_since(world, vm)).min();
     let has_failed_to_migrate = |vm: &Vm| {
         world
             .failed_tasks_of(vm.uid())

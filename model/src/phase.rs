@@ -12,7 +12,7 @@ pub enum VmPhase {
     Pending,
     Starting,
     Running,
-    /// The guest is on, but its QEMU or its storage does not answer.
+    /// The guest is on, but its QEMU or its storage does not answer, or its writes fail.
     Blocked,
     ShuttingDown,
     Migrating,

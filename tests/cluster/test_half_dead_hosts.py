@@ -148,16 +148,21 @@ def test_more_frozen_qemus_than_a_connection_has_requests(start_cluster):
 
 
 @pytest.mark.needs("bindfs")
-def test_writes_that_fail_are_a_fault_also_after_a_remount(start_cluster, guest):
+def test_writes_that_fail_block_the_vm_also_after_a_remount_and_a_new_daemon(start_cluster, guest):
     hosts = start_cluster("--hosts 1")
     hosts.local(f"exec hv1 bindfs --multithreaded {hosts.folder}/shared {SHARED}")
     start_writer(hosts, guest, "hv1", "shared")
     hosts.local("exec hv1 pkill -KILL -x bindfs")
     wait_for("its fault", lambda: fault("vm-stalled.db"), within=60, every=1)
+    wait_for("its state", lambda: status("db")["phase"] == "VM_PHASE_BLOCKED", within=30, every=1)
+    earlier = writes("db")
     hosts.local(f"exec hv1 umount --lazy {SHARED}")
+    hosts.local("kill hv1 --what pvcd")
     for _ in range(20):
-        assert fault("vm-stalled.db")
+        assert "its writes to a disk fail" in fault("vm-stalled.db")
         time.sleep(1)
+    wait_for("its restart", lambda: running_on("db"), within=HANG_TIMEOUT + 60, every=1)
+    assert_writer_goes_on(earlier)
 
 
 def test_a_frozen_libvirtd(start_cluster):

@@ -55,6 +55,7 @@ pub enum Event {
     GuestEnds(Name, EndReason),
     /// Its QEMU hangs.
     GuestFreezes(Name),
+    GuestFailsToWrite(Name),
     /// Transfers leadership to this coordinator, or to any other.
     HandOver(Option<Hosts>),
     /// Records where the guests are now. From then on, "stays" refers to these places.
@@ -149,6 +150,7 @@ impl Event {
                 Event::Clock(hosts(rest)?, if *way == "ahead" { by } else { -by })
             }
             ["guest", guest, "freezes"] => Event::GuestFreezes(name(guest)?),
+            ["guest", guest, "fails", "to", "write"] => Event::GuestFailsToWrite(name(guest)?),
             ["guest", guest, "crashes"] => Event::GuestEnds(name(guest)?, EndReason::Crashed),
             ["guest", guest, "shuts", "down"] => Event::GuestEnds(name(guest)?, EndReason::ShutDown),
             ["leadership", "moves"] => Event::HandOver(None),

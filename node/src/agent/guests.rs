@@ -38,9 +38,6 @@ const SAME_FACTS_INTERVAL: Duration = Duration::from_secs(10);
 /// Limits for the stalled VMs in the node's facts, which must fit into one stored object.
 const STALLED_MAX: usize = 500;
 const STALLED_CHARS_MAX: usize = 300;
-/// A guest keeps a broken file open after a remount, and its file system may have become read-only.
-const IO_ERRORS: &str =
-    "its disk has returned I/O errors, so it may be unable to write; repair the storage, then restart the VM";
 
 /// A start that takes longer than this no longer delays other starts.
 const START_PATIENCE: Duration = Duration::from_secs(60);
@@ -79,7 +76,7 @@ impl Agent {
         self.probe_hangs(now);
         let guests = self.deps.hypervisor.guests().await;
         if let Ok(guests) = &guests {
-            self.hangs.emulators.retain(|uid| guests.iter().any(|guest| guest.uid == *uid));
+            self.hangs.retain(guests);
         }
         self.facts.storage.blocked = self.hangs.blocked(&self.view, &self.deps.me);
         let guests = match guests {
@@ -125,9 +122,7 @@ impl Agent {
         self.endings
             .retain(|uid, _| self.memories.get(uid).is_some_and(|memory| memory.flush == Flush::Checking));
         let trouble = |(uid, memory): (&Uid, &VmMemory)| {
-            let why = memory
-                .trouble(now)
-                .or_else(|| self.deps.hypervisor.has_io_errors(*uid).then_some(IO_ERRORS))?;
+            let why = memory.trouble(now).or_else(|| self.hangs.io_trouble(*uid))?;
             Some((*uid, clip(why, STALLED_CHARS_MAX).into_owned()))
         };
         self.facts.storage.stalled = self.memories.iter().filter_map(trouble).take(STALLED_MAX).collect();

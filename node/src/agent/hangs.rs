@@ -7,18 +7,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pvc_model::hang::Hang;
+use pvc_model::storage::StorageHealth;
 use pvc_model::{Name, Uid, Vm};
 use tokio::time::Instant;
 
+use super::io_errors::IoErrors;
 use super::view::NodeView;
 use super::{Agent, Done, volumes};
-use crate::hypervisor::EmulatorState;
+use crate::hypervisor::{EmulatorState, Guest};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Completed I/O shows for this long that a pool works. Quiet guests write about twice a minute.
 const PROGRESS_WINDOW: Duration = Duration::from_secs(60);
 /// The node's facts must fit into one stored object.
 const BLOCKED_MAX: usize = 2000;
+/// A guest keeps a broken file open after a remount, and its file system may have become read-only.
+const IO_ERRORS: &str =
+    "its disk has returned I/O errors, so it may be unable to write; repair the storage, then restart the VM";
 
 pub(super) struct Probe {
     guests: BTreeMap<Uid, EmulatorState>,
@@ -58,7 +63,8 @@ pub(super) enum Flush {
 pub(super) struct Hangs {
     is_probing: bool,
     last_probe: Option<Instant>,
-    pub emulators: BTreeSet<Uid>,
+    emulators: BTreeSet<Uid>,
+    io_errors: BTreeMap<Uid, IoErrors>,
     silent_pools: BTreeMap<Name, SilentPool>,
     /// Why the host's own disk can't take another guest. Empty: it can.
     pub disk_problem: String,
@@ -66,15 +72,33 @@ pub(super) struct Hangs {
 
 impl Hangs {
     /// Continues from the report of the daemon before.
-    pub fn resume(&mut self, blocked: &BTreeMap<Uid, Hang>) {
-        for (uid, hang) in blocked {
+    pub fn resume(&mut self, report: &StorageHealth, view: &NodeView, node: &Name) {
+        for uid in running_vms(view, node).map(Vm::uid) {
+            let has_any = report.stalled.get(&uid).is_some_and(|why| why == IO_ERRORS);
+            let is_blocked = report.blocked.get(&uid) == Some(&Hang::WriteErrors);
+            self.io_errors.insert(uid, IoErrors::adopted(has_any, is_blocked));
+        }
+        for (uid, hang) in &report.blocked {
             match hang {
+                Hang::WriteErrors => {}
                 Hang::Emulator => self.emulators.extend([uid]),
                 Hang::Pool(pool) => {
                     self.silent_pools.entry(pool.clone()).or_default().probes = SilentPool::PROBES_MIN
                 }
             }
         }
+    }
+
+    /// Forgets the guests that have ended.
+    pub fn retain(&mut self, guests: &[Guest]) {
+        let listed: BTreeSet<Uid> = guests.iter().map(|guest| guest.uid).collect();
+        self.emulators.retain(|uid| listed.contains(uid));
+        self.io_errors.retain(|uid, _| listed.contains(uid));
+    }
+
+    /// For users, if the guest has had I/O errors.
+    pub fn io_trouble(&self, uid: Uid) -> Option<&'static str> {
+        self.io_errors.get(&uid)?.has_any.then_some(IO_ERRORS)
     }
 
     pub fn record_pools(&mut self, checks: &BTreeMap<Name, volumes::PoolCheck>) {
@@ -91,11 +115,20 @@ impl Hangs {
     pub fn record(&mut self, probe: Probe, view: &NodeView) {
         self.is_probing = false;
         self.disk_problem = probe.disk_problem;
+        // A guest that could not be checked may write again.
+        for (uid, errors) in &mut self.io_errors {
+            errors.is_blocked &= probe.guests.contains_key(uid);
+        }
         let were_hung = std::mem::take(&mut self.emulators);
         let mut completed_io = BTreeMap::new();
         for (uid, state) in probe.guests {
             match state {
-                EmulatorState::Answers(io) => completed_io.extend(io.completed),
+                EmulatorState::Answers(io) => {
+                    completed_io.extend(io.completed);
+                    if let Some(disks) = io.disks {
+                        self.io_errors.entry(uid).or_default().record(disks);
+                    }
+                }
                 EmulatorState::Silent if !were_hung.contains(&uid) => {}
                 EmulatorState::Silent | EmulatorState::Hung => self.emulators.extend([uid]),
             }
@@ -113,15 +146,15 @@ impl Hangs {
 
     /// Judged by the cluster's view, because hung guests can keep the hypervisor from listing them.
     pub fn blocked(&self, view: &NodeView, node: &Name) -> BTreeMap<Uid, Hang> {
-        if self.silent_pools.is_empty() && self.emulators.is_empty() {
-            return BTreeMap::new();
-        }
         let hang = |vm: &Vm| {
             let hung = pools_of(view, vm)
                 .filter(|pool| self.silent_pools.get(*pool).is_some_and(SilentPool::is_hung));
             // A pool outside Ceph needs the stronger remedy.
             let pool = hung.min_by_key(|pool| is_in_ceph(view, pool)).cloned();
-            pool.map(Hang::Pool).or_else(|| self.emulators.contains(&vm.uid()).then_some(Hang::Emulator))
+            let fails_to_write = self.io_errors.get(&vm.uid()).is_some_and(|errors| errors.is_blocked);
+            pool.map(Hang::Pool)
+                .or_else(|| self.emulators.contains(&vm.uid()).then_some(Hang::Emulator))
+                .or_else(|| fails_to_write.then_some(Hang::WriteErrors))
         };
         running_vms(view, node).filter_map(|vm| Some((vm.uid(), hang(vm)?))).take(BLOCKED_MAX).collect()
     }

@@ -21,6 +21,7 @@ mod hangs;
 mod hardware;
 pub mod heartbeat;
 pub mod incarnation;
+mod io_errors;
 pub mod lease;
 pub mod link;
 mod live_snapshots;
@@ -299,7 +300,7 @@ impl Agent {
                 self.facts.ceph.clone_from(&node.status.facts.ceph);
                 self.facts.storage.clone_from(&node.status.facts.storage);
                 self.facts.hardware_problems.clone_from(&node.status.facts.hardware_problems);
-                self.hangs.resume(&node.status.facts.storage.blocked);
+                self.hangs.resume(&node.status.facts.storage, &self.view, &self.deps.me);
                 // Guests that have ended with their host have not crashed.
                 if node.status.facts.boot_id != self.deps.settings.boot_id {
                     for (uid, vm) in &self.view.vms {

@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 pub use self::nic::{GuestNic, LiveNic, NicPort};
-pub use self::probe::{EmulatorState, GuestIo};
+pub use self::probe::{DiskIo, EmulatorState, GuestIo};
 pub use self::view::{ViewOrder, ViewedDisk, Views};
 use crate::storage::overlay::Backing;
 use crate::storage::{DiskSource, Work};
@@ -541,11 +541,6 @@ pub trait Hypervisor: Send + Sync + 'static {
         &self,
         guests: &BTreeSet<Uid>,
     ) -> Result<BTreeMap<Uid, EmulatorState>, HypervisorError>;
-
-    /// Whether a read or a write of the guest has failed since its start, as far as this daemon has seen.
-    fn has_io_errors(&self, _uid: Uid) -> bool {
-        false
-    }
 
     /// Whether the files of a new guest could be written: in the hypervisor's directories, and in these.
     async fn check_writable(&self, directories: &[PathBuf]) -> Result<(), Unwritable>;

@@ -18,4 +18,15 @@ pub enum EmulatorState {
 pub struct GuestIo {
     /// The number of completed reads and flushes, by volume. Writes do not count: a cache may have taken them.
     pub completed: BTreeMap<Uid, u64>,
+    /// By the emulator's name for the device. None: it has not said.
+    pub disks: Option<BTreeMap<String, DiskIo>>,
+}
+
+/// Counts the requests to one disk. A failure counts if the guest has got the error, not if the guest was paused for it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskIo {
+    pub writes: u64,
+    /// Includes flushes.
+    pub failed_writes: u64,
+    pub failed_reads: u64,
 }

@@ -1,5 +1,7 @@
 //! Nodes.
 
+use std::collections::BTreeMap;
+
 use pvc_model::bmc::{Bmc, BmcAdapter, Sealed, Wiring};
 use pvc_model::ceph::CephFacts;
 use pvc_model::hang::Hang;
@@ -233,12 +235,18 @@ impl From<&StorageHealth> for v1::StorageHealth {
             let (identity, problem) = (state.identity.clone(), state.problem.clone());
             (name.to_string(), v1::PoolState { identity, problem })
         };
-        let hung_pool = |hang: &Hang| match hang {
-            Hang::Pool(pool) => pool.to_string(),
-            Hang::Emulator => String::new(),
-        };
+        let mut blocked = BTreeMap::new();
+        let mut failing_writes = Vec::new();
+        for (uid, hang) in &health.blocked {
+            match hang {
+                Hang::Pool(pool) => blocked.extend([(uid.to_string(), pool.to_string())]),
+                Hang::Emulator => blocked.extend([(uid.to_string(), String::new())]),
+                Hang::WriteErrors => failing_writes.push(uid.to_string()),
+            }
+        }
         v1::StorageHealth {
-            blocked: health.blocked.iter().map(|(uid, hang)| (uid.to_string(), hung_pool(hang))).collect(),
+            blocked,
+            failing_writes,
             pools: health.pools.iter().map(pool).collect(),
             filling: health.filling.iter().map(Name::to_string).collect(),
             degraded_arrays: health.degraded_arrays.iter().cloned().collect(),
@@ -259,6 +267,7 @@ fn storage(wire: &v1::StorageHealth) -> StorageHealth {
             .blocked
             .iter()
             .filter_map(|(uid, pool)| Some((uid.parse().ok()?, hang(pool))))
+            .chain(wire.failing_writes.iter().filter_map(|uid| Some((uid.parse().ok()?, Hang::WriteErrors))))
             .collect(),
         pools: wire.pools.iter().filter_map(pool).collect(),
         filling: wire.filling.iter().filter_map(|pool| pool.parse().ok()).collect(),

@@ -55,7 +55,7 @@ prop_compose! {
             pool_directories,
             hardware_problems: stalled.values().cloned().collect(),
             storage: StorageHealth {
-                blocked: stalled.keys().copied().zip(filling.iter().cloned().map(Hang::Pool).chain([Hang::Emulator])).collect(),
+                blocked: stalled.keys().copied().zip([Hang::WriteErrors].into_iter().chain(filling.iter().cloned().map(Hang::Pool)).chain([Hang::Emulator])).collect(),
                 pools, stalled, filling, degraded_arrays,
             },
             ceph,

@@ -30,9 +30,10 @@ enum Failure {
     /// It hangs on all hosts, which notice its return one by one.
     StorageServer,
     FrozenEmulator,
+    FailingWrites,
 }
 
-const FAILURES: [Failure; 8] = [
+const FAILURES: [Failure; 9] = [
     Failure::Pause,
     Failure::SwitchReboot,
     Failure::PoorBmc,
@@ -41,6 +42,7 @@ const FAILURES: [Failure; 8] = [
     Failure::HungStorage,
     Failure::StorageServer,
     Failure::FrozenEmulator,
+    Failure::FailingWrites,
 ];
 
 pub async fn partial_failure(seed: u64, verbose: bool) -> Outcome {
@@ -130,6 +132,11 @@ impl Failure {
             Failure::FrozenEmulator => {
                 victims.truncate(1);
                 sim.guests.faults(&host.node(), |faults| faults.frozen_guests.extend(&victims));
+                cluster.pass(outage).await;
+            }
+            Failure::FailingWrites => {
+                victims.truncate(1);
+                sim.guests.faults(&host.node(), |faults| faults.failing_writes.extend(&victims));
                 cluster.pass(outage).await;
             }
         }

@@ -49,6 +49,13 @@ impl Event {
                 }
                 return None;
             }
+            Event::GuestFailsToWrite(guest) => {
+                let uid = cluster.world().vms.get(guest)?.uid();
+                for host in cluster.sim.guests.writers(uid) {
+                    cluster.sim.guests.faults(&host, |faults| faults.failing_writes.extend([uid]));
+                }
+                return None;
+            }
             Event::Restart(hosts) => {
                 let places = hosts.resolve(cluster, them);
                 for place in &places {

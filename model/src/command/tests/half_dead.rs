@@ -103,6 +103,31 @@ fn a_host_with_a_hung_mount_is_fenced_after_its_healthy_vms_have_left() {
 }
 
 #[test]
+fn a_vm_whose_writes_fail_is_restarted_once_and_only_where_its_pool_works() {
+    let fail = |cluster: &mut Cluster| {
+        report_hang(cluster, Some(Hang::WriteErrors));
+        super::incidents::raise(cluster, "vm-stalled.a", "vm/a");
+    };
+    let mut cluster = cluster("shared");
+    fail(&mut cluster);
+    assert_eq!(vm_phase(&cluster.world, &cluster.vm("a")).0, VmPhase::Blocked);
+    for node in NODES {
+        report_pool(&mut cluster, node, "shared", "not mounted");
+    }
+    assert_eq!(remedy(&cluster), Err(NoRemedy::NoPlace));
+    report_pool(&mut cluster, "hv2", "shared", "");
+    recover(&mut cluster, Remedy::Restart);
+    cluster.sees("a", ObservedPhase::Stopped);
+    report_hang(&mut cluster, None);
+    cluster.ok(ClearFault { name: name("vm-stalled.a") });
+    cluster.ok(Recover);
+    cluster.sees("a", ObservedPhase::Running);
+    assert_eq!(cluster.vm("a").restart_count(), 1);
+    fail(&mut cluster);
+    assert_eq!(remedy(&cluster), Err(NoRemedy::Relapsed));
+}
+
+#[test]
 fn the_fence_ends_when_the_storage_is_back() {
     let mut cluster = hung("shared");
     recover(&mut cluster, Remedy::Fence);

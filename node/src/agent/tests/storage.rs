@@ -164,3 +164,40 @@ async fn a_qemu_that_freezes_while_its_disk_moves_is_restarted() {
     lab.pass(5.0).await;
     assert_eq!((lab.phase("a"), lab.boots("a")), (VmPhase::Running, 2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_daemon_knows_of_failed_writes() {
+    let mut lab = lab(&["hv1"]).await;
+    lab.ok(StartVm { name: name("a"), node: None });
+    lab.pass(3.0).await;
+    let uid = lab.vm("a").uid();
+    for (failing, phase) in [(vec![uid], VmPhase::Blocked), (vec![], VmPhase::Running)] {
+        lab.hosts.faults(&name("hv1"), |faults| faults.failing_writes = failing.into_iter().collect());
+        lab.pass(25.0).await;
+        lab.kill_agent(0);
+        lab.hosts.faults(&name("hv1"), |faults| faults.delay = std::time::Duration::from_millis(200));
+        lab.boot_agent(0);
+        for _ in 0..500 {
+            let stalled = lab.leader.world().nodes[&name("hv1")].status.facts.storage.stalled.clone();
+            assert!(stalled[&uid].contains("I/O errors"));
+            assert_eq!(lab.phase("a"), phase);
+            lab.pass(0.05).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_writes_block_no_guest_that_can_no_longer_be_checked() {
+    let lab = lab(&["hv1"]).await;
+    lab.ok(StartVm { name: name("a"), node: None });
+    lab.pass(3.0).await;
+    let uid = lab.vm("a").uid();
+    lab.hosts.faults(&name("hv1"), |faults| faults.failing_writes.extend([uid]));
+    for (unreachable, phase) in
+        [(false, VmPhase::Blocked), (true, VmPhase::Running), (false, VmPhase::Blocked)]
+    {
+        lab.hosts.faults(&name("hv1"), |faults| faults.unreachable = unreachable);
+        lab.pass(25.0).await;
+        assert_eq!(lab.phase("a"), phase);
+    }
+}

@@ -66,6 +66,8 @@ pub struct Faults {
     pub frozen_guests: BTreeSet<Uid>,
     /// Guests complete no I/O.
     pub hung_io: bool,
+    /// Each write of these guests fails until they are ended.
+    pub failing_writes: BTreeSet<Uid>,
 }
 
 /// How long things take in this world.

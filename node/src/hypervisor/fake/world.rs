@@ -12,7 +12,7 @@ use super::journal::{Happening, Journal};
 use super::nics::no_bridge;
 use super::{Faults, Timing};
 use crate::hypervisor::{
-    EmulatorState, EndReason, Ending, Guest, GuestIo, GuestSpec, GuestState, MigrationOrder,
+    DiskIo, EmulatorState, EndReason, Ending, Guest, GuestIo, GuestSpec, GuestState, MigrationOrder,
     MigrationProgress, MigrationReport, Stamp,
 };
 use crate::storage::DiskSource;
@@ -31,6 +31,7 @@ pub(super) struct FakeGuest {
     /// Number of the console session that is attached.
     pub console: Option<u64>,
     flushes: u64,
+    io: DiskIo,
 }
 
 pub(super) struct Host {
@@ -223,6 +224,7 @@ impl State {
             life,
             console: None,
             flushes: 0,
+            io: DiskIo::default(),
         };
         h.guests.insert(spec.uid, guest);
         h.wake();
@@ -261,9 +263,15 @@ impl State {
                 return EmulatorState::Hung;
             }
             guest.flushes += u64::from(!faults.hung_io);
+            if faults.failing_writes.contains(uid) {
+                guest.io.failed_writes += 1;
+            } else {
+                guest.io.writes += 1;
+            }
             let volumes = guest.spec.disks.iter().flat_map(|disk| disk.source.uuids());
             EmulatorState::Answers(GuestIo {
                 completed: volumes.map(|volume| (volume, guest.flushes)).collect(),
+                disks: Some([("disk".to_owned(), guest.io)].into()),
             })
         };
         let guests = guests.iter_mut().filter(|(uid, _)| wanted.contains(uid));
@@ -283,6 +291,7 @@ impl State {
         let Some(h) = self.hosts.get_mut(host) else { return };
         let Some(guest) = h.guests.remove(&uid) else { return };
         h.faults.frozen_guests.remove(&uid);
+        h.faults.failing_writes.remove(&uid);
         if !guest.incoming && !h.faults.mute_endings {
             h.endings.push_back(Ending { uid, reason });
         }
@@ -303,6 +312,7 @@ impl State {
         h.powered = on;
         h.endings.clear();
         h.faults.frozen_guests.clear();
+        h.faults.failing_writes.clear();
         let gone = std::mem::take(&mut h.guests);
         h.wake();
         for (uid, _) in gone.iter().filter(|(_, g)| !g.incoming) {
@@ -381,6 +391,7 @@ impl State {
             life,
             console: None,
             flushes: 0,
+            io: DiskIo::default(),
         };
         source.wake();
         if let Some(target) = self.hosts.get_mut(&to) {
@@ -447,6 +458,7 @@ impl State {
                 state = guest.state;
             }
             source.faults.frozen_guests.remove(&uid);
+            source.faults.failing_writes.remove(&uid);
             source.endings.push_back(Ending { uid, reason: EndReason::MovedAway });
             source.wake();
         }

@@ -7,13 +7,15 @@ use std::mem::zeroed;
 use std::ptr::null_mut;
 
 use pvc_model::Uid;
+use serde_json::{Value, json};
 use virt::domain::Domain;
 use virt::sys;
 
 use super::connection::Connection;
 use super::monitors::Monitor;
+use super::qmp;
 use super::threads::CallError;
-use crate::hypervisor::{Counters, GuestIo, xml};
+use crate::hypervisor::{Counters, DiskIo, GuestIo, xml};
 use crate::storage::DiskSource;
 
 pub(super) fn read_all(connection: &Connection) -> Result<BTreeMap<Uid, Counters>, CallError> {
@@ -26,15 +28,26 @@ pub(super) fn read_all(connection: &Connection) -> Result<BTreeMap<Uid, Counters
 pub(super) fn io(domain: &Domain) -> GuestIo {
     let mut completed = BTreeMap::new();
     let disks = domain.get_xml_desc(0).ok().and_then(|text| xml::disks(&text).ok()).unwrap_or_default();
-    if disks.is_empty() {
-        // Only a query shows that an emulator hangs.
-        reads_and_flushes(domain, "");
-    }
     for disk in disks {
         let Some(count) = reads_and_flushes(domain, &disk.target) else { continue };
         completed.extend(disk.source.iter().flat_map(DiskSource::uuids).map(|volume| (volume, count)));
     }
-    GuestIo { completed }
+    GuestIo { completed, disks: disk_io(domain) }
+}
+
+/// libvirt has no call for the failed requests.
+fn disk_io(domain: &Domain) -> Option<BTreeMap<String, DiskIo>> {
+    let answer = qmp::call(domain, "query-blockstats", json!({})).ok()?;
+    let entry = |disk: &Value| {
+        let count = |field: &str| disk["stats"][field].as_u64().unwrap_or(0);
+        let io = DiskIo {
+            writes: count("wr_operations"),
+            failed_writes: count("failed_wr_operations") + count("failed_flush_operations"),
+            failed_reads: count("failed_rd_operations"),
+        };
+        Some((disk["qdev"].as_str()?.to_owned(), io))
+    };
+    Some(answer.as_array()?.iter().filter_map(entry).collect())
 }
 
 fn reads_and_flushes(domain: &Domain, disk: &str) -> Option<u64> {

@@ -68,8 +68,6 @@ struct Noted {
     pressed: HashMap<Uid, Instant>,
     /// Guests that their watchdog is ending.
     expired: HashSet<Uid>,
-    /// Guests to which QEMU has passed an I/O error.
-    io_errors: HashSet<Uid>,
     /// Guests that this daemon is migrating away, and the cost when it is known.
     leaving: HashMap<Uid, Option<MigrationReport>>,
 }
@@ -89,10 +87,6 @@ impl Notices {
 
     pub fn take_endings(&self) -> Vec<Ending> {
         self.noted.lock().endings.drain(..).collect()
-    }
-
-    pub fn has_io_errors(&self, uid: Uid) -> bool {
-        self.noted.lock().io_errors.contains(&uid)
     }
 
     pub fn pressed(&self, uid: Uid) {
@@ -135,9 +129,6 @@ impl Notices {
 
     fn lifecycle(&self, uid: Uid, event: u32, detail: u32) {
         let mut noted = self.noted.lock();
-        if matches!(event, sys::VIR_DOMAIN_EVENT_STARTED | sys::VIR_DOMAIN_EVENT_STOPPED) {
-            noted.io_errors.remove(&uid);
-        }
         match (event, detail) {
             (sys::VIR_DOMAIN_EVENT_STARTED, sys::VIR_DOMAIN_EVENT_STARTED_MIGRATED) => {
                 noted.arriving.insert(uid);
@@ -229,14 +220,6 @@ impl Subscription {
             >(Some(on_watchdog))
         };
         subscription.register(connect, sys::VIR_DOMAIN_EVENT_ID_WATCHDOG, watchdog)?;
-        // SAFETY: as above, for I/O errors and `on_io_error`.
-        let io_error = unsafe {
-            std::mem::transmute::<
-                sys::virConnectDomainEventIOErrorCallback,
-                sys::virConnectDomainEventGenericCallback,
-            >(Some(on_io_error))
-        };
-        subscription.register(connect, sys::VIR_DOMAIN_EVENT_ID_IO_ERROR, io_error)?;
         if let Err(error) = subscription.register(connect, sys::VIR_DOMAIN_EVENT_ID_JOB_COMPLETED, completed)
         {
             tracing::debug!(%error, "the figures of migrations will be missing");
@@ -353,26 +336,6 @@ unsafe extern "C" fn on_watchdog(
     let uid = unsafe { uid_of(domain) };
     if action as u32 == sys::VIR_DOMAIN_EVENT_WATCHDOG_POWEROFF {
         watcher.notices.noted.lock().expired.extend(uid);
-    }
-}
-
-/// # Safety
-/// Called by libvirt alone, as its header says, with an `opaque` of [`Subscription::share`].
-unsafe extern "C" fn on_io_error(
-    _: sys::virConnectPtr,
-    domain: sys::virDomainPtr,
-    _path: *const c_char,
-    _device: *const c_char,
-    action: c_int,
-    opaque: *mut c_void,
-) {
-    // SAFETY: libvirt releases `opaque` only after the last call.
-    let watcher = unsafe { &*opaque.cast::<Watcher>() };
-    // SAFETY: libvirt holds the domain for the time of the call.
-    let uid = unsafe { uid_of(domain) };
-    // A paused guest repeats its request.
-    if action as u32 != sys::VIR_DOMAIN_EVENT_IO_ERROR_PAUSE {
-        watcher.notices.noted.lock().io_errors.extend(uid);
     }
 }
 

@@ -480,10 +480,6 @@ impl Hypervisor for Libvirt {
         self.monitors.probe(guests).await
     }
 
-    fn has_io_errors(&self, uid: Uid) -> bool {
-        self.notices.has_io_errors(uid)
-    }
-
     async fn check_writable(&self, directories: &[PathBuf]) -> Result<(), super::Unwritable> {
         self.system_disk.check(directories).await
     }

@@ -87,7 +87,9 @@ impl OutageWatch {
 fn works(sim: &SimContext, vm: &Vm) -> bool {
     sim.guests.writers(vm.uid()).iter().any(|host| {
         let faults = sim.guests.faults_of(host);
-        !faults.frozen_guests.contains(&vm.uid()) && (!faults.hung_io || vm.spec.disks.is_empty())
+        !faults.frozen_guests.contains(&vm.uid())
+            && !faults.failing_writes.contains(&vm.uid())
+            && (!faults.hung_io || vm.spec.disks.is_empty())
     })
 }
 

@@ -1,0 +1,93 @@
+//! Judges the I/O errors of one guest by its emulator's counters. Pure.
+//!
+//! What must never happen here: a guest is blocked by a disk that it still writes to, or by old errors that a new daemon finds.
+
+use std::collections::BTreeMap;
+
+use crate::hypervisor::DiskIo;
+
+#[derive(Clone, Copy, Default)]
+struct Disk {
+    io: DiskIo,
+    /// No write is known to have succeeded after the last failed one.
+    is_failing: bool,
+}
+
+/// The default is a guest that has just started.
+#[derive(Default)]
+pub(super) struct IoErrors {
+    /// Only a daemon before this one has read the counters.
+    is_adopted: bool,
+    disks: BTreeMap<String, Disk>,
+    /// A request has failed since the guest's start on this host.
+    pub has_any: bool,
+    /// A write has failed, and its disk has completed none since.
+    pub is_blocked: bool,
+}
+
+impl IoErrors {
+    /// Continues from the report of the daemon before.
+    pub fn adopted(has_any: bool, is_blocked: bool) -> Self {
+        IoErrors { is_adopted: true, disks: BTreeMap::new(), has_any, is_blocked }
+    }
+
+    pub fn record(&mut self, counters: BTreeMap<String, DiskIo>) {
+        let before = std::mem::take(self);
+        for (name, io) in counters {
+            let last = match before.is_adopted {
+                true => Disk { io, is_failing: before.is_blocked },
+                false => before.disks.get(&name).copied().unwrap_or_default(),
+            };
+            let has_written = io.writes != last.io.writes;
+            let is_failing = io.failed_writes > last.io.failed_writes
+                || last.is_failing && io.failed_writes > 0 && !has_written;
+            self.has_any |= io.failed_writes > 0 || io.failed_reads > 0;
+            self.is_blocked |= is_failing && !has_written;
+            self.disks.insert(name, Disk { io, is_failing });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether the guest is blocked after each probe. A probe has the writes and the failed writes of one disk, beside a disk that works.
+    fn blocked(mut errors: IoErrors, probes: &[[u64; 2]]) -> Vec<bool> {
+        let mut other = DiskIo::default();
+        let probe = |&[writes, failed_writes]: &[u64; 2]| {
+            other.writes += 1;
+            let io = DiskIo { writes, failed_writes, failed_reads: 0 };
+            errors.record([("data".to_owned(), io), ("root".to_owned(), other)].into());
+            errors.is_blocked
+        };
+        probes.iter().map(probe).collect()
+    }
+
+    #[test]
+    fn a_guest_is_blocked_from_a_failed_write_until_one_succeeds() {
+        let probes = [[5, 0], [5, 0], [7, 1], [7, 1], [7, 2], [8, 2], [8, 2]];
+        assert_eq!(blocked(IoErrors::default(), &probes), [false, false, false, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_bad_sector_blocks_no_guest_that_writes_elsewhere() {
+        assert_eq!(blocked(IoErrors::default(), &[[1, 1], [2, 2], [3, 3]]), [false; 3]);
+    }
+
+    #[test]
+    fn a_failed_read_is_only_reported() {
+        let mut errors = IoErrors::default();
+        for _ in 0..2 {
+            errors.record([("cd".to_owned(), DiskIo { failed_reads: 1, ..DiskIo::default() })].into());
+            assert!(errors.has_any && !errors.is_blocked);
+        }
+    }
+
+    #[test]
+    fn a_new_daemon_keeps_the_judgement_of_old_errors() {
+        for was_blocked in [false, true] {
+            assert_eq!(blocked(IoErrors::adopted(true, was_blocked), &[[7, 1], [7, 1]]), [was_blocked; 2]);
+        }
+    }
+}
