@@ -13,6 +13,18 @@ heal the network
 wait 15s
 finally: well
 
+# A change of the leader late in a pause does not make the guard strike
+cluster 3 coordinators 1 hypervisor with bmcs, guards, fence delay 30
+guests a on hv4
+always: a stays; nobody was switched off
+cut hv4 off
+wait 26s
+leadership moves
+wait 1s
+heal the network
+wait 20s
+finally: well
+
 # Pauses do not add up
 cluster 3 coordinators 1 hypervisor with bmcs, fence delay 30
 guests a on hv4

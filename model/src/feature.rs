@@ -101,7 +101,7 @@ pub const HOST_HEALTH: u32 = 4;
 /// From this level on, a change of power is a task, a BMC has timeouts and a system, and a node records that its fence is proven.
 pub const POWER_TASKS: u32 = 4;
 
-/// From this level on, the fence delay can be set.
+/// From this level on, the fence delay can be set, and a fence records its orders.
 pub const FENCE_DELAY: u32 = 4;
 
 /// Nodes report the results of their network probes.

@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::feature;
 use crate::name::Name;
 use crate::node::Node;
 use crate::time::Timestamp;
@@ -42,6 +43,8 @@ pub const DELAY_RANGE: RangeInclusive<u32> = 3..=600;
 const DELAY_DEFAULT: u32 = 30;
 /// After a time without quorum, hosts that are not back yet keep their power and their disks for this long.
 pub const LATE_HOSTS_GET: Duration = Duration::from_secs(300);
+/// Within this time, an order has reached Ceph or a BMC, or is lost.
+pub const ORDER_TRANSIT: Duration = Duration::from_secs(10);
 
 /// How long a host must be silent before it is powered off or blocked. `seconds`: the setting, in which 0 is the default.
 pub fn delay(seconds: u32) -> Duration {
@@ -70,6 +73,28 @@ pub fn may_cut_off(world: &World, node: &Node, absence: Absence) -> bool {
         None => absence.is_late,
     };
     is_forced(world, node) || world.is_armed() && !is_awaited && absence.silent_for > world.fence_delay()
+}
+
+/// The [`Fence::order_seconds`] that must be stored before the node's host is cut off. None: they are, or can't be stored yet.
+pub fn unrecorded_order(world: &World, node: &Node) -> Option<u32> {
+    let fence = node.status.fence.as_ref().filter(|_| world.level() >= feature::FENCE_DELAY)?;
+    let at_bmc = node.spec.bmc.as_ref().map(|bmc| bmc.answer_timeout() + bmc.power_timeout());
+    let seconds = (ORDER_TRANSIT + at_bmc.unwrap_or_default()).as_secs() as u32;
+    (fence.order_seconds < seconds).then_some(seconds)
+}
+
+/// For how long after the start of a term an earlier leader's order may still cut the host off.
+pub fn inherited_order(world: &World, node: &Node) -> Duration {
+    let Some(fence) = node.status.fence.as_ref().filter(|fence| fence.denies_lease()) else {
+        return Duration::ZERO;
+    };
+    let has_means = node.spec.bmc.is_some() || world.ceph().is_some();
+    match &fence.proof {
+        Some(proof) if proof.kind == ProofKind::Power => Duration::ZERO,
+        // Earlier releases record no orders.
+        None if has_means && world.level() < feature::FENCE_DELAY => ORDER_TRANSIT,
+        Some(_) | None => Duration::from_secs(fence.order_seconds.into()),
+    }
 }
 
 /// Whether the node's fence goes on without a delay, and even while the node is reachable.
@@ -141,6 +166,8 @@ pub struct Fence {
     pub by_person: bool,
     /// The node is reachable, but its VMs are blocked. The fence is cancelled when they run again.
     pub for_blocked_vms: bool,
+    /// How long an order to cut the host off may take, in seconds. It is stored before the order is sent. 0: none was sent.
+    pub order_seconds: u32,
     pub proof: Option<Proof>,
 }
 

@@ -49,6 +49,8 @@ pub(super) fn begin(
 
 fn begin_in(draft: &mut Draft<'_>, node: &Node, reason: &str, by_person: bool) -> Node {
     let mut node = node.clone();
+    let unproven = node.status.fence.as_ref().filter(|fence| fence.phase == FencePhase::Fencing);
+    let order_seconds = unproven.map_or(0, |fence| fence.order_seconds);
     node.status.fences += 1;
     node.status.fence = Some(Fence {
         epoch: node.status.fences,
@@ -57,6 +59,7 @@ fn begin_in(draft: &mut Draft<'_>, node: &Node, reason: &str, by_person: bool) -
         reason: reason.to_owned(),
         by_person,
         for_blocked_vms: false,
+        order_seconds,
         proof: None,
     });
     put(draft, node.clone());

@@ -8,7 +8,7 @@ use crate::bmc::{Bmc, PowerChange, PowerOrder};
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::feature;
-use crate::fence::{Blocker, blocker};
+use crate::fence::{Blocker, Fence, blocker, unrecorded_order};
 use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
@@ -19,7 +19,7 @@ use crate::world::World;
 /// A request to cut the power expires after this time, for example while the cluster has no quorum.
 const EXPIRY_SECONDS: u64 = 15 * 60;
 
-/// The leader's report of what a BMC has done.
+/// The leader's report about an order to a BMC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PowerReport {
     /// The BMC reads the power as this stage wants it. `remark` becomes the task's message.
@@ -42,6 +42,11 @@ pub enum PowerReport {
     Proven {
         node: Name,
         bmc: Box<Bmc>,
+    },
+    /// This fence is about to cut its host off, by its BMC or in Ceph.
+    CuttingOff {
+        node: Name,
+        epoch: u64,
     },
 }
 
@@ -155,6 +160,15 @@ pub(super) fn report(world: &World, report: &PowerReport, context: &mut Context)
                 change.failed_rule = (*rule).to_owned();
                 draft.put_task(task);
                 draft.end_task(name, TaskState::Failed, reason);
+            }
+        }
+        PowerReport::CuttingOff { node, epoch } => {
+            if let Some(node) = world.nodes.get(node).filter(|node| node.status.fences == *epoch)
+                && let Some(order_seconds) = unrecorded_order(world, node)
+            {
+                let mut node = Node::clone(node);
+                node.status.fence = node.status.fence.map(|fence| Fence { order_seconds, ..fence });
+                put(&mut draft, node);
             }
         }
         PowerReport::Proven { node, bmc } => {

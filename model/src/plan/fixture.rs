@@ -61,6 +61,7 @@ pub fn recover_from(world: &World, dead: &[Name]) -> Plan {
             reason: String::new(),
             by_person: false,
             for_blocked_vms: false,
+            order_seconds: 0,
             proof: None,
         });
         world.put(Object::Node(node));
@@ -143,6 +144,7 @@ pub fn node(node_name: &Name, usable_mib: u64, words: &[&str]) -> Node {
         reason: String::new(),
         by_person: false,
         for_blocked_vms: false,
+        order_seconds: 0,
         proof: None,
     };
     Node {

@@ -29,6 +29,7 @@ impl From<&Fence> for v1::Fence {
             reason: fence.reason.clone(),
             by_person: fence.by_person,
             for_blocked_vms: fence.for_blocked_vms,
+            order_seconds: fence.order_seconds,
             proof: fence.proof.as_ref().map(|proof| v1::Proof {
                 kind: v1::ProofKind::from(proof.kind).into(),
                 by: proof.by.clone(),
@@ -54,6 +55,7 @@ pub(super) fn fence(at: &FieldPath<'_>, wire: &v1::Fence) -> Result<Fence, Rejec
         reason: wire.reason.clone(),
         by_person: wire.by_person,
         for_blocked_vms: wire.for_blocked_vms,
+        order_seconds: wire.order_seconds,
         proof: proof.transpose()?,
     })
 }

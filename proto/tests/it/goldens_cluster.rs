@@ -100,6 +100,7 @@ fn node() {
         reason: "it is silent".into(),
         by_person: false,
         for_blocked_vms: false,
+        order_seconds: 0,
         proof: Some(Proof { kind: ProofKind::Power, by: "pvc".into(), at }),
     });
     check("node-fence.bin", Object::Node(node.clone()));

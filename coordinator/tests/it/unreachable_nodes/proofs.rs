@@ -155,6 +155,59 @@ async fn a_bmc_that_is_cleared_gets_no_further_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_bmc_that_is_replaced_gets_no_further_order() {
+    let house = House::new().await;
+    house.use_shortest_delay().await;
+    house.rack.fail(BMC, BmcFault::Busy);
+    house.rack.add("hv4", "new:623", "");
+    house.silence(&["hv4"]);
+    house.until("fencing", async || house.phase("hv4").await.is_some()).await;
+    sleep(Duration::from_secs(2)).await;
+    let bmc = Bmc { address: "new:623".into(), ..house.node("hv4").await.spec.bmc.expect("it has one") };
+    let set = Command::SetNodeBmc { name: name("hv4"), bmc: Box::new(bmc), expected_revision: 0 };
+    house.cluster.leader().await.1.submit(set, "admin/test", None).await.expect("set");
+    house.rack.repair(BMC);
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(house.offs(), ["off new:623"]);
+}
+
+async fn change_leader(house: &House) {
+    let (id, leader) = house.cluster.leader().await;
+    let next = house.cluster.coordinators.keys().find(|other| **other != id).expect("there are three");
+    leader.store().transfer_leadership(*next).await.expect("handed over");
+    house.until("another leader", async || house.cluster.leader().await.0 != id).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_ends_a_fence_without_orders_at_once() {
+    let house = House::new().await;
+    house.use_ceph().await;
+    house.silence(&["hv4"]);
+    sleep(Duration::from_secs(27)).await;
+    change_leader(&house).await;
+    house.hear("hv4");
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(house.phase("hv4").await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_waits_for_an_earlier_order_as_long_as_the_bmc_may_take() {
+    let house = House::new().await;
+    let bmc = house.node("hv4").await.spec.bmc.expect("it has one");
+    house.rack.fail(BMC, BmcFault::Stuck);
+    house.silence(&["hv4"]);
+    house.until("an order", async || !house.offs().is_empty()).await;
+    let clear = Command::ClearNodeBmc { name: name("hv4"), expected_revision: 0 };
+    house.cluster.leader().await.1.submit(clear, "admin/test", None).await.expect("cleared");
+    change_leader(&house).await;
+    house.hear("hv4");
+    sleep(bmc.answer_timeout() + bmc.power_timeout()).await;
+    assert_eq!(house.phase("hv4").await, Some(FencePhase::Fencing));
+    sleep(Duration::from_secs(12)).await;
+    assert_eq!(house.phase("hv4").await, None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_host_is_fenced_in_its_power_cycle_and_boots_in_peace() {
     let house = House::new().await;
     let cycle =

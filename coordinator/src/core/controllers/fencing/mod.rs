@@ -6,6 +6,7 @@
 //!
 //! What must never happen here:
 //! - a BMC is asked to cut a node's power unless `fence::may_cut_off` allows it at that moment
+//! - an order is sent before the fence has recorded it for the next leader
 //! - "off" counts as a proof while the host answers
 //! - Ceph blocks a node before the fence is committed, or lets it write again while VMs of before run there
 //! - a lease counts as expired before the node's guard has certainly stopped its guests
@@ -15,15 +16,16 @@ mod faults;
 mod reading;
 mod storage;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::change::Collection;
+use pvc_model::command::PowerReport;
 use pvc_model::fence::{
-    Fence, FencePhase, HEALTHY_FOR, HostLiveness, OnReturn, ProofKind, Verdict, distrust, is_forced,
-    is_worked_on, verdict,
+    Fence, FencePhase, HEALTHY_FOR, HostLiveness, ORDER_TRANSIT, OnReturn, ProofKind, Verdict, distrust,
+    inherited_order, is_forced, is_worked_on, unrecorded_order, verdict,
 };
 use pvc_model::{Command, Name, Node, Timestamp, World, ceph};
 use tokio::time::Instant;
@@ -45,9 +47,6 @@ const TICK: Duration = Duration::from_millis(200);
 const IDLE: Duration = Duration::from_millis(500);
 /// A fenced node is switched on again after this time. Its VMs are started elsewhere first.
 const POWER_ON_AFTER: Duration = Duration::from_secs(10);
-/// This long after the start of the term, the orders of earlier leaders to BMCs have been carried out or
-/// lost.
-const ORDERS_END: Duration = Duration::from_secs(10);
 /// After this many heartbeats of a session, the node has certainly checked its guests.
 const SETTLED_BEATS: u64 = 6;
 /// The daemon of a host whose network has just returned sends a heartbeat within this time.
@@ -62,9 +61,8 @@ enum Blocking {
 
 pub(super) struct Fencing<S> {
     coordinator: S,
-    begun: Instant,
-    /// Nodes that were already being fenced when the term began.
-    inherited: BTreeSet<Name>,
+    /// Nodes against which an earlier leader may have sent orders, and until when those may take effect.
+    inherited: BTreeMap<Name, Instant>,
     unreachable: UnreachableNodes,
     bmcs: Bmcs<S>,
     blocks: Blocks<S>,
@@ -77,15 +75,15 @@ impl<S: LeaderContext> Fencing<S> {
     pub fn new(coordinator: S) -> Self {
         let world = coordinator.world();
         let unreachable = UnreachableNodes::new(&world);
-        let fencing = |node: &&Arc<Node>| {
-            node.status.fence.as_ref().is_some_and(|fence| fence.phase == FencePhase::Fencing)
+        let orders_end = |node: &Arc<Node>| {
+            let left = inherited_order(&world, node);
+            (!left.is_zero()).then(|| (node.meta.name.clone(), Instant::now() + left))
         };
-        let inherited = world.nodes.values().filter(fencing).map(|node| node.meta.name.clone()).collect();
+        let inherited = world.nodes.values().filter_map(orders_end).collect();
         Fencing {
             bmcs: Bmcs::new(coordinator.clone()),
             blocks: Blocks::new(coordinator.clone()),
             coordinator,
-            begun: Instant::now(),
             inherited,
             unreachable,
             blocking: BTreeMap::new(),
@@ -116,7 +114,7 @@ impl<S: LeaderContext> Fencing<S> {
         let fenced = |name: &Name| world.nodes.get(name).is_some_and(|node| node.status.fence.is_some());
         self.bmcs.retain(world);
         commands.extend(self.blocks.reconcile(world));
-        self.inherited.retain(|name| fenced(name));
+        self.inherited.retain(|name, _| world.nodes.get(name).is_some_and(|node| node.is_denied_lease()));
         self.blocking.retain(|name, _| world.nodes.get(name).is_some_and(|node| node.is_denied_lease()));
         self.standing.retain(|name, _| fenced(name));
         commands.extend(faults::faults(&self.coordinator, world, &self.bmcs));
@@ -188,13 +186,7 @@ impl<S: LeaderContext> Fencing<S> {
     /// one. In that case the node must not get its lease back, because it would lose its power afterwards.
     fn may_strike(&self, node: &Node) -> bool {
         let name = &node.meta.name;
-        let has_orders = node.spec.bmc.is_some() || self.coordinator.world().ceph().is_some();
-        let inherited = has_orders && self.inherited.contains(name);
-        // 0 unless a user has said that this BMC is slow.
-        let slowness =
-            node.spec.bmc.as_ref().map_or(0, |bmc| bmc.answer_timeout_seconds + bmc.power_timeout_seconds);
-        self.bmcs.may_strike(name)
-            || inherited && self.begun.elapsed() < ORDERS_END + Duration::from_secs(slowness.into())
+        self.bmcs.may_strike(name) || self.inherited.get(name).is_some_and(|end| Instant::now() < *end)
     }
 
     fn follow_fencing(&mut self, world: &World, node: &Node, epoch: u64) -> Option<Command> {
@@ -205,6 +197,10 @@ impl<S: LeaderContext> Fencing<S> {
         match self.bmcs.reading(node, epoch, quiet_for) {
             Reading::Off { .. } if is_trusted => {
                 let is_dead = quiet_for > self.coordinator.grace() && is_silent(&self.coordinator, name);
+                // The host is off, so an earlier order has nothing left to do once it has arrived.
+                if let Some(end) = self.inherited.get_mut(name).filter(|_| is_dead) {
+                    *end = (*end).min(Instant::now() + ORDER_TRANSIT);
+                }
                 is_dead.then(|| Command::AcceptProof { node: name.clone(), epoch, kind: ProofKind::Power })
             }
             Reading::Doubted { .. } if is_trusted => {
@@ -220,27 +216,25 @@ impl<S: LeaderContext> Fencing<S> {
     /// Ends the fence of a node that is heard again and was not proven to be off.
     fn call_off(&mut self, world: &World, node: &Node, epoch: u64) -> Option<Command> {
         let name = &node.meta.name;
-        if self.may_strike(node) {
-            return None;
-        }
+        let may_strike = self.may_strike(node);
         // This leader or an earlier one may have taken the disks from the node's VMs. Then they can't go on there.
         let may_be_blocked =
-            self.inherited.contains(name) || self.blocking.get(name) == Some(&Blocking::Requested);
+            self.inherited.contains_key(name) || self.blocking.get(name) == Some(&Blocking::Requested);
         if may_be_blocked && ceph::holds_all_disks(world, name) {
             match self.blocks.blocked(world, node) {
-                Some(Blocked::No) => {}
+                Some(Blocked::No) if !may_strike => {}
                 Some(Blocked::Fully) => return Some(by_storage(name, epoch)),
                 Some(Blocked::Partly) if self.coordinator.quorum_acked() => {
                     self.blocks.ask(world, node, storage::Order::Block);
                     return None;
                 }
-                Some(Blocked::Partly) | None => {
+                Some(Blocked::No | Blocked::Partly) | None => {
                     self.blocks.ask(world, node, storage::Order::Look);
                     return None;
                 }
             }
         }
-        Some(Command::CallOffFence { node: name.clone() })
+        (!may_strike).then(|| Command::CallOffFence { node: name.clone() })
     }
 
     /// Accepts the first proof that is available. Also asks the BMC in the background, because its proof
@@ -261,7 +255,12 @@ impl<S: LeaderContext> Fencing<S> {
             self.unreachable.answered(name).is_some_and(|at| at.first.elapsed() < RECONNECT_TIMEOUT);
         let may_cut_off =
             may_cut_off(&self.coordinator, name, epoch) && (is_forced(world, node) || !is_returning);
-        if let Some(access) = BmcAccess::of(node).filter(|_| distrust(world, node).is_none()) {
+        let access = BmcAccess::of(node).filter(|_| distrust(world, node).is_none());
+        let has_means = access.is_some() || ceph::holds_all_disks(world, name);
+        if may_cut_off && has_means && unrecorded_order(world, node).is_some() {
+            return Some(Command::ReportPower(PowerReport::CuttingOff { node: name.clone(), epoch }));
+        }
+        if let Some(access) = access {
             self.bmcs.ask(access, epoch, if may_cut_off { Order::Off } else { Order::Look });
         }
         if !braked(world, name) && ceph::holds_all_disks(world, name) {
