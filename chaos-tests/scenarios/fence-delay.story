@@ -98,6 +98,21 @@ for 295s: a stays; nobody was switched off
 within 15s: a runs on hv1
 finally: well
 
+# A coordinator that was {away} while the others kept their quorum gives no host five minutes
+each away: restarted => restart hv2 | cut off => cut hv2 off
+cluster 3 coordinators 4 hypervisors with bmcs, fence delay 30
+guests a on hv4
+leadership moves to hv1
+cut hv4 off
+{end of away}
+wait 5s
+heal hv2
+cut hv4 off
+wait 3s
+leadership moves to hv2
+within 45s: a runs elsewhere than hv4
+finally: well
+
 # A host that was back after an outage gets only the delay, also from the next leader
 cluster 3 coordinators 1 hypervisor with bmcs, fence delay 30
 guests a on hv4

@@ -67,6 +67,8 @@ pub struct HeartbeatAck {
     pub confirmed_ago: Duration,
     /// Sent only to coordinators.
     pub loads: Loads,
+    /// Only to coordinators: the leader awaits no node after a loss of the quorum.
+    pub no_node_is_late: bool,
 }
 
 /// When another coordinator receives a node's heartbeats, the node counts as alive for this long, as if the
@@ -352,6 +354,16 @@ impl Heartbeats {
     /// How many milliseconds the node's clock was ahead of this one at its last heartbeat in this term.
     pub fn clock(&self, node: &Name) -> Option<i64> {
         self.inner.lock().clocks.get(node).copied()
+    }
+
+    /// Whether one of these nodes is not back from a recent loss of the quorum.
+    pub fn awaits_any<'n>(&self, mut nodes: impl Iterator<Item = &'n Name>) -> bool {
+        self.quorum_outage.lock().as_ref().is_some_and(|outage| nodes.any(|node| outage.awaits(node)))
+    }
+
+    /// On a follower: the leader awaits no node, whatever has happened to this coordinator.
+    pub fn forget_quorum_outage(&self) {
+        *self.quorum_outage.lock() = None;
     }
 
     /// Stores the nodes' loads that the leader has sent.

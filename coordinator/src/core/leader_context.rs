@@ -122,6 +122,7 @@ pub trait LeaderContext: Clone + Send + Sync + 'static {
             incarnation: world.incarnation(),
             confirmed_ago,
             loads: if is_coordinator { self.heartbeats().loads() } else { Vec::new() },
+            no_node_is_late: is_coordinator && !self.heartbeats().awaits_any(world.nodes.keys()),
         })
     }
 }

@@ -209,7 +209,8 @@ fn heard((index, heard): (usize, &HeardNode)) -> Result<(Name, Duration), Status
 }
 
 fn acknowledgement(ack: core::HeartbeatAck) -> HeartbeatResponse {
-    let core::HeartbeatAck { sequence, term, revision, incarnation, confirmed_ago, loads } = ack;
+    let core::HeartbeatAck { sequence, term, revision, incarnation, confirmed_ago, loads, no_node_is_late } =
+        ack;
     let loads = loads
         .into_iter()
         .map(|(node, load, age)| LoadOfNode { node: node.to_string(), load: Some(load_view(load, age)) });
@@ -221,6 +222,7 @@ fn acknowledgement(ack: core::HeartbeatAck) -> HeartbeatResponse {
         // Rounded up, so that the node's lease is never too long.
         confirmed_milliseconds_ago: u32::try_from(confirmed_ago.as_millis() + 1).unwrap_or(u32::MAX),
         loads: loads.collect(),
+        no_node_is_late,
     }
 }
 

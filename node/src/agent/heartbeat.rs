@@ -47,6 +47,9 @@ pub trait LoadSource: Send + Sync + 'static {
 
     /// On a coordinator: stores the load of each node, as reported by the leader.
     fn learn_loads(&self, _: Loads) {}
+
+    /// On a coordinator: the leader awaits no node after a loss of the quorum.
+    fn forget_quorum_outage(&self) {}
 }
 
 /// Sent with each heartbeat: the number of guests, and the progress of the work under way.
@@ -119,6 +122,9 @@ impl Heartbeats {
                             lease.renew(since, ack.revision);
                         }
                         host.learn_loads(ack.loads);
+                        if ack.no_node_is_late {
+                            host.forget_quorum_outage();
+                        }
                     }
                     Ok(_) => tracing::warn!(
                         "ignored the answer to a heartbeat: its leader does not know the last restore or \

@@ -57,6 +57,8 @@ pub struct HeartbeatAck {
     pub confirmed_ago: Duration,
     /// To a coordinator only: the load of each node.
     pub loads: Loads,
+    /// Only to coordinators: the leader awaits no node after a loss of the quorum.
+    pub no_node_is_late: bool,
 }
 
 /// Everything that concerns the node (`full`), or what has changed of it.

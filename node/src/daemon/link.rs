@@ -87,6 +87,7 @@ impl CoordinatorLink for ClusterLink {
             incarnation: ack.incarnation,
             confirmed_ago: Duration::from_millis(ack.confirmed_milliseconds_ago.into()),
             loads: ack.loads.into_iter().filter_map(load).collect(),
+            no_node_is_late: ack.no_node_is_late,
         })
     }
 

@@ -38,6 +38,12 @@ impl LoadSource for HostState {
             core.heartbeats().learn_loads(loads);
         }
     }
+
+    fn forget_quorum_outage(&self) {
+        if let Some(core) = &self.core {
+            core.heartbeats().forget_quorum_outage();
+        }
+    }
 }
 
 /// MemTotal minus MemAvailable from /proc/meminfo, see proc(5).

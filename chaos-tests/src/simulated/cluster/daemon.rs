@@ -87,6 +87,12 @@ impl LoadSource for HostState {
         let core = self.0.lock();
         core.as_ref().map(|(_, core)| core.heartbeats().passing()).unwrap_or_default()
     }
+
+    fn forget_quorum_outage(&self) {
+        if let Some((_, core)) = &*self.0.lock() {
+            core.heartbeats().forget_quorum_outage();
+        }
+    }
 }
 
 /// The parts that must be ended separately.

@@ -53,8 +53,9 @@ impl SimLink {
 }
 
 pub(crate) fn acknowledgement(ack: core::HeartbeatAck) -> HeartbeatAck {
-    let core::HeartbeatAck { sequence, term, revision, incarnation, confirmed_ago, loads } = ack;
-    HeartbeatAck { sequence, term, revision, incarnation, confirmed_ago, loads }
+    let core::HeartbeatAck { sequence, term, revision, incarnation, confirmed_ago, loads, no_node_is_late } =
+        ack;
+    HeartbeatAck { sequence, term, revision, incarnation, confirmed_ago, loads, no_node_is_late }
 }
 
 fn link_error(error: AskError) -> LinkError {

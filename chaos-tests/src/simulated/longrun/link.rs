@@ -142,6 +142,7 @@ impl CoordinatorLink for AgeLink {
                         incarnation: 0,
                         confirmed_ago: Duration::ZERO,
                         loads: Vec::new(),
+                        no_node_is_late: true,
                     })
                 }
                 answer => answer,
