@@ -148,12 +148,21 @@ pub fn kind(fault: &Name) -> &str {
     fault.as_str().split('.').next().unwrap_or_default()
 }
 
-/// The name of the fault of this kind for `subject`. If it is too long, its end is cut off; the fault's
-/// `subject` has the full name.
-pub(crate) fn named(kind: &str, subject: &Name) -> Name {
+/// The name of the fault of this kind for `subject`. `kind` has at most 40 characters. If the name would be too long, its end is
+/// replaced by a part of the subject's hash, so two subjects never share a fault. The fault's `subject` has the full name.
+pub fn named(kind: &str, subject: &Name) -> Name {
+    const HASH_CHARS: usize = 8;
+    /// Earlier releases have stored these without a hash.
+    const ONLY_CUT: [&str; 3] = ["notifier", "voter-replaced", "vm-found-twice"];
     let whole = format!("{kind}.{subject}");
-    let cut = whole[..whole.len().min(NAME_LENGTH_MAX)].trim_end_matches(['-', '.']);
-    cut.parse().expect("a label, a dot and the beginning of a name are a name")
+    let cut = |length: usize| whole[..whole.len().min(length)].trim_end_matches(['-', '.']);
+    let name = if whole.len() <= NAME_LENGTH_MAX || ONLY_CUT.contains(&kind) {
+        cut(NAME_LENGTH_MAX).to_owned()
+    } else {
+        let hash = blake3::hash(subject.as_str().as_bytes()).to_hex();
+        format!("{}-{}", cut(NAME_LENGTH_MAX - HASH_CHARS - 1), &hash[..HASH_CHARS])
+    };
+    name.parse().expect("a label, a dot and the beginning of a name are a name")
 }
 
 /// Whether the name belongs to one of the [`KINDS`].
@@ -232,5 +241,15 @@ mod tests {
         assert!(is_known("storm-brake") && is_known("node-unreachable.hv2.site"));
         assert!(!is_known("node") && !is_known("node-unreachable-hv2"));
         assert!(Condition::ALL.iter().all(|condition| KINDS.contains(&condition.kind())));
+    }
+
+    #[test]
+    fn long_subjects_keep_apart() {
+        let name = |text: String| text.parse::<Name>().expect("a name");
+        assert_eq!(named("node-unreachable", &name("hv2".into())).as_str(), "node-unreachable.hv2");
+        let [first, second] = [1, 2].map(|number| name(format!("{}-{number}", "a".repeat(60))));
+        assert_ne!(named("bmc-contradicted", &first), named("bmc-contradicted", &second));
+        assert_eq!(named("notifier", &first).as_str(), format!("notifier.{}", "a".repeat(54)));
+        named("node-unreachable", &name(format!("{}.{}", "a".repeat(36), "b".repeat(20))));
     }
 }

@@ -15,8 +15,7 @@ use raft_store::{MemberId, Status};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
-use super::fault_name::fault_name;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Outcome, fault_name, outcome_of};
 
 /// How often the stores are checked.
 const TICK: Duration = Duration::from_secs(5);

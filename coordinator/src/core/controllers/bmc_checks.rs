@@ -15,8 +15,7 @@ use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
 use super::super::power::{BmcAccess, PowerError, PowerState, is_contradicted};
-use super::fault_name::fault_name;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Finding, Outcome, fault_name, outcome_of};
 
 /// Time between two checks of a healthy BMC, varied by up to a quarter in both directions.
 const EVERY: Duration = Duration::from_secs(240);
@@ -193,19 +192,12 @@ async fn contradiction_is_new(leader: &Coordinator, access: &BmcAccess, reading:
 
 /// None: the fault is as it should be.
 fn health_fault(world: &World, node: &Name, problems: &[String]) -> Option<Command> {
-    let name = fault_name(HEALTH, node);
-    let standing = world.faults.get(&name);
     if problems.is_empty() {
-        return standing.map(|_| Command::ClearFault { name });
+        return super::findings::clear(world, fault_name(HEALTH, node));
     }
     let message = format!("the BMC of node {node} reports: {}", problems.join("; "));
-    standing.is_none_or(|fault| fault.message != message).then(|| Command::RaiseFault {
-        name,
-        subject: format!("node/{node}"),
-        message,
-        help: format!("read the BMC's event log; before a repair: pvc node flush {node}"),
-        affected: problems.iter().cloned().collect(),
-    })
+    let help = format!("read the BMC's event log; before a repair: pvc node flush {node}");
+    Finding::of_node(HEALTH, node, message, help).affecting(problems).raise(world)
 }
 
 /// Evaluates an answer. A BMC that tells its identity also answers and accepts its password.

@@ -17,8 +17,7 @@ use super::super::ceph::{Ceph, CephError, Problem, Report, SLOW, key_generation,
 use super::super::coordinator::Coordinator;
 use super::ceph_move::Mover;
 use super::ceph_upgrade::Upgrader;
-use super::fault_name::fault_name;
-use super::{ACTOR, Controller, Finding, Outcome, fault_commands, outcome_of};
+use super::{ACTOR, Controller, Finding, Outcome, fault_commands, fault_name, outcome_of};
 
 const KIND: &str = "ceph";
 const EVERY: Duration = Duration::from_secs(5);

@@ -8,8 +8,7 @@ use pvc_model::change::Collection;
 use pvc_model::{Command, Name, World};
 
 use super::super::coordinator::Coordinator;
-use super::fault_name::fault_name;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Outcome, fault_name, outcome_of};
 
 const KIND: &str = "clock";
 const INTERVAL: Duration = Duration::from_secs(10);

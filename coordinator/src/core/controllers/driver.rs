@@ -6,8 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::super::leader_context::LeaderContext;
-use super::fault_name::cluster_fault;
-use super::{ACTOR, Controller, Outcome};
+use super::{ACTOR, Controller, Outcome, cluster_fault};
 
 /// The pause after a blocked pass. It doubles with each further blocked pass, up to `PAUSE_MAX`.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pvc_model::{Command, Fault, Name, World, fault};
+use pvc_model::{Command, Name, World, fault};
 
 /// A fault that should exist.
 pub(crate) struct Finding {
@@ -36,9 +36,27 @@ impl Finding {
         Some(self.affecting(objects)).filter(|finding| !finding.affected.is_empty())
     }
 
-    fn matches(&self, stored: &Fault) -> bool {
-        stored.message == self.message && stored.help == self.help && stored.affects_exactly(&self.affected)
+    /// The command that raises or updates the fault. None: it is stored like this.
+    pub fn raise(self, world: &World) -> Option<Command> {
+        let Finding { name, subject, message, help, affected } = self;
+        let is_stored = world.faults.get(&name).is_some_and(|stored| {
+            stored.message == message && stored.help == help && stored.affects_exactly(&affected)
+        });
+        (!is_stored).then_some(Command::RaiseFault { name, subject, message, help, affected })
     }
+}
+
+/// The command that raises, updates or clears one fault of the whole cluster. `found`: its message and help.
+pub(crate) fn cluster_fault(world: &World, name: &str, found: Option<(String, &str)>) -> Option<Command> {
+    match found {
+        Some((message, help)) => Finding::of_cluster(name, message, help).raise(world),
+        None => clear(world, name.parse().expect("a label is a name")),
+    }
+}
+
+/// None: the fault does not stand.
+pub(super) fn clear(world: &World, name: Name) -> Option<Command> {
+    world.faults.contains_key(&name).then_some(Command::ClearFault { name })
 }
 
 /// Raises or updates the findings, and clears all other faults of these kinds.
@@ -54,11 +72,6 @@ pub(crate) fn fault_commands(
         .keys()
         .filter(|name| kinds.contains(&fault::kind(name)) && !findings.contains_key(*name));
     let mut commands: Vec<Command> = ended.map(|name| Command::ClearFault { name: name.clone() }).collect();
-    for finding in findings.into_values() {
-        if world.faults.get(&finding.name).is_none_or(|stored| !finding.matches(stored)) {
-            let Finding { name, subject, message, help, affected } = finding;
-            commands.push(Command::RaiseFault { name, subject, message, help, affected });
-        }
-    }
+    commands.extend(findings.into_values().filter_map(|finding| finding.raise(world)));
     commands
 }

@@ -11,8 +11,7 @@ use pvc_model::{Command, Name, Node, World};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
-use super::fault_name::fault_name;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Outcome, fault_name, outcome_of};
 
 const TICK: Duration = Duration::from_secs(5);
 /// A guard may be missing for this long without a fault, because a restarted daemon arms it again.

@@ -15,8 +15,7 @@ use pvc_model::{Command, Fault, Name, Node, World};
 use tokio::time::Instant;
 
 use super::super::leader_context::LeaderContext;
-use super::fault_name::fault_name;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Outcome, fault_name, outcome_of};
 
 /// How often at least the silence of nodes is checked.
 const TICK: Duration = Duration::from_millis(250);

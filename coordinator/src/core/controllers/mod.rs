@@ -19,7 +19,6 @@ mod ceph_upgrade;
 mod clocks;
 mod driver;
 pub mod failures;
-mod fault_name;
 mod fencing;
 mod findings;
 mod guards;
@@ -53,8 +52,8 @@ use super::error::SubmitError;
 use super::leader::member_name;
 use super::leader_context::LeaderContext;
 pub use driver::Drive;
-pub(crate) use fault_name::{cluster_fault, fault_name};
-pub(crate) use findings::{Finding, fault_commands};
+pub(crate) use findings::{Finding, cluster_fault, fault_commands};
+pub(crate) use pvc_model::fault::named as fault_name;
 
 /// The actor that is recorded for the controllers' commands.
 pub const ACTOR: &str = "pvc";

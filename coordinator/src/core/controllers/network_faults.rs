@@ -2,7 +2,6 @@
 //! `network-frr.hv2`. The nodes report a problem only after it has lasted, so the fault is raised at once.
 //! The last report of a silent node stays valid.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,11 +9,10 @@ use pvc_model::change::Collection;
 use pvc_model::network::dependency::hidden_hardware;
 use pvc_model::network::probe::{all_sessions_are_down, primary_outage};
 use pvc_model::written::listed;
-use pvc_model::{Command, Name, World};
+use pvc_model::{Command, World, fault};
 
 use super::super::coordinator::Coordinator;
-use super::fault_name::{cluster_fault, fault_name};
-use super::{ACTOR, Controller, Finding, Outcome, fault_commands, outcome_of};
+use super::{ACTOR, Controller, Finding, Outcome, cluster_fault, fault_commands, outcome_of};
 
 const KIND: &str = "network-";
 /// The problems of these probes list ports, sessions or servers.
@@ -32,8 +30,7 @@ impl NetworkFaults {
 
 /// The faults to raise and to clear now.
 fn commands(world: &World) -> Vec<Command> {
-    let mut known: BTreeSet<Name> = BTreeSet::new();
-    let mut commands = Vec::new();
+    let mut findings = Vec::new();
     for node in world.nodes.values() {
         let name = &node.meta.name;
         let mut problems = node.status.facts.network_health.problems.clone();
@@ -67,26 +64,15 @@ fn commands(world: &World) -> Vec<Command> {
             if !label {
                 continue;
             }
-            let fault = fault_name(&format!("{KIND}{part}"), name);
-            if world.faults.get(&fault).is_none_or(|stands| stands.message != *problem) {
-                commands.push(Command::RaiseFault {
-                    name: fault.clone(),
-                    subject: format!("node/{name}"),
-                    message: problem.clone(),
-                    help: format!("see `pvc node history {name}` and `pvc node log {name}`"),
-                    affected: problem
-                        .split("; ")
-                        .filter(|_| LISTING.contains(&part.as_str()))
-                        .map(str::to_owned)
-                        .collect(),
-                });
-            }
-            known.insert(fault);
+            let help = format!("see `pvc node history {name}` and `pvc node log {name}`");
+            let listed = problem.split("; ").filter(|_| LISTING.contains(&part.as_str()));
+            findings.push(
+                Finding::of_node(&format!("{KIND}{part}"), name, problem.clone(), help).affecting(listed),
+            );
         }
     }
-    let stale =
-        world.faults.keys().filter(|fault| fault.as_str().starts_with(KIND) && !known.contains(*fault));
-    commands.extend(stale.map(|fault| Command::ClearFault { name: fault.clone() }));
+    let kinds = Vec::from_iter(world.faults.keys().map(fault::kind).filter(|kind| kind.starts_with(KIND)));
+    let mut commands = fault_commands(world, &kinds, findings);
     commands.extend(cluster_faults(world).into_iter().flatten());
     commands
 }
@@ -130,7 +116,7 @@ impl Controller for NetworkFaults {
 mod tests {
     use super::*;
     use pvc_model::node::{NetworkHealth, NodeFacts};
-    use pvc_model::{Context, Timestamp, decide};
+    use pvc_model::{Context, Name, Timestamp, decide};
 
     fn run(world: &mut World, command: &Command) {
         let mut context = Context::new(Timestamp(1_000_000), ACTOR, [world.revision, 7]);

@@ -14,8 +14,7 @@ use pvc_model::{Command, Name, Vm, World};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
-use super::fault_name::fault_name;
-use super::{ACTOR, Controller, Finding, Outcome, fault_commands, outcome_of};
+use super::{ACTOR, Controller, Finding, Outcome, fault_commands, fault_name, outcome_of};
 
 const POOL: &str = "pool";
 const FILLING: &str = "pool-filling";

@@ -15,8 +15,7 @@ use raft_store::{MemberStatus, Status};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
-use super::fault_name::cluster_fault;
-use super::{ACTOR, Controller, Outcome, outcome_of};
+use super::{ACTOR, Controller, Outcome, cluster_fault, outcome_of};
 
 const TICK: Duration = Duration::from_secs(1);
 /// A standby may be behind by this many entries. The store accepts about the same lag before it lets a

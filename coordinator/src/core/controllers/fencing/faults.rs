@@ -8,8 +8,7 @@ use pvc_model::written::listed;
 use pvc_model::{Command, Name, Node, World, ceph};
 
 use super::super::super::leader_context::LeaderContext;
-use super::super::fault_name::{cluster_fault, fault_name};
-use super::super::{Finding, fault_commands};
+use super::super::{Finding, cluster_fault, fault_commands, fault_name};
 use super::bmcs::Bmcs;
 
 const STORM_BRAKE: &str = "storm-brake";
@@ -70,15 +69,8 @@ fn stuck<S: LeaderContext>(leader: &S, world: &World, bmcs: &Bmcs<S>) -> Vec<Com
         match told {
             Some(why) => {
                 let message = format!("node {name} can't be fenced: {why}. Its VMs stay where they are");
-                if stands.is_none_or(|stands| stands.message != message) {
-                    commands.push(Command::RaiseFault {
-                        name: fault,
-                        subject: format!("node/{name}"),
-                        message,
-                        help: format!("when it is certainly off: pvc node fence {name} --confirm-off"),
-                        affected: [].into(),
-                    });
-                }
+                let help = format!("when it is certainly off: pvc node fence {name} --confirm-off");
+                commands.extend(Finding::new(fault, format!("node/{name}"), message, help).raise(world));
             }
             None if stands.is_some() && fencing.is_none() => {
                 commands.push(Command::ClearFault { name: fault });

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::super::super::ceph::{BlockedBy, Blocklist, Ceph, CephError};
 use super::super::super::leader_context::LeaderContext;
-use super::super::fault_name::fault_name;
+use super::super::fault_name;
 use super::SETTLED_BEATS;
 
 const FAULT: &str = "blocklist";
