@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::Vni;
 use crate::node::{Node, NodeRole};
 use crate::world::World;
 
@@ -73,23 +74,40 @@ fn reachable_coordinators(world: &World) -> impl Iterator<Item = &Node> {
 
 /// The failed probes that make this node a bad primary.
 pub fn defects(world: &World, node: &Node) -> BTreeSet<Probe> {
-    let is_primary = |node: &Node| world.primary().is_some_and(|primary| primary.node == node.meta.name);
-    // A tunnel has two ends. If several coordinators try and all fail, the primary's end is broken.
-    let others: Vec<&Node> = reachable_coordinators(world).filter(|other| !is_primary(other)).collect();
-    let blames_primary =
-        others.len() > 1 && others.iter().all(|other| Probe::Tunnel.problem(other).is_some());
     let has_failed = |probe: &Probe| match probe {
-        Probe::Tunnel if blames_primary => is_primary(node),
-        Probe::Tunnel if is_primary(node) => false,
+        Probe::Tunnel => is_blamed_for_tunnels(world, node),
         _ => probe.problem(node).is_some(),
     };
     Probe::OF_PRIMARY.into_iter().filter(has_failed).collect()
 }
 
+/// A tunnel has two ends. The primary's works if any host reaches it, and is broken if several try and all fail. If only one tries,
+/// both are blamed, so that neither is preferred.
+fn is_blamed_for_tunnels(world: &World, node: &Node) -> bool {
+    let is_primary = |node: &Node| world.primary().is_some_and(|primary| primary.node == node.meta.name);
+    let fails = |node: &Node| Probe::Tunnel.problem(node).is_some();
+    let others = || world.nodes.values().filter(|other| other.is_reachable() && !is_primary(other));
+    let failures = others().filter(|other| fails(other)).count();
+    let is_reached = failures == 0 || others().any(|other| !fails(other) && probes_tunnel(world, other));
+    if is_primary(node) { !is_reached } else { fails(node) && (is_reached || failures == 1) }
+}
+
+/// A hypervisor has only the networks of its VMs.
+fn probes_tunnel(world: &World, node: &Node) -> bool {
+    let has_gateway = |vni: Vni| {
+        let managed = world.networks.get(&vni.name()).and_then(|network| network.managed());
+        managed.is_some_and(|managed| managed.gateways().any(|gateway| gateway.addr().is_ipv4()))
+    };
+    let mut nics =
+        world.vms_placed_on(&node.meta.name).filter(|vm| vm.has_guest()).flat_map(|vm| &vm.spec.nics);
+    node.spec.role == NodeRole::Coordinator
+        || nics.any(|nic| nic.attachment.network().is_some_and(has_gateway))
+}
+
 /// These of the node's defects, in words.
 pub fn describe<'a>(node: &Node, defects: impl IntoIterator<Item = &'a Probe>) -> String {
     let problem =
-        |probe: &Probe| probe.problem(node).unwrap_or("no coordinator reaches its gateways through VXLAN");
+        |probe: &Probe| probe.problem(node).unwrap_or("no other host reaches its gateways through VXLAN");
     Vec::from_iter(defects.into_iter().map(problem)).join("; ")
 }
 

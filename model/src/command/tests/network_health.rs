@@ -8,12 +8,13 @@ use crate::change::{Changes, Object};
 use crate::command::{Command, Ending, NetworkCommand};
 use crate::network::dependency::{hidden_hardware, refuse_hidden};
 use crate::network::fabric::Peer;
-use crate::network::probe::{Probe, all_sessions_are_down, primary_outage};
+use crate::network::probe::{Probe, all_sessions_are_down, defects, primary_outage};
 use crate::network::relief::Relief;
-use crate::network::{NetworkKind, Reservation};
-use crate::node::{NetworkHealth, Node, NodeFacts, NodeRole};
+use crate::network::{Attachment, NetworkKind, Reservation, Vni};
+use crate::node::{NetworkHealth, Node, NodeFacts, NodeRole, Reachability};
 use crate::primary::{Candidate, STEADY, choose};
-use crate::testing::{Cluster, name};
+use crate::testing::{Cluster, name, spec};
+use crate::vm::{Nic, VmSpec};
 
 const NODES: [&str; 3] = ["hv1", "hv2", "hv3"];
 
@@ -84,6 +85,27 @@ fn a_defect_of_every_primary_lets_each_node_try_once() {
     assert_eq!(moves(Probe::Services, |_, _, is_primary| is_primary), ["hv2 at 15", "hv3 at 35"]);
     assert_eq!(moves(Probe::Tunnel, |_, _, is_primary| !is_primary), ["hv2 at 15", "hv3 at 35"]);
     assert!(moves(Probe::Tunnel, |_, node, _| node == "hv2").is_empty(), "hv3 reaches the primary");
+}
+
+#[test]
+fn with_two_coordinators_the_hypervisors_show_which_end_of_a_tunnel_is_broken() {
+    let mut cluster = cluster();
+    cluster.ok(create(9, managed("lan", "10.1.0.0/24 via 10.1.0.1", "")));
+    cluster.join("hv4", "192.0.2.44:7741", NodeRole::Hypervisor).unwrap();
+    cluster.ok(Command::SetReachability { node: name("hv4"), reachability: Reachability::Reachable });
+    cluster.tells_facts("hv4", NodeFacts { cpus: 4, memory_mib: 4096, ..NodeFacts::default() });
+    cluster.unreachable("hv3");
+    fail(&mut cluster, "hv2", &[Probe::Tunnel]);
+    let blamed = |cluster: &Cluster| {
+        ["hv1", "hv2"].map(|node| !defects(&cluster.world, &cluster.world.nodes[&name(node)]).is_empty())
+    };
+    assert_eq!(blamed(&cluster), [true, true], "hv4 has no tunnel");
+    let nics = vec![Nic::new(Attachment::Network(Vni::new(9).unwrap()))];
+    cluster.ok(Command::CreateVm { name: name("a"), spec: VmSpec { nics, ..spec() } });
+    cluster.running_as_made("a", "hv4");
+    assert_eq!(blamed(&cluster), [false, true]);
+    fail(&mut cluster, "hv4", &[Probe::Tunnel]);
+    assert_eq!(blamed(&cluster), [true, false]);
 }
 
 #[test]
