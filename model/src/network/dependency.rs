@@ -12,6 +12,8 @@ use crate::world::World;
 
 /// The purpose with which a node reports the address behind its BMC's host name.
 pub const BMC_PURPOSE: &str = "the BMC";
+/// The same for the next hops of its routes.
+pub const ROUTER_PURPOSE: &str = "a router";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dependency {
@@ -61,7 +63,13 @@ fn of_node(world: &World, node: &Node) -> Vec<Dependency> {
     all.extend(facts.network_health.dependencies.iter().map(|(address, purpose)| Dependency {
         address: *address,
         description: format!("the address of {purpose} of node {}", node.meta.name),
-        may_be_guest: purpose != BMC_PURPOSE,
+        may_be_guest: match purpose.as_str() {
+            BMC_PURPOSE => false,
+            ROUTER_PURPOSE => {
+                network_with(world, *address).is_some_and(|network| is_guest(world, network, *address))
+            }
+            _ => true,
+        },
     }));
     all
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use pvc_model::host_networks::ADDRESSES_MAX;
 use pvc_model::network::check::is_host;
-use pvc_model::network::dependency::BMC_PURPOSE;
+use pvc_model::network::dependency::{BMC_PURPOSE, ROUTER_PURPOSE};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
@@ -38,7 +38,7 @@ impl Dependencies {
         for (purpose, addresses) in [
             ("a name server", host_resolvers()),
             ("a file server", storage_servers()),
-            ("a router", routers),
+            (ROUTER_PURPOSE, routers),
             (BMC_PURPOSE, self.bmc_addresses.clone()),
         ] {
             let addresses = addresses.into_iter().filter(|address| is_host(*address)).take(ADDRESSES_MAX);

@@ -6,7 +6,7 @@ use super::networks::{create, managed, network};
 use crate::bmc::{Bmc, Sealed};
 use crate::change::{Changes, Object};
 use crate::command::{Command, Ending, NetworkCommand};
-use crate::network::dependency::{hidden_hardware, refuse_hidden};
+use crate::network::dependency::{ROUTER_PURPOSE, hidden_hardware, refuse_hidden};
 use crate::network::fabric::Peer;
 use crate::network::probe::{Probe, all_sessions_are_down, defects, primary_outage};
 use crate::network::relief::Relief;
@@ -203,6 +203,12 @@ fn only_a_service_on_a_known_guest_may_be_inside_a_subnet() {
     changes.put(with_bmc(&cluster, "10.1.0.5:623"));
     assert!(refuse_hidden(&cluster.world, &changes).is_err());
     assert!(hidden_hardware(&cluster.world).is_empty());
+
+    for (router, is_hidden) in [("10.1.0.254", true), ("10.1.0.5", false)] {
+        let dependencies = [(router.parse().unwrap(), ROUTER_PURPOSE.to_owned())].into();
+        report(&mut cluster, "hv3", NetworkHealth { dependencies, ..NetworkHealth::default() });
+        assert_eq!(hidden_hardware(&cluster.world).len(), usize::from(is_hidden), "{router}");
+    }
 
     // What an older release has accepted is named, and blocks neither reports nor other changes.
     cluster.put(with_bmc(&cluster, "10.1.0.5:623"));
