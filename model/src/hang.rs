@@ -138,13 +138,22 @@ fn remedy(world: &World, table: &mut Table<'_>, node: &Node, vm: &Vm) -> Result<
     if has_ceph_failed(world) && world.volumes_of(vm).any(|volume| world.is_ceph_pool(&volume.spec.pool)) {
         return Err(NoRemedy::CephFailed);
     }
-    let does_not_end = vm.waits.is_some();
-    let needs_fence = does_not_end || world.hang_of(vm).is_some_and(|hang| hang.outlives_guest(world));
+    let needs_fence = needs_fence(world, vm);
     // Local disks follow only a running guest.
     let ended = Vm { release: true, ..vm.clone() };
     let next = table.choose(&ended, needs_fence.then_some(&node.meta.name)).map_err(|_| NoRemedy::NoPlace)?;
     table.send(vm, &next);
     Ok(if needs_fence { Remedy::Fence } else { Remedy::Restart })
+}
+
+fn needs_fence(world: &World, vm: &Vm) -> bool {
+    let does_not_end = vm.waits.is_some();
+    does_not_end || world.hang_of(vm).is_some_and(|hang| hang.outlives_guest(world))
+}
+
+/// Whether a VM of the node can be recovered only by a fence. Each further VM there would delay that.
+pub(crate) fn may_need_fence(world: &World, node: &Node) -> bool {
+    world.blocked_vms(node).any(|vm| needs_fence(world, vm))
 }
 
 fn has_relapsed(world: &World, vm: &Vm) -> bool {

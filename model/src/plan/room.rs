@@ -52,7 +52,7 @@ pub(super) struct Room<'w> {
     pub leaving: bool,
     /// The machine types that it supports. Empty: not reported.
     pub machines: &'w BTreeSet<String>,
-    /// The node has just returned from a fence, and may fail again. It is used only if there is no other.
+    /// The node has just returned from a fence, or may need one for its blocked VMs. It is used only if there is no other.
     pub resting: bool,
 }
 
@@ -69,7 +69,7 @@ impl<'w> Room<'w> {
             closed: closed(node).or_else(|| is_losing_power(world, node).then_some(Obstacle::ShutDown)),
             leaving: node.spec.maintenance || node.status.leaving.is_some() || node.is_fenced(),
             machines: &node.status.facts.machines,
-            resting: node.status.fence.is_some(),
+            resting: node.status.fence.is_some() || crate::hang::may_need_fence(world, node),
         }
     }
 

@@ -128,6 +128,19 @@ fn a_vm_whose_writes_fail_is_restarted_once_and_only_where_its_pool_works() {
 }
 
 #[test]
+fn a_host_that_needs_a_fence_gets_only_vms_that_fit_nowhere_else() {
+    let mut cluster = hung("shared");
+    for (vm, node_limit) in [("b", vec![]), ("c", vec![name("hv2")])] {
+        let is_limited = !node_limit.is_empty();
+        let node_limit = node_limit.into_iter().collect();
+        cluster
+            .ok(CreateVm { name: name(vm), spec: VmSpec { home: Some(name("hv2")), node_limit, ..spec() } });
+        cluster.ok(StartVm { name: name(vm), node: None });
+        assert_eq!(cluster.vm(vm).placed_on(&name("hv2")), is_limited, "{vm}");
+    }
+}
+
+#[test]
 fn the_fence_ends_when_the_storage_is_back() {
     let mut cluster = hung("shared");
     recover(&mut cluster, Remedy::Fence);
