@@ -37,6 +37,9 @@ pub struct OutsideAnswer {
 pub trait Outside: Send + Sync {
     /// Ends within a timeout. An error has no secret.
     async fn send(&self, request: OutsideRequest) -> Result<OutsideAnswer, String>;
+
+    /// Whether the first hop of a request accepts a connection: the proxy if there is one, or else `server`. Both are URLs without a path.
+    async fn connects(&self, server: &str, proxy: &str) -> bool;
 }
 
 /// For coordinators without a network.
@@ -46,5 +49,9 @@ pub struct NoOutside;
 impl Outside for NoOutside {
     async fn send(&self, _: OutsideRequest) -> Result<OutsideAnswer, String> {
         Err("this coordinator has no network".to_owned())
+    }
+
+    async fn connects(&self, _: &str, _: &str) -> bool {
+        false
     }
 }

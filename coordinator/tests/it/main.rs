@@ -20,6 +20,7 @@ mod liveness;
 mod members;
 mod network_delta;
 mod networks;
+mod notifiers;
 mod overload;
 mod placing;
 mod planning;

@@ -8,11 +8,15 @@ use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use pvc_coordinator::outside::{Outside, OutsideAnswer, OutsideRequest};
 use pvc_process::Cmd;
 use rustix::fs::{MemfdFlags, memfd_create};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
 
-const CONNECT_SECONDS: &str = "5";
+const CONNECT_SECONDS: u64 = 5;
 const REQUEST_SECONDS: u64 = 15;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
@@ -73,7 +77,12 @@ impl Outside for Curl {
         let config = self.config(&request, &mut kept).map_err(|error| error.to_string())?;
         let curl = Cmd::new("curl")
             .args(["--disable", "--silent", "--show-error", "--globoff", "--config", "-"])
-            .args(["--connect-timeout", CONNECT_SECONDS, "--max-time", &REQUEST_SECONDS.to_string()])
+            .args([
+                "--connect-timeout",
+                &CONNECT_SECONDS.to_string(),
+                "--max-time",
+                &REQUEST_SECONDS.to_string(),
+            ])
             .args(["--write-out", "\n%{response_code}"])
             .secret_stdin(config)
             .output_bytes_max(ANSWER_BYTES_MAX)
@@ -90,10 +99,47 @@ impl Outside for Curl {
         let (body, status) = text.rsplit_once('\n').unwrap_or_default();
         Ok(OutsideAnswer { status: status.parse().unwrap_or(0), body: body.into() })
     }
+
+    async fn connects(&self, server: &str, proxy: &str) -> bool {
+        let connect = async {
+            let addresses = lookup_host(first_hop(server, proxy)).await.ok()?;
+            let attempts: FuturesUnordered<_> = addresses.map(TcpStream::connect).collect();
+            Some(attempts.any(async |attempt| attempt.is_ok()).await)
+        };
+        timeout(Duration::from_secs(CONNECT_SECONDS), connect).await == Ok(Some(true))
+    }
+}
+
+/// HOST:PORT, with curl's default ports.
+fn first_hop(server: &str, proxy: &str) -> String {
+    let url = if proxy.is_empty() { server } else { proxy };
+    let (scheme, host) = url.split_once("://").unwrap_or_default();
+    let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
+    let port = match scheme {
+        _ if has_port => return host.to_owned(),
+        "https" => 443,
+        _ if !proxy.is_empty() => 1080,
+        "smtp" => 25,
+        "smtps" => 465,
+        _ => 80,
+    };
+    format!("{host}:{port}")
 }
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn the_first_hop_has_a_port() {
+        for [server, proxy, hop] in [
+            ["smtp://mail", "", "mail:25"],
+            ["smtps://[fd00::1]", "", "[fd00::1]:465"],
+            ["http://[fd00::1]:81", "", "[fd00::1]:81"],
+            ["https://hook", "http://proxy", "proxy:1080"],
+        ] {
+            assert_eq!(super::first_hop(server, proxy), hop);
+        }
+    }
+
     #[test]
     fn a_value_stays_one_value() {
         assert_eq!(super::line("user", "a\"\nurl = \\"), "user = \"a\\\" url = \\\\\"\n");

@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::deliver;
 use crate::core::controllers::ACTOR;
+use crate::services::quorum::Outage;
 use crate::services::shared::Shared;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -26,6 +27,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const FAILURES_MAX: u32 = 3;
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
 const NO_QUORUM_AFTER: Duration = Duration::from_secs(20);
+/// A coordinator whose network is back finds the others within this time.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs until the server shuts down.
 pub async fn drive_notifiers(shared: Shared) {
@@ -117,28 +120,32 @@ async fn keep_sending(shared: &Shared, name: &Name) {
     }
 }
 
+/// The outage of the quorum, if this coordinator is the one to announce it.
+fn own_outage(shared: &Shared) -> Option<Outage> {
+    let is_first = |outage: &Outage| outage.present.first().is_none_or(|other| shared.node < *other);
+    shared.quorum.outage(shared).filter(|outage| is_first(outage) && !outage.others_have_leader)
+}
+
 /// The end of the outage is announced as an incident.
 async fn keep_warning(shared: &Shared, name: &Name) {
     let mut announced = None;
     loop {
         sleep(TICK).await;
-        let Some(outage) = shared.quorum.outage(shared).filter(|outage| outage.seen_for >= NO_QUORUM_AFTER)
-        else {
-            continue;
-        };
-        let is_first = outage.present.first().is_none_or(|other| shared.node < *other);
-        let notifier = shared
-            .core
-            .world()
-            .notifiers
-            .get(name)
-            .filter(|it| it.spec.kind != NotifierKind::Heartbeat)
-            .cloned();
+        let is_due = own_outage(shared).is_some_and(|outage| {
+            outage.seen_for >= NO_QUORUM_AFTER - REJOIN_TIMEOUT && announced != Some(outage.since)
+        });
+        let notifier = shared.core.world().notifiers.get(name).cloned();
         let Some(notifier) =
-            notifier.filter(|_| is_first && !outage.others_have_leader && announced != Some(outage.since))
+            notifier.filter(|notifier| is_due && notifier.spec.kind != NotifierKind::Heartbeat)
         else {
             continue;
         };
+        // A host that was cut off reaches the server again before it has found the others, which may have kept their quorum.
+        if !shared.outside.connects(&notifier.spec.server, &notifier.spec.proxy).await {
+            continue;
+        }
+        sleep(REJOIN_TIMEOUT).await;
+        let Some(outage) = own_outage(shared) else { continue };
         let (title, text) = (outage.message(&shared.node), outage.help().to_owned());
         let item = Item {
             name: "quorum".to_owned(),
@@ -152,7 +159,6 @@ async fn keep_warning(shared: &Shared, name: &Name) {
             Ok(()) => announced = Some(outage.since),
             Err(problem) => {
                 tracing::warn!(notifier = %name, problem, "the loss of the quorum was not announced");
-                sleep(PAUSE_MAX / 4).await;
             }
         }
     }

@@ -1,0 +1,98 @@
+//! The message that a coordinator without a quorum sends by itself.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use pvc_coordinator::outside::{Outside, OutsideAnswer, OutsideRequest};
+use pvc_coordinator::services::{Notifiers, Shared, drive_notifiers, watch_quorum};
+use pvc_model::feature::OURS;
+use pvc_model::node::NodeFacts;
+use pvc_proto::v1;
+use pvc_proto::v1::notifier_service_server::NotifierService as _;
+use raft_store::{MemberId, Store};
+use tokio::time::sleep;
+
+use super::test_api::{TestApi, admin};
+
+#[derive(Default)]
+struct Webhook {
+    is_unreachable: AtomicBool,
+    bodies: Mutex<Vec<String>>,
+}
+
+#[async_trait]
+impl Outside for Webhook {
+    async fn send(&self, request: OutsideRequest) -> Result<OutsideAnswer, String> {
+        if !self.connects("", "").await {
+            return Err("no route to host".to_owned());
+        }
+        self.bodies.lock().push(String::from_utf8(request.body.unwrap_or_default()).unwrap());
+        Ok(OutsideAnswer { status: 200, body: Vec::new() })
+    }
+
+    async fn connects(&self, _: &str, _: &str) -> bool {
+        !self.is_unreachable.load(Ordering::Relaxed)
+    }
+}
+
+/// A follower that has just lost the other coordinators.
+struct CutOff {
+    api: TestApi,
+    id: MemberId,
+    store: Store,
+    webhook: Arc<Webhook>,
+}
+
+async fn cut_off() -> CutOff {
+    let api = TestApi::open().await;
+    let (leading, leader) = api.cluster.leader().await;
+    for node in leader.world().nodes.values() {
+        let facts = NodeFacts { level: OURS.newest, ..node.status.facts.clone() };
+        leader.report(&node.meta.name, 1, vec![], vec![], Some(facts), None).await.unwrap();
+    }
+    leader.worlds().wait_for(|world| world.level() == OURS.newest).await.unwrap();
+    let spec = v1::NotifierSpec {
+        kind: v1::NotifierKind::Json.into(),
+        url: "https://hook.example/pvc".to_owned(),
+        ..Default::default()
+    };
+    let request =
+        v1::CreateNotifierRequest { name: "ops".to_owned(), spec: Some(spec), ..Default::default() };
+    Notifiers(api.leading().await).create_notifier(admin(request)).await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    let id = *api.cluster.coordinators.keys().find(|id| **id != leading).unwrap();
+    let webhook = Arc::new(Webhook::default());
+    let shared = Shared { outside: webhook.clone(), ..api.shared(id) };
+    tokio::spawn(watch_quorum(shared.clone(), api.ca.path().join("contact")));
+    tokio::spawn(drive_notifiers(shared));
+    sleep(Duration::from_secs(2)).await;
+    let store = api.cluster.cut(id);
+    CutOff { api, id, store, webhook }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_that_is_left_sends_one_message() {
+    let cut = cut_off().await;
+    for (seconds, messages) in [(18, 0), (8, 1), (60, 1)] {
+        sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(cut.webhook.bodies.lock().len(), messages);
+    }
+    assert!(cut.webhook.bodies.lock()[0].contains("has no quorum"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_whose_network_is_back_finds_the_others_before_it_sends() {
+    for seconds in [18, 26, 34, 42] {
+        let cut = cut_off().await;
+        cut.webhook.is_unreachable.store(true, Ordering::Relaxed);
+        sleep(Duration::from_secs(seconds)).await;
+        cut.webhook.is_unreachable.store(false, Ordering::Relaxed);
+        sleep(Duration::from_secs(8)).await;
+        cut.api.cluster.join(cut.id, cut.store);
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(*cut.webhook.bodies.lock(), [""; 0], "cut off for {seconds} s");
+    }
+}
