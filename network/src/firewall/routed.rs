@@ -27,6 +27,8 @@ use super::{acl, translation};
 const ANY_CLIENT_IN: &str = "iifname \"vmbr*\" iifname != \"vmbr0*\"";
 const ANY_CLIENT_OUT: &str = "oifname \"vmbr*\" oifname != \"vmbr0*\"";
 const KNOWN_FLOWS: &str = "ct state established,related";
+const DHCP_RATE: &str = "20/second burst 200";
+const DNS_RATE: &str = "500/second burst 1000";
 
 /// Packets that stay within one network are not filtered here. If the host's br_netfilter is on, frames between guests
 /// also pass these chains, although they are not routed.
@@ -126,7 +128,8 @@ fn coordinator(plan: &HostPlan, around: &Around, rules: &Chains, table: &mut Tab
         ("input", Chain::hooked(INPUT, input)),
         ("clients", Chain::of(clients_of_the_host())),
         ("services", Chain::of(services())),
-        ("dhcp-rate", Chain::of(dhcp_rate())),
+        ("dhcp-rate", Chain::of(rate_limit(DHCP_RATE))),
+        ("dns-rate", Chain::of(rate_limit(DNS_RATE))),
     ];
     table.chains.extend(chains.into_iter().map(|(name, chain)| (name.to_owned(), chain)));
 }
@@ -154,6 +157,7 @@ fn by_network(lookup: &str) -> Vec<NftRule> {
 fn input(management: ManagementRules) -> Vec<NftRule> {
     let mut rules = vec![
         NftRule::new("iifname @known udp dport { 67, 547 }", "jump dhcp-rate"),
+        NftRule::new("iifname @known meta l4proto { tcp, udp } th dport 53", "jump dns-rate"),
         NftRule::new(KNOWN_FLOWS, "accept"),
     ];
     rules.extend(management.direct_input);
@@ -165,10 +169,10 @@ fn input(management: ManagementRules) -> Vec<NftRule> {
 }
 
 /// One server answers all networks. Clients share a limit by the last bits of their MAC addresses, so the table has no set that changes.
-fn dhcp_rate() -> Vec<NftRule> {
+fn rate_limit(rate: &str) -> Vec<NftRule> {
     let limit = |group| {
         format!(
-            "ether saddr & 00:00:00:00:00:3f == 00:00:00:00:00:{group:02x} limit rate over 20/second burst 200 packets"
+            "ether saddr & 00:00:00:00:00:3f == 00:00:00:00:00:{group:02x} limit rate over {rate} packets"
         )
     };
     (0..=0x3f).map(|group: u8| NftRule::new(limit(group), "counter drop")).collect()

@@ -170,20 +170,22 @@ fn rules_count_what_they_match() {
 }
 
 #[test]
-fn a_flood_of_dhcp_requests_is_dropped_for_its_sender_alone() {
+fn a_flood_of_dhcp_or_dns_requests_is_dropped_for_its_sender_alone() {
     let Some(lab) = Lab::new() else { return };
     lab.host.firewall(site()).reconcile(&Lab::plan(&[], &[]));
-    let has_dropped = |guest: &Ns, gateway: &'static str, requests: u32| {
-        assert!(guest.pings(gateway, SOON));
-        let before = lab.host.nft("list chain inet pvc dhcp-rate");
-        guest.run(move || {
-            let socket = std::net::UdpSocket::bind("0.0.0.0:68").unwrap();
-            for _ in 0..requests {
-                socket.send_to(b"request", (gateway, 67)).unwrap();
-            }
-        });
-        before != lab.host.nft("list chain inet pvc dhcp-rate")
-    };
-    assert!(has_dropped(&lab.first, "10.1.0.1", 2000));
-    assert!(!has_dropped(&lab.second, "10.2.0.1", 100));
+    for (chain, port) in [("dhcp-rate", 67), ("dns-rate", 53)] {
+        let has_dropped = |guest: &Ns, gateway: &'static str, requests: u32| {
+            assert!(guest.pings(gateway, SOON));
+            let before = lab.host.nft(&format!("list chain inet pvc {chain}"));
+            guest.run(move || {
+                let socket = std::net::UdpSocket::bind("0.0.0.0:68").unwrap();
+                for _ in 0..requests {
+                    socket.send_to(b"request", (gateway, port)).unwrap();
+                }
+            });
+            before != lab.host.nft(&format!("list chain inet pvc {chain}"))
+        };
+        assert!(has_dropped(&lab.first, "10.1.0.1", 5000), "{chain}");
+        assert!(!has_dropped(&lab.second, "10.2.0.1", 100), "{chain}");
+    }
 }
