@@ -22,8 +22,16 @@ use tonic::Status;
 use crate::status;
 
 /// Besides the methods with the option `slow`.
-const METHODS: [&str; 6] =
-    ["ConnectCeph", "FinishOidcSignIn", "HandOverPrimary", "RevokeCertificate", "SetProvider", "UpdateOsd"];
+const METHODS: [&str; 8] = [
+    "ChangePassword",
+    "ConnectCeph",
+    "FinishOidcSignIn",
+    "HandOverPrimary",
+    "RevokeCertificate",
+    "SetProvider",
+    "TestNotifier",
+    "UpdateOsd",
+];
 /// As long as the store keeps outcomes.
 const RETENTION: Duration = Duration::from_secs(600);
 const WORK_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -160,6 +168,28 @@ mod tests {
             call(replays, "a", request_id, first).await;
             assert_eq!(call(replays, "a", request_id, "second").await, "second");
         }
+    }
+
+    #[test]
+    fn only_writes_that_may_run_twice_lack_a_request_id() {
+        let only_reads = [
+            "BeginOidcSignIn",
+            "GetRepositoryKey",
+            "GetSignInOptions",
+            "PlanClusterImport",
+            "PlanLayout",
+            "PlanVmImport",
+        ];
+        let sets_a_state =
+            ["ChangeVmSshKeys", "LocateOsd", "SetOsdFlag", "SetOsdMemory", "SetVmPassword", "SignOut"];
+        let has_an_offset = ["RestoreCluster", "UploadVolume"];
+        let is_harmless = ["SignIn", "TransferLeadership"];
+        let known = [&only_reads[..], &sets_a_state, &has_an_offset, &is_harmless].concat();
+        let writes = pvc_proto::methods().iter().filter(|method| {
+            method.public && !method.client_streaming && method.http.is_none_or(|rule| rule.verb != "GET")
+        });
+        let without_id = writes.filter(|method| method.request_id_field.is_none()).map(|method| method.name);
+        assert_eq!(Vec::from_iter(without_id.filter(|name| !known.contains(name))), [""; 0]);
     }
 
     #[test]

@@ -33,6 +33,7 @@ pub async fn run(cx: &mut Context<'_>, import: Import) -> Result<(), Failure> {
             Some(RuleOrder::Applied) => v1::RuleOrder::Applied,
         }
         .into(),
+        request_id: crate::call::request_id(),
     };
     let subjects = |plan: &ClusterImport| plan.parts.iter().map(|part| part.subject.clone()).collect();
     if import.dry_run {

@@ -116,7 +116,7 @@ pub async fn run(cx: &mut Context<'_>, command: NotifyCommand) -> Result<(), Fai
         }
         NotifyCommand::Add(given) => add(cx, *given).await,
         NotifyCommand::Test { name } => {
-            let reply = cx.call(TestNotifierRequest { name: name.clone() }).await?;
+            let reply = cx.call(TestNotifierRequest { name: name.clone(), request_id: request_id() }).await?;
             cx.done(&reply, &name, format!("notifier/{name}: the server has accepted a test message"))
         }
         NotifyCommand::Remove { name } => {

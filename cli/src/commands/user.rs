@@ -158,6 +158,7 @@ pub async fn run(cx: &mut Context<'_>, command: UserCommand) -> Result<(), Failu
             let request = ChangePasswordRequest {
                 old_password: old.read(cx, "Old password: ")?,
                 password: source.read_new(cx)?,
+                request_id,
             };
             (cx.call(request).await?, "has a new password; sign in again with `pvc login`")
         }

@@ -146,7 +146,7 @@ impl UserService for Users {
     }
 
     async fn change_password(&self, mut request: Request<v1::ChangePasswordRequest>) -> Reply<v1::User> {
-        let v1::ChangePasswordRequest { old_password, password } = take(request.get_mut());
+        let v1::ChangePasswordRequest { old_password, password, .. } = take(request.get_mut());
         let caller = Caller::of(&request)?;
         let Some(name) = caller.identity.strip_prefix("user/") else {
             let refusal =
