@@ -336,6 +336,20 @@ async fn a_repeated_setting_does_not_fail_by_its_own_change() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_setting_does_not_undo_a_later_one() {
+    let (api, rack) = api().await;
+    rack.add("hv3", "slow:623", "");
+    rack.slow("slow:623", Duration::from_secs(4));
+    let earlier = async { nodes(&api).await.set_node_bmc(admin(request("hv3", "slow"))).await };
+    let later = async {
+        sleep(Duration::from_secs(1)).await;
+        set(&api, "hv3", "b3").await
+    };
+    assert_eq!(refused(tokio::join!(earlier, later).0).1, "bmc-unchanged");
+    assert_eq!(world(&api).await.nodes[&name("hv3")].spec.bmc.as_ref().expect("set").address, "b3:623");
+}
+
+#[tokio::test(start_paused = true)]
 async fn broken_hardware_and_a_read_only_user_are_faults() {
     let (api, rack) = api().await;
     set(&api, "hv1", "b1").await;

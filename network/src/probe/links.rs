@@ -158,6 +158,9 @@ impl Links {
 
 #[cfg(test)]
 mod tests {
+    use pvc_model::network::Attachment;
+    use pvc_model::network::host::Port;
+
     use super::*;
 
     /// A bridge with a guest and an LACP bond.
@@ -201,6 +204,27 @@ mod tests {
         ] {
             assert_eq!(after(&[change]), expected, "{change}");
         }
+    }
+
+    #[test]
+    fn a_nic_of_a_running_vm_must_be_on_a_bridge() {
+        let root = tempfile::tempdir().unwrap();
+        let port = Port {
+            vm: "web".parse().unwrap(),
+            mac: "52:54:00:00:00:01".parse().unwrap(),
+            attachment: Attachment::Bridge("br0".to_owned()),
+            spoof_check: true,
+            addresses: Vec::new(),
+            moving: false,
+        };
+        let device = root.path().join(port.device());
+        let plan = HostPlan { ports: vec![port], ..HostPlan::default() };
+        let links = Links::new(root.path().to_owned());
+        assert_eq!(links.detached(&plan).count(), 0, "the VM is off");
+        fs::create_dir_all(device.join("tun_flags")).unwrap();
+        assert!(links.detached(&plan).next().unwrap().ends_with("master br0`"));
+        fs::create_dir(device.join("master")).unwrap();
+        assert_eq!(links.detached(&plan).count(), 0);
     }
 
     #[test]

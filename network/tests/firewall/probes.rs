@@ -59,6 +59,29 @@ fn a_default_router_must_answer() {
 }
 
 #[test]
+fn only_the_default_route_in_use_counts_and_it_must_stay() {
+    let Some(lab) = Lab::new() else { return };
+    let mut prober = Prober::new(site());
+    for (change, expected) in [
+        ("route add default via 192.0.2.2 metric 20", None),
+        ("route add default via 192.0.2.3 metric 10", Some("its default router 192.0.2.3 does not answer")),
+        ("route del default via 192.0.2.3", None),
+        ("route del default", Some("it has lost its default route")),
+    ] {
+        lab.host.ip(&[change]);
+        let findings;
+        (prober, findings) = lab.host.run(move || {
+            let plan = plan(GatewayRole::Primary, Vec::new());
+            let targets =
+                Targets { plan: &plan, primary: None, floating: Some(&on("eno1")), web_address: "" };
+            let findings = runtime().block_on(prober.round(&targets));
+            (prober, findings)
+        });
+        assert_eq!(findings.problems.get(&Probe::Uplink).map(String::as_str), expected, "{change}");
+    }
+}
+
+#[test]
 fn the_web_address_must_be_ready() {
     let Some(lab) = Lab::new() else { return };
     let listener = lab.outside.run(|| TcpListener::bind("192.0.2.2:80")).unwrap();

@@ -218,3 +218,22 @@ async fn a_host_is_fenced_in_its_power_cycle_and_boots_in_peace() {
     assert_eq!((house.offs().len(), house.rack.power("hv4")), (1, PowerState::On));
     assert!(house.node("hv4").await.status.fence_proven.is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_does_not_power_off_a_host_that_may_be_booting() {
+    let house = House::new().await;
+    let disarm = Command::Disarm { reason: "only the task sends orders".to_owned() };
+    house.cluster.leader().await.1.submit(disarm, "admin/test", None).await.expect("disarmed");
+    house.rack.fail(BMC, BmcFault::Stuck);
+    let off = Command::OrderPower { node: name("hv4"), order: pvc_model::bmc::PowerOrder::Off, force: false };
+    house.cluster.leader().await.1.submit(off, "admin/test", None).await.expect("begun");
+    house.until("an order", async || !house.offs().is_empty()).await;
+    // The order has worked, and a person has powered the host on again.
+    house.silence(&["hv4"]);
+    change_leader(&house).await;
+    house.rack.repair(BMC);
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!((house.offs().len(), house.rack.power("hv4")), (1, PowerState::On));
+    let world = house.cluster.leader().await.1.world();
+    assert!(world.tasks.values().any(|task| task.is_over() && task.message.contains("may be booting")));
+}

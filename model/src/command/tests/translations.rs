@@ -239,3 +239,23 @@ fn names_outside_are_resolved_by_the_hosts_servers_until_somebody_says_otherwise
     c.ok(set(None, Some(false)));
     assert_eq!(now(&c), (0, false));
 }
+
+#[test]
+fn an_external_ip_is_no_address_that_a_node_has_reported() {
+    let mut cluster = cluster();
+    let mut facts = cluster.world.nodes[&name("hv2")].status.facts.clone();
+    facts.addresses = [v4("198.51.100.2").into()].into();
+    facts.network_health.dependencies = [(v4("198.51.100.254").into(), "a router".to_owned())].into();
+    cluster.tells_facts("hv2", facts.clone());
+    for (taken, whose) in
+        [("198.51.100.2", "an address of node hv2"), ("198.51.100.254", "a router of node hv2")]
+    {
+        let refusal = cluster.run(address("lan", taken, "10.1.0.10")).unwrap_err();
+        assert!(refusal.detail.ends_with(whose), "{refusal}");
+    }
+    // A host that carries an external IP reports it too.
+    cluster.ok(forward("lan", "web", "tcp 80 of 198.51.100.60 to 10.1.0.10 80"));
+    facts.addresses = [v4("198.51.100.60").into()].into();
+    cluster.tells_facts("hv2", facts);
+    cluster.ok(forward("lan", "mail", "tcp 25 of 198.51.100.60 to 10.1.0.10 25"));
+}
