@@ -45,6 +45,17 @@ within 5s: a shows "stopped"
 admin: start a
 finally: well
 
+# A host that does not reach the primary has a fault, and keeps its VMs
+cluster 3 coordinators 1 hypervisor with bmcs, fence delay 30
+guests a on hv4
+always: a stays; nobody was switched off
+leadership moves to hv3
+now: hv1 is the primary
+cut hv4 from hv1 both ways
+within 30s: fault network-tunnel.hv4 stands
+for 45s: hv1 is the primary
+finally: well
+
 # When the storage of {whom} hangs, the host is fenced
 each whom: hv1 | hv2
 cluster 3 coordinators with bmcs, fence delay 30

@@ -26,7 +26,7 @@ pub enum Invariant {
     NoFalseFence,
     /// No host is powered off for a pause below the fence delay.
     PausesAreSpared,
-    /// If a VM that should run has not run or written for a minute, a critical fault says so.
+    /// If a VM that should run has not run, written or been reached for a minute, a critical fault says so.
     OutagesAreReported,
     /// Each term has at most one leader.
     OneLeader,

@@ -21,6 +21,7 @@ use raft_store::{Checkpoint, Engine, Member, MemberId, MemoryDisk, Options, Paus
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::asking::Asking;
 use super::context::SimContext;
@@ -158,6 +159,7 @@ impl Daemon {
             );
         }
         let (boots, drawn) = (host.boots, AtomicU64::new(0));
+        let (probed, network_health) = watch::channel(pvc_model::node::NetworkHealth::default());
         let deps = Deps {
             me: place.node(),
             link: Arc::new(SimLink {
@@ -180,7 +182,7 @@ impl Daemon {
             incarnation: Incarnation::default(),
             settings: Settings::simulated(place.migration_address()),
             uploads: Arc::default(),
-            network_health: tokio::sync::watch::channel(pvc_model::node::NetworkHealth::default()).1,
+            network_health,
             addresses: tokio::sync::watch::channel(None).1,
             request_id: Arc::new(move || {
                 format!("{place}-{boots}-{}", drawn.fetch_add(1, Ordering::Relaxed))
@@ -209,6 +211,7 @@ impl Daemon {
         let port = Arc::new(host.guard.clone());
         let guarding = guard::keeper::Deps { me: place.node(), link, lease, view: view.clone(), port };
         let guard_keeper = guard::Keeper::new(guarding, guard_stop);
+        let probing = super::tunnel::probe(sim.net.clone(), place, view.clone(), probed);
         let (requests, request) = watch::channel(RoleRequest::default());
         let (keeper, _) = Keeper::new(primary::Deps { view, ..keeping }, request);
         let (invariants, ended, pause) = (sim.invariants.clone(), self.ended.clone(), host.pause.clone());
@@ -216,6 +219,7 @@ impl Daemon {
             let _open = requests;
             let mut keeping = JoinSet::new();
             keeping.spawn(pause.hold(keeper.run()));
+            let _probing = AbortOnDropHandle::new(tokio::spawn(pause.hold(probing)));
             let error = pause.hold(agent.run()).await;
             invariants.violated(Invariant::NobodyGivesUp, format!("the agent of {place} gave up: {error}"));
             ended.store(true, Ordering::Relaxed);

@@ -16,6 +16,7 @@ pub mod sabotage;
 pub mod script;
 pub mod storage;
 pub mod stories;
+mod tunnel;
 mod voters;
 pub mod workload;
 

@@ -31,9 +31,11 @@ enum Failure {
     StorageServer,
     FrozenEmulator,
     FailingWrites,
+    /// A host does not reach the primary, but all others.
+    BrokenLink,
 }
 
-const FAILURES: [Failure; 9] = [
+const FAILURES: [Failure; 10] = [
     Failure::Pause,
     Failure::SwitchReboot,
     Failure::PoorBmc,
@@ -43,6 +45,7 @@ const FAILURES: [Failure; 9] = [
     Failure::StorageServer,
     Failure::FrozenEmulator,
     Failure::FailingWrites,
+    Failure::BrokenLink,
 ];
 
 pub async fn partial_failure(seed: u64, verbose: bool) -> Outcome {
@@ -133,6 +136,12 @@ impl Failure {
                 victims.truncate(1);
                 sim.guests.faults(&host.node(), |faults| faults.frozen_guests.extend(&victims));
                 cluster.pass(outage).await;
+            }
+            Failure::BrokenLink => {
+                let primary = cluster.world().primary().and_then(|primary| Place::of_node(&primary.node));
+                sim.net.part(&[if primary == Some(host) { other } else { host }], primary.as_slice());
+                cluster.pass(outage).await;
+                victims.clear();
             }
             Failure::FailingWrites => {
                 victims.truncate(1);

@@ -54,12 +54,14 @@ pub enum Sabotage {
     HastyPowerOff,
     /// Guests complete no I/O, and no check notices it.
     HiddenHang,
+    /// The floating address is gone, and no probe notices it.
+    LostGateway,
     /// A task panics.
     Panic,
 }
 
 impl Sabotage {
-    pub const ALL: [Sabotage; 17] = [
+    pub const ALL: [Sabotage; 18] = [
         Sabotage::SecondStart,
         Sabotage::LostWrite,
         Sabotage::RestlessElection,
@@ -76,6 +78,7 @@ impl Sabotage {
         Sabotage::DeafWatch,
         Sabotage::HastyPowerOff,
         Sabotage::HiddenHang,
+        Sabotage::LostGateway,
         Sabotage::Panic,
     ];
 
@@ -88,7 +91,7 @@ impl Sabotage {
             Sabotage::GivenUp => Invariant::GraceOutlastsLease,
             Sabotage::DeafWatch => Invariant::SameHistory,
             Sabotage::HastyPowerOff => Invariant::PausesAreSpared,
-            Sabotage::HiddenHang => Invariant::OutagesAreReported,
+            Sabotage::HiddenHang | Sabotage::LostGateway => Invariant::OutagesAreReported,
             Sabotage::Panic => Invariant::NobodyGivesUp,
             Sabotage::LostWrite => Invariant::NothingLost,
             Sabotage::RestlessElection => Invariant::ElectionsAreQuiet,
@@ -163,6 +166,12 @@ pub async fn sabotaged(seed: u64, how: Option<Sabotage>) -> Outcome {
         Some(Sabotage::HiddenHang) => {
             for place in fixture.cluster.places() {
                 fixture.cluster.sim.guests.faults(&place.node(), |faults| faults.hung_io = true);
+            }
+            fixture.cluster.pass(Duration::from_secs(65)).await;
+        }
+        Some(Sabotage::LostGateway) => {
+            for place in fixture.cluster.places() {
+                fixture.cluster.sim.segment.unplug(&place.node());
             }
             fixture.cluster.pass(Duration::from_secs(65)).await;
         }

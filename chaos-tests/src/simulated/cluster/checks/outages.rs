@@ -59,13 +59,20 @@ impl OutageWatch {
                     .is_some_and(|node| node.status.leaving.is_some())
         };
         let wanted = world.vms.values().filter(|vm| vm.desired == Power::On && !is_planned(vm));
-        for vm in
-            wanted.filter(|vm| !works(sim, vm) && !world.faults.values().any(|fault| reports(fault, vm)))
-        {
+        let is_reported =
+            |vm: &Vm, kinds: &[&str]| world.faults.values().any(|fault| reports(fault, vm, kinds));
+        let is_fine = |vm: &Vm| match works(sim, vm) {
+            true => is_reached(sim, vm) || is_reported(vm, &["node-unreachable", "network-tunnel"]),
+            false => is_reported(vm, &["node-unreachable", "node-unfit"]),
+        };
+        for vm in wanted.filter(|vm| !is_fine(vm)) {
             let since = before.get(&vm.uid()).copied().unwrap_or(now);
             self.unreported_since.insert(vm.uid(), since);
             if since.elapsed() > UNREPORTED_MAX {
-                let detail = format!("{} has not worked for a minute, and no fault says so", vm.subject());
+                let detail = format!(
+                    "{} has not worked or been reached for a minute, and no fault says so",
+                    vm.subject()
+                );
                 sim.invariants.violated(Invariant::OutagesAreReported, detail);
             }
         }
@@ -93,9 +100,20 @@ fn works(sim: &SimContext, vm: &Vm) -> bool {
     })
 }
 
-/// Whether the fault names the VM, or says that nothing is known of its node's VMs.
-fn reports(fault: &Fault, vm: &Vm) -> bool {
-    let is_of_its_node = ["node-unreachable", "node-unfit"].contains(&fault::kind(&fault.meta.name))
+/// The way to a guest leads through the host that has the floating address.
+fn is_reached(sim: &SimContext, vm: &Vm) -> bool {
+    let gateways =
+        Vec::from_iter(sim.segment.holders(super::roles::address()).iter().filter_map(Place::of_node));
+    let hosts = sim.guests.writers(vm.uid());
+    hosts
+        .iter()
+        .filter_map(Place::of_node)
+        .any(|host| gateways.iter().any(|gateway| sim.net.joined(host, *gateway)))
+}
+
+/// Whether the fault names the VM, or is one of `node_kinds` and about its node.
+fn reports(fault: &Fault, vm: &Vm, node_kinds: &[&str]) -> bool {
+    let is_of_its_node = node_kinds.contains(&fault::kind(&fault.meta.name))
         && vm.nodes().any(|node| fault.subject == format!("node/{node}"));
     Severity::of(&fault.meta.name) == Severity::Critical
         && (is_of_its_node || fault.subject == vm.subject() || fault.affected.contains_key(&vm.subject()))
