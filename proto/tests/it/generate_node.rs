@@ -55,7 +55,7 @@ prop_compose! {
             pool_directories,
             hardware_problems: stalled.values().cloned().collect(),
             storage: StorageHealth {
-                blocked: stalled.keys().copied().zip(filling.iter().cloned().map(Hang::Pool).chain([Hang::Emulator])).collect(),
+                blocked: stalled.keys().copied().zip([Hang::WriteErrors].into_iter().chain(filling.iter().cloned().map(Hang::Pool)).chain([Hang::Emulator])).collect(),
                 pools, stalled, filling, degraded_arrays,
             },
             ceph,
@@ -104,7 +104,7 @@ prop_compose! {
         by_person in any::<bool>(),
         proof in option::of(proof()),
     ) -> Fence {
-        Fence { epoch, phase, since, reason, by_person, for_blocked_vms: epoch % 2 == 1, proof }
+        Fence { epoch, phase, since, reason, by_person, for_blocked_vms: epoch % 2 == 1, order_seconds: (epoch % 200) as u32, proof }
     }
 }
 

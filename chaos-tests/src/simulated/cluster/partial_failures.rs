@@ -30,9 +30,12 @@ enum Failure {
     /// It hangs on all hosts, which notice its return one by one.
     StorageServer,
     FrozenEmulator,
+    FailingWrites,
+    /// A host does not reach the primary, but all others.
+    BrokenLink,
 }
 
-const FAILURES: [Failure; 8] = [
+const FAILURES: [Failure; 10] = [
     Failure::Pause,
     Failure::SwitchReboot,
     Failure::PoorBmc,
@@ -41,6 +44,8 @@ const FAILURES: [Failure; 8] = [
     Failure::HungStorage,
     Failure::StorageServer,
     Failure::FrozenEmulator,
+    Failure::FailingWrites,
+    Failure::BrokenLink,
 ];
 
 pub async fn partial_failure(seed: u64, verbose: bool) -> Outcome {
@@ -130,6 +135,17 @@ impl Failure {
             Failure::FrozenEmulator => {
                 victims.truncate(1);
                 sim.guests.faults(&host.node(), |faults| faults.frozen_guests.extend(&victims));
+                cluster.pass(outage).await;
+            }
+            Failure::BrokenLink => {
+                let primary = cluster.world().primary().and_then(|primary| Place::of_node(&primary.node));
+                sim.net.part(&[if primary == Some(host) { other } else { host }], primary.as_slice());
+                cluster.pass(outage).await;
+                victims.clear();
+            }
+            Failure::FailingWrites => {
+                victims.truncate(1);
+                sim.guests.faults(&host.node(), |faults| faults.failing_writes.extend(&victims));
                 cluster.pass(outage).await;
             }
         }

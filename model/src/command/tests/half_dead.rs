@@ -103,6 +103,44 @@ fn a_host_with_a_hung_mount_is_fenced_after_its_healthy_vms_have_left() {
 }
 
 #[test]
+fn a_vm_whose_writes_fail_is_restarted_once_and_only_where_its_pool_works() {
+    let fail = |cluster: &mut Cluster| {
+        report_hang(cluster, Some(Hang::WriteErrors));
+        super::incidents::raise(cluster, "vm-stalled.a", "vm/a");
+    };
+    let mut cluster = cluster("shared");
+    fail(&mut cluster);
+    assert_eq!(vm_phase(&cluster.world, &cluster.vm("a")).0, VmPhase::Blocked);
+    for node in NODES {
+        report_pool(&mut cluster, node, "shared", "not mounted");
+    }
+    assert_eq!(remedy(&cluster), Err(NoRemedy::NoPlace));
+    report_pool(&mut cluster, "hv2", "shared", "");
+    recover(&mut cluster, Remedy::Restart);
+    cluster.sees("a", ObservedPhase::Stopped);
+    report_hang(&mut cluster, None);
+    cluster.ok(ClearFault { name: name("vm-stalled.a") });
+    cluster.ok(Recover);
+    cluster.sees("a", ObservedPhase::Running);
+    assert_eq!(cluster.vm("a").restart_count(), 1);
+    fail(&mut cluster);
+    assert_eq!(remedy(&cluster), Err(NoRemedy::Relapsed));
+}
+
+#[test]
+fn a_host_that_needs_a_fence_gets_only_vms_that_fit_nowhere_else() {
+    let mut cluster = hung("shared");
+    for (vm, node_limit) in [("b", vec![]), ("c", vec![name("hv2")])] {
+        let is_limited = !node_limit.is_empty();
+        let node_limit = node_limit.into_iter().collect();
+        cluster
+            .ok(CreateVm { name: name(vm), spec: VmSpec { home: Some(name("hv2")), node_limit, ..spec() } });
+        cluster.ok(StartVm { name: name(vm), node: None });
+        assert_eq!(cluster.vm(vm).placed_on(&name("hv2")), is_limited, "{vm}");
+    }
+}
+
+#[test]
 fn the_fence_ends_when_the_storage_is_back() {
     let mut cluster = hung("shared");
     recover(&mut cluster, Remedy::Fence);

@@ -12,8 +12,8 @@ use super::journal::{Happening, Journal};
 use super::nics::no_bridge;
 use super::{Faults, Timing};
 use crate::hypervisor::{
-    EndReason, Ending, Guest, GuestSpec, GuestState, MigrationOrder, MigrationProgress, MigrationReport,
-    Stamp,
+    DiskIo, EmulatorState, EndReason, Ending, Guest, GuestIo, GuestSpec, GuestState, MigrationOrder,
+    MigrationProgress, MigrationReport, Stamp,
 };
 use crate::storage::DiskSource;
 
@@ -31,6 +31,7 @@ pub(super) struct FakeGuest {
     /// Number of the console session that is attached.
     pub console: Option<u64>,
     flushes: u64,
+    io: DiskIo,
 }
 
 pub(super) struct Host {
@@ -223,6 +224,7 @@ impl State {
             life,
             console: None,
             flushes: 0,
+            io: DiskIo::default(),
         };
         h.guests.insert(spec.uid, guest);
         h.wake();
@@ -254,21 +256,26 @@ impl State {
     }
 
     /// Healthy guests write between any two readings.
-    pub fn count_io(&mut self, host: &Name) -> BTreeMap<Uid, u64> {
-        let Some(host) = self.hosts.get_mut(host) else { return BTreeMap::new() };
-        let mut counters = BTreeMap::new();
-        for (_, guest) in host.guests.iter_mut().filter(|(uid, _)| !host.faults.frozen_guests.contains(uid)) {
-            guest.flushes += u64::from(!host.faults.hung_io);
-            counters.extend(
-                guest
-                    .spec
-                    .disks
-                    .iter()
-                    .flat_map(|disk| disk.source.uuids())
-                    .map(|volume| (volume, guest.flushes)),
-            );
-        }
-        counters
+    pub fn probe(&mut self, host: &Name, wanted: &BTreeSet<Uid>) -> BTreeMap<Uid, EmulatorState> {
+        let Some(Host { guests, faults, .. }) = self.hosts.get_mut(host) else { return BTreeMap::new() };
+        let state = |uid: &Uid, guest: &mut FakeGuest| {
+            if faults.frozen_guests.contains(uid) {
+                return EmulatorState::Hung;
+            }
+            guest.flushes += u64::from(!faults.hung_io);
+            if faults.failing_writes.contains(uid) {
+                guest.io.failed_writes += 1;
+            } else {
+                guest.io.writes += 1;
+            }
+            let volumes = guest.spec.disks.iter().flat_map(|disk| disk.source.uuids());
+            EmulatorState::Answers(GuestIo {
+                completed: volumes.map(|volume| (volume, guest.flushes)).collect(),
+                disks: Some([("disk".to_owned(), guest.io)].into()),
+            })
+        };
+        let guests = guests.iter_mut().filter(|(uid, _)| wanted.contains(uid));
+        guests.map(|(uid, guest)| (*uid, state(uid, guest))).collect()
     }
 
     pub fn stand(&mut self, uid: Uid, state: GuestState) {
@@ -284,6 +291,7 @@ impl State {
         let Some(h) = self.hosts.get_mut(host) else { return };
         let Some(guest) = h.guests.remove(&uid) else { return };
         h.faults.frozen_guests.remove(&uid);
+        h.faults.failing_writes.remove(&uid);
         if !guest.incoming && !h.faults.mute_endings {
             h.endings.push_back(Ending { uid, reason });
         }
@@ -304,6 +312,7 @@ impl State {
         h.powered = on;
         h.endings.clear();
         h.faults.frozen_guests.clear();
+        h.faults.failing_writes.clear();
         let gone = std::mem::take(&mut h.guests);
         h.wake();
         for (uid, _) in gone.iter().filter(|(_, g)| !g.incoming) {
@@ -382,6 +391,7 @@ impl State {
             life,
             console: None,
             flushes: 0,
+            io: DiskIo::default(),
         };
         source.wake();
         if let Some(target) = self.hosts.get_mut(&to) {
@@ -448,6 +458,7 @@ impl State {
                 state = guest.state;
             }
             source.faults.frozen_guests.remove(&uid);
+            source.faults.failing_writes.remove(&uid);
             source.endings.push_back(Ending { uid, reason: EndReason::MovedAway });
             source.wake();
         }
