@@ -6,6 +6,7 @@ use std::time::Duration;
 use pvc_model::task::{Subject, TaskKind, TaskState};
 use pvc_model::vm::{Disk, Power};
 use pvc_model::{Command, Name, Task, Vm, World};
+use tokio::time::Instant;
 
 use super::disk_workload;
 use super::script::Fixture;
@@ -17,7 +18,8 @@ use crate::simulated::net::Place;
 use crate::simulated::run::Outcome;
 use crate::topology::Topology;
 
-const ROUNDS: usize = 30;
+/// The checks at the end need the IDs of all requests, which the store remembers for ten minutes.
+const DURATION: Duration = Duration::from_secs(420);
 const REQUESTS_PER_ROUND: usize = 5;
 /// Long enough for a fence, and for the recovery of the host's VMs.
 const DEAD_FOR: Duration = Duration::from_secs(30);
@@ -34,7 +36,8 @@ pub async fn operations_meet(seed: u64, verbose: bool) -> Outcome {
     let mut fixture = Fixture::set(&topology, seed, verbose).await;
     fixture.start_guests(2).await;
     let mut succeeded = BTreeMap::<&str, usize>::new();
-    for _ in 0..ROUNDS {
+    let began = Instant::now();
+    while began.elapsed() < DURATION && fixture.is_content() {
         let before = fixture.cluster.world();
         let host_dies = dice.per_mille(150);
         play_round(&mut fixture, &dice, host_dies).await;
@@ -47,9 +50,6 @@ pub async fn operations_meet(seed: u64, verbose: bool) -> Outcome {
                 }
                 _ => {}
             }
-        }
-        if !fixture.is_content() {
-            break;
         }
     }
     fixture.cluster.sim.trace.say(format!("tasks that have succeeded: {succeeded:?}"));
