@@ -52,11 +52,12 @@ if [ "$(cat "$dir/etc/pvc-test-root" 2>/dev/null)" != "$made" ]; then
   rm -rf --one-file-system "$dir"
   list=$(IFS=,; echo "${packages[*]}")
   # Exclude manuals and translations, which are a third of the size. The tests start the services.
+  # mmdebstrap passes a pipe to dash, which knows only the descriptors up to 9. So these must be free.
   mmdebstrap --variant=minbase --include="$list" \
     --aptopt='Acquire::Languages "none"' \
     --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
     --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt=force-unsafe-io \
-    "$release" "$dir" >&2
+    "$release" "$dir" >&2 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&-
   # One flush replaces dpkg's for each file. Hosts in tests keep dpkg's default.
   sed -i /force-unsafe-io/d "$dir/etc/dpkg/dpkg.cfg.d/99mmdebstrap"
   sync --file-system "$dir"
