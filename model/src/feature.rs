@@ -101,7 +101,7 @@ pub const HOST_HEALTH: u32 = 4;
 /// From this level on, a change of power is a task, a BMC has timeouts and a system, and a node records that its fence is proven.
 pub const POWER_TASKS: u32 = 4;
 
-/// From this level on, a hot-plug is a task, and clones of a running VM wait for each other.
+/// From this level on, a hot-plug is a task, clones of a running VM wait for each other, and a rollback records `was_intact`.
 pub const CLAIMS: u32 = 4;
 
 /// From this level on, the fence delay can be set, and a fence records its orders.

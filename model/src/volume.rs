@@ -200,6 +200,8 @@ pub struct RollBack {
     /// The VM that gets its firmware state and its memory of that moment again.
     pub state_of: Option<Uid>,
     pub phase: RollBackPhase,
+    /// No earlier rollback has left the content half old and half new. False if that is not known.
+    pub was_intact: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

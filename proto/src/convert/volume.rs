@@ -96,6 +96,7 @@ impl From<&VolumeStatus> for v1::VolumeStatus {
                 id: asked.id.to_string(),
                 phase: v1::RollBackPhase::from(asked.phase).into(),
                 state_of: wire_uid(asked.state_of),
+                was_intact: asked.was_intact,
             }),
             backup_bases: status
                 .backup_bases
@@ -269,6 +270,7 @@ fn roll_back(at: &FieldPath<'_>, wire: &v1::RollBack) -> Result<RollBack, Reject
         id: at.field("id").uid(&wire.id)?,
         phase: RollBackPhase::from_wire(wire.phase, &at.field("phase"))?,
         state_of: optional_uid(&at.field("state_of"), &wire.state_of)?,
+        was_intact: wire.was_intact,
     })
 }
 

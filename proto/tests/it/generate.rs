@@ -141,8 +141,9 @@ prop_compose! {
         id in uid(),
         phase in one_of(&[RollBackPhase::Asked, RollBackPhase::Done, RollBackPhase::Failed]),
         state_of in option::of(uid()),
+        was_intact in any::<bool>(),
     ) -> RollBack {
-        RollBack { snapshot, id, state_of, phase }
+        RollBack { snapshot, id, state_of, phase, was_intact }
     }
 }
 

@@ -120,7 +120,7 @@ fn volume() {
     check("volume-firmware.bin", Object::Volume(volume.clone()));
     crate::goldens_backup::check_volume(volume.clone());
     let phase = RollBackPhase::Failed;
-    let roll_back = RollBack { snapshot: name("s2"), id: uid(84), state_of: None, phase };
+    let roll_back = RollBack { snapshot: name("s2"), id: uid(84), state_of: None, phase, was_intact: false };
     volume.status.roll_back = Some(Box::new(roll_back.clone()));
     check("volume-roll-back.bin", Object::Volume(volume.clone()));
     let old_snapshots = volume.status.snapshots.clone();

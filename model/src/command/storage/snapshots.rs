@@ -204,8 +204,9 @@ fn asked(
             require_quiet(world, old)?;
             let state_of = found.state_of.filter(|uid| vm.is_some_and(|vm| vm.uid() == *uid));
             let phase = RollBackPhase::Asked;
+            let was_intact = world.level() >= feature::CLAIMS && old.unfinished_roll_back().is_none();
             volume.status.roll_back =
-                Some(Box::new(RollBack { snapshot: snapshot.clone(), id, state_of, phase }));
+                Some(Box::new(RollBack { snapshot: snapshot.clone(), id, state_of, phase, was_intact }));
             super::bases::void(&mut volume);
         }
         (Act::Delete | Act::RollBack, _) => return Err(snapshot_not_found(old, snapshot)),

@@ -215,9 +215,9 @@ pub(in crate::command) fn report(draft: &mut Draft<'_>, node: &Name, report: &Vo
             phase => {
                 asked.phase = phase;
                 // The pool does not have the snapshot, so nothing was written. Without it, the volume can be used again.
-                status
-                    .snapshots
-                    .retain(|snapshot| snapshot.name != asked.snapshot || done(&snapshot.name).is_some());
+                if asked.was_intact && done(&asked.snapshot).is_none() {
+                    status.snapshots.retain(|snapshot| snapshot.name != asked.snapshot);
+                }
             }
         }
     }

@@ -112,6 +112,29 @@ fn a_rollback_that_finds_no_snapshot_in_the_pool_leaves_the_vm_able_to_start() {
 }
 
 #[test]
+fn a_missing_snapshot_does_not_release_a_disk_that_an_earlier_rollback_has_half_written() {
+    let mut c = running(false);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    for snapshot in ["kept", "missing"].map(name) {
+        c.ok(CreateVolumeSnapshot { volume: name("root"), snapshot, description: String::new() });
+        c.work_volumes();
+    }
+    for snapshot in ["kept", "missing"] {
+        c.ok(RollBackVolume { volume: name("root"), snapshot: name(snapshot) });
+        worker_reports(&mut c, "root", |status| {
+            status.roll_back.as_mut().unwrap().phase = RollBackPhase::Failed;
+            status.snapshots.retain(|listed| snapshot == "kept" || listed.name != name("missing"));
+            status.reason = "it has failed".into();
+        });
+        assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "roll-back-complete");
+    }
+    c.ok(RollBackVolume { volume: name("root"), snapshot: name("kept") });
+    c.work_volumes();
+    c.ok(StartVm { name: name("a"), node: None });
+}
+
+#[test]
 fn a_volume_that_a_vm_has_is_not_deleted_by_a_cancellation() {
     let mut c = running(false);
     let task =

@@ -94,7 +94,13 @@ fn an_old_report_ends_no_new_request() {
     };
     assert!(report(&|status| status.roll_back = None).is_some(), "as before the request");
     let id = crate::Uid::from_random(99);
-    let old = crate::volume::RollBack { snapshot: name("s"), id, state_of: None, phase: RollBackPhase::Done };
+    let old = crate::volume::RollBack {
+        snapshot: name("s"),
+        id,
+        state_of: None,
+        phase: RollBackPhase::Done,
+        was_intact: true,
+    };
     assert!(report(&|status| status.roll_back = Some(Box::new(old.clone()))).is_some());
 }
 
