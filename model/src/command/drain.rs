@@ -2,9 +2,7 @@
 //! follow from where the VMs are, so any leader can continue it.
 
 use super::draft::Draft;
-use super::moves::{
-    Moves, empty, guests_on, is_given_up, keep, release, running_task, start_moves, told, with_time_left,
-};
+use super::moves::{Moves, empty, guests_on, keep, release, running_task, start_moves, told, with_time_left};
 use super::pacing::Slots;
 use super::ready::start_released;
 use crate::change::{Changes, Collection, Object};
@@ -96,9 +94,8 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
         moves = start_moves(draft, task, &drain, slots, Rank::Background);
         let world = draft.world.clone();
         let may_stop = |vm: &Name| stop_unmovable && !(task.below_admin && world.vms[vm].spec.admin_only);
-        let mut stop = |vm: &Name| may_stop(vm) && release(draft, vm, Rank::Background);
-        moves.held.retain(|(vm, _)| !(is_given_up(&world, task, vm) && stop(vm)));
-        moves.held.extend(drain.stuck.into_iter().filter(|(vm, _)| !stop(vm)));
+        let stop = |vm: &Name| may_stop(vm) && release(draft, vm, Rank::Background);
+        moves.stop_unmovable(&world, task, drain.stuck, stop);
     }
     if draft.is_full() {
         return;

@@ -5,9 +5,7 @@
 //! What must never happen here: a node is marked as empty while a guest runs there or may run there.
 
 use super::draft::{Draft, refuse_stale};
-use super::moves::{
-    Moves, empty, guests_on, is_given_up, keep, release, running_task, start_moves, with_time_left,
-};
+use super::moves::{Moves, empty, guests_on, keep, release, running_task, start_moves, with_time_left};
 use super::pacing::Slots;
 use super::ready::begin_return;
 use crate::change::{Changes, Collection, Object};
@@ -101,9 +99,8 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
         if node.is_reachable() && !late {
             moves = start_moves(draft, task, &drain, slots, Rank::Evacuation);
             let world = draft.world.clone();
-            let mut stop = |vm: &Name| release(draft, vm, Rank::PowerOff);
-            moves.held.retain(|(vm, _)| !(is_given_up(&world, task, vm) && stop(vm)));
-            moves.held.extend(drain.stuck.into_iter().filter(|(vm, _)| !stop(vm)));
+            let stop = |vm: &Name| release(draft, vm, Rank::PowerOff);
+            moves.stop_unmovable(&world, task, drain.stuck, stop);
         }
     }
     if node.is_reachable() && (late || leaving.policy == OnShutdown::Stop) {

@@ -66,6 +66,18 @@ pub(super) struct Moves {
 }
 
 impl Moves {
+    /// Offers `stop` the VMs that can't move: those that fit nowhere, and those whose moves keep failing. The rest is held.
+    pub fn stop_unmovable(
+        &mut self,
+        world: &World,
+        task: &Task,
+        stuck: Vec<(Name, String)>,
+        mut stop: impl FnMut(&Name) -> bool,
+    ) {
+        self.held.retain(|(vm, _)| !(is_given_up(world, task, vm) && stop(vm)));
+        self.held.extend(stuck.into_iter().filter(|(vm, _)| !stop(vm)));
+    }
+
     /// The end of the task's message.
     pub fn waiting(self) -> String {
         let all = [self.held, self.busy].concat();
@@ -133,7 +145,7 @@ pub(super) fn method_now(vm: &Vm) -> Option<MigrationMethod> {
 }
 
 /// Whether so many moves of the VM have failed that it counts as unmovable.
-pub(super) fn is_given_up(world: &World, task: &Task, vm: &Name) -> bool {
+fn is_given_up(world: &World, task: &Task, vm: &Name) -> bool {
     world.vms.get(vm).is_some_and(|vm| Tries::of(world, vm, task).failed() >= FAILURES_MAX)
 }
 

@@ -85,7 +85,7 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
     }
     refuse_attached(world, old)?;
     let mut draft = Draft::new(world, format!("cancel {subject}"), context);
-    draft.put_task(Task { cancel_requested: true, ..Task::clone(old) });
+    draft.cancel_task(name);
     Ok(draft.finish_replying(Collection::Tasks, name))
 }
 
