@@ -34,7 +34,7 @@ impl QuorumOutage {
 pub(super) async fn watch(coordinator: Coordinator) {
     let outage = &coordinator.heartbeats().quorum_outage;
     let term = || coordinator.store().status().borrow().term;
-    // A daemon that starts again does not know what happened meanwhile, until a leader tells it.
+    // After a restart, assume that the quorum was lost, until a leader's heartbeat response says otherwise.
     *outage.lock() = (!coordinator.world().nodes.is_empty()).then(QuorumOutage::until_now);
     let mut misses = 0;
     let mut steady_term = term();

@@ -29,7 +29,8 @@ impl<'w> Covered<'w> {
     }
 
     fn command(self, plan: &BackupPlan) -> Command {
-        let (name, repository) = (self.meta().name.clone(), plan.spec.repository.clone());
+        let name = self.meta().name.clone();
+        let repository = plan.spec.repository.clone();
         let plan = Some(plan.meta.name.clone());
         match self {
             Covered::Vm(_) => BackupCommand::BackUpVm { name, repository, plan }.into(),

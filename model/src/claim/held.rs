@@ -125,7 +125,8 @@ pub fn of_work(world: &World, volume: &Volume) -> Vec<Claim> {
     if status.roll_back.as_ref().is_some_and(|asked| asked.phase == RollBackPhase::Asked) {
         claims.push(Exclusive.volume(name, Content));
     }
-    // A guest is told of the new size only by the QEMU that has had the old one. A resize that fails may never end.
+    // No live migration during a resize: the target's QEMU would not notify the guest of the new size.
+    // A failing resize is retried without end, so it must not block migrations.
     if status.size_bytes < volume.spec.size_bytes && status.reason.is_empty() {
         let users = world.users_of_volume(name).filter_map(|user| world.vms.get(user));
         claims.extend(users.map(|user| Shared.vm(user.uid(), Place)));

@@ -19,10 +19,10 @@ use crate::world::World;
 
 pub(super) const MINUTE: u64 = 60_000;
 /// How long the next node waits for its turn, or a silent host is waited for.
-pub(super) const CALM_WITHIN: u64 = 10 * MINUTE;
+pub(super) const TURN_TIMEOUT_MS: u64 = 10 * MINUTE;
 /// After this time, the node goes on even if nobody has taken over its roles. Its daemon also hands them over when it
 /// stops.
-pub(super) const YIELDS_WITHIN: u64 = MINUTE;
+pub(super) const HANDOVER_TIMEOUT_MS: u64 = MINUTE;
 
 pub(super) enum Emptying {
     /// With the message of the node's running task.
@@ -76,7 +76,9 @@ pub(super) fn yield_roles(world: &World, sight: &Sight, node: &Name, since: u64)
     if let Some(obstacle) = others_away(sight, node) {
         return Yielding::Blocked(obstacle);
     }
-    roles(world, sight, node).filter(|_| since < YIELDS_WITHIN).map_or(Yielding::Done, Yielding::HandsOver)
+    roles(world, sight, node)
+        .filter(|_| since < HANDOVER_TIMEOUT_MS)
+        .map_or(Yielding::Done, Yielding::HandsOver)
 }
 
 /// What the node must hand over before its daemon restarts. None: nothing, or nobody can take it.

@@ -6,7 +6,7 @@
 
 use super::cluster::raise;
 use super::draft::Draft;
-use super::rolling::CALM_WITHIN;
+use super::rolling::TURN_TIMEOUT_MS;
 use super::upgrade::{STOPPED, store};
 use super::upgrade_renewal;
 use super::upgrade_turn::{Taken, Turn, guests, reboots};
@@ -140,7 +140,7 @@ fn choose(draft: &Draft<'_>, upgrade: &mut Upgrade, sight: &Sight) -> Result<Tak
         return Ok(Taken::Ends(TaskState::Succeeded, message + &upgrade_renewal::left(upgrade)));
     };
     let name = &node.meta.name;
-    let late = now.millis_since(upgrade.since) > CALM_WITHIN;
+    let late = now.millis_since(upgrade.since) > TURN_TIMEOUT_MS;
     if let Some(obstacle) = obstacle(world, sight, node, upgrade.options.reboot) {
         return if late {
             Err(obstacle.of(name))

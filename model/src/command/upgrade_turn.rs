@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::draft::Draft;
-use super::rolling::{self, CALM_WITHIN, Emptying, MINUTE, Yielding, give_back};
+use super::rolling::{self, Emptying, MINUTE, TURN_TIMEOUT_MS, Yielding, give_back};
 use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
@@ -87,7 +87,7 @@ impl<'t, 'd> Turn<'t, 'd> {
 
     fn step(&mut self, cancelled: bool) -> Result<Move, Obstacle> {
         let now = self.draft.context.now;
-        let silent = !self.node.is_reachable() && now.millis_since(self.node.status.since) > CALM_WITHIN;
+        let silent = !self.node.is_reachable() && now.millis_since(self.node.status.since) > TURN_TIMEOUT_MS;
         if silent && self.own.step != UpgradeStep::Rebooting {
             return Err(Obstacle::new(
                 "it has not answered for ten minutes",
@@ -149,7 +149,7 @@ impl<'t, 'd> Turn<'t, 'd> {
     /// Waits until others have taken over the node's roles. Then the host gets its order.
     fn yield_roles(&mut self) -> Result<Move, Obstacle> {
         match rolling::yield_roles(&self.draft.world, self.sight, self.name, self.since) {
-            Yielding::Blocked(obstacle) if self.since > CALM_WITHIN => return Err(obstacle),
+            Yielding::Blocked(obstacle) if self.since > TURN_TIMEOUT_MS => return Err(obstacle),
             Yielding::Blocked(Obstacle { why, .. }) | Yielding::HandsOver(why) => return Ok(Move::Stay(why)),
             Yielding::Done => {}
         }

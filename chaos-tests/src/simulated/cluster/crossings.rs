@@ -23,7 +23,7 @@ const DURATION: Duration = Duration::from_secs(420);
 const REQUESTS_PER_ROUND: usize = 5;
 /// Long enough for a fence, and for the recovery of the host's VMs.
 const DEAD_FOR: Duration = Duration::from_secs(30);
-const RETURNS_WITHIN: Duration = Duration::from_secs(10);
+const BOOT_TIME: Duration = Duration::from_secs(10);
 
 pub async fn operations_meet(seed: u64, verbose: bool) -> Outcome {
     let dice = Dice::new(seed, "crossings");
@@ -93,7 +93,7 @@ async fn play_round(fixture: &mut Fixture, dice: &Dice, host_dies: bool) {
         fixture.cluster.power_off(hypervisor);
         fixture.cluster.pass(DEAD_FOR).await;
         fixture.nemesis.heal(&mut fixture.cluster);
-        fixture.cluster.pass(RETURNS_WITHIN).await;
+        fixture.cluster.pass(BOOT_TIME).await;
         // The fence of a node in maintenance ends only by this.
         end_maintenance(fixture).await;
     }

@@ -99,8 +99,8 @@ pub(super) async fn supervise(coordinator: Coordinator, stop: CancellationToken)
         arm_heartbeats(&coordinator);
         let here = Handle::current();
         let options = &coordinator.shared.options;
-        let [decisions, background] =
-            [&options.decisions, &options.background].map(|it| it.as_ref().unwrap_or(&here));
+        let decisions = options.decisions.as_ref().unwrap_or(&here);
+        let background = options.background.as_ref().unwrap_or(&here);
         let [liveness, fencing, recovery, tasks] = watch_over_nodes(&coordinator);
         let primary = driven(&coordinator, primary::Primary::new);
         let first = [

@@ -222,6 +222,7 @@ async fn a_host_is_fenced_in_its_power_cycle_and_boots_in_peace() {
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_does_not_power_off_a_host_that_may_be_booting() {
     let house = House::new().await;
+    // The host goes silent below. A fence would send orders of its own, and the test counts those of the power task.
     let disarm = Command::Disarm { reason: "only the task sends orders".to_owned() };
     house.cluster.leader().await.1.submit(disarm, "admin/test", None).await.expect("disarmed");
     house.rack.fail(BMC, BmcFault::Stuck);

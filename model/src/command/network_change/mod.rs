@@ -14,7 +14,7 @@ use self::record::{fail, stop_due};
 use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
 use super::host_networks;
-use super::rolling::CALM_WITHIN;
+use super::rolling::TURN_TIMEOUT_MS;
 use crate::change::{Changes, Collection};
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -242,7 +242,7 @@ fn choose(draft: &mut Draft<'_>, change: &mut NetworkChange, sight: &Sight) -> S
     let Some(&node) = in_order(&world, sight, change.waiting.iter()).first() else { return String::new() };
     let name = &node.meta.name;
     if let Some(obstacle) = turn_obstacle(&world, sight, node, true) {
-        if now.millis_since(change.since) > CALM_WITHIN {
+        if now.millis_since(change.since) > TURN_TIMEOUT_MS {
             fail(draft, change, name, format!("{}; {}", obstacle.why, obstacle.help));
         }
         return format!("{name} waits: {}", obstacle.why);

@@ -1,14 +1,14 @@
 //! One node's turn in a change of the hosts' networks. The node is in maintenance and empty meanwhile, so it is not fenced.
 
 use super::super::draft::Draft;
-use super::super::rolling::{self, CALM_WITHIN, Emptying, YIELDS_WITHIN, Yielding, give_back};
+use super::super::rolling::{self, Emptying, HANDOVER_TIMEOUT_MS, TURN_TIMEOUT_MS, Yielding, give_back};
 use super::record::{change_node, fail, set_address};
 use crate::layout::{ChangeStep, ChangeWork, NetworkChange, NodeTurn, TRIAL_SECONDS, TrialState};
 use crate::node::Node;
 use crate::upgrade::Sight;
 
 /// How long the leader tries to reach a new address.
-const ANSWERS_WITHIN: u64 = 2 * YIELDS_WITHIN;
+const ANSWERS_WITHIN: u64 = 2 * HANDOVER_TIMEOUT_MS;
 
 enum Move {
     /// With the reason.
@@ -85,7 +85,7 @@ pub(super) fn take(
 
 impl Turn<'_, '_> {
     fn wait(&self, why: &str) -> Move {
-        if self.since > CALM_WITHIN {
+        if self.since > TURN_TIMEOUT_MS {
             Move::Fail(format!("after ten minutes, {why}"))
         } else {
             Move::Stay(why.to_owned())

@@ -15,7 +15,9 @@ use crate::hypervisor::{GuestSpec, Hypervisor as _, HypervisorError, VirtType, x
 
 impl Libvirt {
     pub(super) async fn boot(&self, spec: &GuestSpec) -> Result<(), HypervisorError> {
-        let (uid, mut xml, starting) = (spec.uid, self.render(spec)?, self.starting.clone());
+        let uid = spec.uid;
+        let mut xml = self.render(spec)?;
+        let starting = self.starting.clone();
         if spec.virt_type == VirtType::Qemu {
             let version = self.ask("report QEMU's version", |c| Ok(c.get_hyp_version()?)).await?;
             xml = xml::with_padded_ram(&xml, version)
@@ -38,7 +40,9 @@ impl Libvirt {
     }
 
     pub(super) async fn restore(&self, spec: &GuestSpec, memory: &Path) -> Result<(), HypervisorError> {
-        let (spec, memory, starting) = (spec.clone(), memory.to_owned(), self.starting.clone());
+        let spec = spec.clone();
+        let memory = memory.to_owned();
+        let starting = self.starting.clone();
         let terms = self.terms(self.config.long_deadline, true);
         let work = move |c: &Arc<Connection>| {
             starting.lock().insert(spec.uid);

@@ -112,20 +112,20 @@ fn guest(world: &World, vm: &Vm) -> Option<Command> {
         since: seen.map_or(crate::Timestamp(0), |seen| seen.since),
         removed_disks: vm.leaving_disks.iter().map(|disk| disk.removal).collect(),
     };
-    let mut told = VmReport::new(vm.uid());
+    let mut vm_report = VmReport::new(vm.uid());
     let moving = vm.disk_move.as_ref().filter(|moving| moving.phase != DiskMovePhase::Preparing);
     if seen != Some(&observed) {
-        told.observed = Some(observed);
+        vm_report.observed = Some(observed);
     } else if let Some(moving) = moving {
         let task = moving.task.clone();
-        told.disk_move = Some(DiskMoveReport { task, phase: moving.phase, error: String::new() });
+        vm_report.disk_move = Some(DiskMoveReport { task, phase: moving.phase, error: String::new() });
     } else if vm.has_guest() && vm.cloud_init_result.is_none() {
-        told.facts =
+        vm_report.facts =
             Some(GuestFacts { cloud_init: Some(CloudInitResult::Succeeded), ..GuestFacts::default() });
     } else {
         return None;
     }
-    report(world, &placement.node, vec![told], Vec::new())
+    report(world, &placement.node, vec![vm_report], Vec::new())
 }
 
 fn worker(world: &World, volume: &Volume) -> Option<Command> {
