@@ -85,7 +85,8 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
     }
     refuse_attached(world, old)?;
     let mut draft = Draft::new(world, format!("cancel {subject}"), context);
-    draft.cancel_task(name);
+    // Also a second cancellation is a change, so that its request ID is stored.
+    draft.put_task(Task { cancel_requested: true, ..Task::clone(old) });
     Ok(draft.finish_replying(Collection::Tasks, name))
 }
 
