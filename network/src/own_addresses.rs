@@ -5,11 +5,23 @@ use std::net::IpAddr;
 use pvc_model::host_networks::ADDRESSES_MAX;
 use pvc_model::network::host::HostPlan;
 
-use crate::netlink::{Address, Netlink, NetlinkError};
+use crate::links::{is_ours, of_bridge};
+use crate::netlink::{Address, Device, Netlink, NetlinkError};
 
 /// IPv4 first, and otherwise in the kernel's order, which lists a subnet's first address before its aliases.
 pub async fn own_addresses(plan: &HostPlan) -> Result<Vec<IpAddr>, NetlinkError> {
-    Ok(select(plan, Netlink::open()?.addresses().await?))
+    let netlink = Netlink::open()?;
+    let mut found = netlink.addresses().await?;
+    let devices = netlink.devices().await?;
+    found.retain(|address| lasts(plan, &devices, address));
+    Ok(select(plan, found))
+}
+
+/// The bridge of a removed network keeps its gateway for a moment. Reported as the host's, it would block that subnet.
+fn lasts(plan: &HostPlan, devices: &[Device], address: &Address) -> bool {
+    let Some(device) = devices.iter().find(|device| device.index == address.device) else { return false };
+    let network = of_bridge(&device.name).filter(|_| is_ours(device));
+    network.is_none_or(|vni| plan.networks.iter().any(|planned| planned.vni == vni))
 }
 
 /// Leaves out what moves with the primary: the floating address, gateways and external IPs.
@@ -33,6 +45,23 @@ fn select(plan: &HostPlan, found: Vec<Address>) -> Vec<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::netlink::{Bridge, Kind};
+
+    #[test]
+    fn the_gateway_of_a_removed_network_is_no_address_of_the_host() {
+        let gateway = Address { device: 7, address: "198.19.255.1".parse().unwrap(), prefix: 29 };
+        let bridge = |alias: &str| Device {
+            index: 7,
+            name: "vmbr7370".to_owned(),
+            kind: Kind::Bridge(Bridge::default()),
+            alias: alias.to_owned(),
+            ..Device::default()
+        };
+        let plan = HostPlan::default();
+        assert!(!lasts(&plan, &[bridge("pvc network 7370")], &gateway));
+        assert!(!lasts(&plan, &[], &gateway));
+        assert!(lasts(&plan, &[bridge("the administrator's")], &gateway));
+    }
 
     #[test]
     fn only_lasting_routable_addresses_are_reported() {

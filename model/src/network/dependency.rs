@@ -58,7 +58,7 @@ fn of_node(world: &World, node: &Node) -> Vec<Dependency> {
         node.cluster_address().into_iter().chain(facts.networks.values().copied()).chain(in_host_networks);
     let mut all: Vec<_> = own.map(|address| hardware(address, description())).collect();
     all.extend(of_bmc(node));
-    // For a moment, these may include a gateway or an external IP that was just removed.
+    // For a moment, these may include an external IP that was just removed.
     all.extend(facts.addresses.iter().map(|address| service(*address, description())));
     all.extend(facts.network_health.dependencies.iter().map(|(address, purpose)| Dependency {
         address: *address,

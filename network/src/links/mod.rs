@@ -32,7 +32,7 @@ use remove::Remover;
 use wanted::Wanted;
 
 pub use names::bridge_mac;
-pub(crate) use names::of_bridge;
+pub(crate) use names::{is_ours, of_bridge};
 
 /// The maximum number of checks in one pass: for the bridges, the devices on them, the port flags, and to confirm that
 /// nothing is left.
