@@ -176,8 +176,11 @@ mod tests {
             "BeginOidcSignIn",
             "GetRepositoryKey",
             "GetSignInOptions",
+            "PlanBackupDeletion",
             "PlanClusterImport",
+            "PlanClusterRestore",
             "PlanLayout",
+            "PlanRestore",
             "PlanVmImport",
         ];
         let sets_a_state =

@@ -110,6 +110,9 @@ pub const FENCE_DELAY: u32 = 4;
 /// Nodes report the results of their network probes.
 pub const NETWORK_PROBES: u32 = 4;
 
+/// From this level on, a cluster's restore has a choice of state, time and VMs, and can be rehearsed. Backups can be removed by a filter.
+pub const RESTORE_CHOICES: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };

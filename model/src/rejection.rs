@@ -77,14 +77,22 @@ impl Rejection {
         let subject = subject.into();
         let (kind, _) = subject.split_once('/').unwrap_or((&subject, ""));
         let list = match kind {
-            "volume" => "storage volume",
-            "fault" => "cluster fault",
-            other => other,
+            "volume" => "storage volume list",
+            "pool" => "storage pool list",
+            "osd" => "storage osd list",
+            "fault" | "incident" => "cluster fault list",
+            "repository" => "backup repository list",
+            "backup-plan" => "backup plan list",
+            "backup-record" => "backup status",
+            "lease" => "network lease list",
+            "notifier" => "notify list",
+            "provider" => "cluster oidc info",
+            "new-host" => "node pending",
+            "cluster" => "cluster status",
+            "vm-snapshot" => "vm snapshot list VM",
+            other => &format!("{other} list"),
         };
-        let help = match kind {
-            "new-host" => "see `pvc node pending`".to_owned(),
-            _ => format!("see `pvc {list} list`"),
-        };
+        let help = format!("see `pvc {list}`");
         let detail = format!("there is no such {kind}");
         Rejection::new(RejectionKind::NotFound, "must-exist", subject, detail).help(help)
     }

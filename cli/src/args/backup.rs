@@ -63,15 +63,9 @@ pub enum BackupCommand {
     /// List and get single files of a backup. The coordinators need the package guestfish
     #[command(subcommand)]
     Files(FilesCommand),
-    /// Remove a backup. The next prune frees its space
-    Remove {
-        /// The backup's ID, as `pvc backup list` shows it
-        id: String,
-        #[command(flatten)]
-        repository: Chosen,
-        #[command(flatten)]
-        wait: Wait,
-    },
+    /// Remove a backup, or all that match. The next prune frees their space
+    #[command(after_help = REMOVE_EXAMPLES)]
+    Remove(Remove),
     /// Manage backup plans: which VMs are backed up when
     #[command(subcommand)]
     Plan(PlanCommand),
@@ -87,6 +81,45 @@ Examples:
   pvc backup restore web1@4f2a91c7 --replace
   pvc backup restore web1 --replace --instant
   pvc backup restore web1 --disk web1-data --as data-old";
+
+const REMOVE_EXAMPLES: &str = "\
+Examples:
+  pvc backup remove 4f2a91c7
+  pvc backup remove --vm web1 --older-than 90d
+  pvc backup remove --plan hourly --dry-run";
+
+#[derive(Clone, Debug, Args)]
+#[command(group = clap::ArgGroup::new("filter").multiple(true).args(["vm", "states", "uid", "plan", "cluster", "older_than"]))]
+pub struct Remove {
+    /// The backup's ID, as `pvc backup list` shows it
+    #[arg(required_unless_present = "filter", conflicts_with_all = ["filter", "dry_run"])]
+    pub id: Option<String>,
+    /// The backups of this VM, or of volume/NAME
+    #[arg(long, value_name = "VM")]
+    pub vm: Option<String>,
+    /// The saved states of clusters, instead of backups of VMs and volumes
+    #[arg(long, conflicts_with_all = ["vm", "uid", "plan"])]
+    pub states: bool,
+    /// The backups of the VM or volume with this uid, if several have had the name
+    #[arg(long)]
+    pub uid: Option<String>,
+    /// Those that this plan has made
+    #[arg(long)]
+    pub plan: Option<String>,
+    /// Those that the cluster with this ID has made
+    #[arg(long, value_name = "ID")]
+    pub cluster: Option<String>,
+    /// Those that are older than this, such as 90d
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub older_than: Option<Duration>,
+    /// List the backups that match, and remove none
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub repository: Chosen,
+    #[command(flatten)]
+    pub wait: Wait,
+}
 
 #[derive(Clone, Debug, Args)]
 pub struct Chosen {
@@ -123,6 +156,12 @@ pub struct Restore {
     /// Storage pool for the disks [default: where each disk is, or was]
     #[arg(long)]
     pub pool: Option<String>,
+    /// Use only the backups of the cluster with this ID
+    #[arg(long, value_name = "ID")]
+    pub cluster: Option<String>,
+    /// Show which backup it would restore, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
     #[command(flatten)]
     pub repository: Chosen,
     #[command(flatten)]
@@ -247,7 +286,7 @@ fn rate(text: &str) -> Result<u64, String> {
 #[derive(Clone, Debug)]
 pub struct Words(pub Vec<String>);
 
-fn words(text: &str) -> Result<Words, &'static str> {
+pub(super) fn words(text: &str) -> Result<Words, &'static str> {
     shlex::split(text).map(Words).ok_or("a quotation mark is not closed")
 }
 
@@ -264,7 +303,7 @@ fn test_days(text: &str) -> Result<u32, &'static str> {
     }
 }
 
-fn test_time(text: &str) -> Result<Duration, String> {
+pub(super) fn test_time(text: &str) -> Result<Duration, String> {
     let time = parse_duration(text).map_err(|error| error.to_string())?;
     Some(time)
         .filter(|time| (10..=3600).contains(&time.as_secs()))

@@ -128,6 +128,8 @@ pub enum ClusterCommand {
         ca: Option<PathBuf>,
         #[command(flatten)]
         repository: Box<super::repository::FromRepository>,
+        #[command(flatten)]
+        choices: Box<super::cluster_restore::Choices>,
     },
     /// Take over the networks, VMs and volumes of a Python PVC from its backup. The disks stay in its Ceph, and VMs arrive off
     Import(Box<super::cluster_import::Import>),

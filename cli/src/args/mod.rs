@@ -9,6 +9,7 @@ pub mod bmc;
 pub mod certificate;
 pub mod cluster;
 pub mod cluster_import;
+pub mod cluster_restore;
 pub mod connection;
 pub mod connectivity;
 pub mod enrollment;

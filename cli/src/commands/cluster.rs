@@ -102,8 +102,8 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Restore { file: Some(file), ca, .. } => {
             backup::restore(cx, &file, ca.as_deref()).await
         }
-        ClusterCommand::Restore { repository, .. } => {
-            super::backups::repository::restore_cluster(cx, *repository).await
+        ClusterCommand::Restore { repository, choices, .. } => {
+            super::backups::cluster::restore(cx, *repository, *choices).await
         }
         ClusterCommand::Import(import) => super::cluster_import::run(cx, *import).await,
         ClusterCommand::Maintenance { state } => {

@@ -1,5 +1,7 @@
 //! Backups, backup plans, and how well each VM is backed up.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use jiff::Timestamp;
 use pvc_model::backup::{DAY_SECONDS, short};
 use pvc_model::written::show_bytes;
@@ -12,20 +14,21 @@ use crate::output::Tone;
 use crate::output::page::Page;
 use crate::output::table::{self, Cell, Columns, figures, optional, text};
 
-const BACKUPS: &Columns<Backup> = &[
-    (text("ID"), |it| short(&it.id).into()),
-    (text("OF"), |it| (&it.subject).into()),
-    (text("TIME"), |it| time(it.time.as_ref()).into()),
-    (optional("PLAN"), |it| (&it.plan).into()),
-    (figures("SIZE"), |it| match it.disks.iter().map(|disk| disk.size_bytes).fold(0, u64::saturating_add) {
-        0 => "".into(),
-        bytes => show_bytes(bytes).into(),
-    }),
-    (optional("DISKS"), |it| {
-        it.disks.iter().map(|disk| disk.volume.as_str()).collect::<Vec<_>>().join(",").into()
-    }),
-    (optional("NOTE"), |it| Cell::toned(if it.damaged { "damaged" } else { "" }, Tone::Bad)),
-];
+/// A backup in a list.
+struct Listed<'a> {
+    backup: &'a Backup,
+    /// Another VM or volume in the list has had its name.
+    has_namesake: bool,
+    /// The list has the backups of several clusters.
+    is_mixed: bool,
+}
+
+pub(super) fn size(backup: &Backup) -> String {
+    match backup.disks.iter().map(|disk| disk.size_bytes).fold(0, u64::saturating_add) {
+        0 => String::new(),
+        bytes => show_bytes(bytes),
+    }
+}
 
 const STATES: &Columns<BackupState> = &[
     (text("VM"), |it| name(it.meta.as_ref()).into()),
@@ -114,7 +117,30 @@ pub fn next_run(plan: &BackupPlan) -> String {
 }
 
 pub fn table(backups: &[Backup], colour: bool) -> String {
-    table::table(BACKUPS, backups, colour)
+    let columns: &Columns<Listed<'_>> = &[
+        (text("ID"), |row| short(&row.backup.id).into()),
+        (text("OF"), |row| (&row.backup.subject).into()),
+        (text("TIME"), |row| time(row.backup.time.as_ref()).into()),
+        (optional("PLAN"), |row| (&row.backup.plan).into()),
+        (figures("SIZE"), |row| size(row.backup).into()),
+        (optional("DISKS"), |row| {
+            row.backup.disks.iter().map(|disk| disk.volume.as_str()).collect::<Vec<_>>().join(",").into()
+        }),
+        (optional("UID"), |row| if row.has_namesake { short(&row.backup.subject_uid) } else { "" }.into()),
+        (optional("CLUSTER"), |row| if row.is_mixed { short(&row.backup.cluster_id) } else { "" }.into()),
+        (optional("NOTE"), |row| Cell::toned(if row.backup.damaged { "damaged" } else { "" }, Tone::Bad)),
+    ];
+    let mut uids: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for backup in backups {
+        uids.entry(&backup.subject).or_default().insert(&backup.subject_uid);
+    }
+    let is_mixed = backups.iter().any(|backup| backup.cluster_id != backups[0].cluster_id);
+    let rows = backups.iter().map(|backup| Listed {
+        backup,
+        has_namesake: uids[backup.subject.as_str()].len() > 1,
+        is_mixed,
+    });
+    table::table(columns, &rows.collect::<Vec<_>>(), colour)
 }
 
 pub fn files(files: &[BackupFile], colour: bool) -> String {

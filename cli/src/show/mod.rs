@@ -20,6 +20,7 @@ pub mod node;
 pub mod plain;
 pub mod profile;
 pub mod repository;
+pub mod restore;
 pub mod storage;
 pub mod task;
 pub mod token;

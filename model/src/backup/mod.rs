@@ -8,6 +8,7 @@
 mod keep;
 mod plan;
 mod record;
+mod restore;
 pub mod schedule;
 mod test;
 mod work;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 pub use keep::{Keep, KeepError};
 pub use plan::{BackupPlan, DAY_SECONDS, DAYS, PlanSpec, Slots};
 pub use record::{BackupRecord, GoodBackup, Series};
+pub use restore::{BackupFilter, ClusterRestore, Fallback, Rehearsal, RestoreCourse};
 pub use test::{RestoreTest, TestCriteria, TestRun, Verdict};
 pub use work::{BackupTask, Boot, RestoreMode, Work};
 

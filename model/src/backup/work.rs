@@ -1,8 +1,6 @@
 //! The tasks that use a repository. The leader gives their jobs to hosts, and reports the results as commands.
 
-use std::collections::BTreeMap;
-
-use super::TestRun;
+use super::{BackupFilter, ClusterRestore, Rehearsal, RestoreCourse, TestRun};
 use crate::name::Name;
 use crate::task::{Task, TaskFile, TaskKind};
 
@@ -19,6 +17,9 @@ impl BackupTask {
     pub fn has_job(&self, task: &Task) -> bool {
         let is_due = match self.work {
             Work::Create { .. } => task.stage == Work::TRANSFER_STAGE,
+            // It waits for the end of its rehearsal.
+            _ if self.work.test().is_some_and(|run| run.verdict.is_some()) => false,
+            _ if self.work.rehearsal().is_some() => task.stage == Rehearsal::BOOT_STAGE,
             Work::Restore { .. } => !matches!(task.stage, Work::START_STAGE | Work::CLEANUP_STAGE),
             _ => true,
         };
@@ -40,10 +41,13 @@ pub enum Work {
         mode: RestoreMode,
         replaces: Vec<Name>,
         boot: Boot,
+        course: Box<RestoreCourse>,
     },
     Remove {
         backup: String,
     },
+    /// Each backup is removed by a task of its own.
+    RemoveMatching(Box<BackupFilter>),
     /// Opens or initializes a new repository.
     Open,
     Verify {
@@ -59,11 +63,7 @@ pub enum Work {
     ExtendLocks,
     Undelete,
     SaveCluster,
-    /// `pools`: the new one for each old one.
-    RestoreCluster {
-        pools: BTreeMap<Name, Name>,
-        start: bool,
-    },
+    RestoreCluster(Box<ClusterRestore>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,12 +102,27 @@ impl Work {
         }
     }
 
+    pub fn course(&self) -> Option<&RestoreCourse> {
+        match self {
+            Work::Restore { course, .. } => Some(course),
+            _ => None,
+        }
+    }
+
+    pub fn rehearsal(&self) -> Option<&Rehearsal> {
+        match self {
+            Work::RestoreCluster(restore) => restore.rehearsal.as_ref(),
+            _ => None,
+        }
+    }
+
     pub fn as_str(&self) -> &'static str {
         match self {
             Work::Create { .. } => "backup.create",
             Work::Restore { boot: Boot::Test(_), .. } => "backup.test",
             Work::Restore { .. } => "backup.restore",
             Work::Remove { .. } => "backup.remove",
+            Work::RemoveMatching(_) => "backup.remove-matching",
             Work::Open => "repository.add",
             Work::Verify { repair: false, .. } => "repository.verify",
             Work::Verify { repair: true, .. } => "repository.repair",
@@ -116,7 +131,8 @@ impl Work {
             Work::ExtendLocks => "repository.lock",
             Work::Undelete => "repository.undelete",
             Work::SaveCluster => "cluster.backup",
-            Work::RestoreCluster { .. } => "cluster.restore",
+            Work::RestoreCluster(restore) if restore.rehearsal.is_some() => "cluster.rehearse",
+            Work::RestoreCluster(_) => "cluster.restore",
         }
     }
 
@@ -126,7 +142,7 @@ impl Work {
             Work::Restore { boot: Boot::No, .. } => &["copy", "replace", "firmware"],
             Work::Restore { boot: Boot::Instant, .. } => &["prepare", "replace", "firmware", "start"],
             Work::Restore { .. } => &["prepare", "replace", "firmware", "start", "check", "clean up"],
-            Work::Remove { .. } => &["remove"],
+            Work::Remove { .. } | Work::RemoveMatching(_) => &["remove"],
             Work::Open => &["open"],
             Work::Verify { .. } => &["verify"],
             Work::Prune => &["prune"],
@@ -134,7 +150,8 @@ impl Work {
             Work::ExtendLocks => &["lock"],
             Work::Undelete => &["undelete"],
             Work::SaveCluster => &["transfer"],
-            Work::RestoreCluster { .. } => &["restore"],
+            Work::RestoreCluster(restore) if restore.rehearsal.is_some() => &["boot", "hold", "clean up"],
+            Work::RestoreCluster(_) => &["restore"],
         }
     }
 

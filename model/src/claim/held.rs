@@ -247,12 +247,14 @@ fn of_job(world: &World, task: &Task, vm: Option<&Vm>, job: &BackupTask) -> Vec<
             claims
         }
         Work::Verify { .. } => alone("repository.verify"),
+        // A rehearsal has the names and addresses that a restore needs.
+        Work::RestoreCluster(_) => alone("cluster.restore"),
         Work::Open
         | Work::Prune
         | Work::ExtendLocks
         | Work::Undelete
         | Work::SaveCluster
-        | Work::RestoreCluster { .. } => alone(job.work.as_str()),
+        | Work::RemoveMatching(_) => alone(job.work.as_str()),
     };
     claims.push(Shared.repository(repository, RepositoryPart::Existence));
     claims

@@ -71,8 +71,8 @@ use storage::snapshots::{Act, Request};
 
 pub use adopt::CountedGuest;
 pub use backup::{
-    BackupCommand, Outcome as BackupOutcome, RestorePlan, RestoredDisk, RestoredVm, Target as RestoreTarget,
-    backed_up,
+    BackupCommand, Fate, Outcome as BackupOutcome, RestorePlan, RestoreStep, RestoredDisk, RestoredVm,
+    SavedSettings, Setting, Target as RestoreTarget, backed_up, is_discarded, is_same_network, stand_in,
 };
 pub use balance::BalancePlan;
 pub use bmc::bmc_wiring;

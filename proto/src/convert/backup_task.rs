@@ -1,9 +1,10 @@
 //! The arguments of the tasks that use a repository.
 
-use pvc_model::backup::{BackupTask, Boot, RestoreMode, TestCriteria, TestRun, Verdict, Work};
+use pvc_model::backup::{BackupTask, Boot, RestoreMode, TestRun, Verdict, Work};
 use pvc_model::{Name, Rejection};
 
 use super::refuse::{FieldPath, wire_name};
+use super::restore_task::{Stored, of_cluster, of_course, of_criteria, of_filter};
 use super::task::number;
 use crate::v1;
 
@@ -14,9 +15,6 @@ const MODES: [(RestoreMode, &str); 4] = [
     (RestoreMode::Disk, "disk"),
 ];
 
-/// Between the words of a command, which can't contain it.
-const SEPARATOR: &str = "\0";
-
 pub(super) fn arguments(job: &BackupTask) -> Vec<(&'static str, String)> {
     let mut pairs = match &job.work {
         Work::Create { plan, off_at, summary } => vec![
@@ -24,7 +22,7 @@ pub(super) fn arguments(job: &BackupTask) -> Vec<(&'static str, String)> {
             ("off_at", off_at.map(|generation| generation.to_string()).unwrap_or_default()),
             ("summary", summary.clone()),
         ],
-        Work::Restore { backup, mode, replaces, boot } => vec![
+        Work::Restore { backup, mode, replaces, boot, .. } => vec![
             ("instant", if *boot == Boot::Instant { "true" } else { "" }.to_owned()),
             ("backup", backup.clone()),
             ("mode", MODES.iter().filter(|(it, _)| it == mode).map(|(_, name)| *name).collect()),
@@ -33,21 +31,15 @@ pub(super) fn arguments(job: &BackupTask) -> Vec<(&'static str, String)> {
         Work::Remove { backup } => vec![("backup", backup.clone())],
         Work::Copy { from } => vec![("from", from.to_string())],
         Work::Verify { daily, .. } => vec![("daily", daily.to_string())],
-        Work::RestoreCluster { pools, start } => vec![
-            ("pools", pools.iter().map(|(old, new)| format!("{old}={new}")).collect::<Vec<_>>().join(",")),
-            ("start", start.to_string()),
-        ],
+        Work::RemoveMatching(filter) => of_filter(filter),
+        Work::RestoreCluster(restore) => of_cluster(restore),
         Work::Open | Work::Prune | Work::ExtendLocks | Work::Undelete | Work::SaveCluster => Vec::new(),
     };
     if let Some(TestRun { of, criteria, verdict }) = job.work.test() {
-        pairs.extend([
-            ("of", of.to_string()),
-            ("text", criteria.text.clone()),
-            ("command", criteria.command.join(SEPARATOR)),
-            ("timeout_seconds", criteria.timeout_seconds.to_string()),
-            ("verdict", verdict.map_or("", Verdict::as_str).to_owned()),
-        ]);
+        pairs.extend([("of", of.to_string()), ("verdict", verdict.map_or("", Verdict::as_str).to_owned())]);
+        pairs.extend(of_criteria(criteria));
     }
+    pairs.extend(job.work.course().into_iter().flat_map(of_course));
     pairs.push(("repository", job.repository.to_string()));
     pairs.retain(|(_, value)| !value.is_empty());
     pairs
@@ -57,18 +49,10 @@ pub(super) fn arguments(job: &BackupTask) -> Vec<(&'static str, String)> {
 pub(super) fn work(at: &FieldPath<'_>, wire: &v1::Task) -> Result<Option<Work>, Rejection> {
     let text = |key: &str| wire.arguments.get(key).map_or("", String::as_str);
     let list = |key| text(key).split(',').filter(|item| !item.is_empty());
-    let pool = |pair: &str| {
-        let (old, new) = pair.split_once('=').unwrap_or_default();
-        Ok((at.field("pools").name(old)?, at.field("pools").name(new)?))
-    };
+    let stored = Stored { at, wire };
     let boot = || match wire.kind.as_str() {
         "backup.test" => {
-            let command = Some(text("command")).filter(|it| !it.is_empty());
-            let criteria = TestCriteria {
-                text: text("text").to_owned(),
-                command: command.iter().flat_map(|it| it.split(SEPARATOR)).map(str::to_owned).collect(),
-                timeout_seconds: number(at, wire, "timeout_seconds")?,
-            };
+            let criteria = stored.criteria()?;
             let verdict = Verdict::ALL.into_iter().find(|it| it.as_str() == text("verdict"));
             Ok(Boot::Test(Box::new(TestRun { of: at.field("of").uid(text("of"))?, criteria, verdict })))
         }
@@ -82,6 +66,7 @@ pub(super) fn work(at: &FieldPath<'_>, wire: &v1::Task) -> Result<Option<Work>, 
         },
         "backup.restore" | "backup.test" => Work::Restore {
             boot: boot()?,
+            course: Box::new(stored.course()?),
             backup: text("backup").to_owned(),
             mode: at.field("mode").present(MODES.iter().find(|(_, name)| *name == text("mode")))?.0,
             replaces: list("volumes").map(|name| at.field("volumes").name(name)).collect::<Result<_, _>>()?,
@@ -95,10 +80,9 @@ pub(super) fn work(at: &FieldPath<'_>, wire: &v1::Task) -> Result<Option<Work>, 
         "repository.lock" => Work::ExtendLocks,
         "repository.undelete" => Work::Undelete,
         "cluster.backup" => Work::SaveCluster,
-        "cluster.restore" => Work::RestoreCluster {
-            pools: list("pools").map(pool).collect::<Result<_, Rejection>>()?,
-            start: text("start") == "true",
-        },
+        "backup.remove-matching" => Work::RemoveMatching(Box::new(stored.filter()?)),
+        "cluster.restore" => Work::RestoreCluster(Box::new(stored.cluster(false)?)),
+        "cluster.rehearse" => Work::RestoreCluster(Box::new(stored.cluster(true)?)),
         _ => return Ok(None),
     }))
 }

@@ -45,6 +45,7 @@ mod profile_merge;
 mod provider;
 mod refuse;
 mod report;
+mod restore_task;
 mod role;
 mod rule;
 mod seed;

@@ -1,8 +1,9 @@
 //! Stored examples of repositories, backup plans, backup records and their tasks.
 
 use pvc_model::backup::{
-    BackupPlan, BackupRecord, Boot, Damage, GoodBackup, PlanSpec, Repository, RepositorySpec,
-    RepositoryStatus, RestoreMode, RestoreTest, Series, TestCriteria, TestRun, Verdict, Work,
+    BackupFilter, BackupPlan, BackupRecord, Boot, ClusterRestore, Damage, Fallback, GoodBackup, PlanSpec,
+    Rehearsal, Repository, RepositorySpec, RepositoryStatus, RestoreCourse, RestoreMode, RestoreTest, Series,
+    TestCriteria, TestRun, Verdict, Work,
 };
 use pvc_model::bmc::Sealed;
 use pvc_model::task::TaskFile;
@@ -122,8 +123,42 @@ pub fn kinds() -> Vec<pvc_model::task::TaskKind> {
     let modes = [RestoreMode::NewVm, RestoreMode::NewVolume, RestoreMode::InPlace, RestoreMode::Disk];
     let test = |verdict| Boot::Test(Box::new(TestRun { of: uid(8), criteria: criteria(), verdict }));
     let boots = [Boot::No, Boot::Instant, test(None), test(Some(Verdict::Failed))];
-    let restore =
-        |(mode, boot)| Work::Restore { backup: backup.clone(), mode, replaces: vec![name("root")], boot };
+    let fallback =
+        Fallback { is_copy: true, pool: Some(name("fast")), disk: Some(name("data")), discards: true };
+    let course = |mode| match mode {
+        RestoreMode::NewVm => RestoreCourse::default(),
+        _ => RestoreCourse {
+            summary: "from backup cdcdcdcd".into(),
+            fallback: Some(fallback.clone()),
+            rehearsal: Some(name("4711")),
+        },
+    };
+    let restore = |(mode, boot)| Work::Restore {
+        backup: backup.clone(),
+        mode,
+        replaces: vec![name("root")],
+        boot,
+        course: Box::new(course(mode)),
+    };
+    let cluster =
+        ClusterRestore { pools: [(name("old"), name("new"))].into(), start: true, ..Default::default() };
+    let chosen = ClusterRestore {
+        state: "ef".repeat(32),
+        until: Some(TIME),
+        tags: [name("db"), name("prod")].into(),
+        instant: true,
+        ..cluster.clone()
+    };
+    let rehearsal =
+        Rehearsal { criteria: criteria(), hold_seconds: 600, owns_repository: true, passed: Some(false) };
+    let rehearsed = ClusterRestore { rehearsal: Some(rehearsal), ..chosen.clone() };
+    let filter = BackupFilter {
+        object: Some(uid(7)),
+        states: true,
+        plan: Some(name("hourly")),
+        cluster: "ab".repeat(8),
+        before: TIME,
+    };
     let restores: Vec<Work> = modes.into_iter().zip(boots).map(restore).collect();
     let create = Work::Create { plan: Some(name("hourly")), off_at: Some(0), summary: "1 MiB stored".into() };
     let of_repository = [
@@ -135,7 +170,10 @@ pub fn kinds() -> Vec<pvc_model::task::TaskKind> {
         Work::ExtendLocks,
         Work::Undelete,
         Work::SaveCluster,
-        Work::RestoreCluster { pools: [(name("old"), name("new"))].into(), start: true },
+        Work::RestoreCluster(Box::new(cluster)),
+        Work::RestoreCluster(Box::new(chosen)),
+        Work::RestoreCluster(Box::new(rehearsed)),
+        Work::RemoveMatching(Box::new(filter)),
         Work::Copy { from: name("offsite") },
     ];
     let with_files = restores.into_iter().chain([create]).map(|work| work.kind(&vault, vec![file.clone()]));

@@ -1,18 +1,21 @@
 //! `pvc backup`.
 
+mod access;
+pub mod cluster;
 mod files;
 mod plan;
 pub mod repository;
+mod restore;
 
 use std::time::Duration;
 
 use pvc_proto::call::ListAnswer as _;
 use pvc_proto::v1::{
-    BackupState, CreateBackupRequest, DeleteBackupRequest, GetTestScreenshotRequest, ListBackupStatesRequest,
-    ListBackupsRequest, RestoreBackupRequest, TestBackupRequest, TestCriteria, WatchAllRequest,
+    BackupState, CreateBackupRequest, GetTestScreenshotRequest, ListBackupStatesRequest, ListBackupsRequest,
+    TestBackupRequest, TestCriteria, WatchAllRequest,
 };
 
-use crate::args::backup::{BackupCommand, Restore, StateList, Words};
+use crate::args::backup::{BackupCommand, StateList, Words};
 use crate::call::request_id;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -60,7 +63,7 @@ pub async fn run(cx: &mut Context<'_>, command: BackupCommand) -> Result<(), Fai
             list(cx, ListBackupsRequest { repository: repository.repository, subject, ..Default::default() })
                 .await
         }
-        BackupCommand::Restore(options) => restore(cx, options).await,
+        BackupCommand::Restore(options) => restore::restore(cx, options).await,
         BackupCommand::Test { vm, text, command, within, pool, repository, wait } => {
             let (subject, backup) = subject_and_backup(&vm);
             let request = TestBackupRequest {
@@ -79,13 +82,7 @@ pub async fn run(cx: &mut Context<'_>, command: BackupCommand) -> Result<(), Fai
             crate::screen::save(cx, &file, &screenshot.png)
         }
         BackupCommand::Files(command) => files::run(cx, command).await,
-        BackupCommand::Remove { id, repository, wait } => {
-            cx.confirm(&format!("backup/{id}"), &format!("backup {id} is removed"))?;
-            let task = cx
-                .call(DeleteBackupRequest { id, repository: repository.repository, request_id: request_id() })
-                .await?;
-            follow::finish(cx, task, wait).await
-        }
+        BackupCommand::Remove(options) => restore::remove(cx, options).await,
         BackupCommand::Plan(command) => plan::run(cx, command).await,
         BackupCommand::Repository(command) => repository::run(cx, command).await,
     }
@@ -102,30 +99,6 @@ async fn list(cx: &mut Context<'_>, request: ListBackupsRequest) -> Result<(), F
         |colour| show::backup::table(&all.backups, colour),
         || all.backups.iter().map(|it| it.id.clone()).collect(),
     )
-}
-
-async fn restore(cx: &mut Context<'_>, options: Restore) -> Result<(), Failure> {
-    let (subject, backup) = subject_and_backup(&options.vm);
-    if options.replace {
-        let lost = options
-            .disk
-            .as_ref()
-            .map_or_else(|| format!("the disks of {subject}"), |disk| format!("volume/{disk}"));
-        cx.confirm(&subject, &format!("The current data and all snapshots of {lost} are deleted"))?;
-    }
-    let request = RestoreBackupRequest {
-        repository: options.repository.repository,
-        subject,
-        backup,
-        instant: options.instant,
-        name: options.name.unwrap_or_default(),
-        pool: options.pool.unwrap_or_default(),
-        disk: options.disk.unwrap_or_default(),
-        replace: options.replace,
-        request_id: request_id(),
-    };
-    let task = cx.call(request).await?;
-    follow::finish(cx, task, options.wait).await
 }
 
 impl Listing for StateList {

@@ -1,10 +1,12 @@
-//! Lists the backups of a repository, and finds the one that a request means.
+//! Lists the backups of a repository, and reads how requests name them.
+
+use std::collections::BTreeSet;
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
-use pvc_model::backup::Repository;
-use pvc_model::written::clip;
-use pvc_model::{Name, Rejection, RejectionKind, World};
+use pvc_model::backup::{Repository, short};
+use pvc_model::written::{clip, listed};
+use pvc_model::{Meta, Name, Rejection, RejectionKind, Timestamp, World};
 use pvc_proto::internal::v1::JobMark;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::v1::Backup;
@@ -21,6 +23,50 @@ pub(super) fn order(backup: &Backup) -> String {
     format!("{:020}-{:09}-{}", time.seconds, time.nanos, backup.id)
 }
 
+pub(super) fn time_of(backup: &Backup) -> Timestamp {
+    let time = backup.time.unwrap_or_default();
+    Timestamp(
+        u64::try_from(time.seconds).unwrap_or(0) * 1000 + u64::try_from(time.nanos).unwrap_or(0) / 1_000_000,
+    )
+}
+
+/// In UTC, as requests take it.
+pub(super) fn shown_time(time: Timestamp) -> String {
+    let time = i64::try_from(time.0).ok().and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
+    time.unwrap_or(jiff::Timestamp::MAX).strftime("%Y-%m-%d %H:%M:%SZ").to_string()
+}
+
+/// "4f2a91c7 of 2026-12-24 02:00:00Z".
+pub(super) fn described(backup: &Backup) -> String {
+    format!("{} of {}", short(&backup.id), shown_time(time_of(backup)))
+}
+
+pub(super) fn is_state(backup: &Backup) -> bool {
+    backup.subject == "cluster"
+}
+
+pub(super) fn begins_id(id: &str, digits: &str) -> bool {
+    digits.len() >= ID_DIGITS_MIN.min(id.len()) && id.starts_with(&digits.to_ascii_lowercase())
+}
+
+/// The whole ID of the cluster that begins with these digits. None: there are no digits.
+pub(super) fn cluster_by_id(all: &[Backup], digits: &str) -> Result<Option<String>, Status> {
+    let digits = digits.trim();
+    if digits.is_empty() {
+        return Ok(None);
+    }
+    let clusters: BTreeSet<&str> = all.iter().map(|backup| backup.cluster_id.as_str()).collect();
+    if let [only] = clusters.iter().filter(|id| begins_id(id, digits)).collect::<Vec<_>>()[..] {
+        return Ok(Some((*only).to_owned()));
+    }
+    let detail = format!(
+        "{:?} is not the ID of one cluster in the repository, which has {}",
+        clip(digits, 64),
+        listed(clusters)
+    );
+    Err(refuse(Rejection::precondition("cluster-named", "cluster", detail).help("pvc backup list")))
+}
+
 /// Newest first.
 pub(super) async fn list(shared: &Shared, repository: &Repository) -> Result<Vec<Backup>, Status> {
     let mut all = job::run(shared, repository, Work::List(JobMark {}), None).await?.backups;
@@ -29,7 +75,7 @@ pub(super) async fn list(shared: &Shared, repository: &Repository) -> Result<Vec
     Ok(all)
 }
 
-fn not_found(subject: String, detail: &str) -> Status {
+pub(super) fn not_found(subject: String, detail: &str) -> Status {
     refuse(Rejection::new(RejectionKind::NotFound, "must-exist", subject, detail).help("pvc backup list"))
 }
 
@@ -49,7 +95,7 @@ pub(super) fn by_id<'b>(all: &'b [Backup], id: &str) -> Result<&'b Backup, Statu
 }
 
 /// The last second that a date or a time stands for. Without an offset, it is UTC, as in lists.
-fn until(text: &str) -> Option<i64> {
+pub(super) fn until(text: &str) -> Option<i64> {
     let text = text.replacen('_', "T", 1);
     let in_utc = |time: DateTime| TimeZone::UTC.to_timestamp(time).ok();
     if !text.contains(':') {
@@ -91,50 +137,31 @@ impl Subject {
         }
     }
 
-    fn uid(&self, world: &World) -> Option<String> {
-        let meta = match self {
-            Subject::Vm(name) => &world.vms.get(name)?.meta,
-            Subject::Volume(name) => &world.volumes.get(name)?.meta,
-            Subject::Cluster => return None,
-        };
-        Some(meta.uid.to_string())
+    pub fn noun(&self) -> &'static str {
+        match self {
+            Subject::Vm(_) => "VM",
+            Subject::Volume(_) => "volume",
+            Subject::Cluster => "cluster",
+        }
+    }
+
+    /// Of the object that has this name now.
+    pub fn meta<'w>(&self, world: &'w World) -> Option<&'w Meta> {
+        match self {
+            Subject::Vm(name) => Some(&world.vms.get(name)?.meta),
+            Subject::Volume(name) => Some(&world.volumes.get(name)?.meta),
+            Subject::Cluster => None,
+        }
     }
 
     /// The backups under this name, and those of the object that has it now.
     pub fn select(&self, world: &World, all: &[Backup]) -> Vec<Backup> {
-        let (subject, uid) = (self.to_string(), self.uid(world));
+        let subject = self.to_string();
+        let uid = self.meta(world).map(|meta| meta.uid.to_string());
         all.iter()
             .filter(|it| it.subject == subject || uid.as_ref() == Some(&it.subject_uid))
             .cloned()
             .collect()
-    }
-
-    /// `wanted`: an ID, a time, or nothing. Without an ID, the object's own backups come before those of a namesake.
-    pub fn choose(&self, world: &World, all: &[Backup], wanted: &str) -> Result<Backup, Status> {
-        let (mut all, wanted, uid) = (self.select(world, all), wanted.trim(), self.uid(world));
-        let is_newest = wanted.is_empty() || wanted.eq_ignore_ascii_case("latest");
-        if !is_newest && wanted.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return by_id(&all, wanted).cloned();
-        }
-        let bad = || {
-            Rejection::invalid(
-                "bad-time",
-                self.to_string(),
-                "backup: must be an ID, or a time like 2026-12-24 18:00",
-            )
-        };
-        let limit = if is_newest { i64::MAX } else { until(wanted).ok_or_else(|| refuse(bad()))? };
-        let is_own = |backup: &Backup| uid.as_ref() == Some(&backup.subject_uid);
-        if all.iter().any(is_own) {
-            all.retain(is_own);
-        }
-        let detail = match (all.is_empty(), is_newest) {
-            (true, _) => "it has no backup in this repository",
-            (false, true) => "all its backups are damaged",
-            (false, false) => "it has no intact backup from before that time",
-        };
-        let found = all.into_iter().find(|it| !it.damaged && it.time.unwrap_or_default().seconds <= limit);
-        found.ok_or_else(|| not_found(self.to_string(), detail))
     }
 }
 

@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::job::{self, detail, is_outage};
-use super::{catalog, cluster, create, overlays, probe, restore, secrets, test};
+use super::restore_stages::Stages;
+use super::{catalog, cluster, create, overlays, probe, recovery, removal, secrets, test};
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::core::{Committed, Progress};
 use crate::services::caller::Caller;
@@ -128,7 +129,7 @@ async fn drive(shared: Shared, task: Name, blocker: Blocker) {
             Err(status) => {
                 let world = shared.core.world();
                 let is_restore = |(it, job): (&std::sync::Arc<Task>, &BackupTask)| {
-                    it.meta.name == task && matches!(job.work, Work::Restore { .. })
+                    it.meta.name == task && matches!(job.work, Work::Restore { .. } | Work::RestoreCluster(_))
                 };
                 let may_pass = status.code() == Code::Unavailable
                     || is_outage(&status) && world.backup_tasks().any(is_restore);
@@ -191,9 +192,10 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
             create::run(shared, &world, (task, job), repository, plan.as_ref()).await?
         }
         Work::Restore { backup, .. } => {
-            return restore::run(shared, &world, (task, job), repository, backup).await;
+            return Stages { shared, world: &world, task, job, repository, backup }.run().await;
         }
         Work::Remove { backup } => remove(shared, repository, backup).await?,
+        Work::RemoveMatching(filter) => removal::run(shared, name, repository, filter).await?,
         Work::Open => BackupOutcome::Done(opened(shared, repository).await),
         Work::Verify { daily, repair } => {
             let parts = if *daily { VERIFY_PARTS } else { 1 };
@@ -218,9 +220,7 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
             BackupOutcome::Done(run(JobWork::Copy(source)).await?.result.summary)
         }
         Work::SaveCluster => cluster::save(shared, &world, task, repository).await?,
-        Work::RestoreCluster { pools, start } => {
-            cluster::restore(shared, name, repository, pools, *start).await?
-        }
+        Work::RestoreCluster(restore) => recovery::run(shared, task, repository, restore).await?,
     }))
 }
 

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use tonic::{Request, Status};
 
 use super::catalog::{self, Subject};
+use super::choice::{self, Here};
 use super::job::Job;
 use crate::services::answers::{Answers, buffered_answers};
 use crate::services::caller::Identified;
@@ -52,7 +53,8 @@ pub(super) async fn stream<T: Default + Send + 'static>(
     let at = FieldPath::new(&about);
     let path = absolute(&at.field("path"), &request.path).map_err(refuse)?;
     at.field("file_system").at_most(file_system.len(), PATH_BYTES_MAX, "bytes").map_err(refuse)?;
-    let backup = subject.choose(&world, &catalog::list(shared, &repository).await?, &request.backup)?;
+    let all = catalog::list(shared, &repository).await?;
+    let backup = choice::choose(Here::of(shared, &world), &subject, &all, &request.backup)?.backup;
     if backup.admin_only && caller.pass.below_admin {
         return Err(refuse(Rejection::admin_only(about)));
     }

@@ -1,17 +1,24 @@
 //! `BackupService`, and the leader's part of backups: it gives jobs to hosts, and runs the plans.
 
 mod catalog;
+mod choice;
 mod cluster;
 mod create;
 mod driver;
 mod faults;
 mod files;
+mod fit;
+mod history;
 mod job;
 mod overlays;
 mod plans;
 mod probe;
+mod recovery;
+mod removal;
 mod repositories;
 mod restore;
+mod restore_request;
+mod restore_stages;
 mod schedule;
 mod secrets;
 mod slots;
@@ -22,9 +29,9 @@ use std::sync::Arc;
 
 pub(super) use driver::BackupJobs;
 pub use plans::BackupPlans;
-use pvc_model::backup::{Boot, Repository, Work};
+use pvc_model::backup::{Repository, Work};
 use pvc_model::command::BackupCommand;
-use pvc_model::{Name, Rejection, Vm, World};
+use pvc_model::{Name, Task, Vm, World};
 use pvc_proto::convert::{FieldPath, test_criteria};
 use pvc_proto::internal::v1::job::Work as JobWork;
 use pvc_proto::internal::v1::job_output::Output;
@@ -36,14 +43,14 @@ pub(super) use secrets::seal_anew;
 use tonic::{Request, Response, Status};
 
 use self::catalog::Subject;
+use self::choice::Here;
+use self::restore_request::Purpose;
 use super::answers::Answers;
 use super::caller::{Caller, Identified};
 use super::listing::Page;
 use super::objects::{Reply, called};
 use super::shared::{Shared, name, optional_name, refuse};
 use super::vm::host::fresh;
-
-const POOL_MAPPINGS_MAX: usize = 256;
 
 pub struct Backups(pub Shared);
 
@@ -53,6 +60,13 @@ fn repository(world: &World, named: &str, writes: bool) -> Result<Arc<Repository
     let found = world.meant_repository(named.as_ref(), writes).map_err(refuse)?;
     found.require_open().map_err(refuse)?;
     Ok(found.clone())
+}
+
+/// Waits for the end of a task. None: it has left the history.
+async fn ended(shared: &Shared, task: &Name) -> Result<Option<Arc<Task>>, Status> {
+    let mut worlds = shared.core.worlds();
+    let world = worlds.wait_for(|world| world.tasks.get(task).is_none_or(|task| task.is_over())).await;
+    Ok(world.map_err(|_| crate::status::stopping())?.tasks.get(task).cloned())
 }
 
 /// Of all VMs.
@@ -111,21 +125,15 @@ impl BackupService for Backups {
         if let Some(task) = self.0.started_before(&request) {
             return task;
         }
-        let (caller, world) = (Caller::of(&request)?, fresh(&self.0).await?);
-        let fields = request.get_ref();
-        let (repository, subject) =
-            (repository(&world, &fields.repository, false)?, Subject::parse(&fields.subject)?);
-        let options = restore::Options {
-            name: optional_name("vm", "name", &fields.name)?,
-            pool: optional_name("pool", "pool", &fields.pool)?,
-            disk: optional_name("volume", "disk", &fields.disk)?,
-            replace: fields.replace,
-            boot: if fields.instant { Boot::Instant } else { Boot::No },
-            ..restore::Options::default()
-        };
-        let backup = subject.choose(&world, &catalog::list(&self.0, &repository).await?, &fields.backup)?;
-        let plan = restore::plan(&self.0, &caller, &repository, &subject, &backup, &options).await?;
-        self.0.start(request, |_| Ok(BackupCommand::Restore(Box::new(plan)).into())).await
+        let caller = Caller::of(&request)?;
+        let planned = restore_request::plan(&self.0, &caller, request.get_ref(), Purpose::Restore).await?;
+        self.0.start(request, |_| Ok(planned.command().into())).await
+    }
+
+    async fn plan_restore(&self, request: Request<v1::PlanRestoreRequest>) -> Reply<v1::RestorePart> {
+        let caller = Caller::of(&request)?;
+        let request = request.into_inner().request.unwrap_or_default();
+        restore_request::preview(&self.0, &caller, &request).await.map(Response::new)
     }
 
     async fn test_backup(&self, request: Request<v1::TestBackupRequest>) -> Reply<v1::Task> {
@@ -139,8 +147,9 @@ impl BackupService for Backups {
             test_criteria(&FieldPath::new(&fields.subject).field("criteria"), fields.criteria.as_ref())
                 .map_err(refuse)?;
         let pool = optional_name("pool", "pool", &fields.pool)?;
-        let backup = subject.choose(&world, &catalog::list(&self.0, &repository).await?, &fields.backup)?;
-        let plan = test::plan(&self.0, &caller, (&repository, &subject, &backup), criteria, pool).await?;
+        let all = catalog::list(&self.0, &repository).await?;
+        let backup = choice::choose(Here::of(&self.0, &world), &subject, &all, &fields.backup)?.backup;
+        let plan = test::plan(&self.0, &caller, &repository, &all, &backup, criteria, pool).await?;
         self.0.start(request, |_| Ok(BackupCommand::Restore(Box::new(plan)).into())).await
     }
 
@@ -189,43 +198,38 @@ impl BackupService for Backups {
             .await
     }
 
+    async fn delete_backups(&self, request: Request<v1::DeleteBackupsRequest>) -> Reply<v1::Task> {
+        if let Some(task) = self.0.started_before(&request) {
+            return task;
+        }
+        let removal = removal::plan(&self.0, request.get_ref()).await?;
+        self.0.start(request, |_| Ok(removal.command.into())).await
+    }
+
+    async fn plan_backup_deletion(
+        &self,
+        request: Request<v1::PlanBackupDeletionRequest>,
+    ) -> Reply<v1::BackupDeletionPlan> {
+        let request = request.into_inner().request.unwrap_or_default();
+        Ok(Response::new(removal::plan(&self.0, &request).await?.preview))
+    }
+
     async fn restore_from_repository(
         &self,
         request: Request<v1::RestoreFromRepositoryRequest>,
     ) -> Reply<v1::Task> {
-        let world = fresh(&self.0).await?;
-        let command = |request: v1::RestoreFromRepositoryRequest| {
-            let repository = name("repository", "repository", &request.repository)?;
-            if request.pools.len() > POOL_MAPPINGS_MAX {
-                let detail = format!("pools: at most {POOL_MAPPINGS_MAX}");
-                return Err(refuse(Rejection::invalid("too-many", "request", detail)));
-            }
-            let pool = |text: &str| name("pool", "pools", text);
-            let pools = request.pools.iter().map(|(old, new)| Ok((pool(old)?, pool(new)?)));
-            let work =
-                Work::RestoreCluster { pools: pools.collect::<Result<_, Status>>()?, start: request.start };
-            let spec = v1::RepositorySpec { read_only: true, ..request.spec.unwrap_or_default() };
-            match known(&world, &repository, &spec) {
-                Some(repository) => Ok(BackupCommand::Begin { repository, work }.into()),
-                None => repositories::create(
-                    &self.0,
-                    repository,
-                    Some(&spec),
-                    &request.key,
-                    request.credentials,
-                    work,
-                ),
-            }
-        };
-        self.0.start(request, command).await
+        if let Some(task) = self.0.started_before(&request) {
+            return task;
+        }
+        let recovery = recovery::plan(&self.0, request.get_ref()).await?;
+        self.0.start(request, |_| Ok(recovery.command)).await
     }
-}
 
-/// The repository at this location. Without a location: the one with this name.
-fn known(world: &World, name: &Name, spec: &v1::RepositorySpec) -> Option<Name> {
-    if spec.location.is_empty() {
-        return Some(name.clone());
+    async fn plan_cluster_restore(
+        &self,
+        request: Request<v1::PlanClusterRestoreRequest>,
+    ) -> Reply<v1::ClusterRestorePlan> {
+        let request = request.into_inner().request.unwrap_or_default();
+        Ok(Response::new(recovery::plan(&self.0, &request).await?.preview))
     }
-    let location = repositories::parse_spec(name, Some(spec)).ok()?.location;
-    world.repositories.values().find(|it| it.spec.location == location).map(|it| it.meta.name.clone())
 }

@@ -15,9 +15,11 @@ use tokio::time::sleep;
 use tonic::{Code, Status};
 
 use super::catalog::{self, Subject};
+use super::choice::Choice;
 use super::driver::{own_caller, submit};
+use super::history::{History, RepositoryArchive};
 use super::job::{Job, detail, is_outage};
-use super::restore::{self, Options};
+use super::restore::{Options, Restorer};
 use crate::services::caller::Caller;
 use crate::services::shared::{Shared, name, refuse};
 use crate::status;
@@ -27,25 +29,24 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 pub(super) async fn plan(
     shared: &Shared,
     caller: &Caller,
-    (repository, subject, backup): (&Repository, &Subject, &Backup),
+    repository: &Repository,
+    all: &[Backup],
+    backup: &Backup,
     criteria: TestCriteria,
     pool: Option<Name>,
 ) -> Result<RestorePlan, Status> {
+    let subject = Subject::parse(&backup.subject)?;
     let of = backup.subject_uid.parse().ok().filter(|_| matches!(subject, Subject::Vm(_)));
     let of = of.ok_or_else(|| {
         refuse(Rejection::invalid("restore-options", subject.to_string(), "only VMs can be tested"))
     })?;
     let name = Some(name("vm", "name", &format!("restore-test-{}", short(&backup.id)))?);
     let boot = Boot::Test(Box::new(TestRun { of, criteria, verdict: None }));
-    restore::plan(
-        shared,
-        caller,
-        repository,
-        subject,
-        backup,
-        &Options { name, pool, boot, ..Options::default() },
-    )
-    .await
+    let archive = RepositoryArchive::new(shared, repository);
+    let restorer = Restorer { shared, caller, repository, history: History { all, archive: &archive } };
+    let choice = Choice { backup: backup.clone(), notes: Vec::new() };
+    let options = Options { name, is_copy: true, pool, boot, ..Options::default() };
+    Ok(restorer.plan(&subject, choice, &options).await?.plan)
 }
 
 /// Makes the spec of a copy that of a test, which must disturb nothing.
@@ -134,12 +135,12 @@ pub(super) async fn keep_testing(shared: Shared) {
         let world = shared.core.world();
         let Some((of_plan, vm, id)) = due(&shared, &world) else { continue };
         let begin = async {
-            let (repository, subject) =
-                (&world.repositories[&of_plan.spec.repository], Subject::Vm(vm.meta.name.clone()));
+            let repository = &world.repositories[&of_plan.spec.repository];
             let all = catalog::list(&shared, repository).await?;
-            let (tested, criteria) =
-                ((&**repository, &subject, catalog::by_id(&all, id)?), of_plan.spec.test_criteria.clone());
-            let plan = plan(&shared, &own_caller(), tested, criteria, None).await?;
+            let criteria = of_plan.spec.test_criteria.clone();
+            let plan =
+                plan(&shared, &own_caller(), repository, &all, catalog::by_id(&all, id)?, criteria, None)
+                    .await?;
             submit(&shared, BackupCommand::Restore(Box::new(plan))).await
         };
         // An outage says nothing about the backup.

@@ -1,17 +1,25 @@
 //! Commands about backups, their repositories and their plans.
 
 mod create;
+mod fallback;
 mod plan;
 mod record;
+mod rehearsal;
 mod repository;
 mod restore;
 mod restore_request;
+mod restore_steps;
+mod saved_settings;
 mod settings;
 mod test;
 
 pub use create::backed_up;
+pub use fallback::is_discarded;
+pub use rehearsal::stand_in;
 pub use restore::RestoredVm;
 pub use restore_request::{RestorePlan, RestoredDisk, Target};
+pub use restore_steps::RestoreStep;
+pub use saved_settings::{Fate, SavedSettings, Setting, is_same_network};
 
 use super::draft::Draft;
 use super::storage::overlay;
@@ -84,6 +92,7 @@ pub enum BackupCommand {
     Restore(Box<RestorePlan>),
     /// The rest are the leader's. This one adds an object of a lost cluster.
     RestoreObject(Box<Object>),
+    RestoreStep(RestoreStep),
     /// The repository of this task is open. `secrets` have its master key now.
     Opened {
         task: Name,
@@ -207,6 +216,7 @@ pub(super) fn decide(
         }
         Restore(plan) => restore_request::request(world, plan, context),
         RestoreObject(object) => settings::restore(world, object, context),
+        RestoreStep(step) => restore_steps::decide(world, step, context),
         Opened { task, id, secrets } => {
             Ok(advance(world, task, context, |draft, _, job| repository::opened(draft, job, id, secrets)))
         }
@@ -244,6 +254,9 @@ fn advance(
 fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, outcome: &Outcome) {
     let name = &task.meta.name;
     match (&job.work, outcome) {
+        (work, Outcome::Done(result) | Outcome::Failed(result)) if work.rehearsal().is_some() => {
+            rehearsal::conclude(draft, task, job, matches!(outcome, Outcome::Done(_)), result)
+        }
         (Work::Create { .. }, Outcome::Failed(why)) => create::fail(draft, task, why),
         (Work::Restore { .. }, Outcome::Failed(why)) => restore::fail(draft, task, job, why),
         (_, Outcome::Failed(why)) => repository::end(draft, task, job, TaskState::Failed, why),
@@ -278,12 +291,16 @@ fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, outcome: &Outcome) 
 
 /// The steps that need no host.
 pub(super) fn step(draft: &mut Draft<'_>, task: &Task, job: &BackupTask) {
+    if let Some(rehearsal) = job.work.rehearsal() {
+        return rehearsal::step(draft, task, job, rehearsal);
+    }
     match &job.work {
         Work::Create { off_at, .. } => create::step(draft, task, *off_at),
         Work::Restore { boot: Boot::Test(run), .. } if task.stage >= Work::START_STAGE => {
             test::step(draft, task, job, run)
         }
         Work::Restore { .. } if task.stage == Work::START_STAGE => restore::await_start(draft, task),
+        Work::Restore { course, .. } if course.discards() => fallback::step(draft, task),
         Work::Restore { mode, .. } => restore::step(draft, task, job, *mode),
         _ if task.cancel_requested => repository::end(draft, task, job, TaskState::Cancelled, ""),
         _ => {}

@@ -33,9 +33,17 @@ pub struct RestoredVm {
 }
 
 /// The new volumes that still exist.
-fn new_volumes(world: &World, task: &Task) -> Vec<Arc<Volume>> {
+pub(super) fn new_volumes(world: &World, task: &Task) -> Vec<Arc<Volume>> {
     let uids = task.kind.files().iter().filter_map(|file| Some(file.volume.as_ref()?.1));
-    uids.flat_map(|uid| world.volumes_with_uid(uid)).cloned().collect()
+    // A volume keeps its uid in a restore, so another task may have restored it since this one deleted its own.
+    let discards =
+        task.kind.backup().and_then(|job| job.work.course()).is_some_and(|course| course.discards());
+    let is_own = |volume: &&Arc<Volume>| {
+        !discards
+            || volume.status.phase == VolumePhase::Deleting
+            || volume.status.task.as_ref() == Some(&task.meta.name)
+    };
+    uids.flat_map(|uid| world.volumes_with_uid(uid)).filter(is_own).cloned().collect()
 }
 
 /// The new volumes take the names of the old ones. These are deleted, unless an overlay takes their place.
@@ -178,15 +186,22 @@ pub(super) fn await_start(draft: &mut Draft<'_>, task: &Task) {
     };
     match steps::boot(draft, &vm) {
         steps::Boot::Running => {
-            draft.end_task(&task.meta.name, TaskState::Succeeded, "it runs; its disks are copied meanwhile")
+            let running = "it runs; its disks are copied meanwhile";
+            let message = summary(task).map_or(running.to_owned(), |summary| format!("{summary}; {running}"));
+            draft.end_task(&task.meta.name, TaskState::Succeeded, message)
         }
         _ => steps::start(draft, task, &vm),
     }
 }
 
+/// None: an older release began the task.
+fn summary(task: &Task) -> Option<&str> {
+    Some(task.kind.backup()?.work.course()?.summary.as_str()).filter(|summary| !summary.is_empty())
+}
+
 fn finish(draft: &mut Draft<'_>, task: &Task, message: &str) {
     release(draft, task);
-    draft.end_task(&task.meta.name, TaskState::Succeeded, message);
+    draft.end_task(&task.meta.name, TaskState::Succeeded, summary(task).unwrap_or(message));
 }
 
 /// Deletes what is new. `why` is empty after a cancellation.
@@ -200,7 +215,8 @@ pub(super) fn fail(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, why: &s
     }
     let (name, is_new) =
         (&task.meta.name, matches!(job.work, Work::Restore { mode: RestoreMode::NewVm, .. }));
-    if let Some(vm) = draft.world.vm_by_uid(task.subject.uid()).cloned().filter(|_| is_new) {
+    let is_own = |vm: &Arc<Vm>| is_new && vm.task.as_ref() == Some(name);
+    if let Some(vm) = draft.world.vm_by_uid(task.subject.uid()).cloned().filter(is_own) {
         // The first cause stays.
         let is_undone = unfinished::is_undone(&draft.world, &vm);
         return unfinished::undo(draft, task, &vm, if is_undone { &task.message } else { why }, false);

@@ -1,7 +1,8 @@
 //! Begins a restore: checks it, and stores the new volumes.
 
+use super::rehearsal;
 use super::restore::{RESTORING, RestoredVm, exchange};
-use crate::backup::{Boot, Repository, RestoreMode, Work, short};
+use crate::backup::{Boot, Repository, RestoreCourse, RestoreMode, Work, short};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::volume_checks::refuse_taken;
@@ -14,7 +15,7 @@ use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskFile};
 use crate::vm::Vm;
-use crate::volume::{Import, Overlay, VolumeSpec};
+use crate::volume::{Import, Overlay, Volume, VolumeSpec};
 use crate::world::World;
 
 #[derive(Clone, Debug)]
@@ -27,14 +28,17 @@ pub struct RestorePlan {
     pub target: Target,
     pub disks: Vec<RestoredDisk>,
     pub boot: Boot,
+    pub course: RestoreCourse,
 }
 
 #[derive(Clone, Debug)]
 pub enum Target {
     /// The VM gets the uid if that is free.
     NewVm(RestoredVm, Option<Uid>),
+    /// The same for the volume. Pools know volumes by their uid, so its pool must have none with this one.
     NewVolume {
         image: bool,
+        uid: Option<Uid>,
     },
     InPlace(RestoredVm),
     Disk,
@@ -67,14 +71,23 @@ pub(super) fn request(
     plan: &RestorePlan,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    world.get::<Repository>(&plan.repository)?.require_open()?;
     let summary = format!("restore {} from backup {}", plan.name, short(&plan.backup));
     let mut draft = Draft::new(world, summary, context);
+    let task = begin(&mut draft, plan)?;
+    Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// Returns the new task.
+pub(super) fn begin(draft: &mut Draft<'_>, plan: &RestorePlan) -> Result<Name, Rejection> {
+    draft.world.get::<Repository>(&plan.repository)?.require_open()?;
+    if let Some(rehearsal) = &plan.course.rehearsal {
+        rehearsal::require_booting(&draft.world, rehearsal)?;
+    }
     let task = match &plan.target {
-        Target::NewVm(vm, uid) => new_vm(&mut draft, plan, vm, *uid)?,
-        Target::NewVolume { image } => new_volume(&mut draft, plan, *image)?,
-        Target::InPlace(vm) => over_vm(&mut draft, plan, Some(vm))?,
-        Target::Disk => over_vm(&mut draft, plan, None)?,
+        Target::NewVm(vm, uid) => new_vm(draft, plan, vm, *uid)?,
+        Target::NewVolume { image, uid } => new_volume(draft, plan, *image, *uid)?,
+        Target::InPlace(vm) => over_vm(draft, plan, Some(vm))?,
+        Target::Disk => over_vm(draft, plan, None)?,
     };
     let files = draft.world.tasks[&task].kind.files().to_vec();
     for (disk, file) in plan.disks.iter().zip(&files).filter(|(disk, _)| disk.is_overlay) {
@@ -83,17 +96,18 @@ pub(super) fn request(
         };
         let (repository, backup) = (plan.repository.clone(), plan.backup.clone());
         let overlay = Overlay { repository, backup, disk: disk.index as u32, replaced: None };
-        worker::change(&mut draft, &volume, |volume| {
+        worker::change(draft, &volume, |volume| {
             (volume.spec.import, volume.spec.size_bytes) = (None, disk.size_bytes);
             volume.status.overlay = Some(Box::new(overlay));
         });
     }
-    Ok(draft.finish_replying(Collection::Tasks, &task))
+    Ok(task)
 }
 
 fn work(plan: &RestorePlan, mode: RestoreMode) -> Work {
     let replaces = plan.disks.iter().map(|disk| disk.volume.clone()).collect();
-    Work::Restore { backup: plan.backup.clone(), mode, replaces, boot: plan.boot.clone() }
+    let course = Box::new(plan.course.clone());
+    Work::Restore { backup: plan.backup.clone(), mode, replaces, boot: plan.boot.clone(), course }
 }
 
 fn new_vm(
@@ -133,12 +147,28 @@ fn claim(draft: &mut Draft<'_>, task: &Name, volume: &Name) {
     }
 }
 
-fn new_volume(draft: &mut Draft<'_>, plan: &RestorePlan, image: bool) -> Result<Name, Rejection> {
+fn new_volume(
+    draft: &mut Draft<'_>,
+    plan: &RestorePlan,
+    image: bool,
+    uid: Option<Uid>,
+) -> Result<Name, Rejection> {
     let disk = plan.disks.first().ok_or_else(|| Rejection::not_found(format!("volume/{}", plan.name)))?;
     refuse_taken(&draft.world, &plan.name)
         .map_err(|refusal| refusal.help("--as NAME gives it another name"))?;
     let spec = VolumeSpec { image, admin_only: plan.admin_only, ..VolumeSpec::new(disk.pool.clone(), 0) };
-    let file = make(draft, &plan.name, disk, spec, None)?;
+    let mut file = make(draft, &plan.name, disk, spec, None)?;
+    if let Some(uid) = uid.filter(|uid| draft.world.volumes_with_uid(*uid).next().is_none()) {
+        let mut volume = Volume::clone(&draft.world.volumes[&plan.name]);
+        volume.meta.uid = uid;
+        // The first volume of a pool is its own witness, by its uid.
+        volume.status.worker = None;
+        volume.status.witness = None;
+        draft.delete(Collection::Volumes, &plan.name);
+        worker::give_worker(&draft.world, &mut volume);
+        draft.put_volume(volume);
+        file.volume = Some((plan.name.clone(), uid));
+    }
     let subject = Subject::Volume { uid: draft.world.volumes[&plan.name].meta.uid, name: plan.name.clone() };
     let task =
         draft.start_task(work(plan, RestoreMode::NewVolume).kind(&plan.repository, vec![file]), subject)?;

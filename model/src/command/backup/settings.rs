@@ -8,6 +8,7 @@ use crate::command::network::{self, NetworkCommand};
 use crate::command::rule;
 use crate::command::vm::profile;
 use crate::context::Context;
+use crate::network::Network;
 use crate::rejection::Rejection;
 use crate::user::User;
 use crate::world::World;
@@ -20,7 +21,12 @@ pub(super) fn restore(world: &World, object: &Object, context: &mut Context) -> 
         _ if world.meta(&key).is_some() => {}
         Object::Network(old) => {
             let create = NetworkCommand::CreateNetwork { vni: old.vni, spec: Box::new(old.spec.clone()) };
-            return network::decide(world, &create, context);
+            let created = network::decide(world, &create, draft.context)?;
+            draft.include(&created);
+            // By its uid, later restores of VMs know it from another network with its number.
+            let mut network = Network::clone(&draft.world.networks[&key.name]);
+            network.meta.uid = old.meta.uid;
+            draft.put(Object::Network(network));
         }
         Object::Profile(old) => return profile::create(world, &key.name, &old.spec, context),
         Object::Rule(old) => return rule::create(world, &key.name, &old.spec, context),

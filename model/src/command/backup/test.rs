@@ -21,10 +21,12 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, run: &T
     }
     let vm = draft.world.vm_by_uid(task.subject.uid()).cloned();
     let Some(vm) = vm.filter(|_| !task.cancel_requested) else {
-        return conclude(draft, task, job, None, "", None);
+        // The test of a rehearsal has its verdict long before its end.
+        return end(draft, task, job, run.verdict, run.verdict.map_or("", |_| &task.message));
     };
     let is_late = draft.context.now.millis_since(task.stage_since) > START_SECONDS_MAX * 1000;
     match steps::boot(draft, &vm) {
+        steps::Boot::Running if task.stage == Work::CHECK_STAGE => {}
         steps::Boot::Running => draft.set_stage(name, Work::CHECK_STAGE, ""),
         steps::Boot::Failed(why) => conclude(draft, task, job, Some(Verdict::Failed), &why, None),
         steps::Boot::Waiting(_) if task.stage == Work::CHECK_STAGE => {}
@@ -44,27 +46,53 @@ pub(super) fn conclude(
     why: &str,
     screenshot_node: Option<Name>,
 ) {
-    let Work::Restore { backup, mode, replaces, boot: Boot::Test(run) } = job.work.clone() else { return };
+    let Work::Restore { backup, boot: Boot::Test(run), course, .. } = &job.work else { return };
     if task.stage == Work::CLEANUP_STAGE {
         return;
     }
-    if let Some(verdict) = verdict {
-        let (repository, time, message) = (job.repository.clone(), task.started, why.to_owned());
-        record::tested(
-            draft,
-            run.of,
-            RestoreTest { repository, backup: backup.clone(), time, verdict, message, screenshot_node },
-        );
+    // A rehearsal's VMs are those of another cluster, so this one has no record of them.
+    if let Some(verdict) = verdict.filter(|_| course.rehearsal.is_none()) {
+        let test = RestoreTest {
+            repository: job.repository.clone(),
+            backup: backup.clone(),
+            time: task.started,
+            verdict,
+            message: why.to_owned(),
+            screenshot_node,
+        };
+        record::tested(draft, run.of, test);
     }
-    let boot = Boot::Test(Box::new(TestRun { verdict, ..*run }));
-    let kind = Work::Restore { backup, mode, replaces, boot }.kind(&job.repository, job.files.clone());
-    draft.put_task(Task { kind, ..task.clone() });
-    let message = match verdict {
-        Some(good @ (Verdict::Passed | Verdict::Started)) => format!("{}: {why}", good.as_str()),
-        Some(Verdict::Failed) | None => why.to_owned(),
-    };
-    draft.set_stage(&task.meta.name, Work::CLEANUP_STAGE, &message);
-    clean_up(draft, task, verdict, &message);
+    match verdict {
+        Some(good @ (Verdict::Passed | Verdict::Started)) => {
+            let message = format!("{}: {why}", good.as_str());
+            match course.rehearsal {
+                Some(_) => store(draft, task, job, verdict, task.stage, &message),
+                None => end(draft, task, job, verdict, &message),
+            }
+        }
+        Some(Verdict::Failed) | None => end(draft, task, job, verdict, why),
+    }
+}
+
+fn store(
+    draft: &mut Draft<'_>,
+    task: &Task,
+    job: &BackupTask,
+    verdict: Option<Verdict>,
+    stage: u32,
+    message: &str,
+) {
+    let mut work = job.work.clone();
+    if let Work::Restore { boot: Boot::Test(run), .. } = &mut work {
+        run.verdict = verdict;
+    }
+    draft.put_task(Task { kind: work.kind(&job.repository, job.files.clone()), ..task.clone() });
+    draft.set_stage(&task.meta.name, stage, message);
+}
+
+fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, verdict: Option<Verdict>, message: &str) {
+    store(draft, task, job, verdict, Work::CLEANUP_STAGE, message);
+    clean_up(draft, task, verdict, message);
 }
 
 fn clean_up(draft: &mut Draft<'_>, task: &Task, verdict: Option<Verdict>, message: &str) {

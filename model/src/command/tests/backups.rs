@@ -101,6 +101,7 @@ fn a_disk_is_replaced_only_by_a_complete_one() {
                 is_overlay: false,
             }],
             boot: Boot::No,
+            course: Default::default(),
         };
         let task = begin(&mut c, BackupCommand::Restore(Box::new(plan)).into());
         assert!(c.run(StartVm { name: name("a"), node: None }).is_err());

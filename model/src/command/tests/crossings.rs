@@ -336,6 +336,7 @@ fn restore(vm: &RestoredVm, boot: Boot) -> Command {
         target: RestoreTarget::InPlace(vm.clone()),
         disks: vm.spec.disks.iter().enumerate().map(restored).collect(),
         boot,
+        course: Default::default(),
     };
     BackupCommand::Restore(Box::new(plan)).into()
 }

@@ -42,6 +42,7 @@ fn boot(c: &mut Cluster, vm: &str, volume: &str, boot: Boot) -> Name {
         target,
         disks,
         boot,
+        course: Default::default(),
     };
     let task = begin(c, BackupCommand::Restore(Box::new(plan)).into());
     settle(c, &task);

@@ -237,7 +237,12 @@ fn restore(vm: &str, target: fn(RestoredVm) -> RestoreTarget, boot: Boot) -> Com
 }
 
 fn restore_volume() -> Command {
-    restore_plan(name("copy"), RestoreTarget::NewVolume { image: false }, vec![name("copy")], Boot::No)
+    restore_plan(
+        name("copy"),
+        RestoreTarget::NewVolume { image: false, uid: None },
+        vec![name("copy")],
+        Boot::No,
+    )
 }
 
 fn restore_plan(subject: Name, target: RestoreTarget, volumes: Vec<Name>, boot: Boot) -> Command {
@@ -251,6 +256,7 @@ fn restore_plan(subject: Name, target: RestoreTarget, volumes: Vec<Name>, boot: 
         target,
         disks: volumes.into_iter().enumerate().map(disk).collect(),
         boot,
+        course: Default::default(),
     };
     BackupCommand::Restore(Box::new(plan)).into()
 }

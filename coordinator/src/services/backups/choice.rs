@@ -1,0 +1,185 @@
+//! Finds the backup that a request for one VM or volume means.
+//!
+//! What must never happen here: a request without an ID gets the backup of another object that had the same name.
+
+use std::collections::BTreeSet;
+
+use pvc_model::backup::short;
+use pvc_model::written::listed;
+use pvc_model::{Meta, Rejection, Timestamp, World};
+use pvc_proto::v1::Backup;
+use tonic::Status;
+
+use super::catalog::{self, Subject, described, not_found, time_of};
+use crate::services::shared::{Shared, refuse};
+
+/// The clocks of two clusters may differ by this much.
+const CLOCK_SLACK_SECONDS: u64 = 600;
+
+/// The cluster that restores.
+#[derive(Clone, Copy)]
+pub(super) struct Here<'a> {
+    pub world: &'a World,
+    pub cluster_id: &'a str,
+    pub now: Timestamp,
+}
+
+impl<'a> Here<'a> {
+    pub fn of(shared: &'a Shared, world: &'a World) -> Self {
+        Here { world, cluster_id: &shared.cluster_id, now: shared.wall_now() }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Choice {
+    pub backup: Backup,
+    /// Why it is not the backup that one would expect.
+    pub notes: Vec<String>,
+}
+
+/// The first of the candidates that is intact and not from the future. If there is none, the first that may still be read.
+pub(super) fn best(
+    candidates: &[&Backup],
+    is_damaged: impl Fn(&Backup) -> bool,
+    now: Timestamp,
+) -> Option<Choice> {
+    let is_early = |backup: &Backup| time_of(backup) > now.plus_seconds(CLOCK_SLACK_SECONDS);
+    let rank = |index: &usize| (is_damaged(candidates[*index]), is_early(candidates[*index]));
+    let chosen = (0..candidates.len()).min_by_key(rank)?;
+    let (damaged, early): (Vec<&Backup>, Vec<&Backup>) =
+        candidates[..chosen].iter().partition(|backup| is_damaged(backup));
+    let mut notes = Vec::from_iter(passed_over(&damaged, "damaged"));
+    notes.extend(passed_over(&early, "dated in the future"));
+    Some(Choice { backup: candidates[chosen].clone(), notes })
+}
+
+pub(super) fn passed_over(backups: &[&Backup], reason: &str) -> Option<String> {
+    match backups {
+        [] => None,
+        [only] => Some(format!("the newer backup {} is {reason}", described(only))),
+        _ => Some(format!(
+            "the newer backups {} are {reason}",
+            listed(backups.iter().map(|backup| short(&backup.id)))
+        )),
+    }
+}
+
+/// The newest backup for each value of `key`, for a refusal.
+pub(super) fn newest_of_each<'b>(
+    backups: &[&'b Backup],
+    noun: &str,
+    key: fn(&'b Backup) -> &'b str,
+) -> String {
+    let mut seen = BTreeSet::new();
+    let newest = backups.iter().filter(|backup| seen.insert(key(backup)));
+    listed(newest.map(|backup| format!("{} ({noun} {})", described(backup), short(key(backup)))))
+}
+
+pub(super) fn are_several<'b>(backups: &[&'b Backup], key: fn(&'b Backup) -> &'b str) -> bool {
+    backups.iter().any(|backup| key(backup) != key(backups[0]))
+}
+
+pub(super) fn uid(backup: &Backup) -> &str {
+    &backup.subject_uid
+}
+
+pub(super) fn cluster(backup: &Backup) -> &str {
+    &backup.cluster_id
+}
+
+fn is_newest(wanted: &str) -> bool {
+    wanted.is_empty() || wanted.eq_ignore_ascii_case("latest")
+}
+
+pub(super) fn is_id(wanted: &str) -> bool {
+    let wanted = wanted.trim();
+    !wanted.is_empty() && wanted.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+/// The last moment that `wanted` stands for. None: any time.
+pub(super) fn limit(subject: &str, field: &str, wanted: &str) -> Result<Option<Timestamp>, Status> {
+    let wanted = wanted.trim();
+    if is_newest(wanted) {
+        return Ok(None);
+    }
+    let detail = format!("{field}: must be an ID, or a time like 2026-12-24 18:00");
+    let seconds =
+        catalog::until(wanted).ok_or_else(|| refuse(Rejection::invalid("bad-time", subject, detail)))?;
+    Ok(Some(Timestamp(u64::try_from(seconds).unwrap_or(0) * 1000 + 999)))
+}
+
+fn is_own(here: Here<'_>, subject: &Subject, object: &Meta, backup: &Backup) -> bool {
+    // A volume gets another uid when it moves to another pool.
+    let was_moved = matches!(subject, Subject::Volume(_))
+        && backup.cluster_id == here.cluster_id
+        && time_of(backup) >= object.created
+        && backup.subject_uid.parse().is_ok_and(|uid| here.world.volumes_with_uid(uid).next().is_none());
+    backup.subject_uid == object.uid.to_string() || was_moved
+}
+
+/// `all`: newest first. `wanted`: an ID, a time, or nothing.
+pub(super) fn choose(
+    here: Here<'_>,
+    subject: &Subject,
+    all: &[Backup],
+    wanted: &str,
+) -> Result<Choice, Status> {
+    let named = subject.select(here.world, all);
+    let object = subject.meta(here.world);
+    let mut choice = match is_id(wanted) {
+        true => Choice { backup: catalog::by_id(&named, wanted)?.clone(), notes: Vec::new() },
+        false => by_time(here, subject, &named, wanted)?,
+    };
+    if object.is_some_and(|object| !is_own(here, subject, object, &choice.backup)) {
+        let uid = short(&choice.backup.subject_uid);
+        choice
+            .notes
+            .push(format!("it is a backup of another {} that had this name, with uid {uid}", subject.noun()));
+    }
+    if choice.backup.cluster_id != here.cluster_id {
+        choice.notes.push(format!("cluster {} has made it", short(&choice.backup.cluster_id)));
+    }
+    Ok(choice)
+}
+
+fn by_time(here: Here<'_>, subject: &Subject, named: &[Backup], wanted: &str) -> Result<Choice, Status> {
+    let about = subject.to_string();
+    let limit = limit(&about, "backup", wanted)?;
+    let ambiguous = |detail: String| {
+        let help = format!("name the backup by its ID, as {about}@ID; `pvc backup list {about}` shows all");
+        Err(refuse(Rejection::precondition("backup-named", &about, detail).help(help)))
+    };
+    let mut candidates: Vec<&Backup> = named.iter().collect();
+    let object = subject.meta(here.world);
+    if let Some(object) = object.filter(|_| !candidates.is_empty()) {
+        let namesakes = newest_of_each(&candidates, "uid", uid);
+        candidates.retain(|backup| is_own(here, subject, object, backup));
+        if candidates.is_empty() {
+            return ambiguous(format!(
+                "it has no backup, but another {} with its name has: {namesakes}",
+                subject.noun()
+            ));
+        }
+    }
+    if candidates.is_empty() {
+        return Err(not_found(about, "it has no backup in this repository"));
+    }
+    candidates.retain(|backup| limit.is_none_or(|limit| time_of(backup) <= limit));
+    if object.is_none() && *subject != Subject::Cluster && are_several(&candidates, uid) {
+        let each = newest_of_each(&candidates, "uid", uid);
+        return ambiguous(format!("several {}s have had this name: {each}", subject.noun()));
+    }
+    // This cluster's own backups follow those of the one that it was restored from. Anything else is a fork.
+    if are_several(&candidates, cluster) && candidates[0].cluster_id != here.cluster_id {
+        return ambiguous(format!(
+            "several clusters have backed it up: {}",
+            newest_of_each(&candidates, "cluster", cluster)
+        ));
+    }
+    let detail = match limit {
+        None => "all its backups are damaged",
+        Some(_) => "it has no intact backup from before that time",
+    };
+    let choice = best(&candidates, |backup| backup.damaged, here.now);
+    choice.filter(|choice| !choice.backup.damaged).ok_or_else(|| not_found(about, detail))
+}

@@ -1,0 +1,305 @@
+//! Fits the VM of a backup to this cluster. Whatever differs from the backup gets a note.
+//!
+//! What must never happen here: the VM gets an image, a CD or a network that only has the name of the one in its backup.
+
+use std::collections::BTreeSet;
+
+use pvc_model::backup::Boot;
+use pvc_model::command::{RestoreStep, RestoredDisk, RestoredVm, is_same_network, stand_in};
+use pvc_model::network::{Attachment, Network, Vni};
+use pvc_model::vm::{Nic, VmSpec};
+use pvc_model::written::listed;
+use pvc_model::{Name, Rejection, Uid, Vm, World};
+use pvc_proto::convert::{FieldPath, vm_spec};
+use pvc_proto::v1;
+use tonic::Status;
+
+use super::catalog::time_of;
+use super::create::DESCRIPTOR;
+use super::history::is_same_volume;
+use super::restore::{Restorer, report};
+use super::test;
+use crate::services::shared::{name, refuse};
+use crate::services::vm::document;
+use crate::services::vm::saved::descriptor::Descriptor;
+use crate::services::vm::saved::plan::rename;
+
+pub(super) struct Fitted {
+    pub vm: RestoredVm,
+    /// None: it is a copy.
+    pub uid: Option<Uid>,
+    pub disks: Vec<RestoredDisk>,
+    pub notes: Vec<String>,
+}
+
+pub(super) struct Fitting<'a> {
+    pub restorer: Restorer<'a>,
+    pub options: &'a super::restore::Options,
+    pub world: &'a World,
+    pub backup: &'a v1::Backup,
+    /// Its name here.
+    pub name: &'a Name,
+}
+
+impl Fitting<'_> {
+    pub async fn fit(&self) -> Result<Fitted, Status> {
+        let Fitting { restorer, options, backup, .. } = self;
+        let subject = format!("vm/{}", self.name);
+        let Descriptor { mut spec, uid, machine_type, .. } =
+            restorer.history.archive.descriptor(&backup.id).await?;
+        let mut notes = Vec::new();
+        if spec.disks.iter().filter(|disk| !disk.cdrom).count() != backup.disks.len() {
+            let detail = format!("{DESCRIPTOR} of the backup has other disks than the backup");
+            return Err(refuse(Rejection::invalid("spec-must-fit", &subject, detail)));
+        }
+        let nics = self.adapt(&subject, &mut spec)?;
+        let disks = self.disks(&mut spec, &mut notes).await?;
+        // Its guest is back at an earlier time.
+        spec.generation_id.clear();
+        let mut spec = self.parse(&subject, spec)?;
+        for disk in &options.attach {
+            if !spec.disks.iter().any(|has| has.volume == disk.volume) {
+                spec.disks.push(disk.clone());
+            }
+        }
+        match &options.course.rehearsal {
+            Some(rehearsal) => spec.nics = self.isolated(rehearsal, nics).await?,
+            None => self.connect(&mut spec, &mut notes).await?,
+        }
+        if !options.replace && !matches!(options.boot, Boot::Test(_)) {
+            self.place(&mut spec, &mut notes).await?;
+        }
+        Ok(Fitted {
+            vm: RestoredVm { spec, machine_type },
+            uid: uid.filter(|_| !options.is_copy),
+            disks,
+            notes,
+        })
+    }
+
+    /// Makes it a copy or a test. Returns the NICs that a test has lost.
+    fn adapt(&self, subject: &str, spec: &mut v1::VmSpec) -> Result<Vec<Nic>, Status> {
+        let root = FieldPath::new(subject);
+        let at = root.field("spec");
+        if self.options.is_copy {
+            let old = name("vm", "subject", self.backup.subject.trim_start_matches("vm/"))?;
+            let copy = rename(&at, spec, &old, self.name).map_err(refuse)?;
+            if !spec.raw_xml.is_empty() {
+                document::adapt_copy(self.restorer.shared, &at, spec, &copy).map_err(refuse)?;
+            }
+        }
+        if !matches!(self.options.boot, Boot::Test(_)) {
+            return Ok(Vec::new());
+        }
+        let nics = vm_spec(&at, spec).map_err(refuse)?.nics;
+        test::isolate(&at, spec).map_err(refuse)?;
+        Ok(nics)
+    }
+
+    fn parse(&self, subject: &str, mut spec: v1::VmSpec) -> Result<VmSpec, Status> {
+        let fitted: BTreeSet<String> = spec.disks.iter().map(|disk| disk.volume.clone()).collect();
+        document::read(self.world, self.restorer.caller, subject, None, &mut spec).map_err(refuse)?;
+        if let Some(disk) =
+            spec.disks.iter().find(|disk| !disk.volume.is_empty() && !fitted.contains(&disk.volume))
+        {
+            let detail = format!("its XML names volume {}, which is not the one of its backup", disk.volume);
+            let help = "rename that volume, and restore the right one first; --disk restores single disks";
+            return Err(refuse(Rejection::precondition("volume-of-backup", subject, detail).help(help)));
+        }
+        vm_spec(&FieldPath::new(subject).field("spec"), &spec).map_err(refuse)
+    }
+
+    /// The present name of the volume that had `saved` as its name.
+    async fn same_volume(&self, saved: &Name) -> Result<Option<Name>, Status> {
+        let Fitting { restorer, world, backup, .. } = self;
+        let namesake = world.volumes.get(saved).map(|volume| &volume.meta);
+        let is_own_cluster = backup.cluster_id == restorer.shared.cluster_id;
+        if is_own_cluster && namesake.is_some_and(|namesake| namesake.updated <= time_of(backup)) {
+            return Ok(Some(saved.clone()));
+        }
+        if let Some(meant) = restorer.history.volume(backup, saved).await? {
+            let restored = self.options.volumes.get(&meant.uid);
+            let renamed = world.volumes_with_uid(meant.uid).next().map(|volume| &volume.meta);
+            let moved = namesake.filter(|namesake| is_same_volume(namesake, &meant));
+            return Ok(restored.or(renamed.or(moved).map(|meta| &meta.name)).cloned());
+        }
+        // Without a state, the volume's own backups tell which one had the name.
+        let subject = format!("volume/{saved}");
+        let own = restorer
+            .history
+            .all
+            .iter()
+            .filter(|own| own.subject == subject && own.cluster_id == backup.cluster_id);
+        let nearest = own.min_by_key(|own| time_of(own).0.abs_diff(time_of(backup).0));
+        let is_meant = |uid: Uid| nearest.is_some_and(|nearest| nearest.subject_uid == uid.to_string());
+        Ok(namesake.filter(|namesake| is_meant(namesake.uid)).map(|_| saved.clone()))
+    }
+
+    /// Returns those that are restored. The others are here, or are left out.
+    async fn disks(
+        &self,
+        spec: &mut v1::VmSpec,
+        notes: &mut Vec<String>,
+    ) -> Result<Vec<RestoredDisk>, Status> {
+        let Fitting { options, world, .. } = self;
+        let mut saved_disks = self.backup.disks.iter().enumerate();
+        let mut restored = Vec::new();
+        for mut disk in std::mem::take(&mut spec.disks) {
+            if disk.cdrom && disk.volume.is_empty() {
+                spec.disks.push(disk);
+                continue;
+            }
+            let mut volume = name("volume", "volume", &disk.volume)?;
+            let saved = if disk.cdrom { None } else { saved_disks.next() };
+            let is_shared = saved.is_none_or(|(_, saved)| saved.image && !options.is_copy);
+            if is_shared && let Some(same) = self.same_volume(&volume).await? {
+                spec.disks.push(v1::Disk { volume: same.to_string(), ..disk });
+                continue;
+            }
+            let Some((index, saved)) = saved else {
+                let reason = if world.volumes.contains_key(&volume) {
+                    "is another volume here"
+                } else {
+                    "is not here"
+                };
+                notes.push(format!("its CD {volume} {reason}, so the drive is left out"));
+                continue;
+            };
+            if options.without.contains(&volume) {
+                spec.disks
+                    .extend(options.attach.iter().any(|attached| attached.volume == volume).then_some(disk));
+                continue;
+            }
+            if is_shared && world.volumes.get(&volume).is_some_and(|namesake| !self.is_replaced(namesake)) {
+                let copy = name("volume", "volume", &format!("{}-{volume}", self.name))?;
+                notes.push(format!("image {volume} is another volume here, so its own copy is {copy}"));
+                volume = copy;
+                disk.volume = volume.to_string();
+            }
+            let planned = options.disk(world, index, saved, volume)?;
+            disk.pool = planned.pool.to_string();
+            // QEMU does not mirror a read-only disk.
+            let is_overlay = options.boot != Boot::No && (!disk.read_only || options.boot != Boot::Instant);
+            restored.push(RestoredDisk { is_overlay, ..planned });
+            spec.disks.push(disk);
+        }
+        if let Some(vm) = self.replaced() {
+            let is_kept = |volume: &&Name| spec.disks.iter().any(|disk| disk.volume == volume.as_str());
+            let disks = vm.spec.disks.iter().filter(|disk| !disk.cdrom).map(|disk| &disk.volume);
+            let detached = disks.filter(|volume| !is_kept(volume));
+            notes.extend(
+                detached
+                    .map(|volume| format!("its disk {volume} is not in the backup, and stays as a volume")),
+            );
+        }
+        Ok(restored)
+    }
+
+    fn replaced(&self) -> Option<&Vm> {
+        self.world.vms.get(self.name).filter(|_| self.options.replace).map(AsRef::as_ref)
+    }
+
+    fn is_replaced(&self, volume: &pvc_model::Volume) -> bool {
+        !volume.spec.image
+            && self.replaced().is_some_and(|vm| vm.volume_names().any(|own| *own == volume.meta.name))
+    }
+
+    /// The VM as the state of a cluster's restore has it.
+    fn in_state(&self) -> Option<&Vm> {
+        let uid = self.backup.subject_uid.parse().ok()?;
+        self.options.state.as_ref()?.vm_by_uid(uid).map(AsRef::as_ref)
+    }
+
+    /// None: no state tells.
+    async fn is_its_network(&self, here: &Network) -> Result<Option<bool>, Status> {
+        let time = time_of(self.backup);
+        if self.backup.cluster_id == self.restorer.shared.cluster_id && here.meta.created <= time {
+            return Ok(Some(true));
+        }
+        let find = |state: &World| {
+            state.networks.get(&here.meta.name).filter(|saved| saved.meta.created <= time).cloned()
+        };
+        let saved = self.restorer.history.near(self.backup, find).await?;
+        Ok(saved.map(|saved| is_same_network(&saved, here)))
+    }
+
+    /// Whether the VM is in this network now, or was in the state that is being restored.
+    fn is_known_in(&self, vni: Vni, here: &Network) -> bool {
+        let has_nic = |vm: &Vm| vm.spec.nics.iter().any(|nic| nic.attachment == Attachment::Network(vni));
+        let saved = self.options.state.as_ref().and_then(|state| state.networks.get(&vni.name()));
+        self.replaced().is_some_and(has_nic)
+            || self.in_state().is_some_and(has_nic) && saved.is_some_and(|saved| is_same_network(saved, here))
+    }
+
+    async fn connect(&self, spec: &mut VmSpec, notes: &mut Vec<String>) -> Result<(), Status> {
+        let has_left = |nic: &Nic| {
+            self.in_state().is_some_and(|vm| vm.spec.nics.iter().all(|has| has.attachment != nic.attachment))
+        };
+        for mut nic in std::mem::take(&mut spec.nics) {
+            let Attachment::Network(vni) = nic.attachment else {
+                spec.nics.push(nic);
+                continue;
+            };
+            match self.world.networks.get(&vni.name()) {
+                None if has_left(&nic) && spec.raw_xml.is_empty() => {
+                    notes
+                        .push(format!("it had left network {vni} after the backup, so that NIC is left out"));
+                    continue;
+                }
+                Some(here) if !self.is_known_in(vni, here) => {
+                    let verdict = self.is_its_network(here).await?;
+                    if verdict != Some(true) {
+                        let doubt = if verdict.is_none() { "may not be" } else { "is not" };
+                        notes.push(format!(
+                            "{} {doubt} the one of its backup, so the NIC's link is down",
+                            here.called()
+                        ));
+                        nic.link_up = false;
+                        nic.addresses.clear();
+                    }
+                }
+                _ => {}
+            }
+            spec.nics.push(nic);
+        }
+        Ok(())
+    }
+
+    async fn isolated(&self, rehearsal: &Name, mut nics: Vec<Nic>) -> Result<Vec<Nic>, Status> {
+        for nic in &mut nics {
+            let step = RestoreStep::Isolate { task: rehearsal.clone(), attachment: nic.attachment.clone() };
+            let world = report(self.restorer.shared, step).await?.world;
+            let vni = stand_in(&world, rehearsal, &nic.attachment);
+            let vni = vni.ok_or_else(|| crate::status::internal("a rehearsal without its network"))?;
+            nic.attachment = Attachment::Network(vni);
+            // The network knows none of the guest's addresses.
+            nic.spoof_check = false;
+            nic.addresses.clear();
+        }
+        Ok(nics)
+    }
+
+    /// A descriptor has no nodes, so they come from a saved state.
+    async fn place(&self, spec: &mut VmSpec, notes: &mut Vec<String>) -> Result<(), Status> {
+        let Ok(uid) = self.backup.subject_uid.parse() else { return Ok(()) };
+        let saved = match self.in_state() {
+            Some(vm) => Some(vm.spec.clone()),
+            None => {
+                self.restorer
+                    .history
+                    .near(self.backup, |state| Some(state.vm_by_uid(uid)?.spec.clone()))
+                    .await?
+            }
+        };
+        let Some(saved) = saved else { return Ok(()) };
+        let exists = |node: &Name| self.world.nodes.contains_key(node);
+        spec.node_limit = saved.node_limit.iter().filter(|node| exists(node)).cloned().collect();
+        spec.home = saved.home.filter(exists);
+        if spec.node_limit != saved.node_limit {
+            let now =
+                if spec.node_limit.is_empty() { "any node".to_owned() } else { listed(&spec.node_limit) };
+            notes.push(format!("it was limited to {}, and may run on {now} here", listed(&saved.node_limit)));
+        }
+        Ok(())
+    }
+}

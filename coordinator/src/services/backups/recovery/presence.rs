@@ -1,0 +1,84 @@
+//! Whether a VM or volume of the saved state is in this cluster.
+
+use std::sync::Arc;
+
+use pvc_model::backup::{Work, short};
+use pvc_model::task::TaskState;
+use pvc_model::volume::VolumePhase;
+use pvc_model::{Meta, Name, Task, Uid, World};
+
+use super::contents::Item;
+use crate::services::backups::catalog::time_of;
+use crate::services::backups::choice::Here;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Presence {
+    Absent,
+    /// This task restores it.
+    Arriving(Name),
+    /// A failed restore of it is being deleted.
+    Leaving,
+    /// Under this name.
+    Present(Name),
+    /// Something else is in its place.
+    Blocked(String),
+}
+
+/// The restores of this VM or volume that the cluster still remembers.
+pub(super) fn restores(world: &World, object: Uid) -> impl Iterator<Item = (&Arc<Task>, &str)> {
+    world.tasks.values().filter(move |task| task.subject.uid() == object).filter_map(|task| {
+        match &task.kind.backup()?.work {
+            Work::Restore { backup, .. } => Some((task, backup.as_str())),
+            _ => None,
+        }
+    })
+}
+
+pub(super) fn of(here: Here<'_>, item: &Item) -> Presence {
+    let world = here.world;
+    let came_from_its_backup = |object: &Meta| {
+        let is_its = |id: &str| item.backup.as_ref().is_some_and(|backup| backup.id == id);
+        restores(world, object.uid)
+            .any(|(task, id)| is_its(id) && matches!(task.state, TaskState::Running | TaskState::Succeeded))
+    };
+    let same;
+    let namesake;
+    if item.is_vm {
+        same = world.vm_by_uid(item.uid).map(|vm| &vm.meta);
+        namesake = world.vms.get(&item.name).map(|vm| &vm.meta);
+    } else {
+        let by_name = world.volumes.get(&item.name);
+        if by_name.is_some_and(|volume| volume.status.phase == VolumePhase::Deleting) {
+            return Presence::Leaving;
+        }
+        namesake = by_name.map(|volume| &volume.meta);
+        let kept =
+            world.volumes_with_uid(item.uid).find(|volume| volume.status.phase != VolumePhase::Deleting);
+        // It has a new uid if its pool still had the old one.
+        same = kept.map(|volume| &volume.meta).or(namesake.filter(|namesake| came_from_its_backup(namesake)));
+    }
+    let Some(same) = same else {
+        let noun = if item.is_vm { "VM" } else { "volume" };
+        return namesake
+            .map_or(Presence::Absent, |_| Presence::Blocked(format!("another {noun} has its name")));
+    };
+    if let Some((task, _)) = restores(world, same.uid).find(|(task, _)| !task.is_over()) {
+        return Presence::Arriving(task.meta.name.clone());
+    }
+    // After a failover, the first site has the VM as it was before.
+    let predecessor = world.cluster.as_ref().and_then(|cluster| cluster.status.restored.as_ref());
+    let is_image = !item.is_vm && world.volumes.get(&same.name).is_some_and(|volume| volume.spec.image);
+    let fork = item.backup.as_ref().filter(|backup| {
+        backup.cluster_id != here.cluster_id
+            && predecessor.is_none_or(|restored| restored.cluster_id != backup.cluster_id)
+            && time_of(backup) > same.created
+    });
+    match fork.filter(|_| !is_image && !came_from_its_backup(same)) {
+        Some(backup) => Presence::Blocked(format!(
+            "it is here, but without what cluster {} has saved in backup {}; remove it here first",
+            short(&backup.cluster_id),
+            short(&backup.id)
+        )),
+        None => Presence::Present(same.name.clone()),
+    }
+}

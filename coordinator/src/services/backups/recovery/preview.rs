@@ -1,0 +1,97 @@
+//! What a cluster's restore would do, for people.
+
+use std::collections::BTreeMap;
+
+use pvc_model::backup::{ClusterRestore, Repository};
+use pvc_model::command::{Fate, SavedSettings, Setting};
+use pvc_model::{Name, Uid};
+use pvc_proto::v1::{ClusterRestorePlan, RestoreAction, RestorePart};
+
+use super::contents::{Contents, Item};
+use super::presence::{self, Presence};
+use super::state::Saved;
+use crate::core::controllers::ACTOR;
+use crate::services::backups::choice::Here;
+use crate::services::shared::Shared;
+
+fn part(subject: String, action: RestoreAction, notes: impl IntoIterator<Item = String>) -> RestorePart {
+    RestorePart { subject, action: action.into(), backup: None, notes: notes.into_iter().collect() }
+}
+
+/// `action`: what becomes of it if nothing is in the way.
+fn of_item(here: Here<'_>, item: &Item, action: RestoreAction, is_rehearsal: bool) -> RestorePart {
+    let subject = item.subject();
+    match presence::of(here, item) {
+        Presence::Blocked(reason) => part(subject, RestoreAction::Missing, [reason]),
+        Presence::Present(_) | Presence::Arriving(_) if is_rehearsal && action == RestoreAction::Start => {
+            part(subject, RestoreAction::Missing, ["this cluster has it already".to_owned()])
+        }
+        Presence::Present(_) | Presence::Arriving(_) => part(subject, RestoreAction::Keep, []),
+        _ if item.backup.is_none() => part(subject, RestoreAction::Missing, item.notes.clone()),
+        _ => RestorePart { backup: item.backup.clone(), ..part(subject, action, item.notes.clone()) },
+    }
+}
+
+pub(super) fn of(
+    shared: &Shared,
+    here: Here<'_>,
+    repository: &Repository,
+    saved: &Saved,
+    contents: &Contents,
+    restore: &ClusterRestore,
+) -> ClusterRestorePlan {
+    let is_rehearsal = restore.rehearsal.is_some();
+    let unstarted = if is_rehearsal { RestoreAction::Leave } else { RestoreAction::Restore };
+    let mut parts = Vec::new();
+    if !saved.notes.is_empty() {
+        parts.push(RestorePart {
+            backup: Some(saved.backup.clone()),
+            ..part("state".to_owned(), unstarted, saved.notes.clone())
+        });
+    }
+    for vm in &contents.vms {
+        let starts = vm.was_running && (restore.start || is_rehearsal);
+        parts.push(of_item(
+            here,
+            &vm.item,
+            if starts { RestoreAction::Start } else { unstarted },
+            is_rehearsal,
+        ));
+    }
+    parts.extend(contents.volumes.iter().map(|volume| of_item(here, &volume.item, unstarted, is_rehearsal)));
+    parts.extend(
+        contents
+            .left
+            .iter()
+            .map(|left| part(left.subject.clone(), RestoreAction::Leave, [left.reason.clone()])),
+    );
+
+    let vms = contents.vms.iter().filter(|vm| vm.item.backup.is_some());
+    let vms: BTreeMap<Uid, Name> = vms.map(|vm| (vm.item.uid, vm.item.name.clone())).collect();
+    let networks = (!restore.tags.is_empty()).then(|| contents.networks());
+    let settings = SavedSettings { old: &saved.world, repository, vms: &vms, networks: networks.as_ref() };
+    let mut then = here.world.clone();
+    // The later ones can't be tried, because they need the VMs.
+    let early = settings.before_vms(here.world).into_iter().map(|mut setting| {
+        if let Fate::Restored(command) = &setting.fate {
+            match shared.core.check(&then, command, ACTOR) {
+                Ok(changes) => {
+                    let revision = then.revision;
+                    then.apply(&changes, revision);
+                }
+                Err(refusal) => setting.fate = Fate::Blocked(refusal.detail),
+            }
+        }
+        setting
+    });
+    for Setting { subject, fate } in early.chain(settings.after_vms(here.world)) {
+        match fate {
+            // A rehearsal shows only what would fail the real restore.
+            Fate::Blocked(reason) => parts.push(part(subject, RestoreAction::Missing, [reason])),
+            _ if is_rehearsal => {}
+            Fate::Restored(_) => parts.push(part(subject, RestoreAction::Restore, [])),
+            Fate::Left(reason) => parts.push(part(subject, RestoreAction::Leave, [reason])),
+        }
+    }
+    ClusterRestorePlan { state: Some(saved.backup.clone()), cluster_name: saved.world.settings().name, parts }
+}

@@ -1,0 +1,213 @@
+//! Finds a backup for each volume of a saved state: that of its VM, its own, or that of a VM that had it earlier.
+//!
+//! What must never happen here: a volume gets the data of another one that had its name; two backups restore the same volume.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use pvc_model::vm::Disk;
+use pvc_model::volume::VolumePhase;
+use pvc_model::{Name, Uid, Volume, World};
+use pvc_proto::v1::Backup;
+use tonic::Status;
+
+use super::contents::{Contents, Index, Item, Planner, VmItem, VolumeItem};
+use crate::services::backups::catalog::{is_state, time_of};
+use crate::services::backups::history::is_same_volume;
+
+/// The disks that are restored with their VMs.
+#[derive(Default)]
+struct Claims {
+    /// The VM for each name in its backup.
+    names: BTreeMap<Name, Uid>,
+    /// The volumes of the state that they are.
+    covered: BTreeSet<Uid>,
+}
+
+fn disk_names(backup: &Backup) -> impl Iterator<Item = Name> {
+    backup.disks.iter().filter(|disk| !disk.image).filter_map(|disk| disk.volume.parse().ok())
+}
+
+pub(super) async fn add(
+    planner: &Planner<'_>,
+    index: &Index<'_>,
+    contents: &mut Contents,
+) -> Result<(), Status> {
+    let old = &*planner.saved.world;
+    let claims = claims(planner, index, &contents.vms).await?;
+    let skipped = skipped(planner);
+    let mut by_name: BTreeMap<&str, Vec<&Backup>> = BTreeMap::new();
+    for backup in planner.usable().filter(|backup| !is_state(backup)) {
+        backup.disks.iter().for_each(|disk| by_name.entry(&disk.volume).or_default().push(backup));
+    }
+    for volume in old.volumes.values().filter(|volume| !claims.covered.contains(&volume.meta.uid)) {
+        if skipped.contains(&volume.meta.name) || volume.status.phase != VolumePhase::Ready {
+            continue;
+        }
+        let own = index.get(&volume.meta.uid).map_or(&[][..], Vec::as_slice);
+        let namesakes = by_name.get(volume.meta.name.as_str()).map_or(&[][..], Vec::as_slice);
+        contents.volumes.push(item(planner, volume, own, namesakes).await?);
+    }
+    let unknown = index.iter().filter(|(uid, own)| {
+        own[0].subject.starts_with("volume/") && old.volumes_with_uid(**uid).next().is_none()
+    });
+    for (uid, own) in unknown {
+        let last = own.iter().copied().find(|backup| planner.is_after_state(backup));
+        if let Some(name) = planner.last_name(None, last).filter(|name| !claims.names.contains_key(name)) {
+            contents
+                .volumes
+                .push(VolumeItem { item: Item::new(*uid, name, false, planner.pick(None, own)), disk: None });
+        }
+    }
+    let Contents { vms, volumes, left } = contents;
+    planner.keep_last_namesakes(volumes, |volume| &volume.item, left);
+    let by_name = volumes.iter().map(|volume| (&volume.item.name, &volume.item)).collect();
+    vms.iter_mut().for_each(|vm| connect(planner, vm, &claims, &by_name));
+    Ok(())
+}
+
+/// The volumes of VMs that are not restored, and the remains of tasks.
+fn skipped(planner: &Planner<'_>) -> BTreeSet<Name> {
+    let old = &*planner.saved.world;
+    let vms = || old.vms.values().filter(|vm| planner.is_skipped(vm));
+    let disks = vms().flat_map(|vm| old.volumes_of(vm)).filter(|volume| !volume.spec.image);
+    let images = vms().flat_map(|vm| &vm.spec.disks).filter_map(|disk| old.volumes.get(disk.image.as_ref()?));
+    let replaced = old.overlays().filter_map(|(_, overlay)| old.volumes_with_uid(overlay.replaced?).next());
+    // The copy that is to take a volume's place has that volume's task.
+    let copies = old.volumes.values().filter(|volume| {
+        volume.status.task.as_ref().is_some_and(|task| volume.meta.name.as_str().contains(task.as_str()))
+    });
+    let all = disks.chain(images.filter(|image| image.spec.admin_only)).chain(replaced).chain(copies);
+    all.map(|volume| volume.meta.name.clone()).collect()
+}
+
+async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Result<Claims, Status> {
+    let old: &World = &planner.saved.world;
+    let mut backups: Vec<(Uid, &Backup)> =
+        vms.iter().filter_map(|vm| Some((vm.item.uid, vm.item.backup.as_ref()?))).collect();
+    backups.sort_by_key(|(_, backup)| Reverse(time_of(backup)));
+    let mut claims = Claims::default();
+    for (vm, backup) in backups {
+        let names: BTreeSet<Name> =
+            disk_names(backup).filter(|name| !claims.names.contains_key(name)).collect();
+        // It knows better than the state whose disks they are.
+        if planner.is_after_state(backup) {
+            claims.covered.extend(names.iter().filter_map(|name| Some(old.volumes.get(name)?.meta.uid)));
+            claims.names.extend(names.iter().map(|name| (name.clone(), vm)));
+        }
+        let Some(saved) = old.vm_by_uid(vm) else { continue };
+        for disk in saved.spec.disks.iter().filter(|disk| !disk.cdrom) {
+            let Some(volume) = old.volumes.get(&disk.volume).filter(|volume| !volume.spec.image) else {
+                continue;
+            };
+            let has_newer = index
+                .get(&volume.meta.uid)
+                .is_some_and(|own| time_of(own[0]) > time_of(backup) && !own[0].damaged);
+            if has_newer && saved.spec.raw_xml.is_empty() || claims.covered.contains(&volume.meta.uid) {
+                continue;
+            }
+            let name = match names.contains(&disk.volume) {
+                true => Some(disk.volume.clone()),
+                false => former_name(planner, backup, disk).await?.filter(|name| names.contains(name)),
+            };
+            if let Some(name) = name {
+                claims.names.insert(name, vm);
+                claims.covered.insert(volume.meta.uid);
+            }
+        }
+    }
+    Ok(claims)
+}
+
+/// A disk keeps its serial number when its volume is renamed.
+async fn former_name(planner: &Planner<'_>, backup: &Backup, disk: &Disk) -> Result<Option<Name>, Status> {
+    let disks = planner.spec(backup).await?.map(|spec| spec.disks).unwrap_or_default();
+    Ok(disks
+        .into_iter()
+        .find(|was| !was.cdrom && was.serial_number() == disk.serial_number())
+        .map(|was| was.volume))
+}
+
+/// `namesakes`: the backups that have a disk with its name. Both are newest first.
+async fn item(
+    planner: &Planner<'_>,
+    volume: &Volume,
+    own: &[&Backup],
+    namesakes: &[&Backup],
+) -> Result<VolumeItem, Status> {
+    let meta = &volume.meta;
+    let is_intact = |backup: &Backup| {
+        !backup.damaged
+            && !planner.saved.damaged.contains(&backup.id)
+            && !planner.unreadable.contains(&backup.id)
+    };
+    let intact = own.iter().copied().find(|backup| is_intact(backup));
+    // An image never changes, so a newer backup of it is no better.
+    let is_better =
+        |backup: &Backup| intact.is_none_or(|intact| !volume.spec.image && time_of(backup) > time_of(intact));
+    let mut candidates = own.to_vec();
+    for backup in namesakes.iter().copied().filter(|backup| backup.subject_uid != meta.uid.to_string()) {
+        let could_have_it =
+            backup.cluster_id == planner.saved.backup.cluster_id && time_of(backup) >= meta.created;
+        if !could_have_it || !is_better(backup) {
+            continue;
+        }
+        let is_unchanged = meta.updated <= time_of(backup) && !planner.is_after_state(backup);
+        if is_unchanged
+            || planner
+                .history
+                .volume(backup, &meta.name)
+                .await?
+                .is_some_and(|then| is_same_volume(&then, meta))
+        {
+            candidates.push(backup);
+            if is_intact(backup) {
+                break;
+            }
+        }
+    }
+    candidates.sort_by_key(|backup| Reverse(time_of(backup)));
+    let name = planner.last_name(Some(meta), own.first().copied()).unwrap_or_else(|| meta.name.clone());
+    let mut item = Item::new(meta.uid, name, false, planner.pick(Some(meta), &candidates));
+    let of_vm = item
+        .backup
+        .as_ref()
+        .map(|backup| backup.subject.clone())
+        .filter(|subject| subject.starts_with("vm/"));
+    item.notes.extend(of_vm.as_ref().map(|vm| format!("it was a disk of {vm} then")));
+    Ok(VolumeItem { item, disk: of_vm.map(|_| meta.name.clone()) })
+}
+
+/// Says which volumes the VM needs, and which disks of its backup it leaves to others.
+fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BTreeMap<&Name, &Item>) {
+    let (Some(spec), Some(backup)) = (&vm.spec, &vm.item.backup) else { return };
+    // Its XML names its disks.
+    let is_fixed = !spec.raw_xml.is_empty();
+    let images =
+        backup.disks.iter().filter(|disk| disk.image).filter_map(|disk| disk.volume.parse::<Name>().ok());
+    vm.needs.extend(images.filter_map(|image| Some(volumes.get(&image)?.uid)));
+    for disk in &spec.disks {
+        let Some(volume) = volumes.get(&disk.volume) else { continue };
+        vm.needs.insert(volume.uid);
+        let is_shared = disk.cdrom
+            || backup.disks.iter().any(|saved| saved.image && saved.volume == disk.volume.as_str());
+        if is_shared || planner.is_after_state(backup) {
+            continue;
+        }
+        // Another device may have had its address at the time of the backup.
+        vm.attach.insert(
+            volume.uid,
+            Disk { pci_address: None, image: None, image_snapshot: None, create_bytes: 0, ..disk.clone() },
+        );
+    }
+    for name in disk_names(backup).filter(|name| !is_fixed && claims.names.get(name) != Some(&vm.item.uid)) {
+        if claims.names.contains_key(&name)
+            || volumes.get(&name).is_some_and(|volume| volume.backup.is_some())
+        {
+            if !spec.disks.iter().any(|disk| disk.volume == name) {
+                vm.item.notes.push(format!("{name} was no longer its disk"));
+            }
+            vm.without.insert(name);
+        }
+    }
+}

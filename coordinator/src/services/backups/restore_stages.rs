@@ -1,0 +1,227 @@
+//! Does the stages of a restore that need a host or the repository.
+
+use futures::future::try_join_all;
+use pvc_model::backup::{BackupTask, Fallback, Repository, RestoreCourse, Work, short};
+use pvc_model::command::{BackupCommand, BackupOutcome, RestoreStep, is_discarded};
+use pvc_model::task::{self, TaskFile};
+use pvc_model::volume::VolumePhase;
+use pvc_model::{Rejection, Role, Task, Vm, World, storage};
+use pvc_proto::internal::v1::{self as wire, FetchJob, HostFirmwareRequest};
+use pvc_proto::v1::Backup;
+use tonic::Status;
+
+use super::catalog::{self, Subject, described};
+use super::choice::{Choice, passed_over};
+use super::driver::{own_caller, submit};
+use super::fit::Fitting;
+use super::history::{History, RepositoryArchive, is_damage};
+use super::job::{Job, detail};
+use super::restore::{Options, Restorer, report};
+use super::test;
+use crate::services::caller::Caller;
+use crate::services::shared::{Shared, refuse};
+use crate::services::vm::saved::{FIRMWARE_KINDS, SavedVms, firmware_request};
+use crate::status;
+
+pub(super) struct Stages<'a> {
+    pub shared: &'a Shared,
+    pub world: &'a World,
+    pub task: &'a Task,
+    pub job: &'a BackupTask,
+    pub repository: &'a Repository,
+    pub backup: &'a str,
+}
+
+/// The intact backups of the same VM or volume from before this one, newest first.
+fn older<'b>(all: &'b [Backup], backup: &'b Backup) -> impl Iterator<Item = &'b Backup> {
+    let earlier = all.iter().skip_while(|listed| listed.id != backup.id).skip(1);
+    earlier.filter(|listed| listed.subject_uid == backup.subject_uid && !listed.damaged)
+}
+
+impl Stages<'_> {
+    /// None: the task's next step is the model's or a worker's.
+    pub async fn run(&self) -> Result<Option<BackupOutcome>, Status> {
+        let Stages { shared, world, task, job, repository, backup } = *self;
+        if let Some(fallback) = self.fallback().filter(|fallback| fallback.discards) {
+            return if is_discarded(world, task) { self.resume(fallback).await } else { Ok(None) };
+        }
+        if task.stage == Work::COPY_STAGE {
+            return match try_join_all(
+                job.files.iter().map(|file| fetch(shared, world, repository, backup, file)),
+            )
+            .await
+            {
+                Err(status) if is_damage(&detail(&status)) => self.hit_damage(&detail(&status)).await,
+                fetched => fetched.map(|_| None),
+            };
+        }
+        let vm = world
+            .vm_by_uid(task.subject.uid())
+            .ok_or_else(|| refuse(Rejection::not_found(task.subject.to_string())))?;
+        if let Some(run) = job.work.test().filter(|_| task.stage == Work::CHECK_STAGE) {
+            return test::check(shared, world, repository, vm, run).await.map(Some);
+        }
+        if task.stage == Work::REPLACE_STAGE {
+            return self.replace(vm).await.map(|()| None);
+        }
+        if storage::remembers(vm) && vm.spec.firmware_disk().is_some() {
+            self.write_firmware(vm).await?;
+        }
+        Ok(Some(BackupOutcome::Done(format!("from backup {}", short(backup)))))
+    }
+
+    fn fallback(&self) -> Option<&Fallback> {
+        self.job.work.course()?.fallback.as_ref()
+    }
+
+    async fn note_damage(&self, backup: &Backup) -> Result<(), Status> {
+        let repository = self.repository.meta.name.clone();
+        let step = RestoreStep::NoteDamage {
+            repository,
+            backup: backup.id.clone(),
+            subject: backup.subject.clone(),
+        };
+        report(self.shared, step).await.map(drop)
+    }
+
+    async fn hit_damage(&self, cause: &str) -> Result<Option<BackupOutcome>, Status> {
+        let all = catalog::list(self.shared, self.repository).await?;
+        let Ok(backup) = catalog::by_id(&all, self.backup) else {
+            return Ok(Some(BackupOutcome::Failed(cause.to_owned())));
+        };
+        self.note_damage(backup).await?;
+        let advice = match older(&all, backup).next() {
+            Some(_) if self.fallback().is_some() => {
+                return report(self.shared, RestoreStep::Discard { task: self.task.meta.name.clone() })
+                    .await
+                    .map(|_| None);
+            }
+            Some(older) => format!("The next older backup is {}", described(older)),
+            None => "No older backup is intact".to_owned(),
+        };
+        Ok(Some(BackupOutcome::Failed(format!("backup {}: {cause}. {advice}", described(backup)))))
+    }
+
+    async fn resume(&self, fallback: &Fallback) -> Result<Option<BackupOutcome>, Status> {
+        let Stages { shared, task, repository, .. } = *self;
+        let (task::Subject::Vm { name, .. } | task::Subject::Volume { name, .. }) = &task.subject else {
+            return Err(status::internal("a restore of neither a VM nor a volume"));
+        };
+        let all = catalog::list(shared, repository).await?;
+        let damaged = catalog::by_id(&all, self.backup)?;
+        let archive = RepositoryArchive::new(shared, repository);
+        let caller = Caller::new(
+            task.actor.clone(),
+            Some(if task.below_admin { Role::Operator } else { Role::Admin }),
+        );
+        let restorer = Restorer {
+            shared,
+            caller: &caller,
+            repository,
+            history: History { all: &all, archive: &archive },
+        };
+        let options = Options {
+            name: Some(name.clone()),
+            is_copy: fallback.is_copy,
+            pool: fallback.pool.clone(),
+            disk: fallback.disk.clone(),
+            course: RestoreCourse {
+                fallback: Some(Fallback { discards: false, ..fallback.clone() }),
+                ..RestoreCourse::default()
+            },
+            ..Options::default()
+        };
+        let mut unreadable = vec![damaged.id.as_str()];
+        for backup in older(&all, damaged) {
+            let newer = all.iter().take_while(|newer| newer.id != backup.id);
+            let newer = newer.filter(|newer| newer.subject_uid == backup.subject_uid);
+            let newer: Vec<&Backup> =
+                newer.filter(|newer| newer.damaged || unreadable.contains(&newer.id.as_str())).collect();
+            let choice =
+                Choice { backup: backup.clone(), notes: Vec::from_iter(passed_over(&newer, "damaged")) };
+            match restorer.plan(&Subject::parse(&backup.subject)?, choice, &options).await {
+                Err(status) if is_damage(&detail(&status)) => {
+                    self.note_damage(backup).await?;
+                    unreadable.push(&backup.id);
+                }
+                planned => {
+                    let step =
+                        RestoreStep::Resume { task: task.meta.name.clone(), plan: Box::new(planned?.plan) };
+                    return report(shared, step).await.map(|_| None);
+                }
+            }
+        }
+        Ok(Some(BackupOutcome::Failed(format!(
+            "backup {} is damaged, and no older one is intact",
+            described(damaged)
+        ))))
+    }
+
+    async fn replace(&self, vm: &Vm) -> Result<(), Status> {
+        let Stages { shared, world, repository, .. } = *self;
+        let all = catalog::list(shared, repository).await?;
+        let archive = RepositoryArchive::new(shared, repository);
+        // The user's role was checked with the same descriptor.
+        let caller = own_caller();
+        let fitting = Fitting {
+            restorer: Restorer {
+                shared,
+                caller: &caller,
+                repository,
+                history: History { all: &all, archive: &archive },
+            },
+            options: &Options { replace: true, ..Options::default() },
+            world,
+            backup: catalog::by_id(&all, self.backup)?,
+            name: &vm.meta.name,
+        };
+        let vm = Box::new(fitting.fit().await?.vm);
+        submit(shared, BackupCommand::Replace { task: self.task.meta.name.clone(), vm }).await.map(drop)
+    }
+
+    async fn write_firmware(&self, vm: &Vm) -> Result<(), Status> {
+        let world = self.world;
+        let mut files = RepositoryArchive::new(self.shared, self.repository).files(self.backup).await?;
+        let saved = SavedVms(self.shared.clone());
+        let (disk, request) = firmware_request(world, vm, FIRMWARE_KINDS[0])?;
+        saved.firmware(world, disk, HostFirmwareRequest { clear: true, ..request }).await?;
+        for (kind, data) in FIRMWARE_KINDS.iter().filter_map(|kind| files.remove_entry(*kind)) {
+            let (disk, request) = firmware_request(world, vm, &kind)?;
+            saved.firmware(world, disk, HostFirmwareRequest { data, ..request }).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Lets the volume's worker fill it, unless that is done.
+async fn fetch(
+    shared: &Shared,
+    world: &World,
+    repository: &Repository,
+    backup: &str,
+    file: &TaskFile,
+) -> Result<(), Status> {
+    let volume = file.volume.as_ref().and_then(|(_, uid)| world.volumes_with_uid(*uid).next());
+    let Some(volume) = volume.filter(|volume| {
+        volume.status.phase == VolumePhase::Creating
+            && volume.spec.import.is_some()
+            && volume.status.imported.is_none()
+    }) else {
+        return Ok(());
+    };
+    let node = volume
+        .status
+        .worker
+        .as_ref()
+        .ok_or_else(|| status::unreachable(&volume.subject(), "no node can fill it now"))?;
+    let disk = file
+        .name
+        .trim_start_matches("disk")
+        .parse()
+        .map_err(|_| status::internal("a disk without a number"))?;
+    let backup = backup.to_owned();
+    let volume_uid = volume.meta.uid.to_string();
+    let work =
+        wire::job::Work::Fetch(FetchJob { backup, disk, size_bytes: file.size_bytes, volume_uid, offset: 0 });
+    Job::start(shared, world, node, repository, work, None).await?.collect().await.map(drop)
+}

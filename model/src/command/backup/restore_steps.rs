@@ -1,0 +1,53 @@
+//! What the leader reports while it drives a restore, a rehearsal or the removal of several backups.
+
+use super::restore_request::RestorePlan;
+use super::{advance, fallback, rehearsal};
+use crate::backup::{DAMAGE_MAX, Repository};
+use crate::change::{Changes, Collection, Object};
+use crate::command::draft::Draft;
+use crate::context::Context;
+use crate::name::Name;
+use crate::network::Attachment;
+use crate::rejection::Rejection;
+use crate::task::TaskState;
+use crate::world::World;
+
+#[derive(Clone, Debug)]
+pub enum RestoreStep {
+    /// A restore could not read this backup. `subject`: the backup's.
+    NoteDamage { repository: Name, backup: String, subject: String },
+    /// Deletes what the task has restored of its damaged backup.
+    Discard { task: Name },
+    /// The task goes on with an older backup.
+    Resume { task: Name, plan: Box<RestorePlan> },
+    /// Creates the network that stands in for `attachment` in this rehearsal.
+    Isolate { task: Name, attachment: Attachment },
+    /// Deletes a task that has succeeded. Those of a large removal would push all others out of the history.
+    Forget { task: Name },
+}
+
+pub(super) fn decide(world: &World, step: &RestoreStep, context: &mut Context) -> Result<Changes, Rejection> {
+    match step {
+        RestoreStep::NoteDamage { repository, backup, subject } => {
+            let mut repository = Repository::clone(world.get(repository)?);
+            let mut draft = Draft::new(world, format!("record damage in {}", repository.subject()), context);
+            let damage = &mut repository.status.damage;
+            if !damage.has(backup) && damage.backups.len() < DAMAGE_MAX {
+                damage.backups.push((backup.clone(), subject.clone()));
+                repository.meta.updated = draft.context.now;
+                draft.put(Object::Repository(repository));
+            }
+            Ok(draft.finish())
+        }
+        RestoreStep::Discard { task } => Ok(advance(world, task, context, fallback::discard)),
+        RestoreStep::Resume { task, plan } => fallback::resume(world, task, plan, context),
+        RestoreStep::Isolate { task, attachment } => rehearsal::isolate(world, task, attachment, context),
+        RestoreStep::Forget { task } => {
+            let mut draft = Draft::new(world, format!("forget task/{task}"), context);
+            if world.tasks.get(task).is_some_and(|task| task.state == TaskState::Succeeded) {
+                draft.delete(Collection::Tasks, task);
+            }
+            Ok(draft.finish())
+        }
+    }
+}
