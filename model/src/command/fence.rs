@@ -227,6 +227,9 @@ pub(super) fn end(world: &World, name: &Name, context: &mut Context) -> Result<C
         let detail = "it has no fence";
         return Err(Rejection::precondition("fence-to-end", subject(name), detail));
     }
+    if ready::may_be_cut_off(world, node) {
+        return Err(Rejection::precondition("fence-returned", subject(name), "it is being fenced again"));
+    }
     if node.spec.on_return == OnReturn::Home {
         return ready::ready(world, name, false, context);
     }

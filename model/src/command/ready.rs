@@ -8,7 +8,7 @@ use super::relocate::begin;
 use crate::change::{Changes, Collection, Object};
 use crate::claim::{self, Mode, NodePart};
 use crate::context::Context;
-use crate::fence::{Fence, FencePhase};
+use crate::fence::{Fence, FencePhase, inherited_order};
 use crate::name::Name;
 use crate::node::Node;
 use crate::plan;
@@ -35,9 +35,12 @@ pub(super) fn ready(
     let mut draft = Draft::new(world, format!("create {subject} ready"), context);
     let mut node = Node::clone(node);
     let of = Subject::Node { uid: node.meta.uid, name: name.clone() };
+    let is_threatened = may_be_cut_off(world, &node);
     if node.spec.maintenance || node.status.fence.is_some() {
         node.spec.maintenance = false;
-        node.status.fence = None;
+        // Only the leader knows when its orders can't take effect any more. It then cancels a fence that nobody forces.
+        let unforced = |fence| Fence { by_person: false, for_blocked_vms: false, ..fence };
+        node.status.fence = node.status.fence.filter(|_| is_threatened).map(unforced);
         node.meta.updated = draft.context.now;
         draft.put(Object::Node(node));
         recovery::step(&mut draft);
@@ -45,15 +48,21 @@ pub(super) fn ready(
     if no_return {
         start_released(&mut draft, name);
         let task = draft.start_task(TaskKind::NodeReady { vms: 0 }, of)?;
-        draft.end_task(
-            &task,
-            TaskState::Succeeded,
-            "it accepts VMs again; those that left it stay where they are",
-        );
+        let message = if is_threatened {
+            "its fence is cancelled unless an order that is under way cuts it off; its VMs stay where they are"
+        } else {
+            "it accepts VMs again; those that left it stay where they are"
+        };
+        draft.end_task(&task, TaskState::Succeeded, message);
         return Ok(draft.finish_replying(Collection::Tasks, &task));
     }
     let task = begin_return(&mut draft, name, of)?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// Whether an order to its BMC or to Ceph may be under way.
+pub(super) fn may_be_cut_off(world: &World, node: &Node) -> bool {
+    !node.is_fenced() && !inherited_order(world, node).is_zero()
 }
 
 /// Refuses to make a node ready while its fence is not over.
@@ -92,6 +101,12 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
     if task.cancel_requested {
         let message = format!("those that are away stay there; pvc node ready {of} brings them back");
         return draft.end_task(name, TaskState::Cancelled, message);
+    }
+    if may_be_cut_off(&draft.world, node) {
+        return draft.set_stage(name, 0, "waits until no order of its fence can cut it off");
+    }
+    if node.is_fenced() {
+        return draft.end_task(name, TaskState::Failed, format!("it was fenced; see `pvc node info {of}`"));
     }
     let mut slots = Slots::of(&draft.world);
     let mut stay: Vec<(Name, String)> = Vec::new();

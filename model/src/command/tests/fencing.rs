@@ -1,6 +1,6 @@
 //! Tests of fences, and of what happens to the VMs of fenced nodes.
 
-use crate::command::{Command, MigrationEvent};
+use crate::command::{Command, MigrationEvent, PowerReport};
 use crate::fence::{FencePhase, OnReturn, ProofKind};
 use crate::node::Reachability;
 use crate::phase::{VmPhase, vm_phase};
@@ -67,6 +67,32 @@ fn with_the_proof_all_its_vms_are_placed_in_the_same_decision() {
         assert_eq!(vm.migrated_from, Some(name("hv2")));
     }
     assert_eq!(phase(&cluster, "hv2"), Some(FencePhase::Fenced));
+}
+
+#[test]
+fn a_node_that_is_made_ready_gets_no_lease_while_an_order_may_cut_it_off() {
+    for is_cut_off in [false, true] {
+        let mut cluster = Cluster::newest(&["hv1", "hv2", "hv3"]);
+        cluster.running("a", "hv2");
+        cluster.ok(Command::FenceNode { name: name("hv2"), confirmed_off: false, force: true });
+        cluster.ok(Command::ReportPower(PowerReport::CuttingOff { node: name("hv2"), epoch: 1 }));
+        let task =
+            super::saved_vms::begin(&mut cluster, Command::ReadyNode { node: name("hv2"), no_return: false });
+        assert!(cluster.world.node(&name("hv2")).unwrap().is_denied_lease());
+        assert_eq!(cluster.world.tasks[&task].state, TaskState::Running);
+
+        if is_cut_off {
+            cluster.unreachable("hv2");
+        }
+        cluster.ok(if is_cut_off { accept("hv2", 1) } else { Command::CallOffFence { node: name("hv2") } });
+        let end = super::saved_vms::settle(&mut cluster, &task).0;
+        let wanted = if is_cut_off {
+            (TaskState::Failed, Some(FencePhase::Fenced))
+        } else {
+            (TaskState::Succeeded, None)
+        };
+        assert_eq!((end, phase(&cluster, "hv2")), wanted);
+    }
 }
 
 #[test]
