@@ -36,8 +36,8 @@ use crate::error::{CallError, with_sources};
 const BACK_OFF_FIRST: Duration = Duration::from_secs(5);
 const BACK_OFF_MAX: Duration = Duration::from_secs(600);
 /// The longest sleep. The time is checked again after it, because clocks can be set and hosts can be
-/// suspended.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(60);
+/// suspended. When a clock that was ahead is corrected, the certificate is invalid until then.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(5);
 /// The pause between two attempts while the certificate is not valid, because nothing else works until it is
 /// renewed.
 const BACK_OFF_URGENT: Duration = Duration::from_secs(5);
@@ -121,12 +121,18 @@ async fn come_back(
     now: Timestamp,
 ) -> Result<Credentials, RenewError> {
     match held.check_valid(now) {
-        Ok(()) => {}
-        Err(CredentialsError::Expired { .. }) if held.leaf().identity.is_node() => {}
-        // Either the clock is wrong, which no certificate can correct, or this is not a node. Only nodes can
-        // renew a certificate after it has expired. All others need a new one from an administrator.
-        Err(error) => return Err(RenewError::Ended(error)),
+        Ok(()) => readmit(held, coordinators).await,
+        // All others need a new certificate from an administrator.
+        Err(error) if !held.leaf().identity.is_node() => Err(RenewError::Ended(error)),
+        // Either the clocks were ahead when it was signed, or this one is behind. Then no coordinator's certificate is valid here.
+        Err(error @ CredentialsError::NotYetValid { .. }) => {
+            readmit(held, coordinators).await.map_err(|_| RenewError::Ended(error))
+        }
+        Err(_) => readmit(held, coordinators).await,
     }
+}
+
+async fn readmit(held: &Credentials, coordinators: &Coordinators) -> Result<Credentials, RenewError> {
     let key = held.key()?;
     let request =
         ReadmitRequest { csr_pem: key.csr_pem()?, certificate_pem: held.cert_chain_pem().to_owned() };

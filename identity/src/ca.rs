@@ -278,14 +278,14 @@ impl Ca {
             .map_err(|error| CaError::Unusable(Box::new(error)))
     }
 
-    /// The holder of a certificate, which may have expired. This does not prove that the caller has the private key.
+    /// The holder of a certificate, which may have expired, or begin in the future because a clock was wrong. This does not prove
+    /// that the caller has the private key.
     pub fn past_holder(&self, chain_pem: &str, now: Timestamp) -> Result<PeerIdentity, CaError> {
         let held =
             CertificateDer::from_pem_slice(chain_pem.as_bytes()).map_err(|_| CaError::HeldUnreadable)?;
         let peer = PeerIdentity::of_certificate(&held).map_err(|_| CaError::HeldUnreadable)?;
-        // Everything except the expiry must be valid. Therefore the certificate is checked as of its last
-        // day.
-        self.verify_held(&held, now.min(peer.not_after))?;
+        // Everything except its dates must be valid.
+        self.verify_held(&held, now.max(peer.not_before).min(peer.not_after))?;
         Ok(peer)
     }
 

@@ -6,6 +6,19 @@
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
+    /// The clocks of two leaders may differ by this much without being wrong.
+    pub const SKEW_SECONDS_MAX: u64 = 300;
+
+    /// Whether a wrong clock has made it, or makes `now`.
+    pub fn is_in_future(self, now: Timestamp) -> bool {
+        self > now.plus_seconds(Self::SKEW_SECONDS_MAX)
+    }
+
+    /// A time in the future counts as long ago, so that nothing waits for it.
+    pub fn is_older_than(self, seconds: u64, now: Timestamp) -> bool {
+        self.plus_seconds(seconds) <= now || self.is_in_future(now)
+    }
+
     /// Milliseconds from `earlier` to `self`. 0 if the clock was set back.
     pub fn millis_since(self, earlier: Timestamp) -> u64 {
         self.0.saturating_sub(earlier.0)

@@ -74,6 +74,9 @@ impl JoinService for Signer {
         let key = held.key_hash.clone();
         assert_eq!(Ca::request_key_hash(&request.csr_pem).unwrap(), key, "the very same key");
         let leaf = LeafSpec::new(held.identity);
+        if self.manner == Manner::SecondTime && self.calls.fetch_add(1, Ordering::Relaxed) == 0 {
+            return Err(Status::permission_denied("come again"));
+        }
         let certificate_pem = self.ca.sign(&request.csr_pem, &leaf, Timestamp::now()).unwrap();
         Ok(Response::new(RenewResponse { certificate_pem, ca_pem: self.ca.cert_pem().to_owned() }))
     }
@@ -232,8 +235,16 @@ async fn nobody_but_a_node_comes_back_with_an_old_certificate() {
 }
 
 #[tokio::test]
-async fn a_clock_that_is_wrong_is_named() {
+async fn a_certificate_from_a_clock_that_was_ahead_is_replaced() {
     let scene = Scene::of(Manner::Well, &LeafSpec::new(Identity::node("hv7").unwrap()), -30).await;
+    scene.renew().await.unwrap();
+    assert!(scene.store.credentials().check_valid(Timestamp::now()).is_ok());
+}
+
+#[tokio::test]
+async fn a_clock_that_is_wrong_is_named() {
+    // A host whose clock is behind gets no answer, because it accepts no coordinator.
+    let scene = Scene::of(Manner::SecondTime, &LeafSpec::new(Identity::node("hv7").unwrap()), -30).await;
     let why = scene.renew().await.unwrap_err().to_string();
     assert!(why.contains("this host's clock is wrong"), "{why}");
 }

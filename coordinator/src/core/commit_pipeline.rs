@@ -38,6 +38,8 @@ const PROPOSAL_DEADLINE: Duration = Duration::from_secs(5);
 const REFUSE_INTERVAL: Duration = Duration::from_millis(500);
 /// A new leader that can't catch up within this time refuses the waiting commands.
 const CATCH_UP_PATIENCE: Duration = Duration::from_secs(2);
+/// If the clock goes back by more than this, it was wrong. Waiting for it would stop all that depends on the time.
+const CLOCK_STEP_MS_MAX: u64 = 10_000;
 
 /// The result of a command that was committed, or that had nothing to change.
 #[derive(Clone, Debug)]
@@ -88,7 +90,7 @@ pub(super) struct CommitPipeline {
     /// The term in which commands are decided now. The controllers run while it is set.
     pub leading: watch::Sender<Option<u64>>,
     pub stats: Arc<PipelineStats>,
-    /// The wall clock of the last batch. It never goes backwards under one leader.
+    /// The wall clock of the last batch. It stands still while the clock makes up a small step back.
     pub last_now_ms: u64,
 }
 
@@ -170,7 +172,10 @@ impl CommitPipeline {
     fn decide(&mut self) -> Batch {
         let view = self.store.view();
         let world = self.feed.advance(&view);
-        self.last_now_ms = self.last_now_ms.max(self.environment.wall_now_ms());
+        let wall_ms = self.environment.wall_now_ms();
+        if !(wall_ms..=wall_ms + CLOCK_STEP_MS_MAX).contains(&self.last_now_ms) {
+            self.last_now_ms = wall_ms;
+        }
         let mut batch = Batch::new(world, view, self.last_now_ms);
         let began = self.environment.cpu_time();
         let mut now = began;

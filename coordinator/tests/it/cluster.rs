@@ -30,12 +30,14 @@ pub struct TestEnvironment {
 thread_local! {
     /// The CPU time that each decision seems to take.
     pub static COMMAND_COST: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// How far the wall clock is ahead.
+    pub static CLOCK_ERROR: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static CPU_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 impl Environment for TestEnvironment {
     fn wall_now_ms(&self) -> u64 {
-        1_700_000_000_000 + self.start.elapsed().as_millis() as u64
+        1_700_000_000_000 + (self.start.elapsed() + CLOCK_ERROR.get()).as_millis() as u64
     }
 
     fn seed(&self) -> [u64; 2] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use pvc_coordinator::core::{Changed, SubmitError};
 use pvc_model::{Command, RejectionKind};
 
-use super::cluster::{Cluster, name};
+use super::cluster::{CLOCK_ERROR, Cluster, name};
 
 pub fn token(text: &str) -> Command {
     Command::CreateApiToken {
@@ -42,6 +42,19 @@ async fn two_hundred_creates_survive_the_leader() {
         let stored = &world.tokens[&key.name];
         assert_eq!(stored.meta.revision, answer.revision, "{key} was made once and not changed since");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn decisions_follow_a_clock_that_is_corrected_but_no_small_step_back() {
+    let cluster = Cluster::three().await;
+    let mut times = Vec::new();
+    for (index, ahead) in [2, 0, 172_800, 0].into_iter().enumerate() {
+        CLOCK_ERROR.set(Duration::from_secs(ahead));
+        let key = format!("t{index}");
+        times.push(cluster.insist(token(&key), &key).await.world.tokens[&name(&key)].meta.created);
+    }
+    assert_eq!(times[1], times[0]);
+    assert!(times[2].is_in_future(times[1]) && !times[3].is_in_future(times[1]), "{times:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -128,9 +128,12 @@ fn an_old_certificate_still_tells_whose_it_was() {
     assert_eq!(key_hash, Ca::request_key_hash(&key.csr_pem().unwrap()).unwrap());
     assert_eq!(peer.not_after.as_second(), (made + SignedDuration::from_hours(24 * 7)).as_second());
 
-    let foreign = ca("c1").sign(&key.csr_pem().unwrap(), &hv1(), made).unwrap();
-    let early = ours.sign(&key.csr_pem().unwrap(), &hv1(), now + SignedDuration::from_hours(2)).unwrap();
-    for not_ours in [foreign.as_str(), early.as_str(), ours.cert_pem(), ""] {
+    let ahead = now + SignedDuration::from_hours(240);
+    let early = ours.sign(&key.csr_pem().unwrap(), &hv1(), ahead).unwrap();
+    assert_eq!(ours.past_holder(&early, now).unwrap().key_hash, key_hash);
+
+    let [old, early] = [made, ahead].map(|at| ca("c1").sign(&key.csr_pem().unwrap(), &hv1(), at).unwrap());
+    for not_ours in [old.as_str(), early.as_str(), ours.cert_pem(), ""] {
         assert!(ours.past_holder(not_ours, now).is_err());
     }
 }
