@@ -1,33 +1,14 @@
-//! Gives rustic_core access to the files.
+//! Gives rustic_core access to the files, so that it can open and initialize a repository.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
 
-use crate::store::{self, CONFIG, Store};
+use crate::store::{self, CONFIG, Listed, Store};
 
 pub struct Backend {
-    store: Arc<Store>,
-    /// While there is a journal, deletions are only noted in it.
-    pub journal: Mutex<Option<Journal>>,
-}
-
-/// The paths of the files that rustic_core changes.
-#[derive(Default)]
-pub struct Journal {
-    /// These are deleted at once.
-    pub expendable: BTreeSet<String>,
-    pub written: BTreeSet<String>,
-    pub to_delete: BTreeSet<String>,
-}
-
-impl Backend {
-    pub fn new(store: Arc<Store>) -> Self {
-        Backend { store, journal: Mutex::default() }
-    }
+    pub store: Arc<Store>,
 }
 
 fn path(kind: FileType, id: &Id) -> String {
@@ -51,11 +32,11 @@ impl ReadBackend for Backend {
         let files = match kind {
             FileType::Config => self
                 .store
-                .read(CONFIG)
-                .map(|config| Vec::from_iter(config.map(|bytes| (Id::default(), bytes.len() as u64)))),
-            _ => self.store.list(kind.dirname()),
+                .size(CONFIG)
+                .map(|size| Vec::from_iter(size.map(|size| Listed { id: Id::default(), size }))),
+            _ => self.store.sizes(kind.dirname()),
         };
-        let sized = |(id, size)| (id, u32::try_from(size).unwrap_or(u32::MAX));
+        let sized = |file: Listed| (file.id, u32::try_from(file.size).unwrap_or(u32::MAX));
         Ok(files.map_err(rustic)?.into_iter().map(sized).collect())
     }
 
@@ -73,7 +54,7 @@ impl ReadBackend for Backend {
         length: u32,
     ) -> RusticResult<Bytes> {
         let path = path(kind, id);
-        found(&path, self.store.read_range(&path, offset, length))
+        found(&path, self.store.read_range(&path, offset.into(), length))
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {
@@ -83,21 +64,10 @@ impl ReadBackend for Backend {
 
 impl WriteBackend for Backend {
     fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
-        let path = path(kind, id);
-        if let Some(journal) = self.journal.lock().as_mut() {
-            journal.written.insert(path.clone());
-        }
-        self.store.write(&path, content.slice().concat().into()).map_err(rustic)
+        self.store.write(&path(kind, id), content.slice().concat().into()).map_err(rustic)
     }
 
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
-        let path = path(kind, id);
-        if let Some(journal) =
-            self.journal.lock().as_mut().filter(|journal| !journal.expendable.contains(&path))
-        {
-            journal.to_delete.insert(path);
-            return Ok(());
-        }
-        self.store.remove(&path).map_err(rustic)
+        self.store.remove(&path(kind, id)).map_err(rustic)
     }
 }

@@ -11,11 +11,9 @@ use crate::Result;
 use crate::cipher::id_of;
 use crate::index::Index;
 use crate::packer::{Packer, Sealed};
-use crate::repository::Repository;
 
 /// The blobs that need not be stored again.
 pub struct Known {
-    repository: Repository,
     index: Index,
     added: Mutex<HashSet<(bool, Id)>>,
 }
@@ -25,15 +23,22 @@ impl Known {
         &self.index
     }
 
-    pub fn has(&self, kind: BlobType, id: Id) -> bool {
-        self.index.has(kind, id) || self.added.lock().contains(&(kind == BlobType::Tree, id))
+    pub fn has(&self, kind: BlobType, id: Id) -> Result<bool> {
+        let is_added = self.added.lock().contains(&(kind == BlobType::Tree, id));
+        Ok(is_added || self.index.find(kind, id)?.is_some())
     }
 
-    pub fn seal(&self, kind: BlobType, plain: &[u8]) -> (Id, Option<Sealed>) {
+    pub fn seal(&self, kind: BlobType, plain: &[u8]) -> Result<Prepared> {
         let id = id_of(plain);
-        let is_new = !self.index.has(kind, id) && self.added.lock().insert((kind == BlobType::Tree, id));
-        (id, is_new.then(|| Sealed::new(&self.repository, kind, id, plain)))
+        let is_new = !self.has(kind, id)? && self.added.lock().insert((kind == BlobType::Tree, id));
+        Ok(Prepared { id, sealed: is_new.then(|| Sealed::new(&self.index.repository, kind, id, plain)) })
     }
+}
+
+pub struct Prepared {
+    id: Id,
+    /// None: it need not be stored.
+    sealed: Option<Sealed>,
 }
 
 pub struct Blobs {
@@ -44,30 +49,26 @@ pub struct Blobs {
 }
 
 impl Blobs {
-    pub fn new(repository: &Repository, index: Index) -> Self {
-        let known = Known { repository: repository.clone(), index, added: Mutex::default() };
-        Blobs { known: Arc::new(known), packer: Packer::new(repository), zeroes: HashMap::new() }
+    pub fn new(index: Index) -> Self {
+        let packer = Packer::new(&index.repository);
+        Blobs { known: Arc::new(Known { index, added: Mutex::default() }), packer, zeroes: HashMap::new() }
     }
 
     pub fn known(&self) -> Arc<Known> {
         self.known.clone()
     }
 
-    pub fn repository(&self) -> &Repository {
-        &self.known.repository
-    }
-
     pub fn index(&self) -> &Index {
         &self.known.index
     }
 
-    pub fn pack(&mut self, (id, sealed): (Id, Option<Sealed>)) -> Result<Id> {
+    pub fn pack(&mut self, Prepared { id, sealed }: Prepared) -> Result<Id> {
         sealed.map_or(Ok(()), |sealed| self.packer.add(sealed))?;
         Ok(id)
     }
 
     pub fn add(&mut self, kind: BlobType, plain: &[u8]) -> Result<Id> {
-        self.pack(self.known.seal(kind, plain))
+        self.pack(self.known.seal(kind, plain)?)
     }
 
     pub fn zeroes(&mut self, length: u64) -> Result<Id> {

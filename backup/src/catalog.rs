@@ -1,21 +1,46 @@
 //! The list of backups. Each is a snapshot file, whose tags say all that a list shows. Snapshots of others are left alone.
 
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
-use pvc_model::backup::{Keep, short};
-use pvc_proto::internal::v1::job_output::Output;
-use pvc_proto::internal::v1::{Approval, JobResult};
-use pvc_proto::v1::{Backup, BackupDisk};
-use rustic_core::repofile::SnapshotFile;
-use rustic_core::{Id, KeepOptions};
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+use std::fs;
 
-use crate::repository::Repository;
-use crate::store::{SNAPSHOTS, path};
+use jiff::Timestamp;
+use pvc_model::backup::short;
+use pvc_proto::internal::v1::JobResult;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::v1::{Backup, BackupDisk};
+use rustic_core::Id;
+use serde::{Deserialize, Serialize};
+
+use crate::repository::{Content, Repository};
+use crate::store::{RECEIPTS, SNAPSHOTS, path};
 use crate::tree::disk_folder;
 use crate::{Channel, Error, Result};
 
+const CACHE_FILE: &str = "catalog";
+/// The cache is rewritten when it lacks one of so many backups. Until then, each job reads these from the repository.
+const REWRITE_AT_ONE_OF: usize = 256;
 const OWN_TAG: &str = "pvc";
 const ADMIN_TAG: &str = "admin-only";
+
+/// The fields of a snapshot file that PVC uses.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Snapshot {
+    pub time: Timestamp,
+    pub tree: Id,
+    #[serde(default)]
+    paths: Vec<String>,
+    #[serde(default)]
+    hostname: String,
+    #[serde(default)]
+    tags: Vec<String>,
+}
+
+pub struct Entry {
+    pub id: Id,
+    pub backup: Backup,
+    pub snapshot: Snapshot,
+}
 
 /// Names the content that a disk of a backup has.
 pub struct Mark {
@@ -30,7 +55,7 @@ impl Mark {
         format!("mark{disk}={}:{}:{}", self.volume_uid, self.name, self.read_all.as_second())
     }
 
-    pub fn of(snapshot: &SnapshotFile, disk: usize) -> Option<Self> {
+    pub fn of(snapshot: &Snapshot, disk: usize) -> Option<Self> {
         let [volume_uid, name, seconds] =
             value(snapshot, &format!("mark{disk}"))?.split(':').collect::<Vec<_>>()[..]
         else {
@@ -41,13 +66,13 @@ impl Mark {
     }
 }
 
-fn value<'s>(snapshot: &'s SnapshotFile, key: &str) -> Option<&'s str> {
+fn value<'s>(snapshot: &'s Snapshot, key: &str) -> Option<&'s str> {
     snapshot.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='))
 }
 
-pub fn time_of(backup: &Backup) -> Result<Timestamp> {
-    let time = backup.time.and_then(|time| Timestamp::new(time.seconds, time.nanos).ok());
-    time.ok_or(Error::Protocol("a backup without a time"))
+pub fn time_of(time: Option<pbjson_types::Timestamp>) -> Result<Timestamp> {
+    let time = time.and_then(|time| Timestamp::new(time.seconds, time.nanos).ok());
+    time.ok_or(Error::Protocol("a time is missing"))
 }
 
 /// Returns the backup's ID. `marks`: more tags.
@@ -69,18 +94,18 @@ pub fn save(repository: &Repository, backup: &Backup, tree: Id, marks: Vec<Strin
             )
         });
     let flags = [OWN_TAG].into_iter().chain(backup.admin_only.then_some(ADMIN_TAG)).map(str::to_owned);
-    let snapshot = serde_json::json!({
-        "time": time_of(backup)?,
-        "tree": tree,
-        "paths": ["/"],
-        "hostname": backup.subject.strip_prefix("vm/").unwrap_or(&backup.subject),
-        "tags": flags.chain(values).chain(disks).chain(marks).collect::<Vec<_>>(),
-    });
+    let snapshot = Snapshot {
+        time: time_of(backup.time)?,
+        tree,
+        paths: vec!["/".to_owned()],
+        hostname: backup.subject.strip_prefix("vm/").unwrap_or(&backup.subject).to_owned(),
+        tags: flags.chain(values).chain(disks).chain(marks).collect(),
+    };
     Ok(repository.save(SNAPSHOTS, &snapshot)?.to_hex().to_string())
 }
 
 /// None: it is not of PVC.
-pub fn described(id: Id, snapshot: &SnapshotFile) -> Option<Backup> {
+pub fn described(id: Id, snapshot: &Snapshot) -> Option<Backup> {
     let value = |key: &str| value(snapshot, key);
     let disk = |text: &str| match text.split(':').collect::<Vec<_>>()[..] {
         [volume, pool, size, ref more @ ..] => Some(BackupDisk {
@@ -91,83 +116,121 @@ pub fn described(id: Id, snapshot: &SnapshotFile) -> Option<Backup> {
         }),
         _ => None,
     };
-    let time = snapshot.time.timestamp();
+    let has_tag = |wanted: &str| snapshot.tags.iter().any(|tag| tag == wanted);
+    let time = snapshot.time;
     Some(Backup {
         id: id.to_hex().to_string(),
-        subject: value("subject").filter(|_| snapshot.tags.contains(OWN_TAG))?.to_owned(),
+        subject: value("subject").filter(|_| has_tag(OWN_TAG))?.to_owned(),
         subject_uid: value("uid").unwrap_or_default().to_owned(),
         time: Some(pbjson_types::Timestamp { seconds: time.as_second(), nanos: time.subsec_nanosecond() }),
         plan: value("plan").unwrap_or_default().to_owned(),
         cluster_id: value("cluster").unwrap_or_default().to_owned(),
-        admin_only: snapshot.tags.contains(ADMIN_TAG),
+        admin_only: has_tag(ADMIN_TAG),
         disks: (0..).map_while(|index| value(&disk_folder(index))).map(disk).collect::<Option<_>>()?,
         damaged: false,
     })
 }
 
-/// Damaged snapshot files are left to the verification.
-pub fn all(repository: &Repository) -> Result<Vec<(Backup, SnapshotFile)>> {
-    let mut all = Vec::new();
-    for file in repository.load_all::<SnapshotFile>(SNAPSHOTS)? {
-        if let (id, Some(mut snapshot)) = file? {
-            snapshot.id = id.into();
-            all.extend(described(id, &snapshot).map(|backup| (backup, snapshot)));
-        }
+/// The snapshot files that the repository has now. They never change, so a host reads each once. Damaged ones are left to the
+/// verification.
+pub struct Catalog {
+    pub repository: Repository,
+    /// As JSON, because most jobs need only a few of them.
+    snapshots: HashMap<Id, String>,
+    /// With the damaged ones.
+    pub listed: HashSet<Id>,
+}
+
+impl Catalog {
+    pub fn load(repository: &Repository) -> Result<Self> {
+        let snapshots = read_cache(repository).unwrap_or_default();
+        let mut catalog = Catalog { repository: repository.clone(), snapshots, listed: HashSet::new() };
+        catalog.refresh()?;
+        Ok(catalog)
     }
-    Ok(all)
+
+    pub fn refresh(&mut self) -> Result<()> {
+        self.listed = self.repository.store.ids(SNAPSHOTS)?.into_iter().collect();
+        self.snapshots.retain(|id, _| self.listed.contains(id));
+        let known = self.snapshots.len();
+        let new = self.listed.iter().filter(|id| !self.snapshots.contains_key(id)).copied().collect();
+        for file in self.repository.load_all::<Snapshot>(SNAPSHOTS, new) {
+            if let (id, Content::Intact(snapshot)) = file? {
+                self.snapshots.insert(id, serde_json::to_string(&snapshot).expect("texts and numbers"));
+            }
+        }
+        if self.snapshots.len() - known > known / REWRITE_AT_ONE_OF {
+            // Without it, the next job is only slower.
+            drop(self.write_cache());
+        }
+        Ok(())
+    }
+
+    /// It is encrypted, so one that was written badly does not open.
+    fn write_cache(&self) -> std::io::Result<()> {
+        let Some(folder) = &self.repository.cache else { return Ok(()) };
+        let lines: String =
+            self.snapshots.iter().map(|(id, json)| format!("{} {json}\n", id.to_hex().as_str())).collect();
+        fs::create_dir_all(folder)?;
+        // Release 0.2.0 kept a copy of each file there.
+        drop(fs::remove_dir_all(folder.join(SNAPSHOTS)));
+        fs::write(folder.join(CACHE_FILE), self.repository.cipher.seal_blob(lines.as_bytes()))
+    }
+
+    /// The backups that have this text in a tag, and maybe some more. Newest first.
+    pub fn mentioning(&self, text: &str) -> Vec<Entry> {
+        let entry = |(&id, json): (&Id, &String)| {
+            let snapshot = serde_json::from_str(json).ok()?;
+            Some(Entry { id, backup: described(id, &snapshot)?, snapshot })
+        };
+        let mut entries: Vec<Entry> =
+            self.snapshots.iter().filter(|(_, json)| json.contains(text)).filter_map(entry).collect();
+        entries.sort_by_key(|entry| Reverse((entry.snapshot.time, entry.id)));
+        entries
+    }
+
+    /// Newest first.
+    pub fn all(&self) -> Vec<Entry> {
+        self.mentioning(OWN_TAG)
+    }
+}
+
+fn read_cache(repository: &Repository) -> Option<HashMap<Id, String>> {
+    let sealed = fs::read(repository.cache.as_ref()?.join(CACHE_FILE)).ok()?;
+    let lines = String::from_utf8(repository.cipher.open_compressed(&sealed)?).ok()?;
+    let parse =
+        |line: &str| line.split_once(' ').and_then(|(id, json)| Some((id.parse().ok()?, json.to_owned())));
+    lines.lines().map(parse).collect()
 }
 
 pub fn list(repository: &Repository, channel: &mut Channel<'_>) -> Result<JobResult> {
-    all(repository)?.into_iter().try_for_each(|(backup, _)| channel.send(Output::Backup(backup)))?;
+    Catalog::load(repository)?
+        .all()
+        .into_iter()
+        .try_for_each(|entry| channel.send(Output::Backup(entry.backup)))?;
     Ok(JobResult::default())
 }
 
-fn id_of(backup: &str) -> Result<Id> {
+pub fn parse_id(backup: &str) -> Result<Id> {
     backup.parse().map_err(|_| Error::NoBackup(short(backup).to_owned()))
 }
 
-fn file_of(backup: &str) -> Result<String> {
-    Ok(path(SNAPSHOTS, id_of(backup)?))
-}
-
-/// A backup with its tree.
-pub fn one(repository: &Repository, backup: &str) -> Result<(Backup, Id)> {
-    let file = file_of(backup)?;
-    let sealed = repository.store.read(&file)?.ok_or_else(|| Error::NoBackup(short(backup).to_owned()))?;
-    let (id, snapshot) = (id_of(backup)?, repository.cipher.open_json::<SnapshotFile>(&sealed));
-    let found = snapshot.and_then(|snapshot| Some((described(id, &snapshot)?, *snapshot.tree)));
-    found.ok_or_else(|| Error::Damaged(format!("{file} is corrupt")))
+pub fn one(repository: &Repository, backup: &str) -> Result<Entry> {
+    let id = parse_id(backup)?;
+    let corrupt = || Error::Damaged(format!("{} is corrupt", path(SNAPSHOTS, id)));
+    match repository.load(SNAPSHOTS, id)? {
+        Content::Intact(snapshot) => {
+            Ok(Entry { id, backup: described(id, &snapshot).ok_or_else(corrupt)?, snapshot })
+        }
+        Content::Damaged => Err(corrupt()),
+        Content::Missing => Err(Error::NoBackup(short(backup).to_owned())),
+    }
 }
 
 /// It needs no lock, so it works when the storage is full.
-pub fn remove(repository: &Repository, backup: &str, channel: &mut Channel<'_>) -> Result<JobResult> {
-    repository.store.remove(&file_of(backup)?)?;
-    list(repository, channel)
-}
-
-/// Removes the backups of the new one's series that its retention does not keep. Returns their number.
-pub fn retain(repository: &Repository, new: &Backup, approval: &Approval) -> Result<usize> {
-    if approval.keep.is_empty() {
-        return Ok(0);
-    }
-    let keep: Keep = approval.keep.parse().map_err(|_| Error::Protocol("an unknown retention"))?;
-    let zone = TimeZone::get(&approval.time_zone).map_err(|error| Error::Rustic(error.to_string()))?;
-    let mut options = KeepOptions::default();
-    [
-        options.keep_last,
-        options.keep_hourly,
-        options.keep_daily,
-        options.keep_weekly,
-        options.keep_monthly,
-        options.keep_yearly,
-    ] = keep.counts().map(|count| i32::try_from(count).ok().filter(|count| *count > 0));
-    let series = |it: &Backup| (it.subject_uid.clone(), it.cluster_id.clone(), it.plan.clone());
-    let same = all(repository)?.into_iter().filter(|(backup, _)| series(backup) == series(new));
-    let same =
-        same.map(|(_, old)| SnapshotFile { time: old.time.with_time_zone(zone.clone()), ..old }).collect();
-    let judged = options.apply(same, &Zoned::now().with_time_zone(zone.clone()))?;
-    let ids = judged.iter().filter(|it| !it.keep).map(|it| it.snapshot.id.to_hex().to_string());
-    let expired: Vec<String> = ids.filter(|id| *id != new.id && !approval.in_use.contains(id)).collect();
-    expired.iter().try_for_each(|id| repository.store.remove(&file_of(id)?))?;
-    Ok(expired.len())
+pub fn remove(repository: &Repository, id: Id) -> Result<()> {
+    // An inventory may write the receipt again for as long as the snapshot exists.
+    [RECEIPTS, SNAPSHOTS, RECEIPTS]
+        .into_iter()
+        .try_for_each(|folder| repository.store.remove(&path(folder, id)))
 }

@@ -20,6 +20,12 @@ pub fn id_of(data: &[u8]) -> Id {
     Id::new(ring::digest::digest(&SHA256, data).as_ref().try_into().expect("SHA-256 has 32 bytes"))
 }
 
+pub fn bytes_of(id: Id) -> [u8; 32] {
+    let mut bytes = [0; 32];
+    hex::decode_to_slice(id.to_hex().as_str(), &mut bytes).expect("64 hexadecimal digits");
+    bytes
+}
+
 fn compress(plain: &[u8]) -> Vec<u8> {
     zstd::bulk::compress(plain, COMPRESSION_LEVEL).expect("memory can be compressed")
 }
@@ -44,7 +50,8 @@ impl Cipher {
         sealed
     }
 
-    fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
+    /// None: it is damaged.
+    pub fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, rest) = sealed.split_at_checked(NONCE_BYTES)?;
         let (body, tag) = rest.split_at_checked(rest.len().checked_sub(TAG_BYTES)?)?;
         let mut plain = body.to_vec();
@@ -54,6 +61,11 @@ impl Cipher {
 
     pub fn seal_blob(&self, plain: &[u8]) -> Vec<u8> {
         self.seal(&compress(plain))
+    }
+
+    /// What [`Cipher::seal_blob`] has sealed, if its hash is not known.
+    pub fn open_compressed(&self, sealed: &[u8]) -> Option<Vec<u8>> {
+        zstd::decode_all(&self.open(sealed)?[..]).ok()
     }
 
     /// `plain_bytes` is 0 if it is not compressed. None: it is damaged.

@@ -1,79 +1,170 @@
 //! Copies the backups of another repository. Each is listed only when all its data is durable, so a copy may be repeated.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
+use jiff::Timestamp;
 use pvc_model::backup::short;
 use pvc_model::written::{counted, show_bytes};
-use pvc_proto::internal::v1::JobResult;
+use pvc_proto::internal::v1::{CopyPlanJob, JobResult};
 use rustic_core::Id;
-use rustic_core::repofile::{BlobType, SnapshotFile};
+use rustic_core::repofile::BlobType;
 
 use crate::blobs::Blobs;
-use crate::index::Index;
+use crate::catalog::{self, Catalog, Entry};
+use crate::index::{Index, LiveIndex};
 use crate::lock::Lock;
-use crate::repository::Repository;
-use crate::store::SNAPSHOTS;
+use crate::repository::{REQUESTS_AT_ONCE, Repository};
+use crate::retention::{self, Series};
+use crate::store::{SNAPSHOTS, path};
 use crate::tree::Tree;
-use crate::verify::Walk;
-use crate::{Channel, Error, Result, catalog, window};
+use crate::walk::Walk;
+use crate::{Channel, Error, Result, window};
 
-const READS_AT_ONCE: usize = 8;
 const NAMED_MAX: usize = 10;
 
-pub fn copy(source: &Repository, target: &Repository, channel: &mut Channel<'_>) -> Result<JobResult> {
-    let (_reading, lock) = (Lock::for_reading(source, channel)?, Lock::take(target, false, channel)?);
-    // A copy has another ID, because that is the hash of the encrypted file.
-    let identity = |snapshot: &SnapshotFile| (*snapshot.tree, snapshot.time.timestamp());
-    let present: HashSet<_> = catalog::all(target)?.iter().map(|(_, snapshot)| identity(snapshot)).collect();
-    let mut backups = catalog::all(source)?;
-    backups.sort_by_key(|(_, snapshot)| std::cmp::Reverse(snapshot.time.timestamp()));
+/// A copy has another ID, because that is the hash of the encrypted file.
+#[derive(PartialEq, Eq, Hash)]
+struct Identity {
+    tree: Id,
+    time: Timestamp,
+}
+
+impl Identity {
+    fn of(entry: &Entry) -> Self {
+        Identity { tree: entry.snapshot.tree, time: entry.snapshot.time }
+    }
+}
+
+/// Copies all that the target lacks, and heals its damaged copies.
+pub fn all(source: &Repository, target: &Repository, channel: &mut Channel<'_>) -> Result<JobResult> {
+    let lock = Lock::take(target, false, channel)?;
+    let present = Catalog::load(target)?.all();
+    let backups = Catalog::load(source)?.all();
+    copy(source, target, &lock, &Vec::from_iter(&backups), &present, channel)?.into_result(0)
+}
+
+/// Copies the plan's backups that the retention of its copies keeps, and heals the copies that are known to be damaged.
+pub fn of_plan(
+    source: &Repository,
+    target: &Repository,
+    job: &CopyPlanJob,
+    channel: &mut Channel<'_>,
+) -> Result<JobResult> {
+    let lock = Lock::take(target, false, channel)?;
+    let mut catalog = Catalog::load(target)?;
+    let present = catalog.all();
+    let mut backups = Catalog::load(source)?.all();
+    backups.retain(|entry| entry.backup.cluster_id == job.cluster_id && entry.backup.plan == job.plan);
+    let is_damaged =
+        |entry: &Entry| [source, target].iter().any(|side| side.damaged_backups.contains(&entry.backup.id));
+    let copies: HashMap<Identity, &Entry> =
+        present.iter().map(|entry| (Identity::of(entry), entry)).collect();
+    let lacking = backups.iter().filter(|entry| !copies.contains_key(&Identity::of(entry)));
+    let unwanted = expired(job, present.iter().chain(lacking), is_damaged)?;
+    let is_wanted = |entry: &&Entry| match copies.get(&Identity::of(entry)) {
+        Some(copy) => is_damaged(copy),
+        None => !unwanted.contains(&entry.id),
+    };
+    let copied =
+        copy(source, target, &lock, &Vec::from_iter(backups.iter().filter(is_wanted)), &present, channel)?;
+
+    // Only what has arrived makes others expire. Series that the source does not have are left alone.
+    catalog.refresh()?;
+    let series: HashSet<Series<'_>> = backups.iter().map(|entry| Series::of(&entry.backup)).collect();
+    let now_present = catalog.all();
+    let own = now_present.iter().filter(|entry| series.contains(&Series::of(&entry.backup)));
+    let expired = expired(job, own, is_damaged)?;
+    expired.iter().try_for_each(|id| catalog::remove(target, *id))?;
+    copied.into_result(expired.len())
+}
+
+fn expired<'e>(
+    job: &CopyPlanJob,
+    entries: impl Iterator<Item = &'e Entry>,
+    is_damaged: impl Fn(&Entry) -> bool,
+) -> Result<HashSet<Id>> {
+    let mut all_series: HashMap<Series<'_>, Vec<&Entry>> = HashMap::new();
+    entries.for_each(|entry| all_series.entry(Series::of(&entry.backup)).or_default().push(entry));
+    let approval = job.retention.clone().unwrap_or_default();
+    let mut expired = HashSet::new();
+    for series in all_series.values() {
+        expired.extend(retention::expired(series, &approval, catalog::time_of(job.now)?, &is_damaged)?);
+    }
+    Ok(expired)
+}
+
+#[derive(Default)]
+struct Copied {
+    count: usize,
+    stored_bytes: u64,
+    /// The backups that could not be read.
+    damaged: Vec<String>,
+}
+
+/// `present`: the target's backups. The source is not locked, so a slow copy does not hold up its prune.
+fn copy(
+    source: &Repository,
+    target: &Repository,
+    lock: &Lock,
+    backups: &[&Entry],
+    present: &[Entry],
+    channel: &mut Channel<'_>,
+) -> Result<Copied> {
+    let present: HashSet<Identity> = present.iter().map(Identity::of).collect();
     let mut copier = Copier {
-        source: source.clone(),
-        index: Index::load(source)?.into(),
-        blobs: Blobs::new(target, Index::load(target)?),
+        source: Arc::new(LiveIndex::load(source)?),
+        blobs: Blobs::new(Index::load(target)?),
         copied: HashSet::new(),
     };
     let known = copier.blobs.known();
-    let (mut in_target, mut count, mut damaged) = (Walk::new(target, known.index()), 0, Vec::new());
-    for (number, (backup, snapshot)) in backups.iter().enumerate() {
-        let is_listed = present.contains(&identity(snapshot));
-        if is_listed && in_target.is_whole(*snapshot.tree)? {
+    let mut in_target = Walk::new(known.index());
+    let mut copied = Copied::default();
+    for (number, entry) in backups.iter().enumerate() {
+        let is_listed = present.contains(&Identity::of(entry));
+        if is_listed && in_target.is_whole(entry.snapshot.tree)? {
             continue;
         }
-        let text = format!("{}, backup {} of {}", backup.subject, number + 1, backups.len());
+        let text = format!("{}, backup {} of {}", entry.backup.subject, number + 1, backups.len());
         channel.progress((number * 100 / backups.len()) as u64, text)?;
-        match copier.tree(*snapshot.tree) {
+        match copier.tree(entry.snapshot.tree) {
             Err(Error::Damaged(_)) => {
-                damaged.push(format!("{}@{}", backup.subject, short(&backup.id)));
+                let has_expired = source.store.size(&path(SNAPSHOTS, entry.id))?.is_none();
+                let name = format!("{}@{}", entry.backup.subject, short(&entry.backup.id));
+                copied.damaged.extend((!has_expired).then_some(name));
                 continue;
             }
-            copied => copied?,
+            result => result?,
         }
         copier.blobs.packer.flush()?;
+        copier.blobs.packer.confirm()?;
         lock.confirm()?;
         if !is_listed {
-            target.save(SNAPSHOTS, &SnapshotFile { id: Id::default().into(), ..snapshot.clone() })?;
+            target.save(SNAPSHOTS, &entry.snapshot)?;
         }
-        count += 1;
+        copied.count += 1;
     }
-    let summary = format!(
-        "{} copied, {} stored",
-        counted(count, "backup"),
-        show_bytes(copier.blobs.packer.stored_bytes)
-    );
-    if damaged.is_empty() {
-        return Ok(JobResult { summary, ..JobResult::default() });
+    Ok(Copied { stored_bytes: copier.blobs.packer.stored_bytes, ..copied })
+}
+
+impl Copied {
+    fn into_result(self, expired: usize) -> Result<JobResult> {
+        let mut summary =
+            format!("{} copied, {} stored", counted(self.count, "backup"), show_bytes(self.stored_bytes));
+        if expired > 0 {
+            summary += &format!(", {expired} expired");
+        }
+        if self.damaged.is_empty() {
+            return Ok(JobResult { summary, ..JobResult::default() });
+        }
+        let named = self.damaged[..self.damaged.len().min(NAMED_MAX)].join(", ");
+        let count = counted(self.damaged.len(), "damaged backup");
+        Err(Error::NotCopied(format!("{count} not copied: {named}; {summary}")))
     }
-    let named = damaged[..damaged.len().min(NAMED_MAX)].join(", ");
-    Err(Error::NotCopied(format!(
-        "{} not copied: {named}; {summary}",
-        counted(damaged.len(), "damaged backup")
-    )))
 }
 
 struct Copier {
-    source: Repository,
-    index: std::sync::Arc<Index>,
+    source: Arc<LiveIndex>,
     blobs: Blobs,
     /// Trees with all that they refer to.
     copied: HashSet<Id>,
@@ -84,17 +175,20 @@ impl Copier {
         if self.copied.contains(&id) {
             return Ok(());
         }
-        for node in Tree::read(&self.source, &self.index, id)?.nodes {
-            let (source, index, known) = (self.source.clone(), self.index.clone(), self.blobs.known());
+        for node in self.source.with(|index| Tree::read(index, id))?.nodes {
+            let source = self.source.clone();
+            let known = self.blobs.known();
             let mut seen = HashSet::new();
-            let mut chunks = node.content.unwrap_or_default();
-            chunks.retain(|chunk| seen.insert(*chunk) && !known.has(BlobType::Data, *chunk));
+            let mut chunks = Vec::new();
+            for chunk in node.content.into_iter().flatten().filter(|chunk| seen.insert(*chunk)) {
+                chunks.extend((!known.has(BlobType::Data, chunk)?).then_some(chunk));
+            }
             let read = move |chunk| {
-                index.read(&source, BlobType::Data, chunk).map(|plain| known.seal(BlobType::Data, &plain))
+                known.seal(BlobType::Data, &source.with(|index| index.read(BlobType::Data, chunk))?)
             };
             // A sealed chunk counts as stored, so those after a damaged one must be packed too.
             let mut failure = Ok(());
-            for sealed in window::map(chunks, READS_AT_ONCE, read) {
+            for sealed in window::map(chunks, REQUESTS_AT_ONCE, read) {
                 match sealed {
                     Err(damage @ Error::Damaged(_)) => failure = Err(damage),
                     sealed => drop(self.blobs.pack(sealed?)?),
@@ -103,7 +197,7 @@ impl Copier {
             failure?;
             node.subtree.map_or(Ok(()), |subtree| self.tree(subtree))?;
         }
-        self.blobs.add(BlobType::Tree, &self.index.read(&self.source, BlobType::Tree, id)?)?;
+        self.blobs.add(BlobType::Tree, &self.source.with(|index| index.read(BlobType::Tree, id))?)?;
         self.copied.insert(id);
         Ok(())
     }

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
-use crate::blobs::Blobs;
-use crate::packer::Sealed;
+use crate::blobs::{Blobs, Prepared};
 use crate::parent::Parent;
 use crate::tree::{CHUNK_BYTES, Node, PART_BYTES, PART_FILE, Tree};
 use crate::window::Window;
@@ -26,7 +25,7 @@ pub struct DiskWriter<'b> {
     position: u64,
     filling: Vec<u8>,
     /// Each with its offset.
-    sealing: Window<(u64, (Id, Option<Sealed>))>,
+    sealing: Window<(u64, Result<Prepared>)>,
     /// The part that gets the next sealed chunk: its chunks with data, by offset.
     chunks: HashMap<u64, Id>,
     parts: Vec<Node>,
@@ -91,9 +90,9 @@ impl<'b> DiskWriter<'b> {
         oldest.map_or(Ok(()), |sealed| self.place(sealed))
     }
 
-    fn place(&mut self, (offset, sealed): (u64, (Id, Option<Sealed>))) -> Result<()> {
+    fn place(&mut self, (offset, sealed): (u64, Result<Prepared>)) -> Result<()> {
         self.end_parts(offset / PART_BYTES)?;
-        self.chunks.insert(offset, self.blobs.pack(sealed)?);
+        self.chunks.insert(offset, self.blobs.pack(sealed?)?);
         Ok(())
     }
 
@@ -128,7 +127,7 @@ impl<'b> DiskWriter<'b> {
             if is_same && offsets.clone().all(|offset| self.is_unchanged(offset)) {
                 return Ok(parent.parts.trees[number as usize]);
             }
-            old = parent.parts.chunks(self.blobs.repository(), self.blobs.index(), number)?;
+            old = parent.parts.chunks(self.blobs.index(), number)?;
         }
         let is_empty = old.is_empty() && self.chunks.is_empty() && end - start == PART_BYTES;
         if let Some(tree) = self.empty_part.filter(|_| is_empty) {

@@ -34,6 +34,14 @@ pub enum Error {
     NoBackup(String),
     #[error("the repository is damaged: {0}; `pvc backup repository verify` finds the affected backups")]
     Damaged(String),
+    #[error("the repository is damaged: {path} can't be read: {cause}")]
+    Unreadable { path: String, cause: String },
+    #[error("{0} was written, and is not there; was the storage replaced or rolled back?")]
+    Vanished(String),
+    #[error("this host's copy of the index was damaged, and is removed: {0}")]
+    Cache(String),
+    #[error("nothing is pruned while restic's snapshot {0} is damaged; remove it with `restic forget`")]
+    ForeignDamage(String),
     #[error("nothing is pruned while the repository is damaged; run `pvc backup repository repair`")]
     NeedsRepair,
     #[error("{0} has returned other data than was written, so the old files are kept")]

@@ -4,7 +4,8 @@
 //! /vm.yaml  /nvram  /tpm2  /RESTORE.txt  /disk0/000000/data  /disk0/000001/data …      one restic snapshot
 //! ```
 //! A disk consists of parts of 1 GiB, and these of chunks of 1 MiB. An unchanged part has an unchanged tree, so it costs nothing.
-//! rustic_core opens and prunes repositories. It has no locks and no public packer, so those are here.
+//! rustic_core opens and initializes repositories, and applies retentions. It has no locks, and keeps the whole index in memory, so
+//! the rest is here.
 //!
 //! What must never happen here: a backup is listed before all its data is durable; data is deleted without the exclusive lock.
 
@@ -14,22 +15,27 @@ mod bucket;
 mod catalog;
 mod cipher;
 mod copy;
+mod directory;
 mod disk_writer;
 mod error;
 mod index;
+mod inventory;
 mod lock;
-mod maintain;
 mod nbd;
 mod packer;
 mod parent;
 mod protect;
+mod prune;
 mod reader;
+mod repair;
 mod repository;
+mod retention;
 mod served;
 mod server;
 mod store;
 mod tree;
 mod verify;
+mod walk;
 mod window;
 mod writer;
 
@@ -83,10 +89,18 @@ pub fn run(channel: &mut Channel<'_>) -> Result<JobResult> {
         Work::Store(job) => writer::store(&repository, job, channel),
         Work::Read(backup) => reader::files(&repository, &backup, channel),
         Work::Fetch(job) => reader::disk(&repository, &job, channel),
-        Work::Remove(backup) => catalog::remove(&repository, &backup, channel),
+        Work::Remove(backup) => {
+            catalog::remove(&repository, catalog::parse_id(&backup)?)?;
+            catalog::list(&repository, channel)
+        }
+        Work::Inventory(job) => inventory::take(&repository, &job),
         Work::Verify(job) => verify::verify(&repository, &job, channel),
-        Work::Prune(_) => maintain::prune(&repository, channel),
-        Work::Copy(source) => copy::copy(&Repository::open(&source, &work)?, &repository, channel),
+        Work::Prune(_) => prune::prune(&repository, channel),
+        Work::Copy(source) => copy::all(&Repository::open(&source, &work)?, &repository, channel),
+        Work::CopyPlan(job) => {
+            let source = Repository::open(&job.source.clone().unwrap_or_default(), &work)?;
+            copy::of_plan(&source, &repository, &job, channel)
+        }
         Work::ExtendLocks(_) => protect::extend_locks(&repository.store, channel),
         Work::Undelete(_)
         | Work::Serve(_)

@@ -100,13 +100,13 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// None: the reader does without. A prune may then fail it, but can't give it wrong data.
+    /// None: the reader does without. A prune may then make it see damage, but can't give it wrong data.
     pub fn for_reading(repository: &Repository, channel: &mut Channel<'_>) -> Result<Option<Self>> {
         if repository.read_only {
             return Ok(None);
         }
         match Lock::take(repository, false, channel) {
-            // A restore must work when the storage is full.
+            // A verification must work when the storage is full.
             Err(Error::Storage { action: "write", .. }) => Ok(None),
             taken => taken.map(Some),
         }
@@ -177,7 +177,7 @@ pub fn release_all() {
 fn conflict(repository: &Repository, exclusive: bool, own_file: Option<Id>) -> Result<Option<String>> {
     let (store, own) = (&repository.store, LockFile::now(exclusive));
     'listing: loop {
-        for (id, _) in store.list(LOCKS)?.into_iter().filter(|(id, _)| Some(*id) != own_file) {
+        for id in store.ids(LOCKS)?.into_iter().filter(|id| Some(*id) != own_file) {
             // It may have been renewed under another name.
             let Some(content) = store.read(&path(LOCKS, id))? else { continue 'listing };
             match repository.cipher.open_json::<LockFile>(&content) {

@@ -43,7 +43,9 @@ fn main() -> ExitCode {
     let result = pvc_backup::run(&mut Channel { input: &mut inputs.iter(), output: &mut write });
     let last = match result {
         Ok(result) => Output::Result(result),
-        Err(error @ (Error::Storage { .. } | Error::Absent(_))) => Output::Outage(error.to_string()),
+        Err(error @ (Error::Storage { .. } | Error::Absent(_) | Error::Cache(_))) => {
+            Output::Outage(error.to_string())
+        }
         Err(error) => Output::Failure(error.to_string()),
     };
     if write(last).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

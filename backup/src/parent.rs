@@ -6,11 +6,10 @@ use jiff::{SignedDuration, Timestamp};
 use pvc_proto::internal::v1::{self as wire, DiskOrigin};
 use rustic_core::Id;
 
-use crate::catalog::{self, Mark};
+use crate::catalog::{Catalog, Mark};
 use crate::index::Index;
-use crate::repository::Repository;
 use crate::tree::{Parts, Tree};
-use crate::verify::Walk;
+use crate::walk::Walk;
 use crate::{Error, Result};
 
 /// After this time, all chunks are read again, so that a defect of the tracking is found.
@@ -35,27 +34,25 @@ impl Parent {
 
 /// One for each origin. `now`: the time of the new backup.
 pub fn find(
-    repository: &Repository,
+    catalog: &Catalog,
     index: &Index,
     origins: &[DiskOrigin],
     now: Timestamp,
 ) -> Result<Vec<Option<Parent>>> {
-    let mut all =
-        if origins.iter().all(|it| it.bases.is_empty()) { Vec::new() } else { catalog::all(repository)? };
-    all.sort_by_key(|(_, snapshot)| std::cmp::Reverse(snapshot.time.timestamp()));
-    let mut walk = Walk::new(repository, index);
+    let mut walk = Walk::new(index);
     let mut open = |root: Id, disk: usize, size: u64| {
-        let folder = Tree::read(repository, index, root)?.disk(disk)?;
-        walk.is_whole(folder)?.then(|| Parts::read(repository, index, folder, size)).transpose()
+        let folder = Tree::read(index, root)?.disk(disk)?;
+        walk.is_whole(folder)?.then(|| Parts::read(index, folder, size)).transpose()
     };
     let mut parents = Vec::new();
     for origin in origins {
         let is_base = |mark: &Mark| mark.volume_uid == origin.volume_uid && origin.bases.contains(&mark.name);
-        let newest = all.iter().find_map(|(backup, snapshot)| {
+        let newest = catalog.mentioning(&origin.volume_uid).into_iter().find_map(|entry| {
+            let disks = &entry.backup.disks;
             let mut marks =
-                (0..backup.disks.len()).filter_map(|disk| Some((disk, Mark::of(snapshot, disk)?)));
+                (0..disks.len()).filter_map(|disk| Some((disk, Mark::of(&entry.snapshot, disk)?)));
             let (disk, mark) = marks.find(|(_, mark)| is_base(mark))?;
-            Some((mark, open(*snapshot.tree, disk, backup.disks[disk].size_bytes)))
+            Some((mark, open(entry.snapshot.tree, disk, disks[disk].size_bytes)))
         });
         parents.push(match newest {
             None | Some((_, Ok(None) | Err(Error::Damaged(_)))) => None,

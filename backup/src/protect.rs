@@ -7,12 +7,12 @@ use rustic_core::Id;
 
 use crate::bucket::Version;
 use crate::cipher::id_of;
+use crate::repository::REQUESTS_AT_ONCE;
 use crate::store::{CONFIG, INDEXES, KEYS, PACKS, SNAPSHOTS, Store, path};
 use crate::{Channel, Error, Result, window};
 
 /// The cluster extends the locks at least weekly, and may be a day late.
 const EXTRA_DAYS: u32 = 8;
-const REQUESTS_AT_ONCE: usize = 8;
 /// No file of restic is larger, so such a version is not read.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 /// Nothing is brought back before what it refers to.
@@ -32,7 +32,7 @@ pub fn extend_locks(store: &std::sync::Arc<Store>, channel: &mut Channel<'_>) ->
     let until = Timestamp::now().checked_add(days).unwrap_or(Timestamp::MAX);
     let mut files = vec![CONFIG.to_owned()];
     for folder in FOLDERS {
-        files.extend(store.list(folder)?.into_iter().map(|(id, _)| path(folder, id)));
+        files.extend(store.ids(folder)?.into_iter().map(|id| path(folder, id)));
     }
     let (store, count) = (store.clone(), files.len());
     let retain = move |file: String| store.bucket()?.retain(&file, &retention.mode, until);

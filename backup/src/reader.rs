@@ -1,4 +1,4 @@
-//! Reads the files and the disks of a backup. Every chunk is checked against its hash.
+//! Reads the files and the disks of a backup. Every chunk is checked against its hash. It takes no lock, so it waits for no maintenance.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,27 +10,18 @@ use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
 use crate::cipher::id_of;
-use crate::index::Index;
-use crate::lock::Lock;
-use crate::repository::Repository;
+use crate::index::LiveIndex;
+use crate::repository::{REQUESTS_AT_ONCE, Repository};
 use crate::tree::{CHUNK_BYTES, Node, PART_BYTES, Parts, Tree, unfit};
 use crate::{Channel, Result, catalog, window};
 
-const READS_AT_ONCE: usize = 8;
-
-fn root(repository: &Repository, backup: &str) -> Result<(Index, Tree)> {
-    let (_, tree) = catalog::one(repository, backup)?;
-    let index = Index::load(repository)?;
-    let root = Tree::read(repository, &index, tree)?;
-    Ok((index, root))
-}
-
 pub fn files(repository: &Repository, backup: &str, channel: &mut Channel<'_>) -> Result<JobResult> {
-    let _lock = Lock::for_reading(repository, channel)?;
-    let (index, root) = root(repository, backup)?;
+    let tree = catalog::one(repository, backup)?.snapshot.tree;
+    let index = LiveIndex::load(repository)?;
+    let root = index.with(|index| Tree::read(index, tree))?;
     for Node { name, content, .. } in root.nodes {
         for id in content.unwrap_or_default() {
-            let data = index.read(repository, BlobType::Data, id)?;
+            let data = index.with(|index| index.read(BlobType::Data, id))?;
             channel.send(Output::File(FilePiece { name: name.clone(), data }))?;
         }
     }
@@ -39,10 +30,11 @@ pub fn files(repository: &Repository, backup: &str, channel: &mut Channel<'_>) -
 
 /// Outputs the chunks that have data, from the one with the job's offset on.
 pub fn disk(repository: &Repository, job: &FetchJob, channel: &mut Channel<'_>) -> Result<JobResult> {
-    let _lock = Lock::for_reading(repository, channel)?;
-    let (index, root) = root(repository, &job.backup)?;
-    let (parts, index) =
-        (Parts::read(repository, &index, root.disk(job.disk as usize)?, job.size_bytes)?, Arc::new(index));
+    let tree = catalog::one(repository, &job.backup)?.snapshot.tree;
+    let index = Arc::new(LiveIndex::load(repository)?);
+    let parts = index.with(|index| {
+        Parts::read(index, Tree::read(index, tree)?.disk(job.disk as usize)?, job.size_bytes)
+    })?;
     let (zeroes, mut empty_part) = (id_of(&vec![0; CHUNK_BYTES as usize]), None);
     for (number, &tree) in (0..).zip(&parts.trees).skip((job.offset / PART_BYTES) as usize) {
         let Range { start, end } = parts.range(number);
@@ -51,16 +43,16 @@ pub fn disk(repository: &Repository, job: &FetchJob, channel: &mut Channel<'_>) 
         }
         let mut chunks: Vec<(u64, Id)> = (start..end)
             .step_by(CHUNK_BYTES as usize)
-            .zip(parts.chunks(repository, &index, number)?)
+            .zip(index.with(|index| parts.chunks(index, number))?)
             .collect();
         chunks.retain(|(_, id)| *id != zeroes);
         empty_part = chunks.is_empty().then_some((tree, end - start)).or(empty_part);
         chunks.retain(|(offset, _)| offset + CHUNK_BYTES > job.offset);
-        let (repository, index) = (repository.clone(), index.clone());
+        let index = index.clone();
         let read = move |(offset, id)| {
-            index.read(&repository, BlobType::Data, id).map(|data| (offset, Bytes::from(data)))
+            index.with(|index| index.read(BlobType::Data, id)).map(|data| (offset, Bytes::from(data)))
         };
-        for chunk in window::map(chunks, READS_AT_ONCE, read) {
+        for chunk in window::map(chunks, REQUESTS_AT_ONCE, read) {
             let (offset, data) = chunk?;
             if data.len() as u64 != CHUNK_BYTES.min(end - offset) {
                 return Err(unfit());

@@ -4,12 +4,10 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::{JobResult, RepositoryAccess};
-use rustic_core::{
-    ConfigOptions, Credentials, Id, KeyOptions, OpenStatus, RepositoryBackends, RepositoryOptions,
-};
+use rustic_core::repofile::MasterKey;
+use rustic_core::{ConfigOptions, Credentials, Id, KeyOptions, RepositoryBackends, RepositoryOptions};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,34 +16,42 @@ use crate::cipher::{Cipher, id_of};
 use crate::store::{CONFIG, KEYS, Store, path};
 use crate::{Error, Result, window};
 
-const READS_AT_ONCE: usize = 8;
+pub const REQUESTS_AT_ONCE: usize = 8;
+
+/// A file whose name is the hash of its content.
+pub enum Content<T> {
+    Intact(T),
+    Damaged,
+    Missing,
+}
 
 /// Clones are cheap.
 #[derive(Clone)]
 pub struct Repository {
     pub store: Arc<Store>,
     pub cipher: Arc<Cipher>,
-    pub rustic: Arc<rustic_core::Repository<OpenStatus>>,
-    pub backend: Arc<Backend>,
+    id: String,
+    master_key: Arc<MasterKey>,
     pub read_only: bool,
-    /// What the last verification has found.
+    /// What the last verification has found: paths of files, and IDs of backups.
     pub damaged_files: Arc<HashSet<String>>,
-    /// Has copies of index and snapshot files, which are encrypted and never change.
-    cache: Option<PathBuf>,
+    pub damaged_backups: Arc<HashSet<String>>,
+    /// Has the index and the catalog between jobs.
+    pub cache: Option<PathBuf>,
 }
 
 impl Repository {
     pub fn open(access: &RepositoryAccess, work: &Work) -> Result<Self> {
-        let (spec, secrets) =
-            (access.spec.clone().unwrap_or_default(), access.secrets.clone().unwrap_or_default());
+        let spec = access.spec.clone().unwrap_or_default();
+        let secrets = access.secrets.clone().unwrap_or_default();
         let may_create = matches!(work, Work::Open(_)) && access.id.is_empty() && !spec.read_only;
         let store = Arc::new(Store::open(&spec, &secrets.credentials.unwrap_or_default(), may_create)?);
         let location = store.location.clone();
-        let backend = Arc::new(Backend::new(store.clone()));
-        let backends = RepositoryBackends::new(backend.clone(), None);
+        let backends = RepositoryBackends::new(Arc::new(Backend { store: store.clone() }), None);
         let closed = rustic_core::Repository::new(&RepositoryOptions::default().no_cache(true), &backends)?;
         let password = Credentials::Password(secrets.key);
-        let rustic = match (store.read(CONFIG)?, serde_json::from_str(&secrets.master_key)) {
+        let config = store.read(CONFIG)?;
+        let rustic = match (&config, serde_json::from_str(&secrets.master_key)) {
             (None, _) if may_create => {
                 prepare(&store)?;
                 closed.init(&password, &KeyOptions::default(), &ConfigOptions::default())?
@@ -53,7 +59,7 @@ impl Repository {
             (None, _) => return Err(Error::Absent(location)),
             (Some(config), Ok(key)) => {
                 let opens = Cipher::new(&key)
-                    .is_some_and(|cipher| cipher.open_json::<serde_json::Value>(&config).is_some());
+                    .is_some_and(|cipher| cipher.open_json::<serde_json::Value>(config).is_some());
                 if !opens {
                     return Err(Error::Other(location));
                 }
@@ -74,23 +80,23 @@ impl Repository {
             return Err(Error::OldFormat(location));
         }
         let cipher = Cipher::new(&rustic.key()).ok_or(Error::WrongKey(location))?;
-        // A verification or a prune must see the files themselves.
-        let is_cached = !access.cache_dir.is_empty() && !matches!(work, Work::Verify(_) | Work::Prune(_));
+        config.inspect(|config| store.pin(config));
         Ok(Repository {
             store,
             cipher: Arc::new(cipher),
-            rustic: Arc::new(rustic),
-            backend,
+            master_key: Arc::new(rustic.key()),
             read_only: spec.read_only,
             damaged_files: Arc::new(access.damaged_files.iter().cloned().collect()),
-            cache: is_cached.then(|| PathBuf::from(&access.cache_dir).join(id)),
+            damaged_backups: Arc::new(access.damaged_backups.iter().cloned().collect()),
+            cache: (!access.cache_dir.is_empty()).then(|| PathBuf::from(&access.cache_dir).join(&id)),
+            id,
         })
     }
 
     pub fn identity(&self) -> Result<JobResult> {
         let master_key =
-            serde_json::to_string(&self.rustic.key()).map_err(|_| Error::Protocol("a key without JSON"))?;
-        Ok(JobResult { id: self.rustic.config().id.to_hex().to_string(), master_key, ..JobResult::default() })
+            serde_json::to_string(&*self.master_key).map_err(|_| Error::Protocol("a key without JSON"))?;
+        Ok(JobResult { id: self.id.clone(), master_key, ..JobResult::default() })
     }
 
     /// Returns the file's name.
@@ -101,44 +107,40 @@ impl Repository {
         Ok(id)
     }
 
-    /// The cache is only an optimization, so its errors are ignored.
-    fn cached(&self, folder: &str, id: Id) -> Result<Option<Bytes>> {
-        let path = path(folder, id);
-        let Some(copy) = self.cache.as_ref().map(|cache| cache.join(&path)) else {
-            return self.store.read(&path);
-        };
-        if let Some(content) = std::fs::read(&copy).ok().filter(|content| id_of(content) == id) {
-            return Ok(Some(content.into()));
+    /// Reads a file and compares it with its name.
+    pub fn read_whole(&self, folder: &str, id: Id) -> Result<Content<bytes::Bytes>> {
+        match self.store.read(&path(folder, id)) {
+            Ok(Some(content)) if id_of(&content) == id => Ok(Content::Intact(content)),
+            Ok(Some(_)) | Err(Error::Unreadable { .. }) => Ok(Content::Damaged),
+            Ok(None) => Ok(Content::Missing),
+            Err(error) => Err(error),
         }
-        let content = self.store.read(&path)?;
-        drop(content.as_ref().map(|content| std::fs::write(copy, content)));
-        Ok(content)
     }
 
-    /// All files of a folder. A damaged one has no content.
+    pub fn load<T: DeserializeOwned>(&self, folder: &str, id: Id) -> Result<Content<T>> {
+        Ok(match self.read_whole(folder, id)? {
+            Content::Intact(sealed) => {
+                self.cipher.open_json(&sealed).map_or(Content::Damaged, Content::Intact)
+            }
+            Content::Damaged => Content::Damaged,
+            Content::Missing => Content::Missing,
+        })
+    }
+
+    /// Loads several files at once.
     pub fn load_all<T: DeserializeOwned + Send + 'static>(
         &self,
         folder: &'static str,
-    ) -> Result<impl Iterator<Item = Result<(Id, Option<T>)>> + use<T>> {
-        let ids: HashSet<Id> = self.store.list(folder)?.into_iter().map(|(id, _)| id).collect();
-        if let Some(cache) = self.cache.as_ref().map(|cache| cache.join(folder)) {
-            drop(std::fs::create_dir_all(&cache));
-            for copy in cache.read_dir().into_iter().flatten().flatten() {
-                if !copy.file_name().to_string_lossy().parse().is_ok_and(|id| ids.contains(&id)) {
-                    drop(std::fs::remove_file(copy.path()));
-                }
-            }
-        }
+        ids: Vec<Id>,
+    ) -> impl Iterator<Item = Result<(Id, Content<T>)>> + use<T> {
         let repository = self.clone();
-        let load =
-            move |id| {
-                // It may have been removed meanwhile.
-                let content = repository.cached(folder, id).transpose()?;
-                Some(content.map(|content| {
-                    (id, repository.cipher.open_json(&content).filter(|_| id_of(&content) == id))
-                }))
-            };
-        Ok(window::map(ids, READS_AT_ONCE, load).flatten())
+        window::map(ids, REQUESTS_AT_ONCE, move |id| Ok((id, repository.load(folder, id)?)))
+    }
+
+    /// Deletes several files at once.
+    pub fn remove_all(&self, folder: &'static str, ids: impl IntoIterator<Item = Id>) -> Result<()> {
+        let store = self.store.clone();
+        window::map(ids, REQUESTS_AT_ONCE, move |id| store.remove(&path(folder, id))).collect()
     }
 }
 
@@ -153,5 +155,5 @@ fn prepare(store: &Store) -> Result<()> {
     if store.top()?.iter().any(is_foreign) {
         return Err(Error::NotEmpty(store.location.clone()));
     }
-    store.list(KEYS)?.into_iter().try_for_each(|(id, _)| store.remove(&path(KEYS, id)))
+    store.ids(KEYS)?.into_iter().try_for_each(|id| store.remove(&path(KEYS, id)))
 }

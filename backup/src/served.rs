@@ -1,26 +1,21 @@
 //! Reads the disks of a backup at any position, for a guest that runs from them.
-//!
-//! It holds no lock, so that neither it nor a prune waits for the other. After a failed read it loads the index again.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
 use crate::cipher::id_of;
-use crate::index::Index;
+use crate::index::LiveIndex;
 use crate::repository::Repository;
-use crate::store::uptime;
 use crate::tree::{CHUNK_BYTES, PART_BYTES, Parts, Tree, unfit};
 use crate::{Result, catalog};
 
 const CHUNKS_CACHED: usize = 64;
 const PARTS_CACHED: usize = 256;
-const RELOAD_PAUSE: Duration = Duration::from_secs(5);
 
 /// The values that were used last.
 struct Cache<T>(Mutex<VecDeque<(Id, Arc<T>)>>, usize);
@@ -38,9 +33,7 @@ impl<T> Cache<T> {
 }
 
 pub struct ServedBackup {
-    repository: Repository,
-    /// With the time at which it was loaded again.
-    index: Mutex<(Arc<Index>, Option<Duration>)>,
+    index: LiveIndex,
     disks: Vec<Parts>,
     zeroes: Id,
     parts: Cache<Vec<Id>>,
@@ -48,17 +41,17 @@ pub struct ServedBackup {
 }
 
 impl ServedBackup {
-    pub(crate) fn open(repository: Repository, backup: &str) -> Result<Self> {
-        let (described, tree) = catalog::one(&repository, backup)?;
-        let index = Index::load(&repository)?;
-        let root = Tree::read(&repository, &index, tree)?;
-        let disks = described.disks.iter().enumerate();
-        let disks =
-            disks.map(|(number, disk)| Parts::read(&repository, &index, root.disk(number)?, disk.size_bytes));
+    pub(crate) fn open(repository: &Repository, backup: &str) -> Result<Self> {
+        let entry = catalog::one(repository, backup)?;
+        let index = LiveIndex::load(repository)?;
+        let root = index.with(|index| Tree::read(index, entry.snapshot.tree))?;
+        let disks = entry.backup.disks.iter().enumerate();
+        let disks = disks.map(|(number, disk)| {
+            index.with(|index| Parts::read(index, root.disk(number)?, disk.size_bytes))
+        });
         Ok(ServedBackup {
             disks: disks.collect::<Result<_>>()?,
-            repository,
-            index: Mutex::new((Arc::new(index), None)),
+            index,
             zeroes: id_of(&vec![0; CHUNK_BYTES as usize]),
             parts: Cache(Mutex::default(), PARTS_CACHED),
             chunks: Cache(Mutex::default(), CHUNKS_CACHED),
@@ -69,23 +62,10 @@ impl ServedBackup {
         self.disks.iter().map(|disk| disk.size).collect()
     }
 
-    fn retried<T>(&self, read: impl Fn(&Index) -> Result<T>) -> Result<T> {
-        let first = self.index.lock().0.clone();
-        read(&first).or_else(|_| {
-            let mut index = self.index.lock();
-            if index.1.is_none_or(|at| uptime() >= at + RELOAD_PAUSE) {
-                *index = (Arc::new(Index::load(&self.repository)?), Some(uptime()));
-            }
-            let second = index.0.clone();
-            drop(index);
-            read(&second)
-        })
-    }
-
     /// The chunks from the one with this offset to the end of its part.
     fn ids(&self, disk: usize, offset: u64) -> Result<impl Iterator<Item = Id> + use<>> {
         let (parts, number) = (&self.disks[disk], offset / PART_BYTES);
-        let load = || self.retried(|index| parts.chunks(&self.repository, index, number));
+        let load = || self.index.with(|index| parts.chunks(index, number));
         let ids = self.parts.get(parts.trees[number as usize], load)?;
         Ok(((offset % PART_BYTES / CHUNK_BYTES) as usize..ids.len()).map(move |position| ids[position]))
     }
@@ -99,7 +79,7 @@ impl ServedBackup {
             match self.ids(disk, range.start)?.next().ok_or_else(unfit)? {
                 id if id == self.zeroes => data.resize(data.len() + length, 0),
                 id => {
-                    let load = || self.retried(|index| index.read(&self.repository, BlobType::Data, id));
+                    let load = || self.index.with(|index| index.read(BlobType::Data, id));
                     data.extend_from_slice(
                         self.chunks.get(id, load)?.get(within..within + length).ok_or_else(unfit)?,
                     );

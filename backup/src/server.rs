@@ -29,7 +29,7 @@ pub fn serve(job: Job, socket: &Path) -> Result<()> {
     let (Some(access), Some(work @ Work::Serve(id))) = (&job.access, &job.work) else {
         return Err(Error::Protocol("not a job for a server"));
     };
-    let backup = Arc::new(ServedBackup::open(Repository::open(access, work)?, id)?);
+    let backup = Arc::new(ServedBackup::open(&Repository::open(access, work)?, id)?);
     drop(std::fs::remove_file(socket));
     let listener = UnixListener::bind(socket)
         .and_then(|listener| {

@@ -1,15 +1,14 @@
 //! The files of a repository, in a directory or in S3. Every call has a timeout, and a write is durable when it returns.
 
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use object_store::aws::{AmazonS3Builder, Checksum};
-use object_store::local::LocalFileSystem;
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path as Key;
-use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreExt as _, RetryConfig};
+use object_store::{Certificate, ClientOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 use parking_lot::Mutex;
 use pvc_model::written::clip;
 use pvc_proto::v1::{RepositorySpec, S3Credentials};
@@ -17,6 +16,7 @@ use rustic_core::Id;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::bucket::Bucket;
+use crate::directory::{Directory, Space};
 use crate::window::RUNTIME;
 use crate::{Error, Result};
 
@@ -31,6 +31,8 @@ pub const PACKS: &str = "data";
 pub const INDEXES: &str = "index";
 pub const SNAPSHOTS: &str = "snapshots";
 pub const LOCKS: &str = "locks";
+/// Only PVC knows this folder. See [`crate::inventory`].
+pub const RECEIPTS: &str = "receipts";
 pub const KEYS: &str = "keys";
 pub const CONFIG: &str = "config";
 
@@ -48,10 +50,30 @@ pub fn uptime() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
-pub struct Store {
-    objects: Arc<dyn ObjectStore>,
+pub struct Listed {
+    pub id: Id,
+    pub size: u64,
+}
+
+enum Place {
+    Directory(Arc<Directory>),
+    S3(Box<S3>),
+}
+
+struct S3 {
+    objects: AmazonS3,
     prefix: String,
-    bucket: Option<Bucket>,
+    bucket: Bucket,
+}
+
+impl S3 {
+    fn key(&self, path: &str) -> Key {
+        Key::from(format!("{}/{path}", self.prefix))
+    }
+}
+
+pub struct Store {
+    place: Place,
     pub location: String,
     /// After this [`uptime`], the lock counts as lost, and only lock files may be changed. None: no lock was needed.
     pub locked_until: Mutex<Option<Duration>>,
@@ -61,28 +83,43 @@ impl Store {
     /// `create`: a missing directory is made, but not its parent.
     pub fn open(spec: &RepositorySpec, credentials: &S3Credentials, create: bool) -> Result<Self> {
         let location = spec.location.clone();
-        let (objects, prefix, bucket): (Arc<dyn ObjectStore>, _, _) = if location.starts_with('/') {
-            (Arc::new(directory(&location, create)?), String::new(), None)
+        let place = if location.starts_with('/') {
+            let path = location.clone().into();
+            Place::Directory(blocking("open", &location, "", move || Directory::open(path, create))?.into())
         } else {
-            s3(spec, credentials).map_err(|error| failed("open", &location, &error))?
+            Place::S3(s3(spec, credentials).map_err(|error| failed("open", &location, &error))?.into())
         };
-        Ok(Store { objects, prefix, bucket, location, locked_until: Mutex::new(None) })
+        Ok(Store { place, location, locked_until: Mutex::new(None) })
+    }
+
+    /// From now on, a directory without this `config` counts as absent.
+    pub fn pin(&self, config: &Bytes) {
+        if let Place::Directory(directory) = &self.place {
+            directory.config.get_or_init(|| config.clone());
+        }
     }
 
     pub fn bucket(&self) -> Result<&Bucket> {
-        self.bucket.as_ref().ok_or_else(|| Error::NoBucket(self.location.clone()))
+        match &self.place {
+            Place::S3(s3) => Ok(&s3.bucket),
+            Place::Directory(_) => Err(Error::NoBucket(self.location.clone())),
+        }
     }
 
-    pub fn directory(&self) -> Option<&Path> {
-        self.location.starts_with('/').then(|| Path::new(&self.location))
-    }
-
-    fn key(&self, path: &str) -> Key {
-        Key::from(format!("{}/{path}", self.prefix))
+    fn in_directory<T: Send + 'static>(
+        &self,
+        action: &'static str,
+        directory: &Arc<Directory>,
+        path: &str,
+        call: impl FnOnce(&Directory, &str) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let directory = directory.clone();
+        let file = path.to_owned();
+        blocking(action, &self.location, path, move || call(&directory, &file))
     }
 
     /// None: the file does not exist.
-    fn call<T>(
+    fn in_s3<T>(
         &self,
         action: &'static str,
         path: &str,
@@ -97,22 +134,86 @@ impl Store {
         }
     }
 
+    /// Tells damage from an outage: a file is unreadable if it fails twice, and `config` can be read in between.
+    fn attempt_twice<T>(&self, path: &str, read: impl Fn() -> Result<T>) -> Result<T> {
+        let began = uptime();
+        match read() {
+            Err(Error::Storage { .. })
+                if path != CONFIG
+                    && uptime() < began + TIMEOUT
+                    && matches!(self.read(CONFIG), Ok(Some(_))) =>
+            {
+                read().map_err(|error| match error {
+                    Error::Storage { path, cause, .. } => Error::Unreadable { path, cause },
+                    error => error,
+                })
+            }
+            result => result,
+        }
+    }
+
     pub fn read(&self, path: &str) -> Result<Option<Bytes>> {
-        self.call("read", path, async { self.objects.get(&self.key(path)).await?.bytes().await })
+        self.attempt_twice(path, || match &self.place {
+            Place::Directory(directory) => self.in_directory("read", directory, path, Directory::read),
+            Place::S3(s3) => {
+                self.in_s3("read", path, async { s3.objects.get(&s3.key(path)).await?.bytes().await })
+            }
+        })
     }
 
-    pub fn read_range(&self, path: &str, offset: u32, length: u32) -> Result<Option<Bytes>> {
-        let start = u64::from(offset);
-        self.call("read", path, self.objects.get_range(&self.key(path), start..start + u64::from(length)))
+    /// A file that ends too early gives less, or is unreadable.
+    pub fn read_range(&self, path: &str, offset: u64, length: u32) -> Result<Option<Bytes>> {
+        self.attempt_twice(path, || match &self.place {
+            Place::Directory(directory) => {
+                self.in_directory("read", directory, path, move |directory, file| {
+                    directory.read_range(file, offset, length)
+                })
+            }
+            Place::S3(s3) => self.in_s3(
+                "read",
+                path,
+                s3.objects.get_range(&s3.key(path), offset..offset + u64::from(length)),
+            ),
+        })
     }
 
-    /// The files with their sizes. Those with other names are not restic's.
-    pub fn list(&self, folder: &str) -> Result<Vec<(Id, u64)>> {
-        let files = self.objects.list(Some(&self.key(folder))).try_filter_map(async |file| {
-            Ok(file.location.filename().and_then(|name| name.parse().ok()).map(|id| (id, file.size)))
+    pub fn size(&self, path: &str) -> Result<Option<u64>> {
+        self.attempt_twice(path, || match &self.place {
+            Place::Directory(directory) => self.in_directory("read", directory, path, Directory::size),
+            Place::S3(s3) => {
+                Ok(self.in_s3("read", path, s3.objects.head(&s3.key(path)))?.map(|file| file.size))
+            }
+        })
+    }
+
+    /// Whether one list of all these files is faster than so many calls of [`Store::size`].
+    pub fn prefers_list(&self, files: usize, calls: usize) -> bool {
+        /// A page has 1,000 files, and takes longer than a single request.
+        const FILES_PER_CALL: usize = 250;
+        matches!(self.place, Place::S3(_)) && calls > files / FILES_PER_CALL
+    }
+
+    /// The files of a folder. Those with other names are not restic's.
+    pub fn ids(&self, folder: &str) -> Result<Vec<Id>> {
+        match &self.place {
+            Place::Directory(directory) => self.in_directory("list", directory, folder, Directory::ids),
+            Place::S3(_) => Ok(self.sizes(folder)?.into_iter().map(|file| file.id).collect()),
+        }
+    }
+
+    pub fn sizes(&self, folder: &str) -> Result<Vec<Listed>> {
+        let s3 = match &self.place {
+            Place::Directory(directory) => {
+                return self.in_directory("list", directory, folder, Directory::sizes);
+            }
+            Place::S3(s3) => s3,
+        };
+        let files = s3.objects.list(Some(&s3.key(folder))).try_filter_map(async |file| {
+            let id = file.location.filename().and_then(|name| name.parse().ok());
+            Ok(id.map(|id| Listed { id, size: file.size }))
         });
-        // A mount that has gone must not look like an empty folder.
-        let files: Vec<_> = self.call("list", folder, files.try_collect())?.unwrap_or_default();
+        // A bucket that has gone must not look like an empty folder.
+        let files: Vec<_> = self.in_s3("list", folder, files.try_collect())?.unwrap_or_default();
         if files.is_empty() && folder != KEYS && self.read(CONFIG)?.is_none() {
             return Err(Error::Absent(self.location.clone()));
         }
@@ -121,7 +222,13 @@ impl Store {
 
     /// The names of the files and folders at the top.
     pub fn top(&self) -> Result<Vec<String>> {
-        let listed = self.call("list", "", self.objects.list_with_delimiter(Some(&self.key(""))))?;
+        let s3 = match &self.place {
+            Place::Directory(directory) => {
+                return self.in_directory("list", directory, "", |directory, _| directory.top());
+            }
+            Place::S3(s3) => s3,
+        };
+        let listed = self.in_s3("list", "", s3.objects.list_with_delimiter(Some(&s3.key(""))))?;
         let listed = listed.ok_or_else(|| Error::Absent(self.location.clone()))?;
         let keys =
             listed.common_prefixes.into_iter().chain(listed.objects.into_iter().map(|file| file.location));
@@ -135,24 +242,47 @@ impl Store {
 
     pub fn write(&self, path: &str, content: Bytes) -> Result<()> {
         self.require_lock(path)?;
-        let written = self.call("write", path, self.objects.put(&self.key(path), content.into()))?;
-        written.map(drop).ok_or_else(|| Error::Absent(self.location.clone()))
+        match &self.place {
+            Place::Directory(directory) => {
+                self.in_directory("write", directory, path, move |directory, file| {
+                    directory.write(file, &content)
+                })
+            }
+            Place::S3(s3) => {
+                let written = self.in_s3("write", path, s3.objects.put(&s3.key(path), content.into()))?;
+                written.map(drop).ok_or_else(|| Error::Absent(self.location.clone()))
+            }
+        }
     }
 
     pub fn remove(&self, path: &str) -> Result<()> {
         self.require_lock(path)?;
-        self.call("remove", path, self.objects.delete(&self.key(path))).map(drop)
+        match &self.place {
+            Place::Directory(directory) => self.in_directory("remove", directory, path, Directory::remove),
+            Place::S3(s3) => self.in_s3("remove", path, s3.objects.delete(&s3.key(path))).map(drop),
+        }
+    }
+
+    /// It needs the exclusive lock.
+    pub fn remove_unfinished(&self, folder: &str) -> Result<()> {
+        let Place::Directory(directory) = &self.place else { return Ok(()) };
+        self.in_directory("list", directory, folder, Directory::remove_unfinished)
+    }
+
+    /// None: it is in S3.
+    pub fn space(&self) -> Result<Option<Space>> {
+        let Place::Directory(directory) = &self.place else { return Ok(None) };
+        self.in_directory("open", directory, "", |directory, _| directory.space()).map(Some)
     }
 
     /// Refuses this many more bytes for a backup in a directory that is nearly full.
     pub fn require_room(&self, bytes: u64) -> Result<()> {
-        let Some(directory) = self.directory().map(Path::to_owned) else { return Ok(()) };
-        let space = blocking(&self.location, move || Ok(rustix::fs::statvfs(directory)?))?;
-        let (free, total) = (space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize);
-        if free >= bytes + RESERVED_BYTES.min(total / 20) {
-            return Ok(());
+        match self.space()? {
+            Some(Space { free, total }) if free < bytes + RESERVED_BYTES.min(total / 20) => {
+                Err(Error::Full(self.location.clone(), free >> 20))
+            }
+            _ => Ok(()),
         }
-        Err(Error::Full(self.location.clone(), free >> 20))
     }
 }
 
@@ -171,33 +301,21 @@ pub fn failed(action: &'static str, path: &str, error: &(dyn std::error::Error +
 
 /// A call that may hang in a dead mount.
 fn blocking<T: Send + 'static>(
+    action: &'static str,
+    location: &str,
     path: &str,
-    call: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+    call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
     let called =
         RUNTIME.block_on(async { tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(call)).await?? });
     called.map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => Error::Absent(path.to_owned()),
-        _ => failed("open", path, &error),
-    })
-}
-
-fn directory(location: &str, create: bool) -> Result<LocalFileSystem> {
-    let path = PathBuf::from(location);
-    blocking(location, move || {
-        if create && !path.exists() {
-            std::fs::create_dir(&path)?;
-        }
-        path.read_dir()?;
-        Ok(LocalFileSystem::new_with_prefix(path).map_err(std::io::Error::other)?.with_fsync(true))
+        io::ErrorKind::NotFound => Error::Absent(location.to_owned()),
+        _ => failed(action, format!("{location}/{path}").trim_end_matches('/'), &error),
     })
 }
 
 /// With explicit credentials, the library asks no other address for them.
-fn s3(
-    spec: &RepositorySpec,
-    credentials: &S3Credentials,
-) -> object_store::Result<(Arc<dyn ObjectStore>, String, Option<Bucket>)> {
+fn s3(spec: &RepositorySpec, credentials: &S3Credentials) -> object_store::Result<S3> {
     // It fails if there is one already.
     drop(rustls::crypto::ring::default_provider().install_default());
     let (scheme, rest) = spec.location.split_once("://").unwrap_or_default();
@@ -214,7 +332,7 @@ fn s3(
     }
     let region = if spec.region.is_empty() { "us-east-1" } else { &spec.region };
     let direct = Bucket::new(format!("{scheme}://{server}/{bucket}"), prefix, region, credentials, &options)?;
-    let store = AmazonS3Builder::new()
+    let objects = AmazonS3Builder::new()
         .with_endpoint(format!("{scheme}://{server}"))
         .with_bucket_name(bucket)
         .with_region(region)
@@ -230,5 +348,5 @@ fn s3(
         .with_checksum_algorithm(Checksum::SHA256)
         .with_disable_bulk_delete(true)
         .build()?;
-    Ok((Arc::new(store), prefix.to_owned(), Some(direct)))
+    Ok(S3 { objects, prefix: prefix.to_owned(), bucket: direct })
 }

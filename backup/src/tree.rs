@@ -7,7 +7,6 @@ use rustic_core::repofile::BlobType;
 use serde::{Deserialize, Serialize};
 
 use crate::index::Index;
-use crate::repository::Repository;
 use crate::{Error, Result};
 
 pub const CHUNK_BYTES: u64 = 1 << 20;
@@ -70,8 +69,8 @@ impl Tree {
         json
     }
 
-    pub fn read(repository: &Repository, index: &Index, id: Id) -> Result<Self> {
-        let json = index.read(repository, BlobType::Tree, id)?;
+    pub fn read(index: &Index, id: Id) -> Result<Self> {
+        let json = index.read(BlobType::Tree, id)?;
         serde_json::from_slice(&json)
             .map_err(|error| Error::Damaged(format!("tree {id} can't be parsed: {error}")))
     }
@@ -94,9 +93,8 @@ pub struct Parts {
 }
 
 impl Parts {
-    pub fn read(repository: &Repository, index: &Index, folder: Id, size: u64) -> Result<Self> {
-        let trees: Option<Vec<Id>> =
-            Tree::read(repository, index, folder)?.nodes.iter().map(|it| it.subtree).collect();
+    pub fn read(index: &Index, folder: Id, size: u64) -> Result<Self> {
+        let trees: Option<Vec<Id>> = Tree::read(index, folder)?.nodes.iter().map(|it| it.subtree).collect();
         let trees = trees.filter(|trees| trees.len() as u64 == size.div_ceil(PART_BYTES));
         Ok(Parts { size, trees: trees.ok_or_else(unfit)? })
     }
@@ -105,9 +103,9 @@ impl Parts {
         number * PART_BYTES..self.size.min((number + 1) * PART_BYTES)
     }
 
-    pub fn chunks(&self, repository: &Repository, index: &Index, number: u64) -> Result<Vec<Id>> {
+    pub fn chunks(&self, index: &Index, number: u64) -> Result<Vec<Id>> {
         let Range { start, end } = self.range(number);
-        let file = Tree::read(repository, index, self.trees[number as usize])?.nodes.pop();
+        let file = Tree::read(index, self.trees[number as usize])?.nodes.pop();
         let content = file.filter(|file| file.size == end - start).and_then(|file| file.content);
         content.filter(|ids| ids.len() as u64 == (end - start).div_ceil(CHUNK_BYTES)).ok_or_else(unfit)
     }

@@ -1,27 +1,45 @@
 //! Finds damaged files, and the backups that need what is lost.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::Arc;
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
 
 use pvc_model::backup::DAMAGE_MAX;
 use pvc_model::written::{counted, show_bytes};
 use pvc_proto::internal::v1::{JobResult, VerifyJob};
-use pvc_proto::v1::DamagedBackup;
+use pvc_proto::v1::{Backup, DamagedBackup};
 use rustic_core::Id;
-use rustic_core::repofile::{BlobType, SnapshotFile};
 
-use crate::cipher::{Cipher, id_of};
-use crate::index::{Blob, Index};
+use crate::index::{Index, Pack};
 use crate::lock::Lock;
-use crate::repository::Repository;
-use crate::store::{PACKS, SNAPSHOTS, path};
-use crate::tree::Tree;
-use crate::{Channel, Error, Result, catalog, maintain, window};
+use crate::repository::{Content, Repository};
+use crate::store::{INDEXES, PACKS, SNAPSHOTS, path};
+use crate::walk::{Roots, Walk};
+use crate::{Channel, Result, repair, window};
 
 const READS_AT_ONCE: usize = 2;
 
+/// Files that are corrupt or unreadable, and packs that are missing.
+#[derive(Default)]
+pub struct DamagedFiles {
+    pub packs: HashSet<Id>,
+    pub indexes: HashSet<Id>,
+    pub snapshots: HashSet<Id>,
+}
+
+impl DamagedFiles {
+    /// Snapshots come first, because they name backups.
+    fn paths(&self) -> Vec<String> {
+        let folders = [(SNAPSHOTS, &self.snapshots), (INDEXES, &self.indexes), (PACKS, &self.packs)];
+        let mut paths: Vec<String> =
+            folders.iter().flat_map(|(folder, ids)| ids.iter().map(|id| path(folder, *id))).collect();
+        paths.sort_by(|a, b| b.cmp(a));
+        paths
+    }
+}
+
 pub struct Findings {
-    files: BTreeSet<String>,
+    files: DamagedFiles,
+    /// Newest first.
     backups: Vec<DamagedBackup>,
     stored_bytes: u64,
     read_bytes: u64,
@@ -30,20 +48,22 @@ pub struct Findings {
 
 impl Findings {
     pub fn has_damage(&self) -> bool {
-        !self.files.is_empty() || !self.backups.is_empty()
+        !self.files.paths().is_empty() || !self.backups.is_empty()
     }
 
     pub fn into_result(mut self, mut summary: String) -> JobResult {
+        let mut paths = self.files.paths();
         if self.has_damage() {
-            let files = counted(self.files.len(), "file");
+            let files = counted(paths.len(), "file");
             let backups = counted(self.backups.len(), "backup");
             summary = format!("damaged: {files} and {backups}; {summary}");
         }
+        paths.truncate(DAMAGE_MAX);
         self.backups.truncate(DAMAGE_MAX);
         JobResult {
             summary,
             stored_bytes: self.stored_bytes,
-            damaged_files: self.files.into_iter().take(DAMAGE_MAX).collect(),
+            damaged_files: paths,
             damaged_backups: self.backups,
             ..JobResult::default()
         }
@@ -51,8 +71,9 @@ impl Findings {
 }
 
 /// A file's name is the hash of its content. That alone proves too little: a blob may have been damaged before it was packed.
-pub fn is_intact(cipher: &Cipher, name: Id, content: &[u8], blobs: &[Blob]) -> bool {
-    id_of(content) == name && blobs.iter().all(|blob| blob.open(cipher, content).is_some())
+pub fn is_intact(repository: &Repository, pack: &Pack) -> Result<bool> {
+    let Content::Intact(content) = repository.read_whole(PACKS, pack.id)? else { return Ok(false) };
+    Ok(pack.blobs.iter().all(|blob| blob.open(&repository.cipher, &content).is_some()))
 }
 
 pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_>) -> Result<JobResult> {
@@ -64,94 +85,74 @@ pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_
     drop(lock);
     let mut summary = format!("{} of {} read", show_bytes(found.read_bytes), show_bytes(found.stored_bytes));
     if job.repair && found.has_damage() {
-        let _lock = Lock::take(repository, true, channel)?;
-        maintain::repair(repository, &found.files)?;
-        summary += &format!("; {} removed", counted(found.files.len(), "damaged file"));
+        let lock = Lock::take(repository, true, channel)?;
+        channel.progress(0, "repairing".to_owned())?;
+        let removed = repair::repair(repository, &found.files, &lock)?;
+        summary += &format!("; {} removed", counted(removed, "damaged file"));
         // The blobs of a pack can be checked only when an index lists them.
-        let indexed_before = found.indexed_packs;
-        found = examine(repository, &|pack| !indexed_before.contains(&pack), channel)?;
+        let is_doubtful =
+            |pack: Id| !found.indexed_packs.contains(&pack) || found.files.packs.contains(&pack);
+        found = examine(repository, &is_doubtful, channel)?;
     }
     Ok(found.into_result(summary))
 }
 
+/// Reads all index and snapshot files, all trees, and these packs.
 pub fn examine(
     repository: &Repository,
     is_read: &dyn Fn(Id) -> bool,
     channel: &mut Channel<'_>,
 ) -> Result<Findings> {
-    // Running backups write their index before their snapshot, so it is listed after it.
-    let snapshots = repository.load_all::<SnapshotFile>(SNAPSHOTS)?;
-    let mut index = Index::load(repository)?;
-    let mut files: BTreeSet<String> = index.damaged_files.iter().cloned().collect();
-    let packs: Vec<(Id, u64)> =
-        index.stored.iter().map(|(id, size)| (*id, *size)).filter(|(id, _)| is_read(*id)).collect();
-    let read_bytes: u64 = packs.iter().map(|(_, size)| size).sum();
-    let blobs = Arc::new(index.blobs_by_pack(is_read));
-    let Repository { store, cipher, .. } = repository.clone();
-    let check = move |id: Id| -> Result<bool> {
-        let blobs = blobs.get(&id).map(Vec::as_slice).unwrap_or_default();
-        Ok(store.read(&path(PACKS, id))?.is_some_and(|content| is_intact(&cipher, id, &content, blobs)))
-    };
-    let checks = window::map(packs.iter().map(|(id, _)| *id), READS_AT_ONCE, check);
-    let mut done = 0;
-    for (&(id, size), is_sound) in packs.iter().zip(checks) {
-        files.extend((!is_sound?).then(|| path(PACKS, id)));
-        done += size;
-        channel.progress(
-            done * 100 / read_bytes.max(1),
-            format!("{} of {}", show_bytes(done), show_bytes(read_bytes)),
-        )?;
+    let roots = Roots::read(repository)?;
+    let mut index = Index::load_checked(repository)?;
+    let stored = index.stored_packs()?;
+    let indexed = index.packs()?;
+    let to_read: HashMap<Id, u64> =
+        stored.iter().map(|(id, size)| (*id, *size)).filter(|(id, _)| is_read(*id)).collect();
+    let unindexed =
+        to_read.keys().filter(|id| !indexed.contains_key(id)).map(|&id| Ok(Pack { id, blobs: Vec::new() }));
+    let packs = index.contents(to_read.keys().copied().collect()).chain(unindexed);
+    let mut damaged = read_packs(repository, packs, &to_read, channel)?;
+    for pack in indexed.values() {
+        damaged.extend((!index.is_stored(pack)?).then_some(pack.id));
     }
-    index.distrust(&files);
-    let (mut walk, mut backups) = (Walk::new(repository, &index), Vec::new());
-    for file in snapshots {
-        match file? {
-            (id, None) => drop(files.insert(path(SNAPSHOTS, id))),
-            (id, Some(snapshot)) => {
-                if let Some(backup) = catalog::described(id, &snapshot)
-                    && !walk.is_whole(*snapshot.tree)?
-                {
-                    backups.push(DamagedBackup { id: backup.id, subject: backup.subject });
-                }
-            }
-        }
-    }
-    backups.sort_by(|a, b| (&a.subject, &a.id).cmp(&(&b.subject, &b.id)));
+
+    index.distrusted.clone_from(&damaged);
+    let broken = Walk::new(&index).broken(&roots)?;
+    let mut backups: Vec<&Backup> = broken.iter().filter_map(|root| root.backup.as_ref()).collect();
+    backups.sort_by_key(|backup| Reverse((backup.time.map(|time| (time.seconds, time.nanos)), &backup.id)));
+    let named = |backup: &Backup| DamagedBackup { id: backup.id.clone(), subject: backup.subject.clone() };
     Ok(Findings {
-        files,
-        backups,
-        stored_bytes: index.stored.values().sum(),
-        read_bytes,
-        indexed_packs: index.indexed_packs(),
+        backups: backups.into_iter().map(named).collect(),
+        files: DamagedFiles {
+            packs: damaged,
+            indexes: index.damaged,
+            snapshots: roots.damaged.into_iter().collect(),
+        },
+        stored_bytes: stored.values().sum(),
+        read_bytes: to_read.values().sum(),
+        indexed_packs: indexed.into_keys().collect(),
     })
 }
 
-/// Backups share most of their trees, so each is read once.
-pub struct Walk<'a> {
-    repository: &'a Repository,
-    index: &'a Index,
-    is_whole: HashMap<Id, bool>,
-}
-
-impl<'a> Walk<'a> {
-    pub fn new(repository: &'a Repository, index: &'a Index) -> Self {
-        Walk { repository, index, is_whole: HashMap::new() }
+/// Returns those that are damaged.
+fn read_packs(
+    repository: &Repository,
+    packs: impl Iterator<Item = Result<Pack>>,
+    sizes: &HashMap<Id, u64>,
+    channel: &mut Channel<'_>,
+) -> Result<HashSet<Id>> {
+    let repository = repository.clone();
+    let check = move |pack: Result<Pack>| pack.and_then(|pack| Ok((pack.id, is_intact(&repository, &pack)?)));
+    let total: u64 = sizes.values().sum();
+    let mut done = 0;
+    let mut damaged = HashSet::new();
+    for checked in window::map(packs, READS_AT_ONCE, check) {
+        let (id, is_intact) = checked?;
+        damaged.extend((!is_intact).then_some(id));
+        done += sizes[&id];
+        channel
+            .progress(done * 100 / total.max(1), format!("{} of {}", show_bytes(done), show_bytes(total)))?;
     }
-
-    pub fn is_whole(&mut self, tree: Id) -> Result<bool> {
-        if let Some(known) = self.is_whole.get(&tree) {
-            return Ok(*known);
-        }
-        let (mut is_whole, nodes) = match Tree::read(self.repository, self.index, tree) {
-            Err(Error::Damaged(_)) => (false, Vec::new()),
-            read => (true, read?.nodes),
-        };
-        for node in nodes {
-            is_whole = is_whole
-                && node.content.iter().flatten().all(|chunk| self.index.has(BlobType::Data, *chunk))
-                && node.subtree.map_or(Ok(true), |subtree| self.is_whole(subtree))?;
-        }
-        self.is_whole.insert(tree, is_whole);
-        Ok(is_whole)
-    }
+    Ok(damaged)
 }

@@ -11,20 +11,22 @@ use pvc_proto::v1::Backup;
 use rustic_core::repofile::BlobType;
 
 use crate::blobs::Blobs;
-use crate::catalog::Mark;
+use crate::catalog::{Catalog, Mark};
 use crate::disk_writer::DiskWriter;
 use crate::index::Index;
 use crate::lock::Lock;
 use crate::parent::{self, Parent};
 use crate::repository::Repository;
 use crate::tree::{CHUNK_BYTES, Node, Tree, disk_folder};
-use crate::{Channel, Error, Result, catalog};
+use crate::{Channel, Error, Result, catalog, retention};
 
 pub fn store(repository: &Repository, job: StoreJob, channel: &mut Channel<'_>) -> Result<JobResult> {
     let backup = job.backup.unwrap_or_default();
-    let (time, lock) = (catalog::time_of(&backup)?, Lock::take(repository, false, channel)?);
-    let mut blobs = Blobs::new(repository, Index::load(repository)?);
-    let parents = parent::find(repository, blobs.index(), &job.origins, time)?;
+    let time = catalog::time_of(backup.time)?;
+    let lock = Lock::take(repository, false, channel)?;
+    let mut blobs = Blobs::new(Index::load(repository)?);
+    let mut catalog = Catalog::load(repository)?;
+    let parents = parent::find(&catalog, blobs.index(), &job.origins, time)?;
     channel.send(Output::Parents(Parents { disks: parents.iter().map(Parent::message).collect() }))?;
     let mut files = BTreeMap::from([("RESTORE.txt".to_owned(), instructions(&backup).into_bytes())]);
     let (mut input, mut nodes, mut marks) = (channel.receive()?, Vec::new(), Vec::new());
@@ -71,11 +73,15 @@ pub fn store(repository: &Repository, job: StoreJob, channel: &mut Channel<'_>) 
 
     channel.send(Output::Written(JobMark {}))?;
     let Input::Approval(approval) = channel.receive()? else { return Err(Error::Protocol("no approval")) };
+    blobs.packer.confirm()?;
     lock.confirm()?;
     let id = catalog::save(repository, &backup, tree, marks)?;
     let (read, stored) = (show_bytes(read_bytes), show_bytes(blobs.packer.stored_bytes));
     let mut summary = format!("backup {}: {read} read, {stored} stored", short(&id));
-    match catalog::retain(repository, &Backup { id: id.clone(), ..backup }, &approval) {
+    match catalog
+        .refresh()
+        .and_then(|()| retention::after(&catalog, &Backup { id: id.clone(), ..backup }, &approval))
+    {
         Ok(0) => {}
         Ok(expired) => summary += &format!(", {expired} expired"),
         Err(error) => summary += &format!("; old backups were not removed: {error}"),

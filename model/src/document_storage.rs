@@ -6,6 +6,9 @@ use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
 
 use crate::vm::{Vm, VmSpec};
+use crate::written::clip;
+
+const TARGET_CHARS_MAX: usize = 32;
 
 /// Devices through which no guest writes to a disk.
 const HARMLESS: [&str; 21] = [
@@ -46,6 +49,71 @@ impl Vm {
     }
 }
 
+impl VmSpec {
+    /// The writable disks of its own XML that are not its volumes, each by its target, such as "vdb". No backup has them.
+    pub fn foreign_disks(&self) -> Vec<String> {
+        let mut reader = Reader::from_str(&self.raw_xml);
+        let mut path = Vec::<String>::new();
+        let mut disk = XmlDisk::default();
+        let mut foreign = Vec::new();
+        while let Some(event) = reader.read_event().ok().filter(|event| *event != Event::Eof) {
+            if let Event::Start(element) | Event::Empty(element) = &event {
+                path.push(element.name().as_ref().to_owned());
+                disk.read(self, &path, element);
+            }
+            if let Event::End(_) | Event::Empty(_) = event {
+                if is_in(&path, "devices", "disk") && disk.is_foreign_and_writable() {
+                    foreign.push(
+                        clip(disk.target.as_deref().unwrap_or("a disk"), TARGET_CHARS_MAX).into_owned(),
+                    );
+                }
+                path.pop();
+            }
+        }
+        foreign
+    }
+}
+
+/// What is known so far of the `<disk>` that is being read.
+#[derive(Default)]
+struct XmlDisk {
+    is_volume: bool,
+    is_read_only: bool,
+    is_foreign: bool,
+    target: Option<String>,
+}
+
+impl XmlDisk {
+    fn read(&mut self, spec: &VmSpec, path: &[String], element: &BytesStart<'_>) {
+        match path.iter().skip(1).map(String::as_str).collect::<Vec<_>>()[..] {
+            ["devices", "disk"] => {
+                *self = XmlDisk {
+                    is_volume: attribute(element, "type").as_deref() == Some("volume"),
+                    is_read_only: attribute(element, "device").as_deref() == Some("cdrom"),
+                    ..XmlDisk::default()
+                };
+            }
+            ["devices", "disk", "readonly"] => self.is_read_only = true,
+            ["devices", "disk", "target"] => self.target = attribute(element, "dev"),
+            ["devices", "disk", "source"] => {
+                let volume = attribute(element, "volume")
+                    .filter(|_| self.is_volume && attribute(element, "pool").is_none());
+                self.is_foreign |= !volume
+                    .is_some_and(|volume| spec.disks.iter().any(|disk| disk.volume == *volume.as_str()));
+            }
+            _ => {}
+        }
+    }
+
+    fn is_foreign_and_writable(&self) -> bool {
+        self.is_foreign && !self.is_read_only
+    }
+}
+
+fn is_in(path: &[String], parent: &str, name: &str) -> bool {
+    path.len() == 3 && path[1] == parent && path[2] == name
+}
+
 fn attribute(element: &BytesStart<'_>, key: &str) -> Option<String> {
     Some(element.try_get_attribute(key).ok()??.value.into_owned())
 }
@@ -53,7 +121,6 @@ fn attribute(element: &BytesStart<'_>, key: &str) -> Option<String> {
 /// None: the XML is not well-formed.
 fn names_only_volumes(spec: &VmSpec) -> Option<bool> {
     let (mut reader, mut path) = (Reader::from_str(&spec.raw_xml), Vec::<String>::new());
-    let (mut is_foreign, mut is_read_only, mut is_volume) = (false, false, false);
     loop {
         let event = reader.read_event().ok()?;
         if let Event::Start(element) | Event::Empty(element) = &event {
@@ -67,31 +134,15 @@ fn names_only_volumes(spec: &VmSpec) -> Option<bool> {
                 ["os", "loader"] if attribute(element, "readonly").as_deref() == Some("no") => {
                     return Some(false);
                 }
-                ["devices", "disk"] => {
-                    is_volume = attribute(element, "type").as_deref() == Some("volume");
-                    (is_foreign, is_read_only) =
-                        (false, attribute(element, "device").as_deref() == Some("cdrom"));
-                }
-                ["devices", "disk", "readonly"] => is_read_only = true,
-                ["devices", "disk", "source"] => {
-                    let volume = attribute(element, "volume")
-                        .filter(|_| is_volume && attribute(element, "pool").is_none());
-                    is_foreign |= !volume
-                        .is_some_and(|volume| spec.disks.iter().any(|disk| disk.volume == *volume.as_str()));
-                }
-                ["devices", device] if !HARMLESS.contains(&device) => return Some(false),
+                ["devices", device] if device != "disk" && !HARMLESS.contains(&device) => return Some(false),
                 _ => {}
             }
         }
-        let is_in = |parent: &str, name: &str| path.len() == 3 && path[1] == parent && path[2] == name;
         match event {
-            Event::Eof => return Some(path.is_empty()),
+            Event::Eof => return Some(path.is_empty() && spec.foreign_disks().is_empty()),
             // The path of UEFI variables.
             Event::Text(text) if text.trim().is_empty() => {}
-            Event::Text(_) | Event::CData(_) | Event::GeneralRef(_) if is_in("os", "nvram") => {
-                return Some(false);
-            }
-            Event::End(_) | Event::Empty(_) if is_in("devices", "disk") && is_foreign && !is_read_only => {
+            Event::Text(_) | Event::CData(_) | Event::GeneralRef(_) if is_in(&path, "os", "nvram") => {
                 return Some(false);
             }
             Event::End(_) | Event::Empty(_) => drop(path.pop()),
@@ -111,6 +162,21 @@ mod tests {
         );
         let disks = vec![Disk::new("root".parse().unwrap(), "vms".parse().unwrap())];
         names_only_volumes(&VmSpec { raw_xml, disks, ..VmSpec::new(1, 64) }) == Some(true)
+    }
+
+    #[test]
+    fn writable_disks_that_are_no_volumes_are_named() {
+        let raw_xml = "<domain><devices>\
+            <disk type='volume'><source volume='root'/><target dev='vda'/></disk>\
+            <disk type='file'><target dev='vdb'/><source file='/nfs/a'/></disk>\
+            <disk device='cdrom'><source file='/a.iso'/><target dev='sda'/></disk>\
+            <disk type='block' device='lun'><source dev='/dev/sdx'/><target dev='sdb'/></disk>\
+            </devices></domain>";
+        let disks = vec![Disk::new("root".parse().unwrap(), "vms".parse().unwrap())];
+        assert_eq!(
+            VmSpec { raw_xml: raw_xml.to_owned(), disks, ..VmSpec::new(1, 64) }.foreign_disks(),
+            ["vdb", "sdb"]
+        );
     }
 
     #[test]

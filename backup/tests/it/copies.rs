@@ -1,12 +1,55 @@
 //! Copies from one repository into another.
 
 use pvc_backup::Result;
+use pvc_proto::internal::v1::CopyPlanJob;
 use pvc_proto::internal::v1::job::Work;
 
-use crate::vault::{Disk, MIB, Vault};
+use crate::vault::{CLUSTER, Disk, MIB, PLAN, Vault, retention};
 
 fn copy(source: &Vault, target: &Vault) -> Result<String> {
     Ok(target.run(Work::Copy(source.access.clone()), [])?.0.summary)
+}
+
+pub fn plan_job(source: &Vault, keep: &str) -> Work {
+    Work::CopyPlan(CopyPlanJob {
+        source: Some(source.access.clone()),
+        cluster_id: CLUSTER.into(),
+        plan: PLAN.into(),
+        retention: Some(retention(keep)),
+        now: Some(pbjson_types::Timestamp { seconds: source.time, nanos: 0 }),
+    })
+}
+
+#[test]
+fn copies_of_a_plan_have_their_own_retention() {
+    let mut source = Vault::new();
+    let long = Vault::new();
+    let short = Vault::new();
+    let disks = [1, 2, 3, 4].map(|seed| Disk::new(seed, MIB, &[(0, 4096)]));
+    for disk in &disks {
+        source.store(disk, "2");
+        long.run(plan_job(&source, "3"), []).unwrap();
+    }
+    assert_eq!(long.ids().len(), 3);
+    long.ids().iter().zip(&disks[1..]).for_each(|(id, disk)| long.has(id, disk));
+
+    for summary in ["1 backup copied", "0 backups copied"] {
+        assert!(short.run(plan_job(&source, "1"), []).unwrap().0.summary.starts_with(summary));
+    }
+    short.has(&short.ids()[0], &disks[3]);
+}
+
+#[test]
+fn no_copy_expires_for_a_backup_that_could_not_be_copied() {
+    let mut source = Vault::new();
+    let target = Vault::new();
+    let old = Disk::new(1, MIB, &[(0, 4096)]);
+    source.store(&old, "1");
+    target.run(plan_job(&source, "1"), []).unwrap();
+    source.store(&Disk::new(2, MIB, &[(0, MIB)]), "1");
+    std::fs::remove_file(&source.files("data")[0]).unwrap();
+    target.run(plan_job(&source, "1"), []).unwrap_err();
+    target.has(&target.ids()[0], &old);
 }
 
 #[test]

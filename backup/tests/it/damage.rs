@@ -1,24 +1,13 @@
 //! Damage is found and named, never restored as data, and healed by the next backup.
 
 use std::fs;
-use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
-use prost::Message as _;
 use pvc_backup::Error;
+use pvc_proto::internal::v1::JobMark;
 use pvc_proto::internal::v1::job::Work;
-use pvc_proto::internal::v1::job_input::Input;
-use pvc_proto::internal::v1::{Job, JobInput, JobMark};
 
-use crate::vault::{Disk, MIB, Vault};
-
-fn flip_a_bit(file: &Path) {
-    let mut content = fs::read(file).unwrap();
-    let middle = content.len() * 2 / 5;
-    content[middle] ^= 1;
-    fs::write(file, content).unwrap();
-}
+use crate::vault::{Disk, MIB, Vault, files_in, flip_a_bit, make_unreadable};
 
 fn truncate(file: &Path) {
     fs::File::options().write(true).open(file).unwrap().set_len(MIB + MIB / 2).unwrap();
@@ -60,7 +49,9 @@ fn a_damaged_or_lost_index_is_rebuilt_and_no_prune_deletes_its_data() {
         let (mut vault, disk) = (Vault::new(), Disk::new(1, 2 * MIB, &[(0, 2 * MIB)]));
         let id = vault.store(&disk, "");
         harm(&vault.files("index")[0]);
-        vault.prune().unwrap_err();
+        let packs = vault.files("data");
+        assert_eq!(vault.prune().unwrap().damaged_backups.len(), 1);
+        assert_eq!(vault.files("data"), packs);
         assert_eq!(vault.verify(false).damaged_backups.len(), 1);
         assert_eq!(vault.verify(true).damaged_backups, []);
         vault.has(&id, &disk);
@@ -75,29 +66,7 @@ fn a_prune_that_is_killed_loses_nothing() {
     vault.store(&disk, "1");
     disk.pieces.retain(|offset, _| offset % (2 * MIB) == 0);
     let id = vault.store(&disk, "1");
-    let job = Job { access: Some(vault.access.clone()), work: Some(Work::Prune(JobMark {})) };
-    let job = JobInput { input: Some(Input::Job(job)) }.encode_to_vec();
-    // Each run is killed as soon as it has written or deleted something.
-    while kills < 8 {
-        #[expect(clippy::disallowed_methods, reason = "the test kills it at a moment of its choice")]
-        let mut prune = Command::new(env!("CARGO_BIN_EXE_pvc-backup"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        let names = || ["index", "data"].map(|folder| crate::vault::files_in(&vault.path().join(folder)));
-        let before = names();
-        prune
-            .stdin
-            .as_ref()
-            .unwrap()
-            .write_all(&[&(job.len() as u32).to_be_bytes(), &job[..]].concat())
-            .unwrap();
-        while names() == before && prune.try_wait().unwrap().is_none() {}
-        prune.kill().unwrap();
-        if prune.wait().unwrap().success() {
-            break;
-        }
+    while kills < 8 && vault.kill(Work::Prune(JobMark {})) {
         kills += 1;
         assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
     }
@@ -205,4 +174,62 @@ fn a_repair_saves_the_intact_blobs_of_a_pack_whose_index_is_lost() {
     let repaired = vault.verify(true);
     assert_eq!(Vec::from_iter(repaired.damaged_backups.into_iter().map(|backup| backup.id)), [hit]);
     vault.has(&spared, &disk);
+}
+
+#[test]
+fn an_unreadable_file_is_damage_and_stays_while_a_backup_needs_it() {
+    for folder in ["data", "snapshots"] {
+        let mut vault = Vault::new();
+        let disk = full_disk(2);
+        let id = vault.store(&disk, "");
+        let file = vault.files(folder).remove(0);
+        let content = make_unreadable(&file);
+
+        let found = vault.verify(true);
+        assert_eq!(
+            Vec::from_iter(found.damaged_files.iter().map(|name| vault.path().join(name))),
+            [file.as_path()]
+        );
+        assert_eq!(found.damaged_backups.len(), usize::from(folder == "data"));
+        assert!(!vault.prune().unwrap().summary.contains("freed"));
+        fs::remove_file(&file).expect("nothing has deleted it");
+        fs::write(&file, content).unwrap();
+        vault.has(&id, &disk);
+    }
+}
+
+#[test]
+fn an_unreadable_file_goes_when_no_backup_needs_it() {
+    for folder in ["data", "index"] {
+        let mut vault = Vault::new();
+        let disk = full_disk(2);
+        let id = vault.store(&disk, "");
+        make_unreadable(&vault.files(folder)[0]);
+        vault.note(&vault.verify(false));
+        vault.store(&disk, "");
+
+        let repaired = vault.verify(true);
+        assert_eq!((repaired.damaged_files, repaired.damaged_backups), (vec![], vec![]));
+        vault.has(&id, &disk);
+        vault.restic("check --read-data");
+    }
+}
+
+#[test]
+fn a_damaged_cache_costs_one_attempt_at_most() {
+    let mut vault = Vault::new();
+    let disk = full_disk(3);
+    let id = vault.store(&disk, "");
+    for harm in [flip_a_bit, |file: &Path| fs::write(file, "").unwrap(), remove] {
+        vault.inventory(Vec::new());
+        let cached = files_in(&vault.cache());
+        assert_eq!(cached.len(), 2, "a catalog and a segment");
+        cached.iter().for_each(|file| harm(file));
+        assert_eq!(vault.ids(), [id.as_str()]);
+        assert!(matches!(vault.chunks(&id, disk.size, 0), Ok(_) | Err(Error::Cache(_))));
+        assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
+    }
+    fs::remove_dir_all(vault.cache()).unwrap();
+    fs::write(vault.cache(), "no folder can be made here").unwrap();
+    assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
 }

@@ -4,9 +4,10 @@ use std::fs;
 
 use pvc_backup::Error;
 use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::{JobMark, RepositorySecrets};
 
-use crate::vault::{Disk, MIB, Vault, approved};
+use crate::vault::{Disk, MIB, Vault, approved, files_in};
 
 const OPEN: Work = Work::Open(JobMark {});
 
@@ -45,4 +46,36 @@ fn an_unmounted_directory_and_another_repository_are_refused() {
     fs::rename(other.path(), vault.path()).unwrap();
     assert!(matches!(vault.write(&disk, approved("")), Err(Error::Other(_))));
     assert_eq!(vault.stored_bytes(), 0);
+}
+
+#[test]
+fn nothing_is_written_below_a_mount_that_goes_during_a_backup() {
+    let mut vault = Vault::new();
+    let place = vault.path();
+    let away = place.with_file_name("away");
+    let unmount = |_: &_| {
+        if !away.exists() {
+            fs::rename(&place, &away).unwrap();
+            fs::create_dir(&place).unwrap();
+        }
+    };
+    let written = vault.write(&Disk::new(1, MIB, &[(0, MIB)]), approved("").into_iter().inspect(unmount));
+    assert!(matches!(written, Err(Error::Absent(_))), "{written:?}");
+    assert_eq!(files_in(&place).len(), 0);
+}
+
+#[test]
+fn a_backup_whose_new_files_have_vanished_is_not_listed() {
+    for folder in ["data", "index"] {
+        let mut vault = Vault::new();
+        let folder = vault.path().join(folder);
+        let lose = |input: &Input| {
+            if let Input::Approval(_) = input {
+                fs::remove_file(&files_in(&folder)[0]).unwrap();
+            }
+        };
+        let written = vault.write(&Disk::new(1, MIB, &[(0, MIB)]), approved("").into_iter().inspect(lose));
+        assert!(matches!(written, Err(Error::Vanished(_))), "{written:?}");
+        assert_eq!(vault.ids().len(), 0);
+    }
 }

@@ -1,17 +1,20 @@
 //! A repository in a temporary directory, and disks for it.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use prost::Message as _;
 use pvc_backup::{Channel, Result};
-use pvc_process::Cmd;
+use pvc_process::{Cmd, CmdError};
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
 use pvc_proto::internal::v1::{
-    Approval, DiskOrigin, DiskPiece, FetchJob, Job, JobMark, JobResult, RepositoryAccess, RepositorySecrets,
-    StoreJob, VerifyJob,
+    Approval, DiskOrigin, DiskPiece, FetchJob, InventoryJob, Job, JobInput, JobMark, JobResult,
+    RepositoryAccess, RepositorySecrets, StoreJob, VerifyJob,
 };
 use pvc_proto::v1::{Backup, BackupDisk, RepositorySpec};
 use rand::rngs::StdRng;
@@ -19,6 +22,9 @@ use rand::{RngCore as _, SeedableRng as _};
 use tempfile::TempDir;
 
 pub const MIB: u64 = 1 << 20;
+pub const CLUSTER: &str = "cluster1";
+pub const PLAN: &str = "nightly";
+pub const DAY: i64 = 86_400;
 const KEY: &str = "correct horse";
 /// The access key and the secret key.
 pub const S3_KEYS: (&str, &str) = ("test", "testtest");
@@ -58,6 +64,8 @@ pub struct Vault {
     pub time: i64,
     /// Of the next backup.
     pub subject: &'static str,
+    pub uid: &'static str,
+    pub cluster: &'static str,
 }
 
 impl Vault {
@@ -73,7 +81,7 @@ impl Vault {
             cache_dir: folder.path().join("cache").display().to_string(),
             ..Default::default()
         };
-        Vault { folder, access, time: 1_700_000_000, subject: "vm/web1" }
+        Vault { folder, access, time: 1_700_000_000, subject: "vm/web1", uid: "uid1", cluster: CLUSTER }
     }
 
     pub fn new() -> Self {
@@ -91,15 +99,49 @@ impl Vault {
         self.folder.path().join("vault")
     }
 
+    pub fn cache(&self) -> PathBuf {
+        self.folder.path().join("cache")
+    }
+
     pub fn run(&self, work: Work, more: impl IntoIterator<Item = Input>) -> Result<(JobResult, Vec<Output>)> {
+        let mut outputs = Vec::new();
+        let result = self.run_watched(work, more, |output| outputs.push(output))?;
+        Ok((result, outputs))
+    }
+
+    /// The job waits while `watch` runs.
+    pub fn run_watched(
+        &self,
+        work: Work,
+        more: impl IntoIterator<Item = Input>,
+        mut watch: impl FnMut(Output),
+    ) -> Result<JobResult> {
         let job = Input::Job(Job { access: Some(self.access.clone()), work: Some(work) });
-        let (mut input, mut outputs) = ([job].into_iter().chain(more), Vec::new());
         let mut output = |output| {
-            outputs.push(output);
+            watch(output);
             Ok(())
         };
-        let result = pvc_backup::run(&mut Channel { input: &mut input, output: &mut output })?;
-        Ok((result, outputs))
+        pvc_backup::run(&mut Channel { input: &mut [job].into_iter().chain(more), output: &mut output })
+    }
+
+    /// Kills the job as soon as it has written or deleted something. False: it has ended before.
+    pub fn kill(&self, work: Work) -> bool {
+        let job = Job { access: Some(self.access.clone()), work: Some(work) };
+        let job = JobInput { input: Some(Input::Job(job)) }.encode_to_vec();
+        #[expect(clippy::disallowed_methods, reason = "the test kills it at a moment of its choice")]
+        let mut command = Command::new(env!("CARGO_BIN_EXE_pvc-backup"));
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        let names = || ["index", "data"].map(|folder| files_in(&self.path().join(folder)));
+        let before = names();
+        process
+            .stdin
+            .as_ref()
+            .unwrap()
+            .write_all(&[&(job.len() as u32).to_be_bytes(), &job[..]].concat())
+            .unwrap();
+        while names() == before && process.try_wait().unwrap().is_none() {}
+        process.kill().unwrap();
+        !process.wait().unwrap().success()
     }
 
     /// A backup of the disk, a day after the last one. `ending` follows the data.
@@ -114,11 +156,14 @@ impl Vault {
         unchanged: Option<Input>,
         ending: impl IntoIterator<Item = Input>,
     ) -> Result<(JobResult, Vec<Output>)> {
-        self.time += 86_400;
+        self.time += DAY;
         let described =
             BackupDisk { volume: "root".into(), pool: "vms".into(), size_bytes: disk.size, image: false };
         let backup = Backup {
             subject: self.subject.into(),
+            subject_uid: self.uid.into(),
+            cluster_id: self.cluster.into(),
+            plan: PLAN.into(),
             time: Some(pbjson_types::Timestamp { seconds: self.time, nanos: 0 }),
             disks: vec![described],
             ..Default::default()
@@ -154,12 +199,30 @@ impl Vault {
         assert!(std::fs::read(image).unwrap() == disk.bytes(), "restic restores other bytes");
     }
 
-    pub fn ids(&self) -> Vec<String> {
+    /// Oldest first.
+    pub fn backups(&self) -> Vec<Backup> {
         let backup = |output| if let Output::Backup(backup) = output { Some(backup) } else { None };
         let mut all: Vec<Backup> =
             self.run(Work::List(JobMark {}), []).unwrap().1.into_iter().filter_map(backup).collect();
         all.sort_by_key(|backup| backup.time.map(|time| time.seconds));
-        all.into_iter().map(|backup| backup.id).collect()
+        all
+    }
+
+    pub fn ids(&self) -> Vec<String> {
+        self.backups().into_iter().map(|backup| backup.id).collect()
+    }
+
+    pub fn inventory(&self, expected: Vec<Backup>) -> JobResult {
+        let latest_time = Some(pbjson_types::Timestamp { seconds: self.time, nanos: 0 });
+        self.run(Work::Inventory(InventoryJob { cluster_id: CLUSTER.into(), expected, latest_time }), [])
+            .unwrap()
+            .0
+    }
+
+    /// Later jobs get these findings, as the cluster would give them.
+    pub fn note(&mut self, found: &JobResult) {
+        self.access.damaged_files.clone_from(&found.damaged_files);
+        self.access.damaged_backups = found.damaged_backups.iter().map(|backup| backup.id.clone()).collect();
     }
 
     pub fn verify(&self, repair: bool) -> JobResult {
@@ -171,12 +234,16 @@ impl Vault {
     }
 
     pub fn restic(&self, line: &str) {
+        self.try_restic(line).unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    pub fn try_restic(&self, line: &str) -> std::result::Result<(), CmdError> {
         let shell = Cmd::new("bash").args(["-o", "pipefail", "-c", &format!("restic --no-cache {line}")]);
         let location = &self.access.spec.as_ref().unwrap().location;
         let kind = if location.starts_with('/') { "local" } else { "s3" };
         let shell = shell.env("RESTIC_REPOSITORY", format!("{kind}:{location}")).env("RESTIC_PASSWORD", KEY);
         let shell = shell.env("AWS_ACCESS_KEY_ID", S3_KEYS.0).env("AWS_SECRET_ACCESS_KEY", S3_KEYS.1);
-        shell.run_blocking(Duration::from_secs(300)).unwrap_or_else(|error| panic!("{error}"));
+        shell.run_blocking(Duration::from_secs(300)).map(drop)
     }
 
     /// The largest first.
@@ -191,9 +258,32 @@ impl Vault {
     }
 }
 
+pub fn retention(keep: &str) -> Approval {
+    Approval { keep: keep.into(), time_zone: "UTC".into(), in_use: Vec::new() }
+}
+
 pub fn approved(keep: &str) -> [Input; 2] {
-    let approval = Approval { keep: keep.into(), time_zone: "UTC".into(), in_use: Vec::new() };
-    [Input::End(JobMark {}), Input::Approval(approval)]
+    [Input::End(JobMark {}), Input::Approval(retention(keep))]
+}
+
+pub fn flip_a_bit(file: &Path) {
+    let mut content = std::fs::read(file).unwrap();
+    let middle = content.len() * 2 / 5;
+    content[middle] ^= 1;
+    std::fs::write(file, content).unwrap();
+}
+
+/// Every access then fails, even for root. Returns the file's content.
+pub fn make_unreadable(file: &Path) -> Vec<u8> {
+    let content = std::fs::read(file).unwrap();
+    std::fs::remove_file(file).unwrap();
+    std::os::unix::fs::symlink(file, file).unwrap();
+    content
+}
+
+pub fn copy_tree(from: &Path, to: &Path) {
+    drop(std::fs::remove_dir_all(to));
+    Cmd::new("cp").arg("-a").args([from, to]).run_blocking(Duration::from_secs(300)).unwrap();
 }
 
 pub fn files_in(path: &Path) -> Vec<PathBuf> {

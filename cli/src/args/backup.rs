@@ -255,6 +255,12 @@ pub struct PlanSettings {
     /// Backups to keep of each VM: the last of N hours (h), days (d), weeks (w), months (m) and years (y), and the last N [default: 7d,4w,12m]
     #[arg(long, value_name = "LIST")]
     pub keep: Option<String>,
+    /// After each run, copy its backups into this repository; "" for none [default: none]
+    #[arg(long, value_name = "REPOSITORY")]
+    pub copy_to: Option<String>,
+    /// Copies to keep of each VM, as in --keep [default: as many as backups]
+    #[arg(long, value_name = "LIST")]
+    pub copy_keep: Option<String>,
     /// How much of its disks each backup reads per second, such as 200M, or none [default: none]
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     pub rate: Option<u64>,

@@ -27,9 +27,11 @@ pub enum RepositoryCommand {
         #[arg(long, requires = "key_file", requires = "s3")]
         undelete: bool,
         #[command(flatten)]
+        verification: Verification,
+        #[command(flatten)]
         wait: Wait,
     },
-    /// Change where a repository is reached, its credentials, or whether it is read-only
+    /// Change where a repository is reached, its credentials, its verifications, or whether it is read-only
     Modify {
         name: String,
         #[command(flatten)]
@@ -39,10 +41,12 @@ pub enum RepositoryCommand {
         /// Only restore from it
         #[arg(long, value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new())]
         read_only: Option<bool>,
+        #[command(flatten)]
+        verification: Verification,
     },
     /// List repositories
     List(RepositoryList),
-    /// Show the details of a repository, and its damaged backups
+    /// Show the details of a repository, its maintenance, and its damaged or missing backups
     Info { name: String },
     /// Print a repository's new key. This works until the key is confirmed
     Key { name: String },
@@ -95,6 +99,16 @@ Examples:
 
 #[derive(Clone, Debug, Args)]
 pub struct RepositoryList {}
+
+#[derive(Clone, Debug, Args)]
+pub struct Verification {
+    /// The daily verifications read all data once in this many days, 1 to 365 [default: 30]
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=365))]
+    pub verify_days: Option<u32>,
+    /// The time of day in UTC at which they begin, such as 05:00; "" for a day after the last one [default: ""]
+    #[arg(long, value_name = "TIME")]
+    pub verify_at: Option<String>,
+}
 
 #[derive(Clone, Debug, Args)]
 pub struct Location {

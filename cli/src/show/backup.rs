@@ -57,6 +57,9 @@ const STATES: &Columns<BackupState> = &[
     }),
     (optional("NOTE"), |it| match it.test.as_ref().filter(|test| test.verdict() == TestVerdict::Failed) {
         Some(test) if it.failure.is_empty() => (&test.message).into(),
+        _ if it.failure.is_empty() && !it.left_out.is_empty() => {
+            format!("left out: {}", it.left_out.join(", ")).into()
+        }
         _ => (&it.failure).into(),
     }),
 ];
@@ -76,13 +79,16 @@ const PLANS: &Columns<BackupPlan> = &[
     (text("COVERS"), |it| covers(&spec(it)).into()),
     (text("WHEN"), |it| when(&spec(it)).into()),
     (text("KEEP"), |it| spec(it).keep.into()),
+    (optional("COPY TO"), |plan| spec(plan).copy_to.into()),
     (text("NEXT"), |it| next(it).into()),
 ];
 
 fn tone(health: BackupHealth) -> Tone {
     match health {
         BackupHealth::Good => Tone::Good,
-        BackupHealth::Failed | BackupHealth::Overdue | BackupHealth::Damaged => Tone::Bad,
+        BackupHealth::Failed | BackupHealth::Overdue | BackupHealth::Damaged | BackupHealth::Incomplete => {
+            Tone::Bad
+        }
         BackupHealth::Uncovered | BackupHealth::Running | BackupHealth::Pending => Tone::Busy,
         BackupHealth::Unspecified => Tone::Plain,
     }
@@ -165,6 +171,8 @@ pub fn plan(plan: &BackupPlan, colour: bool) -> String {
         .row("When", when(&spec))
         .row("Next", next(plan))
         .row("Keep", &spec.keep)
+        .row("Copy to", &spec.copy_to)
+        .row("Keep of copies", &spec.copy_keep)
         .row(
             "Rate",
             if spec.rate_bytes == 0 { String::new() } else { format!("{}/s", show_bytes(spec.rate_bytes)) },

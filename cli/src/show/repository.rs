@@ -1,8 +1,8 @@
 //! Backup repositories.
 
-use pvc_model::backup::short;
-use pvc_model::written::show_bytes;
-use pvc_proto::v1::{Repository, RepositorySpec, RepositoryStatus};
+use pvc_model::backup::{VERIFY_DAYS_DEFAULT, short};
+use pvc_model::written::{counted, show_bytes};
+use pvc_proto::v1::{Maintenance, Repository, RepositorySpec, RepositoryStatus};
 
 use super::words::{name, time, yes_no};
 use crate::output::Tone;
@@ -29,13 +29,37 @@ fn state(repository: &Repository) -> (&'static str, Tone) {
     match parts(repository) {
         (_, status) if status.id.is_empty() => ("opening", Tone::Busy),
         (_, status) if !status.problem.is_empty() => ("unreachable", Tone::Bad),
-        (_, status) if !status.damaged_files.is_empty() || !status.damaged_backups.is_empty() => {
+        (_, status)
+            if !status.damaged_files.is_empty()
+                || !status.damaged_backups.is_empty()
+                || !status.missing_backups.is_empty() =>
+        {
             ("damaged", Tone::Bad)
         }
         (_, status) if !status.key_saved => ("key-unsaved", Tone::Busy),
         (spec, _) if spec.read_only => ("read-only", Tone::Good),
         _ => ("ready", Tone::Good),
     }
+}
+
+fn verification(spec: &RepositorySpec) -> String {
+    if spec.read_only {
+        return String::new();
+    }
+    let days = if spec.verify_days == 0 { VERIFY_DAYS_DEFAULT } else { spec.verify_days };
+    let at = if spec.verify_at.is_empty() { String::new() } else { format!(" at {} UTC", spec.verify_at) };
+    format!("daily{at}, all data in {}", counted(days as usize, "day"))
+}
+
+fn maintenance(runs: &Maintenance) -> String {
+    let plan = if runs.plan.is_empty() { String::new() } else { format!(" of plan {}", runs.plan) };
+    let success = runs
+        .success_time
+        .as_ref()
+        .map_or("no success yet".to_owned(), |at| format!("succeeded {}", time(Some(at))));
+    let failure =
+        if runs.failure.is_empty() { String::new() } else { format!("; failed since: {}", runs.failure) };
+    format!("{}{plan}: {success}{failure}", runs.kind)
 }
 
 pub fn table(repositories: &[&Repository], colour: bool) -> String {
@@ -45,8 +69,11 @@ pub fn table(repositories: &[&Repository], colour: bool) -> String {
 pub fn page(repository: &Repository, colour: bool) -> String {
     let (meta, (spec, status)) = (repository.meta.clone().unwrap_or_default(), parts(repository));
     let (state, tone) = state(repository);
-    let damaged: Vec<String> =
-        status.damaged_backups.iter().map(|it| format!("{} of {}", short(&it.id), it.subject)).collect();
+    let named = |id: &str, subject: &str| format!("{} of {subject}", short(id));
+    let [damaged, future] = [&status.damaged_backups, &status.future_backups]
+        .map(|backups| Vec::from_iter(backups.iter().map(|backup| named(&backup.id, &backup.subject))));
+    let missing =
+        Vec::from_iter(status.missing_backups.iter().map(|backup| named(&backup.id, &backup.subject)));
     Page::new(colour)
         .row("Name", &meta.name)
         .row("Location", &spec.location)
@@ -61,9 +88,14 @@ pub fn page(repository: &Repository, colour: bool) -> String {
         )
         .row("ID", &status.id)
         .row("Size", size(&status))
+        .row("Unused", if status.unused_bytes == 0 { String::new() } else { show_bytes(status.unused_bytes) })
+        .row("Verification", verification(&spec))
         .row("Last verify", time(status.verify_time.as_ref()))
         .row("Last prune", time(status.prune_time.as_ref()))
         .row("Last cluster backup", time(status.cluster_backup_time.as_ref()))
+        .section("Maintenance", &Vec::from_iter(status.maintenance.iter().map(maintenance)))
+        .section("Missing backups", &missing)
+        .section("Backups of the future", &future)
         .section("Damaged backups", &damaged)
         .section("Damaged files", &status.damaged_files)
         .row("Revision", meta.revision.to_string())

@@ -157,7 +157,7 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
         .add_service(vms)
         .add_service(SavedVmServiceServer::new(SavedVms(shared.clone())))
         .add_service(ClusterImportServiceServer::new(cluster_import::ClusterImports(shared.clone())))
-        .add_service(BackupServiceServer::new(Backups(shared.clone())))
+        .add_service(BackupServiceServer::new(Backups::new(shared.clone())))
         .add_service(BackupPlanServiceServer::new(BackupPlans(shared.clone())))
         .add_service(RepositoryServiceServer::new(Repositories(shared.clone())))
         .add_service(ImageServiceServer::new(Images(shared.clone())))

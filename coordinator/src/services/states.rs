@@ -5,6 +5,7 @@ use pvc_model::phase::{VmPhase, vm_phase};
 use pvc_model::token::TokenKind;
 use pvc_model::vm::Power;
 use pvc_model::{Node, Timestamp, Vm, World};
+use pvc_proto::convert::wire_name;
 use pvc_proto::v1::{self, BackupState};
 
 use super::backups::states as backup_states;
@@ -43,10 +44,16 @@ pub(super) fn is_running(world: &World, vm: &Vm) -> bool {
 
 pub fn states(shared: &Shared) -> Vec<Gauges> {
     let (world, now) = (&shared.core.world(), shared.wall_now());
-    [of_vms(world), of_nodes(world), of_troubles(world, now), of_backups(&backup_states(world, now))]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        of_vms(world),
+        of_nodes(world),
+        of_troubles(world, now),
+        of_backups(&backup_states(world, now)),
+        of_repositories(world),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 fn of_vms(world: &World) -> Vec<Gauges> {
@@ -135,6 +142,19 @@ fn of_troubles(world: &World, now: Timestamp) -> Vec<Gauges> {
             tokens.into_iter().chain(certificates),
         ),
     ]
+}
+
+fn of_repositories(world: &World) -> Vec<Gauges> {
+    let successes = world.repositories.iter().flat_map(|(name, repository)| {
+        repository.status.maintenance.iter().filter_map(move |(kind, runs)| {
+            let plan = wire_name(kind.plan());
+            let labels =
+                vec![("repository", name.to_string()), ("kind", kind.as_str().to_owned()), ("plan", plan)];
+            Some((labels, (runs.succeeded?.0 / 1000) as f64))
+        })
+    });
+    let help = "When the last successful verify, prune, cluster-backup, lock or copy began";
+    vec![gauges("repository_maintenance_timestamp_seconds", help, successes)]
 }
 
 fn of_backups(states: &[BackupState]) -> Vec<Gauges> {

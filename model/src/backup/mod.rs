@@ -6,6 +6,7 @@
 //! `command::backup` decides about each arrow. The leader runs the job of each task that [has one](BackupTask::has_job).
 
 mod keep;
+mod maintenance;
 mod plan;
 mod record;
 mod restore;
@@ -13,11 +14,13 @@ pub mod schedule;
 mod test;
 mod work;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use keep::{Keep, KeepError};
-pub use plan::{BackupPlan, DAY_SECONDS, DAYS, PlanSpec, Slots};
-pub use record::{BackupRecord, GoodBackup, Series};
+pub use maintenance::{Maintenance, Runs};
+pub use plan::{BackupPlan, DAY_SECONDS, DAYS, PlanCopy, PlanSpec, Slots};
+pub use record::{BackupRecord, GoodBackup, LastBackup, Series};
 pub use restore::{BackupFilter, ClusterRestore, Fallback, Rehearsal, RestoreCourse};
 pub use test::{RestoreTest, TestCriteria, TestRun, Verdict};
 pub use work::{BackupTask, Boot, RestoreMode, Work};
@@ -34,8 +37,11 @@ use crate::world::World;
 
 pub const REPOSITORIES_MAX: usize = 16;
 pub const PLANS_MAX: usize = 64;
-/// How many damaged files, and how many damaged backups, a repository's status lists.
+/// How many damaged files, and how many backups of each kind, a repository's status lists.
 pub const DAMAGE_MAX: usize = 1000;
+pub const VERIFY_DAYS_DEFAULT: u32 = 30;
+/// The beginning of the path of a backup's snapshot file.
+const SNAPSHOT_FOLDER: &str = "snapshots/";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repository {
@@ -53,6 +59,17 @@ pub struct RepositorySpec {
     pub region: String,
     pub ca_pem: String,
     pub read_only: bool,
+    /// 0: the default.
+    pub verify_days: u32,
+    /// After midnight in UTC. None: a day after the last verification.
+    pub verify_at_seconds: Option<u32>,
+}
+
+impl RepositorySpec {
+    /// The daily verifications read all data once in this many days.
+    pub fn verify_days(&self) -> u32 {
+        if self.verify_days == 0 { VERIFY_DAYS_DEFAULT } else { self.verify_days }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,6 +89,45 @@ pub struct RepositoryStatus {
     pub lock_days: u32,
     pub verified_parts: u32,
     pub damage: Damage,
+    pub inventory: Inventory,
+    /// After the last prune.
+    pub unused_bytes: u64,
+    pub maintenance: BTreeMap<Maintenance, Runs>,
+}
+
+impl RepositoryStatus {
+    /// If a list is full, any backup may be among the rest.
+    pub fn may_have_lost(&self, backup: &str) -> bool {
+        let missing = &self.inventory.missing;
+        self.damage.has(backup)
+            || missing.iter().any(|missing| missing.id == backup)
+            || self.damage.backups.len().max(missing.len()) >= DAMAGE_MAX
+    }
+
+    /// The backup was removed.
+    pub fn forget(&mut self, backup: &str) {
+        self.damage.backups.retain(|(id, _)| id != backup);
+        self.damage.files.retain(|file| file.strip_prefix(SNAPSHOT_FOLDER) != Some(backup));
+        self.inventory.missing.retain(|missing| missing.id != backup);
+        self.inventory.future.retain(|(id, _)| id != backup);
+    }
+}
+
+/// What the last comparison with the repository's list of backups has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inventory {
+    pub missing: Vec<MissingBackup>,
+    /// Those whose time is in the future, each with its ID and its subject.
+    pub future: Vec<(String, String)>,
+}
+
+/// It is gone, although PVC has not removed it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingBackup {
+    pub id: String,
+    pub subject: String,
+    /// The repository shows that it is missing. Otherwise only the cluster knows that.
+    pub has_receipt: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,7 +143,13 @@ impl Damage {
     }
 
     pub fn has(&self, backup: &str) -> bool {
-        self.backups.iter().any(|(id, _)| id == backup)
+        self.backup_ids().any(|id| id == backup)
+    }
+
+    /// With those whose snapshot file is damaged.
+    pub fn backup_ids(&self) -> impl Iterator<Item = &str> {
+        let files = self.files.iter().filter_map(|file| file.strip_prefix(SNAPSHOT_FOLDER));
+        self.backups.iter().map(|(id, _)| id.as_str()).chain(files)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Keep, RestoreTest, Series, TestCriteria, Verdict};
+use super::{Keep, Maintenance, RestoreTest, Runs, Series, TestCriteria, Verdict};
 use crate::Meta;
 use crate::name::Name;
 use crate::time::Timestamp;
@@ -15,6 +15,8 @@ pub const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 /// A failed backup is repeated after this time, until this many attempts have failed. Then it waits for the plan's next time.
 const RETRY_SECONDS: u64 = 600;
 const ATTEMPTS_MAX: u32 = 3;
+/// A copy may take this long, however short the interval is.
+const COPY_SECONDS_MIN: u64 = 3600;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupPlan {
@@ -45,6 +47,27 @@ pub struct PlanSpec {
     /// 0: its backups are not tested.
     pub test_days: u32,
     pub test_criteria: TestCriteria,
+    pub copy: Option<PlanCopy>,
+}
+
+/// Where a plan's backups are copied to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlanCopy {
+    pub repository: Name,
+    /// None: that of the plan.
+    pub keep: Option<Keep>,
+}
+
+impl PlanSpec {
+    /// Those that it writes to.
+    pub fn repositories(&self) -> impl Iterator<Item = &Name> {
+        [&self.repository].into_iter().chain(self.copy.as_ref().map(|copy| &copy.repository))
+    }
+}
+
+/// A time in the future does not count.
+fn unless_future(time: Timestamp, now: Timestamp) -> Timestamp {
+    if time.is_in_future(now) { Timestamp(0) } else { time }
 }
 
 /// A plan's last two times.
@@ -70,17 +93,19 @@ impl BackupPlan {
     }
 
     /// The time for which an object needs a backup. Missed times before it need none.
-    fn needed(&self, slots: Slots, object: &Meta) -> Option<Timestamp> {
-        let slot = Some(slots.last).filter(|slot| *slot > self.meta.created);
-        slot.max(self.requested).filter(|time| *time > object.created && !self.spec.paused)
+    fn needed(&self, slots: Slots, object: &Meta, now: Timestamp) -> Option<Timestamp> {
+        let slot = Some(slots.last).filter(|slot| *slot > unless_future(self.meta.created, now));
+        let requested = self.requested.filter(|time| *time <= now);
+        slot.max(requested).filter(|time| *time > unless_future(object.created, now) && !self.spec.paused)
     }
 
     /// Whether a backup should begin. `series`: the object's, of this plan.
     pub fn is_due(&self, slots: Slots, object: &Meta, series: Option<&Series>, now: Timestamp) -> bool {
-        let Some(needed) = self.needed(slots, object) else { return false };
+        let Some(needed) = self.needed(slots, object, now) else { return false };
         series.is_none_or(|series| {
             let retries = (1..ATTEMPTS_MAX).contains(&series.attempts);
-            series.attempted < needed || retries && series.attempted.plus_seconds(RETRY_SECONDS) <= now
+            unless_future(series.attempted, now) < needed
+                || retries && series.attempted.is_older_than(RETRY_SECONDS, now)
         })
     }
 
@@ -92,15 +117,31 @@ impl BackupPlan {
         let interval = u64::from(self.spec.test_days) * u64::from(DAY_SECONDS);
         last.is_none_or(|last| {
             last.backup != good.id
-                && (last.verdict == Verdict::Failed || last.time.plus_seconds(interval) <= now)
+                && (last.verdict == Verdict::Failed || last.time.is_older_than(interval, now))
         })
     }
 
     /// Whether all attempts have failed, or a whole interval has passed without a backup.
-    pub fn is_overdue(&self, slots: Slots, object: &Meta, series: Option<&Series>, is_running: bool) -> bool {
+    pub fn is_overdue(&self, world: &World, slots: Slots, object: &Meta, now: Timestamp) -> bool {
+        let series = world.series_of_plan(object.uid, self);
         let good = series.and_then(|series| series.good.as_ref()).map(|good| good.time);
-        let since = self.meta.created.max(object.created);
-        let failures = series.map_or(0, |series| series.attempts.saturating_sub(is_running.into()));
-        !self.spec.paused && (failures >= ATTEMPTS_MAX || good.unwrap_or(since).max(since) < slots.previous)
+        let times = [self.meta.created, object.created].into_iter().chain(good);
+        let since = times.map(|time| unless_future(time, now)).max().unwrap_or_default();
+        let failures =
+            series.map_or(0, |series| series.attempts.saturating_sub(world.is_backup_running(series).into()));
+        !self.spec.paused && (failures >= ATTEMPTS_MAX || since < slots.previous)
+    }
+
+    /// None: it makes no copies, or has not begun.
+    pub fn copy_runs<'w>(&self, world: &'w World) -> Option<&'w Runs> {
+        let target = world.repositories.get(&self.spec.copy.as_ref()?.repository)?;
+        target.status.maintenance.get(&Maintenance::Copy { plan: self.meta.name.clone() })
+    }
+
+    /// Whether its last copy has failed, or none has succeeded for an interval.
+    pub fn is_copy_behind(&self, world: &World, now: Timestamp) -> bool {
+        let limit = u64::from(self.spec.every_seconds).max(COPY_SECONDS_MIN);
+        self.copy_runs(world)
+            .is_some_and(|runs| !runs.failure.is_empty() || runs.is_unfinished_for(limit, now))
     }
 }

@@ -29,6 +29,17 @@ pub struct Series {
     pub task: Name,
     /// The last backup has found changes that the tracking had missed.
     pub missed_changes: bool,
+    /// How many attempts since the last good one could not read a disk.
+    pub read_failures: u32,
+}
+
+/// The good backup of a series.
+pub struct LastBackup<'w> {
+    pub uid: Uid,
+    /// "vm/web1".
+    pub subject: String,
+    pub plan: Option<&'w Name>,
+    pub good: &'w GoodBackup,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +63,22 @@ impl Series {
 impl World {
     pub fn backup_series(&self, object: Uid) -> &[Series] {
         self.backup_records.get(&BackupRecord::key(object)).map_or(&[], |record| &record.series)
+    }
+
+    /// Of the VMs and volumes that exist.
+    pub fn last_backups<'w>(&'w self, repository: &'w Name) -> impl Iterator<Item = LastBackup<'w>> {
+        let all = self
+            .backup_records
+            .values()
+            .flat_map(|record| record.series.iter().map(move |series| (record, series)));
+        all.filter(move |(_, series)| series.repository == *repository).filter_map(|(record, series)| {
+            let uid = record.meta.name.as_str().parse().ok()?;
+            let subject = match self.vm_by_uid(uid) {
+                Some(vm) => vm.subject(),
+                None => self.volumes_with_uid(uid).next()?.subject(),
+            };
+            Some(LastBackup { uid, subject, plan: series.plan.as_ref(), good: series.good.as_ref()? })
+        })
     }
 
     pub fn restore_test(&self, vm: Uid) -> Option<&RestoreTest> {

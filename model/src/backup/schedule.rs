@@ -1,10 +1,10 @@
-//! What the leader starts by itself: the backups of plans, that of the cluster's state, and the maintenance of repositories. And
+//! What the leader starts by itself: the backups of plans and their copies, that of the cluster's state, and the maintenance of repositories. And
 //! which node reads a backup's disks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{BackupPlan, Repository, Slots, Work};
+use super::{BackupPlan, Maintenance, Repository, Slots, Work};
 use crate::command::{BackupCommand, task_snapshot};
 use crate::{Command, Meta, Name, Task, Timestamp, Vm, Volume, World};
 
@@ -51,6 +51,10 @@ pub fn covered<'w>(world: &'w World, plan: &'w BackupPlan) -> impl Iterator<Item
     )
 }
 
+fn is_pruned(world: &World, repository: &Name) -> bool {
+    world.backup_tasks().any(|(_, job)| job.work == Work::Prune && job.repository == *repository)
+}
+
 /// `is_accepted`: a VM that migrates, for example, waits for a later pass.
 pub fn due_backups(
     world: &World,
@@ -64,10 +68,8 @@ pub fn due_backups(
     for (task, _) in world.backup_tasks().filter(|(_, job)| matches!(job.work, Work::Create { .. })) {
         *running.entry(node_of(task.subject.uid())).or_default() += 1;
     }
-    let is_pruned =
-        |name: &Name| world.backup_tasks().any(|(_, job)| job.work == Work::Prune && job.repository == *name);
     let mut due = Vec::new();
-    for (plan, slots) in plans.iter().filter(|(plan, _)| !is_pruned(&plan.spec.repository)) {
+    for (plan, slots) in plans.iter().filter(|(plan, _)| !is_pruned(world, &plan.spec.repository)) {
         for object in covered(world, plan) {
             let series = world.series_of_plan(object.meta().uid, plan);
             if plan.is_due(*slots, object.meta(), series, now) {
@@ -92,6 +94,32 @@ pub fn due_backups(
     commands
 }
 
+/// A copy follows the last backup of a run. During a long run, there is one every hour.
+pub fn due_copy(world: &World, plan: &BackupPlan, now: Timestamp) -> Option<Command> {
+    let name = &plan.meta.name;
+    let target = &plan.spec.copy.as_ref().filter(|_| !plan.spec.paused)?.repository;
+    let records = world.backup_records.values().filter(|record| {
+        record
+            .series
+            .iter()
+            .any(|series| series.is(&plan.spec.repository, Some(name)) && series.good.is_some())
+    });
+    let changed = records.map(|record| record.meta.updated).filter(|time| *time <= now).max()?;
+    let changed = changed.max(Some(plan.meta.updated).filter(|time| *time <= now).unwrap_or_default());
+    let is_running = world
+        .backup_tasks()
+        .any(|(_, job)| matches!(&job.work, Work::Create { plan: Some(plan), .. } if plan == name));
+    let is_due = plan.copy_runs(world).map_or(!is_running, |runs| {
+        let has_waited =
+            !is_running || runs.began.is_older_than(HOUR.min(plan.spec.every_seconds.into()), now);
+        let has_news = changed >= runs.began || runs.began.is_in_future(now);
+        has_news && has_waited || runs.is_retry_due(&Maintenance::Copy { plan: name.clone() }, now)
+    });
+    let work = Work::Copy { from: plan.spec.repository.clone(), plan: Some(name.clone()) };
+    (is_due && !is_pruned(world, target))
+        .then(|| BackupCommand::Begin { repository: target.clone(), work }.into())
+}
+
 /// Whether something that a restore of the cluster needs has changed.
 fn has_changed(world: &World, since: Timestamp) -> bool {
     let vms = world
@@ -111,29 +139,42 @@ fn has_changed(world: &World, since: Timestamp) -> bool {
 pub fn due_maintenance(world: &World, repository: &Repository, now: Timestamp) -> Option<Work> {
     let status = &repository.status;
     let is_older = |last: Option<Timestamp>, seconds| {
-        last.unwrap_or(repository.meta.created).plus_seconds(seconds) <= now
+        last.unwrap_or(repository.meta.created).is_older_than(seconds, now)
     };
-    let mut tasks = world.backup_tasks().filter(|(_, job)| job.repository == repository.meta.name).peekable();
-    let is_idle = tasks.peek().is_none();
-    let is_maintained = tasks.any(|(_, job)| matches!(job.work, Work::Verify { .. } | Work::Prune))
-        // A prune would wait for the copy's lock, and backups for the prune.
-        || world.backup_tasks().any(|(_, job)| matches!(&job.work, Work::Copy { from } if [from, &job.repository].contains(&&repository.meta.name)));
+    let tasks =
+        || world.backup_tasks().map(|(_, job)| job).filter(|job| job.repository == repository.meta.name);
+    let is_retried = |kind: Maintenance| {
+        status.maintenance.get(&kind).is_some_and(|runs| runs.is_retry_due(&kind, now))
+            && tasks().all(|job| Maintenance::of(&job.work).as_ref() != Some(&kind))
+    };
+    // A prune would wait for a copy's lock, and backups for the prune.
+    let is_maintained =
+        tasks().any(|job| matches!(job.work, Work::Verify { .. } | Work::Prune | Work::Copy { .. }));
     let saved = status.cluster_saved;
+    let is_save_due =
+        saved.is_none_or(|time| is_older(saved, DAY) || is_older(saved, HOUR) && has_changed(world, time));
+    let verify_after = match repository.spec.verify_at_seconds {
+        Some(at) => (now.0 / 1000 + DAY - u64::from(at)) % DAY + 1,
+        None => DAY,
+    };
     // A new file has only the bucket's retention.
     let lock_after =
         if status.lock_days == 0 { DAY } else { (u64::from(status.lock_days) * DAY / 2).min(7 * DAY) };
-    if saved.is_none_or(|time| is_older(saved, DAY) || is_older(saved, HOUR) && has_changed(world, time)) {
+    let is_lock_due = status.locked.is_none()
+        || is_older(status.locked, lock_after)
+        || is_retried(Maintenance::ExtendLocks);
+    let is_idle = tasks().next().is_none();
+    if is_save_due || is_retried(Maintenance::SaveCluster) {
         Some(Work::SaveCluster)
     } else if is_maintained {
         None
-    } else if is_older(status.verified, DAY) {
+    } else if is_older(status.verified, verify_after) || is_retried(Maintenance::Verify) {
         Some(Work::Verify { daily: true, repair: true })
-    } else if !repository.spec.location.starts_with('/')
-        && (status.locked.is_none() || is_older(status.locked, lock_after))
-    {
+    } else if !repository.spec.location.starts_with('/') && is_lock_due {
         Some(Work::ExtendLocks)
     } else {
-        is_older(status.pruned, if is_idle { DAY } else { 2 * DAY }).then_some(Work::Prune)
+        let is_due = is_older(status.pruned, if is_idle { DAY } else { 2 * DAY });
+        (is_due || is_idle && is_retried(Maintenance::Prune)).then_some(Work::Prune)
     }
 }
 

@@ -55,9 +55,10 @@ pub enum Work {
         repair: bool,
     },
     Prune,
-    /// Copies the backups that the task's repository lacks.
+    /// Copies the backups that the task's repository lacks. `plan`: only those of this one, with its retention.
     Copy {
         from: Name,
+        plan: Option<Name>,
     },
     /// Of S3's object lock.
     ExtendLocks,

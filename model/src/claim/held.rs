@@ -241,7 +241,7 @@ fn of_job(world: &World, task: &Task, vm: Option<&Vm>, job: &BackupTask) -> Vec<
         Work::Remove { backup } => {
             vec![Exclusive.repository(repository, RepositoryPart::Backup(backup.clone()))]
         }
-        Work::Copy { from } => {
+        Work::Copy { from, .. } => {
             let mut claims = alone(job.work.as_str());
             claims.push(Shared.repository(from, RepositoryPart::Existence));
             claims

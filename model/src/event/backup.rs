@@ -2,6 +2,7 @@
 
 use super::{Said, said};
 use crate::backup::{BackupPlan, Repository};
+use crate::written::counted;
 
 pub(super) fn repository_events(old: Option<&Repository>, new: &Repository) -> Vec<Said> {
     let access = if new.spec.read_only { "read-only" } else { "writable" };
@@ -14,18 +15,22 @@ pub(super) fn repository_events(old: Option<&Repository>, new: &Repository) -> V
     };
     let damage =
         format!("{} damaged files, {} damaged backups", now.damage.files.len(), now.damage.backups.len());
+    let missing = counted(now.inventory.missing.len(), "missing backup");
     let changes = [
         (old.spec != new.spec, said("settings", format!("changed: {settings}"))),
         (before.key_saved != now.key_saved, said("settings", "its key is confirmed")),
         (before.problem != now.problem, said("state", problem)),
         (before.damage != now.damage, said("state", damage)),
+        (before.inventory.missing != now.inventory.missing, said("state", missing)),
     ];
     changes.into_iter().filter_map(|(happened, event)| happened.then_some(event)).collect()
 }
 
 pub(super) fn plan_events(old: Option<&BackupPlan>, new: &BackupPlan) -> Vec<Said> {
     let paused = if new.spec.paused { ", paused" } else { "" };
-    let settings = format!("to repository {}, keeps {}{paused}", new.spec.repository, new.spec.keep);
+    let copy =
+        new.spec.copy.as_ref().map(|copy| format!(", copies to {}", copy.repository)).unwrap_or_default();
+    let settings = format!("to repository {}, keeps {}{copy}{paused}", new.spec.repository, new.spec.keep);
     let text = match old {
         None => format!("created: {settings}"),
         Some(old) if old.spec != new.spec => format!("changed: {settings}"),

@@ -22,7 +22,7 @@ use pvc_coordinator::services::Sink;
 use pvc_model::Uid;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_output::Output;
-use pvc_proto::internal::v1::{Job, JobInput, JobOutput, JobProgress, JobResult};
+use pvc_proto::internal::v1::{CopyPlanJob, Job, JobInput, JobOutput, JobProgress, JobResult};
 use tokio::sync::Semaphore;
 use tonic::{Status, Streaming};
 
@@ -86,7 +86,9 @@ impl BackupJobs {
         awaits: impl Fn(Uid) -> bool,
     ) -> Result<(), Status> {
         job.access.get_or_insert_default().cache_dir = self.cache_dir.to_string_lossy().into_owned();
-        if let Some(Work::Copy(source)) = &mut job.work {
+        if let Some(Work::Copy(source) | Work::CopyPlan(CopyPlanJob { source: Some(source), .. })) =
+            &mut job.work
+        {
             source.cache_dir = self.cache_dir.to_string_lossy().into_owned();
         }
         let queue = match &job.work {

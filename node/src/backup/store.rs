@@ -39,7 +39,7 @@ pub(super) async fn run(
     for (described, origin) in backup.iter().flat_map(|it| &it.disks).zip(&work.origins) {
         match Disk::find(jobs, store.guest, described, origin).await {
             Ok(disk) => store.disks.push((described, disk)),
-            Err(why) => return Ok(Output::Failure(format!("volume {}: {why}", described.volume))),
+            Err(why) => return Ok(Output::DiskFailure(format!("volume {}: {why}", described.volume))),
         }
     }
     let origins = store.disks.iter().map(|(_, disk)| disk.marks.clone()).collect();
@@ -59,7 +59,7 @@ pub(super) async fn run(
             if let Input::End(_) = next
                 && let Err(failure) = store.send_disks(&parents, &mut inputs, sink, &mut doubts).await
             {
-                return Ok(Output::Failure(failure));
+                return Ok(Output::DiskFailure(failure));
             }
             inputs.send(next).await;
         }

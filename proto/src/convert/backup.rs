@@ -1,11 +1,13 @@
 //! Repositories, and the records of backups.
 
 use pvc_model::backup::{
-    BackupRecord, Damage, GoodBackup, Repository, RepositorySpec, RepositoryStatus, Series,
+    BackupRecord, Damage, GoodBackup, Inventory, Maintenance, MissingBackup, Repository, RepositorySpec,
+    RepositoryStatus, Runs, Series,
 };
 use pvc_model::bmc::Sealed;
 use pvc_model::{Rejection, Timestamp};
 
+use super::backup_plan::{seconds_of_day, wire_time_of_day};
 use super::backup_test::restore_test;
 use super::meta::{meta, subject};
 use super::refuse::{FieldPath, wire_name, wire_time};
@@ -25,8 +27,10 @@ pub(super) fn optional_time(
 
 impl From<&RepositorySpec> for v1::RepositorySpec {
     fn from(spec: &RepositorySpec) -> Self {
-        let RepositorySpec { location, region, ca_pem, read_only } = spec.clone();
-        v1::RepositorySpec { location, region, ca_pem, read_only }
+        let RepositorySpec { location, region, ca_pem, read_only, verify_days, verify_at_seconds } =
+            spec.clone();
+        let verify_at = verify_at_seconds.map(wire_time_of_day).unwrap_or_default();
+        v1::RepositorySpec { location, region, ca_pem, read_only, verify_days, verify_at }
     }
 }
 
@@ -44,7 +48,44 @@ pub fn repository_spec(at: &FieldPath<'_>, wire: &v1::RepositorySpec) -> Result<
             .refuse("bad-certificate", "must be certificates in PEM format, without a key"));
     }
     let location = location(&at.field("location"), &wire.location)?;
-    Ok(RepositorySpec { location, region, ca_pem, read_only: wire.read_only })
+    let verify_at = Some(wire.verify_at.trim()).filter(|text| !text.is_empty());
+    Ok(RepositorySpec {
+        location,
+        region,
+        ca_pem,
+        read_only: wire.read_only,
+        verify_days: at.field("verify_days").within(wire.verify_days, 0..=365)?,
+        verify_at_seconds: verify_at.map(|text| seconds_of_day(&at.field("verify_at"), text)).transpose()?,
+    })
+}
+
+pub fn missing_backup(v1::MissingBackup { id, subject, has_receipt }: v1::MissingBackup) -> MissingBackup {
+    MissingBackup { id, subject, has_receipt }
+}
+
+fn wire_maintenance((kind, runs): (&Maintenance, &Runs)) -> v1::Maintenance {
+    v1::Maintenance {
+        kind: kind.as_str().to_owned(),
+        plan: wire_name(kind.plan()),
+        start_time: Some(wire_time(runs.began)),
+        success_time: runs.succeeded.map(wire_time),
+        unfinished_time: runs.unfinished_since.map(wire_time),
+        failure: runs.failure.clone(),
+        task: runs.task.to_string(),
+    }
+}
+
+fn maintenance(at: &FieldPath<'_>, wire: &v1::Maintenance) -> Result<(Maintenance, Runs), Rejection> {
+    let copy = at.field("plan").optional_name(&wire.plan)?.map(|plan| Maintenance::Copy { plan });
+    let kind = Maintenance::OWN.into_iter().chain(copy).find(|kind| kind.as_str() == wire.kind);
+    let runs = Runs {
+        began: at.field("start_time").time(wire.start_time.as_ref())?,
+        succeeded: optional_time(&at.field("success_time"), wire.success_time.as_ref())?,
+        unfinished_since: optional_time(&at.field("unfinished_time"), wire.unfinished_time.as_ref())?,
+        failure: wire.failure.clone(),
+        task: at.field("task").name(&wire.task)?,
+    };
+    Ok((at.field("kind").present(kind)?, runs))
 }
 
 /// Also takes restic's "s3:https://…".
@@ -78,6 +119,8 @@ impl From<&Repository> for v1::Repository {
         let status = &repository.status;
         let backup =
             |(id, subject): &(String, String)| v1::DamagedBackup { id: id.clone(), subject: subject.clone() };
+        let missing =
+            |MissingBackup { id, subject, has_receipt }| v1::MissingBackup { id, subject, has_receipt };
         v1::Repository {
             meta: Some((&repository.meta).into()),
             spec: Some((&repository.spec).into()),
@@ -94,6 +137,10 @@ impl From<&Repository> for v1::Repository {
                 verified_parts: status.verified_parts,
                 damaged_files: status.damage.files.clone(),
                 damaged_backups: status.damage.backups.iter().map(backup).collect(),
+                missing_backups: status.inventory.missing.iter().cloned().map(missing).collect(),
+                future_backups: status.inventory.future.iter().map(backup).collect(),
+                unused_bytes: status.unused_bytes,
+                maintenance: status.maintenance.iter().map(wire_maintenance).collect(),
             }),
             sealed_secrets: repository.secrets.0.clone(),
         }
@@ -113,7 +160,8 @@ impl TryFrom<&v1::Repository> for Repository {
         let at = FieldPath::new(&subject);
         let (spec, of_status) = (at.field("spec").present(wire.spec.as_ref())?, at.field("status"));
         let status = of_status.present(wire.status.clone())?;
-        let backups = status.damaged_backups.into_iter().map(|backup| (backup.id, backup.subject)).collect();
+        let named = |backup: v1::DamagedBackup| (backup.id, backup.subject);
+        let backups = status.damaged_backups.into_iter().map(named).collect();
         Ok(Repository {
             meta: meta(&at, wire.meta.as_ref())?,
             spec: repository_spec(&at.field("spec"), spec)?,
@@ -133,6 +181,14 @@ impl TryFrom<&v1::Repository> for Repository {
                 lock_days: status.lock_days,
                 verified_parts: status.verified_parts,
                 damage: Damage { files: status.damaged_files, backups },
+                inventory: Inventory {
+                    missing: status.missing_backups.into_iter().map(missing_backup).collect(),
+                    future: status.future_backups.into_iter().map(named).collect(),
+                },
+                unused_bytes: status.unused_bytes,
+                maintenance: each(&status.maintenance, |index, wire| {
+                    maintenance(&of_status.item("maintenance", index), wire)
+                })?,
             },
         })
     }
@@ -149,6 +205,7 @@ impl From<&BackupRecord> for v1::BackupRecord {
             attempts: series.attempts,
             task: series.task.to_string(),
             missed_changes: series.missed_changes,
+            read_failures: series.read_failures,
         };
         v1::BackupRecord {
             meta: Some((&record.meta).into()),
@@ -175,6 +232,7 @@ impl TryFrom<&v1::BackupRecord> for BackupRecord {
                 attempts: wire.attempts,
                 task: at.field("task").name(&wire.task)?,
                 missed_changes: wire.missed_changes,
+                read_failures: wire.read_failures,
             })
         };
         let test = wire.test.as_ref().map(|wire| restore_test(&at.field("test"), wire)).transpose()?;

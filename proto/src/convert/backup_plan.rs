@@ -1,13 +1,13 @@
 //! Backup plans.
 
 use pvc_model::Rejection;
-use pvc_model::backup::{BackupPlan, DAY_SECONDS, DAYS, Keep, PlanSpec};
+use pvc_model::backup::{BackupPlan, DAY_SECONDS, DAYS, Keep, PlanCopy, PlanSpec};
 use pvc_model::command::TAGS_MAX;
 
 use super::backup::optional_time;
 use super::backup_test::test_criteria;
 use super::meta::{meta, subject};
-use super::refuse::{FieldPath, wire_time};
+use super::refuse::{FieldPath, wire_name, wire_time};
 use super::vm_spec::each;
 use crate::v1;
 
@@ -22,7 +22,7 @@ impl From<&PlanSpec> for v1::BackupPlanSpec {
             repository: spec.repository.to_string(),
             tags: spec.tags.iter().map(ToString::to_string).collect(),
             volumes: spec.volumes,
-            at: format!("{:02}:{:02}", spec.at_seconds / 3600, spec.at_seconds / 60 % 60),
+            at: wire_time_of_day(spec.at_seconds),
             every_seconds: spec.every_seconds,
             days: spec.days.iter().map(|day| DAYS[*day].to_owned()).collect(),
             time_zone: spec.time_zone.clone(),
@@ -31,6 +31,13 @@ impl From<&PlanSpec> for v1::BackupPlanSpec {
             paused: spec.paused,
             test_days: spec.test_days,
             test_criteria: Some(&spec.test_criteria).filter(|it| **it != Default::default()).map(Into::into),
+            copy_to: wire_name(spec.copy.as_ref().map(|copy| &copy.repository)),
+            copy_keep: spec
+                .copy
+                .as_ref()
+                .and_then(|copy| copy.keep)
+                .map(|keep| keep.to_string())
+                .unwrap_or_default(),
         }
     }
 }
@@ -53,8 +60,7 @@ pub fn plan_spec(at: &FieldPath<'_>, wire: &v1::BackupPlanSpec) -> Result<PlanSp
         repository: at.field("repository").name(&wire.repository)?,
         tags: at.names("tags", &wire.tags)?,
         volumes: wire.volumes,
-        at_seconds: time_of_day(&or(&wire.at, DEFAULT_TIME))
-            .ok_or_else(|| at.field("at").refuse("bad-time", "must be a time from 00:00 to 23:59"))?,
+        at_seconds: seconds_of_day(&at.field("at"), &or(&wire.at, DEFAULT_TIME))?,
         every_seconds: match wire.every_seconds {
             0 => DAY_SECONDS,
             seconds => at.field("every_seconds").within(seconds, 60..=DAY_SECONDS)?,
@@ -69,7 +75,26 @@ pub fn plan_spec(at: &FieldPath<'_>, wire: &v1::BackupPlanSpec) -> Result<PlanSp
         paused: wire.paused,
         test_days: at.field("test_days").within(wire.test_days, 0..=365)?,
         test_criteria: test_criteria(&at.field("test_criteria"), wire.test_criteria.as_ref())?,
+        copy: plan_copy(at, wire)?,
     })
+}
+
+fn plan_copy(at: &FieldPath<'_>, wire: &v1::BackupPlanSpec) -> Result<Option<PlanCopy>, Rejection> {
+    let keep = Some(wire.copy_keep.trim()).filter(|keep| !keep.is_empty()).map(str::parse::<Keep>);
+    let keep = keep.transpose().map_err(|error| at.field("copy_keep").refuse("bad-retention", error))?;
+    match at.field("copy_to").optional_name(&wire.copy_to)? {
+        Some(repository) => Ok(Some(PlanCopy { repository, keep })),
+        None if keep.is_some() => Err(at.field("copy_keep").refuse("bad-retention", "needs copy_to")),
+        None => Ok(None),
+    }
+}
+
+pub(super) fn wire_time_of_day(seconds: u32) -> String {
+    format!("{:02}:{:02}", seconds / 3600, seconds / 60 % 60)
+}
+
+pub(super) fn seconds_of_day(at: &FieldPath<'_>, text: &str) -> Result<u32, Rejection> {
+    time_of_day(text).ok_or_else(|| at.refuse("bad-time", "must be a time from 00:00 to 23:59"))
 }
 
 /// "2", "2:30", "02.30" or "02:30:00", in seconds.

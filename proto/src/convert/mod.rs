@@ -66,7 +66,7 @@ mod why;
 
 pub use self::backup_test::{test_criteria, test_verdict};
 pub use acl::{acl, acl_rule, asked_acl, asked_acl_rule};
-pub use backup::{repository_spec, repository_view};
+pub use backup::{missing_backup, repository_spec, repository_view};
 pub use backup_plan::plan_spec;
 pub use ceph::ceph_part;
 pub use cluster::{awaited_nodes, cluster_patch};
@@ -95,7 +95,7 @@ pub use primary::{floating_patch, primary_report, primary_role, wire_primary_rol
 pub use profile::profile_spec;
 pub use profile_merge::with_profiles;
 pub use provider::provider_spec;
-pub use refuse::{FieldPath, wire_time};
+pub use refuse::{FieldPath, wire_name, wire_time};
 pub use report::{counted_guest, vm_report, volume_report};
 pub use role::role;
 pub use rule::{rule_spec, rule_view};

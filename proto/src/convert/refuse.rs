@@ -111,7 +111,7 @@ pub fn wire_time(time: Timestamp) -> pbjson_types::Timestamp {
 }
 
 /// Converts an optional name for a message. None becomes an empty string.
-pub(crate) fn wire_name(name: Option<&Name>) -> String {
+pub fn wire_name(name: Option<&Name>) -> String {
     name.map(Name::to_string).unwrap_or_default()
 }
 

@@ -1,9 +1,9 @@
 //! Stored examples of repositories, backup plans, backup records and their tasks.
 
 use pvc_model::backup::{
-    BackupFilter, BackupPlan, BackupRecord, Boot, ClusterRestore, Damage, Fallback, GoodBackup, PlanSpec,
-    Rehearsal, Repository, RepositorySpec, RepositoryStatus, RestoreCourse, RestoreMode, RestoreTest, Series,
-    TestCriteria, TestRun, Verdict, Work,
+    BackupFilter, BackupPlan, BackupRecord, Boot, ClusterRestore, Damage, Fallback, GoodBackup, Inventory,
+    Maintenance, MissingBackup, PlanCopy, PlanSpec, Rehearsal, Repository, RepositorySpec, RepositoryStatus,
+    RestoreCourse, RestoreMode, RestoreTest, Runs, Series, TestCriteria, TestRun, Verdict, Work,
 };
 use pvc_model::bmc::Sealed;
 use pvc_model::task::TaskFile;
@@ -21,6 +21,7 @@ fn repository() {
         region: "eu-1".into(),
         ca_pem: String::new(),
         read_only: true,
+        ..RepositorySpec::default()
     };
     let status = RepositoryStatus {
         id: "ab".repeat(32),
@@ -37,12 +38,31 @@ fn repository() {
             files: vec!["data/ab/abcd".into()],
             backups: vec![("cd".repeat(32), "vm/web1".into())],
         },
+        ..RepositoryStatus::default()
     };
     let secrets = Sealed(vec![1, 2, 3]);
     let mut repository = Repository { meta: meta("vault"), spec, secrets, status };
     check("repositories.bin", Object::Repository(repository.clone()));
     (repository.status.locked, repository.status.lock_days) = (Some(TIME), 30);
-    check("repositories-locked.bin", Object::Repository(repository));
+    check("repositories-locked.bin", Object::Repository(repository.clone()));
+
+    repository.spec.verify_days = 90;
+    repository.spec.verify_at_seconds = Some(18_000);
+    repository.status.unused_bytes = 1 << 30;
+    repository.status.inventory = Inventory {
+        missing: vec![MissingBackup { id: "ef".repeat(32), subject: "vm/db".into(), has_receipt: true }],
+        future: vec![("01".repeat(32), "cluster".into())],
+    };
+    let runs = Runs {
+        began: TIME.plus_seconds(2),
+        succeeded: Some(TIME),
+        unfinished_since: Some(TIME.plus_seconds(1)),
+        failure: "it is full".into(),
+        task: name("4711"),
+    };
+    let kinds = Maintenance::OWN.into_iter().chain([Maintenance::Copy { plan: name("hourly") }]);
+    repository.status.maintenance = kinds.map(|kind| (kind, runs.clone())).collect();
+    check("repositories-maintained.bin", Object::Repository(repository));
 }
 
 #[test]
@@ -60,11 +80,14 @@ fn plan() {
         paused: true,
         test_days: 0,
         test_criteria: TestCriteria::default(),
+        copy: None,
     };
     let mut plan = BackupPlan { meta: meta("hourly"), spec, requested: Some(TIME) };
     check("backup_plan.bin", Object::BackupPlan(plan.clone()));
     (plan.spec.test_days, plan.spec.test_criteria) = (7, criteria());
-    check("backup_plan-tested.bin", Object::BackupPlan(plan));
+    check("backup_plan-tested.bin", Object::BackupPlan(plan.clone()));
+    plan.spec.copy = Some(PlanCopy { repository: name("offsite"), keep: "4w".parse().ok() });
+    check("backup_plan-copied.bin", Object::BackupPlan(plan));
 }
 
 fn criteria() -> TestCriteria {
@@ -92,6 +115,7 @@ fn record() {
         attempts: 2,
         task: name("4711"),
         missed_changes: false,
+        read_failures: 0,
     };
     let series = vec![Series { plan: None, good: None, ..planned.clone() }, planned];
     let mut record = BackupRecord { meta: meta(&uid(7).to_string()), series, test: None };
@@ -174,7 +198,7 @@ pub fn kinds() -> Vec<pvc_model::task::TaskKind> {
         Work::RestoreCluster(Box::new(chosen)),
         Work::RestoreCluster(Box::new(rehearsed)),
         Work::RemoveMatching(Box::new(filter)),
-        Work::Copy { from: name("offsite") },
+        Work::Copy { from: name("offsite"), plan: None },
     ];
     let with_files = restores.into_iter().chain([create]).map(|work| work.kind(&vault, vec![file.clone()]));
     with_files.chain(of_repository.map(|work| work.kind(&vault, Vec::new()))).collect()

@@ -46,6 +46,8 @@ const settings = (timeZone?: string) => [
   text('spec.timeZone', 'Time zone', '--time-zone', { initial: timeZone, cleared: 'UTC' }),
   time('spec.everySeconds', 'Interval', '--every', { empty: 0, cleared: '1d', hint: '1m to 1d. Default: 1d.' }),
   integer('spec.testDays', 'Days between restore tests', testOption, { empty: 0, hint: 'Empty: no tests.' }),
+  text('spec.copyTo', 'Copy to repository', '--copy-to', { ...advanced, cleared: '', hint: 'After each run.' }),
+  text('spec.copyKeep', 'Keep of the copies', '--copy-keep', { ...advanced, cleared: '', hint: 'Empty: the same.' }),
   list('spec.days', 'Days', '--days', { ...advanced, cleared: 'all', hint: 'Such as sat,sun. Empty: every day.' }),
   size('spec.rateBytes', 'Rate limit', '--rate', {
     ...advanced,

@@ -14,17 +14,18 @@ const TONES: Record<string, Tone> = {
 const condition = (text: string, reason?: string): Condition => ({ text, reason, tone: TONES[text] ?? 'bad' });
 
 export const shortId = (id = '') => id.slice(0, 8);
-export const backupHealth = ({ health, failure }: BackupState) => condition(word(health, 'BACKUP_HEALTH'), failure);
+export const backupHealth = ({ health, failure, leftOut }: BackupState) =>
+  condition(word(health, 'BACKUP_HEALTH'), failure || (leftOut?.length ? `left out: ${leftOut.join(', ')}` : failure));
 export const testVerdict = (test?: RestoreTest) => condition(word(test?.verdict, 'TEST_VERDICT'), test?.message);
 export const isBackupTask = ({ kind = '' }: Task) => /^(backup|repository)\.|^cluster\.(backup|restore)$/.test(kind);
 export const isOpen = (repository: Repository) => Boolean(repository.status?.id);
 export const isWritable = (repository: Repository) => isOpen(repository) && !repository.spec?.readOnly;
 
 export function repositoryState(repository: Repository): Condition {
-  const { problem, damagedFiles, damagedBackups } = repository.status ?? {};
+  const { problem, damagedFiles, damagedBackups, missingBackups } = repository.status ?? {};
   if (problem) return { text: 'unreachable', tone: 'bad', reason: problem };
   if (!isOpen(repository)) return { text: 'opening', tone: 'busy' };
-  if (damagedFiles?.length || damagedBackups?.length) return { text: 'damaged', tone: 'bad' };
+  if (damagedFiles?.length || damagedBackups?.length || missingBackups?.length) return { text: 'damaged', tone: 'bad' };
   return isWritable(repository) ? { text: 'ready', tone: 'ok' } : { text: 'read-only', tone: 'off' };
 }
 
@@ -42,6 +43,11 @@ const FAULT_PAGES = new Map([
   ['repository', REPOSITORIES],
   ['repository-key', REPOSITORIES],
   ['backup-damaged', REPOSITORIES],
+  ['backup-missing', REPOSITORIES],
+  ['backup-maintenance', REPOSITORIES],
+  ['backup-copy', REPOSITORIES],
+  ['backup-time', { label: 'Show backups', path: '/backups/all-backups' }],
+  ['backup-incomplete', { label: 'Show the VMs', path: '/backups' }],
   ['backup-overdue', { label: 'Show the VMs', path: '/backups?show=overdue' }],
   ['backup-tracking', { label: 'Show backups', path: '/backups/all-backups' }],
   ['restore-test', { label: 'Show the VMs', path: '/backups?show=test+failed' }],

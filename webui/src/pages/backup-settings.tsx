@@ -2,7 +2,7 @@
 import { planActions } from '../actions/backup-plans';
 import { addRepository, repositoryActions } from '../actions/repositories';
 import type { BackupPlanSpec, ListBackupPlansResponse, Repository } from '../api/schema';
-import { backupsAddress, isOpen, repositoryState } from '../model/backups';
+import { backupsAddress, isOpen, repositoryState, shortId } from '../model/backups';
 import { Buttons, Menu } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
 import { State } from '../parts/icon';
@@ -43,7 +43,8 @@ export const Plans = ({
               State: column.state(({ spec }) =>
                 spec?.paused ? { text: 'paused', tone: 'warn' } : { text: 'active', tone: 'ok' },
               ),
-              Repository: ({ spec }) => spec?.repository,
+              Repository: ({ spec }) =>
+                spec?.copyTo ? `${spec.repository}, copy to ${spec.copyTo}` : spec?.repository,
               Covers: column.long(({ spec }) => covers(spec)),
               When: column.long(({ spec }) => when(spec)),
               'Next run': column.time((plan) => plan.nextTime),
@@ -61,7 +62,7 @@ export const Plans = ({
 function RepositoryPanel({ repository }: { repository: Repository }) {
   const name = nameOf(repository);
   const { spec, status = {} } = repository;
-  const { damagedFiles = [], damagedBackups = [], lockDays } = status;
+  const { damagedFiles = [], damagedBackups = [], missingBackups = [], maintenance = [], lockDays } = status;
   const state = repositoryState(repository);
   const { key, confirmKey, verify, repair, ...others } = repositoryActions(repository);
   const [first, second] = damagedFiles.length || damagedBackups.length ? [repair, verify] : [verify, repair];
@@ -87,10 +88,13 @@ function RepositoryPanel({ repository }: { repository: Repository }) {
           Location: spec?.location,
           Key: status.keySaved ? 'saved' : <span class="warn">not saved yet</span>,
           'Size when last verified': Number(status.storedBytes) > 0 && bytes(status.storedBytes),
+          'Unused after the last prune': Number(status.unusedBytes) > 0 && bytes(status.unusedBytes),
           'Last verification': clock(status.verifyTime),
           'Last prune': clock(status.pruneTime),
           "Last backup of the cluster's state": clock(status.clusterBackupTime),
           'Object lock': lockDays ? count(lockDays, 'day') : status.lockTime && 'none',
+          Failed: maintenance.flatMap(({ kind, failure }) => (failure ? [`${kind}: ${failure}`] : [])).join('; '),
+          'Missing backups': some(missingBackups.map(({ id, subject }) => `${shortId(id)} of ${subject}`)),
           'Damaged files': some(damagedFiles, 3),
           'Damaged backups': damagedBackups.length > 0 && (
             <a href={backupsAddress({ repository: name, q: 'damaged' })}>

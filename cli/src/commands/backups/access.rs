@@ -11,7 +11,12 @@ use crate::input;
 
 pub(super) fn spec(location: String, s3: &S3) -> Result<RepositorySpec, Failure> {
     let ca_pem = s3.s3_ca.as_deref().map(input::file).transpose()?.unwrap_or_default();
-    Ok(RepositorySpec { location, region: s3.region.clone().unwrap_or_default(), ca_pem, read_only: false })
+    Ok(RepositorySpec {
+        location,
+        region: s3.region.clone().unwrap_or_default(),
+        ca_pem,
+        ..Default::default()
+    })
 }
 
 pub(super) fn secret(

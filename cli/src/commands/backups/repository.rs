@@ -22,13 +22,15 @@ const RESTORED: &str = "restored";
 
 pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(), Failure> {
     match command {
-        RepositoryCommand::Add { name, location, s3, key_file, read_only, undelete, wait } => {
+        RepositoryCommand::Add { name, location, s3, key_file, read_only, undelete, verification, wait } => {
             let key = key_file
                 .map(|file| secret(cx, "key", "--key-file", Some(&file)))
                 .transpose()?
                 .unwrap_or_default();
             let spec = Some(RepositorySpec {
                 read_only,
+                verify_days: verification.verify_days.unwrap_or_default(),
+                verify_at: verification.verify_at.unwrap_or_default(),
                 ..spec(location.directory.or(location.s3).unwrap_or_default(), &s3)?
             });
             let credentials = credentials(cx, &s3)?;
@@ -44,7 +46,7 @@ pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(),
                 .await?;
             follow::finish(cx, task, wait).await
         }
-        RepositoryCommand::Modify { name, location, s3, read_only } => {
+        RepositoryCommand::Modify { name, location, s3, read_only, verification } => {
             let request = UpdateRepositoryRequest {
                 name: name.clone(),
                 location: location.directory.or(location.s3),
@@ -52,6 +54,8 @@ pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(),
                 credentials: credentials(cx, &s3)?,
                 region: s3.region,
                 read_only,
+                verify_days: verification.verify_days,
+                verify_at: verification.verify_at,
                 expected_revision: 0,
                 request_id: request_id(),
             };
@@ -143,7 +147,12 @@ pub async fn restore_cluster(cx: &mut Context<'_>, options: FromRepository) -> R
 
 fn spec(location: String, s3: &S3) -> Result<RepositorySpec, Failure> {
     let ca_pem = s3.s3_ca.as_deref().map(input::file).transpose()?.unwrap_or_default();
-    Ok(RepositorySpec { location, region: s3.region.clone().unwrap_or_default(), ca_pem, read_only: false })
+    Ok(RepositorySpec {
+        location,
+        region: s3.region.clone().unwrap_or_default(),
+        ca_pem,
+        ..Default::default()
+    })
 }
 
 fn secret(cx: &mut Context<'_>, what: &str, option: &str, file: Option<&Path>) -> Result<String, Failure> {

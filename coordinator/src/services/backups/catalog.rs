@@ -1,21 +1,26 @@
 //! Lists the backups of a repository, and reads how requests name them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
+use parking_lot::Mutex;
 use pvc_model::backup::{Repository, short};
 use pvc_model::written::{clip, listed};
-use pvc_model::{Meta, Name, Rejection, RejectionKind, Timestamp, World};
+use pvc_model::{Meta, Name, Rejection, RejectionKind, Timestamp, Uid, World};
 use pvc_proto::internal::v1::JobMark;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::v1::Backup;
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::job;
 use crate::services::shared::{Shared, name, refuse};
 
 const ID_DIGITS_MIN: usize = 8;
+const PAGING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Later backups have greater keys.
 pub(super) fn order(backup: &Backup) -> String {
@@ -70,9 +75,52 @@ pub(super) fn cluster_by_id(all: &[Backup], digits: &str) -> Result<Option<Strin
 /// Newest first.
 pub(super) async fn list(shared: &Shared, repository: &Repository) -> Result<Vec<Backup>, Status> {
     let mut all = job::run(shared, repository, Work::List(JobMark {}), None).await?.backups;
-    all.iter_mut().for_each(|backup| backup.damaged = repository.status.damage.has(&backup.id));
+    let damaged: BTreeSet<&str> = repository.status.damage.backup_ids().collect();
+    all.iter_mut().for_each(|backup| backup.damaged = damaged.contains(backup.id.as_str()));
     all.sort_by_cached_key(|backup| std::cmp::Reverse(order(backup)));
     Ok(all)
+}
+
+/// Adds the backups that are missing, or whose snapshot file is damaged. Only their IDs are known.
+pub(super) fn with_lost(mut all: Vec<Backup>, repository: &Repository) -> Vec<Backup> {
+    let status = &repository.status;
+    let missing = status.inventory.missing.iter().map(|backup| backup.id.as_str());
+    let mut lost: BTreeSet<&str> = status.damage.backup_ids().chain(missing).collect();
+    for backup in &all {
+        lost.remove(backup.id.as_str());
+    }
+    all.extend(lost.into_iter().map(|id| Backup { id: id.to_owned(), damaged: true, ..Backup::default() }));
+    all
+}
+
+/// Keeps a list for its further pages.
+#[derive(Default)]
+pub(super) struct LastList(Mutex<Option<KeptList>>);
+
+struct KeptList {
+    repository: Uid,
+    read: Instant,
+    backups: Arc<Vec<Backup>>,
+}
+
+impl LastList {
+    pub async fn get(
+        &self,
+        shared: &Shared,
+        repository: &Repository,
+        is_continued: bool,
+    ) -> Result<Arc<Vec<Backup>>, Status> {
+        let serves = |kept: &&KeptList| {
+            is_continued && kept.repository == repository.meta.uid && kept.read.elapsed() < PAGING_TIMEOUT
+        };
+        if let Some(kept) = self.0.lock().as_ref().filter(serves) {
+            return Ok(kept.backups.clone());
+        }
+        let read = Instant::now();
+        let backups = Arc::new(list(shared, repository).await?);
+        *self.0.lock() = Some(KeptList { repository: repository.meta.uid, read, backups: backups.clone() });
+        Ok(backups)
+    }
 }
 
 pub(super) fn not_found(subject: String, detail: &str) -> Status {

@@ -13,9 +13,6 @@ use tonic::Status;
 use super::catalog::{self, Subject, described, not_found, time_of};
 use crate::services::shared::{Shared, refuse};
 
-/// The clocks of two clusters may differ by this much.
-const CLOCK_SLACK_SECONDS: u64 = 600;
-
 /// The cluster that restores.
 #[derive(Clone, Copy)]
 pub(super) struct Here<'a> {
@@ -43,7 +40,7 @@ pub(super) fn best(
     is_damaged: impl Fn(&Backup) -> bool,
     now: Timestamp,
 ) -> Option<Choice> {
-    let is_early = |backup: &Backup| time_of(backup) > now.plus_seconds(CLOCK_SLACK_SECONDS);
+    let is_early = |backup: &Backup| time_of(backup).is_in_future(now);
     let rank = |index: &usize| (is_damaged(candidates[*index]), is_early(candidates[*index]));
     let chosen = (0..candidates.len()).min_by_key(rank)?;
     let (damaged, early): (Vec<&Backup>, Vec<&Backup>) =

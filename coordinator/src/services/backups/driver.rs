@@ -3,20 +3,22 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_model::backup::{BackupTask, Damage, GoodBackup, Repository, Work};
+use pvc_model::backup::{BackupTask, GoodBackup, Repository, Work};
 use pvc_model::change::Collection;
 use pvc_model::command::{BackupCommand, BackupOutcome};
 use pvc_model::written::clip;
 use pvc_model::{Command, Name, Role, Task, Uid};
 use pvc_proto::convert::FieldPath;
 use pvc_proto::internal::v1::job::Work as JobWork;
-use pvc_proto::internal::v1::{JobMark, JobResult, RepositorySecrets, VerifyJob};
+use pvc_proto::internal::v1::{JobMark, RepositorySecrets};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::job::{self, detail, is_outage};
+use super::job::{self, detail, is_disk_failure, is_outage};
 use super::restore_stages::Stages;
-use super::{catalog, cluster, create, overlays, probe, recovery, removal, secrets, test};
+use super::{
+    catalog, cluster, create, inventory, maintenance, overlays, probe, recovery, removal, secrets, test,
+};
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::core::{Committed, Progress};
 use crate::services::caller::Caller;
@@ -29,7 +31,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(600);
 /// After an attempt of this length, the next failure is a new one.
 const STEADY_AFTER: Duration = Duration::from_secs(420);
-const VERIFY_PARTS: u32 = 30;
 const MESSAGE_CHARS_MAX: usize = 4000;
 
 pub(super) fn own_caller() -> Caller {
@@ -54,6 +55,11 @@ enum Job {
     Probe {
         repository: Name,
         settings: String,
+    },
+    /// It is taken at once when the repository is back from an outage.
+    Inventory {
+        repository: Name,
+        has_problem: bool,
     },
 }
 
@@ -84,12 +90,16 @@ impl Controller for BackupJobs {
         });
         let overlays = world.overlays().map(|(volume, _)| Job::Overlay(volume.meta.uid));
         let tests = (!world.backup_plans.is_empty()).then_some(Job::RestoreTests);
-        let open = world.repositories.values().filter(|repository| repository.is_open());
-        let probes = open.map(|repository| Job::Probe {
+        let open = || world.repositories.values().filter(|repository| repository.is_open());
+        let inventories = open().map(|repository| Job::Inventory {
+            repository: repository.meta.name.clone(),
+            has_problem: !repository.status.problem.is_empty(),
+        });
+        let probes = open().map(|repository| Job::Probe {
             repository: repository.meta.name.clone(),
             settings: format!("{:?}", repository.spec),
         });
-        let wanted = tasks.chain(overlays).chain(tests).chain(probes);
+        let wanted = tasks.chain(overlays).chain(tests).chain(probes).chain(inventories);
         self.jobs.keep(wanted, |job, blocker| run(self.shared.clone(), job.clone(), blocker))
     }
 
@@ -104,6 +114,7 @@ async fn run(shared: Shared, job: Job, blocker: Blocker) {
         Job::Overlay(volume) => overlays::keep(shared, volume).await,
         Job::RestoreTests => test::keep_testing(shared).await,
         Job::Probe { repository, .. } => probe::keep_probing(shared, repository).await,
+        Job::Inventory { repository, .. } => inventory::keep_taking(shared, repository).await,
     }
 }
 
@@ -135,7 +146,12 @@ async fn drive(shared: Shared, task: Name, blocker: Blocker) {
                     || is_outage(&status) && world.backup_tasks().any(is_restore);
                 failing_since.take_if(|_| begun.elapsed() >= STEADY_AFTER);
                 if !may_pass || failing_since.get_or_insert_with(Instant::now).elapsed() >= UNAVAILABLE_MAX {
-                    break BackupOutcome::Failed(clip(&detail(&status), MESSAGE_CHARS_MAX).into_owned());
+                    let why = clip(&detail(&status), MESSAGE_CHARS_MAX).into_owned();
+                    break if is_disk_failure(&status) {
+                        BackupOutcome::Unread(why)
+                    } else {
+                        BackupOutcome::Failed(why)
+                    };
                 }
                 let text = format!("tries again: {}", detail(&status));
                 shared.core.heartbeats().set_progress(Progress { task: task.clone(), percent: 0, text });
@@ -178,15 +194,7 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
             .await
             .map(|_| None);
     }
-    let findings = |found: JobResult| {
-        let backups = found.damaged_backups.into_iter().map(|backup| (backup.id, backup.subject)).collect();
-        BackupOutcome::Verified {
-            stored_bytes: found.stored_bytes,
-            damage: Damage { files: found.damaged_files, backups },
-            summary: format!("{undeleted}{}", found.summary),
-        }
-    };
-    let verify = async |work| Ok::<_, Status>(findings(run(JobWork::Verify(work)).await?.result));
+    let maintenance = maintenance::Run { shared, repository, task: name };
     Ok(Some(match &job.work {
         Work::Create { plan, .. } => {
             create::run(shared, &world, (task, job), repository, plan.as_ref()).await?
@@ -197,28 +205,14 @@ async fn attempt(shared: &Shared, name: &Name) -> Result<Option<BackupOutcome>, 
         Work::Remove { backup } => remove(shared, repository, backup).await?,
         Work::RemoveMatching(filter) => removal::run(shared, name, repository, filter).await?,
         Work::Open => BackupOutcome::Done(opened(shared, repository).await),
-        Work::Verify { daily, repair } => {
-            let parts = if *daily { VERIFY_PARTS } else { 1 };
-            verify(VerifyJob { part: repository.status.verified_parts % parts, parts, repair: *repair })
-                .await?
-        }
-        Work::Undelete => verify(VerifyJob { part: 0, parts: 1, repair: !repository.spec.read_only }).await?,
+        Work::Verify { daily, repair } => maintenance.verify(*daily, *repair, "").await?,
+        Work::Undelete => maintenance.verify(false, !repository.spec.read_only, &undeleted).await?,
         Work::ExtendLocks => {
             let result = run(JobWork::ExtendLocks(JobMark {})).await?.result;
             BackupOutcome::Locked { days: result.lock_days, summary: result.summary }
         }
-        Work::Prune => {
-            let result = run(JobWork::Prune(JobMark {})).await?.result;
-            if result.damaged_files.is_empty() && result.damaged_backups.is_empty() {
-                BackupOutcome::Done(result.summary)
-            } else {
-                findings(result)
-            }
-        }
-        Work::Copy { from } => {
-            let source = secrets::access(shared, world.get::<Repository>(from).map_err(refuse)?)?;
-            BackupOutcome::Done(run(JobWork::Copy(source)).await?.result.summary)
-        }
+        Work::Prune => maintenance.prune().await?,
+        Work::Copy { from, plan } => maintenance.copy(&world, from, plan.as_ref()).await?,
         Work::SaveCluster => cluster::save(shared, &world, task, repository).await?,
         Work::RestoreCluster(restore) => recovery::run(shared, task, repository, restore).await?,
     }))

@@ -3,21 +3,26 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pvc_model::backup::schedule::covered;
-use pvc_model::backup::{BackupPlan, Repository, Slots, Verdict};
+use pvc_model::backup::schedule::{Covered, covered};
+use pvc_model::backup::{BackupPlan, Maintenance, Repository, Slots, Verdict};
 use pvc_model::task::TaskState;
 use pvc_model::written::counted;
-use pvc_model::{Command, Meta, Name, Volume, World};
+use pvc_model::{Command, Meta, Name, Timestamp, Volume, World};
 
 use super::state;
 use crate::core::controllers::{Finding, fault_commands, fault_name};
 
-const KINDS: [&str; 8] = [
+const KINDS: [&str; 13] = [
     "repository",
     "repository-key",
     "backup-damaged",
+    "backup-missing",
     "backup-overdue",
     "backup-failed",
+    "backup-incomplete",
+    "backup-copy",
+    "backup-maintenance",
+    "backup-time",
     "backup-tracking",
     "restore-test",
     "instant-restore",
@@ -72,6 +77,79 @@ fn of_repository(repository: &Repository) -> Vec<Finding> {
     faults
 }
 
+fn of_inventory(repository: &Repository) -> impl Iterator<Item = Finding> {
+    let name = &repository.meta.name;
+    let inventory = &repository.status.inventory;
+    let listed = |kind, what: &str, help: String, backups: Vec<(&String, &String)>| {
+        let subjects: BTreeSet<&String> = backups.iter().map(|(_, subject)| *subject).collect();
+        let message = format!(
+            "{what}: {}, of {}",
+            counted(backups.len(), "backup"),
+            some(&Vec::from_iter(subjects), ", ")
+        );
+        finding(kind, name, message, help)
+            .if_affecting(backups.iter().map(|(id, subject)| format!("backup {id} of {subject}")))
+    };
+    let missing = listed(
+        "backup-missing",
+        "gone, although PVC has not removed them",
+        format!("bring them back, or remove them; `pvc backup repository info {name}` lists them"),
+        inventory.missing.iter().map(|backup| (&backup.id, &backup.subject)).collect(),
+    );
+    let future = listed(
+        "backup-time",
+        "dated in the future",
+        format!("check the clocks, then remove them; `pvc backup repository info {name}` lists them"),
+        inventory.future.iter().map(|(id, subject)| (id, subject)).collect(),
+    );
+    missing.into_iter().chain(future)
+}
+
+fn of_maintenance(repository: &Repository, now: Timestamp) -> Option<Finding> {
+    let name = &repository.meta.name;
+    let status = &repository.status;
+    // A prune that damage holds up has that fault.
+    let is_wanted = |kind: &Maintenance| match kind {
+        Maintenance::Prune => status.damage.is_empty() && status.inventory.missing.is_empty(),
+        Maintenance::ExtendLocks => !repository.spec.location.starts_with('/'),
+        kind => kind.plan().is_none(),
+    };
+    let overdue = status
+        .maintenance
+        .iter()
+        .filter(|(kind, runs)| !repository.spec.read_only && is_wanted(kind) && runs.is_overdue(now));
+    let kinds: Vec<&str> = overdue.clone().map(|(kind, _)| kind.as_str()).collect();
+    let cause = overdue.map(|(_, runs)| &runs.failure).find(|failure| !failure.is_empty());
+    let message = format!(
+        "no recent success of {}{}",
+        kinds.join(", "),
+        cause.map(|cause| format!(": {cause}")).unwrap_or_default()
+    );
+    finding("backup-maintenance", name, message, format!("pvc backup repository info {name}"))
+        .if_affecting(kinds)
+}
+
+fn of_copies(world: &World, plan: &BackupPlan, now: Timestamp) -> Option<Finding> {
+    let target = &plan.spec.copy.as_ref().filter(|_| plan.is_copy_behind(world, now))?.repository;
+    let failure = &plan.copy_runs(world)?.failure;
+    let cause = if failure.is_empty() { "the last copy has not ended" } else { failure };
+    let message = format!("its copies in repository/{target} are behind: {cause}");
+    let help = format!("pvc backup repository info {target}");
+    Some(Finding::new(fault_name("backup-copy", &plan.meta.name), plan.subject(), message, help))
+}
+
+fn of_foreign_disks(world: &World, plan: &BackupPlan) -> Option<Finding> {
+    let foreign = |object| {
+        let Covered::Vm(vm) = object else { return Vec::new() };
+        vm.spec.foreign_disks().into_iter().map(|disk| format!("{disk} of {}", vm.meta.name)).collect()
+    };
+    let disks: Vec<String> = covered(world, plan).flat_map(foreign).collect();
+    let message = format!("it leaves out the disks that are not volumes: {}", some(&disks, ", "));
+    let help = "import them as volumes, or back them up in another way and acknowledge this fault";
+    Finding::new(fault_name("backup-incomplete", &plan.meta.name), plan.subject(), message, help)
+        .if_affecting(disks)
+}
+
 /// What has gone wrong with the objects that are backed up in a repository.
 fn of_objects(world: &World, repository: &Name) -> Vec<Finding> {
     let (mut missed, mut failed, mut faults) = (Vec::new(), Vec::new(), Vec::new());
@@ -111,10 +189,10 @@ fn of_objects(world: &World, repository: &Name) -> Vec<Finding> {
     faults
 }
 
-fn of_plan(world: &World, plan: &BackupPlan, slots: Slots) -> impl Iterator<Item = Finding> {
+fn of_plan(world: &World, plan: &BackupPlan, slots: Slots, now: Timestamp) -> impl Iterator<Item = Finding> {
     let objects = covered(world, plan).map(|object| object.meta().clone());
     let (overdue, mut failed): (Vec<Meta>, Vec<Meta>) =
-        objects.partition(|object| state::is_overdue(world, plan, slots, object));
+        objects.partition(|object| plan.is_overdue(world, slots, object, now));
     let failure = |object: &Meta| state::failure(world, world.series_of_plan(object.uid, plan)?);
     let stored = world.faults.get(&fault_name("backup-failed", &plan.meta.name));
     let is_retried = |object: &Meta| {
@@ -130,15 +208,17 @@ fn of_plan(world: &World, plan: &BackupPlan, slots: Slots) -> impl Iterator<Item
             .if_affecting(names)
     };
     let overdue = finding("backup-overdue", "it has no current backup of", &overdue);
-    overdue.into_iter().chain(finding("backup-failed", "it could not back up", &failed))
+    let failed = finding("backup-failed", "it could not back up", &failed);
+    [overdue, failed, of_foreign_disks(world, plan), of_copies(world, plan, now)].into_iter().flatten()
 }
 
 /// What must be raised, changed or cleared.
-pub(super) fn commands(world: &World, plans: &[(Arc<BackupPlan>, Slots)]) -> Vec<Command> {
+pub(super) fn commands(world: &World, plans: &[(Arc<BackupPlan>, Slots)], now: Timestamp) -> Vec<Command> {
     let mut findings = Vec::new();
     for (name, repository) in &world.repositories {
         findings.extend(of_repository(repository).into_iter().chain(of_objects(world, name)));
+        findings.extend(of_inventory(repository).chain(of_maintenance(repository, now)));
     }
-    findings.extend(plans.iter().flat_map(|(plan, slots)| of_plan(world, plan, *slots)));
+    findings.extend(plans.iter().flat_map(|(plan, slots)| of_plan(world, plan, *slots, now)));
     fault_commands(world, &KINDS, findings)
 }

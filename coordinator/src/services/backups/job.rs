@@ -23,6 +23,8 @@ use crate::status;
 
 /// The repository's storage has failed. That may pass.
 pub(super) const OUTAGE: &str = "repository-reachable";
+/// A backup could not read a disk.
+const DISK_FAILURE: &str = "disk-readable";
 const PIECE_BYTES: usize = 1 << 20;
 
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
@@ -54,8 +56,16 @@ pub(super) fn detail(status: &Status) -> String {
         .unwrap_or_else(|| status.message().to_owned())
 }
 
+fn has_rule(status: &Status, rule: &str) -> bool {
+    status.get_error_details().error_info().is_some_and(|info| info.reason == rule)
+}
+
 pub(super) fn is_outage(status: &Status) -> bool {
-    status.get_error_details().error_info().is_some_and(|info| info.reason == OUTAGE)
+    has_rule(status, OUTAGE)
+}
+
+pub(super) fn is_disk_failure(status: &Status) -> bool {
+    has_rule(status, DISK_FAILURE)
 }
 
 /// Runs a job on this coordinator's own host.
@@ -126,6 +136,7 @@ impl<'a> Job<'a> {
         match message.and_then(|message| message.output) {
             Some(Output::Failure(why)) => Err(failed("job-succeeds", why)),
             Some(Output::Outage(why)) => Err(failed(OUTAGE, why)),
+            Some(Output::DiskFailure(why)) => Err(failed(DISK_FAILURE, why)),
             Some(Output::Missing(why)) => {
                 Err(status::of(Code::NotFound, "must-exist", &self.subject, &why, "", None))
             }

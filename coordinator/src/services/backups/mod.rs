@@ -9,7 +9,9 @@ mod faults;
 mod files;
 mod fit;
 mod history;
+mod inventory;
 mod job;
+mod maintenance;
 mod overlays;
 mod plans;
 mod probe;
@@ -52,7 +54,13 @@ use super::objects::{Reply, called};
 use super::shared::{Shared, name, optional_name, refuse};
 use super::vm::host::fresh;
 
-pub struct Backups(pub Shared);
+pub struct Backups(Shared, catalog::LastList);
+
+impl Backups {
+    pub fn new(shared: Shared) -> Self {
+        Backups(shared, catalog::LastList::default())
+    }
+}
 
 /// The repository that a request names, or the only one.
 fn repository(world: &World, named: &str, writes: bool) -> Result<Arc<Repository>, Status> {
@@ -72,7 +80,12 @@ async fn ended(shared: &Shared, task: &Name) -> Result<Option<Arc<Task>>, Status
 /// Of all VMs.
 pub(super) fn states(world: &World, now: pvc_model::Timestamp) -> Vec<v1::BackupState> {
     let plans = slots::of_all(world, now);
-    world.vms.values().filter(|vm| !world.is_test_vm(vm)).map(|vm| state::of(world, &plans, vm)).collect()
+    world
+        .vms
+        .values()
+        .filter(|vm| !world.is_test_vm(vm))
+        .map(|vm| state::of(world, &plans, vm, now))
+        .collect()
 }
 
 #[tonic::async_trait]
@@ -82,10 +95,14 @@ impl BackupService for Backups {
         let page = Page::parse(request.page_size, &request.page_token)?;
         let world = self.0.world(request.consistency).await?;
         let subject = (!request.subject.is_empty()).then(|| Subject::parse(&request.subject)).transpose()?;
-        let all = catalog::list(&self.0, &*repository(&world, &request.repository, false)?).await?;
-        let all = subject.map_or_else(|| all.clone(), |subject| subject.select(&world, &all));
-        let rest =
-            all.into_iter().filter(|it| page.after.as_ref().is_none_or(|after| catalog::order(it) < *after));
+        let repository = repository(&world, &request.repository, false)?;
+        let all = self.1.get(&self.0, &repository, page.after.is_some()).await?;
+        let selected = subject.map(|subject| subject.select(&world, &all));
+        let all = selected.as_ref().unwrap_or(&all);
+        let seen = all.partition_point(|backup| {
+            page.after.as_ref().is_some_and(|after| catalog::order(backup) >= *after)
+        });
+        let rest = all[seen..].iter().cloned();
         let (backups, next_page_token) = page.cut(rest, world.revision, catalog::order);
         Ok(Response::new(v1::ListBackupsResponse { backups, next_page_token, revision: world.revision }))
     }
@@ -101,7 +118,7 @@ impl BackupService for Backups {
             Ok(move |vm: &Vm| is_called(vm) && !world.is_test_vm(vm))
         };
         let state = |world: &World, vm: &Vm| {
-            (0, state::of(world, plans.get_or_insert_with(|| slots::of_all(world, now)), vm))
+            (0, state::of(world, plans.get_or_insert_with(|| slots::of_all(world, now)), vm, now))
         };
         let (states, next_page_token, revision) = self.0.page(request, select, state).await?;
         Ok(Response::new(v1::ListBackupStatesResponse { states, next_page_token, revision }))
@@ -189,7 +206,7 @@ impl BackupService for Backups {
 
     async fn delete_backup(&self, request: Request<v1::DeleteBackupRequest>) -> Reply<v1::Task> {
         let repository = repository(&fresh(&self.0).await?, &request.get_ref().repository, true)?;
-        let all = catalog::list(&self.0, &repository).await?;
+        let all = catalog::with_lost(catalog::list(&self.0, &repository).await?, &repository);
         let work = Work::Remove { backup: catalog::by_id(&all, &request.get_ref().id)?.id.clone() };
         self.0
             .start(request, |_| {

@@ -124,6 +124,8 @@ impl RepositoryService for Repositories {
                 region: request.region.unwrap_or(kept.region),
                 ca_pem: request.ca_pem.unwrap_or(kept.ca_pem),
                 read_only: request.read_only.unwrap_or(kept.read_only),
+                verify_days: request.verify_days.unwrap_or(kept.verify_days),
+                verify_at: request.verify_at.unwrap_or(kept.verify_at),
             };
             let (spec, mut secrets) = (parse_spec(&name, Some(&spec))?, secrets::open(&self.0, old)?);
             secrets.credentials = credentials(&name, &spec, request.credentials.or(secrets.credentials))?;
@@ -200,8 +202,10 @@ impl RepositoryService for Repositories {
 
     async fn copy_repository(&self, request: Request<v1::CopyRepositoryRequest>) -> Reply<v1::Task> {
         let command = |it: v1::CopyRepositoryRequest| {
-            let (repository, work) =
-                (name("repository", "target", &it.target)?, Work::Copy { from: named(&it.name)? });
+            let (repository, work) = (
+                name("repository", "target", &it.target)?,
+                Work::Copy { from: named(&it.name)?, plan: None },
+            );
             Ok(BackupCommand::Begin { repository, work }.into())
         };
         self.0.start(request, command).await

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pvc_model::backup::schedule::{due_backups, due_maintenance};
+use pvc_model::backup::schedule::{due_backups, due_copy, due_maintenance};
 use pvc_model::change::Collection;
 use pvc_model::command::BackupCommand;
 use pvc_model::{Command, World};
@@ -62,8 +62,13 @@ impl BackupSchedule {
         });
         let mut commands: Vec<Command> =
             maintenance.chain([BackupCommand::Sweep.into()]).filter(changes).collect();
-        commands.extend(due_backups(world, &plans, now, changes));
-        commands.extend(faults::commands(world, &plans));
+        let backups = due_backups(world, &plans, now, changes);
+        // Maintenance may be a prune of the target. And two copies into one target would collide, so each pass starts one.
+        let is_quiet = commands.is_empty();
+        commands.extend(backups);
+        let copies = plans.iter().filter(|_| is_quiet).filter_map(|(plan, _)| due_copy(world, plan, now));
+        commands.extend(copies.filter(changes).take(1));
+        commands.extend(faults::commands(world, &plans, now));
         commands
     }
 }

@@ -60,6 +60,7 @@ pub(super) fn access(shared: &Shared, repository: &Repository) -> Result<Reposit
         id: repository.status.id.clone(),
         cache_dir: String::new(),
         damaged_files: repository.status.damage.files.clone(),
+        damaged_backups: repository.status.damage.backup_ids().map(str::to_owned).collect(),
     })
 }
 

@@ -19,6 +19,7 @@ use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskFile};
 use crate::volume::Volume;
 use crate::world::World;
+use crate::written::listed;
 
 /// A view fails if its guest writes too much meanwhile. After so many failures, the backup gets a copy.
 const VIEW_FAILURES_MAX: u32 = 2;
@@ -58,9 +59,8 @@ pub(super) fn of_vm(
     let mut draft = Draft::new(world, format!("back up {}", vm.subject()), context);
     let work = |off_at| Work::Create { plan: plan.cloned(), off_at, summary: String::new() };
     let task = export::begin(&mut draft, vm, |files, off_at| work(off_at).kind(repository, files))?;
-    let failures =
-        world.backup_series(vm.uid()).iter().find(|it| it.is(repository, plan)).map_or(0, |it| it.attempts);
-    let copied = failures >= VIEW_FAILURES_MAX && world.repositories[repository].status.problem.is_empty();
+    let series = world.backup_series(vm.uid()).iter().find(|series| series.is(repository, plan));
+    let copied = series.is_some_and(|series| series.read_failures >= VIEW_FAILURES_MAX);
     for volume in draft.world.volumes_of_task(&task).cloned().collect::<Vec<_>>() {
         worker::change(&mut draft, &volume, |volume| {
             let own = volume.status.snapshots.iter_mut().filter(|it| it.name == task_snapshot(&task));
@@ -68,6 +68,10 @@ pub(super) fn of_vm(
         });
     }
     record::attempt(&mut draft, vm.uid(), repository, plan, &task);
+    if copied {
+        // The pool may have no room for the copy. Then the next attempt has a view again.
+        record::set_read_failures(&mut draft, vm.uid(), &task, |_| VIEW_FAILURES_MAX - 1);
+    }
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
@@ -144,6 +148,15 @@ pub(super) fn fail(draft: &mut Draft<'_>, task: &Task, why: &str) {
     }
 }
 
+pub(super) fn fail_to_read(draft: &mut Draft<'_>, task: &Task, why: &str) {
+    if task.stage == Work::TRANSFER_STAGE {
+        record::set_read_failures(draft, task.subject.uid(), &task.meta.name, |count| {
+            count.saturating_add(1)
+        });
+    }
+    fail(draft, task, why);
+}
+
 /// The backup is listed in the repository, so a cancellation comes too late.
 pub(super) fn finish(
     draft: &mut Draft<'_>,
@@ -153,8 +166,13 @@ pub(super) fn finish(
     summary: &str,
 ) {
     let Work::Create { plan, off_at, .. } = job.work.clone() else { return };
-    let kind =
-        Work::Create { plan, off_at, summary: summary.to_owned() }.kind(&job.repository, job.files.clone());
+    let mut summary = summary.to_owned();
+    let left_out =
+        draft.world.vm_by_uid(task.subject.uid()).map(|vm| vm.spec.foreign_disks()).unwrap_or_default();
+    if !left_out.is_empty() {
+        summary += &format!("; left out, because only volumes are backed up: {}", listed(&left_out));
+    }
+    let kind = Work::Create { plan, off_at, summary }.kind(&job.repository, job.files.clone());
     let task = Task { kind, cancel_requested: false, ..task.clone() };
     draft.put_task(task.clone());
     record::success(draft, &task, id, missed_changes);

@@ -24,7 +24,7 @@ pub use saved_settings::{Fate, SavedSettings, Setting, is_same_network};
 use super::draft::Draft;
 use super::storage::overlay;
 use crate::backup::{
-    BackupTask, Boot, Damage, GoodBackup, PlanSpec, RepositorySpec, RestoreTest, Verdict, Work,
+    BackupTask, Boot, Damage, GoodBackup, Inventory, PlanSpec, RepositorySpec, RestoreTest, Verdict, Work,
 };
 use crate::bmc::Sealed;
 use crate::change::{Changes, Object};
@@ -109,6 +109,10 @@ pub enum BackupCommand {
         name: Name,
         problem: String,
     },
+    NoteInventory {
+        name: Name,
+        inventory: Inventory,
+    },
     /// Gives the VM of an in-place restore its new disks, and these settings.
     Replace {
         task: Name,
@@ -150,6 +154,8 @@ pub enum Outcome {
     /// With the task's message.
     Done(String),
     Failed(String),
+    /// A backup has failed, because it could not read a disk.
+    Unread(String),
     Stored {
         id: String,
         summary: String,
@@ -165,6 +171,11 @@ pub enum Outcome {
     Removed {
         object: Option<Uid>,
         newest: Option<GoodBackup>,
+    },
+    Pruned {
+        stored_bytes: u64,
+        unused_bytes: u64,
+        summary: String,
     },
     Verified {
         stored_bytes: u64,
@@ -203,6 +214,7 @@ pub(super) fn decide(
         NoteProblem { name, problem } => {
             repository::change(world, name, "check", context, |it| it.status.problem.clone_from(problem))
         }
+        NoteInventory { name, inventory } => repository::note_inventory(world, name, inventory, context),
         Begin { repository, work } => repository::begin(world, repository, work, context),
         CreatePlan { name, spec } => plan::create(world, name, spec, context),
         UpdatePlan { name, spec, expected_revision } => {
@@ -253,7 +265,13 @@ fn advance(
 
 fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, outcome: &Outcome) {
     let name = &task.meta.name;
+    let failure = match (&job.work, outcome) {
+        (_, Outcome::Failed(why)) | (Work::Prune, Outcome::Verified { summary: why, .. }) => why.as_str(),
+        _ => "",
+    };
+    repository::end_run(draft, job, failure);
     match (&job.work, outcome) {
+        (_, Outcome::Unread(why)) => create::fail_to_read(draft, task, why),
         (work, Outcome::Done(result) | Outcome::Failed(result)) if work.rehearsal().is_some() => {
             rehearsal::conclude(draft, task, job, matches!(outcome, Outcome::Done(_)), result)
         }
@@ -281,10 +299,12 @@ fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, outcome: &Outcome) 
             repository::removed(draft, job);
             draft.end_task(name, TaskState::Succeeded, "");
         }
+        (_, Outcome::Pruned { stored_bytes, unused_bytes, summary }) => {
+            repository::pruned(draft, job, *stored_bytes, *unused_bytes);
+            draft.end_task(name, TaskState::Succeeded, summary);
+        }
         (_, Outcome::Verified { stored_bytes, damage, summary }) => {
-            repository::verified(draft, job, *stored_bytes, damage);
-            let state = if damage.is_empty() { TaskState::Succeeded } else { TaskState::Failed };
-            draft.end_task(name, state, summary);
+            repository::verified(draft, task, job, *stored_bytes, damage, summary);
         }
     }
 }

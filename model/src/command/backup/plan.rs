@@ -1,6 +1,5 @@
 //! Creating, changing and removing backup plans.
 
-use crate::Revision;
 use crate::backup::{BackupPlan, PLANS_MAX, PlanSpec, Repository};
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::{Draft, check_revision};
@@ -8,6 +7,7 @@ use crate::context::Context;
 use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::world::World;
+use crate::{Revision, feature};
 
 pub(super) fn create(
     world: &World,
@@ -60,9 +60,23 @@ pub(super) fn run(world: &World, name: &Name, context: &mut Context) -> Result<C
 }
 
 fn put(mut draft: Draft<'_>, mut plan: BackupPlan) -> Result<Changes, Rejection> {
-    let repository = draft.world.get::<Repository>(&plan.spec.repository)?.require_open()?;
-    if !plan.spec.paused {
-        repository.require_writable()?;
+    if let Some(copy) = &plan.spec.copy {
+        feature::refuse_below(
+            &draft.world,
+            feature::BACKUP_MAINTENANCE,
+            &plan.subject(),
+            "a copy of a plan's backups",
+        )?;
+        if copy.repository == plan.spec.repository {
+            let detail = "its copies need another repository than its backups";
+            return Err(Rejection::invalid("other-repository", plan.subject(), detail));
+        }
+    }
+    for name in plan.spec.repositories() {
+        let repository = draft.world.get::<Repository>(name)?.require_open()?;
+        if !plan.spec.paused {
+            repository.require_writable()?;
+        }
     }
     let name = plan.meta.name.clone();
     if draft.world.backup_plans.get(&name).is_none_or(|old| **old != plan) {

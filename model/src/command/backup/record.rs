@@ -52,16 +52,15 @@ pub(super) fn attempt(
     if let Some(last) = last.filter(|last| last.state == TaskState::Succeeded) {
         draft.delete(Collection::Tasks, &last.meta.name);
     }
-    let (good, attempts, missed_changes) =
-        old.map_or((None, 0, false), |old| (old.good, old.attempts, old.missed_changes));
     let new = Series {
         repository: repository.clone(),
         plan: plan.cloned(),
-        good,
         attempted: draft.context.now,
-        attempts: attempts.saturating_add(1),
+        attempts: old.as_ref().map_or(1, |old| old.attempts.saturating_add(1)),
         task: task.clone(),
-        missed_changes,
+        missed_changes: old.as_ref().is_some_and(|old| old.missed_changes),
+        read_failures: old.as_ref().map_or(0, |old| old.read_failures),
+        good: old.and_then(|old| old.good),
     };
     edit(draft, object, |series| {
         series.retain(|it| !it.is(repository, plan));
@@ -74,6 +73,15 @@ pub(super) fn success(draft: &mut Draft<'_>, task: &Task, id: &str, missed_chang
         for own in series.iter_mut().filter(|it| it.task == task.meta.name) {
             (own.good, own.attempts) = (Some(GoodBackup { id: id.to_owned(), time: task.started }), 0);
             own.missed_changes = missed_changes;
+            own.read_failures = 0;
+        }
+    });
+}
+
+pub(super) fn set_read_failures(draft: &mut Draft<'_>, object: Uid, task: &Name, count: impl Fn(u32) -> u32) {
+    edit(draft, object, |series| {
+        for own in series.iter_mut().filter(|series| series.task == *task) {
+            own.read_failures = count(own.read_failures);
         }
     });
 }

@@ -1,8 +1,10 @@
 //! Repositories, and the tasks that work on a whole one.
 
-use crate::Revision;
+use std::collections::BTreeSet;
+
 use crate::backup::{
-    BackupTask, DAMAGE_MAX, Damage, REPOSITORIES_MAX, Repository, RepositorySpec, RepositoryStatus, Work,
+    BackupTask, DAMAGE_MAX, Damage, Inventory, Maintenance, REPOSITORIES_MAX, Repository, RepositorySpec,
+    RepositoryStatus, Runs, Work,
 };
 use crate::bmc::Sealed;
 use crate::change::{Changes, Collection, Object};
@@ -14,6 +16,10 @@ use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::task::{Subject, Task, TaskState};
 use crate::world::World;
+use crate::written::{clip, counted};
+use crate::{Revision, feature};
+
+const FAILURE_CHARS_MAX: usize = 500;
 
 /// The repository is stored before it is initialized, so that no failure of the leader loses its key.
 pub(super) fn create(
@@ -37,7 +43,7 @@ pub(super) fn create(
         let detail = format!("a cluster has at most {REPOSITORIES_MAX} repositories");
         return Err(Rejection::new(RejectionKind::Exhausted, "repositories-at-most", subject, detail));
     }
-    refuse_twice(world, name, spec)?;
+    check(world, name, spec)?;
     let mut draft = Draft::new(world, format!("add {subject}"), context);
     let status = RepositoryStatus { key_saved, ..RepositoryStatus::default() };
     let repository = Repository {
@@ -50,7 +56,11 @@ pub(super) fn create(
     with_task(draft, &repository, then)
 }
 
-fn refuse_twice(world: &World, name: &Name, spec: &RepositorySpec) -> Result<(), Rejection> {
+fn check(world: &World, name: &Name, spec: &RepositorySpec) -> Result<(), Rejection> {
+    if spec.verify_days > 0 || spec.verify_at_seconds.is_some() {
+        let subject = format!("repository/{name}");
+        feature::refuse_below(world, feature::BACKUP_MAINTENANCE, &subject, "a setting for verifications")?;
+    }
     match world
         .repositories
         .values()
@@ -73,7 +83,49 @@ fn with_task(mut draft: Draft<'_>, repository: &Repository, work: &Work) -> Resu
     let (uid, name) = (repository.meta.uid, &repository.meta.name);
     let task = draft
         .start_task(work.clone().kind(name, Vec::new()), Subject::Repository { uid, name: name.clone() })?;
+    if let Some(kind) = Maintenance::of(work) {
+        begin_run(&mut draft, name, kind, &task);
+    }
     Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+fn begin_run(draft: &mut Draft<'_>, repository: &Name, kind: Maintenance, task: &Name) {
+    let world = draft.world.clone();
+    let now = draft.context.now;
+    let old = world.repositories[repository].status.maintenance.get(&kind);
+    // Frequent copies would push all other tasks out of the history.
+    let last = old.filter(|_| kind.plan().is_some()).and_then(|old| world.tasks.get(&old.task));
+    if let Some(last) = last.filter(|last| last.is_over()) {
+        draft.delete(Collection::Tasks, &last.meta.name);
+    }
+    let runs = Runs {
+        began: now,
+        succeeded: old.and_then(|old| old.succeeded),
+        unfinished_since: Some(old.and_then(|old| old.unfinished_since).map_or(now, |since| since.min(now))),
+        failure: old.map(|old| old.failure.clone()).unwrap_or_default(),
+        task: task.clone(),
+    };
+    let copies_here = |plan: &Name| {
+        let copy = world.backup_plans.get(plan).and_then(|plan| plan.spec.copy.as_ref());
+        copy.is_some_and(|copy| copy.repository == *repository)
+    };
+    edit(draft, repository, |repository| {
+        repository.status.maintenance.retain(|kind, _| kind.plan().is_none_or(copies_here));
+        repository.status.maintenance.insert(kind, runs);
+    });
+}
+
+/// `failure`: empty if the task has done its work.
+pub(super) fn end_run(draft: &mut Draft<'_>, job: &BackupTask, failure: &str) {
+    let Some(kind) = Maintenance::of(&job.work) else { return };
+    edit(draft, &job.repository, |repository| {
+        let Some(runs) = repository.status.maintenance.get_mut(&kind) else { return };
+        runs.failure = clip(failure, FAILURE_CHARS_MAX).into_owned();
+        if failure.is_empty() {
+            runs.succeeded = Some(runs.began);
+            runs.unfinished_since = None;
+        }
+    });
 }
 
 pub(super) fn update(
@@ -86,7 +138,7 @@ pub(super) fn update(
 ) -> Result<Changes, Rejection> {
     let old = world.get::<Repository>(name)?.require_open()?;
     check_revision(&old.subject(), expected, old.meta.revision)?;
-    refuse_twice(world, name, spec)?;
+    check(world, name, spec)?;
     if spec.read_only && !old.spec.read_only {
         refuse_used(world, old, |paused| !paused)?;
     }
@@ -114,8 +166,10 @@ pub(super) fn delete(
 /// `counts`: whether a plan counts, by whether it is paused.
 fn refuse_used(world: &World, repository: &Repository, counts: fn(bool) -> bool) -> Result<(), Rejection> {
     let name = &repository.meta.name;
-    if let Some(plan) =
-        world.backup_plans.values().find(|plan| plan.spec.repository == *name && counts(plan.spec.paused))
+    if let Some(plan) = world
+        .backup_plans
+        .values()
+        .find(|plan| plan.spec.repositories().any(|used| used == name) && counts(plan.spec.paused))
     {
         return Err(Rejection::precondition(
             "repository-unused",
@@ -174,7 +228,7 @@ pub(super) fn begin(
     if !matches!(work, Work::Verify { repair: false, .. } | Work::RestoreCluster { .. }) {
         repository.require_writable()?;
     }
-    if let Work::Copy { from } = work
+    if let Work::Copy { from, .. } = work
         && world.get::<Repository>(from)?.require_open()?.status.id == repository.status.id
     {
         return Err(Rejection::invalid(
@@ -187,6 +241,12 @@ pub(super) fn begin(
         let detail = "nothing is pruned while it is damaged";
         return Err(Rejection::precondition("repository-intact", repository.subject(), detail).help(
             format!("run `pvc backup repository repair {name}`, and remove the backups that stay damaged"),
+        ));
+    }
+    if *work == Work::Prune && !repository.status.inventory.missing.is_empty() {
+        let detail = "nothing is pruned while backups are missing, because their data may still be there";
+        return Err(Rejection::precondition("repository-intact", repository.subject(), detail).help(
+            format!("bring them back, or remove them; `pvc backup repository info {name}` lists them"),
         ));
     }
     if let Work::Remove { backup } = work {
@@ -218,19 +278,66 @@ pub(super) fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, state: T
 
 pub(super) fn removed(draft: &mut Draft<'_>, job: &BackupTask) {
     if let Work::Remove { backup } = &job.work {
-        edit(draft, &job.repository, |it| it.status.damage.backups.retain(|(id, _)| id != backup));
+        edit(draft, &job.repository, |repository| repository.status.forget(backup));
     }
+}
+
+/// The job has begun with an earlier state, so a user may have removed a backup since.
+pub(super) fn note_inventory(
+    world: &World,
+    name: &Name,
+    found: &Inventory,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    let known =
+        world.get::<Repository>(name)?.status.inventory.missing.iter().map(|backup| backup.id.as_str());
+    let expected: BTreeSet<&str> =
+        known.chain(world.last_backups(name).map(|last| last.good.id.as_str())).collect();
+    let is_removed = |id: &str| {
+        world.backup_tasks().any(|(_, job)| matches!(&job.work, Work::Remove { backup } if backup == id))
+    };
+    let mut inventory = found.clone();
+    inventory.missing.retain(|backup| {
+        (backup.has_receipt || expected.contains(backup.id.as_str())) && !is_removed(&backup.id)
+    });
+    inventory.missing.truncate(DAMAGE_MAX);
+    inventory.future.truncate(DAMAGE_MAX);
+    change(world, name, "check", context, |repository| repository.status.inventory = inventory)
+}
+
+pub(super) fn pruned(draft: &mut Draft<'_>, job: &BackupTask, stored_bytes: u64, unused_bytes: u64) {
+    edit(draft, &job.repository, |repository| {
+        repository.status.stored_bytes = stored_bytes;
+        repository.status.unused_bytes = unused_bytes;
+    });
 }
 
 pub(super) fn locked(draft: &mut Draft<'_>, job: &BackupTask, days: u32) {
     edit(draft, &job.repository, |it| it.status.lock_days = days);
 }
 
-pub(super) fn verified(draft: &mut Draft<'_>, job: &BackupTask, stored_bytes: u64, damage: &Damage) {
+/// Ends the task.
+pub(super) fn verified(
+    draft: &mut Draft<'_>,
+    task: &Task,
+    job: &BackupTask,
+    stored_bytes: u64,
+    damage: &Damage,
+    summary: &str,
+) {
     edit(draft, &job.repository, |it| {
         (it.status.stored_bytes, it.status.damage) = (stored_bytes, damage.clone());
         it.status.damage.files.truncate(DAMAGE_MAX);
         it.status.damage.backups.truncate(DAMAGE_MAX);
         it.status.verified_parts += u32::from(matches!(job.work, Work::Verify { daily: true, .. }));
     });
+    let missing = draft
+        .world
+        .repositories
+        .get(&job.repository)
+        .map_or(0, |repository| repository.status.inventory.missing.len());
+    let state = if damage.is_empty() && missing == 0 { TaskState::Succeeded } else { TaskState::Failed };
+    let preface =
+        if missing == 0 { String::new() } else { format!("missing: {}; ", counted(missing, "backup")) };
+    draft.end_task(&task.meta.name, state, preface + summary);
 }

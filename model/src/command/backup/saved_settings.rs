@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::BackupCommand;
-use crate::backup::Repository;
+use crate::backup::{BackupPlan, PlanCopy, PlanSpec, Repository};
 use crate::change::Object;
 use crate::cluster::ClusterSpec;
 use crate::command::Command;
@@ -179,24 +179,39 @@ impl SavedSettings<'_> {
         self.old.rules.values().filter(|rule| is_meant(rule)).filter_map(|rule| setting(rule)).collect()
     }
 
-    fn plans(&self, world: &World) -> Vec<Setting> {
-        let is_this = |name: &Name| {
-            self.old.repositories.get(name).is_some_and(|saved| saved.status.id == self.repository.status.id)
-        };
-        let plans = self.old.backup_plans.values().filter_map(|saved| {
-            if !is_this(&saved.spec.repository) {
-                return Some(left(
-                    saved.subject(),
-                    format!("it writes to repository {}", saved.spec.repository),
-                ));
+    fn plan(&self, world: &World, saved: &BackupPlan) -> Vec<Setting> {
+        let id = |name: &Name| self.old.repositories.get(name).map(|saved| &saved.status.id);
+        let mut plan = saved.clone();
+        let copy = plan.spec.copy.take();
+        let mut lost_copy = None;
+        if id(&saved.spec.repository) == Some(&self.repository.status.id) {
+            if let Some(copy) = copy {
+                let target =
+                    world.repositories.values().find(|here| Some(&here.status.id) == id(&copy.repository));
+                lost_copy = target
+                    .is_none()
+                    .then(|| format!("it makes no copies into repository {}", copy.repository));
+                plan.spec.copy =
+                    target.map(|target| PlanCopy { repository: target.meta.name.clone(), ..copy });
             }
-            let mut plan = (**saved).clone();
-            plan.spec.repository.clone_from(&self.repository.meta.name);
-            let same = world.backup_plans.get(&plan.meta.name).map(|here| {
-                crate::backup::PlanSpec { paused: plan.spec.paused, ..here.spec.clone() } == plan.spec
-            });
-            added(Object::BackupPlan(plan), same)
-        });
+        } else if let Some(copy) =
+            copy.filter(|copy| id(&copy.repository) == Some(&self.repository.status.id))
+        {
+            // It continues the series of its copies.
+            plan.spec.keep = copy.keep.unwrap_or(plan.spec.keep);
+            lost_copy = Some(format!("it writes to this repository, not to {}", saved.spec.repository));
+        } else {
+            return vec![left(saved.subject(), format!("it writes to repository {}", saved.spec.repository))];
+        }
+        plan.spec.repository.clone_from(&self.repository.meta.name);
+        let is_same = |here: &PlanSpec| PlanSpec { paused: plan.spec.paused, ..here.clone() } == plan.spec;
+        let same = world.backup_plans.get(&plan.meta.name).map(|here| is_same(&here.spec));
+        let note = lost_copy.map(|why| left(format!("copies of {}", saved.subject()), why));
+        added(Object::BackupPlan(plan), same).into_iter().chain(note).collect()
+    }
+
+    fn plans(&self, world: &World) -> Vec<Setting> {
+        let plans = self.old.backup_plans.values().flat_map(|saved| self.plan(world, saved));
         let is_here = |saved: &Repository| {
             saved.status.id == self.repository.status.id
                 || world.repositories.values().any(|here| here.status.id == saved.status.id)

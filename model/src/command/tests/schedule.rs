@@ -2,17 +2,22 @@
 
 use std::sync::Arc;
 
-use super::backups::with_repository;
+use super::backups::{back_up, end, with_repository};
 use super::pairs::hosts;
-use super::saved_vms::MIB;
-use crate::backup::schedule::{due_backups, due_maintenance};
-use crate::backup::{DAY_SECONDS, PlanSpec, Slots, TestCriteria, Work};
-use crate::command::BackupCommand;
+use super::saved_vms::{MIB, begin, settle};
+use crate::backup::schedule::{due_backups, due_copy, due_maintenance};
+use crate::backup::{
+    DAY_SECONDS, Inventory, Maintenance, MissingBackup, PlanCopy, PlanSpec, RepositorySpec, Slots,
+    TestCriteria, Work,
+};
+use crate::bmc::Sealed;
 use crate::command::Command::{CreateVm, StopVm};
+use crate::command::{BackupCommand, BackupOutcome};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::VmSpec;
 use crate::{Command, Context, Timestamp, decide};
 
+const HOUR: u64 = 3_600_000;
 const DAY: u64 = DAY_SECONDS as u64 * 1000;
 
 /// "a", "b" and "c" run on one node, and their plan's time has come.
@@ -36,6 +41,7 @@ fn with_plan() -> Cluster {
         paused: false,
         test_days: 0,
         test_criteria: TestCriteria::default(),
+        copy: None,
     };
     c.ok(BackupCommand::CreatePlan { name: name("nightly"), spec }.into());
     c.now += DAY;
@@ -81,21 +87,199 @@ fn a_plan_waits_for_a_busy_vm_and_goes_on_with_the_others() {
     assert_eq!(begin_due(&mut c, slot), "a");
 }
 
+fn next_maintenance(c: &Cluster) -> Option<Work> {
+    due_maintenance(&c.world, &c.world.repositories[&name("vault")], Timestamp(c.now))
+}
+
+fn start(work: Work) -> Command {
+    BackupCommand::Begin { repository: name("vault"), work }.into()
+}
+
+/// Does all that is due, and returns it.
+fn maintain(c: &mut Cluster) -> Vec<Work> {
+    let mut done = Vec::new();
+    while let Some(work) = next_maintenance(c) {
+        done.push(work.clone());
+        c.ok(start(work));
+        while hosts::act(c) {}
+    }
+    done
+}
+
+const VERIFY: Work = Work::Verify { daily: true, repair: true };
+
 #[test]
 fn a_repository_is_verified_before_it_is_pruned_and_both_once_a_day() {
     let mut c = with_repository();
-    let day = |c: &mut Cluster| {
-        let mut done = Vec::new();
-        while let Some(work) =
-            due_maintenance(&c.world, &c.world.repositories[&name("vault")], Timestamp(c.now))
-        {
-            done.push(work.clone());
-            c.ok(BackupCommand::Begin { repository: name("vault"), work }.into());
-            while hosts::act(c) {}
-        }
-        c.now += DAY;
-        done
+    assert_eq!(maintain(&mut c), [Work::SaveCluster]);
+    c.now += DAY;
+    assert_eq!(maintain(&mut c), [Work::SaveCluster, VERIFY, Work::Prune]);
+}
+
+#[test]
+fn a_verification_keeps_its_time_of_day() {
+    let mut c = with_repository();
+    let spec = RepositorySpec {
+        verify_at_seconds: Some(5 * 3600),
+        ..c.world.repositories[&name("vault")].spec.clone()
     };
-    assert_eq!(day(&mut c), [Work::SaveCluster]);
-    assert_eq!(day(&mut c), [Work::SaveCluster, Work::Verify { daily: true, repair: true }, Work::Prune]);
+    let secrets = Sealed::default();
+    c.ok(BackupCommand::UpdateRepository { name: name("vault"), spec, secrets, expected_revision: 0 }.into());
+    c.now = c.now.next_multiple_of(DAY);
+    maintain(&mut c);
+    let mut hours = Vec::new();
+    for hour in 1..72 {
+        c.now += HOUR;
+        hours.extend(maintain(&mut c).contains(&VERIFY).then_some(hour));
+    }
+    assert_eq!(hours, [5, 29, 53]);
+}
+
+#[test]
+fn nothing_waits_for_the_times_of_a_clock_that_was_ahead() {
+    let mut c = with_plan();
+    let run = |c: &mut Cluster| {
+        let slot = c.now - c.now % HOUR;
+        let mut vms = begin_due(c, slot);
+        while hosts::act(c) {}
+        vms += &begin_due(c, slot);
+        while hosts::act(c) {}
+        vms
+    };
+    c.now += 10 * DAY;
+    c.ok(BackupCommand::RunPlan { name: name("nightly") }.into());
+    assert_eq!(run(&mut c), "a bc");
+    maintain(&mut c);
+
+    c.now -= 10 * DAY;
+    let slots = Slots { previous: Timestamp(c.now - HOUR), last: Timestamp(c.now) };
+    let is_overdue = |c: &Cluster| {
+        c.world.backup_plans[&name("nightly")].is_overdue(&c.world, slots, &c.vm("a").meta, Timestamp(c.now))
+    };
+    assert!(is_overdue(&c), "a backup of the future does not count");
+    assert_eq!(run(&mut c), "a bc");
+    assert_eq!(run(&mut c), "");
+    assert!(!is_overdue(&c));
+    assert_eq!(maintain(&mut c), [Work::SaveCluster, VERIFY, Work::Prune]);
+}
+
+#[test]
+fn failed_maintenance_is_repeated_and_becomes_overdue() {
+    let mut c = with_repository();
+    c.now += DAY;
+    c.ok(start(Work::SaveCluster));
+    while hosts::act(&mut c) {}
+    let is_overdue = |c: &Cluster| {
+        c.world.repositories[&name("vault")].status.maintenance[&Maintenance::Verify]
+            .is_overdue(Timestamp(c.now))
+    };
+    for _ in 0..3 {
+        assert_eq!(next_maintenance(&c), Some(VERIFY));
+        let task = begin(&mut c, start(VERIFY));
+        c.ok(end(&task, BackupOutcome::Failed("it is locked".into())));
+        assert!(!is_overdue(&c) && !maintain(&mut c).contains(&VERIFY));
+        c.now += 2 * HOUR;
+    }
+    assert!(is_overdue(&c));
+    assert_eq!(maintain(&mut c), [VERIFY]);
+    assert!(!is_overdue(&c));
+}
+
+#[test]
+fn only_failures_to_read_lead_to_a_copy_of_the_disks_and_a_failed_copy_leads_back() {
+    let mut c = with_plan();
+    let mut is_copied = |outcome: fn(String) -> BackupOutcome| {
+        let task = begin(&mut c, back_up());
+        let copied = c.world.volumes[&name("data")].status.snapshots[0].copied;
+        settle(&mut c, &task);
+        c.ok(end(&task, outcome("why".into())));
+        settle(&mut c, &task);
+        copied
+    };
+    let outage = BackupOutcome::Failed;
+    let unread = BackupOutcome::Unread;
+    let copies = [outage, outage, outage, unread, unread, outage, unread, outage].map(&mut is_copied);
+    assert_eq!(copies, [false, false, false, false, false, true, false, true]);
+}
+
+#[test]
+fn a_missing_backup_stops_the_prune_until_it_is_removed() {
+    let mut c = with_plan();
+    c.ok(back_up());
+    while hosts::act(&mut c) {}
+    let note = |ids: &[&str]| {
+        let missing =
+            |id: &&str| MissingBackup { id: (*id).to_owned(), subject: "vm/a".into(), has_receipt: false };
+        let inventory = Inventory { missing: ids.iter().map(missing).collect(), future: Vec::new() };
+        Command::from(BackupCommand::NoteInventory { name: name("vault"), inventory })
+    };
+    let is_lost = |c: &Cluster, id| c.world.repositories[&name("vault")].status.may_have_lost(id);
+    c.ok(note(&["cd", "ef"]));
+    assert!(is_lost(&c, "cd") && !is_lost(&c, "ef"), "only the first one is expected");
+    assert_eq!(c.rule(start(Work::Prune)), "repository-intact");
+
+    let task = begin(&mut c, start(Work::Remove { backup: "cd".into() }));
+    c.ok(end(&task, BackupOutcome::Removed { object: Some(c.vm("a").uid()), newest: None }));
+    c.ok(note(&["cd"]));
+    assert!(!is_lost(&c, "cd"), "that inventory had begun before the removal");
+    c.ok(start(Work::Prune));
+}
+
+#[test]
+fn a_copy_follows_each_run_and_is_behind_until_it_succeeds() {
+    let mut c = with_plan();
+    let spec = RepositorySpec { location: "/mnt/offsite".into(), ..RepositorySpec::default() };
+    let create = BackupCommand::CreateRepository {
+        name: name("offsite"),
+        spec,
+        secrets: Sealed::default(),
+        key_saved: true,
+        then: Work::Open,
+    };
+    let task = begin(&mut c, create.into());
+    c.ok(BackupCommand::Opened { task: task.clone(), id: "ef".into(), secrets: Sealed::default() }.into());
+    c.ok(end(&task, BackupOutcome::Done(String::new())));
+    let plan = |c: &Cluster| c.world.backup_plans[&name("nightly")].clone();
+    let copy_to = |c: &Cluster, repository| {
+        let spec = PlanSpec {
+            copy: Some(PlanCopy { repository: name(repository), keep: None }),
+            ..plan(c).spec.clone()
+        };
+        Command::from(BackupCommand::UpdatePlan { name: name("nightly"), spec, expected_revision: 0 })
+    };
+    assert_eq!(c.rule(copy_to(&c, "vault")), "other-repository");
+    c.ok(copy_to(&c, "offsite"));
+    assert_eq!(
+        c.rule(BackupCommand::DeleteRepository { name: name("offsite"), expected_revision: 0 }.into()),
+        "repository-unused"
+    );
+    let due = |c: &Cluster| due_copy(&c.world, &plan(c), Timestamp(c.now));
+    let is_behind = |c: &Cluster| plan(c).is_copy_behind(&c.world, Timestamp(c.now));
+    assert!(due(&c).is_none(), "there is no backup");
+
+    let slot = c.now;
+    begin_due(&mut c, slot);
+    while hosts::act(&mut c) {}
+    begin_due(&mut c, slot);
+    assert!(due(&c).is_none(), "the run goes on");
+    while hosts::act(&mut c) {}
+    for outcome in [BackupOutcome::Failed("it is full".into()), BackupOutcome::Done(String::new())] {
+        c.now += HOUR;
+        let command = due(&c).unwrap();
+        let task = begin(&mut c, command);
+        c.ok(end(&task, outcome.clone()));
+        assert!(due(&c).is_none());
+        assert_eq!(is_behind(&c), matches!(outcome, BackupOutcome::Failed(_)));
+    }
+    assert_eq!(c.world.tasks.values().filter(|task| task.kind.as_str() == "repository.copy").count(), 1);
+
+    c.now += DAY;
+    assert!(due(&c).is_none(), "nothing is new");
+    c.ok(BackupCommand::BackUpVm { name: name("a"), repository: name("vault"), plan: Some(name("nightly")) }
+        .into());
+    while hosts::act(&mut c) {}
+    c.ok(due(&c).unwrap());
+    assert!(!is_behind(&c));
+    c.now += DAY;
+    assert!(is_behind(&c), "it hangs");
 }

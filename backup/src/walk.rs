@@ -1,0 +1,136 @@
+//! Follows the trees of backups, and finds a copy of each blob that they need.
+
+use std::collections::{HashMap, HashSet};
+
+use pvc_proto::v1::Backup;
+use rustic_core::Id;
+use rustic_core::repofile::BlobType;
+
+use crate::catalog::{self, Snapshot};
+use crate::index::{Index, Location};
+use crate::repository::{Content, Repository};
+use crate::store::SNAPSHOTS;
+use crate::tree::Tree;
+use crate::{Error, Result};
+
+/// The backups of one VM share most chunks, so the last ones that were found are not looked up again.
+const REMEMBERED_MAX: usize = 900_000;
+
+/// The snapshot files as the repository has them, whatever a cache says. Those of restic itself are included.
+pub struct Roots {
+    /// By subject.
+    pub intact: Vec<Root>,
+    pub damaged: Vec<Id>,
+}
+
+pub struct Root {
+    pub id: Id,
+    pub tree: Id,
+    /// None: it is not of PVC.
+    pub backup: Option<Backup>,
+}
+
+impl Roots {
+    /// Running backups write their index before their snapshot, so load the index afterwards.
+    pub fn read(repository: &Repository) -> Result<Self> {
+        let mut roots = Roots { intact: Vec::new(), damaged: Vec::new() };
+        for file in repository.load_all::<Snapshot>(SNAPSHOTS, repository.store.ids(SNAPSHOTS)?) {
+            match file? {
+                (id, Content::Intact(snapshot)) => {
+                    roots.intact.push(Root {
+                        id,
+                        tree: snapshot.tree,
+                        backup: catalog::described(id, &snapshot),
+                    });
+                }
+                (id, Content::Damaged) => roots.damaged.push(id),
+                (_, Content::Missing) => {}
+            }
+        }
+        roots.intact.sort_by_cached_key(|root| root.backup.as_ref().map(|backup| backup.subject_uid.clone()));
+        Ok(roots)
+    }
+}
+
+/// Backups share most of their trees, so each is read once.
+pub struct Walk<'a> {
+    index: &'a Index,
+    is_whole: HashMap<Id, bool>,
+    remembered: HashSet<Id>,
+    /// By [`Location::number`]: whether this copy was chosen.
+    is_chosen: Vec<bool>,
+    /// The length of the chosen copies in each pack.
+    pub used_bytes: HashMap<Id, u64>,
+}
+
+impl<'a> Walk<'a> {
+    pub fn new(index: &'a Index) -> Self {
+        Walk {
+            index,
+            is_whole: HashMap::new(),
+            remembered: HashSet::new(),
+            is_chosen: vec![false; index.blob_count()],
+            used_bytes: HashMap::new(),
+        }
+    }
+
+    pub fn has_chosen(&self, copy: &Location) -> bool {
+        self.is_chosen[copy.number]
+    }
+
+    /// The snapshots that lack something.
+    pub fn broken<'r>(&mut self, roots: &'r Roots) -> Result<Vec<&'r Root>> {
+        let mut broken = Vec::new();
+        for root in &roots.intact {
+            broken.extend((!self.is_whole(root.tree)?).then_some(root));
+        }
+        Ok(broken)
+    }
+
+    pub fn is_whole(&mut self, tree: Id) -> Result<bool> {
+        if let Some(known) = self.is_whole.get(&tree) {
+            return Ok(*known);
+        }
+        let is_whole = self.choose(BlobType::Tree, tree)? && self.has_all_of(tree)?;
+        self.is_whole.insert(tree, is_whole);
+        Ok(is_whole)
+    }
+
+    fn has_all_of(&mut self, tree: Id) -> Result<bool> {
+        let nodes = match Tree::read(self.index, tree) {
+            Err(Error::Damaged(_)) => return Ok(false),
+            read => read?.nodes,
+        };
+        for node in nodes {
+            for chunk in node.content.into_iter().flatten() {
+                if !self.has_chunk(chunk)? {
+                    return Ok(false);
+                }
+            }
+            if !node.subtree.map_or(Ok(true), |subtree| self.is_whole(subtree))? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn has_chunk(&mut self, id: Id) -> Result<bool> {
+        if self.remembered.contains(&id) {
+            return Ok(true);
+        }
+        if self.remembered.len() >= REMEMBERED_MAX {
+            self.remembered.clear();
+        }
+        let is_found = self.choose(BlobType::Data, id)?;
+        self.remembered.extend(is_found.then_some(id));
+        Ok(is_found)
+    }
+
+    fn choose(&mut self, kind: BlobType, id: Id) -> Result<bool> {
+        let Some(copy) = self.index.find(kind, id)? else { return Ok(false) };
+        if !std::mem::replace(&mut self.is_chosen[copy.number], true) {
+            *self.used_bytes.entry(copy.pack.id).or_default() += u64::from(copy.blob.length);
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,96 @@
+//! Which backups stay, and that one which goes without PVC is noticed.
+
+use std::fs;
+
+use pvc_proto::internal::v1::JobResult;
+use pvc_proto::internal::v1::job::Work;
+
+use crate::vault::{DAY, Disk, MIB, Vault, copy_tree, flip_a_bit};
+
+fn disk(seed: u64) -> Disk {
+    Disk::new(seed, MIB, &[(0, 4096)])
+}
+
+fn missing(found: JobResult) -> Vec<(String, String)> {
+    found.missing_backups.into_iter().map(|backup| (backup.id, backup.subject)).collect()
+}
+
+#[test]
+fn only_a_backup_that_pvc_has_not_removed_is_missing() {
+    let mut vault = Vault::new();
+    let ids = [1, 2, 3, 4].map(|seed| vault.store(&disk(seed), ""));
+    let before = vault.backups();
+    vault.inventory(Vec::new());
+    vault.restic("check");
+    vault.store(&disk(5), "4");
+    vault.run(Work::Remove(ids[1].clone()), []).unwrap();
+    assert_eq!(missing(vault.inventory(vec![before[0].clone()])), []);
+
+    let snapshot = |id: &str| vault.path().join("snapshots").join(id);
+    fs::remove_file(snapshot(&ids[2])).unwrap();
+    flip_a_bit(&snapshot(&ids[3]));
+    vault.verify(true);
+    let mut lost = [2, 3].map(|index| (ids[index].clone(), "vm/web1".to_owned()));
+    lost.sort();
+    assert_eq!(missing(vault.inventory(Vec::new())), lost);
+
+    vault.run(Work::Remove(lost[0].0.clone()), []).unwrap();
+    assert_eq!(missing(vault.inventory(Vec::new())), lost[1..]);
+}
+
+#[test]
+fn a_rollback_of_the_storage_is_noticed() {
+    let mut vault = Vault::new();
+    let earlier = vault.path().with_file_name("earlier");
+    let first = vault.store(&disk(1), "1");
+    vault.inventory(Vec::new());
+    copy_tree(&vault.path(), &earlier);
+    let second = vault.store(&disk(2), "1");
+    let last = vault.backups();
+    vault.inventory(last.clone());
+
+    copy_tree(&earlier, &vault.path());
+    assert_eq!(missing(vault.inventory(last)), [(second, "vm/web1".to_owned())]);
+    assert_eq!(vault.ids(), [first]);
+    let again = vault.store(&disk(2), "1");
+    vault.has(&again, &disk(2));
+}
+
+#[test]
+fn backups_of_the_future_are_named_and_take_no_place_in_a_retention() {
+    let mut vault = Vault::new();
+    let old = vault.store(&disk(1), "2");
+    vault.time += 100 * DAY;
+    let future = vault.store(&disk(2), "2");
+    vault.time -= 100 * DAY;
+    let new = vault.store(&disk(3), "2");
+    assert_eq!(vault.ids(), [old, new, future.clone()]);
+    assert_eq!(
+        Vec::from_iter(vault.inventory(Vec::new()).future_backups.into_iter().map(|backup| backup.id)),
+        [future]
+    );
+}
+
+#[test]
+fn a_damaged_backup_takes_no_place_in_a_retention_and_expires_in_its_turn() {
+    let mut vault = Vault::new();
+    let intact = vault.store(&disk(1), "2");
+    let damaged = vault.store(&disk(2), "2");
+    vault.access.damaged_backups = vec![damaged.clone()];
+    let third = vault.store(&disk(3), "2");
+    assert_eq!(vault.ids(), [intact, damaged, third.clone()]);
+    let fourth = vault.store(&disk(4), "2");
+    assert_eq!(vault.ids(), [third, fourth]);
+}
+
+#[test]
+fn a_restored_cluster_continues_a_vms_series_and_not_that_of_the_state() {
+    for (uid, count) in [("uid1", 1), ("", 2)] {
+        let mut vault = Vault::new();
+        vault.uid = uid;
+        vault.store(&disk(1), "1");
+        vault.cluster = "cluster2";
+        vault.store(&disk(2), "1");
+        assert_eq!(vault.ids().len(), count);
+    }
+}

@@ -1,0 +1,75 @@
+//! Jobs beside a prune, and what they read.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{FetchJob, JobMark};
+
+use crate::vault::{Disk, MIB, Vault, files_in, make_unreadable};
+
+/// Its pack has as much data that no backup needs.
+fn half_unused(vault: &mut Vault) -> (String, Disk) {
+    let mut disk = Disk::new(1, 40 * MIB, &Vec::from_iter((0..40).map(|chunk| (chunk * MIB, 4096))));
+    vault.store(&disk, "1");
+    disk.pieces.retain(|offset, _| offset % (2 * MIB) == 0);
+    (vault.store(&disk, "1"), disk)
+}
+
+fn is_equal(pieces: BTreeMap<u64, Vec<u8>>, disk: &Disk) -> bool {
+    Disk { size: disk.size, pieces }.bytes() == disk.bytes()
+}
+
+#[test]
+fn a_restore_does_not_wait_for_a_prune() {
+    let mut vault = Vault::new();
+    let (id, disk) = half_unused(&mut vault);
+    let mut steps = Vec::new();
+    let restore = |output| {
+        let Output::Progress(progress) = output else { return };
+        if steps.last() != Some(&progress.text) {
+            assert!(is_equal(vault.chunks(&id, disk.size, 0).unwrap(), &disk));
+            steps.push(progress.text);
+        }
+    };
+    vault.run_watched(Work::Prune(JobMark {}), [], restore).unwrap();
+    assert_eq!(steps.len(), 3, "{steps:?}");
+}
+
+#[test]
+fn a_restore_follows_the_data_that_a_prune_moves() {
+    let mut vault = Vault::new();
+    let (backup, disk) = half_unused(&mut vault);
+    let pack = vault.files("data").remove(0);
+    let mut pieces = BTreeMap::new();
+    let receive = |output| {
+        let Output::Piece(piece) = output else { return };
+        if pieces.is_empty() {
+            assert_eq!(vault.prune().unwrap().unused_bytes, 0);
+            assert!(!pack.exists());
+        }
+        pieces.insert(piece.offset, piece.data.to_vec());
+    };
+    let job = FetchJob { backup, size_bytes: disk.size, ..Default::default() };
+    vault.run_watched(Work::Fetch(job), [], receive).unwrap();
+    assert!(is_equal(pieces, &disk));
+}
+
+#[test]
+fn a_host_reads_each_index_and_snapshot_file_once_and_a_prune_joins_the_small_ones() {
+    let mut vault = Vault::new();
+    let disks: Vec<Disk> = (0..40).map(|seed| Disk::new(seed, 4096, &[(0, 4096)])).collect();
+    let ids: Vec<String> = disks.iter().map(|disk| vault.store(disk, "")).collect();
+    assert!(files_in(&vault.cache()).len() <= 7, "segments are merged");
+    vault.prune().unwrap();
+    assert_eq!(vault.files("index").len(), 1);
+    vault.restic("check --read-data");
+    vault.inventory(Vec::new());
+
+    make_unreadable(&vault.files("index")[0]);
+    fs::write(vault.path().join("snapshots").join(&ids[0]), "").unwrap();
+    assert_eq!(vault.ids(), ids);
+    assert!(vault.chunks(&ids[1], 4096, 0).unwrap() == disks[1].pieces);
+    assert_eq!(vault.verify(false).damaged_files.len(), 2, "a verification does not believe the cache");
+}

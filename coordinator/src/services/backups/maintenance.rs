@@ -1,0 +1,94 @@
+//! The work of the tasks that verify, prune or copy a whole repository.
+
+use pvc_model::backup::{BackupPlan, Damage, Repository};
+use pvc_model::command::BackupOutcome;
+use pvc_model::written::counted;
+use pvc_model::{Name, World};
+use pvc_proto::convert::wire_time;
+use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::{Approval, CopyPlanJob, JobMark, JobResult, VerifyJob};
+use tonic::Status;
+
+use super::{create, inventory, job, secrets};
+use crate::services::shared::{Shared, refuse};
+
+pub(super) struct Run<'a> {
+    pub shared: &'a Shared,
+    pub repository: &'a Repository,
+    pub task: &'a Name,
+}
+
+fn findings(found: JobResult) -> BackupOutcome {
+    let backups = found.damaged_backups.into_iter().map(|backup| (backup.id, backup.subject)).collect();
+    BackupOutcome::Verified {
+        stored_bytes: found.stored_bytes,
+        damage: Damage { files: found.damaged_files, backups },
+        summary: found.summary,
+    }
+}
+
+impl Run<'_> {
+    async fn job(&self, work: Work) -> Result<JobResult, Status> {
+        Ok(job::run(self.shared, self.repository, work, Some(self.task)).await?.result)
+    }
+
+    /// `preface`: the beginning of the task's message.
+    pub async fn verify(&self, daily: bool, repair: bool, preface: &str) -> Result<BackupOutcome, Status> {
+        let name = &self.repository.meta.name;
+        inventory::take(self.shared, name).await?;
+        let parts = if daily { self.repository.spec.verify_days() } else { 1 };
+        let part = self.repository.status.verified_parts % parts;
+        let found = self.job(Work::Verify(VerifyJob { part, parts, repair })).await?;
+        if repair {
+            // It may have deleted a corrupt snapshot file. A failure here must not lose the findings.
+            drop(inventory::take(self.shared, name).await);
+        }
+        Ok(findings(JobResult { summary: format!("{preface}{}", found.summary), ..found }))
+    }
+
+    pub async fn prune(&self) -> Result<BackupOutcome, Status> {
+        let missing = inventory::take(self.shared, &self.repository.meta.name).await?;
+        if missing > 0 {
+            return Ok(BackupOutcome::Failed(format!(
+                "nothing is pruned; missing: {}",
+                counted(missing, "backup")
+            )));
+        }
+        let found = self.job(Work::Prune(JobMark {})).await?;
+        if !found.damaged_files.is_empty() || !found.damaged_backups.is_empty() {
+            return Ok(findings(found));
+        }
+        let JobResult { stored_bytes, unused_bytes, summary, .. } = found;
+        Ok(BackupOutcome::Pruned { stored_bytes, unused_bytes, summary })
+    }
+
+    pub async fn copy(
+        &self,
+        world: &World,
+        from: &Name,
+        plan: Option<&Name>,
+    ) -> Result<BackupOutcome, Status> {
+        let source = secrets::access(self.shared, world.get::<Repository>(from).map_err(refuse)?)?;
+        let Some(plan) = plan else {
+            return Ok(BackupOutcome::Done(self.job(Work::Copy(source)).await?.summary));
+        };
+        let spec = &world.get::<BackupPlan>(plan).map_err(refuse)?.spec;
+        let Some(copy) = spec.copy.as_ref().filter(|copy| copy.repository == self.repository.meta.name)
+        else {
+            return Ok(BackupOutcome::Failed(format!("backup-plan/{plan} was changed")));
+        };
+        let retention = Approval {
+            keep: copy.keep.unwrap_or(spec.keep).to_string(),
+            time_zone: spec.time_zone.clone(),
+            in_use: create::in_use(world),
+        };
+        let job = CopyPlanJob {
+            source: Some(source),
+            cluster_id: self.shared.cluster_id.clone(),
+            plan: plan.to_string(),
+            retention: Some(retention),
+            now: Some(wire_time(self.shared.wall_now())),
+        };
+        Ok(BackupOutcome::Done(self.job(Work::CopyPlan(job)).await?.summary))
+    }
+}
