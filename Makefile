@@ -232,6 +232,7 @@ bench-volumes: deps release
 
 bench-backup: deps release
 	$(AS_ROOT) benches/system/backup-cost.py $(RELEASE_DIR)
+	$(AS_ROOT) benches/system/backup-scale.py $(RELEASE_DIR)
 
 # RUNS: how many hosts die, and how many with their BMCs
 bench-failover: deps release
