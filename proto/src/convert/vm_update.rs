@@ -10,8 +10,8 @@ use pvc_model::vm::VmSpec;
 use super::nic::{nic, nic_change, nic_mac};
 use super::refuse::FieldPath;
 use super::vm_spec::{MIGRATION_MAX_DOWNTIME_MS, each, notes, vm_spec};
-use crate::call::Reflected as _;
-use crate::v1;
+use crate::call::Reflected;
+use crate::{FieldMask, v1};
 
 /// The fields of a request that say nothing about the new spec.
 const NO_CHANGES: [&str; 4] = ["name", "expected_revision", "validate_only", "request_id"];
@@ -29,7 +29,7 @@ impl ChangedFields {
     /// None: the request has neither.
     pub fn of(wire: &v1::UpdateVmRequest) -> Option<Self> {
         if let (Some(values), Some(mask)) = (&wire.changed_spec, &wire.update_mask) {
-            return Some(ChangedFields { values: values.reflected(), paths: mask.paths.clone() });
+            return Some(ChangedFields::masked(values, mask));
         }
         let values = wire.reflected();
         let spec = v1::VmSpec::described();
@@ -39,9 +39,18 @@ impl ChangedFields {
         (!paths.is_empty()).then_some(ChangedFields { values, paths })
     }
 
+    pub fn masked(values: &impl Reflected, mask: &FieldMask) -> Self {
+        ChangedFields { values: values.reflected(), paths: mask.paths.clone() }
+    }
+
     /// The spec with the new values. It is not checked yet. `at` is the path of the spec.
     pub fn put_into(&self, at: &FieldPath<'_>, spec: &VmSpec) -> Result<v1::VmSpec, Rejection> {
-        let mut new = v1::VmSpec::from(spec).reflected();
+        self.applied(at, &v1::VmSpec::from(spec))
+    }
+
+    /// The same for the spec of any object.
+    pub fn applied<M: Reflected>(&self, at: &FieldPath<'_>, spec: &M) -> Result<M, Rejection> {
+        let mut new = spec.reflected();
         for path in &self.paths {
             put(&self.values, &mut new, path).ok_or_else(|| {
                 let names: Vec<String> =

@@ -33,6 +33,7 @@ pub async fn run(cx: &mut Context<'_>, command: PlanCommand) -> Result<(), Failu
                 name: name.clone(),
                 spec: Some(changed(old.spec.unwrap_or_default(), *settings)),
                 expected_revision: old.meta.map_or(0, |meta| meta.revision),
+                update_mask: None,
                 request_id: request_id(),
             };
             let plan = cx.call(request).await?;

@@ -3,8 +3,8 @@
 use jiff::tz::TimeZone;
 use pvc_model::backup::{BackupPlan, PlanSpec};
 use pvc_model::command::BackupCommand;
-use pvc_model::{Name, World};
-use pvc_proto::convert::{FieldPath, plan_spec, wire_time};
+use pvc_model::{Name, Rejection, World};
+use pvc_proto::convert::{ChangedFields, FieldPath, plan_spec, wire_time};
 use pvc_proto::v1;
 use pvc_proto::v1::backup_plan_service_server::BackupPlanService;
 use tonic::{Request, Status};
@@ -42,6 +42,21 @@ fn parse_spec(world: &World, plan: &Name, wire: Option<v1::BackupPlanSpec>) -> R
     Ok(spec)
 }
 
+/// A request without a spec would reset the retention, so that backups expire.
+fn changed_spec(
+    old: &BackupPlan,
+    request: &v1::UpdateBackupPlanRequest,
+) -> Result<v1::BackupPlanSpec, Rejection> {
+    let subject = old.subject();
+    let root = FieldPath::new(&subject);
+    let at = root.field("spec");
+    let values = at.present(request.spec.as_ref())?;
+    match &request.update_mask {
+        Some(mask) => ChangedFields::masked(values, mask).applied(&at, &(&old.spec).into()),
+        None => Ok(values.clone()),
+    }
+}
+
 #[tonic::async_trait]
 impl BackupPlanService for BackupPlans {
     async fn list_backup_plans(
@@ -76,13 +91,13 @@ impl BackupPlanService for BackupPlans {
     ) -> Reply<v1::BackupPlan> {
         let world = fresh(&self.0).await?;
         let command = |request: v1::UpdateBackupPlanRequest| {
-            let (name, expected_revision) = (named(&request.name)?, request.expected_revision);
-            Ok(BackupCommand::UpdatePlan {
-                spec: parse_spec(&world, &name, request.spec)?,
-                name,
-                expected_revision,
-            }
-            .into())
+            let name = named(&request.name)?;
+            let old = world.get::<BackupPlan>(&name).map_err(refuse)?;
+            let spec = parse_spec(&world, &name, Some(changed_spec(old, &request).map_err(refuse)?))?;
+            // The fields that a mask leaves out must still be those that were read.
+            let is_unchecked = request.expected_revision == 0 && request.update_mask.is_some();
+            let expected_revision = if is_unchecked { old.meta.revision } else { request.expected_revision };
+            Ok(BackupCommand::UpdatePlan { name, spec, expected_revision }.into())
         };
         self.0.change::<BackupPlan, _>(request, command).await
     }
@@ -102,5 +117,29 @@ impl BackupPlanService for BackupPlans {
         let command =
             |it: v1::RunBackupPlanRequest| Ok(BackupCommand::RunPlan { name: named(&it.name)? }.into());
         self.0.change::<BackupPlan, _>(request, command).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_spec_resets_what_it_leaves_out() {
+        let meta = serde_json::json!({"name": "long", "uid": "00000000-0000-0000-0000-000000000001",
+            "createTime": "2026-01-01T00:00:00Z", "updateTime": "2026-01-01T00:00:00Z"});
+        let stored = serde_json::json!({"meta": meta, "spec": {"repository": "vault", "keep": "10y"}});
+        let old = BackupPlan::try_from(&serde_json::from_value::<v1::BackupPlan>(stored).unwrap()).unwrap();
+        let changed = |request: &str| {
+            let spec = changed_spec(&old, &serde_json::from_str(request).unwrap());
+            spec.map(|spec| (spec.keep, spec.paused)).ok()
+        };
+        assert_eq!(changed("{}"), None);
+        assert_eq!(changed(r#"{"spec": {"paused": true}, "updateMask": "pause"}"#), None);
+        assert_eq!(
+            changed(r#"{"spec": {"paused": true}, "updateMask": "paused"}"#),
+            Some(("10y".into(), true))
+        );
+        assert_eq!(changed(r#"{"spec": {"paused": true}}"#), Some((String::new(), true)));
     }
 }

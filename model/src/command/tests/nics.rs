@@ -216,3 +216,40 @@ fn nics_are_not_without_number() {
     many.nics.pop();
     c.ok(CreateVm { name: name("a"), spec: many });
 }
+
+#[test]
+fn a_spec_without_macs_leaves_each_nic_its_own() {
+    // A letter is a bridge, and a capital one has its link down. The result has each NIC's earlier position.
+    for (before, after, wanted) in [
+        ("ab", "b", "1"),
+        ("ab", "ba", "10"),
+        ("ab", "cab", "+01"),
+        ("ab", "bb", "01"),
+        ("ab", "cb", "01"),
+        ("ab", "B", "1"),
+        ("aa", "a", "0"),
+        ("aA", "A", "1"),
+        ("aa", "A", "refused"),
+        ("ab", "c", "refused"),
+    ] {
+        let nic = |letter: char| Nic {
+            link_up: letter.is_lowercase(),
+            ..bridged(&letter.to_lowercase().to_string())
+        };
+        let with_nics =
+            |letters: &str| crate::vm::VmSpec { nics: letters.chars().map(nic).collect(), ..spec() };
+        let mut c = cluster();
+        c.ok(CreateVm { name: name("a"), spec: with_nics(before) });
+        let old = c.vm("a").spec.nics.clone();
+        let command = update("a", SpecPatch { spec: Some(with_nics(after)), ..SpecPatch::default() });
+        if wanted == "refused" {
+            assert_eq!(c.rule(command), "nic-identified");
+            continue;
+        }
+        c.ok(command);
+        let origin = |nic: &Nic| {
+            old.iter().position(|old| old.mac == nic.mac).map_or("+".to_owned(), |index| index.to_string())
+        };
+        assert_eq!(c.vm("a").spec.nics.iter().map(origin).collect::<String>(), wanted, "{before} to {after}");
+    }
+}

@@ -225,10 +225,7 @@ fn patched(world: &World, vm: &Vm, patch: &SpecPatch) -> Result<VmSpec, Rejectio
         (None, Some(edit)) => edit.apply(world, vm)?,
         (None, None) => old.clone(),
     };
-    // A NIC without a MAC keeps its present one.
-    for (nic, old_nic) in spec.nics.iter_mut().zip(&old.nics) {
-        nic.mac = nic.mac.or(old_nic.mac);
-    }
+    nic::carry_over_macs(vm, &mut spec.nics)?;
     spec.tags.extend(patch.add_tags.iter().cloned());
     spec.tags.retain(|tag| !patch.remove_tags.contains(tag));
     spec.notes.extend(patch.set_notes.clone());

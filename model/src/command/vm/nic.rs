@@ -11,6 +11,49 @@ use crate::nic::{NICS_MAX, Nic, NicChange};
 use crate::rejection::Rejection;
 use crate::vm::{Vm, VmSpec};
 use crate::world::World;
+use crate::written::listed;
+
+/// Gives each NIC without a MAC that of the present NIC which it stands for: one with the same settings, else one in the same
+/// network, else any. The one at the same position comes first.
+pub(in crate::command) fn carry_over_macs(vm: &Vm, new: &mut [Nic]) -> Result<(), Rejection> {
+    let is_unchanged = |old: &Nic, new: &Nic| {
+        *old == Nic { mac: old.mac, pci_address: new.pci_address.or(old.pci_address), ..new.clone() }
+    };
+    pair(vm, new, is_unchanged);
+    let in_same_network: fn(&Nic, &Nic) -> bool = |old, new| old.attachment == new.attachment;
+    for fits in [in_same_network, |_, _| true] {
+        let unpaired = || new.iter().enumerate().filter(|(_, nic)| nic.mac.is_none());
+        for (index, nic) in unpaired() {
+            let candidates: Vec<Mac> =
+                unclaimed(vm, new).filter(|(_, old)| fits(old, nic)).filter_map(|(_, old)| old.mac).collect();
+            if candidates.len() > unpaired().filter(|(_, other)| fits(other, nic)).count() {
+                let detail = format!("spec.nics[{index}] could be any of its NICs {}", listed(candidates));
+                return Err(
+                    Rejection::invalid("nic-identified", vm.subject(), detail).help("give the NIC's `mac`")
+                );
+            }
+        }
+        pair(vm, new, fits);
+    }
+    Ok(())
+}
+
+/// The present NICs whose MACs no new one has, with their positions.
+fn unclaimed<'v>(vm: &'v Vm, new: &'v [Nic]) -> impl Iterator<Item = (usize, &'v Nic)> {
+    vm.spec.nics.iter().enumerate().filter(|(_, old)| new.iter().all(|nic| nic.mac != old.mac))
+}
+
+fn pair(vm: &Vm, new: &mut [Nic], fits: impl Fn(&Nic, &Nic) -> bool) {
+    for needs_same_position in [true, false] {
+        for index in 0..new.len() {
+            let is_meant = |(position, old): &(usize, &Nic)| {
+                (*position == index || !needs_same_position) && fits(old, &new[index])
+            };
+            let found = unclaimed(vm, new).find(is_meant).and_then(|(_, old)| old.mac);
+            new[index].mac = new[index].mac.or(found);
+        }
+    }
+}
 
 /// Applies the changes of single NICs to the spec.
 pub(in crate::command) fn patch(
