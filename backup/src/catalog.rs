@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::repository::{Content, Repository};
 use crate::store::{RECEIPTS, SNAPSHOTS, path};
 use crate::tree::disk_folder;
-use crate::{Channel, Error, Result};
+use crate::{Channel, Error, Result, inventory};
 
 const CACHE_FILE: &str = "catalog";
 /// The cache is rewritten when it lacks one of so many backups. Until then, each job reads these from the repository.
@@ -101,7 +101,14 @@ pub fn save(repository: &Repository, backup: &Backup, tree: Id, marks: Vec<Strin
         hostname: backup.subject.strip_prefix("vm/").unwrap_or(&backup.subject).to_owned(),
         tags: flags.chain(values).chain(disks).chain(marks).collect(),
     };
-    Ok(repository.save(SNAPSHOTS, &snapshot)?.to_hex().to_string())
+    Ok(publish(repository, &snapshot, &backup.subject)?.to_hex().to_string())
+}
+
+/// From now on, the backup is listed.
+pub fn publish(repository: &Repository, snapshot: &Snapshot, subject: &str) -> Result<Id> {
+    let id = repository.save(SNAPSHOTS, snapshot)?;
+    inventory::write_receipt(repository, id, subject);
+    Ok(id)
 }
 
 /// None: it is not of PVC.

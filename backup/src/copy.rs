@@ -53,7 +53,11 @@ pub fn of_plan(
 ) -> Result<JobResult> {
     let lock = Lock::take(target, false, channel)?;
     let mut catalog = Catalog::load(target)?;
-    let present = catalog.all();
+    let is_own = |entry: &Entry| {
+        entry.backup.cluster_id == job.cluster_id
+            || job.retention.as_ref().is_some_and(|approval| approval.is_continued)
+    };
+    let present: Vec<Entry> = catalog.all().into_iter().filter(is_own).collect();
     let mut backups = Catalog::load(source)?.all();
     backups.retain(|entry| entry.backup.cluster_id == job.cluster_id && entry.backup.plan == job.plan);
     let is_damaged =
@@ -73,7 +77,7 @@ pub fn of_plan(
     catalog.refresh()?;
     let series: HashSet<Series<'_>> = backups.iter().map(|entry| Series::of(&entry.backup)).collect();
     let now_present = catalog.all();
-    let own = now_present.iter().filter(|entry| series.contains(&Series::of(&entry.backup)));
+    let own = now_present.iter().filter(|entry| is_own(entry) && series.contains(&Series::of(&entry.backup)));
     let expired = expired(job, own, is_damaged)?;
     expired.iter().try_for_each(|id| catalog::remove(target, *id))?;
     copied.into_result(expired.len())
@@ -140,7 +144,7 @@ fn copy(
         copier.blobs.packer.confirm()?;
         lock.confirm()?;
         if !is_listed {
-            target.save(SNAPSHOTS, &entry.snapshot)?;
+            catalog::publish(target, &entry.snapshot, &entry.backup.subject)?;
         }
         copied.count += 1;
     }

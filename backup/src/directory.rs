@@ -6,9 +6,9 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustic_core::Id;
 
 use crate::store::{CONFIG, Listed};
@@ -19,7 +19,7 @@ const UNFINISHED: char = '#';
 pub struct Directory {
     path: PathBuf,
     /// The content of the file `config`, by which the repository is recognized.
-    pub config: OnceLock<Bytes>,
+    pub config: Mutex<Option<Bytes>>,
 }
 
 pub struct Space {
@@ -44,12 +44,13 @@ impl Directory {
             fs::create_dir(&path)?;
         }
         path.read_dir()?;
-        Ok(Directory { path, config: OnceLock::new() })
+        Ok(Directory { path, config: Mutex::default() })
     }
 
     fn recognize(&self, held: &Held) -> io::Result<()> {
-        match self.config.get() {
-            Some(config) if fs::read(held.join(CONFIG))? != *config => Err(ErrorKind::NotFound.into()),
+        let pinned = self.config.lock().clone();
+        match pinned {
+            Some(config) if fs::read(held.join(CONFIG))? != config => Err(ErrorKind::NotFound.into()),
             _ => Ok(()),
         }
     }

@@ -40,6 +40,8 @@ pub enum Error {
     Vanished(String),
     #[error("this host's copy of the index was damaged, and is removed: {0}")]
     Cache(String),
+    #[error("nothing is pruned while backups are missing")]
+    MissingBackups,
     #[error("nothing is pruned while restic's snapshot {0} is damaged; remove it with `restic forget`")]
     ForeignDamage(String),
     #[error("nothing is pruned while the repository is damaged; run `pvc backup repository repair`")]

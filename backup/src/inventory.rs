@@ -86,15 +86,20 @@ fn read_receipt(repository: &Repository, id: Id) -> Result<Option<Receipt>> {
     }
 }
 
+/// If that fails, as on a full storage, the next inventory tries again.
+pub fn write_receipt(repository: &Repository, id: Id, subject: &str) -> bool {
+    let sealed = repository.cipher.seal_json(&Receipt { subject: subject.to_owned() });
+    repository.writes_receipts && repository.store.write(&path(RECEIPTS, id), sealed.into()).is_ok()
+}
+
 fn write_receipts<'e>(repository: &Repository, entries: impl Iterator<Item = &'e Entry>) -> Result<()> {
-    let Repository { store, cipher, .. } = repository.clone();
-    let write = move |(id, receipt): (Id, Receipt)| {
-        let file = path(RECEIPTS, id);
-        // If the storage is full, the next inventory tries again.
-        let is_written = store.write(&file, cipher.seal_json(&receipt).into()).is_ok();
-        let has_expired = is_written && store.size(&path(SNAPSHOTS, id))?.is_none();
-        if has_expired { store.remove(&file) } else { Ok(()) }
+    let repository = repository.clone();
+    let write = move |(id, subject): (Id, String)| {
+        let store = &repository.store;
+        let has_expired =
+            write_receipt(&repository, id, &subject) && store.size(&path(SNAPSHOTS, id))?.is_none();
+        if has_expired { store.remove(&path(RECEIPTS, id)) } else { Ok(()) }
     };
-    let receipts = entries.map(|entry| (entry.id, Receipt { subject: entry.backup.subject.clone() }));
+    let receipts = entries.map(|entry| (entry.id, entry.backup.subject.clone()));
     window::map(receipts, REQUESTS_AT_ONCE, write).collect()
 }

@@ -22,6 +22,7 @@ mod index;
 mod inventory;
 mod lock;
 mod nbd;
+mod opening;
 mod packer;
 mod parent;
 mod protect;

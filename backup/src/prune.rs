@@ -15,7 +15,7 @@ use crate::packer::{Packer, Sealed};
 use crate::repository::{REQUESTS_AT_ONCE, Repository};
 use crate::store::{INDEXES, PACKS, RECEIPTS, SNAPSHOTS};
 use crate::walk::{Roots, Walk};
-use crate::{Channel, Error, Result, verify, window};
+use crate::{Channel, Error, Result, repair, verify, window};
 
 /// Packs are rewritten until the unused data is at most this share of the used data.
 const UNUSED_PERCENT_MAX: u64 = 10;
@@ -35,7 +35,7 @@ pub fn prune(repository: &Repository, channel: &mut Channel<'_>) -> Result<JobRe
         channel.progress(0, "finding unused data".to_owned())?;
         match round(repository, &lock, channel)? {
             Round::Done { unused_bytes } => break unused_bytes,
-            Round::MadeRoom => {}
+            Round::Again => {}
             Round::Stopped { suspects, otherwise } => {
                 let found = verify::examine(repository, &|pack| suspects.contains(&pack), channel)?;
                 let summary = "nothing is pruned before a repair".to_owned();
@@ -52,8 +52,8 @@ enum Round {
     Done {
         unused_bytes: u64,
     },
-    /// The room was too small for all packs that should be rewritten, and is larger now.
-    MadeRoom,
+    /// It has only indexed packs, or made room for more to be rewritten.
+    Again,
     Stopped {
         /// The packs that may be damaged.
         suspects: HashSet<Id>,
@@ -104,6 +104,19 @@ fn round(repository: &Repository, lock: &Lock, channel: &mut Channel<'_>) -> Res
     if !roots.damaged.is_empty() || !index.damaged.is_empty() {
         return stopped(Error::NeedsRepair);
     }
+    if roots.lacks_backups(repository)? {
+        return Err(Error::MissingBackups);
+    }
+    let packs = index.packs()?;
+    // Most are what interrupted jobs have left. But one whose index is lost may have the only intact copy of a chunk.
+    if stored.keys().any(|pack| !packs.contains_key(pack)) {
+        let suspects = repair::index_packs(&index)?;
+        return Ok(if suspects.is_empty() {
+            Round::Again
+        } else {
+            Round::Stopped { suspects, otherwise: Error::NeedsRepair }
+        });
+    }
     let mut walk = Walk::new(&index);
     if let Some(root) = walk.broken(&roots)?.first() {
         return stopped(if root.backup.is_some() {
@@ -112,10 +125,8 @@ fn round(repository: &Repository, lock: &Lock, channel: &mut Channel<'_>) -> Res
             Error::ForeignDamage(root.id.to_string())
         });
     }
-    let packs = index.packs()?;
     let room = repository.store.space()?.map_or(u64::MAX, |space| space.free / 2);
     let plan = plan(&packs, &walk.used_bytes, room);
-    let leftovers: Vec<Id> = stored.keys().filter(|pack| !packs.contains_key(pack)).copied().collect();
 
     let suspects = move_out(&index, &walk, &plan, channel)?;
     let suspects = if suspects.is_empty() { read_back(&index, &walk, &plan, channel)? } else { suspects };
@@ -126,12 +137,9 @@ fn round(repository: &Repository, lock: &Lock, channel: &mut Channel<'_>) -> Res
         });
     }
     lock.confirm()?;
-    // What interrupted jobs have left may fill the room that the new index files need.
-    repository.remove_all(PACKS, leftovers.iter().copied())?;
     index.delete_packs(&plan.doomed)?;
-    let has_freed = !plan.doomed.is_empty() || !leftovers.is_empty();
-    Ok(if plan.lacks_room && has_freed {
-        Round::MadeRoom
+    Ok(if plan.lacks_room && !plan.doomed.is_empty() {
+        Round::Again
     } else {
         Round::Done { unused_bytes: plan.unused_bytes }
     })
@@ -171,12 +179,7 @@ fn read(index: &Index, needed: Needed) -> Result<Read> {
     let Blob { kind, id, .. } = needed.blob;
     match index.read(kind, id) {
         Err(Error::Damaged(_)) => {
-            let mut packs = vec![needed.pack];
-            index.search::<()>(kind, id, |copy| {
-                packs.push(copy.pack.id);
-                Ok(None)
-            })?;
-            Ok(Read::Damaged(packs))
+            Ok(Read::Damaged([vec![needed.pack], index.packs_with(&needed.blob)?].concat()))
         }
         plain => Ok(Read::Intact(needed, plain?)),
     }

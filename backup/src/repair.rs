@@ -14,14 +14,14 @@ use crate::repository::{REQUESTS_AT_ONCE, Repository};
 use crate::store::{INDEXES, Listed, PACKS, SNAPSHOTS, path};
 use crate::verify::{self, DamagedFiles};
 use crate::walk::{Roots, Walk};
-use crate::{Error, Result, window};
+use crate::{Error, Result, opening, window};
 
 /// Damaged files, by a second reading. The first one may have been the faulty one.
 #[derive(Default)]
 struct Confirmed {
     /// All that is left of them is saved.
     exhausted: HashSet<Id>,
-    /// They may have more.
+    /// Or missing. They may have more.
     unreadable: HashSet<Id>,
 }
 
@@ -31,8 +31,8 @@ impl Confirmed {
         for &id in ids {
             match repository.store.read(&path(folder, id)) {
                 Ok(Some(content)) if id_of(&content) == id => {}
-                Ok(_) => drop(confirmed.exhausted.insert(id)),
-                Err(Error::Unreadable { .. }) => drop(confirmed.unreadable.insert(id)),
+                Ok(Some(_)) => drop(confirmed.exhausted.insert(id)),
+                Ok(None) | Err(Error::Unreadable { .. }) => drop(confirmed.unreadable.insert(id)),
                 Err(error) => return Err(error),
             }
         }
@@ -44,55 +44,88 @@ impl Confirmed {
     }
 }
 
-/// Returns how many files it has deleted.
-pub fn repair(repository: &Repository, damaged: &DamagedFiles, lock: &Lock) -> Result<usize> {
-    index_packs(repository)?;
+pub struct Repaired {
+    pub removed: usize,
+    /// Other packs in which it has met damage.
+    pub suspects: HashSet<Id>,
+}
+
+/// `is_all_read`: the verification has read all packs.
+pub fn repair(
+    repository: &Repository,
+    damaged: &DamagedFiles,
+    is_all_read: bool,
+    lock: &Lock,
+) -> Result<Repaired> {
+    let removed_keys =
+        if damaged.opening.paths().next().is_some() { opening::repair(repository)? } else { 0 };
+    index_packs(&Index::load_checked(repository)?)?;
     let mut index = Index::load_checked(repository)?;
-    let Salvage { packs, moved } = salvage(&mut index, &damaged.packs)?;
+    let Salvage { packs, moved, suspects, unknown } = salvage(&mut index, &damaged.packs)?;
     let indexes = Confirmed::of_files(repository, INDEXES, &damaged.indexes)?;
     let snapshots = Confirmed::of_files(repository, SNAPSHOTS, &damaged.snapshots)?;
 
     let mut index = Index::load_checked(repository)?;
-    index.excluded = &packs.exhausted | &packs.unreadable;
+    index.excluded = &(&packs.exhausted | &packs.unreadable) | &unknown;
+    index.distrusted.clone_from(&suspects);
     for blob in moved {
         index.read(blob.kind, blob.id).map_err(|error| match error {
             Error::Damaged(_) => Error::ReadBack(repository.store.location.clone()),
             error => error,
         })?;
     }
-    let has_unreadable = !packs.unreadable.is_empty() || !indexes.unreadable.is_empty();
-    let is_all_whole = has_unreadable
-        && snapshots.unreadable.is_empty()
-        && Walk::new(&index).broken(&Roots::read(repository)?)?.is_empty();
+    let has_doubts = !packs.unreadable.is_empty() || !unknown.is_empty() || !indexes.unreadable.is_empty();
+    let is_all_whole = has_doubts && is_all_whole(&index)?;
 
     lock.confirm()?;
-    let packs = packs.deletable(is_all_whole);
+    let mut packs = packs.deletable(is_all_whole);
+    // Any chunk may have its only intact copy there.
+    packs.extend(unknown.into_iter().filter(|_| is_all_whole && is_all_read));
     let indexes = indexes.deletable(is_all_whole);
-    let count = packs.len() + indexes.len() + snapshots.exhausted.len();
+    let removed = removed_keys + packs.len() + indexes.len() + snapshots.exhausted.len();
     repository.remove_all(INDEXES, indexes)?;
     index.delete_packs(&packs)?;
     // Their receipts stay, so these backups count as missing.
     repository.remove_all(SNAPSHOTS, snapshots.exhausted)?;
-    Ok(count)
+    Ok(Repaired { removed, suspects })
 }
 
-/// Indexes the packs that no intact index file lists, from their headers.
-fn index_packs(repository: &Repository) -> Result<()> {
-    let index = Index::load_checked(repository)?;
+fn is_all_whole(index: &Index) -> Result<bool> {
+    let roots = Roots::read(&index.repository)?;
+    Ok(roots.damaged.is_empty()
+        && !roots.lacks_backups(&index.repository)?
+        && Walk::new(index).broken(&roots)?.is_empty())
+}
+
+/// Indexes the packs that no intact index file lists, from their headers. Returns those whose header is damaged.
+pub fn index_packs(index: &Index) -> Result<HashSet<Id>> {
+    let repository = &index.repository;
     let indexed = index.packs()?;
     let stored = index.stored_packs()?.into_iter().map(|(id, size)| Listed { id, size });
     let reader = repository.clone();
     let unindexed = stored.filter(|pack| !indexed.contains_key(&pack.id));
     let mut writer = Writer::new(repository);
-    for pack in window::map(unindexed, REQUESTS_AT_ONCE, move |pack| read_header(&reader, &pack)) {
-        pack?.map_or(Ok(()), |pack| writer.add(pack))?;
+    let mut damaged = HashSet::new();
+    for (id, header) in
+        window::map(unindexed, REQUESTS_AT_ONCE, move |pack| (pack.id, read_header(&reader, &pack)))
+    {
+        match header? {
+            Some(pack) => writer.add(pack)?,
+            None => drop(damaged.insert(id)),
+        }
     }
-    writer.flush()
+    writer.flush()?;
+    Ok(damaged)
 }
 
+#[derive(Default)]
 struct Salvage {
     packs: Confirmed,
     moved: Vec<Blob>,
+    /// Other packs whose copy of a blob is damaged too.
+    suspects: HashSet<Id>,
+    /// They have neither a header nor an index.
+    unknown: HashSet<Id>,
 }
 
 /// Writes those blobs of these packs into new ones that are intact there, and nowhere else.
@@ -100,21 +133,23 @@ fn salvage(index: &mut Index, damaged: &HashSet<Id>) -> Result<Salvage> {
     index.excluded.clone_from(damaged);
     let repository = &index.repository;
     let mut packer = Packer::for_maintenance(repository);
-    let mut salvage = Salvage { packs: Confirmed::default(), moved: Vec::new() };
-    let mut unindexed = damaged.clone();
+    let mut salvage = Salvage { unknown: damaged.clone(), ..Salvage::default() };
     for pack in index.contents(damaged.clone()) {
         let pack: Pack = pack?;
-        unindexed.remove(&pack.id);
+        salvage.unknown.remove(&pack.id);
         if verify::is_intact(repository, &pack)? {
             continue;
         }
-        let size = repository.store.size(&path(PACKS, pack.id)).unwrap_or(Some(u64::MAX)).unwrap_or(0);
-        let mut is_unreadable = false;
-        for blob in pack.blobs.iter().filter(|blob| u64::from(blob.offset) < size) {
+        let size = repository.store.size(&path(PACKS, pack.id)).unwrap_or(Some(u64::MAX));
+        let mut is_unreadable = size.is_none();
+        for blob in &pack.blobs {
             match index.read(blob.kind, blob.id) {
                 Ok(_) => continue,
-                Err(Error::Damaged(_)) => {}
+                Err(Error::Damaged(_)) => salvage.suspects.extend(index.packs_with(blob)?),
                 Err(error) => return Err(error),
+            }
+            if size.is_none_or(|size| size <= blob.offset.into()) {
+                continue;
             }
             match blob.read(repository, pack.id) {
                 Ok(Some(plain)) => {
@@ -129,8 +164,6 @@ fn salvage(index: &mut Index, damaged: &HashSet<Id>) -> Result<Salvage> {
         if is_unreadable { &mut salvage.packs.unreadable } else { &mut salvage.packs.exhausted }
             .insert(pack.id);
     }
-    // Without a header and an index, nobody knows what they have.
-    salvage.packs.unreadable.extend(unindexed);
     packer.flush()?;
     Ok(salvage)
 }

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::{JobResult, RepositoryAccess};
 use rustic_core::repofile::MasterKey;
-use rustic_core::{ConfigOptions, Credentials, Id, KeyOptions, RepositoryBackends, RepositoryOptions};
+use rustic_core::{
+    ConfigOptions, Credentials, Id, KeyOptions, OpenStatus, RepositoryBackends, RepositoryOptions,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::backend::Backend;
 use crate::cipher::{Cipher, id_of};
-use crate::store::{CONFIG, KEYS, Store, path};
+use crate::store::{CONFIG, KEYS, SNAPSHOTS, Store, path};
 use crate::{Error, Result, window};
 
 pub const REQUESTS_AT_ONCE: usize = 8;
@@ -30,8 +32,11 @@ pub enum Content<T> {
 pub struct Repository {
     pub store: Arc<Store>,
     pub cipher: Arc<Cipher>,
-    id: String,
-    master_key: Arc<MasterKey>,
+    pub id: String,
+    pub master_key: Arc<MasterKey>,
+    pub password: Arc<str>,
+    /// See [`crate::inventory`].
+    pub writes_receipts: bool,
     pub read_only: bool,
     /// What the last verification has found: paths of files, and IDs of backups.
     pub damaged_files: Arc<HashSet<String>>,
@@ -47,44 +52,36 @@ impl Repository {
         let may_create = matches!(work, Work::Open(_)) && access.id.is_empty() && !spec.read_only;
         let store = Arc::new(Store::open(&spec, &secrets.credentials.unwrap_or_default(), may_create)?);
         let location = store.location.clone();
-        let backends = RepositoryBackends::new(Arc::new(Backend { store: store.clone() }), None);
-        let closed = rustic_core::Repository::new(&RepositoryOptions::default().no_cache(true), &backends)?;
-        let password = Credentials::Password(secrets.key);
         let config = store.read(CONFIG)?;
-        let rustic = match (&config, serde_json::from_str(&secrets.master_key)) {
+        let password = Credentials::Password(secrets.key.clone());
+        let Unlocked { id, master_key } = match (&config, serde_json::from_str(&secrets.master_key)) {
             (None, _) if may_create => {
                 prepare(&store)?;
-                closed.init(&password, &KeyOptions::default(), &ConfigOptions::default())?
+                Unlocked::of(
+                    &closed(&store)?.init(&password, &KeyOptions::default(), &ConfigOptions::default())?,
+                    &store,
+                )?
             }
             (None, _) => return Err(Error::Absent(location)),
-            (Some(config), Ok(key)) => {
-                let opens = Cipher::new(&key)
-                    .is_some_and(|cipher| cipher.open_json::<serde_json::Value>(config).is_some());
-                if !opens {
-                    return Err(Error::Other(location));
-                }
-                closed.open(&Credentials::Masterkey(key))?
+            (Some(config), Ok(master_key)) => {
+                Unlocked { id: recognize(&store, config, &master_key, &access.id)?, master_key }
             }
-            (Some(_), Err(_)) => {
-                closed.open(&password).map_err(|error| match error.is_incorrect_password() {
-                    true => Error::WrongKey(location.clone()),
-                    false => error.into(),
-                })?
-            }
+            (Some(_), Err(_)) => match closed(&store)?.open(&password) {
+                Err(error) if error.is_incorrect_password() => return Err(Error::WrongKey(location)),
+                opened => Unlocked::of(&opened?, &store)?,
+            },
         };
-        let id = rustic.config().id.to_hex().to_string();
         if !access.id.is_empty() && id != access.id {
             return Err(Error::Other(location));
         }
-        if rustic.config().version < 2 {
-            return Err(Error::OldFormat(location));
-        }
-        let cipher = Cipher::new(&rustic.key()).ok_or(Error::WrongKey(location))?;
+        let cipher = Cipher::new(&master_key).ok_or(Error::WrongKey(location))?;
         config.inspect(|config| store.pin(config));
         Ok(Repository {
             store,
             cipher: Arc::new(cipher),
-            master_key: Arc::new(rustic.key()),
+            master_key: Arc::new(master_key),
+            password: secrets.key.into(),
+            writes_receipts: access.writes_receipts,
             read_only: spec.read_only,
             damaged_files: Arc::new(access.damaged_files.iter().cloned().collect()),
             damaged_backups: Arc::new(access.damaged_backups.iter().cloned().collect()),
@@ -142,6 +139,37 @@ impl Repository {
         let store = self.store.clone();
         window::map(ids, REQUESTS_AT_ONCE, move |id| store.remove(&path(folder, id))).collect()
     }
+}
+
+pub fn closed(store: &Arc<Store>) -> Result<rustic_core::Repository<()>> {
+    let backends = RepositoryBackends::new(Arc::new(Backend { store: store.clone() }), None);
+    Ok(rustic_core::Repository::new(&RepositoryOptions::default().no_cache(true), &backends)?)
+}
+
+struct Unlocked {
+    id: String,
+    master_key: MasterKey,
+}
+
+impl Unlocked {
+    fn of(open: &rustic_core::Repository<OpenStatus>, store: &Store) -> Result<Self> {
+        if open.config().version < 2 {
+            return Err(Error::OldFormat(store.location.clone()));
+        }
+        Ok(Unlocked { id: open.config().id.to_hex().to_string(), master_key: open.key() })
+    }
+}
+
+/// Returns the repository's ID. If `config` is corrupt, another file that opens shows that it is the `known` one.
+fn recognize(store: &Store, config: &[u8], master_key: &MasterKey, known: &str) -> Result<String> {
+    const FILES_TRIED: usize = 3;
+    let other = || Error::Other(store.location.clone());
+    let cipher = Cipher::new(master_key).ok_or_else(other)?;
+    if let Some(config) = cipher.open_json::<serde_json::Value>(config) {
+        return config["id"].as_str().map(str::to_owned).ok_or_else(other);
+    }
+    let opens = |id: &Id| matches!(store.read(&path(SNAPSHOTS, *id)), Ok(Some(sealed)) if cipher.open(&sealed).is_some());
+    store.ids(SNAPSHOTS)?.iter().take(FILES_TRIED).any(opens).then(|| known.to_owned()).ok_or_else(other)
 }
 
 /// Refuses a location with other files. An interrupted initialization may have left a key, which would hide the new one.

@@ -15,7 +15,7 @@ use rustic_core::{Id, KeepOptions};
 use crate::catalog::{self, Catalog, Entry};
 use crate::{Error, Result};
 
-/// The backups that one retention covers. A VM's series goes on in a cluster that has restored it, but each cluster's state has its own.
+/// The backups of one VM or volume by one plan, or those of one cluster's state.
 #[derive(PartialEq, Eq, Hash)]
 pub struct Series<'a> {
     owner: &'a str,
@@ -75,7 +75,10 @@ pub fn after(catalog: &Catalog, new: &Backup, approval: &Approval) -> Result<usi
     let repository = &catalog.repository;
     let own = Series::of(new);
     let entries = catalog.mentioning(own.owner);
-    let series: Vec<&Entry> = entries.iter().filter(|entry| Series::of(&entry.backup) == own).collect();
+    let is_own = |backup: &Backup| {
+        Series::of(backup) == own && (approval.is_continued || backup.cluster_id == new.cluster_id)
+    };
+    let series: Vec<&Entry> = entries.iter().filter(|entry| is_own(&entry.backup)).collect();
     let is_damaged = |entry: &Entry| repository.damaged_backups.contains(&entry.backup.id);
     let mut expired = expired(&series, approval, catalog::time_of(new.time)?, is_damaged)?;
     expired.remove(&catalog::parse_id(&new.id)?);

@@ -95,7 +95,7 @@ impl Store {
     /// From now on, a directory without this `config` counts as absent.
     pub fn pin(&self, config: &Bytes) {
         if let Place::Directory(directory) = &self.place {
-            directory.config.get_or_init(|| config.clone());
+            *directory.config.lock() = Some(config.clone());
         }
     }
 

@@ -11,6 +11,7 @@ use rustic_core::Id;
 
 use crate::index::{Index, Pack};
 use crate::lock::Lock;
+use crate::opening::OpeningDamage;
 use crate::repository::{Content, Repository};
 use crate::store::{INDEXES, PACKS, SNAPSHOTS, path};
 use crate::walk::{Roots, Walk};
@@ -24,6 +25,7 @@ pub struct DamagedFiles {
     pub packs: HashSet<Id>,
     pub indexes: HashSet<Id>,
     pub snapshots: HashSet<Id>,
+    pub opening: OpeningDamage,
 }
 
 impl DamagedFiles {
@@ -33,7 +35,7 @@ impl DamagedFiles {
         let mut paths: Vec<String> =
             folders.iter().flat_map(|(folder, ids)| ids.iter().map(|id| path(folder, *id))).collect();
         paths.sort_by(|a, b| b.cmp(a));
-        paths
+        self.opening.paths().chain(paths).collect()
     }
 }
 
@@ -57,6 +59,9 @@ impl Findings {
             let files = counted(paths.len(), "file");
             let backups = counted(self.backups.len(), "backup");
             summary = format!("damaged: {files} and {backups}; {summary}");
+        }
+        if self.files.opening.has_other_password() {
+            summary += "; its password was changed, so remove the repository and add it with the new one";
         }
         paths.truncate(DAMAGE_MAX);
         self.backups.truncate(DAMAGE_MAX);
@@ -85,16 +90,35 @@ pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_
     drop(lock);
     let mut summary = format!("{} of {} read", show_bytes(found.read_bytes), show_bytes(found.stored_bytes));
     if job.repair && found.has_damage() {
-        let lock = Lock::take(repository, true, channel)?;
-        channel.progress(0, "repairing".to_owned())?;
-        let removed = repair::repair(repository, &found.files, &lock)?;
-        summary += &format!("; {} removed", counted(removed, "damaged file"));
-        // The blobs of a pack can be checked only when an index lists them.
-        let is_doubtful =
-            |pack: Id| !found.indexed_packs.contains(&pack) || found.files.packs.contains(&pack);
-        found = examine(repository, &is_doubtful, channel)?;
+        // If the repair fails, the findings still count.
+        match repair_and_examine(repository, &found, job.parts <= 1, channel) {
+            Ok((removed, left)) => {
+                summary += &format!("; {} removed", counted(removed, "damaged file"));
+                found = left;
+            }
+            Err(error) => summary += &format!("; the repair has failed: {error}"),
+        }
     }
     Ok(found.into_result(summary))
+}
+
+/// Returns how many files are removed, and what is left.
+fn repair_and_examine(
+    repository: &Repository,
+    found: &Findings,
+    is_all_read: bool,
+    channel: &mut Channel<'_>,
+) -> Result<(usize, Findings)> {
+    let lock = Lock::take(repository, true, channel)?;
+    channel.progress(0, "repairing".to_owned())?;
+    let repaired = repair::repair(repository, &found.files, is_all_read, &lock)?;
+    // The blobs of a pack can be checked only when an index lists them.
+    let is_doubtful = |pack: Id| {
+        !found.indexed_packs.contains(&pack)
+            || found.files.packs.contains(&pack)
+            || repaired.suspects.contains(&pack)
+    };
+    Ok((repaired.removed, examine(repository, &is_doubtful, channel)?))
 }
 
 /// Reads all index and snapshot files, all trees, and these packs.
@@ -103,7 +127,7 @@ pub fn examine(
     is_read: &dyn Fn(Id) -> bool,
     channel: &mut Channel<'_>,
 ) -> Result<Findings> {
-    let roots = Roots::read(repository)?;
+    let mut roots = Roots::read(repository)?;
     let mut index = Index::load_checked(repository)?;
     let stored = index.stored_packs()?;
     let indexed = index.packs()?;
@@ -117,6 +141,11 @@ pub fn examine(
         damaged.extend((!index.is_stored(pack)?).then_some(pack.id));
     }
 
+    if !damaged.is_empty() {
+        // The backups that have ended meanwhile may need these packs too.
+        roots = Roots::read(repository)?;
+        index = Index::load_checked(repository)?;
+    }
     index.distrusted.clone_from(&damaged);
     let broken = Walk::new(&index).broken(&roots)?;
     let mut backups: Vec<&Backup> = broken.iter().filter_map(|root| root.backup.as_ref()).collect();
@@ -128,6 +157,7 @@ pub fn examine(
             packs: damaged,
             indexes: index.damaged,
             snapshots: roots.damaged.into_iter().collect(),
+            opening: OpeningDamage::find(repository)?,
         },
         stored_bytes: stored.values().sum(),
         read_bytes: to_read.values().sum(),

@@ -9,7 +9,7 @@ use rustic_core::repofile::BlobType;
 use crate::catalog::{self, Snapshot};
 use crate::index::{Index, Location};
 use crate::repository::{Content, Repository};
-use crate::store::SNAPSHOTS;
+use crate::store::{RECEIPTS, SNAPSHOTS};
 use crate::tree::Tree;
 use crate::{Error, Result};
 
@@ -34,6 +34,7 @@ impl Roots {
     /// Running backups write their index before their snapshot, so load the index afterwards.
     pub fn read(repository: &Repository) -> Result<Self> {
         let mut roots = Roots { intact: Vec::new(), damaged: Vec::new() };
+        let mut gone = HashSet::new();
         for file in repository.load_all::<Snapshot>(SNAPSHOTS, repository.store.ids(SNAPSHOTS)?) {
             match file? {
                 (id, Content::Intact(snapshot)) => {
@@ -44,11 +45,21 @@ impl Roots {
                     });
                 }
                 (id, Content::Damaged) => roots.damaged.push(id),
-                (_, Content::Missing) => {}
+                (id, Content::Missing) => drop(gone.insert(id)),
             }
+        }
+        if !gone.is_empty() {
+            // It has expired meanwhile, unless it is still listed.
+            roots.damaged.extend(repository.store.ids(SNAPSHOTS)?.into_iter().filter(|id| gone.contains(id)));
         }
         roots.intact.sort_by_cached_key(|root| root.backup.as_ref().map(|backup| backup.subject_uid.clone()));
         Ok(roots)
+    }
+
+    /// Whether a backup has a receipt, and is not among the intact ones. Nobody knows which data it needs.
+    pub fn lacks_backups(&self, repository: &Repository) -> Result<bool> {
+        let intact: HashSet<Id> = self.intact.iter().map(|root| root.id).collect();
+        Ok(repository.store.ids(RECEIPTS)?.iter().any(|id| !intact.contains(id)))
     }
 }
 

@@ -208,6 +208,15 @@ impl Index {
         plain.ok_or(Error::Damaged(cause))
     }
 
+    pub fn packs_with(&self, blob: &Blob) -> Result<Vec<Id>> {
+        let mut packs = Vec::new();
+        self.search::<()>(blob.kind, blob.id, |copy| {
+            packs.push(copy.pack.id);
+            Ok(None)
+        })?;
+        Ok(packs)
+    }
+
     /// The indexed packs.
     pub fn packs(&self) -> Result<HashMap<Id, PackRow>> {
         let mut packs = HashMap::new();

@@ -34,7 +34,7 @@ enum Harm {
     RollBack,
 }
 
-const HARMS: [Harm; 11] = [
+const HARMS: [Harm; 13] = [
     Harm::FlipBit("data"),
     Harm::Lose("snapshots"),
     Harm::RollBack,
@@ -46,6 +46,8 @@ const HARMS: [Harm; 11] = [
     Harm::Lose("index"),
     Harm::MakeUnreadable("index"),
     Harm::MakeUnreadable("snapshots"),
+    Harm::FlipBit("keys"),
+    Harm::FlipBit("config"),
 ];
 
 /// What each VM's disk had, by its uid and the time of the backup.
@@ -258,7 +260,7 @@ fn age(seed: u64, days: u32) {
 
 #[test]
 fn backups_tell_the_truth_for_a_month() {
-    age(10, 30);
+    age(12, 30);
 }
 
 #[test]

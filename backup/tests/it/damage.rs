@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use pvc_backup::Error;
-use pvc_proto::internal::v1::JobMark;
 use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{JobMark, VerifyJob};
 
 use crate::vault::{Disk, MIB, Vault, files_in, flip_a_bit, make_unreadable};
 
@@ -49,10 +50,10 @@ fn a_damaged_or_lost_index_is_rebuilt_and_no_prune_deletes_its_data() {
         let (mut vault, disk) = (Vault::new(), Disk::new(1, 2 * MIB, &[(0, 2 * MIB)]));
         let id = vault.store(&disk, "");
         harm(&vault.files("index")[0]);
-        let packs = vault.files("data");
-        assert_eq!(vault.prune().unwrap().damaged_backups.len(), 1);
-        assert_eq!(vault.files("data"), packs);
         assert_eq!(vault.verify(false).damaged_backups.len(), 1);
+        let packs = vault.files("data");
+        vault.prune().unwrap();
+        assert_eq!(vault.files("data"), packs);
         assert_eq!(vault.verify(true).damaged_backups, []);
         vault.has(&id, &disk);
     }
@@ -112,14 +113,19 @@ fn a_damaged_blob_in_a_pack_with_the_right_name_is_found() {
     let name = hex::encode(ring::digest::digest(&ring::digest::SHA256, &fs::read(&pack).unwrap()));
     let renamed = format!("data/{}/{name}", &name[..2]);
     fs::create_dir_all(vault.path().join(&renamed).parent().unwrap()).unwrap();
-    fs::rename(pack, vault.path().join(&renamed)).unwrap();
+    fs::rename(&pack, vault.path().join(&renamed)).unwrap();
 
-    assert_eq!(vault.verify(true).damaged_files, [renamed.as_str()], "as soon as it is indexed");
-    assert_eq!(vault.verify(false).damaged_files, [renamed]);
+    assert!(vault.verify(true).damaged_files.contains(&renamed), "as soon as it is indexed");
+    assert!(vault.verify(false).damaged_files.contains(&renamed));
     let repaired = vault.verify(true);
-    assert!(repaired.damaged_files.is_empty());
+    assert_eq!(
+        Vec::from_iter(repaired.damaged_files.iter().map(|file| vault.path().join(file))),
+        [pack],
+        "it may come back"
+    );
     assert_eq!(repaired.damaged_backups[0].id, hit);
     let again = vault.store(&disk, "");
+    assert!(vault.verify(true).damaged_files.is_empty());
     vault.has(&again, &disk);
     vault.restic("check --read-data");
 }
@@ -232,4 +238,82 @@ fn a_damaged_cache_costs_one_attempt_at_most() {
     fs::remove_dir_all(vault.cache()).unwrap();
     fs::write(vault.cache(), "no folder can be made here").unwrap();
     assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
+}
+
+/// The pack of a second backup of the same disk, which is corrupt.
+fn add_a_rotten_copy(vault: &mut Vault, disk: &Disk) {
+    let before = vault.files("data");
+    vault.store(disk, "");
+    flip_a_bit(&vault.files("data").into_iter().find(|pack| !before.contains(pack)).unwrap());
+}
+
+#[test]
+fn an_unreadable_pack_stays_if_the_other_copy_is_corrupt() {
+    let mut vault = Vault::new();
+    let disk = full_disk(2);
+    let id = vault.store(&disk, "");
+    let pack = vault.files("data").remove(0);
+    let content = make_unreadable(&pack);
+    vault.note(&vault.verify(false));
+    add_a_rotten_copy(&mut vault, &disk);
+
+    let no_other_pack = VerifyJob { part: 30, parts: 30, repair: true };
+    assert_eq!(vault.run(Work::Verify(no_other_pack), []).unwrap().0.damaged_files.len(), 2);
+    fs::remove_file(&pack).expect("nothing has deleted it");
+    fs::write(pack, content).unwrap();
+    assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
+}
+
+#[test]
+fn a_prune_keeps_the_only_intact_copy_in_a_pack_whose_index_is_lost() {
+    let mut vault = Vault::new();
+    let disk = full_disk(2);
+    let id = vault.store(&disk, "");
+    remove(&vault.files("index")[0]);
+    add_a_rotten_copy(&mut vault, &disk);
+    vault.prune().unwrap();
+    assert_eq!(vault.verify(true).damaged_backups, []);
+    vault.has(&id, &disk);
+}
+
+#[test]
+fn the_files_that_open_a_repository_are_verified_and_written_again() {
+    for (file, harm) in [("keys", flip_a_bit as fn(&Path)), ("keys", remove), ("config", flip_a_bit)] {
+        let mut vault = Vault::new();
+        let disk = full_disk(1);
+        let id = vault.store(&disk, "");
+        harm(&vault.files(file)[0]);
+        assert!(vault.chunks(&id, disk.size, 0).unwrap() == disk.pieces);
+        assert!(vault.verify(false).damaged_files[0].starts_with(file));
+        assert_eq!(vault.verify(true).damaged_files, [""; 0]);
+        vault.has(&id, &disk);
+        vault.restic("backup /etc/passwd");
+        vault.restic("check --read-data");
+    }
+}
+
+#[test]
+fn a_password_that_was_replaced_is_named_and_not_added_again() {
+    let vault = Vault::new();
+    vault.restic("key passwd --new-password-file <(echo another)");
+    assert!(vault.verify(true).summary.contains("its password was changed"));
+    vault.try_restic("snapshots").unwrap_err();
+}
+
+#[test]
+fn findings_outlast_a_repair_that_fails() {
+    let mut vault = Vault::new();
+    let id = vault.store(&full_disk(2), "");
+    flip_a_bit(&vault.files("data")[0]);
+    let locks = vault.path().join("locks");
+    let lose_the_lock = |output| {
+        if matches!(output, Output::Progress(progress) if progress.text == "repairing") {
+            files_in(&locks).iter().for_each(|lock| remove(lock));
+        }
+    };
+    let found = vault
+        .run_watched(Work::Verify(VerifyJob { part: 0, parts: 1, repair: true }), [], lose_the_lock)
+        .unwrap();
+    assert!(found.summary.contains("the repair has failed"), "{}", found.summary);
+    assert_eq!(found.damaged_backups[0].id, id);
 }

@@ -2,10 +2,11 @@
 
 use std::fs;
 
-use pvc_proto::internal::v1::JobResult;
 use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::{Approval, JobMark, JobResult};
 
-use crate::vault::{DAY, Disk, MIB, Vault, copy_tree, flip_a_bit};
+use crate::vault::{DAY, Disk, MIB, Vault, copy_tree, flip_a_bit, make_unreadable, retention};
 
 fn disk(seed: u64) -> Disk {
     Disk::new(seed, MIB, &[(0, 4096)])
@@ -18,7 +19,10 @@ fn missing(found: JobResult) -> Vec<(String, String)> {
 #[test]
 fn only_a_backup_that_pvc_has_not_removed_is_missing() {
     let mut vault = Vault::new();
+    // As in a cluster with a host of an earlier release.
+    vault.access.writes_receipts = false;
     let ids = [1, 2, 3, 4].map(|seed| vault.store(&disk(seed), ""));
+    vault.access.writes_receipts = true;
     let before = vault.backups();
     vault.inventory(Vec::new());
     vault.restic("check");
@@ -84,13 +88,37 @@ fn a_damaged_backup_takes_no_place_in_a_retention_and_expires_in_its_turn() {
 }
 
 #[test]
-fn a_restored_cluster_continues_a_vms_series_and_not_that_of_the_state() {
-    for (uid, count) in [("uid1", 1), ("", 2)] {
+fn only_a_restored_plan_continues_another_clusters_series() {
+    for (is_continued, count) in [(true, 1), (false, 2)] {
         let mut vault = Vault::new();
-        vault.uid = uid;
         vault.store(&disk(1), "1");
         vault.cluster = "cluster2";
-        vault.store(&disk(2), "1");
+        let approval = Approval { is_continued, ..retention("1") };
+        vault.write(&disk(2), [Input::End(JobMark {}), Input::Approval(approval)]).unwrap();
         assert_eq!(vault.ids().len(), count);
+    }
+}
+
+#[test]
+fn the_data_of_a_missing_backup_outlasts_prunes_and_repairs() {
+    for is_listed in [false, true] {
+        let mut vault = Vault::new();
+        let id = vault.store(&disk(1), "");
+        let file = vault.files("snapshots").remove(0);
+        let away = vault.path().with_file_name("away");
+        fs::rename(&file, &away).unwrap();
+        if is_listed {
+            fs::remove_dir_all(vault.path().join("receipts")).unwrap();
+            std::os::unix::fs::symlink("nowhere", &file).unwrap();
+        }
+        assert!(!vault.prune().is_ok_and(|pruned| pruned.damaged_files.is_empty()));
+        let pack = vault.files("data").remove(0);
+        let content = make_unreadable(&pack);
+        vault.verify(true);
+
+        fs::remove_file(&pack).unwrap();
+        fs::write(pack, content).unwrap();
+        fs::rename(away, file).unwrap();
+        vault.has(&id, &disk(1));
     }
 }

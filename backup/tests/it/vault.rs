@@ -79,6 +79,7 @@ impl Vault {
             }),
             secrets: Some(RepositorySecrets { key: KEY.into(), ..Default::default() }),
             cache_dir: folder.path().join("cache").display().to_string(),
+            writes_receipts: true,
             ..Default::default()
         };
         Vault { folder, access, time: 1_700_000_000, subject: "vm/web1", uid: "uid1", cluster: CLUSTER }
@@ -259,7 +260,7 @@ impl Vault {
 }
 
 pub fn retention(keep: &str) -> Approval {
-    Approval { keep: keep.into(), time_zone: "UTC".into(), in_use: Vec::new() }
+    Approval { keep: keep.into(), time_zone: "UTC".into(), ..Default::default() }
 }
 
 pub fn approved(keep: &str) -> [Input; 2] {

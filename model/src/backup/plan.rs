@@ -24,6 +24,8 @@ pub struct BackupPlan {
     pub spec: PlanSpec,
     /// When a user last requested a run.
     pub requested: Option<Timestamp>,
+    /// From another cluster, whose series it continues.
+    pub restored: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +61,11 @@ pub struct PlanCopy {
 }
 
 impl PlanSpec {
+    /// The retention of its copies, if they go into this repository.
+    pub fn copy_keep(&self, repository: &Name) -> Option<Keep> {
+        Some(self.copy.as_ref().filter(|copy| copy.repository == *repository)?.keep.unwrap_or(self.keep))
+    }
+
     /// Those that it writes to.
     pub fn repositories(&self) -> impl Iterator<Item = &Name> {
         [&self.repository].into_iter().chain(self.copy.as_ref().map(|copy| &copy.repository))

@@ -117,6 +117,7 @@ impl From<&BackupPlan> for v1::BackupPlan {
             spec: Some((&plan.spec).into()),
             request_time: plan.requested.map(wire_time),
             next_time: None,
+            restored: plan.restored,
         }
     }
 }
@@ -132,6 +133,7 @@ impl TryFrom<&v1::BackupPlan> for BackupPlan {
             meta: meta(&at, wire.meta.as_ref())?,
             spec: plan_spec(&at.field("spec"), spec)?,
             requested: optional_time(&at.field("request_time"), wire.request_time.as_ref())?,
+            restored: wire.restored,
         })
     }
 }

@@ -82,12 +82,13 @@ fn plan() {
         test_criteria: TestCriteria::default(),
         copy: None,
     };
-    let mut plan = BackupPlan { meta: meta("hourly"), spec, requested: Some(TIME) };
+    let mut plan = BackupPlan { meta: meta("hourly"), spec, requested: Some(TIME), restored: false };
     check("backup_plan.bin", Object::BackupPlan(plan.clone()));
     (plan.spec.test_days, plan.spec.test_criteria) = (7, criteria());
     check("backup_plan-tested.bin", Object::BackupPlan(plan.clone()));
     plan.spec.copy = Some(PlanCopy { repository: name("offsite"), keep: "4w".parse().ok() });
-    check("backup_plan-copied.bin", Object::BackupPlan(plan));
+    check("backup_plan-copied.bin", Object::BackupPlan(plan.clone()));
+    check("backup_plan-restored.bin", Object::BackupPlan(BackupPlan { restored: true, ..plan }));
 }
 
 fn criteria() -> TestCriteria {

@@ -48,7 +48,7 @@ pub(super) async fn save(
     job.send(Input::Approval(Approval {
         keep: KEEP.to_owned(),
         time_zone: "UTC".to_owned(),
-        in_use: Vec::new(),
+        ..Approval::default()
     }))
     .await;
     Ok(BackupOutcome::Done(job.collect().await?.result.summary))

@@ -1,7 +1,7 @@
 //! Lets a host write the backup of a VM or a volume.
 
 use pvc_model::backup::schedule::reader;
-use pvc_model::backup::{BackupTask, Repository, Work};
+use pvc_model::backup::{BackupPlan, BackupTask, Keep, Repository, Work};
 use pvc_model::command::{BackupOutcome, backed_up, task_snapshot};
 use pvc_model::task::Subject;
 use pvc_model::{Name, Rejection, Task, Volume, World};
@@ -65,7 +65,7 @@ fn marked(world: &World, volume: &Volume, task: &Task, repository: &Name) -> Dis
 }
 
 /// The backups that are being restored.
-pub(super) fn in_use(world: &World) -> Vec<String> {
+fn in_use(world: &World) -> Vec<String> {
     let restored = |(_, job): (_, &BackupTask)| match &job.work {
         Work::Restore { backup, .. } => Some(backup.clone()),
         _ => None,
@@ -75,6 +75,15 @@ pub(super) fn in_use(world: &World) -> Vec<String> {
         .filter_map(restored)
         .chain(world.overlays().map(|(_, it)| it.backup.clone()))
         .collect()
+}
+
+pub(super) fn retention(world: &World, plan: &BackupPlan, keep: Keep) -> Approval {
+    Approval {
+        keep: keep.to_string(),
+        time_zone: plan.spec.time_zone.clone(),
+        in_use: in_use(world),
+        is_continued: plan.restored,
+    }
 }
 
 pub(super) async fn run(
@@ -127,8 +136,9 @@ pub(super) async fn run(
     // A start or a rollback is committed before a host carries it out. So this read shows each that the host's reads could see.
     let world = fresh(shared).await?;
     require_unchanged(&world, name)?;
-    let (keep, time_zone) = spec(&world).map(|it| (it.keep.to_string(), it.time_zone)).unwrap_or_default();
-    job.send(Input::Approval(Approval { keep, time_zone, in_use: in_use(&world) })).await;
+    let plan = plan.and_then(|plan| world.backup_plans.get(plan));
+    let approval = plan.map(|plan| retention(&world, plan, plan.spec.keep));
+    job.send(Input::Approval(approval.unwrap_or_default())).await;
     let result = job.collect().await?.result;
     Ok(BackupOutcome::Stored {
         id: result.id,

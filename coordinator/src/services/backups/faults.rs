@@ -63,7 +63,7 @@ fn of_repository(repository: &Repository) -> Vec<Finding> {
     if !status.damage.files.is_empty() {
         let message = format!("it has {}", counted(status.damage.files.len(), "damaged file"));
         faults.push(
-            finding("backup-damaged", name, message, format!("pvc backup repository repair {name}"))
+            finding("backup-damaged", name, message, format!("run `pvc backup repository repair {name}`; if files stay, back up again, remove the damaged backups, and repeat it"))
                 .affecting(backups),
         );
     } else if !subjects.is_empty() {

@@ -6,7 +6,8 @@ use pvc_model::written::counted;
 use pvc_model::{Name, World};
 use pvc_proto::convert::wire_time;
 use pvc_proto::internal::v1::job::Work;
-use pvc_proto::internal::v1::{Approval, CopyPlanJob, JobMark, JobResult, VerifyJob};
+use pvc_proto::internal::v1::{CopyPlanJob, JobMark, JobResult, VerifyJob};
+use pvc_proto::v1::DamagedBackup;
 use tonic::Status;
 
 use super::{create, inventory, job, secrets};
@@ -43,7 +44,30 @@ impl Run<'_> {
             // It may have deleted a corrupt snapshot file. A failure here must not lose the findings.
             drop(inventory::take(self.shared, name).await);
         }
-        Ok(findings(JobResult { summary: format!("{preface}{}", found.summary), ..found }))
+        Ok(findings(
+            self.with_new_damage(JobResult { summary: format!("{preface}{}", found.summary), ..found }),
+        ))
+    }
+
+    /// Adds what restores have found since the job began. It has not read these files.
+    fn with_new_damage(&self, mut found: JobResult) -> JobResult {
+        let before = &self.repository.status.damage;
+        let world = self.shared.core.world();
+        let Some(now) =
+            world.repositories.get(&self.repository.meta.name).map(|repository| &repository.status.damage)
+        else {
+            return found;
+        };
+        let is_new_file =
+            |file: &&String| !before.files.contains(file) && !found.damaged_files.contains(file);
+        let files: Vec<String> = now.files.iter().filter(is_new_file).cloned().collect();
+        let is_new =
+            |id: &String| !before.has(id) && found.damaged_backups.iter().all(|backup| backup.id != *id);
+        let backups = now.backups.iter().filter(|(id, _)| is_new(id)).cloned();
+        let backups: Vec<_> = backups.map(|(id, subject)| DamagedBackup { id, subject }).collect();
+        found.damaged_files.extend(files);
+        found.damaged_backups.extend(backups);
+        found
     }
 
     pub async fn prune(&self) -> Result<BackupOutcome, Status> {
@@ -72,21 +96,15 @@ impl Run<'_> {
         let Some(plan) = plan else {
             return Ok(BackupOutcome::Done(self.job(Work::Copy(source)).await?.summary));
         };
-        let spec = &world.get::<BackupPlan>(plan).map_err(refuse)?.spec;
-        let Some(copy) = spec.copy.as_ref().filter(|copy| copy.repository == self.repository.meta.name)
-        else {
-            return Ok(BackupOutcome::Failed(format!("backup-plan/{plan} was changed")));
-        };
-        let retention = Approval {
-            keep: copy.keep.unwrap_or(spec.keep).to_string(),
-            time_zone: spec.time_zone.clone(),
-            in_use: create::in_use(world),
+        let plan = world.get::<BackupPlan>(plan).map_err(refuse)?;
+        let Some(keep) = plan.spec.copy_keep(&self.repository.meta.name) else {
+            return Ok(BackupOutcome::Failed(format!("{} was changed", plan.subject())));
         };
         let job = CopyPlanJob {
             source: Some(source),
             cluster_id: self.shared.cluster_id.clone(),
-            plan: plan.to_string(),
-            retention: Some(retention),
+            plan: plan.meta.name.to_string(),
+            retention: Some(create::retention(world, plan, keep)),
             now: Some(wire_time(self.shared.wall_now())),
         };
         Ok(BackupOutcome::Done(self.job(Work::CopyPlan(job)).await?.summary))

@@ -53,9 +53,7 @@ impl BackupSchedule {
             self.shared.core.check(world, command, ACTOR).is_ok_and(|changes| !changes.is_empty())
         };
         let plans = slots::of_all(world, now);
-        let usable = world.repositories.values().filter(|repository| {
-            repository.require_writable().is_ok() && repository.status.problem.is_empty()
-        });
+        let usable = world.repositories.values().filter(|repository| repository.require_writable().is_ok());
         let maintenance = usable.filter_map(|repository| {
             let work = due_maintenance(world, repository, now)?;
             Some(BackupCommand::Begin { repository: repository.meta.name.clone(), work }.into())

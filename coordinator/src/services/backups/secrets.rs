@@ -5,7 +5,7 @@ use pvc_identity::Secret;
 use pvc_model::backup::Repository;
 use pvc_model::bmc::Sealed;
 use pvc_model::command::BackupCommand;
-use pvc_model::{Name, World};
+use pvc_model::{Name, World, feature};
 use pvc_proto::internal::v1::{RepositoryAccess, RepositorySecrets};
 use rand::seq::IndexedRandom as _;
 use tonic::{Code, Status};
@@ -59,6 +59,7 @@ pub(super) fn access(shared: &Shared, repository: &Repository) -> Result<Reposit
         secrets: Some(open(shared, repository)?),
         id: repository.status.id.clone(),
         cache_dir: String::new(),
+        writes_receipts: shared.core.world().level() >= feature::BACKUP_MAINTENANCE,
         damaged_files: repository.status.damage.files.clone(),
         damaged_backups: repository.status.damage.backup_ids().map(str::to_owned).collect(),
     })

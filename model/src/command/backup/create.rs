@@ -104,6 +104,7 @@ pub(super) fn of_volume(
         ..TaskFile::default()
     };
     let mut draft = Draft::new(world, format!("back up {}", volume.subject()), context);
+    export::forget_future(&mut draft, &name);
     let work = Work::Create { plan: plan.cloned(), off_at: Some(0), summary: String::new() };
     let task = draft.start_task(work.kind(repository, vec![file]), Subject::Volume { uid, name })?;
     record::attempt(&mut draft, uid, repository, plan, &task);

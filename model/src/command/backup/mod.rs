@@ -216,7 +216,7 @@ pub(super) fn decide(
         }
         NoteInventory { name, inventory } => repository::note_inventory(world, name, inventory, context),
         Begin { repository, work } => repository::begin(world, repository, work, context),
-        CreatePlan { name, spec } => plan::create(world, name, spec, context),
+        CreatePlan { name, spec } => plan::create(world, name, spec, false, context),
         UpdatePlan { name, spec, expected_revision } => {
             plan::update(world, name, spec, *expected_revision, context)
         }

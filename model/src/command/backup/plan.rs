@@ -13,6 +13,7 @@ pub(super) fn create(
     world: &World,
     name: &Name,
     spec: &PlanSpec,
+    restored: bool,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
     let subject = format!("backup-plan/{name}");
@@ -30,7 +31,7 @@ pub(super) fn create(
     }
     let mut draft = Draft::new(world, format!("create {subject}"), context);
     let meta = draft.new_meta(name.clone());
-    put(draft, BackupPlan { meta, spec: spec.clone(), requested: None })
+    put(draft, BackupPlan { meta, spec: spec.clone(), requested: None, restored })
 }
 
 pub(super) fn update(
@@ -42,8 +43,26 @@ pub(super) fn update(
 ) -> Result<Changes, Rejection> {
     let old = world.get::<BackupPlan>(name)?;
     check_revision(&old.subject(), expected, old.meta.revision)?;
+    refuse_other_retention(old, spec)?;
     let draft = Draft::new(world, format!("modify {}", old.subject()), context);
     put(draft, BackupPlan { spec: spec.clone(), ..BackupPlan::clone(old) })
+}
+
+/// If backups and copies change places, the other retention would make some of them expire, although nobody has changed one.
+fn refuse_other_retention(old: &BackupPlan, new: &PlanSpec) -> Result<(), Rejection> {
+    let own_keep = |spec: &PlanSpec| spec.copy.as_ref().and_then(|copy| copy.keep);
+    let of_copies =
+        old.spec.copy_keep(&new.repository).filter(|keep| *keep != new.keep && new.keep == old.spec.keep);
+    let of_backups = new
+        .copy_keep(&old.spec.repository)
+        .filter(|keep| *keep != old.spec.keep && own_keep(new) == own_keep(&old.spec));
+    let (repository, keep, option) = match (of_copies, of_backups) {
+        (Some(keep), _) => (&new.repository, keep, "--keep"),
+        (None, Some(_)) => (&old.spec.repository, old.spec.keep, "--copy-keep"),
+        (None, None) => return Ok(()),
+    };
+    let detail = format!("it keeps {keep} in repository/{repository}, which would get its other retention");
+    Err(Rejection::precondition("retention-kept", old.subject(), detail).help(format!("add {option} {keep}")))
 }
 
 pub(super) fn run(world: &World, name: &Name, context: &mut Context) -> Result<Changes, Rejection> {

@@ -32,7 +32,13 @@ pub(super) fn restore(world: &World, object: &Object, context: &mut Context) -> 
         Object::Rule(old) => return rule::create(world, &key.name, &old.spec, context),
         // A rehearsal must not write into the repository.
         Object::BackupPlan(old) => {
-            return plan::create(world, &key.name, &PlanSpec { paused: true, ..old.spec.clone() }, context);
+            return plan::create(
+                world,
+                &key.name,
+                &PlanSpec { paused: true, ..old.spec.clone() },
+                true,
+                context,
+            );
         }
         // The user may have been removed since the backup.
         Object::User(old) => draft.put(Object::User(User { disabled: true, ..old.clone() })),

@@ -58,6 +58,18 @@ fn a_backup_of_a_vm_that_is_off_is_not_approved_after_a_change() {
 }
 
 #[test]
+fn a_disk_that_a_wrong_clock_has_dated_can_be_backed_up() {
+    let mut c = with_repository();
+    c.now += 86_400_000;
+    c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() });
+    c.work_volumes();
+    c.now -= 86_400_000;
+    let task = begin(&mut c, back_up());
+    settle(&mut c, &task);
+    assert_eq!(backed_up(&c.world, &c.world.tasks[&task]), Ok(()));
+}
+
+#[test]
 fn every_end_of_a_backup_deletes_its_snapshot() {
     for wanted in [Succeeded, Failed, Cancelled] {
         let mut c = with_repository();

@@ -253,6 +253,12 @@ fn a_copy_follows_each_run_and_is_behind_until_it_succeeds() {
         c.rule(BackupCommand::DeleteRepository { name: name("offsite"), expected_revision: 0 }.into()),
         "repository-unused"
     );
+    let copy = Some(PlanCopy { repository: name("offsite"), keep: "24m".parse().ok() });
+    let update =
+        |spec| Command::from(BackupCommand::UpdatePlan { name: name("nightly"), spec, expected_revision: 0 });
+    c.ok(update(PlanSpec { copy, ..plan(&c).spec.clone() }));
+    let moved = PlanSpec { repository: name("offsite"), copy: None, ..plan(&c).spec.clone() };
+    assert_eq!(c.rule(update(moved)), "retention-kept");
     let due = |c: &Cluster| due_copy(&c.world, &plan(c), Timestamp(c.now));
     let is_behind = |c: &Cluster| plan(c).is_copy_behind(&c.world, Timestamp(c.now));
     assert!(due(&c).is_none(), "there is no backup");

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::define;
 use crate::backup::Work;
-use crate::change::{Changes, Collection};
+use crate::change::{Changes, Collection, Object};
 use crate::command::draft::Draft;
 use crate::command::storage::temporary;
 use crate::command::storage::volume_checks::{require_idle, require_ready, require_rolled_back};
@@ -86,6 +86,7 @@ pub(in crate::command) fn begin(
     let task = draft.start_task(kind(files.clone(), None), subject)?;
     let writable: Vec<_> = world.writable_disks(vm).collect();
     if temporary::take(draft, &task, vm, &writable)?.is_none() {
+        writable.iter().for_each(|volume| forget_future(draft, &volume.meta.name));
         let kind = kind(files, Some(vm.boot_generation));
         draft.put_task(Task { kind, ..Task::clone(&draft.world.tasks[&task]) });
     }
@@ -113,6 +114,16 @@ pub fn exported_vm<'w>(world: &'w World, task: &Task) -> Result<&'w Vm, Rejectio
         );
     }
     unchanged(world, task, *off_at).map_err(|failure| refuse("export-running", &failure))
+}
+
+/// A volume that a wrong clock has dated in the future would count as changed after the task's start.
+pub(in crate::command) fn forget_future(draft: &mut Draft<'_>, volume: &Name) {
+    let now = draft.context.now;
+    if let Some(volume) = draft.world.volumes.get(volume).filter(|volume| volume.meta.updated > now) {
+        let mut volume = Volume::clone(volume);
+        volume.meta.updated = now;
+        draft.put(Object::Volume(volume));
+    }
 }
 
 /// The VM, if its disks are those of the export.

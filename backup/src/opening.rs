@@ -1,0 +1,79 @@
+//! The files with which a repository is opened: `config` and `keys/`. The cluster has the master key, and needs neither. Everybody else
+//! does, and so does a restore after the cluster is lost.
+
+use std::collections::HashSet;
+
+use rustic_core::repofile::KeyFile;
+use rustic_core::{Credentials, Id, KeyOptions};
+
+use crate::repository::{Content, Repository, closed};
+use crate::store::{CONFIG, KEYS, path};
+use crate::{Error, Result};
+
+/// restic cuts its own files with it. Any irreducible polynomial of degree 53 will do.
+const CHUNKER_POLYNOMIAL: &str = "3da3358b4dc173";
+
+#[derive(Default)]
+pub struct OpeningDamage {
+    config: bool,
+    keys: HashSet<Id>,
+    intact_keys: usize,
+    lacks_own_key: bool,
+}
+
+impl OpeningDamage {
+    pub fn find(repository: &Repository) -> Result<Self> {
+        let config = repository.store.read(CONFIG)?;
+        let config = config.and_then(|sealed| repository.cipher.open_json::<serde_json::Value>(&sealed));
+        let mut damage =
+            OpeningDamage { config: config.is_none(), lacks_own_key: true, ..OpeningDamage::default() };
+        for id in repository.store.ids(KEYS)? {
+            let Content::Intact(content) = repository.read_whole(KEYS, id)? else {
+                damage.keys.insert(id);
+                continue;
+            };
+            damage.intact_keys += 1;
+            let opens = |key: KeyFile| key.key_from_password(&repository.password.as_bytes()).is_ok();
+            damage.lacks_own_key = damage.lacks_own_key && !serde_json::from_slice(&content).is_ok_and(opens);
+        }
+        Ok(damage)
+    }
+
+    pub fn paths(&self) -> impl Iterator<Item = String> {
+        let others = [(self.config, CONFIG), (self.lacks_own_key && self.keys.is_empty(), KEYS)];
+        let others =
+            others.into_iter().filter(|(is_damaged, _)| *is_damaged).map(|(_, name)| name.to_owned());
+        others.chain(self.keys.iter().map(|id| path(KEYS, *id)))
+    }
+
+    /// Somebody may have replaced the password on purpose, so the old one is not added again.
+    pub fn has_other_password(&self) -> bool {
+        self.lacks_own_key && self.keys.is_empty() && self.intact_keys > 0
+    }
+}
+
+/// Writes both anew from the master key. Returns how many files it has deleted.
+pub fn repair(repository: &Repository) -> Result<usize> {
+    let damage = OpeningDamage::find(repository)?;
+    if damage.config {
+        let config =
+            serde_json::json!({"version": 2, "id": repository.id, "chunker_polynomial": CHUNKER_POLYNOMIAL});
+        let sealed = bytes::Bytes::from(repository.cipher.seal(config.to_string().as_bytes()));
+        repository.store.write(CONFIG, sealed.clone())?;
+        repository.store.pin(&sealed);
+    }
+    if damage.lacks_own_key && !damage.has_other_password() {
+        let open = closed(&repository.store)?
+            .open(&Credentials::Masterkey(repository.master_key.as_ref().clone()))?;
+        open.add_key(&repository.password, &KeyOptions::default())?;
+        if OpeningDamage::find(repository)?.lacks_own_key {
+            return Err(Error::ReadBack(repository.store.location.clone()));
+        }
+    }
+    // One that can't be read may be somebody else's.
+    let corrupt =
+        damage.keys.into_iter().filter(|id| matches!(repository.store.read(&path(KEYS, *id)), Ok(Some(_))));
+    let corrupt: Vec<Id> = corrupt.collect();
+    repository.remove_all(KEYS, corrupt.iter().copied())?;
+    Ok(corrupt.len())
+}
