@@ -76,6 +76,7 @@ pub(in crate::command) fn begin(
                 &VolumeSpec {
                     import: import.map(Box::new),
                     admin_only,
+                    node: local_node(&draft.world, spec, &disk.pool),
                     ..VolumeSpec::new(disk.pool.clone(), 0)
                 },
                 Some(uid),
@@ -92,6 +93,18 @@ pub(in crate::command) fn begin(
     let task = draft.start_task(kind(files), Subject::Vm { uid, name: name.clone() })?;
     unfinished::claim(draft, world, &task, name);
     Ok(task)
+}
+
+/// Where a restored VM's volume in a local pool belongs: beside its other ones, or on a node that it may run on. None: anywhere.
+fn local_node(world: &World, spec: &VmSpec, pool: &Name) -> Option<Name> {
+    let pool = world.meant_pool(pool);
+    let local = world.pools.get(&pool).filter(|pool| pool.spec.is_local())?;
+    let is_usable = |node: &&Name| {
+        local.spec.is_on(node)
+            && world.nodes.get(*node).is_some_and(|node| node.is_reachable() && !node.spec.maintenance)
+    };
+    let beside = spec.disks.iter().filter_map(|disk| world.volumes.get(&disk.volume)?.spec.node.as_ref());
+    beside.chain(&spec.home).chain(&spec.node_limit).find(is_usable).cloned()
 }
 
 /// Empty: a node lacks the machine type of the export, so the first start chooses one.
