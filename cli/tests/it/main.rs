@@ -1,6 +1,7 @@
 //! Tests the program `pvc` as a user runs it: in its own process, with its own home folder, and with real TLS to a
 //! simulated coordinator. The tests must not read anything from the home folder of the user who runs them.
 
+mod advice;
 mod affinity;
 mod bmc;
 mod connecting;

@@ -6,7 +6,7 @@ use pvc_model::backup::{
     TestCriteria, TestRun, Verdict, Work,
 };
 use pvc_model::bmc::Sealed;
-use pvc_model::task::TaskFile;
+use pvc_model::task::{Subject, Task, TaskFile, TaskState};
 use pvc_model::volume::{BackupBase, Overlay, Volume};
 use pvc_model::{Object, Timestamp};
 
@@ -109,6 +109,35 @@ fn record() {
     check("backup_record-tested.bin", Object::BackupRecord(record.clone()));
     record.test.iter_mut().for_each(|test| test.screenshot_node = Some(name("hv2")));
     check("backup_record-screenshot.bin", Object::BackupRecord(record));
+}
+
+#[test]
+fn tasks_of_restores() {
+    let stored = |kind| {
+        Object::Task(Task {
+            meta: meta("4712"),
+            kind,
+            subject: Subject::Repository { uid: uid(9), name: name("vault") },
+            actor: "admin/root".into(),
+            below_admin: false,
+            state: TaskState::Running,
+            stage: 0,
+            stage_since: TIME,
+            message: String::new(),
+            started: TIME,
+            ended: None,
+            cancel_requested: false,
+        })
+    };
+    for (file, kind) in [
+        ("task-restore-fallback.bin", "backup.restore"),
+        ("task-remove-matching.bin", "backup.remove-matching"),
+        ("task-cluster-restore.bin", "cluster.restore"),
+        ("task-cluster-rehearse.bin", "cluster.rehearse"),
+    ] {
+        // The last one has the most arguments.
+        check(file, stored(kinds().into_iter().rfind(|example| example.as_str() == kind).unwrap()));
+    }
 }
 
 /// Each kind of work, for the round trips.

@@ -183,3 +183,64 @@ fn by_time(here: Here<'_>, subject: &Subject, named: &[Backup], wanted: &str) ->
     let choice = best(&candidates, |backup| backup.damaged, here.now);
     choice.filter(|choice| !choice.backup.damaged).ok_or_else(|| not_found(about, detail))
 }
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::Object;
+
+    use super::super::testing::{
+        self, OWN, backup, here, id, meta, newest_first, of, rule, vm, volume, world,
+    };
+    use super::*;
+
+    fn chosen(world: &World, all: &[Backup], subject: &str, wanted: &str) -> Result<String, String> {
+        let choice =
+            choose(here(world), &Subject::parse(subject).unwrap(), &newest_first(all.to_vec()), wanted);
+        choice.map(|choice| choice.backup.id).map_err(|status| rule(&status))
+    }
+
+    #[test]
+    fn the_backup_of_a_namesake_needs_its_id() {
+        let present = world([Object::Vm(vm(meta("web", 2, 20), &[]))]);
+        let mut all = vec![of(OWN, backup("vm/web", 1, 10, &[]))];
+        assert_eq!(chosen(&present, &all, "vm/web", ""), Err("backup-named".into()));
+        assert_eq!(chosen(&present, &all, "vm/web", "1970-01-01"), Err("backup-named".into()));
+        let by_id = choose(here(&present), &Subject::Vm(testing::name("web")), &all, &id(10)).unwrap();
+        assert!(by_id.notes[0].contains("another VM"));
+        assert_eq!(chosen(&world([]), &all, "vm/web", ""), Ok(id(10)));
+
+        all.push(of(OWN, backup("vm/web", 2, 30, &[])));
+        assert_eq!(chosen(&present, &all, "vm/web", ""), Ok(id(30)));
+        assert_eq!(chosen(&world([]), &all, "vm/web", ""), Err("backup-named".into()));
+        assert_eq!(chosen(&world([]), &all, "vm/web", "1970-01-01 00:00:20"), Ok(id(10)));
+    }
+
+    #[test]
+    fn a_volume_keeps_its_backups_when_it_moves() {
+        let moved = world([volume(meta("data", 2, 20))]);
+        for (time, wanted) in [(10, Err("backup-named".into())), (30, Ok(id(30)))] {
+            assert_eq!(
+                chosen(&moved, &[of(OWN, backup("volume/data", 1, time, &[]))], "volume/data", ""),
+                wanted
+            );
+        }
+    }
+
+    #[test]
+    fn a_fork_in_another_cluster_is_not_taken_unasked() {
+        let inherited = [backup("vm/web", 1, 10, &[]), of(OWN, backup("vm/web", 1, 20, &[]))];
+        assert_eq!(chosen(&world([]), &inherited, "vm/web", ""), Ok(id(20)));
+        let forked = [of(OWN, backup("vm/web", 1, 10, &[])), backup("vm/web", 1, 20, &[])];
+        assert_eq!(chosen(&world([]), &forked, "vm/web", ""), Err("backup-named".into()));
+    }
+
+    #[test]
+    fn damaged_and_future_backups_are_passed_over_with_a_note() {
+        let own = |time| of(OWN, backup("vm/web", 1, time, &[]));
+        let all = [own(90_000), Backup { damaged: true, ..own(20) }, own(10)];
+        let choice = choose(here(&world([])), &Subject::Vm(testing::name("web")), &all, "").unwrap();
+        assert_eq!((choice.backup.id, choice.notes.len()), (id(10), 2));
+        assert_eq!(chosen(&world([]), &all[..2], "vm/web", ""), Ok(id(90_000)));
+        assert_eq!(chosen(&world([]), &all[1..2], "vm/web", ""), Err("must-exist".into()));
+    }
+}

@@ -24,6 +24,8 @@ mod secrets;
 mod slots;
 mod state;
 mod test;
+#[cfg(test)]
+mod testing;
 
 use std::sync::Arc;
 

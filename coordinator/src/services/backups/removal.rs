@@ -202,3 +202,53 @@ async fn remove(shared: &Shared, repository: &Repository, backup: &str) -> Resul
         None => report(shared, RestoreStep::Forget { task }).await.map(drop),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::{Object, Timestamp};
+
+    use super::super::testing::{LOST, OWN, backup, here, id, meta, newest_first, of, rule, uid, vm, world};
+    use super::*;
+
+    #[test]
+    fn a_filter_takes_no_namesake_no_state_and_no_other_cluster() {
+        let planned = |backup| Backup { plan: "nightly".into(), ..backup };
+        let all = newest_first(vec![
+            planned(backup("vm/web", 1, 10, &[])),
+            planned(of(OWN, backup("vm/web", 1, 20, &[]))),
+            of(OWN, backup("vm/web", 2, 30, &[])),
+            of(OWN, backup("cluster", 0, 40, &[])),
+        ]);
+        let present = world([Object::Vm(vm(meta("web", 2, 25), &[]))]);
+        let removed = |world, request: DeleteBackupsRequest| {
+            let filter = filter(here(world), &all, &request).map_err(|status| rule(&status))?;
+            Ok::<_, String>(
+                matching(&all, &filter).iter().map(|backup| backup.id.clone()).collect::<Vec<_>>(),
+            )
+        };
+        let any = DeleteBackupsRequest::default;
+        let web = || DeleteBackupsRequest { subject: "vm/web".into(), ..any() };
+        let nightly = || DeleteBackupsRequest { plan: "nightly".into(), ..any() };
+        let before_time = Some(wire_time(Timestamp(20_000)));
+        let empty = world([]);
+        assert_eq!(removed(&present, any()), Err("filter-needed".into()));
+        assert_eq!(removed(&present, web()), Ok(vec![id(30)]));
+        assert_eq!(removed(&empty, web()), Err("backup-named".into()));
+        let first = DeleteBackupsRequest { subject_uid: uid(1).to_string()[..8].into(), ..web() };
+        assert_eq!(removed(&present, first), Ok(vec![id(20), id(10)]));
+        assert_eq!(removed(&present, nightly()), Err("backup-named".into()));
+        assert_eq!(
+            removed(&present, DeleteBackupsRequest { cluster: LOST.into(), ..nightly() }),
+            Ok(vec![id(10)])
+        );
+        assert_eq!(removed(&present, DeleteBackupsRequest { before_time, ..any() }), Ok(vec![id(10)]));
+        assert_eq!(
+            removed(&present, DeleteBackupsRequest { cluster: OWN.into(), ..any() }),
+            Ok(vec![id(30), id(20)])
+        );
+        assert_eq!(
+            removed(&present, DeleteBackupsRequest { expected_count: 2, ..web() }),
+            Err("count-as-expected".into())
+        );
+    }
+}

@@ -33,6 +33,7 @@ mod pairs;
 mod power;
 mod primary;
 mod profiles;
+mod restores;
 mod rules;
 mod running;
 mod saved_vms;

@@ -1,1 +1,252 @@
+//! Which state and which backups a cluster's restore chooses.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pvc_model::backup::{Repository, RepositorySpec, RepositoryStatus};
+use pvc_model::{Meta, Object, Timestamp, World};
+use pvc_proto::v1::Backup;
+
+use super::contents::{Contents, Planner};
+use super::presence::{self, Presence};
+use super::state::{self, Saved, Wanted};
+use crate::services::backups::history::History;
+use crate::services::backups::testing::{
+    FakeArchive, LOST, OWN, THIRD, backup, here, id, meta, name, newest_first, of, rule, uid, vm, volume,
+    world,
+};
+
+const STATE_TIME: u64 = 100;
+
+fn repository() -> Repository {
+    let status = RepositoryStatus { id: "ab".into(), ..RepositoryStatus::default() };
+    Repository {
+        meta: meta("vault", 99, 0),
+        spec: RepositorySpec::default(),
+        secrets: Default::default(),
+        status,
+    }
+}
+
+#[derive(Default)]
+struct Vault {
+    all: Vec<Backup>,
+    archive: FakeArchive,
+    unreadable: BTreeSet<String>,
+    tags: BTreeSet<pvc_model::Name>,
+}
+
+impl Vault {
+    fn with(objects: impl IntoIterator<Item = Object>, backups: impl IntoIterator<Item = Backup>) -> Self {
+        let mut vault = Vault { all: backups.into_iter().collect(), ..Vault::default() };
+        vault.save(LOST, STATE_TIME, world(objects));
+        vault
+    }
+
+    fn save(&mut self, cluster: &str, time: u64, state: World) {
+        self.archive.states.insert(id(time), Arc::new(state));
+        self.all.push(of(cluster, backup("cluster", 0, time, &[])));
+        self.all = newest_first(std::mem::take(&mut self.all));
+    }
+
+    fn history(&self) -> History<'_> {
+        History { all: &self.all, archive: &self.archive }
+    }
+
+    async fn state(&self, wanted: Wanted<'_>) -> Result<Saved, String> {
+        state::choose(here(&World::default()), self.history(), &repository(), wanted)
+            .await
+            .map_err(|status| rule(&status))
+    }
+
+    async fn state_id(&self, cluster: &str, at: &str) -> Result<String, String> {
+        Ok(self.state(Wanted { cluster, at, state: "" }).await?.backup.id)
+    }
+
+    async fn contents(&self) -> Contents {
+        let saved = self.state(Wanted { cluster: LOST, ..Wanted::default() }).await.unwrap();
+        let now = Timestamp(1_000_000);
+        let planner = Planner {
+            saved: &saved,
+            history: self.history(),
+            tags: &self.tags,
+            unreadable: &self.unreadable,
+            now,
+        };
+        planner.contents().await.unwrap()
+    }
+
+    /// Each subject with the time of its backup.
+    async fn sources(&self) -> String {
+        let source = |item: &super::contents::Item| {
+            let time = item.backup.as_ref().map_or("none", |backup| backup.id.trim_start_matches('0'));
+            format!("{}@{time}", item.subject())
+        };
+        self.contents().await.items().map(source).collect::<Vec<_>>().join(" ")
+    }
+}
+
+fn web(disks: &[&str]) -> Object {
+    Object::Vm(vm(meta("web", 1, 1), disks))
+}
+
+#[tokio::test]
+async fn one_of_several_clusters_must_be_named() {
+    let mut vault = Vault::with([], []);
+    vault.save(OWN, 110, world([]));
+    assert_eq!(vault.state_id("", "").await, Ok(id(STATE_TIME)));
+    vault.save(THIRD, 120, world([]));
+    assert_eq!(vault.state_id("", "").await, Err("cluster-named".into()));
+    assert_eq!(vault.state_id("unknown", "").await, Err("cluster-named".into()));
+    assert_eq!(vault.state_id(LOST, "").await, Ok(id(STATE_TIME)));
+    assert_eq!(vault.state_id(OWN, "").await, Ok(id(110)));
+    assert_eq!(vault.state_id("", &id(120)).await, Ok(id(120)));
+    assert_eq!(vault.state_id(LOST, &id(120)).await, Err("restore-options".into()));
+}
+
+#[tokio::test]
+async fn a_state_is_chosen_by_its_time_and_passed_over_if_it_is_damaged() {
+    let mut vault = Vault::with([], []);
+    vault.save(LOST, 50, world([]));
+    assert_eq!(vault.state_id("", "1970-01-01 00:01:39").await, Ok(id(50)));
+    assert_eq!(vault.state_id("", "1970-01-01 00:00:49").await, Err("must-exist".into()));
+    vault.archive.states.remove(&id(STATE_TIME));
+    let saved = vault.state(Wanted::default()).await.unwrap();
+    assert_eq!((saved.backup.id, saved.notes.len()), (id(50), 1));
+    assert_eq!(vault.state_id("", &id(STATE_TIME)).await, Err("backup-readable".into()));
+}
+
+#[tokio::test]
+async fn a_state_after_the_removal_of_all_vms_is_refused_unless_it_is_named() {
+    let vault = Vault::with([], [backup("vm/web", 1, 10, &[])]);
+    let saved = vault.state(Wanted::default()).await.unwrap();
+    let contents = vault.contents().await;
+    assert_eq!(contents.left[0].subject, "vm/web");
+    assert_eq!(
+        rule(&contents.refuse_empty(&saved, &vault.all, &vault.tags, false).unwrap_err()),
+        "state-has-vms"
+    );
+    contents.refuse_empty(&saved, &vault.all, &vault.tags, true).unwrap();
+}
+
+#[tokio::test]
+async fn a_disk_that_was_attached_after_the_backup_comes_from_its_own_or_is_missing() {
+    let objects = [
+        web(&["root", "spare", "new"]),
+        volume(meta("root", 2, 1)),
+        volume(meta("spare", 3, 1)),
+        volume(meta("new", 4, 90)),
+    ];
+    let vault =
+        Vault::with(objects, [backup("vm/web", 1, 10, &["root"]), backup("volume/spare", 3, 11, &["spare"])]);
+    assert_eq!(vault.sources().await, "vm/web@10 volume/new@none volume/spare@11");
+    assert_eq!(Vec::from_iter(vault.contents().await.vms[0].attach.keys().copied()), [uid(3), uid(4)]);
+}
+
+#[tokio::test]
+async fn a_detached_disk_comes_from_the_vm_that_had_it() {
+    let backups = [backup("vm/web", 1, 10, &["root", "data"]), backup("vm/gone", 5, 11, &["kept"])];
+    let objects =
+        [web(&["root"]), volume(meta("root", 2, 1)), volume(meta("data", 3, 1)), volume(meta("kept", 4, 1))];
+    let vault = Vault::with(objects, backups);
+    assert_eq!(vault.sources().await, "vm/web@10 volume/data@10 volume/kept@11");
+    assert_eq!(vault.contents().await.vms[0].without, [name("data")].into());
+}
+
+#[tokio::test]
+async fn a_volume_gets_no_backup_of_one_that_had_its_name() {
+    let renamed = Meta { updated: Timestamp(90_000), ..meta("data", 3, 1) };
+    for (now, earlier, wanted) in [
+        (meta("data", 3, 20), meta("data", 4, 3), "volume/data@none"),
+        (renamed.clone(), meta("data", 4, 3), "volume/data@none"),
+        // It has only moved to another pool.
+        (Meta { created: Timestamp(2000), ..renamed }, meta("data", 4, 2), "volume/data@10"),
+    ] {
+        let mut vault = Vault::with([volume(now.clone())], [backup("volume/data", 4, 10, &["data"])]);
+        vault.save(LOST, 5, world([volume(earlier)]));
+        assert_eq!(vault.sources().await, wanted, "{now:?}");
+    }
+}
+
+#[tokio::test]
+async fn renamed_vms_and_disks_are_known() {
+    let mut renamed = vm(meta("shop", 1, 1), &["system"]);
+    renamed.spec.disks[0].serial = "root".into();
+    let mut vault = Vault::with(
+        [Object::Vm(renamed), volume(meta("system", 2, 1))],
+        [backup("vm/web", 1, 10, &["root"])],
+    );
+    vault.archive.vms.insert(id(10), vm(meta("web", 1, 1), &["root"]));
+    assert_eq!(vault.sources().await, "vm/shop@10");
+}
+
+#[tokio::test]
+async fn saved_and_found_damage_lead_to_an_older_backup() {
+    let mut saved = repository();
+    saved.status.damage.backups.push((id(30), "vm/web".into()));
+    let mut vault = Vault::with(
+        [web(&[]), Object::Repository(saved)],
+        [10, 20, 30].map(|time| backup("vm/web", 1, time, &[])),
+    );
+    for (wanted, time) in [("vm/web@20", 20), ("vm/web@10", 10), ("vm/web@30", 30), ("vm/web@none", 0)] {
+        assert_eq!(vault.sources().await, wanted);
+        assert!(vault.contents().await.vms[0].item.notes[0].contains("damaged"));
+        vault.unreadable.insert(id(time));
+    }
+}
+
+#[tokio::test]
+async fn another_clusters_backup_counts_only_from_before_the_vm_came_here() {
+    let restored = Object::Vm(vm(meta("web", 1, 50), &[]));
+    let backups = [
+        backup("vm/web", 1, 10, &[]),
+        of(THIRD, backup("vm/web", 1, 40, &[])),
+        of(THIRD, backup("vm/web", 1, 60, &[])),
+    ];
+    let vault = Vault::with([restored], backups);
+    assert_eq!(vault.sources().await, "vm/web@40");
+    assert!(vault.contents().await.vms[0].item.notes[0].contains("has a newer backup"));
+}
+
+#[tokio::test]
+async fn a_vm_that_is_newer_than_the_state_takes_its_name() {
+    let backups = [backup("vm/web", 1, 10, &["root"]), backup("vm/web", 7, 110, &["root"])];
+    let vault = Vault::with([web(&["root"]), volume(meta("root", 2, 1))], backups);
+    assert_eq!(vault.sources().await, "vm/web@110");
+    assert_eq!(vault.contents().await.left.len(), 1);
+}
+
+#[tokio::test]
+async fn tags_choose_vms_and_priorities_order_them() {
+    let tagged = |text, number, priority| {
+        let mut vm = vm(meta(text, number, 1), &[]);
+        vm.spec.priority = priority;
+        vm.spec.tags.insert(name("prod"));
+        Object::Vm(vm)
+    };
+    let mut vault =
+        Vault::with([web(&[]), tagged("app", 2, 10), tagged("db", 3, 900), volume(meta("data", 4, 1))], []);
+    vault.tags.insert(name("prod"));
+    assert_eq!(vault.sources().await, "vm/db@none vm/app@none");
+}
+
+#[tokio::test]
+async fn neither_a_namesake_nor_an_older_fork_counts_as_restored() {
+    let vault = Vault::with(
+        [web(&[]), volume(meta("data", 2, 1))],
+        [backup("vm/web", 1, 10, &[]), backup("volume/data", 2, 11, &["data"])],
+    );
+    let contents = vault.contents().await;
+    let is_present = |world: World| {
+        contents
+            .items()
+            .map(|item| matches!(presence::of(here(&world), item), Presence::Present(_)))
+            .collect::<Vec<_>>()
+    };
+    let both = |first, created| {
+        world([Object::Vm(vm(meta("web", first, created), &[])), volume(meta("data", first + 1, created))])
+    };
+    assert_eq!(is_present(both(1, 200)), [true, true]);
+    assert_eq!(is_present(both(7, 200)), [false, false]);
+    assert_eq!(is_present(both(1, 5)), [false, false]);
+}

@@ -167,6 +167,22 @@ pub const ALL: &[Operation] = &[
         Some(restore("t", |vm| RestoreTarget::NewVm(vm, None), Boot::Test(Box::new(run))))
     }),
     operation("backup remove", |_| Some(maintain(Work::Remove { backup: "cd".into() }))),
+    operation("backup remove", |_| {
+        let before = crate::Timestamp(1);
+        let filter = crate::backup::BackupFilter {
+            object: None,
+            states: false,
+            plan: None,
+            cluster: String::new(),
+            before,
+        };
+        Some(maintain(Work::RemoveMatching(Box::new(filter))))
+    }),
+    operation("cluster restore --rehearse", |_| {
+        let restore =
+            crate::backup::ClusterRestore { rehearsal: Some(Default::default()), ..Default::default() };
+        Some(maintain(Work::RestoreCluster(Box::new(restore))))
+    }),
     operation("backup repository prune", |_| Some(maintain(Work::Prune))),
     operation("image build", |_| {
         let disks = vec![Disk { create_bytes: MIB, ..Disk::new(name("image"), pool()) }];

@@ -1,0 +1,248 @@
+//! A fallback leaves nothing of the damaged backup, a rehearsal leaves nothing at all, and no saved setting is dropped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::backups::{end, with_repository};
+use super::saved_vms::{MIB, begin, settle};
+use crate::backup::{
+    Boot, ClusterRestore, Fallback, Rehearsal, RestoreCourse, TestCriteria, TestRun, Verdict, Work,
+};
+use crate::command::Command::*;
+use crate::command::{
+    BackupCommand, BackupOutcome, ClusterPatch, Fate, NetworkCommand, RestorePlan, RestoreStep,
+    RestoreTarget, RestoredDisk, RestoredVm, SavedSettings, is_discarded, stand_in,
+};
+use crate::network::fabric::Peer;
+use crate::network::{Attachment, NetworkKind, NetworkSpec, Vni};
+use crate::pool::{PoolKind, PoolSpec};
+use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
+use crate::testing::{Cluster, bridged_network, disk, name, spec};
+use crate::vm::{Nic, ObservedPhase, VmSpec};
+use crate::{Command, Name, Object, Uid};
+
+const UID: u128 = 4711;
+
+fn step(step: RestoreStep) -> Command {
+    BackupCommand::RestoreStep(step).into()
+}
+
+fn new_vm(nics: Vec<Nic>) -> RestoreTarget {
+    let spec = VmSpec { disks: vec![disk("r", MIB)], nics, ..spec() };
+    RestoreTarget::NewVm(RestoredVm { spec, machine_type: String::new() }, Some(Uid::from_random(UID)))
+}
+
+fn new_volume() -> RestoreTarget {
+    RestoreTarget::NewVolume { image: false, uid: Some(Uid::from_random(UID)) }
+}
+
+fn plan(backup: &str, target: RestoreTarget) -> RestorePlan {
+    RestorePlan {
+        repository: name("vault"),
+        backup: backup.into(),
+        admin_only: false,
+        name: name("r"),
+        target,
+        disks: vec![RestoredDisk {
+            index: 0,
+            volume: name("r"),
+            pool: name("shared"),
+            size_bytes: MIB,
+            is_overlay: false,
+        }],
+        boot: Boot::No,
+        course: RestoreCourse {
+            summary: format!("from backup {backup}"),
+            fallback: Some(Fallback::default()),
+            rehearsal: None,
+        },
+    }
+}
+
+fn restore(plan: RestorePlan) -> Command {
+    BackupCommand::Restore(Box::new(plan)).into()
+}
+
+fn resume(task: &Name, target: RestoreTarget) -> Command {
+    step(RestoreStep::Resume { task: task.clone(), plan: Box::new(plan("older", target)) })
+}
+
+#[test]
+fn a_fallback_fills_new_volumes_in_the_same_task() {
+    for target in [new_vm(Vec::new()), new_volume()] {
+        let mut c = with_repository();
+        let task = begin(&mut c, restore(plan("damaged", target.clone())));
+        c.ok(step(RestoreStep::Discard { task: task.clone() }));
+        assert_eq!(c.ok(resume(&task, target.clone())), 0, "the damaged data is still there");
+        assert_eq!(settle(&mut c, &task).0, Running);
+        assert!(is_discarded(&c.world, &c.world.tasks[&task]));
+        assert_eq!((c.world.vms.len(), c.world.volumes.len()), (1, 2));
+
+        let tasks = c.world.tasks.len();
+        c.ok(resume(&task, target));
+        settle(&mut c, &task);
+        c.ok(end(&task, BackupOutcome::Done(String::new())));
+        assert_eq!(settle(&mut c, &task), (Succeeded, "from backup older".to_owned()));
+        assert_eq!(c.world.tasks[&task].subject.uid(), Uid::from_random(UID));
+        assert_eq!(c.world.tasks.len(), tasks);
+        assert!(c.world.volumes.values().all(|volume| volume.status.task.is_none()));
+    }
+}
+
+#[test]
+fn a_fallback_deletes_nothing_that_another_task_has_restored_meanwhile() {
+    for target in [new_vm(Vec::new()), new_volume()] {
+        for wanted in [Failed, Cancelled] {
+            let mut c = with_repository();
+            let task = begin(&mut c, restore(plan("damaged", target.clone())));
+            c.ok(step(RestoreStep::Discard { task: task.clone() }));
+            settle(&mut c, &task);
+            // The first task's claims may refuse it.
+            let other = c.run(restore(plan("other", target.clone())));
+            c.ok(match wanted {
+                Failed => end(&task, BackupOutcome::Failed("none is intact".into())),
+                _ => CancelTask { name: task.clone() },
+            });
+            assert_ne!(settle(&mut c, &task).0, Running);
+            assert_eq!(c.world.volumes.contains_key(&name("r")), other.is_ok());
+        }
+    }
+}
+
+#[test]
+fn local_disks_are_restored_on_a_node_that_their_vm_may_run_on() {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.put(Object::Repository((*with_repository().world.repositories[&name("vault")]).clone()));
+    let nodes = [name("hv1"), name("hv2")].into();
+    c.ok(CreatePool {
+        name: name("fast"),
+        spec: PoolSpec { kind: PoolKind::LocalDirectory, path: "/srv/fast".into(), nodes },
+    });
+    let spec = VmSpec { disks: vec![disk("r", MIB)], node_limit: [name("hv2")].into(), ..spec() };
+    c.ok(restore(plan("cd", RestoreTarget::NewVm(RestoredVm { spec, machine_type: String::new() }, None))));
+    assert_eq!(c.world.volumes[&name("r")].spec.node, Some(name("hv2")));
+}
+
+fn begin_rehearsal(c: &mut Cluster) -> Name {
+    let rehearsal = Rehearsal { hold_seconds: 60, owns_repository: true, ..Rehearsal::default() };
+    let work =
+        Work::RestoreCluster(Box::new(ClusterRestore { rehearsal: Some(rehearsal), ..Default::default() }));
+    begin(c, BackupCommand::Begin { repository: name("vault"), work }.into())
+}
+
+fn rehearsed_vm(c: &mut Cluster, rehearsal: &Name) -> Command {
+    let attachment = Attachment::Bridge("br_Outside.1".into());
+    for _ in 0..2 {
+        c.ok(step(RestoreStep::Isolate { task: rehearsal.clone(), attachment: attachment.clone() }));
+    }
+    assert_eq!(c.world.networks.len(), 1);
+    let vni = stand_in(&c.world, rehearsal, &attachment).unwrap();
+    assert_eq!(c.world.networks[&vni.name()].managed().unwrap().gateways().count(), 0);
+    let mut plan = plan("cd", new_vm(vec![Nic::new(Attachment::Network(vni))]));
+    plan.disks[0].is_overlay = true;
+    plan.boot = Boot::Test(Box::new(TestRun {
+        of: Uid::from_random(UID),
+        criteria: TestCriteria::default(),
+        verdict: None,
+    }));
+    plan.course = RestoreCourse { rehearsal: Some(rehearsal.clone()), ..RestoreCourse::default() };
+    restore(plan)
+}
+
+#[test]
+fn every_end_of_a_rehearsal_removes_its_vms_its_networks_and_its_repository() {
+    for wanted in [Succeeded, Failed, Cancelled] {
+        let mut c = with_repository();
+        let rehearsal = begin_rehearsal(&mut c);
+        let request = rehearsed_vm(&mut c, &rehearsal);
+        let test = begin(&mut c, request.clone());
+        settle(&mut c, &test);
+        c.ok(end(&test, BackupOutcome::Done(String::new())));
+        c.sees("r", ObservedPhase::Running);
+        c.ok(end(&test, BackupOutcome::Tested(Verdict::Passed, "it answers".into(), None)));
+        c.ok(match wanted {
+            Succeeded => end(&rehearsal, BackupOutcome::Done("good".into())),
+            Failed => end(&rehearsal, BackupOutcome::Failed("bad".into())),
+            _ => CancelTask { name: rehearsal.clone() },
+        });
+        settle(&mut c, &rehearsal);
+        assert_eq!(c.world.tasks[&test].cancel_requested, wanted == Cancelled, "it is held");
+        c.now += 60_000;
+        settle(&mut c, &rehearsal);
+        assert_eq!(c.rule(request), "task-must-run");
+        settle(&mut c, &test);
+        assert_eq!(settle(&mut c, &rehearsal).0, Running, "its guest still runs");
+        c.sees("r", ObservedPhase::Stopped);
+        assert_eq!(settle(&mut c, &test).0, Succeeded);
+        assert_eq!(settle(&mut c, &rehearsal).0, wanted);
+        assert_eq!((c.world.vms.len(), c.world.volumes.len()), (1, 2));
+        assert!(
+            c.world.networks.is_empty()
+                && c.world.repositories.is_empty()
+                && c.world.backup_records.is_empty()
+        );
+    }
+}
+
+fn set(patch: ClusterPatch) -> Command {
+    UpdateCluster { patch, expected_revision: 0 }
+}
+
+fn lost_cluster() -> Cluster {
+    let mut old = with_repository();
+    let patch = ClusterPatch {
+        strict_roles: Some(true),
+        fence_delay_seconds: Some(45),
+        migrations_per_node: Some(5),
+        migration_bandwidth_mib: Some(100),
+        replace_voter_after_seconds: Some(0),
+        name: Some("berlin".into()),
+        ..ClusterPatch::default()
+    };
+    old.ok(set(patch));
+    let peer =
+        Peer { name: name("router"), address: "198.51.100.1".parse().unwrap(), asn: 65_001, bfd: true };
+    old.ok(NetworkCommand::AddPeer { peer }.into());
+    old.ok(bridged_network(Vni::new(10).unwrap()));
+    old
+}
+
+/// Returns the subjects that are not restored.
+fn restore_settings(new: &mut Cluster, old: &Cluster, networks: Option<&BTreeSet<Vni>>) -> Vec<String> {
+    let repository = &old.world.repositories[&name("vault")];
+    let saved = SavedSettings { old: &old.world, repository, vms: &BTreeMap::new(), networks };
+    let mut named = Vec::new();
+    for setting in [saved.before_vms(&new.world), saved.after_vms(&new.world)].concat() {
+        match setting.fate {
+            Fate::Restored(command) => drop(new.ok(*command)),
+            Fate::Left(_) => named.push(setting.subject),
+            Fate::Blocked(_) => named.push(format!("{}!", setting.subject)),
+        }
+    }
+    named
+}
+
+#[test]
+fn a_new_cluster_gets_all_settings() {
+    let old = lost_cluster();
+    let mut new = Cluster::newest(&["hv1"]);
+    for _ in 0..2 {
+        assert_eq!(restore_settings(&mut new, &old, None), [""; 0]);
+        assert_eq!(new.world.settings(), old.world.settings());
+        assert_eq!(new.world.networks[&name("10")].meta.uid, old.world.networks[&name("10")].meta.uid);
+    }
+}
+
+#[test]
+fn the_settings_of_a_cluster_in_use_stay_and_the_others_are_named() {
+    let old = lost_cluster();
+    let mut new = Cluster::newest(&["other"]);
+    new.ok(set(ClusterPatch { fence_delay_seconds: Some(60), ..ClusterPatch::default() }));
+    let spec =
+        NetworkSpec { description: name("dmz"), mtu: None, kind: NetworkKind::Bridged { device: None } };
+    new.ok(NetworkCommand::CreateNetwork { vni: Vni::new(10).unwrap(), spec: Box::new(spec) }.into());
+    let before = new.world.settings();
+    assert_eq!(restore_settings(&mut new, &old, Some(&BTreeSet::new())), ["cluster"]);
+    assert_eq!(new.world.settings(), before);
+    assert_eq!(restore_settings(&mut new, &old, None), ["network/10!", "setting/fence-delay", "node/hv1"]);
+    assert_eq!(new.world.settings().fence_delay_seconds, 60);
+}
