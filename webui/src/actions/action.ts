@@ -62,7 +62,7 @@ interface Details<Request, Answer, P extends string> {
   prepare?(): Promise<Action>;
   /** Fetches lines that say what would be done. */
   preview?(): Promise<string[]>;
-  /** The same for the chosen files. It is fetched again when the form changes. */
+  /** The same for the values and the chosen files. It is fetched again when the form changes. */
   plan?(request: Request, input: Input): Promise<string[]>;
   /** Replaces the plain call of the method. */
   run?(request: Request, context: Context): Promise<Answer>;

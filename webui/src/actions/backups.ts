@@ -70,7 +70,8 @@ export function backupActions(repository: Repository, backup: Backup): Action[] 
   const request = { repository: nameOf(repository), subject: `${kind}/${name}`, backup: backup.id };
   const command = (verb: string, ...more: string[]) =>
     pvc`backup ${verb} ${named(request)} --repository ${request.repository} ${more}`;
-  const which = `backup ${id} of ${dateTime(backup.time)}`;
+  const isOfNamesake = vm && vm.meta?.uid !== backup.subjectUid;
+  const which = `backup ${id} of ${dateTime(backup.time)}${isOfNamesake ? ', made of another VM with this name' : ''}`;
   const obstacle = keptOut(backup);
   const disks = { choices: () => (backup.disks ?? []).map((disk) => ({ value: disk.volume ?? '' })) };
   const pool = text('pool', 'Storage pool', '--pool', { choices: poolChoices, hint: "Default: each disk's own." });

@@ -2,6 +2,7 @@
 
 import { call, finish } from '../api/call';
 import type { CreateRepositoryRequest, Repository } from '../api/schema';
+import { restorePlanLines } from '../model/restores';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Context } from './action';
@@ -12,6 +13,7 @@ import {
   area,
   check,
   type Flag,
+  list,
   NO_FLAG,
   named,
   type Options,
@@ -77,13 +79,25 @@ export const addRepository = {
 
 const RESTORING = {
   confirm:
-    "This restores networks, profiles, users, plans, images and each VM's newest backup. What exists stays as it is. The old cluster must be off: this one takes over its VMs' addresses.",
+    "This restores settings, networks, volumes and each VM's newest intact backup. What exists stays as it is. The old cluster must be off: this one takes over its VMs' addresses.",
   typed: 'restore',
   next: () => '/backups',
 };
 const RESTORE_OPTIONS = [
+  text('cluster', 'Cluster', '--cluster', {
+    ...advanced,
+    refusals: /^cluster-named$/,
+    hint: 'Its name or ID. Default: the only other one in the repository.',
+  }),
+  text('at', 'As of', '--at', {
+    ...advanced,
+    refusals: /^state-has-vms$/,
+    hint: 'In UTC, such as 2026-12-24 18:00. Default: the newest backups.',
+  }),
+  list('tags', 'Only the VMs with these tags', '--tag', advanced),
   pairs('pools', 'Other storage pools', '--pool', { ...advanced, hint: 'One OLD=NEW per line.' }),
   check('start', 'Start the VMs that were running', '--start'),
+  check('instant', 'Start them at once, and copy their disks while they run', '--instant', advanced),
 ];
 
 export const restoreCluster = action(
@@ -170,7 +184,11 @@ export function repositoryActions(repository: Repository) {
       'RestoreFromRepository',
       { repository: name },
       pvc`cluster restore --from ${name}`,
-      { ...RESTORING, fields: RESTORE_OPTIONS },
+      {
+        ...RESTORING,
+        fields: RESTORE_OPTIONS,
+        plan: async (request, { signal }) => restorePlanLines(await call('PlanClusterRestore', { request }, signal)),
+      },
     ),
     remove: action('Remove', 'DeleteRepository', { name }, command('remove'), {
       confirm: `The files of ${name} stay, but the cluster forgets its key. Without a copy of the key, its backups are lost.`,

@@ -16,7 +16,8 @@ const condition = (text: string, reason?: string): Condition => ({ text, reason,
 export const shortId = (id = '') => id.slice(0, 8);
 export const backupHealth = ({ health, failure }: BackupState) => condition(word(health, 'BACKUP_HEALTH'), failure);
 export const testVerdict = (test?: RestoreTest) => condition(word(test?.verdict, 'TEST_VERDICT'), test?.message);
-export const isBackupTask = ({ kind = '' }: Task) => /^(backup|repository)\.|^cluster\.(backup|restore)$/.test(kind);
+export const isBackupTask = ({ kind = '' }: Task) =>
+  /^(backup|repository)\.|^cluster\.(backup|restore|rehearse)$/.test(kind);
 export const isOpen = (repository: Repository) => Boolean(repository.status?.id);
 export const isWritable = (repository: Repository) => isOpen(repository) && !repository.spec?.readOnly;
 

@@ -117,6 +117,7 @@ function Fields({ action, input, error }: { action: Action; input: FormInput; er
       remark={remark}
     />
   );
+  const lacksFile = action.fields?.some(({ input = '' }) => input.startsWith('file')) && !input.files?.length;
   return (
     <>
       {input.isRestored && (
@@ -135,7 +136,7 @@ function Fields({ action, input, error }: { action: Action; input: FormInput; er
           {inputs(true)}
         </details>
       )}
-      {action.plan && Boolean(input.files?.length) && <Plan action={action} input={input} />}
+      {action.plan && !lacksFile && <Plan action={action} input={input} />}
     </>
   );
 }

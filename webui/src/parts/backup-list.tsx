@@ -2,6 +2,7 @@
 import { backupActions, keptOut, shortSubject } from '../actions/backups';
 import type { Backup, Repository } from '../api/schema';
 import { backupsAddress, isBackupTask, isOpen, shortId, withParameters } from '../model/backups';
+import { ambiguities } from '../model/restores';
 import { useQuery } from '../state/query';
 import { parameter, setParameter } from '../state/route';
 import { forbidden } from '../state/session';
@@ -129,6 +130,8 @@ export function BackupList({ repositories, subject, preferred }: Props) {
                   ),
                 },
                 ID: column.mono((backup) => shortId(backup.id)),
+                ...(ambiguities(backups).uid && { UID: column.mono((backup) => shortId(backup.subjectUid)) }),
+                ...(ambiguities(backups).cluster && { Cluster: column.mono((backup) => shortId(backup.clusterId)) }),
                 Plan: (backup) => backup.plan,
                 Size: column.amount((backup) => sum(backup.disks ?? [], (disk) => disk.sizeBytes) || undefined, bytes),
                 Disks: { value: (backup) => some(disksOf(backup)), look: 'quiet wide-only' },
