@@ -15,6 +15,9 @@ pub struct Choices {
     /// With --from: use the last state and backups until this time in UTC, or until the state with this ID [default: the newest]
     #[arg(long, value_name = "TIME", requires = "from")]
     pub at: Option<String>,
+    /// With --from: use the saved state with this ID, but the newest backups
+    #[arg(long, value_name = "ID", requires = "from")]
+    pub state: Option<String>,
     /// With --from: only the VMs with this tag, and their volumes, networks and rules. Can be repeated
     #[arg(short = 'g', long = "tag", value_name = "TAG", value_delimiter = ',', requires = "from")]
     pub tags: Vec<String>,
@@ -45,6 +48,7 @@ impl Choices {
     pub fn are_default(&self) -> bool {
         self.cluster.is_none()
             && self.at.is_none()
+            && self.state.is_none()
             && self.tags.is_empty()
             && !self.instant
             && !self.rehearse

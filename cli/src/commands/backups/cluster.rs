@@ -70,6 +70,7 @@ fn request(
         start: options.start,
         cluster: choices.cluster.clone().unwrap_or_default(),
         at: choices.at.clone().unwrap_or_default(),
+        state: choices.state.clone().unwrap_or_default(),
         tags: choices.tags.clone(),
         instant: choices.instant,
         rehearsal,

@@ -1,0 +1,244 @@
+"""A restore never guesses: namesakes, damaged backups, several clusters in a repository, and what a saved state has."""
+
+import json
+import shutil
+import subprocess
+import time
+from datetime import datetime
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from rig.backups import KEY, Guest
+from rig.cluster import volume
+from rig.disks import MIB, make_disk
+from rig.process import pvc, refused, wait_for
+from rig.sites import add_repository, another_cluster, at, idle, import_volume, names
+
+pytestmark = [pytest.mark.long, pytest.mark.root]
+
+SMALL = "--vcpus 1 --memory 32M"
+LAN = "network add 1001 -d lan -n lan.test -i 10.47.1.0/24 -g 10.47.1.1"
+
+
+@pytest.fixture
+def hosts(start_cluster):
+    return start_cluster("--hosts 1")
+
+
+def create_vm(name, file="", options=""):
+    import_volume(name, file)
+    pvc(f"vm create {name} --disk {name} {SMALL} {options}")
+
+
+def ids(subject):
+    return [backup["id"][:8] for backup in pvc(f"backup list {subject}").get("backups", [])]
+
+
+def failure(line):
+    done = subprocess.run(["pvc", "--yes", *line.split()], capture_output=True, text=True, check=False)
+    assert done.returncode, done.stdout
+    return done
+
+
+def add_damaged_backup(guest, vault):
+    """The guest's newest backup then has a chunk that can't be read. The file `older` has the content before it."""
+    shutil.copy(guest.name, "older")
+    packs = set(vault.glob("data/*/*"))
+    guest.scatter(50)
+    pvc(f"backup create {guest.name}")
+    largest = max(set(vault.glob("data/*/*")) - packs, key=lambda pack: pack.stat().st_size)
+    content = bytearray(largest.read_bytes())
+    content[30] ^= 1
+    largest.write_bytes(content)
+
+
+def running_guest(hosts, name):
+    create_vm(name)
+    pvc(f"vm start {name}")
+    pvc(f"backup create {name}")
+    return Guest(hosts, name)
+
+
+def test_the_backup_of_a_namesake_needs_its_id(hosts):
+    add_repository("vault")
+    create_vm("web", "first")
+    pvc("backup create web")
+    pvc("vm remove web --attached-volumes")
+    create_vm("web", "second")
+    (first,) = ids("web")
+    refused("backup restore web --replace", first)
+    hosts.holds("web", "second")
+
+    question = subprocess.run(f"pvc backup restore web@{first} --replace".split(), input="", capture_output=True, text=True, check=False)
+    assert f"gets backup {first} of " in question.stderr
+    assert "another VM" in question.stderr
+
+    pvc("backup create web")
+    assert "UID" in pvc("backup list web", text=True)
+    pvc("vm remove web --attached-volumes")
+    refused("backup restore web", "several VMs have had this name")
+    pvc(f"backup restore web@{first}")
+    hosts.holds("web", "first")
+
+
+def test_a_vm_gets_no_cd_or_network_by_its_name_alone(hosts):
+    pvc(LAN)
+    for file in ("first.iso", "second.iso"):
+        make_disk(file, MIB, 1, MIB)
+    pvc("image add setup first.iso")
+    create_vm("web", options="--cdrom setup --nic network=1001 --node-limit hv1")
+    add_repository("vault")
+    pvc("backup create web")
+    pvc("vm remove web --attached-volumes")
+
+    pvc("storage volume rename setup renamed")
+    pvc("backup restore web")
+    spec = pvc("vm info web")["spec"]
+    assert [disk["volume"] for disk in spec["disks"] if disk.get("cdrom")] == ["renamed"]
+    assert spec["nodeLimit"] == ["hv1"]
+    connected = spec["nics"]
+    pvc("vm remove web --attached-volumes")
+
+    volume("remove renamed")
+    pvc("image add setup second.iso")
+    pvc("network remove 1001")
+    pvc("network add 1001 -d dmz -n dmz.test -i 10.47.2.0/24 -g 10.47.2.1")
+    message = pvc("backup restore web")["message"]
+    assert "its CD setup is another volume here" in message
+    assert "link is down" in message
+    spec = pvc("vm info web")["spec"]
+    assert not [disk for disk in spec["disks"] if disk.get("cdrom")]
+    assert spec["nics"] != connected
+
+
+def test_a_restore_that_hits_damage_goes_on_with_an_older_backup(hosts):
+    vault = add_repository("vault")
+    guest = running_guest(hosts, "web")
+    add_damaged_backup(guest, vault)
+    damaged, intact = ids("web")
+    pvc("vm stop web")
+    uid = pvc("vm info web")["meta"]["uid"]
+    pvc("vm remove web --attached-volumes")
+
+    message = pvc("backup restore web")["message"]
+    assert message.startswith(f"from backup {intact}")
+    assert f"{damaged} of" in message
+    assert pvc("vm info web")["meta"]["uid"] == uid
+    hosts.holds("web", "older")
+    refused(f"backup restore web@{damaged} --as copy", f"The next older backup is {intact}")
+    wait_for("no leftovers", lambda: names("storage volume") == ["web"])
+
+
+def test_backups_are_removed_by_vm_plan_and_age(hosts):
+    add_repository("vault")
+    for name in ("web", "db"):
+        create_vm(name)
+        pvc(f"backup create {name}")
+    pvc("backup plan add nightly")
+    pvc("backup plan run nightly")
+    wait_for("the plan's backups", lambda: len(ids("web")) == len(ids("db")) == 2)
+    idle()
+    refused("backup remove --older-than 1h", "none matches")
+    preview = pvc("backup remove --vm web --dry-run")
+    assert (preview["count"], preview["leftWithout"]) == (2, ["vm/web"])
+    assert "2 backups removed" in pvc("backup remove --plan nightly")["message"]
+    time.sleep(2)
+    pvc("backup create web")
+    kept = ids("web")[:1]
+    age = time.time() - min(backup_times("web"))
+    pvc(f"backup remove --vm web --older-than {int(age) - 1}s")
+    assert (ids("web"), len(ids("db"))) == (kept, 1)
+    assert any(backup["subject"] == "cluster" for backup in pvc("backup list")["backups"])
+
+
+def backup_times(subject):
+    return [datetime.fromisoformat(backup["time"]).timestamp() for backup in pvc(f"backup list {subject}")["backups"]]
+
+
+def test_a_cluster_is_restored_only_from_the_state_that_is_meant(hosts, logs):
+    vault = add_repository("vault")
+    pvc("cluster set --name berlin")
+    create_vm("web")
+    pvc("backup create web")
+    pvc("backup create --cluster")
+    before_the_disaster = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime())
+    time.sleep(1)
+    pvc("vm remove web --attached-volumes")
+    pvc("backup create --cluster")
+    with another_cluster(hosts, "b", logs) as empty, at(empty):
+        add_repository("vault")
+    with another_cluster(hosts, "c", logs) as new, at(new):
+        restore = f"cluster restore --from {vault} --key-file {KEY}"
+        refused(restore, "several clusters")
+        refused(f"{restore} --cluster berlin", "had no VM")
+        refused(f"{restore} --cluster berlin --at 2001-01-01", "no state from before")
+        restore += f" --cluster berlin --at {before_the_disaster}"
+        plan = pvc(f"{restore} --dry-run")
+        assert {"vm/web", "setting/name"} <= {part["subject"] for part in plan["parts"]}
+        assert names("backup repository") == names("vm") == []
+        import_volume("web", "another")
+        assert "another volume has the name of its disk" in failure(f"{restore} --dry-run").stdout
+        volume("remove web")
+        assert pvc(restore)["message"].startswith("1 VM and 0 volumes are restored")
+        new.holds("web", "web")
+
+
+def test_a_cluster_gets_all_of_its_state_back_or_names_it(hosts, logs):
+    vault = add_repository("vault")
+    pvc(LAN)
+    pvc("network peer add router 192.0.2.1 --asn 65001")
+    pvc("cluster set --strict-roles on --fence-delay 45s --migrations-per-node 5")
+    create_vm("web", options="--nic network=1001 --node-limit hv1")
+    for name in ("spare", "loose"):
+        import_volume(name)
+        pvc(f"backup create volume/{name}")
+    pvc("backup create web")
+    pvc("vm disk add web spare")
+    pvc("vm rename web shop")
+    add_damaged_backup(running_guest(hosts, "db"), vault)
+    create_vm("forgotten")
+    pvc("backup create --cluster")
+    settings = pvc("cluster status")["settings"]
+    loose = volume("info loose")["meta"]["uid"]
+
+    with another_cluster(hosts, "b", logs) as new, at(new):
+        restore = f"cluster restore --from {vault} --key-file {KEY}"
+        plan = json.loads(failure(f"-o json {restore} --dry-run").stdout)
+        missing = [part["subject"] for part in plan["parts"] if part["action"] == "RESTORE_ACTION_MISSING"]
+        assert missing == ["vm/forgotten", "volume/forgotten"]
+        message = failure(restore).stderr
+        assert "2 VMs and 2 volumes are restored" in message
+        assert "vm/forgotten: it has no backup" in message
+        assert "is damaged" in message
+        for name, file in [("web", "web"), ("spare", "spare"), ("loose", "loose"), ("db", "older")]:
+            new.holds(name, file)
+        spec = pvc("vm info shop")["spec"]
+        assert ([disk["volume"] for disk in spec["disks"]], spec["nodeLimit"]) == (["web", "spare"], ["hv1"])
+        assert volume("info loose")["meta"]["uid"] == loose
+        assert "setting/floating-address" in message
+        assert pvc("cluster status")["settings"] == settings | {"floatingAddress": mock.ANY}
+        assert "192.0.2.1" in pvc("network peer list", text=True)
+
+        volume("remove loose")
+        import_volume("loose", "another")
+        assert "volume/loose: another volume has its name" in failure(restore).stderr
+
+
+def test_a_volume_that_has_survived_in_its_pool_is_left_alone(hosts):
+    add_repository("vault")
+    import_volume("data")
+    pvc("backup create volume/data")
+    uid = volume("info data")["meta"]["uid"]
+    file = Path(hosts.image("data"))
+    volume("remove data")
+    pvc("backup restore volume/data")
+    assert volume("info data")["meta"]["uid"] == uid
+    hosts.holds("data", "data")
+
+    volume("remove data")
+    file.write_bytes(b"newer data".ljust(MIB))
+    assert "new uid" in pvc("backup restore volume/data")["message"]
+    hosts.holds("data", "data")
+    assert file.read_bytes().startswith(b"newer data")
