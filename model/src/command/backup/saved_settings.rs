@@ -91,7 +91,7 @@ impl SavedSettings<'_> {
         let mut all = self.rules(world, |rule| rule.spec.tag.is_none());
         if self.networks.is_some() {
             all.push(left(
-                "cluster",
+                "settings",
                 "--tag restores no BGP peers, users, profiles, plans or other settings",
             ));
             return all;

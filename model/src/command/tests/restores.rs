@@ -241,7 +241,7 @@ fn the_settings_of_a_cluster_in_use_stay_and_the_others_are_named() {
         NetworkSpec { description: name("dmz"), mtu: None, kind: NetworkKind::Bridged { device: None } };
     new.ok(NetworkCommand::CreateNetwork { vni: Vni::new(10).unwrap(), spec: Box::new(spec) }.into());
     let before = new.world.settings();
-    assert_eq!(restore_settings(&mut new, &old, Some(&BTreeSet::new())), ["cluster"]);
+    assert_eq!(restore_settings(&mut new, &old, Some(&BTreeSet::new())), ["settings"]);
     assert_eq!(new.world.settings(), before);
     assert_eq!(restore_settings(&mut new, &old, None), ["network/10!", "setting/fence-delay", "node/hv1"]);
     assert_eq!(new.world.settings().fence_delay_seconds, 60);

@@ -7,7 +7,7 @@ use pvc_model::command::{Fate, SavedSettings, Setting};
 use pvc_model::{Name, Uid};
 use pvc_proto::v1::{ClusterRestorePlan, RestoreAction, RestorePart};
 
-use super::contents::{Contents, Item};
+use super::contents::{Contents, Item, VmItem};
 use super::presence::{self, Presence};
 use super::state::Saved;
 use crate::core::controllers::ACTOR;
@@ -32,6 +32,13 @@ fn of_item(here: Here<'_>, item: &Item, action: RestoreAction, is_rehearsal: boo
     }
 }
 
+/// A disk of its backup whose name is taken here.
+fn taken_disk(here: Here<'_>, vm: &VmItem) -> Option<Name> {
+    let disks = vm.item.backup.iter().flat_map(|backup| &backup.disks).filter(|disk| !disk.image);
+    let mut names = disks.filter_map(|disk| disk.volume.parse::<Name>().ok());
+    names.find(|name| !vm.without.contains(name) && here.world.volumes.contains_key(name))
+}
+
 pub(super) fn of(
     shared: &Shared,
     here: Here<'_>,
@@ -51,12 +58,16 @@ pub(super) fn of(
     }
     for vm in &contents.vms {
         let starts = vm.was_running && (restore.start || is_rehearsal);
-        parts.push(of_item(
-            here,
-            &vm.item,
-            if starts { RestoreAction::Start } else { unstarted },
-            is_rehearsal,
-        ));
+        let planned =
+            of_item(here, &vm.item, if starts { RestoreAction::Start } else { unstarted }, is_rehearsal);
+        parts.push(match taken_disk(here, vm).filter(|_| planned.backup.is_some()) {
+            Some(disk) => part(
+                planned.subject,
+                RestoreAction::Missing,
+                [format!("another volume has the name of its disk {disk}")],
+            ),
+            None => planned,
+        });
     }
     parts.extend(contents.volumes.iter().map(|volume| of_item(here, &volume.item, unstarted, is_rehearsal)));
     parts.extend(

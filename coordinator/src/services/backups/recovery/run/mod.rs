@@ -191,13 +191,13 @@ impl Run<'_> {
         self.apply(SavedSettings { vms: &present, ..settings }.after_vms(&world), &mut tally).await?;
         self.compare(&*self.contents().await, &mut tally);
         let mut advice = Vec::new();
-        advice.extend(self.restore.instant.then_some("the disks are still being copied"));
-        advice.extend(repository.spec.read_only.then_some("the repository is read-only"));
+        advice.extend(self.restore.instant.then_some("The disks are still being copied"));
+        advice.extend(repository.spec.read_only.then_some("The repository is read-only"));
         if self.restore.tags.is_empty() {
-            advice.extend((!self.saved.world.backup_plans.is_empty()).then_some("restored plans are paused"));
-            advice.extend((!self.saved.world.users.is_empty()).then_some("restored users are disabled"));
+            advice.extend((!self.saved.world.backup_plans.is_empty()).then_some("Restored plans are paused"));
+            advice.extend((!self.saved.world.users.is_empty()).then_some("Restored users are disabled"));
         }
-        let advice = (!advice.is_empty()).then(|| format!("Now {}", advice.join(", ")));
+        let advice = (!advice.is_empty()).then(|| advice.join(". "));
         Ok(tally.outcome(self.saved, &tally.restored(), advice))
     }
 
