@@ -26,6 +26,8 @@ mod secrets;
 mod slots;
 mod state;
 mod test;
+#[cfg(test)]
+mod testing;
 
 use std::sync::Arc;
 
