@@ -22,6 +22,7 @@ const CACHE_FILE: &str = "catalog";
 const REWRITE_AT_ONE_OF: usize = 256;
 const OWN_TAG: &str = "pvc";
 const ADMIN_TAG: &str = "admin-only";
+const CREATED: &str = "created=";
 
 /// The fields of a snapshot file that PVC uses.
 #[derive(Clone, Serialize, Deserialize)]
@@ -75,6 +76,18 @@ pub fn time_of(time: Option<pbjson_types::Timestamp>) -> Result<Timestamp> {
     time.ok_or(Error::Protocol("a time is missing"))
 }
 
+fn disk_tag(index: usize, disk: &BackupDisk) -> String {
+    let BackupDisk { volume, pool, size_bytes, image, create_time } = disk;
+    let image = if *image { ":image" } else { "" };
+    let created =
+        time_of(*create_time).map(|time| format!(":{CREATED}{}", time.as_millisecond())).unwrap_or_default();
+    format!("{}={volume}:{pool}:{size_bytes}{image}{created}", disk_folder(index))
+}
+
+fn wire_time(time: Timestamp) -> pbjson_types::Timestamp {
+    pbjson_types::Timestamp { seconds: time.as_second(), nanos: time.subsec_nanosecond() }
+}
+
 /// Returns the backup's ID. `marks`: more tags.
 pub fn save(repository: &Repository, backup: &Backup, tree: Id, marks: Vec<String>) -> Result<String> {
     let values = [
@@ -85,14 +98,7 @@ pub fn save(repository: &Repository, backup: &Backup, tree: Id, marks: Vec<Strin
     ];
     let values =
         values.iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}={value}"));
-    let disks =
-        backup.disks.iter().enumerate().map(|(index, BackupDisk { volume, pool, size_bytes, image })| {
-            format!(
-                "{}={volume}:{pool}:{size_bytes}{}",
-                disk_folder(index),
-                if *image { ":image" } else { "" }
-            )
-        });
+    let disks = backup.disks.iter().enumerate().map(|(index, disk)| disk_tag(index, disk));
     let flags = [OWN_TAG].into_iter().chain(backup.admin_only.then_some(ADMIN_TAG)).map(str::to_owned);
     let snapshot = Snapshot {
         time: time_of(backup.time)?,
@@ -120,16 +126,19 @@ pub fn described(id: Id, snapshot: &Snapshot) -> Option<Backup> {
             pool: pool.to_owned(),
             size_bytes: size.parse().ok()?,
             image: more.contains(&"image"),
+            create_time: more
+                .iter()
+                .find_map(|part| Timestamp::from_millisecond(part.strip_prefix(CREATED)?.parse().ok()?).ok())
+                .map(wire_time),
         }),
         _ => None,
     };
     let has_tag = |wanted: &str| snapshot.tags.iter().any(|tag| tag == wanted);
-    let time = snapshot.time;
     Some(Backup {
         id: id.to_hex().to_string(),
         subject: value("subject").filter(|_| has_tag(OWN_TAG))?.to_owned(),
         subject_uid: value("uid").unwrap_or_default().to_owned(),
-        time: Some(pbjson_types::Timestamp { seconds: time.as_second(), nanos: time.subsec_nanosecond() }),
+        time: Some(wire_time(snapshot.time)),
         plan: value("plan").unwrap_or_default().to_owned(),
         cluster_id: value("cluster").unwrap_or_default().to_owned(),
         admin_only: has_tag(ADMIN_TAG),

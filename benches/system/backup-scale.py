@@ -15,7 +15,7 @@ from pathlib import Path
 
 from meter import Meter
 from ratios import has_regressed
-from rig.backups import KEY, Guest, add_repository, ended, read_mib
+from rig.backups import KEY, Guest, add_repository, read_mib
 from rig.cluster import local_cluster, volume
 from rig.disks import MIB
 from rig.large_repository import Filler
@@ -62,7 +62,7 @@ def main() -> None:
         guest.create("shared")
         vault = add_repository(hosts)
         pvc("backup create small")
-        wait_for("the cluster's own backup", lambda: pvc("backup list --cluster").get("backups"))
+        wait_for("an idle cluster", lambda: not pvc("task list --state running").get("tasks"))
         empty = backup_cost(meter)
 
         filler = Filler(vault, KEY)
@@ -79,7 +79,7 @@ def main() -> None:
         for name, measure in waits.items():
             print(f"{name}: {statistics.median(measure() for _ in range(RUNS)):.2f} s (goal: {SECONDS_GOAL} s)")
         show_slow(meter, "a prune", "backup repository prune vault")
-        assert ended(pvc("task list repository/vault")["tasks"][0])["state"] == "TASK_STATE_SUCCEEDED"
+        assert int(pvc("backup repository info vault")["status"]["storedBytes"]) > 20 << 40, "the prune has failed"
         guest.restores("small")
     sys.exit(has_regressed("unchanged VM at 20 TiB", large / empty, COST_GOAL))
 

@@ -242,3 +242,54 @@ def test_a_volume_that_has_survived_in_its_pool_is_left_alone(hosts):
     assert "new uid" in pvc("backup restore volume/data")["message"]
     hosts.holds("data", "data")
     assert file.read_bytes().startswith(b"newer data")
+
+
+def test_a_restore_over_a_vm_deletes_no_disk_that_only_has_the_name(hosts):
+    add_repository("vault")
+    create_vm("web")
+    import_volume("data", "first")
+    pvc("vm disk add web data")
+    pvc("backup create web")
+    volume("rename data old")
+    import_volume("data", "second")
+    pvc("vm disk add web data")
+    for options in ("", "--disk data"):
+        refused(f"backup restore web --replace {options}", "which is now old")
+    hosts.holds("data", "second")
+
+    pvc("vm rename web shop")
+    refused("backup remove --vm web", "an earlier name of vm/shop")
+
+
+def test_a_backup_after_a_failed_restore_does_not_rely_on_the_damage(hosts):
+    vault = add_repository("vault")
+    guest = running_guest(hosts, "web")
+    add_damaged_backup(guest, vault)
+    refused(f"backup restore web@{ids('web')[0]} --as copy", "damaged")
+    pvc("backup create web")
+    pvc(f"backup restore web@{ids('web')[0]} --disk web --as probe")
+    hosts.holds("probe", "web")
+
+
+def test_a_restore_says_what_is_newer_than_its_backup(hosts, logs):
+    vault = add_repository("vault")
+    create_vm("web")
+    pvc("backup create web")
+    pvc("backup create --cluster")
+    earlier = next(backup["id"] for backup in pvc("backup list")["backups"] if backup["subject"] == "cluster")
+    pvc("backup create web")
+    pvc("vm memory set web 64M")
+    pvc("backup create web")
+    pvc("vm vcpu set web 2")
+    pvc("backup create --cluster")
+    lost = ids("web")[0]
+    next(vault.glob(f"snapshots/{lost}*")).unlink()
+    assert f"the newer backup {lost}" in pvc("backup restore web --as copy")["message"]
+
+    with another_cluster(hosts, "b", logs) as new, at(new):
+        restore = f"cluster restore --from {vault} --key-file {KEY}"
+        message = pvc(restore)["message"]
+        assert f"the newer backup {lost}" in message
+        assert "changed later: vcpus, memory_mib" in message
+        assert "1 of them here before" in pvc(restore)["message"]
+        assert "remove it here first" in failure(f"{restore} --at {earlier}").stderr

@@ -158,8 +158,12 @@ impl Vault {
         ending: impl IntoIterator<Item = Input>,
     ) -> Result<(JobResult, Vec<Output>)> {
         self.time += DAY;
-        let described =
-            BackupDisk { volume: "root".into(), pool: "vms".into(), size_bytes: disk.size, image: false };
+        let described = BackupDisk {
+            volume: "root".into(),
+            pool: "vms".into(),
+            size_bytes: disk.size,
+            ..Default::default()
+        };
         let backup = Backup {
             subject: self.subject.into(),
             subject_uid: self.uid.into(),

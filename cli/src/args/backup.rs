@@ -101,13 +101,13 @@ pub struct Remove {
     #[arg(long, conflicts_with_all = ["vm", "uid", "plan"])]
     pub states: bool,
     /// The backups of the VM or volume with this uid, if several have had the name
-    #[arg(long)]
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub uid: Option<String>,
     /// Those that this plan has made
-    #[arg(long)]
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub plan: Option<String>,
     /// Those that the cluster with this ID has made
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub cluster: Option<String>,
     /// Those that are older than this, such as 90d
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]

@@ -50,6 +50,25 @@ pub(super) fn best(
     Some(Choice { backup: candidates[chosen].clone(), notes })
 }
 
+/// Names a newer backup that `world` knows, and the repository does not list.
+pub(super) fn lacking(
+    world: &World,
+    all: &[Backup],
+    chosen: &Backup,
+    until: Option<Timestamp>,
+) -> Option<String> {
+    let last = world.backup_series(chosen.subject_uid.parse().ok()?).iter();
+    let last = last.filter_map(|series| Some((&series.repository, series.good.as_ref()?)));
+    let is_listed =
+        |time| all.iter().any(|backup| backup.subject_uid == chosen.subject_uid && time_of(backup) == time);
+    let newer =
+        last.filter(|(_, good)| good.time > time_of(chosen) && until.is_none_or(|until| good.time <= until));
+    let (repository, good) =
+        newer.filter(|(_, good)| !is_listed(good.time)).max_by_key(|(_, good)| good.time)?;
+    let backup = format!("{} of {}", short(&good.id), catalog::shown_time(good.time));
+    Some(format!("the newer backup {backup}, made into repository {repository}, is not here"))
+}
+
 pub(super) fn passed_over(backups: &[&Backup], reason: &str) -> Option<String> {
     match backups {
         [] => None,
@@ -178,7 +197,10 @@ fn by_time(here: Here<'_>, subject: &Subject, named: &[Backup], wanted: &str) ->
         Some(_) => "it has no intact backup from before that time",
     };
     let choice = best(&candidates, |backup| backup.damaged, here.now);
-    choice.filter(|choice| !choice.backup.damaged).ok_or_else(|| not_found(about, detail))
+    let mut choice =
+        choice.filter(|choice| !choice.backup.damaged).ok_or_else(|| not_found(about, detail))?;
+    choice.notes.extend(lacking(here.world, named, &choice.backup, limit));
+    Ok(choice)
 }
 
 #[cfg(test)]

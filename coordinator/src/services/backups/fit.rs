@@ -7,16 +7,17 @@ use std::collections::BTreeSet;
 use pvc_model::backup::Boot;
 use pvc_model::command::{RestoreStep, RestoredDisk, RestoredVm, is_same_network, stand_in};
 use pvc_model::network::{Attachment, Network, Vni};
-use pvc_model::vm::{Nic, VmSpec};
+use pvc_model::vm::{Disk, Nic, VmSpec};
 use pvc_model::written::listed;
 use pvc_model::{Name, Rejection, Uid, Vm, World};
+use pvc_proto::call::Reflected as _;
 use pvc_proto::convert::{FieldPath, vm_spec};
 use pvc_proto::v1;
 use tonic::Status;
 
 use super::catalog::time_of;
 use super::create::DESCRIPTOR;
-use super::history::is_same_volume;
+use super::history::{is_other_volume, is_same_volume};
 use super::restore::{Restorer, report};
 use super::test;
 use crate::services::shared::{name, refuse};
@@ -57,6 +58,7 @@ impl Fitting<'_> {
         // Its guest is back at an earlier time.
         spec.generation_id.clear();
         let mut spec = self.parse(&subject, spec)?;
+        notes.extend(self.later_changes(&spec));
         for disk in &options.attach {
             if !spec.disks.iter().any(|has| has.volume == disk.volume) {
                 spec.disks.push(disk.clone());
@@ -210,6 +212,29 @@ impl Fitting<'_> {
         self.options.state.as_ref()?.vm_by_uid(uid).map(AsRef::as_ref)
     }
 
+    /// The settings that the VM has got between its backup and the state.
+    fn later_changes(&self, spec: &VmSpec) -> Option<String> {
+        /// These are restored from the state, or the cluster gives them.
+        const IGNORED: [&str; 5] = ["disks", "home", "node_limit", "generation_id", "pci_addresses"];
+        let is_later =
+            |vm: &&Vm| vm.meta.updated > time_of(self.backup) && !matches!(self.options.boot, Boot::Test(_));
+        let fields = |spec: &VmSpec| {
+            let nics = spec.nics.iter().map(|nic| Nic { pci_address: None, ..nic.clone() }).collect();
+            v1::VmSpec::from(&VmSpec { nics, ..spec.clone() }).reflected()
+        };
+        let later = fields(&self.in_state().filter(is_later)?.spec);
+        let own = fields(spec);
+        let described = v1::VmSpec::described();
+        let changed = described.fields().filter(|field| own.get_field(field) != later.get_field(field));
+        let changed: Vec<String> = changed
+            .map(|field| field.name().to_owned())
+            .filter(|name| !IGNORED.contains(&name.as_str()))
+            .collect();
+        (!changed.is_empty()).then(|| {
+            format!("these settings are as in the backup, and were changed later: {}", listed(changed))
+        })
+    }
+
     /// None: no state tells.
     async fn is_its_network(&self, here: &Network) -> Result<Option<bool>, Status> {
         let time = time_of(self.backup);
@@ -302,4 +327,42 @@ impl Fitting<'_> {
         }
         Ok(())
     }
+}
+
+/// For a restore over a VM: refuses to delete a disk that has only the name of one in the backup, if the VM still has that one too.
+/// Returns notes on the disks that are younger than the backup.
+pub(super) async fn check_replaced(
+    restorer: Restorer<'_>,
+    world: &World,
+    vm: &Name,
+    backup: &v1::Backup,
+    disks: &[RestoredDisk],
+) -> Result<Vec<String>, Status> {
+    let Some(vm) = world.vms.get(vm) else { return Ok(Vec::new()) };
+    let spec = restorer
+        .history
+        .spec(backup)
+        .await?
+        .and_then(|spec| vm_spec(&FieldPath::new(&backup.subject), &spec).ok());
+    let saved = spec.map(|spec| spec.disks).unwrap_or_default();
+    let mut notes = Vec::new();
+    for volume in disks.iter().filter_map(|disk| world.volumes.get(&disk.volume)) {
+        let name = &volume.meta.name;
+        // A disk keeps its serial number when its volume is renamed.
+        let serial = saved.iter().find(|disk| disk.volume == *name).map(Disk::serial_number);
+        let own = vm.spec.disks.iter().find(|disk| !disk.cdrom && Some(disk.serial_number()) == serial);
+        let renamed = own.map(|disk| &disk.volume).filter(|own| *own != name);
+        if renamed.is_some() || is_other_volume(backup, name, &restorer.shared.cluster_id, &volume.meta) {
+            let now = renamed.map(|renamed| format!(", which is now {renamed}")).unwrap_or_default();
+            let detail = format!("volume {name} is not the disk of that name in the backup{now}");
+            return Err(refuse(
+                Rejection::precondition("disk-of-vm", vm.subject(), detail)
+                    .help("restore with --as NAME, or rename that volume"),
+            ));
+        }
+        if volume.meta.created > time_of(backup) {
+            notes.push(format!("its disk {name} is younger than the backup, and is replaced too"));
+        }
+    }
+    Ok(notes)
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use pvc_model::backup::Repository;
-use pvc_model::{Meta, Name, Rejection, World};
+use pvc_model::{Meta, Name, Rejection, Timestamp, World};
+use pvc_proto::convert::FieldPath;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::v1::{Backup, VmSpec};
 use tonic::Status;
@@ -24,6 +25,30 @@ const STATES_CACHED_MAX: usize = 8;
 
 pub(super) fn is_damage(text: &str) -> bool {
     text.contains("the repository is damaged")
+}
+
+/// The pack that the text of such a failure names: "data/4f/4f2a…".
+pub(super) fn damaged_pack(text: &str) -> Option<String> {
+    const PATH_BYTES: usize = "data/4f/".len() + 64;
+    let is_pack =
+        |path: &&str| path.bytes().skip("data/".len()).all(|byte| byte.is_ascii_hexdigit() || byte == b'/');
+    text.match_indices("data/")
+        .filter_map(|(start, _)| text.get(start..start + PATH_BYTES))
+        .find(is_pack)
+        .map(str::to_owned)
+}
+
+/// When the volume was created that the backup has under this name. None: it does not say.
+fn disk_created(backup: &Backup, name: &Name) -> Option<Timestamp> {
+    let time = backup.disks.iter().find(|disk| disk.volume == name.as_str())?.create_time;
+    FieldPath::new("backup").time(time.as_ref()).ok()
+}
+
+/// Whether this volume of `cluster` existed beside the backup's disk of this name. One that is younger may have been restored from it.
+pub(super) fn is_other_volume(backup: &Backup, name: &Name, cluster: &str, volume: &Meta) -> bool {
+    backup.cluster_id == cluster
+        && volume.created <= time_of(backup)
+        && disk_created(backup, name).is_some_and(|created| created != volume.created)
 }
 
 /// The cluster or the repository is unavailable. That says nothing about a backup.

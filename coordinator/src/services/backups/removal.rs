@@ -68,6 +68,16 @@ fn object(
         return Err(ambiguous(detail, "choose one with --uid"));
     }
     let uid = named.first().and_then(|backup| backup.subject_uid.parse().ok());
+    let renamed = uid.filter(|_| digits.is_empty()).and_then(|uid| match here.world.vm_by_uid(uid) {
+        Some(vm) => Some(vm.subject()),
+        None => here.world.volumes_with_uid(uid).next().map(|volume| volume.subject()),
+    });
+    if let Some(renamed) = renamed {
+        return Err(ambiguous(
+            format!("that is an earlier name of {renamed}"),
+            "give its present name to remove all its backups",
+        ));
+    }
     uid.map(Some).ok_or_else(|| not_found("backups".to_owned(), "none matches"))
 }
 

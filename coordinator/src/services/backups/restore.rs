@@ -16,7 +16,7 @@ use tonic::Status;
 use super::catalog::{Subject, described};
 use super::choice::Choice;
 use super::driver::submit;
-use super::fit::{Fitted, Fitting};
+use super::fit::{Fitted, Fitting, check_replaced};
 use super::history::History;
 use super::job::detail;
 use crate::core::Committed;
@@ -152,6 +152,9 @@ impl Restorer<'_> {
                 RestoreTarget::NewVolume { image: backup.disks[index].image, uid }
             };
             disks = vec![disk];
+        }
+        if options.replace {
+            notes.extend(check_replaced(self, &world, &name, &backup, &disks).await?);
         }
         let summary =
             [format!("from backup {}", described(&backup))].into_iter().chain(notes.iter().cloned());

@@ -7,7 +7,7 @@ use tonic::Status;
 
 use super::catalog::{self, Subject};
 use super::choice::{self, Here};
-use super::history::{History, RepositoryArchive, is_damage};
+use super::history::{History, RepositoryArchive, damaged_pack, is_damage};
 use super::job::detail;
 use super::restore::{Options, Planned, Restorer, report};
 use crate::services::caller::Caller;
@@ -64,14 +64,19 @@ pub(super) async fn plan(
         let planned = Restorer { shared, caller, repository: &repository, history }
             .plan(&subject, choice, &options)
             .await;
-        if !planned.as_ref().is_err_and(|status| is_damage(&detail(status))) {
+        let Some(cause) = planned.as_ref().err().map(detail).filter(|cause| is_damage(cause)) else {
             return planned;
-        }
+        };
         if purpose == Purpose::Restore {
             let repository = repository.meta.name.clone();
             report(
                 shared,
-                RestoreStep::NoteDamage { repository, backup: backup.id.clone(), subject: backup.subject },
+                RestoreStep::NoteDamage {
+                    repository,
+                    backup: backup.id.clone(),
+                    subject: backup.subject,
+                    file: damaged_pack(&cause),
+                },
             )
             .await?;
         }

@@ -14,7 +14,7 @@ use super::catalog::{self, Subject, described};
 use super::choice::{Choice, passed_over};
 use super::driver::{own_caller, submit};
 use super::fit::Fitting;
-use super::history::{History, RepositoryArchive, is_damage};
+use super::history::{History, RepositoryArchive, damaged_pack, is_damage};
 use super::job::{Job, detail};
 use super::restore::{Options, Restorer, report};
 use super::test;
@@ -32,10 +32,12 @@ pub(super) struct Stages<'a> {
     pub backup: &'a str,
 }
 
-/// The intact backups of the same VM or volume from before this one, newest first.
+/// The intact backups of the same VM or volume by the same cluster from before this one, newest first.
 fn older<'b>(all: &'b [Backup], backup: &'b Backup) -> impl Iterator<Item = &'b Backup> {
     let earlier = all.iter().skip_while(|listed| listed.id != backup.id).skip(1);
-    earlier.filter(|listed| listed.subject_uid == backup.subject_uid && !listed.damaged)
+    earlier.filter(|listed| {
+        listed.subject_uid == backup.subject_uid && listed.cluster_id == backup.cluster_id && !listed.damaged
+    })
 }
 
 impl Stages<'_> {
@@ -74,12 +76,13 @@ impl Stages<'_> {
         self.job.work.course()?.fallback.as_ref()
     }
 
-    async fn note_damage(&self, backup: &Backup) -> Result<(), Status> {
+    async fn note_damage(&self, backup: &Backup, cause: &str) -> Result<(), Status> {
         let repository = self.repository.meta.name.clone();
         let step = RestoreStep::NoteDamage {
             repository,
             backup: backup.id.clone(),
             subject: backup.subject.clone(),
+            file: damaged_pack(cause),
         };
         report(self.shared, step).await.map(drop)
     }
@@ -89,7 +92,7 @@ impl Stages<'_> {
         let Ok(backup) = catalog::by_id(&all, self.backup) else {
             return Ok(Some(BackupOutcome::Failed(cause.to_owned())));
         };
-        self.note_damage(backup).await?;
+        self.note_damage(backup, cause).await?;
         let advice = match older(&all, backup).next() {
             Some(_) if self.fallback().is_some() => {
                 return report(self.shared, RestoreStep::Discard { task: self.task.meta.name.clone() })
@@ -141,7 +144,7 @@ impl Stages<'_> {
                 Choice { backup: backup.clone(), notes: Vec::from_iter(passed_over(&newer, "damaged")) };
             match restorer.plan(&Subject::parse(&backup.subject)?, choice, &options).await {
                 Err(status) if is_damage(&detail(&status)) => {
-                    self.note_damage(backup).await?;
+                    self.note_damage(backup, &detail(&status)).await?;
                     unreadable.push(&backup.id);
                 }
                 planned => {

@@ -14,8 +14,8 @@ use crate::world::World;
 
 #[derive(Clone, Debug)]
 pub enum RestoreStep {
-    /// A restore could not read this backup. `subject`: the backup's.
-    NoteDamage { repository: Name, backup: String, subject: String },
+    /// A restore could not read this backup. `subject`: the backup's. `file`: new backups must not rely on it.
+    NoteDamage { repository: Name, backup: String, subject: String, file: Option<String> },
     /// Deletes what the task has restored of its damaged backup.
     Discard { task: Name },
     /// The task goes on with an older backup.
@@ -28,12 +28,18 @@ pub enum RestoreStep {
 
 pub(super) fn decide(world: &World, step: &RestoreStep, context: &mut Context) -> Result<Changes, Rejection> {
     match step {
-        RestoreStep::NoteDamage { repository, backup, subject } => {
+        RestoreStep::NoteDamage { repository, backup, subject, file } => {
             let mut repository = Repository::clone(world.get(repository)?);
             let mut draft = Draft::new(world, format!("record damage in {}", repository.subject()), context);
+            let before = repository.status.damage.clone();
             let damage = &mut repository.status.damage;
             if !damage.has(backup) && damage.backups.len() < DAMAGE_MAX {
                 damage.backups.push((backup.clone(), subject.clone()));
+            }
+            damage.files.extend(
+                file.clone().filter(|file| !before.files.contains(file) && before.files.len() < DAMAGE_MAX),
+            );
+            if *damage != before {
                 repository.meta.updated = draft.context.now;
                 draft.put(Object::Repository(repository));
             }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use pvc_model::backup::short;
 use pvc_model::network::Vni;
 use pvc_model::vm::{Disk, Power, VmSpec};
-use pvc_model::written::listed;
 use pvc_model::{Meta, Name, Rejection, Timestamp, Uid, Vm};
 use pvc_proto::convert::{FieldPath, vm_spec};
 use pvc_proto::v1::Backup;
@@ -101,7 +100,7 @@ impl Contents {
         nics.filter_map(|nic| nic.attachment.network()).collect()
     }
 
-    /// Refuses a restore that would succeed with nothing. `is_named`: the user has given the state's ID.
+    /// Refuses a restore that would succeed with nothing, also for one of its tags. `is_named`: the user has given the state's ID.
     pub fn refuse_empty(
         &self,
         saved: &Saved,
@@ -109,13 +108,16 @@ impl Contents {
         tags: &BTreeSet<Name>,
         is_named: bool,
     ) -> Result<(), Status> {
-        if !self.vms.is_empty() {
-            return Ok(());
-        }
         let state = format!("{} had no VM at {}", saved.cluster(), shown_time(time_of(&saved.backup)));
         let refusal = |detail: String| Rejection::precondition("state-has-vms", "cluster", detail);
-        if !tags.is_empty() {
-            return Err(refuse(refusal(format!("{state} with the tag {}", listed(tags)))));
+        let is_unused = |tag: &&Name| {
+            self.vms.iter().all(|vm| vm.spec.as_ref().is_some_and(|spec| !spec.tags.contains(*tag)))
+        };
+        if let Some(tag) = tags.iter().find(is_unused) {
+            return Err(refuse(refusal(format!("{state} with the tag {tag}"))));
+        }
+        if !self.vms.is_empty() {
+            return Ok(());
         }
         let Some(last) = all.iter().find(|backup| backup.subject.starts_with("vm/")).filter(|_| !is_named)
         else {
@@ -206,6 +208,12 @@ impl<'a> Planner<'a> {
         if is_damaged(&choice.backup) {
             choice.notes.push("all its backups were found damaged".to_owned());
         }
+        choice.notes.extend(choice::lacking(
+            &self.saved.world,
+            self.history.all,
+            &choice.backup,
+            self.saved.until,
+        ));
         let newest = candidates[0];
         if !self.is_own_line(object, &choice.backup) {
             choice
@@ -275,11 +283,18 @@ impl<'a> Planner<'a> {
             let newest = own.iter().copied().find(|backup| self.is_own_line(meta, backup));
             let Some(name) = self.last_name(meta, newest) else { continue };
             let mut item = Item::new(uid, name, true, self.pick(meta, own));
-            let spec = match (saved, &item.backup) {
+            let mut spec = match (saved, &item.backup) {
                 (Some(vm), _) => Some(vm.spec.clone()),
                 (None, Some(backup)) => self.spec(backup).await?,
                 (None, None) => None,
             };
+            // It may have been tagged after the state.
+            if let Some(backup) = item.backup.as_ref().filter(|backup| self.is_after_state(backup))
+                && let Some(spec) =
+                    spec.as_mut().filter(|spec| !self.tags.is_empty() && spec.tags.is_disjoint(self.tags))
+            {
+                spec.tags.extend(self.spec(backup).await?.into_iter().flat_map(|newer| newer.tags));
+            }
             item.notes
                 .extend(saved.is_none().then(|| "it is newer than the state, so it stays off".to_owned()));
             contents.vms.push(VmItem {

@@ -65,6 +65,20 @@ pub(super) fn of(here: Here<'_>, item: &Item) -> Presence {
     if let Some((task, _)) = restores(world, same.uid).find(|(task, _)| !task.is_over()) {
         return Presence::Arriving(task.meta.name.clone());
     }
+    let earlier = restores(world, same.uid)
+        .filter(|(task, _)| task.state == TaskState::Succeeded)
+        .max_by_key(|(task, _)| task.started);
+    if let Some(((_, earlier), wanted)) =
+        earlier.zip(item.backup.as_ref()).filter(|((_, earlier), wanted)| *earlier != wanted.id)
+        && wanted.cluster_id != here.cluster_id
+    {
+        let detail = format!(
+            "it was restored from backup {}, not {}; remove it here first",
+            short(earlier),
+            short(&wanted.id)
+        );
+        return Presence::Blocked(detail);
+    }
     // After a failover, the first site has the VM as it was before.
     let predecessor = world.cluster.as_ref().and_then(|cluster| cluster.status.restored.as_ref());
     let is_image = !item.is_vm && world.volumes.get(&same.name).is_some_and(|volume| volume.spec.image);

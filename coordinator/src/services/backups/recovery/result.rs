@@ -15,6 +15,8 @@ const ENTRY_CHARS_MAX: usize = 300;
 pub(super) struct Tally {
     pub vms: usize,
     pub volumes: usize,
+    /// Those of both that were here before.
+    pub kept: usize,
     /// Of the backups that were used.
     pub times: Vec<Timestamp>,
     /// Each fails the task.
@@ -40,7 +42,12 @@ fn sentence(heading: &str, entries: &[String], separator: &str) -> Option<String
 
 impl Tally {
     pub fn restored(&self) -> String {
-        format!("{} and {} are restored", counted(self.vms, "VM"), counted(self.volumes, "volume"))
+        let kept = if self.kept == 0 {
+            String::new()
+        } else {
+            format!(" ({} of them here before, and unchanged)", self.kept)
+        };
+        format!("{} and {} are restored{kept}", counted(self.vms, "VM"), counted(self.volumes, "volume"))
     }
 
     /// `result` begins the message, and `advice` ends it.

@@ -169,6 +169,32 @@ async fn a_volume_gets_no_backup_of_one_that_had_its_name() {
 }
 
 #[tokio::test]
+async fn a_vms_disk_gets_no_data_of_the_one_that_had_its_name() {
+    let mut of_vm = backup("vm/web", 1, 20, &["data"]);
+    of_vm.disks[0].create_time = Some(pvc_proto::convert::wire_time(Timestamp(2000)));
+    for (created, wanted) in [(2, "vm/web@20"), (3, "vm/web@20 volume/data@10")] {
+        let backups = [of_vm.clone(), backup("volume/new", 4, 10, &["new"])];
+        assert_eq!(
+            Vault::with([web(&["data"]), volume(meta("data", 4, created))], backups).sources().await,
+            wanted
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_vm_that_was_tagged_after_the_state_is_chosen_and_a_tag_of_none_is_refused() {
+    let mut vault = Vault::with([web(&[])], [backup("vm/web", 1, 110, &[])]);
+    let mut tagged = vm(meta("web", 1, 1), &[]);
+    tagged.spec.tags.insert(name("prod"));
+    vault.archive.vms.insert(id(110), tagged);
+    vault.tags = [name("prod"), name("porb")].into();
+    assert_eq!(vault.sources().await, "vm/web@110");
+    let saved = vault.state(Wanted::default()).await.unwrap();
+    let refusal = vault.contents().await.refuse_empty(&saved, &vault.all, &vault.tags, false).unwrap_err();
+    assert!(refusal.message().contains("porb"), "{refusal}");
+}
+
+#[tokio::test]
 async fn renamed_vms_and_disks_are_known() {
     let mut renamed = vm(meta("shop", 1, 1), &["system"]);
     renamed.spec.disks[0].serial = "root".into();

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::contents::{Contents, Index, Item, Planner, VmItem, VolumeItem};
 use crate::services::backups::catalog::{is_state, time_of};
-use crate::services::backups::history::is_same_volume;
+use crate::services::backups::history::{is_other_volume, is_same_volume};
 
 /// The disks that are restored with their VMs.
 #[derive(Default)]
@@ -110,7 +110,9 @@ async fn claims(planner: &Planner<'_>, index: &Index<'_>, vms: &[VmItem]) -> Res
                 true => Some(disk.volume.clone()),
                 false => former_name(planner, backup, disk).await?.filter(|name| names.contains(name)),
             };
-            if let Some(name) = name {
+            if let Some(name) = name
+                .filter(|name| !is_other_volume(backup, name, &planner.saved.backup.cluster_id, &volume.meta))
+            {
                 claims.names.insert(name, vm);
                 claims.covered.insert(volume.meta.uid);
             }
@@ -149,7 +151,10 @@ async fn item(
     for backup in namesakes.iter().copied().filter(|backup| backup.subject_uid != meta.uid.to_string()) {
         let could_have_it =
             backup.cluster_id == planner.saved.backup.cluster_id && time_of(backup) >= meta.created;
-        if !could_have_it || !is_better(backup) {
+        if !could_have_it
+            || is_other_volume(backup, &meta.name, &backup.cluster_id, meta)
+            || !is_better(backup)
+        {
             continue;
         }
         let is_unchanged = meta.updated <= time_of(backup) && !planner.is_after_state(backup);
@@ -200,12 +205,18 @@ fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BT
             Disk { pci_address: None, image: None, image_snapshot: None, create_bytes: 0, ..disk.clone() },
         );
     }
+    let saved = spec.disks.iter().filter_map(|disk| planner.saved.world.volumes.get(&disk.volume));
+    let younger = saved
+        .filter(|volume| volume.meta.created > time_of(backup) && claims.covered.contains(&volume.meta.uid));
+    vm.item.notes.extend(younger.map(|volume| {
+        format!("{} is younger than the backup, and gets the data of the disk before it", volume.meta.name)
+    }));
     for name in disk_names(backup).filter(|name| !is_fixed && claims.names.get(name) != Some(&vm.item.uid)) {
         if claims.names.contains_key(&name)
             || volumes.get(&name).is_some_and(|volume| volume.backup.is_some())
         {
             if !spec.disks.iter().any(|disk| disk.volume == name) {
-                vm.item.notes.push(format!("{name} was no longer its disk"));
+                vm.item.notes.push(format!("{name} was not its disk in the state"));
             }
             vm.without.insert(name);
         }

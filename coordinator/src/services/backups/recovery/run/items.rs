@@ -15,7 +15,7 @@ use super::{Record, Run};
 use crate::services::backups::catalog::Subject;
 use crate::services::backups::choice::Choice;
 use crate::services::backups::driver::submit;
-use crate::services::backups::history::{is_damage, is_transient};
+use crate::services::backups::history::{damaged_pack, is_damage, is_transient};
 use crate::services::backups::job::detail;
 use crate::services::backups::recovery::contents::{Contents, Item, VmItem};
 use crate::services::backups::recovery::presence::{self, Presence};
@@ -45,6 +45,7 @@ impl Run<'_> {
                             repository,
                             backup: backup.id.clone(),
                             subject: backup.subject.clone(),
+                            file: damaged_pack(&detail(&status)),
                         };
                         report(self.shared, step).await?;
                         self.give_up(&backup.id).await?;
