@@ -53,6 +53,7 @@ mod report;
 mod restore;
 mod rolling;
 mod rule;
+mod saved_settings;
 mod shutdown;
 mod storage;
 mod task;
@@ -71,8 +72,8 @@ use storage::snapshots::{Act, Request};
 
 pub use adopt::CountedGuest;
 pub use backup::{
-    BackupCommand, Fate, Outcome as BackupOutcome, RestorePlan, RestoreStep, RestoredDisk, RestoredVm,
-    SavedSettings, Setting, Target as RestoreTarget, backed_up, is_discarded, is_same_network, stand_in,
+    BackupCommand, Outcome as BackupOutcome, RestorePlan, RestoreStep, RestoredDisk, RestoredVm,
+    Target as RestoreTarget, backed_up, is_discarded, stand_in,
 };
 pub use balance::BalancePlan;
 pub use bmc::bmc_wiring;
@@ -88,6 +89,7 @@ pub use power::{PowerReport, may_order_power};
 pub use primary::{Ending, PrimaryReport};
 pub use provider::ProviderCommand;
 pub use report::{GuestFacts, VmReport};
+pub use saved_settings::{Fate, SavedSettings, Setting, is_same_network};
 pub use storage::adoption::{Adoption, adopted_snapshot_names};
 pub use storage::osd_replace::OsdProgress;
 pub use storage::volume::SNAPSHOTS_MAX;

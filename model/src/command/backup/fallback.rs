@@ -4,7 +4,7 @@
 
 use super::restore::new_volumes;
 use super::restore_request::{self, RestorePlan};
-use crate::backup::{BackupTask, RestoreMode, Work};
+use crate::backup::{RestoreMode, Work};
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::Draft;
 use crate::command::storage::replacement;
@@ -17,15 +17,19 @@ use crate::task::{Task, TaskState};
 use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
 
-pub(super) fn discard(draft: &mut Draft<'_>, task: &Task, job: &BackupTask) {
-    let mut work = job.work.clone();
-    let Work::Restore { mode: RestoreMode::NewVm | RestoreMode::NewVolume, course, .. } = &mut work else {
-        return;
-    };
-    if let Some(fallback) = course.fallback.as_mut().filter(|_| task.stage == Work::COPY_STAGE) {
-        fallback.discards = true;
-        draft.put_task(Task { kind: work.kind(&job.repository, job.files.clone()), ..task.clone() });
+pub(super) fn discard(world: &World, name: &Name, context: &mut Context) -> Changes {
+    let mut draft = Draft::new(world, format!("discard the damaged backup of task/{name}"), context);
+    let mut copying = world.backup_tasks().filter(|(task, _)| task.stage == Work::COPY_STAGE);
+    if let Some((task, job)) = copying.find(|(task, _)| task.meta.name == *name) {
+        let mut work = job.work.clone();
+        if let Work::Restore { mode: RestoreMode::NewVm | RestoreMode::NewVolume, course, .. } = &mut work
+            && let Some(fallback) = &mut course.fallback
+        {
+            fallback.discards = true;
+            draft.put_task(Task { kind: work.kind(&job.repository, job.files.clone()), ..Task::clone(task) });
+        }
     }
+    draft.finish()
 }
 
 /// Whether nothing is left of the damaged backup.

@@ -9,7 +9,6 @@ mod repository;
 mod restore;
 mod restore_request;
 mod restore_steps;
-mod saved_settings;
 mod settings;
 mod test;
 
@@ -19,7 +18,6 @@ pub use rehearsal::stand_in;
 pub use restore::RestoredVm;
 pub use restore_request::{RestorePlan, RestoredDisk, Target};
 pub use restore_steps::RestoreStep;
-pub use saved_settings::{Fate, SavedSettings, Setting, is_same_network};
 
 use super::draft::Draft;
 use super::storage::overlay;

@@ -1,7 +1,7 @@
 //! What the leader reports while it drives a restore, a rehearsal or the removal of several backups.
 
 use super::restore_request::RestorePlan;
-use super::{advance, fallback, rehearsal};
+use super::{fallback, rehearsal};
 use crate::backup::{DAMAGE_MAX, Repository};
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::Draft;
@@ -39,7 +39,7 @@ pub(super) fn decide(world: &World, step: &RestoreStep, context: &mut Context) -
             }
             Ok(draft.finish())
         }
-        RestoreStep::Discard { task } => Ok(advance(world, task, context, fallback::discard)),
+        RestoreStep::Discard { task } => Ok(fallback::discard(world, task, context)),
         RestoreStep::Resume { task, plan } => fallback::resume(world, task, plan, context),
         RestoreStep::Isolate { task, attachment } => rehearsal::isolate(world, task, attachment, context),
         RestoreStep::Forget { task } => {

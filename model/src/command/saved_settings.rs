@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::BackupCommand;
+use super::backup::BackupCommand;
+use super::cluster::{ClusterPatch, FloatingPatch};
+use super::commands::Command;
+use super::network::NetworkCommand;
 use crate::backup::Repository;
 use crate::change::Object;
 use crate::cluster::ClusterSpec;
-use crate::command::Command;
-use crate::command::cluster::{ClusterPatch, FloatingPatch};
-use crate::command::network::NetworkCommand;
 use crate::name::{Name, Uid};
 use crate::network::fabric::Fabric;
 use crate::network::{Network, Vni};
