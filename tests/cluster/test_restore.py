@@ -226,6 +226,21 @@ def test_a_cluster_gets_all_of_its_state_back_or_names_it(hosts, logs):
         assert "volume/loose: another volume has its name" in failure(restore).stderr
 
 
+@pytest.mark.parametrize("pool", ["vms", "own"])
+def test_a_restored_volume_keeps_its_uid(start_cluster, pool):
+    hosts = start_cluster("--ceph" if pool == "vms" else "--hosts 2")
+    if pool == "own":
+        pvc("storage pool add own --local-directory /var/lib/pvc/own")
+    add_repository("vault")
+    import_volume("data")
+    pvc("backup create volume/data")
+    uid = volume("info data")["meta"]["uid"]
+    volume("remove data")
+    message = pvc(f"backup restore volume/data --pool {pool}")["message"]
+    assert volume("info data")["meta"]["uid"] == uid, message
+    hosts.holds("data", "data")
+
+
 def test_a_volume_that_has_survived_in_its_pool_is_left_alone(hosts):
     add_repository("vault")
     import_volume("data")

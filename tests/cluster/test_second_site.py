@@ -131,7 +131,12 @@ def test_the_vms_fail_over_and_come_back(sites):
         pvc(f"vm stop {name}")
 
     with at(second):
-        assert pvc(f"{restore()} --instant")["message"].startswith("2 VMs and 0 volumes are restored")
+        task = pvc(f"{restore()} --instant --no-wait")
+        wait_for("a VM", lambda: names("vm"))
+        pvc("cluster leader --hand-over")
+        result = ended(task)
+        assert result["state"] == "TASK_STATE_SUCCEEDED", result
+        assert result["message"].startswith("2 VMs and 0 volumes are restored")
         assert names("vm") == ["db", "web"]
         restores = {task["subject"]: task for task in pvc("task list")["tasks"] if task["kind"] == "backup.restore"}
         assert restores["vm/db"]["endTime"] <= restores["vm/web"]["startTime"]

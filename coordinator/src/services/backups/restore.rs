@@ -176,21 +176,23 @@ async fn is_vacant(shared: &Shared, world: &World, pool: &Name, uid: Uid) -> boo
     let pool = world.meant_pool(pool);
     let pools = Pools::of(world);
     let is_local = world.is_local_pool(&pool);
-    // A directory gets its marker with its first volume.
-    if !is_local && !world.is_ceph_pool(&pool) && !pools.is_marked(&pool) {
-        return true;
-    }
+    // A directory gets its marker with its first volume. A host that finds the volume there makes the marker too.
+    let may_be_new = is_local || !world.is_ceph_pool(&pool) && !pools.is_marked(&pool);
+    let is_absent = |status: Status| {
+        let cause = detail(&status);
+        cause.contains("holds no volume") || may_be_new && cause.contains("is not mounted there")
+    };
     let has_pool = |node: &&Arc<pvc_model::Node>| match world.pools.get(&pool).filter(|_| is_local) {
         Some(local) => local.spec.is_on(&node.meta.name),
-        None => node.is_reachable() && pools.lack(node, &pool).is_none(),
+        None => node.is_reachable() && (may_be_new || pools.lack(node, &pool).is_none()),
     };
-    let asked = world.nodes.values().filter(has_pool).take(if is_local { usize::MAX } else { 1 });
+    let asked = world.nodes.values().filter(has_pool).take(if may_be_new { usize::MAX } else { 1 });
     let asked: Vec<Name> = asked.map(|node| node.meta.name.clone()).collect();
     for node in &asked {
         let request = HostVolumeRequest { pool: pool.to_string(), uid: uid.to_string() };
         let measured =
             async { in_time(node, host(shared, world, node).await?.measure_volume(request)).await };
-        if !measured.await.is_err_and(|status| detail(&status).contains("holds no volume")) {
+        if !measured.await.is_err_and(is_absent) {
             return false;
         }
     }
