@@ -230,6 +230,8 @@ def test_a_cluster_gets_all_of_its_state_back_or_names_it(hosts, logs):
 def test_a_restored_volume_keeps_its_uid(start_cluster, pool):
     hosts = start_cluster("--ceph" if pool == "vms" else "--hosts 2")
     if pool == "own":
+        for data in hosts.folder.glob("hosts/*/var-lib-pvc"):
+            (data / "own").mkdir()
         pvc("storage pool add own --local-directory /var/lib/pvc/own")
     add_repository("vault")
     import_volume("data")

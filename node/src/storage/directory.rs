@@ -433,7 +433,8 @@ impl StorageDriver for DirectoryStorage {
 
     async fn used_bytes(&self, volume: Uid) -> Result<u64, StorageError> {
         self.ask(move |pool| {
-            pool.require(&Proof::Holds(vec![volume]))?;
+            // A restore asks for volumes that may not exist, so a new pool must stay a new one.
+            pool.look(&Proof::Holds(vec![volume]))?;
             let (path, _) = pool.origin_path(&Origin { volume, snapshot: None })?;
             Ok(path.metadata().map_err(pool.failed("measure a volume", 0))?.blocks() * 512)
         })
