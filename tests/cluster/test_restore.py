@@ -310,3 +310,23 @@ def test_a_restore_says_what_is_newer_than_its_backup(hosts, logs):
         assert "changed later: vcpus, memory_mib" in message
         assert "1 of them here before" in pvc(restore)["message"]
         assert "remove it here first" in failure(f"{restore} --at {earlier}").stderr
+
+
+def test_a_plan_that_is_restored_from_its_copies_continues_them(hosts, logs):
+    add_repository("vault")
+    offsite = add_repository("offsite")
+    create_vm("web")
+    pvc("backup plan add nightly --to vault --keep 1 --copy-to offsite --copy-keep 2")
+    for count in (1, 2):
+        pvc("backup plan run nightly")
+        wait_for("a copy", lambda count=count: len(ids("web -r offsite")) == count)
+        idle()
+    newer, _ = ids("web -r offsite")
+    pvc("backup create --cluster -r offsite")
+
+    with another_cluster(hosts, "b", logs) as new, at(new):
+        assert "copies of backup-plan/nightly" in pvc(f"cluster restore --from {offsite} --key-file {KEY}")["message"]
+        pvc("backup repository modify restored --read-only false")
+        pvc("backup plan modify nightly --paused false")
+        pvc("backup plan run nightly")
+        wait_for("the oldest one's end", lambda: ids("web")[1:] == [newer])

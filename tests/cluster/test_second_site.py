@@ -30,9 +30,14 @@ def back_up(plan, source, copy):
     pvc(f"backup plan run {plan}")
     wait_for("the plan's backups", lambda: len(pvc(f"backup list -r {source}")["backups"]) >= known + len(ADDRESSES))
     idle()
-    pvc(f"backup create --cluster -r {source}")
+    pvc(f"backup create --cluster -r {copy or source}")
     if copy:
-        pvc(f"backup repository copy {source} {copy}")
+        wait_for("their copies", lambda: newest(copy) == newest(source))
+        idle()
+
+
+def newest(repository):
+    return [[backup["time"] for backup in pvc(f"backup list {vm} -r {repository}").get("backups", [])[:1]] for vm in ADDRESSES]
 
 
 def everything():
@@ -77,7 +82,7 @@ def sites(start_cluster, logs, guest):
         create_vm("lab", "")
         add_repository("vault")
         add_repository("offsite")
-        pvc("backup plan add prod --to vault --tag prod")
+        pvc("backup plan add prod --to vault --tag prod --copy-to offsite")
         back_up("prod", "vault", "offsite")
         yield first, second
 
