@@ -91,6 +91,9 @@ test('backups', async (context) => {
       await tab.sees('stopped', '.heading');
       await tab.act([menu, 'Restore in place']);
       await ended('backup.restore', 3);
+      // They have no backups, which would fail the cluster's restore.
+      await cluster.typed('vm remove web2 --attached-volumes');
+      await cluster.typed('storage volume remove old-data');
       await cluster.typed('backup create --cluster');
       cpSync(vault, SAVED, { recursive: true });
     },
