@@ -19,11 +19,12 @@ const TAKE_OVER: &str =
     "The old cluster must be off, or on another network: this one takes over its VMs' addresses";
 
 pub async fn restore(cx: &mut Context<'_>, options: FromRepository, choices: Choices) -> Result<(), Failure> {
+    let mut request = request(cx, &options, &choices)?;
     // Nobody reads a plan then, and an older cluster has none. That one would ignore the choices, so they need the plan.
     if cx.global.yes && choices.are_default() {
-        return super::repository::restore_cluster(cx, options).await;
+        let task = cx.call(request).await?;
+        return follow::finish(cx, task, options.wait).await;
     }
-    let mut request = request(cx, &options, &choices)?;
     let plan = plan(cx, &request).await?;
     if choices.dry_run {
         let subjects = || plan.parts.iter().map(|part| part.subject.clone()).collect();

@@ -1,24 +1,20 @@
-//! `pvc backup repository` and `pvc cluster restore --from`. Keys are read from files or a terminal, never from arguments.
-
-use std::path::Path;
+//! `pvc backup repository`.
 
 use pvc_proto::v1::{
     ConfirmRepositoryKeyRequest, CopyRepositoryRequest, CreateRepositoryRequest, DeleteRepositoryRequest,
     GetRepositoryKeyRequest, GetRepositoryRequest, ListRepositoriesRequest, PruneRepositoryRequest,
-    Repository, RepositorySpec, RestoreFromRepositoryRequest, S3Credentials, UndeleteRepositoryRequest,
-    UpdateRepositoryRequest, VerifyRepositoryRequest, WatchAllRequest,
+    Repository, RepositorySpec, UndeleteRepositoryRequest, UpdateRepositoryRequest, VerifyRepositoryRequest,
+    WatchAllRequest,
 };
 
-use crate::args::repository::{FromRepository, RepositoryCommand, RepositoryList, S3};
+use super::access::{credentials, secret, spec};
+use crate::args::repository::{RepositoryCommand, RepositoryList};
 use crate::args::{Wait, Watch};
 use crate::call::request_id;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::listing::{self, Listing};
 use crate::{follow, input, show};
-
-/// The name of the repository that `pvc cluster restore --from` adds.
-const RESTORED: &str = "restored";
 
 pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(), Failure> {
     match command {
@@ -121,60 +117,6 @@ pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(),
 async fn verify(cx: &mut Context<'_>, name: String, repair: bool, wait: Wait) -> Result<(), Failure> {
     let task = cx.call(VerifyRepositoryRequest { name, repair, request_id: request_id() }).await?;
     follow::finish(cx, task, wait).await
-}
-
-pub async fn restore_cluster(cx: &mut Context<'_>, options: FromRepository) -> Result<(), Failure> {
-    let from = options.from.unwrap_or_default();
-    let mut request = RestoreFromRepositoryRequest {
-        repository: from.clone(),
-        pools: options.pools.into_iter().collect(),
-        start: options.start,
-        request_id: request_id(),
-        ..Default::default()
-    };
-    if from.contains('/') {
-        (request.repository, request.spec) = (RESTORED.to_owned(), Some(spec(from, &options.s3)?));
-        request.key = secret(cx, "key", "--key-file", options.key_file.as_deref())?;
-        request.credentials = credentials(cx, &options.s3)?;
-    }
-    cx.confirm(
-        "cluster",
-        "The old cluster must be off, or on another network: this one takes over its VMs' addresses",
-    )?;
-    let task = cx.call(request).await?;
-    follow::finish(cx, task, options.wait).await
-}
-
-fn spec(location: String, s3: &S3) -> Result<RepositorySpec, Failure> {
-    let ca_pem = s3.s3_ca.as_deref().map(input::file).transpose()?.unwrap_or_default();
-    Ok(RepositorySpec {
-        location,
-        region: s3.region.clone().unwrap_or_default(),
-        ca_pem,
-        ..Default::default()
-    })
-}
-
-fn secret(cx: &mut Context<'_>, what: &str, option: &str, file: Option<&Path>) -> Result<String, Failure> {
-    let stdin = file == Some(Path::new("-"));
-    let read = input::password(
-        cx,
-        "repository",
-        &format!("The repository's {what}: "),
-        input::Secret { file: file.filter(|_| !stdin), stdin },
-    );
-    read.map_err(|failure| match failure.rule.as_str() {
-        "password-needed" => Failure::usage("repository", format!("its {what} is missing"))
-            .rule("key-needed")
-            .help(format!("use {option} FILE")),
-        _ => failure,
-    })
-}
-
-fn credentials(cx: &mut Context<'_>, s3: &S3) -> Result<Option<S3Credentials>, Failure> {
-    let Some(access_key) = s3.access_key.clone() else { return Ok(None) };
-    let secret_key = secret(cx, "S3 secret key", "--secret-key-file", s3.secret_key_file.as_deref())?;
-    Ok(Some(S3Credentials { access_key, secret_key }))
 }
 
 impl Listing for RepositoryList {
