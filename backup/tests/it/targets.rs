@@ -145,10 +145,12 @@ fn a_locked_bucket_outlives_a_stranger_with_its_credentials(server: &Server) {
     files.iter().for_each(|file| drop(server.request("DELETE", &format!("locked/{file}"), &[])));
     let refusal = server.vault("locked/pvc").run(Work::Open(JobMark {}), []).unwrap_err();
     assert!(matches!(refusal, Error::Deleted(_)), "{refusal}");
+    // The next inventory writes the receipts again.
+    let count = files.iter().filter(|file| !file.contains("/receipts/")).count();
     let undelete = || vault.run(Work::Undelete(JobMark {}), []).unwrap().0.summary;
     assert_eq!(
         [undelete(), undelete()],
-        [format!("{} files brought back", files.len()), "0 files brought back".into()]
+        [format!("{count} files brought back"), "0 files brought back".into()]
     );
     vault.has(&id, &disk);
     vault.restic("check --read-data");
