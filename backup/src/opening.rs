@@ -6,12 +6,14 @@ use std::collections::HashSet;
 use rustic_core::repofile::KeyFile;
 use rustic_core::{Credentials, Id, KeyOptions};
 
+use crate::cipher::{bytes_of, id_of};
 use crate::repository::{Content, Repository, closed};
 use crate::store::{CONFIG, KEYS, path};
 use crate::{Error, Result};
 
 /// restic cuts its own files with it. Any irreducible polynomial of degree 53 will do.
 const CHUNKER_POLYNOMIAL: &str = "3da3358b4dc173";
+const OWN_KEY_FILE: &str = "own-key";
 
 #[derive(Default)]
 pub struct OpeningDamage {
@@ -33,8 +35,7 @@ impl OpeningDamage {
                 continue;
             };
             damage.intact_keys += 1;
-            let opens = |key: KeyFile| key.key_from_password(&repository.password.as_bytes()).is_ok();
-            damage.lacks_own_key = damage.lacks_own_key && !serde_json::from_slice(&content).is_ok_and(opens);
+            damage.lacks_own_key = damage.lacks_own_key && !is_own_key(repository, id, &content);
         }
         Ok(damage)
     }
@@ -50,6 +51,20 @@ impl OpeningDamage {
     pub fn has_other_password(&self) -> bool {
         self.lacks_own_key && self.keys.is_empty() && self.intact_keys > 0
     }
+}
+
+/// The key derivation takes a second and 128 MiB, so the host remembers a file that has opened. It never changes.
+fn is_own_key(repository: &Repository, id: Id, content: &[u8]) -> bool {
+    let proof =
+        id_of(&[&repository.master_key.encrypt[..], repository.password.as_bytes(), &bytes_of(id)].concat());
+    let memo = repository.cache.as_ref().map(|cache| cache.join(OWN_KEY_FILE));
+    if memo.as_ref().is_some_and(|memo| std::fs::read(memo).is_ok_and(|known| known == bytes_of(proof))) {
+        return true;
+    }
+    let opens = |key: KeyFile| key.key_from_password(&repository.password.as_bytes()).is_ok();
+    let is_own = serde_json::from_slice(content).is_ok_and(opens);
+    drop(memo.filter(|_| is_own).map(|memo| std::fs::write(memo, bytes_of(proof))));
+    is_own
 }
 
 /// Writes both anew from the master key. Returns how many files it has deleted.
