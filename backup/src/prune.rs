@@ -73,15 +73,15 @@ struct Plan {
 }
 
 /// The emptiest packs go first. `room`: how much may be written.
-fn plan(packs: &HashMap<Id, PackRow>, used_bytes: &HashMap<Id, u64>, room: u64) -> Plan {
+fn plan(packs: HashMap<Id, PackRow>, used_bytes: &HashMap<Id, u64>, room: u64) -> Plan {
     // A pack that two index files list may be counted twice.
     let used = |pack: &PackRow| used_bytes.get(&pack.id).map_or(0, |used| pack.end.min(*used));
-    let mut packs: Vec<&PackRow> = packs.values().collect();
+    let mut packs: Vec<PackRow> = packs.into_values().collect();
     packs.sort_by_cached_key(|pack| (used(pack) * 1000).div_ceil(pack.end.max(1)));
-    let allowed = packs.iter().map(|pack| used(pack)).sum::<u64>() * UNUSED_PERCENT_MAX / 100;
+    let allowed = packs.iter().map(used).sum::<u64>() * UNUSED_PERCENT_MAX / 100;
     let unused_bytes = packs.iter().map(|pack| pack.end - used(pack)).sum();
     let mut plan = Plan { doomed: HashSet::new(), moved_bytes: 0, unused_bytes, lacks_room: false };
-    for pack in packs {
+    for pack in &packs {
         if used(pack) > 0 && plan.unused_bytes <= allowed {
             break;
         }
@@ -99,7 +99,6 @@ fn plan(packs: &HashMap<Id, PackRow>, used_bytes: &HashMap<Id, u64>, room: u64) 
 fn round(repository: &Repository, lock: &Lock, channel: &mut Channel<'_>) -> Result<Round> {
     let roots = Roots::read(repository)?;
     let index = Arc::new(Index::load_checked(repository)?);
-    let stored = index.stored_packs()?;
     let stopped = |otherwise| Ok(Round::Stopped { suspects: HashSet::new(), otherwise });
     if !roots.damaged.is_empty() || !index.damaged.is_empty() {
         return stopped(Error::NeedsRepair);
@@ -109,7 +108,7 @@ fn round(repository: &Repository, lock: &Lock, channel: &mut Channel<'_>) -> Res
     }
     let packs = index.packs()?;
     // Most are what interrupted jobs have left. But one whose index is lost may have the only intact copy of a chunk.
-    if stored.keys().any(|pack| !packs.contains_key(pack)) {
+    if index.stored_packs()?.keys().any(|pack| !packs.contains_key(pack)) {
         let suspects = repair::index_packs(&index)?;
         return Ok(if suspects.is_empty() {
             Round::Again
@@ -126,7 +125,7 @@ fn round(repository: &Repository, lock: &Lock, channel: &mut Channel<'_>) -> Res
         });
     }
     let room = repository.store.space()?.map_or(u64::MAX, |space| space.free / 2);
-    let plan = plan(&packs, &walk.used_bytes, room);
+    let plan = plan(packs, &std::mem::take(&mut walk.used_bytes), room);
 
     let suspects = move_out(&index, &walk, &plan, channel)?;
     let suspects = if suspects.is_empty() { read_back(&index, &walk, &plan, channel)? } else { suspects };
@@ -136,6 +135,7 @@ fn round(repository: &Repository, lock: &Lock, channel: &mut Channel<'_>) -> Res
             otherwise: Error::ReadBack(repository.store.location.clone()),
         });
     }
+    drop(walk);
     lock.confirm()?;
     index.delete_packs(&plan.doomed)?;
     Ok(if plan.lacks_room && !plan.doomed.is_empty() {
@@ -262,7 +262,7 @@ mod tests {
         let used: HashMap<Id, u64> =
             percents.into_iter().map(|percent| (Id::random(), PACK_BYTES * percent / 100)).collect();
         let packs = used.keys().map(|&id| (id, PackRow { id, source: 0, end: PACK_BYTES })).collect();
-        plan(&packs, &used, room)
+        plan(packs, &used, room)
     }
 
     #[test]

@@ -94,7 +94,8 @@ pub struct Parts {
 
 impl Parts {
     pub fn read(index: &Index, folder: Id, size: u64) -> Result<Self> {
-        let trees: Option<Vec<Id>> = Tree::read(index, folder)?.nodes.iter().map(|it| it.subtree).collect();
+        let trees: Option<Vec<Id>> =
+            Tree::read(index, folder)?.nodes.iter().map(|node| node.subtree).collect();
         let trees = trees.filter(|trees| trees.len() as u64 == size.div_ceil(PART_BYTES));
         Ok(Parts { size, trees: trees.ok_or_else(unfit)? })
     }

@@ -9,7 +9,7 @@ STORED = {
     "1 % changed": 0.021,
     "restore": 0.55,
     # Beside an empty repository.
-    "unchanged VM at 20 TiB": 2.0,
+    "unchanged VM at 20 TiB": 1.45,
 }
 # In a virtual machine, the ratios of one build vary by about this factor.
 TOLERANCE = 2
