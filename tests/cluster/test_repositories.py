@@ -110,6 +110,7 @@ def test_a_plan_copies_its_backups_and_says_when_it_cannot(start_cluster):
     os.rename(offsite.with_name("away"), offsite)
     guest.scatter(3)
     run_plan("web")
+    wait_for("its copy", lambda: times("offsite")[:1] == times("vault"))
     wait_for("no fault", lambda: not fault("backup-copy.nightly"))
     pvc("backup restore web -r offsite --disk web --as probe")
     compare("web", hosts.image("probe"))

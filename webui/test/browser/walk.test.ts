@@ -112,6 +112,9 @@ test('the web interface on a local cluster', async (context) => {
     },
     async 'it moves while it runs, and its screen keeps the keyboard'() {
       const Node = (await hostOfVm()) === 'hv2' ? 'hv3' : 'hv2';
+      // A screen that is being opened takes the focus, and would get the key for the button.
+      await tab.sees(/connected$/, '.console footer');
+      await hasKeys(tab);
       await tab.press('Move');
       await tab.submit({ Node });
       await tab.sees(`running on ${Node}`, '.heading');
