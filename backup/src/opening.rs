@@ -67,7 +67,7 @@ fn is_own_key(repository: &Repository, id: Id, content: &[u8]) -> bool {
     is_own
 }
 
-/// Writes both anew from the master key. Returns how many files it has deleted.
+/// Rewrites `config` and the key file from the master key. Returns how many files it has deleted.
 pub fn repair(repository: &Repository) -> Result<usize> {
     let damage = OpeningDamage::find(repository)?;
     if damage.config {

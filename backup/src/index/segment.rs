@@ -231,7 +231,7 @@ impl Segment {
         Some(segment)
     }
 
-    /// Other jobs build it anew if they need it.
+    /// Other jobs rebuild it if they need it.
     pub fn delete(&self) {
         if let Storage::File { path, .. } = &self.storage {
             drop(fs::remove_file(path));

@@ -235,7 +235,7 @@ impl Fitting<'_> {
         })
     }
 
-    /// None: no state tells.
+    /// None: no saved state has it.
     async fn is_its_network(&self, here: &Network) -> Result<Option<bool>, Status> {
         let time = time_of(self.backup);
         if self.backup.cluster_id == self.restorer.shared.cluster_id && here.meta.created <= time {

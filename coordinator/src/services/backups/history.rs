@@ -184,7 +184,7 @@ impl History<'_> {
         Ok(self.before(backup).await?.and_then(|state| find(&state)))
     }
 
-    /// The volume that had this name when the backup was made. None: no state tells.
+    /// The volume that had this name when the backup was made. None: no saved state has it.
     pub async fn volume(&self, backup: &Backup, name: &Name) -> Result<Option<Meta>, Status> {
         let time = time_of(backup);
         let named = |state: Arc<World>| state.volumes.get(name).map(|volume| volume.meta.clone());

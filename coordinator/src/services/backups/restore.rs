@@ -189,9 +189,9 @@ async fn is_vacant(shared: &Shared, world: &World, pool: &Name, uid: Uid) -> boo
         Some(local) => local.spec.is_on(&node.meta.name),
         None => node.is_reachable() && (may_be_new || pools.lack(node, &pool).is_none()),
     };
-    let asked = world.nodes.values().filter(has_pool).take(if may_be_new { usize::MAX } else { 1 });
-    let asked: Vec<Name> = asked.map(|node| node.meta.name.clone()).collect();
-    for node in &asked {
+    let nodes = world.nodes.values().filter(has_pool).take(if may_be_new { usize::MAX } else { 1 });
+    let nodes: Vec<Name> = nodes.map(|node| node.meta.name.clone()).collect();
+    for node in &nodes {
         let request = HostVolumeRequest { pool: pool.to_string(), uid: uid.to_string() };
         let measured =
             async { in_time(node, host(shared, world, node).await?.measure_volume(request)).await };
@@ -199,5 +199,5 @@ async fn is_vacant(shared: &Shared, world: &World, pool: &Name, uid: Uid) -> boo
             return false;
         }
     }
-    !asked.is_empty()
+    !nodes.is_empty()
 }
