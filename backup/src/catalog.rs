@@ -12,10 +12,10 @@ use pvc_proto::v1::{Backup, BackupDisk};
 use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 
-use crate::repository::{Content, Repository};
+use crate::repository::{Content, REQUESTS_AT_ONCE, Repository};
 use crate::store::{RECEIPTS, SNAPSHOTS, path};
 use crate::tree::disk_folder;
-use crate::{Channel, Error, Result, inventory};
+use crate::{Channel, Error, Result, receipt, window};
 
 const CACHE_FILE: &str = "catalog";
 /// The cache is rewritten when it lacks one of so many backups. Until then, each job reads these from the repository.
@@ -37,6 +37,7 @@ pub struct Snapshot {
     tags: Vec<String>,
 }
 
+#[derive(Clone)]
 pub struct Entry {
     pub id: Id,
     pub backup: Backup,
@@ -113,7 +114,7 @@ pub fn save(repository: &Repository, backup: &Backup, tree: Id, marks: Vec<Strin
 /// From now on, the backup is listed.
 pub fn publish(repository: &Repository, snapshot: &Snapshot, subject: &str) -> Result<Id> {
     let id = repository.save(SNAPSHOTS, snapshot)?;
-    inventory::write_receipt(repository, id, subject);
+    receipt::write(repository, id, subject, snapshot);
     Ok(id)
 }
 
@@ -219,28 +220,49 @@ fn read_cache(repository: &Repository) -> Option<HashMap<Id, String>> {
     lines.lines().map(parse).collect()
 }
 
-pub fn list(repository: &Repository, channel: &mut Channel<'_>) -> Result<JobResult> {
-    Catalog::load(repository)?
-        .all()
-        .into_iter()
-        .try_for_each(|entry| channel.send(Output::Backup(entry.backup)))?;
+pub fn list(repository: &Repository, with_lost: bool, channel: &mut Channel<'_>) -> Result<JobResult> {
+    // A backup that is published meanwhile must not look lost.
+    let receipts = if with_lost { repository.store.ids(RECEIPTS)? } else { Vec::new() };
+    let catalog = Catalog::load(repository)?;
+    catalog.all().into_iter().try_for_each(|entry| channel.send(Output::Backup(entry.backup)))?;
+    let known = receipts.iter().chain(catalog.listed.iter().filter(|_| with_lost));
+    let lost: HashSet<Id> = known.filter(|id| !catalog.snapshots.contains_key(id)).copied().collect();
+    let reader = repository.clone();
+    for backup in window::map(lost, REQUESTS_AT_ONCE, move |id| describe_lost(&reader, id)) {
+        backup?.map_or(Ok(()), |backup| channel.send(Output::Backup(backup)))?;
+    }
     Ok(JobResult::default())
+}
+
+/// None: it has expired meanwhile.
+fn describe_lost(repository: &Repository, id: Id) -> Result<Option<Backup>> {
+    let backup = match one(repository, id.to_hex().as_str()) {
+        Ok(entry) => entry.backup,
+        Err(Error::NoBackup(_)) => return Ok(None),
+        Err(Error::Damaged(_)) => Backup { id: id.to_hex().to_string(), ..Backup::default() },
+        Err(error) => return Err(error),
+    };
+    Ok(Some(Backup { damaged: true, ..backup }))
 }
 
 pub fn parse_id(backup: &str) -> Result<Id> {
     backup.parse().map_err(|_| Error::NoBackup(short(backup).to_owned()))
 }
 
+/// If its snapshot file is lost, its receipt stands in.
 pub fn one(repository: &Repository, backup: &str) -> Result<Entry> {
     let id = parse_id(backup)?;
-    let corrupt = || Error::Damaged(format!("{} is corrupt", path(SNAPSHOTS, id)));
-    match repository.load(SNAPSHOTS, id)? {
-        Content::Intact(snapshot) => {
-            Ok(Entry { id, backup: described(id, &snapshot).ok_or_else(corrupt)?, snapshot })
-        }
-        Content::Damaged => Err(corrupt()),
-        Content::Missing => Err(Error::NoBackup(short(backup).to_owned())),
-    }
+    let snapshot = match repository.load(SNAPSHOTS, id)? {
+        Content::Intact(snapshot) => Some(snapshot),
+        lost => match receipt::read(&repository.store, &repository.cipher, id)? {
+            None if matches!(lost, Content::Missing) => {
+                return Err(Error::NoBackup(short(backup).to_owned()));
+            }
+            receipt => receipt.and_then(|receipt| receipt.snapshot),
+        },
+    };
+    let entry = snapshot.and_then(|snapshot| Some(Entry { id, backup: described(id, &snapshot)?, snapshot }));
+    entry.ok_or_else(|| Error::damaged(format!("{} is missing or corrupt", path(SNAPSHOTS, id))))
 }
 
 /// It needs no lock, so it works when the storage is full.

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use pvc_model::backup::short;
 use pvc_model::written::{counted, show_bytes};
-use pvc_proto::internal::v1::{CopyPlanJob, JobResult};
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{Approval, CopyPlanJob, JobMark, JobResult, SourceDamage};
+use pvc_proto::v1::{Backup, DamagedBackup};
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
@@ -44,7 +47,8 @@ pub fn all(source: &Repository, target: &Repository, channel: &mut Channel<'_>) 
     copy(source, target, &lock, &Vec::from_iter(&backups), &present, channel)?.into_result(0)
 }
 
-/// Copies the plan's backups that the retention of its copies keeps, and heals the copies that are known to be damaged.
+/// Copies the plan's backups that the retention of its copies keeps, and heals the copies that are known to be damaged. It outputs
+/// the newest copy.
 pub fn of_plan(
     source: &Repository,
     target: &Repository,
@@ -65,7 +69,9 @@ pub fn of_plan(
     let copies: HashMap<Identity, &Entry> =
         present.iter().map(|entry| (Identity::of(entry), entry)).collect();
     let lacking = backups.iter().filter(|entry| !copies.contains_key(&Identity::of(entry)));
-    let unwanted = expired(job, present.iter().chain(lacking), is_damaged)?;
+    let now = catalog::time_of(job.now)?;
+    let unwanted =
+        expired(&job.retention.clone().unwrap_or_default(), now, present.iter().chain(lacking), is_damaged)?;
     let is_wanted = |entry: &&Entry| match copies.get(&Identity::of(entry)) {
         Some(copy) => is_damaged(copy),
         None => !unwanted.contains(&entry.id),
@@ -73,27 +79,39 @@ pub fn of_plan(
     let copied =
         copy(source, target, &lock, &Vec::from_iter(backups.iter().filter(is_wanted)), &present, channel)?;
 
+    // A restore may have begun meanwhile.
+    channel.send(Output::Written(JobMark {}))?;
+    let Input::Approval(approval) = channel.receive()? else { return Err(Error::Protocol("no approval")) };
     // Only what has arrived makes others expire. Series that the source does not have are left alone.
     catalog.refresh()?;
     let series: HashSet<Series<'_>> = backups.iter().map(|entry| Series::of(&entry.backup)).collect();
     let now_present = catalog.all();
     let own = now_present.iter().filter(|entry| is_own(entry) && series.contains(&Series::of(&entry.backup)));
-    let expired = expired(job, own, is_damaged)?;
+    let expired = expired(&approval, now, own, is_damaged)?;
     expired.iter().try_for_each(|id| catalog::remove(target, *id))?;
+    let is_kept = |entry: &&Entry| {
+        entry.backup.plan == job.plan
+            && is_own(entry)
+            && entry.snapshot.time <= now
+            && !expired.contains(&entry.id)
+    };
+    if let Some(newest) = now_present.iter().find(is_kept) {
+        channel.send(Output::Backup(newest.backup.clone()))?;
+    }
     copied.into_result(expired.len())
 }
 
 fn expired<'e>(
-    job: &CopyPlanJob,
+    approval: &Approval,
+    now: Timestamp,
     entries: impl Iterator<Item = &'e Entry>,
     is_damaged: impl Fn(&Entry) -> bool,
 ) -> Result<HashSet<Id>> {
     let mut all_series: HashMap<Series<'_>, Vec<&Entry>> = HashMap::new();
     entries.for_each(|entry| all_series.entry(Series::of(&entry.backup)).or_default().push(entry));
-    let approval = job.retention.clone().unwrap_or_default();
     let mut expired = HashSet::new();
     for series in all_series.values() {
-        expired.extend(retention::expired(series, &approval, catalog::time_of(job.now)?, &is_damaged)?);
+        expired.extend(retention::expired(series, approval, now, &is_damaged)?);
     }
     Ok(expired)
 }
@@ -126,16 +144,23 @@ fn copy(
     let mut copied = Copied::default();
     for (number, entry) in backups.iter().enumerate() {
         let is_listed = present.contains(&Identity::of(entry));
-        if is_listed && in_target.is_whole(entry.snapshot.tree)? {
+        if is_listed && in_target.size(entry.snapshot.tree)?.is_some() {
             continue;
         }
         let text = format!("{}, backup {} of {}", entry.backup.subject, number + 1, backups.len());
         channel.progress((number * 100 / backups.len()) as u64, text)?;
         match copier.tree(entry.snapshot.tree) {
-            Err(Error::Damaged(_)) => {
+            Err(Error::Damaged(damage)) => {
                 let has_expired = source.store.size(&path(SNAPSHOTS, entry.id))?.is_none();
-                let name = format!("{}@{}", entry.backup.subject, short(&entry.backup.id));
-                copied.damaged.extend((!has_expired).then_some(name));
+                if !has_expired {
+                    let Backup { id, subject, .. } = entry.backup.clone();
+                    copied.damaged.push(format!("{subject}@{}", short(&id)));
+                    let backup = Some(DamagedBackup { id, subject });
+                    channel.send(Output::SourceDamage(SourceDamage {
+                        backup,
+                        pack: damage.pack.unwrap_or_default(),
+                    }))?;
+                }
                 continue;
             }
             result => result?,

@@ -11,15 +11,21 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustic_core::Id;
 
-use crate::store::{CONFIG, Listed};
+use crate::store::{Listed, id_at};
 
 /// Follows the name of a file that is being written.
 const UNFINISHED: char = '#';
 
 pub struct Directory {
     path: PathBuf,
-    /// The content of the file `config`, by which the repository is recognized.
-    pub config: Mutex<Option<Bytes>>,
+    pub anchor: Mutex<Option<Anchor>>,
+}
+
+/// The file by which the repository is recognized.
+#[derive(Clone)]
+pub struct Anchor {
+    pub path: String,
+    pub content: Bytes,
 }
 
 pub struct Space {
@@ -44,13 +50,15 @@ impl Directory {
             fs::create_dir(&path)?;
         }
         path.read_dir()?;
-        Ok(Directory { path, config: Mutex::default() })
+        Ok(Directory { path, anchor: Mutex::default() })
     }
 
     fn recognize(&self, held: &Held) -> io::Result<()> {
-        let pinned = self.config.lock().clone();
+        let pinned = self.anchor.lock().clone();
         match pinned {
-            Some(config) if fs::read(held.join(CONFIG))? != config => Err(ErrorKind::NotFound.into()),
+            Some(anchor) if fs::read(held.join(&anchor.path))? != anchor.content => {
+                Err(ErrorKind::NotFound.into())
+            }
             _ => Ok(()),
         }
     }
@@ -92,16 +100,16 @@ impl Directory {
 
     pub fn ids(&self, folder: &str) -> io::Result<Vec<Id>> {
         let mut ids = Vec::new();
-        visit(&self.hold()?.join(folder), &mut |name, _| ids.extend(name.parse::<Id>()))?;
+        visit(&self.hold()?.join(folder), &mut |_, entry| ids.extend(id_at(folder, &entry.path())))?;
         Ok(ids)
     }
 
     /// A file whose size can't be read counts as empty.
     pub fn sizes(&self, folder: &str) -> io::Result<Vec<Listed>> {
         let mut files = Vec::new();
-        visit(&self.hold()?.join(folder), &mut |name, entry| {
+        visit(&self.hold()?.join(folder), &mut |_, entry| {
             let size = unless_missing(entry.path().metadata().map(|file| file.len())).unwrap_or(Some(0));
-            files.extend(name.parse().ok().zip(size).map(|(id, size)| Listed { id, size }));
+            files.extend(id_at(folder, &entry.path()).zip(size).map(|(id, size)| Listed { id, size }));
         })?;
         Ok(files)
     }

@@ -1,5 +1,6 @@
 //! Why a job has failed. Users read these texts.
 
+use pvc_proto::internal::v1::JobDamage;
 use rustic_core::RusticError;
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -18,6 +19,10 @@ pub enum Error {
     Other(String),
     #[error("the repository at {0} exists, and has another key; give that with --key-file")]
     WrongKey(String),
+    #[error(
+        "the key opens no intact key file of the repository at {location}, and {path} is corrupt; bring that file back from any copy"
+    )]
+    CorruptKey { location: String, path: String },
     #[error("the repository at {0} has format 1; convert it with `restic migrate upgrade_repo_v2`")]
     OldFormat(String),
     #[error("{0} is not in S3, so it has no old versions")]
@@ -33,7 +38,7 @@ pub enum Error {
     #[error("backup {0} does not exist")]
     NoBackup(String),
     #[error("the repository is damaged: {0}; `pvc backup repository verify` finds the affected backups")]
-    Damaged(String),
+    Damaged(Damage),
     #[error("the repository is damaged: {path} can't be read: {cause}")]
     Unreadable { path: String, cause: String },
     #[error("{0} was written, and is not there; was the storage replaced or rolled back?")]
@@ -54,6 +59,30 @@ pub enum Error {
     Rustic(String),
     #[error("a defect: {0}")]
     Protocol(&'static str),
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}")]
+pub struct Damage {
+    pub cause: String,
+    /// The path of the pack to blame.
+    pub pack: Option<String>,
+}
+
+impl Error {
+    pub(crate) fn damaged(cause: impl Into<String>) -> Self {
+        Error::Damaged(Damage { cause: cause.into(), pack: None })
+    }
+
+    /// None: it says nothing about the backup.
+    pub fn as_damage(&self) -> Option<JobDamage> {
+        let pack = match self {
+            Error::Damaged(damage) => damage.pack.clone(),
+            Error::Unreadable { .. } => None,
+            _ => return None,
+        };
+        Some(JobDamage { detail: self.to_string(), pack: pack.unwrap_or_default() })
+    }
 }
 
 impl From<Box<RusticError>> for Error {

@@ -4,7 +4,7 @@
 //! /vm.yaml  /nvram  /tpm2  /RESTORE.txt  /disk0/000000/data  /disk0/000001/data …      one restic snapshot
 //! ```
 //! A disk consists of parts of 1 GiB, and these of chunks of 1 MiB. An unchanged part has an unchanged tree, so it costs nothing.
-//! rustic_core opens and initializes repositories, and applies retentions. It has no locks, and keeps the whole index in memory, so
+//! rustic_core initializes repositories, and applies retentions. It has no locks, and keeps the whole index in memory, so
 //! the rest is here.
 //!
 //! What must never happen here: a backup is listed before all its data is durable; data is deleted without the exclusive lock.
@@ -28,6 +28,7 @@ mod parent;
 mod protect;
 mod prune;
 mod reader;
+mod receipt;
 mod repair;
 mod repository;
 mod retention;
@@ -35,6 +36,7 @@ mod served;
 mod server;
 mod store;
 mod tree;
+mod unlock;
 mod verify;
 mod walk;
 mod window;
@@ -86,13 +88,14 @@ pub fn run(channel: &mut Channel<'_>) -> Result<JobResult> {
     let repository = Repository::open(&access, &work)?;
     match work.clone() {
         Work::Open(_) => repository.identity(),
-        Work::List(_) => catalog::list(&repository, channel),
+        Work::List(job) => catalog::list(&repository, job.with_lost, channel),
         Work::Store(job) => writer::store(&repository, job, channel),
         Work::Read(backup) => reader::files(&repository, &backup, channel),
         Work::Fetch(job) => reader::disk(&repository, &job, channel),
+        Work::Scan(job) => reader::scan(&repository, &job, channel),
         Work::Remove(backup) => {
             catalog::remove(&repository, catalog::parse_id(&backup)?)?;
-            catalog::list(&repository, channel)
+            catalog::list(&repository, false, channel)
         }
         Work::Inventory(job) => inventory::take(&repository, &job),
         Work::Verify(job) => verify::verify(&repository, &job, channel),

@@ -2,6 +2,7 @@
 //!
 //! A holder stops writing well before others ignore its lock. So the hosts' clocks may differ by some minutes.
 
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Weak};
@@ -55,11 +56,12 @@ impl LockFile {
         }
     }
 
-    fn is_stale(&self, own: &LockFile) -> bool {
+    /// `watched`: how long this job has seen the file. A renewal changes its name, so that counts whatever the holder's clock says.
+    fn is_stale(&self, own: &LockFile, watched: Duration) -> bool {
         let limit = if self.pid_scope.is_empty() { STALE_FOR_RESTIC } else { STALE_AFTER };
         let has_ended =
             self.pid_scope == own.pid_scope && !Path::new(&format!("/proc/{}", self.pid)).exists();
-        has_ended || own.time.duration_since(self.time) > limit
+        has_ended || own.time.duration_since(self.time) > limit || watched > limit.unsigned_abs()
     }
 }
 
@@ -114,14 +116,15 @@ impl Lock {
 
     pub fn take(repository: &Repository, exclusive: bool, job: &mut Channel<'_>) -> Result<Self> {
         let give_up = uptime() + if exclusive { EXCLUSIVE_WAIT } else { SHARED_WAIT };
+        let mut first_seen = HashMap::new();
         loop {
             // Of two that write their locks at once, at least one sees the other's afterwards.
-            let holder = match conflict(repository, exclusive, None)? {
+            let holder = match conflict(repository, exclusive, None, &mut first_seen)? {
                 Some(holder) => holder,
                 None => {
                     let lock = Lock::write(repository, exclusive)?;
                     let own = *lock.held.file.lock();
-                    match conflict(repository, exclusive, own)? {
+                    match conflict(repository, exclusive, own, &mut first_seen)? {
                         Some(holder) => holder,
                         None => return Ok(lock),
                     }
@@ -174,14 +177,35 @@ pub fn release_all() {
 }
 
 /// Who holds a lock that excludes this one. Stale locks are removed, because they would stop restic.
-fn conflict(repository: &Repository, exclusive: bool, own_file: Option<Id>) -> Result<Option<String>> {
+fn conflict(
+    repository: &Repository,
+    exclusive: bool,
+    own_file: Option<Id>,
+    first_seen: &mut HashMap<Id, Duration>,
+) -> Result<Option<String>> {
     let (store, own) = (&repository.store, LockFile::now(exclusive));
+    let mut gone = HashSet::from_iter(own_file);
     'listing: loop {
-        for id in store.ids(LOCKS)?.into_iter().filter(|id| Some(*id) != own_file) {
-            // It may have been renewed under another name.
-            let Some(content) = store.read(&path(LOCKS, id))? else { continue 'listing };
+        for id in &HashSet::<Id>::from_iter(store.ids(LOCKS)?) - &gone {
+            let since = *first_seen.entry(id).or_insert_with(uptime);
+            let content = match store.read(&path(LOCKS, id)) {
+                Ok(Some(content)) => content,
+                // It may have been renewed under another name.
+                Ok(None) => {
+                    gone.insert(id);
+                    continue 'listing;
+                }
+                Err(Error::Unreadable { path, .. }) if uptime() - since <= STALE_AFTER.unsigned_abs() => {
+                    return Ok(Some(format!("{path}, which can't be read")));
+                }
+                Err(Error::Unreadable { .. }) => {
+                    drop(store.remove(&path(LOCKS, id)));
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
             match repository.cipher.open_json::<LockFile>(&content) {
-                Some(other) if other.is_stale(&own) => drop(store.remove(&path(LOCKS, id))),
+                Some(other) if other.is_stale(&own, uptime() - since) => drop(store.remove(&path(LOCKS, id))),
                 Some(other) if exclusive || other.exclusive => {
                     let program = if other.pid_scope.is_empty() { "restic" } else { "PVC" };
                     return Ok(Some(format!("{program} on host {} (process {})", other.hostname, other.pid)));
@@ -190,5 +214,19 @@ fn conflict(repository: &Repository, exclusive: bool, own_file: Option<Id>) -> R
             }
         }
         return Ok(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_from_the_future_is_stale_before_a_prune_gives_up() {
+        let own = LockFile::now(true);
+        let time = own.time + SignedDuration::from_hours(24 * 365);
+        let other = LockFile { time, pid_scope: "another host".to_owned(), ..LockFile::now(false) };
+        assert!(!other.is_stale(&own, 2 * VALID_FOR));
+        assert!(other.is_stale(&own, EXCLUSIVE_WAIT - RENEW_EVERY));
     }
 }

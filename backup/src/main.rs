@@ -46,7 +46,7 @@ fn main() -> ExitCode {
         Err(error @ (Error::Storage { .. } | Error::Absent(_) | Error::Cache(_))) => {
             Output::Outage(error.to_string())
         }
-        Err(error) => Output::Failure(error.to_string()),
+        Err(error) => error.as_damage().map_or_else(|| Output::Failure(error.to_string()), Output::Damage),
     };
     if write(last).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

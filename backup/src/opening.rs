@@ -1,5 +1,5 @@
-//! The files with which a repository is opened: `config` and `keys/`. The cluster has the master key, and needs neither. Everybody else
-//! does, and so does a restore after the cluster is lost.
+//! The files with which a repository is opened: `config` and `keys/`. The cluster has the master key, and needs neither. restic needs
+//! both, and a restore after the cluster is lost needs `keys/`.
 
 use std::collections::HashSet;
 
@@ -7,8 +7,9 @@ use rustic_core::repofile::KeyFile;
 use rustic_core::{Credentials, Id, KeyOptions};
 
 use crate::cipher::{bytes_of, id_of};
-use crate::repository::{Content, Repository, closed};
+use crate::repository::{Content, Repository};
 use crate::store::{CONFIG, KEYS, path};
+use crate::unlock::closed;
 use crate::{Error, Result};
 
 /// restic cuts its own files with it. Any irreducible polynomial of degree 53 will do.
@@ -75,7 +76,7 @@ pub fn repair(repository: &Repository) -> Result<usize> {
             serde_json::json!({"version": 2, "id": repository.id, "chunker_polynomial": CHUNKER_POLYNOMIAL});
         let sealed = bytes::Bytes::from(repository.cipher.seal(config.to_string().as_bytes()));
         repository.store.write(CONFIG, sealed.clone())?;
-        repository.store.pin(&sealed);
+        repository.store.pin(CONFIG, &sealed);
     }
     if damage.lacks_own_key && !damage.has_other_password() {
         let open = closed(&repository.store)?

@@ -42,7 +42,7 @@ pub fn find(
     let mut walk = Walk::new(index);
     let mut open = |root: Id, disk: usize, size: u64| {
         let folder = Tree::read(index, root)?.disk(disk)?;
-        walk.is_whole(folder)?.then(|| Parts::read(index, folder, size)).transpose()
+        (walk.size(folder)? == Some(size)).then(|| Parts::read(index, folder, size)).transpose()
     };
     let mut parents = Vec::new();
     for origin in origins {

@@ -1,6 +1,7 @@
 //! Saves what is intact of damaged files, deletes them, and rebuilds the index. It runs under the exclusive lock.
 //!
-//! What must never happen here: a file that can't be read now is deleted while a backup may need it. It may be readable tomorrow.
+//! What must never happen here: a file is deleted while a backup may need something that only it had. Tomorrow it may be readable, or
+//! have its right name or content again.
 
 use std::collections::HashSet;
 
@@ -9,20 +10,20 @@ use rustic_core::Id;
 use crate::cipher::id_of;
 use crate::index::{Blob, Index, Pack, Writer};
 use crate::lock::Lock;
-use crate::packer::{Packer, Sealed, read_header};
-use crate::repository::{REQUESTS_AT_ONCE, Repository};
-use crate::store::{INDEXES, Listed, PACKS, SNAPSHOTS, path};
+use crate::packer::{Packer, Sealed};
+use crate::repository::Repository;
+use crate::store::{INDEXES, PACKS, SNAPSHOTS, path};
 use crate::verify::{self, DamagedFiles};
 use crate::walk::{Roots, Walk};
-use crate::{Error, Result, opening, window};
+use crate::{Error, Result, opening};
 
 /// Damaged files, by a second reading. The first one may have been the faulty one.
 #[derive(Default)]
 struct Confirmed {
-    /// All that is left of them is saved.
+    /// Nothing more is needed of them.
     exhausted: HashSet<Id>,
-    /// Or missing. They may have more.
-    unreadable: HashSet<Id>,
+    /// They may have something that is nowhere else.
+    doubtful: HashSet<Id>,
 }
 
 impl Confirmed {
@@ -32,7 +33,7 @@ impl Confirmed {
             match repository.store.read(&path(folder, id)) {
                 Ok(Some(content)) if id_of(&content) == id => {}
                 Ok(Some(_)) => drop(confirmed.exhausted.insert(id)),
-                Ok(None) | Err(Error::Unreadable { .. }) => drop(confirmed.unreadable.insert(id)),
+                Ok(None) | Err(Error::Unreadable { .. }) => drop(confirmed.doubtful.insert(id)),
                 Err(error) => return Err(error),
             }
         }
@@ -40,7 +41,7 @@ impl Confirmed {
     }
 
     fn deletable(self, is_all_whole: bool) -> HashSet<Id> {
-        if is_all_whole { &self.exhausted | &self.unreadable } else { self.exhausted }
+        if is_all_whole { &self.exhausted | &self.doubtful } else { self.exhausted }
     }
 }
 
@@ -66,7 +67,7 @@ pub fn repair(
     let snapshots = Confirmed::of_files(repository, SNAPSHOTS, &damaged.snapshots)?;
 
     let mut index = Index::load_checked(repository)?;
-    index.excluded = &(&packs.exhausted | &packs.unreadable) | &unknown;
+    index.excluded = &(&packs.exhausted | &packs.doubtful) | &unknown;
     index.distrusted.clone_from(&suspects);
     for blob in moved {
         index.read(blob.kind, blob.id).map_err(|error| match error {
@@ -74,7 +75,7 @@ pub fn repair(
             error => error,
         })?;
     }
-    let has_doubts = !packs.unreadable.is_empty() || !unknown.is_empty() || !indexes.unreadable.is_empty();
+    let has_doubts = !packs.doubtful.is_empty() || !unknown.is_empty() || !indexes.doubtful.is_empty();
     let is_all_whole = has_doubts && is_all_whole(&index)?;
 
     lock.confirm()?;
@@ -99,16 +100,9 @@ fn is_all_whole(index: &Index) -> Result<bool> {
 
 /// Indexes the packs that no intact index file lists, from their headers. Returns those whose header is damaged.
 pub fn index_packs(index: &Index) -> Result<HashSet<Id>> {
-    let repository = &index.repository;
-    let indexed = index.packs()?;
-    let stored = index.stored_packs()?.into_iter().map(|(id, size)| Listed { id, size });
-    let reader = repository.clone();
-    let unindexed = stored.filter(|pack| !indexed.contains_key(&pack.id));
-    let mut writer = Writer::new(repository);
+    let mut writer = Writer::new(&index.repository);
     let mut damaged = HashSet::new();
-    for (id, header) in
-        window::map(unindexed, REQUESTS_AT_ONCE, move |pack| (pack.id, read_header(&reader, &pack)))
-    {
+    for (id, header) in index.unindexed()? {
         match header? {
             Some(pack) => writer.add(pack)?,
             None => drop(damaged.insert(id)),
@@ -141,7 +135,7 @@ fn salvage(index: &mut Index, damaged: &HashSet<Id>) -> Result<Salvage> {
             continue;
         }
         let size = repository.store.size(&path(PACKS, pack.id)).unwrap_or(Some(u64::MAX));
-        let mut is_unreadable = size.is_none();
+        let mut has_lost_blob = false;
         for blob in &pack.blobs {
             match index.read(blob.kind, blob.id) {
                 Ok(_) => continue,
@@ -149,6 +143,7 @@ fn salvage(index: &mut Index, damaged: &HashSet<Id>) -> Result<Salvage> {
                 Err(error) => return Err(error),
             }
             if size.is_none_or(|size| size <= blob.offset.into()) {
+                has_lost_blob = true;
                 continue;
             }
             match blob.read(repository, pack.id) {
@@ -156,12 +151,11 @@ fn salvage(index: &mut Index, damaged: &HashSet<Id>) -> Result<Salvage> {
                     packer.add(Sealed::new(repository, blob.kind, blob.id, &plain))?;
                     salvage.moved.push(*blob);
                 }
-                Ok(None) => {}
-                Err(Error::Unreadable { .. }) => is_unreadable = true,
+                Ok(None) | Err(Error::Unreadable { .. }) => has_lost_blob = true,
                 Err(error) => return Err(error),
             }
         }
-        if is_unreadable { &mut salvage.packs.unreadable } else { &mut salvage.packs.exhausted }
+        if has_lost_blob { &mut salvage.packs.doubtful } else { &mut salvage.packs.exhausted }
             .insert(pack.id);
     }
     packer.flush()?;

@@ -4,18 +4,17 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use pvc_model::backup::DAMAGE_MAX;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::{JobResult, RepositoryAccess};
+use rustic_core::Id;
 use rustic_core::repofile::MasterKey;
-use rustic_core::{
-    ConfigOptions, Credentials, Id, KeyOptions, OpenStatus, RepositoryBackends, RepositoryOptions,
-};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::backend::Backend;
 use crate::cipher::{Cipher, id_of};
-use crate::store::{CONFIG, KEYS, SNAPSHOTS, Store, path};
+use crate::store::{CONFIG, Store, path};
+use crate::unlock::{Unlocked, initialize, pin_key, unlock};
 use crate::{Error, Result, window};
 
 pub const REQUESTS_AT_ONCE: usize = 8;
@@ -46,36 +45,32 @@ pub struct Repository {
 }
 
 impl Repository {
+    /// The cluster's list of damaged files is full, so any other file may be damaged too.
+    pub fn has_unlisted_damage(&self) -> bool {
+        self.damaged_files.len() >= DAMAGE_MAX
+    }
+
     pub fn open(access: &RepositoryAccess, work: &Work) -> Result<Self> {
         let spec = access.spec.clone().unwrap_or_default();
         let secrets = access.secrets.clone().unwrap_or_default();
         let may_create = matches!(work, Work::Open(_)) && access.id.is_empty() && !spec.read_only;
-        let store = Arc::new(Store::open(&spec, &secrets.credentials.unwrap_or_default(), may_create)?);
+        let store =
+            Arc::new(Store::open(&spec, &secrets.credentials.clone().unwrap_or_default(), may_create)?);
         let location = store.location.clone();
         let config = store.read(CONFIG)?;
-        let password = Credentials::Password(secrets.key.clone());
-        let Unlocked { id, master_key } = match (&config, serde_json::from_str(&secrets.master_key)) {
-            (None, _) if may_create => {
-                prepare(&store)?;
-                Unlocked::of(
-                    &closed(&store)?.init(&password, &KeyOptions::default(), &ConfigOptions::default())?,
-                    &store,
-                )?
+        let Unlocked { id, master_key } = match &config {
+            Some(config) => {
+                store.pin(CONFIG, config);
+                unlock(&store, Some(config), &secrets, &access.id)?
             }
-            (None, _) => return Err(Error::Absent(location)),
-            (Some(config), Ok(master_key)) => {
-                Unlocked { id: recognize(&store, config, &master_key, &access.id)?, master_key }
-            }
-            (Some(_), Err(_)) => match closed(&store)?.open(&password) {
-                Err(error) if error.is_incorrect_password() => return Err(Error::WrongKey(location)),
-                opened => Unlocked::of(&opened?, &store)?,
-            },
+            None if pin_key(&store)? => unlock(&store, None, &secrets, &access.id)?,
+            None if may_create => initialize(&store, &secrets.key)?,
+            None => return Err(Error::Absent(location)),
         };
         if !access.id.is_empty() && id != access.id {
             return Err(Error::Other(location));
         }
         let cipher = Cipher::new(&master_key).ok_or(Error::WrongKey(location))?;
-        config.inspect(|config| store.pin(config));
         Ok(Repository {
             store,
             cipher: Arc::new(cipher),
@@ -139,49 +134,4 @@ impl Repository {
         let store = self.store.clone();
         window::map(ids, REQUESTS_AT_ONCE, move |id| store.remove(&path(folder, id))).collect()
     }
-}
-
-pub fn closed(store: &Arc<Store>) -> Result<rustic_core::Repository<()>> {
-    let backends = RepositoryBackends::new(Arc::new(Backend { store: store.clone() }), None);
-    Ok(rustic_core::Repository::new(&RepositoryOptions::default().no_cache(true), &backends)?)
-}
-
-struct Unlocked {
-    id: String,
-    master_key: MasterKey,
-}
-
-impl Unlocked {
-    fn of(open: &rustic_core::Repository<OpenStatus>, store: &Store) -> Result<Self> {
-        if open.config().version < 2 {
-            return Err(Error::OldFormat(store.location.clone()));
-        }
-        Ok(Unlocked { id: open.config().id.to_hex().to_string(), master_key: open.key() })
-    }
-}
-
-/// Returns the repository's ID. If `config` is corrupt, another file that opens shows that it is the `known` one.
-fn recognize(store: &Store, config: &[u8], master_key: &MasterKey, known: &str) -> Result<String> {
-    const FILES_TRIED: usize = 3;
-    let other = || Error::Other(store.location.clone());
-    let cipher = Cipher::new(master_key).ok_or_else(other)?;
-    if let Some(config) = cipher.open_json::<serde_json::Value>(config) {
-        return config["id"].as_str().map(str::to_owned).ok_or_else(other);
-    }
-    let opens = |id: &Id| matches!(store.read(&path(SNAPSHOTS, *id)), Ok(Some(sealed)) if cipher.open(&sealed).is_some());
-    store.ids(SNAPSHOTS)?.iter().take(FILES_TRIED).any(opens).then(|| known.to_owned()).ok_or_else(other)
-}
-
-/// Refuses a location with other files. An interrupted initialization may have left a key, which would hide the new one.
-fn prepare(store: &Store) -> Result<()> {
-    // The credentials may not allow this list.
-    let versions = store.bucket().and_then(|bucket| bucket.versions(CONFIG)).unwrap_or_default();
-    if versions.iter().any(|version| version.key == CONFIG) {
-        return Err(Error::Deleted(store.location.clone()));
-    }
-    let is_foreign = |name: &String| !matches!(name.as_str(), KEYS | "lost+found") && !name.starts_with('.');
-    if store.top()?.iter().any(is_foreign) {
-        return Err(Error::NotEmpty(store.location.clone()));
-    }
-    store.ids(KEYS)?.into_iter().try_for_each(|id| store.remove(&path(KEYS, id)))
 }

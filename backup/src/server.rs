@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
+use prost::Message as _;
 use pvc_proto::internal::v1::Job;
 use pvc_proto::internal::v1::job::Work;
 
@@ -24,12 +25,24 @@ enum Event {
     Failed(Error),
 }
 
+/// `pvcd` takes the file, and the cluster marks the backup. If that fails, the guest's next read or a verification does.
+fn report_damage(socket: &Path, error: &Error) {
+    if let Some(damage) = error.as_damage() {
+        let unfinished = socket.with_extension("new");
+        let written = std::fs::write(&unfinished, damage.encode_to_vec());
+        drop(written.and_then(|()| std::fs::rename(unfinished, socket.with_extension("damage"))));
+    }
+}
+
 /// Returns when it is idle, or when the repository has gone. `pvcd` then starts another one, with the current credentials.
 pub fn serve(job: Job, socket: &Path) -> Result<()> {
     let (Some(access), Some(work @ Work::Serve(id))) = (&job.access, &job.work) else {
         return Err(Error::Protocol("not a job for a server"));
     };
-    let backup = Arc::new(ServedBackup::open(&Repository::open(access, work)?, id)?);
+    let backup = Arc::new(
+        ServedBackup::open(&Repository::open(access, work)?, id)
+            .inspect_err(|error| report_damage(socket, error))?,
+    );
     drop(std::fs::remove_file(socket));
     let listener = UnixListener::bind(socket)
         .and_then(|listener| {
@@ -56,7 +69,7 @@ pub fn serve(job: Job, socket: &Path) -> Result<()> {
         match received.recv_timeout(IDLE_MAX) {
             Ok(Event::Came) => clients += 1,
             Ok(Event::Left) => clients -= 1,
-            Ok(Event::Failed(Error::Damaged(_))) => {}
+            Ok(Event::Failed(error @ Error::Damaged(_))) => report_damage(socket, &error),
             Ok(Event::Failed(error)) => break Err(error),
             Err(RecvTimeoutError::Timeout) if clients > 0 => {}
             Err(_) => break Ok(()),

@@ -1,6 +1,7 @@
 //! The files of a repository, in a directory or in S3. Every call has a timeout, and a write is durable when it returns.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use rustic_core::Id;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::bucket::Bucket;
-use crate::directory::{Directory, Space};
+use crate::directory::{Anchor, Directory, Space};
 use crate::window::RUNTIME;
 use crate::{Error, Result};
 
@@ -43,6 +44,11 @@ pub fn path(folder: &str, id: Id) -> String {
     } else {
         format!("{folder}/{}", name.as_str())
     }
+}
+
+/// None: it is not restic's, or lies where nobody would read it.
+pub fn id_at(folder: &str, file: &Path) -> Option<Id> {
+    file.file_name()?.to_str()?.parse().ok().filter(|id| file.ends_with(path(folder, *id)))
 }
 
 /// It goes on while the host is suspended.
@@ -75,6 +81,8 @@ impl S3 {
 pub struct Store {
     place: Place,
     pub location: String,
+    /// The path of a file that shows that the repository is there.
+    anchor: Mutex<String>,
     /// After this [`uptime`], the lock counts as lost, and only lock files may be changed. None: no lock was needed.
     pub locked_until: Mutex<Option<Duration>>,
 }
@@ -89,13 +97,14 @@ impl Store {
         } else {
             Place::S3(s3(spec, credentials).map_err(|error| failed("open", &location, &error))?.into())
         };
-        Ok(Store { place, location, locked_until: Mutex::new(None) })
+        Ok(Store { place, location, anchor: Mutex::new(CONFIG.to_owned()), locked_until: Mutex::new(None) })
     }
 
-    /// From now on, a directory without this `config` counts as absent.
-    pub fn pin(&self, config: &Bytes) {
+    /// From now on, the repository counts as absent without this file. That is `config`, or a key file if it is lost.
+    pub fn pin(&self, path: &str, content: &Bytes) {
+        path.clone_into(&mut self.anchor.lock());
         if let Place::Directory(directory) = &self.place {
-            *directory.config.lock() = Some(config.clone());
+            *directory.anchor.lock() = Some(Anchor { path: path.to_owned(), content: content.clone() });
         }
     }
 
@@ -134,14 +143,15 @@ impl Store {
         }
     }
 
-    /// Tells damage from an outage: a file is unreadable if it fails twice, and `config` can be read in between.
+    /// Tells damage from an outage: a file is unreadable if it fails twice, and the anchor can be read in between.
     fn attempt_twice<T>(&self, path: &str, read: impl Fn() -> Result<T>) -> Result<T> {
         let began = uptime();
+        let anchor = self.anchor.lock().clone();
         match read() {
             Err(Error::Storage { .. })
-                if path != CONFIG
+                if path != anchor
                     && uptime() < began + TIMEOUT
-                    && matches!(self.read(CONFIG), Ok(Some(_))) =>
+                    && matches!(self.read(&anchor), Ok(Some(_))) =>
             {
                 read().map_err(|error| match error {
                     Error::Storage { path, cause, .. } => Error::Unreadable { path, cause },
@@ -209,12 +219,13 @@ impl Store {
             Place::S3(s3) => s3,
         };
         let files = s3.objects.list(Some(&s3.key(folder))).try_filter_map(async |file| {
-            let id = file.location.filename().and_then(|name| name.parse().ok());
+            let id = id_at(folder, Path::new(file.location.as_ref()));
             Ok(id.map(|id| Listed { id, size: file.size }))
         });
         // A bucket that has gone must not look like an empty folder.
         let files: Vec<_> = self.in_s3("list", folder, files.try_collect())?.unwrap_or_default();
-        if files.is_empty() && folder != KEYS && self.read(CONFIG)?.is_none() {
+        let anchor = self.anchor.lock().clone();
+        if files.is_empty() && folder != KEYS && self.read(&anchor)?.is_none() {
             return Err(Error::Absent(self.location.clone()));
         }
         Ok(files)

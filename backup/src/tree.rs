@@ -72,7 +72,7 @@ impl Tree {
     pub fn read(index: &Index, id: Id) -> Result<Self> {
         let json = index.read(BlobType::Tree, id)?;
         serde_json::from_slice(&json)
-            .map_err(|error| Error::Damaged(format!("tree {id} can't be parsed: {error}")))
+            .map_err(|error| Error::damaged(format!("tree {id} can't be parsed: {error}")))
     }
 
     /// Of the root of a backup: the tree of this disk's folder.
@@ -83,7 +83,7 @@ impl Tree {
 }
 
 pub fn unfit() -> Error {
-    Error::Damaged("a disk does not have the size that its backup states".to_owned())
+    Error::damaged("a disk does not have the size that its backup states")
 }
 
 /// The parts of a disk.

@@ -83,7 +83,9 @@ pub fn is_intact(repository: &Repository, pack: &Pack) -> Result<bool> {
 
 pub fn verify(repository: &Repository, job: &VerifyJob, channel: &mut Channel<'_>) -> Result<JobResult> {
     let is_read = |pack: Id| {
-        pack.as_u32() % job.parts.max(1) == job.part || repository.damaged_files.contains(&path(PACKS, pack))
+        pack.as_u32() % job.parts.max(1) == job.part
+            || repository.has_unlisted_damage()
+            || repository.damaged_files.contains(&path(PACKS, pack))
     };
     let lock = Lock::for_reading(repository, channel)?;
     let mut found = examine(repository, &is_read, channel)?;

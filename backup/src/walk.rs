@@ -66,7 +66,8 @@ impl Roots {
 /// Backups share most of their trees, so each is read once.
 pub struct Walk<'a> {
     index: &'a Index,
-    is_whole: HashMap<Id, bool>,
+    /// The bytes of the files below each tree. None: it lacks something.
+    sizes: HashMap<Id, Option<u64>>,
     remembered: HashSet<Id>,
     /// By [`Location::number`]: whether this copy was chosen.
     is_chosen: Vec<bool>,
@@ -78,7 +79,7 @@ impl<'a> Walk<'a> {
     pub fn new(index: &'a Index) -> Self {
         Walk {
             index,
-            is_whole: HashMap::new(),
+            sizes: HashMap::new(),
             remembered: HashSet::new(),
             is_chosen: vec![false; index.blob_count()],
             used_bytes: HashMap::new(),
@@ -93,36 +94,61 @@ impl<'a> Walk<'a> {
     pub fn broken<'r>(&mut self, roots: &'r Roots) -> Result<Vec<&'r Root>> {
         let mut broken = Vec::new();
         for root in &roots.intact {
-            broken.extend((!self.is_whole(root.tree)?).then_some(root));
+            let is_whole = match &root.backup {
+                Some(backup) => self.is_restorable(root.tree, backup)?,
+                None => self.size(root.tree)?.is_some(),
+            };
+            broken.extend((!is_whole).then_some(root));
         }
         Ok(broken)
     }
 
-    pub fn is_whole(&mut self, tree: Id) -> Result<bool> {
-        if let Some(known) = self.is_whole.get(&tree) {
-            return Ok(*known);
+    /// `restic repair snapshots` leaves lost chunks out, so that a tree is whole, and its disk too short.
+    pub fn is_restorable(&mut self, tree: Id, backup: &Backup) -> Result<bool> {
+        let Some(root) = self.read(tree)? else { return Ok(false) };
+        if self.total(&root)?.is_none()
+            || root.nodes.iter().any(|node| node.subtree.is_none() && node.size == 0)
+        {
+            return Ok(false);
         }
-        let is_whole = self.choose(BlobType::Tree, tree)? && self.has_all_of(tree)?;
-        self.is_whole.insert(tree, is_whole);
-        Ok(is_whole)
+        let size = |number| root.disk(number).ok().and_then(|folder| self.sizes[&folder]);
+        Ok(backup.disks.iter().enumerate().all(|(number, disk)| size(number) == Some(disk.size_bytes)))
     }
 
-    fn has_all_of(&mut self, tree: Id) -> Result<bool> {
-        let nodes = match Tree::read(self.index, tree) {
-            Err(Error::Damaged(_)) => return Ok(false),
-            read => read?.nodes,
-        };
-        for node in nodes {
-            for chunk in node.content.into_iter().flatten() {
-                if !self.has_chunk(chunk)? {
-                    return Ok(false);
+    /// The bytes of the files below the tree. None: it lacks something.
+    pub fn size(&mut self, tree: Id) -> Result<Option<u64>> {
+        if let Some(known) = self.sizes.get(&tree) {
+            return Ok(*known);
+        }
+        let size = self.read(tree)?.map_or(Ok(None), |tree| self.total(&tree))?;
+        self.sizes.insert(tree, size);
+        Ok(size)
+    }
+
+    fn read(&mut self, tree: Id) -> Result<Option<Tree>> {
+        if !self.choose(BlobType::Tree, tree)? {
+            return Ok(None);
+        }
+        match Tree::read(self.index, tree) {
+            Err(Error::Damaged(_)) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    fn total(&mut self, tree: &Tree) -> Result<Option<u64>> {
+        let mut total = 0_u64;
+        for node in &tree.nodes {
+            for chunk in node.content.iter().flatten() {
+                if !self.has_chunk(*chunk)? {
+                    return Ok(None);
                 }
             }
-            if !node.subtree.map_or(Ok(true), |subtree| self.is_whole(subtree))? {
-                return Ok(false);
-            }
+            let Some(size) = node.subtree.map_or(Ok(Some(node.size)), |subtree| self.size(subtree))? else {
+                return Ok(None);
+            };
+            total = total.saturating_add(size);
         }
-        Ok(true)
+        Ok(Some(total))
     }
 
     fn has_chunk(&mut self, id: Id) -> Result<bool> {

@@ -16,6 +16,8 @@ use crate::core::{AssignmentsError, ReadError, SubmitError, WatchStop};
 
 /// The domain of all `ErrorInfo`s of PVC.
 pub const DOMAIN: &str = "pvc";
+/// The subject of a host's refusal that is about the host itself. Coordinators replace it by the node.
+pub const THIS_HOST: &str = "host";
 /// Metadata key for the address (host:port) of the leader, for clients that connect to it directly.
 pub const LEADER_HINT: &str = "pvc-leader";
 /// Limits for the message, and for the lengths of the subject and of each sentence in an answer.
@@ -146,6 +148,19 @@ pub fn denied(rule: &'static str, subject: &str, detail: &str, help: &str) -> St
 /// The status for something that should be reachable but is not.
 pub fn unreachable(subject: &str, detail: &str) -> Status {
     of(Code::Unavailable, "unreachable", subject, detail, "see `pvc node list`", Some(RETRY_DELAY))
+}
+
+/// A host's refusal, without the headers of its answer.
+pub fn of_host(node: &Name, refusal: &Status) -> Status {
+    let details = refusal.get_error_details();
+    let Some(info) = details
+        .error_info()
+        .filter(|info| info.metadata.get("subject").is_some_and(|subject| subject == THIS_HOST))
+    else {
+        return Status::with_details(refusal.code(), refusal.message(), refusal.details().to_vec().into());
+    };
+    let text = |key| info.metadata.get(key).map_or("", String::as_str);
+    of(refusal.code(), &info.reason, &format!("node/{node}"), text("detail"), text("help"), None)
 }
 
 /// The status for an inconsistent internal state: a bug, not a refusal.

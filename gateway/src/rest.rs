@@ -59,6 +59,12 @@ pub(crate) async fn answer(
     if let Some(mistake) = form::forgotten(&route, &body) {
         return Err(Failure::invalid(RULE_FORM, mistake));
     }
+    if parts.headers.get(http::header::IF_MATCH).is_some_and(|tag| tag != "*") {
+        return Err(Failure::invalid(
+            RULE_FORM,
+            "objects have no ETag for If-Match; give `expectedRevision`",
+        ));
+    }
     let target = stream::resume_target(&parts.uri, &parts.headers);
     let query = target.split_once('?').map_or("", |(_, query)| query);
     let message = transcoder.request(&route, query, &body, request_id).map_err(|error| {

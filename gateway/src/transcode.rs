@@ -76,7 +76,8 @@ impl Transcoder {
 
     fn fields(&self, route: &Route, query: &str, body: &[u8], request_id: &str) -> Result<Value, FormError> {
         let mut fields = Map::new();
-        if route.rule.has_body && !body.is_empty() {
+        // A condition in the body of a DELETE must not be ignored.
+        if (route.rule.has_body || route.rule.verb == http::Method::DELETE) && !body.is_empty() {
             // Only the message's own parser refuses a field that is given twice.
             (self.parse)(body)?;
             fields = serde_json::from_slice(body)?;
@@ -229,6 +230,12 @@ mod tests {
             json!({"name": "path", "requestId": "key", "spec": spec})
         );
         assert_eq!(fields("POST", "storage/osds/0:replace", r#"{"id": 5}"#).unwrap()["id"], "0");
+    }
+
+    #[test]
+    fn the_body_of_a_delete_is_obeyed_or_refused() {
+        assert_eq!(fields("DELETE", "vms/a", r#"{"expectedRevision": 1}"#).unwrap()["expectedRevision"], 1);
+        assert!(fields("DELETE", "vms/a", r#"{"validateOnly": true}"#).is_err());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::Meta;
 use crate::name::Name;
 use crate::node::Node;
+use crate::vm::Disk;
 use crate::vm::{DiskBus, MigrationMethod, ObservedPhase, Vm};
 use crate::volume::{Volume, VolumeSnapshot};
 use crate::world::World;
@@ -79,6 +80,24 @@ impl World {
         let names = self.pool_names();
         let only = names.first().copied().filter(|_| names.len() == 1 && named.as_str() == DEFAULT);
         only.unwrap_or(named).clone()
+    }
+
+    pub fn default_pool(&self) -> Name {
+        self.meant_pool(&DEFAULT.parse().expect("a label is a name"))
+    }
+
+    /// The pool that a disk names. Release 0.2.0 wrote the default's name for none, also where no pool has it.
+    pub fn named_pool<'d>(&self, disk: &'d Disk) -> Option<&'d Name> {
+        disk.pool.as_ref().filter(|pool| pool.as_str() != DEFAULT || self.pool_names().contains(pool))
+    }
+
+    /// The pool in which the disk's volume is or will be.
+    pub fn pool_of(&self, disk: &Disk) -> Name {
+        let of_volume = |name: &Name| self.volumes.get(name).map(|volume| &volume.spec.pool);
+        let pool = of_volume(&disk.volume)
+            .or_else(|| self.named_pool(disk))
+            .or_else(|| of_volume(disk.image.as_ref()?));
+        pool.cloned().unwrap_or_else(|| self.default_pool())
     }
 
     /// The reachable nodes that can read the volume.

@@ -125,8 +125,9 @@ impl<'w> Pools<'w> {
         }
         let node = self.world.nodes.get(node)?;
         vm.spec.disks.iter().find_map(|disk| {
-            let pool = self.world.volumes.get(&disk.volume).map_or(&disk.pool, |volume| &volume.spec.pool);
-            Some((pool.clone(), self.lack(node, pool)?))
+            let pool = self.world.pool_of(disk);
+            let lack = self.lack(node, &pool)?;
+            Some((pool, lack))
         })
     }
 

@@ -36,9 +36,9 @@ pub struct Disk {
     pub read_only: bool,
     /// If no volume has this name, a blank one of this size is created with the VM. 0: the volume must exist.
     pub create_bytes: u64,
-    /// The pool for the new volume.
-    pub pool: Name,
-    /// The new volume is a copy of this image. It lies in the image's pool, unless `pool` names another one than the default.
+    /// The pool for the new volume. None: that of `image`, else the default. A stored disk has one.
+    pub pool: Option<Name>,
+    /// The new volume is a copy of this image.
     pub image: Option<Name>,
     /// Copy this snapshot of `image`.
     pub image_snapshot: Option<Name>,
@@ -88,7 +88,7 @@ impl Disk {
             bus: DiskBus::Virtio,
             read_only: false,
             create_bytes: 0,
-            pool,
+            pool: Some(pool),
             image: None,
             image_snapshot: None,
             cdrom: false,

@@ -14,7 +14,7 @@ use crate::repository::{Content, Repository};
 use crate::store::INDEXES;
 
 /// A segment is sorted in memory.
-const SEGMENT_BLOBS_MAX: usize = 1 << 20;
+pub const SEGMENT_BLOBS_MAX: usize = 1 << 20;
 
 pub struct Synced {
     pub segments: Vec<Segment>,

@@ -12,11 +12,15 @@ use parking_lot::Mutex;
 pub use rewrite::Writer;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
+use segment::Builder;
 pub use segment::{Location, PackRow};
 use serde::{Deserialize, Serialize};
 
 use crate::cipher::Cipher;
+use crate::error::Damage;
+use crate::packer::read_header;
 use crate::repository::{Content, REQUESTS_AT_ONCE, Repository};
+use crate::store::Listed;
 use crate::store::{INDEXES, PACKS, path};
 use crate::{Error, Result, window};
 use segment::Segment;
@@ -92,6 +96,9 @@ pub struct Index {
     pub excluded: HashSet<Id>,
     /// Packs that are read only if nothing else helps, and that no new backup relies on.
     pub distrusted: HashSet<Id>,
+    /// More packs are damaged than `distrusted` has, so a blob is read before anything relies on it.
+    distrusts_others: bool,
+    has_unindexed: bool,
 }
 
 impl Index {
@@ -105,7 +112,11 @@ impl Index {
         let check = move |id| Ok(matches!(reader.read_whole(INDEXES, id)?, Content::Damaged).then_some(id));
         let checks = window::map(repository.store.ids(INDEXES)?, REQUESTS_AT_ONCE, check);
         let damaged = checks.filter_map(Result::transpose).collect::<Result<_>>()?;
-        Ok(Index { distrusted: HashSet::new(), ..Self::load_without(repository, &damaged)? })
+        Ok(Index {
+            distrusted: HashSet::new(),
+            distrusts_others: false,
+            ..Self::load_without(repository, &damaged)?
+        })
     }
 
     fn load_without(repository: &Repository, damaged: &HashSet<Id>) -> Result<Self> {
@@ -125,7 +136,36 @@ impl Index {
             sizes: Mutex::default(),
             excluded: HashSet::new(),
             distrusted: known_damage.filter_map(|file| file.rsplit('/').next()?.parse().ok()).collect(),
+            has_unindexed: false,
+            distrusts_others: repository.has_unlisted_damage(),
         })
+    }
+
+    /// Adds the packs that no intact index file lists, in memory. So a reader needs no repair, which needs write access.
+    fn with_unindexed(mut self) -> Result<Self> {
+        let mut builder = Builder::default();
+        let mut added = Vec::new();
+        for (id, header) in self.unindexed()? {
+            builder.add(id, Vec::from_iter(header?));
+            if builder.blobs() >= cache::SEGMENT_BLOBS_MAX {
+                added.push(std::mem::take(&mut builder).finish(None));
+            }
+        }
+        added.extend((!builder.is_empty()).then(|| builder.finish(None)));
+        for mut segment in added {
+            segment.first_number = self.blob_count();
+            self.segments.push(segment);
+        }
+        Ok(Index { has_unindexed: true, ..self })
+    }
+
+    /// The packs that it does not list, with what their headers say. None: the header is damaged.
+    pub fn unindexed(&self) -> Result<impl Iterator<Item = (Id, Result<Option<Pack>>)> + use<>> {
+        let indexed = self.packs()?;
+        let stored = self.stored_packs()?.into_iter().map(|(id, size)| Listed { id, size });
+        let unindexed = stored.filter(move |pack| !indexed.contains_key(&pack.id));
+        let reader = self.repository.clone();
+        Ok(window::map(unindexed, REQUESTS_AT_ONCE, move |pack| (pack.id, read_header(&reader, &pack))))
     }
 
     /// Each [`Location::number`] is below this.
@@ -190,22 +230,34 @@ impl Index {
     /// A copy in a pack that exists, and is not known to be damaged.
     pub fn find(&self, kind: BlobType, id: Id) -> Result<Option<Location>> {
         self.search(kind, id, |copy| {
-            Ok((!self.distrusted.contains(&copy.pack.id) && self.is_stored(&copy.pack)?).then_some(copy))
+            let is_trusted = !self.distrusted.contains(&copy.pack.id)
+                && self.is_stored(&copy.pack)?
+                && (!self.distrusts_others || self.is_intact(&copy)?);
+            Ok(is_trusted.then_some(copy))
         })
+    }
+
+    fn is_intact(&self, copy: &Location) -> Result<bool> {
+        match copy.blob.read(&self.repository, copy.pack.id) {
+            Err(Error::Unreadable { .. }) => Ok(false),
+            read => Ok(read?.is_some()),
+        }
     }
 
     /// The verified content of a blob, from any copy that is intact.
     pub fn read(&self, kind: BlobType, id: Id) -> Result<Vec<u8>> {
-        let mut cause = format!("blob {id} is missing");
+        let mut damage = Damage { cause: format!("blob {id} is missing"), pack: None };
         let plain = self.search(kind, id, |copy| {
-            match copy.blob.read(&self.repository, copy.pack.id) {
-                Ok(None) => cause = format!("{} is missing or corrupt", path(PACKS, copy.pack.id)),
-                Err(Error::Unreadable { path, cause: why }) => cause = format!("{path} can't be read: {why}"),
+            let problem = match copy.blob.read(&self.repository, copy.pack.id) {
+                Ok(None) => "is missing or corrupt".to_owned(),
+                Err(Error::Unreadable { cause, .. }) => format!("can't be read: {cause}"),
                 read => return read,
-            }
+            };
+            let pack = path(PACKS, copy.pack.id);
+            damage = Damage { cause: format!("{pack} {problem}"), pack: Some(pack) };
             Ok(None)
         })?;
-        plain.ok_or(Error::Damaged(cause))
+        plain.ok_or(Error::Damaged(damage))
     }
 
     pub fn packs_with(&self, blob: &Blob) -> Result<Vec<Id>> {
@@ -243,7 +295,7 @@ impl LiveIndex {
         Ok(LiveIndex(Mutex::new(Arc::new(Index::load(repository)?))))
     }
 
-    /// Repeats the read for as long as a prune may have moved what it misses.
+    /// Repeats the read for as long as a prune may have moved what it misses. At last, it tries the packs without an index.
     pub fn with<T>(&self, read: impl Fn(&Index) -> Result<T>) -> Result<T> {
         loop {
             let tried = self.0.lock().clone();
@@ -253,10 +305,13 @@ impl LiveIndex {
             };
             let mut current = self.0.lock();
             if Arc::ptr_eq(&current, &tried) {
-                if HashSet::from_iter(tried.repository.store.ids(INDEXES)?) == tried.files {
+                let repository = &tried.repository;
+                let is_current = HashSet::from_iter(repository.store.ids(INDEXES)?) == tried.files;
+                if is_current && tried.has_unindexed {
                     return Err(damage);
                 }
-                *current = Arc::new(Index::load(&tried.repository)?);
+                let index = Index::load(repository)?;
+                *current = Arc::new(if is_current { index.with_unindexed()? } else { index });
             }
         }
     }

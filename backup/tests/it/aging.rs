@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-use crate::copies::plan_job;
+use crate::copies::{copy_plan, plan_job};
 use crate::vault::{DAY, Disk, MIB, Vault, copy_tree, flip_a_bit, make_unreadable};
 
 const VERIFY_DAYS: u32 = 5;
@@ -224,7 +224,7 @@ impl Run {
         if self.random.random_ratio(1, 8) {
             target.vault.kill(plan_job(&source.vault, COPY_KEEP));
         }
-        let copied = target.vault.run(plan_job(&source.vault, COPY_KEEP), []);
+        let copied = copy_plan(&source.vault, &target.vault, COPY_KEEP);
         assert!(matches!(copied, Ok(_) | Err(Error::NotCopied(_))), "{copied:?}");
         self.sites.iter_mut().for_each(|site| site.maintain(day, &mut self.random));
     }

@@ -1,8 +1,10 @@
 //! Copies from one repository into another.
 
 use pvc_backup::Result;
-use pvc_proto::internal::v1::CopyPlanJob;
 use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{Approval, CopyPlanJob, JobResult};
 
 use crate::vault::{CLUSTER, Disk, MIB, PLAN, Vault, retention};
 
@@ -20,6 +22,23 @@ pub fn plan_job(source: &Vault, keep: &str) -> Work {
     })
 }
 
+pub fn copy_plan(source: &Vault, target: &Vault, keep: &str) -> Result<(JobResult, Vec<Output>)> {
+    target.run(plan_job(source, keep), [Input::Approval(retention(keep))])
+}
+
+#[test]
+fn a_copy_from_which_a_restore_has_begun_meanwhile_does_not_expire() {
+    let mut source = Vault::new();
+    let target = Vault::new();
+    source.store(&Disk::new(1, MIB, &[(0, 4096)]), "");
+    copy_plan(&source, &target, "1").unwrap();
+    source.store(&Disk::new(2, MIB, &[(0, 4096)]), "");
+    let approval = Approval { in_use: target.ids(), ..retention("1") };
+    let outputs = target.run(plan_job(&source, "1"), [Input::Approval(approval)]).unwrap().1;
+    assert_eq!(target.ids().len(), 2);
+    assert_eq!(outputs.last(), Some(&Output::Backup(target.backups().remove(1))), "the newest copy");
+}
+
 #[test]
 fn copies_of_a_plan_have_their_own_retention() {
     let mut source = Vault::new();
@@ -28,13 +47,13 @@ fn copies_of_a_plan_have_their_own_retention() {
     let disks = [1, 2, 3, 4].map(|seed| Disk::new(seed, MIB, &[(0, 4096)]));
     for disk in &disks {
         source.store(disk, "2");
-        long.run(plan_job(&source, "3"), []).unwrap();
+        copy_plan(&source, &long, "3").unwrap();
     }
     assert_eq!(long.ids().len(), 3);
     long.ids().iter().zip(&disks[1..]).for_each(|(id, disk)| long.has(id, disk));
 
     for summary in ["1 backup copied", "0 backups copied"] {
-        assert!(short.run(plan_job(&source, "1"), []).unwrap().0.summary.starts_with(summary));
+        assert!(copy_plan(&source, &short, "1").unwrap().0.summary.starts_with(summary));
     }
     short.has(&short.ids()[0], &disks[3]);
 }
@@ -45,10 +64,10 @@ fn no_copy_expires_for_a_backup_that_could_not_be_copied() {
     let target = Vault::new();
     let old = Disk::new(1, MIB, &[(0, 4096)]);
     source.store(&old, "1");
-    target.run(plan_job(&source, "1"), []).unwrap();
+    copy_plan(&source, &target, "1").unwrap();
     source.store(&Disk::new(2, MIB, &[(0, MIB)]), "1");
     std::fs::remove_file(&source.files("data")[0]).unwrap();
-    target.run(plan_job(&source, "1"), []).unwrap_err();
+    copy_plan(&source, &target, "1").unwrap_err();
     target.has(&target.ids()[0], &old);
 }
 

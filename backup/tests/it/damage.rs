@@ -1,12 +1,14 @@
 //! Damage is found and named, never restored as data, and healed by the next backup.
 
+use std::collections::HashSet;
 use std::fs;
 use std::path::Path;
 
 use pvc_backup::Error;
+use pvc_model::backup::DAMAGE_MAX;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_output::Output;
-use pvc_proto::internal::v1::{JobMark, VerifyJob};
+use pvc_proto::internal::v1::{FetchJob, JobMark, VerifyJob};
 
 use crate::vault::{Disk, MIB, Vault, files_in, flip_a_bit, make_unreadable};
 
@@ -96,8 +98,9 @@ fn a_prune_reports_a_damaged_blob_instead_of_repacking_it() {
     assert_eq!(found.damaged_backups[0].id, hit);
     assert_eq!(vault.verify(false).damaged_files, found.damaged_files, "the damage has not spread");
 
-    vault.verify(true);
+    vault.note(&vault.verify(true));
     let again = vault.store(&disk, "1");
+    vault.note(&vault.verify(true));
     assert!(vault.prune().unwrap().stored_bytes < 3 * MIB);
     vault.has(&again, &disk);
     vault.restic("check --read-data");
@@ -118,11 +121,9 @@ fn a_damaged_blob_in_a_pack_with_the_right_name_is_found() {
     assert!(vault.verify(true).damaged_files.contains(&renamed), "as soon as it is indexed");
     assert!(vault.verify(false).damaged_files.contains(&renamed));
     let repaired = vault.verify(true);
-    assert_eq!(
-        Vec::from_iter(repaired.damaged_files.iter().map(|file| vault.path().join(file))),
-        [pack],
-        "it may come back"
-    );
+    let kept = HashSet::from_iter(repaired.damaged_files.iter().map(|file| vault.path().join(file)));
+    assert_eq!(kept, HashSet::from([pack, vault.path().join(renamed)]), "they may come back");
+    vault.note(&repaired);
     assert_eq!(repaired.damaged_backups[0].id, hit);
     let again = vault.store(&disk, "");
     assert!(vault.verify(true).damaged_files.is_empty());
@@ -316,4 +317,92 @@ fn findings_outlast_a_repair_that_fails() {
         .unwrap();
     assert!(found.summary.contains("the repair has failed"), "{}", found.summary);
     assert_eq!(found.damaged_backups[0].id, id);
+}
+
+#[test]
+fn nothing_relies_on_damage_that_a_full_list_leaves_out() {
+    let mut vault = Vault::new();
+    let disk = Disk::new(1, 4 * MIB, &[(0, 4 * MIB)]);
+    let hit = vault.store(&disk, "");
+    let pack = vault.files("data").remove(0);
+    flip_a_bit(&pack);
+    let damage = vault.chunks(&hit, disk.size, 0).unwrap_err().as_damage().unwrap();
+    assert_eq!(vault.path().join(damage.pack), pack);
+
+    vault.access.damaged_files = (0..DAMAGE_MAX).map(|number| format!("data/00/{number:064x}")).collect();
+    let no_pack = VerifyJob { part: 1, parts: 1, repair: false };
+    assert_eq!(vault.run(Work::Verify(no_pack), []).unwrap().0.damaged_files.len(), 1);
+    let again = vault.store(&disk, "");
+    vault.has(&again, &disk);
+}
+
+#[test]
+fn a_pack_in_the_wrong_folder_is_missing() {
+    let mut vault = Vault::new();
+    vault.store(&Disk::new(1, MIB, &[(0, MIB)]), "");
+    let pack = vault.files("data").remove(0);
+    let misplaced = vault.path().join("data").join(pack.file_name().unwrap());
+    fs::rename(&pack, &misplaced).unwrap();
+    let no_pack = VerifyJob { part: 1, parts: 1, repair: false };
+    assert_eq!(vault.run(Work::Verify(no_pack), []).unwrap().0.damaged_backups.len(), 1);
+    fs::copy(misplaced, pack).unwrap();
+    assert_eq!(vault.verify(false).damaged_files, [""; 0]);
+}
+
+#[test]
+fn known_damage_fails_a_restore_before_its_first_chunk_unless_it_may_lose_that_much() {
+    let mut vault = Vault::new();
+    let mut disk = full_disk(4);
+    let backup = vault.store(&disk, "");
+    let pack = vault.files("data").remove(0);
+    let mut content = fs::read(&pack).unwrap();
+    content[(2 * MIB + MIB / 2) as usize] ^= 1;
+    fs::write(pack, content).unwrap();
+    vault.note(&vault.verify(false));
+    let job = FetchJob { backup, size_bytes: disk.size, ..FetchJob::default() };
+    let refused = vault.run_watched(Work::Fetch(job.clone()), [], |_| panic!("it has copied a chunk"));
+    assert!(matches!(refused, Err(Error::Damaged(_))));
+
+    let found = vault.run(Work::Scan(job.clone()), []).unwrap().0;
+    assert_eq!((found.lost_bytes, &*found.summary), (MIB, "1 MiB at 2 MiB"));
+    vault.run(Work::Fetch(FetchJob { lost_bytes_max: MIB - 1, ..job.clone() }), []).unwrap_err();
+    disk.pieces.remove(&(2 * MIB));
+    for output in vault.run(Work::Fetch(FetchJob { lost_bytes_max: MIB, ..job }), []).unwrap().1 {
+        let Output::Piece(piece) = output else { continue };
+        assert!(disk.pieces.remove(&piece.offset).unwrap() == piece.data);
+    }
+    assert!(disk.pieces.is_empty());
+}
+
+#[test]
+fn a_backup_whose_disk_is_shorter_than_it_says_is_damaged() {
+    let mut vault = Vault::new();
+    let intact = vault.store(&full_disk(2), "");
+    // As after `restic repair snapshots`, which Debian 12's restic does not have.
+    let original = vault.store(&full_disk(1), "");
+    let disk = &vault.backups()[1].disks[0];
+    let tag = |size| format!("disk0={}:{}:{size}", disk.volume, disk.pool);
+    vault.restic(&format!("tag {original} --remove {} --add {}", tag(MIB), tag(2 * MIB)));
+    let rewritten = Vec::from_iter(vault.ids().into_iter().filter(|id| *id != intact));
+    assert_eq!(
+        Vec::from_iter(vault.verify(false).damaged_backups.into_iter().map(|backup| backup.id)),
+        rewritten
+    );
+}
+
+#[test]
+fn packs_that_are_empty_or_swapped_for_a_while_outlast_a_repair() {
+    let mut vault = Vault::new();
+    let disk = full_disk(2);
+    let id = vault.store(&disk, "");
+    let packs = vault.files("data");
+    let contents = Vec::from_iter(packs.iter().map(|pack| fs::read(pack).unwrap()));
+    for wrong in [vec![Vec::new(); packs.len()], contents.iter().rev().cloned().collect()] {
+        packs.iter().zip(wrong).for_each(|(pack, content)| fs::write(pack, content).unwrap());
+        assert_eq!(vault.verify(true).damaged_backups.len(), 1);
+        assert!(packs.iter().all(|pack| pack.exists()));
+    }
+    packs.iter().zip(contents).for_each(|(pack, content)| fs::write(pack, content).unwrap());
+    assert_eq!(vault.verify(true).damaged_files, [""; 0]);
+    vault.has(&id, &disk);
 }

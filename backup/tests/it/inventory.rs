@@ -6,7 +6,7 @@ use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::{Approval, JobMark, JobResult};
 
-use crate::vault::{DAY, Disk, MIB, Vault, copy_tree, flip_a_bit, make_unreadable, retention};
+use crate::vault::{CLUSTER, DAY, Disk, MIB, Vault, copy_tree, flip_a_bit, make_unreadable, retention};
 
 fn disk(seed: u64) -> Disk {
     Disk::new(seed, MIB, &[(0, 4096)])
@@ -121,4 +121,20 @@ fn the_data_of_a_missing_backup_outlasts_prunes_and_repairs() {
         fs::rename(away, file).unwrap();
         vault.has(&id, &disk(1));
     }
+}
+
+#[test]
+fn neither_a_backup_of_the_future_nor_one_of_another_cluster_stands_for_a_lost_one() {
+    let mut vault = Vault::new();
+    let lost = vault.store(&disk(1), "");
+    let expected = vault.backups();
+    vault.cluster = "another";
+    vault.store(&disk(1), "");
+    vault.cluster = CLUSTER;
+    let now = vault.time;
+    vault.time += 1 << 25;
+    vault.store(&disk(1), "");
+    vault.time = now;
+    vault.run(Work::Remove(lost.clone()), []).unwrap();
+    assert_eq!(missing(vault.inventory(expected)), [(lost, "vm/web1".to_owned())]);
 }

@@ -6,6 +6,7 @@ mod copies;
 mod damage;
 mod disks;
 mod inventory;
+mod lost_site;
 mod maintenance;
 mod opening;
 mod targets;

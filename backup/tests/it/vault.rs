@@ -9,6 +9,7 @@ use std::time::Duration;
 use prost::Message as _;
 use pvc_backup::{Channel, Result};
 use pvc_process::{Cmd, CmdError};
+use pvc_proto::internal::v1::ListJob;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
@@ -128,7 +129,9 @@ impl Vault {
     /// Kills the job as soon as it has written or deleted something. False: it has ended before.
     pub fn kill(&self, work: Work) -> bool {
         let job = Job { access: Some(self.access.clone()), work: Some(work) };
-        let job = JobInput { input: Some(Input::Job(job)) }.encode_to_vec();
+        // A copy with nothing to write would wait for its approval for ever.
+        let inputs = [Input::Job(job), Input::Approval(Approval::default())];
+        let inputs = inputs.map(|input| JobInput { input: Some(input) }.encode_to_vec());
         #[expect(clippy::disallowed_methods, reason = "the test kills it at a moment of its choice")]
         let mut command = Command::new(env!("CARGO_BIN_EXE_pvc-backup"));
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
@@ -138,7 +141,9 @@ impl Vault {
             .stdin
             .as_ref()
             .unwrap()
-            .write_all(&[&(job.len() as u32).to_be_bytes(), &job[..]].concat())
+            .write_all(
+                &inputs.map(|input| [&(input.len() as u32).to_be_bytes(), &input[..]].concat()).concat(),
+            )
             .unwrap();
         while names() == before && process.try_wait().unwrap().is_none() {}
         process.kill().unwrap();
@@ -206,9 +211,13 @@ impl Vault {
 
     /// Oldest first.
     pub fn backups(&self) -> Vec<Backup> {
+        self.list(ListJob { with_lost: false })
+    }
+
+    pub fn list(&self, job: ListJob) -> Vec<Backup> {
         let backup = |output| if let Output::Backup(backup) = output { Some(backup) } else { None };
         let mut all: Vec<Backup> =
-            self.run(Work::List(JobMark {}), []).unwrap().1.into_iter().filter_map(backup).collect();
+            self.run(Work::List(job), []).unwrap().1.into_iter().filter_map(backup).collect();
         all.sort_by_key(|backup| backup.time.map(|time| time.seconds));
         all
     }

@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use crate::daemon_config::{Storage, VirtType};
 use crate::wizard::survey::Survey;
+pub use network::dynamic_address;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -49,11 +50,14 @@ pub struct Check {
     /// A command or a step that helps.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub help: String,
+    /// It matters only if the cluster uses this address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<IpAddr>,
 }
 
 impl Check {
     fn new(check: &'static str, level: Level, says: impl Into<String>) -> Self {
-        Check { check, level, says: says.into(), help: String::new() }
+        Check { check, level, says: says.into(), help: String::new(), address: None }
     }
 
     fn ok(check: &'static str, says: impl Into<String>) -> Self {
@@ -112,6 +116,8 @@ pub async fn of_choices(subject: &Subject<'_>) -> Vec<Check> {
     let mut found = services::ports(subject.address).await;
     let device = subject.cluster_device.or_else(|| subject.survey.device_of(subject.address?));
     found.extend(device.map(network::mtu));
+    let place = subject.survey.places.iter().find(|place| Some(place.address) == subject.address);
+    found.extend(place.and_then(dynamic_address));
     for pool in subject.storage {
         found.push(storage::directory(pool, subject.survey).await);
     }
@@ -126,7 +132,7 @@ pub fn table(checks: &[Check], least: Level) -> String {
     let shown = || checks.iter().filter(|check| check.level >= least);
     let width = shown().map(|check| check.check.len()).max().unwrap_or_default();
     let mut text = String::new();
-    for Check { check, level, says, help } in shown() {
+    for Check { check, level, says, help, .. } in shown() {
         let _ = write!(text, "{:<8} {check:<width$}  {says}", level.word());
         let _ = writeln!(text, "{}{help}", if help.is_empty() { "" } else { ": " });
     }

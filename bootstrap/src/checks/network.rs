@@ -8,6 +8,7 @@ use pvc_model::network::foreign::{self, Hook};
 
 use super::{Check, Level};
 use crate::tool;
+use crate::wizard::survey::Place;
 
 const NFT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -26,6 +27,17 @@ pub async fn foreign_firewalls() -> Vec<Check> {
         }
     }
     found
+}
+
+/// If two coordinators get other addresses after a power cut, there is no quorum, and no VM starts.
+pub fn dynamic_address(place: &Place) -> Option<Check> {
+    let mac = place.dynamic_for.as_ref()?;
+    let says = format!(
+        "{} on {} is dynamic, and the cluster loses this host if it changes",
+        place.address, place.device
+    );
+    let help = format!("reserve it for {mac} in the DHCP server, or make it static");
+    Some(Check { address: Some(place.address), ..Check::new("address", Level::Warning, says).help(help) })
 }
 
 pub fn mtu(device: &str) -> Check {

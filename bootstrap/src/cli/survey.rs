@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::destinations::{destinations, name_servers};
 use super::host::HostArgs;
+use crate::checks::dynamic_address;
 use crate::found::{ClusterPlan, Places};
 use crate::wizard::answers::Kept;
 use crate::wizard::survey::Survey;
@@ -43,8 +44,9 @@ impl SurveyArgs {
             .map(|mount| mount.at.to_string_lossy())
             .collect();
         let mut checks = wizard::check(self.host.answers()).await?;
-        // It is about a device that is not chosen yet.
-        checks.retain(|check| check.check != "MTU");
+        // The device and the address are not chosen yet.
+        checks.retain(|check| check.check != "MTU" && check.address.is_none());
+        checks.extend(survey.places.iter().filter_map(dynamic_address));
         let destinations = destinations().await;
         let report = json!({
             "hostname": survey.hostname,

@@ -203,6 +203,7 @@ mod tests {
             address,
             device: "eth2".to_owned(),
             default_route: false,
+            dynamic_for: None,
         });
         assert_eq!(free_subnet(&survey), "192.168.100");
     }

@@ -238,6 +238,7 @@ mod tests {
             mtu: 1500,
             device: "eth3".to_owned(),
             default_route: false,
+            dynamic_for: None,
         });
         let pasted = format!("pvc-bootstrap join --coordinator 127.0.0.1:7741 --token {}", token.expose());
         let (mut console, screen) = typing(&format!("10.0.0\n127.0.0.1\npvcj1.x\n{pasted}\n"));

@@ -44,6 +44,9 @@ pub struct Place {
     pub device: String,
     /// The default route leads through this device.
     pub default_route: bool,
+    /// The device's MAC, if the address has a lifetime, as those from DHCP have.
+    #[serde(skip)]
+    pub dynamic_for: Option<String>,
 }
 
 /// A mounted file system.
@@ -85,6 +88,8 @@ pub struct Survey {
 struct Link {
     ifname: String,
     ifalias: String,
+    /// Its MAC.
+    address: String,
     mtu: u32,
     addr_info: Vec<Address>,
 }
@@ -95,6 +100,7 @@ struct Address {
     local: Option<IpAddr>,
     prefixlen: u8,
     scope: String,
+    dynamic: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -132,15 +138,16 @@ impl Survey {
             }
             let default_route = self.default_device.as_ref() == Some(&link.ifname);
             let global = link.addr_info.iter().filter(|address| address.scope == "global");
-            self.places.extend(global.filter_map(|found| Some((found.local?, found.prefixlen))).map(
-                |(address, prefix)| Place {
-                    address,
-                    prefix,
+            self.places.extend(global.filter_map(|found| {
+                Some(Place {
+                    address: found.local?,
+                    prefix: found.prefixlen,
                     mtu: link.mtu,
                     device: link.ifname.clone(),
                     default_route,
-                },
-            ));
+                    dynamic_for: found.dynamic.then(|| link.address.clone()),
+                })
+            }));
             self.devices.push(link.ifname);
         }
         // The cluster network should be private, and the overlays need IPv4.
@@ -227,7 +234,7 @@ pub mod tests {
     use super::*;
 
     const LINKS: &str = r#"[{"ifname":"lo","addr_info":[{"local":"127.0.0.1","scope":"host"}]},
-        {"ifname":"eth0","addr_info":[{"local":"203.0.113.5","scope":"global"},{"local":"fe80::1","scope":"link"}]},
+        {"ifname":"eth0","address":"52:54:00:00:00:05","addr_info":[{"local":"203.0.113.5","scope":"global","dynamic":true},{"local":"fe80::1","scope":"link"}]},
         {},{"ifname":"eth1","addr_info":[{"local":"fd00::5","scope":"global"},{"local":"10.0.0.11","scope":"global"}]},
         {"ifname":"virbr0","addr_info":[{"local":"192.168.122.1","scope":"global"}]},
         {"ifname":"br-0123456789ab","addr_info":[{"local":"172.18.0.1","scope":"global"}]},
@@ -238,6 +245,15 @@ pub mod tests {
         let mut survey = Survey { hostname: "hv1".to_owned(), ..Survey::default() };
         survey.take_networks(LINKS, r#"[{"dst":"default","gateway":"203.0.113.1","dev":"eth0"}]"#).unwrap();
         survey
+    }
+
+    #[test]
+    fn an_address_from_dhcp_needs_a_reservation() {
+        let mut survey = Survey::default();
+        survey.take_networks(LINKS, "").unwrap();
+        let found = Vec::from_iter(survey.places.iter().filter_map(crate::checks::dynamic_address));
+        assert_eq!(Vec::from_iter(found.iter().map(|check| check.address)), ["203.0.113.5".parse().ok()]);
+        assert!(found[0].help.contains("52:54:00:00:00:05"), "{found:?}");
     }
 
     #[test]

@@ -150,6 +150,9 @@ pub struct Restore {
     /// Start the VM from the backup at once. Its disks are copied while it runs
     #[arg(long, conflicts_with = "disk")]
     pub instant: bool,
+    /// Restore the damaged backup with this ID, with zeroes in place of what is lost
+    #[arg(long, conflicts_with_all = ["replace", "instant"])]
+    pub salvage: bool,
     /// Restore only this disk
     #[arg(long, value_name = "VOLUME")]
     pub disk: Option<String>,

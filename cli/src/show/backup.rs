@@ -79,7 +79,7 @@ const PLANS: &Columns<BackupPlan> = &[
     (text("COVERS"), |it| covers(&spec(it)).into()),
     (text("WHEN"), |it| when(&spec(it)).into()),
     (text("KEEP"), |it| spec(it).keep.into()),
-    (optional("COPY TO"), |plan| spec(plan).copy_to.into()),
+    (optional("COPY TO"), |plan| spec(plan).copy_to.unwrap_or_default().into()),
     (text("NEXT"), |it| next(it).into()),
 ];
 
@@ -171,7 +171,7 @@ pub fn plan(plan: &BackupPlan, colour: bool) -> String {
         .row("When", when(&spec))
         .row("Next", next(plan))
         .row("Keep", &spec.keep)
-        .row("Copy to", &spec.copy_to)
+        .row("Copy to", spec.copy_to())
         .row("Keep of copies", &spec.copy_keep)
         .row(
             "Rate",

@@ -1,6 +1,7 @@
 //! A VM's NICs.
 
 use pvc_proto::v1::{Nic, VmSpec};
+use pvc_proto::v1::{NicAddress, Vm};
 
 use crate::output::Tone;
 use crate::output::table::{self, Cell, Columns, optional, text};
@@ -52,4 +53,24 @@ fn line(nic: &Nic) -> String {
 
 fn model(nic: &Nic) -> &str {
     if nic.model.is_empty() { "virtio" } else { &nic.model }
+}
+
+fn held(vm: &Vm) -> impl Iterator<Item = &NicAddress> {
+    vm.status.iter().flat_map(|status| &status.addresses)
+}
+
+fn sharing(held: &NicAddress) -> Option<String> {
+    (!held.shared_with.is_empty()).then(|| format!("shared with vm/{}", held.shared_with.join(", vm/")))
+}
+
+pub fn addresses(vm: &Vm) -> Vec<String> {
+    let line = |held: &NicAddress| {
+        let sharing = sharing(held).map(|sharing| format!("; {sharing}")).unwrap_or_default();
+        format!("{} ({}{sharing})", held.address, held.source)
+    };
+    held(vm).map(line).collect()
+}
+
+pub fn warnings(vm: &Vm) -> impl Iterator<Item = String> {
+    held(vm).filter_map(|held| Some(format!("warning: {} is {}", held.address, sharing(held)?)))
 }

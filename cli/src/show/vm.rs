@@ -183,6 +183,7 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
         .section("Data on its disks", used)
         .section("Disks being removed", &leaving)
         .section("Networks", &nic::lines(&spec))
+        .section("Addresses", &nic::addresses(vm))
         .section("Direct boot", &boot(&spec))
         .row("Raw XML", if spec.raw_xml.is_empty() { "" } else { "yes; see pvc vm dump" })
         .row("Tags", spec.tags.join(", "))

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use pvc_model::change::Collection;
+use pvc_model::network::addresses::{FixedAddress, fixed_in_ranges, fixed_of};
 use pvc_model::network::fabric::Fabric;
 use pvc_model::network::lease::AddressLease;
 use pvc_model::network::{Network, Vni};
@@ -24,6 +25,8 @@ pub struct NetworkDelta {
     pub networks_gone: Vec<Name>,
     pub leases: Vec<Arc<AddressLease>>,
     pub leases_gone: Vec<Name>,
+    /// For a coordinator, if they have changed.
+    pub fixed_addresses: Option<Vec<FixedAddress>>,
     /// Set if it has changed.
     pub fabric: Option<Fabric>,
 }
@@ -42,6 +45,7 @@ pub(super) struct SentNetworks {
     clients: BTreeSet<(Vni, Option<Mac>)>,
     networks: OrdMap<Name, Arc<Network>>,
     leases: OrdMap<Name, Arc<AddressLease>>,
+    fixed_addresses: Vec<FixedAddress>,
     fabric: Fabric,
 }
 
@@ -60,7 +64,8 @@ impl SentNetworks {
         vms_changed: bool,
     ) -> NetworkDelta {
         let all = world.nodes.get(node).is_some_and(|node| node.spec.role == NodeRole::Coordinator);
-        let mut anew = std::mem::replace(&mut self.all, all) != all;
+        let has_new_role = std::mem::replace(&mut self.all, all) != all;
+        let mut anew = has_new_role;
         if vms_changed || anew {
             let nics =
                 vms.flat_map(|vm| &vm.spec.nics).filter_map(|nic| Some((nic.attachment.network()?, nic.mac)));
@@ -87,6 +92,17 @@ impl SentNetworks {
         diff(&self.networks, &networks, &mut delta.networks, &mut delta.networks_gone);
         diff(&self.leases, &leases, &mut delta.leases, &mut delta.leases_gone);
         (self.networks, self.leases) = (networks, leases);
+        if all
+            && (has_new_role
+                || world.has_changed(older, Collection::Networks)
+                || have_addresses_changed(older, world))
+        {
+            let fixed = fixed_in_ranges(world);
+            if fixed != self.fixed_addresses {
+                self.fixed_addresses.clone_from(&fixed);
+                delta.fixed_addresses = Some(fixed);
+            }
+        }
         let fabric = || world.settings().fabric;
         if world.has_changed(older, Collection::Cluster) && fabric() != self.fabric {
             self.fabric = fabric();
@@ -94,6 +110,13 @@ impl SentNetworks {
         }
         delta
     }
+}
+
+fn have_addresses_changed(older: &World, world: &World) -> bool {
+    older.vms.diff(&world.vms).any(|item| match item {
+        DiffItem::Add(_, vm) | DiffItem::Remove(_, vm) => fixed_of(vm).next().is_some(),
+        DiffItem::Update { old, new } => fixed_of(old.1).ne(fixed_of(new.1)),
+    })
 }
 
 type Objects<T> = OrdMap<Name, Arc<T>>;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pvc_model::change::Collection;
+use pvc_model::network::addresses::fixed_of;
 use pvc_model::node::NodeRole;
 use pvc_model::{Name, ObjectKey, World};
 use tokio::sync::{oneshot, watch};
@@ -79,8 +80,16 @@ impl Routes {
 /// Adds the nodes that get this object. False: all nodes may need it.
 fn add_nodes<'w>(world: &'w World, key: &ObjectKey, nodes: &mut BTreeSet<&'w Name>) -> bool {
     let of_vm = |vm: &Name| world.vms.get(vm).into_iter().flat_map(|vm| vm.nodes());
+    let coordinators = || {
+        world.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Coordinator).map(|(name, _)| name)
+    };
     match key.collection {
-        Collection::Vms => nodes.extend(of_vm(&key.name)),
+        Collection::Vms => {
+            nodes.extend(of_vm(&key.name));
+            if world.vms.get(&key.name).is_some_and(|vm| fixed_of(vm).next().is_some()) {
+                nodes.extend(coordinators());
+            }
+        }
         Collection::Volumes => {
             nodes.extend(world.volumes.get(&key.name).and_then(|volume| volume.status.worker.as_ref()));
             nodes.extend(world.users_of_volume(&key.name).flat_map(of_vm));
@@ -89,8 +98,7 @@ fn add_nodes<'w>(world: &'w World, key: &ObjectKey, nodes: &mut BTreeSet<&'w Nam
             let Some(lease) = world.leases.get(&key.name) else { return true };
             let Some(mac) = lease.mac else { return false };
             nodes.extend(world.mac_user(mac).into_iter().flat_map(of_vm));
-            let coordinators = world.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Coordinator);
-            nodes.extend(coordinators.map(|(name, _)| name));
+            nodes.extend(coordinators());
         }
         Collection::Nodes | Collection::Cluster | Collection::Networks | Collection::Pools => return false,
         Collection::Tasks

@@ -7,6 +7,7 @@ use std::time::Duration;
 use pvc_identity::{Secret, Vault};
 use pvc_model::node::NodeRole;
 use pvc_model::{Name, Uid, World};
+use pvc_proto::convert::wire_fixed_addresses;
 use pvc_proto::convert::{
     FieldPath, counted_guest, guard, lease_report, node_facts, primary_report, store_health, vm_report,
     volume_report, wire_primary_role,
@@ -282,6 +283,7 @@ fn message(told: &core::Assignments) -> Assignments {
         ceph: None,
         host_addresses: told.host_addresses.as_ref().map(Into::into),
         pools: told.pools.as_ref().map(|pools| NodePools { pools: pools.iter().map(Into::into).collect() }),
+        fixed_addresses: told.network.fixed_addresses.as_deref().map(wire_fixed_addresses),
         fabric: told.network.fabric.as_ref().map(Into::into),
         hypervisors: told.hypervisors.as_ref().map(|hypervisors| Hypervisors {
             addresses: hypervisors.iter().map(|(node, at)| (node.to_string(), at.clone())).collect(),

@@ -124,15 +124,15 @@ pub(super) fn relay<T: Send + 'static>(shared: &Shared, node: &Name, mut stream:
     })
 }
 
-/// A refusal by the host is forwarded unchanged, but without the headers of its answer. An error that tonic
-/// reports about the connection has a source, and an error that the host sent has none.
+/// A refusal by the host is forwarded. An error that tonic reports
+/// about the connection has a source, and an error that the host sent has none.
 pub(super) fn from_host(node: &Name, status: &Status) -> Status {
     match status.source() {
         Some(_) => {
             let detail = format!("the connection to its pvcd broke ({})", status.message());
             status::unreachable(&format!("node/{node}"), &detail)
         }
-        None => Status::with_details(status.code(), status.message(), status.details().to_vec().into()),
+        None => status::of_host(node, status),
     }
 }
 

@@ -149,12 +149,13 @@ impl<'t> OldVm<'t> {
         let mut images = Vec::new();
         for (image, index) in placed.images {
             let disk = &mut spec.disks[index];
-            match site.adopted.get(&(disk.pool.as_str(), image.as_str())) {
+            let Some(pool) = disk.pool.clone() else { continue };
+            match site.adopted.get(&(pool.as_str(), image.as_str())) {
                 Some(volume) => {
                     report.changed(&image, format_args!("it is here already, as {}", volume.subject()));
                     disk.volume.clone_from(&volume.meta.name);
                 }
-                None => images.push(Adoption { volume: disk.volume.clone(), pool: disk.pool.clone(), image }),
+                None => images.push(Adoption { volume: disk.volume.clone(), pool, image }),
             }
         }
         Ok(VmAdoption { name, uid, spec, disabled, images })

@@ -32,6 +32,11 @@ impl Keep {
     pub fn counts(self) -> [u32; 6] {
         self.counts
     }
+
+    /// Whether it keeps at least what the other one does.
+    pub fn covers(self, other: Keep) -> bool {
+        self.counts.iter().zip(other.counts).all(|(own, other)| *own >= other)
+    }
 }
 
 impl Default for Keep {

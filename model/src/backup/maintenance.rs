@@ -1,7 +1,7 @@
 //! The tasks that the cluster repeats for a repository, and whether they succeed.
 
-use super::Work;
-use crate::name::Name;
+use super::{GoodBackup, Repository, Work};
+use crate::name::{Name, Uid};
 use crate::time::Timestamp;
 
 const HOUR: u64 = 3600;
@@ -10,6 +10,8 @@ const RETRY_SECONDS: u64 = 2 * HOUR;
 const FAILING_SECONDS_MAX: u64 = 3 * RETRY_SECONDS - HOUR;
 /// For one that hangs, or is always cancelled.
 const UNFINISHED_SECONDS_MAX: u64 = 72 * HOUR;
+/// For one that other tasks keep from beginning.
+const WAITING_SECONDS_MAX: u64 = 120 * HOUR;
 const COPY_RETRY_SECONDS: u64 = 600;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,6 +71,16 @@ pub struct Runs {
     pub failure: String,
     /// Of the last run.
     pub task: Name,
+    pub last_copy: Option<LastCopy>,
+}
+
+/// The newest copy that a plan has made. If it is gone, the target was rolled back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LastCopy {
+    pub uid: Uid,
+    /// "vm/web1".
+    pub subject: String,
+    pub good: GoodBackup,
 }
 
 impl Runs {
@@ -87,5 +99,25 @@ impl Runs {
             if self.failure.is_empty() { UNFINISHED_SECONDS_MAX } else { FAILING_SECONDS_MAX },
             now,
         )
+    }
+}
+
+impl Repository {
+    /// Its own maintenance that has had no success for too long. A prune that damage holds up has that fault.
+    pub fn overdue_maintenance(&self, now: Timestamp) -> Vec<Maintenance> {
+        let status = &self.status;
+        let waits = |began: Option<Timestamp>| {
+            began.unwrap_or(self.meta.created).is_older_than(WAITING_SECONDS_MAX, now)
+        };
+        let is_overdue = |kind: &Maintenance| {
+            let fails = status.maintenance.get(kind).is_some_and(|runs| runs.is_overdue(now));
+            match kind {
+                Maintenance::Verify => fails || waits(status.verified),
+                Maintenance::Prune => status.may_prune() && (fails || waits(status.pruned)),
+                Maintenance::ExtendLocks => fails && !self.spec.location.starts_with('/'),
+                Maintenance::SaveCluster | Maintenance::Copy { .. } => fails,
+            }
+        };
+        Maintenance::OWN.into_iter().filter(|kind| !self.spec.read_only && is_overdue(kind)).collect()
     }
 }

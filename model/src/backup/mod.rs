@@ -18,10 +18,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use keep::{Keep, KeepError};
-pub use maintenance::{Maintenance, Runs};
+pub use maintenance::{LastCopy, Maintenance, Runs};
 pub use plan::{BackupPlan, DAY_SECONDS, DAYS, PlanCopy, PlanSpec, Slots};
 pub use record::{BackupRecord, GoodBackup, LastBackup, Series};
-pub use restore::{BackupFilter, ClusterRestore, Fallback, Rehearsal, RestoreCourse};
+pub use restore::{BackupFilter, ClusterRestore, Fallback, Rehearsal, RestoreCourse, Salvage};
 pub use test::{RestoreTest, TestCriteria, TestRun, Verdict};
 pub use work::{BackupTask, Boot, RestoreMode, Work};
 
@@ -42,6 +42,7 @@ pub const DAMAGE_MAX: usize = 1000;
 pub const VERIFY_DAYS_DEFAULT: u32 = 30;
 /// The beginning of the path of a backup's snapshot file.
 const SNAPSHOT_FOLDER: &str = "snapshots/";
+const PACK_FOLDER: &str = "data/";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repository {
@@ -104,12 +105,19 @@ impl RepositoryStatus {
             || self.damage.backups.len().max(missing.len()) >= DAMAGE_MAX
     }
 
+    pub fn may_prune(&self) -> bool {
+        self.damage.is_empty() && self.inventory.missing.is_empty()
+    }
+
     /// The backup was removed.
     pub fn forget(&mut self, backup: &str) {
         self.damage.backups.retain(|(id, _)| id != backup);
         self.damage.files.retain(|file| file.strip_prefix(SNAPSHOT_FOLDER) != Some(backup));
         self.inventory.missing.retain(|missing| missing.id != backup);
         self.inventory.future.retain(|(id, _)| id != backup);
+        for runs in self.maintenance.values_mut() {
+            runs.last_copy.take_if(|copy| copy.good.id == backup);
+        }
     }
 }
 
@@ -138,6 +146,10 @@ pub struct Damage {
 }
 
 impl Damage {
+    pub fn packs(&self) -> impl Iterator<Item = &str> {
+        self.files.iter().map(String::as_str).filter(|file| file.starts_with(PACK_FOLDER))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.backups.is_empty()
     }

@@ -1,6 +1,6 @@
 //! Backup plans, and when their backups are due. The leader computes a plan's times, because that needs the time zones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Keep, Maintenance, RestoreTest, Runs, Series, TestCriteria, Verdict};
 use crate::Meta;
@@ -26,6 +26,8 @@ pub struct BackupPlan {
     pub requested: Option<Timestamp>,
     /// From another cluster, whose series it continues.
     pub restored: bool,
+    /// The retentions of the copies that it has made earlier, by the IDs of their repositories.
+    pub former_copies: BTreeMap<String, Keep>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,10 +147,24 @@ impl BackupPlan {
         target.status.maintenance.get(&Maintenance::Copy { plan: self.meta.name.clone() })
     }
 
-    /// Whether its last copy has failed, or none has succeeded for an interval.
-    pub fn is_copy_behind(&self, world: &World, now: Timestamp) -> bool {
+    /// When its last backup was recorded. None: it has none.
+    pub fn last_change(&self, world: &World, now: Timestamp) -> Option<Timestamp> {
+        let is_own = |series: &Series| {
+            series.is(&self.spec.repository, Some(&self.meta.name)) && series.good.is_some()
+        };
+        let records = world.backup_records.values().filter(|record| record.series.iter().any(is_own));
+        records.map(|record| record.meta.updated).filter(|time| *time <= now).max()
+    }
+
+    /// Whether its last copy has failed or takes an interval, or none could begin for its last two runs.
+    pub fn is_copy_behind(&self, world: &World, slots: Slots, now: Timestamp) -> bool {
         let limit = u64::from(self.spec.every_seconds).max(COPY_SECONDS_MIN);
-        self.copy_runs(world)
-            .is_some_and(|runs| !runs.failure.is_empty() || runs.is_unfinished_for(limit, now))
+        let runs = self.copy_runs(world);
+        let began = runs.map_or(self.meta.updated, |runs| runs.began);
+        let is_held_up = !self.spec.paused
+            && began < slots.previous
+            && began.is_older_than(limit, now)
+            && self.last_change(world, now).is_some_and(|changed| changed > began);
+        is_held_up || runs.is_some_and(|runs| !runs.failure.is_empty() || runs.is_unfinished_for(limit, now))
     }
 }

@@ -1,6 +1,6 @@
 //! What the cluster knows about the backups of one VM or volume.
 
-use super::RestoreTest;
+use super::{LastCopy, RestoreTest};
 use crate::Meta;
 use crate::name::{Name, Uid};
 use crate::time::Timestamp;
@@ -65,20 +65,27 @@ impl World {
         self.backup_records.get(&BackupRecord::key(object)).map_or(&[], |record| &record.series)
     }
 
-    /// Of the VMs and volumes that exist.
+    /// Of the VMs and volumes that exist, and of the plans that copy into it.
     pub fn last_backups<'w>(&'w self, repository: &'w Name) -> impl Iterator<Item = LastBackup<'w>> {
         let all = self
             .backup_records
             .values()
             .flat_map(|record| record.series.iter().map(move |series| (record, series)));
-        all.filter(move |(_, series)| series.repository == *repository).filter_map(|(record, series)| {
-            let uid = record.meta.name.as_str().parse().ok()?;
-            let subject = match self.vm_by_uid(uid) {
-                Some(vm) => vm.subject(),
-                None => self.volumes_with_uid(uid).next()?.subject(),
-            };
-            Some(LastBackup { uid, subject, plan: series.plan.as_ref(), good: series.good.as_ref()? })
-        })
+        let own =
+            all.filter(move |(_, series)| series.repository == *repository).filter_map(|(record, series)| {
+                let uid = record.meta.name.as_str().parse().ok()?;
+                let subject = match self.vm_by_uid(uid) {
+                    Some(vm) => vm.subject(),
+                    None => self.volumes_with_uid(uid).next()?.subject(),
+                };
+                Some(LastBackup { uid, subject, plan: series.plan.as_ref(), good: series.good.as_ref()? })
+            });
+        let maintenance =
+            self.repositories.get(repository).into_iter().flat_map(|target| &target.status.maintenance);
+        own.chain(maintenance.filter_map(|(kind, runs)| {
+            let LastCopy { uid, subject, good } = runs.last_copy.as_ref()?;
+            Some(LastBackup { uid: *uid, subject: subject.clone(), plan: kind.plan(), good })
+        }))
     }
 
     pub fn restore_test(&self, vm: Uid) -> Option<&RestoreTest> {

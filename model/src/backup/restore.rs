@@ -15,6 +15,18 @@ pub struct RestoreCourse {
     pub fallback: Option<Fallback>,
     /// The task of the rehearsal that this test is a part of.
     pub rehearsal: Option<Name>,
+    /// None: no data may be lost.
+    pub salvage: Option<Salvage>,
+}
+
+/// The restore of what is left of a damaged backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Salvage {
+    /// The disks are read, so that the task can name what is lost.
+    Scanning,
+    Copying {
+        lost_bytes: u64,
+    },
 }
 
 /// How the restore is repeated with an older backup.

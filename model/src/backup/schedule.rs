@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{BackupPlan, Maintenance, Repository, Slots, Work};
 use crate::command::{BackupCommand, task_snapshot};
+use crate::task::TaskKind;
 use crate::{Command, Meta, Name, Task, Timestamp, Vm, Volume, World};
 
 /// Backups of plans wait for these limits before they take their snapshots.
@@ -98,13 +99,7 @@ pub fn due_backups(
 pub fn due_copy(world: &World, plan: &BackupPlan, now: Timestamp) -> Option<Command> {
     let name = &plan.meta.name;
     let target = &plan.spec.copy.as_ref().filter(|_| !plan.spec.paused)?.repository;
-    let records = world.backup_records.values().filter(|record| {
-        record
-            .series
-            .iter()
-            .any(|series| series.is(&plan.spec.repository, Some(name)) && series.good.is_some())
-    });
-    let changed = records.map(|record| record.meta.updated).filter(|time| *time <= now).max()?;
+    let changed = plan.last_change(world, now)?;
     let changed = changed.max(Some(plan.meta.updated).filter(|time| *time <= now).unwrap_or_default());
     let is_running = world
         .backup_tasks()
@@ -127,11 +122,15 @@ fn has_changed(world: &World, since: Timestamp) -> bool {
         .values()
         .map(|object| &object.meta)
         .chain(world.volumes.values().map(|object| &object.meta));
+    let removals =
+        world.tasks.values().filter(|task| matches!(task.kind, TaskKind::VmDelete | TaskKind::VolumeDelete));
     let mut others = (world.networks.values().map(|object| &object.meta))
         .chain(world.profiles.values().map(|object| &object.meta))
         .chain(world.rules.values().map(|object| &object.meta))
         .chain(world.users.values().map(|object| &object.meta))
         .chain(world.backup_plans.values().map(|object| &object.meta))
+        .chain(world.cluster.iter().map(|object| &object.meta))
+        .chain(removals.map(|task| &task.meta))
         .chain(vms);
     others.any(|meta| meta.updated > since)
 }
@@ -168,6 +167,9 @@ pub fn due_maintenance(world: &World, repository: &Repository, now: Timestamp) -
         Some(Work::SaveCluster)
     } else if is_maintained {
         None
+    } else if status.verified > status.pruned && is_older(status.pruned, 3 * DAY) && status.may_prune() {
+        // A verification that takes over a day would always be due first.
+        Some(Work::Prune)
     } else if is_older(status.verified, verify_after) || is_retried(Maintenance::Verify) {
         Some(Work::Verify { daily: true, repair: true })
     } else if !repository.spec.location.starts_with('/') && is_lock_due {

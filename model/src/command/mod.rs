@@ -151,7 +151,8 @@ pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result
         vm::admin_only::refuse_changes(world, &changes)?;
     }
     let changes = incident::note(world, changes, context);
-    Ok(task_steps::go_on(world, command, changes, context))
+    let changes = task_steps::go_on(world, command, changes, context);
+    Ok(network::end_with_nics(world, changes, context))
 }
 
 /// Decides about a command, without the next steps of tasks.

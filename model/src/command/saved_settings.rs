@@ -191,6 +191,9 @@ impl SavedSettings<'_> {
                 lost_copy = target
                     .is_none()
                     .then(|| format!("it makes no copies into repository {}", copy.repository));
+                if let Some(id) = id(&copy.repository).filter(|_| target.is_none()) {
+                    plan.former_copies.insert(id.clone(), copy.keep.unwrap_or(plan.spec.keep));
+                }
                 plan.spec.copy =
                     target.map(|target| PlanCopy { repository: target.meta.name.clone(), ..copy });
             }

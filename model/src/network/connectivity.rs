@@ -10,7 +10,6 @@ mod step;
 mod tests;
 mod topology;
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 pub use step::{Reason, Step, Verdict};
@@ -115,23 +114,11 @@ fn interfaces<'w>(
     let mut interfaces = Vec::new();
     for nic in &vm.spec.nics {
         let at = |address| Interface { address, network: nic.attachment.network(), owner: Some((vm, nic)) };
-        let addresses = addresses(world, nic);
+        let addresses = super::addresses::of_nic(world, nic);
         interfaces.extend(addresses.is_empty().then(|| at(None)));
-        interfaces.extend(addresses.into_iter().map(Some).map(at));
+        interfaces.extend(addresses.into_iter().map(|held| at(Some(held.address))));
     }
     Ok(interfaces)
-}
-
-/// The fixed, leased and reserved addresses of a NIC.
-fn addresses(world: &World, nic: &Nic) -> BTreeSet<IpAddr> {
-    let mut addresses: BTreeSet<IpAddr> = nic.addresses.iter().copied().collect();
-    if let Some((vni, mac)) = nic.attachment.network().zip(nic.mac) {
-        addresses.extend(world.leases_of_client(vni, Some(mac)).map(|lease| lease.address));
-        let managed = world.networks.get(&vni.name()).and_then(|network| network.managed());
-        let reservations = managed.into_iter().flat_map(|managed| &managed.reservations);
-        addresses.extend(reservations.filter(|one| one.mac == mac).flat_map(|one| one.addresses()));
-    }
-    addresses
 }
 
 /// A guest with a NIC in the destination's network uses that one. Otherwise it may use any.

@@ -4,6 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use super::addresses::FixedAddress;
 use super::fabric::Fabric;
 use super::lease::AddressLease;
 use super::{Attachment, Network};
@@ -76,6 +77,8 @@ pub struct HostPlan {
     pub networks: Vec<Arc<Network>>,
     /// DHCP leases in these networks.
     pub leases: Vec<Arc<AddressLease>>,
+    /// Only sent to coordinators.
+    pub fixed_addresses: Vec<FixedAddress>,
     /// NICs of the guests that run here or are migrating here.
     pub ports: Vec<Port>,
 }

@@ -6,6 +6,7 @@
 //! host accordingly.
 
 pub mod acl;
+pub mod addresses;
 pub mod check;
 pub mod check_acl;
 pub mod check_translation;

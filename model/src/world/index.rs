@@ -1,5 +1,6 @@
 //! The indexes of [`World`], so that no decision needs a pass over all VMs, volumes or tasks. They follow from the objects alone.
 
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, OrdSet};
@@ -22,6 +23,7 @@ pub(super) enum Group {
     /// Their own XML contains the UUID. The UUID of a volume is also the name of its file.
     VmsNaming(Uid),
     VmsInNetwork(Vni),
+    VmsWithAddress(Vni, IpAddr),
     VmsWithTag(Name),
     VmsAwayFrom(Name),
     VmsConfirmedIn(u64),
@@ -47,6 +49,7 @@ pub(super) enum Group {
     FailedTasksOf(Uid),
     SnapshotsWithVolume(Uid),
     LeasesOf(Vni, Option<Mac>),
+    LeasesNamed(Vni, Name),
     RulesOfVm(Name),
     RulesOfTag(Name),
 }
@@ -56,6 +59,12 @@ fn groups_of_vm(vm: &Vm) -> Vec<Group> {
     groups.extend(vm.volume_names().cloned().map(Group::VmsWithVolume));
     groups.extend(uuids(&vm.spec.raw_xml).into_iter().map(Group::VmsNaming));
     groups.extend(vm.spec.nics.iter().filter_map(|nic| nic.attachment.network()).map(Group::VmsInNetwork));
+    for nic in &vm.spec.nics {
+        let network = nic.attachment.network();
+        groups.extend(
+            nic.addresses.iter().filter_map(|address| Some(Group::VmsWithAddress(network?, *address))),
+        );
+    }
     groups.extend(vm.spec.tags.iter().cloned().map(Group::VmsWithTag));
     groups.extend(vm.migrated_from.clone().map(Group::VmsAwayFrom));
     groups.extend(vm.waits.is_some().then_some(Group::WaitingVms));
@@ -117,7 +126,11 @@ impl Entry {
                 record
                     .map(|record| record.volumes.values().copied().map(Group::SnapshotsWithVolume).collect())
             }
-            Collection::Leases => world.leases.get(name).map(|it| vec![Group::LeasesOf(it.network, it.mac)]),
+            Collection::Leases => world.leases.get(name).map(|lease| {
+                let named =
+                    lease.hostname.clone().map(|hostname| Group::LeasesNamed(lease.network, hostname));
+                named.into_iter().chain([Group::LeasesOf(lease.network, lease.mac)]).collect()
+            }),
             Collection::Rules => world.rules.get(name).map(|rule| {
                 let named = rule.spec.vms.iter().cloned().map(Group::RulesOfVm);
                 named.chain(rule.spec.tag.clone().map(Group::RulesOfTag)).collect()

@@ -1,5 +1,6 @@
 //! Finds objects by the indexes. Each lookup costs as much as its result, which is sorted by name.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::index::{Group, NodeVms};
@@ -196,6 +197,15 @@ impl World {
     /// The DHCP leases of one client in a network. None: of all clients that have not sent their MAC.
     pub fn leases_of_client(&self, network: Vni, mac: Option<Mac>) -> impl Found<'_, AddressLease> {
         self.group(Group::LeasesOf(network, mac))
+    }
+
+    pub fn leases_named(&self, network: Vni, hostname: &Name) -> impl Found<'_, AddressLease> + use<'_> {
+        self.group(Group::LeasesNamed(network, hostname.clone()))
+    }
+
+    /// The VMs that have it as a fixed address.
+    pub fn vms_with_address(&self, network: Vni, address: IpAddr) -> impl Found<'_, Vm> {
+        self.group(Group::VmsWithAddress(network, address))
     }
 
     pub fn rules_about(&self, vm: &Vm) -> Vec<&AffinityRule> {

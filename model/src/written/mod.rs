@@ -13,6 +13,6 @@ mod text;
 pub use clip::clip;
 pub use duration::{DurationError, parse_duration};
 pub use number::Decimal;
-pub use shown::{counted, listed, show_bytes, show_seconds};
+pub use shown::{counted, disk_label, listed, show_bytes, show_seconds};
 pub use size::{SizeError, parse_bytes, parse_mib};
 pub use text::{TextError, first_line, text};

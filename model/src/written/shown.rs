@@ -44,6 +44,16 @@ pub fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
     }
 }
 
+/// "/dev/sdb (ST4000NM, serial number Z1Z2)". A path alone does not say which disk is about to be wiped.
+pub fn disk_label(path: impl std::fmt::Display, model: &str, serial: &str) -> String {
+    match (model, serial) {
+        ("", "") => path.to_string(),
+        (_, "") => format!("{path} ({model})"),
+        ("", _) => format!("{path} (serial number {serial})"),
+        _ => format!("{path} ({model}, serial number {serial})"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,14 +3,16 @@
 //! One server for each address family serves all networks (docs/decisions/0024). So a thousand networks start as fast
 //! as one, and no two servers wait for the same unicast packets. Each network has a tag of its own.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
 use ipnet::{IpNet, Ipv6Net};
 use pvc_model::command::LEASES_OF_NETWORK_MAX;
+use pvc_model::network::addresses::FixedAddress;
 use pvc_model::network::host::HostPlan;
+use pvc_model::network::lease::AddressLease;
 use pvc_model::network::{DhcpRange, LEASE_SECONDS_DEFAULT, Managed, Network, NetworkBoot, Subnet, Vni};
 
 use super::wire::Family;
@@ -65,6 +67,7 @@ pub(super) fn render(family: Family, plan: &HostPlan, place: &Place<'_>) -> Rend
                 rendered.conf.push_str(&section);
                 rendered.networks += 1;
                 rendered.hosts.extend(hosts(family, network.vni, managed));
+                rendered.hosts.extend(exclusions(family, plan, network.vni, managed));
             }
             Ok(None) => {}
             Err(why) => rendered.complaints.push(format!("network {}: {why}", network.vni)),
@@ -265,4 +268,25 @@ fn hosts(family: Family, vni: Vni, managed: &Managed) -> Vec<(String, String)> {
         Some((file, format!("{},{address}{name}\n", reservation.mac)))
     };
     managed.reservations.iter().filter_map(host).collect()
+}
+
+/// dnsmasq leases no address that is reserved, so each fixed address is reserved for a client that does not exist. A NIC that has
+/// the address by a lease too keeps it.
+fn exclusions(family: Family, plan: &HostPlan, vni: Vni, managed: &Managed) -> Vec<(String, String)> {
+    let fixed =
+        || plan.fixed_addresses.iter().filter(|fixed| fixed.network == vni && family.has(fixed.address));
+    let is_leased = |fixed: &&FixedAddress| {
+        plan.leases.iter().any(|lease| lease.address == fixed.address && lease.mac == Some(fixed.mac))
+    };
+    let mut open: BTreeSet<IpAddr> = fixed().map(|fixed| fixed.address).collect();
+    let reserved = managed.reservations.iter().flat_map(|reservation| reservation.addresses());
+    for address in fixed().filter(is_leased).map(|fixed| fixed.address).chain(reserved) {
+        open.remove(&address);
+    }
+    let exclusion = |address: IpAddr| {
+        let file = format!("fixed-{}", AddressLease::name(vni, address));
+        let address = if address.is_ipv4() { address.to_string() } else { format!("[{address}]") };
+        (file.clone(), format!("id:{file},{address}\n"))
+    };
+    open.into_iter().map(exclusion).collect()
 }

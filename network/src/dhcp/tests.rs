@@ -3,6 +3,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use pvc_model::network::addresses::FixedAddress;
 use pvc_model::network::host::HostPlan;
 use pvc_model::network::lease::{AddressLease, LeaseReport};
 use pvc_model::network::{DhcpRange, Managed, Network, NetworkKind, NetworkSpec, Reservation, Subnet, Vni};
@@ -450,4 +451,23 @@ fn a_call_crosses_the_socket_as_it_is() {
     let line = serde_json::to_string(&call).unwrap();
     assert!(!line.contains('\n'));
     assert_eq!(serde_json::from_str::<Call>(&line).unwrap(), call);
+}
+
+#[test]
+fn fixed_addresses_are_reserved_for_nobody() {
+    let v4 = subnet("10.0.0.0/24", "10.0.0.1", Some(("10.0.0.2", "10.0.0.199")));
+    let v6 = subnet("fd00::/64", "fd00::1", Some(("fd00::100", "fd00::1ff")));
+    let mut plan = plan(vec![network(5, Some(v4), Some(v6))]);
+    let mac = "52:54:00:00:00:02".parse().unwrap();
+    let fixed = |address: &str| FixedAddress {
+        network: Vni::new(5).unwrap(),
+        address: address.parse().unwrap(),
+        mac,
+    };
+    plan.fixed_addresses = ["10.0.0.7", "10.0.0.100", "fd00::100"].map(fixed).into();
+    let excluded = |family| {
+        Vec::from_iter(rendered(family, &plan).hosts.into_values().filter(|line| line.starts_with("id:")))
+    };
+    assert_eq!(excluded(Family::V4), ["id:fixed-5-0a000064,10.0.0.100\n"], "the other one has a reservation");
+    assert_eq!(excluded(Family::V6), ["id:fixed-5-fd000000000000000000000000000100,[fd00::100]\n"]);
 }

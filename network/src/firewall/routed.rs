@@ -27,6 +27,7 @@ use super::{acl, translation};
 const ANY_CLIENT_IN: &str = "iifname \"vmbr*\" iifname != \"vmbr0*\"";
 const ANY_CLIENT_OUT: &str = "oifname \"vmbr*\" oifname != \"vmbr0*\"";
 const KNOWN_FLOWS: &str = "ct state established,related";
+const CLAMP_MSS: &str = "tcp option maxseg size set rt mtu";
 const DHCP_RATE: &str = "20/second burst 200";
 const DNS_RATE: &str = "500/second burst 1000";
 
@@ -139,6 +140,9 @@ fn forward_guard(management: &ManagementRules) -> Vec<NftRule> {
         NftRule::new(SWITCHED, "accept"),
         NftRule::new(format!("{ANY_CLIENT_IN} iifname != @known"), "counter drop"),
         NftRule::new(format!("{ANY_CLIENT_OUT} oifname != @known"), "counter drop"),
+        // A guest that ignores the MTU of its network would lose its large segments, without any ICMP.
+        NftRule::new("tcp flags syn iifname @known", CLAMP_MSS),
+        NftRule::new("tcp flags syn oifname @known", CLAMP_MSS),
         NftRule::new(KNOWN_FLOWS, "accept"),
     ];
     let hosts = vec![

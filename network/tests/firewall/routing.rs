@@ -189,3 +189,15 @@ fn a_flood_of_dhcp_or_dns_requests_is_dropped_for_its_sender_alone() {
         assert!(!has_dropped(&lab.second, "10.2.0.1", 100), "{chain}");
     }
 }
+
+#[test]
+fn a_guest_that_ignores_the_mtu_sends_segments_that_fit() {
+    let Some(lab) = Lab::new() else { return };
+    lab.host.ip(&["link set vmbr1001 mtu 1450"]);
+    lab.outside.listen("0.0.0.0:80");
+    lab.apply(&[], &[]);
+    let _stream = lab.first.run(|| std::net::TcpStream::connect("192.0.2.2:80")).expect("a connection");
+    let sockets = lab.first.program("ss", "-Htin").expect("a list");
+    // Less the headers of IP and TCP, and the time stamps.
+    assert!(sockets.contains(" mss:1398 "), "{sockets}");
+}

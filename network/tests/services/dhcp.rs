@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use pvc_model::network::Reservation;
+use pvc_model::network::addresses::FixedAddress;
 use pvc_model::network::host::GatewayRole;
 use pvc_network::dhcp::{Change, Dhcp, Events, LeaseEvent};
 use tokio::time::timeout;
@@ -208,6 +209,28 @@ fn guests_of_one_disk_have_an_ipv6_address_each_if_it_is_reserved() {
                 assert_eq!(guest.dhcp6_as(SAME).await.unwrap()["new_ip6_address"], address);
             }
         }
+    });
+}
+
+#[test]
+fn a_fixed_address_is_not_leased() {
+    in_lab(|lab| async move {
+        let net = change(&network(1011), |managed| {
+            for (subnet, last) in [(&mut managed.ipv4, "10.4.11.101"), (&mut managed.ipv6, "fd00:3f3::101")] {
+                subnet.as_mut().unwrap().dhcp.as_mut().unwrap().last = address(last);
+            }
+        });
+        lab.bridge(&net).await;
+        lab.gateways(&net).await;
+        let mac = "52:54:00:00:0b:09".parse().unwrap();
+        let mut plan = plan(GatewayRole::Primary, &[&net]);
+        let fixed = |text| FixedAddress { network: net.vni, address: address(text), mac };
+        plan.fixed_addresses = ["10.4.11.100", "fd00:3f3::100"].map(fixed).into();
+        let (mut dhcp, _events) = Dhcp::new(&lab.site("hv1", "127.0.0.1"));
+        settle(&mut dhcp, &plan).await;
+        let guest = lab.guest(&net, "one", "52:54:00:00:0b:01").await;
+        assert_eq!(guest.dhcp4(Some("10.4.11.100")).await.unwrap()["ip"], "10.4.11.101");
+        assert_eq!(guest.dhcp6().await.unwrap()["new_ip6_address"], "fd00:3f3::101");
     });
 }
 

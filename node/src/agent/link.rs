@@ -9,6 +9,7 @@ use pvc_model::guard::Guard;
 use pvc_model::health::StoreHealth;
 use pvc_model::host_networks::HostAddresses;
 use pvc_model::network::Network;
+use pvc_model::network::addresses::FixedAddress;
 use pvc_model::network::fabric::Fabric;
 use pvc_model::network::lease::{AddressLease, LeaseReport};
 use pvc_model::node::{Node, NodeFacts};
@@ -94,6 +95,8 @@ pub struct Assignments {
     pub networks_gone: Vec<Name>,
     pub leases: Vec<AddressLease>,
     pub leases_gone: Vec<Name>,
+    /// None: unchanged.
+    pub fixed_addresses: Option<Vec<FixedAddress>>,
     /// None: unchanged.
     pub fabric: Option<Fabric>,
     /// How to reach Ceph, or that there is none. The outer None: unchanged.

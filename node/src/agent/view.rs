@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pvc_model::host_networks::HostAddresses;
 use pvc_model::network::Network;
+use pvc_model::network::addresses::FixedAddress;
 use pvc_model::network::fabric::Fabric;
 use pvc_model::network::lease::AddressLease;
 use pvc_model::nic::Nic;
@@ -41,6 +42,7 @@ pub struct NodeView {
     pub networks: BTreeMap<Name, Arc<Network>>,
     /// The DHCP leases in these networks. Shared, because a coordinator has thousands, and each message makes a copy of the view.
     pub leases: Arc<BTreeMap<Name, Arc<AddressLease>>>,
+    pub fixed_addresses: Arc<Vec<FixedAddress>>,
     pub fabric: Fabric,
     /// None: the cluster uses no Ceph.
     pub ceph: Option<CephAccess>,
@@ -89,6 +91,9 @@ impl NodeView {
         self.networks.extend(by_name);
         for lease in told.leases {
             Arc::make_mut(&mut self.leases).insert(lease.meta.name.clone(), Arc::new(lease));
+        }
+        if let Some(addresses) = told.fixed_addresses {
+            self.fixed_addresses = Arc::new(addresses);
         }
         if let Some(ceph) = told.ceph {
             self.ceph = ceph;

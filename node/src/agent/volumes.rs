@@ -244,7 +244,7 @@ pub async fn work(
         }
         Err(StorageError::Cancelled) => None,
         // The pool may come back. The work stays pending, and users see the reason for the delay.
-        Err(error @ StorageError::PoolUnusable { .. }) => Some(waiting(&volume, &error.to_string())),
+        Err(error) if error.pool_problem().is_some() => Some(waiting(&volume, &error.to_string())),
         Err(error) => {
             // A snapshot that can't be taken is given up: it is removed from the list, and the report says why.
             if let Step::Snapshot(wanted) = &step {
@@ -431,10 +431,10 @@ pub async fn look(pools: &Pools, known: BTreeMap<Name, Vec<Uid>>) -> BTreeMap<Na
             let began = tokio::time::Instant::now();
             let state = match pool.identify(&proof).await {
                 Ok(identity) => PoolState { identity, problem: String::new() },
-                Err(StorageError::PoolUnusable { detail, .. }) => {
-                    PoolState { identity: String::new(), problem: detail }
+                Err(error) => {
+                    let problem = error.pool_problem().map_or_else(|| error.to_string(), str::to_owned);
+                    PoolState { identity: String::new(), problem }
                 }
-                Err(error) => PoolState { identity: String::new(), problem: error.to_string() },
             };
             let timed_out = !state.problem.is_empty() && began.elapsed() >= SHORTEST_TIMEOUT;
             (name, PoolCheck { state, timed_out })

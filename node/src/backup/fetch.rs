@@ -64,7 +64,7 @@ pub(super) async fn run(
             match outputs.next().await {
                 Output::Piece(piece) => upload.write(piece.offset, piece.data).await?,
                 Output::Result(_) => break,
-                last @ (Output::Failure(_) | Output::Outage(_)) => return Ok(last),
+                last @ (Output::Failure(_) | Output::Outage(_) | Output::Damage(_)) => return Ok(last),
                 _ => {}
             }
         }

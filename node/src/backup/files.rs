@@ -78,15 +78,17 @@ pub(super) async fn run(
     download: bool,
     sink: &Sink<JobOutput>,
 ) -> Output {
+    // To libguestfs, a lost chunk is only an I/O error.
+    let failure = |why| server::take_damage(&work.backup).unwrap_or(Output::Failure(why));
     let mut session = match obtain(jobs, job, work).await {
         Ok(session) => session,
-        Err(why) => return Output::Failure(why),
+        Err(why) => return failure(why),
     };
     let last = match session.answer(work, download, sink).await {
         Ok(()) => Output::Result(JobResult::default()),
-        Err(Failure::Request(why)) => Output::Failure(why),
+        Err(Failure::Request(why)) => failure(why),
         Err(Failure::Missing(why)) => Output::Missing(why),
-        Err(Failure::Session(why)) => return Output::Failure(why),
+        Err(Failure::Session(why)) => return failure(why),
     };
     jobs.sessions.clone().put(session);
     last

@@ -107,9 +107,7 @@ impl BackupJobs {
             Some(Work::Fetch(work)) => fetch::run(self, job, work, awaits).await?,
             Some(Work::Browse(work)) => files::run(self, job, &work, false, &sink).await,
             Some(Work::Download(work)) => files::run(self, job, &work, true, &sink).await,
-            Some(Work::Serve(backup)) => server::ensure(&self.program, job, &backup)
-                .await
-                .map_or_else(Output::Outage, |_| Output::Result(JobResult::default())),
+            Some(Work::Serve(backup)) => server::run(&self.program, job, &backup).await,
             Some(Work::Check(work)) => {
                 let guest = uid(&work.vm_uid)?;
                 let (log, criteria) = (self.settings.console_log(guest), work.criteria.unwrap_or_default());
@@ -139,7 +137,11 @@ async fn progress(sink: &Sink<JobOutput>, percent: u32, text: String) -> Result<
 async fn forward(outputs: &mut Outputs, sink: &Sink<JobOutput>) -> Result<Output, Status> {
     loop {
         match outputs.next().await {
-            last @ (Output::Result(_) | Output::Failure(_) | Output::Outage(_) | Output::Parents(_)) => {
+            last @ (Output::Result(_)
+            | Output::Failure(_)
+            | Output::Outage(_)
+            | Output::Damage(_)
+            | Output::Parents(_)) => {
                 return Ok(last);
             }
             output => sink.send(JobOutput { output: Some(output) }).await?,

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use prost::Message as _;
 use pvc_process::{Cmd, DaemonLogs};
-use pvc_proto::internal::v1::Job;
 use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{Job, JobDamage, JobResult};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -22,6 +23,20 @@ const START_TIMEOUT: Duration = Duration::from_secs(400);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 static STARTING: Mutex<()> = Mutex::const_new(());
+
+/// Makes sure that the backup is served, and reports the damage that its server has met since the last time.
+pub(super) async fn run(program: &Path, job: Job, backup: &str) -> Output {
+    let served = ensure(program, job, backup).await;
+    take_damage(backup)
+        .unwrap_or_else(|| served.map_or_else(Output::Outage, |_| Output::Result(JobResult::default())))
+}
+
+pub(super) fn take_damage(backup: &str) -> Option<Output> {
+    let report = socket_of(backup).with_extension("damage");
+    let content = std::fs::read(&report).ok()?;
+    drop(std::fs::remove_file(report));
+    JobDamage::decode(&content[..]).ok().map(Output::Damage)
+}
 
 /// Returns the socket.
 pub(super) async fn ensure(program: &Path, job: Job, backup: &str) -> Result<PathBuf, String> {

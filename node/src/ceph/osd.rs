@@ -236,6 +236,7 @@ fn holds(device: &Path, osd: &Layers) -> bool {
 
 async fn require_fit(device: &Path, overwrite: bool) -> Result<(), OsdError> {
     let real = fs::canonicalize(device).map_err(|error| unfit(device, error, false))?;
+    let mut label = device.display().to_string();
     let (obstacle, overwritable) =
         if fs::metadata(&real).is_ok_and(|file| file.is_file() && file.len() >= device::SIZE_MIN) {
             let content = device::content(&real.to_string_lossy()).await?;
@@ -248,12 +249,13 @@ async fn require_fit(device: &Path, overwrite: bool) -> Result<(), OsdError> {
                 let why = format!("it is in use: it holds the database of OSD {}", database.osd_uuid);
                 return Err(unfit(device, why, false));
             }
+            label = pvc_model::written::disk_label(device.display(), &listed.model, &listed.serial);
             (listed.obstacle, listed.overwritable)
         };
     if obstacle.is_empty() || overwrite && overwritable {
         Ok(())
     } else {
-        Err(unfit(device, obstacle, overwritable))
+        Err(OsdError::Device { device: label, why: obstacle, overwritable })
     }
 }
 

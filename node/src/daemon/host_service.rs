@@ -362,7 +362,14 @@ impl HostService for HostCalls {
             Ok(Ok(())) => Ok(Response::new(HostPackageOrderResponse {})),
             Ok(Err(error)) => {
                 let (rule, help) = ("order-acceptable", "see `pvc cluster upgrade --check`");
-                Err(status::of(Code::FailedPrecondition, rule, "host", &error.to_string(), help, None))
+                Err(status::of(
+                    Code::FailedPrecondition,
+                    rule,
+                    status::THIS_HOST,
+                    &error.to_string(),
+                    help,
+                    None,
+                ))
             }
             Err(_) => Err(status::stopping()),
         }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::storage::StorageError;
 use futures::future::join_all;
 use pvc_coordinator::status;
 use pvc_identity::Secret;
 use pvc_model::Name;
+use pvc_proto::internal::v1::host_volume_usage::Presence;
 use pvc_proto::internal::v1::{
     HostOsdRequest, HostOsdResponse, HostPools, HostVolumeRequest, HostVolumeUsage, PoolSpace,
 };
@@ -39,6 +41,8 @@ pub(super) async fn devices(osds: &Osds) -> Result<NodeDevices, Status> {
 
 pub(super) async fn make_osd(osds: Arc<Osds>, request: HostOsdRequest) -> Result<HostOsdResponse, Status> {
     let asked = request.asked.unwrap_or_default();
+    let help =
+        format!("`pvc storage osd add {} {}` with --overwrite destroys its data", asked.node, asked.device);
     let mut order = OsdOrder {
         id: request.id,
         uuid: uid(&request.uuid)?,
@@ -56,7 +60,17 @@ pub(super) async fn make_osd(osds: Arc<Osds>, request: HostOsdRequest) -> Result
     }
     // It continues even if the caller disconnects.
     let made = tokio::spawn(async move { osds.make(&order).await }).await;
-    Ok(HostOsdResponse { id: made.map_err(|_| status::stopping())?? })
+    match made.map_err(|_| status::stopping())? {
+        Err(error @ OsdError::Device { overwritable: true, .. }) => Err(status::of(
+            Code::FailedPrecondition,
+            "device-empty",
+            status::THIS_HOST,
+            &error.to_string(),
+            &help,
+            None,
+        )),
+        made => Ok(HostOsdResponse { id: made? }),
+    }
 }
 
 pub(super) async fn pools(pools: &Pools, osds: &Osds) -> HostPools {
@@ -71,20 +85,26 @@ pub(super) async fn pools(pools: &Pools, osds: &Osds) -> HostPools {
 }
 
 pub(super) async fn usage(pools: &Pools, request: HostVolumeRequest) -> Result<HostVolumeUsage, Status> {
-    let refuse =
-        |detail: &str| status::of(Code::FailedPrecondition, "volume-there", "host", detail, "", None);
+    let refuse = |detail: &str| {
+        status::of(Code::FailedPrecondition, "volume-there", status::THIS_HOST, detail, "", None)
+    };
     let pool = request.pool.parse::<Name>().ok().and_then(|name| pools.get(&name));
     let used = pool.ok_or_else(|| refuse("it does not have the pool"))?.used_bytes(uid(&request.uid)?).await;
-    Ok(HostVolumeUsage { used_bytes: used.map_err(|error| refuse(&error.to_string()))? })
+    let presence = match used {
+        Ok(used_bytes) => return Ok(HostVolumeUsage { used_bytes, presence: Presence::Present.into() }),
+        Err(StorageError::NoSuchVolume { .. }) if request.may_be_absent => Presence::Absent,
+        Err(StorageError::Unmarked { .. }) if request.may_be_absent => Presence::Unmarked,
+        Err(error) => return Err(refuse(&error.to_string())),
+    };
+    Ok(HostVolumeUsage { used_bytes: 0, presence: presence.into() })
 }
 
 impl From<OsdError> for Status {
     fn from(error: OsdError) -> Self {
         let (rule, help) = match error {
-            OsdError::Device { overwritable: true, .. } => ("device-empty", "--overwrite destroys it"),
             OsdError::Device { .. } => ("device-usable", "pvc storage osd devices NODE"),
             OsdError::NotReady | OsdError::Failed(_) => ("osd-possible", ""),
         };
-        status::of(Code::FailedPrecondition, rule, "host", &error.to_string(), help, None)
+        status::of(Code::FailedPrecondition, rule, status::THIS_HOST, &error.to_string(), help, None)
     }
 }

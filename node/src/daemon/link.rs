@@ -13,6 +13,7 @@ use pvc_model::guard::Guard;
 use pvc_model::network::Network;
 use pvc_model::network::lease::AddressLease;
 use pvc_model::{Name, Node, Pool, Rejection, RejectionKind, Revision, Uid, Vm, Volume};
+use pvc_proto::convert::fixed_addresses;
 use pvc_proto::convert::{FieldPath, fabric, host_addresses, primary_role};
 use pvc_proto::internal::v1 as wire;
 use pvc_proto::internal::v1::agent_service_client::AgentServiceClient;
@@ -282,6 +283,11 @@ fn assignments(told: &wire::Assignments) -> Result<Assignments, Rejection> {
         networks_gone: names("networks_gone", &told.networks_gone)?,
         leases: told.leases.iter().map(AddressLease::try_from).collect::<Result<_, _>>()?,
         leases_gone: names("leases_gone", &told.leases_gone)?,
+        fixed_addresses: told
+            .fixed_addresses
+            .as_ref()
+            .map(|fixed| fixed_addresses(&at.field("fixed_addresses"), fixed))
+            .transpose()?,
         fabric: told.fabric.as_ref().map(|told| fabric(&at.field("fabric"), told)).transpose()?,
         pools: told
             .pools

@@ -123,12 +123,14 @@ fn same(known: &HostPlan, new: &HostPlan) -> bool {
         host_addresses,
         networks,
         leases,
+        fixed_addresses,
         ports,
     } = known;
     (cluster, epoch, gateway_role) == (&new.cluster, &new.epoch, &new.gateway_role)
         && (floating, holds_outside, api) == (&new.floating, &new.holds_outside, &new.api)
         && (fabric, coordinators, hypervisors) == (&new.fabric, &new.coordinators, &new.hypervisors)
         && *host_addresses == new.host_addresses
+        && *fixed_addresses == new.fixed_addresses
         && (networks, leases, ports) == (&new.networks, &new.leases, &new.ports)
 }
 

@@ -31,6 +31,7 @@ pub fn host_plan(me: &Name, cluster: u128, view: &NodeView, covered: bool) -> Ho
         host_addresses: view.host_addresses.clone(),
         networks: by_number(view),
         leases: view.leases.values().cloned().collect(),
+        fixed_addresses: view.fixed_addresses.to_vec(),
         ports: ports(me, view),
     }
 }

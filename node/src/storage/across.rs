@@ -30,7 +30,9 @@ impl NewVolume<'_> {
             () = self.work.cancel.cancelled() => Err(StorageError::Cancelled),
             result = attempt => result,
         };
-        if !matches!(result, Ok(_) | Err(StorageError::Cancelled | StorageError::PoolUnusable { .. }))
+        if let Err(failure) = &result
+            && !matches!(failure, StorageError::Cancelled)
+            && failure.pool_problem().is_none()
             && let Err(error) = self.clean_up().await
         {
             tracing::warn!(%error, volume = %self.uid, "unfinished data stays until the volume is deleted");

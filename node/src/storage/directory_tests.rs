@@ -160,7 +160,7 @@ async fn nothing_is_made_in_an_empty_mount_point() {
         other.delete(uid(1)).await,
     ] {
         let error = refused.expect_err("it is not the pool");
-        assert!(matches!(error, StorageError::PoolUnusable { .. }), "{error}");
+        assert!(matches!(error, StorageError::Unmarked { .. }), "{error}");
         assert!(error.to_string().ends_with("the shared directory is not mounted there"), "{error}");
     }
     assert_eq!(std::fs::read_dir(mount_point.path()).expect("listed").count(), 0);

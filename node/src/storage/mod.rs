@@ -234,6 +234,9 @@ pub enum StorageError {
     /// This host can't use the pool at all.
     #[error("pool {pool} can't be used: {detail}")]
     PoolUnusable { pool: Name, detail: String },
+    /// The same, because its directory has no marker.
+    #[error("pool {pool} can't be used: {detail}")]
+    Unmarked { pool: Name, detail: String },
     #[error("vm/{vm}: could not {action}: {source}")]
     Firmware {
         vm: Name,
@@ -248,6 +251,16 @@ pub enum StorageError {
         #[source]
         source: std::io::Error,
     },
+}
+
+impl StorageError {
+    /// Why this host can't use the pool at all. None: the error is about one request.
+    pub fn pool_problem(&self) -> Option<&str> {
+        match self {
+            StorageError::PoolUnusable { detail, .. } | StorageError::Unmarked { detail, .. } => Some(detail),
+            _ => None,
+        }
+    }
 }
 
 fn no_directory() -> StorageError {

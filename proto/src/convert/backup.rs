@@ -1,8 +1,8 @@
 //! Repositories, and the records of backups.
 
 use pvc_model::backup::{
-    BackupRecord, Damage, GoodBackup, Inventory, Maintenance, MissingBackup, Repository, RepositorySpec,
-    RepositoryStatus, Runs, Series,
+    BackupRecord, Damage, GoodBackup, Inventory, LastCopy, Maintenance, MissingBackup, Repository,
+    RepositorySpec, RepositoryStatus, Runs, Series,
 };
 use pvc_model::bmc::Sealed;
 use pvc_model::{Rejection, Timestamp};
@@ -72,7 +72,21 @@ fn wire_maintenance((kind, runs): (&Maintenance, &Runs)) -> v1::Maintenance {
         unfinished_time: runs.unfinished_since.map(wire_time),
         failure: runs.failure.clone(),
         task: runs.task.to_string(),
+        last_copy: runs.last_copy.as_ref().map(|copy| v1::LastCopy {
+            id: copy.good.id.clone(),
+            time: Some(wire_time(copy.good.time)),
+            subject: copy.subject.clone(),
+            subject_uid: copy.uid.to_string(),
+        }),
     }
+}
+
+fn last_copy(at: &FieldPath<'_>, wire: &v1::LastCopy) -> Result<LastCopy, Rejection> {
+    Ok(LastCopy {
+        uid: at.field("subject_uid").uid(&wire.subject_uid)?,
+        subject: wire.subject.clone(),
+        good: GoodBackup { id: wire.id.clone(), time: at.field("time").time(wire.time.as_ref())? },
+    })
 }
 
 fn maintenance(at: &FieldPath<'_>, wire: &v1::Maintenance) -> Result<(Maintenance, Runs), Rejection> {
@@ -84,6 +98,7 @@ fn maintenance(at: &FieldPath<'_>, wire: &v1::Maintenance) -> Result<(Maintenanc
         unfinished_since: optional_time(&at.field("unfinished_time"), wire.unfinished_time.as_ref())?,
         failure: wire.failure.clone(),
         task: at.field("task").name(&wire.task)?,
+        last_copy: wire.last_copy.as_ref().map(|copy| last_copy(&at.field("last_copy"), copy)).transpose()?,
     };
     Ok((at.field("kind").present(kind)?, runs))
 }

@@ -7,7 +7,7 @@ use pvc_model::command::TAGS_MAX;
 use super::backup::optional_time;
 use super::backup_test::test_criteria;
 use super::meta::{meta, subject};
-use super::refuse::{FieldPath, wire_name, wire_time};
+use super::refuse::{FieldPath, wire_time};
 use super::vm_spec::each;
 use crate::v1;
 
@@ -31,7 +31,7 @@ impl From<&PlanSpec> for v1::BackupPlanSpec {
             paused: spec.paused,
             test_days: spec.test_days,
             test_criteria: Some(&spec.test_criteria).filter(|it| **it != Default::default()).map(Into::into),
-            copy_to: wire_name(spec.copy.as_ref().map(|copy| &copy.repository)),
+            copy_to: spec.copy.as_ref().map(|copy| copy.repository.to_string()),
             copy_keep: spec
                 .copy
                 .as_ref()
@@ -82,7 +82,7 @@ pub fn plan_spec(at: &FieldPath<'_>, wire: &v1::BackupPlanSpec) -> Result<PlanSp
 fn plan_copy(at: &FieldPath<'_>, wire: &v1::BackupPlanSpec) -> Result<Option<PlanCopy>, Rejection> {
     let keep = Some(wire.copy_keep.trim()).filter(|keep| !keep.is_empty()).map(str::parse::<Keep>);
     let keep = keep.transpose().map_err(|error| at.field("copy_keep").refuse("bad-retention", error))?;
-    match at.field("copy_to").optional_name(&wire.copy_to)? {
+    match at.field("copy_to").optional_name(wire.copy_to())? {
         Some(repository) => Ok(Some(PlanCopy { repository, keep })),
         None if keep.is_some() => Err(at.field("copy_keep").refuse("bad-retention", "needs copy_to")),
         None => Ok(None),
@@ -118,6 +118,11 @@ impl From<&BackupPlan> for v1::BackupPlan {
             request_time: plan.requested.map(wire_time),
             next_time: None,
             restored: plan.restored,
+            former_copies: plan
+                .former_copies
+                .iter()
+                .map(|(id, keep)| (id.clone(), keep.to_string()))
+                .collect(),
         }
     }
 }
@@ -129,11 +134,15 @@ impl TryFrom<&v1::BackupPlan> for BackupPlan {
         let subject = subject("backup-plan", wire.meta.as_ref());
         let at = FieldPath::new(&subject);
         let spec = at.field("spec").present(wire.spec.as_ref())?;
+        let former = |(id, keep): (&String, &String)| {
+            Ok((id.clone(), at.field("former_copies").present(keep.parse().ok())?))
+        };
         Ok(BackupPlan {
             meta: meta(&at, wire.meta.as_ref())?,
             spec: plan_spec(&at.field("spec"), spec)?,
             requested: optional_time(&at.field("request_time"), wire.request_time.as_ref())?,
             restored: wire.restored,
+            former_copies: wire.former_copies.iter().map(former).collect::<Result<_, Rejection>>()?,
         })
     }
 }

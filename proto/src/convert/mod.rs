@@ -10,6 +10,7 @@
 //! [`Rejection`]: pvc_model::Rejection
 
 mod acl;
+mod addresses;
 mod authority;
 mod backup;
 mod backup_plan;
@@ -66,6 +67,7 @@ mod why;
 
 pub use self::backup_test::{test_criteria, test_verdict};
 pub use acl::{acl, acl_rule, asked_acl, asked_acl_rule};
+pub use addresses::{fixed_addresses, wire_fixed_addresses};
 pub use backup::{missing_backup, repository_spec, repository_view};
 pub use backup_plan::plan_spec;
 pub use ceph::ceph_part;

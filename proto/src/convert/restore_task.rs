@@ -1,6 +1,8 @@
 //! The arguments of restores, rehearsals and removals.
 
-use pvc_model::backup::{BackupFilter, ClusterRestore, Fallback, Rehearsal, RestoreCourse, TestCriteria};
+use pvc_model::backup::{
+    BackupFilter, ClusterRestore, Fallback, Rehearsal, RestoreCourse, Salvage, TestCriteria,
+};
 use pvc_model::{Name, Rejection, Timestamp};
 
 use super::refuse::{FieldPath, wire_name};
@@ -28,6 +30,10 @@ pub(super) fn of_criteria(criteria: &TestCriteria) -> Arguments {
 pub(super) fn of_course(course: &RestoreCourse) -> Arguments {
     let mut all =
         vec![("summary", course.summary.clone()), ("rehearsal", wire_name(course.rehearsal.as_ref()))];
+    all.extend(course.salvage.map(|_| ("salvage", flag(true))));
+    if let Some(Salvage::Copying { lost_bytes }) = course.salvage {
+        all.push(("lost_bytes", lost_bytes.to_string()));
+    }
     if let Some(Fallback { is_copy, pool, disk, discards }) = &course.fallback {
         all.extend([
             ("falls_back", flag(true)),
@@ -119,7 +125,12 @@ impl Stored<'_> {
             disk: self.name("disk")?,
             discards: self.flag("discards"),
         };
+        let salvage = match self.optional("lost_bytes") {
+            Some(_) => Salvage::Copying { lost_bytes: number(self.at, self.wire, "lost_bytes")? },
+            None => Salvage::Scanning,
+        };
         Ok(RestoreCourse {
+            salvage: self.flag("salvage").then_some(salvage),
             summary: self.text("summary").to_owned(),
             fallback: self.flag("falls_back").then_some(fallback),
             rehearsal: self.name("rehearsal")?,

@@ -14,7 +14,7 @@ use super::identity::{optional_address, other_addresses, serial, wire_address, w
 use super::nic::nic;
 use super::refuse::{FieldPath, WireEnum, wire_enum, wire_name};
 use super::seed::cloud_init;
-use super::volume::{POOL_DEFAULT, optional_uid};
+use super::volume::optional_uid;
 use crate::v1;
 
 wire_enum!(v1::DiskBus, DiskBus, { Virtio, Scsi, Sata });
@@ -103,7 +103,7 @@ impl From<&Disk> for v1::Disk {
             bus: v1::DiskBus::from(disk.bus).into(),
             read_only: disk.read_only,
             create_bytes: disk.create_bytes,
-            pool: disk.pool.to_string(),
+            pool: wire_name(disk.pool.as_ref()),
             image: wire_name(disk.image.as_ref()),
             image_snapshot: wire_name(disk.image_snapshot.as_ref()),
             cdrom: disk.cdrom,
@@ -239,13 +239,12 @@ pub(super) fn each<W, T, C: FromIterator<T>>(
 }
 
 fn disk(at: &FieldPath<'_>, wire: &v1::Disk, bus: DiskBus) -> Result<Disk, Rejection> {
-    let pool = if wire.pool.is_empty() { POOL_DEFAULT } else { &wire.pool };
     Ok(Disk {
         volume: at.field("volume").name(&wire.volume)?,
         bus: DiskBus::from_wire_or(wire.bus, bus, &at.field("bus"))?,
         read_only: wire.read_only,
         create_bytes: wire.create_bytes,
-        pool: at.field("pool").name(pool)?,
+        pool: at.field("pool").optional_name(&wire.pool)?,
         image: at.field("image").optional_name(&wire.image)?,
         image_snapshot: at.field("image_snapshot").optional_name(&wire.image_snapshot)?,
         cdrom: wire.cdrom,

@@ -63,6 +63,7 @@ fn view_without_spec(world: &World, vm: &Vm) -> v1::Vm {
     };
     status.pending_settings = vm.pending_settings().into_iter().map(pending).collect();
     status.running_settings.clear();
+    status.addresses = super::addresses::of_vm(world, vm);
     let node = vm.placement.as_ref().and_then(|placement| world.nodes.get(&placement.node));
     let lost = node.filter(|node| status.phase() == v1::VmPhase::Unknown && !node.is_reachable());
     let since = lost.map(|node| node.status.since).or(now.map(|seen| seen.since));

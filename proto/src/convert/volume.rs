@@ -18,7 +18,7 @@ const URL_BYTES_MAX: usize = 2048;
 const CHECKSUMS_MAX: usize = 1024;
 
 /// The default pool.
-pub(crate) const POOL_DEFAULT: &str = pvc_model::pool::DEFAULT;
+const POOL_DEFAULT: &str = pvc_model::pool::DEFAULT;
 
 impl From<&Volume> for v1::Volume {
     fn from(volume: &Volume) -> Self {

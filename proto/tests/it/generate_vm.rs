@@ -41,7 +41,7 @@ prop_compose! {
         bus in one_of(&[DiskBus::Virtio, DiskBus::Scsi, DiskBus::Sata]),
         read_only in any::<bool>(),
         create_bytes in any::<u64>(),
-        pool in name(),
+        pool in proptest::option::of(name()),
         (image, image_snapshot, cdrom) in (option::of(name()), option::of(name()), any::<bool>()),
         (operations_per_second, bytes_per_second) in any::<(u32, u64)>(),
         cache in option::of(one_of(&[DiskCache::Direct, DiskCache::Writeback])),

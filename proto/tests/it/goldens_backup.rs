@@ -2,8 +2,9 @@
 
 use pvc_model::backup::{
     BackupFilter, BackupPlan, BackupRecord, Boot, ClusterRestore, Damage, Fallback, GoodBackup, Inventory,
-    Maintenance, MissingBackup, PlanCopy, PlanSpec, Rehearsal, Repository, RepositorySpec, RepositoryStatus,
-    RestoreCourse, RestoreMode, RestoreTest, Runs, Series, TestCriteria, TestRun, Verdict, Work,
+    LastCopy, Maintenance, MissingBackup, PlanCopy, PlanSpec, Rehearsal, Repository, RepositorySpec,
+    RepositoryStatus, RestoreCourse, RestoreMode, RestoreTest, Runs, Series, TestCriteria, TestRun, Verdict,
+    Work,
 };
 use pvc_model::bmc::Sealed;
 use pvc_model::task::{Subject, Task, TaskFile, TaskState};
@@ -59,10 +60,19 @@ fn repository() {
         unfinished_since: Some(TIME.plus_seconds(1)),
         failure: "it is full".into(),
         task: name("4711"),
+        last_copy: None,
     };
     let kinds = Maintenance::OWN.into_iter().chain([Maintenance::Copy { plan: name("hourly") }]);
     repository.status.maintenance = kinds.map(|kind| (kind, runs.clone())).collect();
-    check("repositories-maintained.bin", Object::Repository(repository));
+    check("repositories-maintained.bin", Object::Repository(repository.clone()));
+
+    let good = GoodBackup { id: "23".repeat(32), time: TIME };
+    let last_copy = Some(LastCopy { uid: repository.meta.uid, subject: "vm/db".into(), good });
+    repository
+        .status
+        .maintenance
+        .insert(Maintenance::Copy { plan: name("hourly") }, Runs { last_copy, ..runs });
+    check("repositories-copied.bin", Object::Repository(repository));
 }
 
 #[test]
@@ -82,13 +92,21 @@ fn plan() {
         test_criteria: TestCriteria::default(),
         copy: None,
     };
-    let mut plan = BackupPlan { meta: meta("hourly"), spec, requested: Some(TIME), restored: false };
+    let mut plan = BackupPlan {
+        meta: meta("hourly"),
+        spec,
+        requested: Some(TIME),
+        restored: false,
+        former_copies: Default::default(),
+    };
     check("backup_plan.bin", Object::BackupPlan(plan.clone()));
     (plan.spec.test_days, plan.spec.test_criteria) = (7, criteria());
     check("backup_plan-tested.bin", Object::BackupPlan(plan.clone()));
     plan.spec.copy = Some(PlanCopy { repository: name("offsite"), keep: "4w".parse().ok() });
     check("backup_plan-copied.bin", Object::BackupPlan(plan.clone()));
-    check("backup_plan-restored.bin", Object::BackupPlan(BackupPlan { restored: true, ..plan }));
+    check("backup_plan-restored.bin", Object::BackupPlan(BackupPlan { restored: true, ..plan.clone() }));
+    plan.former_copies.insert("ab".repeat(32), "7y".parse().unwrap());
+    check("backup_plan-former-copies.bin", Object::BackupPlan(plan));
 }
 
 fn criteria() -> TestCriteria {
@@ -185,6 +203,7 @@ pub fn kinds() -> Vec<pvc_model::task::TaskKind> {
             summary: "from backup cdcdcdcd".into(),
             fallback: Some(fallback.clone()),
             rehearsal: Some(name("4711")),
+            salvage: None,
         },
     };
     let restore = |(mode, boot)| Work::Restore {

@@ -24,7 +24,7 @@ fn vm_spec() -> VmSpec {
             bus: DiskBus::Scsi,
             read_only: true,
             create_bytes: 1 << 30,
-            pool: name("shared"),
+            pool: Some(name("shared")),
             image: None,
             image_snapshot: None,
             cdrom: false,

@@ -28,7 +28,7 @@ fn defaults_are_filled_in() {
         bus: DiskBus::Virtio,
         read_only: false,
         create_bytes: 0,
-        pool: "shared".parse().unwrap(),
+        pool: None,
         image: None,
         image_snapshot: None,
         cdrom: false,

@@ -264,6 +264,7 @@ pub(crate) fn translate(told: core::Assignments) -> Assignments {
         networks_gone: told.network.networks_gone,
         leases: told.network.leases.iter().map(|lease| (**lease).clone()).collect(),
         leases_gone: told.network.leases_gone,
+        fixed_addresses: told.network.fixed_addresses,
         fabric: told.network.fabric,
         ceph: None,
         pools: None,

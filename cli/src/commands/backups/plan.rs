@@ -66,10 +66,10 @@ pub async fn run(cx: &mut Context<'_>, command: PlanCommand) -> Result<(), Failu
 }
 
 fn changed(old: BackupPlanSpec, new: PlanSettings) -> BackupPlanSpec {
-    let copy_to = new.copy_to.unwrap_or(old.copy_to);
+    let copy_to = new.copy_to.or(old.copy_to).unwrap_or_default();
     let old_copy_keep = if copy_to.is_empty() { String::new() } else { old.copy_keep };
     BackupPlanSpec {
-        copy_to,
+        copy_to: Some(copy_to),
         copy_keep: new.copy_keep.unwrap_or(old_copy_keep),
         repository: new.to.unwrap_or(old.repository),
         tags: if new.tags.is_empty() && !new.all { old.tags } else { new.tags },

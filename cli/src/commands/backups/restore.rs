@@ -20,6 +20,7 @@ pub(super) async fn restore(cx: &mut Context<'_>, options: Restore) -> Result<()
         subject: subject.clone(),
         backup,
         instant: options.instant,
+        salvage: options.salvage,
         name: options.name.unwrap_or_default(),
         pool: options.pool.unwrap_or_default(),
         disk: options.disk.clone().unwrap_or_default(),

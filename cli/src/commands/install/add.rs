@@ -1,11 +1,12 @@
 //! `pvc node add`: one more host for a cluster, or a new one in the place of a dead node.
 
 use std::fmt::Write as _;
+use std::net::SocketAddr;
 
 use pvc_proto::v1::{GetClusterStatusRequest, GetNodeRequest, GetStorageRequest};
 use serde_json::Value;
 
-use super::host::Host;
+use super::host::{Address, Host};
 use super::packages::{self, Source};
 use super::plan;
 use super::remote_cli::Pvc;
@@ -57,7 +58,15 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
             "The old node {name} is fenced on your word. If its VMs still run there, their disks get two writers."
         );
     }
-    for warning in host.survey.findings("warning") {
+    let members = status.members.iter().filter_map(|member| member.address.parse::<SocketAddr>().ok());
+    let is_used = |own: &Address| match add.address {
+        Some(address) => own.address == address,
+        None => {
+            members.clone().any(|member| own.subnet().contains(&member.ip()))
+                || host.survey.addresses.len() == 1
+        }
+    };
+    for warning in host.survey.findings("warning", is_used) {
         let _ = writeln!(text, "warning: {warning}");
     }
     confirm(cx, &format!("node/{name}"), &text)?;

@@ -78,6 +78,8 @@ pub struct Check {
     pub says: String,
     #[serde(default)]
     pub help: String,
+    /// It matters only if the cluster uses this address.
+    pub address: Option<IpAddr>,
 }
 
 impl Address {
@@ -91,12 +93,17 @@ impl Survey {
         self.addresses.iter().find(|address| address.subnet() == subnet)
     }
 
-    /// One line for each check of this level.
-    pub fn findings(&self, level: &str) -> Vec<String> {
+    /// One line for each check of this level. `is_used`: whether the cluster will use an address of the host.
+    pub fn findings(&self, level: &str, is_used: impl Fn(&Address) -> bool) -> Vec<String> {
         let line = |Check { check, says, help, .. }: &Check| {
             format!("{}: {check}: {says}{}{help}", self.hostname, if help.is_empty() { "" } else { "; " })
         };
-        self.checks.iter().filter(|check| check.level == level).map(line).collect()
+        let is_used = |address| self.addresses.iter().any(|own| own.address == address && is_used(own));
+        self.checks
+            .iter()
+            .filter(|check| check.level == level && check.address.is_none_or(is_used))
+            .map(line)
+            .collect()
     }
 
     /// A disk with its size and model, if it is a known empty one.
@@ -196,7 +203,8 @@ impl Host {
 }
 
 fn problems(surveys: &[&Survey]) -> Vec<String> {
-    let mut problems: Vec<String> = surveys.iter().flat_map(|survey| survey.findings("error")).collect();
+    let mut problems: Vec<String> =
+        surveys.iter().flat_map(|survey| survey.findings("error", |_| true)).collect();
     for (index, survey) in surveys.iter().enumerate() {
         let (name, skew) = (&survey.hostname, (survey.seconds - surveys[0].seconds).abs());
         if surveys[..index].iter().any(|other| other.hostname == *name) {
@@ -215,7 +223,24 @@ fn problems(surveys: &[&Survey]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn only_a_dynamic_address_that_the_cluster_uses_is_a_warning() {
+        let address =
+            |address| json!({"address": address, "prefix": 24, "device": "eno1", "default_route": true});
+        let check =
+            |address| json!({"check": "address", "level": "warning", "says": address, "address": address});
+        let both = ["10.0.0.5", "192.0.2.5"];
+        let report = json!({"hostname": "a", "addresses": both.map(address), "checks": both.map(check)});
+        let survey: Survey = serde_json::from_value(report).unwrap();
+        assert_eq!(
+            survey.findings("warning", |own| own.address.to_string() == both[0]),
+            ["a: address: 10.0.0.5"]
+        );
+    }
 
     #[test]
     fn equal_names_and_different_clocks_are_problems() {

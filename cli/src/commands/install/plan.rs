@@ -10,7 +10,7 @@ use pvc_model::network::OVERLAY_BYTES;
 use pvc_model::user::PASSWORD_CHARS;
 use pvc_proto::convert::{self, FieldPath};
 
-use super::host::{Host, Survey};
+use super::host::{Address, Host, Survey};
 use super::options::{self, IMAGES};
 use crate::args::install::{Settings, Web};
 use crate::failure::Failure;
@@ -183,7 +183,11 @@ impl Plan {
                 )
             }
         }
-        for warning in hosts.iter().flat_map(|host| host.survey.findings("warning")) {
+        let is_used = |own: &Address| {
+            self.addresses.contains(&own.address)
+                || self.host_networks.named().into_iter().any(|(_, subnet)| subnet == own.subnet())
+        };
+        for warning in hosts.iter().flat_map(|host| host.survey.findings("warning", is_used)) {
             let _ = writeln!(text, "warning: {warning}");
         }
         text

@@ -26,7 +26,13 @@ impl Pvc<'_> {
     pub async fn with_input(&self, words: &[&str], input: Input) -> Result<String, Failure> {
         let words = [&["pvc", "--connection", self.connection, "--yes"], words].concat();
         if let Some(ssh) = self.on {
-            return ssh.run(&words, input).await;
+            // The host only runs the command. Its message names the object, which may be another host.
+            return ssh.run(&words, input).await.map_err(|mut failure| {
+                if failure.exit != Exit::Unreachable {
+                    "cluster".clone_into(&mut failure.subject);
+                }
+                failure
+            });
         }
         #[expect(
             clippy::disallowed_methods,

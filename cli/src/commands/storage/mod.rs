@@ -6,6 +6,7 @@ pub(super) mod volume;
 
 use std::time::Duration;
 
+use pvc_model::written::disk_label;
 use pvc_proto::call::Call;
 use pvc_proto::v1::{
     ConnectCephRequest, CreateOsdRequest, CreateStoragePoolRequest, DeleteOsdRequest,
@@ -255,10 +256,16 @@ async fn osd(cx: &mut Context<'_>, command: OsdCommand) -> Result<(), Failure> {
 
 async fn add(cx: &mut Context<'_>, orders: Vec<CreateOsdRequest>) -> Result<Vec<u32>, Failure> {
     if let Some(first) = orders.first().filter(|order| order.overwrite) {
+        let known = cx.call(GetNodeDevicesRequest { node: first.node.clone() }).await?.devices;
+        let label = |path: &str| match known.iter().find(|device| device.path == path) {
+            Some(device) => disk_label(path, &device.model, &device.serial),
+            None => path.to_owned(),
+        };
         let devices = orders
             .iter()
             .map(|order| order.device.as_str())
             .chain(Some(first.db_device.as_str()).filter(|db| !db.is_empty()))
+            .map(label)
             .collect::<Vec<_>>()
             .join(" and ");
         let subject = format!("node/{}", first.node);

@@ -87,7 +87,9 @@ async fn modify(cx: &mut Context<'_>, modify: NicModify) -> Result<(), Failure> 
 
 async fn update(cx: &mut Context<'_>, vm: &str, request: UpdateVmRequest) -> Result<Vm, Failure> {
     let request = UpdateVmRequest { name: vm.to_owned(), request_id: request_id(), ..request };
-    cx.call(request).await
+    let reply = cx.call(request).await?;
+    show::nic::warnings(&reply).for_each(|warning| cx.io.note(warning));
+    Ok(reply)
 }
 
 /// Finds a NIC's MAC address. `nic` is the MAC address itself, or a network or bridge in which the VM has only one NIC.

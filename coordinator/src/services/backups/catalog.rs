@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use pvc_model::backup::{Repository, short};
 use pvc_model::written::{clip, listed};
 use pvc_model::{Meta, Name, Rejection, RejectionKind, Timestamp, Uid, World};
-use pvc_proto::internal::v1::JobMark;
+use pvc_proto::internal::v1::ListJob;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::v1::Backup;
 use tokio::time::Instant;
@@ -60,7 +60,8 @@ pub(super) fn cluster_by_id(all: &[Backup], digits: &str) -> Result<Option<Strin
     if digits.is_empty() {
         return Ok(None);
     }
-    let clusters: BTreeSet<&str> = all.iter().map(|backup| backup.cluster_id.as_str()).collect();
+    let clusters: BTreeSet<&str> =
+        all.iter().map(|backup| backup.cluster_id.as_str()).filter(|id| !id.is_empty()).collect();
     if let [only] = clusters.iter().filter(|id| begins_id(id, digits)).collect::<Vec<_>>()[..] {
         return Ok(Some((*only).to_owned()));
     }
@@ -74,9 +75,21 @@ pub(super) fn cluster_by_id(all: &[Backup], digits: &str) -> Result<Option<Strin
 
 /// Newest first.
 pub(super) async fn list(shared: &Shared, repository: &Repository) -> Result<Vec<Backup>, Status> {
-    let mut all = job::run(shared, repository, Work::List(JobMark {}), None).await?.backups;
+    read(shared, repository, ListJob { with_lost: false }).await
+}
+
+/// Also has the backups whose snapshot files are lost, so that no restore passes over one without a word.
+pub(super) async fn list_for_restore(
+    shared: &Shared,
+    repository: &Repository,
+) -> Result<Vec<Backup>, Status> {
+    read(shared, repository, ListJob { with_lost: true }).await
+}
+
+async fn read(shared: &Shared, repository: &Repository, job: ListJob) -> Result<Vec<Backup>, Status> {
+    let mut all = job::run(shared, repository, Work::List(job), None).await?.backups;
     let damaged: BTreeSet<&str> = repository.status.damage.backup_ids().collect();
-    all.iter_mut().for_each(|backup| backup.damaged = damaged.contains(backup.id.as_str()));
+    all.iter_mut().for_each(|backup| backup.damaged |= damaged.contains(backup.id.as_str()));
     all.sort_by_cached_key(|backup| std::cmp::Reverse(order(backup)));
     Ok(all)
 }

@@ -69,6 +69,14 @@ pub(super) fn lacking(
     Some(format!("the newer backup {backup}, made into repository {repository}, is not here"))
 }
 
+/// Names the backups of which nothing but the ID is left.
+pub(super) fn unknown(all: &[Backup]) -> Option<String> {
+    let ids: Vec<&str> =
+        all.iter().filter(|backup| backup.subject.is_empty()).map(|backup| short(&backup.id)).collect();
+    (!ids.is_empty())
+        .then(|| format!("a newer backup may be among those that can't be identified: {}", listed(ids)))
+}
+
 pub(super) fn passed_over(backups: &[&Backup], reason: &str) -> Option<String> {
     match backups {
         [] => None,
@@ -146,6 +154,7 @@ pub(super) fn choose(
         true => Choice { backup: catalog::by_id(&named, wanted)?.clone(), notes: Vec::new() },
         false => by_time(here, subject, &named, wanted)?,
     };
+    choice.notes.extend(unknown(all).filter(|_| !is_id(wanted)));
     if object.is_some_and(|object| !is_own(here, subject, object, &choice.backup)) {
         let uid = short(&choice.backup.subject_uid);
         choice
@@ -193,7 +202,7 @@ fn by_time(here: Here<'_>, subject: &Subject, named: &[Backup], wanted: &str) ->
         ));
     }
     let detail = match limit {
-        None => "all its backups are damaged",
+        None => "all its backups are damaged; with an ID and --salvage, a restore brings back what is left",
         Some(_) => "it has no intact backup from before that time",
     };
     let choice = best(&candidates, |backup| backup.damaged, here.now);

@@ -1,7 +1,7 @@
 //! Lets a host write the backup of a VM or a volume.
 
 use pvc_model::backup::schedule::reader;
-use pvc_model::backup::{BackupPlan, BackupTask, Keep, Repository, Work};
+use pvc_model::backup::{BackupPlan, BackupTask, Keep, PlanSpec, Repository, Work};
 use pvc_model::command::{BackupOutcome, backed_up, task_snapshot};
 use pvc_model::task::Subject;
 use pvc_model::{Name, Rejection, Task, Volume, World};
@@ -64,16 +64,17 @@ fn marked(world: &World, volume: &Volume, task: &Task, repository: &Name) -> Dis
     DiskOrigin { mark, bases: bases.map(|base| base.snapshot.to_string()).collect(), ..origin }
 }
 
-/// The backups that are being restored.
-fn in_use(world: &World) -> Vec<String> {
+/// The backups that are being restored from this repository.
+pub(super) fn in_use(world: &World, repository: &Name) -> Vec<String> {
     let restored = |(_, job): (_, &BackupTask)| match &job.work {
-        Work::Restore { backup, .. } => Some(backup.clone()),
+        Work::Restore { backup, .. } if job.repository == *repository => Some(backup.clone()),
         _ => None,
     };
+    let overlays = world.overlays().filter(|(_, overlay)| overlay.repository == *repository);
     world
         .backup_tasks()
         .filter_map(restored)
-        .chain(world.overlays().map(|(_, it)| it.backup.clone()))
+        .chain(overlays.map(|(_, overlay)| overlay.backup.clone()))
         .collect()
 }
 
@@ -81,9 +82,25 @@ pub(super) fn retention(world: &World, plan: &BackupPlan, keep: Keep) -> Approva
     Approval {
         keep: keep.to_string(),
         time_zone: plan.spec.time_zone.clone(),
-        in_use: in_use(world),
+        in_use: world.repositories.keys().flat_map(|repository| in_use(world, repository)).collect(),
         is_continued: plan.restored,
     }
+}
+
+/// Lets a job that has written its backups remove the old ones. `repository`: as it was when the job began.
+pub(super) fn approval(
+    world: &World,
+    repository: &Repository,
+    plan: Option<&Name>,
+    keep: impl FnOnce(&PlanSpec) -> Option<Keep>,
+) -> Input {
+    // They may rely on a pack that was found damaged meanwhile, so they must not replace others.
+    let known = &repository.status.damage.files;
+    let now = world.repositories.get(&repository.meta.name);
+    let has_new_damage =
+        now.is_some_and(|now| now.status.damage.files.iter().any(|file| !known.contains(file)));
+    let plan = plan.and_then(|plan| world.backup_plans.get(plan)).filter(|_| !has_new_damage);
+    Input::Approval(plan.and_then(|plan| Some(retention(world, plan, keep(&plan.spec)?))).unwrap_or_default())
 }
 
 pub(super) async fn run(
@@ -137,9 +154,7 @@ pub(super) async fn run(
     // A start or a rollback is committed before a host carries it out. So this read shows each that the host's reads could see.
     let world = fresh(shared).await?;
     require_unchanged(&world, name)?;
-    let plan = plan.and_then(|plan| world.backup_plans.get(plan));
-    let approval = plan.map(|plan| retention(&world, plan, plan.spec.keep));
-    job.send(Input::Approval(approval.unwrap_or_default())).await;
+    job.send(approval(&world, repository, plan, |spec| Some(spec.keep))).await;
     let result = job.collect().await?.result;
     Ok(BackupOutcome::Stored {
         id: result.id,

@@ -11,13 +11,15 @@ use pvc_model::{Command, Name, Role, Task, Uid};
 use pvc_proto::convert::FieldPath;
 use pvc_proto::internal::v1::job::Work as JobWork;
 use pvc_proto::internal::v1::{JobMark, RepositorySecrets};
+use pvc_proto::v1::Backup;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::job::{self, detail, is_disk_failure, is_outage};
 use super::restore_stages::Stages;
 use super::{
-    catalog, cluster, create, inventory, maintenance, overlays, probe, recovery, removal, secrets, test,
+    catalog, cluster, create, examination, inventory, maintenance, overlays, probe, recovery, removal,
+    secrets, test,
 };
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::core::{Committed, Progress};
@@ -114,7 +116,12 @@ async fn run(shared: Shared, job: Job, blocker: Blocker) {
         Job::Overlay(volume) => overlays::keep(shared, volume).await,
         Job::RestoreTests => test::keep_testing(shared).await,
         Job::Probe { repository, .. } => probe::keep_probing(shared, repository).await,
-        Job::Inventory { repository, .. } => inventory::keep_taking(shared, repository).await,
+        Job::Inventory { repository, .. } => {
+            tokio::join!(
+                inventory::keep_taking(shared.clone(), repository.clone()),
+                examination::keep_examining(&shared, &repository)
+            );
+        }
     }
 }
 
@@ -241,7 +248,10 @@ async fn remove(shared: &Shared, repository: &Repository, id: &str) -> Result<Ba
     };
     let plan = series.plan.as_ref().map_or("", Name::as_str);
     let same = left.into_iter().filter(|it| it.subject_uid == record.meta.name.as_str() && it.plan == plan);
-    let newest = same.max_by_key(catalog::order).and_then(|backup| {
+    let is_own = |backup: &Backup| {
+        backup.cluster_id == shared.cluster_id && !catalog::time_of(backup).is_in_future(shared.wall_now())
+    };
+    let newest = same.filter(is_own).max_by_key(catalog::order).and_then(|backup| {
         Some(GoodBackup { time: FieldPath::new("backup").time(backup.time.as_ref()).ok()?, id: backup.id })
     });
     Ok(BackupOutcome::Removed { object: record.meta.name.as_str().parse().ok(), newest })

@@ -107,19 +107,10 @@ fn of_inventory(repository: &Repository) -> impl Iterator<Item = Finding> {
 
 fn of_maintenance(repository: &Repository, now: Timestamp) -> Option<Finding> {
     let name = &repository.meta.name;
-    let status = &repository.status;
-    // A prune that damage holds up has that fault.
-    let is_wanted = |kind: &Maintenance| match kind {
-        Maintenance::Prune => status.damage.is_empty() && status.inventory.missing.is_empty(),
-        Maintenance::ExtendLocks => !repository.spec.location.starts_with('/'),
-        kind => kind.plan().is_none(),
-    };
-    let overdue = status
-        .maintenance
-        .iter()
-        .filter(|(kind, runs)| !repository.spec.read_only && is_wanted(kind) && runs.is_overdue(now));
-    let kinds: Vec<&str> = overdue.clone().map(|(kind, _)| kind.as_str()).collect();
-    let cause = overdue.map(|(_, runs)| &runs.failure).find(|failure| !failure.is_empty());
+    let overdue = repository.overdue_maintenance(now);
+    let kinds: Vec<&str> = overdue.iter().map(Maintenance::as_str).collect();
+    let runs = overdue.iter().filter_map(|kind| repository.status.maintenance.get(kind));
+    let cause = runs.map(|runs| &runs.failure).find(|failure| !failure.is_empty());
     let message = format!(
         "no recent success of {}{}",
         kinds.join(", "),
@@ -129,10 +120,13 @@ fn of_maintenance(repository: &Repository, now: Timestamp) -> Option<Finding> {
         .if_affecting(kinds)
 }
 
-fn of_copies(world: &World, plan: &BackupPlan, now: Timestamp) -> Option<Finding> {
-    let target = &plan.spec.copy.as_ref().filter(|_| plan.is_copy_behind(world, now))?.repository;
-    let failure = &plan.copy_runs(world)?.failure;
-    let cause = if failure.is_empty() { "the last copy has not ended" } else { failure };
+fn of_copies(world: &World, plan: &BackupPlan, slots: Slots, now: Timestamp) -> Option<Finding> {
+    let target = &plan.spec.copy.as_ref().filter(|_| plan.is_copy_behind(world, slots, now))?.repository;
+    let cause = match plan.copy_runs(world).filter(|runs| runs.unfinished_since.is_some()) {
+        None => "other tasks of that repository keep the next copy from beginning",
+        Some(runs) if runs.failure.is_empty() => "the last copy has not ended",
+        Some(runs) => &runs.failure,
+    };
     let message = format!("its copies in repository/{target} are behind: {cause}");
     let help = format!("pvc backup repository info {target}");
     Some(Finding::new(fault_name("backup-copy", &plan.meta.name), plan.subject(), message, help))
@@ -209,7 +203,7 @@ fn of_plan(world: &World, plan: &BackupPlan, slots: Slots, now: Timestamp) -> im
     };
     let overdue = finding("backup-overdue", "it has no current backup of", &overdue);
     let failed = finding("backup-failed", "it could not back up", &failed);
-    [overdue, failed, of_foreign_disks(world, plan), of_copies(world, plan, now)].into_iter().flatten()
+    [overdue, failed, of_foreign_disks(world, plan), of_copies(world, plan, slots, now)].into_iter().flatten()
 }
 
 /// What must be raised, changed or cleared.

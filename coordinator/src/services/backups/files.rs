@@ -13,7 +13,8 @@ use tonic::{Request, Status};
 
 use super::catalog::{self, Subject};
 use super::choice::{self, Here};
-use super::job::Job;
+use super::job::{Job, is_damage};
+use super::restore::note_damage;
 use crate::services::answers::{Answers, buffered_answers};
 use crate::services::caller::Identified;
 use crate::services::hosts::PIECES_WAITING_MAX;
@@ -62,12 +63,19 @@ pub(super) async fn stream<T: Default + Send + 'static>(
         return Err(refuse(Rejection::precondition("backup-has-disks", about, "its backup has no disks")));
     }
     tracing::info!(who = %caller.identity, backup = backup.id, ?path, "a backup's files are read");
-    let work = work(PathJob { backup: backup.id, disks: backup.disks.len() as u32, path, file_system });
+    let work =
+        work(PathJob { backup: backup.id.clone(), disks: backup.disks.len() as u32, path, file_system });
     let (closing, shared) = (&shared.closing, shared.clone());
     Ok(buffered_answers(closing, PIECES_WAITING_MAX, move |sink| async move {
         let mut job = Job::start(&shared, &world, &shared.node, &repository, work, None).await?.about(about);
         loop {
-            match timeout(SILENCE_MAX, job.next()).await.ok().transpose()? {
+            let output = timeout(SILENCE_MAX, job.next()).await.ok().transpose();
+            if let Err(failure) = &output
+                && is_damage(failure)
+            {
+                note_damage(&shared, &repository, &backup, failure).await?;
+            }
+            match output? {
                 Some(Output::Result(_)) => return Ok(()),
                 output => sink.send(output.and_then(answer).unwrap_or_default()).await?,
             }

@@ -23,21 +23,6 @@ use crate::services::vm::saved::descriptor::Descriptor;
 /// A night's backups lie between few states.
 const STATES_CACHED_MAX: usize = 8;
 
-pub(super) fn is_damage(text: &str) -> bool {
-    text.contains("the repository is damaged")
-}
-
-/// The pack that the text of such a failure names: "data/4f/4f2a…".
-pub(super) fn damaged_pack(text: &str) -> Option<String> {
-    const PATH_BYTES: usize = "data/4f/".len() + 64;
-    let is_pack =
-        |path: &&str| path.bytes().skip("data/".len()).all(|byte| byte.is_ascii_hexdigit() || byte == b'/');
-    text.match_indices("data/")
-        .filter_map(|(start, _)| text.get(start..start + PATH_BYTES))
-        .find(is_pack)
-        .map(str::to_owned)
-}
-
 /// When the volume was created that the backup has under this name. None: it does not say.
 fn disk_created(backup: &Backup, name: &Name) -> Option<Timestamp> {
     let time = backup.disks.iter().find(|disk| disk.volume == name.as_str())?.create_time;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use pvc_model::backup::Repository;
+use pvc_model::command::RestoreStep;
 use pvc_model::{Name, World};
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_input::Input;
@@ -25,6 +26,9 @@ use crate::status;
 pub(super) const OUTAGE: &str = "repository-reachable";
 /// A backup could not read a disk.
 const DISK_FAILURE: &str = "disk-readable";
+const FAILURE: &str = "job-succeeds";
+/// A failure by damage has this key in its metadata. The value is the pack, if one is known.
+const DAMAGE: &str = "damage";
 const PIECE_BYTES: usize = 1 << 20;
 
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
@@ -43,6 +47,8 @@ pub(super) struct Job<'a> {
     subject: String,
     /// It shows the progress.
     task: Option<&'a Name>,
+    /// The repository that it copies from.
+    source: Option<&'a Name>,
     inputs: mpsc::Sender<JobInput>,
     outputs: Streaming<JobOutput>,
 }
@@ -66,6 +72,26 @@ pub(super) fn is_outage(status: &Status) -> bool {
 
 pub(super) fn is_disk_failure(status: &Status) -> bool {
     has_rule(status, DISK_FAILURE)
+}
+
+pub(super) fn with_damage(failure: &Status, pack: String) -> Status {
+    let mut details = failure.get_error_details();
+    let mut metadata = details.error_info().map(|info| info.metadata.clone()).unwrap_or_default();
+    metadata.insert(DAMAGE.to_owned(), pack);
+    details.set_error_info(FAILURE, status::DOMAIN, metadata);
+    Status::with_error_details(failure.code(), failure.message(), details)
+}
+
+fn damage(status: &Status) -> Option<String> {
+    status.get_error_details().error_info()?.metadata.get(DAMAGE).cloned()
+}
+
+pub(super) fn is_damage(status: &Status) -> bool {
+    damage(status).is_some()
+}
+
+pub(super) fn damaged_pack(status: &Status) -> Option<String> {
+    damage(status).filter(|pack| !pack.is_empty())
 }
 
 /// Runs a job on this coordinator's own host.
@@ -93,7 +119,15 @@ impl<'a> Job<'a> {
         let mut host =
             shared.hosts.host_on(Line::Download, node, &Shared::node_address(world, node)?).await?;
         let outputs = in_time(node, host.run_backup_job(ReceiverStream::new(receiver))).await?;
-        Ok(Job { shared, node: node.clone(), subject: repository.subject(), task, inputs, outputs })
+        Ok(Job {
+            shared,
+            node: node.clone(),
+            subject: repository.subject(),
+            task,
+            source: None,
+            inputs,
+            outputs,
+        })
     }
 
     /// If the job has ended, its outputs say why.
@@ -126,6 +160,11 @@ impl<'a> Job<'a> {
         Job { subject, ..self }
     }
 
+    /// The damage that it finds in this repository is recorded there.
+    pub fn copying_from(self, source: &'a Name) -> Self {
+        Job { source: Some(source), ..self }
+    }
+
     /// A failure of the job becomes an error.
     pub async fn next(&mut self) -> Result<Output, Status> {
         let node = &self.node;
@@ -134,7 +173,8 @@ impl<'a> Job<'a> {
         };
         let message = self.outputs.message().await.map_err(|status| from_host(node, &status))?;
         match message.and_then(|message| message.output) {
-            Some(Output::Failure(why)) => Err(failed("job-succeeds", why)),
+            Some(Output::Failure(why)) => Err(failed(FAILURE, why)),
+            Some(Output::Damage(damage)) => Err(with_damage(&failed(FAILURE, damage.detail), damage.pack)),
             Some(Output::Outage(why)) => Err(failed(OUTAGE, why)),
             Some(Output::DiskFailure(why)) => Err(failed(DISK_FAILURE, why)),
             Some(Output::Missing(why)) => {
@@ -156,6 +196,16 @@ impl<'a> Job<'a> {
                 }
                 Output::File(piece) => all.files.entry(piece.name).or_default().extend(piece.data),
                 Output::Backup(backup) => all.backups.push(backup),
+                Output::SourceDamage(wire::SourceDamage { backup, pack }) => {
+                    let Some((source, backup)) = self.source.zip(backup) else { continue };
+                    let step = RestoreStep::NoteDamage {
+                        repository: source.clone(),
+                        backup: backup.id,
+                        subject: backup.subject,
+                        file: Some(pack).filter(|pack| !pack.is_empty()),
+                    };
+                    super::restore::report(self.shared, step).await?;
+                }
                 Output::Written(_) => return Ok(all),
                 Output::Result(result) => return Ok(Outputs { result, ..all }),
                 _ => return Err(status::internal("an output that its job does not have")),

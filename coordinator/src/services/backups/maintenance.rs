@@ -1,16 +1,18 @@
 //! The work of the tasks that verify, prune or copy a whole repository.
 
-use pvc_model::backup::{BackupPlan, Damage, Repository};
+use crate::services::vm::host::fresh;
+use pvc_model::backup::{BackupPlan, Damage, GoodBackup, LastCopy, PlanSpec, Repository, short};
 use pvc_model::command::BackupOutcome;
 use pvc_model::written::counted;
 use pvc_model::{Name, World};
 use pvc_proto::convert::wire_time;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::{CopyPlanJob, JobMark, JobResult, VerifyJob};
-use pvc_proto::v1::DamagedBackup;
+use pvc_proto::v1::{Backup, DamagedBackup};
 use tonic::Status;
 
-use super::{create, inventory, job, secrets};
+use super::job::Job;
+use super::{catalog, create, inventory, job, secrets};
 use crate::services::shared::{Shared, refuse};
 
 pub(super) struct Run<'a> {
@@ -26,6 +28,11 @@ fn findings(found: JobResult) -> BackupOutcome {
         damage: Damage { files: found.damaged_files, backups },
         summary: found.summary,
     }
+}
+
+fn last_copy(backup: &Backup) -> Option<LastCopy> {
+    let good = GoodBackup { id: backup.id.clone(), time: catalog::time_of(backup) };
+    Some(LastCopy { uid: backup.subject_uid.parse().ok()?, subject: backup.subject.clone(), good })
 }
 
 impl Run<'_> {
@@ -78,6 +85,17 @@ impl Run<'_> {
                 counted(missing, "backup")
             )));
         }
+        let in_use = create::in_use(&fresh(self.shared).await?, &self.repository.meta.name);
+        if !in_use.is_empty() {
+            let all = catalog::list(self.shared, self.repository).await?;
+            if let Some(gone) = in_use.iter().find(|id| all.iter().all(|backup| backup.id != **id)) {
+                let why = format!(
+                    "nothing is pruned while backup {}, which is gone, is being restored",
+                    short(gone)
+                );
+                return Ok(BackupOutcome::Failed(why));
+            }
+        }
         let found = self.job(Work::Prune(JobMark {})).await?;
         if !found.damaged_files.is_empty() || !found.damaged_backups.is_empty() {
             return Ok(findings(found));
@@ -93,8 +111,13 @@ impl Run<'_> {
         plan: Option<&Name>,
     ) -> Result<BackupOutcome, Status> {
         let source = secrets::access(self.shared, world.get::<Repository>(from).map_err(refuse)?)?;
+        let shared = self.shared;
+        let start = async |work| {
+            let job = Job::start(shared, world, &shared.node, self.repository, work, Some(self.task)).await;
+            job.map(|job| job.copying_from(from))
+        };
         let Some(plan) = plan else {
-            return Ok(BackupOutcome::Done(self.job(Work::Copy(source)).await?.summary));
+            return Ok(BackupOutcome::Done(start(Work::Copy(source)).await?.collect().await?.result.summary));
         };
         let plan = world.get::<BackupPlan>(plan).map_err(refuse)?;
         let Some(keep) = plan.spec.copy_keep(&self.repository.meta.name) else {
@@ -107,6 +130,16 @@ impl Run<'_> {
             retention: Some(create::retention(world, plan, keep)),
             now: Some(wire_time(self.shared.wall_now())),
         };
-        Ok(BackupOutcome::Done(self.job(Work::CopyPlan(job)).await?.summary))
+        // The new copies would hide that the last ones are gone.
+        inventory::take(self.shared, &self.repository.meta.name).await?;
+        let mut job = start(Work::CopyPlan(job)).await?;
+        job.collect().await?;
+        let keep = |spec: &PlanSpec| spec.copy_keep(&self.repository.meta.name);
+        job.send(create::approval(&fresh(shared).await?, self.repository, Some(&plan.meta.name), keep)).await;
+        let outputs = job.collect().await?;
+        Ok(BackupOutcome::Copied {
+            last: outputs.backups.first().and_then(last_copy),
+            summary: outputs.result.summary,
+        })
     }
 }

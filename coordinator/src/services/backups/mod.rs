@@ -5,6 +5,7 @@ mod choice;
 mod cluster;
 mod create;
 mod driver;
+mod examination;
 mod faults;
 mod files;
 mod fit;

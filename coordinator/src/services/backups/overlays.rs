@@ -11,8 +11,10 @@ use pvc_proto::internal::v1::job::Work;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
+use super::catalog;
 use super::driver::submit;
-use super::job::{Job, detail};
+use super::job::{Job, detail, is_damage};
+use super::restore::note_damage;
 use crate::core::controllers::ACTOR;
 use crate::services::shared::{Shared, refuse};
 
@@ -50,11 +52,16 @@ fn readers(world: &World, volume: &Volume) -> BTreeSet<Name> {
 
 async fn serve(shared: &Shared, world: &World, node: &Name, overlay: &Overlay) -> Result<(), Status> {
     let repository = world.get::<Repository>(&overlay.repository).map_err(refuse)?;
-    Job::start(shared, world, node, repository, Work::Serve(overlay.backup.clone()), None)
-        .await?
-        .collect()
-        .await
-        .map(drop)
+    let mut job =
+        Job::start(shared, world, node, repository, Work::Serve(overlay.backup.clone()), None).await?;
+    let served = job.collect().await.map(drop);
+    if let Err(failure) = &served
+        && is_damage(failure)
+    {
+        let all = catalog::list_for_restore(shared, repository).await?;
+        note_damage(shared, repository, catalog::by_id(&all, &overlay.backup)?, failure).await?;
+    }
+    served
 }
 
 async fn keep_serving(shared: &Shared, uid: Uid) {

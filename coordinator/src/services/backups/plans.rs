@@ -51,8 +51,13 @@ fn changed_spec(
     let root = FieldPath::new(&subject);
     let at = root.field("spec");
     let values = at.present(request.spec.as_ref())?;
+    let old = v1::BackupPlanSpec::from(&old.spec);
     match &request.update_mask {
-        Some(mask) => ChangedFields::masked(values, mask).applied(&at, &(&old.spec).into()),
+        Some(mask) => ChangedFields::masked(values, mask).applied(&at, &old),
+        // Clients of release 0.2.0 drop both fields from the spec that they have read.
+        None if values.copy_to.is_none() && values.copy_keep.is_empty() => {
+            Ok(v1::BackupPlanSpec { copy_to: old.copy_to, copy_keep: old.copy_keep, ..values.clone() })
+        }
         None => Ok(values.clone()),
     }
 }
@@ -124,12 +129,27 @@ impl BackupPlanService for BackupPlans {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_a_whole_spec_resets_what_it_leaves_out() {
+    fn plan() -> BackupPlan {
         let meta = serde_json::json!({"name": "long", "uid": "00000000-0000-0000-0000-000000000001",
             "createTime": "2026-01-01T00:00:00Z", "updateTime": "2026-01-01T00:00:00Z"});
-        let stored = serde_json::json!({"meta": meta, "spec": {"repository": "vault", "keep": "10y"}});
-        let old = BackupPlan::try_from(&serde_json::from_value::<v1::BackupPlan>(stored).unwrap()).unwrap();
+        let spec = serde_json::json!({"repository": "vault", "keep": "10y", "copyTo": "far"});
+        let stored = serde_json::json!({"meta": meta, "spec": spec});
+        BackupPlan::try_from(&serde_json::from_value::<v1::BackupPlan>(stored).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_client_that_does_not_know_copies_does_not_end_them() {
+        let target = |request: &str| {
+            changed_spec(&plan(), &serde_json::from_str(request).unwrap()).unwrap().copy_to().to_owned()
+        };
+        assert_eq!(target(r#"{"spec": {"keep": "1y"}}"#), "far");
+        assert_eq!(target(r#"{"spec": {"copyTo": ""}}"#), "");
+        assert_eq!(target(r#"{"spec": {}, "updateMask": "copyTo"}"#), "");
+    }
+
+    #[test]
+    fn only_a_whole_spec_resets_what_it_leaves_out() {
+        let old = plan();
         let changed = |request: &str| {
             let spec = changed_spec(&old, &serde_json::from_str(request).unwrap());
             spec.map(|spec| (spec.keep, spec.paused)).ok()

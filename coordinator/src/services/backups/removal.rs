@@ -106,9 +106,9 @@ pub(super) fn filter(
     if matching.is_empty() {
         return Err(not_found("backups".to_owned(), "none matches"));
     }
-    if filter.object.is_none() && are_several(&matching, choice::cluster) {
+    if filter.cluster.is_empty() && matching.iter().any(|backup| backup.cluster_id != here.cluster_id) {
         let detail = format!(
-            "those of several clusters match: {}",
+            "not only this cluster's match: {}",
             newest_of_each(&matching, "cluster", choice::cluster)
         );
         return Err(ambiguous(detail, "choose one with --cluster"));
@@ -245,13 +245,19 @@ mod tests {
         assert_eq!(removed(&present, web()), Ok(vec![id(30)]));
         assert_eq!(removed(&empty, web()), Err("backup-named".into()));
         let first = DeleteBackupsRequest { subject_uid: uid(1).to_string()[..8].into(), ..web() };
-        assert_eq!(removed(&present, first), Ok(vec![id(20), id(10)]));
+        assert_eq!(removed(&present, first.clone()), Err("backup-named".into()));
+        assert_eq!(
+            removed(&present, DeleteBackupsRequest { cluster: OWN.into(), ..first }),
+            Ok(vec![id(20)])
+        );
         assert_eq!(removed(&present, nightly()), Err("backup-named".into()));
         assert_eq!(
             removed(&present, DeleteBackupsRequest { cluster: LOST.into(), ..nightly() }),
             Ok(vec![id(10)])
         );
-        assert_eq!(removed(&present, DeleteBackupsRequest { before_time, ..any() }), Ok(vec![id(10)]));
+        let old = DeleteBackupsRequest { before_time, ..any() };
+        assert_eq!(removed(&present, old.clone()), Err("backup-named".into()));
+        assert_eq!(removed(&present, DeleteBackupsRequest { cluster: LOST.into(), ..old }), Ok(vec![id(10)]));
         assert_eq!(
             removed(&present, DeleteBackupsRequest { cluster: OWN.into(), ..any() }),
             Ok(vec![id(30), id(20)])

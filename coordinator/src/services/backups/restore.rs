@@ -8,8 +8,9 @@ use pvc_model::command::{BackupCommand, RestorePlan, RestoreStep, RestoreTarget,
 use pvc_model::storage::Pools;
 use pvc_model::vm::Disk;
 use pvc_model::written::clip;
-use pvc_model::{Name, Rejection, Uid, World, pool};
-use pvc_proto::internal::v1::HostVolumeRequest;
+use pvc_model::{Name, Rejection, Uid, World};
+use pvc_proto::internal::v1::host_volume_usage::Presence;
+use pvc_proto::internal::v1::{HostVolumeRequest, HostVolumeUsage};
 use pvc_proto::v1::{Backup, BackupDisk};
 use tonic::Status;
 
@@ -18,7 +19,7 @@ use super::choice::Choice;
 use super::driver::submit;
 use super::fit::{Fitted, Fitting, check_replaced};
 use super::history::History;
-use super::job::detail;
+use super::job::damaged_pack;
 use crate::core::Committed;
 use crate::services::caller::Caller;
 use crate::services::hosts::in_time;
@@ -29,6 +30,22 @@ const SUMMARY_CHARS_MAX: usize = 2000;
 
 pub(super) async fn report(shared: &Shared, step: RestoreStep) -> Result<Committed, Status> {
     submit(shared, BackupCommand::RestoreStep(step)).await
+}
+
+/// `failure`: of the job that has found the damage.
+pub(super) async fn note_damage(
+    shared: &Shared,
+    repository: &Repository,
+    backup: &Backup,
+    failure: &Status,
+) -> Result<(), Status> {
+    let step = RestoreStep::NoteDamage {
+        repository: repository.meta.name.clone(),
+        backup: backup.id.clone(),
+        subject: backup.subject.clone(),
+        file: damaged_pack(failure),
+    };
+    report(shared, step).await.map(drop)
 }
 
 #[derive(Clone, Default)]
@@ -71,7 +88,7 @@ impl Options {
         let chosen = self.pool.as_ref().or(replaced).or(self.pools.get(&old));
         let pool = match chosen.or(Some(&old).filter(|old| world.pool_names().contains(old))) {
             Some(pool) => pool.clone(),
-            None => world.meant_pool(&name("pool", "pool", pool::DEFAULT)?),
+            None => world.default_pool(),
         };
         Ok(RestoredDisk { index, volume, pool, size_bytes: disk.size_bytes, is_overlay: false })
     }
@@ -181,9 +198,8 @@ async fn is_vacant(shared: &Shared, world: &World, pool: &Name, uid: Uid) -> boo
     let is_local = world.is_local_pool(&pool);
     // A directory gets its marker with its first volume. A host that finds the volume there makes the marker too.
     let may_be_new = is_local || !world.is_ceph_pool(&pool) && !pools.is_marked(&pool);
-    let is_absent = |status: Status| {
-        let cause = detail(&status);
-        cause.contains("holds no volume") || may_be_new && cause.contains("is not mounted there")
+    let is_absent = |usage: HostVolumeUsage| {
+        usage.presence() == Presence::Absent || may_be_new && usage.presence() == Presence::Unmarked
     };
     let has_pool = |node: &&Arc<pvc_model::Node>| match world.pools.get(&pool).filter(|_| is_local) {
         Some(local) => local.spec.is_on(&node.meta.name),
@@ -192,10 +208,10 @@ async fn is_vacant(shared: &Shared, world: &World, pool: &Name, uid: Uid) -> boo
     let nodes = world.nodes.values().filter(has_pool).take(if may_be_new { usize::MAX } else { 1 });
     let nodes: Vec<Name> = nodes.map(|node| node.meta.name.clone()).collect();
     for node in &nodes {
-        let request = HostVolumeRequest { pool: pool.to_string(), uid: uid.to_string() };
+        let request = HostVolumeRequest { pool: pool.to_string(), uid: uid.to_string(), may_be_absent: true };
         let measured =
             async { in_time(node, host(shared, world, node).await?.measure_volume(request)).await };
-        if !measured.await.is_err_and(is_absent) {
+        if !measured.await.is_ok_and(is_absent) {
             return false;
         }
     }

@@ -1,15 +1,15 @@
 //! `RestoreBackup` and `PlanRestore`.
 
-use pvc_model::backup::{Boot, Fallback, RestoreCourse};
-use pvc_model::command::RestoreStep;
+use pvc_model::backup::{Boot, Fallback, RestoreCourse, Salvage};
+use pvc_model::{Rejection, feature};
 use pvc_proto::v1::{self, RestoreAction, RestorePart};
 use tonic::Status;
 
 use super::catalog::{self, Subject};
 use super::choice::{self, Here};
-use super::history::{History, RepositoryArchive, damaged_pack, is_damage};
-use super::job::detail;
-use super::restore::{Options, Planned, Restorer, report};
+use super::history::{History, RepositoryArchive};
+use super::job::is_damage;
+use super::restore::{Options, Planned, Restorer, note_damage};
 use crate::services::caller::Caller;
 use crate::services::shared::{Shared, optional_name, refuse};
 use crate::services::vm::host::fresh;
@@ -37,7 +37,11 @@ fn options(request: &v1::RestoreBackupRequest, backup: &v1::Backup) -> Result<Op
         disk,
         replace: request.replace,
         boot: if request.instant { Boot::Instant } else { Boot::No },
-        course: RestoreCourse { fallback, ..RestoreCourse::default() },
+        course: RestoreCourse {
+            fallback,
+            salvage: request.salvage.then_some(Salvage::Scanning),
+            ..RestoreCourse::default()
+        },
         ..Options::default()
     })
 }
@@ -51,7 +55,15 @@ pub(super) async fn plan(
     let world = fresh(shared).await?;
     let repository = super::repository(&world, &request.repository, false)?;
     let subject = Subject::parse(&request.subject)?;
-    let mut all = catalog::list(shared, &repository).await?;
+    if request.salvage {
+        let about = subject.to_string();
+        feature::refuse_below(&world, feature::RESTORE_CHOICES, &about, "a salvage").map_err(refuse)?;
+        if !choice::is_id(&request.backup) || request.replace || request.instant {
+            let detail = "a salvage needs the backup's ID, and can neither replace a VM nor be instant";
+            return Err(refuse(Rejection::invalid("restore-options", about, detail)));
+        }
+    }
+    let mut all = catalog::list_for_restore(shared, &repository).await?;
     if let Some(cluster) = catalog::cluster_by_id(&all, &request.cluster)? {
         all.retain(|backup| backup.cluster_id == cluster);
     }
@@ -64,21 +76,11 @@ pub(super) async fn plan(
         let planned = Restorer { shared, caller, repository: &repository, history }
             .plan(&subject, choice, &options)
             .await;
-        let Some(cause) = planned.as_ref().err().map(detail).filter(|cause| is_damage(cause)) else {
+        let Some(failure) = planned.as_ref().err().filter(|failure| is_damage(failure)) else {
             return planned;
         };
         if purpose == Purpose::Restore {
-            let repository = repository.meta.name.clone();
-            report(
-                shared,
-                RestoreStep::NoteDamage {
-                    repository,
-                    backup: backup.id.clone(),
-                    subject: backup.subject,
-                    file: damaged_pack(&cause),
-                },
-            )
-            .await?;
+            note_damage(shared, &repository, &backup, failure).await?;
         }
         if choice::is_id(&request.backup) || request.replace && purpose == Purpose::Restore {
             return planned;

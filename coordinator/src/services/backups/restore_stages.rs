@@ -1,7 +1,7 @@
 //! Does the stages of a restore that need a host or the repository.
 
 use futures::future::try_join_all;
-use pvc_model::backup::{BackupTask, Fallback, Repository, RestoreCourse, Work, short};
+use pvc_model::backup::{BackupTask, Fallback, Repository, RestoreCourse, Salvage, Work, short};
 use pvc_model::command::{BackupCommand, BackupOutcome, RestoreStep, is_discarded};
 use pvc_model::task::{self, TaskFile};
 use pvc_model::volume::VolumePhase;
@@ -14,14 +14,16 @@ use super::catalog::{self, Subject, described};
 use super::choice::{Choice, passed_over};
 use super::driver::{own_caller, submit};
 use super::fit::Fitting;
-use super::history::{History, RepositoryArchive, damaged_pack, is_damage};
-use super::job::{Job, detail};
-use super::restore::{Options, Restorer, report};
+use super::history::{History, RepositoryArchive};
+use super::job::{self, Job, detail, is_damage};
+use super::restore::{Options, Restorer, note_damage, report};
 use super::test;
 use crate::services::caller::Caller;
 use crate::services::shared::{Shared, refuse};
 use crate::services::vm::saved::{FIRMWARE_KINDS, SavedVms, firmware_request};
 use crate::status;
+
+const SALVAGE: &str = "With its ID and --salvage, a restore brings back what is left";
 
 pub(super) struct Stages<'a> {
     pub shared: &'a Shared,
@@ -48,13 +50,9 @@ impl Stages<'_> {
             return if is_discarded(world, task) { self.resume(fallback).await } else { Ok(None) };
         }
         if task.stage == Work::COPY_STAGE {
-            return match try_join_all(
-                job.files.iter().map(|file| fetch(shared, world, repository, backup, file)),
-            )
-            .await
-            {
-                Err(status) if is_damage(&detail(&status)) => self.hit_damage(&detail(&status)).await,
-                fetched => fetched.map(|_| None),
+            return match self.copy().await {
+                Err(status) if is_damage(&status) => self.hit_damage(&status).await,
+                copied => copied.map(|()| None),
             };
         }
         let vm = world
@@ -72,27 +70,50 @@ impl Stages<'_> {
         Ok(Some(BackupOutcome::Done(format!("from backup {}", short(backup)))))
     }
 
+    async fn copy(&self) -> Result<(), Status> {
+        let Stages { shared, world, job, repository, backup, .. } = *self;
+        let lost_bytes_max = match job.work.course().and_then(|course| course.salvage) {
+            None => 0,
+            Some(Salvage::Scanning) => self.scan().await?,
+            Some(Salvage::Copying { lost_bytes }) => lost_bytes,
+        };
+        let one = async |file| {
+            fetch(shared, world, repository, file, FetchJob { lost_bytes_max, ..fetch_job(backup, file)? })
+                .await
+        };
+        try_join_all(job.files.iter().filter(|file| file.volume.is_some()).map(one)).await.map(drop)
+    }
+
+    /// Records what is lost before anything is copied, so that the task can't succeed without saying it.
+    async fn scan(&self) -> Result<u64, Status> {
+        let task = &self.task.meta.name;
+        let mut lost_bytes = 0;
+        let mut holes = Vec::new();
+        for file in &self.job.files {
+            let Some((volume, _)) = &file.volume else { continue };
+            let work = wire::job::Work::Scan(fetch_job(self.backup, file)?);
+            let found = job::run(self.shared, self.repository, work, Some(task)).await?.result;
+            lost_bytes += found.lost_bytes;
+            holes.extend(
+                (found.lost_bytes > 0).then(|| format!("{volume} has zeroes in place of {}", found.summary)),
+            );
+        }
+        let finding = if holes.is_empty() { "no data is lost".to_owned() } else { holes.join("; ") };
+        report(self.shared, RestoreStep::Scanned { task: task.clone(), lost_bytes, finding }).await?;
+        Ok(lost_bytes)
+    }
+
     fn fallback(&self) -> Option<&Fallback> {
         self.job.work.course()?.fallback.as_ref()
     }
 
-    async fn note_damage(&self, backup: &Backup, cause: &str) -> Result<(), Status> {
-        let repository = self.repository.meta.name.clone();
-        let step = RestoreStep::NoteDamage {
-            repository,
-            backup: backup.id.clone(),
-            subject: backup.subject.clone(),
-            file: damaged_pack(cause),
-        };
-        report(self.shared, step).await.map(drop)
-    }
-
-    async fn hit_damage(&self, cause: &str) -> Result<Option<BackupOutcome>, Status> {
-        let all = catalog::list(self.shared, self.repository).await?;
+    async fn hit_damage(&self, failure: &Status) -> Result<Option<BackupOutcome>, Status> {
+        let cause = detail(failure);
+        let all = catalog::list_for_restore(self.shared, self.repository).await?;
         let Ok(backup) = catalog::by_id(&all, self.backup) else {
-            return Ok(Some(BackupOutcome::Failed(cause.to_owned())));
+            return Ok(Some(BackupOutcome::Failed(cause)));
         };
-        self.note_damage(backup, cause).await?;
+        note_damage(self.shared, self.repository, backup, failure).await?;
         let advice = match older(&all, backup).next() {
             Some(_) if self.fallback().is_some() => {
                 return report(self.shared, RestoreStep::Discard { task: self.task.meta.name.clone() })
@@ -100,7 +121,7 @@ impl Stages<'_> {
                     .map(|_| None);
             }
             Some(older) => format!("The next older backup is {}", described(older)),
-            None => "No older backup is intact".to_owned(),
+            None => format!("No older backup is intact. {SALVAGE}"),
         };
         Ok(Some(BackupOutcome::Failed(format!("backup {}: {cause}. {advice}", described(backup)))))
     }
@@ -110,7 +131,7 @@ impl Stages<'_> {
         let (task::Subject::Vm { name, .. } | task::Subject::Volume { name, .. }) = &task.subject else {
             return Err(status::internal("a restore of neither a VM nor a volume"));
         };
-        let all = catalog::list(shared, repository).await?;
+        let all = catalog::list_for_restore(shared, repository).await?;
         let damaged = catalog::by_id(&all, self.backup)?;
         let archive = RepositoryArchive::new(shared, repository);
         let caller = Caller::new(
@@ -143,8 +164,8 @@ impl Stages<'_> {
             let choice =
                 Choice { backup: backup.clone(), notes: Vec::from_iter(passed_over(&newer, "damaged")) };
             match restorer.plan(&Subject::parse(&backup.subject)?, choice, &options).await {
-                Err(status) if is_damage(&detail(&status)) => {
-                    self.note_damage(backup, &detail(&status)).await?;
+                Err(status) if is_damage(&status) => {
+                    note_damage(shared, repository, backup, &status).await?;
                     unreadable.push(&backup.id);
                 }
                 planned => {
@@ -155,14 +176,14 @@ impl Stages<'_> {
             }
         }
         Ok(Some(BackupOutcome::Failed(format!(
-            "backup {} is damaged, and no older one is intact",
+            "backup {} is damaged, and no older one is intact. {SALVAGE}",
             described(damaged)
         ))))
     }
 
     async fn replace(&self, vm: &Vm) -> Result<(), Status> {
         let Stages { shared, world, repository, .. } = *self;
-        let all = catalog::list(shared, repository).await?;
+        let all = catalog::list_for_restore(shared, repository).await?;
         let archive = RepositoryArchive::new(shared, repository);
         // The user's role was checked with the same descriptor.
         let caller = own_caller();
@@ -196,13 +217,22 @@ impl Stages<'_> {
     }
 }
 
+fn fetch_job(backup: &str, file: &TaskFile) -> Result<FetchJob, Status> {
+    let disk = file
+        .name
+        .trim_start_matches("disk")
+        .parse()
+        .map_err(|_| status::internal("a disk without a number"))?;
+    Ok(FetchJob { backup: backup.to_owned(), disk, size_bytes: file.size_bytes, ..FetchJob::default() })
+}
+
 /// Lets the volume's worker fill it, unless that is done.
 async fn fetch(
     shared: &Shared,
     world: &World,
     repository: &Repository,
-    backup: &str,
     file: &TaskFile,
+    job: FetchJob,
 ) -> Result<(), Status> {
     let volume = file.volume.as_ref().and_then(|(_, uid)| world.volumes_with_uid(*uid).next());
     let Some(volume) = volume.filter(|volume| {
@@ -217,14 +247,6 @@ async fn fetch(
         .worker
         .as_ref()
         .ok_or_else(|| status::unreachable(&volume.subject(), "no node can fill it now"))?;
-    let disk = file
-        .name
-        .trim_start_matches("disk")
-        .parse()
-        .map_err(|_| status::internal("a disk without a number"))?;
-    let backup = backup.to_owned();
-    let volume_uid = volume.meta.uid.to_string();
-    let work =
-        wire::job::Work::Fetch(FetchJob { backup, disk, size_bytes: file.size_bytes, volume_uid, offset: 0 });
+    let work = wire::job::Work::Fetch(FetchJob { volume_uid: volume.meta.uid.to_string(), ..job });
     Job::start(shared, world, node, repository, work, None).await?.collect().await.map(drop)
 }

@@ -60,11 +60,13 @@ impl BackupSchedule {
         });
         let mut commands: Vec<Command> =
             maintenance.chain([BackupCommand::Sweep.into()]).filter(changes).collect();
-        let backups = due_backups(world, &plans, now, changes);
-        // Maintenance may be a prune of the target. And two copies into one target would collide, so each pass starts one.
+        commands.extend(due_backups(world, &plans, now, changes));
+        // Maintenance may be a prune of the target, and a backup that begins is worth waiting for. Two copies into one
+        // target would collide, so each pass starts one.
         let is_quiet = commands.is_empty();
-        commands.extend(backups);
-        let copies = plans.iter().filter(|_| is_quiet).filter_map(|(plan, _)| due_copy(world, plan, now));
+        let mut waiting = Vec::from_iter(plans.iter().map(|(plan, _)| plan).filter(|_| is_quiet));
+        waiting.sort_by_key(|plan| plan.copy_runs(world).map(|runs| runs.began));
+        let copies = waiting.into_iter().filter_map(|plan| due_copy(world, plan, now));
         commands.extend(copies.filter(changes).take(1));
         commands.extend(faults::commands(world, &plans, now));
         commands

@@ -114,7 +114,7 @@ pub(super) struct FakeArchive {
 }
 
 fn damaged() -> Status {
-    Status::failed_precondition("the repository is damaged: a pack is missing")
+    super::job::with_damage(&Status::failed_precondition("a pack is missing"), String::new())
 }
 
 #[async_trait]

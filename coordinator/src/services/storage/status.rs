@@ -156,7 +156,11 @@ pub(super) async fn usage(shared: &Shared, volume: &str) -> Result<v1::VolumeUsa
     let world = fresh(shared).await?;
     let volume = world.volume(&name("volume", "name", volume)?).map_err(refuse)?;
     let node = readers(&world, volume).next().ok_or_else(|| no_reader(volume))?;
-    let request = HostVolumeRequest { pool: volume.spec.pool.to_string(), uid: volume.meta.uid.to_string() };
+    let request = HostVolumeRequest {
+        pool: volume.spec.pool.to_string(),
+        uid: volume.meta.uid.to_string(),
+        may_be_absent: false,
+    };
     let measured = in_time(node, host(shared, &world, node).await?.measure_volume(request)).await?;
     let size_bytes = volume.status.size_bytes;
     Ok(v1::VolumeUsage { size_bytes, used_bytes: measured.used_bytes.min(size_bytes) })

@@ -22,7 +22,8 @@ pub use restore_steps::RestoreStep;
 use super::draft::Draft;
 use super::storage::overlay;
 use crate::backup::{
-    BackupTask, Boot, Damage, GoodBackup, Inventory, PlanSpec, RepositorySpec, RestoreTest, Verdict, Work,
+    BackupTask, Boot, Damage, GoodBackup, Inventory, LastCopy, PlanSpec, RepositorySpec, RestoreTest,
+    Verdict, Work,
 };
 use crate::bmc::Sealed;
 use crate::change::{Changes, Object};
@@ -154,6 +155,10 @@ pub enum Outcome {
     Failed(String),
     /// A backup has failed, because it could not read a disk.
     Unread(String),
+    Copied {
+        last: Option<LastCopy>,
+        summary: String,
+    },
     Stored {
         id: String,
         summary: String,
@@ -214,7 +219,7 @@ pub(super) fn decide(
         }
         NoteInventory { name, inventory } => repository::note_inventory(world, name, inventory, context),
         Begin { repository, work } => repository::begin(world, repository, work, context),
-        CreatePlan { name, spec } => plan::create(world, name, spec, false, context),
+        CreatePlan { name, spec } => plan::create(world, name, spec, None, context),
         UpdatePlan { name, spec, expected_revision } => {
             plan::update(world, name, spec, *expected_revision, context)
         }
@@ -285,6 +290,10 @@ fn end(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, outcome: &Outcome) 
         }
         (_, Outcome::Tested(verdict, why, node)) => {
             test::conclude(draft, task, job, Some(*verdict), why, node.clone())
+        }
+        (_, Outcome::Copied { last, summary }) => {
+            repository::copied(draft, job, last.as_ref());
+            draft.end_task(name, TaskState::Succeeded, summary);
         }
         (_, Outcome::Locked { days, summary }) => {
             repository::locked(draft, job, *days);

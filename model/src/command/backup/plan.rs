@@ -1,6 +1,6 @@
 //! Creating, changing and removing backup plans.
 
-use crate::backup::{BackupPlan, PLANS_MAX, PlanSpec, Repository};
+use crate::backup::{BackupPlan, Keep, PLANS_MAX, PlanCopy, PlanSpec, REPOSITORIES_MAX, Repository};
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::{Draft, check_revision};
 use crate::context::Context;
@@ -9,11 +9,12 @@ use crate::rejection::{Rejection, RejectionKind};
 use crate::world::World;
 use crate::{Revision, feature};
 
+/// `saved`: the plan of another cluster that it continues.
 pub(super) fn create(
     world: &World,
     name: &Name,
     spec: &PlanSpec,
-    restored: bool,
+    saved: Option<&BackupPlan>,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
     let subject = format!("backup-plan/{name}");
@@ -31,7 +32,11 @@ pub(super) fn create(
     }
     let mut draft = Draft::new(world, format!("create {subject}"), context);
     let meta = draft.new_meta(name.clone());
-    put(draft, BackupPlan { meta, spec: spec.clone(), requested: None, restored })
+    let former_copies = saved.map(|saved| saved.former_copies.clone()).unwrap_or_default();
+    put(
+        draft,
+        BackupPlan { meta, spec: spec.clone(), requested: None, restored: saved.is_some(), former_copies },
+    )
 }
 
 pub(super) fn update(
@@ -43,26 +48,56 @@ pub(super) fn update(
 ) -> Result<Changes, Rejection> {
     let old = world.get::<BackupPlan>(name)?;
     check_revision(&old.subject(), expected, old.meta.revision)?;
-    refuse_other_retention(old, spec)?;
+    let id = |name: &Name| world.repositories.get(name).map(|repository| repository.status.id.clone());
+    let mut former_copies = old.former_copies.clone();
+    if let Some(copy) = &old.spec.copy {
+        former_copies.extend(id(&copy.repository).zip(old.spec.copy_keep(&copy.repository)));
+    }
+    refuse_shorter_retention(old, spec, |name| former_copies.get(&id(name)?).copied())?;
+    for used in spec.repositories().filter_map(id) {
+        former_copies.remove(&used);
+    }
+    if former_copies.len() > REPOSITORIES_MAX {
+        former_copies.retain(|id, _| world.repositories.values().any(|known| known.status.id == *id));
+    }
     let draft = Draft::new(world, format!("modify {}", old.subject()), context);
-    put(draft, BackupPlan { spec: spec.clone(), ..BackupPlan::clone(old) })
+    put(draft, BackupPlan { spec: spec.clone(), former_copies, ..BackupPlan::clone(old) })
 }
 
-/// If backups and copies change places, the other retention would make some of them expire, although nobody has changed one.
-fn refuse_other_retention(old: &BackupPlan, new: &PlanSpec) -> Result<(), Rejection> {
-    let own_keep = |spec: &PlanSpec| spec.copy.as_ref().and_then(|copy| copy.keep);
-    let of_copies =
-        old.spec.copy_keep(&new.repository).filter(|keep| *keep != new.keep && new.keep == old.spec.keep);
-    let of_backups = new
-        .copy_keep(&old.spec.repository)
-        .filter(|keep| *keep != old.spec.keep && own_keep(new) == own_keep(&old.spec));
-    let (repository, keep, option) = match (of_copies, of_backups) {
-        (Some(keep), _) => (&new.repository, keep, "--keep"),
-        (None, Some(_)) => (&old.spec.repository, old.spec.keep, "--copy-keep"),
-        (None, None) => return Ok(()),
+/// A plan that returns to a repository, or whose backups and copies change places, would make some expire there, although nobody
+/// has named a shorter retention. `of_copies`: the retention that its copies have had in a repository.
+fn refuse_shorter_retention(
+    old: &BackupPlan,
+    new: &PlanSpec,
+    of_copies: impl Fn(&Name) -> Option<Keep>,
+) -> Result<(), Rejection> {
+    let refuse = |repository: &Name, kept: Keep, option: &str| {
+        let detail =
+            format!("it has kept {kept} in repository/{repository}, which would get a shorter retention");
+        Err(Rejection::precondition("retention-kept", old.subject(), detail)
+            .help(format!("add {option} {kept}")))
     };
-    let detail = format!("it keeps {keep} in repository/{repository}, which would get its other retention");
-    Err(Rejection::precondition("retention-kept", old.subject(), detail).help(format!("add {option} {keep}")))
+    if let Some(kept) =
+        of_copies(&new.repository).filter(|kept| new.keep == old.spec.keep && !new.keep.covers(*kept))
+    {
+        return refuse(&new.repository, kept, "--keep");
+    }
+    let is_new_target = |copy: &&PlanCopy| old.spec.copy_keep(&copy.repository).is_none();
+    let is_named = |copy: &&PlanCopy| {
+        copy.keep.is_some() && copy.keep != old.spec.copy.as_ref().and_then(|old| old.keep)
+    };
+    let Some(copy) = new.copy.as_ref().filter(|copy| is_new_target(copy) && !is_named(copy)) else {
+        return Ok(());
+    };
+    let kept = if copy.repository == old.spec.repository {
+        Some(old.spec.keep)
+    } else {
+        of_copies(&copy.repository)
+    };
+    match kept.filter(|kept| !copy.keep.unwrap_or(new.keep).covers(*kept)) {
+        Some(kept) => refuse(&copy.repository, kept, "--copy-keep"),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn run(world: &World, name: &Name, context: &mut Context) -> Result<Changes, Rejection> {
@@ -86,9 +121,15 @@ fn put(mut draft: Draft<'_>, mut plan: BackupPlan) -> Result<Changes, Rejection>
             &plan.subject(),
             "a copy of a plan's backups",
         )?;
-        if copy.repository == plan.spec.repository {
-            let detail = "its copies need another repository than its backups";
-            return Err(Rejection::invalid("other-repository", plan.subject(), detail));
+        let id = |name| draft.world.get::<Repository>(name).map(|repository| &repository.status.id);
+        // Two locations with one ID may be the same storage.
+        if id(&copy.repository)? == id(&plan.spec.repository)? {
+            let detail = "its copies need another repository than its backups, and a copy of that one's files is the same";
+            let help = format!(
+                "add an empty one, and fill it with `pvc backup repository copy {} TARGET`",
+                plan.spec.repository
+            );
+            return Err(Rejection::invalid("other-repository", plan.subject(), detail).help(help));
         }
     }
     for name in plan.spec.repositories() {

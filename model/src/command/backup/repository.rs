@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::backup::{
-    BackupTask, DAMAGE_MAX, Damage, Inventory, Maintenance, REPOSITORIES_MAX, Repository, RepositorySpec,
-    RepositoryStatus, Runs, Work,
+    BackupTask, DAMAGE_MAX, Damage, Inventory, LastCopy, Maintenance, REPOSITORIES_MAX, Repository,
+    RepositorySpec, RepositoryStatus, Runs, Work,
 };
 use crate::bmc::Sealed;
 use crate::change::{Changes, Collection, Object};
@@ -104,6 +104,7 @@ fn begin_run(draft: &mut Draft<'_>, repository: &Name, kind: Maintenance, task: 
         unfinished_since: Some(old.and_then(|old| old.unfinished_since).map_or(now, |since| since.min(now))),
         failure: old.map(|old| old.failure.clone()).unwrap_or_default(),
         task: task.clone(),
+        last_copy: old.and_then(|old| old.last_copy.clone()),
     };
     let copies_here = |plan: &Name| {
         let copy = world.backup_plans.get(plan).and_then(|plan| plan.spec.copy.as_ref());
@@ -171,12 +172,16 @@ fn refuse_used(world: &World, repository: &Repository, counts: fn(bool) -> bool)
         .values()
         .find(|plan| plan.spec.repositories().any(|used| used == name) && counts(plan.spec.paused))
     {
+        let help = match plan.spec.repository == *name {
+            true => format!("pvc backup plan remove {}", plan.meta.name),
+            false => format!("pvc backup plan modify {} --copy-to ''", plan.meta.name),
+        };
         return Err(Rejection::precondition(
             "repository-unused",
             repository.subject(),
             format!("{} uses it", plan.subject()),
         )
-        .help(format!("pvc backup plan remove {}", plan.meta.name)));
+        .help(help));
     }
     claim::require(
         world,
@@ -309,6 +314,13 @@ pub(super) fn pruned(draft: &mut Draft<'_>, job: &BackupTask, stored_bytes: u64,
     edit(draft, &job.repository, |repository| {
         repository.status.stored_bytes = stored_bytes;
         repository.status.unused_bytes = unused_bytes;
+    });
+}
+
+pub(super) fn copied(draft: &mut Draft<'_>, job: &BackupTask, last: Option<&LastCopy>) {
+    let Some(kind) = Maintenance::of(&job.work) else { return };
+    edit(draft, &job.repository, |repository| {
+        repository.status.maintenance.entry(kind).and_modify(|runs| runs.last_copy = last.cloned());
     });
 }
 

@@ -98,7 +98,7 @@ pub(super) fn exchange(
             }
         }
         let disks = vm.spec.disks.iter_mut().filter(|disk| disk.volume == *name);
-        disks.for_each(|disk| disk.pool.clone_from(&new.spec.pool));
+        disks.for_each(|disk| disk.pool = Some(new.spec.pool.clone()));
         draft.put_volume(restored);
     }
     if let Some(id) = &mut vm.spec.generation_id {

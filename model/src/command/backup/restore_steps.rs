@@ -2,14 +2,14 @@
 
 use super::restore_request::RestorePlan;
 use super::{fallback, rehearsal};
-use crate::backup::{DAMAGE_MAX, Repository};
+use crate::backup::{DAMAGE_MAX, Repository, Salvage, Work};
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::Draft;
 use crate::context::Context;
 use crate::name::Name;
 use crate::network::Attachment;
 use crate::rejection::Rejection;
-use crate::task::TaskState;
+use crate::task::{Task, TaskState};
 use crate::world::World;
 
 #[derive(Clone, Debug)]
@@ -18,6 +18,8 @@ pub enum RestoreStep {
     NoteDamage { repository: Name, backup: String, subject: String, file: Option<String> },
     /// Deletes what the task has restored of its damaged backup.
     Discard { task: Name },
+    /// A salvage knows what is lost. `finding` is added to the task's last message.
+    Scanned { task: Name, lost_bytes: u64, finding: String },
     /// The task goes on with an older backup.
     Resume { task: Name, plan: Box<RestorePlan> },
     /// Creates the network that stands in for `attachment` in this rehearsal.
@@ -46,6 +48,23 @@ pub(super) fn decide(world: &World, step: &RestoreStep, context: &mut Context) -
             Ok(draft.finish())
         }
         RestoreStep::Discard { task } => Ok(fallback::discard(world, task, context)),
+        RestoreStep::Scanned { task, lost_bytes, finding } => {
+            let mut draft = Draft::new(world, format!("record what task/{task} can't restore"), context);
+            if let Some((task, job)) = world.backup_tasks().find(|(running, _)| running.meta.name == *task) {
+                let mut work = job.work.clone();
+                if let Work::Restore { course, .. } = &mut work
+                    && course.salvage == Some(Salvage::Scanning)
+                {
+                    course.salvage = Some(Salvage::Copying { lost_bytes: *lost_bytes });
+                    course.summary += &format!("; {finding}");
+                    draft.put_task(Task {
+                        kind: work.kind(&job.repository, job.files.clone()),
+                        ..Task::clone(task)
+                    });
+                }
+            }
+            Ok(draft.finish())
+        }
         RestoreStep::Resume { task, plan } => fallback::resume(world, task, plan, context),
         RestoreStep::Isolate { task, attachment } => rehearsal::isolate(world, task, attachment, context),
         RestoreStep::Forget { task } => {

@@ -36,7 +36,7 @@ pub(super) fn restore(world: &World, object: &Object, context: &mut Context) -> 
                 world,
                 &key.name,
                 &PlanSpec { paused: true, ..old.spec.clone() },
-                true,
+                Some(old),
                 context,
             );
         }

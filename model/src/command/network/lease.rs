@@ -1,7 +1,7 @@
 //! DHCP leases. The primary reports them, users can remove them, and they are deleted when they are no longer
 //! useful.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::change::{Changes, Collection, Object};
@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::mac::Mac;
 use crate::name::Name;
 use crate::network::lease::{AddressLease, LeaseReport};
-use crate::network::{Network, Vni, names};
+use crate::network::{Network, Reservation, Vni, addresses, names};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::time::Timestamp;
 use crate::world::World;
@@ -73,7 +73,7 @@ fn take(draft: &mut Draft<'_>, report: &LeaseReport, counts: &mut BTreeMap<Vni, 
         return;
     }
     let old = draft.world.leases.get(&name).cloned();
-    let hostname = report.hostname.clone().filter(|hostname| !is_anothers(&network, hostname, report.mac));
+    let hostname = hostname(&draft.world, &network, old.as_deref(), report);
     let known = old.as_ref().filter(|old| is_same(old, report) && old.hostname == hostname);
     if known.is_some_and(|old| hardly_longer(old.expires, report.expires, draft.context.now)) {
         return;
@@ -96,6 +96,24 @@ fn take(draft: &mut Draft<'_>, report: &LeaseReport, counts: &mut BTreeMap<Vni, 
 
 fn has_room_for(network: &Network, address: IpAddr) -> bool {
     network.managed().is_some_and(|managed| managed.subnets().any(|one| one.subnet.contains(&address)))
+}
+
+/// dnsmasq gives a name to the client that has sent it last, and reports the former one without a name. Here a NIC keeps its name.
+fn hostname(
+    world: &World,
+    network: &Network,
+    old: Option<&AddressLease>,
+    report: &LeaseReport,
+) -> Option<Name> {
+    let holder = |hostname: &Name| addresses::name_holder(world, network.vni, hostname);
+    let is_own = |hostname: &Name| report.mac.is_some() && holder(hostname) == report.mac;
+    let kept = old.and_then(|old| old.hostname.clone()).filter(is_own);
+    let is_free = |hostname: &Name| report.mac.is_none() || holder(hostname).is_none() || is_own(hostname);
+    report
+        .hostname
+        .clone()
+        .or(kept)
+        .filter(|hostname| is_free(hostname) && !is_anothers(network, hostname, report.mac))
 }
 
 /// A guest can't use a hostname that belongs to the cluster or is reserved for another NIC.
@@ -145,15 +163,42 @@ pub(in crate::command) fn prune_leases(draft: &mut Draft<'_>) {
     forget(draft, useless.take(FORGOTTEN_AT_ONCE).map(|lease| lease.meta.name.clone()).collect());
 }
 
+/// Adds the deletion of the leases whose NICs these changes remove.
+pub(in crate::command) fn end_with_nics(world: &World, changes: Changes, context: &mut Context) -> Changes {
+    let changed = changes.puts().iter().filter_map(|object| match object {
+        Object::Vm(vm) => world.vms.get(&vm.meta.name).filter(|old| old.spec.nics != vm.spec.nics),
+        _ => None,
+    });
+    let deleted = changes.deletes().iter().filter(|key| key.collection == Collection::Vms);
+    let nics = changed.chain(deleted.filter_map(|key| world.vms.get(&key.name))).flat_map(|vm| &vm.spec.nics);
+    let nics: Vec<(Vni, Mac)> = nics.filter_map(|nic| nic.attachment.network().zip(nic.mac)).collect();
+    if nics.is_empty() {
+        return changes;
+    }
+    let mut draft = Draft::after(world, changes, context);
+    let gone =
+        nics.into_iter().filter(|(vni, mac)| addresses::vm_with_nic(&draft.world, *vni, *mac).is_none());
+    let leases = gone.flat_map(|(vni, mac)| draft.world.leases_of_client(vni, Some(mac)));
+    let names = leases.take(FORGOTTEN_AT_ONCE).map(|lease| lease.meta.name.clone()).collect();
+    forget(&mut draft, names);
+    draft.finish()
+}
+
 /// Deletes all leases of a network that is being removed.
 pub(super) fn forget_all(draft: &mut Draft<'_>, vni: Vni) {
     let of_it = draft.world.leases_of(vni).take(LEASES_OF_NETWORK_MAX);
     forget(draft, of_it.map(|lease| lease.meta.name.clone()).collect());
 }
 
-/// Deletes the leases that are outside the network's new subnets.
+/// Deletes the leases that are outside the network's new subnets, and the expired ones of reserved addresses.
 pub(super) fn forget_stray(draft: &mut Draft<'_>, network: &Network) {
-    let stray = draft.world.leases_of(network.vni).filter(|lease| !has_room_for(network, lease.address));
+    let reservations = network.managed().into_iter().flat_map(|managed| &managed.reservations);
+    let reserved: BTreeSet<IpAddr> = reservations.flat_map(Reservation::addresses).collect();
+    let is_stray = |lease: &AddressLease| {
+        !has_room_for(network, lease.address)
+            || lease.expires <= draft.context.now && reserved.contains(&lease.address)
+    };
+    let stray = draft.world.leases_of(network.vni).filter(|lease| is_stray(lease));
     forget(draft, stray.take(LEASES_OF_NETWORK_MAX).map(|lease| lease.meta.name.clone()).collect());
 }
 

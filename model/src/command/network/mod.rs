@@ -7,7 +7,7 @@ mod parts;
 mod translation;
 
 pub use lease::LEASES_OF_NETWORK_MAX;
-pub(super) use lease::prune_leases;
+pub(super) use lease::{end_with_nics, prune_leases};
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -6,8 +6,11 @@ use crate::change::Changes;
 use crate::context::Context;
 use crate::name::Name;
 use crate::network::acl::{Acl, AclRule, GAP, LAST};
-use crate::network::{Network, Reservation, names};
+use crate::network::lease::AddressLease;
+use crate::network::{Network, Reservation, Vni, addresses, names};
 use crate::rejection::{Rejection, RejectionKind};
+use crate::time::Timestamp;
+use crate::vm::Vm;
 use crate::world::World;
 
 pub(super) fn add_reservation(
@@ -18,12 +21,15 @@ pub(super) fn add_reservation(
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
     let verb = format!("reserve {reservation} in");
+    let now = context.now;
     change(world, network, expected, &verb, context, |network| {
         let subject = network.subject();
+        let vni = network.vni;
         let reservations = &mut managed(network, "reservations")?.reservations;
         // If the request is repeated, there is nothing to do.
         if !reservations.contains(reservation) {
             refuse_what_is_not_free(&subject, reservation)?;
+            refuse_held(world, vni, reservation, now)?;
             reservations.push(reservation.clone());
             reservations.sort_by(|a, b| a.hostname.cmp(&b.hostname));
         }
@@ -43,6 +49,42 @@ fn refuse_what_is_not_free(subject: &str, reservation: &Reservation) -> Result<(
         let detail = format!("{mac} is not the address of a NIC");
         return Err(Rejection::invalid("mac-address", subject, detail)
             .help("`pvc vm network get` shows the addresses of a VM's NICs"));
+    }
+    Ok(())
+}
+
+/// dnsmasq would give the NIC another address while the lease lasts, and a fixed address would be there twice.
+fn refuse_held(
+    world: &World,
+    network: Vni,
+    reservation: &Reservation,
+    now: Timestamp,
+) -> Result<(), Rejection> {
+    let refuse = |detail: String, help: String| {
+        Err(Rejection::new(
+            RejectionKind::AlreadyExists,
+            "address-taken",
+            format!("network/{network}"),
+            detail,
+        )
+        .help(help))
+    };
+    let vm_with = |mac| addresses::vm_with_nic(world, network, mac);
+    for address in reservation.addresses() {
+        let lease =
+            world.leases.get(&AddressLease::name(network, address)).filter(|lease| lease.expires > now);
+        if let Some(mac) = lease.and_then(|lease| lease.mac).filter(|mac| *mac != reservation.mac) {
+            let holder = vm_with(mac).map_or_else(|| mac.to_string(), Vm::subject);
+            let help = format!("if it does not use it: pvc network lease remove {network} {address}");
+            return refuse(format!("{address} is leased to {holder}"), help);
+        }
+        // The members of a virtual router share an address, and one of them, or a MAC without a VM, may have the reservation.
+        let Some(own) = vm_with(reservation.mac) else { continue };
+        let users: Vec<_> = world.vms_with_address(network, address).collect();
+        if let Some(user) = users.first().filter(|_| users.iter().all(|user| user.uid() != own.uid())) {
+            let help = format!("pvc vm network get {}", user.meta.name);
+            return refuse(format!("{address} is a fixed address of {}", user.subject()), help);
+        }
     }
     Ok(())
 }

@@ -86,7 +86,7 @@ pub(super) fn set_pool_of_disks(draft: &mut Draft<'_>, volume: &Name, pool: &Nam
     for user in users {
         let mut vm = Vm::clone(&user);
         let disks = vm.spec.disks.iter_mut().filter(|disk| disk.volume == *volume);
-        disks.for_each(|disk| disk.pool.clone_from(pool));
+        disks.for_each(|disk| disk.pool = Some(pool.clone()));
         draft.put_vm(vm);
     }
 }

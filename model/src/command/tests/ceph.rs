@@ -34,7 +34,7 @@ fn one_ceph_is_founded_and_keeps_its_pools() {
     assert_eq!(c.rule(ForgetCeph), "ceph-of-the-site");
     c.ok(AddCephPool { name: name("vms") });
     let mut root = disk("root", 1 << 30);
-    root.pool = name("vms");
+    root.pool = Some(name("vms"));
     c.ok(CreateVm { name: name("a"), spec: VmSpec { disks: vec![root], ..spec() } });
     assert_eq!(c.rule(RemoveCephPool { name: name("vms") }), "pool-empty");
 }
@@ -49,7 +49,7 @@ fn ceph_fences_only_where_it_has_all_disks() {
     c.ok(CreatePool { name: name("shared"), spec: directory });
     let with = |pool: &str, volume: &str| {
         let mut disk = disk(volume, 1 << 30);
-        disk.pool = name(pool);
+        disk.pool = Some(name(pool));
         VmSpec { disks: vec![disk], ..spec() }
     };
     c.ok(CreateVm { name: name("a"), spec: with("vms", "a") });

@@ -46,7 +46,10 @@ impl Move {
         assert_eq!((self.c.world.tasks[&self.task].state, self.phase()), (state, None));
         let volume = &self.c.world.volumes[&name("data")];
         assert_eq!((volume.spec.pool.as_str(), volume.meta.uid == self.old), (pool, pool == "shared"));
-        assert_eq!((self.c.vm("a").spec.disks[1].pool.as_str(), &volume.status.task), (pool, &None));
+        assert_eq!(
+            (self.c.vm("a").spec.disks[1].pool.clone(), &volume.status.task),
+            (Some(name(pool)), &None)
+        );
         assert_eq!(self.c.world.volumes.len(), 2);
     }
 }

@@ -27,7 +27,7 @@ fn cluster(pool: &str) -> Cluster {
     for node in NODES {
         report_pool(&mut cluster, node, pool, "");
     }
-    let disks = vec![Disk { pool: name(pool), ..disk("root", 1 << 20) }];
+    let disks = vec![Disk { pool: Some(name(pool)), ..disk("root", 1 << 20) }];
     cluster.ok(CreateVm { name: name("a"), spec: VmSpec { disks, ..spec() } });
     cluster.work_volumes();
     cluster.running_as_made("a", "hv2");

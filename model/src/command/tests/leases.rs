@@ -14,11 +14,11 @@ use crate::vm::Mac;
 
 const DAY: u64 = 24 * 3600;
 
-fn mac(last: u8) -> Mac {
+pub(super) fn mac(last: u8) -> Mac {
     Mac([0x52, 0x54, 0, 0, 0, last])
 }
 
-fn lease(c: &Cluster, address: &str, last: u8, seconds: u64) -> LeaseReport {
+pub(super) fn lease(c: &Cluster, address: &str, last: u8, seconds: u64) -> LeaseReport {
     LeaseReport {
         network: vni(1001),
         address: address.parse().expect("an address"),
@@ -30,7 +30,7 @@ fn lease(c: &Cluster, address: &str, last: u8, seconds: u64) -> LeaseReport {
     }
 }
 
-fn report(epoch: u64, put: Vec<LeaseReport>, gone: Vec<Name>) -> Command {
+pub(super) fn report(epoch: u64, put: Vec<LeaseReport>, gone: Vec<Name>) -> Command {
     network(ReportLeases { node: name("hv1"), session: 1, epoch, put, gone })
 }
 
@@ -39,13 +39,13 @@ fn elect(c: &mut Cluster, node: &str, epoch: u64) {
 }
 
 /// A cluster in which hv1 is the primary, with epoch 1.
-fn with_primary() -> Cluster {
+pub(super) fn with_primary() -> Cluster {
     let mut c = cluster();
     elect(&mut c, "hv1", 0);
     c
 }
 
-fn lent(c: &Cluster) -> Vec<String> {
+pub(super) fn lent(c: &Cluster) -> Vec<String> {
     c.world.leases_of(vni(1001)).map(|lease| lease.address.to_string()).collect()
 }
 

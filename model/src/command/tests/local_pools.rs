@@ -125,7 +125,7 @@ fn what_does_not_fit_the_pools_is_refused() {
     assert_eq!(c.rule(SetPoolNodes { name: name("fast"), nodes: [name("hv1")].into() }), "pool-empty");
     c.ok(pool(PoolKind::Directory, "nfs"));
     let cached =
-        |pool| vec![Disk { cache: Some(DiskCache::Writeback), pool: name(pool), ..disk("new", GIB) }];
+        |pool| vec![Disk { cache: Some(DiskCache::Writeback), pool: Some(name(pool)), ..disk("new", GIB) }];
     assert_eq!(c.rule(with(cached("nfs"))), "cache-safe");
     c.ok(with(cached("fast")));
 }

@@ -1,4 +1,5 @@
 mod acls;
+mod addresses;
 mod admin_only;
 mod adopting;
 mod adoption;
@@ -9,6 +10,7 @@ mod certificates;
 mod cloning;
 mod crossings;
 mod disk_moves;
+mod disk_settings;
 mod documents;
 mod draining;
 mod enrolling;

@@ -53,7 +53,7 @@ fn plan(backup: &str, target: RestoreTarget) -> RestorePlan {
         course: RestoreCourse {
             summary: format!("from backup {backup}"),
             fallback: Some(Fallback::default()),
-            rehearsal: None,
+            ..RestoreCourse::default()
         },
     }
 }

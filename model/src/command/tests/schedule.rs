@@ -258,9 +258,16 @@ fn a_copy_follows_each_run_and_is_behind_until_it_succeeds() {
         |spec| Command::from(BackupCommand::UpdatePlan { name: name("nightly"), spec, expected_revision: 0 });
     c.ok(update(PlanSpec { copy, ..plan(&c).spec.clone() }));
     let moved = PlanSpec { repository: name("offsite"), copy: None, ..plan(&c).spec.clone() };
-    assert_eq!(c.rule(update(moved)), "retention-kept");
+    assert_eq!(c.rule(update(moved.clone())), "retention-kept");
+    let copying = plan(&c).spec.clone();
+    c.ok(update(PlanSpec { copy: None, ..copying.clone() }));
+    assert_eq!(c.rule(update(moved)), "retention-kept", "also in two steps");
+    assert_eq!(c.rule(copy_to(&c, "offsite")), "retention-kept");
+    c.ok(update(copying));
+    assert!(plan(&c).former_copies.is_empty());
     let due = |c: &Cluster| due_copy(&c.world, &plan(c), Timestamp(c.now));
-    let is_behind = |c: &Cluster| plan(c).is_copy_behind(&c.world, Timestamp(c.now));
+    let slots = |c: &Cluster| Slots { previous: Timestamp(c.now - DAY), last: Timestamp(c.now) };
+    let is_behind = |c: &Cluster| plan(c).is_copy_behind(&c.world, slots(c), Timestamp(c.now));
     assert!(due(&c).is_none(), "there is no backup");
 
     let slot = c.now;
@@ -281,11 +288,33 @@ fn a_copy_follows_each_run_and_is_behind_until_it_succeeds() {
 
     c.now += DAY;
     assert!(due(&c).is_none(), "nothing is new");
+    c.now += HOUR;
+    assert!(!is_behind(&c));
     c.ok(BackupCommand::BackUpVm { name: name("a"), repository: name("vault"), plan: Some(name("nightly")) }
         .into());
     while hosts::act(&mut c) {}
+    assert!(is_behind(&c), "no copy has begun for two runs");
     c.ok(due(&c).unwrap());
     assert!(!is_behind(&c));
     c.now += DAY;
     assert!(is_behind(&c), "it hangs");
+}
+
+#[test]
+fn a_prune_that_never_begins_is_overdue_and_comes_before_the_next_verification() {
+    let mut cluster = with_repository();
+    let vault = |cluster: &Cluster| Arc::clone(&cluster.world.repositories[&name("vault")]);
+    cluster.now += 4 * DAY;
+    let verification =
+        BackupCommand::Begin { repository: name("vault"), work: Work::Verify { daily: true, repair: true } };
+    let task = begin(&mut cluster, verification.into());
+    assert_eq!(vault(&cluster).overdue_maintenance(Timestamp(cluster.now)), []);
+    cluster.now += 2 * DAY;
+    assert_eq!(vault(&cluster).overdue_maintenance(Timestamp(cluster.now)), [Maintenance::Prune]);
+    cluster.ok(end(
+        &task,
+        BackupOutcome::Verified { stored_bytes: 0, damage: Default::default(), summary: String::new() },
+    ));
+    cluster.ok(BackupCommand::Begin { repository: name("vault"), work: Work::SaveCluster }.into());
+    assert_eq!(due_maintenance(&cluster.world, &vault(&cluster), Timestamp(cluster.now)), Some(Work::Prune));
 }

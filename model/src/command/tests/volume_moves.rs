@@ -33,7 +33,7 @@ fn a_moved_volume_has_its_name_and_the_old_data_is_deleted() {
     let moved = &c.world.volumes[&name("root")];
     assert_eq!((moved.spec.pool.as_str(), moved.status.made_with), ("fast", old.status.made_with));
     assert_ne!(moved.meta.uid, old.meta.uid);
-    assert_eq!(c.vm("a").spec.disks[0].pool, name("fast"));
+    assert_eq!(c.vm("a").spec.disks[0].pool, Some(name("fast")));
     let left =
         c.world.volumes.values().find(|volume| volume.meta.uid == old.meta.uid).expect("not deleted yet");
     assert_eq!((left.status.phase, left.spec.pool.as_str()), (VolumePhase::Deleting, "shared"));
@@ -76,8 +76,11 @@ fn a_cancelled_move_changes_nothing() {
 #[test]
 fn a_copy_of_an_image_can_be_in_another_pool() {
     let mut c = cluster();
-    let copy =
-        |volume: &str, pool: &str| Disk { image: Some(name("root")), pool: name(pool), ..disk(volume, GIB) };
+    let copy = |volume: &str, pool: &str| Disk {
+        image: Some(name("root")),
+        pool: Some(name(pool)),
+        ..disk(volume, GIB)
+    };
     let disks = vec![copy("b-root", "fast"), copy("b-data", "shared")];
     c.ok(CreateVm { name: name("b"), spec: VmSpec { disks, ..spec() } });
     let pool = |volume: &str| c.world.volumes[&name(volume)].spec.pool.to_string();

@@ -35,7 +35,7 @@ pub fn spec_of_clone(world: &World, source: &Vm, name: &Name) -> Result<VmSpec, 
     for disk in spec.disks.iter_mut().filter(|disk| !disk.cdrom) {
         let volume = world.volume(&disk.volume)?;
         (disk.image, disk.image_snapshot, disk.create_bytes) = (None, None, 0);
-        disk.pool = volume.spec.pool.clone();
+        disk.pool = Some(volume.spec.pool.clone());
         if !volume.spec.image {
             let copy = name_of_copy(&disk.volume, &source.meta.name, name)?;
             disk.image = Some(std::mem::replace(&mut disk.volume, copy));

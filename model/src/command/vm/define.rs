@@ -85,7 +85,7 @@ pub(in crate::command) fn define(
     check_spec(&draft.world, None, &vm)?;
     nic::complete_macs(draft, &mut vm);
     identity::complete(draft, None, &mut vm.spec);
-    disks::provide(draft, None, &vm)?;
+    disks::provide(draft, None, &mut vm)?;
     volume::note_firmware(draft, vm.uid(), None);
     draft.put_vm(vm);
     crate::command::rule::refuse_contradiction(&draft.world, name)
@@ -104,7 +104,7 @@ pub(in crate::command) fn update(
     refuse_deleting(old)?;
     let mut vm = Vm::clone(old);
     vm.spec = patched(world, old, patch)?;
-    refuse_larger_disks(world, old, &vm.spec)?;
+    disks::carry_over(world, old, &mut vm.spec)?;
     identity::carry_over(&old.spec, &mut vm.spec);
     change_machine(world, &mut vm, old, patch.newest_machine)?;
     hardware::refuse_keyless_secure_boot(world, old, &vm.spec)?;
@@ -164,7 +164,7 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
     }
     nic::complete_macs(draft, &mut vm);
     identity::complete(draft, Some(&old.spec), &mut vm.spec);
-    disks::provide(draft, Some(old), &vm)?;
+    disks::provide(draft, Some(old), &mut vm)?;
     if storage::remembers(old) && !storage::remembers(&vm) {
         // Its document tells no more that there is anything.
         volume::note_firmware(draft, vm.uid(), old.spec.firmware_disk().map(|disk| &disk.volume));
@@ -174,28 +174,6 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
         draft.put_vm(vm);
         if ruled {
             crate::command::rule::refuse_contradiction(&draft.world, name)?;
-        }
-    }
-    Ok(())
-}
-
-/// A disk's size counts only when its volume is created.
-fn refuse_larger_disks(world: &World, old: &Vm, new: &VmSpec) -> Result<(), Rejection> {
-    for disk in &new.disks {
-        let is_raised = old
-            .spec
-            .disks
-            .iter()
-            .any(|was| was.volume == disk.volume && was.create_bytes < disk.create_bytes);
-        if let Some(volume) =
-            world.volumes.get(&disk.volume).filter(|it| is_raised && it.spec.size_bytes < disk.create_bytes)
-        {
-            let detail = "a larger size in the spec does not enlarge a volume that exists";
-            return Err(Rejection::precondition("disk-size-fixed", volume.subject(), detail).help(format!(
-                "pvc storage volume resize {} {}M",
-                disk.volume,
-                disk.create_bytes.div_ceil(1 << 20)
-            )));
         }
     }
     Ok(())

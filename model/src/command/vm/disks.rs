@@ -8,11 +8,12 @@ use crate::command::draft::Draft;
 use crate::command::storage::volume;
 use crate::command::storage::volume_checks::{check_cache, refuse_overlay, require_rolled_back};
 use crate::name::Name;
+use crate::plan;
 use crate::rejection::{Rejection, RejectionKind};
-use crate::vm::{Disk, Power, Vm};
-use crate::volume::{CloneSource, VolumeSpec};
+use crate::vm::{Disk, Power, Vm, VmSpec};
+use crate::volume::{CloneSource, Volume, VolumePhase, VolumeSpec};
 use crate::world::World;
-use crate::{plan, pool};
+use crate::written::show_bytes;
 
 pub(in crate::command) fn check(world: &World, vm: &Vm, disk: &Disk) -> Result<(), Rejection> {
     let subject = vm.subject();
@@ -27,7 +28,7 @@ pub(in crate::command) fn check(world: &World, vm: &Vm, disk: &Disk) -> Result<(
         return Err(Rejection::precondition("volume-must-exist", subject, detail)
             .help(format!("pvc storage volume add {} SIZE, or give the disk a size", disk.volume)));
     };
-    if volume.status.phase == crate::volume::VolumePhase::Deleting {
+    if volume.status.phase == VolumePhase::Deleting {
         let detail = format!("volume {} is being deleted", disk.volume);
         return Err(Rejection::precondition("volume-must-exist", subject, detail));
     }
@@ -89,8 +90,18 @@ pub(in crate::command) fn require_writable(
     })
 }
 
-/// Creates the volumes that the VM's disks lack. `old`: the VM before the change.
-pub(in crate::command) fn provide(draft: &mut Draft<'_>, old: Option<&Vm>, vm: &Vm) -> Result<(), Rejection> {
+/// Creates the volumes that the VM's disks lack, and gives new disks their true pools. `old`: the VM before the change.
+pub(in crate::command) fn provide(
+    draft: &mut Draft<'_>,
+    old: Option<&Vm>,
+    vm: &mut Vm,
+) -> Result<(), Rejection> {
+    for disk in &mut vm.spec.disks {
+        if disk.pool.is_none() || old.is_none_or(|old| old.volume_names().all(|had| *had != disk.volume)) {
+            disk.pool = Some(draft.world.pool_of(disk));
+        }
+    }
+    let vm = &*vm;
     // A running guest gets new disks at once, so they must pass the checks of a start.
     if let Some(old) = old.filter(|old| old.desired == Power::On || !old.is_proven_off()) {
         let mut added = vm.clone();
@@ -98,9 +109,10 @@ pub(in crate::command) fn provide(draft: &mut Draft<'_>, old: Option<&Vm>, vm: &
         require_writable(&draft.world, &added, draft.task.as_ref())?;
     }
     for disk in &vm.spec.disks {
-        let pool = pool_of(&draft.world, disk);
+        let pool = draft.world.pool_of(disk);
         check_cache(&draft.world, disk, &pool)?;
         refuse_leftover(&draft.world, old, vm, disk)?;
+        refuse_smaller(&draft.world, old, vm, disk)?;
         if !draft.world.volumes.contains_key(&disk.volume) {
             let node = draft.world.is_local_pool(&pool).then(|| node_for(&draft.world, vm)).transpose()?;
             let clone_of = disk
@@ -141,11 +153,91 @@ fn refuse_leftover(world: &World, old: Option<&Vm>, vm: &Vm, disk: &Disk) -> Res
     )))
 }
 
-/// The pool in which the disk's volume is or will be.
-fn pool_of(world: &World, disk: &Disk) -> Name {
-    let image = disk.image.as_ref().filter(|_| disk.pool.as_str() == pool::DEFAULT);
-    let known = world.volumes.get(&disk.volume).or_else(|| world.volumes.get(image?));
-    known.map_or_else(|| world.meant_pool(&disk.pool), |volume| volume.spec.pool.clone())
+/// A new disk that asks for a size never gets a smaller volume that only has its name.
+fn refuse_smaller(world: &World, old: Option<&Vm>, vm: &Vm, disk: &Disk) -> Result<(), Rejection> {
+    let is_new = old.is_none_or(|old| old.volume_names().all(|had| *had != disk.volume));
+    let is_smaller = |volume: &&Arc<Volume>| {
+        volume.status.phase == VolumePhase::Ready
+            && volume.status.made_with != Some(vm.uid())
+            && size(volume) < disk.create_bytes
+    };
+    world
+        .volumes
+        .get(&disk.volume)
+        .filter(is_smaller)
+        .filter(|_| is_new)
+        .map_or(Ok(()), |volume| Err(size_is_fixed(volume, disk)))
+}
+
+fn size(volume: &Volume) -> u64 {
+    volume.spec.size_bytes.max(volume.status.size_bytes)
+}
+
+fn size_is_fixed(volume: &Volume, disk: &Disk) -> Rejection {
+    let refuse = |detail: String| Rejection::precondition("disk-size-fixed", volume.subject(), detail);
+    if disk.create_bytes < size(volume) {
+        return refuse(format!("it has {}, and can't shrink", show_bytes(size(volume))))
+            .help("give its size, or none");
+    }
+    refuse("a larger size in the spec does not enlarge a volume that exists".to_owned()).help(format!(
+        "pvc storage volume resize {} {}M",
+        disk.volume,
+        disk.create_bytes.div_ceil(1 << 20)
+    ))
+}
+
+/// A disk's pool, image and size count only when its volume is created. Later they pass if they are left out, unchanged, or true
+/// of the volume, and the disk keeps those that it has.
+pub(in crate::command) fn carry_over(world: &World, old: &Vm, new: &mut VmSpec) -> Result<(), Rejection> {
+    refuse_impostor(world, old, new)?;
+    for disk in &mut new.disks {
+        let was = old.spec.disks.iter().find(|was| was.volume == disk.volume);
+        let Some((was, volume)) = was.zip(world.volumes.get(&disk.volume)) else { continue };
+        let refuse = |rule, detail: String| Rejection::precondition(rule, volume.subject(), detail);
+        if let Some(pool) =
+            world.named_pool(disk).filter(|pool| disk.pool != was.pool && **pool != volume.spec.pool)
+        {
+            let detail = format!("it is in pool {}, and a spec does not move it", volume.spec.pool);
+            return Err(refuse("disk-pool-fixed", detail)
+                .help(format!("pvc storage volume move {} {pool}", disk.volume)));
+        }
+        if let Some(image) = disk
+            .image
+            .as_ref()
+            .filter(|image| was.image.as_ref() != Some(image) || disk.image_snapshot != was.image_snapshot)
+        {
+            let detail = format!("it exists, so it can't become a copy of {image}");
+            return Err(refuse("disk-image-fixed", detail)
+                .help("give the disk another volume name, or leave the image out"));
+        }
+        if ![0, was.create_bytes, size(volume)].contains(&disk.create_bytes) {
+            return Err(size_is_fixed(volume, disk));
+        }
+        disk.pool.clone_from(&was.pool);
+        disk.image.clone_from(&was.image);
+        disk.image_snapshot.clone_from(&was.image_snapshot);
+        disk.create_bytes = was.create_bytes;
+    }
+    Ok(())
+}
+
+/// After a volume was renamed, the old spec would give the guest a blank disk that it takes for the same one.
+fn refuse_impostor(world: &World, old: &Vm, new: &VmSpec) -> Result<(), Rejection> {
+    let is_dropped = |was: &&Disk| !was.cdrom && new.disks.iter().all(|disk| disk.volume != was.volume);
+    for disk in new.disks.iter().filter(|disk| !disk.cdrom && !world.volumes.contains_key(&disk.volume)) {
+        let serial = disk.serial_number();
+        if let Some(was) = old.spec.disks.iter().filter(is_dropped).find(|was| was.serial_number() == serial)
+        {
+            let detail = format!(
+                "a new volume {} would replace {}, with the same serial number {serial}",
+                disk.volume, was.volume
+            );
+            let help =
+                format!("name the volume {} in the spec, or give the new disk another `serial`", was.volume);
+            return Err(Rejection::invalid("serial-once", old.subject(), detail).help(help));
+        }
+    }
+    Ok(())
 }
 
 /// The node for a new local volume: where the VM's other local data is, or where it runs or would start.
@@ -156,9 +248,7 @@ fn node_for(world: &World, vm: &Vm) -> Result<Name, Rejection> {
     if let Some(node) = beside.or(vm.runs_on()) {
         return Ok(node.clone());
     }
-    let mut vm = vm.clone();
-    vm.spec.disks.iter_mut().for_each(|disk| disk.pool = pool_of(world, disk));
-    plan::place(world, &vm, None)
+    plan::place(world, vm, None)
 }
 
 /// All local volumes of a VM are on one node, and it runs there.

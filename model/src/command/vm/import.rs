@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskFile, TaskKind, TaskState};
+use crate::vm::Disk;
 use crate::vm::{Vm, VmSpec};
 use crate::volume::{Import, VolumePhase, VolumeSpec};
 use crate::world::World;
@@ -69,6 +70,7 @@ pub(in crate::command) fn begin(
             content.as_ref().and_then(|(volume, _)| spec.disks.iter().find(|disk| disk.volume == *volume));
         let mut file = file.clone();
         if let Some(((volume, import), disk)) = content.as_ref().zip(disk) {
+            let pool = new_pool(&draft.world, disk);
             let (import, admin_only) = (Some(import.clone()), spec.admin_only);
             volume::make(
                 draft,
@@ -76,8 +78,8 @@ pub(in crate::command) fn begin(
                 &VolumeSpec {
                     import: import.map(Box::new),
                     admin_only,
-                    node: local_node(&draft.world, spec, &disk.pool),
-                    ..VolumeSpec::new(disk.pool.clone(), 0)
+                    node: local_node(&draft.world, spec, &pool),
+                    ..VolumeSpec::new(pool, 0)
                 },
                 Some(uid),
             )?;
@@ -95,10 +97,13 @@ pub(in crate::command) fn begin(
     Ok(task)
 }
 
+fn new_pool(world: &World, disk: &Disk) -> Name {
+    world.named_pool(disk).cloned().unwrap_or_else(|| world.default_pool())
+}
+
 /// Where a restored VM's volume in a local pool belongs: beside its other ones, or on a node that it may run on. None: anywhere.
 fn local_node(world: &World, spec: &VmSpec, pool: &Name) -> Option<Name> {
-    let pool = world.meant_pool(pool);
-    let local = world.pools.get(&pool).filter(|pool| pool.spec.is_local())?;
+    let local = world.pools.get(pool).filter(|pool| pool.spec.is_local())?;
     let is_usable = |node: &&Name| {
         local.spec.is_on(node)
             && world.nodes.get(*node).is_some_and(|node| node.is_reachable() && !node.spec.maintenance)
@@ -122,8 +127,12 @@ fn begun<'w>(world: &'w World, plan: &ImportPlan) -> Option<&'w Task> {
     let task =
         world.tasks.get(vm.task.as_ref()?).filter(|task| matches!(task.kind, TaskKind::VmImport { .. }))?;
     let key = |file: &TaskFile| (file.name.clone(), file.size_bytes, file.crc32.clone());
+    let has_file = |disk: &Disk| {
+        plan.files.iter().flat_map(|(_, content)| content).any(|(volume, _)| *volume == disk.volume)
+    };
     let places = |spec: &VmSpec| {
-        let disks: Vec<_> = spec.disks.iter().map(|disk| (disk.volume.clone(), disk.pool.clone())).collect();
+        let place = |disk: &Disk| (disk.volume.clone(), has_file(disk).then(|| new_pool(world, disk)));
+        let disks: Vec<_> = spec.disks.iter().map(place).collect();
         (disks, spec.nics.iter().map(|nic| nic.attachment.clone()).collect::<Vec<_>>(), spec.admin_only)
     };
     let is_same = task.kind.files().iter().map(key).eq(plan.files.iter().map(|(file, _)| key(file)))

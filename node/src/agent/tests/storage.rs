@@ -18,7 +18,7 @@ fn with_disk() -> VmSpec {
         bus: DiskBus::Virtio,
         read_only: false,
         create_bytes: 1 << 30,
-        pool: name("shared"),
+        pool: Some(name("shared")),
         image: None,
         image_snapshot: None,
         cdrom: false,

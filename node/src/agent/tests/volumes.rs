@@ -88,7 +88,7 @@ async fn a_vm_waits_for_its_volumes() {
         bus: pvc_model::vm::DiskBus::Virtio,
         read_only: false,
         create_bytes: GIB,
-        pool: name("shared"),
+        pool: Some(name("shared")),
         image: None,
         image_snapshot: None,
         cdrom: false,

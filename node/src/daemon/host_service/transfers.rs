@@ -106,7 +106,7 @@ async fn send(mut source: Source, from: u64, sink: Sink<VolumePiece>) -> Result<
 
 pub(super) fn unreadable(error: StorageError) -> Status {
     let code = match error {
-        StorageError::PoolUnusable { .. } => Code::Unavailable,
+        StorageError::PoolUnusable { .. } | StorageError::Unmarked { .. } => Code::Unavailable,
         _ => Code::FailedPrecondition,
     };
     status::of(code, "file-usable", "volume", &error.to_string(), "see `pvc storage pool list`", None)

@@ -429,7 +429,8 @@ impl Hypervisor for Libvirt {
 
     fn render(&self, spec: &GuestSpec) -> Result<String, HypervisorError> {
         let render = || {
-            let mut document = xml::render(spec)?;
+            let nics = spec.nics.iter().map(nics::with_real_mtu).collect();
+            let mut document = xml::render(&GuestSpec { nics, ..spec.clone() })?;
             if spec.spec.raw_xml.is_empty() && self.cpu_models.lock().contains(&spec.spec.cpu_model) {
                 document = xml::without_cpu_check(&document)?;
             }

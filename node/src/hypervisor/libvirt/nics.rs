@@ -10,6 +10,7 @@ use virt::sys;
 use super::threads::CallError;
 use crate::hypervisor::{GuestNic, HypervisorError, NicPort, xml};
 
+const ETHERNET_MTU: u32 = 1500;
 const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
 
 /// Whether the host has a network device of that name. libvirt, the guests' devices and this process are in the same
@@ -19,12 +20,20 @@ pub(super) fn device_exists(name: &str) -> bool {
     socket.is_ok_and(|socket| net::netdevice::name_to_index(socket, name).is_ok())
 }
 
+/// The NIC with the MTU that its guest must learn. A guest that is told none assumes Ethernet's, and if the bridge takes less, its
+/// larger packets vanish.
+pub(super) fn with_real_mtu(nic: &GuestNic) -> GuestNic {
+    let text = std::fs::read_to_string(format!("/sys/class/net/{}/mtu", nic.port.bridge)).unwrap_or_default();
+    let smaller = text.trim().parse().ok().filter(|mtu| *mtu < nic.mtu.unwrap_or(ETHERNET_MTU));
+    GuestNic { mtu: smaller.or(nic.mtu), ..nic.clone() }
+}
+
 pub(super) fn attach(domain: &Domain, uid: Uid, nic: &GuestNic) -> Result<(), CallError> {
     let document = domain.get_xml_desc(0)?;
     if described(uid, xml::nic_as_it_is(&document, nic.port.mac))?.is_some() {
         return Ok(());
     }
-    domain.attach_device_flags(&described(uid, xml::nic(nic))?, LIVE)?;
+    domain.attach_device_flags(&described(uid, xml::nic(&with_real_mtu(nic)))?, LIVE)?;
     Ok(())
 }
 

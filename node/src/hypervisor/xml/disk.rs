@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use pvc_model::Uid;
-use pvc_model::vm::{DiskBus, IoLimits};
+use pvc_model::vm::IoLimits;
 
 use super::tree::Element;
 use super::typed::{self, TargetNames};
@@ -45,7 +45,7 @@ fn source(source: &Element) -> Option<DiskSource> {
     }))
 }
 
-/// The devices to attach for another disk: the disk, and before it the controller that it needs.
+/// The devices to attach for another disk: the disk, and before it the controllers that it needs.
 pub fn new_disk(document: &str, disk: &ResolvedDisk) -> Result<Vec<String>, RenderError> {
     let root = live::parse(document)?;
     let devices: Vec<&Element> = root.find("devices").into_iter().flat_map(Element::elements).collect();
@@ -53,13 +53,14 @@ pub fn new_disk(document: &str, disk: &ResolvedDisk) -> Result<Vec<String>, Rend
         let names = devices.iter().filter_map(|device| device.find("target")?.attribute("dev"));
         names.into_iter().any(|taken| taken == name)
     };
-    let target = TargetNames::default().next(disk.bus, is_taken);
+    let mut names = TargetNames::default();
+    let target = names.next(disk.bus, is_taken);
     let is_scsi = |e: &&Element| e.name() == "controller" && e.attribute("type") == Some("scsi");
     let mut new = Vec::new();
     // A guest that was started without such a thread gets none later.
     let io_thread = root.find("iothreads").is_some_and(|threads| threads.own_text() != "0");
-    if disk.bus == DiskBus::Scsi && !devices.iter().any(is_scsi) {
-        new.push(live::write(&typed::scsi_controller(io_thread))?);
+    for index in devices.iter().copied().filter(is_scsi).count()..names.scsi_controllers() {
+        new.push(live::write(&typed::scsi_controller(index, io_thread))?);
     }
     new.push(live::write(&typed::disk(disk, &target, io_thread))?);
     Ok(new)

@@ -147,7 +147,7 @@ fn disks(guest: &GuestSpec, devices: &mut Element) -> Result<(), RenderError> {
         let target = names.next(DiskBus::Scsi, |name| taken.iter().any(|t| t == name));
         let scsi = |e: &Element| e.name() == "controller" && e.attribute("type") == Some("scsi");
         if !devices.elements().any(scsi) {
-            *devices = devices.clone().child(typed::scsi_controller(false));
+            *devices = devices.clone().child(typed::scsi_controller(0, false));
         }
         *devices = devices.clone().child(typed::seed(seed, DiskBus::Scsi, &target));
     }

@@ -7,7 +7,7 @@ use pvc_model::network::{Attachment, HostNetwork, Vni};
 use pvc_model::vm::{DirectBoot, Disk, DiskBus, Firmware, GuestOs, Machine, Nic, NicModel, Rate, VmSpec};
 use pvc_model::{Name, Uid, vm::Mac};
 
-use super::{has_file_disk, nic_with_port, nics, read_stamp, render, with_stamp};
+use super::{has_file_disk, new_disk, nic_with_port, nics, read_stamp, render, with_stamp};
 use crate::hypervisor::{GuestNic, GuestSpec, LiveNic, NicPort, ResolvedDisk, Stamp, VirtType};
 use crate::storage::DiskSource;
 
@@ -32,7 +32,7 @@ pub(super) fn guest(disks: &[(&str, DiskBus)]) -> GuestSpec {
         bus,
         read_only: volume == "tools",
         create_bytes: 0,
-        pool: name("vms"),
+        pool: Some(name("vms")),
         image: None,
         image_snapshot: None,
         cdrom: false,
@@ -275,4 +275,21 @@ fn the_format_of_a_volume_is_never_the_documents_choice() {
         .to_owned();
     let document = render(&guest).expect("rendered");
     assert!(!document.contains("qcow2") && !document.contains("passwd"), "{document}");
+}
+
+#[test]
+fn each_scsi_disk_is_on_a_virtio_controller() {
+    let controllers = |document: &str| document.matches("virtio-scsi").count();
+    let mut disks = vec![("sata", DiskBus::Sata)];
+    disks.extend([("scsi", DiskBus::Scsi); 6]);
+    let seven = guest(&disks);
+    let document = render(&seven).expect("rendered");
+    assert_eq!(controllers(&document), 1);
+    assert_eq!(
+        controllers(&new_disk(&document, &seven.disks[1]).expect("rendered").concat()),
+        1,
+        "the eighth needs another one"
+    );
+    disks.push(("scsi", DiskBus::Scsi));
+    assert_eq!(controllers(&render(&guest(&disks)).expect("rendered")), 2);
 }

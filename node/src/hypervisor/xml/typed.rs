@@ -12,6 +12,9 @@ use super::{METADATA_NAMESPACE, METADATA_PREFIX, RenderError, domain_type, firmw
 use crate::hypervisor::{GuestSpec, ResolvedDisk, Stamp};
 use crate::storage::DiskSource;
 
+/// libvirt puts `sda` to `sdg` on the first SCSI controller, and so on. SATA disks use up names too.
+const SCSI_UNITS: usize = 7;
+
 pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
     let spec = &guest.spec;
     let memory = |name, mib: u64| Element::new(name).with("unit", "MiB").text(&mib.to_string());
@@ -66,8 +69,8 @@ fn devices(guest: &GuestSpec) -> Element {
         let bus = seed_bus(guest);
         devices = devices.child(self::seed(seed, bus, &names.next(bus, |_| false)));
     }
-    if has_scsi(guest) {
-        devices = devices.child(scsi_controller(guest.spec.io_thread));
+    for index in 0..scsi_controllers(guest) {
+        devices = devices.child(scsi_controller(index, guest.spec.io_thread));
     }
     let usb = if guest.spec.screen { "qemu-xhci" } else { "none" };
     devices = devices.child(Element::new("controller").with("type", "usb").with("model", usb));
@@ -114,7 +117,7 @@ fn root_ports(mut devices: Element, guest: &GuestSpec) -> Element {
     const ALWAYS: usize = 4;
     let pci = |model| Element::new("controller").with("type", "pci").with("model", model);
     let disks = guest.disks.iter().filter(|d| d.bus == DiskBus::Virtio).count();
-    let scsi = usize::from(has_scsi(guest));
+    let scsi = scsi_controllers(guest);
     devices = devices.child(pci("pcie-root").with("index", "0"));
     for _ in 0..ALWAYS + disks + scsi + usize::from(guest.spec.watchdog) + NICS_MAX {
         devices = devices.child(pci("pcie-root-port"));
@@ -127,13 +130,18 @@ fn seed_bus(guest: &GuestSpec) -> DiskBus {
     if guest.spec.os == GuestOs::Windows { DiskBus::Sata } else { DiskBus::Scsi }
 }
 
-fn has_scsi(guest: &GuestSpec) -> bool {
-    let seed = guest.seed.is_some() && seed_bus(guest) == DiskBus::Scsi;
-    seed || guest.disks.iter().any(|disk| disk.bus == DiskBus::Scsi)
+/// libvirt would add the missing ones by itself, as LSI controllers, for which Windows has no driver.
+fn scsi_controllers(guest: &GuestSpec) -> usize {
+    let buses = guest.disks.iter().map(|disk| disk.bus).chain(guest.seed.as_ref().map(|_| seed_bus(guest)));
+    let drives: Vec<DiskBus> = buses.filter(|bus| *bus != DiskBus::Virtio).collect();
+    drives.iter().rposition(|bus| *bus == DiskBus::Scsi).map_or(0, |last| last / SCSI_UNITS + 1)
 }
 
-pub(super) fn scsi_controller(io_thread: bool) -> Element {
-    let controller = Element::new("controller").with("type", "scsi").with("model", "virtio-scsi");
+pub(super) fn scsi_controller(index: usize, io_thread: bool) -> Element {
+    let mut controller = Element::new("controller").with("type", "scsi").with("model", "virtio-scsi");
+    if index > 0 {
+        controller.set("index", index.to_string());
+    }
     if !io_thread {
         return controller;
     }
@@ -293,6 +301,11 @@ pub(super) struct TargetNames {
 }
 
 impl TargetNames {
+    /// How many SCSI controllers the last `sd` name needs.
+    pub fn scsi_controllers(&self) -> usize {
+        (self.other as usize).div_ceil(SCSI_UNITS)
+    }
+
     pub fn next(&mut self, bus: DiskBus, taken: impl Fn(&str) -> bool) -> String {
         loop {
             let (prefix, count) = match bus {

@@ -62,11 +62,12 @@ impl DirectoryStorage {
 
     pub(super) fn unmarked(&self) -> StorageError {
         let marker = marker::path(&self.directory, &self.pool);
-        self.unusable(format!(
+        let detail = format!(
             "{} is missing, so the {} is not mounted there",
             marker.display(),
             if self.marked.is_some() { "pool's disk" } else { "shared directory" }
-        ))
+        );
+        StorageError::Unmarked { pool: self.pool.clone(), detail }
     }
 
     /// The pool's identity. None: there is no marker, and nothing shows whether this is the pool.

@@ -16,7 +16,7 @@ mod volumes;
 
 use std::sync::Arc;
 
-use pvc_model::backup::{ClusterRestore, Rehearsal, Repository, RepositoryStatus, Work};
+use pvc_model::backup::{ClusterRestore, REPOSITORIES_MAX, Rehearsal, Repository, RepositoryStatus, Work};
 use pvc_model::command::BackupCommand;
 use pvc_model::{Command, Meta, Name, Rejection, Uid, World, feature};
 use pvc_proto::convert::{FieldPath, test_criteria};
@@ -93,6 +93,13 @@ fn known(world: &World, name: &Name, spec: &v1::RepositorySpec) -> Result<Option
     Ok(world.repositories.values().find(|repository| repository.spec.location == location).cloned())
 }
 
+/// A cluster may restore from several repositories in its life.
+fn free_name(world: &World, wanted: &Name) -> Name {
+    let numbered = (2..=REPOSITORIES_MAX).filter_map(|number| format!("{wanted}-{number}").parse().ok());
+    let mut names = [wanted.clone()].into_iter().chain(numbered);
+    names.find(|name| !world.repositories.contains_key(name)).unwrap_or_else(|| wanted.clone())
+}
+
 /// Opens the repository that `creation` would add, without storing it.
 async fn open_new(shared: &Shared, creation: &Command) -> Result<Repository, Status> {
     let unexpected = || status::internal("a repository is added by another command");
@@ -131,7 +138,7 @@ pub(super) async fn plan(
             Some(known) => Ok(BackupCommand::Begin { repository: known.meta.name.clone(), work }.into()),
             None => repositories::create(
                 shared,
-                named.clone(),
+                free_name(&world, &named),
                 Some(&spec),
                 &request.key,
                 request.credentials.clone(),
@@ -145,7 +152,7 @@ pub(super) async fn plan(
         Some(known) => known.clone(),
         None => Arc::new(open_new(shared, &draft).await?),
     };
-    let all = catalog::list(shared, &repository).await?;
+    let all = catalog::list_for_restore(shared, &repository).await?;
     let archive = RepositoryArchive::new(shared, &repository);
     let history = History { all: &all, archive: &archive };
     let here = Here::of(shared, &world);

@@ -13,8 +13,8 @@ use tonic::Status;
 
 use crate::services::backups::catalog::{self, described, is_state, not_found, shown_time, time_of};
 use crate::services::backups::choice::{self, Here};
-use crate::services::backups::history::{History, is_damage};
-use crate::services::backups::job::detail;
+use crate::services::backups::history::History;
+use crate::services::backups::job::is_damage;
 use crate::services::shared::refuse;
 
 /// The state of each is read, for its name.
@@ -152,7 +152,7 @@ pub(super) async fn choose(
             ));
         };
         match history.archive.state(&choice.backup.id).await {
-            Err(status) if is_damage(&detail(&status)) => unreadable.insert(choice.backup.id),
+            Err(status) if is_damage(&status) => unreadable.insert(choice.backup.id),
             world => {
                 let world = world?;
                 let known = last.iter().chain([&world]).flat_map(|world| world.repositories.values());
@@ -160,7 +160,8 @@ pub(super) async fn choose(
                 let is_known =
                     |backup: &&Backup| known.iter().any(|known| known.status.damage.has(&backup.id));
                 let damaged = history.all.iter().filter(is_known).map(|backup| backup.id.clone()).collect();
-                return Ok(Saved { backup: choice.backup, world, until, damaged, notes: choice.notes });
+                let notes = choice.notes.into_iter().chain(choice::unknown(history.all)).collect();
+                return Ok(Saved { backup: choice.backup, world, until, damaged, notes });
             }
         };
     }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::services::backups::catalog;
+use crate::services::backups::restore::note_damage;
 use pvc_model::backup::{Boot, RestoreCourse, TestRun, Work};
 use pvc_model::change::Collection;
-use pvc_model::command::RestoreStep;
 use pvc_model::task::TaskState;
 use pvc_model::vm::Disk;
 use pvc_model::{Command, Name, Rejection, Task, Uid, World};
@@ -15,11 +16,11 @@ use super::{Record, Run};
 use crate::services::backups::catalog::Subject;
 use crate::services::backups::choice::Choice;
 use crate::services::backups::driver::submit;
-use crate::services::backups::history::{damaged_pack, is_damage, is_transient};
-use crate::services::backups::job::detail;
+use crate::services::backups::history::is_transient;
+use crate::services::backups::job::{detail, is_damage};
 use crate::services::backups::recovery::contents::{Contents, Item, VmItem};
 use crate::services::backups::recovery::presence::{self, Presence};
-use crate::services::backups::restore::{Options, report};
+use crate::services::backups::restore::Options;
 use crate::services::shared::{refuse, reply_name};
 use crate::status;
 
@@ -38,20 +39,16 @@ impl Run<'_> {
             let mut record = Record::default();
             match self.attempt(&contents, item, &mut record).await {
                 Err(status) if is_transient(&status) => return Err(status),
-                Err(status) => match item.backup.as_ref().filter(|_| is_damage(&detail(&status))) {
+                Err(status) => match item.backup.as_ref().filter(|_| is_damage(&status)) {
                     Some(backup) => {
-                        let repository = self.restorer.repository.meta.name.clone();
-                        let step = RestoreStep::NoteDamage {
-                            repository,
-                            backup: backup.id.clone(),
-                            subject: backup.subject.clone(),
-                            file: damaged_pack(&detail(&status)),
-                        };
-                        report(self.shared, step).await?;
+                        note_damage(self.shared, self.restorer.repository, backup, &status).await?;
                         self.give_up(&backup.id).await?;
                         continue;
                     }
-                    None => record.failure = Some(detail(&status)),
+                    None => {
+                        self.require_listed(item).await?;
+                        record.failure = Some(detail(&status));
+                    }
                 },
                 Ok(()) => {}
             }
@@ -59,6 +56,16 @@ impl Run<'_> {
             self.show_progress(&contents);
         }
         Ok(())
+    }
+
+    /// A cluster that lives may have let the backup expire. The repeated restore then finds a newer one.
+    async fn require_listed(&self, item: &Item) -> Result<(), Status> {
+        let Some(backup) = &item.backup else { return Ok(()) };
+        let all = catalog::list_for_restore(self.shared, self.restorer.repository).await?;
+        if all.iter().any(|listed| listed.id == backup.id) {
+            return Ok(());
+        }
+        Err(status::unreachable(&item.subject(), "its backup has expired meanwhile"))
     }
 
     async fn wait_until(&self, is_reached: impl Fn(&World) -> bool) -> Result<World, Status> {

@@ -65,7 +65,7 @@ pub(in crate::services::backups) async fn run(
     repository: &Repository,
     restore: &ClusterRestore,
 ) -> Result<BackupOutcome, Status> {
-    let all = catalog::list(shared, repository).await?;
+    let all = catalog::list_for_restore(shared, repository).await?;
     let archive = RepositoryArchive::new(shared, repository);
     let history = History { all: &all, archive: &archive };
     let world = shared.core.world();
