@@ -90,7 +90,8 @@ pub async fn to_its_end(cx: &mut Context<'_>, task_name: &str) -> Result<Task, F
     until(cx, task_name, |_| false).await
 }
 
-async fn until(
+/// Follows a task until it is in this state, or has ended.
+pub async fn until(
     cx: &mut Context<'_>,
     task_name: &str,
     is_reached: impl Fn(&Task) -> bool,

@@ -1,7 +1,9 @@
 //! Sends a file to the cluster, piece by piece. The cluster says how much it has, so an upload can break off and go on.
 //! Each piece carries the checksum of the file so far, so only the same file can continue it.
 
+pub mod local;
 mod parts;
+mod scratch;
 mod source;
 
 use std::collections::VecDeque;
@@ -17,8 +19,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::call::Session;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-pub use parts::{Part, Window};
-pub use source::Source;
+pub use parts::{Identity, Part, Window};
+pub use scratch::Scratch;
+pub use source::{Source, VolumeFile};
 
 /// How long a transfer is retried without any progress. Its host can reboot in this time.
 pub const RETRY_FOR: Duration = Duration::from_secs(600);

@@ -1,5 +1,7 @@
 //! Checksum files: the manifest of an OVF, and what distributions publish beside their images.
 
+use std::collections::BTreeSet;
+
 use pvc_proto::v1::{FileChecksum, Import};
 use ring::digest;
 
@@ -22,15 +24,39 @@ pub fn algorithm(digits: &str) -> Option<(&'static str, &'static digest::Algorit
     }
 }
 
-/// Reads `SHA256(file)= digits`, `digits  file` and lone digits. Comments and a PGP signature are passed over.
-pub fn read(text: &str) -> Result<Vec<Sum>, String> {
-    let lines = text.lines().map(str::trim).take_while(|line| *line != "-----BEGIN PGP SIGNATURE-----");
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {0} is no checksum of SHA-1, SHA-256 or SHA-512")]
+pub struct UnknownLine(usize);
+
+/// With their numbers, without comments and a PGP signature.
+fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let is_noise =
         |line: &str| line.is_empty() || ["#", "-----", "Hash:"].iter().any(|start| line.starts_with(start));
-    let sum = |(index, line): (usize, &str)| {
-        sum_of(line).ok_or_else(|| format!("line {} is no checksum of SHA-1, SHA-256 or SHA-512", index + 1))
+    let signed = text.lines().map(str::trim).take_while(|line| *line != "-----BEGIN PGP SIGNATURE-----");
+    (1..).zip(signed).filter(move |(_, line)| !is_noise(line))
+}
+
+/// Reads `SHA256(file)= digits`, `digits  file` and lone digits. Other lines are passed over, unless there are only such.
+pub fn read(text: &str) -> Result<Vec<Sum>, UnknownLine> {
+    let sums: Vec<Sum> = lines(text).filter_map(|(_, line)| sum_of(line)).collect();
+    match lines(text).next() {
+        Some((number, _)) if sums.is_empty() => Err(UnknownLine(number)),
+        _ => Ok(sums),
+    }
+}
+
+/// All files of a manifest must be verified. So a line is passed over only if another one has its file.
+pub(crate) fn read_manifest(text: &str) -> Result<Vec<Sum>, UnknownLine> {
+    let sums = read(text)?;
+    let verified: BTreeSet<&str> = sums.iter().map(|sum| sum.file.as_str()).collect();
+    let is_covered = |line: &str| {
+        let tagged = line.split_once('(').and_then(|(_, rest)| rest.rsplit_once(')'));
+        sum_of(line).is_some() || tagged.is_some_and(|(file, _)| verified.contains(file))
     };
-    lines.enumerate().filter(|(_, line)| !is_noise(line)).map(sum).collect()
+    match lines(text).find(|(_, line)| !is_covered(line)) {
+        Some((number, _)) => Err(UnknownLine(number)),
+        None => Ok(sums),
+    }
 }
 
 fn sum_of(line: &str) -> Option<Sum> {

@@ -2,9 +2,11 @@
 //!
 //! What must never happen here: a file is opened, or a setting is left out without a line in the report.
 
+mod advice;
 pub mod archive;
 pub mod checksums;
 mod files;
+pub mod header;
 mod libvirt;
 mod machine;
 mod ovf;
@@ -13,6 +15,7 @@ mod proxmox;
 pub mod python;
 mod report;
 mod settings;
+mod survey;
 mod vmdk;
 mod vmx;
 mod xml;
@@ -21,9 +24,10 @@ use pvc_model::Rejection;
 use pvc_model::written::clip;
 use pvc_proto::v1::ImportVmRequest;
 
-pub use files::Upload;
+pub use files::{Role, Upload};
 pub use place::{Cluster, Placed};
 pub use report::Report;
+pub use survey::{Names, Survey};
 
 /// The endings of descriptors' names.
 pub const DESCRIPTORS: [&str; 4] = ["ovf", "vmx", "conf", "xml"];
@@ -44,14 +48,17 @@ pub fn plan(request: &ImportVmRequest, cluster: &Cluster<'_>) -> Result<Placed, 
         subject: clip(&request.descriptor_name, 120).into_owned(),
         ..refusal
     };
-    let mut placed = read(request).map(|machine| place::place(machine, request, cluster)).map_err(about)?;
+    let files = files::Files::of(request).map_err(about)?;
+    let mut machine = read(request, &files).map_err(about)?;
+    files.report_unused(&mut machine.report);
+    let mut placed = place::place(machine, request, cluster);
     placed.report.obstacles = placed.report.obstacles.into_iter().map(about).collect();
     Ok(placed)
 }
 
-fn read(request: &ImportVmRequest) -> Result<machine::Machine, Rejection> {
-    let files = files::Files::of(request)?;
-    let (text, kind) = (files.descriptor(request)?, ending(&request.descriptor_name));
+fn read(request: &ImportVmRequest, files: &files::Files<'_>) -> Result<machine::Machine, Rejection> {
+    let text = files.descriptor(request)?;
+    let kind = ending(&request.descriptor_name);
     if kind != "ovf" && !(request.vm.is_empty() && request.size.is_empty()) {
         return Err(Rejection::invalid(
             "choice-exists",
@@ -60,10 +67,10 @@ fn read(request: &ImportVmRequest) -> Result<machine::Machine, Rejection> {
         ));
     }
     match kind.as_str() {
-        "ovf" => ovf::read(&text, &files, &request.vm, &request.size),
-        "vmx" => vmx::read(&text, &files),
-        "conf" => proxmox::read(&text, &files),
-        "xml" => libvirt::read(&text, Some(&files)),
+        "ovf" => ovf::read(&text, files, &request.vm, &request.size),
+        "vmx" => vmx::read(&text, files),
+        "conf" => proxmox::read(&text, files),
+        "xml" => libvirt::read(&text, Some(files)),
         "json" => Err(python::export::refusal(&text)),
         _ => Err(Rejection::invalid(
             "descriptor-kind",

@@ -6,6 +6,7 @@ use pvc_model::written::show_bytes;
 use pvc_model::{Rejection, Uid};
 use pvc_proto::v1::{self, DiskBus, Firmware, VmSpec};
 
+use crate::advice;
 use crate::files::Upload;
 use crate::report::Report;
 use crate::unreadable;
@@ -26,6 +27,7 @@ pub struct Machine {
     pub nics: Vec<Nic>,
     /// UEFI variables.
     pub variables: Option<Upload>,
+    pub tpm_state: Option<Upload>,
     /// Release 0.1.0 imported an OVA without its NICs, so that needs no mapping.
     pub nics_are_optional: bool,
     pub report: Report,
@@ -46,9 +48,34 @@ pub struct Nic {
     pub label: String,
     /// The source's name of its network.
     pub network: String,
+    /// A shorter name that maps it too. Empty: it has none.
+    pub alias: String,
     /// What Linux probably calls it now.
     pub guest_name: Option<String>,
+    /// PVC does not offer the source's model.
+    pub has_other_model: bool,
     pub settings: v1::Nic,
+}
+
+#[derive(Clone, Copy)]
+pub struct Topology {
+    /// Of a socket.
+    pub cores: u32,
+    /// Of a core.
+    pub threads: u32,
+}
+
+impl Topology {
+    pub fn of_cores(cores: u32) -> Self {
+        Topology { cores, threads: 1 }
+    }
+}
+
+impl Nic {
+    /// By which a request maps it. An earlier one goes before a later one.
+    pub fn names(&self) -> [&str; 3] {
+        [&self.label, &self.network, &self.alias]
+    }
 }
 
 impl Disk {
@@ -70,16 +97,25 @@ impl Machine {
         let mut report = Report::default();
         report.kept("operating system", if is_windows { "Windows" } else { "Linux, or another one" });
         let spec = VmSpec { os, firmware: Firmware::Bios.into(), tpm: Some(false), ..VmSpec::default() };
-        let (title, disks, nics) = (title.to_owned(), Vec::new(), Vec::new());
-        Machine { title, uid: None, spec, disks, nics, variables: None, nics_are_optional: false, report }
+        Machine {
+            title: title.to_owned(),
+            uid: None,
+            spec,
+            disks: Vec::new(),
+            nics: Vec::new(),
+            variables: None,
+            tpm_state: None,
+            nics_are_optional: false,
+            report,
+        }
     }
 
     pub fn is_windows(&self) -> bool {
         self.spec.os == "windows"
     }
 
-    /// `topology`: the cores of a socket, and the threads of a core. It is that of `limit` vCPUs.
-    pub fn set_vcpus(&mut self, count: u32, limit: u32, topology: Option<(u32, u32)>) {
+    /// The topology is that of `limit` vCPUs.
+    pub fn set_vcpus(&mut self, count: u32, limit: u32, topology: Option<Topology>) {
         self.spec.vcpus = count;
         if limit > count {
             self.spec.max_vcpus = limit;
@@ -87,7 +123,7 @@ impl Machine {
         } else {
             self.report.kept("vCPUs", count);
         }
-        let Some((cores, threads)) = topology else { return };
+        let Some(Topology { cores, threads }) = topology else { return };
         let per_socket = cores.saturating_mul(threads);
         if per_socket == 0 || !limit.is_multiple_of(per_socket) {
             return self
@@ -118,12 +154,23 @@ impl Machine {
         self.report.kept("firmware", name);
     }
 
-    /// Only the machine q35 has Secure Boot. Another machine would rename the guest's devices.
-    pub fn set_machine(&mut self, is_q35: bool, firmware: Firmware) {
-        self.spec.machine = if is_q35 { "q35" } else { "pc" }.to_owned();
-        self.report.kept("machine", format_args!("{}, in its newest version", self.spec.machine));
+    /// `kind`: QEMU's name, with or without a version. Only q35 has Secure Boot, but another machine would rename the
+    /// guest's devices.
+    pub fn set_machine(&mut self, kind: &str, firmware: Firmware) {
+        let is_q35 = kind.to_lowercase().contains("q35");
+        let family = if is_q35 { "q35" } else { "pc" };
+        family.clone_into(&mut self.spec.machine);
+        let change = format!("{kind} becomes the newest {family} that all hosts have");
+        if kind.is_empty() || kind.eq_ignore_ascii_case(family) {
+            self.report.kept("machine", format_args!("{family}, in its newest version"));
+        } else if self.is_windows() {
+            self.report.warn("machine", format_args!("{change}; Windows may take its NICs for new adapters"));
+            self.report.advise(advice::WINDOWS_ADAPTERS);
+        } else {
+            self.report.changed("machine", change);
+        }
         if firmware == Firmware::SecureBoot && !is_q35 {
-            self.report.dropped("Secure Boot", "it needs the machine q35");
+            self.report.lost("Secure Boot", "it needs the machine q35");
             return self.set_firmware(Firmware::Uefi);
         }
         self.set_firmware(firmware);
@@ -131,7 +178,6 @@ impl Machine {
 
     pub fn set_tpm(&mut self) {
         self.spec.tpm = Some(true);
-        self.report.changed("TPM", "a new, empty TPM 2.0; BitLocker will ask for its recovery key");
     }
 
     pub fn set_description(&mut self, text: &str) {
@@ -171,7 +217,8 @@ impl Machine {
         let lower = model.to_lowercase();
         let lower = lower.strip_prefix("virtio").map_or(lower.as_str(), |_| "virtio");
         let known = NicModel::ALL.into_iter().find(|known| known.as_str() == lower);
-        if known.is_none() && !model.is_empty() {
+        let has_other_model = known.is_none() && !model.is_empty();
+        if has_other_model {
             self.report.changed(label, format_args!("the model {model} becomes e1000"));
         }
         let model = known.unwrap_or(NicModel::E1000).as_str().to_owned();
@@ -185,7 +232,14 @@ impl Machine {
             ..v1::Nic::default()
         };
         let network = if network.is_empty() { label } else { network }.to_owned();
-        self.nics.push(Nic { label: label.to_owned(), network, guest_name: None, settings });
+        self.nics.push(Nic {
+            label: label.to_owned(),
+            network,
+            alias: String::new(),
+            guest_name: None,
+            has_other_model,
+            settings,
+        });
         self.nics.last_mut().expect("it was just added")
     }
 

@@ -8,6 +8,8 @@ use pvc_model::vm::Mac;
 use pvc_model::written::{clip, show_bytes};
 use pvc_proto::v1::{self, DiskBus, Firmware, ImportVmRequest, VmSpec};
 
+use crate::advice;
+use crate::archive::vma;
 use crate::files::Upload;
 use crate::machine::{Disk, Machine, Nic, name_of};
 use crate::report::{Report, quoted};
@@ -23,7 +25,7 @@ pub struct Placed {
     pub name: String,
     pub uid: Option<Uid>,
     pub spec: VmSpec,
-    /// Each with the index of its disk. None: it has the UEFI variables.
+    /// Each with the index of its disk. None: it has the UEFI variables or the TPM's state.
     pub uploads: Vec<(Upload, Option<usize>)>,
     /// The RBD images that are adopted, each with the index of its disk.
     pub images: Vec<(String, usize)>,
@@ -31,8 +33,12 @@ pub struct Placed {
 }
 
 pub fn place(machine: Machine, request: &ImportVmRequest, cluster: &Cluster<'_>) -> Placed {
-    let Machine { title, uid, spec, mut disks, nics, variables, nics_are_optional, report } = machine;
-    let names = [request.name.clone(), name_of(&title), "imported".to_owned()];
+    let Machine { title, uid, spec, mut disks, nics, variables, tpm_state, nics_are_optional, report } =
+        machine;
+    // Every vzdump archive has the same name for its descriptor.
+    let file = Some(request.descriptor_name.as_str()).filter(|name| *name != vma::CONFIGURATION);
+    let stem = file.and_then(|name| name.rsplit_once('.')).map_or("", |(stem, _)| stem);
+    let names = [request.name.clone(), name_of(&title), name_of(stem), "imported".to_owned()];
     let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
     let mut placed = Placed { name, uid: None, spec, uploads: Vec::new(), images: Vec::new(), report };
     if placed.name == title {
@@ -40,16 +46,20 @@ pub fn place(machine: Machine, request: &ImportVmRequest, cluster: &Cluster<'_>)
     } else {
         placed.report.changed("name", format_args!("{title:?} becomes {}", placed.name));
     }
-    placed.report.settings.rotate_right(1);
+    placed.report.lift_last();
     placed.set_uid(uid, cluster);
     disks.sort_by_key(|disk| disk.settings.cdrom);
     let mut pools = Mapping::new(&request.pools);
     disks.into_iter().for_each(|disk| placed.add_disk(disk, &mut pools, &request.pool));
     pools.refuse_unused("storage", &mut placed.report);
     placed.set_variables(variables);
+    placed.set_tpm_state(tpm_state);
     placed.add_nics(nics, nics_are_optional, request, cluster);
     if !placed.report.devices.is_empty() && !request.drop_devices {
-        let detail = format!("it has devices that PVC does not offer: {}", placed.report.devices.join(", "));
+        let detail = format!(
+            "it would lose what is missing or what PVC does not offer: {}",
+            placed.report.devices.join(", ")
+        );
         placed.report.obstacle("devices-offered", detail, "--drop-devices imports the VM without them");
     }
     placed
@@ -68,24 +78,23 @@ impl<'r> Mapping<'r> {
         Mapping { pairs, used: BTreeSet::new(), seen: BTreeSet::new() }
     }
 
-    /// A device's own label comes before the name of its network or storage.
-    fn find(&mut self, label: &str, name: &str) -> Option<&'r str> {
-        self.seen.insert(if name.is_empty() { label } else { name }.to_owned());
-        let of = |name: &str| {
+    /// `names`: a device's own label, then those of its network or storage. The first one that is mapped counts.
+    fn find(&mut self, names: &[&str]) -> Option<&'r str> {
+        let names = names.iter().filter(|name| !name.is_empty());
+        self.seen.extend(names.clone().take(2).last().map(|name| (*name).to_owned()));
+        let of = |name: &&str| {
             let similar =
                 || self.pairs.iter().find(|(old, _)| old.trim().to_lowercase() == name.to_lowercase());
-            self.pairs.get_key_value(name).or_else(similar)
+            self.pairs.get_key_value(*name).or_else(similar)
         };
-        let found = [of(label), of(name)];
-        self.used.extend(found.iter().flatten().map(|(old, _)| old.as_str()));
-        found.into_iter().flatten().next().map(|(_, new)| new.trim())
+        let found: Vec<_> = names.filter_map(of).collect();
+        self.used.extend(found.iter().map(|(old, _)| old.as_str()));
+        found.into_iter().next().map(|(_, new)| new.trim())
     }
 
     fn refuse_unused(&self, noun: &str, report: &mut Report) {
         if let Some(old) = self.pairs.keys().find(|old| !self.used.contains(old.as_str())) {
-            let there = self.seen.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
-            let there = if there.is_empty() { "none" } else { &there };
-            report.obstacle("mapping-used", format!("the VM has no {noun} {old:?}; it has {there}"), "");
+            report.unknown_name(noun, old, &self.seen);
         }
     }
 }
@@ -117,7 +126,7 @@ impl Placed {
             (false, 1) => format!("{stem}-root"),
             (false, _) => format!("{stem}-disk{number}"),
         };
-        let mapped = pools.find(&label, &storage);
+        let mapped = pools.find(&[&label, &storage]);
         if mapped.is_none() && default_pool.is_empty() && !pools.pairs.is_empty() && !settings.cdrom {
             let old = if storage.is_empty() { &label } else { &storage };
             self.report.obstacle(
@@ -134,7 +143,7 @@ impl Placed {
             DiskBus::Virtio | DiskBus::Unspecified => "virtio",
         };
         let origin = match (&content, &image) {
-            (Some(upload), _) => upload.name.clone(),
+            (Some(upload), _) => origin(upload),
             (None, Some(image)) => format!("{storage}/{image}"),
             (None, None) => format!("a blank disk of {}", show_bytes(settings.create_bytes)),
         };
@@ -159,17 +168,37 @@ impl Placed {
         self.spec.disks.push(settings);
     }
 
+    /// The firmware's state is stored beside the first disk.
+    fn has_disk(&self) -> bool {
+        self.spec.disks.iter().any(|disk| !disk.cdrom)
+    }
+
     fn set_variables(&mut self, variables: Option<Upload>) {
-        match variables.filter(|_| self.spec.disks.iter().any(|disk| !disk.cdrom)) {
+        match variables.filter(|_| self.has_disk()) {
             Some(upload) => {
                 self.report.kept("UEFI variables", &upload.parts[0].file);
                 self.uploads.push((upload, None));
             }
             None if self.spec.firmware() == Firmware::Bios => {}
-            None => self.report.dropped(
+            None => self.report.lost(
                 "UEFI variables",
-                "without its boot entries, the guest needs \\EFI\\BOOT\\BOOTX64.EFI to boot",
+                "no file of OVMF's 4 MiB build; without its boot entries, the guest needs \\EFI\\BOOT\\BOOTX64.EFI to boot",
             ),
+        }
+    }
+
+    fn set_tpm_state(&mut self, state: Option<Upload>) {
+        match state.filter(|_| self.has_disk()) {
+            Some(upload) => {
+                self.report.kept("TPM state", &upload.parts[0].file);
+                self.report
+                    .warn("TPM", "it measures another firmware; BitLocker may ask for its recovery key");
+                self.uploads.push((upload, None));
+            }
+            None if self.spec.tpm == Some(true) => {
+                self.report.warn("TPM", "a new, empty TPM 2.0; BitLocker will ask for its recovery key")
+            }
+            None => {}
         }
     }
 
@@ -182,7 +211,8 @@ impl Placed {
     ) {
         let (mut networks, mut given) = (Mapping::new(&request.networks), request.nics.iter());
         for mut nic in nics {
-            match (networks.find(&nic.label, &nic.network), given.next()) {
+            let saved = nic.settings.clone();
+            match (networks.find(&nic.names()), given.next()) {
                 (_, Some(given)) => nic.settings = overlaid(given.clone(), nic.settings),
                 (Some(""), None) => {
                     self.report
@@ -193,7 +223,7 @@ impl Placed {
                 (None, None) => {
                     let help =
                         format!("--network {}", quoted(&format!("{}=NETWORK", clip(&nic.network, 80))));
-                    self.report.dropped(&nic.label, format_args!("its network is not mapped: {help}"));
+                    self.report.lost(&nic.label, format_args!("its network is not mapped: {help}"));
                     // NICs in the request take the place of all saved ones.
                     if request.nics.is_empty() && !(are_optional && request.networks.is_empty()) {
                         let detail = format!("the network {:?} of {} is not mapped", nic.network, nic.label);
@@ -206,14 +236,15 @@ impl Placed {
                     continue;
                 }
             }
-            self.add_nic(nic, cluster);
+            self.add_nic(nic, &saved, cluster);
         }
         self.spec.nics.extend(given.cloned());
         networks.refuse_unused("network", &mut self.report);
     }
 
-    fn add_nic(&mut self, nic: Nic, cluster: &Cluster<'_>) {
-        let Nic { label, network, guest_name, mut settings } = nic;
+    /// `saved`: its settings before those of the request.
+    fn add_nic(&mut self, nic: Nic, saved: &v1::Nic, cluster: &Cluster<'_>) {
+        let Nic { label, network, guest_name, has_other_model, mut settings, .. } = nic;
         let is_twice = self.spec.nics.iter().any(|other| other.mac == settings.mac);
         let user = settings
             .mac
@@ -233,22 +264,46 @@ impl Placed {
             ("PCI address", &settings.pci_address),
             ("link", &link),
         ];
-        self.report.kept(&label, format!("{} of {network:?}", settings.model) + &noted(&facts));
+        let detail = format!("{} of {network:?}", settings.model) + &noted(&facts);
+        let is_windows = self.spec.os == "windows";
+        let moves = saved.pci_address.is_empty() || settings.pci_address != saved.pci_address;
+        let is_other = moves || is_windows && (has_other_model || settings.model != saved.model);
+        if is_other {
+            self.report.changed(&label, detail);
+        } else {
+            self.report.kept(&label, detail);
+        }
+        if saved.link_down && !settings.link_down {
+            self.report.warn(&label, "its link was down, and is up; link=down in --nic keeps it down");
+        }
         if settings.trusted {
             self.report
                 .changed(&label, "the spoof check is off, because the guest's addresses are not known");
         }
-        if settings.pci_address.is_empty() && self.spec.os != "windows" {
-            self.report.changed(&label, "Linux gives it another name");
+        if is_other && is_windows {
+            self.report.warn(&label, "Windows sees a new adapter, without its static address");
+            self.report.advise(advice::WINDOWS_ADAPTERS);
+        } else if is_other {
+            self.report.warn(&label, "Linux gives it another name");
             if !settings.mac.is_empty() {
-                let (mac, name) = (&settings.mac, guest_name.unwrap_or_else(|| "NAME".to_owned()));
-                self.report.advice.push(format!(
-                    "To keep the name of {label}, write /etc/systemd/network/10-{label}.link in the guest, with the name that \
-                     `ip link` shows there, and rebuild its initramfs:\n[Match]\nMACAddress={mac}\n[Link]\nName={name}"
+                self.report.advise(&advice::link_file(
+                    &label,
+                    &settings.mac,
+                    guest_name.as_deref().unwrap_or("NAME"),
                 ));
             }
         }
         self.spec.nics.push(settings);
+    }
+}
+
+/// With the file that has its data, if that is another one.
+fn origin(upload: &Upload) -> String {
+    let mut files = upload.parts.iter().map(|part| &part.file).filter(|file| !file.is_empty());
+    let Some(first) = files.next().filter(|first| **first != upload.name) else { return upload.name.clone() };
+    match files.count() {
+        0 => format!("{} (in {first})", upload.name),
+        more => format!("{} (in {first} and {more} more)", upload.name),
     }
 }
 

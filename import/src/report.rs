@@ -1,5 +1,6 @@
 //! What becomes of each setting, and what stands in the way of the import.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use pvc_model::Rejection;
@@ -12,12 +13,15 @@ const KEYS_PER_LINE: usize = 4;
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Report {
+    /// Those that may break the guest come first.
     pub settings: Vec<ImportSetting>,
     pub obstacles: Vec<Rejection>,
     /// What to do in the guest before the move.
     pub advice: Vec<String>,
-    /// The devices that PVC does not offer.
+    /// The devices and disks that the VM loses.
     pub(crate) devices: Vec<String>,
+    /// How many of the settings may break the guest.
+    warnings: usize,
 }
 
 impl Report {
@@ -41,6 +45,36 @@ impl Report {
         self.add(ImportResult::Dropped, name, detail);
     }
 
+    /// A change that may break the guest.
+    pub(crate) fn warn(&mut self, name: &str, detail: impl Display) {
+        self.changed(name, detail);
+        self.lift_last();
+        self.warnings += 1;
+    }
+
+    /// A loss that may break the guest.
+    pub(crate) fn lost(&mut self, name: &str, detail: impl Display) {
+        self.dropped(name, detail);
+        self.lift_last();
+        self.warnings += 1;
+    }
+
+    /// Moves the last line up, to follow the warnings.
+    pub(crate) fn lift_last(&mut self) {
+        self.settings[self.warnings..].rotate_right(1);
+    }
+
+    pub(crate) fn advise(&mut self, advice: &str) {
+        if !self.advice.iter().any(|given| given == advice) {
+            self.advice.push(advice.to_owned());
+        }
+    }
+
+    /// `sign`: what shows it.
+    pub(crate) fn source_runs(&mut self, sign: impl Display) {
+        self.warn("source", format_args!("{sign}: the VM was running. Copy its disks while it is off"));
+    }
+
     pub(crate) fn compare(&mut self, name: &str, old: &str, new: &str) {
         if old == new {
             self.kept(name, new)
@@ -62,8 +96,32 @@ impl Report {
 
     /// The guest may depend on it, so the user must agree to its loss.
     pub(crate) fn device(&mut self, name: &str, what: &str) {
-        self.dropped(name, format_args!("{what} can't be imported"));
+        self.lost(name, format_args!("{what} can't be imported"));
+        self.needs_consent(name, what);
+    }
+
+    /// `bytes`: of the disk's logical sectors at the source. Empty: the usual ones.
+    pub(crate) fn sector_size(&mut self, disk: &str, bytes: &str) {
+        if !matches!(bytes, "" | "512") {
+            self.warn(
+                disk,
+                format_args!(
+                    "its sectors have 512 bytes, not {bytes}, so the guest won't find its partitions"
+                ),
+            );
+            self.needs_consent(disk, &format!("sectors of {} bytes", clip(bytes, NAME_CHARS_MAX)));
+        }
+    }
+
+    pub(crate) fn needs_consent(&mut self, name: &str, what: &str) {
         self.devices.push(format!("{} ({what})", clip(name, NAME_CHARS_MAX)));
+    }
+
+    /// The request names a disk, a storage or a network that the VM does not have.
+    pub(crate) fn unknown_name(&mut self, noun: &str, name: &str, known: &BTreeSet<String>) {
+        let known = known.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
+        let known = if known.is_empty() { "none" } else { &known };
+        self.obstacle("mapping-used", format!("the VM has no {noun} {name:?}; it has {known}"), "");
     }
 
     /// Each with its help.

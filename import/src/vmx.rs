@@ -3,15 +3,17 @@
 use pvc_model::Rejection;
 use pvc_proto::v1::{DiskBus, Firmware};
 
-use crate::files::{Files, base_name};
-use crate::machine::{Disk, MIB, Machine, is_true};
+use crate::files::{Described, Files, base_name};
+use crate::machine::{Disk, MIB, Machine, Topology, is_true};
 use crate::settings::Settings;
-use crate::unreadable;
+use crate::{ending, unreadable};
 
 /// In the order in which VMware's BIOS looks for a system.
 const BUSES: [&str; 4] = ["ide", "scsi", "sata", "nvme"];
 /// They describe the file, not the VM.
 const OF_THE_FILE: [&str; 3] = [".encoding", "config.version", "virtualhw.version"];
+/// They go with the controller.
+const OF_A_CONTROLLER: [&str; 3] = ["virtualdev", "pcislotnumber", "saswwid"];
 
 pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
     let mut vmx = Settings::of_lines(text, '=')?.map_values(unquote);
@@ -22,7 +24,7 @@ pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
     let mut machine = Machine::new(&vmx.take("displayname"), os.starts_with("win"));
     machine.set_description(&vmx.take("annotation"));
     let vcpus = vmx.take_number("numvcpus")?.unwrap_or(1);
-    machine.set_vcpus(vcpus, vcpus, vmx.take_number("cpuid.corespersocket")?.map(|cores| (cores, 1)));
+    machine.set_vcpus(vcpus, vcpus, vmx.take_number("cpuid.corespersocket")?.map(Topology::of_cores));
     let mib = vmx
         .take_number::<u32>("memsize")?
         .ok_or_else(|| unreadable("it does not say how much memory the VM has"))?;
@@ -49,7 +51,10 @@ pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
         }
     }
     if !vmx.take("checkpoint.vmstate").is_empty() {
-        machine.report.dropped("suspended state", "the guest boots as after a power cut");
+        machine.report.lost("suspended state", "the guest boots as after a power cut");
+    }
+    if let Some(name) = files.names().find(|name| ["lck", "vswp"].contains(&ending(name).as_str())) {
+        machine.report.source_runs(format_args!("{name} is there"));
     }
     machine
         .report
@@ -98,14 +103,29 @@ fn read_bus(
         if numbers.len() == 1 {
             if device.has("present") && !device.take_flag("present") {
                 absent.push(numbers[0]);
-            } else if bus != "sata" {
-                machine.report.changed(&label, "its disks become SATA disks");
+            } else {
+                read_controller(machine, bus, &label, device);
             }
         } else if device.take_flag("present") && !absent.contains(&numbers[0]) {
             read_drive(machine, &label, device, files)?;
         }
     }
     Ok(())
+}
+
+fn read_controller(machine: &mut Machine, bus: &str, label: &str, mut controller: Settings) {
+    if bus != "sata" {
+        machine.report.changed(label, "its disks become SATA disks");
+    }
+    let sharing = controller.take("sharedbus");
+    if !sharing.is_empty() && !sharing.eq_ignore_ascii_case("none") {
+        machine
+            .report
+            .lost(label, format_args!("sharedBus={sharing}: no other VM shares the copies of its disks"));
+    }
+    machine
+        .report
+        .dropped_all(label, controller.into_keys().filter(|key| !OF_A_CONTROLLER.contains(&key.as_str())));
 }
 
 fn read_drive(
@@ -116,16 +136,15 @@ fn read_drive(
 ) -> Result<(), Rejection> {
     let (kind, file) = (drive.take("devicetype").to_lowercase(), drive.take("filename"));
     if kind.contains("cdrom") {
-        match files.find(base_name(&file)).filter(|_| kind == "cdrom-image") {
-            Some((name, _)) => {
-                machine.disks.push(Disk::cd(label, files.image(name, true, &mut machine.report)?))
-            }
+        let image = if kind == "cdrom-image" { base_name(&file) } else { "" };
+        match files.cd(label, image, &mut machine.report) {
+            Some(content) => machine.disks.push(Disk::cd(label, content)),
             None => machine.report.dropped(label, format_args!("a CD drive whose image is not here: {file}")),
         }
     } else if kind.contains("passthru") {
         machine.report.device(label, "a SCSI device of the host");
     } else {
-        let content = files.image(&file, false, &mut machine.report)?;
+        let content = files.disk(&Described::of_file(label, &file), &mut machine.report)?;
         machine.disks.push(Disk::new(label, DiskBus::Sata, Some(content)));
         machine.report.dropped_all(label, drive.into_pairs().filter(|pair| !pair.ends_with('=')));
     }

@@ -82,3 +82,23 @@ pub fn attribute<'e>(element: &'e Element, key: &str) -> &'e str {
 pub fn attribute_of<'e>(element: &'e Element, name: &str, key: &str) -> &'e str {
     child(element, name).map_or("", |child| attribute(child, key))
 }
+
+/// What a reader has not looked at. `read` has children that are read wholly, such as "alias", and single attributes, such
+/// as "source@file" or, of the element itself, "@type".
+pub fn unread(element: &Element, read: &[&str]) -> Vec<String> {
+    let attributes = |element: &Element, name: &str| {
+        let paths = element.attributes().map(|(key, value)| (format!("{name}@{}", local(key)), value));
+        let paths = paths.filter(|(path, _)| !read.contains(&path.as_str()));
+        paths.map(|(path, value)| format!("{}={value}", path.replace('@', " ").trim())).collect::<Vec<_>>()
+    };
+    let mut found = attributes(element, "");
+    for child in element.elements().filter(|child| !read.contains(&kind(child))) {
+        let name = kind(child);
+        if read.iter().any(|path| path.split_once('@').is_some_and(|(owner, _)| owner == name)) {
+            found.extend(attributes(child, name));
+        } else {
+            found.push(name.to_owned());
+        }
+    }
+    found
+}

@@ -121,14 +121,18 @@ def test_vzdump_archives(hosts: Cluster) -> None:
     write_vzdump("dump.vma", CONF, Path("disk").read_bytes())
     run("zstd -q dump.vma")
     run("gzip -k dump.vma")
-    plan = pvc(f"vm import dump.vma.zst --dry-run {NETWORK}")
+    is_refused(f"vm import dump.vma {NETWORK}", "virtio1 (a disk that is not in the archive)")
+    pvc(f"vm import dump.vma {NETWORK} --disk virtio1=disk")
+    has(hosts, "pve", "disk", "disk")
+    options = f"{NETWORK} --drop-devices"
+    plan = pvc(f"vm import dump.vma.zst --dry-run {options}")
     assert "virtio1" in [it["name"] for it in plan["settings"] if it["result"] == "IMPORT_RESULT_DROPPED"] and not volumes(), plan
     is_refused("vm import dump.vma", "--network 'vmbr7.20=NETWORK'")
     for name in ("dump.vma", "dump.vma.zst", "dump.vma.gz"):
-        pvc(f"vm import {name} {NETWORK}")
+        pvc(f"vm import {name} {options}")
         has(hosts, "pve", "disk")
         os.truncate(name, os.path.getsize(name) * 3 // 4)
-        is_refused(f"vm import {name} {NETWORK}", "complete")
+        is_refused(f"vm import {name} {options}", "complete")
 
 
 def command_line(hosts: Cluster, vm: str) -> str:
@@ -175,7 +179,7 @@ def test_guests_keep_their_identities(hosts: Cluster) -> None:
 
 def test_an_interrupted_import_continues(hosts: Cluster) -> None:
     directory = fresh("again")
-    (directory / "7.conf").write_text(CONF.replace("virtio1", "unused1"))
+    (directory / "7.conf").write_text(CONF.replace("virtio1", "unused1").replace("8M", "1T"))
     make_disk("again/vm-7-disk-0", 1 << 40, 64, 8 * MIB)
     with subprocess.Popen(f"pvc -q vm import again {NETWORK}".split()) as command:
         task: Any = wait_for("its task", lambda: pvc("task list --state running").get("tasks"), every=0.1)
@@ -193,7 +197,7 @@ def test_an_interrupted_import_continues(hosts: Cluster) -> None:
 def test_the_host_of_an_import_dies(start_cluster, fate: str) -> None:
     hosts = start_cluster()
     hosts.set_bmcs()
-    (fresh("pve") / "7.conf").write_text(CONF.replace("virtio1", "unused1"))
+    (fresh("pve") / "7.conf").write_text(CONF.replace("virtio1", "unused1").replace("8M", "1G"))
     make_disk("pve/vm-7-disk-0", 1 << 30, 16, 8 * MIB)
     daemons = hosts.daemons()
     with running(f"vm import pve {NETWORK}") as client:
@@ -207,7 +211,7 @@ def test_the_host_of_an_import_dies(start_cluster, fate: str) -> None:
 
 
 def test_images_take_published_checksums(hosts: Cluster) -> None:
-    Path("SHA512SUMS").write_text(run("sha512sum disk"))
+    Path("SHA512SUMS").write_text(run("md5sum --tag disk") + run("sha512sum disk"))
     pvc("image add good disk --checksum-file SHA512SUMS")
     pvc("image remove good")
     is_refused(f"image add bad disk --sha512 {'0' * 128}", "its SHA-512 is")

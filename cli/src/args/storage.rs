@@ -216,6 +216,7 @@ pub enum VolumeCommand {
     #[command(alias = "upload")]
     Import {
         name: String,
+        /// File, block device or pipe; - is stdin. A pipe is first stored in TMPDIR
         file: PathBuf,
         /// The file is the content of the disk, as `export` writes it, whatever it looks like
         #[arg(long)]

@@ -33,11 +33,21 @@ pub struct Export {
 #[derive(Clone, Debug, Args)]
 pub struct Import {
     /// Directory that `pvc vm export` has made; an OVA, zip or vzdump archive; or a descriptor beside its disks: .ovf, .vmx,
-    /// Proxmox's .conf, libvirt's .xml
-    pub source: PathBuf,
-    /// Only list each setting as kept, changed or dropped
+    /// Proxmox's .conf, libvirt's .xml. - is an archive on stdin. Several are imported one after the other
+    #[arg(value_name = "SOURCE", required = true)]
+    pub sources: Vec<PathBuf>,
+    /// Only check the disks' sizes and headers, and list each setting as kept, changed or dropped
     #[arg(long)]
     pub dry_run: bool,
+    /// In a dry run, check the descriptor alone
+    #[arg(long, requires = "dry_run", conflicts_with = "disks")]
+    pub without_disks: bool,
+    /// Read the disk with this name in the plan from a file, a block device or a pipe. Can be repeated
+    #[arg(long = "disk", value_name = "DISK=PATH")]
+    pub disks: Vec<String>,
+    /// YAML file with the networks, pools and disks of a site. Each VM takes the entries that it needs
+    #[arg(long, value_name = "FILE")]
+    pub map: Option<PathBuf>,
     /// Attach the NICs of the source's network OLD to a network, or to bridge=NAME. An empty NEW drops them. Can be repeated
     #[arg(long = "network", value_name = "OLD=NEW")]
     pub networks: Vec<String>,
@@ -57,7 +67,8 @@ pub struct Import {
     /// Which of an OVF's deployment sizes, instead of its default
     #[arg(long, value_name = "SIZE")]
     pub size: Option<String>,
-    /// Import the VM without the devices that PVC does not offer, such as PCI devices of its host
+    /// Import the VM without the devices that PVC does not offer, such as PCI devices of its host, without the disks that a backup
+    /// lacks, and with sectors of 512 bytes
     #[arg(long)]
     pub drop_devices: bool,
 }

@@ -1,22 +1,26 @@
 //! The files of a saved VM on this computer, in a directory or in an archive. The cluster reads the descriptor.
 //!
-//! What must never happen here: a file is sent that is not in that directory or archive.
+//! What must never happen here: a file is sent that is not in that directory or archive, and that the user has not given.
 
 mod containers;
+mod request;
 mod staging;
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use pvc_import::archive::sparse::{Extent, ReadAt as _};
-use pvc_import::{DESCRIPTORS, TEXT_BYTES_MAX, VMDK_DESCRIPTOR_BYTES_MAX, ending};
-use pvc_proto::v1::{FilePart, ImportVmRequest, SmallFile, TaskFile};
+use pvc_import::archive::sparse::Extent;
+use pvc_import::{DESCRIPTORS, VMDK_DESCRIPTOR_BYTES_MAX, ending};
+use pvc_proto::v1::{FilePart, VmImportPlan};
 
+pub use self::request::Depth;
 use crate::failure::Failure;
-use crate::upload::{Part, Source, Window};
+use crate::upload::local::{self, Stdin};
+use crate::upload::{Identity, Part, Source, Window};
 
 /// Where the content of a file is.
 #[derive(Clone)]
@@ -26,16 +30,34 @@ enum Place {
     /// With its index.
     Zip(usize),
     Vzdump,
-    /// An archive has this name in several directories.
-    Twice,
+    /// With the reason why it can't be read.
+    Refused(&'static str),
 }
 
-/// By name, each with its size.
-type Files = BTreeMap<String, (u64, Place)>;
+#[derive(Clone)]
+struct Entry {
+    size_bytes: u64,
+    place: Place,
+}
+
+impl Entry {
+    fn open(window: Window) -> Self {
+        Entry { size_bytes: window.length(), place: Place::Open(window) }
+    }
+}
+
+/// By name. A file that the user has given for a disk is `DISK/NAME`, and so are those beside it.
+type Files = BTreeMap<String, Entry>;
 
 pub struct SavedVm {
+    /// As the user has written it.
+    shown: String,
     path: PathBuf,
+    /// An archive from a pipe. `path` leads to it while it is open.
+    _piped: Option<File>,
     files: Files,
+    /// The disks of the given files, by the files' names.
+    given: BTreeMap<String, String>,
     descriptor: String,
 }
 
@@ -45,68 +67,100 @@ fn is_descriptor(name: &str) -> bool {
     ending == "yaml" || ending == "json" || DESCRIPTORS.contains(&ending.as_str())
 }
 
+fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 impl SavedVm {
-    pub fn open(path: &Path) -> Result<Self, Failure> {
+    pub fn open(source: &Path, stdin: &mut Stdin) -> Result<Self, Failure> {
+        let shown = source.display().to_string();
+        let is_pipe = shown == "-" || source.metadata().is_ok_and(|found| found.file_type().is_fifo());
+        let piped = is_pipe.then(|| local::open(source, stdin)).transpose();
+        let piped =
+            piped.map_err(|error| Failure::usage(&shown, error.to_string()).rule("file-must-be-readable"))?;
+        let path = &piped
+            .as_ref()
+            .map_or(source.to_owned(), |file| format!("/proc/self/fd/{}", file.as_raw_fd()).into());
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let is_archive = path.is_file() && !is_descriptor(&name);
-        let opened = if is_archive {
-            containers::archive(path).and_then(|files| Ok((find_descriptor(&files, &DESCRIPTORS)?, files)))
-        } else if path.is_file() {
-            let directory =
-                path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            containers::directory(directory).map(|files| (name, files))
-        } else {
-            let endings = [&["yaml"][..], &DESCRIPTORS].concat();
-            containers::directory(path).and_then(|files| Ok((find_descriptor(&files, &endings)?, files)))
-        };
         let rule = if is_archive { "file-must-be-ova" } else { "folder-must-hold-a-vm" };
-        let (descriptor, files) = opened
-            .map_err(|error| Failure::usage(path.display().to_string(), error.to_string()).rule(rule))?;
-        Ok(SavedVm { path: path.to_owned(), files, descriptor })
+        let refuse = |error: io::Error| Failure::usage(&shown, error.to_string()).rule(rule);
+        let files = match (is_archive, path.is_file()) {
+            (true, _) => containers::archive(path),
+            (false, true) => containers::directory(directory_of(path)),
+            (false, false) => containers::directory(path),
+        };
+        let files = files.map_err(refuse)?;
+        let descriptor = match (is_archive, path.is_file()) {
+            (true, _) => find_descriptor(&files, &DESCRIPTORS),
+            (false, true) => Ok(name),
+            (false, false) => find_descriptor(&files, &[&["yaml"][..], &DESCRIPTORS].concat()),
+        };
+        let descriptor = descriptor.map_err(refuse)?;
+        Ok(SavedVm { shown, path: path.to_owned(), _piped: piped, files, given: BTreeMap::new(), descriptor })
+    }
+
+    /// Takes a disk from a file, a block device or a pipe.
+    pub fn give(&mut self, disk: &str, path: &Path, stdin: &mut Stdin) -> Result<(), Failure> {
+        self.add_given(disk, path, stdin)
+            .map_err(|error| self.unreadable(&path.display().to_string(), &error))
+    }
+
+    fn add_given(&mut self, disk: &str, path: &Path, stdin: &mut Stdin) -> io::Result<()> {
+        let window = Window::whole(local::open(path, stdin)?)?;
+        let name = format!("{disk}/{}", path.file_name().unwrap_or_default().to_string_lossy());
+        // It may only describe the disk, whose extents are then beside it.
+        if ending(&name) == "vmdk" && window.length() <= VMDK_DESCRIPTOR_BYTES_MAX {
+            let beside = containers::directory(directory_of(path))?;
+            self.files.extend(beside.into_iter().map(|(name, entry)| (format!("{disk}/{name}"), entry)));
+        }
+        self.files.insert(name.clone(), Entry::open(window));
+        self.given.insert(name, disk.to_owned());
+        Ok(())
     }
 
     fn unreadable(&self, name: &str, error: &io::Error) -> Failure {
-        Failure::usage(self.path.display().to_string(), format!("{name}: {error}"))
-            .rule("file-must-be-readable")
+        Failure::usage(&self.shown, format!("{name}: {error}")).rule("file-must-be-readable")
     }
 
-    pub fn request(&mut self) -> Result<ImportVmRequest, Failure> {
-        let kind = ending(&self.descriptor);
-        let is_small = |name: &str, size: u64| match ending(name).as_str() {
-            _ if name == self.descriptor => true,
-            "mf" => kind == "ovf" && size > 0,
-            "vmdk" => (1..=VMDK_DESCRIPTOR_BYTES_MAX).contains(&size),
-            _ => false,
-        };
-        let files = self.files.iter().map(|(name, (size, _))| TaskFile {
-            name: name.clone(),
-            size_bytes: *size,
-            ..TaskFile::default()
-        });
-        let files: Vec<TaskFile> = files.collect();
-        let small: Vec<&TaskFile> =
-            files.iter().filter(|file| is_small(&file.name, file.size_bytes)).collect();
-        let (mut contents, mut total) = (Vec::new(), 0);
-        for TaskFile { name, size_bytes, .. } in small {
-            if size_bytes.saturating_add(total) > TEXT_BYTES_MAX as u64 {
-                let error =
-                    io::Error::other(format!("the descriptors have more than {} MiB", TEXT_BYTES_MAX >> 20));
-                return Err(self.unreadable(name, &error));
-            }
-            let data = self.window(name).and_then(|window| window.read_at(0, *size_bytes as usize));
-            let data = data.map_err(|error| self.unreadable(name, &error))?;
-            // The empty extents of a split disk are small too.
-            if !data.starts_with(b"KDMV") {
-                total += size_bytes;
-                contents.push(SmallFile { name: name.clone(), data });
-            }
+    /// Finds what the cluster can't see: a locked file, a damaged extent, one file under two names. Nothing is unpacked.
+    pub fn check(&mut self, plan: &VmImportPlan) -> Result<(), Failure> {
+        let parts: Vec<&FilePart> = plan.files.iter().flat_map(|file| &file.parts).collect();
+        let is_used = |disk: &String| parts.iter().any(|part| part.file.starts_with(&format!("{disk}/")));
+        if let Some((name, disk)) =
+            self.given.iter().find(|(_, disk)| plan.obstacles.is_empty() && !is_used(disk))
+        {
+            let detail = format!(
+                "the plan does not use it for {disk}; exports and clusters of release 0.2 take no --disk"
+            );
+            return Err(self.unreadable(name, &io::Error::other(detail)));
         }
-        Ok(ImportVmRequest {
-            descriptor_name: self.descriptor.clone(),
-            contents,
-            files,
-            ..ImportVmRequest::default()
-        })
+        let mut names = BTreeMap::new();
+        for part in parts.into_iter().filter(|part| !part.file.is_empty()) {
+            self.check_part(part, &mut names).map_err(|error| self.unreadable(&part.file, &error))?;
+        }
+        Ok(())
+    }
+
+    /// `names`: of the files so far.
+    fn check_part<'p>(
+        &mut self,
+        part: &'p FilePart,
+        names: &mut BTreeMap<Identity, &'p str>,
+    ) -> io::Result<()> {
+        if matches!(self.entry(&part.file)?.place, Place::Zip(_) | Place::Vzdump) {
+            return Ok(());
+        }
+        self.part(part)?;
+        let window = self.window(&part.file)?;
+        window.refuse_locked()?;
+        let is_given = |name: &str| name.contains('/');
+        match names.insert(window.identity()?, &part.file) {
+            Some(other) if other != part.file && (is_given(other) || is_given(&part.file)) => {
+                Err(io::Error::other(format!("it is the same file as {other}, of another disk")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// One file of the import's task.
@@ -130,39 +184,42 @@ impl SavedVm {
         })
     }
 
+    fn entry(&self, name: &str) -> io::Result<Entry> {
+        self.files.get(name).cloned().ok_or_else(|| io::Error::other("there is no such file"))
+    }
+
     /// What is compressed is unpacked first.
     fn window(&mut self, name: &str) -> io::Result<Window> {
-        let (size, place) =
-            self.files.get(name).cloned().ok_or_else(|| io::Error::other("there is no such file"))?;
+        let Entry { size_bytes, place } = self.entry(name)?;
         let unpacked = match place {
             Place::Open(window) => return Ok(window),
-            Place::Twice => {
-                return Err(io::Error::other("the archive has two files of this name; unpack it"));
-            }
+            Place::Refused(reason) => return Err(io::Error::other(reason)),
             Place::Directory(directory) => return self.in_directory(&directory, name),
-            Place::Zip(index) => vec![(name.to_owned(), staging::of_zip(&self.path, index, size)?)],
+            Place::Zip(index) => vec![(name.to_owned(), staging::of_zip(&self.path, index, size_bytes)?)],
             Place::Vzdump => staging::of_vzdump(&self.path)?,
         };
         for (name, file) in unpacked {
-            let window = Window::whole(Arc::new(file))?;
-            self.files.insert(name, (window.length(), Place::Open(window)));
+            self.files.insert(name, Entry::open(Window::whole(file)?));
         }
-        match self.files.get(name) {
-            Some((_, Place::Open(window))) => Ok(window.clone()),
+        match self.entry(name)?.place {
+            Place::Open(window) => Ok(window),
             _ => Err(io::Error::other("the archive was changed meanwhile")),
         }
     }
 
-    /// A stranger's archive may have left a link to any file of this computer.
+    /// A stranger's archive may have left a link to any file of this computer, or a device.
     fn in_directory(&self, directory: &Path, name: &str) -> io::Result<Window> {
-        let path = directory.join(name).canonicalize()?;
+        let path = directory.join(name.rsplit('/').next().unwrap_or(name)).canonicalize()?;
+        if !path.is_file() {
+            return Err(io::Error::other("it is a device; give it with --disk DISK=PATH"));
+        }
         let is_own = name == self.descriptor || ending(&self.descriptor) == "yaml";
         if !is_own && !path.starts_with(directory.canonicalize()?) {
             return Err(io::Error::other(
-                "it is a link to a file outside the directory; put the descriptor beside that file",
+                "it is a link to a file outside the directory; give that with --disk DISK=PATH",
             ));
         }
-        Window::whole(Arc::new(File::open(path)?))
+        Window::whole(File::open(path)?)
     }
 }
 
@@ -187,4 +244,53 @@ fn find_descriptor(files: &Files, endings: &[&str]) -> io::Result<String> {
         _ => format!("it has no descriptor of a VM: a file whose name ends in .{}", endings.join(", .")),
     };
     Err(io::Error::other(detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::fcntl::{FcntlArg, fcntl};
+    use pvc_proto::v1::ImportFile;
+
+    use super::*;
+
+    fn check(source: &Path) -> Result<(), String> {
+        let parts = vec![FilePart { file: "disk".into(), ..FilePart::default() }];
+        let plan =
+            VmImportPlan { files: vec![ImportFile { name: "disk".into(), parts }], ..Default::default() };
+        SavedVm::open(source, &mut None).unwrap().check(&plan).map_err(|failure| failure.detail)
+    }
+
+    #[test]
+    fn a_sparse_member_of_a_pax_archive_is_no_disk() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut archive = tar::Builder::new(file.as_file());
+        for name in ["a.xml", "GNUSparseFile.0/disk"] {
+            let mut header = tar::Header::new_ustar();
+            header.set_size(4);
+            if name != "a.xml" {
+                archive.append_pax_extensions([("GNU.sparse.realsize", &b"8192"[..])]).unwrap();
+            }
+            archive.append_data(&mut header, name, &b"data"[..]).unwrap();
+        }
+        archive.finish().unwrap();
+        assert!(check(file.path()).unwrap_err().contains("sparse member"));
+    }
+
+    #[test]
+    fn only_the_lock_of_a_writer_refuses_a_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        let descriptor = directory.path().join("a.xml");
+        let disk = directory.path().join("disk");
+        for path in [&descriptor, &disk] {
+            std::fs::write(path, "data").unwrap();
+        }
+        // QEMU locks byte 100 to read, and 101 to write.
+        for (byte, is_refused) in [(100, false), (101, true)] {
+            let qemu = File::open(&disk).unwrap();
+            let lock =
+                libc::flock { l_type: libc::F_RDLCK as _, l_whence: 0, l_start: byte, l_len: 1, l_pid: 0 };
+            fcntl(&qemu, FcntlArg::F_OFD_SETLK(&lock)).unwrap();
+            assert_eq!(check(&descriptor).is_err_and(|cause| cause.contains("locked")), is_refused);
+        }
+    }
 }

@@ -5,7 +5,7 @@ use pvc_proto::v1::{ClusterImport, ImportResult, ImportSetting, VmImportPlan};
 use crate::output::Tone;
 use crate::output::page::paint;
 use crate::output::safe::{shown, shown_lines};
-use crate::output::table::{Cell, Columns, table, text};
+use crate::output::table::{Cell, Columns, render, table, text};
 
 fn result(setting: &ImportSetting) -> (&'static str, Tone) {
     match setting.result() {
@@ -17,6 +17,29 @@ fn result(setting: &ImportSetting) -> (&'static str, Tone) {
 
 pub fn plan(plan: &VmImportPlan, colour: bool) -> String {
     settings(&plan.settings, colour) + &remarks(&plan.advice, &plan.obstacles, colour)
+}
+
+/// What has become of one of several sources.
+#[derive(Default)]
+pub struct Outcome {
+    pub source: String,
+    /// Empty: there is no plan.
+    pub vm: String,
+    /// With the cause of a failure. None: it was not tried.
+    pub result: Option<Result<(), String>>,
+}
+
+pub fn summary(outcomes: &[Outcome], is_dry_run: bool, colour: bool) -> String {
+    let row = |outcome: &Outcome| {
+        let result = match &outcome.result {
+            None => Cell::toned("not tried", Tone::Busy),
+            Some(Ok(())) => Cell::toned(if is_dry_run { "ready" } else { "imported" }, Tone::Good),
+            Some(Err(_)) => Cell::toned(if is_dry_run { "refused" } else { "failed" }, Tone::Bad),
+        };
+        let cause = outcome.result.clone().and_then(Result::err).unwrap_or_default();
+        vec![(&outcome.source).into(), (&outcome.vm).into(), result, cause.into()]
+    };
+    render(&["SOURCE", "VM", "RESULT", "CAUSE"].map(text), outcomes.iter().map(row).collect(), colour)
 }
 
 /// All obstacles come last, because the settings fill many screens.

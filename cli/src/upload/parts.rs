@@ -1,12 +1,16 @@
 //! A file for an upload that consists of several on this computer.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Seek as _, SeekFrom};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use pvc_client::content::{next_data, read_at};
 use pvc_import::archive::sparse::{Extent, ReadAt};
+use pvc_import::header::HEAD_BYTES;
+
+use super::local::refuse_locked;
 
 /// A range of an open file.
 #[derive(Clone)]
@@ -16,9 +20,36 @@ pub struct Window {
     length: u64,
 }
 
+/// Equal for all paths of one file or device.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Identity {
+    File { device: u64, inode: u64, offset: u64 },
+    Device(u64),
+}
+
 impl Window {
-    pub fn whole(file: Arc<File>) -> io::Result<Self> {
-        Ok(Window { begin: 0, length: file.metadata()?.len(), file })
+    pub fn whole(mut file: File) -> io::Result<Self> {
+        let found = file.metadata()?;
+        let length =
+            if found.file_type().is_block_device() { file.seek(SeekFrom::End(0))? } else { found.len() };
+        Ok(Window { file: Arc::new(file), begin: 0, length })
+    }
+
+    pub fn identity(&self) -> io::Result<Identity> {
+        let found = self.file.metadata()?;
+        Ok(match found.file_type().is_block_device() {
+            true => Identity::Device(found.rdev()),
+            false => Identity::File { device: found.dev(), inode: found.ino(), offset: self.begin },
+        })
+    }
+
+    pub fn refuse_locked(&self) -> io::Result<()> {
+        refuse_locked(&self.file)
+    }
+
+    /// Enough to tell its format.
+    pub fn head(&self) -> io::Result<Vec<u8>> {
+        read_at(&self.file, self.begin, self.length.min(HEAD_BYTES as u64) as usize)
     }
 
     pub fn length(&self) -> u64 {
@@ -124,15 +155,20 @@ impl Parts {
         Ok(None)
     }
 
+    fn files(&self) -> impl Iterator<Item = &File> {
+        self.0.iter().filter_map(|(_, part)| match part {
+            Part::Plain(window) => Some(&*window.file),
+            Part::Sparse(extent) => Some(&*extent.file().file),
+            Part::Zeroes(_) => None,
+        })
+    }
+
     /// Of the file that was changed last.
     pub fn modified(&self) -> io::Result<SystemTime> {
-        let mut windows = self.0.iter().filter_map(|(_, part)| match part {
-            Part::Plain(window) => Some(window),
-            Part::Sparse(extent) => Some(extent.file()),
-            Part::Zeroes(_) => None,
-        });
-        windows.try_fold(SystemTime::UNIX_EPOCH, |last, window| {
-            Ok(last.max(window.file.metadata()?.modified()?))
-        })
+        self.files().try_fold(SystemTime::UNIX_EPOCH, |last, file| Ok(last.max(file.metadata()?.modified()?)))
+    }
+
+    pub fn refuse_locked(&self) -> io::Result<()> {
+        self.files().try_for_each(refuse_locked)
     }
 }

@@ -5,11 +5,12 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::SystemTime;
 
 use pvc_client::content::{Checksum, PIECE_BYTES, is_blank};
+use pvc_import::header::{self, PREFIX_BYTES, Prefixed};
 
+use super::local::{self, Stdin};
 use super::parts::{Part, Parts, Window};
 use crate::failure::{Exit, Failure};
 
@@ -29,7 +30,7 @@ pub struct Source {
 
 impl Source {
     pub fn of_file(name: &str, file: File) -> io::Result<Self> {
-        Source::of_parts(name, vec![Part::Plain(Window::whole(Arc::new(file))?)])
+        Source::of_parts(name, vec![Part::Plain(Window::whole(file)?)])
     }
 
     pub fn of_parts(name: &str, parts: Vec<Part>) -> io::Result<Self> {
@@ -50,14 +51,12 @@ impl Source {
         Source::of_file(name, file)
     }
 
+    /// A file, a block device or a pipe.
     pub fn open(path: &Path) -> Result<Self, Failure> {
         let shown = path.display().to_string();
-        let source = File::open(path).and_then(|file| Source::of_file(&shown, file));
-        let source = source.map_err(|error| unreadable(&shown, error))?;
-        if !path.is_file() || source.length == 0 {
-            return Err(unreadable(&shown, "it is not a file with an image"));
-        }
-        Ok(source)
+        let source =
+            window(path, &mut None).and_then(|whole| Source::of_parts(&shown, vec![Part::Plain(whole)]));
+        source.map_err(|error| unreadable(&shown, error))
     }
 
     /// Refuses another checksum before the upload ends. Empty: any will do.
@@ -81,6 +80,10 @@ impl Source {
 
     /// `sum`: of all that was read.
     pub(super) fn require_intact(&self, sum: Checksum) -> Result<(), Failure> {
+        // A device has no time of its last change, but QEMU locks it too.
+        self.parts.refuse_locked().map_err(|error| {
+            Failure::new(Exit::Refused, &self.path, error.to_string()).rule("file-unchanged")
+        })?;
         if self.parts.modified().map_err(|error| unreadable(&self.path, error))? != self.modified {
             let failure = Failure::new(Exit::Refused, &self.path, "it was changed during the upload");
             return Err(failure.rule("file-unchanged"));
@@ -129,6 +132,33 @@ impl Source {
     }
 }
 
+/// What `volume import` sends.
+pub struct VolumeFile {
+    pub source: Source,
+    /// A file of `pvesm export` tells it. None: it is another file.
+    pub is_raw: Option<bool>,
+}
+
+impl VolumeFile {
+    pub fn open(path: &Path, stdin: &mut Stdin) -> Result<Self, Failure> {
+        let shown = path.display().to_string();
+        let mut open = || {
+            let whole = window(path, stdin)?;
+            let prefixed = header::prefixed(&whole.head()?, whole.length()).map_err(io::Error::other)?;
+            let disk = whole.within(if prefixed.is_some() { PREFIX_BYTES } else { 0 }, 0)?;
+            let source = Source::of_parts(&shown, vec![Part::Plain(disk)])?;
+            Ok(VolumeFile { source, is_raw: prefixed.map(|content| content == Prefixed::Raw) })
+        };
+        open().map_err(|error: io::Error| unreadable(&shown, error))
+    }
+}
+
+fn window(path: &Path, stdin: &mut Stdin) -> io::Result<Window> {
+    let whole = Window::whole(local::open(path, stdin)?)?;
+    whole.refuse_locked()?;
+    if whole.length() == 0 { Err(io::Error::other("it is empty")) } else { Ok(whole) }
+}
+
 fn unreadable(path: &str, why: impl ToString) -> Failure {
     Failure::usage(path, why.to_string()).rule("file-must-be-readable")
 }
@@ -144,7 +174,7 @@ mod tests {
         file.write_all_at(&vec![0; 5 << 20], 0).unwrap();
         file.write_all_at(b"data", begin + place).unwrap();
         file.write_all_at(b"the next member", begin + length + (8 << 20)).unwrap();
-        let window = Window::whole(Arc::new(file)).unwrap().within(begin, length).unwrap();
+        let window = Window::whole(file).unwrap().within(begin, length).unwrap();
         let source = Source::of_parts("disk", vec![Part::Plain(window)]).unwrap();
         let (mut offset, mut sent) = (0, Vec::new());
         while offset < length {

@@ -2,6 +2,7 @@
 //!
 //! What must never happen here: a damaged file gives data, or its numbers decide how much memory is used.
 
+pub mod qcow2;
 pub mod sparse;
 pub mod vma;
 

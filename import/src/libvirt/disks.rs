@@ -6,16 +6,27 @@ use pvc_model::Rejection;
 use pvc_proto::v1::DiskBus;
 
 use super::{boot_place, pci_address};
-use crate::files::{Files, base_name};
+use crate::files::{Described, Files, base_name};
+use crate::header::Format;
 use crate::machine::{Disk, Machine};
 use crate::xml::{self, Element, attribute, attribute_of, child, children, value};
-use crate::{ending, has_parent, unreadable};
+use crate::{has_parent, unreadable};
 
 const DISKS_MAX: usize = 256;
-const READ: [&str; 11] = [
-    "source",
+const READ: [&str; 21] = [
+    "@type",
+    "@device",
+    "source@file",
+    "source@dev",
+    "source@name",
+    "source@protocol",
+    "source@pool",
+    "source@volume",
+    "source@index",
+    "target@dev",
+    "target@bus",
+    "blockio@logical_block_size",
     "driver",
-    "target",
     "address",
     "serial",
     "readonly",
@@ -47,8 +58,8 @@ pub(super) fn read(
             |files| files.first_of(base_name(path), &["", ".raw", ".img", ".qcow2"]),
         );
         match (attribute(element, "device"), files) {
-            ("cdrom", Some(files)) if files.find(&name).is_some() => {
-                machine.disks.push(Disk::cd(label, files.image(&name, true, &mut machine.report)?))
+            ("cdrom", Some(files)) if let Some(content) = files.cd(label, &name, &mut machine.report) => {
+                machine.disks.push(Disk::cd(label, content))
             }
             ("cdrom", _) if path.is_empty() => machine.report.dropped(label, "an empty CD drive"),
             ("cdrom", _) => {
@@ -60,10 +71,8 @@ pub(super) fn read(
             (_, None) if attribute_of(element, "source", "protocol") != "rbd" => {
                 machine.report.device(label, "a disk outside Ceph")
             }
-            _ if !names.insert(name.clone()) => {
-                return Err(unreadable(format!(
-                    "two of its disks have files with the name {name:?}; rename one, here and in the XML"
-                )));
+            (_, None) if !names.insert(name.clone()) => {
+                return Err(unreadable(format!("two of its disks have the image {name:?}")));
             }
             _ => read_disk(machine, element, devices, &name, files)?,
         }
@@ -102,7 +111,7 @@ fn read_disk(
     let (label, path, old_bus) = (attribute_of(element, "target", "dev"), path_of(element), bus_of(element));
     let format = attribute_of(element, "driver", "type");
     // A file of another name was converted.
-    let is_as_named = files.is_none() || name == base_name(path);
+    let is_as_named = files.is_none_or(|files| name == base_name(path) && files.given(label).is_none());
     if is_as_named
         && format != "raw"
         && child(element, "backingStore").is_some_and(|store| child(store, "source").is_some())
@@ -112,11 +121,7 @@ fn read_disk(
     if !xml::all(element, "encryption").is_empty() {
         return Err(unreadable(format!("the disk {label:?} is encrypted by QEMU")));
     }
-    let is_raw = if is_as_named {
-        format == "raw" || format.is_empty() && attribute(element, "type") != "file"
-    } else {
-        ending(name) != "qcow2"
-    };
+    let is_raw = format == "raw" || format.is_empty() && attribute(element, "type") != "file";
     let is_virtio_scsi =
         |it: &Element| attribute(it, "type") == "scsi" && attribute(it, "model").starts_with("virtio");
     let bus = match old_bus {
@@ -133,8 +138,10 @@ fn read_disk(
     {
         return Err(unreadable(format!("the disk {label:?} is not a raw image, or is a snapshot")));
     }
-    let mut disk =
-        Disk::new(label, bus, files.map(|files| files.image(name, is_raw, &mut machine.report)).transpose()?);
+    let format = if is_raw { Some(Format::Raw) } else { Format::named(format) };
+    let described = Described { original: base_name(path), format, ..Described::of_file(label, name) };
+    let content = files.map(|files| files.disk(&described, &mut machine.report)).transpose()?;
+    let mut disk = Disk::new(label, bus, content);
     disk.image = files.is_none().then(|| base_name(path).to_owned());
     let directory = path.strip_suffix(base_name(path)).unwrap_or_default().trim_end_matches('/');
     disk.storage = Some(attribute_of(element, "source", "pool"))
@@ -150,15 +157,15 @@ fn read_disk(
         disk.settings.pci_address = pci_address(machine, element, true).unwrap_or_default();
     }
     disk.settings.read_only = child(element, "readonly").is_some() && bus != DiskBus::Sata;
-    let mut others: Vec<&str> =
-        element.elements().map(xml::kind).filter(|kind| !READ.contains(kind)).collect();
+    machine.report.sector_size(label, attribute_of(element, "blockio", "logical_block_size"));
+    let mut others = xml::unread(element, &READ);
     for limit in children(element, "iotune").flat_map(Element::elements) {
         match (xml::kind(limit), limit.own_text().parse::<u64>()) {
             ("total_bytes_sec", Ok(bytes)) => disk.settings.max_bytes_per_second = bytes,
             ("total_iops_sec", Ok(count)) => {
                 disk.settings.max_iops = u32::try_from(count).unwrap_or(u32::MAX)
             }
-            (kind, _) => others.push(kind),
+            (kind, _) => others.push(kind.to_owned()),
         }
     }
     machine.report.dropped_all(label, others);

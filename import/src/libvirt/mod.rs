@@ -2,15 +2,18 @@
 
 mod disks;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use pvc_model::Rejection;
 use pvc_model::pci::PciAddress;
 use pvc_proto::v1::Firmware;
 
 use crate::files::{Files, base_name};
-use crate::machine::{Machine, is_true, number};
+use crate::machine::{Machine, Topology, is_true, number};
 use crate::unreadable;
 use crate::xml::{self, Element, all, attribute, attribute_of, child, children, value};
 
+const NICS_MAX: usize = 256;
 /// The children of `domain` that are read.
 const READ: [&str; 11] = [
     "name",
@@ -41,6 +44,40 @@ const STANDARD: [&str; 13] = [
     "features",
     "clock",
 ];
+const READ_OF_OS: [&str; 14] = [
+    "@firmware",
+    "type@arch",
+    "type@machine",
+    "loader@type",
+    "loader@readonly",
+    "loader@secure",
+    "loader@format",
+    "nvram@template",
+    "nvram@templateFormat",
+    "nvram@format",
+    "nvram@type",
+    "firmware",
+    "boot",
+    "kernel",
+];
+const READ_OF_NIC: [&str; 16] = [
+    "@type",
+    "source@network",
+    "source@bridge",
+    "source@dev",
+    "source@portgroup",
+    "source@portid",
+    "model@type",
+    "mac@address",
+    "link@state",
+    "driver@name",
+    "driver@queues",
+    "vlan",
+    "address",
+    "boot",
+    "target",
+    "alias",
+];
 const HOST_DEVICES: [(&str, &str); 7] = [
     ("hostdev", "a device of the host"),
     ("filesystem", "a directory of the host"),
@@ -68,9 +105,17 @@ pub fn read(text: &str, files: Option<&Files<'_>>) -> Result<Machine, Rejection>
     if child(&domain, "uuid").is_some() {
         machine.set_uuid(&value(&domain, "uuid"));
     }
+    if let Ok(id) = attribute(&domain, "id").parse::<u32>()
+        && files.is_some()
+    {
+        machine.report.source_runs(format_args!("the domain has the id {id}"));
+    }
     read_processor_and_memory(&mut machine, &domain)?;
     read_firmware(&mut machine, os, files);
     let mut booted = disks::read(&mut machine, devices, files)?;
+    if children(devices, "interface").count() > NICS_MAX {
+        return Err(unreadable(format!("its VM has more than {NICS_MAX} NICs")));
+    }
     booted.extend(read_nics(&mut machine, devices));
     read_boot_order(&mut machine, os, booted);
     read_other_devices(&mut machine, &domain, devices);
@@ -90,9 +135,11 @@ fn read_processor_and_memory(machine: &mut Machine, domain: &Element) -> Result<
     let cpu = child(domain, "cpu");
     let topology = cpu.and_then(|cpu| child(cpu, "topology")).map(|topology| {
         let of = |key| attribute(topology, key).parse::<u32>().unwrap_or(1);
-        (of("cores").saturating_mul(of("dies")), of("threads"))
+        Topology { cores: of("cores").saturating_mul(of("dies")), threads: of("threads") }
     });
     machine.set_vcpus(count, limit, topology);
+    let pinning = children(domain, "vcpu").flat_map(|vcpu| xml::unread(vcpu, &["@current", "@placement"]));
+    machine.report.dropped_all("vCPUs", pinning);
     let model =
         cpu.map(|cpu| format!("{} {}", attribute(cpu, "mode"), value(cpu, "model"))).unwrap_or_default();
     let model = Some(model.trim()).filter(|model| !model.is_empty()).unwrap_or("qemu64");
@@ -132,20 +179,22 @@ fn read_firmware(machine: &mut Machine, os: &Element, files: Option<&Files<'_>>)
     };
     let template = attribute_of(os, "nvram", "template");
     let has_keys = all(os, "feature").iter().any(is_enrolled)
+        || value(os, "loader").contains(".ms.")
         || template.contains(".ms.")
         || template.contains("secboot");
     let firmware = crate::vmx::firmware(is_efi, has_keys);
-    machine.set_machine(attribute_of(os, "type", "machine").contains("q35"), firmware);
-    if firmware != Firmware::Bios && attribute_of(os, "nvram", "format") != "qcow2" {
-        machine.variables = files.and_then(|files| files.variables(base_name(&value(os, "nvram")), false));
+    machine.set_machine(attribute_of(os, "type", "machine"), firmware);
+    if firmware == Firmware::Uefi && is_true(attribute_of(os, "loader", "secure")) {
+        machine.report.lost("Secure Boot", "the loader has it, but the XML names no enrolled keys");
+    }
+    if firmware != Firmware::Bios {
+        machine.variables =
+            files.and_then(|files| files.variables("nvram", base_name(&value(os, "nvram")), false));
     }
     if child(os, "kernel").is_some() {
         machine.report.device("kernel", "a kernel on the host");
     }
-    let read = ["type", "loader", "nvram", "firmware", "boot", "kernel"];
-    machine
-        .report
-        .dropped_all("options in <os>", os.elements().map(xml::kind).filter(|kind| !read.contains(kind)));
+    machine.report.dropped_all("options in <os>", xml::unread(os, &READ_OF_OS));
 }
 
 /// None: it has none, or one that a spec can't have.
@@ -182,12 +231,30 @@ pub fn network_of(interface: &Element) -> String {
     }
 }
 
+fn port_group(interface: &Element) -> &str {
+    attribute_of(interface, "source", "portgroup")
+}
+
+fn report_trunk(machine: &mut Machine, label: &str, interface: &Element) {
+    let Some(vlan) = child(interface, "vlan") else { return };
+    let tags: Vec<&str> = children(vlan, "tag").map(|tag| attribute(tag, "id")).collect();
+    if tags.len() > 1 || is_true(attribute(vlan, "trunk")) {
+        machine
+            .report
+            .lost(label, format_args!("the trunk of the VLANs {}; a NIC has one network", tags.join(", ")));
+    }
+}
+
 /// Returns the places in the boot order, with the labels.
 fn read_nics(machine: &mut Machine, devices: &Element) -> Vec<(u32, String)> {
     // Without addresses, libvirt gives NICs the first free slots. Slot 2 is the screen's, if there is one.
     let is_unplaced = machine.spec.machine == "pc"
         && all(devices, "address").iter().all(|it| attribute(it, "type") != "pci");
     let first_slot = if child(devices, "video").or(child(devices, "graphics")).is_some() { 3 } else { 2 };
+    let mut groups = BTreeMap::<String, BTreeSet<&str>>::new();
+    for interface in children(devices, "interface") {
+        groups.entry(network_of(interface)).or_default().insert(port_group(interface));
+    }
     let mut booted = Vec::new();
     for (index, interface) in children(devices, "interface").enumerate() {
         let label = format!("nic{}", index + 1);
@@ -202,13 +269,18 @@ fn read_nics(machine: &mut Machine, devices: &Element) -> Vec<(u32, String)> {
         let address = pci_address(machine, interface, model.starts_with("virtio") || model == "e1000e");
         let address = address.or_else(|| is_unplaced.then(|| format!("00:{:02x}", first_slot + index)));
         let nic = machine.add_nic(&label, &network, model, attribute_of(interface, "mac", "address"));
+        if !port_group(interface).is_empty() {
+            nic.network = format!("{network}/{}", port_group(interface));
+            // The network's name alone must not join NICs of different port groups.
+            if groups[&network].len() == 1 {
+                nic.alias = network;
+            }
+        }
         nic.settings.pci_address = address.unwrap_or_default();
         nic.settings.link_down = attribute_of(interface, "link", "state") == "down";
         nic.settings.queues = attribute_of(interface, "driver", "queues").parse().unwrap_or(0);
-        let read = ["source", "vlan", "model", "mac", "address", "link", "driver", "boot", "target", "alias"];
-        machine
-            .report
-            .dropped_all(&label, interface.elements().map(xml::kind).filter(|kind| !read.contains(kind)));
+        report_trunk(machine, &label, interface);
+        machine.report.dropped_all(&label, xml::unread(interface, &READ_OF_NIC));
         booted.extend(boot_place(interface).map(|place| (place, label)));
     }
     booted

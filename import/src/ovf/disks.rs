@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use pvc_model::Rejection;
 use pvc_proto::v1::DiskBus;
 
-use super::Chosen;
 use super::items::{CDS, DISKS, Item, bytes};
-use crate::files::{Files, Upload};
-use crate::machine::{Disk, MIB, Machine};
+use super::{Chosen, ovirt};
+use crate::files::{Described, Files, Size, Upload};
+use crate::machine::{Disk, MIB, Machine, is_true};
 use crate::xml::{Element, all, attribute, children};
 use crate::{has_parent, unreadable};
 
@@ -19,12 +19,14 @@ struct Reader<'a, 'e> {
     disks: Vec<&'e Element>,
     /// The ids of the references that a drive has.
     used: BTreeSet<&'e str>,
+    /// How many disks so far are marked for booting.
+    booted: usize,
 }
 
 pub(super) fn read(machine: &mut Machine, chosen: &Chosen<'_>, files: &Files<'_>) -> Result<(), Rejection> {
     let within = |section, name| children(chosen.root, section).flat_map(|it| children(it, name)).collect();
     let (references, disks) = (within("References", "File"), within("DiskSection", "Disk"));
-    let mut reader = Reader { chosen, files, references, disks, used: BTreeSet::new() };
+    let mut reader = Reader { chosen, files, references, disks, used: BTreeSet::new(), booted: 0 };
     for item in in_order(chosen) {
         reader.drive(machine, item)?;
     }
@@ -75,33 +77,54 @@ impl<'e> Reader<'_, 'e> {
             .iter()
             .copied()
             .find(|file| !file_id.is_empty() && attribute(file, "id") == file_id);
+        let bus = disk.map_or(DiskBus::Sata, |disk| ovirt::bus(machine, &label, disk));
         let drive = match (file, disk) {
-            (Some(file), _) if is_cd => Disk::cd(&label, self.upload(machine, file)?),
-            (Some(file), _) => Disk::new(&label, DiskBus::Sata, Some(self.upload(machine, file)?)),
+            (Some(file), _) if is_cd => Disk::cd(&label, self.upload(machine, &label, file, None)?),
+            (Some(file), _) => Disk::new(&label, bus, Some(self.upload(machine, &label, file, disk)?)),
             (None, _) if is_cd => {
                 machine.report.dropped(&label, "an empty CD drive");
                 return Ok(());
             }
             (None, Some(disk)) if file_id.is_empty() => {
-                let mut blank = Disk::new(&label, DiskBus::Sata, None);
+                let mut blank = Disk::new(&label, bus, None);
                 blank.settings.create_bytes = self.capacity(disk)?;
                 blank
             }
             (None, _) => return Err(unreadable(format!("it does not describe the disk {resource:?}"))),
         };
-        machine.disks.push(drive);
+        // oVirt marks the disk to boot from.
+        let boots = disk.is_some_and(|disk| is_true(attribute(disk, "boot")));
+        machine.disks.insert(if boots { self.booted } else { machine.disks.len() }, drive);
+        self.booted += usize::from(boots);
         Ok(())
     }
 
-    fn upload(&mut self, machine: &mut Machine, file: &'e Element) -> Result<Upload, Rejection> {
+    fn upload(
+        &mut self,
+        machine: &mut Machine,
+        label: &str,
+        file: &'e Element,
+        disk: Option<&Element>,
+    ) -> Result<Upload, Rejection> {
         self.used.insert(attribute(file, "id"));
+        let name = attribute(file, "href");
+        let file_bytes: Option<u64> = attribute(file, "size").parse().ok();
+        let is_given = self.files.given(label).is_some();
+        let is_other_file =
+            file_bytes.zip(self.files.find(name)).is_some_and(|(stated, found)| stated != found.size_bytes);
+        // Appliances often state a wrong capacity. It counts if the file is not the one that they were shipped with.
+        let size = match disk.and_then(|disk| self.capacity(disk).ok()) {
+            Some(capacity) if is_given || is_other_file => Size::Exactly(capacity),
+            Some(capacity) => Size::Roughly(capacity),
+            None => Size::Unknown,
+        };
+        let mut described = Described { size, may_share: !is_given, ..Described::of_file(label, name) };
+        if !matches!(attribute(file, "compression"), "" | "identity") {
+            described.format = None;
+        }
         match attribute(file, "chunkSize") {
-            "" => self.files.image(attribute(file, "href"), false, &mut machine.report),
-            _ => self.files.chunks(
-                attribute(file, "href"),
-                attribute(file, "size").parse().ok(),
-                &mut machine.report,
-            ),
+            "" => self.files.disk(&described, &mut machine.report),
+            _ => self.files.chunks(&described, file_bytes, &mut machine.report),
         }
     }
 

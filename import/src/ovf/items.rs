@@ -111,9 +111,13 @@ impl Item {
         match kind {
             _ if self.is_of_the_host() => machine.report.device(&label, "a device of the host"),
             _ if self.has_subtype("nvdimm.device") => machine.report.device(&label, "persistent memory"),
-            _ if kind == TPM || self.has_subtype("vtpm") => machine.set_tpm(),
+            _ if kind == TPM || self.has_subtype("vtpm") || self.value("Device") == "tpm" => {
+                machine.set_tpm()
+            }
             PROCESSOR | MEMORY | NIC => {}
             _ if CDS.contains(&kind) || DISKS.contains(&kind) => {}
+            // oVirt names its devices, and has numbers of its own for them.
+            _ if !self.value("Device").is_empty() => machine.report.dropped(&label, self.value("Device")),
             _ if CONTROLLERS.contains(&kind) && self.value("HostResource").is_empty() => {
                 machine.report.changed(&label, "all disks are on one SATA controller");
             }

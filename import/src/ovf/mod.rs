@@ -2,18 +2,20 @@
 
 mod disks;
 mod items;
+mod ovirt;
 
 use pvc_model::Rejection;
 
 use self::items::{Item, bytes};
 use crate::files::Files;
-use crate::machine::{MIB, Machine, is_true, name_of, number};
+use crate::machine::{MIB, Machine, Topology, is_true, name_of, number};
 use crate::settings::Settings;
 use crate::xml::{self, Element, all, attribute, child, children, value};
 use crate::{unreadable, vmx};
 
 /// The sections that are read, or that only explain others.
-const KNOWN_SECTIONS: [&str; 14] = [
+const KNOWN_SECTIONS: [&str; 15] = [
+    "BiosType",
     "Info",
     "Name",
     "References",
@@ -59,7 +61,7 @@ pub fn read(text: &str, files: &Files<'_>, vm: &str, size: &str) -> Result<Machi
     let size = choose_size(&root, hardware, size, &mut machine)?;
     let chosen = Chosen { root: &root, system, items: items::of_size(hardware, &size)?, size };
     read_processor_and_memory(&mut machine, &chosen)?;
-    read_firmware(&mut machine, system, items::configs(hardware));
+    read_firmware(&mut machine, system, items::configs(hardware))?;
     disks::read(&mut machine, &chosen, files)?;
     read_nics(&mut machine, &chosen);
     chosen.items.iter().for_each(|item| item.report_other(&mut machine));
@@ -159,7 +161,8 @@ fn read_processor_and_memory(machine: &mut Machine, chosen: &Chosen<'_>) -> Resu
     };
     let (processor, memory) = (only(items::PROCESSOR, "processors")?, only(items::MEMORY, "memory")?);
     let vcpus = number("the number of processors", processor.value("VirtualQuantity"))?;
-    machine.set_vcpus(vcpus, vcpus, processor.value("CoresPerSocket").parse().ok().map(|cores| (cores, 1)));
+    let topology = processor.value("CoresPerSocket").parse().ok().map(Topology::of_cores);
+    machine.set_vcpus(vcpus, vcpus, topology.or_else(|| ovirt::topology(processor)));
     let (quantity, units) = (memory.value("VirtualQuantity"), memory.value("AllocationUnits"));
     match bytes(quantity, units) {
         Some(number) if units.is_empty() && number < 16 * MIB => {
@@ -178,14 +181,16 @@ fn read_processor_and_memory(machine: &mut Machine, chosen: &Chosen<'_>) -> Resu
     Ok(())
 }
 
-fn read_firmware(machine: &mut Machine, system: &Element, mut configs: Settings) {
+fn read_firmware(machine: &mut Machine, system: &Element, mut configs: Settings) -> Result<(), Rejection> {
     let virtual_box =
         |name, key| all(system, name).first().map(|it| attribute(it, key).to_lowercase()).unwrap_or_default();
     let is_efi = configs.take("firmware").eq_ignore_ascii_case("efi")
         || virtual_box("Firmware", "type").starts_with("efi");
     let is_secure =
         ["bootoptions.efisecurebootenabled", "uefi.secureboot.enabled"].map(|key| configs.take_flag(key));
-    machine.set_firmware(vmx::firmware(is_efi, is_secure.contains(&true)));
+    if !ovirt::read_firmware(machine, system)? {
+        machine.set_firmware(vmx::firmware(is_efi, is_secure.contains(&true)));
+    }
     if virtual_box("TrustedPlatformModule", "type").starts_with('v') {
         machine.set_tpm();
     }
@@ -193,6 +198,7 @@ fn read_firmware(machine: &mut Machine, system: &Element, mut configs: Settings)
         machine.set_uuid(&configs.take("uuid"));
     }
     machine.report.dropped_all("other settings", configs.into_keys());
+    Ok(())
 }
 
 fn read_nics(machine: &mut Machine, chosen: &Chosen<'_>) {
@@ -203,14 +209,17 @@ fn read_nics(machine: &mut Machine, chosen: &Chosen<'_>) {
         chosen.items.iter().filter(|item| item.kind() == items::NIC && !item.is_of_the_host()).enumerate()
     {
         let other_mac = adapters.next().map_or("", |adapter| attribute(adapter, "MACAddress"));
-        let mac = Some(item.value("Address")).filter(|mac| !mac.is_empty()).unwrap_or(other_mac);
+        // In oVirt's dialect, `Address` is the PCI address.
+        let macs = [item.value("MACAddress"), item.value("Address"), other_mac];
+        let mac = macs.into_iter().find(|mac| !mac.is_empty()).unwrap_or_default();
         let nic = machine.add_nic(
             &format!("nic{}", index + 1),
             item.value("Connection"),
-            item.value("ResourceSubType"),
+            ovirt::nic_model(item.value("ResourceSubType")),
             mac,
         );
-        nic.settings.link_down = item.value("AutomaticAllocation").eq_ignore_ascii_case("false");
+        nic.settings.link_down =
+            ["AutomaticAllocation", "Linked"].iter().any(|key| item.value(key).eq_ignore_ascii_case("false"));
         nic.guest_name = vmx::guest_name(item.value("slotInfo.pciSlotNumber"));
     }
 }

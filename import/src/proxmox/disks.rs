@@ -6,9 +6,10 @@ use pvc_model::written::parse_bytes;
 use pvc_proto::v1::DiskBus;
 
 use super::DUMPED;
-use crate::ending;
-use crate::files::{Files, base_name};
+use crate::files::{Described, Files, Size, base_name};
+use crate::header::Format;
 use crate::machine::{Disk, MIB, Machine};
+use crate::report::quoted;
 use crate::settings::Settings;
 
 /// virtio0 to virtio5 are on the first bus, from this slot on.
@@ -24,12 +25,19 @@ pub struct Volumes<'a> {
     stems: Vec<&'a str>,
 }
 
-/// "vm-104-disk-0" and "qcow2" of "local:104/vm-104-disk-0.qcow2".
-fn stem_and_format(volume: &str) -> (&str, &str) {
-    let name = base_name(volume.rsplit(':').next().unwrap_or_default().trim());
-    name.rsplit_once('.')
-        .filter(|(_, format)| ["raw", "qcow2", "vmdk", "img"].contains(format))
-        .unwrap_or((name, "raw"))
+/// "vm-104-disk-0.qcow2" of "local:104/vm-104-disk-0.qcow2".
+fn name_of(volume: &str) -> &str {
+    base_name(volume.rsplit(':').next().unwrap_or_default().trim())
+}
+
+/// Without the ending that tells its format.
+fn stem_of(volume: &str) -> &str {
+    let name = name_of(volume);
+    [".raw", ".qcow2", ".vmdk", ".img"].iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name)
+}
+
+fn format_of(volume: &str) -> Format {
+    Format::of_file(name_of(volume)).unwrap_or(Format::Raw)
 }
 
 impl<'a> Volumes<'a> {
@@ -39,31 +47,24 @@ impl<'a> Volumes<'a> {
         let volume = |line: &&'a str| {
             let (key, options) = line.split_once(':')?;
             let word = key.trim().trim_end_matches(|c: char| c.is_ascii_digit()).to_lowercase();
-            ["ide", "sata", "scsi", "virtio", "efidisk"].contains(&word.as_str()).then_some(())?;
+            ["ide", "sata", "scsi", "virtio", "efidisk", "tpmstate"].contains(&word.as_str()).then_some(())?;
             options.split(',').find(|option| option.contains(':'))
         };
-        Volumes {
-            files,
-            dumped,
-            stems: lines.iter().filter_map(volume).map(|it| stem_and_format(it).0).collect(),
-        }
+        Volumes { files, dumped, stems: lines.iter().filter_map(volume).map(stem_of).collect() }
     }
 
-    /// Its name, and whether it is raw. None: the archive does not have the drive.
-    pub fn file(&self, drive: &str, volume: &str) -> Option<(String, bool)> {
+    /// The name of its file. None: the archive does not have the drive.
+    pub fn file(&self, drive: &str, volume: &str) -> Option<String> {
         if !self.dumped.is_empty() {
-            let device = self
-                .dumped
-                .iter()
-                .find_map(|line| line.strip_prefix(drive)?.strip_prefix(':')?.split(':').next())?;
-            return Some((device.to_owned(), true));
+            let device = |line: &&str| {
+                Some(line.strip_prefix(drive)?.strip_prefix(':')?.split(':').next()?.to_owned())
+            };
+            return self.dumped.iter().find_map(device);
         }
-        let (stem, format) = stem_and_format(volume);
+        let stem = stem_of(volume);
         let is_twice = self.stems.iter().filter(|other| **other == stem).count() > 1;
-        let endings = [&format!(".{format}"), ".raw", "", ".img", ".qcow2"];
-        let name = self.files.first_of(if is_twice { drive } else { stem }, &endings);
-        let is_raw = !["qcow2", "vmdk"].contains(&ending(&name).as_str());
-        Some((name, is_raw))
+        let own = Some(&name_of(volume)[stem.len()..]).filter(|ending| !ending.is_empty()).unwrap_or(".raw");
+        Some(self.files.first_of(if is_twice { drive } else { stem }, &[own, ".raw", "", ".img", ".qcow2"]))
     }
 }
 
@@ -85,7 +86,11 @@ pub(super) fn read(
             if options.take("media").eq_ignore_ascii_case("cdrom")
                 || matches!(volume.as_str(), "none" | "cdrom")
             {
-                read_cd(machine, &label, &volume, volumes.files)?;
+                if name_of(&volume).contains("cloudinit") {
+                    read_cloud_init(machine, &label, &volume, bus, volumes)?;
+                } else {
+                    read_cd(machine, &label, &volume, volumes.files);
+                }
                 continue;
             }
             let Some(mut disk) = read_content(machine, &label, &volume, &mut options, volumes)? else {
@@ -107,19 +112,38 @@ pub(super) fn read(
     Ok(())
 }
 
-fn read_cd(machine: &mut Machine, label: &str, volume: &str, files: &Files<'_>) -> Result<(), Rejection> {
-    let name = base_name(volume.rsplit(':').next().unwrap_or_default());
-    if name.contains("cloudinit") {
-        let detail = "the drive of cloud-init. Turn cloud-init off in the guest first, or it forgets its addresses and host keys";
-        machine.report.dropped(label, detail);
-    } else if let Some((name, _)) = files.find(name) {
-        machine.disks.push(Disk::cd(label, files.image(name, true, &mut machine.report)?));
+/// As a CD, it gives the guest the same instance ID and addresses.
+fn read_cloud_init(
+    machine: &mut Machine,
+    label: &str,
+    volume: &str,
+    bus: DiskBus,
+    volumes: &Volumes<'_>,
+) -> Result<(), Rejection> {
+    let name = volumes.file(label, volume).unwrap_or_default();
+    if volumes.files.given(label).or_else(|| volumes.files.find(&name)).is_none() {
+        let detail = format!(
+            "the drive of cloud-init. Give it with --disk {label}=PATH, or turn cloud-init off in the guest; otherwise it forgets its addresses and host keys"
+        );
+        machine.report.lost(label, detail);
+        return Ok(());
+    }
+    let format = Some(format_of(volume));
+    let described = Described { original: name_of(volume), format, ..Described::of_file(label, &name) };
+    let mut cd = Disk::cd(label, volumes.files.disk(&described, &mut machine.report)?);
+    cd.settings.set_bus(bus);
+    machine.disks.push(cd);
+    Ok(())
+}
+
+fn read_cd(machine: &mut Machine, label: &str, volume: &str, files: &Files<'_>) {
+    if let Some(content) = files.cd(label, name_of(volume), &mut machine.report) {
+        machine.disks.push(Disk::cd(label, content));
     } else if matches!(volume, "none" | "cdrom") {
         machine.report.dropped(label, "a CD drive without an image");
     } else {
         machine.report.dropped(label, format_args!("a CD drive whose image is not here: {volume}"));
     }
-    Ok(())
 }
 
 fn read_content(
@@ -129,26 +153,34 @@ fn read_content(
     options: &mut Settings,
     volumes: &Volumes<'_>,
 ) -> Result<Option<Disk>, Rejection> {
-    let Some((name, is_raw)) = volumes.file(label, volume) else {
-        machine
-            .report
-            .dropped(label, format_args!("{volume} is not in the archive: it was left out of the backup"));
+    let files = volumes.files;
+    let is_given = files.given(label).is_some();
+    let Some(name) = volumes.file(label, volume).or(is_given.then(String::new)) else {
+        let option = quoted(&format!("{label}=PATH"));
+        let detail =
+            format!("{volume} is not in the archive: it was left out of the backup. --disk {option} adds it");
+        machine.report.lost(label, detail);
+        machine.report.needs_consent(label, "a disk that is not in the archive");
         return Ok(None);
     };
-    if volume.starts_with("/dev/") && volumes.files.find(&name).is_none() {
+    let found = files.find(&name);
+    if volume.starts_with("/dev/") && found.is_none() && !is_given {
         machine.report.device(label, "a disk of the host");
         return Ok(None);
     }
-    let content = volumes.files.image(&name, is_raw, &mut machine.report)?;
-    let (size, there) = (options.take("size"), content.size_bytes());
-    let size = size.parse().ok().or_else(|| parse_bytes(&size).ok()).unwrap_or(0);
-    if is_raw && (1..size).contains(&there) {
-        machine.report.obstacle(
-            "file-complete",
-            format!("{name} has {there} bytes, but {label} has {size}"),
-            "copy it again",
-        );
-    }
+    let size = options.take("size");
+    let stated = size.parse().ok().or_else(|| parse_bytes(&size).ok()).filter(|stated| *stated > 0);
+    let described = if volumes.dumped.is_empty() || is_given {
+        let format = Format::named(&options.take("format")).or(Some(format_of(volume)));
+        let size = stated.map_or(Size::Unknown, Size::Exactly);
+        Described { original: name_of(volume), format, size, ..Described::of_file(label, &name) }
+    } else {
+        // The archive has what the guest saw, also if the configuration has missed that the volume has grown.
+        let size = stated.filter(|stated| found.is_some_and(|file| file.size_bytes < *stated));
+        let size = size.map_or(Size::Unknown, Size::Exactly);
+        Described { format: Some(Format::Raw), size, ..Described::of_file(label, &name) }
+    };
+    let content = files.disk(&described, &mut machine.report)?;
     let mut disk = Disk::new(label, DiskBus::Sata, Some(content));
     disk.storage = volume.split_once(':').map(|(storage, _)| storage.to_owned()).unwrap_or_default();
     Ok(Some(disk))

@@ -8,7 +8,7 @@ use pvc_model::command::TAGS_MAX;
 use pvc_proto::v1::{Firmware, NicRate};
 
 use crate::files::Files;
-use crate::machine::{MIB, Machine, name_of};
+use crate::machine::{MIB, Machine, Topology, name_of};
 use crate::settings::Settings;
 use crate::unreadable;
 
@@ -90,7 +90,7 @@ fn read_processor_and_memory(machine: &mut Machine, conf: &mut Settings) -> Resu
     machine.set_vcpus(
         conf.take_number::<u32>("vcpus")?.filter(|count| *count > 0).unwrap_or(limit).min(limit),
         limit,
-        Some((cores, 1)),
+        Some(Topology::of_cores(cores)),
     );
     let mib =
         Settings::of_list(&conf.take("memory"), "current").take_number::<u32>("current")?.unwrap_or(512);
@@ -110,20 +110,30 @@ fn read_processor_and_memory(machine: &mut Machine, conf: &mut Settings) -> Resu
 
 fn read_firmware(machine: &mut Machine, conf: &mut Settings, volumes: &disks::Volumes<'_>) {
     let mut kind = Settings::of_list(&conf.take("machine"), "type");
-    let is_q35 = kind.take("type").to_lowercase().contains("q35");
+    let mut machine_type = kind.take("type");
     machine.report.dropped_all("machine", kind.into_pairs());
+    // Proxmox keeps Windows on an old version, also if the configuration names none.
+    if machine.is_windows() && !machine_type.contains('.') {
+        machine_type =
+            format!("Proxmox's pinned {}", if machine_type.is_empty() { "pc" } else { &machine_type });
+    }
     let mut firmware = Firmware::Bios;
     if conf.take("bios").eq_ignore_ascii_case("ovmf") {
         let mut disk = Settings::of_list(&conf.take("efidisk0"), "file");
         firmware = if disk.take_flag("pre-enrolled-keys") { Firmware::SecureBoot } else { Firmware::Uefi };
-        let file = volumes.file("efidisk0", &disk.take("file")).filter(|(_, is_raw)| *is_raw);
-        let is_usable = disk.take("efitype").eq_ignore_ascii_case("4m");
-        machine.variables =
-            file.filter(|_| is_usable).and_then(|(name, _)| volumes.files.variables(&name, true));
+        if disk.take("efitype").eq_ignore_ascii_case("4m") {
+            let name = volumes.file("efidisk0", &disk.take("file")).unwrap_or_default();
+            machine.variables = volumes.files.variables("efidisk0", &name, true);
+        }
     }
-    machine.set_machine(is_q35, firmware);
-    if !conf.take("tpmstate0").is_empty() {
+    machine.set_machine(&machine_type, firmware);
+    if conf.has("tpmstate0") {
+        let mut tpm = Settings::of_list(&conf.take("tpmstate0"), "file");
         machine.set_tpm();
+        if tpm.take("version").eq_ignore_ascii_case("v2.0") {
+            let name = volumes.file("tpmstate0", &tpm.take("file")).unwrap_or_default();
+            machine.tpm_state = volumes.files.tpm_state("tpmstate0", &name);
+        }
     }
 }
 

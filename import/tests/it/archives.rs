@@ -86,7 +86,7 @@ fn extract(bytes: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     Ok(disks)
 }
 
-struct Memory(Vec<u8>);
+pub struct Memory(pub Vec<u8>);
 
 impl ReadAt for Memory {
     fn read_at(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {

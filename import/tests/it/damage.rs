@@ -27,13 +27,19 @@ fn encodings_and_line_ends_give_the_same_plan() {
 }
 
 #[test]
+fn a_title_without_ascii_gives_way_to_the_name_of_the_file() {
+    assert_eq!(crate::vmx::example().edit("Wiki 7", "Почта").plan().name, "wiki");
+}
+
+#[test]
 fn checksum_files_of_distributions() {
     let (short, long) = ("ab".repeat(32), "CD".repeat(64));
     let signed = format!(
         "-----BEGIN PGP SIGNED MESSAGE-----\nHash: SHA256\n\n# a.img: 5 bytes\nSHA256 (a.img) = {short}\n-----BEGIN PGP SIGNATURE-----\nxyz"
     );
     let both = format!("{short}  b.img\n{short} *a.img\n{long}  ./images/a.img\n");
-    for (text, expected) in [(&signed, &short), (&both, &long), (&long, &long)] {
+    let mixed = format!("MD5 (a.img) = {}\nSHA256 (a.img) = {short}\nSIZE (a.img) = 5\n", "0".repeat(32));
+    for (text, expected) in [(&signed, &short), (&mixed, &short), (&both, &long), (&long, &long)] {
         assert_eq!(
             checksums::find(&checksums::read(text).unwrap(), "a.img"),
             Some(&*expected.to_lowercase())

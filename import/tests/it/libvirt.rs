@@ -1,4 +1,4 @@
-use pvc_proto::v1::ImportResult::Dropped;
+use pvc_proto::v1::ImportResult::{Changed, Dropped};
 use pvc_proto::v1::{DiskBus, Firmware};
 
 use crate::source::{MIB, Source, files, reports};
@@ -55,11 +55,59 @@ fn a_nic_without_an_address_gets_the_slot_that_libvirt_gave_it() {
 }
 
 #[test]
+fn unread_attributes_are_reported() {
+    let source = example()
+        .edit(
+            "network='default'/>",
+            "network='default' mode='vepa'/><vlan trunk='yes'><tag id='10'/><tag id='237'/></vlan>",
+        )
+        .edit("<vcpu ", "<vcpu cpuset='2-3' ")
+        .edit("dev='vdb'", "dev='vdb' rotation_rate='1'")
+        .edit("type='pflash'", "type='pflash' secure='yes' stateless='yes'")
+        .with(|request| request.networks.clear())
+        .network("default.10", "100");
+    let lost = [
+        "source mode=vepa",
+        "cpuset=2-3",
+        "VLANs 10, 237",
+        "target rotation_rate=1",
+        "loader stateless=yes",
+        "Secure Boot",
+    ];
+    reports(&source.plan(), Dropped, &lost);
+    assert_eq!(source.edit(">/x<", ">/OVMF_CODE_4M.ms.fd<").plan().spec.firmware(), Firmware::SecureBoot);
+}
+
+#[test]
+fn port_groups_are_networks_of_their_own() {
+    let one = example().edit("network='default'", "network='default' portgroup='dmz'");
+    assert_eq!(one.plan().spec.nics[0].network, "100");
+    let two = one.edit(
+        "<sound ",
+        "<interface type='network'><source network='default' portgroup='lan'/></interface><sound ",
+    );
+    two.is_refused("\"default/dmz\" of nic1 is not mapped");
+    let mapped =
+        two.with(|request| request.networks.clear()).network("default/dmz", "1").network("default/lan", "2");
+    assert_eq!(Vec::from_iter(mapped.plan().spec.nics.into_iter().map(|nic| nic.network)), ["1", "2"]);
+}
+
+#[test]
+fn another_sector_size_needs_consent() {
+    let with = |attribute| example().edit("<iotune>", &format!("<blockio {attribute}='4096'/><iotune>"));
+    with("logical_block_size").is_refused("vdb (sectors of 4096 bytes)");
+    let placed = with("logical_block_size").with(|request| request.drop_devices = true).plan();
+    reports(&placed, Changed, &["512 bytes, not 4096"]);
+    reports(&with("physical_block_size").plan(), Dropped, &["physical_block_size=4096"]);
+}
+
+#[test]
 fn refusals_name_the_cause() {
     for (old, new, cause) in [
         ("<iotune>", "<backingStore><source file='/base'/></backingStore><iotune>", "only the changes"),
         ("vms/build_sdb", "/other/data.qcow2", "two of its disks"),
         ("<sound ", "<hostdev ", "hostdev"),
+        ("<sound ", &("<interface/>".repeat(256) + "<sound "), "more than 256 NICs"),
         ("x86_64", "aarch64", "x86"),
         ("domain", "network", "no domain"),
         ("/images/data", "/images/other", "is missing"),

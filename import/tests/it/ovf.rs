@@ -1,6 +1,6 @@
 use pvc_import::Cluster;
 use pvc_proto::v1::ImportResult::{Changed, Dropped};
-use pvc_proto::v1::{Firmware, Nic};
+use pvc_proto::v1::{DiskBus, Firmware, Nic};
 use ring::digest::{SHA256, digest};
 
 use crate::source::{MIB, Source, files, reports};
@@ -105,6 +105,36 @@ fn the_format_before_version_1_gives_the_same() {
 }
 
 #[test]
+fn the_dialect_of_ovirt() {
+    let source = example()
+        .edit("</Name>", "</Name><BiosType>3</BiosType>")
+        .edit(
+            "<vmw:CoresPerSocket>2</vmw:CoresPerSocket>",
+            "<r:cpu_per_socket>1</r:cpu_per_socket><r:threads_per_cpu>2</r:threads_per_cpu>",
+        )
+        .edit("diskId=\"d1\"", "diskId=\"d1\" ovf:disk-interface=\"VirtIO\"")
+        .edit("diskId=\"d2\"", "diskId=\"d2\" ovf:disk-interface=\"VirtIO_SCSI\" ovf:boot=\"true\"")
+        .edit(
+            "<r:Address>00:50:56:80:00:01",
+            "<r:MACAddress>56:6f:00:00:00:01</r:MACAddress><r:Linked>false</r:Linked><r:Address>{type=pci}",
+        )
+        .edit("VmxNet3", "3");
+    let placed = source.plan();
+    let spec = &placed.spec;
+    assert_eq!(
+        (&*spec.machine, spec.firmware(), spec.sockets, spec.threads),
+        ("q35", Firmware::SecureBoot, 2, 2)
+    );
+    assert_eq!(files(&placed)[..2], ["DATA.vmdk", "root disk.vmdk"]);
+    assert_eq!((spec.disks[0].bus(), spec.disks[1].bus()), (DiskBus::Scsi, DiskBus::Virtio));
+    assert_eq!(
+        (&*spec.nics[0].mac, &*spec.nics[0].model, spec.nics[0].link_down),
+        ("56:6f:00:00:00:01", "virtio", true)
+    );
+    source.edit("<BiosType>3", "<BiosType>4").is_refused("BiosType \"4\"");
+}
+
+#[test]
 fn windows_is_recognised_and_gets_no_tpm_that_it_did_not_have() {
     for (kind, os) in
         [("winNetStandardGuest", "windows"), ("windows9_64Guest", "windows"), ("darwin19_64Guest", "linux")]
@@ -152,6 +182,8 @@ fn every_checksum_of_the_manifest_counts() {
     assert_eq!(source.plan().uploads[0].0.checksums[0].digits, two);
     source.clone().edit("Floppy", "floppy").is_refused("SHA-256 of vm.ovf");
     source.clone().small("vm.mf", "MD5(data.vmdk)= 00").is_refused("line 1");
+    source.clone().small("vm.mf", format!("{manifest}MD5(data.vmdk)= 00")).is_refused("line 4");
+    assert_eq!(source.clone().small("vm.mf", format!("{manifest}MD5(vm.ovf)= 00")).plan(), source.plan());
 
     let chunked = source
         .small("vm.mf", manifest.split_once('\n').unwrap().1)

@@ -1,5 +1,5 @@
 use pvc_proto::v1::ImportResult::{Changed, Dropped};
-use pvc_proto::v1::{DiskBus, Firmware};
+use pvc_proto::v1::{DiskBus, Firmware, Nic};
 
 use crate::source::{MIB, Source, files, reports};
 
@@ -92,11 +92,54 @@ fn what_can_not_stay_is_reported() {
 }
 
 #[test]
+fn no_nic_of_windows_becomes_another_adapter_without_a_word() {
+    let windows = example().edit("l26", "win11");
+    let replaced =
+        |nic: Nic| windows.clone().with(|request| request.nics.push(Nic { network: "20".into(), ..nic }));
+    for source in [
+        windows.clone().edit("agent: 1", "machine: pc-q35-8.1"),
+        windows.clone().edit("net0: e1000", "net0: pcnet"),
+        replaced(Nic { model: "virtio".into(), ..Nic::default() }),
+        replaced(Nic { pci_address: "00:05".into(), ..Nic::default() }),
+    ] {
+        let placed = source.plan();
+        reports(&placed, Changed, &["net0: Windows sees a new adapter", "of \"vmbr0.20\""]);
+        assert_eq!(placed.report.advice.iter().filter(|advice| advice.contains("netsh")).count(), 1);
+    }
+    assert!(!format!("{:?}", windows.plan().report.settings).contains("sees a new adapter"));
+}
+
+#[test]
+fn a_pinned_machine_is_not_kept() {
+    let pinned = example().edit("agent: 1", "machine: pc-i440fx-5.1");
+    reports(&pinned.plan(), Changed, &["machine: pc-i440fx-5.1 becomes the newest pc"]);
+    reports(&example().edit("l26", "win10").plan(), Changed, &["machine: Proxmox's pinned pc becomes"]);
+}
+
+#[test]
+fn the_drive_of_cloud_init_becomes_a_cd_on_its_bus() {
+    let placed = example().edit("ide3", "scsi3").file("vm-7-cloudinit.raw", 4 * MIB).plan();
+    assert_eq!(files(&placed)[4], "vm-7-cloudinit.raw");
+    assert_eq!((placed.spec.disks[4].cdrom, placed.spec.disks[4].bus()), (true, DiskBus::Scsi));
+}
+
+#[test]
+fn a_link_that_comes_up_is_reported() {
+    let nics = vec![Nic { network: "20".into(), ..Nic::default() }; 2];
+    reports(&example().with(|request| request.nics = nics).plan(), Changed, &["net1: its link was down"]);
+}
+
+#[test]
 fn a_vzdump_archive_has_only_some_disks() {
     let dumped = example()
         .edit("\n[before]", "#qmdump#map:scsi1:drive-scsi1:ceph:raw:\n[before]")
         .file("drive-scsi1", 4 * MIB);
-    let placed = dumped.plan();
+    dumped.is_refused("scsi0 (a disk that is not in the archive), virtio2 (a disk");
+    let completed = dumped.clone().file("scsi0/a.qcow2", MIB).given("scsi0", "scsi0/a.qcow2");
+    assert_eq!(completed.file("virtio2/b", MIB).given("virtio2", "virtio2/b").plan().spec.disks.len(), 4);
+    let placed = dumped.with(|request| request.drop_devices = true).plan();
+    let position = |name| placed.report.settings.iter().position(|setting| setting.name == name).unwrap();
+    assert!(position("virtio2") < position("name"));
     assert_eq!(
         (files(&placed), &*placed.spec.meta["description"]),
         (vec!["drive-scsi1", "setup.iso"], "Git: for all")

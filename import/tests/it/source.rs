@@ -32,6 +32,19 @@ impl Source {
         self
     }
 
+    /// A file of which the request has only the beginning.
+    pub fn head(mut self, name: &str, size_bytes: u64, data: Vec<u8>) -> Self {
+        self = self.file(name, size_bytes);
+        self.0.contents.push(SmallFile { name: name.to_owned(), data });
+        self
+    }
+
+    /// Makes a listed file that of this disk.
+    pub fn given(mut self, disk: &str, name: &str) -> Self {
+        self.0.files.iter_mut().find(|file| file.name == name).unwrap().volume = disk.to_owned();
+        self
+    }
+
     pub fn without(mut self, name: &str) -> Self {
         self.0.files.retain(|file| file.name != name);
         self.0.contents.retain(|file| file.name != name);

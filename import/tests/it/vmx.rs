@@ -74,6 +74,12 @@ fn disks_are_put_together_from_their_extents() {
 }
 
 #[test]
+fn the_settings_of_a_controller_are_reported() {
+    let shared = example().edit("sound.present", "scsi0.sharedBus = \"physical\"\nscsi0.queueDepth");
+    reports(&shared.plan(), Dropped, &["scsi0: sharedBus=physical", "scsi0: queuedepth"]);
+}
+
+#[test]
 fn a_declared_encoding_and_other_letter_case_give_the_same() {
     let latin: Vec<u8> = VMX.replace("UTF-8", "windows-1252").chars().map(|c| c as u8).collect();
     assert_eq!(example().with_text(latin).plan(), example().plan());

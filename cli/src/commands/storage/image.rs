@@ -76,10 +76,10 @@ fn listed_checksum(file: &Path, source: &str) -> Result<String, Failure> {
     let path =
         if source.contains("://") { source.split(['?', '#']).next().unwrap_or_default() } else { source };
     let name = path.rsplit('/').next().unwrap_or_default();
-    let sums = checksums::read(&crate::input::file(file)?).map_err(refuse)?;
+    let sums = checksums::read(&crate::input::file(file)?).map_err(|error| refuse(error.to_string()))?;
     checksums::find(&sums, name)
         .map(str::to_owned)
-        .ok_or_else(|| refuse(format!("it has no checksum of {name}")))
+        .ok_or_else(|| refuse(format!("it has no checksum of {name} with SHA-1, SHA-256 or SHA-512")))
 }
 
 /// A cluster of an older release would ignore them without a word.

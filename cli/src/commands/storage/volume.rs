@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::listing::{self, Listing};
 use crate::show;
-use crate::upload::Source;
+use crate::upload::VolumeFile;
 use crate::{download, follow};
 
 const USAGE_WITHIN: Duration = Duration::from_millis(1500);
@@ -34,9 +34,10 @@ pub async fn run(cx: &mut Context<'_>, command: VolumeCommand) -> Result<(), Fai
             create(cx, name, spec, wait).await
         }
         VolumeCommand::Import { name, file, raw, pool, node, wait } => {
-            let import = Some(Import { raw, ..Import::default() });
+            let file = VolumeFile::open(&file, &mut cx.io.input)?;
+            let import = Some(Import { raw: file.is_raw.unwrap_or(raw), ..Import::default() });
             let spec = VolumeSpec { pool, node: node.unwrap_or_default(), import, ..VolumeSpec::default() };
-            super::image::add_file(cx, &name, &Source::open(&file)?, spec, wait).await
+            super::image::add_file(cx, &name, &file.source, spec, wait).await
         }
         VolumeCommand::Export { name, file, snapshot } => {
             let volume = get(cx, &name).await?;

@@ -1,21 +1,27 @@
-//! The files beside a descriptor, and how a disk is put together from them.
+//! The files that a request lists: those beside the descriptor, and those that the user has given for single disks.
+//!
+//! A given file is listed as `DISK/NAME`, with the disk's label in `volume`. Its extents are listed in the same directory.
 //!
 //! What must never happen here: a plan names a file that the request has not listed.
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+mod disk;
+mod firmware;
+
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 
 use percent_encoding::percent_decode_str;
 use pvc_model::Rejection;
 use pvc_model::written::{self, TextError};
 use pvc_proto::v1::{FileChecksum, FilePart, ImportVmRequest};
 
+pub use self::disk::{Described, Size};
 use crate::checksums::{self, Sum};
+use crate::header::HEAD_BYTES;
 use crate::report::Report;
-use crate::{FILES_MAX, TEXT_BYTES_MAX, ending, unreadable, vmdk};
+use crate::{FILES_MAX, TEXT_BYTES_MAX, ending, unreadable};
 
-/// The size of OVMF's variables in its 4 MiB builds, which the hosts have.
-const VARIABLES_BYTES: u64 = 540_672;
 /// Many disks may name the same files.
 const PARTS_MAX: usize = 2 * FILES_MAX;
 const NAME_BYTES_MAX: usize = 255;
@@ -36,12 +42,42 @@ impl Upload {
     }
 }
 
+/// A file of the request.
+#[derive(Clone, Copy)]
+pub struct Listed<'r> {
+    pub name: &'r str,
+    pub size_bytes: u64,
+}
+
+impl Listed<'_> {
+    fn whole(self) -> FilePart {
+        FilePart { file: self.name.to_owned(), size_bytes: self.size_bytes, ..FilePart::default() }
+    }
+}
+
+/// What a file is for the VM.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Disk,
+    Variables,
+    TpmState,
+}
+
 pub struct Files<'r> {
     sizes: BTreeMap<&'r str, u64>,
+    /// By the labels of their disks, in lower case.
+    given: BTreeMap<String, Listed<'r>>,
+    /// The labels for which a file could be given.
+    labels: RefCell<BTreeSet<String>>,
+    /// The files of all disks so far, each with its disk's label.
+    owners: RefCell<BTreeMap<String, String>>,
+    /// The files whose heads were asked for.
+    heads: RefCell<BTreeMap<String, Role>>,
     /// By their names in lower case. None: several have it.
     similar: BTreeMap<String, Option<&'r str>>,
     /// Of all disks so far.
     parts: Cell<usize>,
+    /// All of a small file, and the head of a disk.
     contents: BTreeMap<&'r str, &'r [u8]>,
     /// By the names of the files that are there.
     sums: Vec<Sum>,
@@ -55,9 +91,17 @@ impl<'r> Files<'r> {
                 format!("the limits are {FILES_MAX} files, and {} MiB of descriptors", TEXT_BYTES_MAX >> 20);
             return Err(Rejection::invalid("too-large", "", detail));
         }
-        let listed = request.files.iter().filter(|file| is_beside(&file.name));
+        let is_usable = |name: &str| name.len() <= 2 * NAME_BYTES_MAX && is_beside(base_name(name));
+        let listed = || request.files.iter().filter(|file| is_usable(&file.name));
+        let given = listed().filter(|file| !file.volume.is_empty()).map(|file| {
+            (file.volume.to_lowercase(), Listed { name: &file.name, size_bytes: file.size_bytes })
+        });
         let mut files = Files {
-            sizes: listed.map(|file| (file.name.as_str(), file.size_bytes)).collect(),
+            sizes: listed().map(|file| (file.name.as_str(), file.size_bytes)).collect(),
+            given: given.collect(),
+            labels: RefCell::default(),
+            owners: RefCell::default(),
+            heads: RefCell::default(),
             contents: request.contents.iter().map(|file| (file.name.as_str(), &file.data[..])).collect(),
             sums: Vec::new(),
             similar: BTreeMap::new(),
@@ -75,10 +119,10 @@ impl<'r> Files<'r> {
         let all: Vec<&str> = self.contents.keys().copied().filter(|name| ending(name) == "mf").collect();
         let own = all.iter().find(|name| stem(name) == stem(descriptor) || all.len() == 1);
         let Some(name) = own.filter(|_| ending(descriptor) == "ovf") else { return Ok(()) };
-        let sums = checksums::read(&decode(name, self.contents[name])?)
+        let sums = checksums::read_manifest(&decode(name, self.contents[name])?)
             .map_err(|detail| Rejection::invalid("bad-checksum", "", format!("{name}: {detail}")))?;
         let of_file =
-            |sum: Sum| Some(Sum { file: self.find(sum.file.rsplit('/').next()?)?.0.to_owned(), ..sum });
+            |sum: Sum| Some(Sum { file: self.find(sum.file.rsplit('/').next()?)?.name.to_owned(), ..sum });
         if sums.len() > PARTS_MAX {
             return Err(unreadable(format!("{name} has more than {PARTS_MAX} checksums")));
         }
@@ -112,16 +156,60 @@ impl<'r> Files<'r> {
         Ok(())
     }
 
-    /// The file's real name, and its size. Descriptors escape names, and Windows ignores their case.
-    pub fn find(&self, name: &str) -> Option<(&'r str, u64)> {
-        let names = [name.to_owned(), percent_decode_str(name).decode_utf8_lossy().into_owned()];
+    /// With its real name. Descriptors escape names, and Windows ignores their case.
+    pub fn find(&self, name: &str) -> Option<Listed<'r>> {
+        // An escaped slash must not lead into the directory of a given disk.
+        let decoded =
+            Some(percent_decode_str(name).decode_utf8_lossy()).filter(|decoded| !decoded.contains('/'));
+        let names = [name.to_owned(), decoded.map_or_else(|| name.to_owned(), Cow::into_owned)];
         let exact = names.iter().find_map(|name| self.sizes.get_key_value(name.as_str()));
         let similar = || {
             names
                 .iter()
                 .find_map(|name| self.sizes.get_key_value((*self.similar.get(&name.to_lowercase())?)?))
         };
-        exact.or_else(similar).map(|(name, size)| (*name, *size))
+        exact.or_else(similar).map(|(name, size)| Listed { name, size_bytes: *size })
+    }
+
+    /// False: the descriptor is checked alone.
+    pub fn are_listed(&self) -> bool {
+        !self.sizes.is_empty()
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &'r str> {
+        self.sizes.keys().copied()
+    }
+
+    /// The file that the user has given for this disk.
+    pub fn given(&self, label: &str) -> Option<Listed<'r>> {
+        let label = label.to_lowercase();
+        let file = self.given.get(&label).copied();
+        self.labels.borrow_mut().insert(label);
+        file
+    }
+
+    /// None: the client has not sent it.
+    fn head(&self, file: Listed<'_>, role: Role) -> Option<&'r [u8]> {
+        self.heads.borrow_mut().insert(file.name.to_owned(), role);
+        self.contents.get(file.name).map(|bytes| &bytes[..bytes.len().min(HEAD_BYTES)])
+    }
+
+    pub fn into_heads(self) -> BTreeMap<String, Role> {
+        self.heads.into_inner()
+    }
+
+    /// Call it after the reader.
+    pub fn report_unused(&self, report: &mut Report) {
+        let labels = self.labels.borrow();
+        if let Some(label) = self.given.keys().find(|label| !labels.contains(*label)) {
+            report.unknown_name("disk", label, &labels);
+        }
+        if !self.are_listed() {
+            report.warn(
+                "files",
+                "the descriptor is checked alone, without disks, CDs and the firmware's state",
+            );
+        }
     }
 
     /// The first of these names that is there, otherwise the first of all.
@@ -130,50 +218,31 @@ impl<'r> Files<'r> {
         names.find(|name| self.find(name).is_some()).unwrap_or_else(|| format!("{stem}{}", endings[0]))
     }
 
-    /// A disk or a CD. `raw`: the descriptor says so.
-    pub fn image(&self, name: &str, raw: bool, report: &mut Report) -> Result<Upload, Rejection> {
-        let name = local(name)?;
-        let mut upload = Upload { name: name.to_owned(), raw, ..Upload::default() };
-        let Some((name, size_bytes)) = self.present(name, report) else { return Ok(upload) };
-        name.clone_into(&mut upload.name);
-        match self.contents.get(name).filter(|bytes| !raw && vmdk::is_descriptor(bytes)) {
-            Some(bytes) => {
-                self.verify(name, bytes)?;
-                upload.raw = true;
-                for extent in vmdk::extents(name, &decode(name, bytes)?)? {
-                    self.count_part()?;
-                    self.add_extent(&mut upload, extent, report)?;
-                }
-            }
-            None => self.append(
-                &mut upload,
-                FilePart { file: name.to_owned(), size_bytes, ..FilePart::default() },
-                report,
-            ),
-        }
-        Ok(upload)
+    /// None: its image is not here.
+    pub fn cd(&self, label: &str, name: &str, report: &mut Report) -> Option<Upload> {
+        let file = self.given(label).or_else(|| self.find(name))?;
+        let file = self.present(file.name, "copy it again", report)?;
+        let mut upload = Upload { name: base_name(file.name).to_owned(), raw: true, ..Upload::default() };
+        self.append(&mut upload, file.whole(), report);
+        Some(upload)
     }
 
     /// A file of an OVF that is in pieces: NAME.000000000 and so on. `size_bytes`: of the whole.
     pub fn chunks(
         &self,
-        name: &str,
+        disk: &Described<'_>,
         size_bytes: Option<u64>,
         report: &mut Report,
     ) -> Result<Upload, Rejection> {
-        let name = local(name)?;
+        let name = disk.name.strip_prefix("./").unwrap_or(disk.name);
         let chunk = |index: usize| format!("{name}.{index:09}");
-        if self.find(&chunk(0)).is_none() {
-            return self.image(name, false, report);
+        if self.given(disk.label).is_some() || !is_beside(name) || self.find(&chunk(0)).is_none() {
+            return self.disk(disk, report);
         }
         let mut upload = Upload { name: name.to_owned(), ..Upload::default() };
-        for (file, size_bytes) in (0..).map_while(|index| self.find(&chunk(index))) {
+        for file in (0..).map_while(|index| self.find(&chunk(index))) {
             self.count_part()?;
-            self.append(
-                &mut upload,
-                FilePart { file: file.to_owned(), size_bytes, ..FilePart::default() },
-                report,
-            );
+            self.append(&mut upload, file.whole(), report);
         }
         let has_gap = self.find(&chunk(upload.parts.len() + 1)).is_some();
         if has_gap || size_bytes.is_some_and(|whole| whole != upload.size_bytes()) {
@@ -186,15 +255,6 @@ impl<'r> Files<'r> {
         Ok(upload)
     }
 
-    /// None: the hosts' firmware could not use them. `padded`: they are at the beginning of a volume.
-    pub fn variables(&self, name: &str, padded: bool) -> Option<Upload> {
-        let (file, _) = self
-            .find(name)
-            .filter(|(_, size)| *size == VARIABLES_BYTES || padded && *size > VARIABLES_BYTES)?;
-        let part = FilePart { file: file.to_owned(), size_bytes: VARIABLES_BYTES, ..FilePart::default() };
-        Some(Upload { name: format!("{file}.nvram"), parts: vec![part], raw: true, checksums: Vec::new() })
-    }
-
     fn count_part(&self) -> Result<(), Rejection> {
         self.parts.update(|count| count + 1);
         if self.parts.get() > PARTS_MAX {
@@ -203,41 +263,14 @@ impl<'r> Files<'r> {
         Ok(())
     }
 
-    fn present(&self, name: &str, report: &mut Report) -> Option<(&'r str, u64)> {
-        let found = self.find(name);
-        let problem = match found {
+    fn present(&self, name: &str, help: &str, report: &mut Report) -> Option<Listed<'r>> {
+        let problem = match self.find(name) {
             None => "is missing",
-            Some((_, 0)) => "is empty",
-            Some(_) => return found,
+            Some(Listed { size_bytes: 0, .. }) => "is empty",
+            found => return found,
         };
-        report.obstacle(
-            "file-beside-descriptor",
-            format!("its file {name:?} {problem}"),
-            "put it beside the descriptor",
-        );
+        report.obstacle("file-beside-descriptor", format!("its file {name:?} {problem}"), help);
         None
-    }
-
-    fn add_extent(
-        &self,
-        upload: &mut Upload,
-        extent: FilePart,
-        report: &mut Report,
-    ) -> Result<(), Rejection> {
-        if extent.file.is_empty() {
-            upload.parts.push(extent);
-        } else if let Some((file, size)) = self.present(local(&extent.file)?, report) {
-            let needed = extent.offset.saturating_add(extent.size_bytes);
-            if !extent.sparse && size < needed {
-                report.obstacle(
-                    "file-complete",
-                    format!("{file} has {size} bytes, not {needed}"),
-                    "copy it again",
-                );
-            }
-            self.append(upload, FilePart { file: file.to_owned(), ..extent }, report);
-        }
-        Ok(())
     }
 
     fn append(&self, upload: &mut Upload, part: FilePart, report: &mut Report) {

@@ -1,0 +1,313 @@
+//! Puts a disk together from its files, and compares them with what the descriptor says.
+//!
+//! What must never happen here: a file becomes a disk although its size or its header contradicts the descriptor.
+
+use pvc_model::Rejection;
+use pvc_model::written::clip;
+use pvc_proto::v1::FilePart;
+
+use super::{Files, Listed, NAME_BYTES_MAX, Role, Upload, base_name, decode, local};
+use crate::header::{self, Defect, Format, Header, Image, PREFIX_BYTES, Prefixed, SECTOR};
+use crate::machine::MIB;
+use crate::report::{Report, quoted};
+use crate::{has_parent, vmdk};
+
+/// LVM's usual extent. ZFS rounds a volume up to a MiB.
+const EXTENT_BYTES: u64 = 4 * MIB;
+
+/// A disk as its descriptor has it.
+pub struct Described<'a> {
+    pub label: &'a str,
+    /// The descriptor's name of its file.
+    pub original: &'a str,
+    /// The file beside the descriptor. It has another name if it was converted, or copied from a device.
+    pub name: &'a str,
+    pub format: Option<Format>,
+    pub size: Size,
+    /// Several disks of an appliance may begin with the same content.
+    pub may_share: bool,
+}
+
+/// What the descriptor says that the guest sees.
+#[derive(Clone, Copy)]
+pub enum Size {
+    Unknown,
+    /// Another one gets a line in the plan.
+    Roughly(u64),
+    Exactly(u64),
+}
+
+impl Size {
+    fn is(self, found: u64) -> bool {
+        let (Size::Roughly(stated) | Size::Exactly(stated)) = self else { return false };
+        [1, MIB, EXTENT_BYTES].into_iter().any(|unit| stated.checked_next_multiple_of(unit) == Some(found))
+    }
+}
+
+impl<'a> Described<'a> {
+    /// Only the file's name tells its format.
+    pub fn of_file(label: &'a str, name: &'a str) -> Self {
+        let format = Format::of_file(name);
+        Described { label, original: name, name, format, size: Size::Unknown, may_share: false }
+    }
+
+    fn is_original(&self, file: Listed<'_>) -> bool {
+        // `find` takes other spellings of a name.
+        let is_beside = base_name(file.name) == file.name;
+        is_beside && self.name == self.original || base_name(file.name) == base_name(self.original)
+    }
+
+    /// The format that the file should have. A copy is raw unless its name says otherwise.
+    fn claim(&self, file: Listed<'_>) -> Option<Format> {
+        if self.is_original(file) { self.format } else { Format::of_file(file.name).or(Some(Format::Raw)) }
+    }
+
+    fn option(&self) -> String {
+        format!("--disk {}", quoted(&format!("{}=PATH", clip(self.label, NAME_BYTES_MAX))))
+    }
+
+    fn compare_size(&self, file: Listed<'_>, found: u64, report: &mut Report) {
+        let detail = |stated| format!("{} has {found} bytes, but {} has {stated}", file.name, self.label);
+        match self.size {
+            _ if self.size.is(found) => {}
+            Size::Unknown => {}
+            Size::Roughly(stated) => report.changed(self.label, detail(stated)),
+            Size::Exactly(stated) => report.obstacle(
+                "file-complete",
+                detail(stated),
+                "copy it again; if it is the right disk, correct its size in the descriptor",
+            ),
+        }
+    }
+}
+
+/// How a file is imported.
+#[derive(Clone, Copy)]
+enum Content {
+    Raw,
+    Image(Image),
+    /// The node recognises it.
+    Unexamined,
+}
+
+impl<'r> Files<'r> {
+    /// What stands in its way is in the report.
+    pub fn disk(&self, disk: &Described<'_>, report: &mut Report) -> Result<Upload, Rejection> {
+        let Some(file) = self.given(disk.label).or_else(|| self.beside(disk, report)) else {
+            let name = base_name(disk.name).to_owned();
+            return Ok(Upload { name, raw: disk.format == Some(Format::Raw), ..Upload::default() });
+        };
+        let mut upload = Upload { name: base_name(file.name).to_owned(), ..Upload::default() };
+        let is_descriptor = |bytes: &&[u8]| {
+            bytes.len() as u64 == file.size_bytes
+                && disk.claim(file) != Some(Format::Raw)
+                && vmdk::is_descriptor(bytes)
+        };
+        match self.contents.get(file.name).copied().filter(is_descriptor) {
+            Some(descriptor) => self.add_extents(&mut upload, disk, file, descriptor, report)?,
+            None => self.add_file(&mut upload, disk, file, report),
+        }
+        self.refuse_shared(&upload, disk, report);
+        Ok(upload)
+    }
+
+    fn beside(&self, disk: &Described<'_>, report: &mut Report) -> Option<Listed<'r>> {
+        match local(disk.name) {
+            Ok(_) if !self.are_listed() => {}
+            Ok(name) => {
+                let help = format!(
+                    "put it beside the descriptor, or give a file or a device with {}",
+                    disk.option()
+                );
+                return self.present(name, &help, report);
+            }
+            Err(refusal) if self.are_listed() => {
+                report.obstacles.push(refusal.help(format!("{} says where it is", disk.option())))
+            }
+            Err(_) => report.warn(disk.label, format_args!("{} needs {}", disk.name, disk.option())),
+        }
+        None
+    }
+
+    fn add_extents(
+        &self,
+        upload: &mut Upload,
+        disk: &Described<'_>,
+        file: Listed<'_>,
+        descriptor: &[u8],
+        report: &mut Report,
+    ) -> Result<(), Rejection> {
+        self.verify(file.name, descriptor)?;
+        upload.raw = true;
+        let directory = file.name.strip_suffix(base_name(file.name)).unwrap_or_default();
+        let obstacles = report.obstacles.len();
+        let descriptor = vmdk::read(file.name, &decode(file.name, descriptor)?)?;
+        report.sector_size(disk.label, &descriptor.sector_bytes);
+        for extent in descriptor.extents {
+            self.count_part()?;
+            let part = extent.part;
+            if part.file.is_empty() {
+                upload.parts.push(part);
+                continue;
+            }
+            let name = format!("{directory}{}", local(&part.file)?);
+            let Some(found) = self.present(&name, &format!("put it beside {}", file.name), report) else {
+                continue;
+            };
+            let needed = part.offset.saturating_add(part.size_bytes);
+            if !part.sparse && found.size_bytes < needed || extent.fills_file && found.size_bytes > needed {
+                report.obstacle(
+                    "file-complete",
+                    format!(
+                        "{} has {} bytes, not {needed} as {} says",
+                        found.name, found.size_bytes, file.name
+                    ),
+                    format!(
+                        "copy it again; if it belongs to another disk, give this one with {}",
+                        disk.option()
+                    ),
+                );
+            }
+            self.append(upload, FilePart { file: found.name.to_owned(), ..part }, report);
+        }
+        if report.obstacles.len() == obstacles {
+            disk.compare_size(file, upload.size_bytes(), report);
+        }
+        Ok(())
+    }
+
+    fn add_file(&self, upload: &mut Upload, disk: &Described<'_>, file: Listed<'r>, report: &mut Report) {
+        let head = self.head(file, Role::Disk);
+        let prefixed = head.map_or(Ok(None), |head| header::prefixed(head, file.size_bytes));
+        let offset = if prefixed == Ok(None) { 0 } else { PREFIX_BYTES };
+        let size_bytes = file.size_bytes.saturating_sub(offset);
+        let content = match (head, prefixed) {
+            (_, Err(error)) => {
+                Err(Rejection::invalid("file-complete", "", format!("{}: {error}", file.name))
+                    .help("copy it again"))
+            }
+            (_, Ok(Some(Prefixed::Raw))) => Ok(Content::Raw),
+            (Some(head), Ok(Some(Prefixed::Image))) => match Header::of(&head[PREFIX_BYTES as usize..]) {
+                Some(Header::Image(image)) => Ok(Content::Image(image)),
+                _ => Ok(Content::Unexamined),
+            },
+            (Some(head), Ok(None)) => examine(disk, file, head, report),
+            (None, _)
+                if disk.claim(file) == Some(Format::Raw) && file.size_bytes % SECTOR == PREFIX_BYTES =>
+            {
+                let detail =
+                    format!("{} has {} bytes, as a file of `pvesm export`", file.name, file.size_bytes);
+                Err(Rejection::invalid("file-as-described", "", detail).help("pvc vm import takes it"))
+            }
+            (None, _) if disk.claim(file) == Some(Format::Raw) => Ok(Content::Raw),
+            (None, _) => Ok(Content::Unexamined),
+        };
+        match content {
+            Ok(Content::Raw) => {
+                upload.raw = true;
+                disk.compare_size(file, size_bytes, report);
+            }
+            Ok(Content::Image(Image { defect: Some(defect), .. })) => {
+                report.obstacles.push(refusal(file, defect))
+            }
+            Ok(Content::Image(Image { size_bytes: Some(found), .. })) => {
+                disk.compare_size(file, found, report)
+            }
+            Ok(Content::Image(_) | Content::Unexamined) => {}
+            Err(refusal) => report.obstacles.push(refusal),
+        }
+        self.append(upload, FilePart { offset, size_bytes, ..file.whole() }, report);
+    }
+
+    fn refuse_shared(&self, upload: &Upload, disk: &Described<'_>, report: &mut Report) {
+        if disk.may_share {
+            return;
+        }
+        let mut owners = self.owners.borrow_mut();
+        let names = || upload.parts.iter().map(|part| &part.file).filter(|name| !name.is_empty());
+        if let Some((name, owner)) = names().find_map(|name| owners.get_key_value(name)) {
+            report.obstacle(
+                "file-of-one-disk",
+                format!("two of its disks, {owner} and {}, have the file {name:?}", disk.label),
+                format!("leave each disk in a directory of its own, and give it with {}", disk.option()),
+            );
+        }
+        owners.extend(names().map(|name| (name.clone(), clip(disk.label, NAME_BYTES_MAX).into_owned())));
+    }
+}
+
+/// Weighs the file's header against the descriptor, the file's name and its size.
+fn examine(
+    disk: &Described<'_>,
+    file: Listed<'_>,
+    head: &[u8],
+    report: &mut Report,
+) -> Result<Content, Rejection> {
+    let claim = disk.claim(file);
+    let contradiction = |detail: String, help: &str| {
+        Err(Rejection::invalid("file-as-described", "", format!("{} {detail}", file.name)).help(help))
+    };
+    let Some(header) = Header::of(head) else {
+        let has_boot_sector = header::has(head, 510, b"\x55\xaa");
+        return match claim {
+            // A fixed vhd is a raw disk with a footer.
+            Some(Format::Vhd) => Ok(Content::Unexamined),
+            Some(Format::Raw) => Ok(Content::Raw),
+            _ if has_boot_sector || disk.size.is(file.size_bytes) => Ok(Content::Raw),
+            Some(format) => contradiction(
+                format!("is no {} image", format.name()),
+                &format!(
+                    "copy it again; if it is a raw disk, name it NAME.raw and give it with {}",
+                    disk.option()
+                ),
+            ),
+            None => Ok(Content::Unexamined),
+        };
+    };
+    let what = match header {
+        Header::Image(image) if claim != Some(Format::Raw) || disk.format == Some(image.format) => {
+            return Ok(Content::Image(image));
+        }
+        Header::Stream(_) if claim != Some(Format::Raw) => return Ok(Content::Unexamined),
+        Header::Image(image) => format!("a {} image", image.format.name()),
+        Header::Stream(what) => what.to_owned(),
+    };
+    // It should be raw. Then its guest has written that header, and only the sizes can tell.
+    let is_raw = match disk.size {
+        Size::Exactly(_) => disk.size.is(file.size_bytes),
+        Size::Roughly(_) | Size::Unknown => file.size_bytes.is_multiple_of(MIB),
+    };
+    match header {
+        _ if is_raw => {
+            report.warn(
+                disk.label,
+                format_args!("{} begins like {what}, but is taken as a raw disk", file.name),
+            );
+            Ok(Content::Raw)
+        }
+        Header::Image(image) if image.size_bytes.is_some_and(|found| disk.size.is(found)) => {
+            Ok(Content::Image(image))
+        }
+        Header::Image(image) => contradiction(
+            format!("is {what}, but {} is a raw disk", disk.label),
+            &format!(
+                "if you have converted it, name it NAME.{} and give it with {}",
+                image.format.name(),
+                disk.option()
+            ),
+        ),
+        Header::Stream(_) => {
+            contradiction(format!("is {what}, not a raw disk"), "make a raw disk of it first")
+        }
+    }
+}
+
+fn refusal(file: Listed<'_>, defect: Defect) -> Rejection {
+    let detail = match defect {
+        Defect::Parent => return has_parent(file.name),
+        Defect::Encrypted => "is encrypted",
+        Defect::ExternalData => "is only a part of a disk",
+    };
+    Rejection::invalid("file-usable", "", format!("{} {detail}", file.name))
+        .help("make one plain image of the disk with `qemu-img convert`")
+}
