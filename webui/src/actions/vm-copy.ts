@@ -110,6 +110,9 @@ async function load(options: ImportVmRequest, context: Context): Promise<Task> {
   const contents = new Map(plan.files?.map(({ name, parts = [] }) => [name, joined(parts, files)]));
   const task = await call('ImportVm', request, context.signal);
   return transfer(task, async () => {
+    // Only an export states its checksums. Another VM may have run since, and its disks would be of different times.
+    if (task.files?.some(({ arrived, crc32 }) => arrived && !crc32))
+      throw new Error('An interrupted import had some of these files already. It is cancelled now; import them again');
     for (const { name = '', volume, volumeUid, crc32, arrived } of task.files ?? []) {
       const content = contents.get(name);
       if (arrived || !content) continue;

@@ -5,6 +5,10 @@ import { MIB } from '../text/format';
 import { tarMembers } from './tar';
 
 const DESCRIPTOR = /\.(yaml|ovf|vmx|conf|xml)$/i;
+const DISK = /\.(raw|img|qcow2|vmdk)$/i;
+/** The cluster compares a disk's header with what the descriptor says. */
+const HEADER_BYTES = 4096;
+const HEADERS_MAX = 64;
 const VMDK_DESCRIPTOR_BYTES_MAX = MIB / 8;
 /** The gateway takes 1 MiB, and Base64 adds a third. */
 const TEXT_BYTES_MAX = 700 * 1024;
@@ -13,6 +17,8 @@ async function smallFiles(descriptor: string, files: Map<string, Blob>) {
   const isSmall = ([name, { size }]: [string, Blob]) =>
     name === descriptor || /\.mf$/i.test(name) || (/\.vmdk$/i.test(name) && size <= VMDK_DESCRIPTOR_BYTES_MAX);
   const small = [...files].filter(isSmall);
+  const disks = [...files].filter((entry) => DISK.test(entry[0]) && !isSmall(entry) && !/\.yaml$/i.test(descriptor));
+  for (const [name, disk] of disks.slice(0, HEADERS_MAX)) small.push([name, disk.slice(0, HEADER_BYTES)]);
   if (small.reduce((sum, [, file]) => sum + file.size, 0) > TEXT_BYTES_MAX)
     throw new Error('The descriptors are larger than 700 KiB. pvc vm import takes them');
   return Promise.all(

@@ -29,6 +29,8 @@ export async function tarMembers(archive: Blob): Promise<Map<string, Blob>> {
     // macOS adds a file "._NAME" for each file.
     if (kind === '0' && !name.startsWith('._')) members.set(name, content);
     const text = 'Lx'.includes(kind) ? await content.slice(0, 65_536).text() : '';
+    if (kind === 'S' || /^\d+ GNU\.sparse\./m.test(text))
+      throw new Error('The archive has a sparse file. Unpack it, and choose its files');
     next =
       kind === 'L'
         ? { path: text.split('\0')[0] }

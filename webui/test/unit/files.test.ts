@@ -27,6 +27,13 @@ test('archives of tar, with long names', async () => {
   await assert.rejects(tarMembers(new Blob(['some text '.repeat(100)])), /no tar archive/);
 });
 
+test('a sparse member of a tar archive is refused', async () => {
+  for (const format of ['gnu', 'pax']) {
+    const script = `cd "$(mktemp -d)" && truncate -s 8M a.raw && tar -cS --format=${format} a.raw && rm -r "$PWD"`;
+    await assert.rejects(tarMembers(new Blob([new Uint8Array(execFileSync('sh', ['-c', script]))])), /sparse/);
+  }
+});
+
 test("the checksum is gzip's, and holes count as zeros", () => {
   const { below } = seeded(1);
   let [file, sum] = [Buffer.alloc(0), EMPTY];

@@ -95,7 +95,11 @@ impl SavedVmService for SavedVms {
 
     async fn import_vm(&self, request: Request<v1::ImportVmRequest>) -> Reply<v1::Task> {
         let (caller, world) = (Caller::of(&request)?, fresh(&self.0).await?);
-        let command = |request| plan::plan(&self.0, &world, &caller, &request)?.command();
+        let command = |request: v1::ImportVmRequest| {
+            let planned = plan::plan(&self.0, &world, &caller, &request)?;
+            planned.require_listed(&request)?;
+            planned.command()
+        };
         self.0.start(request, |request| command(request).map_err(refuse)).await
     }
 

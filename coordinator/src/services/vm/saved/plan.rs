@@ -41,6 +41,16 @@ impl Planned {
         }
     }
 
+    /// Without `files`, a plan checks a foreign descriptor alone. That is not enough for an import.
+    pub fn require_listed(&self, request: &v1::ImportVmRequest) -> Result<(), Rejection> {
+        match self.files.first().filter(|_| request.files.is_empty() && !is_export(request)) {
+            Some(file) => Err(FieldPath::new("request")
+                .field("files")
+                .refuse("file-beside-descriptor", format!("{} is missing", file.name))),
+            None => Ok(()),
+        }
+    }
+
     pub fn into_view(self) -> v1::VmImportPlan {
         let obstacles = self.report.obstacle_sentences();
         let Report { settings, advice, .. } = self.report;
@@ -54,13 +64,17 @@ impl Planned {
     }
 }
 
+fn is_export(request: &v1::ImportVmRequest) -> bool {
+    pvc_import::ending(&request.descriptor_name) == "yaml"
+}
+
 pub(super) fn plan(
     shared: &Shared,
     world: &World,
     caller: &Caller,
     request: &v1::ImportVmRequest,
 ) -> Result<Planned, Rejection> {
-    if pvc_import::ending(&request.descriptor_name) != "yaml" {
+    if !is_export(request) {
         return foreign::plan(world, request);
     }
     let import = plan_of_export(shared, world, caller, request)?;
