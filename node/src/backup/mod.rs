@@ -30,7 +30,7 @@ use crate::agent::Settings;
 use crate::hypervisor::Hypervisor;
 use crate::images::Uploads;
 use crate::storage::pools::PoolSet;
-use program::Outputs;
+use program::{Inputs, Outputs};
 
 /// How many jobs run at once. The others wait.
 const BACKUPS_MAX: usize = 2;
@@ -117,7 +117,10 @@ impl BackupJobs {
             }
             Some(Work::Screenshot(vm)) => screenshots::send(self, uid(&vm)?, &sink).await?,
             _ => match program::start(&self.program, job).await {
-                Ok((_inputs, mut outputs)) => forward(&mut outputs, &sink).await?,
+                Ok((inputs, mut outputs)) => tokio::select! {
+                    last = forward(&mut outputs, &sink) => last?,
+                    gone = feed(input, inputs) => return Err(gone),
+                },
                 Err(failure) => Output::Failure(failure),
             },
         };
@@ -131,6 +134,14 @@ fn uid(text: &str) -> Result<Uid, Status> {
 
 async fn progress(sink: &Sink<JobOutput>, percent: u32, text: String) -> Result<(), Status> {
     sink.send(JobOutput { output: Some(Output::Progress(JobProgress { percent, text })) }).await
+}
+
+/// Passes the coordinator's further inputs on, such as an approval. Returns when the coordinator has gone.
+async fn feed(mut input: Streaming<JobInput>, mut inputs: Inputs) -> Status {
+    while let Ok(Some(JobInput { input: Some(next) })) = input.message().await {
+        inputs.send(next).await;
+    }
+    Status::cancelled("the coordinator has gone")
 }
 
 /// Returns the last output, or one for this host.

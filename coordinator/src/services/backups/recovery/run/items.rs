@@ -17,7 +17,7 @@ use crate::services::backups::catalog::Subject;
 use crate::services::backups::choice::Choice;
 use crate::services::backups::driver::submit;
 use crate::services::backups::history::is_transient;
-use crate::services::backups::job::{detail, is_damage};
+use crate::services::backups::job::{detail, is_damage, with_damage};
 use crate::services::backups::recovery::contents::{Contents, Item, VmItem};
 use crate::services::backups::recovery::presence::{self, Presence};
 use crate::services::backups::restore::Options;
@@ -117,7 +117,15 @@ impl Run<'_> {
         let is_finished = |task: &Arc<Task>| task.is_over() || task.stage == Work::CHECK_STAGE;
         let world = self.wait_until(|world| world.tasks.get(name).is_none_or(is_finished)).await?;
         match world.tasks.get(name) {
-            Some(task) if task.state == TaskState::Failed => Err(failed(item, &task.message)),
+            Some(task) if task.state == TaskState::Failed => {
+                // The task has recorded the damage that it has met.
+                let repository = world.repositories.get(&self.restorer.repository.meta.name);
+                let is_damaged = repository
+                    .zip(item.backup.as_ref())
+                    .is_some_and(|(repository, backup)| repository.status.may_have_lost(&backup.id));
+                let failure = failed(item, &task.message);
+                Err(if is_damaged { with_damage(&failure, String::new()) } else { failure })
+            }
             Some(task) if task.state == TaskState::Cancelled => {
                 Err(failed(item, &format!("its task {name} was cancelled")))
             }
