@@ -425,6 +425,7 @@ def test_a_cluster_restores_from_one_repository_after_another(hosts, logs):
     with another_cluster(hosts, "b", logs) as new, at(new):
         for place in places:
             pvc(f"cluster restore --from {place} --key-file {KEY}")
+            pvc("vm remove web --attached-volumes")
         assert names("backup repository") == ["restored", "restored-2"]
 
 
