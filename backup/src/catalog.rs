@@ -228,21 +228,23 @@ pub fn list(repository: &Repository, with_lost: bool, channel: &mut Channel<'_>)
     let known = receipts.iter().chain(catalog.listed.iter().filter(|_| with_lost));
     let lost: HashSet<Id> = known.filter(|id| !catalog.snapshots.contains_key(id)).copied().collect();
     let reader = repository.clone();
-    for backup in window::map(lost, REQUESTS_AT_ONCE, move |id| describe_lost(&reader, id)) {
+    let describe = move |id| describe_lost(&reader, id, catalog.listed.contains(&id));
+    for backup in window::map(lost, REQUESTS_AT_ONCE, describe) {
         backup?.map_or(Ok(()), |backup| channel.send(Output::Backup(backup)))?;
     }
     Ok(JobResult::default())
 }
 
-/// None: it has expired meanwhile.
-fn describe_lost(repository: &Repository, id: Id) -> Result<Option<Backup>> {
-    let backup = match one(repository, id.to_hex().as_str()) {
-        Ok(entry) => entry.backup,
-        Err(Error::NoBackup(_)) => return Ok(None),
-        Err(Error::Damaged(_)) => Backup { id: id.to_hex().to_string(), ..Backup::default() },
-        Err(error) => return Err(error),
-    };
-    Ok(Some(Backup { damaged: true, ..backup }))
+/// None: it has expired meanwhile. `is_corrupt`: its file is there, so nobody has meant to delete it.
+fn describe_lost(repository: &Repository, id: Id, is_corrupt: bool) -> Result<Option<Backup>> {
+    match one(repository, id.to_hex().as_str()) {
+        Ok(entry) => Ok(Some(Backup { damaged: !is_corrupt, ..entry.backup })),
+        Err(Error::NoBackup(_)) => Ok(None),
+        Err(Error::Damaged(_)) => {
+            Ok(Some(Backup { id: id.to_hex().to_string(), damaged: true, ..Backup::default() }))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 pub fn parse_id(backup: &str) -> Result<Id> {

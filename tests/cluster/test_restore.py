@@ -392,8 +392,8 @@ def test_a_lost_site_names_the_backups_whose_snapshot_files_are_lost(hosts, logs
     (lost, older), (only,) = ids("web"), ids("late")
 
     with another_cluster(hosts, "b", logs) as new, at(new):
-        for backup in (lost, only):
-            next(vault.glob(f"snapshots/{backup}*")).write_bytes(b"rot")
+        next(vault.glob(f"snapshots/{lost}*")).unlink()
+        next(vault.glob(f"snapshots/{only}*")).write_bytes(b"rot")
         (vault / "config").unlink()
         message = pvc(f"cluster restore --from {vault} --key-file {KEY}")["message"]
         assert f"vm/web is from backup {older}" in message

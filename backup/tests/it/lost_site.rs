@@ -64,9 +64,11 @@ fn a_backup_whose_snapshot_file_is_lost_is_named_and_restored_by_its_receipt() {
     assert_eq!(vault.ids(), [intact]);
     let listed = vault.list(ListJob { with_lost: true });
     let lost = |id: &str| {
-        listed.iter().find(|backup| backup.id == id && backup.damaged).map(|backup| &*backup.subject)
+        listed.iter().find(|backup| backup.id == id).map(|backup| (&*backup.subject, backup.damaged))
     };
-    assert_eq!([lost(&corrupt), lost(&gone), lost(&unknown)], [Some("vm/web1"), Some("vm/web1"), Some("")]);
+    assert_eq!(lost(&corrupt), Some(("vm/web1", false)));
+    assert_eq!(lost(&gone), Some(("vm/web1", true)));
+    assert_eq!(lost(&unknown), Some(("", true)));
     assert!(vault.chunks(&corrupt, 2 * MIB, 0).unwrap() == disk(1).pieces);
     assert!(vault.chunks(&gone, 2 * MIB, 0).unwrap() == disk(2).pieces);
 }
