@@ -90,9 +90,11 @@ impl Site {
         backups.filter(|backup| self.restores(backup, history)).map(|backup| backup.id).collect()
     }
 
+    /// Without those that a killed copy has not finished.
     fn snapshot_files(&self) -> BTreeSet<String> {
         let files = self.vault.path().join("snapshots").read_dir().unwrap();
-        files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        names.filter(|name| !name.contains('#')).collect()
     }
 
     fn take_inventory(&mut self) {
