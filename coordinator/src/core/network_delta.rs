@@ -65,12 +65,12 @@ impl SentNetworks {
     ) -> NetworkDelta {
         let all = world.nodes.get(node).is_some_and(|node| node.spec.role == NodeRole::Coordinator);
         let has_new_role = std::mem::replace(&mut self.all, all) != all;
-        let mut anew = has_new_role;
-        if vms_changed || anew {
+        let mut is_stale = has_new_role;
+        if vms_changed || is_stale {
             let nics =
                 vms.flat_map(|vm| &vm.spec.nics).filter_map(|nic| Some((nic.attachment.network()?, nic.mac)));
             let clients = nics.flat_map(|(vni, mac)| [(vni, mac), (vni, None)]).collect();
-            anew |= self.clients != clients;
+            is_stale |= self.clients != clients;
             self.clients = clients;
         }
         let (mut networks, mut leases) = (self.networks.clone(), self.leases.clone());
@@ -78,12 +78,12 @@ impl SentNetworks {
             (networks, leases) = (world.networks.clone(), world.leases.clone());
         } else {
             let is_wanted = |network: &Network| self.clients.contains(&(network.vni, None));
-            if anew || may_have_changed(&older.networks, &world.networks, is_wanted) {
+            if is_stale || may_have_changed(&older.networks, &world.networks, is_wanted) {
                 let wanted = self.clients.iter().filter(|(_, mac)| mac.is_none());
                 networks = by_name(wanted.filter_map(|(vni, _)| world.networks.get(&vni.name())));
             }
             let is_wanted = |lease: &AddressLease| self.clients.contains(&(lease.network, lease.mac));
-            if anew || may_have_changed(&older.leases, &world.leases, is_wanted) {
+            if is_stale || may_have_changed(&older.leases, &world.leases, is_wanted) {
                 leases =
                     by_name(self.clients.iter().flat_map(|(vni, mac)| world.leases_of_client(*vni, *mac)));
             }

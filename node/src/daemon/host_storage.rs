@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::storage::StorageError;
 use futures::future::join_all;
 use pvc_coordinator::status;
 use pvc_identity::Secret;
@@ -18,6 +17,7 @@ use tonic::{Code, Status};
 
 use super::host_service::uid;
 use crate::ceph::{self, OsdError, OsdOrder, Osds};
+use crate::storage::StorageError;
 use crate::storage::pools::Pools;
 
 /// A pool that hangs must not hide the others.

@@ -1,6 +1,5 @@
 //! The work of the tasks that verify, prune or copy a whole repository.
 
-use crate::services::vm::host::fresh;
 use pvc_model::backup::{BackupPlan, Damage, GoodBackup, LastCopy, PlanSpec, Repository, short};
 use pvc_model::command::BackupOutcome;
 use pvc_model::written::counted;
@@ -14,6 +13,7 @@ use tonic::Status;
 use super::job::Job;
 use super::{catalog, create, inventory, job, secrets};
 use crate::services::shared::{Shared, refuse};
+use crate::services::vm::host::fresh;
 
 pub(super) struct Run<'a> {
     pub shared: &'a Shared,

@@ -20,7 +20,7 @@ pub(super) fn device_exists(name: &str) -> bool {
     socket.is_ok_and(|socket| net::netdevice::name_to_index(socket, name).is_ok())
 }
 
-/// The NIC with the MTU that its guest must learn. A guest that is told none assumes Ethernet's, and if the bridge takes less, its
+/// The NIC with the MTU that its guest must learn. A guest that gets none assumes Ethernet's, and if the bridge takes less, its
 /// larger packets vanish.
 pub(super) fn with_real_mtu(nic: &GuestNic) -> GuestNic {
     let text = std::fs::read_to_string(format!("/sys/class/net/{}/mtu", nic.port.bridge)).unwrap_or_default();

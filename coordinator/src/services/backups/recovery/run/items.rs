@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::services::backups::catalog;
-use crate::services::backups::restore::note_damage;
 use pvc_model::backup::{Boot, RestoreCourse, TestRun, Work};
 use pvc_model::change::Collection;
 use pvc_model::task::TaskState;
@@ -13,6 +11,7 @@ use pvc_model::{Command, Name, Rejection, Task, Uid, World};
 use tonic::Status;
 
 use super::{Record, Run};
+use crate::services::backups::catalog;
 use crate::services::backups::catalog::Subject;
 use crate::services::backups::choice::Choice;
 use crate::services::backups::driver::submit;
@@ -21,6 +20,7 @@ use crate::services::backups::job::{detail, is_damage, with_damage};
 use crate::services::backups::recovery::contents::{Contents, Item, VmItem};
 use crate::services::backups::recovery::presence::{self, Presence};
 use crate::services::backups::restore::Options;
+use crate::services::backups::restore::note_damage;
 use crate::services::shared::{refuse, reply_name};
 use crate::status;
 
