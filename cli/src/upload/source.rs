@@ -135,7 +135,7 @@ impl Source {
 /// What `volume import` sends.
 pub struct VolumeFile {
     pub source: Source,
-    /// A file of `pvesm export` tells it. None: it is another file.
+    /// Known only for a file of `pvesm export`. None: it is another file.
     pub is_raw: Option<bool>,
 }
 

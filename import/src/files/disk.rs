@@ -45,7 +45,7 @@ impl Size {
 }
 
 impl<'a> Described<'a> {
-    /// Only the file's name tells its format.
+    /// The format is taken from the file's extension.
     pub fn of_file(label: &'a str, name: &'a str) -> Self {
         let format = Format::of_file(name);
         Described { label, original: name, name, format, size: Size::Unknown, may_share: false }

@@ -23,7 +23,7 @@ struct Volume<'r> {
 }
 
 impl Volume<'_> {
-    /// The ending tells the cluster what it is. None: the range is not in the file.
+    /// The cluster takes the format from the extension. None: the range is not in the file.
     fn upload(&self, offset: u64, size_bytes: u64, ending: &str) -> Option<Upload> {
         let part = FilePart { offset: self.start + offset, size_bytes, ..self.file.whole() };
         (part.offset + size_bytes <= self.file.size_bytes).then(|| Upload {

@@ -30,7 +30,7 @@ fn name_of(volume: &str) -> &str {
     base_name(volume.rsplit(':').next().unwrap_or_default().trim())
 }
 
-/// Without the ending that tells its format.
+/// Without its file extension.
 fn stem_of(volume: &str) -> &str {
     let name = name_of(volume);
     [".raw", ".qcow2", ".vmdk", ".img"].iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name)

@@ -21,11 +21,11 @@ fn create(cluster: &mut Cluster, vm: &str, last: u8, fixed: &[&str]) {
 }
 
 fn lease_to(cluster: &mut Cluster, last: u8, hostname: Option<&str>) {
-    let asked = LeaseReport {
+    let request = LeaseReport {
         hostname: hostname.map(name),
         ..lease(cluster, &format!("10.1.0.10{last}"), last, HOUR)
     };
-    cluster.ok(report(1, vec![asked], vec![]));
+    cluster.ok(report(1, vec![request], vec![]));
 }
 
 fn hostnames(cluster: &Cluster) -> Vec<&str> {
