@@ -121,6 +121,29 @@ def test_a_qemu_that_freezes_in_its_migration(start_cluster, guest):
     assert_writer_goes_on(earlier)
 
 
+@pytest.mark.parametrize("guest_crashes", [False, True])
+def test_a_qemu_that_freezes_while_it_receives_a_migration(start_cluster, guest, guest_crashes):
+    hosts = start_cluster("--hosts 2")
+    start_writer(hosts, guest, "hv1", "shared")
+    source = hosts.local("exec hv1 pgrep -F /run/libvirt/qemu/db.pid")
+    pvc("cluster set --migration-bandwidth 1M")
+    pvc("vm migrate db --no-wait")
+    wait_for("the transfer", lambda: "Data processed" in hosts.local("exec hv1 virsh domjobinfo db"), every=1)
+    hosts.local("exec hv2 pkill -STOP -F /run/libvirt/qemu/db.pid")
+    began, earlier = time.monotonic(), writes("db")
+    if guest_crashes:
+        hosts.local("exec hv1 pkill -KILL -F /run/libvirt/qemu/db.pid")
+    wait_for("the migration's end", lambda: running_on("db") == "hv1", within=180, every=1)
+    print(f"it has ended after {time.monotonic() - began:.0f} s")
+    assert "db" not in hosts.local("exec hv2 virsh list --name")
+    if guest_crashes:
+        assert_writer_goes_on(earlier)
+    else:
+        assert hosts.local("exec hv1 pgrep -F /run/libvirt/qemu/db.pid") == source
+        pvc("cluster set --migration-bandwidth 0")
+        pvc("vm migrate db")
+
+
 def test_a_qemu_that_freezes_while_its_disk_is_copied(start_cluster):
     hosts = start_cluster("--hosts 1")
     start("db", "hv1", "--disk db:64M")
@@ -152,10 +175,11 @@ def test_writes_that_fail_block_the_vm_also_after_a_remount_and_a_new_daemon(sta
     hosts = start_cluster("--hosts 1")
     hosts.local(f"exec hv1 bindfs --multithreaded {hosts.folder}/shared {SHARED}")
     start_writer(hosts, guest, "hv1", "shared")
+    # Afterwards its console has only errors.
+    earlier = writes("db")
     hosts.local("exec hv1 pkill -KILL -x bindfs")
     wait_for("its fault", lambda: fault("vm-stalled.db"), within=60, every=1)
     wait_for("its state", lambda: status("db")["phase"] == "VM_PHASE_BLOCKED", within=30, every=1)
-    earlier = writes("db")
     hosts.local(f"exec hv1 umount --lazy {SHARED}")
     hosts.local("kill hv1 --what pvcd")
     for _ in range(20):

@@ -3,7 +3,7 @@
 //!
 //! Two rules here keep two hosts from writing to the same disk:
 //! - A guest is started only where it is placed, with a valid lease, and never during a migration's transfer.
-//! - A guest is ended only by order, or when it is placed elsewhere with a newer epoch than its own.
+//! - A guest that has run is ended only by order, or when it is placed elsewhere with a newer epoch than its own.
 
 use std::time::Duration;
 
@@ -47,9 +47,13 @@ pub struct DecisionInput<'a> {
     pub now: Instant,
     /// There is a lease, and it covers the view that this decision uses.
     pub lease_valid: bool,
+    /// Changes whenever the lease has expired and become valid again.
+    pub lease_life: u64,
     /// The node's guard stops guests while there is no lease.
     pub guarded: bool,
     pub guest: Option<&'a Guest>,
+    /// The guest's emulator does not answer.
+    pub is_hung: bool,
     /// Why the VM's volumes can't be used yet; empty when they can.
     pub volumes_wait: String,
     /// What the guest must have. None: not all volumes are ready.
@@ -162,6 +166,9 @@ fn keep(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mut 
     }
     memory.going_off = None;
     memory.saw_running(input.now);
+    if input.lease_valid {
+        memory.lease_life = input.lease_life;
+    }
     if guest.stamp.epoch < placement.epoch {
         verdict.action = Action::Stamp(Stamp { epoch: placement.epoch, ..guest.stamp });
     }
@@ -299,7 +306,7 @@ fn absent(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mu
         verdict.observed = say(ObservedPhase::Stopped, "", memory);
         return verdict;
     }
-    if input.guarded && !input.lease_valid {
+    if input.guarded && (!input.lease_valid || input.lease_life != memory.lease_life) {
         // The guard has probably ended the guest, so this does not count as a crash.
         memory.running_since = None;
     }
@@ -479,6 +486,8 @@ fn receive(
                     verdict.requeue_at = Some(source_until);
                 }
             }
+            // The source's libvirt waits for it without a limit, also after a failure or a cancellation. It has never run.
+            Some(guest) if guest.incoming && input.is_hung => verdict.action = Action::PowerOff,
             Some(guest) if guest.incoming && migration.source_absent => {
                 let ends = memory.orphaned_at(task, input.now) + ORPHANED_AFTER;
                 if input.now >= ends {

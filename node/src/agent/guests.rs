@@ -47,7 +47,7 @@ impl Agent {
         self.probe_hangs(now);
         let guests = self.deps.hypervisor.guests().await;
         if let Ok(guests) = &guests {
-            self.hangs.retain(guests);
+            self.hangs.record_guests(guests);
         }
         self.facts.storage.blocked = self.hangs.blocked(&self.view, &self.deps.me);
         let guests = match guests {
@@ -148,8 +148,10 @@ impl Agent {
             // must cover this view.
             lease_valid: self.deps.lease.covers(self.view.revision)
                 && (!guarded || self.deps.lease.guard_lets_start()),
+            lease_life: self.deps.lease.life(),
             guarded,
             guest,
+            is_hung: self.hangs.is_emulator_hung(vm.uid()),
             volumes_wait,
             wanted: guest.and_then(|guest| changes::wanted(&self.view, vm, guest.stamp.spec_generation)),
             missing_bridge,

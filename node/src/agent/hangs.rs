@@ -64,6 +64,8 @@ pub(super) struct Hangs {
     is_probing: bool,
     last_probe: Option<Instant>,
     emulators: BTreeSet<Uid>,
+    /// The guests that are being received.
+    incoming: BTreeSet<Uid>,
     io_errors: BTreeMap<Uid, IoErrors>,
     silent_pools: BTreeMap<Name, SilentPool>,
     /// Why the host's own disk can't take another guest. Empty: it can.
@@ -89,11 +91,16 @@ impl Hangs {
         }
     }
 
-    /// Forgets the guests that have ended.
-    pub fn retain(&mut self, guests: &[Guest]) {
+    /// Takes note of incoming guests, and forgets those that have ended.
+    pub fn record_guests(&mut self, guests: &[Guest]) {
+        self.incoming = guests.iter().filter(|guest| guest.incoming).map(|guest| guest.uid).collect();
         let listed: BTreeSet<Uid> = guests.iter().map(|guest| guest.uid).collect();
         self.emulators.retain(|uid| listed.contains(uid));
         self.io_errors.retain(|uid, _| listed.contains(uid));
+    }
+
+    pub fn is_emulator_hung(&self, uid: Uid) -> bool {
+        self.emulators.contains(&uid)
     }
 
     /// For users, if the guest has had I/O errors.
@@ -153,7 +160,7 @@ impl Hangs {
             let pool = hung.min_by_key(|pool| is_in_ceph(view, pool)).cloned();
             let fails_to_write = self.io_errors.get(&vm.uid()).is_some_and(|errors| errors.is_blocked);
             pool.map(Hang::Pool)
-                .or_else(|| self.emulators.contains(&vm.uid()).then_some(Hang::Emulator))
+                .or_else(|| self.is_emulator_hung(vm.uid()).then_some(Hang::Emulator))
                 .or_else(|| fails_to_write.then_some(Hang::WriteErrors))
         };
         running_vms(view, node).filter_map(|vm| Some((vm.uid(), hang(vm)?))).take(BLOCKED_MAX).collect()
@@ -183,7 +190,8 @@ impl Agent {
         self.hangs.is_probing = true;
         self.hangs.last_probe = Some(now);
         let pools: Vec<Name> = self.hangs.silent_pools.keys().cloned().collect();
-        let guests: BTreeSet<Uid> = running_vms(&self.view, &self.deps.me).map(Vm::uid).collect();
+        let mut guests = self.hangs.incoming.clone();
+        guests.extend(running_vms(&self.view, &self.deps.me).map(Vm::uid));
         let deps = self.deps.clone();
         self.works.spawn(async move {
             let directories = [deps.settings.console_dir.clone(), deps.settings.seeds_dir.clone()];

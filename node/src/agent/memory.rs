@@ -95,6 +95,8 @@ pub struct VmMemory {
     pub start_refused: bool,
     /// Since when the guest has been running at the present boot generation.
     pub running_since: Option<Instant>,
+    /// That of the lease under which the guest was last seen running.
+    pub lease_life: u64,
     pub going_off: Option<GoingOff>,
     pub sending: Option<(Name, Sending)>,
     pub receiving: Option<(Name, Receiving)>,

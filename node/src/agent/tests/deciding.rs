@@ -74,12 +74,17 @@ fn decided(vm: &Vm, guest: Option<&Guest>, memory: &mut VmMemory) -> Verdict {
 }
 
 fn decided_by(me: &str, vm: &Vm, guest: Option<&Guest>, memory: &mut VmMemory) -> Verdict {
-    let me = name(me);
-    let input = DecisionInput {
-        me: &me,
+    decide(vm, &input(&name(me), guest), memory)
+}
+
+fn input<'a>(me: &'a Name, guest: Option<&'a Guest>) -> DecisionInput<'a> {
+    DecisionInput {
+        me,
         now: Instant::now(),
         lease_valid: true,
+        lease_life: 1,
         guest,
+        is_hung: false,
         wanted: None,
         volumes_wait: String::new(),
         missing_bridge: None,
@@ -87,8 +92,34 @@ fn decided_by(me: &str, vm: &Vm, guest: Option<&Guest>, memory: &mut VmMemory) -
         guarded: false,
         ending: None,
         migration_address: "address-of-hv2",
-    };
-    decide(vm, &input, memory)
+    }
+}
+
+#[test]
+fn a_hung_guest_is_ended_while_it_is_received_but_not_after_its_arrival() {
+    let (mut vm, task) = on_its_way();
+    vm.migration.as_mut().expect("it is on its way").phase = MigrationPhase::Transferring;
+    let target = name("hv2");
+    let mut memory = knows(task, Receiving::Ready);
+    for (is_incoming, expected) in [(true, Action::PowerOff), (false, Action::Nothing)] {
+        let guest = guest(&vm, is_incoming, 2);
+        let hung = DecisionInput { is_hung: true, ..input(&target, Some(&guest)) };
+        assert_eq!(decide(&vm, &hung, &mut memory).action, expected);
+    }
+}
+
+#[test]
+fn a_guest_that_is_gone_when_the_lease_is_back_was_stopped_by_the_guard() {
+    let (mut vm, _) = on_its_way();
+    vm.migration = None;
+    let node = name("hv1");
+    let running = guest(&vm, false, 1);
+    for (lease_life, crashes) in [(1, 1), (2, 0)] {
+        let mut memory = VmMemory::default();
+        decide(&vm, &DecisionInput { guarded: true, ..input(&node, Some(&running)) }, &mut memory);
+        let gone = DecisionInput { guarded: true, lease_life, ..input(&node, None) };
+        assert_eq!(decide(&vm, &gone, &mut memory).observed.expect("it is reported").restarts, crashes);
+    }
 }
 
 #[test]

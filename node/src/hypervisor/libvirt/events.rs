@@ -106,6 +106,10 @@ impl Notices {
         self.noted.lock().arriving = uids;
     }
 
+    pub fn arriving(&self) -> HashSet<Uid> {
+        self.noted.lock().arriving.clone()
+    }
+
     /// Returns false if the guest is already being sent.
     pub fn begin_leaving(&self, uid: Uid) -> bool {
         let mut noted = self.noted.lock();

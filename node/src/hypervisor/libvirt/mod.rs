@@ -478,7 +478,7 @@ impl Hypervisor for Libvirt {
         &self,
         guests: &BTreeSet<Uid>,
     ) -> Result<BTreeMap<Uid, EmulatorState>, HypervisorError> {
-        self.monitors.probe(guests).await
+        self.monitors.probe(guests, &self.notices.arriving()).await
     }
 
     async fn check_writable(&self, directories: &[PathBuf]) -> Result<(), super::Unwritable> {

@@ -6,7 +6,7 @@
 //!
 //! What must never happen here: a guest counts as hung because libvirtd hangs, or because of another guest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -85,16 +85,18 @@ impl Monitors {
         since.is_some_and(|since| since.elapsed() >= HUNG_AFTER)
     }
 
+    /// libvirt passes no query to an `arriving` guest, so only its own requests show that one hangs.
     pub async fn probe(
         &self,
         guests: &BTreeSet<Uid>,
+        arriving: &HashSet<Uid>,
     ) -> Result<BTreeMap<Uid, EmulatorState>, HypervisorError> {
         self.records.lock().retain(|uid, record| record.is_queried || guests.contains(uid));
-        let mut busy = self.check_all(guests).await?;
+        let mut busy = self.check_all(guests, arriving).await?;
         let deadline = Instant::now() + BUSY_TIMEOUT;
         while !busy.is_empty() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
-            busy = self.check_all(&busy).await?;
+            busy = self.check_all(&busy, arriving).await?;
         }
         let state = |uid: Uid| {
             let answer = self.records.lock().get_mut(&uid)?.answer.take();
@@ -105,11 +107,16 @@ impl Monitors {
     }
 
     /// Returns the guests whose monitors are busy.
-    async fn check_all(&self, guests: &BTreeSet<Uid>) -> Result<BTreeSet<Uid>, HypervisorError> {
+    async fn check_all(
+        &self,
+        guests: &BTreeSet<Uid>,
+        arriving: &HashSet<Uid>,
+    ) -> Result<BTreeSet<Uid>, HypervisorError> {
         let mut busy = BTreeSet::new();
         for uid in guests.iter().copied() {
             let records = self.records.clone();
-            let query = move |c: &Arc<Connection>| Ok(check(&records, uid, &find(c, uid)?));
+            let takes_queries = !arriving.contains(&uid);
+            let query = move |c: &Arc<Connection>| Ok(check(&records, uid, &find(c, uid)?, takes_queries));
             let monitor = match self.threads.run(REQUEST, QUERY, query).await {
                 Ok(monitor) => monitor,
                 Err(HypervisorError::NoSuchGuest { .. }) => Monitor::Unavailable,
@@ -132,7 +139,7 @@ fn monitor_of(connection: &Connection, uid: Uid) -> Monitor {
 }
 
 /// Queries the emulator if its monitor is idle.
-fn check(records: &Records, uid: Uid, domain: &Domain) -> Monitor {
+fn check(records: &Records, uid: Uid, domain: &Domain, takes_queries: bool) -> Monitor {
     let monitor = Monitor::of(domain);
     {
         let mut records = records.lock();
@@ -140,7 +147,7 @@ fn check(records: &Records, uid: Uid, domain: &Domain) -> Monitor {
         let record = records.entry(uid).or_default();
         record.busy_since =
             (monitor == Monitor::Busy).then(|| record.busy_since.unwrap_or_else(Instant::now));
-        if monitor != Monitor::Idle || record.is_queried || !has_room {
+        if monitor != Monitor::Idle || record.is_queried || !has_room || !takes_queries {
             return monitor;
         }
         record.is_queried = true;
