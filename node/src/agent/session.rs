@@ -14,6 +14,7 @@ use super::link::{AssignmentStream, Assignments, GuestCount, LinkError, Report};
 use super::{Agent, AgentError, seeds, volumes};
 use crate::ceph;
 use crate::enrollment::StoredImage;
+use crate::hypervisor::HypervisorError;
 
 /// A report that the view does not show after this time is sent again.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(2);
@@ -46,7 +47,9 @@ impl Agent {
                 }
                 self.facts.addresses.clone_from(&node.status.facts.addresses);
             }
-            self.facts = self.look_at_host().await;
+            // A second wait for a hung hypervisor would bring the first heartbeat close to the fence.
+            self.facts =
+                if self.facts.problem.is_empty() { self.look_at_host().await } else { self.own_facts() };
             let known = self.deps.pools.now();
             let pools = volumes::look(&known, self.known_volumes());
             if let Ok(pools) = tokio::time::timeout(POOLS_FIRST, pools).await {
@@ -88,8 +91,11 @@ impl Agent {
     }
 
     pub(super) async fn try_open_stream(&mut self) -> Result<Box<dyn AssignmentStream>, LinkError> {
-        let guests = self.deps.hypervisor.guests().await.unwrap_or_default();
-        let uids = guests.iter().map(|g| g.uid).collect();
+        let guests = self.deps.hypervisor.guests().await;
+        if let Err(hang @ HypervisorError::Deadline { .. }) = &guests {
+            self.facts.problem = hang.to_string();
+        }
+        let uids = guests.iter().flatten().map(|guest| guest.uid).collect();
         let mut stream = self.deps.link.assignments(&self.deps.me, uids).await?;
         let first = stream.next().await?;
         self.take(first)?;
@@ -127,9 +133,10 @@ impl Agent {
         Ok(())
     }
 
-    pub(super) async fn look_at_host(&self) -> NodeFacts {
+    /// Those that need no answer of the hypervisor.
+    fn own_facts(&self) -> NodeFacts {
         let settings = &self.deps.settings;
-        let mut facts = NodeFacts {
+        NodeFacts {
             version: settings.version.clone(),
             kernel: settings.kernel.clone(),
             boot_id: settings.boot_id.clone(),
@@ -142,7 +149,11 @@ impl Agent {
             new_host_image: settings.new_host_image.as_ref().map(StoredImage::described).unwrap_or_default(),
             network_health: self.deps.network_health.borrow().clone(),
             ..self.facts.clone()
-        };
+        }
+    }
+
+    pub(super) async fn look_at_host(&self) -> NodeFacts {
+        let mut facts = self.own_facts();
         match self.deps.hypervisor.facts().await {
             Ok(host) => {
                 facts.cpus = host.cpus;
