@@ -51,6 +51,8 @@ pub struct Assignments {
     pub coordinators: Option<Vec<(Name, String)>>,
     /// All hypervisors with their addresses. Set if they have changed, and sent only to coordinators.
     pub hypervisors: Option<Vec<(Name, String)>>,
+    /// The reachable nodes with their addresses. Set if they have changed.
+    pub reachable: Option<BTreeMap<Name, String>>,
     /// Set if they have changed.
     pub host_addresses: Option<HostAddresses>,
     /// The cluster's incarnation at this revision.
@@ -81,6 +83,7 @@ impl Assignments {
             && self.node.is_none()
             && self.coordinators.is_none()
             && self.hypervisors.is_none()
+            && self.reachable.is_none()
             && self.host_addresses.is_none()
             && self.primary.is_none()
             && self.ceph.is_none()
@@ -101,6 +104,7 @@ pub struct SentState {
     node: Option<Arc<Node>>,
     coordinators: Vec<(Name, String)>,
     hypervisors: Vec<(Name, String)>,
+    reachable: BTreeMap<Name, String>,
     host_addresses: HostAddresses,
     vms: BTreeMap<Uid, Arc<Vm>>,
     volumes: BTreeMap<Uid, Arc<Volume>>,
@@ -145,6 +149,7 @@ impl SentState {
             node: None,
             coordinators: None,
             hypervisors: None,
+            reachable: None,
             host_addresses: None,
             incarnation: self.world.incarnation(),
             count_guests: self.counts,
@@ -237,6 +242,14 @@ impl SentState {
             if hypervisors != self.hypervisors {
                 self.hypervisors.clone_from(&hypervisors);
                 message.hypervisors = Some(hypervisors);
+            }
+            let reachable = || {
+                let nodes = world.nodes.iter().filter(|(_, node)| node.is_reachable());
+                nodes.map(|(name, node)| (name, &node.status.address))
+            };
+            if !reachable().eq(&self.reachable) {
+                self.reachable = reachable().map(|(name, address)| (name.clone(), address.clone())).collect();
+                message.reachable = Some(self.reachable.clone());
             }
         }
     }

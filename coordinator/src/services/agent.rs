@@ -14,8 +14,8 @@ use pvc_proto::convert::{
 };
 use pvc_proto::internal::v1::agent_service_server::AgentService;
 use pvc_proto::internal::v1::{
-    Assignments, CephAccess, Coordinator, HeardNode, HeartbeatRequest, HeartbeatResponse, Hypervisors,
-    LeaveNodeRequest, LeaveNodeResponse, LoadOfNode, NodePools, RenewTransferRequest, RenewTransferResponse,
+    Assignments, CephAccess, Coordinator, HeardNode, HeartbeatRequest, HeartbeatResponse, LeaveNodeRequest,
+    LeaveNodeResponse, LoadOfNode, NodeAddresses, NodePools, RenewTransferRequest, RenewTransferResponse,
     ReportGuardRequest, ReportGuardResponse, ReportLeasesRequest, ReportLeasesResponse, ReportPrimaryRequest,
     ReportPrimaryResponse, ReportRequest, ReportResponse, StreamedCall, StreamedReply,
     WatchAssignmentsRequest, WorkProgress,
@@ -285,7 +285,10 @@ fn message(told: &core::Assignments) -> Assignments {
         pools: told.pools.as_ref().map(|pools| NodePools { pools: pools.iter().map(Into::into).collect() }),
         fixed_addresses: told.network.fixed_addresses.as_deref().map(wire_fixed_addresses),
         fabric: told.network.fabric.as_ref().map(Into::into),
-        hypervisors: told.hypervisors.as_ref().map(|hypervisors| Hypervisors {
+        reachable: told.reachable.as_ref().map(|nodes| NodeAddresses {
+            addresses: nodes.iter().map(|(node, at)| (node.to_string(), at.clone())).collect(),
+        }),
+        hypervisors: told.hypervisors.as_ref().map(|hypervisors| NodeAddresses {
             addresses: hypervisors.iter().map(|(node, at)| (node.to_string(), at.clone())).collect(),
         }),
     }

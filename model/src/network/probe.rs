@@ -21,7 +21,7 @@ pub enum Probe {
     Forwarding,
     /// No other program's firewall drops their DHCP and DNS requests.
     Input,
-    /// The BGP sessions with the coordinators.
+    /// The paths to the other hosts, and the BGP sessions with the coordinators.
     Fabric,
     /// The BGP sessions with the site's routers.
     Bgp,

@@ -1,22 +1,19 @@
 //! Compares the established BGP sessions with the plan.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
-use futures::future::join_all;
 use pvc_model::Name;
 use pvc_model::network::host::HostPlan;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{ANSWER_TIMEOUT, joined};
+use super::ANSWER_TIMEOUT;
 use crate::Site;
 use crate::frr::state::established;
 
 #[derive(Default)]
 pub(super) struct Sessions {
-    /// The problem of the sessions with the coordinators.
-    pub fabric: Option<String>,
+    /// The coordinators with which there is no session.
+    pub lost: Vec<Name>,
     pub upstream: BTreeMap<Name, bool>,
 }
 
@@ -29,21 +26,12 @@ pub(super) async fn probe(site: &Site, plan: &HostPlan) -> Sessions {
     // A bgpd that does not answer keeps no session either.
     let up =
         timeout(ANSWER_TIMEOUT * 2, established(site)).await.ok().and_then(Result::ok).unwrap_or_default();
-    let mut lost = Vec::new();
-    for (name, address) in &plan.coordinators {
-        if needs_fabric && *name != site.node && !up.contains(address) {
-            lost.push(lost_session(plan, name, *address));
-        }
-    }
+    let coordinators = plan.coordinators.iter().filter(|(name, _)| needs_fabric && *name != site.node);
     Sessions {
-        fabric: joined(join_all(lost).await.into_iter().flatten()),
+        lost: coordinators
+            .filter(|(_, address)| !up.contains(address))
+            .map(|(name, _)| name.clone())
+            .collect(),
         upstream: routers.iter().map(|router| (router.name.clone(), up.contains(&router.address))).collect(),
     }
-}
-
-/// A dead coordinator has its own fault, and must not give one to every other host.
-async fn lost_session(plan: &HostPlan, name: &Name, address: IpAddr) -> Option<String> {
-    let daemon = *plan.api.iter().find(|api| api.ip() == address)?;
-    timeout(ANSWER_TIMEOUT, TcpStream::connect(daemon)).await.ok()?.ok()?;
-    Some(format!("it has no BGP session with {name}"))
 }

@@ -9,6 +9,7 @@ pub mod floating;
 mod links;
 mod neighbour;
 mod paths;
+mod peers;
 mod services;
 mod web;
 
@@ -37,6 +38,8 @@ pub struct Targets<'a> {
     pub plan: &'a HostPlan,
     pub primary: Option<&'a Name>,
     pub floating: Option<&'a Floating>,
+    /// The reachable nodes with the addresses of their daemons.
+    pub reachable: &'a BTreeMap<Name, String>,
     /// May be empty.
     pub web_address: &'a str,
 }
@@ -51,6 +54,7 @@ pub struct Findings {
 pub struct Prober {
     site: Site,
     links: links::Links,
+    peers: peers::Peers,
     rounds: u64,
     had_router: AtomicBool,
     /// Each round probes one network. It stays with one that fails.
@@ -65,6 +69,7 @@ impl Prober {
         Prober {
             site,
             links,
+            peers: peers::Peers::default(),
             rounds: 0,
             had_router: false.into(),
             network_cursor: 0,
@@ -76,6 +81,7 @@ impl Prober {
     pub async fn round(&mut self, targets: &Targets<'_>) -> Findings {
         let plan = targets.plan;
         let is_primary = plan.gateway_role == GatewayRole::Primary;
+        let cut_off = self.peers.probe(&self.site.node, targets.reachable).await;
         let is_due =
             |probe| self.rounds.is_multiple_of(ROUNDS_PER_SLOW_ROUND) || self.failed.contains(&probe);
         let network = self.network(plan);
@@ -108,7 +114,7 @@ impl Prober {
             (Probe::Web, web),
             (Probe::Forwarding, forwarding),
             (Probe::Input, input),
-            (Probe::Fabric, bgp.fabric),
+            (Probe::Fabric, fabric(&cut_off, &bgp.lost, targets)),
             (Probe::Carrier, joined(links.down)),
             (Probe::Nic, joined(links.degraded)),
             (Probe::Conntrack, self.conntrack.clone()),
@@ -128,6 +134,14 @@ impl Prober {
 
 async fn only_if(applies: bool, probe: impl Future<Output = Option<String>>) -> Option<String> {
     if applies { probe.await } else { None }
+}
+
+/// An unreachable node has its own fault, and must not give one to every other host.
+fn fabric(cut_off: &BTreeSet<Name>, lost_sessions: &[Name], targets: &Targets<'_>) -> Option<String> {
+    let paths = cut_off.iter().map(|name| format!("it does not reach {name}"));
+    let lost =
+        lost_sessions.iter().filter(|name| targets.reachable.contains_key(*name) && !cut_off.contains(*name));
+    joined(paths.chain(lost.map(|name| format!("it has no BGP session with {name}"))))
 }
 
 fn joined(problems: impl IntoIterator<Item = String>) -> Option<String> {

@@ -1,5 +1,6 @@
 //! The probes of a coordinator's side towards the site, with real devices and packets.
 
+use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
@@ -24,7 +25,13 @@ fn problem(lab: &Lab, probe: Probe, web_address: &'static str) -> String {
     lab.host.run(move || {
         let mut plan = plan(GatewayRole::Primary, Vec::new());
         plan.holds_outside = true;
-        let targets = Targets { plan: &plan, primary: None, floating: Some(&on("eno1")), web_address };
+        let targets = Targets {
+            plan: &plan,
+            primary: None,
+            floating: Some(&on("eno1")),
+            reachable: &BTreeMap::new(),
+            web_address,
+        };
         runtime().block_on(Prober::new(site()).round(&targets)).problems.remove(&probe).unwrap_or_default()
     })
 }
@@ -72,8 +79,13 @@ fn only_the_default_route_in_use_counts_and_it_must_stay() {
         let findings;
         (prober, findings) = lab.host.run(move || {
             let plan = plan(GatewayRole::Primary, Vec::new());
-            let targets =
-                Targets { plan: &plan, primary: None, floating: Some(&on("eno1")), web_address: "" };
+            let targets = Targets {
+                plan: &plan,
+                primary: None,
+                floating: Some(&on("eno1")),
+                reachable: &BTreeMap::new(),
+                web_address: "",
+            };
             let findings = runtime().block_on(prober.round(&targets));
             (prober, findings)
         });

@@ -1,5 +1,6 @@
 //! How the agent reaches the coordinators. It is a trait, so that the simulator can replace gRPC.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -78,6 +79,8 @@ pub struct Assignments {
     pub coordinators: Option<Vec<(Name, String)>>,
     /// All hypervisors, with the addresses of their daemons. Sent to coordinators only. None: unchanged.
     pub hypervisors: Option<Vec<(Name, String)>>,
+    /// The reachable nodes, with the addresses of their daemons. None: unchanged.
+    pub reachable: Option<BTreeMap<Name, String>>,
     /// None: unchanged.
     pub host_addresses: Option<HostAddresses>,
     /// The cluster's incarnation at this revision.

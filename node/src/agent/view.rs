@@ -37,6 +37,8 @@ pub struct NodeView {
     pub coordinators: Vec<(Name, String)>,
     /// All hypervisors with the addresses of their daemons. Empty on a hypervisor.
     pub hypervisors: Vec<(Name, String)>,
+    /// The reachable nodes with the addresses of their daemons.
+    pub reachable: Arc<BTreeMap<Name, String>>,
     pub host_addresses: HostAddresses,
     /// Client networks: all of them on a coordinator, those of its guests on a hypervisor.
     pub networks: BTreeMap<Name, Arc<Network>>,
@@ -77,6 +79,9 @@ impl NodeView {
         }
         if let Some(hypervisors) = told.hypervisors {
             self.hypervisors = hypervisors;
+        }
+        if let Some(reachable) = told.reachable {
+            self.reachable = Arc::new(reachable);
         }
         if let Some(addresses) = told.host_addresses {
             self.host_addresses = addresses;

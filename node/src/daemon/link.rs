@@ -250,18 +250,8 @@ fn assignments(told: &wire::Assignments) -> Result<Assignments, Rejection> {
                 named.collect::<Result<_, Rejection>>()
             })
             .transpose()?,
-        hypervisors: told
-            .hypervisors
-            .as_ref()
-            .map(|hypervisors| {
-                let named = hypervisors
-                    .addresses
-                    .iter()
-                    .map(|(node, address)| Ok((at.field("hypervisors").name(node)?, address.clone())));
-                // Sort by name: a map has no order.
-                Ok(named.collect::<Result<BTreeMap<_, _>, Rejection>>()?.into_iter().collect())
-            })
-            .transpose()?,
+        hypervisors: node_addresses(&at.field("hypervisors"), told.hypervisors.as_ref())?.map(Vec::from_iter),
+        reachable: node_addresses(&at.field("reachable"), told.reachable.as_ref())?,
         host_addresses: told
             .host_addresses
             .as_ref()
@@ -296,6 +286,14 @@ fn assignments(told: &wire::Assignments) -> Result<Assignments, Rejection> {
             .transpose()?,
         ceph: told.ceph.as_ref().map(|told| ceph(&at.field("ceph"), told)).transpose()?,
     })
+}
+
+fn node_addresses(
+    at: &FieldPath<'_>,
+    nodes: Option<&wire::NodeAddresses>,
+) -> Result<Option<BTreeMap<Name, String>>, Rejection> {
+    let named = |(node, address): (&String, &String)| Ok((at.name(node)?, address.clone()));
+    nodes.map(|nodes| nodes.addresses.iter().map(named).collect()).transpose()
 }
 
 fn ceph(at: &FieldPath<'_>, told: &wire::CephAccess) -> Result<Option<CephAccess>, Rejection> {

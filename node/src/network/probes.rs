@@ -43,6 +43,7 @@ impl Probes {
                 plan: &plan,
                 primary: view.primary.as_ref().map(|primary| &primary.node),
                 floating: view.floating.as_ref(),
+                reachable: &view.reachable,
                 web_address: web_address.as_deref().unwrap_or_default(),
             };
             if std::mem::replace(&mut epoch, plan.epoch) != plan.epoch {

@@ -256,6 +256,7 @@ pub(crate) fn translate(told: core::Assignments) -> Assignments {
         node: told.node.map(|node| (*node).clone()),
         coordinators: told.coordinators,
         hypervisors: told.hypervisors,
+        reachable: told.reachable,
         host_addresses: told.host_addresses,
         incarnation: told.incarnation,
         count_guests: told.count_guests,

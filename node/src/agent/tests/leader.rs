@@ -287,6 +287,7 @@ impl AssignmentStream for Stream {
             node: world.nodes.get(me).map(|n| (**n).clone()),
             coordinators: None,
             hypervisors: None,
+            reachable: None,
             host_addresses: None,
             incarnation: world.incarnation(),
             count_guests: world.awaits(me),
