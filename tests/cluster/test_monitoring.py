@@ -108,7 +108,7 @@ def test_webhooks(site: Site) -> None:
 
 
 def disarm(reason: str) -> None:
-    subprocess.run(["pvc", "-y", "cluster", "disarm", "--reason", reason], capture_output=True, check=False)
+    pvc("cluster disarm --reason", reason)
 
 
 def test_a_refused_message_blocks_no_other(site: Site) -> None:
@@ -116,7 +116,7 @@ def test_a_refused_message_blocks_no_other(site: Site) -> None:
     Path("template").write_text('{"say": "${state}: ${text}"}')
     pvc(f"notify add chat --webhook {hook.url}/chat --template template --header", "X-Key: planted")
     assert "planted" not in run("pvc -o json notify list")
-    hook.refuses = lambda _, body: 400 if "firing" in body else None
+    hook.refuses = lambda _, body: 400 if "warning: " in body else None
     disarm("soon")
     wait_for("a failing notifier", lambda: "notifier.chat" in run("pvc cluster fault list"))
     pvc("cluster arm")
@@ -201,6 +201,15 @@ def test_the_quorum_is_lost(site: Site) -> None:
     assert [vm["fate"] for vm in new["hv2"]["vms"]] == ["VM_FATE_RESTARTED"] * 2
     for one in new.values():
         site.prometheus.until(f'{seconds - 5} < pvc_incident_duration_seconds{{incident="{one["meta"]["name"]}"}} < {seconds + 60}')
+
+
+def test_a_coordinator_that_is_cut_off_alone_takes_its_alarm_back(site: Site) -> None:
+    pvc("cluster disarm")
+    for other in ("hv2", "hv3"):
+        site.hosts.local(f"cut hv1 {other}")
+    assert "If only hv1 is cut off" in site.mail.until("hv1 has no quorum")[-1]
+    site.hosts.local("heal")
+    site.mail.until("hv1 has a quorum again")
 
 
 def test_the_dashboard_has_data(site: Site) -> None:

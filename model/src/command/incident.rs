@@ -8,7 +8,7 @@ use super::draft::Draft;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::feature;
-use crate::fence::is_worked_on;
+use crate::fence::{ProofKind, is_worked_on};
 use crate::incident::{Fate, Incident, IncidentKind, IncidentVm, KEPT, VMS_MAX};
 use crate::name::Name;
 use crate::node::{Node, Reachability};
@@ -107,7 +107,12 @@ fn new<'v>(
     vms: impl Iterator<Item = &'v Vm>,
 ) -> Incident {
     let running = |vm: &Vm| {
-        let seen = vm.current_observation().filter(|seen| seen.phase == ObservedPhase::Running)?;
+        let seen = vm.current_observation()?;
+        // The nodes may report their guests' restarts before the new leader reports the outage.
+        let is_restarting = kind == IncidentKind::Quorum && seen.since >= began;
+        if seen.phase != ObservedPhase::Running && !is_restarting {
+            return None;
+        }
         let (uid, name, restarts) = (vm.uid(), vm.meta.name.clone(), seen.restarts);
         Some(IncidentVm { uid, name, fate: Fate::Unknown, node: None, since: None, restarts })
     };
@@ -161,11 +166,9 @@ pub(super) fn quorum_is_back(
     if is_known || was_planned(world, began) || world.level() < feature::INCIDENTS {
         return draft.finish();
     }
-    let guarded =
-        world.nodes.values().filter(|node| !missing.is_empty() && !missing.contains(&node.meta.name));
-    let vms = guarded
-        .filter(|node| node.relied_guard().is_some())
-        .flat_map(|node| world.vms_placed_on(&node.meta.name));
+    let has_incident = |node: &Node| world.open_incidents().any(|open| open.node() == Some(&node.meta.name));
+    let guarded = world.nodes.values().filter(|node| node.relied_guard().is_some() && !has_incident(node));
+    let vms = guarded.flat_map(|node| world.vms_placed_on(&node.meta.name));
     let incident = new(&mut draft, IncidentKind::Quorum, missing.clone(), began, vms.map(AsRef::as_ref));
     let cause = match missing.iter().map(Name::as_str).collect::<Vec<_>>()[..] {
         [] => "a majority of the coordinators was off".to_owned(),
@@ -205,9 +208,10 @@ fn advanced(world: &World, old: &Incident, now: Timestamp) -> Incident {
     if let Some(name) = old.node() {
         follow_node(world, &mut new, world.nodes.get(name).map(AsRef::as_ref), now);
     }
-    let has_ended_for = |seconds| new.ended.is_some_and(|end| end.plus_seconds(seconds) <= now);
+    let has_ended_for = |seconds| new.ended.is_some_and(|end| end.is_older_than(seconds, now));
     let (is_reported, is_late) = (has_ended_for(REPORTED_SECONDS), has_ended_for(CLOSED_SECONDS));
     let was_stopped = new.host_restarted || new.fenced.is_some();
+    let restarts_from = if old.kind == IncidentKind::Quorum { old.began } else { old.meta.created };
     for entry in new.vms.iter_mut().filter(|entry| !entry.fate.is_final()) {
         let Some(vm) = world.vm_by_uid(entry.uid).filter(|vm| vm.desired == Power::On) else {
             entry.fate = Fate::Off;
@@ -218,7 +222,7 @@ fn advanced(world: &World, old: &Incident, now: Timestamp) -> Incident {
             (VmPhase::Unknown, _) if was_stopped => entry.fate = Fate::Down,
             (VmPhase::Unknown, _) => {}
             (_, None) => entry.fate = Fate::Down,
-            (_, Some(seen)) if seen.since >= old.meta.created => {
+            (_, Some(seen)) if seen.since >= restarts_from => {
                 (entry.fate, entry.node, entry.since) =
                     (Fate::Restarted, Some(seen.node.clone()), Some(seen.since));
             }
@@ -258,6 +262,9 @@ fn follow_node(world: &World, incident: &mut Incident, node: Option<&Node>, now:
     {
         incident.fenced = Some((proof.at, proof.kind));
         incident.cause.clone_from(&fence.reason);
+        if proof.kind == ProofKind::Power && fence.order_seconds > 0 {
+            incident.cause.push_str("; PVC has ordered its power off");
+        }
     }
     if node.is_reachable() && !node.is_denied_lease() {
         incident.ended.get_or_insert(if node.status.since >= created { node.status.since } else { now });

@@ -31,6 +31,8 @@ pub enum NotifierCommand {
     Delivered {
         number: u64,
     },
+    /// The server refuses all queued messages for good. A full queue drops its oldest, so that the next one gets a chance.
+    Refused,
     Failed {
         problem: String,
     },
@@ -70,6 +72,8 @@ pub(super) fn decide(
             new.status.queue.retain(|message| message.number > *number);
             (new.status.delivered, new.status.problem) = (Some(now), String::new());
         }
+        NotifierCommand::Refused if new.status.queue.len() >= QUEUE_MAX => drop(new.status.queue.remove(0)),
+        NotifierCommand::Refused => {}
         NotifierCommand::Failed { problem } => {
             new.status.problem.clone_from(problem);
             let (message, help) =

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::name::Name;
 use crate::task::Task;
+use crate::time::Timestamp;
 use crate::vm::Vm;
 use crate::world::World;
 
@@ -48,9 +49,9 @@ impl Tries {
             return None;
         }
         let doubled = RETRY_SECONDS_FIRST.saturating_mul(1 << (self.failed - 1).min(10));
-        let pause_ms = doubled.min(RETRY_SECONDS_MAX) * 1000;
-        (now_ms < self.last.saturating_add(pause_ms))
-            .then(|| format!("could not be moved {} times: {}", self.failed, self.why))
+        let has_rested =
+            Timestamp(self.last).is_older_than(doubled.min(RETRY_SECONDS_MAX), Timestamp(now_ms));
+        (!has_rested).then(|| format!("could not be moved {} times: {}", self.failed, self.why))
     }
 }
 

@@ -106,7 +106,7 @@ pub fn may_order_power(world: &World, task: &Name, stage: u32, now: Timestamp) -
     if has_booted_again(change, world.node(name)?) {
         return withdrawn("its host has booted since the request");
     }
-    if now > task.started.plus_seconds(EXPIRY_SECONDS) {
+    if task.started.is_older_than(EXPIRY_SECONDS, now) {
         return withdrawn("the request has expired");
     }
     refuse_power_off(world, name, change.force)

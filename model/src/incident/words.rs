@@ -84,7 +84,7 @@ impl Incident {
             }
             (Some(_), _) => format!("If it is not fenced soon, make certain that it is off, then: pvc node fence {node} --confirm-off"),
             (None, Some(vm)) => format!("See why a VM does not start: pvc why vm {}", vm.name),
-            (None, None) if self.ended.is_none() => format!("Check the host, and power it on: pvc why node {node}"),
+            (None, None) if self.ended.is_none() => format!("Check the host: pvc why node {node}"),
             (None, None) => String::new(),
         }
     }

@@ -7,9 +7,10 @@ use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::command::NotifierCommand;
 use pvc_model::fault::Severity;
+use pvc_model::incident::{Incident, IncidentKind};
 use pvc_model::node::NodeRole;
 use pvc_model::notifier::{Item, Notifier, NotifierKind, QUEUE_MAX};
-use pvc_model::{Command, Name, Uid, World};
+use pvc_model::{Command, Name, Timestamp, Uid, World};
 use tokio::time::{Instant, sleep};
 
 use super::delivery::{QUORUM, deliver, deliver_by, deliver_queued, problem, takes_single_items};
@@ -148,6 +149,9 @@ async fn keep_sending(shared: Shared, name: Name, blocker: Blocker) {
             }
             Ok(number) => submit(&shared, &name, NotifierCommand::Delivered { number }, &blocker).await,
             Err(error) => {
+                if matches!(error, OutsideError::Content(_)) {
+                    submit(&shared, &name, NotifierCommand::Refused, &blocker).await;
+                }
                 let problem = problem(error);
                 tracing::warn!(notifier = %name, problem, "a notification was not delivered");
                 if failures >= FAILURES_MAX && notifier.status.problem.is_empty() {
@@ -197,40 +201,68 @@ fn own_outage(shared: &Shared) -> Option<Outage> {
     shared.quorum.outage(shared).filter(|outage| is_first(outage) && !outage.others_have_leader)
 }
 
-/// The end of the outage is announced as an incident.
 async fn keep_warning(shared: &Shared, name: &Name) {
     let mut announced = None;
     loop {
         sleep(TICK).await;
-        let is_due = own_outage(shared).is_some_and(|outage| {
-            outage.seen_for >= NO_QUORUM_AFTER - REJOIN_TIMEOUT && announced != Some(outage.since)
-        });
-        let notifier = shared.core.world().notifiers.get(name).cloned();
-        let Some(notifier) =
-            notifier.filter(|notifier| is_due && notifier.spec.kind != NotifierKind::Heartbeat)
-        else {
-            continue;
+        let notifier = find(shared, name).filter(|notifier| notifier.spec.kind != NotifierKind::Heartbeat);
+        let Some(notifier) = notifier else { continue };
+        let item = match announced {
+            Some(since) if shared.core.store().in_contact() => {
+                let end = end_of_outage(shared, since).await;
+                announced = announced.filter(|_| end.is_some());
+                end
+            }
+            _ => start_of_outage(shared, &notifier, announced).await,
         };
-        // A host that was cut off reaches the server again before it has found the others, which may have kept their quorum.
-        if !shared.outside.connects(&notifier.spec.server, &notifier.spec.proxy).await {
-            continue;
-        }
-        sleep(REJOIN_TIMEOUT).await;
-        let Some(outage) = own_outage(shared) else { continue };
-        let (title, text) = (outage.message(&shared.node), outage.help().to_owned());
-        let item = Item {
-            name: QUORUM.to_owned(),
-            severity: Severity::Critical,
-            ended: false,
-            time: outage.since,
-            title,
-            text,
-        };
-        match deliver(shared, &notifier, &format!("quorum-{}", outage.since.0), &[item], 0).await {
-            Ok(()) => announced = Some(outage.since),
+        let Some(item) = item else { continue };
+        let id = format!("quorum-{}", item.time.0);
+        match deliver(shared, &notifier, &id, std::slice::from_ref(&item), 0).await {
+            Ok(()) => announced = (!item.ended).then_some(item.time),
             Err(error) => {
-                tracing::warn!(notifier = %name, problem = problem(error), "the loss of the quorum was not announced");
+                tracing::warn!(notifier = %name, problem = problem(error), "news of the quorum was not delivered");
             }
         }
     }
+}
+
+async fn start_of_outage(shared: &Shared, notifier: &Notifier, announced: Option<Timestamp>) -> Option<Item> {
+    own_outage(shared).filter(|outage| {
+        outage.seen_for >= NO_QUORUM_AFTER - REJOIN_TIMEOUT && announced != Some(outage.since)
+    })?;
+    // A host that was cut off reaches the server again before it has found the others, which may have kept their quorum.
+    if !shared.outside.connects(&notifier.spec.server, &notifier.spec.proxy).await {
+        return None;
+    }
+    sleep(REJOIN_TIMEOUT).await;
+    let outage = own_outage(shared)?;
+    let mut text = outage.help().to_owned();
+    if outage.present.is_empty() {
+        text = format!("If only {} is cut off, the others go on. Otherwise {text}", shared.node);
+    }
+    let title = outage.message(&shared.node);
+    Some(Item {
+        name: QUORUM.to_owned(),
+        severity: Severity::Critical,
+        ended: false,
+        time: outage.since,
+        title,
+        text,
+    })
+}
+
+/// None: the leader has recorded the outage as an incident, and announces its end.
+async fn end_of_outage(shared: &Shared, since: Timestamp) -> Option<Item> {
+    sleep(REJOIN_TIMEOUT).await;
+    let world = shared.core.world();
+    let is_recorded =
+        |incident: &Incident| incident.kind == IncidentKind::Quorum && incident.ended > Some(since);
+    (!world.incidents.values().any(|incident| is_recorded(incident))).then(|| Item {
+        name: QUORUM.to_owned(),
+        severity: Severity::Critical,
+        ended: true,
+        time: shared.wall_now(),
+        title: format!("{} has a quorum again", shared.node),
+        text: "The cluster has recorded no outage of its quorum.".to_owned(),
+    })
 }

@@ -1,12 +1,16 @@
 //! Each outage has one true record, and one message for its start and its end.
 
+use std::time::Duration;
+
 use crate::bmc::Sealed;
+use crate::change::Object;
 use crate::command::Command::*;
 use crate::command::NotifierCommand;
 use crate::fault::Severity;
 use crate::fence::ProofKind;
+use crate::guard::{Guard, GuardKind, Isolation};
 use crate::incident::{Incident, KEPT};
-use crate::node::{NodeFacts, Reachability};
+use crate::node::{Node, NodeFacts, Reachability};
 use crate::notifier::{NotifierKind, NotifierSpec, QUEUE_MAX};
 use crate::testing::{Cluster, name};
 use crate::time::Timestamp;
@@ -281,4 +285,50 @@ fn a_pager_gets_each_begin_and_each_end() {
         c.ok(ClearFault { name: name(fault) });
     }
     assert_eq!(pages(&mut c), expected(true));
+}
+
+#[test]
+fn an_outage_of_the_quorum_names_the_vms_that_the_guard_of_a_missing_node_has_stopped() {
+    let mut c = cluster();
+    let mut node = Node::clone(&c.world.nodes[&name("hv2")]);
+    node.spec.isolation = Isolation::Stop;
+    node.status.guard = Some(Guard {
+        kind: GuardKind::Process,
+        device: String::new(),
+        strike_after: Duration::from_secs(10),
+    });
+    c.put(Object::Node(node));
+    let lost = Timestamp(c.now);
+    c.now += 60_000;
+    c.sees("a", ObservedPhase::Starting);
+    c.now += 1000;
+    c.ok(QuorumIsBack { lost, missing: [name("hv2"), name("hv3")].into() });
+    c.sees("a", ObservedPhase::Running);
+    c.now += 10_000;
+    c.ok(AdvanceIncidents);
+    assert!(message(&mut c).concat().contains("Restarted on hv2 within 1 min 1 s: a."));
+}
+
+#[test]
+fn an_incident_that_has_ended_in_the_future_is_closed() {
+    let mut c = cluster();
+    c.now += 86_400_000;
+    c.unreachable("hv2");
+    is_back(&mut c);
+    assert!(!after(&mut c, 1).closed);
+    c.now -= 86_400_000;
+    assert!(after(&mut c, 1).closed);
+}
+
+#[test]
+fn a_full_queue_of_refused_messages_makes_room_for_the_next() {
+    let mut c = cluster();
+    for number in 0..=QUEUE_MAX {
+        raise(&mut c, &format!("clock.hv{number}"), "node/hv1");
+        notify(&mut c, NotifierCommand::Gather);
+        notify(&mut c, NotifierCommand::Refused);
+    }
+    let queue = &c.world.notifiers[&name("ops")].status.queue;
+    assert_eq!(queue.len(), QUEUE_MAX - 1);
+    assert_eq!(queue[QUEUE_MAX - 2].items[0].name, format!("fault/clock.hv{QUEUE_MAX}"));
 }
