@@ -29,6 +29,10 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, job: &BackupTask, run: &T
         steps::Boot::Running if task.stage == Work::CHECK_STAGE => {}
         steps::Boot::Running => draft.set_stage(name, Work::CHECK_STAGE, ""),
         steps::Boot::Failed(why) => conclude(draft, task, job, Some(Verdict::Failed), &why, None),
+        // The VM is not recovered, and a dead host says nothing about the backup.
+        steps::Boot::Waiting(_) if vm.waits.is_some() && run.verdict.is_none() => {
+            conclude(draft, task, job, None, "its host has failed", None)
+        }
         steps::Boot::Waiting(_) if task.stage == Work::CHECK_STAGE => {}
         steps::Boot::Waiting(why) if is_late => {
             conclude(draft, task, job, Some(Verdict::Failed), &format!("the VM did not start: {why}"), None)

@@ -180,6 +180,14 @@ fn asked(
             let is_first =
                 |vm: &&Vm| vm.spec.firmware_disk().is_some_and(|disk| disk.volume == old.meta.name);
             let with_state = vm.filter(is_first).filter(|vm| memory || storage::remembers(vm));
+            if memory && with_state.is_some() && world.keeps_bases(&old.spec.pool) {
+                let detail = format!(
+                    "the memory of VMs can only be saved in a directory, and pool {} is none",
+                    old.spec.pool
+                );
+                return Err(Rejection::precondition("memory-needs-directory", subject, detail)
+                    .help("take the snapshot without --memory"));
+            }
             // A snapshot that was renamed may still have this name in the pool.
             let stored = snapshots.iter().any(|one| one.stored_name() == snapshot);
             snapshots.push(VolumeSnapshot {

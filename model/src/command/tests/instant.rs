@@ -144,6 +144,20 @@ fn every_end_of_a_test_removes_its_vm() {
 }
 
 #[test]
+fn a_test_whose_host_is_fenced_ends_without_a_verdict() {
+    let mut c = with_repository();
+    let of = c.vm("a").uid();
+    let run = TestRun { of, criteria: TestCriteria::default(), verdict: None };
+    let task = boot(&mut c, "t", "t-root", Boot::Test(Box::new(run)));
+    let host = c.vm("t").placement.expect("it runs").node;
+    c.unreachable(host.as_str());
+    c.ok(FenceNode { name: host, confirmed_off: true, force: false });
+    c.ok(Recover);
+    assert_eq!(settle(&mut c, &task).0, Cancelled);
+    assert!(!c.world.vms.contains_key(&name("t")) && c.world.restore_test(of).is_none());
+}
+
+#[test]
 fn no_base_is_older_than_a_rollback() {
     let mut c = with_repository();
     c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() });

@@ -1,12 +1,14 @@
 //! Snapshots of whole VMs.
 
-use crate::Command;
+use crate::change::Object;
 use crate::command::Command::*;
 use crate::command::VolumeReport;
+use crate::pool::{Pool, PoolKind, PoolSpec};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{Disk, VmSpec};
 use crate::volume::RollBackPhase;
+use crate::{Command, Meta};
 
 const GIB: u64 = 1 << 30;
 
@@ -154,11 +156,16 @@ fn a_cancelled_snapshot_leaves_nothing() {
 }
 
 #[test]
-fn memory_is_saved_only_where_there_is_some() {
+fn memory_is_saved_only_of_a_running_vm_and_in_a_directory() {
     let mut c = cluster();
     let with_memory =
         CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: true, description: String::new() };
-    assert_eq!(c.rule(with_memory), "vm-must-run");
+    assert_eq!(c.rule(with_memory.clone()), "vm-must-run");
+    c.running_as_made("a", "hv1");
+    let meta = Meta { name: name("shared"), ..c.vm("a").meta };
+    let spec = PoolSpec { kind: PoolKind::LvmThin, path: "a/b".into(), nodes: [].into() };
+    c.put(Object::Pool(Pool { meta, spec }));
+    assert_eq!(c.rule(with_memory), "memory-needs-directory");
 }
 
 #[test]
