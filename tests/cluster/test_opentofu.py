@@ -117,7 +117,7 @@ def test_the_manuals_example_through_twenty_edits_and_a_dead_host(start_cluster)
     edit('    front = { network = pvc_network.lan.description }\n', "", "front")
     edit("rear  = { network = pvc_network.db.description }", "rear = { network = pvc_network.lan.vni }")
     assert spec("web3")["nics"][0]["network"] == "1001"
-    edit("rear = {", 'admin = { network = "db", link_down = true }\n rear = {', "admin")
+    edit("rear = {", 'admin = { network = pvc_network.db.description, link_down = true }\n rear = {', "admin")
     edit('size = "10G"', 'size = "12G"')
     assert int(volume("info web8-root")["status"]["sizeBytes"]) == 12 << 30
     edit('data = { size = "100G"', 'logs = { size = "1G", bus = "scsi" }\n data = { size = "100G"', "db-logs")
@@ -275,6 +275,9 @@ def test_a_replacement_loses_no_data_that_the_plan_does_not_name(start_cluster):
     tofu.edit('size = "4M"', 'image = "os"')
     assert "forces replacement" in tofu.apply()
     assert volume("info a-data")["meta"]["uid"] == data
+    volume("rename os gone")
+    tofu.refuses("plan -replace=pvc_vm.a", "which does not exist")
+    volume("rename gone os")
 
     tofu.edit("vcpus = 1", 'vcpus = 1\n cloud_init = { user = "ops" }')
     tofu.apply()

@@ -98,6 +98,10 @@ impl Attribute {
         Attribute { refresh: Refresh::Never, ..self }
     }
 
+    pub fn sensitive(self) -> Self {
+        Attribute { is_sensitive: true, ..self }
+    }
+
     pub fn replacing(self) -> Self {
         Attribute { replaces: true, ..self }
     }

@@ -135,6 +135,16 @@ async fn preview(api: &Api, change: &mut Change) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A replacement by `-replace` or a taint looks like a creation, except that the VM exists.
+async fn plan_creation(api: &Api, change: &Change) -> Result<(), Failure> {
+    let name = text(&change.planned["name"]).to_owned();
+    check_form(api, change).await?;
+    if api.get(GetVmRequest { name, consistency: 0 }).await?.is_some() {
+        vm_devices::refuse_missing_images(api, change).await?;
+    }
+    Ok(())
+}
+
 /// Asks the cluster whether such a VM can ever be valid. It has another name, because a VM that it replaces still exists.
 async fn check_form(api: &Api, change: &Change) -> Result<(), Failure> {
     let request = CreateVmRequest {
@@ -307,7 +317,7 @@ impl Resource for Vms {
         if !change.is_update() || !change.replacing.is_empty() {
             return match api {
                 Some(api) if change.is_update() => vm_devices::plan_replacement(api, change).await,
-                Some(api) if change.is_known => check_form(api, change).await,
+                Some(api) if change.is_known => plan_creation(api, change).await,
                 _ => Ok(()),
             };
         }

@@ -141,7 +141,7 @@ pub(super) async fn plan_replacement(api: &Api, change: &mut Change) -> Result<(
             return Err(refuse(format!("its replacement would delete the volume of disk {key}"))
                 .help("apply the disk's volume first, without the change that replaces the VM"));
         }
-        let image = text(&disk["image"]).to_owned();
+        let image = text(&disk["image"]);
         if !image.is_empty()
             && disk["owned"] != true
             && disk["cdrom"] != true
@@ -152,15 +152,8 @@ pub(super) async fn plan_replacement(api: &Api, change: &mut Change) -> Result<(
             ))
             .help("take its image or its volume out"));
         }
-        if !image.is_empty()
-            && api.get(GetVolumeRequest { name: image.clone(), consistency: 0 }).await?.is_none()
-        {
-            return Err(refuse(format!(
-                "it would be deleted for a copy of image {image}, which does not exist"
-            ))
-            .help("if the image is new, apply it first: -target=pvc_image.NAME"));
-        }
     }
+    refuse_missing_images(api, change).await?;
     let owned = entries(&change.prior["disks"]).filter(|(_, disk)| disk["owned"] == true);
     let volumes = listed(owned.map(|(_, disk)| text(&disk["volume"])));
     if !volumes.is_empty() {
@@ -168,6 +161,19 @@ pub(super) async fn plan_replacement(api: &Api, change: &mut Change) -> Result<(
         change
             .diagnostics
             .push(Diagnostic::warning(summary, "A disk that has a volume in the configuration stays."));
+    }
+    Ok(())
+}
+
+/// For a VM that takes the place of an existing one.
+pub(super) async fn refuse_missing_images(api: &Api, change: &Change) -> Result<(), Failure> {
+    let images = entries(&change.planned["disks"]).map(|(_, disk)| text(&disk["image"]));
+    for image in images.filter(|image| !image.is_empty()) {
+        if api.get(GetVolumeRequest { name: image.to_owned(), consistency: 0 }).await?.is_none() {
+            let detail = format!("it would be deleted for a copy of image {image}, which does not exist");
+            return Err(Failure::usage(format!("vm/{}", text(&change.planned["name"])), detail)
+                .help("if the image is new, apply it first: -target=pvc_image.NAME"));
+        }
     }
     Ok(())
 }

@@ -119,7 +119,11 @@ impl Resource for Volumes {
         match self.are_images {
             true => all.extend([
                 size.computed(),
-                text("source", "A URL, or a file on this computer.").required().unread().replacing(),
+                text("source", "A URL, or a file on this computer.")
+                    .required()
+                    .sensitive()
+                    .unread()
+                    .replacing(),
                 text("sha256", "The SHA-256 that the file must have.").unread().replacing(),
             ]),
             false => all.push(size.managed_if_set()),
