@@ -16,8 +16,13 @@ from rig.servers import DIRECT, gateway
 pytestmark = pytest.mark.root
 
 Kind = namedtuple("Kind", "route schema create spec refused")
+# An object whose PATCH has the fields themselves, and no spec.
+Flat = namedtuple("Flat", "path request refused")
+# An object without a PATCH. It is listed at `list_path`.
+Part = namedtuple("Part", "route key body list_path")
 Answer = namedtuple("Answer", "status body headers")
 
+SHARED = "/var/lib/pvc/volumes/shared"
 HIDDEN = "# hidden by strict roles\n"
 SUBNET = {"subnet": "10.8.0.0/24", "gateway": "10.8.0.1", "dhcp": {"first": "10.8.0.100", "last": "10.8.0.200"}}
 SUBNET6 = {"subnet": "fd08::/64", "gateway": "fd08::1"}
@@ -38,6 +43,35 @@ KINDS = [
     Kind("profiles", "ProfileSpec", {"name": "it"}, {"vm": VM}, ""),
     Kind("backup-plans", "BackupPlanSpec", {"name": "it"}, PLAN, "copyKeep"),
 ]
+FLAT = [
+    Flat("cluster", "UpdateClusterRequest", "floatingAddress migrationNetwork storageNetwork"),
+    Flat("fabric", "UpdateFabricRequest", ""),
+    Flat("nodes/hv1", "UpdateNodeRequest", ""),
+    Flat("repositories/third", "UpdateRepositoryRequest", "caPem credentials.accessKey credentials.secretKey location"),
+    Flat("storage/pools/it", "UpdateStoragePoolRequest", "copies deviceClass leastCopies quotaBytes"),
+    Flat("users/it", "UpdateUserRequest", "password"),
+    Flat("volumes/it", "UpdateVolumeRequest", ""),
+]
+# The tests of Ceph change it.
+UNTRIED_PATCHES = ["storage/osds"]
+NO_SETTINGS = ["name", "requestId", "expectedRevision"]
+PASSWORD = "long enough to pass"
+# A pool shows its kind as "directory".
+NOT_SHOWN = [PASSWORD, "POOL_KIND_DIRECTORY"]
+FORWARD = {"name": "it", "protocol": "FORWARD_PROTOCOL_TCP", "address": "192.0.2.7", "port": 80, "to": "10.7.0.9", "toPort": 8080}
+ACL_RULE = {"name": "it", "direction": "ACL_DIRECTION_IN", "order": 5, "sources": ["10.9.0.0/24"], "action": "ACL_ACTION_DROP"}
+PARTS = [
+    Part("networks/7/reservations", "it", {"reservation": {"hostname": "it", "mac": "52:54:00:00:00:07", "ipv4": "10.7.0.7"}}, "networks/7"),
+    Part("networks/7/acl", "it", {"rule": ACL_RULE}, "networks/7"),
+    Part("networks/7/forwards", "it", {"forward": FORWARD}, "networks/7"),
+    Part("networks/7/addresses", "192.0.2.8", {"outsideAddress": {"address": "192.0.2.8", "to": "10.7.0.8"}}, "networks/7"),
+    Part("fabric/peers", "it", {"peer": {"name": "it", "address": "192.0.2.1", "asn": 64999, "bfd": True}}, "fabric"),
+    Part("notifiers", "it", {"name": "it", "spec": {"kind": "NOTIFIER_KIND_JSON", "url": "http://127.0.0.1:9"}}, "notifiers"),
+    Part("tokens", "it", {"name": "it", "role": "ROLE_VIEWER", "description": "for a test"}, "tokens"),
+    Part("users", "it", {"name": "it", "role": "ROLE_VIEWER", "password": PASSWORD}, "users"),
+    Part("volumes", "it", {"name": "it", "spec": {"sizeBytes": "1048576"}}, "volumes"),
+    Part("storage/pools", "it", {"name": "it", "spec": {"kind": "POOL_KIND_DIRECTORY", "path": f"{SHARED}/second"}}, "storage/pools/it"),
+]
 # Clients of earlier releases leave these out, so a spec without them does not take them back.
 KEPT_IF_LEFT_OUT = [("home",), ("nics", 0, "name"), ("copyTo",)]
 # Other values, by the end of a field's path. Further fields get one by their type.
@@ -51,14 +85,18 @@ VALUES = {
     "addresses": ["10.7.0.9"], "nodeLimit": ["hv1"], "ntpServers": ["10.8.0.5"], "os": "windows", "rateBytes": "10485760",
     "repository": "third", "server": "10.8.0.6", "sockets": 2, "threads": 2, "queues": 2, "timeZone": "Europe/Berlin",
     "userData": "#cloud-config\n", "networkConfig": "version: 2\n", "vms": ["b"], "averageKbit": 1000, "firmware": "FIRMWARE_UEFI",
-    "timeoutSeconds": 120,
+    "timeoutSeconds": 120, "replaceVoterAfterSeconds": 600, "webAddress": "https://pvc.example:7370", "hangTimeoutSeconds": 60,
+    "zoneSecondaries.addresses": ["192.0.2.53"], "forwarders.addresses": ["192.0.2.54"], "role": "ROLE_OPERATOR",
+    "pools/it.nodes": ["hv1"],
+    "verifyAt": "05:00",
 }  # fmt: skip
 
 
 class Api:
     def __init__(self, hosts):
         self.address, self.token = gateway(hosts)
-        self.schemas = self.ok("GET", "openapi.json")["components"]["schemas"]
+        document = self.ok("GET", "openapi.json")
+        self.schemas, self.paths = document["components"]["schemas"], document["paths"]
 
     def call(self, method, path, body=None):
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
@@ -107,9 +145,9 @@ def with_value(spec, path, value):
 
 
 def other_value(name, schema, present):
-    known = [value for end, value in VALUES.items() if f".{name}".endswith(f".{end}")]
+    known = [end for end in VALUES if f".{name}".endswith(f".{end}")]
     if known:
-        return known[0]
+        return VALUES[max(known, key=len)]
     if "enum" in schema:
         return next(value for value in reversed(schema["enum"]) if value != present)
     if "int64" in schema.get("format", ""):
@@ -135,6 +173,21 @@ def try_field(api, path, before, field, schema):
     return True
 
 
+def try_fields(path, expected_refusals, fields, is_taken):
+    """Returns what is wrong."""
+    wrong, refused = [], set()
+    for field, schema in fields:
+        name = ".".join(map(str, field))
+        try:
+            if not is_taken(field, schema):
+                refused.add(name)
+        except AssertionError as error:
+            wrong.append(f"{path} {name}: {error}")
+    if refused != set(expected_refusals.split()):
+        wrong.append(f"{path} refuses {' '.join(sorted(refused))}")
+    return wrong
+
+
 def try_kind(api, kind):
     """Returns what is wrong."""
     path = "/".join(map(str, [kind.route, *kind.create.values()]))
@@ -147,21 +200,76 @@ def try_kind(api, kind):
     api.call("PATCH", path, {})
     assert api.ok("GET", path)["spec"] == before["spec"]
 
-    wrong, refused = [], set()
-    for field, schema in api.fields(api.schemas[f"pvc.v1.{kind.schema}"]):
-        name = ".".join(map(str, field))
-        try:
-            if not try_field(api, path, api.ok("GET", path)["spec"], field, schema):
-                refused.add(name)
-        except AssertionError as error:
-            wrong.append(f"{kind.route} {name}: {error}")
-    if refused != set(kind.refused.split()):
-        wrong.append(f"{kind.route} refuses {' '.join(sorted(refused))}")
+    fields = api.fields(api.schemas[f"pvc.v1.{kind.schema}"])
+    wrong = try_fields(path, kind.refused, fields, lambda field, schema: try_field(api, path, api.ok("GET", path)["spec"], field, schema))
 
     api.ok("DELETE", path)
     wait_for("its removal", lambda: api.call("GET", path).status == 404)
     assert api.ok("POST", kind.route, kind.create | {"spec": kind.spec})["meta"]["uid"] != created["meta"]["uid"]
     return wrong
+
+
+def leaves(value):
+    """The texts, numbers and flags in it."""
+    inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else None
+    return [value] if inner is None else [leaf for one in inner for leaf in leaves(one)]
+
+
+def try_part(api, part):
+    path = f"{part.route}/{part.key}"
+    api.ok("POST", part.route, part.body)
+    mentions = leaves(api.ok("GET", part.list_path)).count(part.key)
+    assert api.call("POST", part.route, part.body).status in (200, 409), path
+    assert leaves(api.ok("GET", part.list_path)).count(part.key) == mentions > 0, path
+    wait_for("ready volumes", lambda: "CREATING" not in json.dumps(api.ok("GET", "volumes")))
+    api.ok("DELETE", path)
+    wait_for(f"{path} again", lambda: api.call("POST", part.route, part.body).status == 200, within=30)
+    shown = leaves(api.ok("GET", part.list_path))
+    assert [leaf for leaf in leaves(part.body) if leaf not in shown + NOT_SHOWN] == [], path
+
+
+def settings(api, path):
+    """By the names that a PATCH has for them."""
+    if path == "cluster":
+        return api.ok("GET", "cluster/status")["settings"]
+    found = api.ok("GET", path)
+    found = found.get("spec") or found.get("fabric") or found
+    if path == "fabric":
+        lists = {name: {"addresses": found[name]} for name in ("zoneSecondaries", "forwarders")}
+        return found | lists | {"hostResolvers": not found["noHostResolvers"]}
+    return {name: value for name, value in found.items() if name not in ("meta", "freeBytes", "usedBytes", "problem", "node")}
+
+
+def try_setting(api, path, field, schema):
+    """Returns whether the change was taken."""
+    before = settings(api, path)
+    value = other_value(".".join([path.removeprefix("storage/"), *field]), schema, read(before, field))
+    answer = api.call("PATCH", path, with_value({}, field, value))
+    changed = settings(api, path)
+    if answer.status != 200:
+        assert answer.status in (400, 409) and changed == before, answer.body
+        return False
+    assert read(changed, field) == value != read(before, field), f"it was ignored: {changed}"
+    for request in (with_value({}, field, value), {}):
+        api.call("PATCH", path, request)
+        assert settings(api, path) == changed, "the second request has changed it"
+    # A pool's empty list means all nodes, but a request's means no change.
+    if field != ("nodes",):
+        api.ok("PATCH", path, with_value({}, field, read(before, field)))
+        assert settings(api, path) == before, "it can't be changed back"
+    return True
+
+
+def try_flat(api, flat):
+    """Returns what is wrong."""
+    fields = [(field, schema) for field, schema in api.fields(api.schemas[f"pvc.v1.{flat.request}"]) if field[0] not in NO_SETTINGS]
+    return try_fields(flat.path, flat.refused, fields, lambda field, schema: try_setting(api, flat.path, field, schema))
+
+
+def check_all_patches_are_tried(api):
+    routes = {path.removeprefix("/api/v1/").split("/{")[0] for path, methods in api.paths.items() if "patch" in methods}
+    tried = [kind.route for kind in KINDS] + [flat.path.rsplit("/", 1)[0] for flat in FLAT]
+    assert routes == {*tried, *UNTRIED_PATCHES}
 
 
 def check_masks(api):
@@ -190,7 +298,7 @@ def check_references(api):
 def check_reading_back(api):
     vm = api.ok("GET", "vms/a")
     assert api.ok("GET", f"vms/{vm['meta']['uid']}")["meta"] == vm["meta"]
-    user = api.ok("POST", "users", {"name": "ops", "role": "ROLE_VIEWER", "password": "long enough to pass"})
+    user = api.ok("POST", "users", {"name": "ops", "role": "ROLE_VIEWER", "password": PASSWORD})
     assert api.ok("PATCH", "users/ops", {"role": "ROLE_VIEWER"}) == api.ok("GET", "users/ops") == user
     assert api.ok("GET", "storage/pools/shared")["kind"] == "directory"
     assert api.call("GET", "storage/pools/missing").status == 404
@@ -210,8 +318,10 @@ def check_taking_back(api):
         assert api.ok("PATCH", "vms/a", {"memoryMib": memory})["status"]["restartPending"] == is_pending
 
 
-def test_a_field_takes_effect_or_is_refused_and_a_second_request_changes_nothing(start_cluster):
+@pytest.fixture
+def api(start_cluster):
     hosts = start_cluster("--hosts 1")
+    (hosts.folder / "shared/second").mkdir()
     for vni in (7, 9):
         pvc(f"network add {vni} --description net{vni} --domain net{vni}.example --ipnet 10.{vni}.0.0/24 --gateway 10.{vni}.0.1")
     for vm in ("a", "b"):
@@ -219,7 +329,10 @@ def test_a_field_takes_effect_or_is_refused_and_a_second_request_changes_nothing
     add_repository(hosts)
     for name in ("far", "third"):
         pvc(f"backup repository add {name} --directory {Path(VAULT).parent}/{name} --key-file {KEY}")
-    api = Api(hosts)
+    return Api(hosts)
+
+
+def test_a_field_takes_effect_or_is_refused_and_a_second_request_changes_nothing(api):
     wrong = [line for kind in KINDS for line in try_kind(api, kind)]
     assert not wrong, "\n".join(wrong)
     check_masks(api)
@@ -227,3 +340,11 @@ def test_a_field_takes_effect_or_is_refused_and_a_second_request_changes_nothing
     check_reading_back(api)
     check_defaults(api)
     check_taking_back(api)
+
+
+def test_objects_without_a_spec_are_sent_twice_replaced_and_changed(api):
+    for part in PARTS:
+        try_part(api, part)
+    wrong = [line for flat in FLAT for line in try_flat(api, flat)]
+    assert not wrong, "\n".join(wrong)
+    check_all_patches_are_tried(api)

@@ -39,16 +39,22 @@ pub(super) fn parse_spec(name: &Name, wire: Option<&v1::RepositorySpec>) -> Resu
     at.present(wire).and_then(|wire| repository_spec(&at, wire)).map_err(refuse)
 }
 
+fn is_directory(spec: &RepositorySpec) -> bool {
+    spec.location.starts_with('/')
+}
+
 /// Only S3 has credentials, and it must have them.
 fn credentials(
     name: &Name,
     spec: &RepositorySpec,
     given: Option<v1::S3Credentials>,
 ) -> Result<Option<v1::S3Credentials>, Status> {
-    if spec.location.starts_with('/') {
-        return Ok(None);
-    }
     let given = given.unwrap_or_default();
+    if is_directory(spec) {
+        let detail = "credentials: only S3 has them, and this is a directory";
+        let refusal = Rejection::invalid("credentials-for-s3", format!("repository/{name}"), detail);
+        return if given == v1::S3Credentials::default() { Ok(None) } else { Err(refuse(refusal)) };
+    }
     let [access_key, secret_key] = [given.access_key, given.secret_key].map(|text| text.trim().to_owned());
     let is_fit = |text: &String| {
         (1..=SECRET_BYTES_MAX).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic())
@@ -128,7 +134,8 @@ impl RepositoryService for Repositories {
                 verify_at: request.verify_at.unwrap_or(kept.verify_at),
             };
             let (spec, mut secrets) = (parse_spec(&name, Some(&spec))?, secrets::open(&self.0, old)?);
-            secrets.credentials = credentials(&name, &spec, request.credentials.or(secrets.credentials))?;
+            let stored = secrets.credentials.filter(|_| !is_directory(&spec));
+            secrets.credentials = credentials(&name, &spec, request.credentials.or(stored))?;
             let secrets = secrets::seal(&self.0, &name, &secrets)?;
             let expected_revision =
                 if request.expected_revision == 0 { old.meta.revision } else { request.expected_revision };
