@@ -9,6 +9,8 @@ use crate::command::{
     BackupCommand, BackupOutcome, RestorePlan, RestoreTarget, RestoredDisk, RestoredVm, SpecPatch, VmReport,
 };
 use crate::disk_move::{DiskMovePhase, DiskMoveReport};
+use crate::feature::OURS;
+use crate::node::{NodeFacts, NodeRole, Reachability};
 use crate::pool::{Pool, PoolKind, PoolSpec};
 use crate::task::TaskState::{Cancelled, Failed, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
@@ -149,9 +151,13 @@ fn a_test_whose_host_is_fenced_ends_without_a_verdict() {
     let of = c.vm("a").uid();
     let run = TestRun { of, criteria: TestCriteria::default(), verdict: None };
     let task = boot(&mut c, "t", "t-root", Boot::Test(Box::new(run)));
-    let host = c.vm("t").placement.expect("it runs").node;
-    c.unreachable(host.as_str());
-    c.ok(FenceNode { name: host, confirmed_off: true, force: false });
+    // It can delete volumes, but has no memory for the VM.
+    c.join("hv2", "192.0.2.2:7371", NodeRole::Hypervisor).expect("it joins");
+    c.ok(SetReachability { node: name("hv2"), reachability: Reachability::Reachable });
+    let facts = Some(NodeFacts { level: OURS.newest, ..NodeFacts::default() });
+    c.ok(Report { node: name("hv2"), session: 1, vms: vec![], volumes: vec![], facts });
+    c.unreachable("hv1");
+    c.ok(FenceNode { name: name("hv1"), confirmed_off: true, force: false });
     c.ok(Recover);
     assert_eq!(settle(&mut c, &task).0, Cancelled);
     assert!(!c.world.vms.contains_key(&name("t")) && c.world.restore_test(of).is_none());
