@@ -16,8 +16,9 @@ use super::{CONNECT_TIMEOUT, certificates, first_hop};
 const MAIL_TIMEOUT: Duration = Duration::from_secs(120);
 const QUIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Before each further attempt for recipients that the server has deferred. Greylisting takes some minutes.
-const DEFERRAL_PAUSES: [Duration; 5] = [
+const DEFERRAL_PAUSES: [Duration; 6] = [
     Duration::from_secs(15),
+    Duration::from_secs(30),
     Duration::from_secs(60),
     Duration::from_secs(300),
     Duration::from_secs(900),
