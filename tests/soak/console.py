@@ -30,6 +30,8 @@ class Consoles:
         for vm in vms & seen.vms.keys():
             latest = set(seen.vms[vm].disks[ROOT].journal[-1:] if seen.vms[vm].is_on else ()) - known
             self.rewound |= ({boot for _, boot in self.writes(vm)} | set(seen.vms[vm].disks[ROOT].journal)) - latest
+            # Each host has its own log, and a later migration may bring an older one back.
+            self.rewound.update(before.vms[vm].disks[ROOT].journal if vm in before.vms else ())
 
     def check_writes(self, seen: State) -> None:
         for name, vm in seen.vms.items():

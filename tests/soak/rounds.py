@@ -154,7 +154,7 @@ class Round:
             wait_for("the daemon", lambda: fault != "pvcd" or hosts.daemons()[node] not in (None, before))
 
     def compare(self, vm: str, results: list[Result], fault: str) -> None:
-        self.consoles.listen(sorted(self.site.vms))
+        self.consoles.listen(sorted(name for name, found in self.site.vms.items() if "placement" in found["status"]))
         seen = State(self.site.observe(), dict(self.state.saved))
         for result in (result for result in results if result.operation.saves):
             self.read_saved(result, seen)

@@ -98,7 +98,7 @@ class Site:
 
     def snapshots(self, vm: str) -> Iterator[tuple[str, Disks]]:
         by_uid = {volume["meta"]["uid"]: volume for volume in self.volumes.values()}
-        for snapshot in pvc(f"vm snapshot list {vm}")["snapshots"]:
+        for snapshot in pvc(f"vm snapshot list {vm}"):
             if not snapshot["missingVolumes"]:
                 parts = {disk["serial"]: by_uid[snapshot["volumeUids"][disk["volume"]]] for disk in snapshot["spec"]["disks"]}
                 stored_as = snapshot["storedAs"] or snapshot["name"]
