@@ -81,13 +81,12 @@ impl Prober {
     pub async fn round(&mut self, targets: &Targets<'_>) -> Findings {
         let plan = targets.plan;
         let is_primary = plan.gateway_role == GatewayRole::Primary;
-        let cut_off = self.peers.probe(&self.site.node, targets.reachable).await;
         let is_due =
             |probe| self.rounds.is_multiple_of(ROUNDS_PER_SLOW_ROUND) || self.failed.contains(&probe);
         let network = self.network(plan);
         let faces_site =
             plan.gateway_role.is_coordinator() && (network.is_some() || targets.floating.is_some());
-        let (floating, uplink, tunnel, services, forwarders, web, forwarding, input, bgp) = tokio::join!(
+        let (floating, uplink, tunnel, services, forwarders, web, forwarding, input, bgp, cut_off) = tokio::join!(
             only_if(faces_site, async { floating::probe(&self.site, plan, targets.floating?).await }),
             only_if(faces_site, paths::uplink(&self.site, &self.had_router)),
             only_if(!plan.gateway_role.has_gateways(), async {
@@ -99,6 +98,7 @@ impl Prober {
             only_if(is_due(Probe::Forwarding), foreign::blocking(plan, Hook::Forward)),
             only_if(is_due(Probe::Input), foreign::blocking(plan, Hook::Input)),
             bgp::probe(&self.site, plan),
+            self.peers.probe(&self.site.node, targets.reachable),
         );
         self.network_cursor += usize::from(tunnel.is_none() && services.is_none());
         self.rounds += 1;
