@@ -58,10 +58,11 @@ NO_SETTINGS = ["name", "requestId", "expectedRevision"]
 PASSWORD = "long enough to pass"
 # A pool shows its kind as "directory".
 NOT_SHOWN = [PASSWORD, "POOL_KIND_DIRECTORY"]
+RESERVATION = {"hostname": "it", "mac": "52:54:00:00:00:07", "ipv4": "10.7.0.7"}
 FORWARD = {"name": "it", "protocol": "FORWARD_PROTOCOL_TCP", "address": "192.0.2.7", "port": 80, "to": "10.7.0.9", "toPort": 8080}
 ACL_RULE = {"name": "it", "direction": "ACL_DIRECTION_IN", "order": 5, "sources": ["10.9.0.0/24"], "action": "ACL_ACTION_DROP"}
 PARTS = [
-    Part("networks/7/reservations", "it", {"reservation": {"hostname": "it", "mac": "52:54:00:00:00:07", "ipv4": "10.7.0.7"}}, "networks/7"),
+    Part("networks/7/reservations", "it", {"reservation": RESERVATION}, "networks/7"),
     Part("networks/7/acl", "it", {"rule": ACL_RULE}, "networks/7"),
     Part("networks/7/forwards", "it", {"forward": FORWARD}, "networks/7"),
     Part("networks/7/addresses", "192.0.2.8", {"outsideAddress": {"address": "192.0.2.8", "to": "10.7.0.8"}}, "networks/7"),
@@ -255,7 +256,9 @@ def try_setting(api, path, field, schema):
         assert settings(api, path) == changed, "the second request has changed it"
     # A pool's empty list means all nodes, but a request's means no change.
     if field != ("nodes",):
-        api.ok("PATCH", path, with_value({}, field, read(before, field)))
+        # An empty list of forwarders also turns the hosts' resolvers off, unless the request keeps them.
+        resolvers = {"hostResolvers": before["hostResolvers"]} if path == "fabric" else {}
+        api.ok("PATCH", path, with_value(resolvers, field, read(before, field)))
         assert settings(api, path) == before, "it can't be changed back"
     return True
 
