@@ -108,6 +108,7 @@ def test_webhooks(site: Site) -> None:
 
 
 def disarm(reason: str) -> None:
+    """Raises a fault with this text, for a notifier to send. No host fails in these tests."""
     pvc("cluster disarm --reason", reason)
 
 
@@ -204,6 +205,7 @@ def test_the_quorum_is_lost(site: Site) -> None:
 
 
 def test_a_coordinator_that_is_cut_off_alone_takes_its_alarm_back(site: Site) -> None:
+    # Its alarm is due after 20 s and a search of 10 s, when the others would power it off.
     pvc("cluster disarm")
     for other in ("hv2", "hv3"):
         site.hosts.local(f"cut hv1 {other}")

@@ -194,16 +194,20 @@ def test_the_storage_hangs_for_all_hosts(hosts, draw):
 
 @pytest.mark.parametrize("voters", [1, 3])
 def test_two_hosts_lose_only_each_other(start_cluster, voters):
-    site = Site(start_cluster(f"--voters {voters}"))
+    hosts = start_cluster(f"--voters {voters}")
+    hosts.set_bmcs()
+    site = Site(hosts)
     first, second = sorted(set(HOSTS) - {pvc("status")["leader"]})
     site.local(f"cut {first} {second}")
     assert site.raises(f"network-fabric.{first}") == f"it does not reach {second}"
     assert site.raises(f"network-fabric.{second}") == f"it does not reach {first}"
+    site.watch(FENCE_DELAY)
     site.local("heal")
     site.assert_heals(victims=[])
 
 
 def test_the_vms_that_guards_stop_without_a_switch_are_named(start_cluster):
+    """Guards are for hosts without BMCs."""
     hosts = start_cluster()
     for host in HOSTS:
         pvc(f"node update {host} --isolation stop")
