@@ -232,6 +232,7 @@ bench-micro: deps
 
 bench-volumes: deps release
 	$(AS_ROOT) benches/system/volume-cost.py $(RELEASE_DIR)
+	$(AS_ROOT) benches/system/copy-ahead.py $(RELEASE_DIR)
 
 bench-backup: deps release
 	$(AS_ROOT) benches/system/backup-cost.py $(RELEASE_DIR)
@@ -259,7 +260,7 @@ long-devices := test_devices
 long-disasters := disasters
 long-hosts := hosts/test_upgrade test_enrollment test_apt_repository
 long-images := test_images
-long-imports := test_imports test_moving_in
+long-imports := test_import test_moving_in test_copy_ahead test_guest_layout
 long-kvm := test_kvm
 long-layouts := layout addresses_change
 long-migrations := migrations_

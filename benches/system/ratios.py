@@ -4,6 +4,9 @@ STORED = {
     # Beside qemu-img convert; the median of the default disks.
     "import": 4.4,
     "export": 5.8,
+    # Of the data of a disk that was copied ahead.
+    "read in the final run": 1.0,
+    "sent in the final run": 0.0105,
     # Beside restic.
     "first backup": 0.22,
     "1 % changed": 0.021,

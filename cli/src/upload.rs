@@ -1,6 +1,7 @@
 //! Sends a file to the cluster, piece by piece. The cluster says how much it has, so an upload can break off and go on.
 //! Each piece carries the checksum of the file so far, so only the same file can continue it.
 
+pub mod blocks;
 pub mod local;
 mod parts;
 mod scratch;
@@ -108,6 +109,7 @@ impl Upload<'_> {
                 file_bytes,
                 crc32,
                 uid: self.uid.clone(),
+                blocks: None,
             },
             sum,
         ))

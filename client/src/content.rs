@@ -22,6 +22,11 @@ pub struct Checksum {
 }
 
 impl Checksum {
+    /// `crc32`: as the API has it.
+    pub fn of(bytes: u64, crc32: &str) -> Option<Self> {
+        Some(Checksum { bytes, crc32: u32::from_str_radix(crc32, 16).ok()? })
+    }
+
     /// Adds zeroes up to `offset`, and then the data.
     pub fn add(&mut self, offset: u64, data: &[u8]) {
         self.pad_to(offset);

@@ -7,6 +7,7 @@
 mod attempts;
 mod authority;
 mod beside;
+pub mod blocks;
 mod call_stream;
 mod client;
 mod connection;

@@ -24,7 +24,7 @@ use pvc_model::Rejection;
 use pvc_model::written::clip;
 use pvc_proto::v1::ImportVmRequest;
 
-pub use files::{Role, Upload};
+pub use files::{IMAGES_MAX, Images, Role, Upload};
 pub use place::{Cluster, Placed};
 pub use report::Report;
 pub use survey::{Names, Survey};
@@ -43,12 +43,12 @@ pub fn ending(file: &str) -> String {
 }
 
 /// Fails if the descriptor can't be understood. What the user can repair is in the report's obstacles.
-pub fn plan(request: &ImportVmRequest, cluster: &Cluster<'_>) -> Result<Placed, Rejection> {
+pub fn plan(request: &ImportVmRequest, cluster: &Cluster<'_>, images: &Images) -> Result<Placed, Rejection> {
     let about = |refusal: Rejection| Rejection {
         subject: clip(&request.descriptor_name, 120).into_owned(),
         ..refusal
     };
-    let files = files::Files::of(request).map_err(about)?;
+    let files = files::Files::of(request, images).map_err(about)?;
     let mut machine = read(request, &files).map_err(about)?;
     files.report_unused(&mut machine.report);
     let mut placed = place::place(machine, request, cluster);

@@ -1,12 +1,12 @@
 //! A VM as its source has it, and the settings that all readers treat alike.
 
+use pvc_model::drive::DriveAddress;
 use pvc_model::nic::NicModel;
-use pvc_model::vm::{Mac, SERIAL_CHARS_MAX};
+use pvc_model::vm::{self, Mac, SERIAL_CHARS_MAX, Smbios};
 use pvc_model::written::show_bytes;
 use pvc_model::{Rejection, Uid};
 use pvc_proto::v1::{self, DiskBus, Firmware, VmSpec};
 
-use crate::advice;
 use crate::files::Upload;
 use crate::report::Report;
 use crate::unreadable;
@@ -20,9 +20,11 @@ pub struct Machine {
     /// As the source has it.
     pub title: String,
     pub uid: Option<Uid>,
+    /// QEMU's machine type, if the source names a version.
+    pub machine_type: String,
     /// Without disks and NICs.
     pub spec: VmSpec,
-    /// The guest boots from the first one that is no CD.
+    /// In the order in which the guest finds them.
     pub disks: Vec<Disk>,
     pub nics: Vec<Nic>,
     /// UEFI variables.
@@ -42,6 +44,10 @@ pub struct Disk {
     pub content: Option<Upload>,
     /// The RBD image that is adopted, in the pool `storage`.
     pub image: Option<String>,
+    /// The source's bus or controller, if PVC does not offer it.
+    pub old_bus: Option<String>,
+    /// None: it is not in the boot order.
+    pub boot_place: Option<usize>,
 }
 
 pub struct Nic {
@@ -54,6 +60,8 @@ pub struct Nic {
     pub guest_name: Option<String>,
     /// PVC does not offer the source's model.
     pub has_other_model: bool,
+    /// None: it is not in the boot order.
+    pub boot_place: Option<usize>,
     pub settings: v1::Nic,
 }
 
@@ -81,7 +89,15 @@ impl Nic {
 impl Disk {
     pub fn new(label: &str, bus: DiskBus, content: Option<Upload>) -> Self {
         let settings = v1::Disk { bus: bus.into(), ..v1::Disk::default() };
-        Disk { label: label.to_owned(), storage: String::new(), settings, content, image: None }
+        Disk {
+            label: label.to_owned(),
+            storage: String::new(),
+            settings,
+            content,
+            image: None,
+            old_bus: None,
+            boot_place: None,
+        }
     }
 
     pub fn cd(label: &str, content: Upload) -> Self {
@@ -100,6 +116,7 @@ impl Machine {
         Machine {
             title: title.to_owned(),
             uid: None,
+            machine_type: String::new(),
             spec,
             disks: Vec::new(),
             nics: Vec::new(),
@@ -160,14 +177,10 @@ impl Machine {
         let is_q35 = kind.to_lowercase().contains("q35");
         let family = if is_q35 { "q35" } else { "pc" };
         family.clone_into(&mut self.spec.machine);
-        let change = format!("{kind} becomes the newest {family} that all hosts have");
         if kind.is_empty() || kind.eq_ignore_ascii_case(family) {
             self.report.kept("machine", format_args!("{family}, in its newest version"));
-        } else if self.is_windows() {
-            self.report.warn("machine", format_args!("{change}; Windows may take its NICs for new adapters"));
-            self.report.advise(advice::WINDOWS_ADAPTERS);
         } else {
-            self.report.changed("machine", change);
+            kind.clone_into(&mut self.machine_type);
         }
         if firmware == Firmware::SecureBoot && !is_q35 {
             self.report.lost("Secure Boot", "it needs the machine q35");
@@ -212,6 +225,19 @@ impl Machine {
         }
     }
 
+    pub fn set_drive_address(&mut self, disk: &mut Disk, controller: u32, unit: u32) {
+        let address = format!("{controller}:{unit}");
+        let bus = if disk.settings.bus() == DiskBus::Sata { vm::DiskBus::Sata } else { vm::DiskBus::Scsi };
+        let is_taken =
+            |other: &Disk| other.settings.bus == disk.settings.bus && other.settings.drive_address == address;
+        let fits = address.parse::<DriveAddress>().is_ok_and(|address| address.problem(bus).is_none());
+        if fits && !self.disks.iter().any(is_taken) {
+            disk.settings.drive_address = address;
+        } else {
+            self.report.changed(&disk.label, format_args!("it gets another drive address than {address}"));
+        }
+    }
+
     /// Returns the new NIC, for further settings.
     pub fn add_nic(&mut self, label: &str, network: &str, model: &str, mac: &str) -> &mut Nic {
         let lower = model.to_lowercase();
@@ -238,42 +264,51 @@ impl Machine {
             alias: String::new(),
             guest_name: None,
             has_other_model,
+            boot_place: None,
             settings,
         });
         self.nics.last_mut().expect("it was just added")
     }
 
-    /// Moves this disk to the front.
-    pub fn boot_from(&mut self, label: &str) {
-        if let Some(index) = self.disks.iter().position(|disk| disk.label.eq_ignore_ascii_case(label)) {
-            self.disks[..=index].rotate_right(1);
+    /// By the labels of disks, CDs and NICs. Those that the VM does not have are passed over.
+    pub fn set_boot_order(&mut self, labels: &[&str]) {
+        let place = |label: &str| labels.iter().position(|booted| booted.eq_ignore_ascii_case(label));
+        self.disks.iter_mut().for_each(|disk| disk.boot_place = place(&disk.label));
+        self.nics.iter_mut().for_each(|nic| nic.boot_place = place(&nic.label));
+    }
+
+    /// The firmware of VMware and VirtualBox shows a boot loader all disks, and then tries a CD. They follow those with a place.
+    pub fn boot_from_all_disks(&mut self) {
+        let cd = self.disks.iter().position(|disk| disk.settings.cdrom);
+        let last = self.disks.iter().filter_map(|disk| disk.boot_place).max().map_or(0, |last| last + 1);
+        let count = self.disks.len();
+        for (index, disk) in self.disks.iter_mut().enumerate().filter(|(_, disk)| disk.boot_place.is_none()) {
+            disk.boot_place = match disk.settings.cdrom {
+                true => (cd == Some(index)).then_some(last + count),
+                false => Some(last + index),
+            };
         }
     }
 
-    /// By the labels of disks, CDs and NICs. Those that the VM does not have are passed over.
-    pub fn set_boot_order(&mut self, labels: &[&str]) {
-        let mut kinds = Vec::new();
-        for label in labels {
-            let kind = match self.disks.iter().find(|disk| disk.label == *label) {
-                Some(disk) if disk.settings.cdrom => "cdrom",
-                Some(_) => "disk",
-                None if self.nics.iter().any(|nic| nic.label == *label) => "network",
-                None => continue,
-            };
-            if !kinds.contains(&kind) {
-                kinds.push(kind);
-                self.boot_from(label);
-            }
-        }
-        if !kinds.is_empty() {
-            self.report.kept("boot order", kinds.join(", "));
-        }
-        if !kinds.contains(&"disk") {
-            kinds.push("disk");
-        }
-        if kinds != ["disk"] {
-            self.spec.boot_order = kinds.into_iter().map(str::to_owned).collect();
-        }
+    /// `name`: of a field of the spec's `smbios`.
+    pub fn set_smbios(&mut self, name: &str, value: &str) {
+        let mut smbios = self.spec.smbios.clone().unwrap_or_default();
+        let field = match name {
+            _ if value.is_empty() => return,
+            "manufacturer" => Some(&mut smbios.manufacturer),
+            "product" => Some(&mut smbios.product),
+            "version" => Some(&mut smbios.version),
+            "serial" => Some(&mut smbios.serial),
+            "sku" => Some(&mut smbios.sku),
+            "family" => Some(&mut smbios.family),
+            _ => None,
+        };
+        let Some(field) = field.filter(|_| Smbios::is_valid(value)) else {
+            return self.report.lost("SMBIOS", format_args!("{name} {value:?}"));
+        };
+        value.clone_into(field);
+        self.spec.smbios = Some(smbios);
+        self.report.kept("SMBIOS", format_args!("{name} {value}"));
     }
 }
 

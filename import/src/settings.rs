@@ -87,6 +87,10 @@ impl Settings {
         self.0.into_keys()
     }
 
+    pub fn into_entries(self) -> impl Iterator<Item = (String, String)> {
+        self.0.into_iter()
+    }
+
     /// As "key=value".
     pub fn into_pairs(self) -> impl Iterator<Item = String> {
         self.0.into_iter().map(|(key, value)| format!("{key}={value}"))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_proto::v1::ImportVmRequest;
 
-use crate::files::{Files, Role};
+use crate::files::{Files, Images, Role};
 
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -35,7 +35,8 @@ impl Names {
 impl Survey {
     /// It is empty for an export, and for a descriptor that the cluster will refuse.
     pub fn of(request: &ImportVmRequest) -> Self {
-        let Ok(files) = Files::of(request) else { return Survey::default() };
+        let images = Images::new();
+        let Ok(files) = Files::of(request, &images) else { return Survey::default() };
         let Ok(machine) = crate::read(request, &files) else { return Survey::default() };
         let disks = machine.disks.iter().filter(|disk| !disk.settings.cdrom);
         Survey {

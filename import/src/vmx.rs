@@ -11,7 +11,9 @@ use crate::{ending, unreadable};
 /// In the order in which VMware's BIOS looks for a system.
 const BUSES: [&str; 4] = ["ide", "scsi", "sata", "nvme"];
 /// They describe the file, not the VM.
-const OF_THE_FILE: [&str; 3] = [".encoding", "config.version", "virtualhw.version"];
+const OF_THE_FILE: [&str; 2] = [".encoding", "config.version"];
+/// From this hardware version on, the firmware has SMBIOS 2.7.
+const NEW_SMBIOS_FROM: u32 = 13;
 /// They go with the controller.
 const OF_A_CONTROLLER: [&str; 3] = ["virtualdev", "pcislotnumber", "saswwid"];
 
@@ -35,13 +37,14 @@ pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
     if vmx.take_below("vtpm.").take_flag("present") {
         machine.set_tpm();
     }
-    if vmx.has("uuid.bios") {
-        machine.set_uuid(&uuid(&vmx.take("uuid.bios")));
-    }
+    let version = vmx.take("virtualhw.version").parse().unwrap_or(0);
+    let uuid = vmx.take("uuid.bios");
+    read_identity(&mut machine, &uuid, version, &mut vmx);
     for bus in BUSES {
         read_bus(&mut machine, &mut vmx, bus, files)?;
     }
-    machine.boot_from(vmx.take("bios.hddorder").split(',').next().unwrap_or_default().trim());
+    machine.set_boot_order(&vmx.take("bios.hddorder").split(',').map(str::trim).collect::<Vec<_>>());
+    machine.boot_from_all_disks();
     read_nics(&mut machine, &mut vmx);
     for (word, what) in [("pcipassthru", "a PCI device of the host"), ("nvdimm", "persistent memory")] {
         for (_, label) in vmx.devices(word) {
@@ -82,13 +85,31 @@ fn unquote(value: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// From "56 4d 10 20 30 40 50 60-70 80 90 a0 b0 c0 d0 01".
-fn uuid(text: &str) -> String {
-    let mut digits = text.replace([' ', '-'], "");
-    if digits.len() == 32 && digits.is_ascii() {
-        [20, 16, 12, 8].into_iter().for_each(|at| digits.insert(at, '-'));
+/// Gives the guest the UUID and the serial number that it has seen. `uuid`: such as "56 4d 10 20 30 40 50 60-70 80 90 a0 b0 c0 d0 01".
+pub fn read_identity(machine: &mut Machine, uuid: &str, hardware_version: u32, settings: &mut Settings) {
+    if uuid.is_empty() {
+        return;
     }
-    digits
+    let bytes =
+        hex::decode(uuid.replace([' ', '-'], "")).ok().and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
+    let Some(bytes) = bytes else { return machine.set_uuid(uuid) };
+    let mut seen = bytes;
+    let smbios = settings.take("acpi.smbiosversion2.7");
+    // From SMBIOS 2.6 on, a guest reads the first three fields as little-endian. VMware does not turn them, and QEMU does.
+    if hardware_version >= NEW_SMBIOS_FROM && (smbios.is_empty() || is_true(&smbios)) {
+        [0..4, 4..6, 6..8].into_iter().for_each(|field| seen[field].reverse());
+    }
+    machine.set_uuid(&[0..4, 4..6, 6..8, 8..10, 10..16].map(|field| hex::encode(&seen[field])).join("-"));
+    let spaced = |half: &[u8]| half.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ");
+    let others = ["smbios.reflecthost", "serialnumber.reflecthost", "smbios.use12charserialnumber"];
+    match (others.into_iter().find(|key| settings.take_flag(key)), settings.take("serialnumber")) {
+        (Some(key), _) => machine.report.lost("SMBIOS", format_args!("the serial number that {key} gives")),
+        (None, serial) if serial.is_empty() => {
+            machine.set_smbios("serial", &format!("VMware-{}-{}", spaced(&bytes[..8]), spaced(&bytes[8..])));
+        }
+        (None, serial) => machine.set_smbios("serial", &serial),
+    }
+    machine.report.changed("SMBIOS", "the manufacturer and the product are QEMU's");
 }
 
 fn read_bus(
@@ -104,19 +125,16 @@ fn read_bus(
             if device.has("present") && !device.take_flag("present") {
                 absent.push(numbers[0]);
             } else {
-                read_controller(machine, bus, &label, device);
+                read_controller(machine, &label, device);
             }
         } else if device.take_flag("present") && !absent.contains(&numbers[0]) {
-            read_drive(machine, &label, device, files)?;
+            read_drive(machine, bus, &label, device, files)?;
         }
     }
     Ok(())
 }
 
-fn read_controller(machine: &mut Machine, bus: &str, label: &str, mut controller: Settings) {
-    if bus != "sata" {
-        machine.report.changed(label, "its disks become SATA disks");
-    }
+fn read_controller(machine: &mut Machine, label: &str, mut controller: Settings) {
     let sharing = controller.take("sharedbus");
     if !sharing.is_empty() && !sharing.eq_ignore_ascii_case("none") {
         machine
@@ -130,6 +148,7 @@ fn read_controller(machine: &mut Machine, bus: &str, label: &str, mut controller
 
 fn read_drive(
     machine: &mut Machine,
+    bus: &str,
     label: &str,
     mut drive: Settings,
     files: &Files<'_>,
@@ -145,7 +164,8 @@ fn read_drive(
         machine.report.device(label, "a SCSI device of the host");
     } else {
         let content = files.disk(&Described::of_file(label, &file), &mut machine.report)?;
-        machine.disks.push(Disk::new(label, DiskBus::Sata, Some(content)));
+        let old_bus = Some(format!("VMware's {}", bus.to_uppercase()));
+        machine.disks.push(Disk { old_bus, ..Disk::new(label, DiskBus::Sata, Some(content)) });
         machine.report.dropped_all(label, drive.into_pairs().filter(|pair| !pair.ends_with('=')));
     }
     Ok(())

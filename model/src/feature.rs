@@ -119,6 +119,12 @@ pub const BACKUP_MAINTENANCE: u32 = 4;
 /// From this level on, VMs and volumes can be protected, and NICs can have names.
 pub const AUTOMATION: u32 = 4;
 
+/// From this level on, VMs store drive addresses, a boot order by device, SMBIOS values and the PCI buses of Proxmox.
+pub const GUEST_LAYOUT: u32 = 4;
+
+/// From this level on, an import can be copied ahead, and adopt RBD images.
+pub const COPY_AHEAD: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };

@@ -6,6 +6,7 @@
 pub mod authority;
 pub mod backup;
 pub mod bmc;
+pub mod boot;
 pub mod ceph;
 pub mod ceph_upgrade;
 pub mod certificate;
@@ -19,6 +20,7 @@ pub mod cpu;
 pub mod disk_move;
 pub mod document;
 mod document_storage;
+pub mod drive;
 pub mod enrollment;
 pub mod event;
 pub mod fault;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use crate::mac::Mac;
@@ -16,6 +17,15 @@ use crate::vm::{Disk, DiskBus, Machine, VmSpec};
 /// The largest number of entries in `VmSpec::pci_addresses`.
 pub const OTHER_DEVICES_MAX: usize = 64;
 const SLOT_MAX: u8 = 31;
+
+/// With this key in `VmSpec::pci_addresses`, q35 has the buses of Proxmox: the PCIe ports 01 to 04, this bridge as bus 05, and
+/// behind it four PCI bridges. A guest numbers buses in their order, so a further PCIe port would rename its NICs.
+pub const DMI_BRIDGE: &str = "dmi-bridge";
+pub const DMI_BRIDGE_ADDRESS: PciAddress = PciAddress { bus: 0, slot: 0x1e };
+/// Each PCIe port is a function of this slot.
+pub const ROOT_PORT_SLOT: u8 = 0x1c;
+pub const DMI_BUS: u8 = 5;
+pub const BUSES_BEHIND_DMI: RangeInclusive<u8> = 6..=9;
 
 /// Function 0 of a slot. `bus` is the index of libvirt's controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,9 +79,35 @@ impl PciAddress {
             (0, SLOT_MAX) if is_q35 => Some("belongs to the chipset"),
             (1.., 0) if !is_q35 => Some("is a PCIe port, and only the machine \"q35\" has these"),
             (1.., 0) if !express => Some("is a PCIe port, which this model does not fit"),
+            _ if has_dmi_bridge(spec) && !self.is_in_dmi_layout() => {
+                Some("is not on the buses of a VM with a dmi-bridge")
+            }
             _ => None,
         }
     }
+
+    fn is_in_dmi_layout(self) -> bool {
+        match self.bus {
+            0 => self.slot != ROOT_PORT_SLOT,
+            1..DMI_BUS => self.slot == 0,
+            bus => BUSES_BEHIND_DMI.contains(&bus) && self.slot > 0,
+        }
+    }
+}
+
+pub fn has_dmi_bridge(spec: &VmSpec) -> bool {
+    spec.pci_addresses.contains_key(DMI_BRIDGE)
+}
+
+/// The slots for new devices of a VM with a DMI bridge, for which libvirt would add PCIe ports. NICs of Proxmox begin at the first.
+pub fn free_behind_dmi(spec: &VmSpec) -> impl Iterator<Item = PciAddress> + use<> {
+    let first = PciAddress { bus: *BUSES_BEHIND_DMI.start(), slot: 0x12 };
+    let used =
+        of_nics_and_disks(spec).map(|(_, address)| address).chain(spec.pci_addresses.values().copied());
+    let used: Vec<PciAddress> = used.collect();
+    let all = BUSES_BEHIND_DMI.flat_map(|bus| (1..=SLOT_MAX).map(move |slot| PciAddress { bus, slot }));
+    let has_bridge = has_dmi_bridge(spec);
+    all.filter(move |address| has_bridge && *address >= first && !used.contains(address))
 }
 
 pub fn nic_key(mac: Mac) -> String {
@@ -111,8 +147,8 @@ pub fn is_incomplete(spec: &VmSpec) -> bool {
         || spec.disks.iter().any(|disk| disk.is_pci_device() && disk.pci_address.is_none())
 }
 
-/// The spec with the running guest's addresses for the devices that have none. None: there is nothing to add.
-pub fn recorded(spec: &VmSpec, live: &PciAddresses) -> Option<VmSpec> {
+/// The spec with the running guest's addresses for the devices that have none.
+pub fn recorded(spec: &VmSpec, live: &PciAddresses) -> VmSpec {
     let mut new = spec.clone();
     for (key, address) in live {
         // A user may have given this address to another device, for the next start.
@@ -136,7 +172,7 @@ pub fn recorded(spec: &VmSpec, live: &PciAddresses) -> Option<VmSpec> {
             new.pci_addresses.retain(|other, taken| other == key || taken != address);
         }
     }
-    (new != *spec).then_some(new)
+    new
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ const ALL_LISTED: &str = "All listed";
 /// The settings that may need a restart. Their names are stored.
 fn settings(spec: &VmSpec) -> [(&'static str, String); 18] {
     let models: Vec<_> = spec.nics.iter().map(|nic| nic.model.as_str()).collect();
-    let order: Vec<_> = spec.boot_order.iter().map(word).collect();
     let all = [
         ("vCPUs", spec.vcpus.to_string()),
         ("Memory", format!("{} MiB", spec.memory_mib)),
@@ -27,7 +26,7 @@ fn settings(spec: &VmSpec) -> [(&'static str, String); 18] {
         ("Screen", on(spec.screen).to_owned()),
         ("Watchdog", on(spec.watchdog).to_owned()),
         ("I/O thread", on(spec.io_thread).to_owned()),
-        ("Boot order", listed(&order)),
+        ("Boot order", listed(&spec.boot_order)),
         ("Direct boot", boot(spec.boot.as_deref())),
         ("NIC models", listed(&models)),
         ("XML", format!("{} bytes", spec.raw_xml.len())),

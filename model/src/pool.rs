@@ -102,13 +102,18 @@ impl World {
 
     /// The reachable nodes that can read the volume.
     pub fn readers_of<'w>(&'w self, volume: &Volume) -> impl Iterator<Item = &'w Name> + use<'w> {
-        let pool = volume.spec.pool.clone();
         let holder = volume.spec.node.clone();
+        self.nodes_with_pool(&volume.spec.pool)
+            .filter(move |node| holder.as_ref().is_none_or(|holder| holder == *node))
+    }
+
+    /// The reachable ones.
+    pub fn nodes_with_pool<'w>(&'w self, pool: &Name) -> impl Iterator<Item = &'w Name> + use<'w> {
+        let pool = pool.clone();
         let has_pool = move |node: &&Arc<Node>| {
             let facts = &node.status.facts;
             let works = facts.storage.pools.get(&pool).is_some_and(|state| state.problem.is_empty());
-            let holds = holder.as_ref().is_none_or(|holder| *holder == node.meta.name);
-            holds && node.is_reachable() && (works || facts.pool_directories.contains_key(&pool))
+            node.is_reachable() && (works || facts.pool_directories.contains_key(&pool))
         };
         self.nodes.values().filter(has_pool).map(|node| &node.meta.name)
     }

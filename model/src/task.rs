@@ -5,7 +5,7 @@ use crate::backup::{BackupTask, RestoreMode, Work};
 use crate::bmc::{PowerChange, PowerOrder};
 use crate::name::Name;
 use crate::time::Timestamp;
-use crate::{Meta, Uid};
+use crate::{Meta, Uid, World};
 
 /// The kind of operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,8 +47,10 @@ pub enum TaskKind {
         files: Vec<TaskFile>,
         off_at: Option<u64>,
     },
+    /// `ahead`: the source still runs, so the task can't succeed before a final run.
     VmImport {
         files: Vec<TaskFile>,
+        ahead: bool,
     },
     VmAdopt,
     /// The subject is the VM that runs the script. `keep`: it stays if the script fails.
@@ -137,10 +139,14 @@ pub struct TaskFile {
 impl TaskKind {
     pub fn files(&self) -> &[TaskFile] {
         match self {
-            TaskKind::VmExport { files, .. } | TaskKind::VmImport { files } => files,
+            TaskKind::VmExport { files, .. } | TaskKind::VmImport { files, .. } => files,
             TaskKind::Backup(job) => &job.files,
             _ => &[],
         }
+    }
+
+    pub fn is_ahead(&self) -> bool {
+        matches!(self, TaskKind::VmImport { ahead: true, .. })
     }
 
     pub fn backup(&self) -> Option<&BackupTask> {
@@ -362,5 +368,17 @@ impl Task {
     pub fn stage_name(&self) -> &'static str {
         let stages = self.kind.stages();
         stages.get(self.stage as usize).or(stages.last()).copied().unwrap_or("")
+    }
+}
+
+impl World {
+    /// The import of this VM, if a run of it was made ahead and it still takes blocks.
+    pub fn copied_ahead(&self, vm: &Name) -> Option<&Task> {
+        let vm = self.vms.get(vm)?;
+        let task = self
+            .tasks
+            .get(vm.task.as_ref()?)
+            .filter(|task| matches!(task.kind, TaskKind::VmImport { .. }))?;
+        (task.kind.is_ahead() || self.volumes_of(vm).any(|volume| volume.awaits_blocks())).then_some(task)
     }
 }

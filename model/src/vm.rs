@@ -3,8 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::boot::BootDevice;
 use crate::cpu::Baseline;
 use crate::disk_move::DiskMove;
+use crate::drive::DriveAddress;
 pub use crate::mac::{Mac, MacError};
 use crate::name::Name;
 pub use crate::nic::{Nic, NicChange, NicModel, Rate};
@@ -51,6 +53,8 @@ pub struct Disk {
     pub serial: String,
     /// None: the guest has not had the disk yet, or it is not a virtio disk.
     pub pci_address: Option<PciAddress>,
+    /// None: the guest has not had the disk yet, or it is a virtio disk.
+    pub drive_address: Option<DriveAddress>,
 }
 
 /// QEMU cuts off the rest of a serial number.
@@ -96,6 +100,7 @@ impl Disk {
             cache: None,
             serial: String::new(),
             pci_address: None,
+            drive_address: None,
         }
     }
 
@@ -144,6 +149,41 @@ pub enum GuestOs {
     Windows,
 }
 
+/// The system information that the guest reads from its firmware. An empty value is QEMU's own.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Smbios {
+    pub manufacturer: String,
+    pub product: String,
+    pub version: String,
+    pub serial: String,
+    pub sku: String,
+    pub family: String,
+}
+
+impl Smbios {
+    /// Whether XML can carry the value.
+    pub fn is_valid(value: &str) -> bool {
+        let is_forbidden = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');
+        value.chars().count() <= SMBIOS_CHARS_MAX && !value.contains(is_forbidden)
+    }
+
+    /// The values that are set, with the names that the API, libvirt and QEMU have for them.
+    pub fn values(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let Smbios { manufacturer, product, version, serial, sku, family } = self;
+        let all = [
+            ("manufacturer", manufacturer),
+            ("product", product),
+            ("version", version),
+            ("serial", serial),
+            ("sku", sku),
+            ("family", family),
+        ];
+        all.into_iter().map(|(name, value)| (name, value.as_str())).filter(|(_, value)| !value.is_empty())
+    }
+}
+
+pub const SMBIOS_CHARS_MAX: usize = 255;
+
 /// What cloud-init in the guest is told by the VM's seed disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CloudInit {
@@ -157,14 +197,6 @@ pub struct CloudInit {
     pub generation: u32,
     /// The guest gets it with `generation`. Empty: the UUID.
     pub instance_id: String,
-}
-
-/// Where the firmware looks for an operating system.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BootDevice {
-    Disk,
-    Cdrom,
-    Network,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,6 +268,7 @@ pub struct VmSpec {
     pub generation_id: Option<Uid>,
     /// Of the devices other than disks and NICs: "scsi0", "balloon".
     pub pci_addresses: PciAddresses,
+    pub smbios: Option<Box<Smbios>>,
 }
 
 /// The default priority of a VM.
@@ -279,6 +312,7 @@ impl VmSpec {
             protected: false,
             generation_id: None,
             pci_addresses: PciAddresses::new(),
+            smbios: None,
         }
     }
 
@@ -299,7 +333,7 @@ impl VmSpec {
 
     /// The disk beside which the firmware stores its state. None: that is only on the host.
     pub fn firmware_disk(&self) -> Option<&Disk> {
-        self.disks.iter().find(|disk| !disk.cdrom)
+        self.disks_without_cds().next()
     }
 
     /// Whether it has settings that nodes of the first feature level do not know.

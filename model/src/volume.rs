@@ -64,6 +64,8 @@ pub struct Import {
     /// In hexadecimal digits. Empty: it is not checked.
     pub sha256: String,
     pub checksums: Vec<FileChecksum>,
+    /// The file arrives as blocks, which can be compared and replaced until it is complete.
+    pub by_blocks: bool,
 }
 
 /// SHA-1, SHA-256 or SHA-512 of a range of a file.
@@ -265,6 +267,12 @@ impl Volume {
     /// What the volume is copied from, while it is being created.
     pub fn pending_source(&self) -> Option<&CloneSource> {
         self.spec.clone_of.as_ref().filter(|_| self.status.phase == VolumePhase::Creating)
+    }
+
+    /// Whether it is still being filled with the blocks of a file.
+    pub fn awaits_blocks(&self) -> bool {
+        self.status.phase == VolumePhase::Creating
+            && self.spec.import.as_ref().is_some_and(|import| import.by_blocks)
     }
 
     /// The VM that runs while a snapshot of the volume is taken.

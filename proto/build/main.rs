@@ -58,6 +58,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             ".pvc.internal.v1.StreamedReply",
             ".pvc.internal.v1.HostUploadRequest",
             ".pvc.internal.v1.DiskPiece",
+            ".pvc.v1.BlockHashes",
+            ".pvc.v1.FileExtent",
             ".pvc.v1.UploadVolumeRequest",
             ".pvc.v1.VolumePiece",
         ])

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from rig.cluster import Cluster, running, volume, volumes
-from rig.disks import MIB, make_disk
+from rig.disks import MIB, make_disk, written_by_qemu
 from rig.process import TIMEOUT, pvc, refused, run, wait_for
 from rig.vzdump import write_vzdump
 
@@ -69,13 +69,6 @@ def device_of(file: str) -> Iterator[str]:
         yield device
     finally:
         run(f"losetup --detach {device}")
-
-
-@contextlib.contextmanager
-def written_by_qemu(path: str) -> Iterator[None]:
-    with subprocess.Popen(["qemu-io", "-f", "raw", path], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as qemu:
-        assert qemu.stdout and qemu.stdout.read(8) == b"qemu-io>"
-        yield
 
 
 def with_size(file: str, size: int) -> bytes:

@@ -161,6 +161,30 @@ def test_single_images(site: OldSite) -> None:
     clear(site)
 
 
+def test_an_import_adopts_images_and_copies_the_rest(site: OldSite) -> None:
+    Path("7.conf").write_text(PROXMOX.replace("local:vm-7-disk-0", "ceph:vm-7-disk-0,size=8M\nscsi1: lvm:data"))
+    write(site, "vm-7-disk-0", "system")
+    write(site, "larger", "larger", 16 * MIB)
+    make_disk("data", 4 * MIB, 1, 100_000)
+    line = "vm import 7.conf --network vmbr0= --disk scsi0=rbd:vms/"
+    refused(f"{line}larger", "has 16777216 bytes")
+    refused(f"{line}missing", "no such image")
+    with site.opened("vm-7-disk-0"):
+        refused(f"{line}vm-7-disk-0", "it is open")
+        pvc(f"{line}vm-7-disk-0 --ahead")
+        assert set(site.images()) == {"vm-7-disk-0", "larger"}
+    pvc(f"{line}vm-7-disk-0")
+    holds(site, volume("info pve-root")["meta"]["uid"], "system")
+    volume("export pve-disk2 exported")
+    compare("data", "exported")
+    pvc("vm start pve")
+    pvc("vm stop pve")
+    pvc("vm undefine pve")
+    volume("release pve-root")
+    assert set(site.images()) == {"vm-7-disk-0", "larger"}
+    clear(site)
+
+
 def test_many_vms_and_a_crash(site: OldSite) -> None:
     tree = json.loads(BACKUP.read_text())
     wiki = {path: text for path, text in tree.items() if "-000000000002" in path}

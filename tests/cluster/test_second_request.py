@@ -31,7 +31,8 @@ MANAGED = {"domain": "it.example", "ipv4": SUBNET, "ipv6": SUBNET6}
 RULE = {"kind": "RULE_KIND_ON_NODES", "strength": "RULE_STRENGTH_MUST", "vms": ["a"], "nodes": ["hv1"]}
 PLAN = {"repository": "vault", "at": "03:00", "keep": "10y", "paused": True}
 # These fields are fixed, or need a further one, or a value that fits another one.
-VM_REFUSES = """adminOnly boot.cmdline boot.initrd cloudInit.sshKeys disks.0.cache disks.0.createBytes disks.0.image disks.0.imageSnapshot
+VM_REFUSES = """adminOnly boot.cmdline boot.initrd cloudInit.sshKeys disks.0.cache disks.0.createBytes disks.0.driveAddress
+    disks.0.image disks.0.imageSnapshot
     disks.0.pciAddress disks.0.pool disks.0.volume nics.0.bridge nics.0.pciAddress nics.0.rateIn.burstKib nics.0.rateIn.peakKbit
     nics.0.rateOut.burstKib nics.0.rateOut.peakKbit pciAddresses rawXml"""
 NETWORK_REFUSES = """bridged.device managed.boot.file managed.boot.server managed.boot.uefiFile managed.ipv6.dhcp.first
@@ -74,7 +75,7 @@ PARTS = [
     Part("storage/pools", "it", {"name": "it", "spec": {"kind": "POOL_KIND_DIRECTORY", "path": f"{SHARED}/second"}}, "storage/pools/it"),
 ]
 # Clients of earlier releases leave these out, so a spec without them does not take them back.
-KEPT_IF_LEFT_OUT = [("home",), ("nics", 0, "name"), ("copyTo",)]
+KEPT_IF_LEFT_OUT = [("home",), ("nics", 0, "name"), ("copyTo",), ("smbios", "manufacturer")]
 # Other values, by the end of a field's path. Further fields get one by their type.
 VALUES = {
     "at": "04:00", "bootOrder": ["network"], "cache": "writeback", "copyKeep": "1y", "copyTo": "far", "cpuModel": "qemu64",

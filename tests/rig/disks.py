@@ -1,10 +1,14 @@
 """Sparse disk images with known content."""
 
+import contextlib
 import errno
 import os
 import random
+import subprocess
+from collections.abc import Iterator
 
 MIB = 1 << 20
+BLOCK = 4096
 
 
 def make_disk(path: str, size: int, extents: int, extent_bytes: int) -> None:
@@ -15,6 +19,28 @@ def make_disk(path: str, size: int, extents: int, extent_bytes: int) -> None:
         for number in range(extents):
             os.pwrite(file.fileno(), numbers.randbytes(extent_bytes), size // extents // 4096 * 4096 * number)
         os.pwrite(file.fileno(), b"\x55\xaa", 510)
+
+
+def change_blocks(path: str, count: int, seed: int) -> None:
+    """Overwrites so many of the blocks that have data, but not the first one."""
+    numbers = random.Random(seed)
+    blocks: list[int] = []
+    with open(path, "r+b") as file:
+        end = BLOCK
+        with contextlib.suppress(OSError):
+            while True:
+                start = file.seek(end, os.SEEK_DATA)
+                end = file.seek(start, os.SEEK_HOLE)
+                blocks.extend(range(start, end, BLOCK))
+        for offset in numbers.sample(blocks, count):
+            os.pwrite(file.fileno(), numbers.randbytes(BLOCK), offset)
+
+
+@contextlib.contextmanager
+def written_by_qemu(path: str) -> Iterator[None]:
+    with subprocess.Popen(["qemu-io", "-f", "raw", path], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as qemu:
+        assert qemu.stdout and qemu.stdout.read(8) == b"qemu-io>"
+        yield
 
 
 def compare(first: str, second: str) -> None:

@@ -84,7 +84,7 @@ pub struct GuestFlags {
     /// Give the VM a TPM 2.0
     #[arg(long)]
     pub tpm: bool,
-    /// Where to look for an operating system: disk, cdrom, network, separated by commas [default: disk,cdrom]
+    /// Where to look for an operating system: disk, cdrom, network, or disk2 and so on, separated by commas [default: disk,cdrom]
     #[arg(long, value_name = "DEVICES", value_delimiter = ',')]
     pub boot_order: Vec<String>,
     /// How many vCPUs the VM can get while it runs

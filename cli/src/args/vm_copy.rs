@@ -42,7 +42,11 @@ pub struct Import {
     /// In a dry run, check the descriptor alone
     #[arg(long, requires = "dry_run", conflicts_with = "disks")]
     pub without_disks: bool,
-    /// Read the disk with this name in the plan from a file, a block device or a pipe. Can be repeated
+    /// Copy the disks while the source still runs. The VM can't start until a run without this option has sent the blocks that
+    /// differ. Can be repeated
+    #[arg(long)]
+    pub ahead: bool,
+    /// Read the disk with this name in the plan from a file, a block device or a pipe; or adopt rbd:POOL/IMAGE. Can be repeated
     #[arg(long = "disk", value_name = "DISK=PATH")]
     pub disks: Vec<String>,
     /// YAML file with the networks, pools and disks of a site. Each VM takes the entries that it needs
@@ -61,6 +65,10 @@ pub struct Import {
     /// Storage pool for the disks, or for those of the source's storage OLD. Can be repeated [default: shared]
     #[arg(short, long = "pool", value_name = "[OLD=]POOL")]
     pub pools: Vec<String>,
+    /// virtio, scsi or sata: the bus of the disks, or of the one with this name in the plan. Can be repeated [default: the source's,
+    /// or else sata]
+    #[arg(long = "bus", value_name = "[DISK=]BUS")]
+    pub buses: Vec<String>,
     /// Which VM of an OVF with several
     #[arg(long, value_name = "NAME")]
     pub vm: Option<String>,

@@ -1,6 +1,7 @@
 //! `pvc vm disk` and `pvc vm cd`.
 
 use clap::Subcommand;
+use pvc_proto::v1::DiskBus;
 
 use super::vm::Expected;
 
@@ -13,9 +14,20 @@ pub enum DiskCommand {
     Add {
         vm: String,
         /// VOLUME uses an existing volume, VOLUME:SIZE creates it if missing. Optional: ,bus=scsi ,pool=NAME ,ro
-        /// ,image=IMAGE ,serial= ,pci=
+        /// ,image=IMAGE ,serial= ,pci= ,drive=
         #[arg(value_name = "VOLUME[:SIZE]")]
         disk: String,
+        #[command(flatten)]
+        expected: Expected,
+    },
+    /// Change the bus of a disk. The VM must be off
+    #[command(after_help = "Example:\n  pvc vm disk modify mail mail-root --bus virtio")]
+    Modify {
+        vm: String,
+        volume: String,
+        /// virtio, scsi or sata. The guest needs its driver
+        #[arg(long, value_parser = crate::spec::flags::bus)]
+        bus: DiskBus,
         #[command(flatten)]
         expected: Expected,
     },

@@ -124,11 +124,11 @@ impl SavedVm {
     }
 
     /// Finds what the cluster can't see: a locked file, a damaged extent, one file under two names. Nothing is unpacked.
-    pub fn check(&mut self, plan: &VmImportPlan) -> Result<(), Failure> {
+    pub fn check(&mut self, plan: &VmImportPlan, may_run: bool) -> Result<(), Failure> {
         let parts: Vec<&FilePart> = plan.files.iter().flat_map(|file| &file.parts).collect();
         let is_used = |disk: &String| parts.iter().any(|part| part.file.starts_with(&format!("{disk}/")));
         if let Some((name, disk)) =
-            self.given.iter().find(|(_, disk)| plan.obstacles.is_empty() && !is_used(disk))
+            self.given.iter().find(|(_, disk)| plan.obstacles.is_empty() && !may_run && !is_used(disk))
         {
             let detail = format!(
                 "the plan does not use it for {disk}; exports and clusters of release 0.2 take no --disk"
@@ -137,7 +137,8 @@ impl SavedVm {
         }
         let mut names = BTreeMap::new();
         for part in parts.into_iter().filter(|part| !part.file.is_empty()) {
-            self.check_part(part, &mut names).map_err(|error| self.unreadable(&part.file, &error))?;
+            self.check_part(part, &mut names, may_run)
+                .map_err(|error| self.unreadable(&part.file, &error))?;
         }
         Ok(())
     }
@@ -147,13 +148,16 @@ impl SavedVm {
         &mut self,
         part: &'p FilePart,
         names: &mut BTreeMap<Identity, &'p str>,
+        may_run: bool,
     ) -> io::Result<()> {
         if matches!(self.entry(&part.file)?.place, Place::Zip(_) | Place::Vzdump) {
             return Ok(());
         }
         self.part(part)?;
         let window = self.window(&part.file)?;
-        window.refuse_locked()?;
+        if !may_run {
+            window.refuse_locked()?;
+        }
         let is_given = |name: &str| name.contains('/');
         match names.insert(window.identity()?, &part.file) {
             Some(other) if other != part.file && (is_given(other) || is_given(&part.file)) => {
@@ -257,7 +261,7 @@ mod tests {
         let parts = vec![FilePart { file: "disk".into(), ..FilePart::default() }];
         let plan =
             VmImportPlan { files: vec![ImportFile { name: "disk".into(), parts }], ..Default::default() };
-        SavedVm::open(source, &mut None).unwrap().check(&plan).map_err(|failure| failure.detail)
+        SavedVm::open(source, &mut None).unwrap().check(&plan, false).map_err(|failure| failure.detail)
     }
 
     #[test]

@@ -27,19 +27,22 @@ pub struct Outcome {
     pub vm: String,
     /// With the cause of a failure. None: it was not tried.
     pub result: Option<Result<(), String>>,
+    /// About a success.
+    pub note: String,
 }
 
-pub fn summary(outcomes: &[Outcome], is_dry_run: bool, colour: bool) -> String {
+pub fn summary(outcomes: &[Outcome], is_dry_run: bool, is_ahead: bool, colour: bool) -> String {
+    let done = if is_ahead { "copied" } else { "imported" };
     let row = |outcome: &Outcome| {
         let result = match &outcome.result {
             None => Cell::toned("not tried", Tone::Busy),
-            Some(Ok(())) => Cell::toned(if is_dry_run { "ready" } else { "imported" }, Tone::Good),
+            Some(Ok(())) => Cell::toned(if is_dry_run { "ready" } else { done }, Tone::Good),
             Some(Err(_)) => Cell::toned(if is_dry_run { "refused" } else { "failed" }, Tone::Bad),
         };
-        let cause = outcome.result.clone().and_then(Result::err).unwrap_or_default();
+        let cause = outcome.result.clone().and_then(Result::err).unwrap_or_else(|| outcome.note.clone());
         vec![(&outcome.source).into(), (&outcome.vm).into(), result, cause.into()]
     };
-    render(&["SOURCE", "VM", "RESULT", "CAUSE"].map(text), outcomes.iter().map(row).collect(), colour)
+    render(&["SOURCE", "VM", "RESULT", "DETAIL"].map(text), outcomes.iter().map(row).collect(), colour)
 }
 
 /// All obstacles come last, because the settings fill many screens.

@@ -186,6 +186,7 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
         .section("Networks", &nic::lines(&spec))
         .section("Addresses", &nic::addresses(vm))
         .section("Direct boot", &boot(&spec))
+        .section("SMBIOS", &smbios(&spec))
         .row("Raw XML", if spec.raw_xml.is_empty() { "" } else { "yes; see pvc vm dump" })
         .row("Tags", spec.tags.join(", "))
         .section("Notes", &spec.meta.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>())
@@ -305,6 +306,9 @@ pub fn disks(spec: &VmSpec) -> Vec<String> {
             other => choice(other.as_str_name(), "DISK_BUS_"),
         };
         let mut line = format!("{} ({}", disk.volume, if disk.cdrom { "CD-ROM" } else { &bus });
+        if !disk.drive_address.is_empty() {
+            line.push_str(&format!(" at {}", disk.drive_address));
+        }
         if !disk.image.is_empty() {
             line.push_str(&format!(", made from {}", disk.image));
         }
@@ -326,6 +330,11 @@ pub fn disks(spec: &VmSpec) -> Vec<String> {
         line + ")"
     };
     spec.disks.iter().map(disk).collect()
+}
+
+fn smbios(spec: &VmSpec) -> Vec<String> {
+    let smbios = spec.smbios.as_ref().map(pvc_model::vm::Smbios::from).unwrap_or_default();
+    smbios.values().map(|(name, value)| format!("{name} {value}")).collect()
 }
 
 fn boot(spec: &VmSpec) -> Vec<String> {

@@ -75,6 +75,16 @@ pub fn pair<'a>(text: &'a str, flag: &str) -> Result<(&'a str, &'a str), Failure
         .ok_or_else(|| Failure::usage(format!("{flag} {text}"), "it must have the form KEY=VALUE"))
 }
 
+/// The error is the detail of a refusal.
+pub fn bus(name: &str) -> Result<DiskBus, String> {
+    match name.trim().to_lowercase().as_str() {
+        "virtio" => Ok(DiskBus::Virtio),
+        "scsi" => Ok(DiskBus::Scsi),
+        "sata" => Ok(DiskBus::Sata),
+        _ => Err(format!("bus must be one of virtio, scsi, sata, not \"{name}\"")),
+    }
+}
+
 /// VOLUME[:SIZE][,bus=BUS][,pool=POOL][,ro]
 pub fn disk(text: &str) -> Result<Disk, Failure> {
     let refuse = |detail: String| Failure::usage(format!("--disk {text}"), detail).help(DISK_FORM);
@@ -90,17 +100,11 @@ pub fn disk(text: &str) -> Result<Disk, Failure> {
     }
     for part in parts {
         match part.split_once('=') {
-            Some(("bus", bus)) => {
-                disk.bus = match bus {
-                    "virtio" => DiskBus::Virtio,
-                    "scsi" => DiskBus::Scsi,
-                    "sata" => DiskBus::Sata,
-                    _ => return Err(refuse(format!("bus must be one of virtio, scsi, sata, not \"{bus}\""))),
-                } as i32;
-            }
+            Some(("bus", name)) => disk.set_bus(bus(name).map_err(refuse)?),
             Some(("pool", pool)) => disk.pool = pool.to_owned(),
             Some(("serial", serial)) => disk.serial = serial.to_owned(),
             Some(("pci", address)) => disk.pci_address = address.to_owned(),
+            Some(("drive", address)) => disk.drive_address = address.to_owned(),
             Some(("cache", cache)) => disk.cache = cache.to_owned(),
             Some(("image", image)) => disk.image = image.to_owned(),
             Some(("iops", text)) => {
@@ -119,7 +123,7 @@ pub fn disk(text: &str) -> Result<Disk, Failure> {
     Ok(disk)
 }
 
-const DISK_FORM: &str = "--disk VOLUME[:SIZE][,bus=virtio|scsi|sata][,pool=POOL][,ro][,image=IMAGE][,cdrom][,iops=COUNT][,rate=SIZE][,cache=none|writeback][,serial=SERIAL][,pci=BUS:SLOT]";
+const DISK_FORM: &str = "--disk VOLUME[:SIZE][,bus=virtio|scsi|sata][,pool=POOL][,ro][,image=IMAGE][,cdrom][,iops=COUNT][,rate=SIZE][,cache=none|writeback][,serial=SERIAL][,pci=BUS:SLOT][,drive=CONTROLLER:UNIT]";
 
 #[cfg(test)]
 mod tests {

@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use pvc_client::content::{next_data, read_at};
 use pvc_import::archive::sparse::{Extent, ReadAt};
 use pvc_import::header::HEAD_BYTES;
@@ -166,6 +167,13 @@ impl Parts {
     /// Of the file that was changed last.
     pub fn modified(&self) -> io::Result<SystemTime> {
         self.files().try_fold(SystemTime::UNIX_EPOCH, |last, file| Ok(last.max(file.metadata()?.modified()?)))
+    }
+
+    /// It is advice, which not every file system takes.
+    pub fn forget_cached(&self) {
+        for file in self.files() {
+            let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        }
     }
 
     pub fn refuse_locked(&self) -> io::Result<()> {

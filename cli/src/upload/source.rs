@@ -69,7 +69,26 @@ impl Source {
         if self.length > bytes_max {
             return Err(unreadable(&self.path, format!("it has more than {bytes_max} bytes")));
         }
-        self.parts.read(0, self.length as usize).map_err(|error| unreadable(&self.path, error))
+        self.read(0, self.length as usize)
+    }
+
+    pub(super) fn read(&self, offset: u64, length: usize) -> Result<Vec<u8>, Failure> {
+        raft_store::reuse_large_buffers();
+        self.parts.read(offset, length).map_err(|error| unreadable(&self.path, error))
+    }
+
+    /// The first offset from this one on that is not in a hole.
+    pub(super) fn next_data(&self, offset: u64) -> Result<Option<u64>, Failure> {
+        self.parts.next_data(offset).map_err(|error| unreadable(&self.path, error))
+    }
+
+    /// Another host may have written to the disk since an earlier run has read it.
+    pub(super) fn forget_cached(&self) {
+        self.parts.forget_cached();
+    }
+
+    pub fn changed(&self) -> Failure {
+        Failure::new(Exit::Refused, &self.path, "it was changed during the upload").rule("file-unchanged")
     }
 
     fn not_as_exported(&self, detail: String) -> Failure {
@@ -79,14 +98,13 @@ impl Source {
     }
 
     /// `sum`: of all that was read.
-    pub(super) fn require_intact(&self, sum: Checksum) -> Result<(), Failure> {
+    pub fn require_intact(&self, sum: Checksum) -> Result<(), Failure> {
         // A device has no time of its last change, but QEMU locks it too.
         self.parts.refuse_locked().map_err(|error| {
             Failure::new(Exit::Refused, &self.path, error.to_string()).rule("file-unchanged")
         })?;
         if self.parts.modified().map_err(|error| unreadable(&self.path, error))? != self.modified {
-            let failure = Failure::new(Exit::Refused, &self.path, "it was changed during the upload");
-            return Err(failure.rule("file-unchanged"));
+            return Err(self.changed());
         }
         match &self.crc32 {
             Some(wanted) if *wanted != sum.crc32() => {

@@ -19,7 +19,7 @@ use pvc_proto::internal::v1::{
     HostFirmwareRequest, HostGuestRequest, HostNetworkRequest, HostOsdRequest, HostOsdResponse,
     HostPackageOrder, HostPackageOrderResponse, HostPackages, HostPackagesRequest, HostPasswordRequest,
     HostPools, HostPoolsRequest, HostUploadRequest, HostUsage, HostUsageRequest, HostVmLogRequest,
-    HostVolumeRequest, HostVolumeUsage, ImagePiece,
+    HostVolumeRequest, HostVolumeUsage, ImagePiece, InspectImageRequest, InspectedImage,
 };
 use pvc_proto::v1;
 use tokio::io::DuplexStream;
@@ -121,6 +121,13 @@ impl HostService for FakeHost {
     ) -> Result<Response<Self::TailVmLogStream>, Status> {
         let HostVmLogRequest { uid, lines, follow } = request.into_inner();
         Ok(Response::new(log(format!("{lines} lines of {uid} on {}", self.node), follow)))
+    }
+
+    async fn inspect_image(
+        &self,
+        _: Request<InspectImageRequest>,
+    ) -> Result<Response<InspectedImage>, Status> {
+        Err(Status::unimplemented("no pools"))
     }
 
     async fn read_firmware(&self, _: Request<HostFirmwareRequest>) -> Result<Response<HostFirmware>, Status> {

@@ -66,8 +66,8 @@ impl<'a> Described<'a> {
         format!("--disk {}", quoted(&format!("{}=PATH", clip(self.label, NAME_BYTES_MAX))))
     }
 
-    fn compare_size(&self, file: Listed<'_>, found: u64, report: &mut Report) {
-        let detail = |stated| format!("{} has {found} bytes, but {} has {stated}", file.name, self.label);
+    pub(super) fn compare_size(&self, source: &str, found: u64, report: &mut Report) {
+        let detail = |stated| format!("{source} has {found} bytes, but {} has {stated}", self.label);
         match self.size {
             _ if self.size.is(found) => {}
             Size::Unknown => {}
@@ -93,6 +93,9 @@ enum Content {
 impl<'r> Files<'r> {
     /// What stands in its way is in the report.
     pub fn disk(&self, disk: &Described<'_>, report: &mut Report) -> Result<Upload, Rejection> {
+        if let Some(path) = self.image(disk.label) {
+            return Ok(self.adopted(disk, path, report));
+        }
         let Some(file) = self.given(disk.label).or_else(|| self.beside(disk, report)) else {
             let name = base_name(disk.name).to_owned();
             return Ok(Upload { name, raw: disk.format == Some(Format::Raw), ..Upload::default() });
@@ -171,7 +174,7 @@ impl<'r> Files<'r> {
             self.append(upload, FilePart { file: found.name.to_owned(), ..part }, report);
         }
         if report.obstacles.len() == obstacles {
-            disk.compare_size(file, upload.size_bytes(), report);
+            disk.compare_size(file.name, upload.size_bytes(), report);
         }
         Ok(())
     }
@@ -205,13 +208,13 @@ impl<'r> Files<'r> {
         match content {
             Ok(Content::Raw) => {
                 upload.raw = true;
-                disk.compare_size(file, size_bytes, report);
+                disk.compare_size(file.name, size_bytes, report);
             }
             Ok(Content::Image(Image { defect: Some(defect), .. })) => {
                 report.obstacles.push(refusal(file, defect))
             }
             Ok(Content::Image(Image { size_bytes: Some(found), .. })) => {
-                disk.compare_size(file, found, report)
+                disk.compare_size(file.name, found, report)
             }
             Ok(Content::Image(_) | Content::Unexamined) => {}
             Err(refusal) => report.obstacles.push(refusal),

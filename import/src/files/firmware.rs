@@ -30,7 +30,7 @@ impl Volume<'_> {
             name: format!("{}.{ending}", base_name(self.file.name)),
             parts: vec![part],
             raw: true,
-            checksums: Vec::new(),
+            ..Upload::default()
         })
     }
 }

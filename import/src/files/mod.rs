@@ -6,6 +6,7 @@
 
 mod disk;
 mod firmware;
+mod image;
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -17,6 +18,7 @@ use pvc_model::written::{self, TextError};
 use pvc_proto::v1::{FileChecksum, FilePart, ImportVmRequest};
 
 pub use self::disk::{Described, Size};
+pub use self::image::{IMAGES_MAX, Images};
 use crate::checksums::{self, Sum};
 use crate::header::HEAD_BYTES;
 use crate::report::Report;
@@ -34,6 +36,8 @@ pub struct Upload {
     /// It is what the guest sees, so its format must not be guessed.
     pub raw: bool,
     pub checksums: Vec<FileChecksum>,
+    /// "POOL/IMAGE": it is adopted instead, and has no parts.
+    pub image: Option<String>,
 }
 
 impl Upload {
@@ -67,6 +71,11 @@ pub struct Files<'r> {
     sizes: BTreeMap<&'r str, u64>,
     /// By the labels of their disks, in lower case.
     given: BTreeMap<String, Listed<'r>>,
+    /// The same for RBD images.
+    given_images: BTreeMap<String, &'r str>,
+    images: &'r Images,
+    /// The labels of the disks that have got their images.
+    adopted: RefCell<BTreeSet<String>>,
     /// The labels for which a file could be given.
     labels: RefCell<BTreeSet<String>>,
     /// The files of all disks so far, each with its disk's label.
@@ -84,7 +93,7 @@ pub struct Files<'r> {
 }
 
 impl<'r> Files<'r> {
-    pub fn of(request: &'r ImportVmRequest) -> Result<Self, Rejection> {
+    pub fn of(request: &'r ImportVmRequest, images: &'r Images) -> Result<Self, Rejection> {
         let text_bytes: usize = request.contents.iter().map(|file| file.data.len()).sum();
         if request.files.len() > FILES_MAX || text_bytes + request.descriptor_content.len() > TEXT_BYTES_MAX {
             let detail =
@@ -99,6 +108,13 @@ impl<'r> Files<'r> {
         let mut files = Files {
             sizes: listed().map(|file| (file.name.as_str(), file.size_bytes)).collect(),
             given: given.collect(),
+            given_images: request
+                .images
+                .iter()
+                .map(|(label, path)| (label.to_lowercase(), path.as_str()))
+                .collect(),
+            images,
+            adopted: RefCell::default(),
             labels: RefCell::default(),
             owners: RefCell::default(),
             heads: RefCell::default(),
@@ -188,6 +204,11 @@ impl<'r> Files<'r> {
         file
     }
 
+    /// Whether the user has given a file or an image for this disk.
+    pub fn is_given(&self, label: &str) -> bool {
+        self.given(label).is_some() || self.image(label).is_some()
+    }
+
     /// None: the client has not sent it.
     fn head(&self, file: Listed<'_>, role: Role) -> Option<&'r [u8]> {
         self.heads.borrow_mut().insert(file.name.to_owned(), role);
@@ -201,9 +222,12 @@ impl<'r> Files<'r> {
     /// Call it after the reader.
     pub fn report_unused(&self, report: &mut Report) {
         let labels = self.labels.borrow();
-        if let Some(label) = self.given.keys().find(|label| !labels.contains(*label)) {
+        if let Some(label) =
+            self.given.keys().chain(self.given_images.keys()).find(|label| !labels.contains(*label))
+        {
             report.unknown_name("disk", label, &labels);
         }
+        self.refuse_unadopted(report);
         if !self.are_listed() {
             report.warn(
                 "files",
@@ -236,7 +260,7 @@ impl<'r> Files<'r> {
     ) -> Result<Upload, Rejection> {
         let name = disk.name.strip_prefix("./").unwrap_or(disk.name);
         let chunk = |index: usize| format!("{name}.{index:09}");
-        if self.given(disk.label).is_some() || !is_beside(name) || self.find(&chunk(0)).is_none() {
+        if self.is_given(disk.label) || !is_beside(name) || self.find(&chunk(0)).is_none() {
             return self.disk(disk, report);
         }
         let mut upload = Upload { name: name.to_owned(), ..Upload::default() };

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use pvc_model::Rejection;
+use pvc_model::drive::DriveAddress;
+use pvc_model::{Rejection, vm};
 use pvc_proto::v1::DiskBus;
 
 use super::{boot_place, pci_address};
@@ -111,7 +112,7 @@ fn read_disk(
     let (label, path, old_bus) = (attribute_of(element, "target", "dev"), path_of(element), bus_of(element));
     let format = attribute_of(element, "driver", "type");
     // A file of another name was converted.
-    let is_as_named = files.is_none_or(|files| name == base_name(path) && files.given(label).is_none());
+    let is_as_named = files.is_none_or(|files| name == base_name(path) && !files.is_given(label));
     if is_as_named
         && format != "raw"
         && child(element, "backingStore").is_some_and(|store| child(store, "source").is_some())
@@ -124,15 +125,13 @@ fn read_disk(
     let is_raw = format == "raw" || format.is_empty() && attribute(element, "type") != "file";
     let is_virtio_scsi =
         |it: &Element| attribute(it, "type") == "scsi" && attribute(it, "model").starts_with("virtio");
-    let bus = match old_bus {
-        "virtio" => DiskBus::Virtio,
-        "scsi" if children(devices, "controller").any(is_virtio_scsi) => DiskBus::Scsi,
-        "sata" => DiskBus::Sata,
-        _ => {
-            machine.report.changed(label, format_args!("a SATA disk, instead of {old_bus}"));
-            DiskBus::Sata
-        }
+    let kept_bus = match old_bus {
+        "virtio" => Some(DiskBus::Virtio),
+        "scsi" if children(devices, "controller").any(is_virtio_scsi) => Some(DiskBus::Scsi),
+        "sata" => Some(DiskBus::Sata),
+        _ => None,
     };
+    let bus = kept_bus.unwrap_or(DiskBus::Sata);
     if files.is_none()
         && (!is_raw || child(element, "source").is_some_and(|source| child(source, "snapshot").is_some()))
     {
@@ -142,6 +141,7 @@ fn read_disk(
     let described = Described { original: base_name(path), format, ..Described::of_file(label, name) };
     let content = files.map(|files| files.disk(&described, &mut machine.report)).transpose()?;
     let mut disk = Disk::new(label, bus, content);
+    disk.old_bus = kept_bus.is_none().then(|| old_bus.to_owned());
     disk.image = files.is_none().then(|| base_name(path).to_owned());
     let directory = path.strip_suffix(base_name(path)).unwrap_or_default().trim_end_matches('/');
     disk.storage = Some(attribute_of(element, "source", "pool"))
@@ -155,6 +155,8 @@ fn read_disk(
     }
     if bus == DiskBus::Virtio {
         disk.settings.pci_address = pci_address(machine, element, true).unwrap_or_default();
+    } else if kept_bus.is_some() {
+        read_drive_address(machine, &mut disk, element);
     }
     disk.settings.read_only = child(element, "readonly").is_some() && bus != DiskBus::Sata;
     machine.report.sector_size(label, attribute_of(element, "blockio", "logical_block_size"));
@@ -187,14 +189,30 @@ fn read_driver(machine: &mut Machine, disk: &mut Disk, element: &Element) {
     machine.report.dropped_all(&disk.label, others);
 }
 
-/// What a SCSI disk without a serial number is called in /dev/disk/by-id. libvirt puts 7 disks on a controller.
-fn scsi_alias(disk: &Element) -> String {
-    let index = index_of(disk);
-    let [controller, bus, target, unit] = match child(disk, "address") {
-        Some(address) => {
-            ["controller", "bus", "target", "unit"].map(|key| attribute(address, key).parse().unwrap_or(0))
+/// Controller, bus, target and unit.
+fn drive_address(disk: &Element) -> [u32; 4] {
+    if let Some(address) = child(disk, "address") {
+        return ["controller", "bus", "target", "unit"]
+            .map(|key| attribute(address, key).parse().unwrap_or(0));
+    }
+    let bus = if bus_of(disk) == "sata" { vm::DiskBus::Sata } else { vm::DiskBus::Scsi };
+    let DriveAddress { controller, unit } = DriveAddress::of_index(bus, index_of(disk) as usize);
+    [controller.into(), 0, 0, unit.into()]
+}
+
+fn read_drive_address(machine: &mut Machine, disk: &mut Disk, element: &Element) {
+    match drive_address(element) {
+        [controller, 0, 0, unit] => machine.set_drive_address(disk, controller, unit),
+        [_, bus, target, _] => {
+            machine
+                .report
+                .changed(&disk.label, format_args!("channel 0 and target 0, instead of {bus} and {target}"));
         }
-        None => [index / 7, 0, 0, index % 7],
-    };
+    }
+}
+
+/// What a SCSI disk without a serial number is called in /dev/disk/by-id.
+fn scsi_alias(disk: &Element) -> String {
+    let [controller, bus, target, unit] = drive_address(disk);
     format!("drive-scsi{controller}-{bus}-{target}-{unit}")
 }

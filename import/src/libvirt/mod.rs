@@ -5,7 +5,7 @@ mod disks;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_model::Rejection;
-use pvc_model::pci::PciAddress;
+use pvc_model::pci::{OTHER_DEVICES_MAX, PciAddress};
 use pvc_proto::v1::Firmware;
 
 use crate::files::{Files, base_name};
@@ -15,7 +15,8 @@ use crate::xml::{self, Element, all, attribute, attribute_of, child, children, v
 
 const NICS_MAX: usize = 256;
 /// The children of `domain` that are read.
-const READ: [&str; 11] = [
+const READ: [&str; 12] = [
+    "sysinfo",
     "name",
     "uuid",
     "title",
@@ -44,7 +45,8 @@ const STANDARD: [&str; 13] = [
     "features",
     "clock",
 ];
-const READ_OF_OS: [&str; 14] = [
+const READ_OF_OS: [&str; 15] = [
+    "smbios",
     "@firmware",
     "type@arch",
     "type@machine",
@@ -112,7 +114,9 @@ pub fn read(text: &str, files: Option<&Files<'_>>) -> Result<Machine, Rejection>
     }
     read_processor_and_memory(&mut machine, &domain)?;
     read_firmware(&mut machine, os, files);
+    read_smbios(&mut machine, &domain, os);
     let mut booted = disks::read(&mut machine, devices, files)?;
+    read_scsi_controllers(&mut machine, devices);
     if children(devices, "interface").count() > NICS_MAX {
         return Err(unreadable(format!("its VM has more than {NICS_MAX} NICs")));
     }
@@ -195,6 +199,40 @@ fn read_firmware(machine: &mut Machine, os: &Element, files: Option<&Files<'_>>)
         machine.report.device("kernel", "a kernel on the host");
     }
     machine.report.dropped_all("options in <os>", xml::unread(os, &READ_OF_OS));
+}
+
+fn read_smbios(machine: &mut Machine, domain: &Element, os: &Element) {
+    let mode = attribute_of(os, "smbios", "mode");
+    if mode == "host" {
+        machine.report.lost("SMBIOS", "the values of the host");
+    }
+    for sysinfo in children(domain, "sysinfo") {
+        if mode != "sysinfo" || attribute(sysinfo, "type") != "smbios" {
+            machine.report.dropped("other settings", format_args!("sysinfo {}", attribute(sysinfo, "type")));
+            continue;
+        }
+        let entries = children(sysinfo, "system").flat_map(|system| children(system, "entry"));
+        // libvirt demands that this UUID is the domain's.
+        for entry in entries.filter(|entry| attribute(entry, "name") != "uuid") {
+            machine.set_smbios(attribute(entry, "name"), &entry.own_text());
+        }
+        for block in sysinfo.elements().map(xml::kind).filter(|block| *block != "system") {
+            machine.report.lost("SMBIOS", format_args!("the values of <{block}>"));
+        }
+    }
+}
+
+/// Their addresses are a part of the disks' names in /dev/disk/by-path.
+fn read_scsi_controllers(machine: &mut Machine, devices: &Element) {
+    let is_virtio_scsi = |controller: &&Element| {
+        attribute(controller, "type") == "scsi" && attribute(controller, "model").starts_with("virtio")
+    };
+    for controller in children(devices, "controller").filter(is_virtio_scsi).take(OTHER_DEVICES_MAX / 2) {
+        let index = attribute(controller, "index").parse::<u8>().unwrap_or(0);
+        if let Some(address) = pci_address(machine, controller, true) {
+            machine.spec.pci_addresses.insert(format!("scsi{index}"), address);
+        }
+    }
 }
 
 /// None: it has none, or one that a spec can't have.

@@ -19,26 +19,25 @@ struct Reader<'a, 'e> {
     disks: Vec<&'e Element>,
     /// The ids of the references that a drive has.
     used: BTreeSet<&'e str>,
-    /// How many disks so far are marked for booting.
-    booted: usize,
 }
 
 pub(super) fn read(machine: &mut Machine, chosen: &Chosen<'_>, files: &Files<'_>) -> Result<(), Rejection> {
     let within = |section, name| children(chosen.root, section).flat_map(|it| children(it, name)).collect();
     let (references, disks) = (within("References", "File"), within("DiskSection", "Disk"));
-    let mut reader = Reader { chosen, files, references, disks, used: BTreeSet::new(), booted: 0 };
+    let mut reader = Reader { chosen, files, references, disks, used: BTreeSet::new() };
     for item in in_order(chosen) {
         reader.drive(machine, item)?;
     }
     for item in chosen.items.iter().filter(|item| CDS.contains(&item.kind())) {
         reader.drive(machine, item)?;
     }
+    machine.boot_from_all_disks();
     let unused = reader.references.iter().filter(|file| !reader.used.contains(attribute(file, "id")));
     machine.report.dropped_all("other files", unused.map(|file| attribute(file, "href")));
     Ok(())
 }
 
-/// By kind of controller, its number, and the place on it. A boot order comes first.
+/// By kind of controller, its number, and the place on it.
 fn in_order<'c>(chosen: &'c Chosen<'_>) -> Vec<&'c Item> {
     let controller = |disk: &Item| {
         chosen.items.iter().find(|item| !item.id().is_empty() && item.id() == disk.value("Parent"))
@@ -46,14 +45,11 @@ fn in_order<'c>(chosen: &'c Chosen<'_>) -> Vec<&'c Item> {
     let mut disks: Vec<&Item> = chosen.items.iter().filter(|item| DISKS.contains(&item.kind())).collect();
     let kind = |disk: &Item| controller(disk).map(Item::kind);
     let kinds: Vec<_> = disks.iter().map(|disk| kind(disk)).collect();
-    let boot: Vec<&str> =
-        children(chosen.system, "BootOrderSection").map(|it| attribute(it, "instanceId")).collect();
     let place = |item: &Item, key| item.value(key).parse::<u32>().unwrap_or(u32::MAX);
     disks.sort_by_cached_key(|disk| {
         let own_kind = kind(disk);
-        let booted = boot.iter().position(|id| *id == disk.id()).unwrap_or(usize::MAX);
         let bus = controller(disk).map(|it| (place(it, "Address"), place(it, "InstanceID")));
-        (booted, kinds.iter().position(|first| *first == own_kind), bus, place(disk, "AddressOnParent"))
+        (kinds.iter().position(|first| *first == own_kind), bus, place(disk, "AddressOnParent"))
     });
     disks
 }
@@ -77,8 +73,9 @@ impl<'e> Reader<'_, 'e> {
             .iter()
             .copied()
             .find(|file| !file_id.is_empty() && attribute(file, "id") == file_id);
-        let bus = disk.map_or(DiskBus::Sata, |disk| ovirt::bus(machine, &label, disk));
-        let drive = match (file, disk) {
+        let kept_bus = disk.and_then(ovirt::bus);
+        let bus = kept_bus.unwrap_or(DiskBus::Sata);
+        let mut drive = match (file, disk) {
             (Some(file), _) if is_cd => Disk::cd(&label, self.upload(machine, &label, file, None)?),
             (Some(file), _) => Disk::new(&label, bus, Some(self.upload(machine, &label, file, disk)?)),
             (None, _) if is_cd => {
@@ -92,10 +89,13 @@ impl<'e> Reader<'_, 'e> {
             }
             (None, _) => return Err(unreadable(format!("it does not describe the disk {resource:?}"))),
         };
+        drive.old_bus = (kept_bus.is_none() && !is_cd).then(|| "the OVF's controller".to_owned());
+        let mut order = children(self.chosen.system, "BootOrderSection");
         // oVirt marks the disk to boot from.
-        let boots = disk.is_some_and(|disk| is_true(attribute(disk, "boot")));
-        machine.disks.insert(if boots { self.booted } else { machine.disks.len() }, drive);
-        self.booted += usize::from(boots);
+        let is_marked = disk.is_some_and(|disk| is_true(attribute(disk, "boot")));
+        let place = order.position(|section| attribute(section, "instanceId") == item.id());
+        drive.boot_place = place.or(is_marked.then_some(0));
+        machine.disks.push(drive);
         Ok(())
     }
 
@@ -109,7 +109,7 @@ impl<'e> Reader<'_, 'e> {
         self.used.insert(attribute(file, "id"));
         let name = attribute(file, "href");
         let file_bytes: Option<u64> = attribute(file, "size").parse().ok();
-        let is_given = self.files.given(label).is_some();
+        let is_given = self.files.is_given(label);
         let is_other_file =
             file_bytes.zip(self.files.find(name)).is_some_and(|(stated, found)| stated != found.size_bytes);
         // Appliances often state a wrong capacity. It counts if the file is not the one that they were shipped with.

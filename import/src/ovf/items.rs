@@ -119,7 +119,7 @@ impl Item {
             // oVirt names its devices, and has numbers of its own for them.
             _ if !self.value("Device").is_empty() => machine.report.dropped(&label, self.value("Device")),
             _ if CONTROLLERS.contains(&kind) && self.value("HostResource").is_empty() => {
-                machine.report.changed(&label, "all disks are on one SATA controller");
+                machine.report.changed(&label, "its disks get another controller");
             }
             _ => {
                 let what = [self.value("ResourceSubType"), self.value("HostResource")].join(" ");

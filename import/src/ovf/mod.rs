@@ -194,9 +194,11 @@ fn read_firmware(machine: &mut Machine, system: &Element, mut configs: Settings)
     if virtual_box("TrustedPlatformModule", "type").starts_with('v') {
         machine.set_tpm();
     }
-    if configs.has("uuid") {
-        machine.set_uuid(&configs.take("uuid"));
-    }
+    // Such as "vmx-13 vmx-14". The first one is that of the exported VM.
+    let kinds = all(system, "VirtualSystemType").first().map(|kinds| kinds.own_text()).unwrap_or_default();
+    let version = kinds.split([' ', ',']).next().and_then(|kind| kind.strip_prefix("vmx-")?.parse().ok());
+    let uuid = configs.take("uuid");
+    vmx::read_identity(machine, &uuid, version.unwrap_or(0), &mut configs);
     machine.report.dropped_all("other settings", configs.into_keys());
     Ok(())
 }

@@ -40,15 +40,12 @@ pub fn nic_model(subtype: &str) -> &str {
     }
 }
 
-/// The disks of other dialects are SATA disks.
-pub fn bus(machine: &mut Machine, label: &str, disk: &Element) -> DiskBus {
+/// None: it is of another dialect, or on a bus that PVC does not offer.
+pub fn bus(disk: &Element) -> Option<DiskBus> {
     match attribute(disk, "disk-interface").to_lowercase().as_str() {
-        "virtio" => DiskBus::Virtio,
-        "virtio_scsi" => DiskBus::Scsi,
-        "" | "sata" => DiskBus::Sata,
-        other => {
-            machine.report.changed(label, format_args!("a SATA disk, instead of {other}"));
-            DiskBus::Sata
-        }
+        "virtio" => Some(DiskBus::Virtio),
+        "virtio_scsi" => Some(DiskBus::Scsi),
+        "sata" => Some(DiskBus::Sata),
+        _ => None,
     }
 }

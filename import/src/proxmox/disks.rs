@@ -6,15 +6,12 @@ use pvc_model::written::parse_bytes;
 use pvc_proto::v1::DiskBus;
 
 use super::DUMPED;
+use super::buses::{Buses, SCSI_CONTROLLERS_MAX};
 use crate::files::{Described, Files, Size, base_name};
 use crate::header::Format;
 use crate::machine::{Disk, MIB, Machine};
 use crate::report::quoted;
 use crate::settings::Settings;
-
-/// virtio0 to virtio5 are on the first bus, from this slot on.
-const FIRST_SLOT: u32 = 0x0a;
-const DISKS_ON_FIRST_BUS: u32 = 6;
 
 /// Finds the file of a volume.
 pub struct Volumes<'a> {
@@ -77,6 +74,13 @@ pub(super) fn read(
         .filter(|it| !it.is_empty())
         .unwrap_or_else(|| "lsi".to_owned());
     let scsi = if controller.starts_with("virtio-scsi") { DiskBus::Scsi } else { DiskBus::Sata };
+    let is_single = controller == "virtio-scsi-single";
+    if scsi == DiskBus::Scsi {
+        let numbers =
+            conf.devices("scsi").into_iter().filter_map(|(numbers, _)| u8::try_from(numbers[0]).ok());
+        let last = numbers.filter(|number| *number < SCSI_CONTROLLERS_MAX).max().unwrap_or(0);
+        Buses::of(machine).place_scsi_controllers(machine, is_single.then_some(last));
+    }
     for (word, bus) in
         [("ide", DiskBus::Sata), ("sata", DiskBus::Sata), ("scsi", scsi), ("virtio", DiskBus::Virtio)]
     {
@@ -97,11 +101,22 @@ pub(super) fn read(
                 continue;
             };
             disk.settings.set_bus(bus);
-            if bus == DiskBus::Sata && word != "sata" {
-                let old = if word == "ide" { word } else { &controller };
-                machine.report.changed(&label, format_args!("a SATA disk, instead of {old}"));
+            let buses = Buses::of(machine);
+            let number = numbers[0];
+            match word {
+                "virtio" => disk.settings.pci_address = buses.virtio_disk(number),
+                "sata" => machine.set_drive_address(&mut disk, buses.is_q35().into(), number),
+                // On q35, these are the chipset's SATA ports 0, 2, 1 and 3.
+                "ide" if buses.is_q35() => {
+                    machine.set_drive_address(&mut disk, 0, number / 2 + number % 2 * 2)
+                }
+                "ide" => disk.old_bus = Some("IDE".to_owned()),
+                _ if bus == DiskBus::Scsi => {
+                    machine.set_drive_address(&mut disk, if is_single { number } else { 0 }, number)
+                }
+                _ => disk.old_bus = Some(controller.clone()),
             }
-            read_identity(machine, &mut disk, (word, numbers[0]), &options.take("serial"));
+            read_identity(machine, &mut disk, (word, number), &options.take("serial"));
             read_options(machine, &mut disk, options)?;
             machine.disks.push(disk);
         }
@@ -121,7 +136,7 @@ fn read_cloud_init(
     volumes: &Volumes<'_>,
 ) -> Result<(), Rejection> {
     let name = volumes.file(label, volume).unwrap_or_default();
-    if volumes.files.given(label).or_else(|| volumes.files.find(&name)).is_none() {
+    if !volumes.files.is_given(label) && volumes.files.find(&name).is_none() {
         let detail = format!(
             "the drive of cloud-init. Give it with --disk {label}=PATH, or turn cloud-init off in the guest; otherwise it forgets its addresses and host keys"
         );
@@ -154,7 +169,7 @@ fn read_content(
     volumes: &Volumes<'_>,
 ) -> Result<Option<Disk>, Rejection> {
     let files = volumes.files;
-    let is_given = files.given(label).is_some();
+    let is_given = files.is_given(label);
     let Some(name) = volumes.file(label, volume).or(is_given.then(String::new)) else {
         let option = quoted(&format!("{label}=PATH"));
         let detail =
@@ -193,14 +208,12 @@ fn read_identity(machine: &mut Machine, disk: &mut Disk, (word, number): (&str, 
         _ if !serial.is_empty() => percent_decode_str(serial).decode_utf8_lossy().into_owned(),
         "scsi" => format!("drive-scsi{number}"),
         "ide" if is_pc => format!("QM{:05}", number + 1),
+        "ide" => format!("QM{:05}", 1 + 2 * (number / 2 + number % 2 * 2)),
         "sata" => format!("QM{:05}", if is_pc { 5 } else { 13 } + 2 * number),
         _ => String::new(),
     };
     if !serial.is_empty() {
         machine.set_serial(disk, &serial);
-    }
-    if word == "virtio" && is_pc && number < DISKS_ON_FIRST_BUS {
-        disk.settings.pci_address = format!("00:{:02x}", FIRST_SLOT + number);
     }
 }
 

@@ -1,12 +1,16 @@
 //! The configuration of a VM of Proxmox VE (qm.conf(5)), also from a vzdump archive.
 
+mod buses;
 mod disks;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 use pvc_model::Rejection;
 use pvc_model::command::TAGS_MAX;
 use pvc_proto::v1::{Firmware, NicRate};
 
+use self::buses::Buses;
 use crate::files::Files;
 use crate::machine::{MIB, Machine, Topology, name_of};
 use crate::settings::Settings;
@@ -32,9 +36,6 @@ const NIC_MODELS: [&str; 14] = [
     "ne2k_pci",
     "pcnet",
 ];
-/// net0 to net5 are on the first bus, from this slot on.
-const FIRST_NIC_SLOT: u32 = 0x12;
-const NICS_ON_FIRST_BUS: u32 = 6;
 const HOST_DEVICES: [(&str, &str); 4] = [
     ("hostpci", "a PCI device of the host"),
     ("usb", "a USB device of the host"),
@@ -64,7 +65,9 @@ pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
     machine.set_description(&percent_decode_str(&description).decode_utf8_lossy());
     read_processor_and_memory(&mut machine, &mut conf)?;
     let volumes = disks::Volumes::of(&lines, files);
+    read_smbios(&mut machine, Settings::of_list(&conf.take("smbios1"), "uuid"));
     read_firmware(&mut machine, &mut conf, &volumes);
+    Buses::of(&machine).place_chipset(&mut machine);
     disks::read(&mut machine, &mut conf, &volumes)?;
     for (numbers, label) in conf.devices("net") {
         read_nic(&mut machine, &label, numbers[0], Settings::of_list(&conf.take(&label), "model"))?;
@@ -97,26 +100,45 @@ fn read_processor_and_memory(machine: &mut Machine, conf: &mut Settings) -> Resu
     machine.set_memory(u64::from(mib) * MIB);
     let cpu = Some(conf.take("cpu")).filter(|cpu| !cpu.is_empty()).unwrap_or_else(|| "kvm64".to_owned());
     machine.report.changed("cpu", format_args!("the best model that all hosts have, instead of {cpu}"));
-    let mut smbios = Settings::of_list(&conf.take("smbios1"), "uuid");
-    if smbios.has("uuid") {
-        machine.set_uuid(&smbios.take("uuid"));
-    }
-    machine.report.dropped_all("smbios1", smbios.into_keys());
     if !conf.take("vmgenid").is_empty() {
         machine.report.changed("vmgenid", "a new one, because the guest is a copy");
     }
     Ok(())
 }
 
+fn read_smbios(machine: &mut Machine, mut smbios: Settings) {
+    if smbios.has("uuid") {
+        machine.set_uuid(&smbios.take("uuid"));
+    }
+    let is_encoded = smbios.take_flag("base64");
+    for (name, value) in smbios.into_entries() {
+        let decoded = || String::from_utf8(STANDARD.decode(&value).ok()?).ok();
+        match if is_encoded { decoded() } else { Some(value.clone()) } {
+            Some(value) => machine.set_smbios(&name, &value),
+            None => machine.report.lost("SMBIOS", format_args!("{name} {value:?} is no text in Base64")),
+        }
+    }
+}
+
+/// The machine type of Windows. Without a version, Proxmox takes that of the VM's creation from 9.1 on, and otherwise 5.1.
+fn pinned(machine_type: &str, mut meta: Settings) -> String {
+    if machine_type.contains('.') {
+        return machine_type.to_owned();
+    }
+    let created: Vec<u32> =
+        meta.take("creation-qemu").split('.').take(2).map_while(|part| part.parse().ok()).collect();
+    let [major, minor] =
+        <[u32; 2]>::try_from(created).ok().filter(|version| *version >= [9, 1]).unwrap_or([5, 1]);
+    format!("pc-{}-{major}.{minor}", if machine_type.contains("q35") { "q35" } else { "i440fx" })
+}
+
 fn read_firmware(machine: &mut Machine, conf: &mut Settings, volumes: &disks::Volumes<'_>) {
     let mut kind = Settings::of_list(&conf.take("machine"), "type");
-    let mut machine_type = kind.take("type");
+    // Such as "+pve0", which counts Proxmox's own changes.
+    let machine_type = kind.take("type").split('+').next().unwrap_or_default().to_owned();
     machine.report.dropped_all("machine", kind.into_pairs());
-    // Proxmox keeps Windows on an old version, also if the configuration names none.
-    if machine.is_windows() && !machine_type.contains('.') {
-        machine_type =
-            format!("Proxmox's pinned {}", if machine_type.is_empty() { "pc" } else { &machine_type });
-    }
+    let meta = Settings::of_list(&conf.take("meta"), "");
+    let machine_type = if machine.is_windows() { pinned(&machine_type, meta) } else { machine_type };
     let mut firmware = Firmware::Bios;
     if conf.take("bios").eq_ignore_ascii_case("ovmf") {
         let mut disk = Settings::of_list(&conf.take("efidisk0"), "file");
@@ -147,13 +169,9 @@ fn read_nic(machine: &mut Machine, label: &str, number: u32, mut options: Settin
         (bridge, tag) if tag.is_empty() => bridge,
         (bridge, tag) => format!("{bridge}.{tag}"),
     };
-    let is_pc = machine.spec.machine == "pc";
+    let address = Buses::of(machine).nic(number);
     let nic = machine.add_nic(label, &network, &model, &mac);
-    if number < NICS_ON_FIRST_BUS {
-        let slot = FIRST_NIC_SLOT + number;
-        nic.guest_name = Some(format!("enp6s{slot}"));
-        nic.settings.pci_address = if is_pc { format!("00:{slot:02x}") } else { String::new() };
-    }
+    nic.settings.pci_address = address;
     nic.settings.link_down = options.take_flag("link_down");
     if nic.settings.model == "virtio" {
         nic.settings.queues = options.take_number("queues")?.unwrap_or(0);

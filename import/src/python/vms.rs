@@ -131,7 +131,8 @@ impl<'t> OldVm<'t> {
             ..ImportVmRequest::default()
         };
         let mac_user = |mac| site.world.mac_user(mac).map(ToString::to_string);
-        let placed = place(machine, &request, &Cluster { mac_user: &mac_user, uid_user: &|_| None });
+        let cluster = Cluster { mac_user: &mac_user, uid_user: &|_| None, has_machine: &|_| false };
+        let placed = place(machine, &request, &cluster);
         let mut spec = placed.spec;
         *report = placed.report;
         self.images.iter().for_each(|(pool, image)| site.report_snapshots(pool, image, report));

@@ -31,14 +31,15 @@ fn a_domain_becomes_a_spec_with_its_identities() {
     let spec = &placed.spec;
     assert_eq!((spec.vcpus, spec.max_vcpus, spec.sockets, spec.threads, spec.memory_mib), (2, 8, 2, 2, 512));
     assert_eq!((&*placed.name, &*spec.machine, spec.firmware()), ("build-2", "q35", Firmware::Uefi));
-    assert_eq!(files(&placed), ["build_sdb.raw", "data.qcow2"]);
+    assert_eq!(files(&placed), ["data.qcow2", "build_sdb.raw"]);
     assert_eq!(
         Vec::from_iter(placed.uploads.iter().map(|(it, disk)| (it.raw, *disk))),
-        [(true, Some(0)), (false, Some(1)), (true, None)]
+        [(false, Some(0)), (true, Some(1)), (true, None)]
     );
-    assert_eq!((spec.disks[0].bus(), &*spec.disks[0].serial), (DiskBus::Scsi, "drive-scsi0-0-0-1"));
-    assert_eq!((&*spec.disks[1].pci_address, &*spec.nics[0].pci_address), ("05:00", "01:00"));
-    assert_eq!(spec.disks[1].cache, "none");
+    assert_eq!((spec.disks[1].bus(), &*spec.disks[1].serial), (DiskBus::Scsi, "drive-scsi0-0-0-1"));
+    assert_eq!((&*spec.disks[1].drive_address, &*spec.boot_order[0]), ("0:1", "disk2"));
+    assert_eq!((&*spec.disks[0].pci_address, &*spec.nics[0].pci_address), ("05:00", "01:00"));
+    assert_eq!(spec.disks[0].cache, "none");
     reports(
         &placed,
         Dropped,
@@ -114,4 +115,14 @@ fn refusals_name_the_cause() {
     ] {
         example().edit(old, new).is_refused(cause);
     }
+}
+
+#[test]
+fn smbios_values_come_along_if_the_guest_sees_them() {
+    let sysinfo = "<sysinfo type='smbios'><system><entry name='serial'>7</entry></system><chassis/></sysinfo><devices>";
+    let unseen = example().edit("<devices>", sysinfo);
+    assert_eq!(unseen.plan().spec.smbios, None);
+    let placed = unseen.edit("</os>", "<smbios mode='sysinfo'/></os>").plan();
+    assert_eq!(placed.spec.smbios.as_ref().unwrap().serial, "7");
+    reports(&placed, Dropped, &["SMBIOS: the values of <chassis>"]);
 }

@@ -125,8 +125,9 @@ fn the_dialect_of_ovirt() {
         (&*spec.machine, spec.firmware(), spec.sockets, spec.threads),
         ("q35", Firmware::SecureBoot, 2, 2)
     );
-    assert_eq!(files(&placed)[..2], ["DATA.vmdk", "root disk.vmdk"]);
-    assert_eq!((spec.disks[0].bus(), spec.disks[1].bus()), (DiskBus::Scsi, DiskBus::Virtio));
+    assert_eq!(files(&placed)[..2], ["root disk.vmdk", "DATA.vmdk"]);
+    assert_eq!((spec.disks[0].bus(), spec.disks[1].bus()), (DiskBus::Virtio, DiskBus::Scsi));
+    assert_eq!(spec.boot_order[..2], ["disk2", "disk"]);
     assert_eq!(
         (&*spec.nics[0].mac, &*spec.nics[0].model, spec.nics[0].link_down),
         ("56:6f:00:00:00:01", "virtio", true)
@@ -164,8 +165,12 @@ fn nics_without_a_mapping_are_dropped_aloud_as_released() {
 #[test]
 fn identities_of_other_vms_are_replaced_and_its_own_are_not() {
     for (user, is_kept) in [("other", false), ("b-ro-mail-2-0", true)] {
-        let cluster = Cluster { mac_user: &|_| Some(user.into()), uid_user: &|_| Some(user.into()) };
-        let placed = pvc_import::plan(&example().0, &cluster).unwrap();
+        let cluster = Cluster {
+            mac_user: &|_| Some(user.into()),
+            uid_user: &|_| Some(user.into()),
+            has_machine: &|_| true,
+        };
+        let placed = pvc_import::plan(&example().0, &cluster, &Default::default()).unwrap();
         assert_eq!((placed.uid.is_some(), !placed.spec.nics[0].mac.is_empty()), (is_kept, is_kept));
         reports(&placed, Changed, if is_kept { &[] } else { &["UUID: a new one", "a new MAC address"] });
     }

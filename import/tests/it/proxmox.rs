@@ -51,16 +51,19 @@ fn the_guest_finds_its_disks_and_nics_where_they_were() {
         (&*spec.machine, spec.firmware(), &*spec.meta["description"]),
         ("pc", Firmware::Uefi, "Git: for all")
     );
-    assert_eq!(files(&placed), ["vm-7-disk-1.raw", "vm-7-disk-0.qcow2", "vm-7-disk-2", "setup.iso"]);
-    assert_eq!(Vec::from_iter(placed.uploads.iter().map(|(it, _)| it.raw)), [true, false, true, true, true]);
+    assert_eq!(files(&placed), ["vm-7-disk-0.qcow2", "vm-7-disk-1.raw", "vm-7-disk-2", "setup.iso"]);
+    assert_eq!(Vec::from_iter(placed.uploads.iter().map(|(it, _)| it.raw)), [false, true, true, true, true]);
     assert_eq!(placed.uploads[4].0.size_bytes(), 540_672);
     let disks = spec.disks[..3].iter().map(|it| (it.bus(), &*it.serial, &*it.pci_address, it.max_iops));
     let expected = [
-        (DiskBus::Scsi, "drive-scsi1", "", 0),
         (DiskBus::Scsi, "drive-scsi0", "", 500),
+        (DiskBus::Scsi, "drive-scsi1", "", 0),
         (DiskBus::Virtio, "logs-1", "00:0c", 0),
     ];
     assert_eq!(Vec::from_iter(disks), expected);
+    let places = spec.disks[..2].iter().map(|disk| (&*disk.volume, &*disk.drive_address));
+    assert_eq!(Vec::from_iter(places), [("git-example-org-disk2", "0:0"), ("git-example-org-root", "1:1")]);
+    assert_eq!((&*spec.pci_addresses["bridge3"], &*spec.pci_addresses["scsi1"]), ("00:05", "03:02"));
     let nics =
         spec.nics.iter().map(|it| (&*it.network, &*it.model, &*it.mac, &*it.pci_address, it.link_down));
     let expected = [
@@ -71,7 +74,7 @@ fn the_guest_finds_its_disks_and_nics_where_they_were() {
     assert_eq!((spec.nics[1].rate_out.unwrap().average_kbit, spec.nics[1].queues), (104_857, 2));
     assert_eq!(
         (spec.boot_order.join(" "), spec.tags.join(" ")),
-        ("cdrom disk network".into(), "prod team-b".into())
+        ("cdrom disk2 network2".into(), "prod team-b".into())
     );
     reports(
         &placed,
@@ -86,8 +89,8 @@ fn what_can_not_stay_is_reported() {
     let placed = example()
         .edit("scsihw: virtio-scsi-single", "machine: pc-q35-8.1+pve0\ntpmstate0: local:7/tpm.raw")
         .plan();
-    assert_eq!((placed.spec.disks[0].bus(), &*placed.spec.nics[0].pci_address), (DiskBus::Sata, ""));
-    reports(&placed, Changed, &["instead of lsi", "BitLocker", "net0: Linux gives it another name"]);
+    assert_eq!(placed.spec.disks[0].bus(), DiskBus::Sata);
+    reports(&placed, Changed, &["instead of lsi", "BitLocker"]);
     reports(&example().without("vm-7-disk-9.raw").plan(), Dropped, &["UEFI variables"]);
 }
 
@@ -97,7 +100,6 @@ fn no_nic_of_windows_becomes_another_adapter_without_a_word() {
     let replaced =
         |nic: Nic| windows.clone().with(|request| request.nics.push(Nic { network: "20".into(), ..nic }));
     for source in [
-        windows.clone().edit("agent: 1", "machine: pc-q35-8.1"),
         windows.clone().edit("net0: e1000", "net0: pcnet"),
         replaced(Nic { model: "virtio".into(), ..Nic::default() }),
         replaced(Nic { pci_address: "00:05".into(), ..Nic::default() }),
@@ -110,10 +112,65 @@ fn no_nic_of_windows_becomes_another_adapter_without_a_word() {
 }
 
 #[test]
-fn a_pinned_machine_is_not_kept() {
+fn windows_keeps_its_machine_type_if_the_hosts_have_it() {
     let pinned = example().edit("agent: 1", "machine: pc-i440fx-5.1");
     reports(&pinned.plan(), Changed, &["machine: pc-i440fx-5.1 becomes the newest pc"]);
-    reports(&example().edit("l26", "win10").plan(), Changed, &["machine: Proxmox's pinned pc becomes"]);
+    let windows = example().edit("l26", "win10");
+    reports(&windows.plan(), Changed, &["machine: pc-i440fx-5.1 becomes"]);
+    let created = windows.clone().edit("agent: 1", "meta: creation-qemu=9.2.0,ctime=1");
+    reports(&created.plan(), Changed, &["machine: pc-i440fx-9.2 becomes"]);
+    assert_eq!(windows.edit("agent: 1", "machine: pc-q35-7.2+pve1").plan().machine_type, "pc-q35-7.2");
+}
+
+#[test]
+fn q35_keeps_its_buses() {
+    let placed =
+        example().edit("agent: 1", "machine: q35").edit("net1:", "net7:").edit("ide2;scsi1;net1", "scsi0");
+    let spec = placed.network("net7", "30").with(|request| drop(request.networks.remove("net1"))).plan().spec;
+    assert_eq!(Vec::from_iter(spec.nics.iter().map(|nic| &nic.pci_address)), ["06:12", "07:02"]);
+    assert_eq!((&*spec.disks[2].pci_address, &*spec.pci_addresses["scsi1"]), ("06:0c", "09:02"));
+    assert_eq!((&*spec.pci_addresses["dmi-bridge"], spec.boot_order.len()), ("00:1e", 0));
+}
+
+#[test]
+fn smbios_values_come_along() {
+    let placed = example().edit("smbios1: ", "smbios1: base64=1,serial=QSwgw5w=,sku=!,").plan();
+    assert_eq!(placed.spec.smbios.as_ref().unwrap().serial, "A, Ü");
+    reports(&placed, Dropped, &["SMBIOS: sku"]);
+}
+
+#[test]
+fn the_bus_can_be_chosen() {
+    let on = |disk: &str, bus: &str| {
+        example().with(|request| {
+            request.set_bus(DiskBus::Virtio);
+            request.buses.insert(disk.to_owned(), bus.to_owned());
+        })
+    };
+    let placed = on("VIRTIO2", "Sata").plan();
+    let disks =
+        placed.spec.disks.iter().map(|disk| (disk.bus(), disk.pci_address.clone() + &disk.drive_address));
+    let expected =
+        [DiskBus::Virtio, DiskBus::Virtio, DiskBus::Sata, DiskBus::Sata].map(|bus| (bus, String::new()));
+    assert_eq!(Vec::from_iter(disks), expected);
+    reports(&placed, Changed, &["(virtio, instead of SCSI)", "scsi1: to boot from virtio"]);
+    on("scsi0", "ide").is_refused("virtio, scsi or sata");
+    on("scsi9", "sata").is_refused("no disk \"scsi9\"");
+}
+
+#[test]
+fn an_rbd_image_is_adopted_if_it_is_as_described() {
+    let given = |disk: &str, image: &str| {
+        example().with(|request| drop(request.images.insert(disk.to_owned(), image.to_owned())))
+    };
+    let placed = given("scsi1", "vms/small").without("vm-7-disk-1.raw").plan();
+    assert_eq!((&placed.images[..], &*placed.spec.disks[1].pool), (&[("small".to_owned(), 1)][..], "vms"));
+    assert_eq!(files(&placed)[1], "");
+    given("scsi0", "vms/small").is_refused("vms/small has 4194304 bytes, but scsi0 has 34359738368");
+    given("scsi1", "vms/open").is_refused("it is open");
+    given("scsi1", "small").is_refused("is not POOL/IMAGE");
+    given("efidisk0", "vms/small").is_refused("efidisk0 is no disk");
+    given("scsi7", "vms/small").is_refused("no disk \"scsi7\"");
 }
 
 #[test]
@@ -152,7 +209,7 @@ fn volumes_with_one_name_on_two_storages_need_files_with_the_names_of_their_driv
     let source = example().edit("ceph:vm-7-disk-2", "other:vm-7-disk-1");
     source.is_refused("\"scsi1.raw\" is missing");
     let placed = source.file("scsi1.raw", 4 * MIB).file("virtio2.qcow2", MIB).plan();
-    assert_eq!(files(&placed)[..3], ["scsi1.raw", "vm-7-disk-0.qcow2", "virtio2.qcow2"]);
+    assert_eq!(files(&placed)[..3], ["vm-7-disk-0.qcow2", "scsi1.raw", "virtio2.qcow2"]);
 }
 
 #[test]
@@ -160,7 +217,7 @@ fn storages_are_mapped_to_pools() {
     let mapped = example().with(|it| drop(it.pools.insert("ceph".into(), "vms".into())));
     mapped.is_refused("no pool is given for \"local\"");
     let disks = mapped.with(|it| it.pool = "rest".into()).plan().spec.disks;
-    assert_eq!(Vec::from_iter(disks.iter().map(|it| &it.pool)), ["vms", "rest", "vms", "rest"]);
+    assert_eq!(Vec::from_iter(disks.iter().map(|it| &it.pool)), ["rest", "vms", "vms", "rest"]);
 }
 
 #[test]

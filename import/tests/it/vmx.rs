@@ -67,10 +67,20 @@ fn disks_are_put_together_from_their_extents() {
     assert!(placed.uploads.iter().all(|(upload, _)| upload.raw));
     reports(&placed, Dropped, &["setup.iso", "sound.present"]);
     reports(&placed, Changed, &["vlance becomes e1000"]);
-    assert_eq!(
-        files(&example().edit("sound.present = \"TRUE\"", "bios.hddOrder = \"scsi0:10\"").plan()),
-        ["split.vmdk", "wiki.vmdk"]
-    );
+    assert_eq!(spec.boot_order, ["disk", "disk2"]);
+    let reordered = example().edit("sound.present = \"TRUE\"", "bios.hddOrder = \"scsi0:10\"").plan();
+    assert_eq!(files(&reordered), files(&placed));
+    assert_eq!(reordered.spec.boot_order, ["disk2", "disk"]);
+}
+
+#[test]
+fn the_guest_sees_the_same_uuid_and_serial_number() {
+    let newer = example().edit("sound.present = \"TRUE\"", "virtualHW.version = \"13\"");
+    let placed = newer.plan();
+    assert_eq!(placed.uid.unwrap().to_string(), "02014d56-0403-0605-0708-090a0b0c0d0e");
+    assert_eq!(placed.spec.smbios.unwrap().serial, "VMware-56 4d 01 02 03 04 05 06-07 08 09 0a 0b 0c 0d 0e");
+    let older = newer.edit("guestOS", "acpi.smbiosVersion2.7 = \"FALSE\"\nguestOS");
+    assert_eq!(older.plan().uid, example().plan().uid);
 }
 
 #[test]

@@ -104,7 +104,7 @@ pub use vm::define::{NOTES_MAX, SpecEdit, SpecPatch, TAGS_MAX};
 pub use vm::export::{RENEWAL_SECONDS, disk_file, exported_vm};
 pub use vm::identity::prepare_copy;
 pub use vm::image_build::BUILD_END;
-pub use vm::import::{ImportPlan, imported_vm};
+pub use vm::import::{AHEAD_HOURS_MAX, ImportPlan, ImportRun, imported_vm};
 
 use crate::change::Changes;
 use crate::claim::{self, Mode, VmPart};
@@ -204,7 +204,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::ExportVm { name } => vm::export::request(world, name, context),
         Command::FinishExport { task } => vm::export::finish(world, task, context),
         Command::RenewTransfer { task } => vm::export::renew(world, task, context),
-        Command::ImportVm(plan) => vm::import::request(world, plan, context),
+        Command::ImportVm(plan) => vm::ahead::request(world, plan, context),
         Command::AdoptVm(plan) => vm::adoption::request(world, plan, context),
         Command::AdoptVolume(adoption) => storage::adoption::request(world, adoption, context),
         Command::ReleaseVolume { name } => storage::adoption::release(world, name, context),

@@ -8,12 +8,13 @@ use super::{guard, leave, refused_start};
 use crate::change::{Changes, Object};
 use crate::context::Context;
 use crate::disk_move::DiskMoveReport;
+use crate::drive::{self, Drives};
 use crate::feature::{self, FIRST};
 use crate::name::{Name, Uid};
 use crate::node::{Node, NodeFacts};
 use crate::pci::{self, PciAddresses};
 use crate::rejection::Rejection;
-use crate::vm::{CloudInitResult, Observed, ObservedPhase, Vm};
+use crate::vm::{CloudInitResult, Observed, ObservedPhase, Vm, VmSpec};
 use crate::world::World;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -41,20 +42,32 @@ pub struct GuestFacts {
     /// The VM's `spec_generation` that the node knew. The addresses may not fit a later spec.
     pub spec_generation: u64,
     pub pci_addresses: PciAddresses,
+    pub drives: Drives,
     pub cloud_init: Option<CloudInitResult>,
 }
 
 impl GuestFacts {
     /// The VM with these facts. None: it has them.
     pub fn added_to(&self, vm: &Vm) -> Option<Vm> {
-        let is_current = self.spec_generation == vm.spec_generation && !self.pci_addresses.is_empty();
-        let spec = is_current.then(|| pci::recorded(&vm.spec, &self.pci_addresses)).flatten();
+        let spec = self.spec_of(vm);
         let result = self.cloud_init.as_ref().filter(|_| vm.cloud_init_result.is_none());
         (spec.is_some() || result.is_some()).then(|| Vm {
             spec: spec.unwrap_or_else(|| vm.spec.clone()),
             cloud_init_result: result.or(vm.cloud_init_result.as_ref()).cloned(),
             ..vm.clone()
         })
+    }
+
+    /// None: it has the addresses, or has changed since.
+    fn spec_of(&self, vm: &Vm) -> Option<VmSpec> {
+        if self.spec_generation != vm.spec_generation
+            || self.pci_addresses.is_empty() && self.drives.is_empty()
+        {
+            return None;
+        }
+        let mut spec = pci::recorded(&vm.spec, &self.pci_addresses);
+        drive::record(&mut spec, &self.drives);
+        (spec != vm.spec).then_some(spec)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::network::acl::{AclRule, Direction, Matches, PortRange, Protocol};
 use crate::network::fabric::{Fabric, Peer};
 use crate::network::{Attachment, Reservation};
 use crate::nic::{Nic, Rate};
-use crate::vm::{DirectBoot, Disk};
+use crate::vm::{DirectBoot, Disk, Smbios};
 
 /// The name of a setting and its value.
 pub(super) type Field = (&'static str, String);
@@ -38,6 +38,7 @@ pub(super) fn disk(disk: &Disk) -> [Field; 6] {
         cache,
         serial: _,
         pci_address: _,
+        drive_address: _,
     } = disk;
     let drive = if *cdrom { "CD-ROM" } else { "disk" };
     let limits = match (limits.operations_per_second, limits.bytes_per_second) {
@@ -100,6 +101,11 @@ pub(crate) fn boot(boot: Option<&DirectBoot>) -> String {
     let Some(DirectBoot { kernel, initrd, cmdline }) = boot else { return "from its disks".to_owned() };
     let initrd = if initrd.is_empty() { String::new() } else { format!(", initrd {initrd}") };
     format!("kernel {kernel}{initrd}, command line {cmdline:?}")
+}
+
+pub(super) fn smbios(smbios: Option<&Smbios>) -> String {
+    let values = smbios.into_iter().flat_map(Smbios::values);
+    listed(&values.map(|(name, value)| format!("{name} {}", clipped(value))).collect::<Vec<_>>())
 }
 
 pub(super) fn networks_of(layout: &crate::layout::Layout) -> String {

@@ -8,7 +8,7 @@ use super::fields::{differences, on, place, word};
 use crate::mac::Mac;
 use crate::name::Name;
 use crate::nic::Nic;
-use crate::vm::{BootDevice, Disk, VmSpec};
+use crate::vm::{Disk, VmSpec};
 
 /// How many changes one sentence lists. If there are more, only their number is given.
 const NAMED_MAX: usize = 8;
@@ -50,6 +50,7 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
         threads,
         admin_only: _,
         protected,
+        smbios,
         // The cluster sets these.
         generation_id: _,
         pci_addresses: _,
@@ -103,8 +104,8 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
         list.add("what cloud-init is told changed".to_owned());
     }
     list.value("screen", on(old.screen), on(*screen), "");
-    let order = |devices: &[BootDevice]| fields::listed(&devices.iter().map(word).collect::<Vec<_>>());
-    list.value("boot order", order(&old.boot_order), order(boot_order), "");
+    list.value("boot order", fields::listed(&old.boot_order), fields::listed(boot_order), "");
+    list.value("SMBIOS", fields::smbios(old.smbios.as_deref()), fields::smbios(smbios.as_deref()), "");
     list.value("watchdog", on(old.watchdog), on(*watchdog), "");
     list.value("I/O thread", on(old.io_thread), on(*io_thread), "");
     list.value("sockets", old.sockets, *sockets, "");

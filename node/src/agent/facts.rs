@@ -3,8 +3,10 @@
 mod cloud_init;
 
 use pvc_model::command::GuestFacts;
+use pvc_model::drive::Drives;
 use pvc_model::machine::Wanted;
 use pvc_model::pci::{self, PciAddresses};
+use pvc_model::vm::Disk;
 use pvc_model::{Vm, feature};
 
 use super::Settings;
@@ -35,6 +37,7 @@ impl FactsMemory {
         let facts = GuestFacts {
             spec_generation: vm.spec_generation,
             pci_addresses: self.addresses(view, vm, guest).unwrap_or_default(),
+            drives: self.drives(view, vm),
             cloud_init: is_awaited.then(|| self.cloud_init.read(&settings.console_log(vm.uid()))).flatten(),
         };
         if facts.added_to(vm).is_some() {
@@ -42,6 +45,16 @@ impl FactsMemory {
         }
         self.pci = None;
         None
+    }
+
+    fn drives(&self, view: &NodeView, vm: &Vm) -> Drives {
+        let live = self.pci.as_ref().filter(|_| view.level >= feature::GUEST_LAYOUT);
+        let drive = |disk: &Disk| {
+            let uid = view.volume(&disk.volume)?.meta.uid;
+            let (_, drive) = live?.drives.iter().find(|(uids, _)| uids.contains(&uid))?;
+            Some((disk.volume.clone(), *drive))
+        };
+        vm.spec.disks.iter().filter_map(drive).collect()
     }
 
     /// None: the next start gives the guest another bus.

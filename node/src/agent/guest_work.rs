@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use pvc_model::disk_move::DiskMoveReport;
 use pvc_model::nic::Nic;
 use pvc_model::volume::Volume;
-use pvc_model::{Name, Uid, Vm, feature, pci, storage};
+use pvc_model::{Name, Uid, Vm, drive, feature, pci, storage};
 use tokio::time::Instant;
 
 use super::changes::{self, Outcome, Wanted};
@@ -115,6 +115,7 @@ impl Agent {
         let (wanted, nics) = (self.view.guest_nics(vm), vm.spec.nics.clone());
         let is_first = self.memories.get(&uid).is_some_and(|memory| memory.nics.is_first_check());
         let reads_pci = is_first || pci::is_incomplete(&vm.spec) || vm.spec.pci_addresses.is_empty();
+        let reads_pci = reads_pci || drive::is_incomplete(&vm.spec);
         let reads_pci = reads_pci && self.view.level >= feature::VM_IDENTITY;
         self.works.spawn(async move {
             let problem = nics::put_right(hypervisor.clone(), uid, &wanted).await;

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::link;
 use super::live_snapshots::LiveSnapshot;
 use super::{Agent, Done, volumes};
+use crate::images::is_dormant;
 
 /// Work on a volume that failed or had to wait is tried again after this time.
 const VOLUME_AGAIN_AFTER: Duration = Duration::from_secs(5);
@@ -81,7 +82,7 @@ impl Agent {
             .filter(|v| !self.volumes_busy.contains_key(&v.meta.uid))
             .filter(|v| !self.volume_reports.contains_key(&v.meta.uid))
             .filter(|v| !self.volumes_wait.contains_key(&v.meta.uid))
-            .filter(|v| !must_yield(v))
+            .filter(|v| !must_yield(v) && !is_dormant(v, &self.deps.uploads))
             .filter(|v| !v.copied_from().is_some_and(|guest| self.awaits_disks(guest)))
             .filter(has_turn)
             .cloned()

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::firmware;
 use super::link::WorkProgress;
 use super::view::NodeView;
-use crate::images::{Job, Stage, Uploads};
+use crate::images::{AWAITS_UPLOAD, Job, Stage, Uploads};
 use crate::storage::across::{self, NewVolume};
 use crate::storage::overlay::Backing;
 pub use crate::storage::pools::Pools;
@@ -168,7 +168,7 @@ pub async fn work(
                     Ok(()),
                 ));
             }
-            Ok(Stage::AwaitsUpload) => return Some(waiting(&volume, "waits for the upload of its file")),
+            Ok(Stage::AwaitsUpload) => return Some(waiting(&volume, AWAITS_UPLOAD)),
             Err(error) => Err(error),
         },
         Step::Inspect(image) => match pool.inspect(image).await {

@@ -24,7 +24,7 @@ impl<F: Fn(Uid) -> bool> Upload<'_, F> {
         let piece =
             HostUploadRequest { offset, data, zero_bytes, last, file_bytes, ..HostUploadRequest::default() };
         let delivered = self.jobs.uploads.deliver(self.volume, piece, || (self.awaits)(self.volume)).await;
-        self.received = delivered.map_err(|refusal| Status::unavailable(refusal.to_string()))?;
+        self.received = delivered.map_err(|refusal| Status::unavailable(refusal.to_string()))?.received_bytes;
         if self.received < end {
             return Err(Status::unavailable("the volume has returned to an earlier checkpoint"));
         }

@@ -17,7 +17,7 @@ use pvc_proto::internal::v1::{
     HostFirmwareRequest, HostGuestRequest, HostNetworkRequest, HostOsdRequest, HostOsdResponse,
     HostPackageOrder, HostPackageOrderResponse, HostPackages, HostPackagesRequest, HostPasswordRequest,
     HostPools, HostPoolsRequest, HostUploadRequest, HostUsage, HostUsageRequest, HostVmLogRequest,
-    HostVolumeRequest, HostVolumeUsage,
+    HostVolumeRequest, HostVolumeUsage, InspectImageRequest, InspectedImage,
 };
 use pvc_proto::v1::{
     ChangeVmSshKeysRequest, ConsoleInput, ConsoleOutput, DumpVmResponse, HostNetworkState, LocateOsdRequest,
@@ -262,6 +262,13 @@ impl HostService for HostCalls {
         request: Request<HostUploadRequest>,
     ) -> Result<Response<UploadVolumeResponse>, Status> {
         self.upload(request.into_inner()).await
+    }
+
+    async fn inspect_image(
+        &self,
+        request: Request<InspectImageRequest>,
+    ) -> Result<Response<InspectedImage>, Status> {
+        self.inspected_image(request.get_ref()).await.map(Response::new)
     }
 
     async fn read_firmware(

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use pvc_model::disk_move::DiskMovePhase;
+use pvc_model::drive::DriveAddress;
 use pvc_model::pci::PciAddress;
 use pvc_model::vm::{Disk, DiskBus, DiskCache, IoLimits, Mac};
 use pvc_model::{Name, Uid, Volume};
@@ -107,6 +108,7 @@ pub struct ResolvedDisk {
     pub cache: Option<DiskCache>,
     pub serial: String,
     pub pci_address: Option<PciAddress>,
+    pub drive_address: Option<DriveAddress>,
     /// The source is an overlay over this.
     pub backing: Option<Backing>,
 }
@@ -140,6 +142,7 @@ impl ResolvedDisk {
             cache: disk.cache,
             serial: disk.serial_number(),
             pci_address: disk.pci_address,
+            drive_address: disk.drive_address,
             backing: None,
         }
     }

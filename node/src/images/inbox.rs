@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pvc_model::Uid;
 use pvc_proto::internal::v1::HostUploadRequest;
+use pvc_proto::v1::UploadVolumeResponse;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -23,13 +24,19 @@ pub enum Refusal {
     Unusable(String),
 }
 
-/// Takes how much of the file has arrived.
-pub(super) type Reply = oneshot::Sender<Result<u64, Refusal>>;
+pub(super) type Reply = oneshot::Sender<Result<UploadVolumeResponse, Refusal>>;
+
+/// The answer that so much of the file has arrived.
+pub(super) fn received(received_bytes: u64) -> UploadVolumeResponse {
+    UploadVolumeResponse { received_bytes, ..UploadVolumeResponse::default() }
+}
 
 struct Inbox {
     pieces: VecDeque<(HostUploadRequest, Reply)>,
     used: Instant,
     skips_hash: bool,
+    /// The blocks have failed their verification, and the client has not learned it yet.
+    differs: bool,
 }
 
 #[derive(Default)]
@@ -41,20 +48,21 @@ pub struct Uploads {
 
 impl Uploads {
     fn with<T>(&self, volume: Uid, work: impl FnOnce(&mut Inbox) -> T) -> T {
-        let new = || Inbox { pieces: VecDeque::new(), used: Instant::now(), skips_hash: false };
+        let new =
+            || Inbox { pieces: VecDeque::new(), used: Instant::now(), skips_hash: false, differs: false };
         let mut inboxes = self.inboxes.lock();
         let inbox = inboxes.entry(volume).or_insert_with(new);
         inbox.pieces.retain(|(_, reply)| !reply.is_closed());
         work(inbox)
     }
 
-    /// Returns how much of the file has arrived. It waits for the agent as long as the file `is_expected`.
+    /// Waits for the agent as long as the file `is_expected`.
     pub async fn deliver(
         &self,
         volume: Uid,
         piece: HostUploadRequest,
         is_expected: impl Fn() -> bool,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<UploadVolumeResponse, Refusal> {
         let (reply, mut replied) = oneshot::channel();
         self.with(volume, |inbox| {
             inbox.pieces.push_back((piece, reply));
@@ -90,7 +98,15 @@ impl Uploads {
         self.with(volume, |inbox| inbox.skips_hash)
     }
 
-    pub(super) fn has_piece(&self, volume: Uid) -> bool {
+    pub(super) fn note_difference(&self, volume: Uid) {
+        self.with(volume, |inbox| inbox.differs = true);
+    }
+
+    pub(super) fn take_difference(&self, volume: Uid) -> bool {
+        self.with(volume, |inbox| std::mem::take(&mut inbox.differs))
+    }
+
+    pub fn has_piece(&self, volume: Uid) -> bool {
         self.with(volume, |inbox| !inbox.pieces.is_empty())
     }
 

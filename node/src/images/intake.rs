@@ -61,6 +61,10 @@ impl<'a> Intake<'a> {
         Intake { new, layer, raw, writer: None, in_pool: false }
     }
 
+    pub fn of_complete(new: NewVolume<'a>, writer: Writer, raw: bool) -> Self {
+        Intake { writer: Some(writer), in_pool: raw, ..Intake::new(new, 0, raw) }
+    }
+
     /// For the user's file, with what has arrived of it.
     pub async fn resume(new: NewVolume<'a>, raw: bool) -> Result<Self, StorageError> {
         let empty = Intake::new(new, 0, raw);

@@ -11,6 +11,7 @@
 //! What must never happen here: a program that opens such a file outside the sandbox (`sandbox`), because the file may
 //! name other files of this host; a volume that is filled with half of a file, or with parts of two.
 
+mod blocks;
 mod convert;
 mod fetch;
 mod format;
@@ -47,6 +48,8 @@ const LAYERS_MAX: usize = 3;
 /// SHA-256 can't skip holes. A raw file with more of them is hashed only on request.
 const HASHED_HOLES_MAX: u64 = 256 << 20;
 
+pub const AWAITS_UPLOAD: &str = "waits for the upload of its file";
+
 /// How far an import has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stage {
@@ -76,6 +79,11 @@ pub fn awaits_upload(volume: &Volume, me: &Name) -> bool {
     uploaded && volume.status.phase == VolumePhase::Creating && volume.status.worker.as_ref() == Some(me)
 }
 
+/// Whether the volume has reported that it waits for blocks, and none are there. That may last for weeks.
+pub fn is_dormant(volume: &Volume, uploads: &Uploads) -> bool {
+    volume.awaits_blocks() && volume.status.reason == AWAITS_UPLOAD && !uploads.has_piece(volume.meta.uid)
+}
+
 fn bad(detail: impl Into<String>) -> StorageError {
     StorageError::BadFile { detail: detail.into() }
 }
@@ -99,7 +107,14 @@ impl Job<'_> {
         let mut target = self.new.target().await?;
         if target.published().await?.is_none() {
             let Some(approved) = target.checkpoint().await?.and_then(|found| found.imported) else {
-                let filled = Box::pin(self.fill()).await?;
+                let filled = match Box::pin(self.fill()).await {
+                    Err(StorageError::Corrupt { .. })
+                        if self.import.by_blocks && self.staged_file().await?.is_none() =>
+                    {
+                        blocks::reopen(self).await.map(|()| None)?
+                    }
+                    filled => filled?,
+                };
                 return Ok(filled.map_or(Stage::AwaitsUpload, |file| Stage::Verified(imported(file))));
             };
             // A leader of an older version does not record the CRC.
@@ -123,7 +138,8 @@ impl Job<'_> {
         let (mut writer, format, file) = match arrived {
             Arrived::InPool(writer) => {
                 let (written, data_bytes) = (writer.state().written, writer.state().data_bytes);
-                let is_cheap = written.bytes - data_bytes <= HASHED_HOLES_MAX;
+                // The final run of a copy ahead is its VM's downtime.
+                let is_cheap = !self.import.by_blocks && written.bytes - data_bytes <= HASHED_HOLES_MAX;
                 let hashed =
                     !self.import.sha256.is_empty() || is_cheap && !self.uploads.skips_hash(self.new.uid);
                 let file = receive::confirming(self, written, writer.verify(hashed, self.new.work)).await?;
@@ -151,11 +167,19 @@ impl Job<'_> {
         Ok(Some(imported))
     }
 
+    /// The user's file, if it is complete and verified.
+    async fn staged_file(&self) -> Result<Option<PathBuf>, StorageError> {
+        let Ok(file) = staged(self.new, 0) else { return Ok(None) };
+        Ok(file.published().await?.map(|_| file.path))
+    }
+
     async fn arrive(&self) -> Result<Option<Arrived>, StorageError> {
-        if let Ok(file) = staged(self.new, 0)
-            && file.published().await?.is_some()
-        {
-            return Ok(Some(Arrived::Staged(file.path)));
+        if let Some(path) = self.staged_file().await? {
+            return Ok(Some(Arrived::Staged(path)));
+        }
+        if self.import.by_blocks {
+            let Some(intake) = blocks::receive(self).await? else { return Ok(None) };
+            return receive::confirming(self, intake.state().written, intake.finish()).await.map(Some);
         }
         let mut intake = Intake::resume(self.new, self.import.raw).await?;
         if !intake.state().complete {

@@ -6,13 +6,14 @@ use pvc_client::content::Checksum;
 use pvc_proto::internal::v1::HostUploadRequest;
 use tokio::time::timeout;
 
+use super::inbox;
 use super::intake::Intake;
 use super::{DISK_BYTES_MAX, Job, Refusal, bad, format};
 use crate::storage::StorageError;
 use crate::storage::stream::Checkpoint;
 
 /// After this time without a piece, the volume is closed until the next one.
-const PAUSE_AFTER: Duration = Duration::from_secs(20);
+pub(super) const PAUSE_AFTER: Duration = Duration::from_secs(20);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// Stores pieces as long as they come. Returns whether the file is complete.
@@ -41,10 +42,10 @@ pub(super) async fn receive(job: &Job<'_>, intake: &mut Intake<'_>) -> Result<bo
         }
         if piece.last && end == received {
             intake.complete().await?;
-            drop(reply.send(Ok(received)));
+            drop(reply.send(Ok(inbox::received(received))));
             return Ok(true);
         }
-        drop(reply.send(Ok(received)));
+        drop(reply.send(Ok(inbox::received(received))));
     }
     intake.pause().await.map(|()| false)
 }
@@ -57,7 +58,7 @@ pub(super) async fn confirming<T>(job: &Job<'_>, file: Checksum, work: impl Futu
         tokio::select! {
             done = &mut work => return done,
             (piece, reply) = job.uploads.next(job.new.uid) => {
-                drop(reply.send(check(&piece, &state, job.import.raw).map(|_| file.bytes)));
+                drop(reply.send(check(&piece, &state, job.import.raw).map(|_| inbox::received(file.bytes))));
             }
         }
     }
@@ -66,6 +67,9 @@ pub(super) async fn confirming<T>(job: &Job<'_>, file: Checksum, work: impl Futu
 /// Returns where the piece ends.
 fn check(piece: &HostUploadRequest, state: &Checkpoint, raw: bool) -> Result<u64, Refusal> {
     let HostUploadRequest { offset, ref data, last, .. } = *piece;
+    if piece.blocks.is_some() && piece.crc32.is_empty() && state.complete {
+        return Ok(state.written.bytes);
+    }
     let file_bytes = match (state.file_bytes, piece.file_bytes) {
         (0, size) | (size, 0) => size,
         (first, now) if first == now => now,

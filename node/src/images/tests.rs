@@ -3,11 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
+use pvc_client::blocks::{self, BLOCK_BYTES};
 use pvc_client::content::Checksum;
 use pvc_model::Uid;
 use pvc_model::volume::Import;
 use pvc_process::Cmd;
 use pvc_proto::internal::v1::HostUploadRequest;
+use pvc_proto::v1::{BlockRequest, FileExtent, UploadVolumeResponse};
 
 use super::{Job, Refusal, Stage, Uploads};
 use crate::storage::across::NewVolume;
@@ -41,12 +43,33 @@ fn piece(file: &[u8], number: usize) -> HostUploadRequest {
 
 /// Works like the agent while the pieces are sent. Returns their replies, and the volume's content.
 async fn import(pieces: Vec<HostUploadRequest>) -> (Vec<Result<u64, Refusal>>, Result<Vec<u8>, String>) {
+    let client = async |send: Deliver<'_>| {
+        let mut replies = Vec::new();
+        for piece in pieces {
+            replies.push(send.piece(piece).await.map(|answer| answer.received_bytes));
+        }
+        replies
+    };
+    import_with(&Import::default(), client).await
+}
+
+struct Deliver<'a>(&'a Uploads, Uid);
+
+impl Deliver<'_> {
+    async fn piece(&self, piece: HostUploadRequest) -> Result<UploadVolumeResponse, Refusal> {
+        self.0.deliver(self.1, piece, || true).await
+    }
+}
+
+async fn import_with<T>(
+    import: &Import,
+    client: impl AsyncFnOnce(Deliver<'_>) -> T,
+) -> (T, Result<Vec<u8>, String>) {
     let (directory, uid, uploads) = (tempfile::tempdir().unwrap(), Uid::from_random(1), &Uploads::default());
     let driver = &DirectoryStorage::new("a".parse().unwrap(), directory.path().to_owned());
     driver.identify(&Proof::New).await.unwrap();
     let name = &"a".parse().unwrap();
     let new = NewVolume { pool: name, driver, uid, worker: name, work: &Work::unattended() };
-    let import = &Import::default();
     let agent = async {
         let mut recorded = None;
         loop {
@@ -65,13 +88,7 @@ async fn import(pieces: Vec<HostUploadRequest>) -> (Vec<Result<u64, Refusal>>, R
             }
         }
     };
-    let client = async {
-        let mut replies = Vec::new();
-        for piece in pieces {
-            replies.push(uploads.deliver(uid, piece, || true).await);
-        }
-        replies
-    };
+    let client = client(Deliver(uploads, uid));
     let both = tokio::time::timeout(Duration::from_secs(120), futures::future::join(client, agent));
     let (replies, content) = both.await.unwrap();
     assert_eq!(fs::read_dir(&directory).unwrap().count(), 1 + usize::from(content.is_ok()), "leftovers");
@@ -136,4 +153,54 @@ async fn every_format_gives_its_disk_and_is_refused_when_cut_short() {
             assert!(upload(&file[..length]).await.is_err(), "{line}: {length} of {} bytes", file.len());
         }
     }
+}
+
+fn of_blocks(file: &[u8], blocks: BlockRequest) -> HostUploadRequest {
+    HostUploadRequest { file_bytes: file.len() as u64, blocks: Some(blocks), ..HostUploadRequest::default() }
+}
+
+fn patch(file: &[u8], number: usize) -> HostUploadRequest {
+    let HostUploadRequest { offset, data, .. } = piece(file, number);
+    of_blocks(
+        file,
+        BlockRequest { extents: vec![FileExtent { offset, data, zero_bytes: 0 }], hash_from: None },
+    )
+}
+
+fn end_of_blocks(file: &[u8]) -> HostUploadRequest {
+    let crc32 = piece(file, (file.len() - 1) / MIB).crc32;
+    HostUploadRequest {
+        offset: file.len() as u64,
+        last: true,
+        crc32,
+        ..of_blocks(file, BlockRequest::default())
+    }
+}
+
+#[tokio::test]
+async fn blocks_are_replaced_until_the_whole_file_is_verified() {
+    let friday = disk();
+    let mut sunday = friday[..3 * MIB + 5000].to_vec();
+    sunday[MIB..2 * MIB].fill(0);
+    sunday[2 * MIB + 7] = 1;
+    let pause = HostUploadRequest { last: true, ..of_blocks(&friday, BlockRequest::default()) };
+    let hashes = of_blocks(&sunday, BlockRequest { hash_from: Some(0), ..BlockRequest::default() });
+    let beyond = HostUploadRequest { file_bytes: 1, ..patch(&sunday, 0) };
+    let client = async |send: Deliver<'_>| {
+        for piece in [3, 0, 1].map(|number| patch(&friday, number)).into_iter().chain([pause]) {
+            send.piece(piece).await.unwrap();
+        }
+        let expected: Vec<u8> = friday[..sunday.len()].chunks(BLOCK_BYTES).flat_map(blocks::hash).collect();
+        assert!(send.piece(hashes).await.unwrap().hashes.unwrap().hashes == expected);
+        assert_eq!(send.piece(beyond).await, Err(Refusal::Unusable("a block is beyond its end".to_owned())));
+        send.piece(patch(&sunday, 1)).await.unwrap();
+        // The third MiB is stale, which only the verification finds.
+        while send.piece(end_of_blocks(&sunday)).await.unwrap().received_bytes > 0 {}
+        send.piece(patch(&sunday, 2)).await.unwrap();
+        assert_eq!(send.piece(end_of_blocks(&sunday)).await.unwrap().received_bytes, sunday.len() as u64);
+    };
+    let ((), content) =
+        import_with(&Import { raw: true, by_blocks: true, ..Import::default() }, client).await;
+    sunday.resize(4 * MIB, 0);
+    assert!(content.unwrap() == sunday);
 }

@@ -24,6 +24,7 @@ fn pieces(file: &[u8]) -> Vec<v1::UploadVolumeRequest> {
             file_bytes: file.len() as u64,
             crc32: sum.crc32(),
             uid: String::new(),
+            blocks: None,
         }
     };
     file.chunks(PIECE).map(piece).collect()

@@ -1,4 +1,4 @@
-//! Disks and CDs that a request adds to a VM, or removes from it.
+//! Disks and CDs that a request adds to a VM, changes, or removes from it.
 
 use pvc_model::{Name, Rejection, RejectionKind};
 
@@ -7,6 +7,7 @@ use crate::v1;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DiskChanges {
     add: Vec<v1::Disk>,
+    change: Vec<v1::DiskChange>,
     remove: Vec<String>,
     eject: Vec<String>,
     eject_all: bool,
@@ -16,6 +17,7 @@ impl DiskChanges {
     pub fn of(wire: &v1::UpdateVmRequest) -> Self {
         DiskChanges {
             add: wire.add_disks.clone(),
+            change: wire.change_disks.clone(),
             remove: wire.remove_disks.clone(),
             eject: wire.eject_cds.clone(),
             eject_all: wire.eject_all_cds,
@@ -28,13 +30,20 @@ impl DiskChanges {
 
     /// Removals come first, so that one request can exchange a CD. The new disks are not checked yet.
     pub fn put_into(&self, vm: &Name, disks: &mut Vec<v1::Disk>) -> Result<(), Rejection> {
-        let mut remove = |what: String, is_meant: &dyn Fn(&v1::Disk) -> bool| {
-            if disks.extract_if(.., |disk| is_meant(disk)).count() > 0 {
-                return Ok(());
-            }
+        let missing = |what: String| {
             let detail = format!("it has no {what}");
-            Err(Rejection::new(RejectionKind::NotFound, "disk-must-exist", format!("vm/{vm}"), detail)
-                .help(format!("pvc vm disk list {vm}")))
+            Rejection::new(RejectionKind::NotFound, "disk-must-exist", format!("vm/{vm}"), detail)
+                .help(format!("pvc vm disk list {vm}"))
+        };
+        for change in &self.change {
+            let disk = disks.iter_mut().find(|disk| disk.volume == change.volume);
+            let disk = disk.ok_or_else(|| missing(format!("disk {}", change.volume)))?;
+            if change.bus != i32::from(v1::DiskBus::Unspecified) {
+                disk.bus = change.bus;
+            }
+        }
+        let mut remove = |what: String, is_meant: &dyn Fn(&v1::Disk) -> bool| {
+            if disks.extract_if(.., |disk| is_meant(disk)).count() > 0 { Ok(()) } else { Err(missing(what)) }
         };
         for volume in &self.remove {
             remove(format!("disk {volume}"), &|disk| !disk.cdrom && disk.volume == *volume)?;

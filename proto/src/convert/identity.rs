@@ -1,14 +1,15 @@
-//! Serial numbers and PCI addresses of a VM's devices, and what nodes report of running guests.
+//! Serial numbers and addresses of a VM's devices, its SMBIOS values, and what nodes report of running guests.
 
 use std::collections::BTreeMap;
 
-use pvc_model::Rejection;
 use pvc_model::command::GuestFacts;
+use pvc_model::drive::{Drive, DriveAddress, Drives};
 use pvc_model::pci::{OTHER_DEVICES_MAX, PciAddress, PciAddresses};
-use pvc_model::vm::{CloudInitResult, SERIAL_CHARS_MAX};
+use pvc_model::vm::{CloudInitResult, DiskBus, SERIAL_CHARS_MAX, SMBIOS_CHARS_MAX, Smbios};
 use pvc_model::written::clip;
+use pvc_model::{Name, Rejection};
 
-use super::refuse::FieldPath;
+use super::refuse::{FieldPath, WireEnum as _};
 use crate::internal::v1 as internal;
 use crate::v1;
 
@@ -58,6 +59,33 @@ pub(super) fn wire_addresses(addresses: &PciAddresses) -> BTreeMap<String, Strin
     addresses.iter().map(|(key, address)| (key.clone(), address.to_string())).collect()
 }
 
+pub(super) fn drive_address(at: &FieldPath<'_>, text: &str) -> Result<Option<DriveAddress>, Rejection> {
+    (!text.is_empty()).then(|| text.parse().map_err(|error| at.refuse("drive-address", error))).transpose()
+}
+
+impl From<&Smbios> for v1::Smbios {
+    fn from(smbios: &Smbios) -> Self {
+        let Smbios { manufacturer, product, version, serial, sku, family } = smbios.clone();
+        Self { manufacturer, product, version, serial, sku, family }
+    }
+}
+
+impl From<&v1::Smbios> for Smbios {
+    fn from(wire: &v1::Smbios) -> Self {
+        let v1::Smbios { manufacturer, product, version, serial, sku, family } = wire.clone();
+        Self { manufacturer, product, version, serial, sku, family }
+    }
+}
+
+pub(super) fn smbios(at: &FieldPath<'_>, wire: &v1::Smbios) -> Result<Smbios, Rejection> {
+    let smbios = Smbios::from(wire);
+    if let Some((name, _)) = smbios.values().find(|(_, value)| !Smbios::is_valid(value)) {
+        let detail = format!("must be at most {SMBIOS_CHARS_MAX} characters, and no control characters");
+        return Err(at.field(name).refuse("bad-smbios", detail));
+    }
+    Ok(smbios)
+}
+
 impl From<&CloudInitResult> for v1::CloudInitStatus {
     fn from(result: &CloudInitResult) -> Self {
         match result {
@@ -75,8 +103,15 @@ pub(super) fn cloud_init_result(wire: Option<&v1::CloudInitStatus>) -> Option<Cl
 
 impl From<&GuestFacts> for internal::GuestFacts {
     fn from(facts: &GuestFacts) -> Self {
+        let disk = |(volume, drive): (&Name, &Drive)| v1::Disk {
+            volume: volume.to_string(),
+            bus: v1::DiskBus::from(drive.bus).into(),
+            drive_address: drive.address.to_string(),
+            ..v1::Disk::default()
+        };
         Self {
             spec_generation: facts.spec_generation,
+            drives: facts.drives.iter().map(disk).collect(),
             pci_addresses: wire_addresses(&facts.pci_addresses),
             cloud_init: facts.cloud_init.as_ref().map(Into::into),
         }
@@ -84,13 +119,24 @@ impl From<&GuestFacts> for internal::GuestFacts {
 }
 
 pub(super) fn guest_facts(at: &FieldPath<'_>, wire: &internal::GuestFacts) -> Result<GuestFacts, Rejection> {
+    let drives = drives(&at.field("drives"), &wire.drives)?;
     let at = at.field("pci_addresses");
     // These are stored, and must be readable again.
     let others = wire.pci_addresses.iter().filter(|(key, _)| !key.contains('/'));
     other_addresses(&at, &others.map(|(key, text)| (key.clone(), text.clone())).collect())?;
     Ok(GuestFacts {
         spec_generation: wire.spec_generation,
+        drives,
         pci_addresses: addresses(&at, &wire.pci_addresses)?,
         cloud_init: cloud_init_result(wire.cloud_init.as_ref()),
     })
+}
+
+fn drives(at: &FieldPath<'_>, wire: &[v1::Disk]) -> Result<Drives, Rejection> {
+    let mut drives = Drives::new();
+    for disk in wire {
+        let Some(address) = drive_address(at, &disk.drive_address)? else { continue };
+        drives.insert(at.name(&disk.volume)?, Drive { bus: DiskBus::from_wire(disk.bus, at)?, address });
+    }
+    Ok(drives)
 }

@@ -86,6 +86,7 @@ fn arguments(task: &Task) -> BTreeMap<String, String> {
         TaskKind::VmExport { off_at, .. } => {
             off_at.iter().map(|generation| ("off_at", generation.to_string())).collect()
         }
+        TaskKind::VmImport { ahead: true, .. } => vec![("ahead", true.to_string())],
         TaskKind::ImageBuild { image, keep } => {
             vec![("image", image.to_string()), ("keep", keep.to_string())]
         }
@@ -114,7 +115,7 @@ fn arguments(task: &Task) -> BTreeMap<String, String> {
         | TaskKind::VmRestart
         | TaskKind::VmDisable
         | TaskKind::VmDelete
-        | TaskKind::VmImport { .. }
+        | TaskKind::VmImport { ahead: false, .. }
         | TaskKind::VolumeCreate
         | TaskKind::VolumeResize
         | TaskKind::VolumeDelete
@@ -190,7 +191,7 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
             let off_at = wire.arguments.contains_key("off_at").then(|| number(&arguments, wire, "off_at"));
             TaskKind::VmExport { files: files()?, off_at: off_at.transpose()? }
         }
-        "vm.import" => TaskKind::VmImport { files: files()? },
+        "vm.import" => TaskKind::VmImport { files: files()?, ahead: flag("ahead") },
         "image.build" => TaskKind::ImageBuild { image: name("image")?, keep: flag("keep") },
         "osd.replace" => TaskKind::OsdReplace {
             id: number(&arguments, wire, "osd")?,

@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use pvc_model::Rejection;
+use pvc_model::boot::BootDevice;
 use pvc_model::command::{NOTES_MAX, TAGS_MAX};
 use pvc_model::vm::{
-    BootDevice, DirectBoot, Disk, DiskBus, DiskCache, Firmware, GuestOs, IoLimits, Machine, MigrationMethod,
+    DirectBoot, Disk, DiskBus, DiskCache, Firmware, GuestOs, IoLimits, Machine, MigrationMethod,
     PRIORITY_DEFAULT, VmSpec,
 };
 
-use super::identity::{optional_address, other_addresses, serial, wire_address, wire_addresses};
+use super::identity::{
+    drive_address, optional_address, other_addresses, serial, smbios, wire_address, wire_addresses,
+};
 use super::nic::nic;
 use super::refuse::{FieldPath, WireEnum, wire_enum, wire_name};
 use super::seed::cloud_init;
@@ -84,7 +87,7 @@ impl From<&VmSpec> for v1::VmSpec {
             no_screen: !spec.screen,
             max_vcpus: spec.max_vcpus,
             max_memory_mib: spec.max_memory_mib,
-            boot_order: spec.boot_order.iter().map(|device| boot_device_name(*device).to_owned()).collect(),
+            boot_order: spec.boot_order.iter().map(ToString::to_string).collect(),
             io_thread: spec.io_thread,
             watchdog: spec.watchdog,
             admin_only: spec.admin_only,
@@ -93,6 +96,7 @@ impl From<&VmSpec> for v1::VmSpec {
             threads: spec.threads,
             generation_id: spec.generation_id.map(|id| id.to_string()).unwrap_or_default(),
             pci_addresses: wire_addresses(&spec.pci_addresses),
+            smbios: spec.smbios.as_deref().map(Into::into),
         }
     }
 }
@@ -113,6 +117,7 @@ impl From<&Disk> for v1::Disk {
             max_bytes_per_second: disk.limits.bytes_per_second,
             serial: disk.serial.clone(),
             pci_address: wire_address(disk.pci_address),
+            drive_address: disk.drive_address.map(|address| address.to_string()).unwrap_or_default(),
         }
     }
 }
@@ -178,30 +183,17 @@ pub fn vm_spec(at: &FieldPath<'_>, wire: &v1::VmSpec) -> Result<VmSpec, Rejectio
         threads: at.field("threads").within(wire.threads, 0..=8)?,
         generation_id: optional_uid(&at.field("generation_id"), &wire.generation_id)?,
         pci_addresses: other_addresses(&at.field("pci_addresses"), &wire.pci_addresses)?,
+        smbios: wire.smbios.as_ref().map(|wire| smbios(&at.field("smbios"), wire)).transpose()?.map(Box::new),
     })
-}
-
-const BOOT_DEVICES: [BootDevice; 3] = [BootDevice::Disk, BootDevice::Cdrom, BootDevice::Network];
-
-fn boot_device_name(device: BootDevice) -> &'static str {
-    match device {
-        BootDevice::Disk => "disk",
-        BootDevice::Cdrom => "cdrom",
-        BootDevice::Network => "network",
-    }
 }
 
 fn boot_order(at: &FieldPath<'_>, texts: &[String]) -> Result<Vec<BootDevice>, Rejection> {
     let mut order = Vec::new();
     for (index, text) in texts.iter().enumerate() {
         let at = at.item("boot_order", index);
-        let found = BOOT_DEVICES.into_iter().find(|device| boot_device_name(*device) == text);
-        let device = found.ok_or_else(|| {
+        let device: BootDevice = text.parse().map_err(|error| {
             let shown: String = text.chars().take(32).collect();
-            at.refuse(
-                "unknown-value",
-                format_args!("must be \"disk\", \"cdrom\" or \"network\", not {shown:?}"),
-            )
+            at.refuse("unknown-value", format_args!("{error}, not {shown:?}"))
         })?;
         if order.contains(&device) {
             return Err(at.refuse("once", format_args!("{text} is given twice")));
@@ -262,6 +254,7 @@ fn disk(at: &FieldPath<'_>, wire: &v1::Disk, bus: DiskBus) -> Result<Disk, Rejec
         },
         serial: serial(&at.field("serial"), &wire.serial)?,
         pci_address: optional_address(&at.field("pci_address"), &wire.pci_address)?,
+        drive_address: drive_address(&at.field("drive_address"), &wire.drive_address)?,
     })
 }
 

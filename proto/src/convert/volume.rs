@@ -44,6 +44,7 @@ impl From<&VolumeSpec> for v1::VolumeSpec {
             protected: spec.protected,
             node: wire_name(spec.node.as_ref()),
             import: spec.import.as_ref().map(|import| v1::Import {
+                by_blocks: import.by_blocks,
                 url: import.url.clone(),
                 sha256: import.sha256.clone(),
                 raw: import.raw,
@@ -181,7 +182,12 @@ pub fn import(at: &FieldPath<'_>, wire: &v1::Import) -> Result<Import, Rejection
     }
     at.field("checksums").at_most(wire.checksums.len(), CHECKSUMS_MAX, "checksums")?;
     let checksums = each(&wire.checksums, |index, wire| checksum(&at.item("checksums", index), wire))?;
-    Ok(Import { url: url.to_owned(), sha256, raw: wire.raw, checksums })
+    if wire.by_blocks && !url.is_empty() {
+        return Err(at
+            .field("by_blocks")
+            .refuse("one-source", "is for a file that is sent, not for an address"));
+    }
+    Ok(Import { url: url.to_owned(), sha256, raw: wire.raw, checksums, by_blocks: wire.by_blocks })
 }
 
 pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<VolumeStatus, Rejection> {

@@ -122,7 +122,7 @@ prop_compose! {
     fn import()(url in "(https?://[a-z.]{1,20}/[a-z0-9/._-]{0,20})?", sha256 in "([0-9a-f]{64})?", raw: bool,
         checksums in prop::collection::vec(("[0-9a-f]{40}|[0-9a-f]{128}", any::<u64>(), any::<u64>()), 0..3)) -> Import {
         let checksums = checksums.into_iter().map(|(digits, offset, length)| pvc_model::volume::FileChecksum { digits, offset, length });
-        Import { url, sha256, raw, checksums: checksums.collect() }
+        Import { by_blocks: url.is_empty() && raw, url, sha256, raw, checksums: checksums.collect() }
     }
 }
 
@@ -212,7 +212,7 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
         any::<u32>().prop_map(|vms| TaskKind::NodeReady { vms }),
         (name(), any::<bool>()).prop_map(|(source, start)| TaskKind::VmClone { source, start }),
         (files(), option::of(any::<u64>())).prop_map(|(files, off_at)| TaskKind::VmExport { files, off_at }),
-        files().prop_map(|files| TaskKind::VmImport { files }),
+        (files(), any::<bool>()).prop_map(|(files, ahead)| TaskKind::VmImport { files, ahead }),
         (name(), any::<bool>()).prop_map(|(image, keep)| TaskKind::ImageBuild { image, keep }),
         (any::<u32>(), text(), any::<bool>()).prop_map(|(id, device, overwrite)| TaskKind::OsdReplace {
             id,

@@ -8,19 +8,32 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::subsequence;
 use pvc_model::disk_move::{DiskMove, DiskMovePhase, Location};
+use pvc_model::drive::DriveAddress;
 use pvc_model::network::{Attachment, HostNetwork, VNI_MAX, Vni};
 use pvc_model::pci::PciAddress;
 use pvc_model::pool::{Pool, PoolKind, PoolSpec};
 use pvc_model::profile::ProfileSpec;
 use pvc_model::snapshot::VmSnapshot;
 use pvc_model::vm::{
-    BootDevice, CloudInit, CloudInitResult, DirectBoot, Disk, DiskBus, DiskCache, Firmware, GuestOs,
-    IoLimits, LeavingDisk, Mac, Machine, Migration, MigrationMethod, MigrationPhase, Nic, NicModel, Observed,
-    ObservedPhase, Placement, Power, Rate, VmSpec, Waiting,
+    CloudInit, CloudInitResult, DirectBoot, Disk, DiskBus, DiskCache, Firmware, GuestOs, IoLimits,
+    LeavingDisk, Mac, Machine, Migration, MigrationMethod, MigrationPhase, Nic, NicModel, Observed,
+    ObservedPhase, Placement, Power, Rate, Smbios, VmSpec, Waiting,
 };
 use pvc_model::{Profile, Vm};
 
 use crate::generate::{meta, name, names, one_of, text, time, uid};
+
+fn drive_address() -> impl Strategy<Value = DriveAddress> {
+    (0..40_u8, any::<u8>()).prop_map(|(controller, unit)| DriveAddress { controller, unit })
+}
+
+fn smbios() -> impl Strategy<Value = Box<Smbios>> {
+    proptest::array::uniform6("[ -~é]{0,12}").prop_map(
+        |[manufacturer, product, version, serial, sku, family]| {
+            Box::new(Smbios { manufacturer, product, version, serial, sku, family })
+        },
+    )
+}
 
 fn pci_address() -> impl Strategy<Value = PciAddress> {
     (any::<u8>(), 0..32u8).prop_map(|(bus, slot)| PciAddress { bus, slot })
@@ -45,10 +58,10 @@ prop_compose! {
         (image, image_snapshot, cdrom) in (option::of(name()), option::of(name()), any::<bool>()),
         (operations_per_second, bytes_per_second) in any::<(u32, u64)>(),
         cache in option::of(one_of(&[DiskCache::Direct, DiskCache::Writeback])),
-        (serial, pci_address) in ("[A-Za-z0-9._+-]{0,20}", option::of(pci_address())),
+        (serial, pci_address, drive_address) in ("[A-Za-z0-9._+-]{0,20}", option::of(pci_address()), option::of(drive_address())),
     ) -> Disk {
         let limits = IoLimits { operations_per_second, bytes_per_second };
-        Disk { volume, bus, read_only, create_bytes, pool, image, image_snapshot, cdrom, limits, cache, serial, pci_address }
+        Disk { volume, bus, read_only, create_bytes, pool, image, image_snapshot, cdrom, limits, cache, serial, pci_address, drive_address }
     }
 }
 
@@ -132,8 +145,8 @@ prop_compose! {
         ),
         (admin_only, tpm, screen, io_thread, cloud_init) in (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>(), option::of(cloud_init())),
         (max_vcpus, max_memory_mib, sockets, threads) in (0..=512u32, 0..=16_777_216u64, 0..=512u32, 0..=8u32),
-        boot_order in subsequence(vec![BootDevice::Network, BootDevice::Disk, BootDevice::Cdrom], 0..=3),
-        (generation_id, pci_addresses) in (option::of(uid()), btree_map("[a-z0-9-]{1,16}", pci_address(), 0..3)),
+        boot_order in subsequence(["network", "disk2", "disk", "cdrom"].map(|text| text.parse().unwrap()).to_vec(), 0..=4),
+        (generation_id, pci_addresses, smbios) in (option::of(uid()), btree_map("[a-z0-9-]{1,16}", pci_address(), 0..3), option::of(smbios())),
     ) -> VmSpec {
         let (vcpus, memory_mib) = sizes;
         let (disks, nics, boot) = devices;
@@ -144,7 +157,7 @@ prop_compose! {
             vcpus, memory_mib, disks, nics, tags, notes, boot: boot.map(Box::new), migration_method, migration_max_downtime_ms,
             node_limit, home, max_restarts, raw_xml, cpu_model, machine, shutdown_grace_seconds,
             recover, priority, firmware, tpm, os, cloud_init, screen, max_vcpus, max_memory_mib, boot_order,
-            io_thread, watchdog: tpm != io_thread, sockets, threads, admin_only, protected: screen != admin_only, generation_id, pci_addresses,
+            io_thread, watchdog: tpm != io_thread, sockets, threads, admin_only, protected: screen != admin_only, generation_id, pci_addresses, smbios,
         }
     }
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use pvc_model::boot::BootKind;
 use pvc_model::network::{Attachment, HostNetwork, Vni};
 use pvc_model::pool::{Pool, PoolKind, PoolSpec};
 use pvc_model::profile::{Profile, ProfileSpec};
 use pvc_model::vm::{
-    BootDevice, CloudInit, DirectBoot, Disk, DiskBus, Firmware, GuestOs, IoLimits, LeavingDisk, Machine,
-    Migration, MigrationMethod, MigrationPhase, Nic, NicModel, Observed, ObservedPhase, Placement, Power,
-    Rate, VmSpec, Waiting,
+    CloudInit, DirectBoot, Disk, DiskBus, Firmware, GuestOs, IoLimits, LeavingDisk, Machine, Migration,
+    MigrationMethod, MigrationPhase, Nic, NicModel, Observed, ObservedPhase, Placement, Power, Rate, VmSpec,
+    Waiting,
 };
 use pvc_model::{Object, Timestamp, Uid, Vm};
 use pvc_proto::v1;
@@ -32,6 +33,7 @@ fn vm_spec() -> VmSpec {
             cache: Default::default(),
             serial: String::new(),
             pci_address: None,
+            drive_address: None,
         }],
         nics: vec![Nic {
             mac: Some("52:54:00:12:34:56".parse().unwrap()),
@@ -72,6 +74,7 @@ fn vm_spec() -> VmSpec {
         protected: false,
         generation_id: None,
         pci_addresses: Default::default(),
+        smbios: None,
     }
 }
 
@@ -174,7 +177,7 @@ fn vm() {
     vm.spec.disks[0].image = Some(name("debian-13"));
     vm.spec.disks[0].cdrom = true;
     check("vm-guest.bin", Object::Vm(vm.clone()));
-    vm.spec.boot_order = vec![BootDevice::Network, BootDevice::Disk];
+    vm.spec.boot_order = vec![BootKind::Network.first(), BootKind::Disk.first()];
     (vm.spec.max_vcpus, vm.spec.max_memory_mib, vm.spec.io_thread) = (16, 65_536, true);
     vm.spec.nics[0].queues = 4;
     vm.leaving_disks = vec![LeavingDisk { volume: name("web1-old"), removal: Uid::from_random(7) }];
@@ -187,6 +190,11 @@ fn vm() {
     vm.spec.generation_id = Some(Uid::from_random(8));
     vm.cloud_init_result = Some(pvc_model::vm::CloudInitResult::Failed("no such package".into()));
     check("vm-identity.bin", Object::Vm(vm.clone()));
+    let mut laid_out = vm.clone();
+    laid_out.spec.disks[0].drive_address = "1:2".parse().ok();
+    laid_out.spec.boot_order = vec!["disk2".parse().unwrap(), BootKind::Disk.first()];
+    laid_out.spec.smbios = Some(Box::new(pvc_model::vm::Smbios { serial: "7".into(), ..Default::default() }));
+    check("vm-layout.bin", Object::Vm(laid_out));
     let snapshot = pvc_model::snapshot::VmSnapshot {
         meta: meta("key"),
         name: name("before"),

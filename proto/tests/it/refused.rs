@@ -36,6 +36,7 @@ fn defaults_are_filled_in() {
         cache: Default::default(),
         serial: Default::default(),
         pci_address: None,
+        drive_address: None,
     };
     assert_eq!(spec.disks, [disk]);
     assert_eq!((spec.nics[0].mac, spec.nics[0].model), (None, NicModel::Virtio));

@@ -12,6 +12,7 @@ import { action, type Context, type Input } from './action';
 import { poolChoices } from './choices';
 import { advanced, check, file, NO_FLAG, named, pairs, text } from './field';
 import { openVm } from './vm-create';
+import { buses } from './vm-devices';
 import { chosenNics, nicFields } from './vm-lists';
 
 export const cloneVm = (vm: Vm) =>
@@ -141,6 +142,7 @@ export const importVm = action(
       }),
       text('name', 'Another name', '--name', { hint: 'An export also gets new MAC addresses then.' }),
       text('pool', 'Storage pool', '--pool', { choices: poolChoices }),
+      buses('bus', 'Bus of the disks', '--bus', { hint: "Default: the source's, or else SATA." }),
       ...nicFields('Instead of the saved NICs, in their order.'),
       pairs('networks', 'Mapped networks', '--network', { ...advanced, hint: 'One OLD=NEW per line.' }),
       pairs('pools', 'Mapped pools', '--pool', { ...advanced, hint: 'One OLD=NEW per line.' }),

@@ -22,7 +22,8 @@ import {
   text,
 } from './field';
 
-const bus = enumeration('DISK_BUS', 'virtio scsi sata')('_bus', 'Bus', NO_FLAG);
+export const buses = enumeration('DISK_BUS', 'virtio scsi sata');
+const bus = buses('_bus', 'Bus', NO_FLAG);
 const models = { ...advanced, ...oneOf('virtio e1000e e1000 vmxnet3 rtl8139') };
 
 const diskText = ({ _volume, _size, _pool, _bus, _readOnly, _iops, _rate }: Values) =>
@@ -88,6 +89,12 @@ export const deviceActions = (name: string) => ({
     ],
   }),
 });
+
+export const changeBus = (name: string, { volume, bus }: Disk) =>
+  action('Change bus', 'UpdateVm', { name, changeDisks: [{ volume, bus }] }, pvc`vm disk modify ${name} ${volume}`, {
+    confirm: 'The VM must be off. Its guest needs the driver of the new bus.',
+    fields: [buses('changeDisks.0.bus', 'Bus', '--bus', required)],
+  });
 
 export const detachDisk = (name: string, { volume = '', cdrom }: Disk) =>
   action(

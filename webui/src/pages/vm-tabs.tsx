@@ -1,6 +1,6 @@
 // The tabs with a VM's disks, NICs, snapshots, settings and XML.
 
-import { detachDisk, deviceActions, nicActions } from '../actions/vm-devices';
+import { changeBus, detachDisk, deviceActions, nicActions } from '../actions/vm-devices';
 import { vmPowerActions } from '../actions/vm-power';
 import { vmSettingActions } from '../actions/vm-settings';
 import { volumeActions } from '../actions/volumes';
@@ -24,7 +24,7 @@ export function Disks({ vm }: Props) {
   const { addDisk, insertCd } = deviceActions(name);
   function actions(disk: Disk) {
     const { resize, move, image } = volumeActions(volumes.get(disk.volume) ?? {});
-    return [...(disk.cdrom ? [] : [resize, move, image]), detachDisk(name, disk)];
+    return [...(disk.cdrom ? [] : [resize, move, image, changeBus(name, disk)]), detachDisk(name, disk)];
   }
   return (
     <>
@@ -39,6 +39,7 @@ export function Disks({ vm }: Props) {
             Size: column.amount((disk) => volumes.get(disk.volume)?.status?.sizeBytes, bytes),
             Pool: (disk) => volumes.get(disk.volume)?.spec?.pool,
             Bus: (disk) => (disk.cdrom ? 'CD-ROM' : word(disk.bus, 'DISK_BUS') || 'default'),
+            Address: (disk) => disk.driveAddress || disk.pciAddress,
             'Read-only': (disk) => yesNo(disk.readOnly),
           })}
         />

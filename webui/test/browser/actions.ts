@@ -8,7 +8,7 @@ import { affinityActions, firewallRuleActions } from '../../src/actions/rules';
 import { snapshotActions, takeSnapshot } from '../../src/actions/snapshots';
 import { cloneVm } from '../../src/actions/vm-copy';
 import { createVm, profileActions } from '../../src/actions/vm-create';
-import { detachDisk, deviceActions, nicActions } from '../../src/actions/vm-devices';
+import { changeBus, detachDisk, deviceActions, nicActions } from '../../src/actions/vm-devices';
 import { vmPowerActions } from '../../src/actions/vm-power';
 import { vmSettingActions } from '../../src/actions/vm-settings';
 import { createVolume, volumeActions } from '../../src/actions/volumes';
@@ -41,6 +41,8 @@ export async function changeVms() {
   await act(snapshotActions({ vm: 'db1' }, { name: 'first' }).rename, { 'New name': 'clean' });
   await act(snapshotActions({ vm: 'db1' }, { name: 'clean' }).rollBack);
   await act(snapshotActions({ volume: 'data' }, { name: 'clean' }).remove);
+  await act(changeBus('db1', { volume: 'data', bus: 'DISK_BUS_VIRTIO' }), { Bus: 'scsi' });
+  assert.equal((await vm()).spec?.disks?.find((disk) => disk.volume === 'data')?.bus, 'DISK_BUS_SCSI');
   await act(detachDisk('db1', { volume: 'data' }));
   await act(data.remove);
   await act(cloneVm(await vm()), { Name: 'db2' });

@@ -71,6 +71,7 @@ const ACTIONS: Action[] = [
   create.defineVm,
   create.profileActions(object),
   [importVm, nodes.confirmEmpty('X'), create.createProfile, devices.detachDisk('X', { cdrom: true })],
+  [devices.changeBus('X', { volume: 'X' })],
   devices.deviceActions('X'),
   devices.nicActions('X', {}),
   vmPowerActions(['X']),

@@ -229,6 +229,7 @@ async fn second_start(fixture: &Fixture) {
         serial: String::new(),
         backing: None,
         pci_address: None,
+        drive_address: None,
         volume: volume.meta.name.clone(),
         source,
         bus: DiskBus::Virtio,

@@ -50,6 +50,7 @@ async fn guest(sim: &SimContext, uid: u128, volume: u128) -> GuestSpec {
         serial: Default::default(),
         backing: None,
         pci_address: None,
+        drive_address: None,
     };
     GuestSpec {
         uid: Uid::from_random(uid),

@@ -1,6 +1,6 @@
 //! `pvc vm disk` and `pvc vm cd`.
 
-use pvc_proto::v1::{Disk, ListTasksRequest, UpdateVmRequest, Vm};
+use pvc_proto::v1::{Disk, DiskChange, ListTasksRequest, UpdateVmRequest, Vm};
 
 use super::edit::{send, when};
 use super::get;
@@ -26,6 +26,11 @@ pub async fn disk(cx: &mut Context<'_>, command: DiskCommand) -> Result<(), Fail
                 sentence,
             )
             .await
+        }
+        DiskCommand::Modify { vm, volume, bus, expected } => {
+            let sentence = format!("vm/{vm}: disk {volume} modified");
+            let change_disks = vec![DiskChange { volume, bus: bus.into() }];
+            change(cx, UpdateVmRequest { change_disks, ..of(vm, expected.expected_revision) }, sentence).await
         }
         DiskCommand::Remove { vm, volume, expected } => {
             let sentence = format!(
@@ -62,9 +67,12 @@ async fn change(cx: &mut Context<'_>, request: UpdateVmRequest, sentence: String
     let (name, vm) = (&request.name, send(cx, request.clone()).await?);
     let disks = vm.spec.as_ref().map_or(&[][..], |spec| &spec.disks);
     let has = |volume: &String| disks.iter().any(|disk| disk.volume == *volume);
-    // A leader of 0.1.0 ignores these fields.
+    let is_changed =
+        |change: &DiskChange| disks.iter().any(|disk| disk.volume == change.volume && disk.bus == change.bus);
+    // An older leader ignores these fields.
     if !request.add_disks.iter().all(|disk| has(&disk.volume))
         || request.remove_disks.iter().chain(&request.eject_cds).any(has)
+        || !request.change_disks.iter().all(is_changed)
         || request.eject_all_cds && disks.iter().any(|disk| disk.cdrom)
     {
         let detail = "the leader has an older version, and has not changed its disks";

@@ -258,7 +258,7 @@ async fn await_guest(api: &Api, planned: &Value) -> Result<(), Failure> {
 impl Resource for Vms {
     fn attributes(&self) -> Vec<Attribute> {
         let fields = attributes(&VmSpec::described()).filter_map(|field| match field.name.as_str() {
-            "disks" | "nics" | "raw_xml" | "generation_id" | "pci_addresses" => None,
+            "disks" | "nics" | "raw_xml" | "generation_id" | "pci_addresses" | "smbios" => None,
             "vcpus" => Some(field.required()),
             "memory" => Some(field.required().described("Such as 4G. A plain number is MiB.")),
             "home" => Some(field.managed_if_set()),

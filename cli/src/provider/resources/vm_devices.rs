@@ -33,7 +33,7 @@ pub(super) fn device_attributes() -> [Attribute; 4] {
         "pool" => Some(field.managed_if_set().described("The volume's storage pool. A change moves it.")),
         "image" | "image_snapshot" => Some(field.unread()),
         "serial" => Some(field.chosen()),
-        "pci_address" => None,
+        "pci_address" | "drive_address" => None,
         _ => Some(field),
     });
     let nic = attributes(&Nic::described()).filter_map(|field| match field.name.as_str() {

@@ -44,8 +44,10 @@ pub(in crate::services) async fn pass_on(
     asked: v1::UploadVolumeRequest,
 ) -> Result<v1::UploadVolumeResponse, Status> {
     let name = name("volume", "name", &asked.name)?;
-    if asked.data.len() > PIECE_BYTES_MAX {
-        let detail = format!("data: at most {PIECE_BYTES_MAX} bytes, not {}", asked.data.len());
+    let extents = asked.blocks.iter().flat_map(|blocks| &blocks.extents);
+    let bytes = asked.data.len() + extents.map(|extent| extent.data.len()).sum::<usize>();
+    if bytes > PIECE_BYTES_MAX {
+        let detail = format!("data: at most {PIECE_BYTES_MAX} bytes, not {bytes}");
         return Err(refuse(Rejection::invalid("too-many", format!("volume/{name}"), detail)));
     }
     if ![0, 8].contains(&asked.crc32.len()) || !asked.crc32.bytes().all(|digit| digit.is_ascii_hexdigit()) {
@@ -59,7 +61,10 @@ pub(in crate::services) async fn pass_on(
     // There are thousands of pieces, and this coordinator's own state is nearly always new enough.
     let mut world = shared.core.world();
     let is_meant = |volume: &Volume| asked.uid.is_empty() || asked.uid.parse() == Ok(volume.meta.uid);
-    if !world.volumes.get(&name).is_some_and(|volume| is_expected(volume) && is_meant(volume)) {
+    let completes_blocks = asked.blocks.is_some() && !asked.crc32.is_empty();
+    if completes_blocks
+        || !world.volumes.get(&name).is_some_and(|volume| is_expected(volume) && is_meant(volume))
+    {
         world = fresh(shared).await?;
     }
     let volume = caller.volume(&world, &name).map_err(refuse)?;
@@ -72,14 +77,16 @@ pub(in crate::services) async fn pass_on(
         let help = format!("pvc storage volume info {name}");
         Err(refuse(Rejection::precondition("upload-expected", subject.clone(), detail).help(help)))
     };
-    if volume
-        .status
-        .task
-        .as_ref()
-        .and_then(|task| world.tasks.get(task))
-        .is_some_and(|task| task.kind.backup().is_some())
-    {
+    let task = volume.status.task.as_ref().and_then(|task| world.tasks.get(task));
+    if task.is_some_and(|task| task.kind.backup().is_some()) {
         return refused("it is being restored from a backup".to_owned());
+    }
+    if completes_blocks && task.is_some_and(|task| task.kind.is_ahead()) {
+        return refused("it is copied ahead; only the final run of its import completes it".to_owned());
+    }
+    if is_expected(volume) && volume.awaits_blocks() != asked.blocks.is_some() {
+        let expected = if volume.awaits_blocks() { "blocks" } else { "data" };
+        return refused(format!("its file must be sent as `{expected}`"));
     }
     match (&volume.status.phase, &volume.status.imported) {
         // The answer to the last piece was lost.
@@ -88,14 +95,15 @@ pub(in crate::services) async fn pass_on(
             let comparable = !asked.crc32.is_empty() && !imported.crc32.is_empty();
             let differs = end != imported.file_bytes
                 || comparable && !asked.crc32.eq_ignore_ascii_case(&imported.crc32);
-            if end > imported.file_bytes || asked.last && differs {
+            let ends_file = if asked.blocks.is_some() { completes_blocks } else { asked.last };
+            if end > imported.file_bytes || ends_file && differs {
                 return Err(refuse(Rejection::precondition(
                     "same-file",
                     subject,
                     "it was filled with another file",
                 )));
             }
-            return Ok(v1::UploadVolumeResponse { received_bytes: imported.file_bytes, uid });
+            return Ok(v1::UploadVolumeResponse { received_bytes: imported.file_bytes, uid, hashes: None });
         }
         (VolumePhase::Failed, _) => return refused(volume.status.reason.clone()),
         (VolumePhase::Creating, _) if is_expected(volume) => {}
@@ -114,6 +122,7 @@ pub(in crate::services) async fn pass_on(
         last: asked.last,
         file_bytes: asked.file_bytes,
         crc32: asked.crc32,
+        blocks: asked.blocks,
     };
     let host = transfers(shared, &world, node, Line::Uploads).await?;
     Ok(v1::UploadVolumeResponse { uid, ..in_time_of(PIECE_TIMEOUT, node, host.upload(request)).await? })

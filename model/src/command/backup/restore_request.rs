@@ -8,7 +8,7 @@ use crate::command::draft::Draft;
 use crate::command::storage::volume_checks::refuse_taken;
 use crate::command::storage::{volume, worker};
 use crate::command::vm::define;
-use crate::command::vm::import::{self, ImportPlan};
+use crate::command::vm::import::{self, ImportPlan, ImportRun};
 use crate::command::vm::requester::rehearse;
 use crate::context::Context;
 use crate::name::{Name, Uid};
@@ -125,7 +125,15 @@ fn new_vm(
     }
     let files = plan.disks.iter().map(|disk| (disk.file(), Some((disk.volume.clone(), raw())))).collect();
     let RestoredVm { spec, machine_type } = vm.clone();
-    let import = ImportPlan { name: plan.name.clone(), uid, spec, machine_type, files };
+    let import = ImportPlan {
+        name: plan.name.clone(),
+        uid,
+        spec,
+        machine_type,
+        files,
+        images: Vec::new(),
+        run: ImportRun::Once,
+    };
     import::begin(draft, &import, |files| work(plan, RestoreMode::NewVm).kind(&plan.repository, files))
 }
 

@@ -65,6 +65,9 @@ pub(in crate::command) fn make(
             "a checksum other than SHA-256",
         )?;
     }
+    if spec.import.as_ref().is_some_and(|import| import.by_blocks) {
+        feature::refuse_below(&draft.world, feature::COPY_AHEAD, &subject, "an import by blocks")?;
+    }
     if spec.admin_only {
         feature::refuse_below(&draft.world, feature::WEB, &subject, "an admin-only volume")?;
     }

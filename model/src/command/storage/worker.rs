@@ -43,6 +43,11 @@ pub(in crate::command) fn give_worker(world: &World, volume: &mut Volume) {
         return;
     }
     let pools = Pools::of(world);
+    let exists = |name: &Name| world.nodes.contains_key(name);
+    if awaits_next_run(world, volume) && volume.status.worker.as_ref().is_some_and(exists) {
+        volume.status.witness = witness(world, &pools, volume);
+        return;
+    }
     if let Some(node) = source(world, volume).and_then(|source| source.spec.node.clone()) {
         (volume.status.worker, volume.status.witness) = (Some(node), witness(world, &pools, volume));
         return;
@@ -89,6 +94,12 @@ pub(in crate::command) fn change(draft: &mut Draft<'_>, volume: &Volume, change:
     if new != *old {
         draft.put_volume(new);
     }
+}
+
+/// Whether the volume was copied ahead. Its worker may be the only node that can go on with the copy.
+fn awaits_next_run(world: &World, volume: &Volume) -> bool {
+    let task = volume.status.task.as_ref().and_then(|task| world.tasks.get(task));
+    volume.status.phase == VolumePhase::Creating && task.is_some_and(|task| task.kind.is_ahead())
 }
 
 /// The volume that a new one is copied from.

@@ -3,10 +3,11 @@
 use crate::Command;
 use crate::command::Command::*;
 use crate::command::{GuestFacts, SpecPatch, VmReport, spec_of_clone};
+use crate::drive::Drive;
 use crate::network::Attachment;
 use crate::pci::{self, PciAddress};
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::{Disk, DiskBus, Firmware, Machine, Nic, NicModel, ObservedPhase, VmSpec};
+use crate::vm::{Disk, DiskBus, Firmware, Machine, Nic, NicModel, ObservedPhase, Smbios, VmSpec};
 
 const MIB: u64 = 1 << 20;
 
@@ -46,7 +47,7 @@ fn report(c: &mut Cluster, spec_generation: u64, slots: [&str; 3]) -> usize {
     let facts = GuestFacts {
         spec_generation,
         pci_addresses: keys.into_iter().zip(slots.map(at)).collect(),
-        cloud_init: None,
+        ..GuestFacts::default()
     };
     let vms = vec![VmReport { facts: Some(facts), ..VmReport::new(vm.uid()) }];
     c.ok(Report { node: name("hv1"), session: 1, vms, volumes: vec![], facts: None })
@@ -159,4 +160,90 @@ fn a_given_uuid_must_be_free_and_secure_boot_needs_new_variables() {
     assert_eq!(c.rule(CreateVmWithUid { name: name("b"), spec: spec(), uid }), "uuid-taken");
     c.running_as_made("a", "hv1");
     assert_eq!(c.rule(replace(VmSpec { firmware: Firmware::SecureBoot, ..uefi })), "secure-boot-keys");
+}
+
+fn on_scsi(volumes: &[&str]) -> VmSpec {
+    let disks = volumes.iter().map(|volume| Disk { bus: DiskBus::Scsi, ..disk(volume, MIB) });
+    VmSpec { disks: disks.collect(), ..spec() }
+}
+
+fn drive_addresses(c: &Cluster) -> Vec<String> {
+    let text = |disk: &Disk| disk.drive_address.map(|address| address.to_string()).unwrap_or_default();
+    c.vm("a").spec.disks.iter().map(text).collect()
+}
+
+#[test]
+fn a_disk_keeps_the_drive_address_that_its_guest_has_seen() {
+    let mut c = Cluster::newest(&["hv1"]);
+    c.ok(CreateVm { name: name("a"), spec: on_scsi(&["root", "old", "data"]) });
+    c.work_volumes();
+    c.ok(StartVm { name: name("a"), node: None });
+    let vm = c.vm("a");
+    let drive = |text: &str| Drive { bus: DiskBus::Scsi, address: text.parse().unwrap() };
+    let drives =
+        [("root", "0:0"), ("old", "0:1"), ("data", "1:0")].map(|(volume, at)| (name(volume), drive(at)));
+    let facts =
+        GuestFacts { spec_generation: vm.spec_generation, drives: drives.into(), ..GuestFacts::default() };
+    let vms = vec![VmReport { facts: Some(facts), ..VmReport::new(vm.uid()) }];
+    c.ok(Report { node: name("hv1"), session: 1, vms, volumes: vec![], facts: None });
+    c.ok(replace(on_scsi(&["root", "data"])));
+    assert_eq!(drive_addresses(&c), ["0:0", "1:0"]);
+    assert_eq!(c.vm("a").spec_generation, vm.spec_generation, "it needs no restart");
+}
+
+#[test]
+fn a_drive_address_fits_its_bus_and_goes_with_it() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let mut spec = on_scsi(&["root", "data"]);
+    spec.disks.iter_mut().for_each(|disk| disk.drive_address = "0:9".parse().ok());
+    assert_eq!(c.rule(CreateVm { name: name("a"), spec: spec.clone() }), "drive-address-once");
+    spec.disks[1].bus = DiskBus::Sata;
+    assert_eq!(c.rule(CreateVm { name: name("a"), spec: spec.clone() }), "drive-address");
+    spec.disks[1].drive_address = "0:5".parse().ok();
+    c.ok(CreateVm { name: name("a"), spec: spec.clone() });
+    spec.disks[0].bus = DiskBus::Virtio;
+    c.ok(replace(spec));
+    assert_eq!(drive_addresses(&c), ["", "0:5"]);
+}
+
+#[test]
+fn a_boot_order_follows_its_disks() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let booting = |volumes: &[&str]| VmSpec {
+        boot_order: ["cdrom", "disk3", "disk2"].map(|text| text.parse().unwrap()).into(),
+        ..on_scsi(volumes)
+    };
+    assert_eq!(c.rule(CreateVm { name: name("a"), spec: booting(&["root"]) }), "boot-device-exists");
+    c.ok(CreateVm { name: name("a"), spec: booting(&["root", "old", "system"]) });
+    c.work_volumes();
+    c.ok(replace(booting(&["root", "system"])));
+    assert_eq!(Vec::from_iter(c.vm("a").spec.boot_order.iter().map(ToString::to_string)), ["cdrom", "disk2"]);
+}
+
+#[test]
+fn smbios_values_stay_until_they_are_cleared() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let with = |serial: &str| VmSpec {
+        smbios: Some(Box::new(Smbios { serial: serial.into(), ..Smbios::default() })),
+        ..spec()
+    };
+    c.ok(CreateVm { name: name("a"), spec: with("7") });
+    c.ok(replace(spec()));
+    assert_eq!(c.vm("a").spec.smbios, with("7").smbios);
+    c.ok(replace(with("")));
+    assert_eq!(c.vm("a").spec.smbios, None);
+}
+
+#[test]
+fn behind_a_dmi_bridge_new_devices_need_no_pcie_port() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let pci_addresses = [(pci::DMI_BRIDGE.to_owned(), at("00:1e"))].into();
+    let mut spec = VmSpec { pci_addresses, ..plain() };
+    assert_eq!(c.rule(CreateVm { name: name("a"), spec: spec.clone() }), "pci-address");
+    spec.machine = Machine::Q35;
+    c.ok(CreateVm { name: name("a"), spec });
+    assert_eq!(addresses(&c), ["06:12", "06:13", "00:1e"]);
+    let mut spec = c.vm("a").spec;
+    spec.nics[0].pci_address = Some(at("0a:00"));
+    assert_eq!(c.rule(replace(spec)), "pci-address");
 }

@@ -3,6 +3,7 @@ mod addresses;
 mod admin_only;
 mod adopting;
 mod adoption;
+mod ahead;
 mod backups;
 mod bmc;
 mod ceph;

@@ -1,7 +1,7 @@
 //! Exports, imports and builds: what they refuse, and how they end by themselves. `coordinator/tests/it/vm_tasks.rs` cancels them.
 
 use crate::command::Command::*;
-use crate::command::{GuestFacts, ImportPlan, VmReport, VolumeReport};
+use crate::command::{GuestFacts, ImportPlan, ImportRun, VmReport, VolumeReport};
 use crate::task::TaskState::{Failed, Running, Succeeded};
 use crate::task::{TaskFile, TaskState};
 use crate::testing::{Cluster, disk, name, spec};
@@ -88,6 +88,8 @@ fn import(crc32: &str) -> Command {
         spec: VmSpec { disks: vec![disk("b-root", 0), disk("blank", MIB)], ..spec() },
         machine_type: "pc-i440fx-7.2".into(),
         files: vec![(file("b-root.raw"), Some((name("b-root"), raw))), (file("b.nvram"), None)],
+        images: Vec::new(),
+        run: ImportRun::Once,
     }))
 }
 

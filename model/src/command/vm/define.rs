@@ -141,7 +141,8 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
         || nic::models_differ(&old.spec, &vm.spec)
         || identity::needs_restart(&old.spec, &vm.spec)
         || vm.machine_type != old.machine_type;
-    let needs_restart = has_unlisted_change || hardware(&vm.spec) != hardware(&old.spec);
+    let boots_others = vm.spec.boot_order != old.spec.boot_order && vm.spec.booted() != old.spec.booted();
+    let needs_restart = has_unlisted_change || boots_others || hardware(&vm.spec) != hardware(&old.spec);
     // A running guest still writes to a disk that its spec no longer names. Another VM could then get the
     // same disk.
     let writes_on = || {
@@ -243,7 +244,7 @@ fn has_volume(spec: &VmSpec, volume: &Name) -> bool {
 fn hardware(spec: &VmSpec) -> impl PartialEq + use<'_> {
     (
         (spec.vcpu_limit(), spec.memory_limit_mib(), spec.sockets, spec.threads),
-        (&spec.boot_order, &spec.cpu_model, spec.machine, spec.io_thread),
+        (&spec.cpu_model, spec.machine, spec.io_thread),
         (spec.firmware, spec.tpm, spec.os, spec.screen, spec.watchdog),
     )
 }

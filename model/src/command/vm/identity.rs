@@ -1,21 +1,29 @@
-//! What a guest recognises its machine by: serial numbers, PCI addresses and the generation ID.
+//! What a guest recognises its machine by: serial numbers, PCI and drive addresses, SMBIOS values and the generation ID.
 //!
 //! What must never happen here: a request that does not mention one of them changes it.
 
 use std::collections::BTreeMap;
 
+use crate::boot::BootKind;
 use crate::command::draft::Draft;
 use crate::feature;
 use crate::machine::Wanted;
 use crate::nic::NicModel;
 use crate::pci::{self, PciAddress};
 use crate::rejection::Rejection;
-use crate::vm::{SERIAL_CHARS_MAX, Vm, VmSpec};
+use crate::vm::{Machine, SERIAL_CHARS_MAX, Vm, VmSpec};
 use crate::world::World;
 
 /// Gives a changed spec what the old one has and the request has left out.
 pub(in crate::command) fn carry_over(old: &VmSpec, new: &mut VmSpec) {
     new.generation_id = new.generation_id.or(old.generation_id);
+    if new.smbios.is_none() && new.raw_xml.is_empty() {
+        new.smbios.clone_from(&old.smbios);
+    }
+    new.smbios.take_if(|smbios| smbios.values().next().is_none());
+    if new.boot_order == old.boot_order {
+        new.boot_order = new.boot_order_of(old);
+    }
     let is_same_bus = Wanted::of(old).family() == Wanted::of(new).family() && old.raw_xml == new.raw_xml;
     // Forget the addresses that are unchanged, to see which ones the request gives.
     let mut kept = Vec::new();
@@ -29,6 +37,10 @@ pub(in crate::command) fn carry_over(old: &VmSpec, new: &mut VmSpec) {
         let Some(was) = old.disks.iter().find(|was| was.volume == disk.volume) else { continue };
         if disk.serial.is_empty() || disk.serial == was.serial_number() {
             disk.serial.clone_from(&was.serial);
+        }
+        disk.drive_address.take_if(|address| Some(*address) == was.drive_address);
+        if disk.real_bus() == was.real_bus() && new.raw_xml.is_empty() {
+            disk.drive_address = disk.drive_address.or(was.drive_address);
         }
         disk.pci_address.take_if(|address| Some(*address) == was.pci_address);
         let address = was.pci_address.filter(|_| disk.is_pci_device());
@@ -62,17 +74,25 @@ enum Device {
 pub(in crate::command) fn needs_restart(old: &VmSpec, new: &VmSpec) -> bool {
     let before: BTreeMap<_, _> = old.nics.iter().map(|nic| (nic.mac, nic.pci_address)).collect();
     old.generation_id != new.generation_id
+        || old.smbios != new.smbios
         || old.pci_addresses != new.pci_addresses
         || new.nics.iter().any(|nic| before.get(&nic.mac).is_some_and(|was| *was != nic.pci_address))
 }
 
-/// Gives new disks a serial number, and a new VM a generation ID. `old`: the spec before the change.
+/// Gives new disks a serial number, a new VM a generation ID, and new devices a slot behind a DMI bridge. `old`: the spec before the change.
 pub(in crate::command) fn complete(draft: &mut Draft<'_>, old: Option<&VmSpec>, spec: &mut VmSpec) {
     if draft.world.level() < feature::VM_IDENTITY {
         return;
     }
     if old.is_none() && (spec.raw_xml.is_empty() || spec.raw_xml.contains("<genid")) {
         spec.generation_id.get_or_insert_with(|| draft.context.draw_uid());
+    }
+    spec.smbios.take_if(|smbios| smbios.values().next().is_none());
+    let free = pci::free_behind_dmi(spec);
+    let disks = spec.disks.iter_mut().filter(|disk| disk.is_pci_device()).map(|disk| &mut disk.pci_address);
+    let addresses = spec.nics.iter_mut().map(|nic| &mut nic.pci_address).chain(disks);
+    for (address, slot) in addresses.filter(|address| address.is_none()).zip(free) {
+        *address = Some(slot);
     }
     let is_old = |volume: &_| old.is_some_and(|old| old.disks.iter().any(|disk| disk.volume == *volume));
     for index in 0..spec.disks.len() {
@@ -142,7 +162,49 @@ pub(in crate::command) fn check(world: &World, old: Option<&VmSpec>, vm: &Vm) ->
             return refuse("serial-once", detail);
         }
     }
-    Ok(())
+    check_layout(world, old, vm)
+}
+
+fn check_layout(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Rejection> {
+    let spec = &vm.spec;
+    let refuse = |rule, detail: String| Err(Rejection::invalid(rule, vm.subject(), detail));
+    let has_details = spec.smbios.is_some()
+        || pci::has_dmi_bridge(spec)
+        || spec.disks.iter().any(|disk| disk.drive_address.is_some());
+    if has_details || spec.boots_by_device() {
+        let what = "a drive address, a boot order by device, an SMBIOS value or a DMI bridge";
+        feature::refuse_below(world, feature::GUEST_LAYOUT, &vm.subject(), what)?;
+    }
+    if has_details && !spec.raw_xml.is_empty() {
+        let detail = "spec.raw_xml says these itself: smbios, drive addresses, dmi-bridge";
+        return refuse("document-says-it", detail.to_owned());
+    }
+    if let Some(address) = spec.pci_addresses.get(pci::DMI_BRIDGE)
+        && (*address != pci::DMI_BRIDGE_ADDRESS || spec.machine != Machine::Q35)
+    {
+        return refuse("pci-address", format!("a dmi-bridge is at {} of q35", pci::DMI_BRIDGE_ADDRESS));
+    }
+    for (index, disk) in spec.disks.iter().enumerate() {
+        let Some(drive) = disk.drive() else { continue };
+        let name = &disk.volume;
+        if let Some(problem) = drive.address.problem(drive.bus) {
+            return refuse(
+                "drive-address",
+                format!("the drive address {} of {name} {problem}", drive.address),
+            );
+        }
+        if let Some(other) = spec.disks[..index].iter().find(|other| other.drive() == Some(drive)) {
+            let detail = format!("{} and {name} have the drive address {}", other.volume, drive.address);
+            return refuse("drive-address-once", detail);
+        }
+    }
+    let disks = spec.disks_without_cds().count();
+    let mut booted =
+        spec.boot_order.iter().filter(|_| old.is_none_or(|old| old.boot_order != spec.boot_order));
+    match booted.find(|device| device.kind == BootKind::Disk && device.index >= disks.max(1)) {
+        Some(device) => refuse("boot-device-exists", format!("spec.boot_order: it has no {device}")),
+        None => Ok(()),
+    }
 }
 
 /// Call this before the volumes of a copy get their names: its guest must find its disks as the original does.

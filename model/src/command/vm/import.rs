@@ -4,7 +4,8 @@
 use super::{define, unfinished};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
-use crate::command::storage::{adoption, volume, volume_checks, worker};
+use crate::command::storage::adoption::{self, Adoption};
+use crate::command::storage::{volume, volume_checks, worker};
 use crate::context::Context;
 use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
@@ -17,6 +18,18 @@ use crate::{feature, machine};
 
 /// An interrupted import can be continued the next day.
 const IDLE_HOURS_MAX: u64 = 24;
+/// How long a copy waits for its next run.
+pub const AHEAD_HOURS_MAX: u64 = 30 * 24;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportRun {
+    /// The client can't complete a copy that was made ahead.
+    Once,
+    /// The source still runs. The plan has only the disks with files.
+    Ahead,
+    /// It uses the copy that was made ahead, if there is one.
+    Final,
+}
 
 /// A VM, and the files that it needs.
 #[derive(Clone, Debug)]
@@ -28,6 +41,24 @@ pub struct ImportPlan {
     pub machine_type: String,
     /// Each with the volume that it fills. None: it has firmware state.
     pub files: Vec<(TaskFile, Option<(Name, Import)>)>,
+    pub images: Vec<Adoption>,
+    pub run: ImportRun,
+}
+
+impl ImportPlan {
+    pub(super) fn import_of(&self, volume: &Name) -> Option<&Import> {
+        let mut contents = self.files.iter().flat_map(|(_, content)| content);
+        contents.find(|(name, _)| name == volume).map(|(_, import)| import)
+    }
+
+    pub(super) fn by_blocks(&self) -> ImportPlan {
+        let mut plan = self.clone();
+        plan.files
+            .iter_mut()
+            .flat_map(|(_, content)| content)
+            .for_each(|(_, import)| import.by_blocks = true);
+        plan
+    }
 }
 
 pub(in crate::command) fn request(
@@ -36,7 +67,17 @@ pub(in crate::command) fn request(
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
     let ImportPlan { name, spec, .. } = plan;
-    feature::refuse_below(world, feature::SERVER_TASKS, &format!("vm/{name}"), "an import of a VM")?;
+    let is_ahead = plan.run == ImportRun::Ahead;
+    let subject = format!("vm/{name}");
+    feature::refuse_below(world, feature::SERVER_TASKS, &subject, "an import of a VM")?;
+    if is_ahead || !plan.images.is_empty() {
+        feature::refuse_below(
+            world,
+            feature::COPY_AHEAD,
+            &subject,
+            "a copy ahead, or the import of an RBD image",
+        )?;
+    }
     let mut draft = Draft::new(world, format!("import vm/{name}"), context);
     if let Some(task) = begun(world, plan) {
         // This also checks that the caller may change the VM.
@@ -51,7 +92,8 @@ pub(in crate::command) fn request(
     // Neither a file nor a blank disk takes a volume that was there before.
     let mut disks = spec.disks.iter().filter(|disk| !disk.cdrom);
     disks.try_for_each(|disk| volume_checks::refuse_taken(world, &disk.volume)).map_err(help)?;
-    let task = begin(&mut draft, plan, |files| TaskKind::VmImport { files })?;
+    let plan = if is_ahead { &plan.by_blocks() } else { plan };
+    let task = begin(&mut draft, plan, |files| TaskKind::VmImport { files, ahead: is_ahead })?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
@@ -64,29 +106,7 @@ pub(in crate::command) fn begin(
     let (ImportPlan { name, spec, .. }, world) = (plan, &draft.world.clone());
     let uid =
         plan.uid.filter(|uid| world.vm_by_uid(*uid).is_none()).unwrap_or_else(|| draft.context.draw_uid());
-    let mut files = Vec::new();
-    for (file, content) in &plan.files {
-        let disk =
-            content.as_ref().and_then(|(volume, _)| spec.disks.iter().find(|disk| disk.volume == *volume));
-        let mut file = file.clone();
-        if let Some(((volume, import), disk)) = content.as_ref().zip(disk) {
-            let pool = new_pool(&draft.world, disk);
-            let (import, admin_only) = (Some(import.clone()), spec.admin_only);
-            volume::make(
-                draft,
-                volume,
-                &VolumeSpec {
-                    import: import.map(Box::new),
-                    admin_only,
-                    node: local_node(&draft.world, spec, &pool),
-                    ..VolumeSpec::new(pool, 0)
-                },
-                Some(uid),
-            )?;
-            file.volume = Some((volume.clone(), draft.world.volumes[volume].meta.uid));
-        }
-        files.push(file);
-    }
+    let files = make_volumes(draft, plan, uid, |_| false)?;
     define::define(draft, name, spec, Some(uid))?;
     draft.put_vm(Vm {
         machine_type: known_machine(world, spec, &plan.machine_type),
@@ -97,7 +117,37 @@ pub(in crate::command) fn begin(
     Ok(task)
 }
 
-fn new_pool(world: &World, disk: &Disk) -> Name {
+/// Stores the volumes for the plan's files and images, except those that the VM `has` already. Returns the task's files.
+pub(super) fn make_volumes(
+    draft: &mut Draft<'_>,
+    plan: &ImportPlan,
+    vm: Uid,
+    has: impl Fn(&Name) -> bool,
+) -> Result<Vec<TaskFile>, Rejection> {
+    let spec = &plan.spec;
+    for disk in spec.disks.iter().filter(|disk| !has(&disk.volume)) {
+        let Some(import) = plan.import_of(&disk.volume) else { continue };
+        let pool = new_pool(&draft.world, disk);
+        let new = VolumeSpec {
+            import: Some(Box::new(import.clone())),
+            admin_only: spec.admin_only,
+            node: local_node(&draft.world, spec, &pool),
+            ..VolumeSpec::new(pool, 0)
+        };
+        volume::make(draft, &disk.volume, &new, Some(vm))?;
+    }
+    for image in plan.images.iter().filter(|image| !has(&image.volume)) {
+        adoption::begin(draft, image, Some(vm))?;
+    }
+    let file = |(file, content): &(TaskFile, Option<(Name, Import)>)| {
+        let disk = content.as_ref().and_then(|(name, _)| spec.disks.iter().find(|disk| disk.volume == *name));
+        let volume = disk.map(|disk| (disk.volume.clone(), draft.world.volumes[&disk.volume].meta.uid));
+        TaskFile { volume: volume.or_else(|| file.volume.clone()), ..file.clone() }
+    };
+    Ok(plan.files.iter().map(file).collect())
+}
+
+pub(super) fn new_pool(world: &World, disk: &Disk) -> Name {
     world.named_pool(disk).cloned().unwrap_or_else(|| world.default_pool())
 }
 
@@ -122,7 +172,7 @@ pub(in crate::command) fn known_machine(world: &World, spec: &VmSpec, machine_ty
 }
 
 /// The running import of the same files into the same pools.
-fn begun<'w>(world: &'w World, plan: &ImportPlan) -> Option<&'w Task> {
+pub(super) fn begun<'w>(world: &'w World, plan: &ImportPlan) -> Option<&'w Task> {
     let vm = world.vms.get(&plan.name)?;
     let task =
         world.tasks.get(vm.task.as_ref()?).filter(|task| matches!(task.kind, TaskKind::VmImport { .. }))?;
@@ -135,7 +185,9 @@ fn begun<'w>(world: &'w World, plan: &ImportPlan) -> Option<&'w Task> {
         let disks: Vec<_> = spec.disks.iter().map(place).collect();
         (disks, spec.nics.iter().map(|nic| nic.attachment.clone()).collect::<Vec<_>>(), spec.admin_only)
     };
-    let is_same = task.kind.files().iter().map(key).eq(plan.files.iter().map(|(file, _)| key(file)))
+    let is_same = plan.run != ImportRun::Ahead
+        && !task.kind.is_ahead()
+        && task.kind.files().iter().map(key).eq(plan.files.iter().map(|(file, _)| key(file)))
         && places(&vm.spec) == places(&plan.spec);
     (is_same && !task.cancel_requested && !unfinished::is_undone(world, vm)).then_some(&**task)
 }
@@ -164,7 +216,7 @@ pub(in crate::command) fn firmware_arrived(
     let mut task = Task::clone(world.task(name)?);
     let vm = imported_vm(world, &task)?;
     let mut draft = Draft::new(world, format!("import {file} of {}", vm.subject()), context);
-    if let TaskKind::VmImport { files } = &mut task.kind {
+    if let TaskKind::VmImport { files, .. } = &mut task.kind {
         files.iter_mut().filter(|it| it.name == file && it.volume.is_none()).for_each(|it| it.arrived = true);
     }
     draft.put_task(task);
@@ -179,16 +231,27 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     if task.cancel_requested {
         return unfinished::undo(draft, task, vm, "", false);
     }
+    let ahead = task.kind.is_ahead();
+    let is_copy = ahead || volumes.iter().any(|volume| volume.awaits_blocks());
+    let hours = if is_copy { AHEAD_HOURS_MAX } else { IDLE_HOURS_MAX };
     let is_idle = task.kind != TaskKind::VmAdopt
-        && draft.context.now.millis_since(task.meta.updated) > IDLE_HOURS_MAX * 3_600_000;
-    let abandoned = || is_idle.then(|| format!("nothing was uploaded for {IDLE_HOURS_MAX} hours"));
+        && draft.context.now.millis_since(task.meta.updated) > hours * 3_600_000;
+    let abandoned = || is_idle.then(|| format!("nothing was uploaded for {hours} hours"));
+    // The next final run would take it for its own.
+    let stale = volumes.iter().find(|volume| ahead && volume.status.imported.is_some());
+    let stale = stale.map(|volume| format!("an earlier final run has completed volume {}", volume.meta.name));
     let failed = volumes.iter().find(|volume| volume.status.phase == VolumePhase::Failed);
     let failed = failed.map(|volume| format!("volume {}: {}", volume.meta.name, volume.status.reason));
     let files = task.kind.files();
-    if let Some(failure) =
-        failed.or_else(|| files.iter().find_map(|file| damage(&draft.world, file))).or_else(abandoned)
+    if let Some(failure) = failed
+        .or(stale)
+        .or_else(|| files.iter().find_map(|file| damage(&draft.world, file)))
+        .or_else(abandoned)
     {
         return unfinished::undo(draft, task, vm, &failure, false);
+    }
+    if ahead {
+        return draft.set_stage(name, 0, "is copied ahead, and waits for the final run");
     }
     let is_ready = |volume: &Name| draft.world.volumes[volume].status.phase == VolumePhase::Ready;
     let has_arrived =
@@ -197,7 +260,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         files.iter().map(|file| TaskFile { arrived: has_arrived(file), ..file.clone() }).collect();
     let awaited = now.iter().find(|file| !file.arrived).map(|file| format!("waits for {}", file.name));
     if now != files {
-        draft.put_task(Task { kind: TaskKind::VmImport { files: now }, ..task.clone() });
+        draft.put_task(Task { kind: TaskKind::VmImport { files: now, ahead }, ..task.clone() });
     }
     let unready = volumes.iter().find(|volume| volume.status.phase != VolumePhase::Ready);
     if let Some(reason) =

@@ -2,6 +2,7 @@
 
 pub(super) mod admin_only;
 pub(super) mod adoption;
+pub(super) mod ahead;
 pub(super) mod attach;
 pub(super) mod clone;
 pub(super) mod define;

@@ -26,6 +26,7 @@ fn with_tpm() -> VmSpec {
         cache: Default::default(),
         serial: Default::default(),
         pci_address: None,
+        drive_address: None,
     };
     VmSpec { disks: vec![disk], tpm: true, ..spec() }
 }

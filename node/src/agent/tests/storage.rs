@@ -26,6 +26,7 @@ fn with_disk() -> VmSpec {
         cache: Default::default(),
         serial: Default::default(),
         pci_address: None,
+        drive_address: None,
     };
     VmSpec { disks: vec![disk], ..spec() }
 }

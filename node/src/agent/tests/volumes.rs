@@ -109,6 +109,7 @@ async fn a_vm_waits_for_its_volumes() {
         cache: Default::default(),
         serial: Default::default(),
         pci_address: None,
+        drive_address: None,
     }];
     lab.ok(CreateVm { name: name("a"), spec: with_disk });
     lab.ok(StartVm { name: name("a"), node: None });

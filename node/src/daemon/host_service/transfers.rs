@@ -1,5 +1,6 @@
 //! The part of `HostService` that takes uploads, serves downloads and runs backup jobs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -7,10 +8,12 @@ use pvc_client::content::Checksum;
 use pvc_coordinator::services::hosts::{PIECES_WAITING_MAX, Transfers, buffered_answers};
 use pvc_coordinator::services::{Answers, Sink};
 use pvc_coordinator::status;
-use pvc_model::Uid;
+use pvc_model::{Name, Uid};
 use pvc_proto::convert::FieldPath;
 use pvc_proto::internal::v1::job_input::Input;
-use pvc_proto::internal::v1::{HostDownloadRequest, HostUploadRequest, JobInput, JobOutput};
+use pvc_proto::internal::v1::{
+    HostDownloadRequest, HostUploadRequest, InspectImageRequest, InspectedImage, JobInput, JobOutput,
+};
 use pvc_proto::v1::{UploadVolumeResponse, VolumePiece};
 use tokio::time::timeout;
 use tonic::{Code, Response, Status, Streaming};
@@ -18,7 +21,7 @@ use tonic::{Code, Response, Status, Streaming};
 use super::{HostCalls, uid};
 use crate::images::{Refusal, awaits_upload};
 use crate::storage::stream::Source;
-use crate::storage::{Origin, StorageError};
+use crate::storage::{Origin, StorageDriver, StorageError};
 
 /// If finding a volume's extents takes longer, the stream begins meanwhile.
 const RESPOND_WITHIN: Duration = Duration::from_secs(3);
@@ -26,6 +29,30 @@ const RESPOND_WITHIN: Duration = Duration::from_secs(3);
 impl HostCalls {
     fn awaits_upload(&self, volume: Uid) -> bool {
         self.0.view.volume(volume).is_some_and(|volume| awaits_upload(&volume, &self.0.settings.node))
+    }
+
+    fn driver(&self, pool: Name) -> Result<Arc<dyn StorageDriver>, Status> {
+        self.0.pools.now().get(&pool).cloned().ok_or_else(|| {
+            unreadable(StorageError::PoolUnusable {
+                pool,
+                detail: "it is not configured on this node".to_owned(),
+            })
+        })
+    }
+
+    pub(super) async fn inspected_image(
+        &self,
+        request: &InspectImageRequest,
+    ) -> Result<InspectedImage, Status> {
+        let pool = FieldPath::new("image").field("pool").name(&request.pool);
+        let driver = self.driver(pool.map_err(|rejection| status::rejected(&rejection))?)?;
+        match driver.inspect(&request.image).await {
+            Ok(image) => Ok(InspectedImage { size_bytes: image.size_bytes, problem: String::new() }),
+            Err(StorageError::Foreign { detail, .. }) => {
+                Ok(InspectedImage { size_bytes: 0, problem: detail })
+            }
+            Err(error) => Err(unreadable(error)),
+        }
     }
 
     pub(super) async fn backup_job(
@@ -48,9 +75,7 @@ impl Transfers for HostCalls {
         let uid = uid(&piece.uid)?;
         let volume = || self.0.view.volume(uid);
         let refusal = match self.0.uploads.deliver(uid, piece, || self.awaits_upload(uid)).await {
-            Ok(received_bytes) => {
-                return Ok(Response::new(UploadVolumeResponse { received_bytes, ..Default::default() }));
-            }
+            Ok(answer) => return Ok(Response::new(answer)),
             Err(refusal) => refusal,
         };
         let (code, rule) = match refusal {
@@ -71,10 +96,7 @@ impl Transfers for HostCalls {
         let volume = at.field("uid").uid(&uid).map_err(refuse)?;
         let snapshot = (!snapshot.is_empty()).then(|| at.field("snapshot").name(&snapshot)).transpose();
         let origin = Origin { volume, snapshot: snapshot.map_err(refuse)? };
-        let Some(driver) = self.0.pools.now().get(&pool).cloned() else {
-            let detail = "it is not configured on this node".to_owned();
-            return Err(unreadable(StorageError::PoolUnusable { pool, detail }));
-        };
+        let driver = self.driver(pool)?;
         let mut opening = Box::pin(async move { driver.open(&origin).await.map_err(unreadable) });
         let opened = timeout(RESPOND_WITHIN, &mut opening).await.ok().transpose()?;
         Ok(Response::new(buffered_answers(&self.0.closing, PIECES_WAITING_MAX, move |sink| async move {

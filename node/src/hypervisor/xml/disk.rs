@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use pvc_model::Uid;
-use pvc_model::vm::IoLimits;
+use pvc_model::vm::{DiskBus, IoLimits};
 
+use super::drives::{Drives, drive_of, scsi_controller};
 use super::tree::Element;
 use super::typed::{self, TargetNames};
 use super::{RenderError, live};
@@ -59,10 +60,13 @@ pub fn new_disk(document: &str, disk: &ResolvedDisk) -> Result<Vec<String>, Rend
     let mut new = Vec::new();
     // A guest that was started without such a thread gets none later.
     let io_thread = root.find("iothreads").is_some_and(|threads| threads.own_text() != "0");
-    for index in devices.iter().copied().filter(is_scsi).count()..names.scsi_controllers() {
-        new.push(live::write(&typed::scsi_controller(index, io_thread))?);
+    let mut element = typed::disk(disk, &target, io_thread);
+    let mut drives = Drives::new(devices.iter().copied().filter_map(drive_of));
+    drives.place(&mut element, disk.bus, disk.drive_address, names.last_index());
+    for index in devices.iter().copied().filter(is_scsi).count()..drives.controllers(DiskBus::Scsi) {
+        new.push(live::write(&scsi_controller(index, io_thread))?);
     }
-    new.push(live::write(&typed::disk(disk, &target, io_thread))?);
+    new.push(live::write(&element)?);
     Ok(new)
 }
 
@@ -187,6 +191,8 @@ pub fn drive_with_cd(
     let bus = found.find("target").and_then(|target| target.attribute("bus")).unwrap_or("scsi");
     let path = cd.and_then(DiskSource::file);
     let mut changed = typed::cd(path.unwrap_or(Path::new("")), bus, drive);
+    // Otherwise libvirt derives the address from the drive's name.
+    changed = found.find("address").cloned().into_iter().fold(changed, Element::child);
     match cd {
         None => changed.drop_elements(|e| e.name() == "source"),
         Some(cd) if path.is_none() => typed::locate(&mut changed, cd),

@@ -66,6 +66,7 @@ mod tests {
             serial: String::new(),
             backing: None,
             pci_address: None,
+            drive_address: None,
         };
         GuestSpec {
             uid: pvc_model::Uid::from_random(1),

@@ -1,6 +1,7 @@
 //! The machine apart from its devices: firmware and boot, processor features, CPU and clock.
 
-use pvc_model::vm::{BootDevice, Firmware, GuestOs, Machine};
+use pvc_model::boot::{BootDevice, BootKind};
+use pvc_model::vm::{Firmware, GuestOs, Machine, VmSpec};
 
 use super::tree::Element;
 use crate::hypervisor::{GuestSpec, VirtType};
@@ -19,13 +20,18 @@ pub(super) fn os(guest: &GuestSpec) -> Element {
         let features = Element::new("firmware").child(feature("secure-boot")).child(feature("enrolled-keys"));
         os = os.with("firmware", "efi").child(features);
     }
+    if guest.spec.smbios.is_some() {
+        os = os.child(Element::new("smbios").with("mode", "sysinfo"));
+    }
     let boot = |device| Element::new("boot").with("dev", device);
-    let name = |device: &BootDevice| match device {
-        BootDevice::Disk => "hd",
-        BootDevice::Cdrom => "cdrom",
-        BootDevice::Network => "network",
+    let name = |device: &BootDevice| match device.kind {
+        BootKind::Disk => "hd",
+        BootKind::Cdrom => "cdrom",
+        BootKind::Network => "network",
     };
     match &guest.spec.boot {
+        // libvirt takes either kinds here, or places in the devices.
+        None if guest.spec.boots_by_device() => os,
         None if !guest.spec.boot_order.is_empty() => {
             guest.spec.boot_order.iter().map(name).map(boot).fold(os, Element::child)
         }
@@ -39,6 +45,20 @@ pub(super) fn os(guest: &GuestSpec) -> Element {
     }
 }
 
+/// `index`: of the device among those of its kind.
+pub(super) fn set_boot_place(device: &mut Element, spec: &VmSpec, kind: BootKind, index: usize) {
+    let place = spec.boot_order.iter().position(|booted| *booted == BootDevice { kind, index });
+    if let Some(place) = place.filter(|_| spec.boots_by_device() && spec.boot.is_none()) {
+        device.replace(Element::new("boot").with("order", (place + 1).to_string()));
+    }
+}
+
+pub(super) fn sysinfo(spec: &VmSpec) -> Option<Element> {
+    let entry = |(name, value)| Element::new("entry").with("name", name).text(value);
+    let system = spec.smbios.as_ref()?.values().map(entry).fold(Element::new("system"), Element::child);
+    Some(Element::new("sysinfo").with("type", "smbios").child(system))
+}
+
 /// An element without a value would change at every start.
 pub(super) fn set_generation_id(domain: &mut Element, guest: &GuestSpec) {
     if let Some(id) = guest.spec.generation_id {
@@ -49,7 +69,8 @@ pub(super) fn set_generation_id(domain: &mut Element, guest: &GuestSpec) {
 /// UEFI can start from the network by itself, a BIOS only with the ROM of a network card. The ROMs of two Debian releases may
 /// have different sizes, and then such a VM can't migrate between them. So only VMs that need a ROM have one.
 pub(super) fn needs_network_rom(guest: &GuestSpec) -> bool {
-    guest.spec.firmware == Firmware::Bios && guest.spec.boot_order.contains(&BootDevice::Network)
+    guest.spec.firmware == Firmware::Bios
+        && guest.spec.boot_order.iter().any(|device| device.kind == BootKind::Network)
 }
 
 /// Windows asks for Hyper-V's interfaces, which save it much work. Only KVM has them.

@@ -4,6 +4,7 @@
 //! `raw`). This module does not model the whole schema of libvirt.
 
 mod disk;
+mod drives;
 mod emulation;
 mod firmware;
 mod live;

@@ -7,7 +7,7 @@ use pvc_model::vm::DiskBus;
 
 use super::nic::{has_mac, interface};
 use super::tree::{self, Element};
-use super::{RenderError, domain_type, firmware, machine, pci, typed};
+use super::{RenderError, domain_type, drives, firmware, machine, pci, typed};
 use crate::hypervisor::{GuestNic, GuestSpec, VirtType};
 
 pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
@@ -147,7 +147,7 @@ fn disks(guest: &GuestSpec, devices: &mut Element) -> Result<(), RenderError> {
         let target = names.next(DiskBus::Scsi, |name| taken.iter().any(|t| t == name));
         let scsi = |e: &Element| e.name() == "controller" && e.attribute("type") == Some("scsi");
         if !devices.elements().any(scsi) {
-            *devices = devices.clone().child(typed::scsi_controller(0, false));
+            *devices = devices.clone().child(drives::scsi_controller(0, false));
         }
         *devices = devices.clone().child(typed::seed(seed, DiskBus::Scsi, &target));
     }

@@ -40,6 +40,7 @@ pub(super) fn guest(disks: &[(&str, DiskBus)]) -> GuestSpec {
         cache: Default::default(),
         serial: Default::default(),
         pci_address: None,
+        drive_address: None,
     };
     let file = |d: &Disk| DiskSource::RawFile { path: format!("/srv/vms/{}.raw", d.volume).into() };
     let resolved = |d: &Disk| ResolvedDisk::new(d, file(d));
@@ -292,4 +293,29 @@ fn each_scsi_disk_is_on_a_virtio_controller() {
     );
     disks.push(("scsi", DiskBus::Scsi));
     assert_eq!(controllers(&render(&guest(&disks)).expect("rendered")), 2);
+}
+
+fn drive_addresses(document: &str) -> Vec<String> {
+    let drives = super::pci_addresses(document).expect("well-formed").drives;
+    drives.iter().map(|(_, drive)| drive.address.to_string()).collect()
+}
+
+#[test]
+fn disks_without_an_address_are_where_libvirt_had_them_or_give_way() {
+    let mut guest = guest(&[("a", DiskBus::Sata), ("b", DiskBus::Scsi), ("c", DiskBus::Scsi)]);
+    guest.seed = Some("/run/pvc/seeds/web1.iso".into());
+    assert_eq!(drive_addresses(&render(&guest).expect("rendered")), ["0:0", "0:1", "0:2", "0:3"]);
+    guest.spec.disks[2].drive_address = "0:1".parse().ok();
+    guest.disks[2].drive_address = "0:1".parse().ok();
+    assert_eq!(drive_addresses(&render(&guest).expect("rendered")), ["0:0", "0:0", "0:1", "0:3"]);
+}
+
+#[test]
+fn typed_with_the_layout_of_proxmox() {
+    let mut guest = guest(&[("data", DiskBus::Scsi), ("system", DiskBus::Scsi)]);
+    guest.spec.machine = Machine::Q35;
+    guest.spec.pci_addresses = [("dmi-bridge".to_owned(), "00:1e".parse().expect("an address"))].into();
+    guest.spec.boot_order = ["disk2", "disk"].map(|text| text.parse().expect("a device")).into();
+    guest.spec.smbios = Some(Box::new(pvc_model::vm::Smbios { serial: "<7>".into(), ..Default::default() }));
+    golden("typed-proxmox.xml", &render(&guest).expect("rendered"));
 }

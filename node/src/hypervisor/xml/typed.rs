@@ -3,17 +3,16 @@
 use pvc_model::nic::NICS_MAX;
 use std::path::Path;
 
-use pvc_model::vm::{DiskBus, DiskCache, GuestOs, IoLimits, Machine};
+use pvc_model::boot::BootKind;
+use pvc_model::vm::{Disk, DiskBus, DiskCache, GuestOs, IoLimits, Machine};
 use quick_xml::Writer;
 
+use super::drives::{Drives, scsi_controller};
 use super::nic::interface;
 use super::tree::Element;
 use super::{METADATA_NAMESPACE, METADATA_PREFIX, RenderError, domain_type, firmware, machine, pci};
 use crate::hypervisor::{GuestSpec, ResolvedDisk, Stamp};
 use crate::storage::DiskSource;
-
-/// libvirt puts `sda` to `sdg` on the first SCSI controller, and so on. SATA disks use up names too.
-const SCSI_UNITS: usize = 7;
 
 pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
     let spec = &guest.spec;
@@ -33,7 +32,9 @@ pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
     if spec.io_thread {
         domain = domain.child(Element::new("iothreads").text("1"));
     }
-    domain = domain
+    domain = machine::sysinfo(spec)
+        .into_iter()
+        .fold(domain, Element::child)
         .child(machine::os(guest))
         .child(machine::features(guest))
         .child(machine::cpu(guest))
@@ -60,28 +61,40 @@ pub(super) fn stamp(stamp: Stamp) -> Element {
 
 fn devices(guest: &GuestSpec) -> Element {
     let mut devices = Element::new("devices");
+    let spec = &guest.spec;
     let mut names = TargetNames::default();
-    for resolved in &guest.disks {
-        let target = names.next(resolved.bus, |_| false);
-        devices = devices.child(disk(resolved, &target, guest.spec.io_thread));
+    let mut drives = Drives::new(spec.disks.iter().filter_map(Disk::drive));
+    for (position, resolved) in guest.disks.iter().enumerate() {
+        let mut disk = disk(resolved, &names.next(resolved.bus, |_| false), spec.io_thread);
+        let kind = if resolved.cdrom { BootKind::Cdrom } else { BootKind::Disk };
+        let index = guest.disks[..position].iter().filter(|other| other.cdrom == resolved.cdrom).count();
+        machine::set_boot_place(&mut disk, spec, kind, index);
+        drives.place(&mut disk, resolved.bus, resolved.drive_address, names.last_index());
+        devices = devices.child(disk);
     }
-    if let Some(seed) = &guest.seed {
+    if let Some(path) = &guest.seed {
         let bus = seed_bus(guest);
-        devices = devices.child(self::seed(seed, bus, &names.next(bus, |_| false)));
+        let mut cd = seed(path, bus, &names.next(bus, |_| false));
+        drives.place(&mut cd, bus, None, names.last_index());
+        devices = devices.child(cd);
     }
-    for index in 0..scsi_controllers(guest) {
-        devices = devices.child(scsi_controller(index, guest.spec.io_thread));
+    let scsi_controllers = drives.controllers(DiskBus::Scsi);
+    for index in 0..scsi_controllers {
+        devices = devices.child(scsi_controller(index, spec.io_thread));
     }
-    let usb = if guest.spec.screen { "qemu-xhci" } else { "none" };
+    let usb = if spec.screen { "qemu-xhci" } else { "none" };
     devices = devices.child(Element::new("controller").with("type", "usb").with("model", usb));
-    if guest.spec.machine == Machine::Q35 {
-        devices = root_ports(devices, guest);
+    if spec.machine == Machine::Q35 {
+        devices = pci_buses(guest, scsi_controllers).into_iter().fold(devices, Element::child);
     }
-    for nic in &guest.nics {
+    devices = drives.sata_controllers(spec.machine).fold(devices, Element::child);
+    devices = devices.child(Element::new("controller").with("type", "virtio-serial").with("index", "0"));
+    for (index, nic) in guest.nics.iter().enumerate() {
         let mut interface = interface(nic);
         if machine::needs_network_rom(guest) {
             interface.drop_elements(|element| element.name() == "rom");
         }
+        machine::set_boot_place(&mut interface, spec, BootKind::Network, index);
         devices = devices.child(interface);
     }
     let agent = Element::new("target").with("type", "virtio").with("name", "org.qemu.guest_agent.0");
@@ -112,40 +125,23 @@ fn devices(guest: &GuestSpec) -> Element {
 
 /// While a q35 machine runs, new devices can only be added to PCIe root ports that it had at its start. So it gets one
 /// for each NIC that it may have, and one for each of its other devices.
-fn root_ports(mut devices: Element, guest: &GuestSpec) -> Element {
+fn pci_buses(guest: &GuestSpec, scsi_controllers: usize) -> Vec<Element> {
     // Serial ports, balloon, entropy device and USB.
     const ALWAYS: usize = 4;
-    let pci = |model| Element::new("controller").with("type", "pci").with("model", model);
-    let disks = guest.disks.iter().filter(|d| d.bus == DiskBus::Virtio).count();
-    let scsi = scsi_controllers(guest);
-    devices = devices.child(pci("pcie-root").with("index", "0"));
-    for _ in 0..ALWAYS + disks + scsi + usize::from(guest.spec.watchdog) + NICS_MAX {
-        devices = devices.child(pci("pcie-root-port"));
+    let mut buses = vec![pci::controller("pcie-root").with("index", "0")];
+    if pvc_model::pci::has_dmi_bridge(&guest.spec) {
+        buses.extend(pci::dmi_layout());
+    } else {
+        let disks = guest.disks.iter().filter(|d| d.bus == DiskBus::Virtio).count();
+        let ports = ALWAYS + disks + scsi_controllers + usize::from(guest.spec.watchdog) + NICS_MAX;
+        buses.extend(std::iter::repeat_n(pci::controller("pcie-root-port"), ports));
     }
-    devices
+    buses
 }
 
 /// Old Windows has no drivers for virtio, and Debian's smallest kernel has none for SATA.
 fn seed_bus(guest: &GuestSpec) -> DiskBus {
     if guest.spec.os == GuestOs::Windows { DiskBus::Sata } else { DiskBus::Scsi }
-}
-
-/// libvirt would add the missing ones by itself, as LSI controllers, for which Windows has no driver.
-fn scsi_controllers(guest: &GuestSpec) -> usize {
-    let buses = guest.disks.iter().map(|disk| disk.bus).chain(guest.seed.as_ref().map(|_| seed_bus(guest)));
-    let drives: Vec<DiskBus> = buses.filter(|bus| *bus != DiskBus::Virtio).collect();
-    drives.iter().rposition(|bus| *bus == DiskBus::Scsi).map_or(0, |last| last / SCSI_UNITS + 1)
-}
-
-pub(super) fn scsi_controller(index: usize, io_thread: bool) -> Element {
-    let mut controller = Element::new("controller").with("type", "scsi").with("model", "virtio-scsi");
-    if index > 0 {
-        controller.set("index", index.to_string());
-    }
-    if !io_thread {
-        return controller;
-    }
-    controller.child(Element::new("driver").with("iothread", "1"))
 }
 
 /// The seed disk, as a CD.
@@ -301,9 +297,9 @@ pub(super) struct TargetNames {
 }
 
 impl TargetNames {
-    /// How many SCSI controllers the last `sd` name needs.
-    pub fn scsi_controllers(&self) -> usize {
-        (self.other as usize).div_ceil(SCSI_UNITS)
+    /// Of the last `sd` name: 0 for `sda`.
+    pub fn last_index(&self) -> usize {
+        self.other.saturating_sub(1) as usize
     }
 
     pub fn next(&mut self, bus: DiskBus, taken: impl Fn(&str) -> bool) -> String {

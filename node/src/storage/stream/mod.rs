@@ -48,6 +48,9 @@ pub struct Checkpoint {
     pub capacity: u64,
     /// The size of an uploaded file, as its first piece has announced it. 0: unknown.
     pub file_bytes: u64,
+    /// It is written in any order, so `written` is known only when it is complete.
+    #[serde(default)]
+    pub patched: bool,
     /// Nothing will be written any more.
     pub complete: bool,
     /// Set when an imported file has passed all checks.

@@ -107,6 +107,21 @@ impl Source {
         Ok(self.ready.pop_front().or(Some((offset + length, Bytes::new()))))
     }
 
+    /// The first position from `offset` on that is not in a hole.
+    pub async fn next_data(&mut self, offset: u64) -> Result<Option<u64>, StorageError> {
+        self.seek(offset);
+        Ok(self.find_data().await?.then_some(self.extent.start.max(offset)))
+    }
+
+    /// What is beyond the end reads as zeroes.
+    pub async fn read_padded(&mut self, offset: u64, length: usize) -> Result<Vec<u8>, StorageError> {
+        raft_store::reuse_large_buffers();
+        let present = self.size().saturating_sub(offset).min(length as u64);
+        let mut data = Vec::from(self.device.read(offset, present as usize).await?);
+        data.resize(length, 0);
+        Ok(data)
+    }
+
     /// Moves on to the next extent when the current one is read. False: there is none.
     async fn find_data(&mut self) -> Result<bool, StorageError> {
         if self.extent.is_empty() {

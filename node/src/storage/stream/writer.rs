@@ -1,8 +1,9 @@
-//! Fills a target in ascending order. It saves checkpoints, keeps the pool from filling up, and verifies the result.
+//! Fills a target in ascending order, or with patches. It saves checkpoints, keeps the pool from filling up, and verifies the result.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use pvc_client::content::Checksum;
 use pvc_proto::v1::Imported;
 use tokio::time::{Instant, sleep};
 
@@ -60,19 +61,70 @@ impl Writer {
         raft_store::reuse_large_buffers();
         let mut device = self.take_device(offset + data.len() as u64).await?;
         for (offset, data) in without_zeroes(offset, &data) {
-            let bytes = data.len() as u64;
-            if self.room < bytes {
-                device.flush().await?;
-                self.require_room(bytes).await?;
-            }
-            device.write(offset, data).await?;
-            self.room -= bytes;
-            self.state.data_bytes += bytes;
+            self.store(&mut device, offset, data).await?;
         }
         if offset == 0 {
             self.state.first.add(0, &data);
         }
         self.state.written.add(offset, &data);
+        self.put_back(device).await
+    }
+
+    /// Creates the target, or keeps what earlier patches have written. It never shrinks before it is complete.
+    pub async fn open_for_patches(&mut self, size_bytes: u64) -> Result<(), StorageError> {
+        if size_bytes > self.state.capacity {
+            self.pause().await?;
+            self.state.capacity = size_bytes;
+        }
+        self.device = Some(self.take_device(size_bytes).await?);
+        if !self.state.patched {
+            self.state.patched = true;
+            self.save().await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the data anywhere, with its zeroes.
+    pub async fn patch(&mut self, offset: u64, data: Bytes) -> Result<(), StorageError> {
+        if data.is_empty() {
+            return Ok(());
+        }
+        let mut device = self.take_device(offset + data.len() as u64).await?;
+        self.store(&mut device, offset, data).await?;
+        self.put_back(device).await
+    }
+
+    /// Ends the patches. [`Writer::verify`] shows whether the target has this content.
+    pub async fn complete_as(&mut self, content: Checksum, size_bytes: u64) -> Result<(), StorageError> {
+        self.state.written = content;
+        self.complete(size_bytes).await
+    }
+
+    /// Allows patches again.
+    pub async fn reopen(&mut self) -> Result<(), StorageError> {
+        self.state = Checkpoint { complete: false, written: Checksum::default(), ..self.state.clone() };
+        self.save().await
+    }
+
+    pub async fn flush(&mut self) -> Result<(), StorageError> {
+        let Some(device) = &mut self.device else { return Ok(()) };
+        device.flush().await
+    }
+
+    async fn store(&mut self, device: &mut Device, offset: u64, data: Bytes) -> Result<(), StorageError> {
+        let bytes = data.len() as u64;
+        if self.room < bytes {
+            device.flush().await?;
+            self.require_room(bytes).await?;
+        }
+        device.write(offset, data).await?;
+        self.room -= bytes;
+        self.state.data_bytes += bytes;
+        Ok(())
+    }
+
+    /// Saves a checkpoint if one is due.
+    async fn put_back(&mut self, mut device: Device) -> Result<(), StorageError> {
         let (at, data_bytes) = self.saved;
         if at.elapsed() >= CHECKPOINT_EVERY || self.state.data_bytes - data_bytes >= CHECKPOINT_BYTES {
             device.flush().await?;
@@ -93,7 +145,7 @@ impl Writer {
         if let Some(device) = self.device.take() {
             return Ok(device);
         }
-        let resume = self.state.written.bytes > 0;
+        let resume = self.state.written.bytes > 0 || self.state.patched;
         // In a full pool, Ceph would make even the creation of the image wait.
         if !resume && self.target.room().await?.usable() == 0 {
             self.require_room(1).await?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pvc_model::command::{ImportPlan, require_quiet, spec_of_clone};
+use pvc_model::command::{ImportPlan, ImportRun, require_quiet, spec_of_clone};
 use pvc_model::task::TaskFile;
 use pvc_model::vm::Disk;
 use pvc_model::volume::{CloneSource, Import, VolumeSpec};
@@ -83,6 +83,8 @@ impl Draw<'_> {
                 spec,
                 machine_type: String::new(),
                 files,
+                images: Vec::new(),
+                run: ImportRun::Once,
             }))
         })
     }

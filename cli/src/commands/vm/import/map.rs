@@ -4,17 +4,35 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use pvc_import::{Names, Survey};
-use pvc_proto::v1::ImportVmRequest;
+use pvc_proto::v1::{DiskBus, ImportVmRequest};
 use serde::Deserialize;
 
 use crate::args::vm_copy::Import;
 use crate::commands::cluster_import::pairs;
 use crate::failure::Failure;
 use crate::input;
+use crate::spec::flags;
 
 type Pairs = BTreeMap<String, String>;
 /// By the disks' names in the plan.
-pub type Disks = BTreeMap<String, PathBuf>;
+pub type Disks = BTreeMap<String, DiskSource>;
+
+#[derive(Clone, Deserialize)]
+#[serde(from = "String")]
+pub enum DiskSource {
+    File(PathBuf),
+    /// "POOL/IMAGE".
+    Rbd(String),
+}
+
+impl From<String> for DiskSource {
+    fn from(text: String) -> Self {
+        match text.strip_prefix("rbd:") {
+            Some(image) => DiskSource::Rbd(image.to_owned()),
+            None => DiskSource::File(input::in_home(&text)),
+        }
+    }
+}
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -23,6 +41,7 @@ struct MapFile {
     networks: BTreeMap<String, Option<String>>,
     pools: Pairs,
     pool: String,
+    bus: Option<String>,
     /// By the source's path or the name of its file.
     disks: BTreeMap<String, Disks>,
 }
@@ -40,6 +59,8 @@ pub struct Map {
     networks: Mapping,
     pools: Mapping,
     pool: String,
+    bus: DiskBus,
+    buses: Pairs,
     disks_by_source: BTreeMap<String, Disks>,
     disks: Disks,
 }
@@ -53,7 +74,11 @@ impl MapFile {
                 Failure::usage(path.display().to_string(), error.to_string()).rule("map-must-fit")
             })?;
         let directory = path.parent().unwrap_or(Path::new(""));
-        file.disks.values_mut().flat_map(Disks::values_mut).for_each(|disk| *disk = directory.join(&disk));
+        for disk in file.disks.values_mut().flat_map(Disks::values_mut) {
+            if let DiskSource::File(path) = disk {
+                *path = directory.join(&path);
+            }
+        }
         Ok(file)
     }
 }
@@ -90,12 +115,25 @@ impl Map {
                 None => file.pool.clone_from(pool),
             }
         }
+        let mut buses = Pairs::new();
+        for bus in &import.buses {
+            match bus.rsplit_once('=') {
+                Some((disk, bus)) => drop(buses.insert(disk.to_owned(), bus.to_owned())),
+                None => file.bus = Some(bus.clone()),
+            }
+        }
+        let bus = file
+            .bus
+            .as_deref()
+            .map(flags::bus)
+            .transpose()
+            .map_err(|detail| Failure::usage("--bus", detail))?;
         let mut disks = Disks::new();
         for option in &import.disks {
             let refuse = |detail| Failure::usage(format!("--disk {option}"), detail);
             let pair = option.split_once('=').filter(|(disk, path)| !disk.is_empty() && !path.is_empty());
             let Some((disk, path)) = pair else { return Err(refuse("it must be DISK=PATH")) };
-            if disks.insert(disk.to_lowercase(), input::in_home(path)).is_some() {
+            if disks.insert(disk.to_lowercase(), path.to_owned().into()).is_some() {
                 return Err(refuse("that disk is given twice"));
             }
         }
@@ -105,6 +143,8 @@ impl Map {
             networks: Mapping::new(networks, pairs("--network", &import.networks)?, is_one_vm),
             pools: Mapping::new(file.pools, pools, is_one_vm),
             pool: file.pool,
+            bus: bus.unwrap_or_default(),
+            buses,
             disks_by_source: file.disks,
             disks,
         })
@@ -121,6 +161,8 @@ impl Map {
         request.networks = self.networks.of(&survey.networks, !request.nics.is_empty());
         request.pools = self.pools.of(&survey.storages, !self.pool.is_empty());
         request.pool.clone_from(&self.pool);
+        request.set_bus(self.bus);
+        request.buses.clone_from(&self.buses);
     }
 }
 

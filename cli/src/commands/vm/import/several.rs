@@ -34,7 +34,7 @@ pub async fn run(cx: &mut Context<'_>, import: &Import, map: &Map) -> Result<(),
         }
         summary.outcomes.push(outcome);
     }
-    summary.print(cx, import.dry_run)
+    summary.print(cx, import)
 }
 
 #[derive(Default)]
@@ -67,7 +67,9 @@ impl Summary {
         }
         self.sources.insert(outcome.vm.clone(), outcome.source.clone());
         if !import.dry_run {
-            self.vms.push(prepared.import(cx).await?);
+            let imported = prepared.import(cx).await?;
+            outcome.note = imported.sent.unwrap_or_default();
+            self.vms.push(imported.vm);
             return Ok(());
         }
         let plan = prepared.into_plan();
@@ -89,9 +91,9 @@ impl Summary {
         outcome.result = Some(result.map_err(|failure| failure.detail));
     }
 
-    fn print(self, cx: &mut Context<'_>, is_dry_run: bool) -> Result<(), Failure> {
-        let table = |colour| show::import::summary(&self.outcomes, is_dry_run, colour);
-        if is_dry_run {
+    fn print(self, cx: &mut Context<'_>, import: &Import) -> Result<(), Failure> {
+        let table = |colour| show::import::summary(&self.outcomes, import.dry_run, import.ahead, colour);
+        if import.dry_run {
             cx.reply(&self.plans, table, || self.plans.iter().map(|plan| plan.name.clone()).collect())?;
         } else {
             cx.reply(&self.vms, table, || {

@@ -202,7 +202,14 @@ fn connect(planner: &Planner<'_>, vm: &mut VmItem, claims: &Claims, volumes: &BT
         // Another device may have had its address at the time of the backup.
         vm.attach.insert(
             volume.uid,
-            Disk { pci_address: None, image: None, image_snapshot: None, create_bytes: 0, ..disk.clone() },
+            Disk {
+                pci_address: None,
+                drive_address: None,
+                image: None,
+                image_snapshot: None,
+                create_bytes: 0,
+                ..disk.clone()
+            },
         );
     }
     let saved = spec.disks.iter().filter_map(|disk| planner.saved.world.volumes.get(&disk.volume));

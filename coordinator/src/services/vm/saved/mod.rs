@@ -2,6 +2,7 @@
 
 pub(in crate::services) mod descriptor;
 mod foreign;
+mod images;
 pub(in crate::services) mod plan;
 
 use futures::{StreamExt as _, stream};
@@ -95,8 +96,9 @@ impl SavedVmService for SavedVms {
 
     async fn import_vm(&self, request: Request<v1::ImportVmRequest>) -> Reply<v1::Task> {
         let (caller, world) = (Caller::of(&request)?, fresh(&self.0).await?);
+        let images = images::inspect(&self.0, &world, &caller, request.get_ref()).await?;
         let command = |request: v1::ImportVmRequest| {
-            let planned = plan::plan(&self.0, &world, &caller, &request)?;
+            let planned = plan::plan(&self.0, &world, &caller, &request, &images)?;
             planned.require_listed(&request)?;
             planned.command()
         };
@@ -106,11 +108,12 @@ impl SavedVmService for SavedVms {
     async fn plan_vm_import(&self, request: Request<v1::PlanVmImportRequest>) -> Reply<v1::VmImportPlan> {
         let (caller, world) = (Caller::of(&request)?, fresh(&self.0).await?);
         let request = request.into_inner().request.unwrap_or_default();
-        let mut planned = plan::plan(&self.0, &world, &caller, &request).map_err(refuse)?;
+        let images = images::inspect(&self.0, &world, &caller, &request).await?;
+        let mut planned = plan::plan(&self.0, &world, &caller, &request, &images).map_err(refuse)?;
         if let Ok(command) = planned.command() {
             planned.report.obstacles.extend(self.0.core.check(&world, &command, &caller.identity).err());
         }
-        Ok(Response::new(planned.into_view()))
+        Ok(Response::new(planned.into_view(&world)))
     }
 
     async fn upload_firmware_file(&self, request: Request<v1::UploadFirmwareFileRequest>) -> Reply<v1::Task> {

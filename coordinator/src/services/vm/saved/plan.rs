@@ -1,7 +1,7 @@
 //! `ImportVm`: turns a descriptor into the plan of an import. `foreign` has those of other hypervisors.
 
-use pvc_import::{FILES_MAX, Report};
-use pvc_model::command::{ImportPlan, disk_file, name_of_copy, prepare_copy};
+use pvc_import::{FILES_MAX, Images, Report};
+use pvc_model::command::{ImportPlan, ImportRun, disk_file, name_of_copy, prepare_copy};
 use pvc_model::task::TaskFile;
 use pvc_model::volume::Import;
 use pvc_model::written::{self, clip};
@@ -51,7 +51,7 @@ impl Planned {
         }
     }
 
-    pub fn into_view(self) -> v1::VmImportPlan {
+    pub fn into_view(self, world: &World) -> v1::VmImportPlan {
         let obstacles = self.report.obstacle_sentences();
         let Report { settings, advice, .. } = self.report;
         v1::VmImportPlan {
@@ -60,6 +60,8 @@ impl Planned {
             obstacles,
             advice,
             files: self.files,
+            by_blocks: self.import.run == ImportRun::Ahead || world.copied_ahead(&self.import.name).is_some(),
+            spec: Some((&self.import.spec).into()),
         }
     }
 }
@@ -73,9 +75,10 @@ pub(super) fn plan(
     world: &World,
     caller: &Caller,
     request: &v1::ImportVmRequest,
+    images: &Images,
 ) -> Result<Planned, Rejection> {
     if !is_export(request) {
-        return foreign::plan(world, request);
+        return foreign::plan(world, request, images);
     }
     let import = plan_of_export(shared, world, caller, request)?;
     let whole = |(file, _): &(TaskFile, _)| {
@@ -112,6 +115,10 @@ fn plan_of_export(
         return Err(Rejection::invalid("choice-exists", &origin, detail)
             .help("--nic and --pool POOL replace its own"));
     }
+    if request.ahead || !request.images.is_empty() || !request.buses.is_empty() || request.bus != 0 {
+        let detail = "an export keeps its disks and their buses, and is not copied ahead";
+        return Err(Rejection::invalid("choice-exists", &origin, detail));
+    }
     let saved = of_export(&origin, request)?;
     let Saved { name: old_name, descriptor: Descriptor { mut spec, mut uid, machine_type, .. }, files } =
         saved;
@@ -140,7 +147,16 @@ fn plan_of_export(
     };
     let files = files.into_iter().map(with_volume).collect::<Result<_, Rejection>>()?;
     let own_uid = document::read(world, caller, &subject, None, &mut spec)?;
-    Ok(ImportPlan { spec: vm_spec(&at, &spec)?, name, uid: uid.or(own_uid), machine_type, files })
+    let spec = vm_spec(&at, &spec)?;
+    Ok(ImportPlan {
+        spec,
+        name,
+        uid: uid.or(own_uid),
+        machine_type,
+        files,
+        images: Vec::new(),
+        run: ImportRun::Once,
+    })
 }
 
 /// Makes the spec that of a copy. Its disks keep the serial numbers that their volumes' names gave them.

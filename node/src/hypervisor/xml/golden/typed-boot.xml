@@ -32,6 +32,7 @@
       <serial>web1-root</serial>
     </disk>
     <controller type="usb" model="none"/>
+    <controller type="virtio-serial" index="0"/>
     <interface type="bridge">
       <mac address="52:54:00:01:02:03"/>
       <source bridge="vmbr0"/>

@@ -32,6 +32,7 @@
       <source file="/srv/vms/data.raw"/>
       <target dev="sda" bus="scsi"/>
       <serial>data</serial>
+      <address type="drive" controller="0" bus="0" target="0" unit="0"/>
     </disk>
     <disk device="disk" type="file">
       <driver name="qemu" type="raw" cache="none" io="native" discard="unmap"/>
@@ -39,6 +40,7 @@
       <target dev="sdb" bus="sata"/>
       <readonly/>
       <serial>tools</serial>
+      <address type="drive" controller="0" bus="0" target="0" unit="1"/>
     </disk>
     <controller type="scsi" model="virtio-scsi"/>
     <controller type="usb" model="none"/>
@@ -65,6 +67,7 @@
     <controller type="pci" model="pcie-root-port"/>
     <controller type="pci" model="pcie-root-port"/>
     <controller type="pci" model="pcie-root-port"/>
+    <controller type="virtio-serial" index="0"/>
     <serial type="pty">
       <log file="/var/log/pvc/web1.log" append="on"/>
       <target port="0"/>

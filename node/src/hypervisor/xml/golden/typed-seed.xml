@@ -32,9 +32,11 @@
       <source file="/run/pvc/seeds/web1.iso"/>
       <target dev="sda" bus="scsi"/>
       <readonly/>
+      <address type="drive" controller="0" bus="0" target="0" unit="0"/>
     </disk>
     <controller type="scsi" model="virtio-scsi"/>
     <controller type="usb" model="none"/>
+    <controller type="virtio-serial" index="0"/>
     <serial type="pty">
       <log file="/var/log/pvc/web1.log" append="on"/>
       <target port="0"/>

@@ -50,12 +50,14 @@
       <source file="/srv/vms/win1-root.raw"/>
       <target dev="sda" bus="sata"/>
       <serial>win1-root</serial>
+      <address type="drive" controller="0" bus="0" target="0" unit="0"/>
     </disk>
     <disk device="cdrom" type="file">
       <driver name="qemu" type="raw" cache="none" io="native"/>
       <source file="/srv/vms/windows.raw"/>
       <target dev="sdb" bus="sata"/>
       <readonly/>
+      <address type="drive" controller="0" bus="0" target="0" unit="1"/>
     </disk>
     <controller type="usb" model="qemu-xhci"/>
     <controller type="pci" model="pcie-root" index="0"/>
@@ -79,6 +81,7 @@
     <controller type="pci" model="pcie-root-port"/>
     <controller type="pci" model="pcie-root-port"/>
     <controller type="pci" model="pcie-root-port"/>
+    <controller type="virtio-serial" index="0"/>
     <input type="tablet" bus="usb"/>
     <graphics type="vnc">
       <listen type="none"/>
