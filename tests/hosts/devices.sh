@@ -14,7 +14,7 @@ trap 'rm -rf "$work"' EXIT
 mkdir "$work/test"
 for program in pvc pvcd pvc-backup pvc-local pvc-bootstrap; do strip -o "$work/test/$program" "$programs/$program"; done
 cp "$here/devices-${3/backups/volumes}.sh" "$work/test/run"
-cp -r "$here"/../../{pytest.ini,tests} "$work/test"
+cp -r "$here"/../../{pytest.ini,scripts,tests} "$work/test"
 mke2fs -q -t ext4 -d "$root" "$work/a" 16G
 mke2fs -q -t ext4 -d "$work/test" "$work/b" 2G
 truncate -s 6G "$work"/{c,d,e,f}
