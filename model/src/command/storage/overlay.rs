@@ -26,6 +26,11 @@ pub(in crate::command) fn merge(
         return Err(Rejection::precondition("volume-restored", old.subject(), "it has all its data"));
     }
     require_ready(old)?;
+    // It is deleted with its successor, which knows it by its uid. A merge would change that.
+    if let Some((successor, _)) = world.overlays().find(|(_, other)| other.replaced == Some(old.meta.uid)) {
+        let detail = format!("it is only kept until {} has its data", successor.subject());
+        return Err(Rejection::precondition("volume-restored", old.subject(), detail));
+    }
     // The restore itself, for example, is about to start the VM.
     if let Some(vm) = world.volume_user(name).and_then(|vm| world.vms.get(vm)) {
         claim::require(world, &claim::idle(vm), None)?;

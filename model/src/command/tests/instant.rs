@@ -104,6 +104,28 @@ fn the_overlay_and_the_old_disk_stay_until_the_merge_is_complete() {
 }
 
 #[test]
+fn a_second_instant_restore_leaves_nothing_of_the_first() {
+    let mut c = with_repository();
+    let volumes = c.world.volumes.len();
+    let first = boot(&mut c, "a", "root", Boot::Instant);
+    settle(&mut c, &first);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let second = boot(&mut c, "a", "root", Boot::Instant);
+    settle(&mut c, &second);
+    let mut overlays = c.world.overlays().map(|(volume, _)| volume.meta.name.clone());
+    let replaced = overlays.find(|volume| *volume != name("root")).expect("the first overlay is kept");
+    drop(overlays);
+    assert_eq!(c.rule(BackupCommand::Merge { volume: replaced }.into()), "volume-restored");
+
+    let last = begin(&mut c, merge());
+    c.work_volumes();
+    report(&mut c, &last, DiskMovePhase::Copying, "");
+    report(&mut c, &last, DiskMovePhase::Switching, "");
+    assert_eq!((settle(&mut c, &last).0, c.world.volumes.len()), (Succeeded, volumes));
+}
+
+#[test]
 fn no_running_guest_gets_an_overlay_that_is_being_merged_without_it() {
     let mut c = with_repository();
     let task = boot(&mut c, "a", "root", Boot::Instant);
