@@ -8,6 +8,7 @@ One host with a directory pool. The changes are single blocks of 4 KiB, at rando
 
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -22,7 +23,7 @@ from rig.process import pvc, run
 
 SENT_GOAL = 0.02
 READ_GOAL = 1.01
-DISKS = ["2048:2000", "1048576:2000"]
+DISKS = ["512:500", "1048576:500"]
 
 
 @dataclass
@@ -44,16 +45,19 @@ def traffic(hosts: Cluster) -> dict[str, int]:
 def measure(hosts: Cluster, options: str) -> Cost:
     before = traffic(hosts)
     began = time.monotonic()
+    peak_kib = 0
     with subprocess.Popen(f"pvc -q vm import a.conf {options}".split()) as client:
         # Its counters can be read until it is reaped.
-        os.waitid(os.P_PID, client.pid, os.WEXITED | os.WNOWAIT)
+        while not os.waitid(os.P_PID, client.pid, os.WEXITED | os.WNOWAIT | os.WNOHANG):
+            found = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{client.pid}/status").read_text())
+            peak_kib = int(found[1]) if found else peak_kib
+            time.sleep(0.05)
         read_bytes = counter(client.pid, "io", "rchar")
-        _, status, usage = os.wait4(client.pid, 0)
-    if status:
+    if client.returncode:
         sys.exit("the import has failed")
     seconds = time.monotonic() - began
     after = traffic(hosts)
-    return Cost(seconds, read_bytes, after["tx"] - before["tx"], after["rx"] - before["rx"], usage.ru_maxrss >> 10)
+    return Cost(seconds, read_bytes, after["tx"] - before["tx"], after["rx"] - before["rx"], peak_kib >> 10)
 
 
 def main() -> None:
@@ -64,7 +68,8 @@ def main() -> None:
     with local_cluster(Path(sys.argv[1]), "--hosts 1", LOGS / "copy-ahead") as hosts:
         (daemon,) = hosts.daemons().values()
         Path("a.conf").write_text("name: a\nmemory: 64\nvirtio0: lvm:disk\n")
-        print("| disk, MiB | data, MiB | read | sent | received | time, over a plain import | peak memory: pvc, pvcd |\n" + "| --- " * 7 + "|")
+        print("| disk, MiB | data, MiB | read | sent | received | time, over a plain import | peak memory: pvc, pvcd |")
+        print("| --- " * 7 + "|")
         for disk in sys.argv[2:] or DISKS:
             size, data = map(int, disk.split(":"))
             make_disk("disk", size * MIB, data // 100, 100 * MIB)
@@ -79,8 +84,9 @@ def main() -> None:
             sent.append(final.sent_bytes / (data * MIB))
             cells = f"{read[-1]:.2f}× | {sent[-1]:.2%} | {final.received_bytes / (data * MIB):.2%} | {final.seconds / plain.seconds:.2f}×"
             print(f"| {size} | {data} | {cells} | {final.peak_mib} MiB, {counter(daemon, 'status', 'VmHWM') >> 10} MiB |", flush=True)
-    regressions = [has_regressed("read in the final run", max(read), READ_GOAL), has_regressed("sent in the final run", max(sent), SENT_GOAL)]
-    sys.exit(any(regressions))
+    reads_more = has_regressed("read in the final run", max(read), READ_GOAL)
+    sends_more = has_regressed("sent in the final run", max(sent), SENT_GOAL)
+    sys.exit(reads_more or sends_more)
 
 
 if __name__ == "__main__":

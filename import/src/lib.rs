@@ -28,9 +28,14 @@ pub use files::{IMAGES_MAX, Images, Role, Upload};
 pub use place::{Cluster, Placed};
 pub use report::Report;
 pub use survey::{Names, Survey};
+pub use vmdk::is_vmdk_snapshot;
 
 /// The endings of descriptors' names.
 pub const DESCRIPTORS: [&str; 4] = ["ovf", "vmx", "conf", "xml"];
+/// The names by which a request gives the files with the firmware's state. The plan says if it can't use one.
+pub const FIRMWARE_LABELS: [&str; 3] = ["efidisk0", "tpmstate0", "nvram"];
+/// The name of the plan's line which says that the VM was running.
+pub const RUNNING_SOURCE: &str = "source";
 /// For a descriptor, and for all small files of a request together.
 pub const TEXT_BYTES_MAX: usize = 3 << 20;
 /// A vmdk file up to this size may only describe a disk.

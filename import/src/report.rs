@@ -20,6 +20,8 @@ pub struct Report {
     pub advice: Vec<String>,
     /// The devices and disks that the VM loses.
     pub(crate) devices: Vec<String>,
+    /// What shows that the VM ran when its files were listed.
+    pub(crate) sign_of_life: Option<String>,
     /// How many of the settings may break the guest.
     warnings: usize,
 }
@@ -68,11 +70,6 @@ impl Report {
         if !self.advice.iter().any(|given| given == advice) {
             self.advice.push(advice.to_owned());
         }
-    }
-
-    /// `sign`: what shows it.
-    pub(crate) fn source_runs(&mut self, sign: impl Display) {
-        self.warn("source", format_args!("{sign}: the VM was running. Copy its disks while it is off"));
     }
 
     pub(crate) fn compare(&mut self, name: &str, old: &str, new: &str) {

@@ -24,6 +24,23 @@ pub fn is_descriptor(bytes: &[u8]) -> bool {
     !bytes.starts_with(b"KDMV") && letters.windows(10).any(|word| word == b"createtype")
 }
 
+/// Whether VMware would give this name to the changes since a snapshot: "db-000001.vmdk".
+pub fn is_vmdk_snapshot(name: &str) -> bool {
+    let number = name.strip_suffix(".vmdk").and_then(|stem| stem.rsplit_once('-'));
+    number.is_some_and(|(_, digits)| digits.len() == 6 && digits.bytes().all(|digit| digit.is_ascii_digit()))
+}
+
+/// Whether a disk still builds on this parent. A write to the parent changes its CID, so a forgotten snapshot does not count.
+pub fn is_child(child: &[u8], parent: &[u8]) -> bool {
+    let value = |descriptor: &[u8], wanted: &str| {
+        let text = String::from_utf8_lossy(descriptor);
+        let mut pairs = text.lines().filter_map(|line| line.split_once('='));
+        let (_, value) = pairs.find(|(key, _)| key.trim().eq_ignore_ascii_case(wanted))?;
+        Some(value.trim_matches([' ', '\t', '"']).to_lowercase())
+    };
+    value(child, "parentCID").is_some_and(|id| Some(id) == value(parent, "CID"))
+}
+
 pub fn read(disk: &str, text: &str) -> Result<Descriptor, Rejection> {
     let mut sector_bytes = String::new();
     let mut extents = Vec::new();

@@ -57,7 +57,7 @@ pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
         machine.report.lost("suspended state", "the guest boots as after a power cut");
     }
     if let Some(name) = files.names().find(|name| ["lck", "vswp"].contains(&ending(name).as_str())) {
-        machine.report.source_runs(format_args!("{name} is there"));
+        machine.report.sign_of_life = Some(format!("{name} is there"));
     }
     machine
         .report

@@ -372,13 +372,13 @@ impl Task {
 }
 
 impl World {
-    /// The import of this VM, if a run of it was made ahead and it still takes blocks.
+    /// The import of this VM, if a run of it was made ahead.
     pub fn copied_ahead(&self, vm: &Name) -> Option<&Task> {
         let vm = self.vms.get(vm)?;
         let task = self
             .tasks
             .get(vm.task.as_ref()?)
             .filter(|task| matches!(task.kind, TaskKind::VmImport { .. }))?;
-        (task.kind.is_ahead() || self.volumes_of(vm).any(|volume| volume.awaits_blocks())).then_some(task)
+        (task.kind.is_ahead() || self.volumes_of(vm).any(|volume| volume.is_by_blocks())).then_some(task)
     }
 }

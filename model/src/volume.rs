@@ -269,10 +269,14 @@ impl Volume {
         self.spec.clone_of.as_ref().filter(|_| self.status.phase == VolumePhase::Creating)
     }
 
+    /// Whether its file comes as blocks, in several runs.
+    pub fn is_by_blocks(&self) -> bool {
+        self.spec.import.as_ref().is_some_and(|import| import.by_blocks)
+    }
+
     /// Whether it is still being filled with the blocks of a file.
     pub fn awaits_blocks(&self) -> bool {
-        self.status.phase == VolumePhase::Creating
-            && self.spec.import.as_ref().is_some_and(|import| import.by_blocks)
+        self.status.phase == VolumePhase::Creating && self.is_by_blocks()
     }
 
     /// The VM that runs while a snapshot of the volume is taken.

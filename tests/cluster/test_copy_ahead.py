@@ -77,6 +77,9 @@ def test_a_copy_is_kept_from_mistakes_and_goes_with_its_task(start_cluster):
     refused("storage volume import a-root root --raw", "a-root")
     conf("scsi0: lvm:root", "smbios1: uuid=6a0d44c8-1b7f-4e23-b5d9-0c8e7f310008")
     refused("vm import a.conf", "has not the UUID")
+    conf("scsi0: lvm:root", "smbios1: uuid=6a0d44c8-1b7f-4e23-b5d9-0c8e7f310007")
+    Path("b.conf").write_text(Path("a.conf").read_text().replace("name: a", "name: renamed"))
+    refused("vm import b.conf", "copied ahead as vm/a")
     (task,) = pvc("task list --state running")["tasks"]
     pvc(f"task cancel {task['meta']['name']}")
     wait_for("its end", lambda: not pvc("vm list").get("vms") and not volumes())
@@ -96,6 +99,40 @@ def test_a_copy_that_has_rotted_is_repaired(start_cluster):
     # The second block is blank at the source, and so has no data to send.
     assert sent() == BLOCK
     has(hosts, "root")
+
+
+@pytest.mark.long
+def test_a_full_pool_does_not_cost_the_copy(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    for line in ("mkdir /var/lib/pvc/tiny", "mount -t tmpfs -o size=64m tmpfs /var/lib/pvc/tiny"):
+        hosts.local(f"exec hv1 {line}")
+    pvc("storage pool add tiny --local-directory /var/lib/pvc/tiny")
+    make_disk("root", 16 * MIB, 2, 4 * MIB)
+    conf("scsi0: lvm:root")
+    sent("--pool tiny --ahead")
+    change_blocks("root", 1, seed=1)
+    hosts.local("exec hv1 fallocate --length 54M /var/lib/pvc/tiny/other")
+    refused("vm import a.conf --pool tiny --ahead", "too full")
+    hosts.local("exec hv1 rm /var/lib/pvc/tiny/other")
+    assert sent("--pool tiny") == BLOCK
+    has(hosts, "root")
+
+
+@pytest.mark.long
+def test_a_disk_that_fails_does_not_cost_the_other_copies(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    make_disk("root", 16 * MIB, 2, 4 * MIB)
+    make_disk("data", 16 * MIB, 2, 4 * MIB)
+    run("qemu-img convert -O qcow2 data data.qcow2")
+    conf("scsi0: lvm:root", "scsi1: nfs:1/data.qcow2")
+    sent("--ahead")
+    os.truncate("data.qcow2", MIB)
+    refused("vm import a.conf", "a-disk2")
+    wait_for("the first disk", lambda: volume("info a-root")["status"].get("imported"))
+    run("qemu-img convert -O qcow2 data data.qcow2")
+    assert sent() < Path("data.qcow2").stat().st_size
+    has(hosts, "root", "data")
+    hosts.empty("shared")
 
 
 @pytest.mark.long

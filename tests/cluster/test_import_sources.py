@@ -226,6 +226,9 @@ def test_the_drive_of_cloud_init_comes_along(hosts: Cluster) -> None:
     run("qemu-img convert -f raw -O qcow2 seed vm-1-cloudinit.qcow2")
     pvc("vm import a.conf")
     hosts.holds("a-cd1", "seed")
+    assert pvc("storage volume info a-cd1")["spec"]["image"]
+    pvc("vm clone a b")
+    pvc("vm remove b")
     pvc("vm start a")
     assert '"driver":"scsi-cd"' in hosts.local("exec hv1 cat /var/log/libvirt/qemu/a.log")
     pvc("vm stop a")
@@ -253,6 +256,8 @@ def test_one_map_for_many_vms(hosts: Cluster) -> None:
     assert [len(pvc(f"vm info {vm}")["spec"].get("nics", [])) for vm in "ac"] == [1, 0]
     done = shell("pvc -o json vm import --map site/map.yaml --network vmbr0.30=bridge=vmbr0 a.conf b.conf")
     assert done.returncode == 9 and [vm["meta"]["name"] for vm in json.loads(done.stdout)] == ["b"], done
+    shutil.copy("twin.conf", "site/c.conf")
+    refused("vm import --map site/map.yaml c.conf site/c.conf", "to both c.conf and site/c.conf")
     Path("site/map.yaml").write_text("network: {}\n")
     refused("vm import --map site/map.yaml a.conf", "unknown field")
     for vm in "abc":

@@ -170,7 +170,8 @@ def test_guests_keep_their_identities(hosts: Cluster) -> None:
 
     def identity(vm: Any) -> Any:
         devices = vm["spec"]["disks"] + vm["spec"]["nics"]
-        return vm["meta"]["uid"], [[device.get(key) for key in ("bus", "serial", "mac", "pciAddress", "driveAddress")] for device in devices]
+        keys = ("bus", "serial", "mac", "pciAddress", "driveAddress")
+        return vm["meta"]["uid"], [[device.get(key) for key in keys] for device in devices]
 
     assert identity(pvc("vm info pve")) == identity(first)
     command_line(hosts, "pve")

@@ -14,7 +14,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use pvc_import::archive::sparse::Extent;
-use pvc_import::{DESCRIPTORS, VMDK_DESCRIPTOR_BYTES_MAX, ending};
+use pvc_import::{DESCRIPTORS, FIRMWARE_LABELS, VMDK_DESCRIPTOR_BYTES_MAX, ending};
 use pvc_proto::v1::{FilePart, VmImportPlan};
 
 pub use self::request::Depth;
@@ -126,7 +126,10 @@ impl SavedVm {
     /// Finds what the cluster can't see: a locked file, a damaged extent, one file under two names. Nothing is unpacked.
     pub fn check(&mut self, plan: &VmImportPlan, may_run: bool) -> Result<(), Failure> {
         let parts: Vec<&FilePart> = plan.files.iter().flat_map(|file| &file.parts).collect();
-        let is_used = |disk: &String| parts.iter().any(|part| part.file.starts_with(&format!("{disk}/")));
+        let is_used = |disk: &String| {
+            FIRMWARE_LABELS.contains(&disk.to_lowercase().as_str())
+                || parts.iter().any(|part| part.file.starts_with(&format!("{disk}/")))
+        };
         if let Some((name, disk)) =
             self.given.iter().find(|(_, disk)| plan.obstacles.is_empty() && !may_run && !is_used(disk))
         {

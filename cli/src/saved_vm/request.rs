@@ -4,7 +4,7 @@ use std::io;
 
 use pvc_import::archive::qcow2;
 use pvc_import::archive::sparse::ReadAt as _;
-use pvc_import::{Role, Survey, TEXT_BYTES_MAX, VMDK_DESCRIPTOR_BYTES_MAX, ending};
+use pvc_import::{Role, Survey, TEXT_BYTES_MAX, VMDK_DESCRIPTOR_BYTES_MAX, ending, is_vmdk_snapshot};
 use pvc_proto::v1::{ImportVmRequest, SmallFile, TaskFile};
 
 use super::{Entry, Place, SavedVm, staging};
@@ -51,10 +51,13 @@ impl SavedVm {
     }
 
     fn small_files(&mut self, depth: Depth) -> Result<Vec<SmallFile>, Failure> {
+        let is_beside_given = |file: &TaskFile| file.name.contains('/') && file.volume.is_empty();
         let is_small = |file: &TaskFile| match ending(&file.name).as_str() {
             _ if file.name == self.descriptor => true,
             // Beside a given disk are the descriptors of others.
-            _ if depth == Depth::Descriptor || file.name.contains('/') && file.volume.is_empty() => false,
+            _ if depth == Depth::Descriptor || is_beside_given(file) && !is_vmdk_snapshot(&file.name) => {
+                false
+            }
             "mf" => ending(&self.descriptor) == "ovf" && file.size_bytes > 0,
             "vmdk" => (1..=VMDK_DESCRIPTOR_BYTES_MAX).contains(&file.size_bytes),
             _ => false,

@@ -45,6 +45,12 @@ impl Stretch {
         let (hashes, _) = self.0.hashes.as_chunks::<HASH_BYTES>();
         hashes[within as usize / BLOCK_BYTES]
     }
+
+    /// Where the copy has its next data, or the end.
+    fn next_data(&self, offset: u64) -> u64 {
+        let mut blocks = (offset.max(self.0.offset)..self.end()).step_by(BLOCK_BYTES);
+        blocks.find(|block| self.hash_at(*block) != BLANK).unwrap_or(self.end())
+    }
 }
 
 /// The blocks for one request.
@@ -192,7 +198,8 @@ impl<'a> BlockUpload<'a> {
         while let Some(stretch) = stretches.recv().await {
             let end = stretch.end().min(self.source.length);
             while pass.checksum.bytes < end {
-                let offset = self.next_to_read(pass.checksum.bytes, stretch.0.offset)?;
+                let offset =
+                    self.next_to_read(pass.checksum.bytes, stretch.next_data(pass.checksum.bytes))?;
                 let data = self.source.read(offset, PIECE_BYTES.min(end - offset) as usize)?;
                 pass.checksum.add(offset, &data);
                 for (offset, block) in (offset..).step_by(BLOCK_BYTES).zip(data.chunks(BLOCK_BYTES)) {

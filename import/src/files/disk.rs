@@ -141,6 +141,7 @@ impl<'r> Files<'r> {
         report: &mut Report,
     ) -> Result<(), Rejection> {
         self.verify(file.name, descriptor)?;
+        self.refuse_frozen(file, descriptor, report);
         upload.raw = true;
         let directory = file.name.strip_suffix(base_name(file.name)).unwrap_or_default();
         let obstacles = report.obstacles.len();
@@ -177,6 +178,21 @@ impl<'r> Files<'r> {
             disk.compare_size(file.name, upload.size_bytes(), report);
         }
         Ok(())
+    }
+
+    /// The disk below a snapshot lacks the guest's later writes.
+    fn refuse_frozen(&self, file: Listed<'_>, descriptor: &[u8], report: &mut Report) {
+        let prefix = format!("{}-", file.name.strip_suffix(".vmdk").unwrap_or(file.name));
+        let mut beside = self.contents.iter().filter(|(name, _)| name.starts_with(&prefix));
+        let child =
+            beside.find(|(name, bytes)| vmdk::is_vmdk_snapshot(name) && vmdk::is_child(bytes, descriptor));
+        if let Some((child, _)) = child.filter(|_| !self.is_ahead) {
+            report.obstacle(
+                "disk-current",
+                format!("{} lacks the writes since a snapshot, which are in {child}", file.name),
+                "delete the VM's snapshots where it comes from, and consolidate its disks",
+            );
+        }
     }
 
     fn add_file(&self, upload: &mut Upload, disk: &Described<'_>, file: Listed<'r>, report: &mut Report) {

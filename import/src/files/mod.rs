@@ -68,6 +68,8 @@ pub enum Role {
 }
 
 pub struct Files<'r> {
+    /// The disks are copied ahead, so they need not be current.
+    pub is_ahead: bool,
     sizes: BTreeMap<&'r str, u64>,
     /// By the labels of their disks, in lower case.
     given: BTreeMap<String, Listed<'r>>,
@@ -106,6 +108,7 @@ impl<'r> Files<'r> {
             (file.volume.to_lowercase(), Listed { name: &file.name, size_bytes: file.size_bytes })
         });
         let mut files = Files {
+            is_ahead: request.ahead,
             sizes: listed().map(|file| (file.name.as_str(), file.size_bytes)).collect(),
             given: given.collect(),
             given_images: request

@@ -6,8 +6,9 @@ use pvc_model::drive::DriveAddress;
 use pvc_model::{Rejection, vm};
 use pvc_proto::v1::DiskBus;
 
-use super::{boot_place, pci_address};
-use crate::files::{Described, Files, base_name};
+use super::boot_place;
+use super::buses::Buses;
+use crate::files::{Described, Files, Listed, base_name};
 use crate::header::Format;
 use crate::machine::{Disk, Machine};
 use crate::xml::{self, Element, attribute, attribute_of, child, children, value};
@@ -42,6 +43,7 @@ const READ: [&str; 21] = [
 pub(super) fn read(
     machine: &mut Machine,
     devices: &Element,
+    pci: &Buses,
     files: Option<&Files<'_>>,
 ) -> Result<Vec<(u32, String)>, Rejection> {
     let mut elements: Vec<&Element> = children(devices, "disk").collect();
@@ -75,7 +77,7 @@ pub(super) fn read(
             (_, None) if !names.insert(name.clone()) => {
                 return Err(unreadable(format!("two of its disks have the image {name:?}")));
             }
-            _ => read_disk(machine, element, devices, &name, files)?,
+            _ => read_disk(machine, element, devices, pci, &name, files)?,
         }
         booted.extend(boot_place(element).map(|place| (place, label.to_owned())));
     }
@@ -106,6 +108,7 @@ fn read_disk(
     machine: &mut Machine,
     element: &Element,
     devices: &Element,
+    pci: &Buses,
     name: &str,
     files: Option<&Files<'_>>,
 ) -> Result<(), Rejection> {
@@ -118,6 +121,16 @@ fn read_disk(
         && child(element, "backingStore").is_some_and(|store| child(store, "source").is_some())
     {
         return Err(has_parent(label));
+    }
+    let given = files.filter(|files| !files.is_ahead).and_then(|files| files.given(label));
+    let is_below = |file: &Listed<'_>| {
+        let mut stores = xml::all(element, "backingStore").into_iter();
+        base_name(file.name) != base_name(path)
+            && stores.any(|store| base_name(path_of(store)) == base_name(file.name))
+    };
+    if let Some(file) = given.filter(is_below) {
+        let detail = format!("{} lacks the writes since a snapshot, which are in {path}", file.name);
+        machine.report.obstacle("disk-current", detail, "make one image of both with `qemu-img convert`");
     }
     if !xml::all(element, "encryption").is_empty() {
         return Err(unreadable(format!("the disk {label:?} is encrypted by QEMU")));
@@ -151,10 +164,14 @@ fn read_disk(
     match value(element, "serial") {
         serial if !serial.is_empty() => machine.set_serial(&mut disk, &serial),
         _ if bus == DiskBus::Scsi => machine.set_serial(&mut disk, &scsi_alias(element)),
+        _ if matches!(old_bus, "sata" | "ide") => {
+            let serial = ata_serial(machine, element);
+            machine.set_serial(&mut disk, &serial);
+        }
         _ => {}
     }
     if bus == DiskBus::Virtio {
-        disk.settings.pci_address = pci_address(machine, element, true).unwrap_or_default();
+        disk.settings.pci_address = pci.address(element, true).unwrap_or_default();
     } else if kept_bus.is_some() {
         read_drive_address(machine, &mut disk, element);
     }
@@ -215,4 +232,15 @@ fn read_drive_address(machine: &mut Machine, disk: &mut Disk, element: &Element)
 fn scsi_alias(disk: &Element) -> String {
     let [controller, bus, target, unit] = drive_address(disk);
     format!("drive-scsi{controller}-{bus}-{target}-{unit}")
+}
+
+/// QEMU counts two drives for each IDE channel and each SATA port. i440fx has two channels.
+fn ata_serial(machine: &Machine, disk: &Element) -> String {
+    let [controller, _, _, unit] = drive_address(disk).map(u64::from);
+    let first = if machine.spec.machine == "pc" { 5 } else { 1 };
+    let number = match bus_of(disk) {
+        "ide" => 1 + u64::from(index_of(disk)),
+        _ => first + 2 * (6 * controller + unit),
+    };
+    format!("QM{number:05}")
 }

@@ -1,13 +1,15 @@
 //! The domain XML of libvirt, also as `virt-v2v -o local` writes it. It becomes a spec, so the VM has all features of one.
 
+mod buses;
 mod disks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_model::Rejection;
-use pvc_model::pci::{OTHER_DEVICES_MAX, PciAddress};
+use pvc_model::pci::OTHER_DEVICES_MAX;
 use pvc_proto::v1::Firmware;
 
+use self::buses::Buses;
 use crate::files::{Files, base_name};
 use crate::machine::{Machine, Topology, is_true, number};
 use crate::unreadable;
@@ -110,17 +112,19 @@ pub fn read(text: &str, files: Option<&Files<'_>>) -> Result<Machine, Rejection>
     if let Ok(id) = attribute(&domain, "id").parse::<u32>()
         && files.is_some()
     {
-        machine.report.source_runs(format_args!("the domain has the id {id}"));
+        machine.report.sign_of_life = Some(format!("the domain has the id {id}"));
     }
     read_processor_and_memory(&mut machine, &domain)?;
     read_firmware(&mut machine, os, files);
     read_smbios(&mut machine, &domain, os);
-    let mut booted = disks::read(&mut machine, devices, files)?;
-    read_scsi_controllers(&mut machine, devices);
+    let buses = Buses::of(&machine, devices);
+    let mut booted = disks::read(&mut machine, devices, &buses, files)?;
+    read_scsi_controllers(&mut machine, devices, &buses);
     if children(devices, "interface").count() > NICS_MAX {
         return Err(unreadable(format!("its VM has more than {NICS_MAX} NICs")));
     }
-    booted.extend(read_nics(&mut machine, devices));
+    booted.extend(read_nics(&mut machine, devices, &buses));
+    buses.place_bridges(&mut machine, devices);
     read_boot_order(&mut machine, os, booted);
     read_other_devices(&mut machine, &domain, devices);
     Ok(machine)
@@ -223,35 +227,16 @@ fn read_smbios(machine: &mut Machine, domain: &Element, os: &Element) {
 }
 
 /// Their addresses are a part of the disks' names in /dev/disk/by-path.
-fn read_scsi_controllers(machine: &mut Machine, devices: &Element) {
+fn read_scsi_controllers(machine: &mut Machine, devices: &Element, buses: &Buses) {
     let is_virtio_scsi = |controller: &&Element| {
         attribute(controller, "type") == "scsi" && attribute(controller, "model").starts_with("virtio")
     };
     for controller in children(devices, "controller").filter(is_virtio_scsi).take(OTHER_DEVICES_MAX / 2) {
         let index = attribute(controller, "index").parse::<u8>().unwrap_or(0);
-        if let Some(address) = pci_address(machine, controller, true) {
+        if let Some(address) = buses.address(controller, true) {
             machine.spec.pci_addresses.insert(format!("scsi{index}"), address);
         }
     }
-}
-
-/// None: it has none, or one that a spec can't have.
-fn pci_address(machine: &Machine, device: &Element, is_express: bool) -> Option<String> {
-    let address = child(device, "address").filter(|address| attribute(address, "type") == "pci")?;
-    let of = |key| match attribute(address, key) {
-        "" => Some(0),
-        text => text
-            .strip_prefix("0x")
-            .map_or_else(|| text.parse().ok(), |digits| u8::from_str_radix(digits, 16).ok()),
-    };
-    let (bus, slot) = (of("bus")?, of("slot")?);
-    let is_free = match (machine.spec.machine.as_str(), bus) {
-        ("pc", 0) => (2..32).contains(&slot),
-        ("pc", _) => (1..32).contains(&slot),
-        (_, 0) => (3..31).contains(&slot),
-        (_, _) => slot == 0 && is_express,
-    };
-    (is_free && of("function") == Some(0)).then(|| PciAddress { bus, slot }.to_string())
 }
 
 /// The number in a device's own `boot` element.
@@ -284,7 +269,7 @@ fn report_trunk(machine: &mut Machine, label: &str, interface: &Element) {
 }
 
 /// Returns the places in the boot order, with the labels.
-fn read_nics(machine: &mut Machine, devices: &Element) -> Vec<(u32, String)> {
+fn read_nics(machine: &mut Machine, devices: &Element, buses: &Buses) -> Vec<(u32, String)> {
     // Without addresses, libvirt gives NICs the first free slots. Slot 2 is the screen's, if there is one.
     let is_unplaced = machine.spec.machine == "pc"
         && all(devices, "address").iter().all(|it| attribute(it, "type") != "pci");
@@ -304,7 +289,7 @@ fn read_nics(machine: &mut Machine, devices: &Element) -> Vec<(u32, String)> {
         let model = Some(attribute_of(interface, "model", "type"))
             .filter(|model| !model.is_empty())
             .unwrap_or("rtl8139");
-        let address = pci_address(machine, interface, model.starts_with("virtio") || model == "e1000e");
+        let address = buses.address(interface, model.starts_with("virtio") || model == "e1000e");
         let address = address.or_else(|| is_unplaced.then(|| format!("00:{:02x}", first_slot + index)));
         let nic = machine.add_nic(&label, &network, model, attribute_of(interface, "mac", "address"));
         if !port_group(interface).is_empty() {

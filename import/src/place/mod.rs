@@ -11,16 +11,18 @@ use pvc_model::vm::Mac;
 use pvc_proto::v1::{Firmware, ImportVmRequest, VmSpec};
 
 use self::boot::BootOrder;
-use crate::advice;
 use crate::archive::vma;
 use crate::files::Upload;
 use crate::machine::{Machine, name_of};
 use crate::report::Report;
+use crate::{RUNNING_SOURCE, advice};
 
 /// Which VM has an identity now.
 pub struct Cluster<'a> {
     pub mac_user: &'a dyn Fn(Mac) -> Option<String>,
     pub uid_user: &'a dyn Fn(Uid) -> Option<String>,
+    /// Whether the VM of this name is copied ahead.
+    pub is_copy: &'a dyn Fn(&str) -> bool,
     /// Whether all hosts have a machine type.
     pub has_machine: &'a dyn Fn(&str) -> bool,
 }
@@ -66,13 +68,16 @@ pub fn place(machine: Machine, request: &ImportVmRequest, cluster: &Cluster<'_>)
         images: Vec::new(),
         report,
     };
+    if !request.ahead {
+        placed.note_running_source(cluster);
+    }
     if placed.name == title {
         placed.report.kept("name", &title);
     } else {
         placed.report.changed("name", format_args!("{title:?} becomes {}", placed.name));
     }
     placed.report.lift_last();
-    placed.set_uid(uid, cluster);
+    placed.set_uid(uid, request, cluster);
     placed.set_machine_type(machine_type, cluster);
     let mut order = BootOrder::default();
     placed.add_disks(disks, request, &mut order);
@@ -130,9 +135,33 @@ impl Placed {
         user.filter(|user| *user != self.name)
     }
 
-    fn set_uid(&mut self, uid: Option<Uid>, cluster: &Cluster<'_>) {
+    /// A final run uses up the copy, so it can't be repeated.
+    fn note_running_source(&mut self, cluster: &Cluster<'_>) {
+        let Some(sign) = self.report.sign_of_life.take() else { return };
+        if (cluster.is_copy)(&self.name) {
+            let help = "shut it down; if it is off, remove that leftover";
+            self.report.obstacle("source-off", format!("{sign}, so the VM still runs"), help);
+        } else {
+            let detail = format!("{sign}: the VM was running. Copy its disks while it is off");
+            self.report.warn(RUNNING_SOURCE, detail);
+        }
+    }
+
+    /// A copy keeps the UUID of its first run. Only a name in the request says that a second VM is meant.
+    fn set_uid(&mut self, uid: Option<Uid>, request: &ImportVmRequest, cluster: &Cluster<'_>) {
         let Some(uid) = uid else { return };
+        let may_be_mistake = request.name.is_empty() && !(cluster.is_copy)(&self.name);
         match self.other((cluster.uid_user)(uid)) {
+            Some(user) if may_be_mistake && (cluster.is_copy)(&user) => self.report.obstacle(
+                "copied-ahead",
+                format!("a VM with its UUID is copied ahead as vm/{user}"),
+                format!("--name {user} uses that copy; --name {} makes a second VM", self.name),
+            ),
+            Some(user) if may_be_mistake && request.ahead => self.report.obstacle(
+                "uuid-taken",
+                format!("vm/{user} has its UUID, which the final run could not give back"),
+                format!("remove that VM if it was a rehearsal; --name {} takes a new UUID", self.name),
+            ),
             Some(user) => self.report.changed("UUID", format_args!("a new one, because vm/{user} has {uid}")),
             None => {
                 self.report.kept("UUID", uid);

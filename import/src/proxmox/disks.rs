@@ -10,7 +10,7 @@ use super::buses::{Buses, SCSI_CONTROLLERS_MAX};
 use crate::files::{Described, Files, Size, base_name};
 use crate::header::Format;
 use crate::machine::{Disk, MIB, Machine};
-use crate::report::quoted;
+use crate::report::{Report, quoted};
 use crate::settings::Settings;
 
 /// Finds the file of a volume.
@@ -20,6 +20,8 @@ pub struct Volumes<'a> {
     dumped: Vec<&'a str>,
     /// Of all drives. Each storage has names of its own, so two may be equal.
     stems: Vec<&'a str>,
+    /// The same of the volumes that are no longer attached.
+    unused_stems: Vec<&'a str>,
 }
 
 /// "vm-104-disk-0.qcow2" of "local:104/vm-104-disk-0.qcow2".
@@ -33,6 +35,12 @@ fn stem_of(volume: &str) -> &str {
     [".raw", ".qcow2", ".vmdk", ".img"].iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name)
 }
 
+/// Such as "vm-104-disk-0".
+fn is_volume_name(stem: &str) -> bool {
+    let is_number = |text: &str| text.parse::<u32>().is_ok();
+    matches!(stem.split('-').collect::<Vec<_>>()[..], ["vm" | "base", vm, "disk", disk] if is_number(vm) && is_number(disk))
+}
+
 fn format_of(volume: &str) -> Format {
     Format::of_file(name_of(volume)).unwrap_or(Format::Raw)
 }
@@ -41,13 +49,32 @@ impl<'a> Volumes<'a> {
     pub fn of(lines: &[&'a str], files: &'a Files<'a>) -> Self {
         let dumped =
             lines.iter().filter_map(|line| line.strip_prefix(DUMPED)?.strip_prefix("map:")).collect();
-        let volume = |line: &&'a str| {
-            let (key, options) = line.split_once(':')?;
-            let word = key.trim().trim_end_matches(|c: char| c.is_ascii_digit()).to_lowercase();
-            ["ide", "sata", "scsi", "virtio", "efidisk", "tpmstate"].contains(&word.as_str()).then_some(())?;
-            options.split(',').find(|option| option.contains(':'))
+        let stems_of = |words: &[&str]| {
+            let volume = |line: &&'a str| {
+                let (key, options) = line.split_once(':')?;
+                let word = key.trim().trim_end_matches(|c: char| c.is_ascii_digit()).to_lowercase();
+                words.contains(&word.as_str()).then_some(())?;
+                options.split(',').find(|option| option.contains(':'))
+            };
+            lines.iter().filter_map(volume).map(stem_of).collect()
         };
-        Volumes { files, dumped, stems: lines.iter().filter_map(volume).map(stem_of).collect() }
+        let stems = stems_of(&["ide", "sata", "scsi", "virtio", "efidisk", "tpmstate"]);
+        Volumes { files, dumped, stems, unused_stems: stems_of(&["unused"]) }
+    }
+
+    /// A map is written days before, and a disk that has moved since leaves its old volume behind.
+    pub fn refuse_other_volume(&self, drive: &str, volume: &str, report: &mut Report) {
+        let given = self.files.image(drive).or_else(|| Some(self.files.given(drive)?.name));
+        let Some(stem) = given.map(stem_of).filter(|_| !self.files.is_ahead) else { return };
+        if is_volume_name(stem) && stem != stem_of(volume) {
+            let detail = format!("{drive} is {volume}, but {stem} is given for it");
+            report.obstacle("disk-current", detail, "correct --disk or the map, or rename the file");
+        } else if self.unused_stems.contains(&stem) {
+            let detail = format!("{stem}, which is given for {drive}, is also the name of an unused volume");
+            let help =
+                format!("make sure that it is {volume}, and remove the unused one from the configuration");
+            report.obstacle("disk-current", detail, help);
+        }
     }
 
     /// The name of its file. None: the archive does not have the drive.
@@ -178,6 +205,7 @@ fn read_content(
         machine.report.needs_consent(label, "a disk that is not in the archive");
         return Ok(None);
     };
+    volumes.refuse_other_volume(label, volume, &mut machine.report);
     let found = files.find(&name);
     if volume.starts_with("/dev/") && found.is_none() && !is_given {
         machine.report.device(label, "a disk of the host");

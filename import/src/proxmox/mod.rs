@@ -11,6 +11,7 @@ use pvc_model::command::TAGS_MAX;
 use pvc_proto::v1::{Firmware, NicRate};
 
 use self::buses::Buses;
+use crate::FIRMWARE_LABELS;
 use crate::files::Files;
 use crate::machine::{MIB, Machine, Topology, name_of};
 use crate::settings::Settings;
@@ -139,12 +140,18 @@ fn read_firmware(machine: &mut Machine, conf: &mut Settings, volumes: &disks::Vo
     machine.report.dropped_all("machine", kind.into_pairs());
     let meta = Settings::of_list(&conf.take("meta"), "");
     let machine_type = if machine.is_windows() { pinned(&machine_type, meta) } else { machine_type };
+    // A map may name them, also if they are of no use here.
+    for label in FIRMWARE_LABELS.into_iter().filter(|label| conf.has(label)) {
+        volumes.files.given(label);
+    }
     let mut firmware = Firmware::Bios;
     if conf.take("bios").eq_ignore_ascii_case("ovmf") {
         let mut disk = Settings::of_list(&conf.take("efidisk0"), "file");
         firmware = if disk.take_flag("pre-enrolled-keys") { Firmware::SecureBoot } else { Firmware::Uefi };
         if disk.take("efitype").eq_ignore_ascii_case("4m") {
-            let name = volumes.file("efidisk0", &disk.take("file")).unwrap_or_default();
+            let volume = disk.take("file");
+            volumes.refuse_other_volume("efidisk0", &volume, &mut machine.report);
+            let name = volumes.file("efidisk0", &volume).unwrap_or_default();
             machine.variables = volumes.files.variables("efidisk0", &name, true);
         }
     }
@@ -153,7 +160,9 @@ fn read_firmware(machine: &mut Machine, conf: &mut Settings, volumes: &disks::Vo
         let mut tpm = Settings::of_list(&conf.take("tpmstate0"), "file");
         machine.set_tpm();
         if tpm.take("version").eq_ignore_ascii_case("v2.0") {
-            let name = volumes.file("tpmstate0", &tpm.take("file")).unwrap_or_default();
+            let volume = tpm.take("file");
+            volumes.refuse_other_volume("tpmstate0", &volume, &mut machine.report);
+            let name = volumes.file("tpmstate0", &volume).unwrap_or_default();
             machine.tpm_state = volumes.files.tpm_state("tpmstate0", &name);
         }
     }

@@ -131,7 +131,12 @@ impl<'t> OldVm<'t> {
             ..ImportVmRequest::default()
         };
         let mac_user = |mac| site.world.mac_user(mac).map(ToString::to_string);
-        let cluster = Cluster { mac_user: &mac_user, uid_user: &|_| None, has_machine: &|_| false };
+        let cluster = Cluster {
+            mac_user: &mac_user,
+            uid_user: &|_| None,
+            is_copy: &|_| false,
+            has_machine: &|_| false,
+        };
         let placed = place(machine, &request, &cluster);
         let mut spec = placed.spec;
         *report = placed.report;

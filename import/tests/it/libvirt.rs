@@ -119,10 +119,70 @@ fn refusals_name_the_cause() {
 
 #[test]
 fn smbios_values_come_along_if_the_guest_sees_them() {
-    let sysinfo = "<sysinfo type='smbios'><system><entry name='serial'>7</entry></system><chassis/></sysinfo><devices>";
+    let sysinfo =
+        "<sysinfo type='smbios'><system><entry name='serial'>7</entry></system><chassis/></sysinfo><devices>";
     let unseen = example().edit("<devices>", sysinfo);
     assert_eq!(unseen.plan().spec.smbios, None);
     let placed = unseen.edit("</os>", "<smbios mode='sysinfo'/></os>").plan();
     assert_eq!(placed.spec.smbios.as_ref().unwrap().serial, "7");
     reports(&placed, Dropped, &["SMBIOS: the values of <chassis>"]);
+}
+
+#[test]
+fn buses_get_the_numbers_that_the_guest_has_given_them() {
+    let pci = |bus, slot, function| {
+        format!("<address type='pci' bus='{bus}' slot='{slot}' function='{function}'/>")
+    };
+    let controller = |index, model, address| {
+        format!("<controller type='pci' index='{index}' model='{model}'>{address}</controller>")
+    };
+    let mut tree = controller(2, "pcie-to-pci-bridge", pci(1, 0, 0));
+    for (function, index) in [1, 6, 4, 5].into_iter().enumerate() {
+        tree += &controller(index, "pcie-root-port", pci(0, 2, function));
+    }
+    let e1000 = |address| {
+        format!(
+            "<interface type='network'><source network='default'/><model type='e1000'/>{address}</interface>"
+        )
+    };
+    let addresses = |more: String| {
+        let source =
+            example().edit("bus='0x01'", "bus='0x06'").edit("<sound ", &format!("{tree}{more}<sound "));
+        let spec = source.plan().spec;
+        let nics = Vec::from_iter(spec.nics.into_iter().map(|nic| nic.pci_address));
+        (
+            nics.join(" "),
+            Vec::from_iter(spec.pci_addresses.iter().map(|(key, address)| format!("{key}={address}")))
+                .join(" "),
+        )
+    };
+    assert_eq!(addresses(String::new()), ("03:00".into(), String::new()));
+    assert_eq!(addresses(e1000(pci(2, 1, 0))), ("03:00 02:01".into(), "bridge2=01:00".into()));
+    assert_eq!(addresses(e1000(String::new())), ("03:00 ".into(), "bridge7=06:00".into()));
+}
+
+#[test]
+fn ata_disks_keep_the_serial_numbers_that_qemu_gave_them() {
+    let serial = |source: Source| source.plan().spec.disks[1].serial.clone();
+    let sata = example().edit("dev='sdb' bus='scsi'", "dev='sdb' bus='sata'");
+    assert_eq!(serial(sata.clone()), "QM00003");
+    let on_pc = sata.edit("pc-q35-rhel9.4.0", "pc-i440fx-7.2");
+    assert_eq!(serial(on_pc.clone()), "QM00007");
+    assert_eq!(serial(on_pc.edit("dev='sdb' bus='sata'", "dev='hdb' bus='ide'")), "QM00002");
+}
+
+#[test]
+fn the_image_below_an_overlay_is_not_the_disk() {
+    let layered =
+        example().edit("<iotune>", "<backingStore><source file='/images/base.raw'/></backingStore><iotune>");
+    let given = |name: &str| layered.clone().file(name, MIB).given("vdb", name);
+    given("vdb/base.raw").is_refused("lacks the writes since a snapshot");
+    given("vdb/whole.raw").plan();
+}
+
+#[test]
+fn an_empty_bridge_of_i440fx_stays() {
+    let bridge = "<controller type='pci' index='1' model='pci-bridge'><address type='pci' slot='9'/></controller><sound ";
+    let spec = example().edit("pc-q35-rhel9.4.0", "pc-i440fx-7.2").edit("<sound ", bridge).plan().spec;
+    assert_eq!(spec.pci_addresses["bridge1"], "00:09");
 }

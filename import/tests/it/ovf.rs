@@ -168,12 +168,35 @@ fn identities_of_other_vms_are_replaced_and_its_own_are_not() {
         let cluster = Cluster {
             mac_user: &|_| Some(user.into()),
             uid_user: &|_| Some(user.into()),
+            is_copy: &|_| false,
             has_machine: &|_| true,
         };
         let placed = pvc_import::plan(&example().0, &cluster, &Default::default()).unwrap();
         assert_eq!((placed.uid.is_some(), !placed.spec.nics[0].mac.is_empty()), (is_kept, is_kept));
         reports(&placed, Changed, if is_kept { &[] } else { &["UUID: a new one", "a new MAC address"] });
     }
+}
+
+#[test]
+fn a_copy_ahead_is_kept_from_mistakes() {
+    let rule = |copies: &[&str], source: Source| {
+        let cluster = Cluster {
+            mac_user: &|_| None,
+            uid_user: &|_| Some("other".into()),
+            is_copy: &|vm| copies.contains(&vm),
+            has_machine: &|_| true,
+        };
+        let placed = pvc_import::plan(&source.0, &cluster, &Default::default()).unwrap();
+        placed.report.obstacles.first().map(|obstacle| obstacle.rule.to_string())
+    };
+    let ahead = || example().with(|request| request.ahead = true);
+    assert_eq!(rule(&[], ahead()).unwrap(), "uuid-taken");
+    assert_eq!(rule(&["other"], example()).unwrap(), "copied-ahead");
+    assert_eq!(rule(&["other"], ahead().with(|request| request.name = "second".into())), None);
+    assert_eq!(rule(&["other", "b-ro-mail-2-0"], example()), None);
+    let locked = crate::vmx::example().file("wiki.vmx.lck", 0);
+    assert_eq!(rule(&["wiki-7"], locked.clone()).unwrap(), "source-off");
+    assert_eq!(rule(&["wiki-7"], locked.with(|request| request.ahead = true)), None);
 }
 
 #[test]

@@ -239,3 +239,25 @@ fn refusals_name_the_cause() {
     example().edit("agent: 1", "server { listen 80; }").is_refused("line 2");
     example().edit("tag=20", "tag=21").is_refused("\"vmbr0.21\" of net0 is not mapped");
 }
+
+#[test]
+fn a_map_that_is_older_than_a_move_of_the_disk_is_refused() {
+    let given = |source: Source, drive: &str, name: &str| {
+        let path = format!("{drive}/{name}");
+        source.file(&path, 4 * MIB).given(drive, &path)
+    };
+    given(example(), "scsi1", "vm-7-disk-1").plan();
+    given(example(), "efidisk0", "vm-7-disk-1")
+        .is_refused("efidisk0 is local-lvm:vm-7-disk-9, but vm-7-disk-1");
+    let moved = given(example(), "scsi1", "vm-7-disk-3");
+    moved.is_refused("scsi1 is ceph:vm-7-disk-1, but vm-7-disk-3 is given");
+    moved.with(|request| request.ahead = true).plan();
+    let namesake = example().edit("unused0: ceph:vm-7-disk-3", "unused0: lvm:vm-7-disk-1");
+    given(namesake, "scsi1", "vm-7-disk-1").is_refused("also the name of an unused volume");
+}
+
+#[test]
+fn a_map_may_name_variables_that_are_of_no_use() {
+    let old = example().edit(",efitype=4m", "").file("efidisk0/vars", MIB).given("efidisk0", "efidisk0/vars");
+    reports(&old.plan(), Dropped, &["UEFI variables"]);
+}

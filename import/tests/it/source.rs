@@ -80,7 +80,11 @@ impl Source {
         let has_machine = &|machine: &str| machine.ends_with("-7.2");
         let images = [("vms/small", Ok(4 * MIB)), ("vms/open", Err("it is open".to_owned()))];
         let images = images.map(|(path, found)| (path.to_owned(), found)).into();
-        pvc_import::plan(&self.0, &Cluster { mac_user: &|_| None, uid_user: &|_| None, has_machine }, &images)
+        pvc_import::plan(
+            &self.0,
+            &Cluster { mac_user: &|_| None, uid_user: &|_| None, is_copy: &|_| false, has_machine },
+            &images,
+        )
     }
 
     /// It must have no obstacle, and give a valid spec.

@@ -110,3 +110,14 @@ fn refusals_name_the_cause() {
     thrice.edit("FALSE", "TRUE").is_refused("more than 8192 parts");
     example().edit("DMZ", "LAN").is_refused("not mapped");
 }
+
+#[test]
+fn the_disk_below_a_snapshot_is_only_copied_ahead() {
+    let with_snapshot = |parent_id: &str| {
+        let child = format!("CID=22222222\nparentCID={parent_id}\ncreateType=\"seSparse\"\n");
+        example().small("wiki.vmdk", format!("CID=1111aaaa\n{FLAT}")).small("wiki-000001.vmdk", child)
+    };
+    with_snapshot("1111AAAA").is_refused("wiki.vmdk lacks the writes since a snapshot");
+    with_snapshot("1111AAAA").with(|request| request.ahead = true).plan();
+    with_snapshot("33333333").plan();
+}

@@ -91,8 +91,10 @@ impl BackupPlan {
         format!("backup-plan/{}", self.meta.name)
     }
 
-    pub fn covers(&self, vm: &Vm) -> bool {
-        !vm.deleting && (self.spec.tags.is_empty() || !self.spec.tags.is_disjoint(&vm.spec.tags))
+    pub fn covers(&self, world: &World, vm: &Vm) -> bool {
+        !vm.deleting
+            && world.copied_ahead(&vm.meta.name).is_none()
+            && (self.spec.tags.is_empty() || !self.spec.tags.is_disjoint(&vm.spec.tags))
     }
 
     pub fn covers_volume(&self, world: &World, volume: &Volume) -> bool {

@@ -41,8 +41,11 @@ impl<'w> Covered<'w> {
 }
 
 pub fn covered<'w>(world: &'w World, plan: &'w BackupPlan) -> impl Iterator<Item = Covered<'w>> {
-    let vms =
-        world.vms.values().filter(|vm| plan.covers(vm) && !world.is_test_vm(vm)).map(|vm| Covered::Vm(vm));
+    let vms = world
+        .vms
+        .values()
+        .filter(|vm| plan.covers(world, vm) && !world.is_test_vm(vm))
+        .map(|vm| Covered::Vm(vm));
     vms.chain(
         world
             .volumes

@@ -41,7 +41,14 @@ pub(super) async fn receive<'a>(job: &Job<'a>) -> Result<Option<Intake<'a>>, Sto
             return copy.pause().await.map(|()| None);
         };
         let answer = match check(&piece) {
-            Ok(request) => Ok(copy.answer(job, &piece, request).await?),
+            Ok(request) => match copy.answer(job, &piece, request).await {
+                // A failure would delete the copy.
+                Err(error) if error.is_lack_of_room() => {
+                    drop(reply.send(Err(Refusal::NoRoom(error.to_string()))));
+                    return copy.pause().await.map(|()| None);
+                }
+                answer => Ok(answer?),
+            },
             Err(refusal) => Err(refusal),
         };
         drop(reply.send(answer));

@@ -22,6 +22,8 @@ pub enum Refusal {
     OtherFile,
     #[error("the file can't be used: {0}")]
     Unusable(String),
+    #[error("{0}")]
+    NoRoom(String),
 }
 
 pub(super) type Reply = oneshot::Sender<Result<UploadVolumeResponse, Refusal>>;

@@ -267,7 +267,7 @@ impl StorageError {
     pub fn is_lack_of_room(&self) -> bool {
         match self {
             StorageError::Io { source, .. } => source.kind() == std::io::ErrorKind::FileTooLarge,
-            other => matches!(other, StorageError::Full { .. }),
+            other => matches!(other, StorageError::Full { .. } | StorageError::NoRoom { .. }),
         }
     }
 }

@@ -43,6 +43,10 @@ impl ChangedFields {
         ChangedFields { values: values.reflected(), paths: mask.paths.clone() }
     }
 
+    pub fn has(&self, path: &str) -> bool {
+        self.paths.iter().any(|given| given == path)
+    }
+
     /// The spec with the new values. It is not checked yet. `at` is the path of the spec.
     pub fn put_into(&self, at: &FieldPath<'_>, spec: &VmSpec) -> Result<v1::VmSpec, Rejection> {
         self.applied(at, &v1::VmSpec::from(spec))

@@ -39,7 +39,10 @@ fn is_automatic(world: &World) -> bool {
 /// All nodes are reachable, and no task works on a node, a VM or the cluster.
 fn is_calm(world: &World) -> bool {
     let all_heard = world.nodes.values().all(|node| node.is_reachable());
-    all_heard && world.running_tasks().all(|task| matches!(task.subject, Subject::Volume { .. }))
+    all_heard
+        && world
+            .running_tasks()
+            .all(|task| task.kind.is_ahead() || matches!(task.subject, Subject::Volume { .. }))
 }
 
 #[async_trait]

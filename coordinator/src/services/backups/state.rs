@@ -24,7 +24,8 @@ fn is_damaged(world: &World, series: &Series) -> bool {
 }
 
 pub(super) fn of(world: &World, plans: &[(Arc<BackupPlan>, Slots)], vm: &Vm, now: Timestamp) -> BackupState {
-    let (all, plans) = (world.backup_series(vm.uid()), plans.iter().filter(|(plan, _)| plan.covers(vm)));
+    let (all, plans) =
+        (world.backup_series(vm.uid()), plans.iter().filter(|(plan, _)| plan.covers(world, vm)));
     let with_backup = || all.iter().filter_map(|series| Some((series, series.good.as_ref()?)));
     let recency = |(_, last): &(&Series, &GoodBackup)| (!last.time.is_in_future(now), last.time);
     let newest = with_backup().max_by_key(recency);

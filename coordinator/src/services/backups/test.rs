@@ -117,8 +117,9 @@ fn due<'w>(shared: &Shared, world: &'w World) -> Option<(&'w BackupPlan, &'w Vm,
         world.backup_plans.values().filter(|plan| plan.spec.test_days > 0 && is_usable(plan)),
         shared.wall_now(),
     );
-    let covered = plans
-        .flat_map(|plan| world.vms.values().filter(|vm| plan.covers(vm)).map(move |vm| (&**plan, &**vm)));
+    let covered = plans.flat_map(|plan| {
+        world.vms.values().filter(|vm| plan.covers(world, vm)).map(move |vm| (&**plan, &**vm))
+    });
     let due = covered.filter_map(|(plan, vm)| {
         let series = world
             .series_of_plan(vm.uid(), plan)

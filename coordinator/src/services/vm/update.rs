@@ -51,6 +51,10 @@ impl SpecEdit for Edit {
         check_new_cloud_init(world, &subject, Some(&vm.spec), &spec)?;
         vm_spec(&at, &spec)
     }
+
+    fn gives_boot_order(&self) -> bool {
+        self.fields.as_ref().is_some_and(|fields| fields.has("boot_order"))
+    }
 }
 
 pub(in crate::services) fn command(

@@ -10,7 +10,7 @@ use crate::vm::{Disk, Power, VmSpec};
 use crate::volume::{VolumePhase, VolumeSnapshot, VolumeStatus};
 use crate::{Command, Uid};
 
-fn with_ceph() -> Cluster {
+pub(super) fn with_ceph() -> Cluster {
     let mut c = Cluster::newest(&["hv1"]);
     c.ok(SetCeph(Box::new(own("hv1"))));
     c.ok(AddCephPool { name: name("vms") });

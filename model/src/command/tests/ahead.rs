@@ -1,13 +1,15 @@
 //! Imports that are copied ahead.
 
+use super::adoption::with_ceph;
 use super::saved_vms::{MIB, begin};
+use super::schedule::with_plan;
 use crate::command::Command::*;
-use crate::command::{ImportPlan, ImportRun, SpecPatch, VolumeReport};
-use crate::task::{TaskFile, TaskState};
+use crate::command::{Adoption, ImportPlan, ImportRun, SpecPatch, VolumeReport};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
+use crate::task::{TaskFile, TaskState};
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::VmSpec;
-use crate::volume::{Import, Imported, VolumePhase};
+use crate::vm::{Disk, VmSpec};
+use crate::volume::{Import, Imported, VolumePhase, VolumeStatus};
 use crate::{Command, Name, Uid};
 
 const DAY: u64 = 24 * 3_600_000;
@@ -33,13 +35,19 @@ fn import(plan: ImportPlan) -> Command {
 }
 
 fn complete(c: &mut Cluster, volume: &str) {
-    let volume = c.world.volumes[&name(volume)].clone();
-    let mut status = volume.status.clone();
-    status.phase = VolumePhase::Ready;
-    status.size_bytes = MIB;
     let imported =
         Imported { format: "raw".into(), file_bytes: MIB, sha256: String::new(), crc32: String::new() };
-    status.imported = Some(Box::new(imported));
+    report(c, volume, |status| {
+        status.phase = VolumePhase::Ready;
+        status.size_bytes = MIB;
+        status.imported = Some(Box::new(imported));
+    });
+}
+
+fn report(c: &mut Cluster, volume: &str, change: impl FnOnce(&mut VolumeStatus)) {
+    let volume = c.world.volumes[&name(volume)].clone();
+    let mut status = volume.status.clone();
+    change(&mut status);
     let node = status.worker.clone().unwrap();
     let report =
         VolumeReport { name: volume.meta.name.clone(), uid: volume.meta.uid, status, deleted: false };
@@ -76,8 +84,8 @@ fn the_final_run_keeps_the_copies_and_brings_the_settings() {
     }
     assert_eq!((c.world.tasks.len(), c.world.volumes[&name("root")].meta.uid), (1, root));
     complete(&mut c, "root");
-    assert_eq!(c.rule(import(plan(ImportRun::Ahead, &["root", "new"]))), "copied-ahead");
     c.ok(import(last));
+    assert_eq!(c.world.volumes[&name("root")].meta.uid, root);
     assert_eq!(settle(&mut c, &task), Running);
     complete(&mut c, "new");
     assert_eq!(settle(&mut c, &task), Succeeded);
@@ -104,14 +112,13 @@ fn another_vm_pool_or_format_does_not_take_the_copy() {
 
 #[test]
 fn without_a_final_run_nothing_stays() {
-    for end in ["cancel", "month", "stale"] {
+    for end in ["cancel", "month"] {
         let mut c = Cluster::newest(&["hv1"]);
         let task = begin(&mut c, import(plan(ImportRun::Ahead, &["root"])));
         settle(&mut c, &task);
         match end {
             "cancel" => drop(c.ok(CancelTask { name: task.clone() })),
-            "month" => c.now += 31 * DAY,
-            _ => complete(&mut c, "root"),
+            _ => c.now += 31 * DAY,
         }
         assert_eq!(settle(&mut c, &task), if end == "cancel" { Cancelled } else { Failed }, "{end}");
         assert!(c.world.vms.is_empty() && c.world.volumes.is_empty(), "{end}");
@@ -129,4 +136,80 @@ fn a_copy_waits_for_its_node_until_the_next_run() {
     assert_eq!(worker(&c), first);
     c.ok(import(plan(ImportRun::Ahead, &["root"])));
     assert_ne!(worker(&c), first);
+}
+
+#[test]
+fn a_copy_gets_the_serial_numbers_of_a_plain_import() {
+    let volumes = ["customer-database-server-root", "customer-database-server-disk2"];
+    let serials = |runs: &[ImportRun]| {
+        let mut c = Cluster::newest(&["hv1"]);
+        for run in runs {
+            c.ok(import(plan(*run, &volumes)));
+        }
+        Vec::from_iter(c.vm("b").spec.disks.iter().map(|disk| disk.serial_number()))
+    };
+    let plain = serials(&[ImportRun::Final]);
+    assert_ne!(plain[0], plain[1]);
+    assert_eq!(serials(&[ImportRun::Ahead, ImportRun::Final]), plain);
+}
+
+#[test]
+fn one_disk_that_fails_or_is_outdated_does_not_cost_the_others() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let run = |run| import(plan(run, &["small", "large"]));
+    let uids = |c: &Cluster| ["small", "large"].map(|volume| c.world.volumes[&name(volume)].meta.uid);
+    let task = begin(&mut c, run(ImportRun::Ahead));
+    let [small, large] = uids(&c);
+    c.ok(run(ImportRun::Final));
+    complete(&mut c, "small");
+    c.ok(run(ImportRun::Ahead));
+    assert!(uids(&c)[0] != small && uids(&c)[1] == large);
+
+    c.ok(run(ImportRun::Final));
+    complete(&mut c, "large");
+    report(&mut c, "small", |status| {
+        status.phase = VolumePhase::Failed;
+        status.reason = "no room".into();
+    });
+    assert_eq!(settle(&mut c, &task), Running);
+    assert_eq!(c.world.tasks[&task].message, "volume small: no room");
+    let mut repaired = plan(ImportRun::Final, &["small", "large"]);
+    repaired.files[0].0.name = "repaired.raw".into();
+    c.ok(import(repaired));
+    assert!(c.world.volumes[&name("small")].awaits_blocks());
+    complete(&mut c, "small");
+    assert_eq!((settle(&mut c, &task), uids(&c)[1], c.world.volumes.len()), (Succeeded, large, 2));
+}
+
+#[test]
+fn a_continued_import_takes_new_settings_but_no_other_image() {
+    let mut c = with_ceph();
+    let with_image = |image: &str| {
+        let mut plan = plan(ImportRun::Once, &["root"]);
+        plan.spec.disks.push(Disk { pool: Some(name("vms")), ..disk("data", 0) });
+        plan.images.push(Adoption { volume: name("data"), pool: name("vms"), image: image.into() });
+        plan
+    };
+    c.ok(import(with_image("wrong")));
+    assert_eq!(c.rule(import(with_image("right"))), "name-taken");
+    let namesake = ImportPlan { uid: Some(Uid::from_random(6)), ..with_image("wrong") };
+    assert_eq!(c.rule(import(namesake)), "name-taken");
+    let mut larger = with_image("wrong");
+    larger.spec.vcpus = 2;
+    c.ok(import(larger));
+    assert_eq!((c.vm("b").spec.vcpus, c.world.tasks.len()), (2, 1));
+}
+
+#[test]
+fn backups_are_due_from_the_final_run_on() {
+    let mut c = with_plan();
+    let run = |run| import(ImportPlan { name: name("mail"), ..plan(run, &["system"]) });
+    let is_covered = |c: &Cluster| c.world.backup_plans[&name("nightly")].covers(&c.world, &c.vm("mail"));
+    let task = begin(&mut c, run(ImportRun::Ahead));
+    assert!(!is_covered(&c));
+    c.now += DAY;
+    c.ok(run(ImportRun::Final));
+    complete(&mut c, "system");
+    assert_eq!(settle(&mut c, &task), Succeeded);
+    assert!(is_covered(&c) && c.vm("mail").meta.created.0 == c.now);
 }

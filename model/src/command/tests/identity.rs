@@ -1,13 +1,15 @@
 //! Serial numbers, PCI addresses and the generation ID.
 
-use crate::Command;
+use std::sync::Arc;
+
 use crate::command::Command::*;
-use crate::command::{GuestFacts, SpecPatch, VmReport, spec_of_clone};
+use crate::command::{GuestFacts, SpecEdit, SpecPatch, VmReport, spec_of_clone};
 use crate::drive::Drive;
 use crate::network::Attachment;
 use crate::pci::{self, PciAddress};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{Disk, DiskBus, Firmware, Machine, Nic, NicModel, ObservedPhase, Smbios, VmSpec};
+use crate::{Command, Rejection, Vm, World};
 
 const MIB: u64 = 1 << 20;
 
@@ -207,7 +209,7 @@ fn a_drive_address_fits_its_bus_and_goes_with_it() {
 }
 
 #[test]
-fn a_boot_order_follows_its_disks() {
+fn a_boot_order_follows_its_disks_unless_it_is_given() {
     let mut c = Cluster::newest(&["hv1"]);
     let booting = |volumes: &[&str]| VmSpec {
         boot_order: ["cdrom", "disk3", "disk2"].map(|text| text.parse().unwrap()).into(),
@@ -216,8 +218,28 @@ fn a_boot_order_follows_its_disks() {
     assert_eq!(c.rule(CreateVm { name: name("a"), spec: booting(&["root"]) }), "boot-device-exists");
     c.ok(CreateVm { name: name("a"), spec: booting(&["root", "old", "system"]) });
     c.work_volumes();
-    c.ok(replace(booting(&["root", "system"])));
-    assert_eq!(Vec::from_iter(c.vm("a").spec.boot_order.iter().map(ToString::to_string)), ["cdrom", "disk2"]);
+    let order = |c: &Cluster| Vec::from_iter(c.vm("a").spec.boot_order.iter().map(ToString::to_string));
+    assert_eq!(c.rule(replace(booting(&["root", "system"]))), "boot-device-exists");
+    c.ok(replace(booting(&["root", "system", "old"])));
+    assert_eq!(order(&c), ["cdrom", "disk3", "disk2"]);
+    let patch = Box::new(SpecPatch { edit: Some(Arc::new(RemoveSecondDisk)), ..SpecPatch::default() });
+    c.ok(UpdateVm { name: name("a"), patch, expected_revision: 0 });
+    assert_eq!(order(&c), ["cdrom", "disk2"]);
+}
+
+#[derive(Debug)]
+struct RemoveSecondDisk;
+
+impl SpecEdit for RemoveSecondDisk {
+    fn apply(&self, _: &World, vm: &Vm) -> Result<VmSpec, Rejection> {
+        let mut spec = vm.spec.clone();
+        spec.disks.remove(1);
+        Ok(spec)
+    }
+
+    fn gives_boot_order(&self) -> bool {
+        false
+    }
 }
 
 #[test]

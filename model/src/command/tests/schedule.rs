@@ -21,7 +21,7 @@ const HOUR: u64 = 3_600_000;
 const DAY: u64 = DAY_SECONDS as u64 * 1000;
 
 /// "a", "b" and "c" run on one node, and their plan's time has come.
-fn with_plan() -> Cluster {
+pub(super) fn with_plan() -> Cluster {
     let mut c = with_repository();
     for vm in ["b", "c"] {
         c.ok(CreateVm { name: name(vm), spec: VmSpec { disks: vec![disk(vm, MIB)], ..spec() } });

@@ -3,8 +3,8 @@
 //!
 //! What must never happen here: the VM becomes usable without a final run.
 
-use super::import::{self, ImportPlan, ImportRun};
-use super::{define, unfinished};
+use super::import::{self, ImportPlan, ImportRun, Origin};
+use super::unfinished;
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::volume::to_be_deleted;
@@ -13,36 +13,8 @@ use crate::context::Context;
 use crate::name::Name;
 use crate::rejection::Rejection;
 use crate::task::{Task, TaskKind};
-use crate::vm::{Vm, VmSpec};
-use crate::volume::Volume;
+use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
-
-/// Where the content of a disk comes from.
-#[derive(PartialEq)]
-enum Origin<'a> {
-    File { raw: bool },
-    Image(&'a str),
-    Blank,
-}
-
-impl<'a> Origin<'a> {
-    fn of_volume(volume: &'a Volume) -> Self {
-        match (&volume.spec.import, &volume.status.adopted) {
-            (Some(import), _) => Origin::File { raw: import.raw },
-            (None, Some(adopted)) => Origin::Image(&adopted.image),
-            (None, None) => Origin::Blank,
-        }
-    }
-
-    fn of_plan(plan: &'a ImportPlan, volume: &Name) -> Self {
-        let image = plan.images.iter().find(|image| image.volume == *volume);
-        match (plan.import_of(volume), image) {
-            (Some(import), _) => Origin::File { raw: import.raw },
-            (None, Some(image)) => Origin::Image(&image.image),
-            (None, None) => Origin::Blank,
-        }
-    }
-}
 
 fn refusal(task: &Task, detail: String) -> Rejection {
     Rejection::precondition("copied-ahead", task.subject.to_string(), detail)
@@ -65,13 +37,6 @@ pub(in crate::command) fn request(
             "it is copied ahead; `pvc vm import` of this release completes it".to_owned(),
         ));
     }
-    let completed = world.volumes_of_task(&task.meta.name).find(|volume| volume.status.imported.is_some());
-    if let Some(volume) = completed {
-        let detail =
-            format!("an earlier final run with other disks has completed volume {}", volume.meta.name);
-        return import::begun(world, plan)
-            .map_or(Err(refusal(task, detail)), |_| import::request(world, plan, context));
-    }
     let mut draft = Draft::new(world, format!("import vm/{}", plan.name), context);
     renew(&mut draft, task, plan)?;
     Ok(draft.finish_replying(Collection::Tasks, &task.meta.name))
@@ -92,45 +57,83 @@ fn renew(draft: &mut Draft<'_>, task: &Task, plan: &ImportPlan) -> Result<(), Re
     for disk in plan.spec.disks.iter().filter(|disk| own.iter().all(|own| own.meta.name != disk.volume)) {
         volume_checks::refuse_taken(&world, &disk.volume)?;
     }
+    let continues = continues_final_run(&world, task, plan);
     for volume in &own {
-        keep_or_delete(draft, task, plan, volume)?;
+        keep_or_discard(draft, task, plan, volume, continues)?;
     }
+    let kept = draft.world.clone();
     let files =
-        import::make_volumes(draft, &plan.by_blocks(), old.uid(), |name| world.volumes.contains_key(name))?;
-    let spec = VmSpec { generation_id: old.spec.generation_id, ..plan.spec.clone() };
-    let machine_type = import::known_machine(&world, &spec, &plan.machine_type);
-    define::replace(draft, old, Vm { spec, machine_type, ..Vm::clone(old) })?;
-    unfinished::claim(draft, &world, &task.meta.name, &plan.name);
+        import::make_volumes(draft, &plan.by_blocks(), old.uid(), |name| kept.volumes.contains_key(name))?;
+    import::respecify(draft, plan)?;
+    unfinished::claim(draft, &kept, &task.meta.name, &plan.name);
     let kind = TaskKind::VmImport { files, ahead: plan.run == ImportRun::Ahead };
     draft.put_task(Task { kind, ..task.clone() });
     Ok(())
 }
 
-fn keep_or_delete(
+/// Whether complete volumes may still be current. The client compares them, so something else must keep the task from ending before.
+fn continues_final_run(world: &World, task: &Task, plan: &ImportPlan) -> bool {
+    let mut filled = plan.files.iter().flat_map(|(_, content)| content);
+    let has_more =
+        filled.any(|(name, _)| world.volumes.get(name).is_none_or(|volume| volume.status.imported.is_none()));
+    plan.run == ImportRun::Final && !task.kind.is_ahead() && has_more || import::begun(world, plan).is_some()
+}
+
+fn keep_or_discard(
     draft: &mut Draft<'_>,
     task: &Task,
     plan: &ImportPlan,
     volume: &Volume,
+    continues: bool,
 ) -> Result<(), Rejection> {
     let name = &volume.meta.name;
-    let Some(disk) = plan.spec.disks.iter().find(|disk| disk.volume == *name) else {
-        let mut deleted = to_be_deleted(&draft.world, volume);
-        deleted.status.task = None;
-        worker::change(draft, volume, |volume| *volume = deleted);
+    let is_complete = volume.status.imported.is_some();
+    let file =
+        plan.files.iter().find(|(_, content)| content.as_ref().is_some_and(|(filled, _)| filled == name));
+    let has_same_size = file.map(|(file, _)| file.size_bytes)
+        == volume.status.imported.as_ref().map(|imported| imported.file_bytes);
+    let has_failed = volume.status.phase == VolumePhase::Failed;
+    let disk = plan.spec.disks.iter().find(|disk| disk.volume == *name);
+    let Some(disk) = disk.filter(|_| !is_complete || continues && has_same_size && !has_failed) else {
+        discard(draft, volume);
         return Ok(());
     };
-    if draft.world.meant_pool(&import::new_pool(&draft.world, disk)) != volume.spec.pool {
-        return Err(refusal(task, format!("volume {name} was copied into pool {}", volume.spec.pool)));
+    let difference = if draft.world.meant_pool(&import::new_pool(&draft.world, disk)) != volume.spec.pool {
+        Some(format!("volume {name} was copied into pool {}", volume.spec.pool))
+    } else if Origin::of_volume(volume) != Origin::of_plan(plan, name) {
+        Some(format!("volume {name} was copied from a disk in another format"))
+    } else {
+        None
+    };
+    match difference {
+        Some(_) if has_failed || !volume.is_by_blocks() => discard(draft, volume),
+        Some(detail) => return Err(refusal(task, detail)),
+        None if is_complete => {}
+        None => resume(draft, plan, volume),
     }
-    if Origin::of_volume(volume) != Origin::of_plan(plan, name) {
-        return Err(refusal(task, format!("volume {name} was copied from a disk in another format")));
-    }
-    let import = plan.by_blocks().import_of(name).cloned().map(Box::new);
+    Ok(())
+}
+
+fn resume(draft: &mut Draft<'_>, plan: &ImportPlan, volume: &Volume) {
+    let import = plan.by_blocks().import_of(&volume.meta.name).cloned().map(Box::new);
     let is_reachable = |node: &Name| draft.world.nodes.get(node).is_some_and(|node| node.is_reachable());
     let worker = volume.status.worker.clone().filter(is_reachable);
     worker::change(draft, volume, |volume| {
         volume.spec.import = import;
         volume.status.worker = worker;
+        if volume.status.phase == VolumePhase::Failed {
+            volume.status.phase = VolumePhase::Creating;
+            volume.status.reason.clear();
+        }
     });
-    Ok(())
+}
+
+/// Its name is free at once.
+fn discard(draft: &mut Draft<'_>, volume: &Volume) {
+    let mut deleted = to_be_deleted(&draft.world, volume);
+    deleted.meta.name = format!("discarded-{}", volume.meta.uid).parse().expect("it is short");
+    deleted.status.task = None;
+    worker::give_worker(&draft.world, &mut deleted);
+    draft.delete(Collection::Volumes, &volume.meta.name);
+    draft.put_volume(deleted);
 }

@@ -47,6 +47,9 @@ pub struct SpecPatch {
 pub trait SpecEdit: fmt::Debug + Send + Sync {
     /// The VM's spec with the new values.
     fn apply(&self, world: &World, vm: &Vm) -> Result<VmSpec, Rejection>;
+
+    /// Otherwise the boot order follows its devices.
+    fn gives_boot_order(&self) -> bool;
 }
 
 /// The largest number of tags of a VM.
@@ -214,6 +217,9 @@ fn patched(world: &World, vm: &Vm, patch: &SpecPatch) -> Result<VmSpec, Rejectio
     spec.notes.extend(patch.set_notes.clone());
     spec.notes.retain(|key, _| !patch.remove_notes.contains(key));
     nic::patch(vm, &mut spec, &patch.add_nics, &patch.change_nics, &patch.remove_nics)?;
+    if patch.spec.is_none() && !patch.edit.as_ref().is_some_and(|edit| edit.gives_boot_order()) {
+        spec.boot_order = spec.boot_order_of(old);
+    }
     Ok(spec)
 }
 
@@ -299,7 +305,7 @@ pub(in crate::command) fn delete(
     let goes = |volume: &&Arc<Volume>| match volumes {
         volume::OnRemoval::Stay => false,
         volume::OnRemoval::GoWhereMadeWithIt => volume.goes_with(old),
-        volume::OnRemoval::Go => !volume.spec.image,
+        volume::OnRemoval::Go => !volume.spec.image || volume.goes_with(old),
     };
     world.volumes_of(old).filter(goes).try_for_each(|volume| refuse_protected(volume))?;
     claim::require(world, &claim::idle(old), None)?;
@@ -323,7 +329,7 @@ pub(in crate::command) fn delete(
         volume::detach_others(&draft.world, &mut vm);
     }
     if delete_volumes {
-        let own = world.volumes_of(&vm).filter(|volume| !volume.spec.image);
+        let own = world.volumes_of(&vm).filter(goes);
         let wanted: Vec<_> =
             own.map(|volume| Mode::Exclusive.volume(&volume.meta.name, VolumePart::Existence)).collect();
         // A move gives up when its volume is gone.

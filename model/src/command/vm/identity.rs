@@ -21,9 +21,6 @@ pub(in crate::command) fn carry_over(old: &VmSpec, new: &mut VmSpec) {
         new.smbios.clone_from(&old.smbios);
     }
     new.smbios.take_if(|smbios| smbios.values().next().is_none());
-    if new.boot_order == old.boot_order {
-        new.boot_order = new.boot_order_of(old);
-    }
     let is_same_bus = Wanted::of(old).family() == Wanted::of(new).family() && old.raw_xml == new.raw_xml;
     // Forget the addresses that are unchanged, to see which ones the request gives.
     let mut kept = Vec::new();
@@ -199,8 +196,9 @@ fn check_layout(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Reje
         }
     }
     let disks = spec.disks_without_cds().count();
-    let mut booted =
-        spec.boot_order.iter().filter(|_| old.is_none_or(|old| old.boot_order != spec.boot_order));
+    let is_new =
+        old.is_none_or(|old| old.boot_order != spec.boot_order || old.disks_without_cds().count() > disks);
+    let mut booted = spec.boot_order.iter().filter(|_| is_new);
     match booted.find(|device| device.kind == BootKind::Disk && device.index >= disks.max(1)) {
         Some(device) => refuse("boot-device-exists", format!("spec.boot_order: it has no {device}")),
         None => Ok(()),

@@ -1,7 +1,9 @@
 //! Imports a VM. The first decision defines it with its volumes, so their names are reserved; then the client uploads the files.
 //! Until all have arrived and are verified, a failure or a cancellation removes the VM and the volumes.
 
-use super::{define, unfinished};
+use std::sync::Arc;
+
+use super::{define, identity, unfinished};
 use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::adoption::{self, Adoption};
@@ -12,9 +14,9 @@ use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskFile, TaskKind, TaskState};
 use crate::vm::Disk;
 use crate::vm::{Vm, VmSpec};
-use crate::volume::{Import, VolumePhase, VolumeSpec};
+use crate::volume::{Import, Volume, VolumePhase, VolumeSpec};
 use crate::world::World;
-use crate::{feature, machine};
+use crate::{Meta, feature, machine};
 
 /// An interrupted import can be continued the next day.
 const IDLE_HOURS_MAX: u64 = 24;
@@ -61,6 +63,33 @@ impl ImportPlan {
     }
 }
 
+/// Where the content of a disk comes from.
+#[derive(PartialEq)]
+pub(super) enum Origin<'a> {
+    File { raw: bool },
+    Image(&'a str),
+    Blank,
+}
+
+impl<'a> Origin<'a> {
+    pub fn of_volume(volume: &'a Volume) -> Self {
+        match (&volume.spec.import, &volume.status.adopted) {
+            (Some(import), _) => Origin::File { raw: import.raw },
+            (None, Some(adopted)) => Origin::Image(&adopted.image),
+            (None, None) => Origin::Blank,
+        }
+    }
+
+    pub fn of_plan(plan: &'a ImportPlan, volume: &Name) -> Self {
+        let image = plan.images.iter().find(|image| image.volume == *volume);
+        match (plan.import_of(volume), image) {
+            (Some(import), _) => Origin::File { raw: import.raw },
+            (None, Some(image)) => Origin::Image(&image.image),
+            (None, None) => Origin::Blank,
+        }
+    }
+}
+
 pub(in crate::command) fn request(
     world: &World,
     plan: &ImportPlan,
@@ -80,6 +109,8 @@ pub(in crate::command) fn request(
     }
     let mut draft = Draft::new(world, format!("import vm/{name}"), context);
     if let Some(task) = begun(world, plan) {
+        draft.task = Some(task.meta.name.clone());
+        respecify(&mut draft, plan)?;
         // This also checks that the caller may change the VM.
         draft.put_task(task.clone());
         return Ok(draft.finish_replying(Collection::Tasks, &task.meta.name));
@@ -95,6 +126,18 @@ pub(in crate::command) fn request(
     let plan = if is_ahead { &plan.by_blocks() } else { plan };
     let task = begin(&mut draft, plan, |files| TaskKind::VmImport { files, ahead: is_ahead })?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// Gives the unfinished VM the settings of a later run.
+pub(super) fn respecify(draft: &mut Draft<'_>, plan: &ImportPlan) -> Result<(), Rejection> {
+    let old = draft.world.vm(&plan.name)?.clone();
+    let mut spec = VmSpec { generation_id: old.spec.generation_id, ..plan.spec.clone() };
+    // No guest has seen the old spec, so all disks count as new.
+    identity::complete(draft, None, &mut spec);
+    let machine_type = known_machine(&draft.world, &spec, &plan.machine_type);
+    // Backups are due from this time on.
+    let meta = Meta { created: draft.context.now, ..old.meta.clone() };
+    define::replace(draft, &old, Vm { meta, spec, machine_type, ..Vm::clone(&old) })
 }
 
 /// Defines the VM and its volumes, and gives them to a new task. `kind` gets the files.
@@ -130,6 +173,8 @@ pub(super) fn make_volumes(
         let pool = new_pool(&draft.world, disk);
         let new = VolumeSpec {
             import: Some(Box::new(import.clone())),
+            // Only so is a CD backed up, and shared with clones.
+            image: disk.cdrom,
             admin_only: spec.admin_only,
             node: local_node(&draft.world, spec, &pool),
             ..VolumeSpec::new(pool, 0)
@@ -171,7 +216,7 @@ pub(in crate::command) fn known_machine(world: &World, spec: &VmSpec, machine_ty
     if fits && is_known { machine_type.to_owned() } else { String::new() }
 }
 
-/// The running import of the same files into the same pools.
+/// The running import of the same VM, from the same files and images into the same pools.
 pub(super) fn begun<'w>(world: &'w World, plan: &ImportPlan) -> Option<&'w Task> {
     let vm = world.vms.get(&plan.name)?;
     let task =
@@ -185,7 +230,11 @@ pub(super) fn begun<'w>(world: &'w World, plan: &ImportPlan) -> Option<&'w Task>
         let disks: Vec<_> = spec.disks.iter().map(place).collect();
         (disks, spec.nics.iter().map(|nic| nic.attachment.clone()).collect::<Vec<_>>(), spec.admin_only)
     };
+    let has_its_origin =
+        |volume: &Arc<Volume>| Origin::of_volume(volume) == Origin::of_plan(plan, &volume.meta.name);
     let is_same = plan.run != ImportRun::Ahead
+        && plan.uid.is_none_or(|uid| world.vm_by_uid(uid).is_some())
+        && unfinished::volumes(world, task, vm).iter().all(has_its_origin)
         && !task.kind.is_ahead()
         && task.kind.files().iter().map(key).eq(plan.files.iter().map(|(file, _)| key(file)))
         && places(&vm.spec) == places(&plan.spec);
@@ -232,23 +281,22 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         return unfinished::undo(draft, task, vm, "", false);
     }
     let ahead = task.kind.is_ahead();
-    let is_copy = ahead || volumes.iter().any(|volume| volume.awaits_blocks());
+    let is_copy = draft.world.copied_ahead(&vm.meta.name).is_some();
     let hours = if is_copy { AHEAD_HOURS_MAX } else { IDLE_HOURS_MAX };
     let is_idle = task.kind != TaskKind::VmAdopt
         && draft.context.now.millis_since(task.meta.updated) > hours * 3_600_000;
     let abandoned = || is_idle.then(|| format!("nothing was uploaded for {hours} hours"));
-    // The next final run would take it for its own.
-    let stale = volumes.iter().find(|volume| ahead && volume.status.imported.is_some());
-    let stale = stale.map(|volume| format!("an earlier final run has completed volume {}", volume.meta.name));
     let failed = volumes.iter().find(|volume| volume.status.phase == VolumePhase::Failed);
     let failed = failed.map(|volume| format!("volume {}: {}", volume.meta.name, volume.status.reason));
     let files = task.kind.files();
-    if let Some(failure) = failed
-        .or(stale)
-        .or_else(|| files.iter().find_map(|file| damage(&draft.world, file)))
-        .or_else(abandoned)
-    {
-        return unfinished::undo(draft, task, vm, &failure, false);
+    let damaged = || files.iter().filter(|_| !ahead).find_map(|file| damage(&draft.world, file));
+    match (failed.or_else(damaged), abandoned()) {
+        // The other disks keep their copies for the next run.
+        (Some(failure), None) if is_copy => return draft.set_stage(name, 0, &failure),
+        (Some(failure), _) | (None, Some(failure)) => {
+            return unfinished::undo(draft, task, vm, &failure, false);
+        }
+        (None, None) => {}
     }
     if ahead {
         return draft.set_stage(name, 0, "is copied ahead, and waits for the final run");

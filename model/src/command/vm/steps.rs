@@ -264,7 +264,7 @@ fn remove(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
             let Some(volume) = draft.world.volumes.get(&disk.volume).cloned() else {
                 continue;
             };
-            if volume.spec.image {
+            if volume.spec.image && !volume.goes_with(vm) {
                 continue;
             }
             if draft.world.users_of_volume(&disk.volume).any(|user| *user != vm.meta.name) {

@@ -83,6 +83,7 @@ impl Transfers for HostCalls {
             Refusal::NotNow => (Code::Unavailable, "file-usable"),
             Refusal::OtherFile => (Code::FailedPrecondition, "same-file"),
             Refusal::Unusable(_) => (Code::FailedPrecondition, "file-usable"),
+            Refusal::NoRoom(_) => (Code::FailedPrecondition, "pool-has-room"),
         };
         let subject = volume().map_or_else(|| format!("volume/{uid}"), |volume| volume.subject());
         Err(status::of(code, rule, &subject, &refusal.to_string(), "see `pvc storage volume list`", None))

@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use pvc_proto::v1::Task;
+use pvc_proto::v1::{GetVolumeRequest, Task, VmImportPlan, VolumePhase};
 use tokio::time::sleep;
 
 use super::files::{Opened, finish, has_disks, is_disk};
+use crate::call::Session;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::follow;
@@ -45,16 +46,56 @@ fn sent_bytes(disks: &[Disk<'_>]) -> u64 {
 pub(super) async fn run(
     cx: &mut Context<'_>,
     task: &Task,
+    plan: &VmImportPlan,
     files: &[Opened<'_>],
     is_ahead: bool,
 ) -> Result<u64, Failure> {
-    let run = async {
-        if is_ahead { Ok(sent_bytes(&compare(cx, files).await?)) } else { complete(cx, task, files).await }
+    let session = cx.session()?;
+    let watch = async {
+        loop {
+            sleep(CONFIRM_EVERY).await;
+            if let Some(failure) = failed_volume(&session, plan).await {
+                return failure;
+            }
+        }
     };
+    let run = async { if is_ahead { copy(cx, files).await } else { complete(cx, task, files).await } };
     tokio::select! {
-        sent = run => sent,
+        sent = run => match sent {
+            Err(failure) if failure.exit != Exit::Unreachable => Err(failed_volume(&session, plan).await.unwrap_or(failure)),
+            sent => sent,
+        },
+        failure = watch => Err(failure),
         _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::Interrupted, &task.subject, "the import was interrupted")),
     }
+}
+
+/// The task outlives it, so that the other disks keep their copies.
+async fn failed_volume(session: &Session, plan: &VmImportPlan) -> Option<Failure> {
+    for disk in plan.spec.iter().flat_map(|spec| &spec.disks) {
+        let request = GetVolumeRequest { name: disk.volume.clone(), ..GetVolumeRequest::default() };
+        let status = session.call(request).await.ok().and_then(|volume| volume.status);
+        if let Some(status) = status.filter(|status| status.phase() == VolumePhase::Failed) {
+            let failure = Failure::new(Exit::TaskFailed, format!("volume/{}", disk.volume), status.reason);
+            return Some(
+                failure
+                    .rule("task-failed")
+                    .help("the next run sends this disk again; the others keep their copies"),
+            );
+        }
+    }
+    None
+}
+
+async fn copy(cx: &mut Context<'_>, files: &[Opened<'_>]) -> Result<u64, Failure> {
+    let disks = compare(cx, files).await?;
+    let Some(disk) = disks.iter().find(|disk| disk.pass.was_complete) else { return Ok(sent_bytes(&disks)) };
+    let subject = format!("volume/{}", disk.opened.file.volume);
+    let failure =
+        Failure::new(Exit::Conflict, subject, "its node still completes it for an earlier final run");
+    Err(failure
+        .rule("volume-busy")
+        .help("repeat the command when `pvc storage volume list` shows it as ready"))
 }
 
 async fn complete(cx: &mut Context<'_>, task: &Task, files: &[Opened<'_>]) -> Result<u64, Failure> {

@@ -157,6 +157,26 @@ impl Map {
         all.map(|(disk, path)| (disk.to_lowercase(), path.clone())).collect()
     }
 
+    /// Two sources may have one file name, and so one entry.
+    pub fn refuse_shared_disks(&self, sources: &[PathBuf]) -> Result<(), Failure> {
+        let mut owners = BTreeMap::new();
+        for source in sources {
+            for disk in self.disks(source).into_values() {
+                let place = match disk {
+                    DiskSource::File(path) => path.display().to_string(),
+                    DiskSource::Rbd(image) => format!("rbd:{image}"),
+                };
+                let first = *owners.entry(place.clone()).or_insert(source);
+                if first != source && pvc_import::ending(&place) != "iso" {
+                    let detail =
+                        format!("it gives {place} to both {} and {}", first.display(), source.display());
+                    return Err(Failure::usage("--map", detail).help("name each source there by its path"));
+                }
+            }
+        }
+        Ok(())
+    }
+
     pub fn apply(&self, request: &mut ImportVmRequest, survey: &Survey) {
         request.networks = self.networks.of(&survey.networks, !request.nics.is_empty());
         request.pools = self.pools.of(&survey.storages, !self.pool.is_empty());

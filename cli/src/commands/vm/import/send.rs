@@ -23,12 +23,15 @@ pub async fn files(
 ) -> Result<Option<u64>, Failure> {
     let id = name(task.meta.as_ref());
     let sent = match open(task, plan, saved) {
-        Ok(opened) if plan.by_blocks => ahead::run(cx, task, &opened, is_ahead).await.map(Some),
+        Ok(opened) if plan.by_blocks => ahead::run(cx, task, plan, &opened, is_ahead).await.map(Some),
         Ok(opened) => send(cx, task, opened).await.map(|()| None),
         Err(failure) => Err(failure),
     };
     match sent {
         Ok(bytes) => Ok(bytes),
+        Err(failure) if failure.rule == SAME_FILE && plan.by_blocks => {
+            Err(failure.help("the VM has run since an earlier final run; repeat it with --ahead, and then without"))
+        }
         Err(failure) if failure.rule == SAME_FILE => Err(failure.help(format!(
             "only the first files continue the import. If the VM has run since, begin again after: pvc task cancel {id}"
         ))),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use pvc_import::RUNNING_SOURCE;
 use pvc_proto::v1::{Vm, VmImportPlan};
 
 use super::map::Map;
@@ -25,6 +26,7 @@ pub async fn run(cx: &mut Context<'_>, import: &Import, map: &Map) -> Result<(),
     if let Some((option, _)) = of_one_vm.iter().find(|(_, is_given)| *is_given) {
         return Err(Failure::usage(*option, "it is for one source"));
     }
+    map.refuse_shared_disks(&import.sources)?;
     let mut summary = Summary::default();
     for source in &import.sources {
         let mut outcome = Outcome { source: source.display().to_string(), ..Outcome::default() };
@@ -66,9 +68,11 @@ impl Summary {
             return Err(failure.rule("name-taken").help("import it alone, with --name"));
         }
         self.sources.insert(outcome.vm.clone(), outcome.source.clone());
+        let running = prepared.plan.settings.iter().find(|setting| setting.name == RUNNING_SOURCE);
+        outcome.note = running.map(|setting| setting.detail.clone()).unwrap_or_default();
         if !import.dry_run {
             let imported = prepared.import(cx).await?;
-            outcome.note = imported.sent.unwrap_or_default();
+            outcome.note.extend(imported.sent);
             self.vms.push(imported.vm);
             return Ok(());
         }

@@ -19,6 +19,7 @@ pub(super) fn plan(
     let cluster = Cluster {
         mac_user: &|mac| world.mac_user(mac).map(ToString::to_string),
         uid_user: &|uid| world.vm_by_uid(uid).map(|vm| vm.meta.name.to_string()),
+        is_copy: &|vm| vm.parse().is_ok_and(|vm| world.copied_ahead(&vm).is_some()),
         has_machine: &|wanted| {
             world
                 .nodes
