@@ -39,5 +39,10 @@ exec unshare --mount --propagation private bash -euc '
   fi
   cp /etc/hosts "$root/etc/hosts"
   here=$PWD
-  exec chroot "$root" /usr/bin/env --chdir="$here" "$@"
+  # After chroot, the kernel would refuse the user namespaces that the sandbox of disk images needs.
+  cd "$root"
+  pivot_root . .
+  umount --lazy .
+  cd "$here"
+  exec "$@"
 ' in-release "$@"
