@@ -6,7 +6,7 @@ STORED = {
     "export": 5.8,
     # Of the data of a disk that was copied ahead.
     "read in the final run": 1.0,
-    "sent in the final run": 0.0105,
+    "sent in the final run": 0.0101,
     # Beside restic.
     "first backup": 0.22,
     "1 % changed": 0.021,
