@@ -127,13 +127,34 @@ async fn unpack(archive: PathBuf, into: &Path) {
     Cmd::new("tar").arg("-xzf").arg(archive).arg("-C").arg(into).run(Duration::from_secs(60)).await.unwrap();
 }
 
+/// A domain's lines, without those that libvirt would add by itself: the channel's controller, and the address that follows from a
+/// drive's name.
+fn hardware(domain: &str) -> Vec<&str> {
+    const CONTROLLER: &str = r#"<controller type="virtio-serial" index="0"/>"#;
+    let mut implied = None;
+    let is_stated = |line: &&str| {
+        let line = line.trim();
+        if let Some(letter) = line.strip_prefix(r#"<target dev="sd"#).and_then(|rest| rest.bytes().next()) {
+            let unit = letter - b'a';
+            implied =
+                Some(format!(r#"<address type="drive" controller="0" bus="0" target="0" unit="{unit}"/>"#));
+        }
+        !line.contains("<pvc:vm") && line != CONTROLLER && implied.as_deref() != Some(line)
+    };
+    let mut lines: Vec<&str> = domain.lines().filter(is_stated).collect();
+    // With an address of its own, its place in the document does not matter.
+    if let Some(start) = lines.iter().position(|line| line.trim() == CONTROLLER.replace("/>", ">")) {
+        lines[start..].rotate_left(3);
+    }
+    lines
+}
+
 /// Guests find the same hardware and the same bytes.
 async fn vms_are_the_same(bench: &Bench, format: u32) {
     let release = release(format);
     for (vm, was) in files(&release.join("domains")) {
         let dump = bench.typed(&format!("vm dump {vm}")).await;
-        let hardware: Vec<&str> = dump.lines().filter(|line| !line.contains("<pvc:vm")).collect();
-        assert_eq!(hardware, was.lines().collect::<Vec<_>>(), "{vm}");
+        assert_eq!(hardware(&dump), hardware(&was), "{vm}");
     }
     // The stored nodes count as reachable before they have reported their new release.
     eventually("a higher feature level", bench.limit, async || {
