@@ -75,7 +75,7 @@ PARTS = [
     Part("storage/pools", "it", {"name": "it", "spec": {"kind": "POOL_KIND_DIRECTORY", "path": f"{SHARED}/second"}}, "storage/pools/it"),
 ]
 # Clients of earlier releases leave these out, so a spec without them does not take them back.
-KEPT_IF_LEFT_OUT = [("home",), ("nics", 0, "name"), ("copyTo",), ("smbios", "manufacturer")]
+KEPT_IF_LEFT_OUT = [("home",), ("nics", 0, "name"), ("copyTo",), ("smbios", "family")]
 # Other values, by the end of a field's path. Further fields get one by their type.
 VALUES = {
     "at": "04:00", "bootOrder": ["network"], "cache": "writeback", "copyKeep": "1y", "copyTo": "far", "cpuModel": "qemu64",
