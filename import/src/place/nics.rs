@@ -19,7 +19,8 @@ impl Placed {
         cluster: &Cluster<'_>,
         order: &mut BootOrder,
     ) {
-        let (mut networks, mut given) = (Mapping::new(&request.networks), request.nics.iter());
+        let mut networks = Mapping::new(&request.networks);
+        let mut given = request.nics.iter();
         for mut nic in nics {
             let saved = nic.settings.clone();
             match (networks.find(&nic.names()), given.next()) {

@@ -217,7 +217,7 @@ fn storages_are_mapped_to_pools() {
     let mapped = example().with(|it| drop(it.pools.insert("ceph".into(), "vms".into())));
     mapped.is_refused("no pool is given for \"local\"");
     let disks = mapped.with(|it| it.pool = "rest".into()).plan().spec.disks;
-    assert_eq!(Vec::from_iter(disks.iter().map(|it| &it.pool)), ["rest", "vms", "vms", "rest"]);
+    assert_eq!(Vec::from_iter(disks.iter().map(|disk| &disk.pool)), ["rest", "vms", "vms", "rest"]);
 }
 
 #[test]
