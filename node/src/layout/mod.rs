@@ -11,6 +11,7 @@
 mod ifupdown;
 mod networkd;
 mod proof;
+mod resolver;
 mod survey;
 mod takeover;
 pub mod trial;
@@ -164,8 +165,6 @@ impl Layouts {
             format!("ExecStopPost=\"{}\" --config \"{config}\" try-layout --undo", program.display()),
             format!("RuntimeMaxSec={}", 3 * TRIAL_SECONDS),
             "TimeoutStopSec=300".to_owned(),
-            // A DHCP client that ifup starts must outlive the unit.
-            "KillMode=process".to_owned(),
         ];
         let start = Cmd::new("systemd-run")
             .args([

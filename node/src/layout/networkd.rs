@@ -92,6 +92,7 @@ fn network(plan: &Takeover, device: &HostDevice) -> String {
     }
     device.addresses.iter().for_each(|address| line(format!("Address={address}")));
     plan.name_servers.iter().filter(|_| is_main).for_each(|server| line(format!("DNS={server}")));
+    plan.search_domains.iter().filter(|_| is_main).for_each(|domain| line(format!("Domains={domain}")));
     for route in plan.routes.iter().filter(|route| route.dev == *name) {
         line(format!("\n[Route]\nGateway={}", route.gateway));
         (route.dst != "default").then(|| line(format!("Destination={}", route.dst)));

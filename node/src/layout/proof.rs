@@ -13,6 +13,8 @@ use super::survey::{self, Survey};
 use super::takeover::Takeover;
 
 const SMALL_BYTES: usize = 64;
+/// A kernel answers one probe a second. Each unanswered one waits longer than that.
+const PROBES: usize = 3;
 
 /// The error is what does not work.
 pub(super) async fn prove(plan: &Takeover, order: &Order, gateways: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
@@ -66,8 +68,13 @@ async fn reach_witness(plan: &Takeover, order: &Order, network: &Segment) -> any
     let bytes = its_mtu.min(plan.layout.mtu_of(network)) as usize;
     let device = plan.layout.device_of(network);
     let any = async |bytes| {
-        let probes = witnesses.iter().map(|(_, address, _)| arrives_by(Some(&device), *address, bytes));
-        join_all(probes).await.into_iter().any(|arrived| arrived.unwrap_or(false))
+        for _ in 0..PROBES {
+            let probes = witnesses.iter().map(|(_, address, _)| arrives_by(Some(&device), *address, bytes));
+            if join_all(probes).await.into_iter().any(|arrived| arrived.unwrap_or(false)) {
+                return true;
+            }
+        }
+        false
     };
     if any(bytes).await {
         return Ok(());

@@ -20,6 +20,7 @@ pub(super) struct Survey {
     /// The devices of the layout that the host has.
     pub of_layout: BTreeSet<String>,
     pub name_servers: Vec<IpAddr>,
+    pub search_domains: Vec<String>,
 }
 
 /// As `ip -json -details address` prints it.
@@ -110,6 +111,7 @@ impl Survey {
             devices,
             routes,
             name_servers,
+            search_domains: super::resolver::search_domains(),
         })
     }
 

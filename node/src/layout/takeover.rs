@@ -30,6 +30,7 @@ pub(super) struct Takeover {
     /// The device that the host waits for when it boots.
     pub main_device: String,
     pub name_servers: Vec<IpAddr>,
+    pub search_domains: Vec<String>,
     /// Changes of the daemon's configuration.
     pub settings: Vec<(&'static str, Option<String>)>,
 }
@@ -53,6 +54,9 @@ impl Takeover {
                 has(address) || !order.in_use.contains(&address),
                 "it would lose {address} on {device}, which the cluster uses"
             );
+            if old.dynamic && has(address) {
+                losses.push(format!("its DHCP lease, and keeps {address}: reserve that in the DHCP server"));
+            }
             // The others move with the primary.
             losses.extend(
                 (!has(address) && !old.secondary && prefix != 32)
@@ -72,6 +76,7 @@ impl Takeover {
                 .collect(),
             main_device: layout.device_of(main),
             name_servers: survey.name_servers.clone(),
+            search_domains: survey.search_domains.clone(),
             settings: settings(&layout, config, &replaced),
             layout,
             devices,

@@ -12,6 +12,7 @@ use pvc_proto::internal::v1::TrialState;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use super::resolver::Resolver;
 use super::survey::{Device, Route, Survey};
 use super::takeover::Takeover;
 use super::{
@@ -35,6 +36,8 @@ struct Before {
     routes: Vec<Route>,
     of_ifupdown: Vec<String>,
     had_networkd: bool,
+    #[serde(default)]
+    resolver: Option<Resolver>,
 }
 
 fn open(config_path: &Path) -> anyhow::Result<Layouts> {
@@ -67,6 +70,7 @@ async fn try_and_keep(host: &Layouts) -> anyhow::Result<()> {
     write(&host.run_file(UNDO_FILE), &before)?;
 
     let files = networkd::render(&plan);
+    let resolver = before.resolver.as_ref();
     for device in before.of_ifupdown.iter().rev() {
         attempt("ifdown", ["--force", device]).await;
     }
@@ -80,6 +84,7 @@ async fn try_and_keep(host: &Layouts) -> anyhow::Result<()> {
 
     let mut is_started = false;
     loop {
+        resolver.map(Resolver::restore).transpose()?;
         let proven = proof::prove(&plan, &order, &gateways).await;
         if proven.is_ok() && !std::mem::replace(&mut is_started, true) {
             command("systemctl", ["start", "--no-block", "pvcd.service"]).await?;
@@ -101,7 +106,7 @@ async fn try_and_keep(host: &Layouts) -> anyhow::Result<()> {
     // From here on there is no way back.
     durable_file::remove(&host.run_file(UNDO_FILE))?;
     let stored = config_edit::edit(&host.config_path, &host.config_path, &plan.settings);
-    let disabled = ifupdown::disable(&names);
+    let disabled = ifupdown::disable(&names).and(resolver.map_or(Ok(()), Resolver::keep));
     networkd::end_trial()?;
     attempt("networkctl", ["reload"]).await;
     host.note(TrialState::Kept, "")?;
@@ -134,6 +139,7 @@ impl Before {
             nics,
             unmanaged,
             had_networkd,
+            resolver: Resolver::of_host(),
         }
     }
 
@@ -174,7 +180,11 @@ impl Before {
             attempt("systemctl", ["start", NETWORKD]).await;
         }
         for device in &self.of_ifupdown {
-            attempt("ifup", ["--force", device]).await;
+            // A DHCP client outlives ifup. It would keep the trial's unit from ending.
+            attempt("systemd-run", ["--scope", "--quiet", "--collect", "ifup", "--force", device]).await;
+        }
+        if let Some(Err(error)) = self.resolver.as_ref().map(Resolver::restore) {
+            tracing::error!(%error, "the name servers could not be restored");
         }
     }
 }

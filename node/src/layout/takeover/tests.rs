@@ -48,6 +48,15 @@ fn upstream() -> Value {
 }
 
 #[test]
+fn a_lease_that_becomes_static_is_named_and_the_search_domains_stay() {
+    let mut survey = Survey { search_domains: vec!["site.example".to_owned()], ..survey(&[]) };
+    survey.devices[0].addr_info[0].dynamic = true;
+    let plan = plan(&[cluster(), upstream()], &survey).expect("a plan");
+    assert_eq!(plan.losses[0], "its DHCP lease, and keeps 10.0.0.11: reserve that in the DHCP server");
+    assert!(networkd::render(&plan)["bond0.network"].contains("\nDomains=site.example\n"));
+}
+
+#[test]
 fn routes_and_settings_follow_their_subnets() {
     let plan = plan(&[cluster(), upstream()], &survey(&[])).expect("a plan");
     assert_eq!(plan.losses, ["192.0.2.5/24 on eno2"]);
