@@ -2,10 +2,11 @@
 //! looks for them. `bootstrap` writes them first. `node` reads them, and renews certificates before they
 //! expire.
 //!
-//! This crate does not know the cluster's state, and only accesses files of this host.
+//! This crate does not know the cluster's state, and only accesses files and disks of this host.
 
 pub mod config_edit;
 pub mod daemon_config;
+pub mod disks;
 pub mod durable_file;
 pub mod libvirt_pki;
 pub mod libvirt_uuid;

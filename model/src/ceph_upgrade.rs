@@ -25,7 +25,21 @@ impl CephPart {
 
 /// The first number of the node's installed version. None: it has no Ceph, or has not reported it.
 fn release(node: &Node) -> Option<u32> {
-    node.status.facts.ceph.version.split('.').next()?.parse().ok()
+    release_of(&node.status.facts.ceph.version)
+}
+
+/// 18 of "18.2.7".
+pub fn release_of(version: &str) -> Option<u32> {
+    version.split('.').next()?.parse().ok()
+}
+
+/// Why this coordinator's monitor can't join those that run. None: its release is no obstacle.
+pub fn too_old(world: &World, node: &Node, running: &[String]) -> Option<String> {
+    let running =
+        world.nodes.values().filter(|other| running.iter().any(|name| name == other.meta.name.as_str()));
+    let oldest = running.filter_map(|other| release(other)).min()?;
+    let own = release(node).filter(|own| *own < oldest)?;
+    Some(format!("it has Ceph {own}, and the other monitors have {oldest}"))
 }
 
 /// The next programs to restart, or why they must wait. None: all that run are the installed ones.

@@ -81,6 +81,8 @@ pub struct ClusterSpec {
     pub fabric: Fabric,
     /// Viewers get no console logs and no user-data, and operators attach no VM to the hosts' networks.
     pub strict_roles: bool,
+    /// Each coordinator runs `pvc-api` with the web interface.
+    pub web_on_coordinators: bool,
 }
 
 impl Default for ClusterSpec {
@@ -100,6 +102,7 @@ impl Default for ClusterSpec {
             floating: None,
             fabric: Fabric::default(),
             strict_roles: false,
+            web_on_coordinators: false,
         }
     }
 }

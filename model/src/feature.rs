@@ -125,6 +125,12 @@ pub const GUEST_LAYOUT: u32 = 4;
 /// From this level on, an import can be copied ahead, and adopt RBD images.
 pub const COPY_AHEAD: u32 = 4;
 
+/// From this level on, VMs have a hardware version.
+pub const HARDWARE_VERSIONS: u32 = 4;
+
+/// From this level on, nodes report their missing bridges, and the cluster stores that its coordinators serve the web interface.
+pub const SITE_CHOICES: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };

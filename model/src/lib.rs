@@ -28,6 +28,7 @@ pub mod feature;
 pub mod fence;
 pub mod guard;
 pub mod hang;
+pub mod hardware_version;
 pub mod health;
 pub mod host_networks;
 pub mod incident;

@@ -13,6 +13,7 @@ use crate::guard::{Guard, Isolation};
 use crate::layout::Layout;
 use crate::leaving::{Leaving, OnShutdown};
 use crate::name::Name;
+use crate::network::HostNetwork;
 use crate::storage::StorageHealth;
 use crate::time::Timestamp;
 
@@ -117,6 +118,8 @@ pub struct NodeFacts {
     /// The address in its daemon's configuration. None: not reported.
     pub listen_address: Option<IpAddr>,
     pub network_health: NetworkHealth,
+    /// The hosts' own networks to which it can't attach a VM.
+    pub missing_bridges: BTreeSet<HostNetwork>,
     /// The versioned machine types that its QEMU supports, such as "pc-q35-7.2". Empty: not reported.
     pub machines: BTreeSet<String>,
     /// The directories of its storage pools, by pool. Empty: not reported.

@@ -9,7 +9,7 @@ const VALUE_CHARS_MAX: usize = 200;
 const ALL_LISTED: &str = "All listed";
 
 /// The settings that may need a restart. Their names are stored.
-fn settings(spec: &VmSpec) -> [(&'static str, String); 18] {
+fn settings(spec: &VmSpec) -> [(&'static str, String); 19] {
     let models: Vec<_> = spec.nics.iter().map(|nic| nic.model.as_str()).collect();
     let all = [
         ("vCPUs", spec.vcpus.to_string()),
@@ -20,6 +20,7 @@ fn settings(spec: &VmSpec) -> [(&'static str, String); 18] {
         ("Threads", spec.threads.to_string()),
         ("CPU model", if spec.cpu_model.is_empty() { "default".to_owned() } else { spec.cpu_model.clone() }),
         ("Machine", word(&spec.machine)),
+        ("Hardware version", spec.hardware_version.to_string()),
         ("Firmware", word(&spec.firmware)),
         ("TPM", on(spec.tpm).to_owned()),
         ("Operating system", word(&spec.os)),

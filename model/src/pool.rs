@@ -146,13 +146,12 @@ pub fn holds_back(world: &World, vm: &Vm, node: &Name) -> Option<HoldBack> {
             Some(format!("volume {} is on node {holder}, and {}", volume.meta.name, stays(volume)?))
         })
     };
-    let has_qemu_7 =
-        || world.nodes.get(node).is_some_and(|to| to.status.facts.hypervisor.contains("QEMU 7."));
+    let has_qemu_7 = || world.nodes.get(node).is_some_and(|to| crate::hardware_version::has_qemu_7(to));
     let is_scsi = |volume: &&Arc<Volume>| {
         vm.spec.disks.iter().any(|disk| disk.volume == volume.meta.name && disk.real_bus() == DiskBus::Scsi)
     };
     let aborts =
-        || elsewhere().find(is_scsi).filter(|_| vm.spec.io_thread && vm.should_run() && has_qemu_7());
+        || elsewhere().find(is_scsi).filter(|_| vm.spec.has_io_thread() && vm.should_run() && has_qemu_7());
     (first(&|volume| stays_for_good(world, vm, volume)).map(HoldBack::ForGood))
         .or_else(|| aborts().map(|volume| HoldBack::IoThread(volume.meta.name.clone())))
         .or_else(|| first(&|volume| stays_for_now(vm, volume)).map(HoldBack::ForNow))

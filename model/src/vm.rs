@@ -9,6 +9,7 @@ use crate::disk_move::DiskMove;
 use crate::drive::DriveAddress;
 pub use crate::mac::{Mac, MacError};
 use crate::name::Name;
+use crate::network::{Attachment, HostNetwork};
 pub use crate::nic::{Nic, NicChange, NicModel, Rate};
 use crate::pci::{PciAddress, PciAddresses};
 use crate::time::Timestamp;
@@ -209,7 +210,7 @@ pub enum MigrationMethod {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VmSpec {
-    /// 1 to 512.
+    /// 1 to 512. Only the user's own XML can have more than 255.
     pub vcpus: u32,
     /// In MiB, 16 to 16777216.
     pub memory_mib: u64,
@@ -256,7 +257,7 @@ pub struct VmSpec {
     pub io_thread: bool,
     /// A watchdog device. When it expires, the guest is ended and restarted.
     pub watchdog: bool,
-    /// Processor sockets. 0: one for each core, and only one for Windows.
+    /// Processor sockets. 0: see [`VmSpec::has_one_socket`]; otherwise one for each core.
     pub sockets: u32,
     /// vCPUs of one core. 0 means 1.
     pub threads: u32,
@@ -269,6 +270,8 @@ pub struct VmSpec {
     /// Of the devices other than disks and NICs: "scsi0", "balloon".
     pub pci_addresses: PciAddresses,
     pub smbios: Option<Box<Smbios>>,
+    /// See [`crate::hardware_version`]. 0 in VMs of older releases, and in those of other hypervisors.
+    pub hardware_version: u32,
 }
 
 /// The default priority of a VM.
@@ -313,12 +316,21 @@ impl VmSpec {
             generation_id: None,
             pci_addresses: PciAddresses::new(),
             smbios: None,
+            hardware_version: 0,
         }
     }
 
     /// How many vCPUs the VM can have until its next start.
     pub fn vcpu_limit(&self) -> u32 {
         self.vcpus.max(self.max_vcpus)
+    }
+
+    /// The hosts' own networks that its NICs are in.
+    pub fn host_networks(&self) -> impl Iterator<Item = HostNetwork> {
+        self.nics.iter().filter_map(|nic| match nic.attachment {
+            Attachment::Host(network) => Some(network),
+            Attachment::Network(_) | Attachment::Bridge(_) => None,
+        })
     }
 
     /// Whether the spec says how its vCPUs are arranged.

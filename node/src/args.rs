@@ -40,6 +40,12 @@ pub enum Command {
         #[arg(long)]
         undo: bool,
     },
+    /// Stop all OSDs of this host and clear their disks. `pvc cluster destroy` starts this
+    #[command(hide = true)]
+    DestroyOsds {
+        /// The cluster that this host has left
+        cluster_id: String,
+    },
 }
 
 #[derive(Debug, Arguments)]

@@ -9,7 +9,7 @@ use pvc_node::args::{Args, Command, Guard};
 use pvc_node::daemon::starts::Starts;
 use pvc_node::guard::process::Options;
 use pvc_node::guard::watchdog::WatchdogDevice;
-use pvc_node::{daemon, guard, layout, packages};
+use pvc_node::{ceph, daemon, guard, layout, packages};
 
 /// How long to wait for tasks that still run when the daemon has ended.
 const LEFT_BEHIND_AFTER: Duration = Duration::from_secs(1);
@@ -32,6 +32,9 @@ fn main() -> ExitCode {
         }
         Some(Command::TryLayout { undo: false }) => return helper(layout::trial::run(&args.config)),
         Some(Command::TryLayout { undo: true }) => return helper(layout::trial::undo(&args.config)),
+        Some(Command::DestroyOsds { cluster_id }) => {
+            return helper(ceph::destroy_osds(&args.config, &cluster_id));
+        }
         _ => {}
     }
     let starts = Arc::new(Starts::of_service());

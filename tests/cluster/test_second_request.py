@@ -33,8 +33,8 @@ PLAN = {"repository": "vault", "at": "03:00", "keep": "10y", "paused": True}
 # These fields are fixed, or need a further one, or a value that fits another one.
 VM_REFUSES = """adminOnly boot.cmdline boot.initrd cloudInit.sshKeys disks.0.cache disks.0.createBytes disks.0.driveAddress
     disks.0.image disks.0.imageSnapshot
-    disks.0.pciAddress disks.0.pool disks.0.volume nics.0.bridge nics.0.pciAddress nics.0.rateIn.burstKib nics.0.rateIn.peakKbit
-    nics.0.rateOut.burstKib nics.0.rateOut.peakKbit pciAddresses rawXml"""
+    disks.0.pciAddress disks.0.pool disks.0.volume hardwareVersion nics.0.bridge nics.0.pciAddress nics.0.rateIn.burstKib
+    nics.0.rateIn.peakKbit nics.0.rateOut.burstKib nics.0.rateOut.peakKbit pciAddresses rawXml"""
 NETWORK_REFUSES = """bridged.device managed.boot.file managed.boot.server managed.boot.uefiFile managed.ipv6.dhcp.first
     managed.ipv6.dhcp.last managed.ipv6.dhcp.leaseSeconds managed.ipv6.subnet managed.management"""
 KINDS = [

@@ -15,7 +15,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ("atomic-file", "pvc-atomic-file", &[]),
     ("identity", "pvc-identity", &["pvc-atomic-file"]),
     ("process", "pvc-process", &[]),
-    ("host", "pvc-host", &["pvc-atomic-file", "pvc-identity"]),
+    ("host", "pvc-host", &["pvc-atomic-file", "pvc-identity", "pvc-process"]),
     ("proto", "pvc-proto", &["pvc-model"]),
     ("seed", "pvc-seed", &["pvc-model"]),
     ("import", "pvc-import", &["pvc-model", "pvc-proto"]),

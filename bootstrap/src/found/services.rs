@@ -38,7 +38,8 @@ pub(crate) const LIBVIRT_SOCKETS: [&str; 3] =
 
 /// Settings for other services, by their path below `/etc/systemd`. PVC's packages install the same files below
 /// `/usr/lib/systemd`.
-pub(crate) const DROP_INS: [(&str, &str); 2] = [
+pub(crate) const DROP_INS: [(&str, &str); 3] = [
+    ("system/libvirtd.service.d/pvc.conf", include_str!("../../../debian/libvirtd.service.d/pvc.conf")),
     ("system/pdns.service.d/pvc.conf", include_str!("../../../debian/pdns.service.d/pvc.conf")),
     ("networkd.conf.d/pvc.conf", include_str!("../../../debian/networkd.conf.d/pvc.conf")),
 ];
@@ -254,7 +255,8 @@ mod tests {
             fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
             fs::write(root.join(name), text).unwrap();
         };
-        let [(first, first_text), (second, second_text)] = DROP_INS;
+        let [(first, first_text), (second, second_text), (third, third_text)] = DROP_INS;
+        put(&lib, third, third_text);
         assert_eq!(missing_drop_in(&roots), Some(first));
         put(&lib, first, first_text);
         put(&etc, second, "of an older release");

@@ -74,6 +74,10 @@ impl Hypervisor for Watched {
         self.pause.hold(self.inner.probe_guests(guests)).await
     }
 
+    fn available_memory_mib(&self) -> Option<u64> {
+        self.inner.available_memory_mib()
+    }
+
     async fn check_writable(&self, directories: &[PathBuf]) -> Result<(), Unwritable> {
         self.pause.hold(self.inner.check_writable(directories)).await
     }

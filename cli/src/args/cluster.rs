@@ -28,6 +28,7 @@ pub enum ClusterCommand {
         .args([
             "name",
             "web_address",
+            "web_on_coordinators",
             "replace_voter_after",
             "fence_delay",
             "hang_timeout",
@@ -48,6 +49,9 @@ pub enum ClusterCommand {
         /// Where `pvc ui` finds the web interface, such as https://pvc.example.org:7370
         #[arg(long, value_name = "URL")]
         web_address: Option<String>,
+        /// Whether `pvc node add` starts the web interface on a new coordinator
+        #[arg(long, value_enum, ignore_case = true)]
+        web_on_coordinators: Option<OnOff>,
         /// Replace a voter with a standby after it has been unreachable for this time: 5s to 1d, or `never`
         #[arg(long, value_name = "TIME", value_parser = parse_replace_after)]
         replace_voter_after: Option<u32>,

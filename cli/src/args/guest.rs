@@ -93,7 +93,7 @@ pub struct GuestFlags {
     /// How much memory the VM can get while it runs, such as 8G
     #[arg(long, value_name = "SIZE", value_parser = parse_mib)]
     pub max_memory: Option<u64>,
-    /// Number of processor sockets that the VM sees [default: one for each core; 1 for Windows]
+    /// Number of processor sockets that the VM sees [default: 1 for Windows, or if all hosts have Debian 13; else one for each core]
     #[arg(long, value_name = "COUNT")]
     pub sockets: Option<u32>,
     /// Number of vCPUs that the VM sees as threads of one core [default: 1]

@@ -80,7 +80,7 @@ pub enum PoolCommand {
 pub struct PoolAdd {
     /// In a Ceph cluster of the site, a pool of this name must exist
     pub name: String,
-    /// Placement groups to begin with. Ceph adjusts their number automatically
+    /// The least number of placement groups [default: they follow the number of OSDs]
     pub placement_groups: Option<u32>,
     /// Use this directory, which all hosts share, instead of Ceph
     #[arg(long, value_name = "DIRECTORY", group = "outside")]

@@ -34,6 +34,7 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Set {
             name,
             web_address,
+            web_on_coordinators,
             replace_voter_after,
             fence_delay,
             hang_timeout,
@@ -53,6 +54,7 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
             let request = UpdateClusterRequest {
                 name,
                 web_address,
+                web_on_coordinators: web_on_coordinators.map(|word| word == OnOff::On),
                 replace_voter_after_seconds: replace_voter_after,
                 fence_delay_seconds: fence_delay,
                 hang_timeout_seconds: hang_timeout,

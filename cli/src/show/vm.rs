@@ -178,6 +178,7 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
         .row("Boot order", spec.boot_order.join(", "))
         .row("Protected", if spec.protected { "yes" } else { "" })
         .row("Admin-only", if spec.admin_only { "yes" } else { "" })
+        .row("Hardware version", some(spec.hardware_version.into()))
         .row("I/O thread", if spec.io_thread { "yes" } else { "" })
         .row("Watchdog", if spec.watchdog { "yes" } else { "" })
         .section("Disks", &disks(&spec))

@@ -162,7 +162,7 @@ priority: 900
              fields: vcpus, memory, disks, nics, tags, meta, boot, migration_method, \
              migration_max_downtime_ms, node_limit, home, restart, raw_xml, cpu_model, machine, \
              shutdown_grace_seconds, recover, priority, firmware, tpm, os, cloud_init, no_screen, max_vcpus, max_memory_mib, boot_order, io_thread, sockets, threads, admin_only, \
-             generation_id, pci_addresses, watchdog, protected, smbios",
+             generation_id, pci_addresses, watchdog, protected, smbios, hardware_version",
         );
     }
 

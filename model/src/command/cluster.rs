@@ -93,6 +93,7 @@ pub struct ClusterPatch {
     pub balance: Option<Balance>,
     pub floating: FloatingPatch,
     pub strict_roles: Option<bool>,
+    pub web_on_coordinators: Option<bool>,
 }
 
 pub(super) fn update(
@@ -176,6 +177,10 @@ pub(super) fn update(
         crate::feature::refuse_below(world, crate::feature::ACCESS, SUBJECT, "strict roles")?;
     }
     spec.strict_roles = patch.strict_roles.unwrap_or(spec.strict_roles);
+    if patch.web_on_coordinators == Some(true) {
+        crate::feature::refuse_below(world, crate::feature::SITE_CHOICES, SUBJECT, "web_on_coordinators")?;
+    }
+    spec.web_on_coordinators = patch.web_on_coordinators.unwrap_or(spec.web_on_coordinators);
     spec.admission = patch.admission.unwrap_or(spec.admission);
     spec.balance = patch.balance.unwrap_or(spec.balance);
     spec.floating = patch.floating.apply(world, spec.floating.take())?;

@@ -302,6 +302,7 @@ impl SavedSettings<'_> {
         let ClusterSpec {
             name,
             web_address: _,
+            web_on_coordinators: _,
             replace_voter_after_seconds,
             fence_delay_seconds,
             hang_timeout_seconds,

@@ -115,7 +115,7 @@ pub(super) fn networks_of(layout: &crate::layout::Layout) -> String {
     layout.networks.iter().map(network).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 19] {
+pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 20] {
     let ClusterSpec {
         name,
         web_address,
@@ -131,6 +131,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 19] {
         floating,
         fabric,
         strict_roles,
+        web_on_coordinators,
     } = spec;
     let Fabric { asn, peers, zone_secondaries, forwarders, host_resolvers } = fabric;
     let replaced =
@@ -144,6 +145,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 19] {
     [
         ("name", format!("{name:?}")),
         ("web address", format!("{web_address:?}")),
+        ("web interface on the coordinators", on(*web_on_coordinators).to_owned()),
         ("replacement of an unreachable voter", replaced),
         (
             "hang timeout",

@@ -51,6 +51,7 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
         admin_only: _,
         protected,
         smbios,
+        hardware_version,
         // The cluster sets these.
         generation_id: _,
         pci_addresses: _,
@@ -108,6 +109,7 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
     list.value("SMBIOS", fields::smbios(old.smbios.as_deref()), fields::smbios(smbios.as_deref()), "");
     list.value("watchdog", on(old.watchdog), on(*watchdog), "");
     list.value("I/O thread", on(old.io_thread), on(*io_thread), "");
+    list.value("hardware version", old.hardware_version, *hardware_version, "");
     list.value("sockets", old.sockets, *sockets, "");
     list.value("threads of a core", old.threads, *threads, "");
     list.value("protection", on(old.protected), on(*protected), "");

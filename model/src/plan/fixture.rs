@@ -135,7 +135,12 @@ pub fn meta(text: &Name, number: u128) -> Meta {
 }
 
 pub fn node(node_name: &Name, usable_mib: u64, words: &[&str]) -> Node {
-    let facts = NodeFacts { cpus: 4, memory_mib: usable_mib + HOST_RESERVE_MIB, ..NodeFacts::default() };
+    let facts = NodeFacts {
+        cpus: 4,
+        memory_mib: usable_mib + HOST_RESERVE_MIB,
+        reserved_memory_mib: Some(HOST_RESERVE_MIB),
+        ..NodeFacts::default()
+    };
     let down = words.contains(&"down");
     let fence = |phase| Fence {
         epoch: 1,

@@ -26,23 +26,42 @@ pub use spare::{Failure, Shortage, failures, shortage, unfenceable};
 pub use table::Table;
 
 use crate::name::Name;
+use crate::node::NodeFacts;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::vm::{Vm, VmSpec};
 use crate::world::World;
 
-/// Memory that is reserved for the host itself, in MiB.
+/// The least memory that is reserved for the host itself, in MiB.
 pub const HOST_RESERVE_MIB: u64 = 512;
+/// A larger host reserves this part of its memory: the kernel's buffers grow with its processors, guests and connections.
+const HOST_RESERVE_DIVISOR: u64 = 64;
 /// The largest number of vCPUs that may be placed on a host, per logical CPU.
 pub const VCPUS_PER_CPU_MAX: u32 = 16;
 
-/// QEMU's own memory for each VM, in MiB.
+/// QEMU's own memory for a VM with one vCPU and one disk, in MiB.
 const QEMU_MIB: u64 = 64;
+/// The cache of librbd.
+const FURTHER_DISK_MIB: u64 = 32;
+/// Its thread, KVM's state, and its queues.
+const FURTHER_VCPU_MIB: u64 = 4;
+
+/// The memory of a host that VMs and Ceph do not get, in MiB.
+pub fn reserve_mib(facts: &NodeFacts) -> u64 {
+    facts.reserved_memory_mib.unwrap_or(HOST_RESERVE_MIB.max(facts.memory_mib / HOST_RESERVE_DIVISOR))
+}
+
+/// Whether a host has so little available memory that it must get no further VM, whatever its VMs may take. `was_short`: the last answer.
+pub fn is_short_of_memory(facts: &NodeFacts, available_mib: u64, was_short: bool) -> bool {
+    available_mib < reserve_mib(facts) / if was_short { 2 } else { 4 }
+}
 
 /// The memory that a VM can take from its host, in MiB. A guest without a balloon driver has its maximum. The host and KVM each need
 /// 8 bytes of page tables for 4 KiB of it.
 pub fn needed_mib(spec: &VmSpec) -> u64 {
     let guest = spec.memory_limit_mib();
-    guest + guest / 256 + QEMU_MIB
+    let further_disks = spec.disks_without_cds().count().saturating_sub(1) as u64;
+    let further_vcpus = u64::from(spec.vcpu_limit().saturating_sub(1));
+    guest + guest / 256 + QEMU_MIB + further_disks * FURTHER_DISK_MIB + further_vcpus * FURTHER_VCPU_MIB
 }
 
 /// Refuses a spec that fits on no node, even if the node were empty.

@@ -3,7 +3,9 @@
 use std::fmt;
 
 use crate::fence::FencePhase;
+use crate::hardware_version::DEBIAN_13;
 use crate::name::Name;
+use crate::network::HostNetwork;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::vm::Vm;
 
@@ -27,6 +29,8 @@ pub enum Obstacle {
     Problem(String),
     /// The node's QEMU does not support the VM's machine type.
     Machine(String),
+    /// A NIC of the VM is in this network of the hosts, for which the node has no bridge.
+    Bridge(HostNetwork),
     /// The node can't use a storage pool that the VM's volumes are in.
     Pool {
         pool: Name,
@@ -67,8 +71,9 @@ impl Obstacle {
     /// The refusal of an obstacle that has a rule of its own.
     pub(super) fn own_rejection(&self, vm: &Vm, node: &Name) -> Option<Rejection> {
         let Obstacle::IoThread(_) = self else { return None };
+        let older = if vm.spec.hardware_version >= DEBIAN_13 { " --field hardware_version=1" } else { "" };
         let help = format!(
-            "choose a node with Debian 13; or pvc vm modify {} --field io_thread=false, and restart it",
+            "choose a node with Debian 13; or pvc vm modify {} --field io_thread=false{older}, and restart it",
             vm.meta.name
         );
         Some(
@@ -95,6 +100,7 @@ impl Obstacle {
             Obstacle::Leaving => ["is being emptied", "are being emptied"],
             Obstacle::Problem(_) => ["can't run VMs", "can't run VMs"],
             Obstacle::Machine(_) => ["lacks its machine type", "lack its machine type"],
+            Obstacle::Bridge(_) => ["has no bridge for a NIC of it", "have no bridge for a NIC of it"],
             Obstacle::Pool { .. } => ["lacks a storage pool of it", "lack a storage pool of it"],
             Obstacle::LocalVolume(_) => ["lacks a local disk of it", "lack a local disk of it"],
             Obstacle::IoThread(_) => ["can't receive a local disk of it", "can't receive a local disk of it"],
@@ -130,6 +136,11 @@ impl fmt::Display for Obstacle {
             Obstacle::Leaving => f.write_str("is being emptied"),
             Obstacle::Problem(problem) => write!(f, "can't run VMs: {problem}"),
             Obstacle::Machine(machine) => write!(f, "has no machine type {machine} (an older qemu)"),
+            Obstacle::Bridge(network) => write!(
+                f,
+                "has no bridge in the {} network (pvc node network apply FILE, with bridge: true)",
+                network.as_str()
+            ),
             Obstacle::Pool { pool, why } => write!(f, "can't use storage pool {pool}: {why}"),
             Obstacle::LocalVolume(why) => write!(f, "lacks a disk of it: {why}"),
             Obstacle::IoThread(volume) => {

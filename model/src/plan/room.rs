@@ -3,9 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::{HOST_RESERVE_MIB, Obstacle, VCPUS_PER_CPU_MAX};
+use super::{Obstacle, VCPUS_PER_CPU_MAX};
 use crate::fence::OnReturn;
 use crate::name::Name;
+use crate::network::HostNetwork;
 use crate::network::probe::cuts_guests_off;
 use crate::node::Node;
 use crate::vm::Vm;
@@ -53,6 +54,7 @@ pub(super) struct Room<'w> {
     pub leaving: bool,
     /// The machine types that it supports. Empty: not reported.
     pub machines: &'w BTreeSet<String>,
+    pub missing_bridges: &'w BTreeSet<HostNetwork>,
     /// The node has just returned from a fence, may need one for its blocked VMs, or has a broken network. It is used only if there is no other.
     pub resting: bool,
 }
@@ -70,6 +72,7 @@ impl<'w> Room<'w> {
             closed: closed(node).or_else(|| is_losing_power(world, node).then_some(Obstacle::ShutDown)),
             leaving: node.spec.maintenance || node.status.leaving.is_some() || node.is_fenced(),
             machines: &node.status.facts.machines,
+            missing_bridges: &node.status.facts.missing_bridges,
             resting: node.status.fence.is_some()
                 || crate::hang::may_need_fence(world, node)
                 || cuts_guests_off(node),
@@ -120,6 +123,5 @@ fn is_losing_power(world: &World, node: &Node) -> bool {
 /// The memory of a node that VMs may use, in MiB.
 pub fn usable_mib(node: &Node) -> u64 {
     let facts = &node.status.facts;
-    let reserved = facts.reserved_memory_mib.unwrap_or(HOST_RESERVE_MIB);
-    facts.memory_mib.saturating_sub(reserved).saturating_sub(facts.ceph.memory_mib)
+    facts.memory_mib.saturating_sub(super::reserve_mib(facts)).saturating_sub(facts.ceph.memory_mib)
 }

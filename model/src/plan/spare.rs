@@ -7,6 +7,7 @@ use super::{Obstacle, Table, Usage};
 use crate::fence::{Blocker, blocker};
 use crate::machine;
 use crate::name::Name;
+use crate::network::HostNetwork;
 use crate::node::Node;
 use crate::vm::{Power, Vm};
 use crate::world::World;
@@ -95,6 +96,7 @@ pub(crate) struct Demand {
     /// The number of VMs, and the size of the largest.
     largest: Usage,
     machines: BTreeSet<String>,
+    host_networks: BTreeSet<HostNetwork>,
     has_node_limit: bool,
 }
 
@@ -108,6 +110,7 @@ impl Demand {
                 vcpus: vcpus.max(own.vcpus),
                 memory_mib: memory_mib.max(own.memory_mib),
             };
+            demand.host_networks.extend(vm.spec.host_networks());
             demand.has_node_limit |= !vm.spec.node_limit.is_empty();
             if !demand.machines.contains(&vm.machine_type) {
                 demand.machines.insert(vm.machine_type.clone());
@@ -120,7 +123,8 @@ impl Demand {
 /// Whether the node's VMs would fit on the others even if each were as large as the largest. Otherwise only a plan can tell.
 fn certainly_fits(world: &World, table: &Table<'_>, node: &Name) -> bool {
     let Some(there) = world.node_vms(node) else { return true };
-    let Demand { largest, machines, has_node_limit } = there.demand.get_or_init(|| Demand::of(world, node));
+    let Demand { largest, machines, host_networks, has_node_limit } =
+        there.demand.get_or_init(|| Demand::of(world, node));
     let is_ruled = |vm: &Vm| world.rules_about(vm).iter().any(|rule| rule.is_must());
     if *has_node_limit
         || world.rules.values().any(|rule| rule.is_must()) && to_recover(world, node).any(is_ruled)
@@ -128,7 +132,9 @@ fn certainly_fits(world: &World, table: &Table<'_>, node: &Name) -> bool {
         return false;
     }
     let mut left = u64::from(largest.vms);
-    let others = table.complete_rooms().filter(|room| room.name != node);
+    let others = table
+        .complete_rooms()
+        .filter(|room| room.name != node && room.missing_bridges.is_disjoint(host_networks));
     for room in others.filter(|room| !machines.iter().any(|one| machine::lacks(room.machines, one))) {
         let by_vcpus = room.vcpus_max.saturating_sub(room.usage.vcpus) / largest.vcpus.max(1);
         left = left.saturating_sub((room.free_mib() / largest.memory_mib.max(1)).min(by_vcpus.into()));

@@ -161,6 +161,10 @@ impl<'w> Table<'w> {
         if machine::lacks(there.machines, &vm.machine_type) {
             return Some(Obstacle::Machine(vm.machine_type.clone()));
         }
+        if let Some(network) = vm.spec.host_networks().find(|network| there.missing_bridges.contains(network))
+        {
+            return Some(Obstacle::Bridge(network));
+        }
         match self.pools.hold_back(vm, there.name) {
             Some(HoldBack::ForNow(_)) if self.is_patient => {}
             Some(HoldBack::ForNow(why) | HoldBack::ForGood(why)) => return Some(Obstacle::LocalVolume(why)),

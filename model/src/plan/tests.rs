@@ -1,7 +1,10 @@
 use super::fixture::{self, check_plan, recover_from};
 use crate::command::Command;
 use crate::name::Name;
-use crate::testing::{Cluster, name, spec};
+use crate::network::{Attachment, HostNetwork};
+use crate::node::NodeFacts;
+use crate::testing::{Cluster, disk, name, spec};
+use crate::vm::{Nic, VmSpec};
 
 fn create(cluster: &mut Cluster, vm: &str, memory_mib: u64) {
     let mut spec = spec();
@@ -299,4 +302,34 @@ fn a_shortage_names_the_node_and_who_would_wait() {
     assert_eq!(short("hv1 8G: a=5G@hv1 | hv2 8G: c=6G@hv2"), None);
     assert_eq!(short("hv1 8G: a=5G~ | hv2 8G: c=6G~"), None);
     assert_eq!(short("hv1 8G: a=5G"), None);
+}
+
+#[test]
+fn a_vm_in_a_network_of_the_hosts_needs_its_bridge() {
+    let mut cluster = Cluster::newest(&["hv1", "hv2"]);
+    let nics = vec![Nic::new(Attachment::Host(HostNetwork::Upstream))];
+    cluster.ok(Command::CreateVm { name: name("a"), spec: VmSpec { nics, ..spec() } });
+    let lacks = |cluster: &mut Cluster, node, network| {
+        let facts = cluster.world.nodes[&name(node)].status.facts.clone();
+        cluster.tells_facts(node, NodeFacts { missing_bridges: [network].into(), ..facts });
+    };
+    lacks(&mut cluster, "hv1", HostNetwork::Upstream);
+    lacks(&mut cluster, "hv2", HostNetwork::Upstream);
+    let refusal = start(&mut cluster, "a").unwrap_err().detail;
+    assert!(
+        refusal.contains("hv2 has no bridge in the upstream network (pvc node network apply"),
+        "{refusal}"
+    );
+    lacks(&mut cluster, "hv2", HostNetwork::Storage);
+    start(&mut cluster, "a").expect("placed");
+    assert_eq!(cluster.map(), "hv1: | hv2: a");
+}
+
+#[test]
+fn the_reserves_grow_with_the_host_and_with_the_vm() {
+    let host = |memory_mib| NodeFacts { memory_mib, ..NodeFacts::default() };
+    assert_eq!([4096, 32 << 10, 512 << 10].map(|mib| super::reserve_mib(&host(mib))), [512, 512, 8192]);
+    let disks = ["a", "b", "c"].map(|volume| disk(volume, 0)).to_vec();
+    let larger = VmSpec { disks, ..VmSpec::new(9, 1024) };
+    assert_eq!(super::needed_mib(&larger) - super::needed_mib(&VmSpec::new(1, 1024)), 2 * 32 + 8 * 4);
 }

@@ -140,9 +140,10 @@ fn for_network(
 }
 
 /// Connects guests to the hosts' own networks. This is possible only if the host's device is a bridge or connected to
-/// one. The bridge then gets the name that the guests' NICs use as an additional name. Other devices are left
-/// unchanged: creating a bridge would mean moving the host's own addresses, and with them the cluster's connections,
-/// without the administrator's knowledge.
+/// one. The bridge then gets the name that the guests' NICs use as an additional name, also before the first such
+/// guest: the planner gives one only to a node that has the name. Other devices are left unchanged: creating a bridge
+/// would mean moving the host's own addresses, and with them the cluster's connections, without the administrator's
+/// knowledge.
 fn host_networks<'a>(
     site: &Site,
     plan: &HostPlan,
@@ -151,8 +152,6 @@ fn host_networks<'a>(
     wanted: &mut Wanted,
 ) {
     for network in HostNetwork::ALL {
-        let attached = |port: &&pvc_model::network::host::Port| port.attachment == Attachment::Host(network);
-        let Some(port) = plan.ports.iter().find(attached) else { continue };
         if find(network.bridge()).is_some() {
             continue;
         }
@@ -165,12 +164,12 @@ fn host_networks<'a>(
             let master = device.master.and_then(|index| devices.iter().find(|other| other.index == index));
             [Some(device), master].into_iter().flatten().find(|device| matches!(device.kind, Kind::Bridge(_)))
         });
-        match bridge {
-            Some(bridge) => wanted.other_names.push((bridge.index, network.bridge().to_owned())),
-            None => wanted.problems.push(format!(
+        match (bridge, plan.ports.iter().find(|port| port.attachment == Attachment::Host(network))) {
+            (Some(bridge), _) => wanted.other_names.push((bridge.index, network.bridge().to_owned())),
+            (None, None) => {}
+            (None, Some(port)) => wanted.problems.push(format!(
                 "a NIC of {} needs the {} network, but on this host {} is neither a bridge nor in one: \
-                 create a bridge with it in the host's own network settings, and set {setting} to that \
-                 bridge",
+                 apply a layout with a bridge; or create one in the host's own network settings, and set {setting} to it",
                 port.vm,
                 network.as_str(),
                 device.map_or_else(|| format!("{setting} (not set)"), str::to_owned),

@@ -275,7 +275,7 @@ impl Agent {
                 memory.doing = None;
                 memory.firmware.start_tried();
                 memory.stall(now, why);
-                memory.start_refused = !self.hangs.disk_problem.is_empty();
+                memory.start_refused = !self.hangs.host_problem.is_empty();
                 // Look at the pools at once: if the whole pool has failed, the leader must know soon.
                 self.pools_at = self.pools_at.min(now);
             }

@@ -61,7 +61,7 @@ impl Agent {
             }
         };
         super::live_snapshots::close_views(&*self.deps.hypervisor, &self.view);
-        if self.facts.problem != self.hangs.disk_problem {
+        if self.facts.problem != self.hangs.host_problem {
             self.facts = self.look_at_host().await;
         }
         for ending in self.deps.hypervisor.endings() {

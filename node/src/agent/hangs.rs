@@ -1,4 +1,4 @@
-//! Finds the guests that are on, but can't work, and notices a system disk that can't be written.
+//! Finds the guests that are on, but can't work, and notices a system disk that can't be written, and a lack of memory.
 //!
 //! What must never happen here: a pool counts as hung while a guest on this host completes I/O in it; a guest is reported off
 //! while this host's kernel may hold writes of it for a hung mount.
@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pvc_model::hang::Hang;
+use pvc_model::plan::is_short_of_memory;
 use pvc_model::storage::StorageHealth;
 use pvc_model::{Name, Uid, Vm};
 use tokio::time::Instant;
@@ -25,11 +26,13 @@ const BLOCKED_MAX: usize = 2000;
 const IO_ERRORS: &str =
     "its disk has returned I/O errors, so it may be unable to write; repair the storage, then restart the VM";
 
+const LOW_MEMORY: &str = "it has almost no available memory, so the kernel may soon kill a guest";
+
 pub(super) struct Probe {
     guests: BTreeMap<Uid, EmulatorState>,
     /// The pools that were silent at its beginning.
     pools: Vec<Name>,
-    disk_problem: String,
+    host_problem: String,
 }
 
 /// A pool whose last check got no answer, and what its volumes have done since.
@@ -68,8 +71,8 @@ pub(super) struct Hangs {
     incoming: BTreeSet<Uid>,
     io_errors: BTreeMap<Uid, IoErrors>,
     silent_pools: BTreeMap<Name, SilentPool>,
-    /// Why the host's own disk can't take another guest. Empty: it can.
-    pub disk_problem: String,
+    /// Why the host's own disk or its memory can't take another guest. Empty: they can.
+    pub host_problem: String,
 }
 
 impl Hangs {
@@ -121,7 +124,7 @@ impl Hangs {
 
     pub fn record(&mut self, probe: Probe, view: &NodeView) {
         self.is_probing = false;
-        self.disk_problem = probe.disk_problem;
+        self.host_problem = probe.host_problem;
         // A guest that could not be checked may write again.
         for (uid, errors) in &mut self.io_errors {
             errors.is_blocked &= probe.guests.contains_key(uid);
@@ -192,6 +195,10 @@ impl Agent {
         let pools: Vec<Name> = self.hangs.silent_pools.keys().cloned().collect();
         let mut guests = self.hangs.incoming.clone();
         guests.extend(running_vms(&self.view, &self.deps.me).map(Vm::uid));
+        let was_short = self.hangs.host_problem == LOW_MEMORY;
+        let available_mib = self.deps.hypervisor.available_memory_mib();
+        let is_short = available_mib.is_some_and(|mib| is_short_of_memory(&self.facts, mib, was_short));
+        let memory_problem = if is_short { LOW_MEMORY } else { "" };
         let deps = self.deps.clone();
         self.works.spawn(async move {
             let directories = [deps.settings.console_dir.clone(), deps.settings.seeds_dir.clone()];
@@ -202,7 +209,7 @@ impl Agent {
             Done::Hangs(Probe {
                 guests: guests.unwrap_or_default(),
                 pools,
-                disk_problem: writable.err().map(|error| error.to_string()).unwrap_or_default(),
+                host_problem: writable.err().map_or(memory_problem.to_owned(), |error| error.to_string()),
             })
         });
     }

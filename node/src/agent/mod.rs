@@ -180,7 +180,8 @@ impl Agent {
         let mut facts_at = Instant::now() + Duration::from_secs(60);
         let (mut network_health, mut addresses) =
             (self.deps.network_health.clone(), self.deps.addresses.clone());
-        let mut known_guests_asked = Instant::now();
+        let began = Instant::now();
+        let mut known_guests_asked = began;
         loop {
             if Instant::now() >= facts_at {
                 self.facts = self.look_at_host().await;
@@ -192,6 +193,7 @@ impl Agent {
             {
                 self.facts.addresses.clone_from(own);
             }
+            self.look_for_bridges(began.elapsed());
             let lease = self.deps.lease.clone();
             let was_covered = lease.covers(self.view.revision);
             let requeue_at = self.reconcile().await;

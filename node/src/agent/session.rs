@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pvc_model::command::{VmReport, VolumeReport};
+use pvc_model::network::HostNetwork;
 use pvc_model::node::NodeFacts;
 use pvc_model::{Revision, feature};
 use tokio::time::Instant;
@@ -21,6 +22,7 @@ const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(2);
 const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 /// How long a starting daemon waits for its pools before it sends its first report.
 const POOLS_FIRST: Duration = Duration::from_secs(2);
+const BRIDGES_NAMED_WITHIN: Duration = Duration::from_secs(10);
 const SAME_FACTS_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Agent {
@@ -36,6 +38,7 @@ impl Agent {
                 self.facts.ceph.clone_from(&node.status.facts.ceph);
                 self.facts.storage.clone_from(&node.status.facts.storage);
                 self.facts.hardware_problems.clone_from(&node.status.facts.hardware_problems);
+                self.facts.missing_bridges.clone_from(&node.status.facts.missing_bridges);
                 self.hangs.resume(&node.status.facts.storage, &self.view, &self.deps.me);
                 // Guests that have ended with their host have not crashed.
                 if node.status.facts.boot_id != self.deps.settings.boot_id {
@@ -152,6 +155,19 @@ impl Agent {
         }
     }
 
+    /// After a boot or a layout, the bridges get their names a moment after the daemon's start. Meanwhile its VMs must be able to return.
+    pub(super) fn look_for_bridges(&mut self, since_start: Duration) {
+        if self.view.level < feature::SITE_CHOICES {
+            return;
+        }
+        let is_settled = self.session == 1 || since_start > BRIDGES_NAMED_WITHIN;
+        let is_missing = |network: &HostNetwork| {
+            (is_settled || self.facts.missing_bridges.contains(network))
+                && !self.deps.hypervisor.has_bridge(network.bridge())
+        };
+        self.facts.missing_bridges = HostNetwork::ALL.into_iter().filter(is_missing).collect();
+    }
+
     pub(super) async fn look_at_host(&self) -> NodeFacts {
         let mut facts = self.own_facts();
         match self.deps.hypervisor.facts().await {
@@ -163,7 +179,7 @@ impl Agent {
                 facts.cpu = host.cpu;
                 facts.cpu_models = host.cpu_models.into_iter().collect();
                 facts.cpu_flags = host.cpu_flags.into_iter().collect();
-                facts.problem.clone_from(&self.hangs.disk_problem);
+                facts.problem.clone_from(&self.hangs.host_problem);
             }
             Err(error) => facts.problem = error.to_string(),
         }

@@ -127,7 +127,7 @@ impl NodeView {
     /// The NICs that the VM's guest must have.
     pub fn guest_nics(&self, vm: &Vm) -> Vec<GuestNic> {
         let mtu = |nic: &Nic| self.networks.get(&nic.attachment.network()?.name())?.spec.mtu;
-        vm.spec.nics.iter().filter_map(|nic| GuestNic::of(nic, mtu(nic))).collect()
+        vm.spec.nics.iter().filter_map(|nic| GuestNic::of(nic, &vm.spec, mtu(nic))).collect()
     }
 
     /// Why the VM's volumes can't be used yet; empty when they can.

@@ -4,9 +4,8 @@ use std::fs;
 use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
 use std::path::{Path, PathBuf};
 
+use pvc_host::disks::SIZE_MIN;
 use pvc_model::Uid;
-
-use super::device::SIZE_MIN;
 
 const BLUESTORE: &[u8] = b"bluestore block device\n";
 const LUKS2: &[u8] = b"LUKS\xba\xbe\0\x02";

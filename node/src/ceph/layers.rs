@@ -222,6 +222,17 @@ pub(super) async fn database_group(device: &Path) -> Result<Option<String>, Stri
         .map(|row| lvm::value(row, "vg_name")))
 }
 
+/// Frees a disk whose last database was removed. It may be gone.
+pub(super) async fn remove_unused_group(device: &Path) -> Result<(), String> {
+    let Ok(real) = fs::canonicalize(device) else { return Ok(()) };
+    let is_used = Database::all().await.iter().any(|database| database.device == real);
+    if let Some(group) = database_group(device).await?.filter(|_| !is_used) {
+        lvm::run(&["vgremove", &group]).await?;
+        lvm::run(&["pvremove", &device.to_string_lossy()]).await?;
+    }
+    Ok(())
+}
+
 async fn make_database(order: &OsdOrder, device: &Path) -> Result<PathBuf, String> {
     let group = match database_group(device).await? {
         Some(group) => group,

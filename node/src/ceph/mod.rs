@@ -9,7 +9,6 @@ mod client;
 mod control;
 mod crashes;
 pub mod daemons;
-mod device;
 mod files;
 mod label;
 mod layers;
@@ -34,7 +33,6 @@ use pvc_model::{Name, Uid};
 
 pub use adopt::Adoption;
 pub use control::CephCluster;
-pub use device::{Device, devices};
 pub use files::{CLIENT, write as write_files};
 pub use label::OsdDisk;
 pub use monitor::{Monitor, read_keyring};
@@ -104,4 +102,12 @@ impl Places {
     pub fn data(&self, daemon: &str) -> PathBuf {
         self.dir.join(daemon)
     }
+}
+
+/// Clears the disks of a host whose daemon has been stopped for good.
+pub async fn destroy_osds(config_path: &Path, cluster_id: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(!Path::new(pvc_host::daemon_config::PATH).exists(), "this host is still a node");
+    let config = crate::daemon::config::read(config_path)?;
+    anyhow::ensure!(config.cluster_id == cluster_id, "this host was in another cluster");
+    Ok(Osds::new(Places::of(&config.data_dir, &config.guard_dir)).remove_all().await?)
 }

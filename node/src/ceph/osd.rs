@@ -6,15 +6,15 @@ use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use pvc_host::disks;
 use pvc_identity::Secret;
 use pvc_model::Uid;
 use pvc_process::Cmd;
 use tokio::sync::{Mutex, Notify};
 
 use super::crashes::Crashes;
-use super::device::{self, devices};
 use super::files::{keyring, replace};
-use super::layers::{Database, Layers, database_group};
+use super::layers::{Database, Layers, database_group, remove_unused_group};
 use super::service::Service;
 use super::{CephAccess, Places};
 
@@ -92,12 +92,13 @@ impl Osds {
 
     /// The numbers of all OSDs that are complete.
     pub fn numbers(&self) -> Vec<u32> {
+        self.directories().into_iter().filter(|id| self.layers(*id).0.join(COMPLETE).exists()).collect()
+    }
+
+    /// The numbers of all OSDs that have a directory.
+    fn directories(&self) -> Vec<u32> {
         let entries = fs::read_dir(&self.places.dir).into_iter().flatten().flatten();
-        let number = |entry: fs::DirEntry| {
-            let id = entry.file_name().to_str()?.strip_prefix("osd.")?.parse().ok()?;
-            entry.path().join(COMPLETE).exists().then_some(id)
-        };
-        entries.filter_map(number).collect()
+        entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix("osd.")?.parse().ok()).collect()
     }
 
     pub(super) fn layers(&self, id: u32) -> Layers {
@@ -203,6 +204,23 @@ impl Osds {
         }
     }
 
+    /// For the end of a cluster. Unlike [`Osds::remove`], it also frees the disks of databases, and fails if a disk stays uncleared.
+    pub async fn remove_all(&self) -> Result<(), OsdError> {
+        for id in self.directories() {
+            let layers = self.layers(id);
+            self.stop(id).await?;
+            layers.remove().await?;
+            if let Some(device) = layers.link("db-device") {
+                remove_unused_group(&device).await?;
+            }
+            if let Some(device) = layers.link("disk").filter(|device| holds(device, &layers)) {
+                clear(&device).await?;
+            }
+            self.remove(id).await?;
+        }
+        Ok(())
+    }
+
     /// Switches the light of the disk's slot.
     pub async fn locate(&self, id: u32, on: bool) -> Result<(), OsdError> {
         let disk = self.layers(id).link("disk").ok_or_else(|| format!("this host has no OSD {id}"))?;
@@ -236,27 +254,16 @@ fn holds(device: &Path, osd: &Layers) -> bool {
 
 async fn require_fit(device: &Path, overwrite: bool) -> Result<(), OsdError> {
     let real = fs::canonicalize(device).map_err(|error| unfit(device, error, false))?;
-    let mut label = device.display().to_string();
-    let (obstacle, overwritable) =
-        if fs::metadata(&real).is_ok_and(|file| file.is_file() && file.len() >= device::SIZE_MIN) {
-            let content = device::content(&real.to_string_lossy()).await?;
-            (content.map(|content| format!("it holds data ({content})")).unwrap_or_default(), true)
-        } else {
-            let listed = devices().await?.into_iter().find(|listed| Path::new(&listed.path) == real);
-            let listed = listed.ok_or_else(|| unfit(device, "it is not a whole disk", false))?;
-            let databases = Database::all().await;
-            if let Some(database) = databases.iter().find(|database| database.device == real) {
-                let why = format!("it is in use: it holds the database of OSD {}", database.osd_uuid);
-                return Err(unfit(device, why, false));
-            }
-            label = pvc_model::written::disk_label(device.display(), &listed.model, &listed.serial);
-            (listed.obstacle, listed.overwritable)
-        };
-    if obstacle.is_empty() || overwrite && overwritable {
-        Ok(())
-    } else {
-        Err(OsdError::Device { device: label, why: obstacle, overwritable })
+    if let Some(database) = Database::all().await.iter().find(|database| database.device == real) {
+        let why = format!("it is in use: it holds the database of OSD {}", database.osd_uuid);
+        return Err(unfit(device, why, false));
     }
+    let disk = disks::examine(device).await.map_err(|error| error.to_string())?;
+    if disk.obstacle.is_empty() || overwrite && disk.overwritable {
+        return Ok(());
+    }
+    let device = pvc_model::written::disk_label(disk.path, &disk.model, &disk.serial);
+    Err(OsdError::Device { device, why: disk.obstacle, overwritable: disk.overwritable })
 }
 
 async fn clear(device: &Path) -> Result<(), String> {

@@ -43,6 +43,8 @@ pub(super) async fn inspect(
     let keyrings = [places.keyring(CLIENT), places.keyring("admin"), monitor.data().join("keyring")];
     let [(user, key), (_, admin_key), (_, monitor_key)] =
         keyrings.map(|path| read_keyring(&path).unwrap_or_default());
+    let mut installed = crate::ceph::programs::Installed::default();
+    installed.refresh(places).await;
     Ok(wire::HostCeph {
         fsid: places.configured_fsid().unwrap_or_default(),
         user: user.trim_start_matches("client.").to_owned(),
@@ -51,6 +53,7 @@ pub(super) async fn inspect(
         monitor_key,
         monitor_fsid: monitor.fsid().unwrap_or_default(),
         disks: disks.into_iter().map(disk).collect(),
+        version: installed.version,
     })
 }
 

@@ -139,7 +139,7 @@ impl HostCalls {
             spec,
             cpu_flags,
             disks,
-            nics: vm.spec.nics.iter().filter_map(|nic| GuestNic::of(nic, None)).collect(),
+            nics: vm.spec.nics.iter().filter_map(|nic| GuestNic::of(nic, &vm.spec, None)).collect(),
             seed: settings.seed(&vm),
             console_log: settings.console_log(vm.uid()),
             virt_type: settings.virt_type,

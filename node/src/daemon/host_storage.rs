@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pvc_coordinator::status;
+use pvc_host::disks;
 use pvc_identity::Secret;
 use pvc_model::Name;
 use pvc_proto::internal::v1::host_volume_usage::Presence;
@@ -16,7 +17,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::host_service::uid;
-use crate::ceph::{self, OsdError, OsdOrder, Osds};
+use crate::ceph::{OsdError, OsdOrder, Osds};
 use crate::storage::StorageError;
 use crate::storage::pools::Pools;
 
@@ -24,7 +25,7 @@ use crate::storage::pools::Pools;
 const MEASURE_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) async fn devices(osds: &Osds) -> Result<NodeDevices, Status> {
-    let device = |device: ceph::Device| Device {
+    let device = |device: disks::Device| Device {
         is_osd: osds.with_device(device.path.as_ref()).is_some(),
         path: device.path,
         size_bytes: device.size_bytes,
@@ -35,7 +36,12 @@ pub(super) async fn devices(osds: &Osds) -> Result<NodeDevices, Status> {
         overwritable: device.overwritable,
     };
     Ok(NodeDevices {
-        devices: ceph::devices().await.map_err(OsdError::Failed)?.into_iter().map(device).collect(),
+        devices: disks::devices()
+            .await
+            .map_err(|error| OsdError::Failed(error.to_string()))?
+            .into_iter()
+            .map(device)
+            .collect(),
     })
 }
 

@@ -4,6 +4,10 @@ use pvc_model::network::host::port_device;
 use pvc_model::nic::{Nic, NicModel, Rate};
 use pvc_model::pci::PciAddress;
 use pvc_model::vm::Mac;
+use pvc_model::vm::VmSpec;
+
+/// The largest that QEMU has.
+const RECEIVE_RING: u32 = 1024;
 
 /// What can change about a NIC while its guest runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +29,8 @@ pub struct GuestNic {
     pub model: NicModel,
     /// 0: one.
     pub queues: u32,
+    /// In packets. None: QEMU's 256.
+    pub receive_ring: Option<u32>,
     /// Largest packet. None: that of the bridge.
     pub mtu: Option<u32>,
     pub pci_address: Option<PciAddress>,
@@ -41,7 +47,7 @@ pub struct LiveNic {
 
 impl GuestNic {
     /// None: the NIC has no MAC address yet. Every stored NIC has one.
-    pub fn of(nic: &Nic, mtu: Option<u32>) -> Option<GuestNic> {
+    pub fn of(nic: &Nic, spec: &VmSpec, mtu: Option<u32>) -> Option<GuestNic> {
         let port = NicPort {
             mac: nic.mac?,
             bridge: nic.attachment.bridge(),
@@ -49,7 +55,14 @@ impl GuestNic {
             rate_in: nic.rate_in.map(in_kilobytes),
             rate_out: nic.rate_out.map(in_kilobytes),
         };
-        Some(GuestNic { port, model: nic.model, queues: nic.queues, mtu, pci_address: nic.pci_address })
+        Some(GuestNic {
+            port,
+            model: nic.model,
+            queues: spec.queues_of(nic),
+            receive_ring: spec.is_tuned().then_some(RECEIVE_RING),
+            mtu,
+            pci_address: nic.pci_address,
+        })
     }
 }
 

@@ -115,7 +115,7 @@ async fn nics_come_and_change(libvirt: &Libvirt, home: &Path, machine: Machine) 
 fn nic(bridge: &str, last: u8) -> GuestNic {
     let nic =
         Nic { mac: Some(Mac([0x52, 0x54, 0, 0, 0, last])), ..Nic::new(Attachment::Bridge(bridge.into())) };
-    GuestNic::of(&nic, None).expect("it has an address")
+    GuestNic::of(&nic, &pvc_model::vm::VmSpec::new(1, 128), None).expect("it has an address")
 }
 
 fn guest(home: &Path, machine: Machine, nic: GuestNic) -> GuestSpec {

@@ -42,6 +42,7 @@ pub fn cluster_patch(at: &FieldPath<'_>, wire: &v1::UpdateClusterRequest) -> Res
         admission: optional_admission(at, wire.admission)?,
         name: wire.name.clone(),
         strict_roles: wire.strict_roles,
+        web_on_coordinators: wire.web_on_coordinators,
         web_address: wire.web_address.clone(),
         migrations_per_node: wire.migrations_per_node,
         migration_bandwidth_mib: wire.migration_bandwidth_mib,
@@ -64,6 +65,7 @@ impl From<&ClusterSpec> for v1::ClusterSpec {
             admission: v1::Admission::from(spec.admission).into(),
             name: spec.name.clone(),
             strict_roles: spec.strict_roles,
+            web_on_coordinators: spec.web_on_coordinators,
             web_address: spec.web_address.clone(),
             migrations_per_node: spec.migrations_per_node,
             migration_bandwidth_mib: spec.migration_bandwidth_mib,
@@ -137,6 +139,7 @@ impl TryFrom<&v1::Cluster> for Cluster {
                 admission: admission.unwrap_or(Admission::Warn),
                 name: spec.name.clone(),
                 strict_roles: spec.strict_roles,
+                web_on_coordinators: spec.web_on_coordinators,
                 web_address: spec.web_address.clone(),
                 migrations_per_node: match spec.migrations_per_node {
                     0 => MIGRATIONS_PER_NODE_DEFAULT,

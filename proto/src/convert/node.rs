@@ -165,6 +165,11 @@ impl From<&NodeFacts> for v1::NodeStatus {
             cpu_models: facts.cpu_models.iter().cloned().collect(),
             cpu_flags: facts.cpu_flags.iter().cloned().collect(),
             hardware_problems: facts.hardware_problems.iter().cloned().collect(),
+            missing_bridges: facts
+                .missing_bridges
+                .iter()
+                .map(|network| network.as_str().to_owned())
+                .collect(),
             ..v1::NodeStatus::default()
         }
     }
@@ -226,6 +231,7 @@ pub fn node_facts(wire: &v1::NodeStatus) -> NodeFacts {
         cpu_models: wire.cpu_models.iter().cloned().collect(),
         cpu_flags: wire.cpu_flags.iter().cloned().collect(),
         hardware_problems: wire.hardware_problems.iter().cloned().collect(),
+        missing_bridges: wire.missing_bridges.iter().filter_map(|network| network.parse().ok()).collect(),
     }
 }
 

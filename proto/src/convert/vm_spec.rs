@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use pvc_model::Rejection;
 use pvc_model::boot::BootDevice;
 use pvc_model::command::{NOTES_MAX, TAGS_MAX};
+use pvc_model::hardware_version;
 use pvc_model::vm::{
     DirectBoot, Disk, DiskBus, DiskCache, Firmware, GuestOs, IoLimits, Machine, MigrationMethod,
     PRIORITY_DEFAULT, VmSpec,
@@ -97,6 +98,7 @@ impl From<&VmSpec> for v1::VmSpec {
             generation_id: spec.generation_id.map(|id| id.to_string()).unwrap_or_default(),
             pci_addresses: wire_addresses(&spec.pci_addresses),
             smbios: spec.smbios.as_deref().map(Into::into),
+            hardware_version: spec.hardware_version,
         }
     }
 }
@@ -184,6 +186,9 @@ pub fn vm_spec(at: &FieldPath<'_>, wire: &v1::VmSpec) -> Result<VmSpec, Rejectio
         generation_id: optional_uid(&at.field("generation_id"), &wire.generation_id)?,
         pci_addresses: other_addresses(&at.field("pci_addresses"), &wire.pci_addresses)?,
         smbios: wire.smbios.as_ref().map(|wire| smbios(&at.field("smbios"), wire)).transpose()?.map(Box::new),
+        hardware_version: at
+            .field("hardware_version")
+            .within(wire.hardware_version, 0..=hardware_version::NEWEST)?,
     })
 }
 

@@ -127,7 +127,7 @@ prop_compose! {
             name, web_address, replace_voter_after_seconds, admission, migrations_per_node, migration_bandwidth_mib, host_networks,
             fence_delay_seconds: migration_bandwidth_mib % 601,
             hang_timeout_seconds: migration_bandwidth_mib.checked_sub(1 << 16),
-            strict_roles: balance == Balance::Manual, balance, floating, fabric, layout: layout.map(Into::into),
+            strict_roles: balance == Balance::Manual, web_on_coordinators: floating.is_some(), balance, floating, fabric, layout: layout.map(Into::into),
         };
         Cluster { meta, spec, status }
     }

@@ -53,6 +53,7 @@ prop_compose! {
             network_health,
             machines,
             pool_directories,
+            missing_bridges: pvc_model::network::HostNetwork::ALL.into_iter().take(stalled.len()).collect(),
             hardware_problems: stalled.values().cloned().collect(),
             storage: StorageHealth {
                 blocked: stalled.keys().copied().zip([Hang::WriteErrors].into_iter().chain(filling.iter().cloned().map(Hang::Pool)).chain([Hang::Emulator])).collect(),

@@ -158,6 +158,7 @@ prop_compose! {
             node_limit, home, max_restarts, raw_xml, cpu_model, machine, shutdown_grace_seconds,
             recover, priority, firmware, tpm, os, cloud_init, screen, max_vcpus, max_memory_mib, boot_order,
             io_thread, watchdog: tpm != io_thread, sockets, threads, admin_only, protected: screen != admin_only, generation_id, pci_addresses, smbios,
+            hardware_version: threads % 3,
         }
     }
 }

@@ -35,6 +35,7 @@ fn node() {
             reserved_memory_mib: None,
             boot_id: String::new(),
             hardware_problems: [].into(),
+            missing_bridges: [].into(),
             addresses: Vec::new(),
             listen_address: None,
             version: "0.1.0".into(),

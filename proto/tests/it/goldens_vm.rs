@@ -75,6 +75,7 @@ fn vm_spec() -> VmSpec {
         generation_id: None,
         pci_addresses: Default::default(),
         smbios: None,
+        hardware_version: 0,
     }
 }
 
@@ -190,6 +191,8 @@ fn vm() {
     vm.spec.generation_id = Some(Uid::from_random(8));
     vm.cloud_init_result = Some(pvc_model::vm::CloudInitResult::Failed("no such package".into()));
     check("vm-identity.bin", Object::Vm(vm.clone()));
+    let spec = VmSpec { hardware_version: 2, ..vm.spec.clone() };
+    check("vm-hardware-version.bin", Object::Vm(Vm { spec, ..vm.clone() }));
     let mut laid_out = vm.clone();
     laid_out.spec.disks[0].drive_address = "1:2".parse().ok();
     laid_out.spec.boot_order = vec!["disk2".parse().unwrap(), BootKind::Disk.first()];

@@ -261,7 +261,7 @@ impl Resource for Vms {
             "disks" | "nics" | "raw_xml" | "generation_id" | "pci_addresses" | "smbios" => None,
             "vcpus" => Some(field.required()),
             "memory" => Some(field.required().described("Such as 4G. A plain number is MiB.")),
-            "home" => Some(field.managed_if_set()),
+            "home" | "hardware_version" => Some(field.managed_if_set()),
             "admin_only" => Some(field.replacing()),
             _ => Some(field),
         });

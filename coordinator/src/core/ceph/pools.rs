@@ -6,7 +6,15 @@ use pvc_model::Name;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::osds::OsdFacts;
 use super::{Ceph, CephError};
+
+/// Of Ceph 16 and 18.
+const MANAGER_POOLS: [&str; 2] = ["device_health_metrics", ".mgr"];
+/// Ceph's goal, for all pools together.
+const GROUPS_PER_OSD: usize = 100;
+/// The autoscaler's least.
+const GROUPS_MIN: usize = 32;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PoolFacts {
@@ -43,7 +51,7 @@ impl PoolContent {
 pub struct PoolWish {
     pub copies: u32,
     pub least_copies: u32,
-    /// 0: the default.
+    /// 0: they follow the number of OSDs.
     pub placement_groups: u32,
     /// Empty: all OSDs.
     pub device_class: String,
@@ -103,10 +111,21 @@ impl Ceph<'_> {
     /// Makes a pool for disks.
     pub async fn add_pool(&self, name: &Name, wish: &PoolWish) -> Result<(), CephError> {
         let (pool, copies) = (name.as_str(), wish.copies);
-        let groups = if wish.placement_groups == 0 { 32 } else { wish.placement_groups };
-        let mut create = json!({
-            "prefix": "osd pool create", "pool": pool, "pg_num": groups, "pool_type": "replicated", "size": copies
-        });
+        let mut create =
+            json!({"prefix": "osd pool create", "pool": pool, "pool_type": "replicated", "size": copies});
+        if wish.placement_groups == 0 {
+            let is_used =
+                |osd: &&OsdFacts| wish.device_class.is_empty() || osd.device_class == wish.device_class;
+            let osds = self.osds().await?.iter().filter(is_used).count();
+            let pools =
+                self.pools().await?.keys().filter(|other| !MANAGER_POOLS.contains(&other.as_str())).count();
+            create["pg_num"] = json!(first_groups(osds, pools + 1, copies));
+            // Otherwise the autoscaler follows the data, not the OSDs.
+            create["bulk"] = json!(true);
+        } else {
+            create["pg_num"] = json!(wish.placement_groups);
+            create["pg_num_min"] = json!(wish.placement_groups);
+        }
         if !wish.device_class.is_empty() {
             create["rule"] = json!(self.rule_for(&wish.device_class).await?);
         }
@@ -157,5 +176,25 @@ impl Ceph<'_> {
         let removed = self.tell(sure).await;
         self.tell(allow(false)).await?;
         removed
+    }
+}
+
+/// A pool's share of the goal, rounded down: Ceph refuses a pool that brings an OSD above 250.
+fn first_groups(osds: usize, pools: usize, copies: u32) -> usize {
+    let share = osds * GROUPS_PER_OSD / (pools * copies.max(1) as usize);
+    1 << share.max(GROUPS_MIN).ilog2()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::first_groups;
+
+    #[test]
+    fn the_groups_follow_the_osds_and_leave_room_for_further_pools() {
+        assert_eq!([0, 3, 24, 120].map(|osds| first_groups(osds, 1, 3)), [32, 64, 512, 2048]);
+        for osds in 3..200 {
+            let groups: usize = (1..=6).map(|pools| first_groups(osds, pools, 3)).sum();
+            assert!(groups * 3 / osds < 250, "{osds} OSDs");
+        }
     }
 }

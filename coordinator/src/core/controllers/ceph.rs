@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::ceph::old_key_holders;
+use pvc_model::ceph_upgrade::too_old;
 use pvc_model::change::Collection;
 use pvc_model::node::NodeRole;
 use pvc_model::written::listed;
@@ -23,6 +24,9 @@ const KIND: &str = "ceph";
 const EVERY: Duration = Duration::from_secs(5);
 /// A single slow write is no fault.
 const SLOW_FOR: Duration = Duration::from_secs(20);
+/// A new monitor needs less time to join.
+const JOINS_WITHIN: Duration = Duration::from_secs(90);
+const MONITOR_MISSING: &str = "mon-missing";
 /// While a new cluster begins.
 const SOON: Duration = Duration::from_millis(500);
 
@@ -30,7 +34,8 @@ pub(super) struct CephCare {
     coordinator: Coordinator,
     /// The world may change much more often than Ceph is to be asked.
     again: Instant,
-    slow_since: Option<Instant>,
+    /// Since when there are those problems that are normal for a while.
+    since: BTreeMap<&'static str, Instant>,
     /// The user whose predecessors are known to be deleted.
     only_user: String,
     mover: Mover,
@@ -42,7 +47,7 @@ impl CephCare {
         CephCare {
             coordinator,
             again: Instant::now(),
-            slow_since: None,
+            since: BTreeMap::new(),
             only_user: String::new(),
             mover: Mover::default(),
             upgrader: Upgrader::default(),
@@ -137,6 +142,24 @@ fn missing_monitors(world: &World, report: &Report) -> Vec<String> {
     missing.map(|node| format!("node/{}/monitor", node.meta.name)).collect()
 }
 
+/// Ceph does not miss a monitor that has never joined.
+fn unjoined_monitors(world: &World, report: &Report) -> Option<Problem> {
+    let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
+    let missing: Vec<_> = coordinators
+        .filter(|node| node.is_reachable() && !report.monitors.contains(&node.meta.name.to_string()))
+        .collect();
+    let described = missing.iter().map(|node| match too_old(world, node, &report.monitors) {
+        Some(why) => format!("{} ({why})", node.meta.name),
+        None => node.meta.name.to_string(),
+    });
+    (!missing.is_empty()).then(|| Problem {
+        message: format!("Ceph has no monitor on {}", listed(described)),
+        help: "the host needs Ceph's packages, of no older release than the others; there: journalctl -u 'pvc-ceph-mon*'",
+        detail: String::new(),
+        affected: missing.iter().map(|node| format!("node/{}/monitor", node.meta.name)).collect(),
+    })
+}
+
 #[async_trait]
 impl Controller for CephCare {
     const NAME: &'static str = "ceph";
@@ -194,6 +217,12 @@ impl Controller for CephCare {
             }
             if let Some(report) = report.as_ref().ok().filter(|_| stored.is_own() && stored.founder.is_none())
             {
+                if !found.contains_key("mon-down") {
+                    found.extend(
+                        unjoined_monitors(&world, report)
+                            .map(|problem| (MONITOR_MISSING.to_owned(), problem)),
+                    );
+                }
                 let moved = self.mover.advance(&self.coordinator, &world, &ceph, report).await;
                 for (fault, step) in
                     [("moving", moved), ("upgrading", self.upgrader.advance(&world, &ceph, report).await)]
@@ -217,9 +246,12 @@ impl Controller for CephCare {
             let problem = self.revoke_old_keys(&world).await.unwrap_or_else(|error| Some(failed(error)));
             found.extend(problem.map(|problem| ("old-key".to_owned(), problem)));
         }
-        self.slow_since = found.contains_key(SLOW).then(|| self.slow_since.unwrap_or(now));
-        if self.slow_since.is_some_and(|since| now < since + SLOW_FOR) {
-            found.remove(SLOW);
+        for (problem, patience) in [(SLOW, SLOW_FOR), (MONITOR_MISSING, JOINS_WITHIN)] {
+            if !found.contains_key(problem) {
+                self.since.remove(problem);
+            } else if now < *self.since.entry(problem).or_insert(now) + patience {
+                found.remove(problem);
+            }
         }
         commands.extend(faults(&world, found));
         let submits = commands.into_iter().map(|command| self.coordinator.submit(command, ACTOR, None));

@@ -71,7 +71,7 @@ impl StorageService for Storage {
             monitors: Vec::new(),
             user: "pvc".to_owned(),
             keys: self.seal(&keys)?,
-            founder: Some(self.0.node.clone()),
+            founder: Some(self.founder().await),
             pools: Default::default(),
             hosts: Default::default(),
             moving: Default::default(),

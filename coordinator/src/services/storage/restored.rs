@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use pvc_identity::Secret;
 use pvc_model::ceph::Ceph as StoredCeph;
+use pvc_model::ceph_upgrade::release_of;
 use pvc_model::node::NodeRole;
 use pvc_model::{Command, Name, Node, Rejection};
 use pvc_proto::internal::v1::{HostCeph, InspectCephRequest};
@@ -42,6 +43,17 @@ impl Storage {
         let nodes = world.nodes.values().filter(|node| node.is_reachable());
         let calls: Vec<_> = nodes.map(|node| inspect(node.meta.name.clone())).collect();
         join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    /// The coordinator with the oldest Ceph: a monitor can't join those of a later release. Of equal ones, this one.
+    pub(super) async fn founder(&self) -> Name {
+        let world = self.0.core.world();
+        let is_coordinator =
+            |name: &Name| world.nodes.get(name).is_some_and(|node| node.spec.role == NodeRole::Coordinator);
+        let hosts = self.inspect_all().await.into_iter().filter(|(name, _)| is_coordinator(name));
+        let releases = hosts.filter_map(|(name, host)| Some((release_of(&host.version)?, name)));
+        let oldest = releases.min_by_key(|(release, name)| (*release, *name != self.0.node));
+        oldest.map_or_else(|| self.0.node.clone(), |(_, name)| name)
     }
 
     /// A new Ceph would overwrite the keys that a restore needs.

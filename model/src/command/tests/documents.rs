@@ -114,7 +114,12 @@ fn what_no_hypervisor_takes_is_refused() {
     assert_eq!(c.rule(create("a", VmSpec { vcpus: 512, ..spec() })), "vcpus-of-machine");
     assert_eq!(c.rule(create("a", with(&read_only))), "disk-writable-on-sata");
     c.ok(create("a", with(&Disk { bus: DiskBus::Scsi, ..read_only.clone() })));
-    c.ok(create("b", VmSpec { vcpus: 512, machine: Machine::Q35, ..spec() }));
+    assert_eq!(
+        c.rule(create("b", VmSpec { vcpus: 256, machine: Machine::Q35, ..spec() })),
+        "vcpus-of-machine"
+    );
+    assert_eq!(c.rule(create("b", VmSpec { memory_mib: (8 << 20) + 1, ..spec() })), "memory-of-machine");
+    c.ok(create("b", VmSpec { vcpus: 255, ..spec() }));
     let change = |spec| update("a", SpecPatch { spec: Some(spec), ..SpecPatch::default() });
     assert_eq!(c.rule(change(VmSpec { vcpus: 256, ..c.vm("a").spec })), "vcpus-of-machine");
 

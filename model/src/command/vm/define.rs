@@ -14,6 +14,7 @@ use crate::command::storage::volume;
 use crate::command::storage::volume_checks::refuse_protected;
 use crate::context::Context;
 use crate::feature;
+use crate::hardware_version;
 use crate::machine::{self, Wanted};
 use crate::name::{Name, Uid};
 use crate::plan;
@@ -65,7 +66,11 @@ pub(in crate::command) fn create(
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
     let mut draft = Draft::new(world, format!("define vm/{name}"), context);
-    define(&mut draft, name, spec, uid)?;
+    let mut spec = spec.clone();
+    if spec.hardware_version == 0 && spec.raw_xml.is_empty() {
+        spec.hardware_version = hardware_version::for_new_vm(world);
+    }
+    define(&mut draft, name, &spec, uid)?;
     Ok(draft.finish_replying(Collection::Vms, name))
 }
 
@@ -250,7 +255,7 @@ fn has_volume(spec: &VmSpec, volume: &Name) -> bool {
 fn hardware(spec: &VmSpec) -> impl PartialEq + use<'_> {
     (
         (spec.vcpu_limit(), spec.memory_limit_mib(), spec.sockets, spec.threads),
-        (&spec.cpu_model, spec.machine, spec.io_thread),
+        (&spec.cpu_model, spec.machine, spec.io_thread, spec.hardware_version),
         (spec.firmware, spec.tpm, spec.os, spec.screen, spec.watchdog),
     )
 }
@@ -357,6 +362,9 @@ fn check_spec(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Reject
     super::admin_only::check_vm(world, old, vm)?;
     if spec.watchdog {
         feature::refuse_below(world, feature::HOST_HEALTH, &subject, "a watchdog")?;
+    }
+    if spec.hardware_version > 0 {
+        feature::refuse_below(world, feature::HARDWARE_VERSIONS, &subject, "a hardware version")?;
     }
     if spec.protected || spec.nics.iter().any(|nic| nic.name.is_some()) {
         feature::refuse_below(world, feature::AUTOMATION, &subject, "a protected VM, or a NIC with a name")?;

@@ -6,8 +6,10 @@ use crate::rejection::Rejection;
 use crate::vm::{Disk, DiskBus, Firmware, GuestOs, Machine, Vm, VmSpec};
 use crate::world::World;
 
-/// The largest number of vCPUs for the machine `pc`.
-const PC_VCPUS_MAX: u32 = 255;
+/// More need an IOMMU with extended interrupts, which only the user's own XML can have.
+const VCPUS_MAX: u32 = 255;
+/// QEMU 7 gives KVM all memory above 4 GiB as one slot, and a slot has less than 8 TiB.
+const MEMORY_MIB_MAX: u64 = 8 << 20;
 
 /// `old`: the stored spec. Settings that have not changed are not checked again, because an older version may
 /// have accepted them.
@@ -45,15 +47,17 @@ pub(in crate::command) fn check(world: &World, old: Option<&VmSpec>, vm: &Vm) ->
         let new = old.is_none_or(|old| old.raw_xml != spec.raw_xml);
         return if new { refuse_volume_files(world, vm, "spec.raw_xml", &spec.raw_xml) } else { Ok(()) };
     }
-    if spec.machine == Machine::Pc
-        && spec.vcpu_limit() > PC_VCPUS_MAX
-        && old.is_none_or(|old| (old.vcpu_limit(), old.machine) != (spec.vcpu_limit(), spec.machine))
-    {
+    if spec.vcpu_limit() > VCPUS_MAX && old.is_none_or(|old| old.vcpu_limit() != spec.vcpu_limit()) {
         let detail = format!(
-            "spec.vcpus: a machine \"pc\" has at most {PC_VCPUS_MAX}, not {}; \"q35\" may have more",
+            "spec.vcpus: at most {VCPUS_MAX}, not {}; more need spec.raw_xml with an IOMMU",
             spec.vcpu_limit()
         );
         return refuse("vcpus-of-machine", detail);
+    }
+    let memory_mib = spec.memory_limit_mib();
+    if memory_mib > MEMORY_MIB_MAX && old.is_none_or(|old| old.memory_limit_mib() != memory_mib) {
+        let detail = "spec.memory_mib: at most 8 TiB; more needs spec.raw_xml with NUMA cells";
+        return refuse("memory-of-machine", detail.to_owned());
     }
     let (sockets, threads) = (spec.sockets.max(1), spec.threads.max(1));
     if !spec.vcpu_limit().is_multiple_of(sockets * threads) {

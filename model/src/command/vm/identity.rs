@@ -17,6 +17,9 @@ use crate::world::World;
 /// Gives a changed spec what the old one has and the request has left out.
 pub(in crate::command) fn carry_over(old: &VmSpec, new: &mut VmSpec) {
     new.generation_id = new.generation_id.or(old.generation_id);
+    if new.hardware_version == 0 {
+        new.hardware_version = old.hardware_version;
+    }
     if new.smbios.is_none() && new.raw_xml.is_empty() {
         new.smbios.clone_from(&old.smbios);
     }

@@ -165,9 +165,21 @@ async fn a_bridge_that_is_not_the_clusters_is_asked_of_people() {
         lab.ok(StartVm { name: name(vm), node: Some(name("hv1")) });
     }
     lab.pass(2.0).await;
-    let storage = "brstorage, the bridge of the storage network, is missing on hv1: create it there";
+    let storage =
+        "brstorage, the bridge of the storage network, is missing on hv1: see `pvc node network apply`";
     assert_eq!(lab.reason("a"), storage);
     assert_eq!(lab.reason("b"), "the bridge br0 is missing on hv1: create it there");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_is_short_of_memory_is_unfit_until_it_has_clearly_more() {
+    let lab = Lab::of(&["hv1"]).await;
+    for (available_mib, is_unfit) in [(200, false), (100, true), (200, true), (300, false)] {
+        lab.hosts.faults(&name("hv1"), |f| f.available_memory_mib = Some(available_mib));
+        lab.pass(25.0).await;
+        let problem = lab.leader.world().nodes[&name("hv1")].status.facts.problem.clone();
+        assert_eq!(problem.contains("available memory"), is_unfit, "{available_mib} MiB: {problem}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -245,9 +257,12 @@ async fn a_stop_does_not_wait_for_nics() {
 
 #[test]
 fn only_our_own_nics_are_taken_away() {
-    let wanted = GuestNic::of(&nic(upstream(), 1), None).expect("it has an address");
+    let wanted = GuestNic::of(&nic(upstream(), 1), &pvc_model::vm::VmSpec::new(1, 128), None)
+        .expect("it has an address");
     let live = |last: u8, ours| {
-        let port = GuestNic::of(&nic(upstream(), last), None).expect("it has an address").port;
+        let port = GuestNic::of(&nic(upstream(), last), &pvc_model::vm::VmSpec::new(1, 128), None)
+            .expect("it has an address")
+            .port;
         LiveNic { port, ours }
     };
     let users_own = live(7, false);

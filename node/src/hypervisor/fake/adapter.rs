@@ -68,6 +68,10 @@ impl Hypervisor for FakeHypervisor {
         Ok(self.world.look(|state| state.probe(&self.host, guests)))
     }
 
+    fn available_memory_mib(&self) -> Option<u64> {
+        self.world.faults_of(&self.host).available_memory_mib
+    }
+
     async fn check_writable(&self, _: &[PathBuf]) -> Result<(), Unwritable> {
         let fault = self.world.faults_of(&self.host).system_disk;
         fault.map_or(Ok(()), |kind| Err(Unwritable { directory: "/var".into(), kind }))

@@ -54,6 +54,7 @@ pub struct Faults {
     pub lose_migrations: u32,
     /// The ends of guests are never reported.
     pub mute_endings: bool,
+    pub available_memory_mib: Option<u64>,
     /// Bridges that the host lacks; it has all others.
     pub missing_bridges: BTreeSet<String>,
     /// This many of the next changes of guests' NICs are refused. Removing a NIC does not count.

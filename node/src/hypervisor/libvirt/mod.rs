@@ -481,6 +481,11 @@ impl Hypervisor for Libvirt {
         self.monitors.probe(guests, &self.notices.arriving()).await
     }
 
+    fn available_memory_mib(&self) -> Option<u64> {
+        let meminfo = std::fs::read_to_string("/proc/meminfo").ok()?;
+        Some(crate::daemon::system::kib(&meminfo, "MemAvailable") / 1024)
+    }
+
     async fn check_writable(&self, directories: &[PathBuf]) -> Result<(), super::Unwritable> {
         self.system_disk.check(directories).await
     }

@@ -80,10 +80,11 @@ fn has_hyperv(guest: &GuestSpec) -> bool {
 
 pub(super) fn features(guest: &GuestSpec) -> Element {
     let features = Element::new("features").child(Element::new("acpi")).child(Element::new("apic"));
-    if !has_hyperv(guest) {
-        return features;
-    }
     let on = |name| Element::new(name).with("state", "on");
+    if !has_hyperv(guest) {
+        let has_spinlocks = guest.spec.is_tuned() && guest.virt_type == VirtType::Kvm;
+        return if has_spinlocks { features.child(on("pvspinlock")) } else { features };
+    }
     let hyperv = ["relaxed", "vapic", "vpindex", "synic", "stimer", "frequencies", "tlbflush", "ipi"];
     let hyperv = hyperv.into_iter().fold(Element::new("hyperv"), |hyperv, name| hyperv.child(on(name)));
     features.child(hyperv.child(on("spinlocks").with("retries", "8191")))
@@ -104,19 +105,29 @@ pub(super) fn cpu(guest: &GuestSpec) -> Element {
     let required = |flag: &String| Element::new("feature").with("policy", "require").with("name", flag);
     let cpu = guest.cpu_flags.iter().map(required).fold(cpu, Element::child);
     let spec = &guest.spec;
-    if spec.os == GuestOs::Linux && !spec.has_topology() {
+    let cpu = address_bits(spec).into_iter().fold(cpu, Element::child);
+    if !spec.has_one_socket() && !spec.has_topology() {
         return cpu;
     }
     let threads = spec.threads.max(1);
     let cores = (spec.vcpu_limit() / threads).max(1);
-    let sockets = match (spec.sockets, spec.os) {
-        // Windows for workstations uses at most two sockets, but any number of cores.
-        (0, GuestOs::Windows) => 1,
-        (0, GuestOs::Linux) => cores,
-        (sockets, _) => sockets,
+    let sockets = match spec.sockets {
+        0 if spec.has_one_socket() => 1,
+        0 => cores,
+        sockets => sockets,
     };
     let topology = Element::new("topology").with("sockets", sockets.to_string()).with("dies", "1");
     cpu.child(topology.with("cores", (cores / sockets).to_string()).with("threads", threads.to_string()))
+}
+
+/// A named CPU model addresses 1 TiB, which must also hold the windows of PCI. With an AMD model, QEMU moves larger memory above 1 TiB.
+fn address_bits(spec: &VmSpec) -> Option<Element> {
+    const TIB_IN_MIB: u64 = 1 << 20;
+    const PCI_WINDOWS_MIB: u64 = 64 << 10;
+    let end_mib = spec.memory_limit_mib() + PCI_WINDOWS_MIB;
+    let bits = (TIB_IN_MIB + end_mib).next_power_of_two().ilog2() + 20;
+    let is_needed = end_mib > TIB_IN_MIB && spec.cpu_model != "host-passthrough";
+    is_needed.then(|| Element::new("maxphysaddr").with("mode", "emulate").with("bits", bits.to_string()))
 }
 
 pub(super) fn clock(guest: &GuestSpec) -> Element {

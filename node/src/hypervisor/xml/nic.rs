@@ -20,8 +20,13 @@ pub(super) fn interface(nic: &GuestNic) -> Element {
     if let Some(mtu) = nic.mtu {
         interface = interface.child(Element::new("mtu").with("size", mtu.to_string()));
     }
-    if nic.queues > 1 && nic.model == NicModel::Virtio {
-        interface = interface.child(Element::new("driver").with("queues", nic.queues.to_string()));
+    if nic.model == NicModel::Virtio {
+        if nic.queues > 1 {
+            interface.find_or_add("driver").set("queues", nic.queues.to_string());
+        }
+        if let Some(size) = nic.receive_ring {
+            interface.find_or_add("driver").set("rx_queue_size", size.to_string());
+        }
     }
     pci::pin(&mut interface, nic.pci_address);
     set_port(&mut interface, &nic.port);

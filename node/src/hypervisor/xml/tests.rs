@@ -62,7 +62,7 @@ pub(super) fn guest(disks: &[(&str, DiskBus)]) -> GuestSpec {
 
 fn nic(nic: &Nic, last: u8) -> GuestNic {
     let nic = Nic { mac: Some(Mac([0x52, 0x54, 0, 1, 2, last])), ..nic.clone() };
-    GuestNic::of(&nic, None).expect("it has an address")
+    GuestNic::of(&nic, &VmSpec::new(1, 128), None).expect("it has an address")
 }
 
 /// A NIC with all settings, on network 1001.
@@ -318,4 +318,14 @@ fn typed_with_the_layout_of_proxmox() {
     guest.spec.boot_order = ["disk2", "disk"].map(|text| text.parse().expect("a device")).into();
     guest.spec.smbios = Some(Box::new(pvc_model::vm::Smbios { serial: "<7>".into(), ..Default::default() }));
     golden("typed-proxmox.xml", &render(&guest).expect("rendered"));
+}
+
+#[test]
+fn the_newest_hardware_with_much_memory() {
+    let mut guest = guest(&[("root", DiskBus::Virtio), ("data", DiskBus::Scsi)]);
+    guest.spec = VmSpec { hardware_version: 2, vcpus: 12, memory_mib: 1 << 20, ..guest.spec };
+    let nic =
+        Nic { mac: Some(Mac([0x52, 0x54, 0, 1, 2, 3])), ..Nic::new(Attachment::Host(HostNetwork::Upstream)) };
+    guest.nics.extend(GuestNic::of(&nic, &guest.spec, None));
+    golden("typed-tuned.xml", &render(&guest).expect("rendered"));
 }

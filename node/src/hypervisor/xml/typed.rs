@@ -29,7 +29,7 @@ pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
         .child(memory("memory", spec.memory_limit_mib()))
         .child(memory("currentMemory", spec.memory_mib))
         .child(vcpu);
-    if spec.io_thread {
+    if spec.has_io_thread() {
         domain = domain.child(Element::new("iothreads").text("1"));
     }
     domain = machine::sysinfo(spec)
@@ -65,7 +65,7 @@ fn devices(guest: &GuestSpec) -> Element {
     let mut names = TargetNames::default();
     let mut drives = Drives::new(spec.disks.iter().filter_map(Disk::drive));
     for (position, resolved) in guest.disks.iter().enumerate() {
-        let mut disk = disk(resolved, &names.next(resolved.bus, |_| false), spec.io_thread);
+        let mut disk = disk(resolved, &names.next(resolved.bus, |_| false), spec.has_io_thread());
         let kind = if resolved.cdrom { BootKind::Cdrom } else { BootKind::Disk };
         let index = guest.disks[..position].iter().filter(|other| other.cdrom == resolved.cdrom).count();
         machine::set_boot_place(&mut disk, spec, kind, index);
@@ -80,7 +80,7 @@ fn devices(guest: &GuestSpec) -> Element {
     }
     let scsi_controllers = drives.controllers(DiskBus::Scsi);
     for index in 0..scsi_controllers {
-        devices = devices.child(scsi_controller(index, spec.io_thread));
+        devices = devices.child(scsi_controller(index, spec.has_io_thread()));
     }
     let usb = if spec.screen { "qemu-xhci" } else { "none" };
     devices = devices.child(Element::new("controller").with("type", "usb").with("model", usb));
@@ -113,12 +113,16 @@ fn devices(guest: &GuestSpec) -> Element {
         let backend = Element::new("backend").with("type", "emulator").with("version", "2.0");
         devices = devices.child(Element::new("tpm").with("model", "tpm-crb").child(backend));
     }
+    let mut balloon = Element::new("memballoon").with("model", "virtio");
+    if spec.is_tuned() {
+        balloon.set("freePageReporting", "on");
+    }
     devices
         .child(serial(guest))
         .child(console())
         .child(Element::new("channel").with("type", "unix").child(agent))
         .child(Element::new("video").child(Element::new("model").with("type", "vga")))
-        .child(Element::new("memballoon").with("model", "virtio"))
+        .child(balloon)
         .child(Element::new("rng").with("model", "virtio").child(entropy))
         .child(Element::new("panic").with("model", "isa"))
 }

@@ -9,11 +9,21 @@ use std::time::Duration;
 use pvc_process::Cmd;
 use serde::Deserialize;
 
+/// Devices that programs create.
+const VIRTUAL: [&str; 4] = ["/dev/zram", "/dev/rbd", "/dev/nbd", "/dev/drbd"];
 const ASK: Duration = Duration::from_secs(20);
 /// Ceph needs some room for itself.
-pub(super) const SIZE_MIN: u64 = 1 << 30;
+pub const SIZE_MIN: u64 = 1 << 30;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug, thiserror::Error)]
+pub enum DiskError {
+    #[error(transparent)]
+    Tool(#[from] pvc_process::CmdError),
+    #[error("the output of lsblk or wipefs can't be read: {0}")]
+    Output(#[from] serde_json::Error),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Device {
     pub path: String,
     pub size_bytes: u64,
@@ -24,6 +34,15 @@ pub struct Device {
     pub obstacle: String,
     /// It can if its data is overwritten.
     pub overwritable: bool,
+    /// It is removable or virtual, so it is used only if a person names it.
+    pub is_transient: bool,
+}
+
+impl Device {
+    /// It has Ceph's label, or is encrypted.
+    pub fn may_hold_osd(&self) -> bool {
+        ["ceph_bluestore", "crypto_LUKS"].iter().any(|signature| self.obstacle.contains(signature))
+    }
 }
 
 #[derive(Deserialize)]
@@ -45,6 +64,8 @@ struct Block {
     rota: bool,
     #[serde(default)]
     ro: bool,
+    #[serde(default)]
+    rm: bool,
     #[serde(default)]
     mountpoints: Vec<Option<String>>,
     #[serde(default)]
@@ -69,16 +90,20 @@ struct Signature {
     kind: String,
 }
 
-pub async fn devices() -> Result<Vec<Device>, String> {
-    let columns = "PATH,SIZE,TYPE,MODEL,SERIAL,ROTA,RO,MOUNTPOINTS";
+pub async fn devices() -> Result<Vec<Device>, DiskError> {
+    let columns = "PATH,SIZE,TYPE,MODEL,SERIAL,ROTA,RO,RM,MOUNTPOINTS";
     // Without --tree, partitions are not listed under their disks.
     let list = Cmd::new("lsblk").args(["--json", "--tree", "--bytes", "--output", columns]);
-    let listed = list.run(ASK).await.map_err(|error| error.to_string())?;
-    let listed: Listed = serde_json::from_slice(&listed.stdout).map_err(|error| error.to_string())?;
+    let listed = list.run(ASK).await?;
+    if listed.stdout.trim_ascii().is_empty() {
+        return Ok(Vec::new());
+    }
+    let listed: Listed = serde_json::from_slice(&listed.stdout)?;
     let mut devices = Vec::new();
     for block in listed.blockdevices.into_iter().filter(|block| block.kind == "disk" && block.size > 0) {
         let (obstacle, overwritable) = obstacle(&block).await;
         devices.push(Device {
+            is_transient: block.rm || VIRTUAL.iter().any(|kind| block.path.starts_with(kind)),
             path: block.path,
             size_bytes: block.size,
             model: block.model.unwrap_or_default().trim().to_owned(),
@@ -91,12 +116,29 @@ pub async fn devices() -> Result<Vec<Device>, String> {
     Ok(devices)
 }
 
+/// The disk that has this path or link. Tests use a regular file.
+pub async fn examine(path: &Path) -> Result<Device, DiskError> {
+    let named = Device { path: path.display().to_string(), ..Device::default() };
+    let real = match path.canonicalize() {
+        Ok(real) => real,
+        Err(error) => return Ok(Device { obstacle: error.to_string(), ..named }),
+    };
+    if let Some(file) = real.metadata().ok().filter(|file| file.is_file() && file.len() >= SIZE_MIN) {
+        let (obstacle, overwritable) = data_obstacle(&real.to_string_lossy()).await;
+        return Ok(Device { size_bytes: file.len(), obstacle, overwritable, ..named });
+    }
+    Ok(match devices().await?.into_iter().find(|listed| Path::new(&listed.path) == real) {
+        Some(listed) => Device { path: named.path, ..listed },
+        None => Device { obstacle: "it is not a whole disk".to_owned(), ..named },
+    })
+}
+
 /// Why the disk can't become an OSD, and whether its data is the only reason.
 async fn obstacle(block: &Block) -> (String, bool) {
     // The kernel refuses this while anything has claimed the disk: also ZFS, or a mount in a container.
     let claimed = File::options()
         .read(true)
-        .custom_flags(libc::O_EXCL)
+        .custom_flags(nix::libc::O_EXCL)
         .open(&block.path)
         .is_err_and(|error| error.kind() == ErrorKind::ResourceBusy);
     if claimed || block.is_used() {
@@ -111,20 +153,23 @@ async fn obstacle(block: &Block) -> (String, bool) {
     if !block.children.is_empty() {
         return (format!("it has {} partitions", block.children.len()), true);
     }
-    match content(&block.path).await {
+    data_obstacle(&block.path).await
+}
+
+async fn data_obstacle(path: &str) -> (String, bool) {
+    match content(path).await {
         Ok(None) => (String::new(), false),
         Ok(Some(found)) => (format!("it holds data ({found})"), true),
-        Err(error) => (error, false),
+        Err(error) => (error.to_string(), false),
     }
 }
 
 /// What kind of data a disk or a file holds. None: it is blank, as far as can be seen.
-pub(super) async fn content(path: &str) -> Result<Option<String>, String> {
-    let look = Cmd::new("wipefs").args(["--no-act", "--json", "--", path]).run(ASK).await;
-    let looked = look.map_err(|error| error.to_string())?;
+async fn content(path: &str) -> Result<Option<String>, DiskError> {
+    let looked = Cmd::new("wipefs").args(["--no-act", "--json", "--", path]).run(ASK).await?;
     let mut kinds = Vec::new();
     if !looked.stdout.iter().all(u8::is_ascii_whitespace) {
-        let found: Signatures = serde_json::from_slice(&looked.stdout).map_err(|error| error.to_string())?;
+        let found: Signatures = serde_json::from_slice(&looked.stdout)?;
         kinds.extend(found.signatures.into_iter().map(|found| found.kind));
     }
     if kinds.is_empty() && starts_with_data(path) {
@@ -150,12 +195,27 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(8 << 20).unwrap();
         let path = file.path().to_str().unwrap().to_owned();
-        assert_eq!(content(&path).await, Ok(None));
+        assert_eq!(content(&path).await.unwrap(), None);
         std::fs::write(&path, [&b"bluestore block device\n"[..], &[0; 8192]].concat()).unwrap();
         assert!(content(&path).await.unwrap().is_some());
         std::fs::write(&path, vec![0; 1 << 20]).unwrap();
         let made = Cmd::new("mkswap").arg(&path).run(ASK).await;
         made.unwrap();
         assert_eq!(content(&path).await.unwrap().as_deref(), Some("swap"));
+    }
+
+    #[tokio::test]
+    async fn a_disk_is_not_empty_after_wipefs() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(SIZE_MIN).unwrap();
+        assert_eq!(examine(file.path()).await.unwrap().obstacle, "");
+        Cmd::new("mkswap").arg(file.path()).run(ASK).await.unwrap();
+        Cmd::new("wipefs").arg("--all").arg(file.path()).run(ASK).await.unwrap();
+        let found = examine(file.path()).await.unwrap();
+        assert_eq!((found.obstacle.as_str(), found.overwritable), ("it holds data (of unknown kind)", true));
+        for unfit in ["/dev/null", "/dev/no-such-disk"] {
+            let found = examine(Path::new(unfit)).await.unwrap();
+            assert!(!found.obstacle.is_empty() && !found.overwritable, "{found:?}");
+        }
     }
 }
