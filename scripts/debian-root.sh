@@ -1,10 +1,11 @@
 #!/bin/bash
 # Creates the root file system of a Debian release with everything that a PVC host needs, only from Debian's packages.
 #
-#   scripts/debian-root.sh [--guest|--machine|--server] RELEASE [DIR]      RELEASE: bookworm (Debian 12) or trixie (Debian 13)
+#   scripts/debian-root.sh [--guest|--machine|--server|--ordinary] RELEASE [DIR]      RELEASE: bookworm (Debian 12) or trixie (Debian 13)
 #
 # With --guest, it has only cloud-init. With --machine, it also has a kernel, Ceph and LVM. With --server, it also has
-# what Debian's installer adds: the kernel with all drivers, AppArmor and ifupdown.
+# what Debian's installer adds: the kernel with all drivers, AppArmor and ifupdown. With --ordinary, it has sshd, sudo
+# and the release's DHCP client, and nothing for PVC.
 #
 # Prints the folder. Without DIR, it is kept in a cache (PVC_ROOTS, or pvc/roots in XDG_CACHE_HOME), and created only if
 # it is missing or this list of packages has changed. Needs root, mmdebstrap and the machine's package mirror.
@@ -27,6 +28,11 @@ elif [ "${1:-}" = --machine ]; then
   shift
 elif [ "${1:-}" = --server ]; then
   packages+=(linux-image-amd64 apparmor ifupdown) suffix=-server
+  shift
+elif [ "${1:-}" = --ordinary ]; then
+  packages=(systemd systemd-sysv dbus udev iproute2 iputils-ping procps kmod ca-certificates e2fsprogs ifupdown openssh-server sudo)
+  if [ "${2:-}" = bookworm ]; then packages+=(isc-dhcp-client); else packages+=(dhcpcd-base); fi
+  suffix=-ordinary
   shift
 fi
 

@@ -58,6 +58,7 @@ def the_wizard_shows_a_plan(site: Site, url: str, key: str) -> None:
         ("Name of the cluster", ""),
         ("Network between the hosts", ""),
         ("Storage for VMs", VOLUMES),
+        ("Network of the VMs", ""),
         (f"[{FLOATING}]", ""),
         ("Password for the user admin", ""),
         ("Go on?", "n"),

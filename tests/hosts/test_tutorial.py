@@ -1,5 +1,6 @@
-"""Runs the commands of docs/tutorial.md on a workstation and three whole hosts with Debian 12 and 13. `pvc cluster create` is interrupted
-twice on the way. Then the dead host is replaced, and the whole cluster is shut down and powered on, and it is upgraded.
+"""Runs the commands of docs/tutorial.md on a workstation and three ordinary hosts with Debian 13 and 12, and on prepared ones with
+a layout. `pvc cluster create` is interrupted twice on the way. Then the dead host is replaced, and the whole cluster is shut down
+and powered on, and it is upgraded.
 
 Needs root and the machine's package mirror.
 """
@@ -10,15 +11,17 @@ import re
 import pytest
 
 from rig.host import SHARED, Lab
+from rig.ordinary import OrdinarySite
 from rig.paths import CHECKOUT
-from rig.process import RigError, pvc, wait_for
-from rig.repository import publish, repacked, subscribe
-from rig.site import FLOATING, Site, relay
+from rig.process import RigError, command, pvc, wait_for
+from rig.repository import repacked
+from rig.site import FLOATING, ROUTER, Site
 from rig.terminal import type_answers
 
 pytestmark = [pytest.mark.long, pytest.mark.root, pytest.mark.timeout(3600)]
 
 EMULATION = "--virt-type qemu"
+LOGIN = "--sudo-password-file password"
 SLOW = 1800
 LAYOUT = """links: [{name: eth0}, {name: eth1}]
 networks:
@@ -42,17 +45,21 @@ def killed_at(command: str, progress: str) -> str:
 def the_cluster_is_created(site: Site, has_layout: bool) -> None:
     create, node_list = commands(1)
     (site.workstation.root / "root/site.yaml").write_text(LAYOUT)
-    create = f"{create} {EMULATION}" + (" --layout site.yaml" if has_layout else "")
+    create = f"{create} {EMULATION} {LOGIN}" + (" --layout site.yaml" if has_layout else "")
+    if isinstance(site, OrdinarySite):
+        site.follow_the_advice(site.workstation.shell(f"! {create} --yes", within=SLOW))
     refusal = site.workstation.shell(f"! {create} --yes --storage /var/tmp --web none", within=SLOW)
     assert "are not visible on hv2, hv3" in refusal, f"a directory that is not shared is accepted:\n{refusal}"
     disks = ",".join(f"{server.name}:{server.disk}" for server in site.servers)
     answers = [
         ("Name of the cluster [pvc]", ""),
-        ("[10.92.0.0/24]", ""),
+        *([("[10.92.0.0/24]", "")] if has_layout else []),
         ("Storage for VMs", "ceph"),
         ("Disks for Ceph", disks),
+        *([] if has_layout else [("Network of the VMs", "")]),
         (f"[{FLOATING}]", ""),
         ("Password for the user admin", ""),
+        *([] if has_layout else [("Wipe it?", "y")]),
         ("Go on?", "y"),
         ("making hv2 a coordinator", "\x03"),
     ]
@@ -79,6 +86,10 @@ def a_vm_answers_ssh(site: Site) -> None:
     forward, login = commands(3)
     site.workstation.shell(forward.replace("10.1.0.64", address[0] if address else ""))
     wait_for("the login", lambda: site.workstation.shell(f"{login} && echo done"), within=60, every=1)
+    # The guest must know the MTU of its network.
+    ssh = login.split("'")[0]
+    size = "$(($(cat /sys/class/net/e*/mtu) - 28))"
+    site.workstation.shell(f"{ssh} 'ping -c 1 -M do -s {size} {ROUTER}'")
 
 
 def the_note_is_there(site: Site) -> None:
@@ -95,13 +106,10 @@ def its_host_dies(site: Site) -> None:
 
 def the_host_is_replaced(site: Site) -> None:
     dead = site.servers[1]
-    dead.remove()
-    dead.root.rmdir()
-    (dead.folder / "layer").rmdir()
     had_layout, dead.configures_itself = dead.configures_itself, False
-    site.set_up_server(dead)
+    site.reinstall(dead)
     dead.configures_itself = had_layout
-    add = f"pvc node add hv2 --yes --packages target/packages {EMULATION} --disks {dead.disk}"
+    add = f"pvc node add hv2 --yes --packages target/packages {EMULATION} {LOGIN} --disks {dead.disk}"
     assert "use --replace" in site.workstation.shell(f"! {add}", within=SLOW), "a node is replaced unasked"
     print(site.workstation.shell(f"{add} --replace", within=SLOW))
     assert len(pvc("cluster status", on=site.workstation)["members"]) == 3, "it is no coordinator again"
@@ -130,8 +138,8 @@ def the_web_interface_answers(site: Site) -> None:
 @pytest.fixture(params=["plain", "layout"])
 def site(request, lab: Lab):
     """A cluster with the tutorial's VM. The layout has a storage network."""
-    site = Site(lab, ["bookworm", "trixie", "bookworm"])
-    with relay(lab, site.mirror):
+    site = (Site if request.param == "layout" else OrdinarySite)(lab, ["trixie", "trixie", "bookworm"])
+    with site.services():
         site.set_up()
         the_cluster_is_created(site, has_layout=request.param == "layout")
         a_vm_answers_ssh(site)
@@ -150,10 +158,8 @@ def test_an_upgrade_renews_the_api_vms(site: Site) -> None:
         with repacked(site.lab, name, "99") as content:
             for page in content.glob("usr/share/pvc/webui/index.html"):
                 page.write_text(page.read_text() + mark)
-    publish(site.lab)
-    for server in site.servers:
-        subscribe(server)
-    print(site.workstation.shell("pvc cluster upgrade --yes", within=SLOW))
+    command("mv", site.lab.folder / "packages", site.lab.shared / "newer")
+    print(site.workstation.shell(f"pvc cluster upgrade --yes --packages {SHARED}/newer {LOGIN}", within=SLOW))
     the_web_interface_answers(site)
     assert mark in site.workstation.run("curl", "-fsk", f"https://{FLOATING}/"), "the API VMs serve the earlier web interface"
     the_note_is_there(site)

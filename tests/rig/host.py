@@ -39,6 +39,9 @@ def in_parallel(work, hosts):
 class Host:
     """One host. Made by a lab."""
 
+    # For scripts/debian-root.sh.
+    root_options: tuple[str, ...] = ()
+
     def __init__(self, lab, name, release, number):
         self.lab, self.name, self.release = lab, name, release
         self.address = f"10.91.0.{number}"
@@ -96,7 +99,7 @@ class Host:
         """Its disk, once."""
         if self.root.exists():
             return
-        base = command(CHECKOUT / "scripts/debian-root.sh", self.release, within=1200).strip()
+        base = command(CHECKOUT / "scripts/debian-root.sh", *self.root_options, self.release, within=1200).strip()
         layer = self.folder / "layer"
         layer.mkdir(parents=True)
         command("mount", "-t", "tmpfs", "-o", "size=2G,mode=755", "tmpfs", layer)
@@ -153,6 +156,11 @@ class Host:
                 (at / self.netns / "cgroup.procs").write_text(str(os.getpid()))
 
     def plug_in(self):
+        self.plug_in_cable()
+        command("ip", "-n", self.netns, "link", "set", "eth0", "up")
+        command("ip", "-n", self.netns, "address", "add", f"{self.address}/24", "dev", "eth0")
+
+    def plug_in_cable(self):
         """A network namespace of its own, new at each start: what a host has made there ends with its power."""
         command("ip", "netns", "del", self.netns, check=False)
         command("ip", "-n", self.lab.hub, "link", "del", self.netns, check=False)
@@ -161,8 +169,6 @@ class Host:
         command("ip", "link", "add", *ends)
         command("ip", "-n", self.lab.hub, "link", "set", self.netns, "master", "switch", "up")
         command("ip", "-n", self.netns, "link", "set", "lo", "up")
-        command("ip", "-n", self.netns, "link", "set", "eth0", "up")
-        command("ip", "-n", self.netns, "address", "add", f"{self.address}/24", "dev", "eth0")
 
     def booted(self):
         state = self.run("systemctl", "is-system-running", check=False).strip()

@@ -20,12 +20,13 @@ PORT = 8080
 def repacked(lab: Lab, name: str, version: str) -> Iterator[pathlib.Path]:
     """The files of a package, to be changed. They become this version of it, which `publish` offers."""
     content, packages = lab.folder / "content", lab.folder / "packages"
-    command("dpkg-deb", "--raw-extract", next(lab.packages.glob(f"{name}_*.deb")), content)
+    package = next(lab.packages.glob(f"{name}_*.deb"))
+    command("dpkg-deb", "--raw-extract", package, content)
     control = content / "DEBIAN/control"
     control.write_text(re.sub("^Version: .*", f"Version: {version}", control.read_text(), flags=re.MULTILINE))
     yield content
     packages.mkdir(exist_ok=True)
-    command("dpkg-deb", "--build", "-Znone", content, packages / f"{name}_{version}.deb")
+    command("dpkg-deb", "--build", "-Znone", content, packages / f"{name}_{version}_{package.stem.split('_')[-1]}.deb")
     shutil.rmtree(content)
 
 

@@ -1,4 +1,4 @@
-"""A site as a new user has it: a workstation, and servers with sshd, two NICs and a package mirror. PVC is on no server yet.
+"""A workstation, a package mirror, and servers with sshd, two NICs and fixed addresses. They have what PVC needs, but not PVC.
 
 eth0 is in the site's network, with the default route. Only the servers have eth1.
 """
@@ -16,6 +16,8 @@ from .process import command
 ROUTER = "10.91.0.1"
 FLOATING = "10.91.0.250"
 PRIVATE = "10.92.0"
+# For sudo, where that needs one. The workstation has it in the file `password`.
+PASSWORD = "sesame and 'more'"
 APT = ("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-q", "-y", "--no-install-recommends")
 
 
@@ -78,15 +80,28 @@ def relay(lab: Lab, mirror: str) -> Iterator[None]:
 
 
 class Site:
+    server_type: type[Machine] = Machine
+
     def __init__(self, lab: Lab, releases: list[str]) -> None:
         self.lab = lab
         command("ip", "-n", lab.hub, "address", "add", f"{ROUTER}/24", "dev", "switch")
         command("ip", "-n", lab.hub, "link", "add", "private", "up", "type", "bridge", "forward_delay", "0")
         self.workstation = Machine(lab, "workstation", "bookworm", 10)
-        self.servers = [Machine(lab, f"hv{index + 1}", release, 11 + index) for index, release in enumerate(releases)]
+        self.servers = [self.server_type(lab, f"hv{index + 1}", release, 11 + index) for index, release in enumerate(releases)]
         lab.hosts.extend([self.workstation, *self.servers])
         self.workstation.prepare()
         self.mirror = mirror_of(self.workstation)
+
+    def services(self) -> contextlib.AbstractContextManager[None]:
+        """What the router provides."""
+        return relay(self.lab, self.mirror)
+
+    def reinstall(self, server: Machine) -> None:
+        """It gets a new system, and keeps its spare disk."""
+        server.remove()
+        server.root.rmdir()
+        (server.folder / "layer").rmdir()
+        self.set_up_server(server)
 
     def set_up(self) -> None:
         self.set_up_workstation()
@@ -110,6 +125,7 @@ class Site:
         self.workstation.shell("mkdir -p .ssh && ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519")
         config = "StrictHostKeyChecking accept-new\nConnectTimeout 20\nHost hv3\n  User operator1\n"
         (self.workstation.root / "root/.ssh/config").write_text(config)
+        (self.workstation.root / "root/password").write_text(f"{PASSWORD}\n")
 
     def set_up_server(self, server: Machine) -> None:
         """hv3 is reached as a user with sudo, the others as root."""

@@ -2,6 +2,7 @@
 
 mod check;
 mod destinations;
+mod destroy;
 mod host;
 mod image;
 mod install;
@@ -67,6 +68,15 @@ enum Command {
     /// Print those of these addresses that no neighbour has
     #[command(hide = true)]
     Unused { addresses: Vec<std::net::IpAddr> },
+    /// Describe these disks for `pvc cluster create`
+    #[command(hide = true)]
+    Disks { paths: Vec<std::path::PathBuf> },
+    /// Print those of these TCP ports that a firewall hides
+    #[command(hide = true)]
+    Blocked { ports: Vec<std::net::SocketAddr> },
+    /// This host's part of `pvc cluster destroy`
+    #[command(hide = true, subcommand)]
+    Destroy(destroy::Stage),
     /// Manage the small guest system for tests and demos: the same as `pvc-local guest`
     #[command(disable_help_flag = true)]
     Guest(local::LocalArgs),
@@ -98,6 +108,9 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Command::Web(args) => block_on(args.run()),
         Command::Survey(args) => block_on(args.run()),
         Command::Unused { addresses } => block_on(survey::unused(addresses)),
+        Command::Disks { paths } => block_on(survey::disks(paths)),
+        Command::Blocked { ports } => block_on(survey::blocked(ports)),
+        Command::Destroy(stage) => block_on(stage.run()),
         Command::Install => block_on(install::run()),
     }
 }

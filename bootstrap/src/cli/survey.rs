@@ -1,23 +1,32 @@
 //! What `pvc cluster create` and `pvc node add` need to know about this host, as JSON. Changes nothing.
 
-use std::net::{IpAddr, UdpSocket};
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use pvc_host::disks::{self, Device};
+use pvc_model::ceph_upgrade::release_of;
+use pvc_model::written::disk_label;
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::destinations::{destinations, name_servers};
 use super::host::HostArgs;
 use crate::checks::dynamic_address;
 use crate::found::{ClusterPlan, Places};
+use crate::leave::osd_disks;
 use crate::wizard::answers::Kept;
 use crate::wizard::survey::Survey;
 use crate::{tool, wizard};
 
-const LSBLK_TIMEOUT: Duration = Duration::from_secs(20);
-const DISK_BYTES_MIN: u64 = 1 << 30;
+const TOOL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The kernel repeats a lost request twice in this time.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The kernel sends an ARP request each second.
 const ARP_TIMEOUT: Duration = Duration::from_millis(1500);
 const DISCARD_PORT: u16 = 9;
@@ -31,12 +40,20 @@ pub struct SurveyArgs {
 impl SurveyArgs {
     pub async fn run(self) -> anyhow::Result<()> {
         let (survey, places) = (Survey::take().await?, Places::default());
-        let columns = "NAME,PATH,TYPE,SIZE,RO,RM,FSTYPE,PTTYPE,MOUNTPOINT,MODEL";
-        let mut disks = empty_disks(
-            &tool::run("lsblk", &["--json", "--bytes", "--output", columns], LSBLK_TIMEOUT).await?,
-        )?;
+        let mut disks = disks::devices().await?;
         // A container sees the disks of its machine, but not their content.
-        disks.retain(|disk| Path::new(&disk.path).exists());
+        disks.retain(|disk| !disk.is_transient && Path::new(&disk.path).exists());
+        let empty_disks: Vec<Value> =
+            disks.iter().filter(|disk| disk.obstacle.is_empty()).map(described).collect();
+        let used_disks: Vec<Value> = disks.iter().filter(|disk| disk.overwritable).map(described).collect();
+        let kinds: BTreeMap<&str, String> = survey
+            .places
+            .iter()
+            .filter_map(|place| Some((place.device.as_str(), device_kind(&place.device)?)))
+            .collect();
+        let ceph_release = ceph_release().await;
+        let network_manager =
+            tool::run("systemctl", &["is-active", "NetworkManager.service"], TOOL_TIMEOUT).await;
         let shared: Vec<_> = survey
             .mounts
             .iter()
@@ -55,7 +72,12 @@ impl SurveyArgs {
             "destinations": destinations,
             "shared_directories": shared,
             "bmc": survey.bmc,
-            "empty_disks": disks,
+            "version": env!("CARGO_PKG_VERSION"),
+            "device_kinds": kinds,
+            "has_network_manager": network_manager.is_ok(),
+            "empty_disks": empty_disks,
+            "used_disks": used_disks,
+            "ceph_release": ceph_release,
             "member": ClusterPlan::read(&places.etc)?,
             "is_joining": Kept::of(&places, "join").path().exists(),
             "seconds": jiff::Timestamp::now().as_second(),
@@ -82,25 +104,64 @@ pub async fn unused(addresses: Vec<IpAddr>) -> anyhow::Result<()> {
     Ok(())
 }
 
-#[derive(Deserialize, Serialize)]
-struct Disk {
-    path: String,
-    size: u64,
-    model: Option<String>,
+/// Prints these disks as a list.
+pub async fn disks(paths: Vec<PathBuf>) -> anyhow::Result<()> {
+    let mut found = Vec::new();
+    for path in paths {
+        found.push(described(&disks::examine(&path).await?));
+    }
+    println!("{}", json!(found));
+    Ok(())
 }
 
-fn empty_disks(lsblk: &str) -> serde_json::Result<Vec<Disk>> {
-    let listed: Value = serde_json::from_str(if lsblk.trim().is_empty() { "{}" } else { lsblk })?;
-    let is_empty = |device: &&Value| {
-        let is_virtual =
-            |name: &str| ["zram", "rbd", "nbd", "drbd"].iter().any(|kind| name.starts_with(kind));
-        device["type"] == "disk"
-            && device["size"].as_u64() >= Some(DISK_BYTES_MIN)
-            && ["ro", "rm"].iter().all(|flag| device[flag] == false)
-            && ["fstype", "pttype", "mountpoint", "children"].iter().all(|usage| device[usage].is_null())
-            && !device["name"].as_str().is_some_and(is_virtual)
-    };
-    listed["blockdevices"].as_array().into_iter().flatten().filter(is_empty).map(Disk::deserialize).collect()
+fn described(disk: &Device) -> Value {
+    let real = Path::new(&disk.path).canonicalize().ok();
+    let is_osd =
+        real.is_some() && osd_disks(&Places::default().data).any(|own| own.canonicalize().ok() == real);
+    json!({
+        "path": disk.path,
+        "size": disk.size_bytes,
+        "model": disk.model,
+        "label": disk_label(&disk.path, &disk.model, &disk.serial),
+        "obstacle": disk.obstacle,
+        "overwritable": disk.overwritable,
+        "is_osd": is_osd && (disk.may_hold_osd() || !disk.overwritable),
+        "may_hold_osd": disk.may_hold_osd(),
+    })
+}
+
+/// Prints those of the ports that a firewall hides. A host without one answers also if no program listens.
+pub async fn blocked(ports: Vec<SocketAddr>) -> anyhow::Result<()> {
+    let mut probes = JoinSet::new();
+    for port in ports {
+        probes.spawn(async move {
+            let answer = timeout(CONNECT_TIMEOUT, TcpStream::connect(port)).await;
+            let is_open = answer.is_ok_and(|answer| {
+                answer.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
+            });
+            (!is_open).then_some(port)
+        });
+    }
+    for port in probes.join_all().await.into_iter().flatten() {
+        println!("{port}");
+    }
+    Ok(())
+}
+
+/// Such as "bond". None: it is a NIC.
+fn device_kind(device: &str) -> Option<String> {
+    let facts = std::fs::read_to_string(format!("/sys/class/net/{device}/uevent")).ok()?;
+    facts.lines().find_map(|line| line.strip_prefix("DEVTYPE=")).map(str::to_owned)
+}
+
+async fn ceph_release() -> Option<u32> {
+    installed_or_offered(&tool::run("apt-cache", &["policy", "ceph-common"], TOOL_TIMEOUT).await.ok()?)
+}
+
+fn installed_or_offered(policy: &str) -> Option<u32> {
+    let versions = policy.lines().filter_map(|line| line.trim().split_once(": "));
+    let mut versions = versions.filter(|(key, _)| ["Installed", "Candidate"].contains(key));
+    versions.find_map(|(_, version)| release_of(version))
 }
 
 #[cfg(test)]
@@ -108,24 +169,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_disk_without_any_use_is_empty() {
-        let disk = |name: &str, field: &str, value: Value| {
-            let mut disk = json!({"name": name, "path": format!("/dev/{name}"), "type": "disk", "size": 1u64 << 40, "ro": false, "rm": false});
-            disk[field] = value;
-            disk
-        };
-        let devices = [
-            disk("sda", "children", json!([{}])),
-            disk("sdb", "model", "SSD".into()),
-            disk("sdc", "fstype", "LVM2_member".into()),
-            disk("sdd", "pttype", "gpt".into()),
-            disk("sde", "rm", true.into()),
-            disk("sdf", "size", 0.into()),
-            disk("sr0", "type", "rom".into()),
-            disk("zram0", "model", Value::Null),
-        ];
-        let found = empty_disks(&json!({"blockdevices": devices}).to_string()).unwrap();
-        assert_eq!(Vec::from_iter(found.iter().map(|disk| disk.path.as_str())), ["/dev/sdb"]);
-        assert!(empty_disks("").unwrap().is_empty());
+    fn an_installed_ceph_counts_before_the_one_that_apt_offers() {
+        let policy =
+            |installed| format!("ceph-common:\n  Installed: {installed}\n  Candidate: 18.2.7+ds-1\n");
+        assert_eq!(installed_or_offered(&policy("(none)")), Some(18));
+        assert_eq!(installed_or_offered(&policy("16.2.15+ds-0+deb12u1")), Some(16));
+        assert_eq!(installed_or_offered(""), None);
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use pvc_client::request_id;
+use pvc_model::feature;
 use pvc_proto::v1::{GetClusterStatusRequest, UpdateClusterRequest};
 
 use crate::call::call;
@@ -40,10 +41,13 @@ impl WebArgs {
         let floating: Option<IpAddr> =
             settings.floating_address.split('/').next().and_then(|ip| ip.parse().ok());
 
+        // A further coordinator serves the name that the others have.
+        let common_name = dns_name(&settings.web_address).filter(|_| settings.web_on_coordinators);
+        let dns_names = self.dns.iter().cloned().chain(common_name);
         let certificate = ServiceCertificate {
             name: "api".to_owned(),
             out: places.etc.join("api"),
-            dns_names: self.dns.iter().cloned().chain([config.node, "localhost".to_owned()]).collect(),
+            dns_names: dns_names.chain([config.node, "localhost".to_owned()]).collect(),
             ip_addresses: floating.into_iter().chain([config.listen.ip()]).collect(),
             authority: places.authority(),
         };
@@ -71,6 +75,7 @@ impl WebArgs {
         };
         let request = UpdateClusterRequest {
             web_address: Some(address.clone()),
+            web_on_coordinators: (status.level >= feature::SITE_CHOICES).then_some(true),
             request_id: request_id(),
             ..Default::default()
         };
@@ -79,4 +84,10 @@ impl WebArgs {
         tell("Sign in with `pvc ui`, or add a user: pvc user add NAME --role admin");
         Ok(())
     }
+}
+
+/// None: the address has an IP address, or another port than that of the coordinators.
+fn dns_name(web_address: &str) -> Option<String> {
+    let host = web_address.strip_prefix("https://")?.strip_suffix(&format!(":{PORT}"))?;
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_err().then(|| host.to_owned())
 }

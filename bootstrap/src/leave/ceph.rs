@@ -3,13 +3,27 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use async_trait::async_trait;
 
-use super::{Leaver, services};
+use super::{Leaver, files, services};
 use crate::step::{Finding, Step};
 
+const UNITS: &str = "pvc-ceph-*";
+
 pub(super) struct Ceph;
+
+/// The disks that the OSDs in this data directory were given, also those for databases.
+pub fn osd_disks(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(data.join("ceph")).into_iter().flatten().flatten();
+    let osds = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("osd."));
+    osds.flat_map(|osd| ["disk", "db-device"].map(|link| fs::read_link(osd.path().join(link)))).flatten()
+}
+
+async fn has_running_programs() -> anyhow::Result<bool> {
+    let list = ["list-units", "--plain", "--no-legend", "--state=active,activating", UNITS];
+    Ok(Path::new(services::SYSTEMD).exists() && !services::systemctl(&list).await?.trim().is_empty())
+}
 
 impl Leaver {
     fn ceph(&self) -> PathBuf {
@@ -26,10 +40,9 @@ impl Leaver {
         let Some(first) = osds.first() else { return Ok(()) };
         bail!(
             "Ceph keeps data of VMs on this host (OSD {}): `pvc storage osd out {first}`, wait until `pvc storage status` \
-             says that all data has its copies, then `pvc storage osd remove {first}`. If that Ceph cluster does not exist \
-             any more, remove {} by hand",
-            osds.join(", "),
-            self.ceph().display()
+             says that all data has its copies, then `pvc storage osd remove {first}`. If the whole cluster shall end: \
+             `pvc cluster destroy HOST…`",
+            osds.join(", ")
         )
     }
 }
@@ -42,7 +55,7 @@ impl Step<Leaver> for Ceph {
 
     async fn check(&self, leaver: &mut Leaver) -> anyhow::Result<Finding> {
         let dir = leaver.ceph();
-        Ok(if dir.exists() {
+        Ok(if dir.exists() || has_running_programs().await? {
             Finding::Missing(format!("stopping its programs, and removing {}", dir.display()))
         } else {
             Finding::InPlace
@@ -52,10 +65,9 @@ impl Step<Leaver> for Ceph {
     async fn act(&self, leaver: &mut Leaver) -> anyhow::Result<()> {
         leaver.refuse_osds()?;
         if Path::new(services::SYSTEMD).exists() {
-            services::systemctl(&["stop", "pvc-ceph-*"]).await?;
+            services::systemctl(&["stop", UNITS]).await?;
         }
-        let dir = leaver.ceph();
-        fs::remove_dir_all(&dir).with_context(|| format!("{} could not be removed", dir.display()))
+        files::remove(&leaver.ceph())
     }
 }
 

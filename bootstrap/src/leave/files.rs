@@ -189,7 +189,7 @@ impl Step<Leaver> for Identity {
 }
 
 /// Removes a file, or a directory with all its content. A directory that is a mount point stays, empty.
-fn remove(path: &Path) -> anyhow::Result<()> {
+pub(super) fn remove(path: &Path) -> anyhow::Result<()> {
     let removed = match path.symlink_metadata() {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
         Ok(_) => fs::remove_file(path),

@@ -15,6 +15,7 @@ pub mod cluster;
 mod files;
 mod network;
 mod services;
+mod web;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,6 +28,7 @@ use crate::durable_file;
 use crate::found::Places;
 use crate::step::Step;
 use crate::tool;
+pub use ceph::osd_disks;
 
 const LEAVING: &str = "leaving.toml";
 const VIRSH_LIMIT: Duration = Duration::from_secs(30);
@@ -44,7 +46,7 @@ pub struct Leaver {
 
 impl Leaver {
     pub fn find(places: Places) -> anyhow::Result<Self> {
-        for (path, removed) in [(places.configuration(), false), (places.etc.join(LEAVING), true)] {
+        for (path, removed) in [(places.configuration(), false), (leaving_file(&places), true)] {
             if let Some(text) = durable_file::read_text_if_there(&path)? {
                 let config = toml::from_str(&text)
                     .with_context(|| format!("{} is not a configuration of pvcd", path.display()))?;
@@ -72,7 +74,7 @@ impl Leaver {
     /// Notes that the cluster has no such node any more. From now on, `pvcd` does not start here.
     pub fn note_removed(&mut self) -> anyhow::Result<()> {
         if !self.removed {
-            let (from, to) = (self.places.configuration(), self.places.etc.join(LEAVING));
+            let (from, to) = (self.places.configuration(), leaving_file(&self.places));
             fs::rename(&from, &to)
                 .and_then(|()| fs::File::open(&self.places.etc)?.sync_all())
                 .with_context(|| format!("{} could not be renamed to {}", from.display(), to.display()))?;
@@ -87,7 +89,7 @@ impl Leaver {
     }
 
     /// Where the daemon's files are, as this process sees them.
-    fn data(&self) -> PathBuf {
+    pub fn data(&self) -> PathBuf {
         let usual = self.config.data_dir == Places::default().data;
         if usual { self.places.data.clone() } else { self.config.data_dir.clone() }
     }
@@ -110,12 +112,23 @@ impl Leaver {
     }
 }
 
+/// The configuration of a host that has begun to leave.
+pub fn leaving_file(places: &Places) -> PathBuf {
+    places.etc.join(LEAVING)
+}
+
+pub fn stop_steps() -> Vec<Box<dyn Step<Leaver>>> {
+    vec![Box::new(services::Daemons)]
+}
+
 /// The steps that clean the host. The cluster must have removed the node.
 pub fn steps() -> Vec<Box<dyn Step<Leaver>>> {
-    let mut steps: Vec<Box<dyn Step<Leaver>>> = vec![Box::new(services::Daemons), Box::new(ceph::Ceph)];
+    let mut steps = stop_steps();
+    steps.push(Box::new(ceph::Ceph));
     if Path::new(services::SYSTEMD).exists() {
         steps.extend([
             Box::new(network::Networks) as Box<dyn Step<Leaver>>,
+            Box::new(web::Web),
             Box::new(services::Frr),
             Box::new(services::Libvirt),
             Box::new(services::DropIns),

@@ -13,6 +13,8 @@ use super::{Last, Wait, parse_duration};
 pub enum ClusterCommand {
     /// Make a cluster of Debian servers, over ssh: with storage, a network, an image and the web interface
     Create(Box<super::install::Create>),
+    /// End a cluster for good, over ssh: power its VMs off, wipe Ceph's disks, and clean the hosts
+    Destroy(super::install::Destroy),
     /// Show the state and health of the cluster
     Status,
     /// Show the cluster's past events: changes of the primary, storm brake, restores

@@ -1,4 +1,4 @@
-//! `pvc cluster create` and `pvc node add`.
+//! `pvc cluster create`, `pvc cluster destroy` and `pvc node add`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -11,14 +11,39 @@ use serde::{Deserialize, Serialize};
     after_help = "After an interruption, run the same command again. It continues, and asks nothing twice."
 )]
 pub struct Create {
-    /// Servers as ssh names them, such as hv1 or admin@10.0.0.11; localhost needs no ssh. The user must be root, or may use sudo without a password
+    /// Servers as ssh names them, such as hv1 or admin@10.0.0.11; localhost needs no ssh. The user must be root, or may use sudo
     #[arg(value_name = "HOST", required = true)]
     pub hosts: Vec<String>,
     /// Read settings from this TOML file: a line for each option, such as name = "prod", and the passwords
     #[arg(short, long)]
     pub file: Option<PathBuf>,
+    /// Wipe those of the named disks that hold data [default: ask on the terminal]
+    #[arg(long)]
+    pub overwrite: bool,
+    #[command(flatten)]
+    pub login: Login,
     #[command(flatten)]
     pub settings: Settings,
+}
+
+#[derive(Debug, Args)]
+pub struct Login {
+    /// Read the password for sudo on the hosts from the first line of this file [default: ask on the terminal]
+    #[arg(long, value_name = "FILE")]
+    pub sudo_password_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "It needs no working cluster. After an interruption, run the same command again.")]
+pub struct Destroy {
+    /// All servers of the cluster, as ssh names them
+    #[arg(value_name = "HOST", required = true)]
+    pub hosts: Vec<String>,
+    /// The cluster's name, in place of the question for it. --yes is not enough
+    #[arg(long, value_name = "NAME")]
+    pub confirm: Option<String>,
+    #[command(flatten)]
+    pub login: Login,
 }
 
 /// Each is an option, and a key of the file. `None`: not decided yet.
@@ -58,7 +83,10 @@ pub struct Settings {
     /// Unused address in a network of the hosts, for the web interface and port forwards; or none
     #[arg(long, value_name = "ADDRESS")]
     pub floating_address: Option<String>,
-    /// Subnet of the first network of VMs, or none [default: 10.1.0.0/24, unless the hosts use it]
+    /// Where VMs are: in a network of their own behind NAT, or in the hosts' LAN, with its DHCP server [default: nat]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub vm_network: Option<VmNetwork>,
+    /// Subnet of the network behind NAT, or none [default: 10.1.0.0/24, unless the hosts use it]
     #[arg(long)]
     pub subnet: Option<String>,
     /// Image to build: debian-13, debian-12 or none [default: debian-13]
@@ -81,6 +109,9 @@ pub struct Settings {
     /// The same, if it is a random one.
     #[arg(skip)]
     pub generated_password: Option<String>,
+    /// The disks with data whose wiping was confirmed, each with its host, model and serial number.
+    #[arg(skip)]
+    pub wiped_disks: Option<Vec<String>>,
     /// Virtualization type: qemu needs no hardware support, and is very slow [default: kvm]
     #[arg(long, value_parser = ["kvm", "qemu"])]
     pub virt_type: Option<String>,
@@ -94,9 +125,16 @@ pub enum Web {
     None,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum VmNetwork {
+    Nat,
+    Lan,
+}
+
 #[derive(Debug, Args)]
 pub struct AddNode {
-    /// Server as ssh names it. The user must be root, or may use sudo without a password
+    /// Server as ssh names it. The user must be root, or may use sudo
     pub host: String,
     /// Directory with PVC's packages, or the URL of a repository of them [default: the host's own sources]
     #[arg(long, value_name = "DIR|URL")]
@@ -116,6 +154,11 @@ pub struct AddNode {
     /// Disks for Ceph: all empty ones, a list of devices, or none
     #[arg(long, value_name = "all|LIST|none")]
     pub disks: Option<String>,
+    /// Wipe those of the named disks that hold data [default: ask on the terminal]
+    #[arg(long)]
+    pub overwrite: bool,
+    #[command(flatten)]
+    pub login: Login,
     /// Address of the host's BMC, or none [default: as the host reports it]
     #[arg(long, value_name = "ADDRESS")]
     pub bmc: Option<String>,

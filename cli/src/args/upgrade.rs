@@ -1,8 +1,11 @@
 //! `pvc cluster upgrade`.
 
+use std::path::PathBuf;
+
 use clap::Args;
 
 use super::Wait;
+use super::install::Login;
 
 #[derive(Debug, Args)]
 pub struct UpgradeArgs {
@@ -27,6 +30,14 @@ pub struct UpgradeArgs {
     /// Upgrade only this node. May be repeated
     #[arg(long = "node", value_name = "NODE", conflicts_with_all = ["resume", "back", "cancel"])]
     pub nodes: Vec<String>,
+    /// Copy the packages in this directory to the hosts first, over ssh [default: the hosts' own sources]
+    #[arg(long, value_name = "DIR", conflicts_with = "action")]
+    pub packages: Option<PathBuf>,
+    /// For --packages: the servers as ssh names them, with commas between them [default: the nodes' names]
+    #[arg(long, value_name = "LIST", value_delimiter = ',', requires = "packages")]
+    pub hosts: Vec<String>,
+    #[command(flatten)]
+    pub login: Login,
     #[command(flatten)]
     pub wait: Wait,
 }

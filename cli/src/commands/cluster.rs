@@ -20,6 +20,7 @@ use crate::show::words::name;
 pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Create(create) => super::install::create(cx, *create).await,
+        ClusterCommand::Destroy(destroy) => super::install::destroy(cx, destroy).await,
         ClusterCommand::Status => {
             let status = status(cx).await?;
             connection::learn_coordinators(cx, &status);

@@ -34,6 +34,9 @@ pub async fn run(cx: &mut Context<'_>, args: UpgradeArgs) -> Result<(), Failure>
         let sentence = "no other node is upgraded; the one that is being upgraded is finished first";
         return cx.done(&task, name(task.meta.as_ref()), sentence.to_owned());
     }
+    if let Some(directory) = &args.packages {
+        super::install::offer_packages(cx, directory, &args).await?;
+    }
     let plan = patiently(cx, PlanUpgradeRequest { nodes: args.nodes.clone(), reboot: args.reboot }).await?;
     if args.check {
         let nodes = || plan.nodes.iter().map(|node| node.node.clone()).collect();

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ipnet::Ipv4Net;
-use pvc_proto::v1::UpdateClusterRequest;
+use pvc_proto::v1::{GetNetworkRequest, UpdateClusterRequest};
 use serde::Serialize;
 
 use crate::call::request_id;
@@ -98,6 +98,12 @@ struct Gateway {
     node: String,
     /// It has the shared address.
     active: bool,
+}
+
+pub async fn is_deployed(cx: &mut Context<'_>) -> Result<bool, Failure> {
+    let network =
+        found::if_there(cx.call(GetNetworkRequest { name: NAME.to_owned(), consistency: 0 }).await)?;
+    Ok(network.as_ref().and_then(network::Addresses::of).is_some())
 }
 
 async fn deployed(cx: &mut Context<'_>) -> Result<Found, Failure> {

@@ -6,11 +6,15 @@ use std::net::SocketAddr;
 use pvc_proto::v1::{GetClusterStatusRequest, GetNodeRequest, GetStorageRequest};
 use serde_json::Value;
 
+use super::disks::{self, Consent};
+use super::findings::Findings;
 use super::host::{Address, Host};
+use super::kept::Answers;
 use super::packages::{self, Source};
 use super::plan;
-use super::remote_cli::Pvc;
-use super::{confirm, progress, questions, until_interrupted};
+use super::remote_cli::{Pvc, list};
+use super::site::Site;
+use super::{ONLY_PACKAGES, confirm, login, progress, questions, until_interrupted};
 use crate::args::install::AddNode;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -22,7 +26,10 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     let session = cx.session()?;
     let pvc = Pvc { on: None, connection: session.name().unwrap_or_default() };
     let source = Source::of(add.packages.as_deref(), add.packages_key.as_deref())?;
-    let hosts = Host::prepare_all(cx, std::slice::from_ref(&add.host), &source, &add.virt_type).await?;
+    let connections = login::connect_all(cx, std::slice::from_ref(&add.host), &add.login).await?;
+    let mut findings = Findings::default();
+    let hosts = Host::prepare_all(cx, &mut findings, connections, &source, &add.virt_type).await;
+    findings.refuse(ONLY_PACKAGES)?;
     let (host, name) = (&hosts[0], hosts[0].name());
     if let Some(member) = host.survey.member.as_ref().filter(|member| member.cluster_id != status.cluster_id)
     {
@@ -31,9 +38,14 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     let replaces = replaces(cx, host, add.replace).await?;
 
     let surveys = [&host.survey];
-    let has_choice = add.disks.is_some() || !host.survey.empty_disks.is_empty();
-    let disks = match ceph.as_ref().is_some_and(|ceph| ceph.own) {
-        true if has_choice => plan::disks(&questions::disks(cx, add.disks.as_deref(), &surveys)?, &surveys)?,
+    let offers_used = questions::is_interactive(cx) && !host.survey.used_disks.is_empty();
+    let has_choice = add.disks.is_some() || !host.survey.empty_disks.is_empty() || offers_used;
+    let has_own_ceph = ceph.as_ref().is_some_and(|ceph| ceph.own);
+    let disks = match has_own_ceph {
+        true if has_choice => plan::disks(
+            &questions::disks(cx, &mut Answers::default(), add.disks.as_deref(), &surveys)?,
+            &surveys,
+        )?,
         false if add.disks.as_deref().is_some_and(|disks| !plan::is_none(disks)) => {
             return Err(
                 Failure::usage("--disks", "the cluster has no Ceph of its own").help("pvc storage ceph init")
@@ -41,6 +53,17 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
         }
         _ => plan::Disks::new(),
     };
+    let site = Site::read(cx, &status, name).await?;
+    let mut findings = Findings::default();
+    let consent = Consent { to_all: add.overwrite, earlier: &[], keeps_osds: add.replace };
+    let wiped = disks::examine(cx, &mut findings, &hosts, &disks, consent).await;
+    if has_own_ceph && (!disks.is_empty() || site.makes_coordinator(add.role.as_deref())) {
+        disks::check_release(&mut findings, host, site.oldest_monitor);
+    }
+    if let Some(lan) = &site.lan {
+        lan.check(&mut findings, &host.survey);
+    }
+    findings.refuse(ONLY_PACKAGES)?;
     // A node that is replaced keeps its BMC.
     let found = host.survey.bmc.as_ref().filter(|_| !replaces).map(|bmc| bmc.address.clone());
     let bmc = add.bmc.clone().or(found).filter(|address| !plan::is_none(address));
@@ -58,6 +81,9 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
             "The old node {name} is fenced on your word. If its VMs still run there, their disks get two writers."
         );
     }
+    if let Some(lan) = &site.lan {
+        let _ = writeln!(text, "Like the others, it gets a bridge for the VMs in {}.", lan.subnet);
+    }
     let members = status.members.iter().filter_map(|member| member.address.parse::<SocketAddr>().ok());
     let is_used = |own: &Address| match add.address {
         Some(address) => own.address == address,
@@ -66,10 +92,10 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
                 || host.survey.addresses.len() == 1
         }
     };
-    for warning in host.survey.findings("warning", is_used) {
+    for warning in host.survey.warnings(is_used) {
         let _ = writeln!(text, "warning: {warning}");
     }
-    confirm(cx, &format!("node/{name}"), &text)?;
+    confirm(cx, &format!("node/{name}"), &(text + &disks::warnings(&wiped)))?;
 
     let coordinators: Vec<&str> = status.members.iter().map(|member| member.address.as_str()).collect();
     let mut answers = toml::Table::from_iter([("coordinator".to_owned(), coordinators.into())]);
@@ -90,8 +116,16 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
         }
         progress(cx, format!("making {name} a node"));
         pvc.join(host, answers, replaces).await?;
-        wait_for_layout(&pvc, name).await?;
-        pvc.add_osds(cx, &disks).await?;
+        let layout = wait_for_layout(&pvc, name).await;
+        match &site.lan {
+            // The layout of a replaced node may name a NIC that this host does not have.
+            Some(lan) => lan.bridge(&pvc, host).await?,
+            None => layout?,
+        }
+        pvc.add_osds(cx, &disks, &wiped).await?;
+        if pvc.json(&["node", "info", name]).await?["spec"]["role"] == "NODE_ROLE_COORDINATOR" {
+            site.equip_coordinator(cx, host, &source).await?;
+        }
         let Some((address, (user, password))) = bmc.as_ref().zip(login.as_ref()) else { return Ok(None) };
         Ok(pvc.set_bmc(name, address, user, password).await)
     };
@@ -106,8 +140,12 @@ async fn wait_for_layout(pvc: &Pvc<'_>, name: &str) -> Result<(), Failure> {
         node["status"]["layoutProblem"].as_str().filter(|why| !why.is_empty()).map(str::to_owned)
     };
     let info = ["node", "info", name];
-    pvc.until("its layout", &info, |node| node["status"]["layoutDue"] != true || problem(node).is_some())
-        .await?;
+    let is_over = |node: &Value| {
+        let has_reported = node["status"]["reachability"] == "REACHABILITY_REACHABLE"
+            && !list(&node["status"]["addresses"]).is_empty();
+        has_reported && node["status"]["layoutDue"] != true || problem(node).is_some()
+    };
+    pvc.until("its layout", &info, is_over).await?;
     problem(&pvc.json(&info).await?).map_or(Ok(()), |why| {
         let help = format!(
             "apply one with `pvc node network apply FILE --node {name}`, then run this command again"
@@ -145,7 +183,10 @@ async fn replaces(cx: &mut Context<'_>, host: &Host, is_allowed: bool) -> Result
 }
 
 fn bmc_login(cx: &mut Context<'_>, add: &AddNode, host: &Host) -> Result<(String, String), Failure> {
-    let user = add.bmc_user.clone().map_or_else(|| questions::bmc_user(cx, &[&host.survey]), Ok)?;
+    let user = add
+        .bmc_user
+        .clone()
+        .map_or_else(|| questions::bmc_user(cx, &mut Answers::default(), &[&host.survey]), Ok)?;
     let password = match &add.bmc_password_file {
         Some(file) => pvc_model::written::first_line(&input::file(file)?).to_owned(),
         None => questions::bmc_password(cx)?,

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 use futures::future::try_join_all;
 use ipnet::Ipv4Net;
@@ -43,7 +44,7 @@ pub async fn run(
         progress(cx, format!("setting the BMC of {node}"));
         problems.extend(pvc.set_bmc(node, address, &plan.bmc_user, &plan.bmc_password).await);
     }
-    set_host_networks(cx, plan, &pvc).await?;
+    set_host_networks(cx, plan, hosts, &pvc).await?;
     if plan.storage == Storage::Ceph {
         make_ceph(cx, plan, &pvc).await?;
     }
@@ -68,9 +69,10 @@ async fn install_packages(
 ) -> Result<(), Failure> {
     progress(cx, "installing the packages for this plan");
     let install = async |(index, host): (usize, &Host)| {
-        let has_web =
-            plan.web == Web::Vms && index == 0 || plan.web == Web::Coordinators && index < plan.coordinators;
-        let builds = index == 0 && (plan.web == Web::Vms || plan.image.is_some());
+        // Each coordinator can renew the API VMs after an upgrade, so none of them is missed.
+        let is_coordinator = index < plan.coordinators;
+        let has_web = is_coordinator && plan.web != Web::None;
+        let builds = is_coordinator && plan.web == Web::Vms || index == 0 && plan.image.is_some();
         let groups = [
             (plan.storage == Storage::Ceph, packages::CEPH),
             (has_web, packages::WEB),
@@ -119,7 +121,12 @@ async fn make_nodes(cx: &mut Context<'_>, plan: &Plan, hosts: &[Host], pvc: &Pvc
     Ok(())
 }
 
-async fn set_host_networks(cx: &mut Context<'_>, plan: &Plan, pvc: &Pvc<'_>) -> Result<(), Failure> {
+async fn set_host_networks(
+    cx: &mut Context<'_>,
+    plan: &Plan,
+    hosts: &[Host],
+    pvc: &Pvc<'_>,
+) -> Result<(), Failure> {
     let has_reported = |node: &Value| !list(&node["status"]["addresses"]).is_empty();
     pvc.until("the hosts' addresses", &["node", "list"], |nodes| {
         list(&nodes["nodes"]).iter().all(has_reported)
@@ -127,7 +134,14 @@ async fn set_host_networks(cx: &mut Context<'_>, plan: &Plan, pvc: &Pvc<'_>) -> 
     .await?;
     if let Some(layout) = &plan.layout {
         progress(cx, "applying the layout, host by host");
-        apply_layout(pvc, layout).await?;
+        pvc.await_layouts().await?;
+        pvc.with_input(&["--quiet", "node", "network", "apply", "-"], Input::Text(layout.to_owned())).await?;
+    }
+    if let Some(lan) = &plan.lan {
+        for host in hosts {
+            progress(cx, format!("giving {} a bridge for the VMs", host.name()));
+            lan.bridge(pvc, host).await?;
+        }
     }
     let networks = plan.host_networks;
     for (option, subnet) in
@@ -137,17 +151,6 @@ async fn set_host_networks(cx: &mut Context<'_>, plan: &Plan, pvc: &Pvc<'_>) -> 
         pvc.run(&["cluster", "set", option, &subnet.to_string()]).await?;
     }
     Ok(())
-}
-
-/// The connection to the first host pauses during its turn, or breaks. A second run waits for the same task.
-async fn apply_layout(pvc: &Pvc<'_>, layout: &str) -> Result<(), Failure> {
-    let tasks = pvc.json(&["task", "list", "--state", "running"]).await?;
-    if let Some(task) = list(&tasks["tasks"]).iter().find(|task| task["kind"] == "cluster.network") {
-        pvc.run(&["task", "watch", task["meta"]["name"].as_str().unwrap_or_default()]).await?;
-    }
-    pvc.with_input(&["--quiet", "node", "network", "apply", "-"], Input::Text(layout.to_owned()))
-        .await
-        .map(drop)
 }
 
 async fn make_ceph(cx: &mut Context<'_>, plan: &Plan, pvc: &Pvc<'_>) -> Result<(), Failure> {
@@ -160,7 +163,7 @@ async fn make_ceph(cx: &mut Context<'_>, plan: &Plan, pvc: &Pvc<'_>) -> Result<(
         list(&status["ceph"]["monitors"]).len() >= plan.coordinators
     })
     .await?;
-    pvc.add_osds(cx, &plan.disks).await?;
+    pvc.add_osds(cx, &plan.disks, &plan.wiped).await?;
     let is_up = |osd: &&Value| osd["up"] == true;
     pvc.until("the OSDs", STATUS, |status| {
         list(&status["osds"]).iter().filter(is_up).count() >= plan.disks.len()
@@ -221,7 +224,7 @@ async fn connect(plan: &Plan, first: &Host, pvc: &Pvc<'_>) -> Result<String, Fai
     let [_, key, certificate, ca] = Vec::from_iter(files.split('\0'))[..] else {
         return Err(failed("the new certificate is incomplete".to_owned()));
     };
-    let folder = path.with_file_name(format!("credentials-{cluster_id}"));
+    let folder = credentials_folder(&path, cluster_id);
     std::os::unix::fs::DirBuilderExt::mode(std::fs::DirBuilder::new().recursive(true), 0o700)
         .create(&folder)?;
     let credentials = Credentials::new(certificate.to_owned(), Secret::new(key), ca.to_owned());
@@ -240,6 +243,10 @@ async fn connect(plan: &Plan, first: &Host, pvc: &Pvc<'_>) -> Result<String, Fai
     own.default = Some(name.clone());
     own.save(&path)?;
     Ok(name)
+}
+
+pub fn credentials_folder(connections: &Path, cluster_id: &str) -> PathBuf {
+    connections.with_file_name(format!("credentials-{cluster_id}"))
 }
 
 async fn build_image(cx: &mut Context<'_>, image: &str, pvc: &Pvc<'_>) -> Result<(), Failure> {
@@ -291,8 +298,9 @@ fn summary(plan: &Plan, status: &Value, connection: &str, problems: &[String]) -
     for problem in problems {
         let _ = writeln!(text, "\n{problem}");
     }
-    if let (Some(image), Some(_)) = (&plan.image, plan.subnet) {
-        let options = "--nic network=lan --ssh-key ~/.ssh/id_ed25519.pub --start --wait";
+    let network = plan.lan.as_ref().map(|lan| lan.network.as_str()).or(plan.subnet.map(|_| "lan"));
+    if let (Some(image), Some(network)) = (&plan.image, network) {
+        let options = format!("--nic network={network} --ssh-key ~/.ssh/id_ed25519.pub --start --wait");
         let _ = writeln!(text, "\nCreate a VM:\n    pvc vm create web1 --image {image} {options}");
     }
     text.trim_end().to_owned()

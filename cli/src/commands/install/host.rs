@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use futures::future::try_join_all;
+use futures::future::join_all;
 use ipnet::IpNet;
 use serde::Deserialize;
 
+use super::findings::Findings;
 use super::packages::{self, Source};
 use super::progress;
 use super::ssh::{Input, Ssh};
@@ -32,7 +33,16 @@ pub struct Survey {
     pub hostname: String,
     pub shared_directories: Vec<String>,
     pub bmc: Option<Bmc>,
+    /// Of its `pvc-bootstrap`. Empty: 0.2.0.
+    pub version: String,
+    /// Such as "bond", of those devices that are no NICs.
+    pub device_kinds: BTreeMap<String, String>,
+    pub has_network_manager: bool,
     pub empty_disks: Vec<Disk>,
+    /// They hold data, and nothing uses them now.
+    pub used_disks: Vec<Disk>,
+    /// The installed one, or the one that apt offers.
+    pub ceph_release: Option<u32>,
     pub member: Option<Member>,
     /// `pvc-bootstrap join` was interrupted, and has kept its token.
     pub is_joining: bool,
@@ -57,11 +67,20 @@ pub struct Bmc {
     pub user: Option<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 pub struct Disk {
     pub path: String,
     pub size: u64,
     pub model: Option<String>,
+    /// With its model and serial number.
+    pub label: String,
+    /// Why it can't become an OSD. Empty: it can.
+    pub obstacle: String,
+    pub overwritable: bool,
+    /// An OSD of this host has it.
+    pub is_osd: bool,
+    pub may_hold_osd: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -93,22 +112,32 @@ impl Survey {
         self.addresses.iter().find(|address| address.subnet() == subnet)
     }
 
-    /// One line for each check of this level. `is_used`: whether the cluster will use an address of the host.
-    pub fn findings(&self, level: &str, is_used: impl Fn(&Address) -> bool) -> Vec<String> {
+    /// Whether its `pvc-bootstrap` examines disks and ports.
+    pub fn can_inspect(&self) -> bool {
+        !self.version.is_empty()
+    }
+
+    pub fn is_dynamic(&self, own: &Address) -> bool {
+        self.checks.iter().any(|check| check.address == Some(own.address))
+    }
+
+    /// One line for each. `is_used`: whether the cluster will use an address of the host.
+    pub fn warnings(&self, is_used: impl Fn(&Address) -> bool) -> Vec<String> {
         let line = |Check { check, says, help, .. }: &Check| {
             format!("{}: {check}: {says}{}{help}", self.hostname, if help.is_empty() { "" } else { "; " })
         };
         let is_used = |address| self.addresses.iter().any(|own| own.address == address && is_used(own));
         self.checks
             .iter()
-            .filter(|check| check.level == level && check.address.is_none_or(is_used))
+            .filter(|check| check.level == "warning" && check.address.is_none_or(is_used))
             .map(line)
             .collect()
     }
 
-    /// A disk with its size and model, if it is a known empty one.
+    /// A disk with its size and model, if it is a known one.
     pub fn describe(&self, path: &str) -> String {
-        let Some(disk) = self.empty_disks.iter().find(|disk| disk.path == path) else {
+        let Some(disk) = self.empty_disks.iter().chain(&self.used_disks).find(|disk| disk.path == path)
+        else {
             return path.to_owned();
         };
         let facts = format!("{} GiB {}", disk.size >> 30, disk.model.as_deref().unwrap_or_default());
@@ -117,47 +146,28 @@ impl Survey {
 }
 
 impl Host {
-    /// Connects, installs the packages, and checks the hosts. Nothing of PVC runs afterwards.
+    /// Installs the packages, and checks the hosts. Nothing of PVC runs afterwards. Returns those that could be surveyed.
     pub async fn prepare_all(
         cx: &mut Context<'_>,
-        destinations: &[String],
+        findings: &mut Findings,
+        connections: Vec<Ssh>,
         source: &Source,
         virt_type: &str,
-    ) -> Result<Vec<Host>, Failure> {
-        let mut connections = Vec::new();
-        let mut systems = BTreeMap::new();
-        for destination in destinations {
-            let ssh = Ssh::connect(destination).await?;
-            let system = ssh
-                .run(&["cat", "/proc/sys/kernel/random/boot_id", "/proc/sys/kernel/hostname"], Input::None)
-                .await?;
-            if let Some(same) = systems.insert(system, destination) {
-                return Err(Failure::usage("hosts", format!("{same} and {destination} are the same host")));
-            }
-            connections.push(ssh);
-        }
+    ) -> Vec<Host> {
+        let destinations: Vec<&str> = connections.iter().map(|ssh| ssh.destination.as_str()).collect();
         progress(cx, format!("installing PVC's packages on {}", destinations.join(", ")));
         let prepare = async |ssh: Ssh| {
             source.install(&ssh, packages::NODE).await?;
-            let report = ssh.run(&["pvc-bootstrap", "survey", "--virt-type", virt_type], Input::None).await;
-            let report =
-                report.map_err(|failure| failure.help("its package pvcd must be as new as this pvc"))?;
-            // A login script may print something first.
-            let mut survey: Survey = serde_json::from_str(report.lines().last().unwrap_or_default())
-                .map_err(|error| {
-                    Failure::new(Exit::Other, ssh.subject(), format!("its survey can't be read: {error}"))
-                })?;
+            let survey = ssh.json(&["pvc-bootstrap", "survey", "--virt-type", virt_type]).await;
+            let mut survey: Survey =
+                survey.map_err(|failure| failure.help("its package pvcd must be as new as this pvc"))?;
             survey.seconds -= jiff::Timestamp::now().as_second();
             Ok::<_, Failure>(Host { ssh, survey })
         };
-        let hosts = try_join_all(connections.into_iter().map(prepare)).await?;
-        let problems = problems(&Vec::from_iter(hosts.iter().map(|host| &host.survey)));
-        if problems.is_empty() {
-            return Ok(hosts);
-        }
-        let detail =
-            format!("they are not ready; only packages were installed:\n  {}", problems.join("\n  "));
-        Err(Failure::new(Exit::Refused, "hosts", detail))
+        let prepared = join_all(connections.into_iter().map(prepare)).await;
+        let hosts: Vec<Host> = prepared.into_iter().filter_map(|host| findings.take(host)).collect();
+        check(findings, &Vec::from_iter(hosts.iter().map(|host| &host.survey)));
+        hosts
     }
 
     /// Fails unless a file that the first host creates in the directory appears on all others.
@@ -168,7 +178,7 @@ impl Host {
         let first = &hosts[0];
         let created = first.ssh.run(&["mktemp", "-p", directory, ".pvc-test.XXXXXXXX"], Input::None).await;
         let created = created.map_err(|failure| refused(format!("{}: {}", first.name(), failure.detail)))?;
-        let file = created.lines().last().unwrap_or_default();
+        let file = created.trim_end();
         let mut lacking = Vec::new();
         for host in &hosts[1..] {
             lacking.extend(host.ssh.run(&["test", "-e", file], Input::None).await.err().map(|_| host.name()));
@@ -202,23 +212,21 @@ impl Host {
     }
 }
 
-fn problems(surveys: &[&Survey]) -> Vec<String> {
-    let mut problems: Vec<String> =
-        surveys.iter().flat_map(|survey| survey.findings("error", |_| true)).collect();
+fn check(findings: &mut Findings, surveys: &[&Survey]) {
     for (index, survey) in surveys.iter().enumerate() {
-        let (name, skew) = (&survey.hostname, (survey.seconds - surveys[0].seconds).abs());
-        if surveys[..index].iter().any(|other| other.hostname == *name) {
-            problems
-                .push(format!("{name}: two hosts have this name; change one with `hostnamectl hostname`"));
+        let name = &survey.hostname;
+        for Check { check, says, help, .. } in survey.checks.iter().filter(|check| check.level == "error") {
+            findings.add(name, format!("{check}: {says}"), help);
         }
+        if surveys[..index].iter().any(|other| other.hostname == *name) {
+            findings.add(name, "two hosts have this name", "change one with `hostnamectl hostname`");
+        }
+        let skew = (survey.seconds - surveys[0].seconds).abs();
         if skew > CLOCK_SKEW_SECONDS_MAX {
-            let first = &surveys[0].hostname;
-            problems.push(format!(
-                "{name}: its clock differs by {skew} s from that of {first}; `apt-get install chrony`"
-            ));
+            let problem = format!("its clock differs by {skew} s from that of {}", surveys[0].hostname);
+            findings.add(name, problem, "`apt-get install chrony`");
         }
     }
-    problems
 }
 
 #[cfg(test)]
@@ -236,23 +244,26 @@ mod tests {
         let both = ["10.0.0.5", "192.0.2.5"];
         let report = json!({"hostname": "a", "addresses": both.map(address), "checks": both.map(check)});
         let survey: Survey = serde_json::from_value(report).unwrap();
-        assert_eq!(
-            survey.findings("warning", |own| own.address.to_string() == both[0]),
-            ["a: address: 10.0.0.5"]
-        );
+        assert_eq!(survey.warnings(|own| own.address.to_string() == both[0]), ["a: address: 10.0.0.5"]);
     }
 
     #[test]
     fn equal_names_and_different_clocks_are_problems() {
         let survey = |name: &str, seconds| Survey { hostname: name.to_owned(), seconds, ..Survey::default() };
-        assert!(
-            problems(&[&survey("a", 3600), &survey("b", 3590)]).is_empty(),
+        let found = |surveys: &[&Survey]| {
+            let mut findings = Findings::default();
+            check(&mut findings, surveys);
+            findings.refuse("so").err().map(|failure| failure.detail)
+        };
+        assert_eq!(
+            found(&[&survey("a", 3600), &survey("b", 3590)]),
+            None,
             "only this machine's clock is wrong"
         );
-        let found = problems(&[&survey("a", 0), &survey("b", -7200), &survey("a", 0)]);
-        assert!(
-            found[0].starts_with("b: its clock differs by 7200 s") && found[1].starts_with("a: two hosts"),
-            "{found:?}"
+        assert_eq!(
+            found(&[&survey("a", 0), &survey("b", -7200), &survey("a", 0)]).unwrap(),
+            "they are not ready; so:\n  b: its clock differs by 7200 s from that of a\n    help: `apt-get install chrony`\n  \
+             a: two hosts have this name\n    help: change one with `hostnamectl hostname`"
         );
     }
 }

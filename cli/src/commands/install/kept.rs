@@ -29,17 +29,51 @@ impl Kept {
     }
 
     pub fn write(&self, settings: &Settings) -> Result<(), Failure> {
-        let failed = |error: std::io::Error| {
-            Failure::new(Exit::Other, self.0.display().to_string(), error.to_string())
-        };
-        let folder = self.0.parent().unwrap_or(Path::new("."));
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
-        AtomicFile::durable(0o600).write(&self.0, table(settings).to_string()).map_err(failed)
+        write(&self.0, &table(settings))
+    }
+
+    /// What was typed, also before a plan that was not confirmed.
+    pub fn answers(&self) -> Answers {
+        let path = self.answers_path();
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        Answers { typed: toml::from_str(&text).unwrap_or_default(), path: Some(path) }
+    }
+
+    fn answers_path(&self) -> PathBuf {
+        self.0.with_extension("answers")
     }
 
     pub fn forget(&self) -> Result<(), Failure> {
-        Ok(std::fs::remove_file(&self.0)?)
+        let mut files = [self.answers_path(), self.0.clone()].into_iter().filter(|path| path.exists());
+        Ok(files.try_for_each(std::fs::remove_file)?)
     }
+}
+
+/// Earlier answers, by their questions. The next run offers them as defaults.
+#[derive(Default)]
+pub struct Answers {
+    /// None: they are not stored.
+    path: Option<PathBuf>,
+    typed: toml::Table,
+}
+
+impl Answers {
+    pub fn to(&self, question: &str) -> Option<&str> {
+        self.typed.get(question)?.as_str()
+    }
+
+    pub fn keep(&mut self, question: &str, answer: &str) -> Result<(), Failure> {
+        self.typed.insert(question.to_owned(), answer.into());
+        self.path.as_ref().map_or(Ok(()), |path| write(path, &self.typed))
+    }
+}
+
+fn write(path: &Path, table: &toml::Table) -> Result<(), Failure> {
+    let failed =
+        |error: std::io::Error| Failure::new(Exit::Other, path.display().to_string(), error.to_string());
+    let folder = path.parent().unwrap_or(Path::new("."));
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
+    AtomicFile::durable(0o600).write(path, table.to_string()).map_err(failed)
 }
 
 pub fn read_file(path: &Path) -> Result<Settings, Failure> {
@@ -48,8 +82,8 @@ pub fn read_file(path: &Path) -> Result<Settings, Failure> {
     let mut settings: Settings = toml::from_str(&text).map_err(|error| {
         let line = text[..error.span().map_or(0, |span| span.start)].matches('\n').count() + 1;
         let message = error.message().replace("expected usize", "expected a number without quotes");
-        // Only the installer writes this key.
-        let message = message.replace(" `generated-password`,", "");
+        // Only the installer writes these keys.
+        let message = message.replace(" `generated-password`, `wiped-disks`,", "");
         Failure::usage(path.display().to_string(), format!("line {line}: {message}"))
     })?;
     for path in [&mut settings.packages, &mut settings.packages_key].into_iter().flatten() {

@@ -1,33 +1,49 @@
-//! `pvc cluster create` and `pvc node add`: installers that run `apt-get`, `pvc-bootstrap` and `pvc` on the hosts, over ssh.
+//! `pvc cluster create`, `pvc node add` and their like: installers that run `apt-get`, `pvc-bootstrap` and `pvc` on the hosts, over ssh.
 //!
 //! ```text
-//! packages ─▶ survey and checks ─▶ questions ─▶ plan and a yes ─▶ settings kept ─▶ steps ─▶ settings forgotten
+//! packages ─▶ survey and checks ─▶ questions ─▶ checks ─▶ plan and a yes ─▶ settings kept ─▶ steps ─▶ settings forgotten
 //! ```
 //! Each step first checks whether its work is done, so a second run continues the first.
 //! What must never happen here: a disk is used that was not confirmed; a secret is in an argument; another cluster is changed.
 
 mod add;
 mod build;
+mod destroy;
+mod disks;
+mod findings;
 mod host;
 mod kept;
+mod lan;
+mod login;
 mod options;
 mod packages;
 mod plan;
+mod ports;
 mod questions;
 mod remote_cli;
+mod repository;
+mod site;
 mod ssh;
 
 pub use add::add_node;
+pub use destroy::destroy;
+pub use repository::offer_packages;
 
-use crate::args::install::Create;
+use ipnet::IpNet;
+
+use crate::args::install::{Create, Settings};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use disks::Consent;
+use findings::Findings;
 use host::Host;
 use kept::Kept;
 use packages::Source;
 use plan::{Plan, Storage};
+use ports::Needs;
 
 const AGAIN: &str = "run the same command again when the cause is repaired: it continues here";
+const ONLY_PACKAGES: &str = "only packages were installed";
 
 pub async fn create(cx: &mut Context<'_>, create: Create) -> Result<(), Failure> {
     let kept = Kept::of(&create.hosts)?;
@@ -40,16 +56,34 @@ pub async fn create(cx: &mut Context<'_>, create: Create) -> Result<(), Failure>
     options::check(&settings, create.hosts.len())?;
     let source = Source::of(settings.packages.as_deref(), settings.packages_key.as_deref())?;
     let virt_type = settings.virt_type.clone().unwrap_or_else(|| "kvm".to_owned());
-    let hosts = Host::prepare_all(cx, &create.hosts, &source, &virt_type).await?;
+    let connections = login::connect_all(cx, &create.hosts, &create.login).await?;
+    let mut findings = Findings::default();
+    let hosts = Host::prepare_all(cx, &mut findings, connections, &source, &virt_type).await;
     refuse_members(&hosts, earlier.is_some())?;
-
-    questions::complete(cx, &mut settings, &hosts).await?;
-    let plan = Plan::of(&settings, &hosts)?;
-    if let Storage::Directory(directory) = &plan.storage {
-        Host::require_shared(&hosts, directory).await?;
+    let coordinators = plan::coordinators(&settings, create.hosts.len());
+    let probed =
+        certain_network(&settings, &hosts).map(|subnet| Needs { subnet, coordinators, has_ceph: false });
+    if let Some(needs) = probed {
+        ports::check(&mut findings, &hosts, needs).await;
     }
-    if earlier.as_ref() != Some(&settings) {
-        questions::refuse_used_address(&plan, &hosts).await?;
+    findings.refuse(ONLY_PACKAGES)?;
+
+    questions::complete(cx, &mut kept.answers(), &mut settings, &hosts).await?;
+    let mut plan = Plan::of(&settings, &hosts)?;
+    let mut findings = Findings::default();
+    let confirmed = settings.wiped_disks.clone().unwrap_or_default();
+    let consent = Consent { to_all: create.overwrite, earlier: &confirmed, keeps_osds: false };
+    plan.wiped = disks::examine(cx, &mut findings, &hosts, &plan.disks, consent).await;
+    for disk in plan.wiped.values().filter(|disk| !confirmed.contains(disk)) {
+        settings.wiped_disks.get_or_insert_default().push(disk.clone());
+    }
+    check_choices(&mut findings, &plan, &hosts, probed).await;
+    let is_confirmed = earlier.as_ref() == Some(&settings);
+    if !is_confirmed {
+        findings.take(questions::refuse_used_address(&plan, &hosts).await);
+    }
+    findings.refuse(ONLY_PACKAGES)?;
+    if !is_confirmed {
         confirm(cx, "cluster", &plan.text(&hosts))?;
         kept.write(&settings)?;
     }
@@ -58,9 +92,42 @@ pub async fn create(cx: &mut Context<'_>, create: Create) -> Result<(), Failure>
     kept.forget()
 }
 
+/// The cluster network, if no question can change it.
+fn certain_network(settings: &Settings, hosts: &[Host]) -> Option<IpNet> {
+    if let Some(given) = &settings.cluster_network {
+        return options::subnet("--cluster-network", given).ok();
+    }
+    let surveys: Vec<_> = hosts.iter().map(|host| &host.survey).collect();
+    let mut subnets = if hosts.is_empty() { Vec::new() } else { questions::common_subnets(&surveys) };
+    subnets.pop().filter(|_| subnets.is_empty())
+}
+
+/// `probed`: what is known to be open.
+async fn check_choices(findings: &mut Findings, plan: &Plan, hosts: &[Host], probed: Option<Needs>) {
+    let has_ceph =
+        plan.storage == Storage::Ceph && plan.host_networks.storage.is_none() && plan.layout.is_none();
+    let needs = Needs { subnet: plan.cluster_network, coordinators: plan.coordinators, has_ceph };
+    if probed != Some(needs) {
+        ports::check(findings, hosts, needs).await;
+    }
+    if let Storage::Directory(directory) = &plan.storage {
+        findings.take(Host::require_shared(hosts, directory).await);
+    }
+    let oldest_monitor = hosts[..plan.coordinators].iter().filter_map(|host| host.survey.ceph_release).min();
+    for host in hosts {
+        if plan.disks.iter().any(|(node, _)| node == host.name()) {
+            disks::check_release(findings, host, oldest_monitor);
+        }
+        if let Some(lan) = &plan.lan {
+            lan.check(findings, &host.survey);
+        }
+    }
+}
+
 /// Only a run that is being continued may find nodes, and only those of its own cluster.
 fn refuse_members(hosts: &[Host], is_resumed: bool) -> Result<(), Failure> {
-    let own = hosts[0].survey.member.as_ref().filter(|_| is_resumed).map(|member| &member.cluster_id);
+    let first = hosts.first().and_then(|host| host.survey.member.as_ref());
+    let own = first.filter(|_| is_resumed).map(|member| &member.cluster_id);
     for host in hosts {
         if let Some(member) = host.survey.member.as_ref().filter(|member| Some(&member.cluster_id) != own) {
             return Err(host.already_member(member));

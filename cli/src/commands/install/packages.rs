@@ -2,9 +2,13 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use pvc_model::written::listed;
+use tokio::time::{Instant, sleep};
 
 use super::ssh::{Input, Ssh};
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 
 /// With what `pvcd` recommends.
 pub const NODE: &[&str] = &["pvcd", "pvc", "openipmi", "ovmf", "swtpm", "swtpm-tools"];
@@ -17,6 +21,8 @@ const SOURCES: &str = "/etc/apt/sources.list.d/pvc.list";
 const WRITE: &str = r#"mkdir -p "$(dirname "$1")" && cat >"$1" && chmod 644 "$1""#;
 /// Fresh hosts often run their first automatic update. apt-get explains its errors on stdout.
 const APT_GET: [&str; 4] = ["sh", "-c", r#"apt-get -q -y -o DPkg::Lock::Timeout=600 "$@" >&2"#, "sh"];
+const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
+const LOCK_INTERVAL: Duration = Duration::from_secs(2);
 
 pub enum Source {
     HostSources,
@@ -38,9 +44,8 @@ impl Source {
             (Some(url), None) if url.contains("://") => {
                 Err(wrong("a repository needs its key: --packages-key FILE".to_owned()))
             }
-            (Some(directory), _) if Path::new(directory).is_dir() => Ok(Source::Directory(directory.into())),
             (Some(directory), _) => {
-                Err(wrong(format!("{directory} is no directory")).help("`make deb` writes target/packages"))
+                require_directory(directory.as_ref()).map(|()| Source::Directory(directory.into()))
             }
         }
     }
@@ -61,7 +66,7 @@ impl Source {
         }
         // An installation may have been interrupted. If another one runs, apt-get waits for it.
         drop(ssh.run(&["dpkg", "--configure", "--pending"], Input::None).await);
-        ssh.run(&[&APT_GET[..], &["update"]].concat(), Input::None).await?;
+        update(ssh).await?;
         let missing: Vec<&str> = missing.iter().map(String::as_str).collect();
         let installed = ssh
             .run(&[&APT_GET[..], &["install", "--no-install-recommends"], &missing].concat(), Input::None)
@@ -79,20 +84,15 @@ impl Source {
     async fn provide(&self, ssh: &Ssh, package: &str) -> Result<String, Failure> {
         match self {
             Source::Directory(directory) if package.starts_with("pvc") => {
-                let architecture = ssh.run(&["dpkg", "--print-architecture"], Input::None).await?;
                 let there = format!("{UPLOADS}/{package}.deb");
-                upload(ssh, &file_of(directory, package, architecture.trim())?, &there).await?;
+                upload(ssh, &file_for(ssh, directory, package).await?, &there).await?;
                 return Ok(there);
             }
             Source::Repository { url, key } if package.starts_with("pvc") => {
                 let is_text = std::fs::read(key).is_ok_and(|bytes| bytes.starts_with(b"-----BEGIN"));
                 let there = format!("/etc/apt/keyrings/pvc.{}", if is_text { "asc" } else { "gpg" });
                 upload(ssh, key, &there).await?;
-                ssh.run(
-                    &["sh", "-c", WRITE, "sh", SOURCES],
-                    Input::Text(format!("deb [signed-by={there}] {url} ./\n")),
-                )
-                .await?;
+                write(ssh, SOURCES, Input::Text(format!("deb [signed-by={there}] {url} ./\n"))).await?;
             }
             _ => {}
         }
@@ -100,10 +100,50 @@ impl Source {
     }
 }
 
-async fn upload(ssh: &Ssh, here: &Path, there: &str) -> Result<(), Failure> {
+pub fn require_directory(directory: &Path) -> Result<(), Failure> {
+    if directory.is_dir() {
+        return Ok(());
+    }
+    let failure = Failure::usage("--packages", format!("{} is no directory", directory.display()));
+    Err(failure.help("`make deb` writes target/packages"))
+}
+
+/// Loads the package lists. apt-get does not wait for their lock.
+pub async fn update(ssh: &Ssh) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        let Err(failure) = ssh.run(&[&APT_GET[..], &["update"]].concat(), Input::None).await else {
+            return Ok(());
+        };
+        if failure.detail.contains("Could not get lock") && began.elapsed() < LOCK_TIMEOUT {
+            sleep(LOCK_INTERVAL).await;
+            continue;
+        }
+        let find = ["grep", "-rlE", "^[^#]*cdrom:", "/etc/apt", "--include=*.list", "--include=*.sources"];
+        return Err(match ssh.run(&find, Input::None).await {
+            Ok(files) => Failure::new(
+                Exit::Refused,
+                ssh.subject(),
+                "apt wants the disc from which Debian was installed",
+            )
+            .help(format!("remove the source `cdrom:` from {}", listed(files.lines()))),
+            Err(_) => failure,
+        });
+    }
+}
+
+pub async fn write(ssh: &Ssh, path: &str, content: Input) -> Result<(), Failure> {
+    ssh.run(&["sh", "-c", WRITE, "sh", path], content).await.map(drop)
+}
+
+pub async fn upload(ssh: &Ssh, here: &Path, there: &str) -> Result<(), Failure> {
     let file =
         File::open(here).map_err(|error| Failure::usage(here.display().to_string(), error.to_string()))?;
-    ssh.run(&["sh", "-c", WRITE, "sh", there], Input::File(file)).await.map(drop)
+    write(ssh, there, Input::File(file)).await
+}
+
+pub async fn file_for(ssh: &Ssh, directory: &Path, package: &str) -> Result<PathBuf, Failure> {
+    file_of(directory, package, ssh.run(&["dpkg", "--print-architecture"], Input::None).await?.trim())
 }
 
 /// Files of packages are named PACKAGE_VERSION_ARCHITECTURE.deb.

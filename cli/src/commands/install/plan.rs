@@ -6,13 +6,16 @@ use std::net::IpAddr;
 
 use ipnet::{IpNet, Ipv4Net};
 use pvc_model::host_networks::HostNetworks;
-use pvc_model::network::OVERLAY_BYTES;
+use pvc_model::network::{HostNetwork, OVERLAY_BYTES};
 use pvc_model::user::PASSWORD_CHARS;
 use pvc_proto::convert::{self, FieldPath};
 
+use super::disks::{self, Wiped};
 use super::host::{Address, Host, Survey};
+use super::lan::Lan;
 use super::options::{self, IMAGES};
-use crate::args::install::{Settings, Web};
+use super::questions::site_subnet;
+use crate::args::install::{Settings, VmNetwork, Web};
 use crate::failure::Failure;
 
 pub const NONE: &str = "none";
@@ -29,14 +32,19 @@ pub struct Plan {
     pub coordinators: usize,
     /// Of each host, in the cluster network.
     pub addresses: Vec<IpAddr>,
+    pub cluster_network: IpNet,
     /// The storage and the migration network.
     pub host_networks: HostNetworks,
     /// As JSON.
     pub layout: Option<String>,
     pub storage: Storage,
     pub disks: Disks,
+    /// Those of them that hold data.
+    pub wiped: Wiped,
     pub floating: Option<Floating>,
+    /// Of the network behind NAT.
     pub subnet: Option<Ipv4Net>,
+    pub lan: Option<Lan>,
     pub image: Option<String>,
     pub web: Web,
     /// Addresses by node.
@@ -70,7 +78,7 @@ impl Plan {
     fn of_surveys(settings: &Settings, surveys: &[&Survey]) -> Result<Self, Failure> {
         options::check(settings, surveys.len())?;
         let text = |setting: &Option<String>| setting.clone().unwrap_or_default();
-        let coordinators = settings.coordinators.unwrap_or(if surveys.len() < 3 { 1 } else { 3 });
+        let coordinators = coordinators(settings, surveys.len());
         let storage = storage(&text(&settings.storage))?;
         let has_storage = storage != Storage::None;
         let image = settings.image.as_deref().unwrap_or(if has_storage { IMAGES[0] } else { NONE });
@@ -79,11 +87,14 @@ impl Plan {
             let given = setting.as_deref().filter(|text| !is_none(text));
             given.map(|text| Ok::<_, Failure>(shared_subnet(option, text, surveys)?.0)).transpose()
         };
-        let plan = Plan {
+        let (cluster_network, addresses) =
+            shared_subnet("--cluster-network", &text(&settings.cluster_network), surveys)?;
+        let mut plan = Plan {
             name: cluster_name(&text(&settings.name))?,
             virt_type: settings.virt_type.clone().unwrap_or_else(|| "kvm".to_owned()),
             coordinators,
-            addresses: addresses(&text(&settings.cluster_network), surveys)?,
+            addresses,
+            cluster_network,
             host_networks: HostNetworks {
                 storage: subnet("--storage-network", &settings.storage_network)?,
                 migration: subnet("--migration-network", &settings.migration_network)?,
@@ -94,6 +105,8 @@ impl Plan {
             } else {
                 Disks::new()
             },
+            wiped: Wiped::new(),
+            lan: None,
             storage,
             floating: floating(&text(&settings.floating_address), &surveys[..coordinators])?,
             subnet: vm_subnet(&text(&settings.subnet), surveys)?,
@@ -106,6 +119,9 @@ impl Plan {
             shows_password: settings.generated_password.is_some()
                 && settings.generated_password == settings.admin_password,
         };
+        if settings.vm_network == Some(VmNetwork::Lan) {
+            plan.lan = Some(plan.site_lan(surveys)?);
+        }
         let elsewhere = "or run it elsewhere: --web coordinators, or --web none";
         if plan.storage == Storage::Ceph && plan.replicas() < 2 {
             Err(Failure::usage("--disks", "Ceph needs disks on two hosts at least, better three"))
@@ -120,6 +136,20 @@ impl Plan {
         } else {
             Ok(plan)
         }
+    }
+
+    fn site_lan(&self, surveys: &[&Survey]) -> Result<Lan, Failure> {
+        if self.layout.is_some() {
+            return Err(Failure::usage(
+                "--vm-network",
+                "with --layout, give that network `bridge: true` there",
+            ));
+        }
+        let no_lan = || Failure::usage("--vm-network", "the hosts have no IPv4 subnet in common");
+        let subnet = site_subnet(surveys).ok_or_else(no_lan)?;
+        let network =
+            if subnet == self.cluster_network { HostNetwork::Cluster } else { HostNetwork::Upstream };
+        Ok(Lan { network: network.as_str().to_owned(), subnet })
     }
 
     pub fn replicas(&self) -> usize {
@@ -156,7 +186,11 @@ impl Plan {
             "floating address",
             or_none(self.floating.as_ref().map(|it| format!("{} on {}", it.address, it.device))),
         );
-        row("network of VMs", or_none(self.subnet.map(|subnet| format!("lan, {subnet}, with DHCP and NAT"))));
+        let bridged =
+            self.lan.iter().map(|lan| format!("{}, {}, on a bridge of each host", lan.network, lan.subnet));
+        let networks: Vec<String> =
+            bridged.chain(self.subnet.map(|subnet| format!("lan, {subnet}, with DHCP and NAT"))).collect();
+        row("network of VMs", if networks.is_empty() { NONE.to_owned() } else { networks.join("; ") });
         row("image", or_none(self.image.clone()));
         row(
             "web interface",
@@ -172,6 +206,7 @@ impl Plan {
         };
         let mtus: BTreeSet<u32> = hosts.iter().zip(&self.addresses).filter_map(mtu).collect();
         match Vec::from_iter(mtus)[..] {
+            [mtu] if self.subnet.is_none() => row("MTU", format!("{mtu} between the hosts")),
             [mtu] => row(
                 "MTU",
                 format!("{mtu} between the hosts, so at most {} for VMs", mtu.saturating_sub(OVERLAY_BYTES)),
@@ -185,13 +220,21 @@ impl Plan {
         }
         let is_used = |own: &Address| {
             self.addresses.contains(&own.address)
+                || self.lan.as_ref().is_some_and(|lan| lan.subnet == own.subnet())
                 || self.host_networks.named().into_iter().any(|(_, subnet)| subnet == own.subnet())
         };
-        for warning in hosts.iter().flat_map(|host| host.survey.findings("warning", is_used)) {
+        for warning in hosts.iter().flat_map(|host| host.survey.warnings(is_used)) {
             let _ = writeln!(text, "warning: {warning}");
         }
-        text
+        if self.lan.as_ref().is_some_and(|lan| lan.subnet == self.cluster_network) {
+            text.push_str("warning: the VMs can reach the hosts' tunnels, which have no password. Run only guests that you trust there\n");
+        }
+        text + &disks::warnings(&self.wiped)
     }
+}
+
+pub fn coordinators(settings: &Settings, hosts: usize) -> usize {
+    settings.coordinators.unwrap_or(if hosts < 3 { 1 } else { 3 })
 }
 
 /// A host's BMC and its disks for Ceph.

@@ -1,15 +1,17 @@
-//! Completes the settings: by at most eight questions on a terminal, and otherwise by defaults. Disks and the floating address are
+//! Completes the settings: by questions on a terminal, and otherwise by defaults. Disks and the floating address are
 //! never chosen without a person.
 
 use std::net::IpAddr;
 
+use clap::ValueEnum as _;
 use ipnet::IpNet;
 use rand::distr::{Alphanumeric, SampleString as _};
 
 use super::host::{Host, Survey};
+use super::kept::Answers;
 use super::plan::{self, CEPH, NONE, Plan};
 use super::ssh::Input;
-use crate::args::install::{Settings, Web};
+use crate::args::install::{Settings, VmNetwork, Web};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 
@@ -18,49 +20,67 @@ const ROUTER_ADDRESSES: usize = 4;
 const FLOATING_CANDIDATES: usize = 8;
 const RANDOM_PASSWORD_CHARS: usize = 20;
 
-fn is_interactive(cx: &Context<'_>) -> bool {
+pub fn is_interactive(cx: &Context<'_>) -> bool {
     cx.io.in_terminal && !cx.global.yes
 }
 
 /// Asks until `check` accepts the answer. Without a terminal, the default counts.
 fn ask<T>(
     cx: &mut Context<'_>,
+    answers: &mut Answers,
     question: &str,
     default: &str,
     check: impl Fn(&str) -> Result<T, Failure>,
 ) -> Result<String, Failure> {
+    let earlier = answers.to(question).filter(|earlier| is_interactive(cx) && check(earlier).is_ok());
+    let default = earlier.unwrap_or(default).to_owned();
     while is_interactive(cx) {
         let ended = || {
             Failure::new(Exit::Interrupted, "cluster", "the input has ended; only packages were installed")
         };
         let answer = cx.io.ask_line(&format!("{question} [{default}]: ")).ok_or_else(ended)?;
-        let answer = if answer.is_empty() { default.to_owned() } else { answer };
+        let answer = if answer.is_empty() { default.clone() } else { answer };
         match check(&answer) {
-            Ok(_) => return Ok(answer),
+            Ok(_) => return answers.keep(question, &answer).map(|()| answer),
             Err(failure) => cx.io.note(format!("  {}", failure.detail)),
         }
     }
-    Ok(default.to_owned())
+    Ok(default)
 }
 
-pub async fn complete(cx: &mut Context<'_>, settings: &mut Settings, hosts: &[Host]) -> Result<(), Failure> {
+pub async fn complete(
+    cx: &mut Context<'_>,
+    answers: &mut Answers,
+    settings: &mut Settings,
+    hosts: &[Host],
+) -> Result<(), Failure> {
     let surveys: Vec<&Survey> = hosts.iter().map(|host| &host.survey).collect();
     if settings.name.is_none() {
-        settings.name = Some(ask(cx, "Name of the cluster", "pvc", plan::cluster_name)?);
+        settings.name = Some(ask(cx, answers, "Name of the cluster", "pvc", plan::cluster_name)?);
     }
     if settings.cluster_network.is_none() {
-        settings.cluster_network = Some(cluster_network(cx, &surveys)?);
+        settings.cluster_network = Some(cluster_network(cx, answers, &surveys)?);
     }
     if settings.storage.is_none() {
-        settings.storage = Some(storage(cx, settings, &surveys)?);
+        settings.storage = Some(storage(cx, answers, settings, &surveys)?);
     }
     if settings.storage.as_deref().is_some_and(|storage| storage.eq_ignore_ascii_case(CEPH)) {
-        settings.disks = Some(disks(cx, settings.disks.as_deref(), &surveys)?);
+        settings.disks = Some(disks(cx, answers, settings.disks.as_deref(), &surveys)?);
+    }
+    if settings.vm_network.is_none() && settings.layout.is_none() && settings.subnet.is_none() {
+        settings.vm_network = Some(vm_network(cx, answers, &surveys)?);
     }
     if settings.floating_address.is_none() {
-        settings.floating_address = Some(floating_address(cx, settings, hosts, &surveys).await?);
+        settings.floating_address = Some(floating_address(cx, answers, settings, hosts, &surveys).await?);
     }
-    bmcs(cx, settings, &surveys)?;
+    let is_none = |setting: &Option<String>| setting.as_deref().is_none_or(plan::is_none);
+    if is_interactive(cx) && (is_none(&settings.storage) || is_none(&settings.floating_address)) {
+        settings.web.get_or_insert(Web::Coordinators);
+    }
+    bmcs(cx, answers, settings, &surveys)?;
+    if settings.vm_network == Some(VmNetwork::Lan) {
+        settings.subnet.get_or_insert_with(|| NONE.to_owned());
+    }
     if settings.subnet.is_none() {
         settings.subnet =
             Some(plan::free_subnet(settings.bmcs.as_deref().unwrap_or_default(), &surveys).to_owned());
@@ -73,7 +93,7 @@ pub async fn complete(cx: &mut Context<'_>, settings: &mut Settings, hosts: &[Ho
     Ok(())
 }
 
-fn common_subnets(surveys: &[&Survey]) -> Vec<IpNet> {
+pub fn common_subnets(surveys: &[&Survey]) -> Vec<IpNet> {
     let mut subnets: Vec<IpNet> = surveys[0].addresses.iter().map(|address| address.subnet()).collect();
     subnets.retain(|subnet| surveys.iter().all(|survey| survey.address_in(*subnet).is_some()));
     subnets.dedup();
@@ -84,7 +104,31 @@ fn has_default_route(survey: &Survey, subnet: IpNet) -> bool {
     survey.address_in(subnet).is_some_and(|address| address.default_route)
 }
 
-fn cluster_network(cx: &mut Context<'_>, surveys: &[&Survey]) -> Result<String, Failure> {
+/// The IPv4 network that all hosts are in. Of several, the one with the default route.
+pub fn site_subnet(surveys: &[&Survey]) -> Option<IpNet> {
+    let ipv4 = common_subnets(surveys).into_iter().filter(|subnet| subnet.addr().is_ipv4());
+    ipv4.min_by_key(|subnet| !has_default_route(surveys[0], *subnet))
+}
+
+fn vm_network(
+    cx: &mut Context<'_>,
+    answers: &mut Answers,
+    surveys: &[&Survey],
+) -> Result<VmNetwork, Failure> {
+    let Some(site) = site_subnet(surveys) else { return Ok(VmNetwork::Nat) };
+    let parse = |text: &str| {
+        VmNetwork::from_str(text, true).map_err(|_| Failure::usage("--vm-network", "must be nat or lan"))
+    };
+    let question =
+        format!("Network of the VMs: nat for one of their own, or lan for {site} with its DHCP server");
+    parse(&ask(cx, answers, &question, "nat", parse)?)
+}
+
+fn cluster_network(
+    cx: &mut Context<'_>,
+    answers: &mut Answers,
+    surveys: &[&Survey],
+) -> Result<String, Failure> {
     let mut subnets = common_subnets(surveys);
     // A second network is meant for the traffic between the hosts.
     subnets.sort_by_key(|subnet| (subnet.addr().is_ipv6(), has_default_route(surveys[0], *subnet)));
@@ -95,18 +139,26 @@ fn cluster_network(cx: &mut Context<'_>, surveys: &[&Survey]) -> Result<String, 
         [only] => Ok(only.clone()),
         [first, ..] => {
             let question = format!("Network between the hosts: {}", names.join(" or "));
-            ask(cx, &question, first, |text| plan::addresses(text, surveys))
+            ask(cx, answers, &question, first, |text| plan::addresses(text, surveys))
         }
     }
 }
 
-fn storage(cx: &mut Context<'_>, settings: &Settings, surveys: &[&Survey]) -> Result<String, Failure> {
-    let has_disks = settings.disks.is_some() || surveys.iter().any(|survey| !survey.empty_disks.is_empty());
+fn storage(
+    cx: &mut Context<'_>,
+    answers: &mut Answers,
+    settings: &Settings,
+    surveys: &[&Survey],
+) -> Result<String, Failure> {
+    let has_used = |survey: &Survey| is_interactive(cx) && !survey.used_disks.is_empty();
+    let has_disks = settings.disks.is_some()
+        || surveys.iter().any(|survey| !survey.empty_disks.is_empty() || has_used(survey));
     let is_everywhere =
         |directory: &&String| surveys.iter().all(|survey| survey.shared_directories.contains(directory));
     let shared = surveys[0].shared_directories.iter().find(is_everywhere).map_or(NONE, String::as_str);
     ask(
         cx,
+        answers,
         "Storage for VMs: ceph, a shared directory, or none",
         if has_disks { CEPH } else { shared },
         plan::storage,
@@ -114,7 +166,12 @@ fn storage(cx: &mut Context<'_>, settings: &Settings, surveys: &[&Survey]) -> Re
 }
 
 /// Returns a list of NODE:DEVICE, so that a later run uses no other disks.
-pub fn disks(cx: &mut Context<'_>, given: Option<&str>, surveys: &[&Survey]) -> Result<String, Failure> {
+pub fn disks(
+    cx: &mut Context<'_>,
+    answers: &mut Answers,
+    given: Option<&str>,
+    surveys: &[&Survey],
+) -> Result<String, Failure> {
     let answer = match given {
         Some(given) => given.to_owned(),
         None if is_interactive(cx) => {
@@ -126,10 +183,17 @@ pub fn disks(cx: &mut Context<'_>, given: Option<&str>, surveys: &[&Survey]) -> 
                     survey.hostname,
                     if disks.is_empty() { NONE.to_owned() } else { disks.join(", ") }
                 ));
+                for disk in &survey.used_disks {
+                    cx.io.note(format!("  and {}: {}", survey.describe(&disk.path), disk.obstacle));
+                }
             }
-            ask(cx, "Disks for Ceph: all, or a list of DEVICE and NODE:DEVICE", "all", |text| {
-                plan::disks(text, surveys)
-            })?
+            ask(
+                cx,
+                answers,
+                "Disks for Ceph: all (the empty ones), or a list of DEVICE and NODE:DEVICE",
+                "all",
+                |text| plan::disks(text, surveys),
+            )?
         }
         None => {
             return Err(Failure::usage("--disks", "Ceph takes only disks that you name")
@@ -143,6 +207,7 @@ pub fn disks(cx: &mut Context<'_>, given: Option<&str>, surveys: &[&Survey]) -> 
 
 async fn floating_address(
     cx: &mut Context<'_>,
+    answers: &mut Answers,
     settings: &Settings,
     hosts: &[Host],
     surveys: &[&Survey],
@@ -150,8 +215,7 @@ async fn floating_address(
     if !is_interactive(cx) {
         return Ok(NONE.to_owned());
     }
-    let ipv4 = common_subnets(surveys).into_iter().filter(|subnet| subnet.addr().is_ipv4());
-    let site = ipv4.min_by_key(|subnet| !has_default_route(surveys[0], *subnet));
+    let site = site_subnet(surveys);
     let last =
         site.iter().flat_map(|subnet| subnet.hosts().rev()).skip(ROUTER_ADDRESSES).take(FLOATING_CANDIDATES);
     let candidates: Vec<IpAddr> =
@@ -160,7 +224,7 @@ async fn floating_address(
     let purpose =
         if settings.web.is_none_or(|web| web == Web::Vms) { "the web interface" } else { "port forwards" };
     let question = format!("Address for {purpose}, which nothing else uses or gets by DHCP");
-    ask(cx, &question, &default, |text| plan::floating(text, surveys))
+    ask(cx, answers, &question, &default, |text| plan::floating(text, surveys))
 }
 
 async fn unused(host: &Host, addresses: &[IpAddr]) -> Result<Vec<String>, Failure> {
@@ -191,7 +255,12 @@ pub async fn refuse_used_address(plan: &Plan, hosts: &[Host]) -> Result<(), Fail
     Ok(())
 }
 
-fn bmcs(cx: &mut Context<'_>, settings: &mut Settings, surveys: &[&Survey]) -> Result<(), Failure> {
+fn bmcs(
+    cx: &mut Context<'_>,
+    answers: &mut Answers,
+    settings: &mut Settings,
+    surveys: &[&Survey],
+) -> Result<(), Failure> {
     let found = surveys
         .iter()
         .filter_map(|survey| Some(format!("{}={}", survey.hostname, survey.bmc.as_ref()?.address)));
@@ -200,7 +269,7 @@ fn bmcs(cx: &mut Context<'_>, settings: &mut Settings, surveys: &[&Survey]) -> R
         return Ok(());
     }
     if settings.bmc_user.is_none() {
-        settings.bmc_user = Some(bmc_user(cx, surveys)?);
+        settings.bmc_user = Some(bmc_user(cx, answers, surveys)?);
     }
     if settings.bmc_password.is_none() {
         settings.bmc_password = Some(bmc_password(cx)?);
@@ -208,9 +277,9 @@ fn bmcs(cx: &mut Context<'_>, settings: &mut Settings, surveys: &[&Survey]) -> R
     Ok(())
 }
 
-pub fn bmc_user(cx: &mut Context<'_>, surveys: &[&Survey]) -> Result<String, Failure> {
+pub fn bmc_user(cx: &mut Context<'_>, answers: &mut Answers, surveys: &[&Survey]) -> Result<String, Failure> {
     let found = surveys.iter().find_map(|survey| survey.bmc.as_ref()?.user.as_deref());
-    ask(cx, "User on the BMCs", found.unwrap_or("ADMIN"), |_| Ok(()))
+    ask(cx, answers, "User on the BMCs", found.unwrap_or("ADMIN"), |_| Ok(()))
 }
 
 pub fn bmc_password(cx: &mut Context<'_>) -> Result<String, Failure> {

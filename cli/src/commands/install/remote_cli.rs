@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
+use super::disks::Wiped;
 use super::host::Host;
 use super::plan::Disks;
 use super::progress;
@@ -40,7 +41,7 @@ impl Pvc<'_> {
         )]
         let mut own = tokio::process::Command::new(std::env::current_exe()?);
         own.args(&words[1..]);
-        ssh::output(own, input, "cluster").await
+        ssh::output(own, "", input, "cluster").await
     }
 
     pub async fn run(&self, words: &[&str]) -> Result<String, Failure> {
@@ -49,8 +50,7 @@ impl Pvc<'_> {
 
     pub async fn json(&self, words: &[&str]) -> Result<Value, Failure> {
         let text = self.run(&[&["--output", "json"], words].concat()).await?;
-        // A login script may print something first.
-        serde_json::from_str(&text[text.find('{').unwrap_or(0)..]).map_err(|error| {
+        serde_json::from_str(&text).map_err(|error| {
             Failure::new(Exit::Other, "cluster", format!("pvc {}: {error}", words.join(" ")))
         })
     }
@@ -113,10 +113,21 @@ impl Pvc<'_> {
     }
 
     /// A disk that is an OSD already stays one.
-    pub async fn add_osds(&self, cx: &mut Context<'_>, disks: &Disks) -> Result<(), Failure> {
-        for (node, disk) in disks {
+    pub async fn add_osds(&self, cx: &mut Context<'_>, disks: &Disks, wiped: &Wiped) -> Result<(), Failure> {
+        for key @ (node, disk) in disks {
             progress(cx, format!("giving {disk} of {node} to Ceph"));
-            self.run(&["storage", "osd", "add", node, disk]).await?;
+            let overwrite: &[&str] = if wiped.contains_key(key) { &["--overwrite"] } else { &[] };
+            self.run(&[&["storage", "osd", "add", node, disk], overwrite].concat()).await?;
+        }
+        Ok(())
+    }
+
+    /// The connection to a host pauses during its turn, or breaks. So a second run waits for the task of the first.
+    /// Its result does not matter: the layout is applied again.
+    pub async fn await_layouts(&self) -> Result<(), Failure> {
+        let tasks = self.json(&["task", "list", "--state", "running"]).await?;
+        if let Some(task) = list(&tasks["tasks"]).iter().find(|task| task["kind"] == "cluster.network") {
+            drop(self.run(&["task", "watch", task["meta"]["name"].as_str().unwrap_or_default()]).await);
         }
         Ok(())
     }

@@ -3,9 +3,11 @@
 use std::fs::File;
 use std::process::Stdio;
 
+use pvc_identity::Secret;
+use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
+use tokio::process::{ChildStdin, Command};
 
 use crate::failure::{Exit, Failure};
 
@@ -26,6 +28,8 @@ const ENVIRONMENT: [&str; 4] = [
 ];
 /// A program outlives an interrupted ssh. The next run waits for it.
 const LOCK: [&str; 3] = ["flock", "--close", "/run/pvc-install.lock"];
+/// What comes before it is the greeting of a login script.
+const OUTPUT_BEGINS: &str = "pvc-output-begins:";
 /// It needs no ssh.
 const THIS_HOST: &str = "localhost";
 const ERROR_LINES_MAX: usize = 15;
@@ -41,34 +45,58 @@ pub enum Input {
 pub struct Ssh {
     pub destination: String,
     sockets: TempDir,
-    needs_sudo: bool,
+    pub to_root: ToRoot,
+}
+
+/// How the user becomes root.
+#[derive(Clone)]
+pub enum ToRoot {
+    Is,
+    Sudo,
+    SudoWithPassword(Secret),
 }
 
 impl Ssh {
     /// ssh may ask for a password or about a host's key, so call this for one host at a time.
     pub async fn connect(destination: &str) -> Result<Self, Failure> {
         let mut ssh =
-            Ssh { destination: destination.to_owned(), sockets: tempfile::tempdir()?, needs_sudo: false };
+            Ssh { destination: destination.to_owned(), sockets: tempfile::tempdir()?, to_root: ToRoot::Is };
         let no_login =
             |failure: Failure| failure.help(format!("`ssh {destination}` must work from this machine"));
-        ssh.needs_sudo =
-            ssh.as_user(&["id", "-u"], Input::None).await.map_err(no_login)?.lines().last() != Some("0");
-        let no_root = |failure: Failure| {
-            failure.help("log in as root, or as a user who may use sudo without a password")
-        };
-        ssh.run(&["true"], Input::None).await.map_err(no_root)?;
+        if ssh.as_user(&["id", "-u"], "", Input::None).await.map_err(no_login)?.trim() != "0" {
+            ssh.to_root = ToRoot::Sudo;
+        }
         Ok(ssh)
     }
 
     /// Returns the program's output.
     pub async fn run(&self, words: &[&str], input: Input) -> Result<String, Failure> {
-        let sudo: &[&str] = if self.needs_sudo { &["sudo", "-n"] } else { &[] };
-        self.as_user(&[sudo, &ENVIRONMENT, &LOCK, words].concat(), input).await
+        let (sudo, first_line): (&[&str], _) = match &self.to_root {
+            ToRoot::Is => (&[], String::new()),
+            ToRoot::Sudo => (&["env", "LC_ALL=C.UTF-8", "sudo", "-n"], String::new()),
+            // Without -k, sudo might remember the password, and pass its line on to the program.
+            ToRoot::SudoWithPassword(password) => {
+                (&["sudo", "-k", "-S", "-p", ""], format!("{}\n", password.expose()))
+            }
+        };
+        self.as_user(&[sudo, &ENVIRONMENT, &LOCK, words].concat(), &first_line, input).await
     }
 
-    async fn as_user(&self, words: &[&str], input: Input) -> Result<String, Failure> {
+    /// Runs a program that prints JSON.
+    pub async fn json<T: DeserializeOwned>(&self, words: &[&str]) -> Result<T, Failure> {
+        serde_json::from_str(&self.run(words, Input::None).await?).map_err(|error| {
+            Failure::new(
+                Exit::Other,
+                self.subject(),
+                format!("the output of {} can't be read: {error}", words.join(" ")),
+            )
+        })
+    }
+
+    async fn as_user(&self, words: &[&str], first_line: &str, input: Input) -> Result<String, Failure> {
         let line = shlex::try_join(words.iter().copied())
             .map_err(|error| Failure::usage(self.subject(), error.to_string()))?;
+        let line = format!("printf {OUTPUT_BEGINS}; {line}");
         let mut ssh = self.ssh();
         ssh.args(["--", &self.destination, &line]);
         if self.destination == THIS_HOST {
@@ -77,7 +105,7 @@ impl Ssh {
             ssh = shell;
             ssh.args(["-c", &line]);
         }
-        output(ssh.into(), input, &self.subject()).await
+        output(ssh.into(), first_line, input, &self.subject()).await
     }
 
     fn ssh(&self) -> std::process::Command {
@@ -103,26 +131,28 @@ impl Drop for Ssh {
 }
 
 /// A failure has the end of the program's messages.
-pub async fn output(mut command: Command, input: Input, subject: &str) -> Result<String, Failure> {
+pub async fn output(
+    mut command: Command,
+    first_line: &str,
+    input: Input,
+    subject: &str,
+) -> Result<String, Failure> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     let failed = |error: std::io::Error| Failure::new(Exit::Other, subject, format!("{program}: {error}"));
-    let (stdin, text) = match input {
-        Input::None => (Stdio::null(), String::new()),
-        Input::Text(text) => (Stdio::piped(), text),
-        Input::File(file) => (file.into(), String::new()),
-    };
-    command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().map_err(failed)?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // A program that has ended explains why below.
-        drop(stdin.write_all(text.as_bytes()).await);
-    }
-    let ended = child.wait_with_output().await.map_err(failed)?;
+    let stdin = child.stdin.take().expect("it is piped");
+    let (sent, ended) = tokio::join!(send(stdin, first_line, input), child.wait_with_output());
+    let ended = ended.map_err(failed)?;
+    let stdout = String::from_utf8_lossy(&ended.stdout);
+    let stdout = stdout.split_once(OUTPUT_BEGINS).map_or(&*stdout, |(_, own)| own);
     if ended.status.success() {
-        return Ok(String::from_utf8_lossy(&ended.stdout).into_owned());
+        // A program need not read its input. But a file that could not be read must not count as copied.
+        let unsent = sent.err().filter(|error| error.kind() != std::io::ErrorKind::BrokenPipe);
+        return unsent.map_or_else(|| Ok(stdout.to_owned()), |error| Err(failed(error)));
     }
-    let messages =
-        String::from_utf8_lossy(if ended.stderr.is_empty() { &ended.stdout } else { &ended.stderr });
+    let stderr = String::from_utf8_lossy(&ended.stderr);
+    let messages = if stderr.is_empty() { stdout } else { &stderr };
     let lines: Vec<&str> = messages.lines().filter(|line| !line.trim().is_empty()).collect();
     if ended.status.code() == Some(SSH_FAILED) {
         let detail = format!(
@@ -132,7 +162,19 @@ pub async fn output(mut command: Command, input: Input, subject: &str) -> Result
         return Err(Failure::new(Exit::Unreachable, subject, detail));
     }
     let end = cause(&lines);
+    let end = end.strip_prefix(&format!("{subject}: ")).unwrap_or(&end).to_owned();
     Err(Failure::new(Exit::Other, subject, if end.is_empty() { ended.status.to_string() } else { end }))
+}
+
+async fn send(mut stdin: ChildStdin, first_line: &str, input: Input) -> std::io::Result<()> {
+    stdin.write_all(first_line.as_bytes()).await?;
+    match input {
+        Input::None => Ok(()),
+        Input::Text(text) => stdin.write_all(text.as_bytes()).await,
+        Input::File(file) => {
+            tokio::io::copy(&mut tokio::fs::File::from_std(file), &mut stdin).await.map(drop)
+        }
+    }
 }
 
 /// PVC's programs mark their error; the lines before it are progress. Other programs end with the cause.
@@ -144,7 +186,19 @@ fn cause(lines: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::cause;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_greeting_is_no_output_and_the_first_line_comes_before_the_file() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        let content = "0123456789".repeat(100_000);
+        std::io::Write::write_all(&mut file, content.as_bytes()).unwrap();
+        #[expect(clippy::disallowed_methods, reason = "it stands in for ssh")]
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("printf 'Welcome {{'; printf {OUTPUT_BEGINS}; cat")]);
+        let printed = output(shell, "first\n", Input::File(file.reopen().unwrap()), "host").await.unwrap();
+        assert!(printed == format!("first\n{content}"));
+    }
 
     #[test]
     fn progress_does_not_hide_the_cause() {

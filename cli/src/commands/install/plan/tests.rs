@@ -97,3 +97,27 @@ fn coordinators_may_name_the_floating_device_differently() {
     hosts[1].addresses[1].device = "enp3s0".to_owned();
     assert_eq!(floating("192.0.2.9", &Vec::from_iter(&hosts)).unwrap().unwrap().device, "eth1");
 }
+
+#[test]
+fn the_lan_is_the_network_with_the_default_route() {
+    let lan = |changes: &str| plan(&format!("vm-network = 'lan'\n{changes}")).unwrap().lan.unwrap();
+    let subnet = "192.0.2.0/24".parse().unwrap();
+    assert_eq!(lan(""), Lan { network: "upstream".to_owned(), subnet });
+    assert_eq!(lan("cluster-network = '192.0.2.0/24'").network, "cluster");
+}
+
+#[test]
+fn a_host_that_cannot_get_the_bridge_is_named() {
+    let lan = plan("vm-network = 'lan'").unwrap().lan.unwrap();
+    let mut hosts = hosts();
+    hosts[0].has_network_manager = true;
+    hosts[1].device_kinds.insert("eth1".to_owned(), "bond".to_owned());
+    hosts[2].addresses[0].device = "eth1".to_owned();
+    hosts[3].device_kinds.insert("eth1".to_owned(), "bridge".to_owned());
+    let mut findings = super::super::findings::Findings::default();
+    hosts.iter().for_each(|survey| lan.check(&mut findings, survey));
+    let list = findings.refuse("").unwrap_err().detail;
+    for problem in ["hv1: NetworkManager", "hv2: eth1 is a bond", "hv3: eth1 would lose 10.0.0.3"] {
+        assert!(list.contains(problem) && !list.contains("hv4"), "{list}");
+    }
+}

@@ -1,0 +1,85 @@
+//! VMs in the hosts' LAN: each host gets a layout that moves its address there to a bridge.
+
+use ipnet::IpNet;
+use pvc_proto::v1::{Layout, Node};
+use serde_json::json;
+
+use super::findings::Findings;
+use super::host::{Host, Survey};
+use super::remote_cli::Pvc;
+use super::ssh::Input;
+use crate::failure::Failure;
+
+const BRIDGE: &str = "bridge";
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Lan {
+    /// As NICs name it: "upstream", or "cluster" if the hosts have no other network between them.
+    pub network: String,
+    pub subnet: IpNet,
+}
+
+impl Lan {
+    /// The LAN that the installer has bridged on these nodes, unless one of them lacks its bridge.
+    pub fn of_nodes(nodes: &[Node]) -> Option<Lan> {
+        let lan = nodes.iter().find_map(|node| Lan::of_layout(node.spec.as_ref()?.layout.as_ref()?))?;
+        let mut states = nodes.iter().filter_map(|node| node.status.as_ref());
+        states.all(|status| !status.missing_bridges.contains(&lan.network)).then_some(lan)
+    }
+
+    fn of_layout(layout: &Layout) -> Option<Lan> {
+        let ([link], [network]) = (&layout.links[..], &layout.networks[..]) else { return None };
+        let is_plain = link.ports.is_empty() && network.vlan == 0 && network.bridge;
+        is_plain.then_some(Lan { network: network.name.clone(), subnet: network.subnet.parse().ok()? })
+    }
+
+    /// Notes why the host can't get the bridge.
+    pub fn check(&self, findings: &mut Findings, survey: &Survey) {
+        let name = &survey.hostname;
+        let by_hand = "choose nat for the VMs, or describe the hosts' networks with --layout";
+        let Some(own) = survey.address_in(self.subnet) else {
+            return findings.add(
+                name,
+                format!("it has no address in {}, the LAN of the VMs", self.subnet),
+                "give it one",
+            );
+        };
+        let device = &own.device;
+        let mut others =
+            survey.addresses.iter().filter(|other| other.device == *device && other.address != own.address);
+        match survey.device_kinds.get(device) {
+            _ if survey.member.is_some() => {}
+            Some(kind) if kind == BRIDGE => {}
+            Some(kind) => findings.add(name, format!("{device} is a {kind}, and no plain NIC"), by_hand),
+            None if survey.has_network_manager => findings.add(
+                name,
+                "NetworkManager runs there, and would undo the bridge for the VMs",
+                "choose nat for the VMs, or make the bridge with NetworkManager",
+            ),
+            None => {
+                if let Some(other) = others.find(|other| !survey.is_dynamic(other)) {
+                    findings.add(
+                        name,
+                        format!("{device} would lose {} to the bridge for the VMs", other.address),
+                        by_hand,
+                    );
+                }
+            }
+        }
+    }
+
+    /// Does nothing on a host that has a bridge there.
+    pub async fn bridge(&self, pvc: &Pvc<'_>, host: &Host) -> Result<(), Failure> {
+        let Some(own) = host.survey.address_in(self.subnet) else { return Ok(()) };
+        pvc.await_layouts().await?;
+        if host.survey.device_kinds.get(&own.device).is_some_and(|kind| kind == BRIDGE) {
+            return Ok(());
+        }
+        let layout = json!({
+            "links": [{"name": own.device, "mtu": own.mtu}],
+            "networks": [{"name": self.network, "link": own.device, "subnet": self.subnet.to_string(), "bridge": true}],
+        });
+        let apply = ["--quiet", "node", "network", "apply", "-", "--node", host.name()];
+        pvc.with_input(&apply, Input::Text(layout.to_string())).await.map(drop)
+    }
+}
