@@ -53,15 +53,12 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
         }
         _ => plan::Disks::new(),
     };
-    let site = Site::read(cx, &status, name).await?;
+    let mut site = Site::read(cx, &status, name).await?;
     let mut findings = Findings::default();
     let consent = Consent { to_all: add.overwrite, earlier: &[], keeps_osds: add.replace };
     let wiped = disks::examine(cx, &mut findings, &hosts, &disks, consent).await;
     if has_own_ceph && (!disks.is_empty() || site.makes_coordinator(add.role.as_deref())) {
         disks::check_release(&mut findings, host, site.oldest_monitor);
-    }
-    if let Some(lan) = &site.lan {
-        lan.check(&mut findings, &host.survey);
     }
     findings.refuse(ONLY_PACKAGES)?;
     // A node that is replaced keeps its BMC.
@@ -80,6 +77,13 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
             text,
             "The old node {name} is fenced on your word. If its VMs still run there, their disks get two writers."
         );
+    }
+    if let Some(why) = site.lan.as_ref().and_then(|lan| lan.obstacle(&host.survey)) {
+        let _ = writeln!(
+            text,
+            "warning: {name} gets no bridge like the others, and so no VMs of their LAN: {why}"
+        );
+        site.lan = None;
     }
     if let Some(lan) = &site.lan {
         let _ = writeln!(text, "Like the others, it gets a bridge for the VMs in {}.", lan.subnet);

@@ -4,8 +4,7 @@ use ipnet::IpNet;
 use pvc_proto::v1::{Layout, Node};
 use serde_json::json;
 
-use super::findings::Findings;
-use super::host::{Host, Survey};
+use super::host::{Address, Host, Survey};
 use super::remote_cli::Pvc;
 use super::ssh::Input;
 use crate::failure::Failure;
@@ -33,38 +32,26 @@ impl Lan {
         is_plain.then_some(Lan { network: network.name.clone(), subnet: network.subnet.parse().ok()? })
     }
 
-    /// Notes why the host can't get the bridge.
-    pub fn check(&self, findings: &mut Findings, survey: &Survey) {
-        let name = &survey.hostname;
-        let by_hand = "choose nat for the VMs, or describe the hosts' networks with --layout";
+    /// Why the host can't get the bridge.
+    pub fn obstacle(&self, survey: &Survey) -> Option<String> {
         let Some(own) = survey.address_in(self.subnet) else {
-            return findings.add(
-                name,
-                format!("it has no address in {}, the LAN of the VMs", self.subnet),
-                "give it one",
-            );
+            return Some(format!("it has no address in {}", self.subnet));
         };
         let device = &own.device;
-        let mut others =
-            survey.addresses.iter().filter(|other| other.device == *device && other.address != own.address);
+        let is_lost = |other: &&Address| {
+            other.device == *device && other.address != own.address && !survey.is_dynamic(other)
+        };
         match survey.device_kinds.get(device) {
-            _ if survey.member.is_some() => {}
-            Some(kind) if kind == BRIDGE => {}
-            Some(kind) => findings.add(name, format!("{device} is a {kind}, and no plain NIC"), by_hand),
-            None if survey.has_network_manager => findings.add(
-                name,
-                "NetworkManager runs there, and would undo the bridge for the VMs",
-                "choose nat for the VMs, or make the bridge with NetworkManager",
-            ),
-            None => {
-                if let Some(other) = others.find(|other| !survey.is_dynamic(other)) {
-                    findings.add(
-                        name,
-                        format!("{device} would lose {} to the bridge for the VMs", other.address),
-                        by_hand,
-                    );
-                }
-            }
+            Some(kind) if kind == BRIDGE => None,
+            Some(kind) => Some(format!("{device} is a {kind}, and no plain NIC")),
+            None if survey.has_network_manager => Some("NetworkManager runs there".to_owned()),
+            // A node may have the floating address.
+            None if survey.member.is_some() => None,
+            None => survey
+                .addresses
+                .iter()
+                .find(is_lost)
+                .map(|other| format!("{device} would lose {}", other.address)),
         }
     }
 

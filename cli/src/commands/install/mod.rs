@@ -118,8 +118,9 @@ async fn check_choices(findings: &mut Findings, plan: &Plan, hosts: &[Host], pro
         if plan.disks.iter().any(|(node, _)| node == host.name()) {
             disks::check_release(findings, host, oldest_monitor);
         }
-        if let Some(lan) = &plan.lan {
-            lan.check(findings, &host.survey);
+        if let Some(why) = plan.lan.as_ref().and_then(|lan| lan.obstacle(&host.survey)) {
+            let remedy = "choose nat for the VMs; or make the bridge yourself, or with --layout";
+            findings.add(host.name(), format!("it can't get a bridge for the VMs: {why}"), remedy);
         }
     }
 }

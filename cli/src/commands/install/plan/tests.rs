@@ -114,10 +114,10 @@ fn a_host_that_cannot_get_the_bridge_is_named() {
     hosts[1].device_kinds.insert("eth1".to_owned(), "bond".to_owned());
     hosts[2].addresses[0].device = "eth1".to_owned();
     hosts[3].device_kinds.insert("eth1".to_owned(), "bridge".to_owned());
-    let mut findings = super::super::findings::Findings::default();
-    hosts.iter().for_each(|survey| lan.check(&mut findings, survey));
-    let list = findings.refuse("").unwrap_err().detail;
-    for problem in ["hv1: NetworkManager", "hv2: eth1 is a bond", "hv3: eth1 would lose 10.0.0.3"] {
-        assert!(list.contains(problem) && !list.contains("hv4"), "{list}");
-    }
+    let obstacles: Vec<String> =
+        hosts.iter().map(|survey| lan.obstacle(survey).unwrap_or_default()).collect();
+    assert_eq!(
+        obstacles,
+        ["NetworkManager runs there", "eth1 is a bond, and no plain NIC", "eth1 would lose 10.0.0.3", ""]
+    );
 }
