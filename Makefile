@@ -24,7 +24,7 @@ help:
 	@echo "make test-long   the long tests, first those that passed longest ago. MINUTES=60, K=ceph"
 	@echo "make chaos       of these, the simulators with 30,000 more seeds, and the store under faults"
 	@echo "make fuzz        the readers of vzdump and sparse vmdk, ten minutes each"
-	@echo "make bench       K=store (the default), scale, failover, network, volumes, backup or micro"
+	@echo "make bench       K=store (the default), scale, failover, network, guest, volumes, backup or micro"
 	@echo "make fix         format the Rust code"
 	@echo "make clean       remove what was built"
 
@@ -209,7 +209,7 @@ fuzz:
 
 # ---- Benchmarks: see docs/figures.md
 
-.PHONY: bench figures $(addprefix bench-,store scale micro volumes backup failover network)
+.PHONY: bench figures $(addprefix bench-,store scale micro volumes backup failover network guest)
 bench: bench-$(or $(K),store)
 
 # BENCH: more arguments, e.g. BENCH='--parts load --rounds 1'
@@ -237,6 +237,9 @@ bench-volumes: deps release
 bench-backup: deps release
 	$(AS_ROOT) benches/system/backup-cost.py $(RELEASE_DIR)
 	$(AS_ROOT) benches/system/backup-scale.py $(RELEASE_DIR)
+
+bench-guest: deps release
+	$(AS_ROOT) benches/system/guest-cost.py $(RELEASE_DIR)
 
 # RUNS: how many hosts die, and how many with their BMCs
 bench-failover: deps release
@@ -267,7 +270,7 @@ long-migrations := migrations_
 long-monitoring := test_monitoring test_access
 long-test-demo := test_demo
 long-test-examples := test_examples
-long-tutorial := test_five_hosts test_tutorial
+long-tutorial := test_five_hosts test_tutorial test_ordinary_hosts
 long-volumes := test_volumes
 long-web := test_web
 LONG_ALIASES := $(patsubst long-%,%,$(filter long-%,$(.VARIABLES)))

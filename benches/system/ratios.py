@@ -12,7 +12,19 @@ STORED = {
     "1 % changed": 0.021,
     "restore": 0.55,
     # Beside an empty repository.
-    "unchanged VM at 20 TiB": 1.45,
+    "unchanged VM at 20 TiB": 1.18,
+    # Beside the same path without PVC's tables.
+    "bridged packets": 1.14,
+    "VXLAN packets": 1.31,
+    "routed packets": 1.5,
+    "unanswered packets": 1.42,
+    "bridged packets, full": 1.18,
+    "VXLAN packets, full": 1.29,
+    "routed packets, full": 1.24,
+    "unanswered packets, full": 10.8,
+    # Beside QEMU's best options.
+    "disk in directory": 1.12,
+    "disk in Ceph": 1.28,
 }
 # In a virtual machine, the ratios of one build vary by about this factor.
 TOLERANCE = 2
