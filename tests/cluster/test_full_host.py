@@ -54,7 +54,7 @@ def test_300_guests_fit_the_limits(start_cluster):
     document = re.sub(r"<(uuid|genid|metadata)>.*?</\1>", "", pvc("vm dump model", text=True), flags=re.DOTALL)
     before = usage(daemon)
     for number in range(STARTED):
-        copy = document.replace("<name>model<", f"<name>copy{number}<").replace("model.log", f"copy{number}.log")
+        copy = document.replace("<name>model<", f"<name>copy{number}<").replace(".log", f"-{number}.log")
         copy = copy.replace("00:00:ff", f"00:00:{number:02x}").replace("0000ff", f"0000{number:02x}")
         (hosts.folder / f"shared/copy{number}").write_bytes(bytes(1 << 20))
         copy = re.sub(r"[^/]+\.raw", f"copy{number}", copy)

@@ -26,6 +26,7 @@ PACKAGES = "--packages target/packages --virt-type qemu"
 CREATE = f"pvc cluster create hv1 hv2 hv3 {PACKAGES} --image none --web coordinators"
 DESTROY = f"pvc cluster destroy {LOGIN}"
 LOCKED_SECONDS = 20
+OWN_PROGRAMS = ("pvc", "ceph-mon", "ceph-mgr", "ceph-osd", "qemu-system")
 
 
 def all_disks(site: OrdinarySite) -> str:
@@ -158,7 +159,8 @@ def it_is_destroyed(site: OrdinarySite) -> None:
     print(screen)
     assert "2 VMs: other, web1" in screen and all(server.disk in screen for server in site.servers), screen
     for server in site.servers:
-        assert server.shell("pgrep -l '^(pvc|ceph-(mon|mgr|osd)|qemu-system)' || true") == ""
+        programs = server.run("ps", "-e", "-o", "comm=").split()
+        assert "systemd" in programs and not any(name.startswith(OWN_PROGRAMS) for name in programs), programs
         assert server.run("wipefs", server.disk) == ""
     assert "site" not in site.workstation.shell("pvc connection list")
 
