@@ -179,7 +179,7 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
         .row("Protected", if spec.protected { "yes" } else { "" })
         .row("Admin-only", if spec.admin_only { "yes" } else { "" })
         .row("Hardware version", some(spec.hardware_version.into()))
-        .row("I/O thread", if spec.io_thread { "yes" } else { "" })
+        .row("I/O thread", if has_io_thread(&spec) { "yes" } else { "" })
         .row("Watchdog", if spec.watchdog { "yes" } else { "" })
         .section("Disks", &disks(&spec))
         .section("Data on its disks", used)
@@ -331,6 +331,11 @@ pub fn disks(spec: &VmSpec) -> Vec<String> {
         line + ")"
     };
     spec.disks.iter().map(disk).collect()
+}
+
+fn has_io_thread(spec: &VmSpec) -> bool {
+    spec.io_thread
+        || spec.hardware_version >= pvc_model::hardware_version::DEBIAN_13 && spec.raw_xml.is_empty()
 }
 
 fn smbios(spec: &VmSpec) -> Vec<String> {
