@@ -74,7 +74,8 @@ impl Leaver {
     /// Notes that the cluster has no such node any more. From now on, `pvcd` does not start here.
     pub fn note_removed(&mut self) -> anyhow::Result<()> {
         if !self.removed {
-            let (from, to) = (self.places.configuration(), leaving_file(&self.places));
+            let from = self.places.configuration();
+            let to = leaving_file(&self.places);
             fs::rename(&from, &to)
                 .and_then(|()| fs::File::open(&self.places.etc)?.sync_all())
                 .with_context(|| format!("{} could not be renamed to {}", from.display(), to.display()))?;

@@ -22,7 +22,7 @@ const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(2);
 const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 /// How long a starting daemon waits for its pools before it sends its first report.
 const POOLS_FIRST: Duration = Duration::from_secs(2);
-const BRIDGES_NAMED_WITHIN: Duration = Duration::from_secs(10);
+const BRIDGE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 const SAME_FACTS_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Agent {
@@ -160,7 +160,7 @@ impl Agent {
         if self.view.level < feature::SITE_CHOICES {
             return;
         }
-        let is_settled = self.session == 1 || since_start > BRIDGES_NAMED_WITHIN;
+        let is_settled = self.session == 1 || since_start > BRIDGE_GRACE_PERIOD;
         let is_missing = |network: &HostNetwork| {
             (is_settled || self.facts.missing_bridges.contains(network))
                 && !self.deps.hypervisor.has_bridge(network.bridge())

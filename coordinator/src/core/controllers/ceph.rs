@@ -25,7 +25,7 @@ const EVERY: Duration = Duration::from_secs(5);
 /// A single slow write is no fault.
 const SLOW_FOR: Duration = Duration::from_secs(20);
 /// A new monitor needs less time to join.
-const JOINS_WITHIN: Duration = Duration::from_secs(90);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
 const MONITOR_MISSING: &str = "mon-missing";
 /// While a new cluster begins.
 const SOON: Duration = Duration::from_millis(500);
@@ -246,7 +246,7 @@ impl Controller for CephCare {
             let problem = self.revoke_old_keys(&world).await.unwrap_or_else(|error| Some(failed(error)));
             found.extend(problem.map(|problem| ("old-key".to_owned(), problem)));
         }
-        for (problem, patience) in [(SLOW, SLOW_FOR), (MONITOR_MISSING, JOINS_WITHIN)] {
+        for (problem, patience) in [(SLOW, SLOW_FOR), (MONITOR_MISSING, JOIN_TIMEOUT)] {
             if !found.contains_key(problem) {
                 self.since.remove(problem);
             } else if now < *self.since.entry(problem).or_insert(now) + patience {
