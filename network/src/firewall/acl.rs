@@ -10,6 +10,7 @@ use pvc_model::network::Vni;
 use pvc_model::network::acl::{Acl, AclRule, Action, Direction, Matches, PortRange, Protocol};
 use pvc_model::network::check_acl::raw_problem;
 
+use super::index::Keys;
 use super::raw;
 use super::table::NftRule;
 
@@ -87,13 +88,15 @@ fn one(rule: &AclRule, counter: String) -> Result<NftRule, String> {
                 (Action::Reject, _) => "reject with icmpx admin-prohibited",
             };
             let name = Some(rule.name.clone());
-            Ok(NftRule { counter: Some(counter), name, ..NftRule::new(matches.join(" "), action) })
+            let keys =
+                Keys { sources: sources.clone(), destinations: destinations.clone(), ports: ports.clone() };
+            Ok(NftRule { counter: Some(counter), name, keys, ..NftRule::new(matches.join(" "), action) })
         }
     }
 }
 
 /// A match for packets whose source or destination is in one of the networks. All must have the same address family.
-fn addresses(field: &str, networks: &[IpNet]) -> Option<String> {
+pub(super) fn addresses(field: &str, networks: &[IpNet]) -> Option<String> {
     let is_v4 = networks.first()?.addr().is_ipv4();
     if networks.iter().any(|network| network.prefix_len() == 0) {
         return Some(format!("meta nfproto {}", if is_v4 { "ipv4" } else { "ipv6" }));
@@ -135,7 +138,7 @@ fn transport(protocol: Protocol, ports: &[PortRange]) -> Result<Option<String>, 
     Ok(Some(format!("{name} dport {}", one_of(&merged_ports(ports)))))
 }
 
-fn merged_ports(ports: &[PortRange]) -> Vec<String> {
+pub(super) fn merged_ports(ports: &[PortRange]) -> Vec<String> {
     let mut sorted: Vec<(u16, u16)> = ports.iter().map(|range| (range.first, range.last)).collect();
     sorted.sort_unstable();
     let mut merged: Vec<(u16, u16)> = Vec::new();

@@ -13,6 +13,7 @@
 
 mod acl;
 mod changes;
+mod index;
 mod management;
 mod networks;
 mod nft;

@@ -22,7 +22,7 @@ pub fn rule(text: &str, counter: String, name: &Name) -> NftRule {
         }
         _ => (words.join(" "), None, said),
     };
-    NftRule { matches, counter, action, name: Some(name.clone()) }
+    NftRule { counter, name: Some(name.clone()), ..NftRule::new(matches, action) }
 }
 
 #[cfg(test)]

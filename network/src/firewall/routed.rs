@@ -21,7 +21,7 @@ use super::management::{self, ManagementRules};
 use super::pressure::Pressure;
 use super::rules::Chains;
 use super::table::{Chain, Family, NftRule, Set, Table};
-use super::{acl, translation};
+use super::{acl, index, translation};
 
 /// The bridge of any client network. Network numbers do not begin with 0, so an administrator's "vmbr0" does not match.
 const ANY_CLIENT_IN: &str = "iifname \"vmbr*\" iifname != \"vmbr0*\"";
@@ -102,7 +102,7 @@ fn coordinator(plan: &HostPlan, around: &Around, rules: &Chains, table: &mut Tab
             let Some(rules) = rules.get(&(network.vni, direction)) else { continue };
             let chain = acl::chain(direction, network.vni);
             map.elements.insert(bridge.clone(), format!("goto {chain}"));
-            table.chains.insert(chain, Chain { hook: None, rules: rules.clone() });
+            table.chains.extend(index::chains(&chain, rules));
         }
     }
     let sets = [

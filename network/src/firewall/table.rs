@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use pvc_model::Name;
 
+use super::index::Keys;
+
 /// The name of both tables.
 pub const NAME: &str = "pvc";
 
@@ -69,11 +71,18 @@ pub struct NftRule {
     pub action: String,
     /// The user's name for the rule, if it is a user's rule.
     pub name: Option<Name>,
+    pub keys: Keys,
 }
 
 impl NftRule {
     pub fn new(matches: impl Into<String>, action: impl Into<String>) -> Self {
-        NftRule { matches: matches.into(), counter: None, action: action.into(), name: None }
+        NftRule {
+            matches: matches.into(),
+            counter: None,
+            action: action.into(),
+            name: None,
+            keys: Keys::default(),
+        }
     }
 
     /// The rule without its named counter.
@@ -178,16 +187,12 @@ impl Table {
         for (name, _) in &gone {
             script.line("delete chain", name, "");
         }
-        let nothing = Chain::default();
-        for (name, chain) in &changed {
-            let before = old.chains.get(*name).unwrap_or(&nothing).counters();
-            let after = chain.counters();
-            before.difference(&after).for_each(|counter| script.line("delete counter", counter, ""));
-            script.counters(after.difference(&before).copied(), &Counts::new());
-        }
-        for (_, chain) in &gone {
-            chain.counters().iter().for_each(|counter| script.line("delete counter", counter, ""));
-        }
+        // A rule that moves to another chain keeps its counter.
+        let replaced = changed.iter().chain(&gone).filter_map(|(name, _)| old.chains.get(*name));
+        let before: BTreeSet<&str> = replaced.flat_map(Chain::counters).collect();
+        let after: BTreeSet<&str> = changed.iter().flat_map(|(_, chain)| chain.counters()).collect();
+        before.difference(&after).for_each(|counter| script.line("delete counter", counter, ""));
+        script.counters(after.difference(&before).copied(), &Counts::new());
         for (name, chain) in changed.iter().filter(|(name, _)| !old.chains.contains_key(*name)) {
             script.chain(name, chain);
         }

@@ -300,11 +300,13 @@ fn a_thousand_rules_change_in_one_step() {
     for round in 0..5 {
         floor = floor.min(timed(&mut || drop(ns.nft(&format!("flush chain inet floor c\n{plain}")))));
         let plan = with_rules(&rules(1000 + round));
-        ours = ours.min(timed(&mut || assert_eq!(host.reconcile(&plan), ["changed inet pvc: in-1001"])));
+        let changed =
+            "changed inet pvc: in-1001, in-1001-part-0, in-1001-part-1, in-1001-part-10 and 82 more";
+        ours = ours.min(timed(&mut || assert_eq!(host.reconcile(&plan), [changed])));
     }
     let ratio = ours.as_secs_f64() / floor.as_secs_f64();
     println!("a thousand rules: {ours:?}, nft alone for as many {floor:?}: {ratio:.1} times");
-    let listed = ns.program("nft", "list chain inet pvc in-1001").expect("nft lists");
+    let listed = ns.program("nft", "list table inet pvc").expect("nft lists");
     assert_eq!(listed.matches("tcp dport 1004").count(), 1000);
     assert!(ratio < 10.0, "{ratio:.1} times of what nft needs");
 }

@@ -201,3 +201,27 @@ fn a_guest_that_ignores_the_mtu_sends_segments_that_fit() {
     // Less the headers of IP and TCP, and the time stamps.
     assert!(sockets.contains(" mss:1398 "), "{sockets}");
 }
+
+#[test]
+fn long_lists_decide_in_their_order_and_keep_their_counts_through_changes() {
+    let Some(lab) = Lab::new() else { return };
+    for port in [1100, 1150, 1199, 1300] {
+        lab.first.listen(&format!("0.0.0.0:{port}"));
+    }
+    let of_port =
+        |port: u16| rule(&format!("in {port} tcp {port} {}", if port == 1150 { "reject" } else { "accept" }));
+    let mut host = lab.host.firewall(site());
+    // The rules move between the chains of the tree, which grows and shrinks.
+    for (round, first) in [1000, 800, 1099].into_iter().enumerate() {
+        let mut rules = Vec::from_iter((first..1200).map(of_port));
+        rules.push(rule("in 2000 any drop"));
+        host.reconcile(&Lab::plan(&rules, &[]));
+        assert_eq!(lab.outside.connects("10.1.0.7:1100", SOON), CONNECTED);
+        assert_eq!(lab.outside.connects("10.1.0.7:1150", SOON), REFUSED);
+        assert_eq!(lab.outside.connects("10.1.0.7:1199", SOON), CONNECTED);
+        assert_eq!(lab.outside.connects("10.1.0.7:1300", NEVER), SILENCE);
+        let counter = lab.host.program("nft", "list counter inet pvc in-1001-r1199").unwrap();
+        assert!(counter.contains(&format!("packets {} ", round + 1)), "{counter}");
+    }
+    assert!(lab.host.program("nft", "list chain inet pvc in-1001").unwrap().contains("jump in-1001-part-"));
+}
