@@ -10,7 +10,7 @@ use pvc_process::Cmd;
 use serde::Deserialize;
 
 /// Devices that programs create.
-const VIRTUAL: [&str; 4] = ["/dev/zram", "/dev/rbd", "/dev/nbd", "/dev/drbd"];
+const VIRTUAL: [&str; 5] = ["/dev/zram", "/dev/rbd", "/dev/nbd", "/dev/drbd", "/dev/zd"];
 const ASK: Duration = Duration::from_secs(20);
 /// Ceph needs some room for itself.
 pub const SIZE_MIN: u64 = 1 << 30;
@@ -29,20 +29,17 @@ pub struct Device {
     pub size_bytes: u64,
     pub model: String,
     pub serial: String,
+    /// Its worldwide name. Empty: it has none.
+    pub wwn: String,
     pub rotates: bool,
     /// Why it can't become an OSD. Empty: it can.
     pub obstacle: String,
     /// It can if its data is overwritten.
     pub overwritable: bool,
+    /// LVM or RAID has found old data on it, and nothing of that is mounted.
+    pub is_only_activated: bool,
     /// It is removable or virtual, so it is used only if a person names it.
     pub is_transient: bool,
-}
-
-impl Device {
-    /// It has Ceph's label, or is encrypted.
-    pub fn may_hold_osd(&self) -> bool {
-        ["ceph_bluestore", "crypto_LUKS"].iter().any(|signature| self.obstacle.contains(signature))
-    }
 }
 
 #[derive(Deserialize)]
@@ -61,6 +58,10 @@ struct Block {
     #[serde(default)]
     serial: Option<String>,
     #[serde(default)]
+    wwn: Option<String>,
+    #[serde(default)]
+    fstype: Option<String>,
+    #[serde(default)]
     rota: bool,
     #[serde(default)]
     ro: bool,
@@ -77,6 +78,25 @@ impl Block {
         self.mountpoints.iter().any(Option::is_some)
             || self.children.iter().any(|child| child.kind != "part" || child.is_used())
     }
+
+    fn is_mounted(&self) -> bool {
+        self.mountpoints.iter().any(Option::is_some) || self.children.iter().any(Block::is_mounted)
+    }
+
+    fn holder(&self) -> Option<&Block> {
+        self.children.iter().find_map(|child| if child.kind == "part" { child.holder() } else { Some(child) })
+    }
+
+    /// Its state with the remedy, if LVM or RAID holds it, and nothing is mounted.
+    fn activation(&self) -> Option<String> {
+        let Block { path, kind, .. } = self.holder().filter(|_| !self.is_mounted())?;
+        let remedy = match kind.as_str() {
+            "lvm" => "vgchange -an GROUP".to_owned(),
+            raid if raid.starts_with("raid") || raid == "md" => format!("mdadm --stop {path}"),
+            _ => return None,
+        };
+        Some(format!("it is in use by {path}; if that is old, `{remedy}` frees it"))
+    }
 }
 
 #[derive(Deserialize)]
@@ -91,7 +111,7 @@ struct Signature {
 }
 
 pub async fn devices() -> Result<Vec<Device>, DiskError> {
-    let columns = "PATH,SIZE,TYPE,MODEL,SERIAL,ROTA,RO,RM,MOUNTPOINTS";
+    let columns = "PATH,SIZE,TYPE,MODEL,SERIAL,WWN,FSTYPE,ROTA,RO,RM,MOUNTPOINTS";
     // Without --tree, partitions are not listed under their disks.
     let list = Cmd::new("lsblk").args(["--json", "--tree", "--bytes", "--output", columns]);
     let listed = list.run(ASK).await?;
@@ -103,6 +123,9 @@ pub async fn devices() -> Result<Vec<Device>, DiskError> {
     for block in listed.blockdevices.into_iter().filter(|block| block.kind == "disk" && block.size > 0) {
         let (obstacle, overwritable) = obstacle(&block).await;
         devices.push(Device {
+            is_only_activated: block.activation().is_some(),
+            // The kernel makes such a name up for an NVMe disk that has none.
+            wwn: block.wwn.filter(|wwn| !wwn.starts_with("nvme.")).unwrap_or_default(),
             is_transient: block.rm || VIRTUAL.iter().any(|kind| block.path.starts_with(kind)),
             path: block.path,
             size_bytes: block.size,
@@ -142,7 +165,7 @@ async fn obstacle(block: &Block) -> (String, bool) {
         .open(&block.path)
         .is_err_and(|error| error.kind() == ErrorKind::ResourceBusy);
     if claimed || block.is_used() {
-        return ("it is in use".to_owned(), false);
+        return (block.activation().unwrap_or_else(|| "it is in use".to_owned()), false);
     }
     if block.ro {
         return ("it can only be read".to_owned(), false);
@@ -151,7 +174,9 @@ async fn obstacle(block: &Block) -> (String, bool) {
         return ("it is smaller than 1 GiB".to_owned(), false);
     }
     if !block.children.is_empty() {
-        return (format!("it has {} partitions", block.children.len()), true);
+        let kinds =
+            Vec::from_iter(block.children.iter().map(|part| part.fstype.as_deref().unwrap_or("unknown")));
+        return (format!("it has partitions ({})", kinds.join(", ")), true);
     }
     data_obstacle(&block.path).await
 }
@@ -189,6 +214,21 @@ fn starts_with_data(path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_with_old_lvm_or_raid_names_what_frees_it() {
+        let activation = |kind: &str, mountpoint: Option<&str>| {
+            let holder =
+                serde_json::json!({"path": "/dev/old", "size": 1, "type": kind, "mountpoints": [mountpoint]});
+            let part =
+                serde_json::json!({"path": "/dev/sdb1", "size": 1, "type": "part", "children": [holder]});
+            let disk = serde_json::json!({"path": "/dev/sdb", "size": 1, "type": "disk", "children": [part]});
+            serde_json::from_value::<Block>(disk).unwrap().activation()
+        };
+        assert!(activation("lvm", None).unwrap().contains("vgchange"));
+        assert!(activation("raid1", None).unwrap().contains("`mdadm --stop /dev/old`"));
+        assert_eq!([activation("lvm", Some("/")), activation("mpath", None)], [None, None]);
+    }
 
     #[tokio::test]
     async fn data_is_recognised() {

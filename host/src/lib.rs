@@ -12,5 +12,6 @@ pub mod libvirt_pki;
 pub mod libvirt_uuid;
 pub mod network_config;
 pub mod new_host_image;
+pub mod osd_label;
 pub mod store_config;
 pub mod workshop;

@@ -28,6 +28,8 @@ pub use self::printed::print;
 use crate::convert::FieldPath;
 use crate::v1;
 
+/// Namespace of PVC's element in a domain's metadata.
+pub const METADATA_NAMESPACE: &str = "urn:parallelvirtualcluster:vm:1";
 /// Longest document, bytes.
 pub const RAW_XML_BYTES_MAX: usize = 64 * 1024;
 /// Deepest nesting of elements.

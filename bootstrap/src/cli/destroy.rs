@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::Subcommand;
+use pvc_host::daemon_config::Role;
 use pvc_host::disks;
 use pvc_model::written::disk_label;
+use pvc_proto::domain_xml::METADATA_NAMESPACE;
 use serde_json::json;
 
 use crate::found::{ClusterPlan, Places};
@@ -17,8 +19,6 @@ use crate::{step, tool};
 
 const VIRSH_TIMEOUT: Duration = Duration::from_secs(120);
 const OSDS_TIMEOUT: Duration = Duration::from_secs(1800);
-/// Of the metadata that `pvcd` gives each guest.
-const NAMESPACE: &str = "urn:parallelvirtualcluster:vm:1";
 
 #[derive(Debug, Subcommand)]
 pub enum Stage {
@@ -65,6 +65,7 @@ async fn plan() -> anyhow::Result<()> {
         "cluster": member.map_or_else(|| leaver.config.cluster_id.clone(), |member| member.cluster),
         "cluster_id": leaver.config.cluster_id,
         "node": leaver.config.node,
+        "is_coordinator": leaver.config.role == Role::Coordinator,
         "disks": labels,
         "vms": own_guests(&leaver).await?,
     });
@@ -83,7 +84,7 @@ async fn own_guests(leaver: &Leaver) -> anyhow::Result<Vec<String>> {
         // A guest that has just ended has no document.
         if virsh(leaver, &["dumpxml", "--domain", &name])
             .await
-            .is_ok_and(|document| document.contains(NAMESPACE))
+            .is_ok_and(|document| document.contains(METADATA_NAMESPACE))
         {
             own.push(name);
         }
@@ -106,7 +107,7 @@ async fn clean(leaver: &mut Leaver) -> anyhow::Result<()> {
     stop(leaver).await?;
     let config = leave::leaving_file(&leaver.places);
     let words = ["--config", &config.to_string_lossy(), "destroy-osds", &leaver.config.cluster_id];
-    tool::run("pvcd", &words, OSDS_TIMEOUT).await.context("Ceph's disks could not be cleared")?;
+    print!("{}", tool::run("pvcd", &words, OSDS_TIMEOUT).await.context("Ceph's disks could not be cleared")?);
     step::run(&leave::steps(), leaver, &mut tell).await?;
     Ok(())
 }

@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use pvc_host::disks::{self, Device};
+use pvc_host::osd_label;
 use pvc_model::ceph_upgrade::release_of;
 use pvc_model::written::disk_label;
+use rustix::net::RecvFlags;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
+use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -45,7 +48,8 @@ impl SurveyArgs {
         disks.retain(|disk| !disk.is_transient && Path::new(&disk.path).exists());
         let empty_disks: Vec<Value> =
             disks.iter().filter(|disk| disk.obstacle.is_empty()).map(described).collect();
-        let used_disks: Vec<Value> = disks.iter().filter(|disk| disk.overwritable).map(described).collect();
+        let used_disks: Vec<Value> =
+            disks.iter().filter(|disk| disk.overwritable || disk.is_only_activated).map(described).collect();
         let kinds: BTreeMap<&str, String> = survey
             .places
             .iter()
@@ -118,6 +122,8 @@ fn described(disk: &Device) -> Value {
     let real = Path::new(&disk.path).canonicalize().ok();
     let is_osd =
         real.is_some() && osd_disks(&Places::default().data).any(|own| own.canonicalize().ok() == real);
+    // By its label, because the kernel takes some of them for partition tables.
+    let may_hold_osd = osd_label::read(Path::new(&disk.path)).is_some();
     json!({
         "path": disk.path,
         "size": disk.size_bytes,
@@ -125,22 +131,40 @@ fn described(disk: &Device) -> Value {
         "label": disk_label(&disk.path, &disk.model, &disk.serial),
         "obstacle": disk.obstacle,
         "overwritable": disk.overwritable,
-        "is_osd": is_osd && (disk.may_hold_osd() || !disk.overwritable),
-        "may_hold_osd": disk.may_hold_osd(),
+        "is_osd": is_osd && (may_hold_osd || !disk.overwritable),
+        "may_hold_osd": may_hold_osd,
+        "wwn": disk.wwn,
     })
+}
+
+/// A closed port answers with a reset, and a firewall that rejects with ICMP. Only the socket's error queue tells them apart.
+async fn passes(port: SocketAddr) -> std::io::Result<bool> {
+    let (socket, level, option) = match port {
+        SocketAddr::V4(_) => (TcpSocket::new_v4()?, libc::IPPROTO_IP, libc::IP_RECVERR),
+        SocketAddr::V6(_) => (TcpSocket::new_v6()?, libc::IPPROTO_IPV6, libc::IPV6_RECVERR),
+    };
+    let errors = socket.as_fd().try_clone_to_owned()?;
+    let on: libc::c_int = 1;
+    // SAFETY: the option's value is an int, which lives until the call returns.
+    unsafe {
+        libc::setsockopt(
+            errors.as_raw_fd(),
+            level,
+            option,
+            (&raw const on).cast(),
+            size_of_val(&on) as libc::socklen_t,
+        )
+    };
+    let Err(error) = timeout(CONNECT_TIMEOUT, socket.connect(port)).await? else { return Ok(true) };
+    let has_icmp = rustix::net::recv(&errors, &mut [0; 1], RecvFlags::ERRQUEUE | RecvFlags::DONTWAIT).is_ok();
+    Ok(error.kind() == ErrorKind::ConnectionRefused && !has_icmp)
 }
 
 /// Prints those of the ports that a firewall hides. A host without one answers also if no program listens.
 pub async fn blocked(ports: Vec<SocketAddr>) -> anyhow::Result<()> {
     let mut probes = JoinSet::new();
     for port in ports {
-        probes.spawn(async move {
-            let answer = timeout(CONNECT_TIMEOUT, TcpStream::connect(port)).await;
-            let is_open = answer.is_ok_and(|answer| {
-                answer.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
-            });
-            (!is_open).then_some(port)
-        });
+        probes.spawn(async move { (!passes(port).await.unwrap_or(false)).then_some(port) });
     }
     for port in probes.join_all().await.into_iter().flatten() {
         println!("{port}");

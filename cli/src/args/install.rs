@@ -112,6 +112,9 @@ pub struct Settings {
     /// The disks with data whose wiping was confirmed, each with its host, model and serial number.
     #[arg(skip)]
     pub wiped_disks: Option<Vec<String>>,
+    /// The hosts of the plan that was confirmed.
+    #[arg(skip)]
+    pub confirmed_hosts: Option<Vec<String>>,
     /// Virtualization type: qemu needs no hardware support, and is very slow [default: kvm]
     #[arg(long, value_parser = ["kvm", "qemu"])]
     pub virt_type: Option<String>,

@@ -1,7 +1,7 @@
 //! Takes an existing OSD back: its directory is made again from the label on its disk. Nothing here changes a disk's data.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pvc_identity::Secret;
@@ -39,23 +39,32 @@ impl Osds {
         OsdDisk::read(device)
     }
 
-    /// Makes an OSD's devices ready for its start. Its disk may have another name by now.
-    pub(super) async fn open(&self, id: u32) -> Result<(), String> {
-        let layers = self.layers(id);
+    /// An OSD's disk may have another name by now.
+    pub(super) async fn find_disk(&self, layers: &Layers) -> Result<PathBuf, String> {
         let is_own = |disk: &OsdDisk| layers.uuid() == Some(disk.uuid.to_string());
         let known = layers.link("disk").unwrap_or_default();
-        if !OsdDisk::read(&known).is_some_and(|disk| is_own(&disk)) {
-            let found: Vec<_> = self.scan().await.into_iter().filter(is_own).collect();
-            let [disk] = found.as_slice() else {
-                let others = found.len();
-                return Err(format!(
-                    "its disk {} is gone, and {others} others have its label",
-                    known.display()
-                ));
-            };
-            tracing::info!(id, device = %disk.device.display(), "the disk of an OSD has another name");
+        if OsdDisk::read(&known).is_some_and(|disk| is_own(&disk)) {
+            return Ok(known);
+        }
+        let found: Vec<_> = self.scan().await.into_iter().filter(is_own).collect();
+        match found.as_slice() {
+            [disk] => Ok(disk.device.clone()),
+            others => Err(format!(
+                "its disk {} is gone, and {} others have its label",
+                known.display(),
+                others.len()
+            )),
+        }
+    }
+
+    /// Makes an OSD's devices ready for its start.
+    pub(super) async fn open(&self, id: u32) -> Result<(), String> {
+        let layers = self.layers(id);
+        let device = self.find_disk(&layers).await?;
+        if layers.link("disk").as_ref() != Some(&device) {
+            tracing::info!(id, device = %device.display(), "the disk of an OSD has another name");
             layers.close().await?;
-            layers.point_to(&disk.device)?;
+            layers.point_to(&device)?;
         }
         let access = self.access.lock().clone();
         layers.open(access.as_ref()).await

@@ -1,16 +1,11 @@
-//! Recognises the disk of an OSD by its first sector, whatever its name is.
+//! Finds the disks of OSDs by their labels.
 
 use std::fs;
-use std::os::unix::fs::{FileExt as _, FileTypeExt as _};
 use std::path::{Path, PathBuf};
 
 use pvc_host::disks::SIZE_MIN;
+use pvc_host::osd_label::{self, Label};
 use pvc_model::Uid;
-
-const BLUESTORE: &[u8] = b"bluestore block device\n";
-const LUKS2: &[u8] = b"LUKS\xba\xbe\0\x02";
-const LUKS2_LABEL_OFFSET: usize = 24;
-const UUID_LENGTH: usize = 36;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OsdDisk {
@@ -22,18 +17,9 @@ pub struct OsdDisk {
 impl OsdDisk {
     /// None: it holds no OSD, or can't be read.
     pub fn read(device: &Path) -> Option<Self> {
-        fs::metadata(device).ok().filter(|found| found.is_file() || found.file_type().is_block_device())?;
-        let mut sector = [0; 512];
-        fs::File::open(device).ok()?.read_exact_at(&mut sector, 0).ok()?;
-        let (uuid, encrypted) = parse(&sector)?;
-        Some(OsdDisk { device: device.to_owned(), uuid, encrypted })
+        let Label { uuid, encrypted } = osd_label::read(device)?;
+        Some(OsdDisk { device: device.to_owned(), uuid: uuid.parse().ok()?, encrypted })
     }
-}
-
-fn parse(sector: &[u8]) -> Option<(Uid, bool)> {
-    let encrypted = sector.starts_with(LUKS2);
-    let label = if encrypted { sector.get(LUKS2_LABEL_OFFSET..) } else { sector.strip_prefix(BLUESTORE) }?;
-    Some((std::str::from_utf8(label.get(..UUID_LENGTH)?).ok()?.parse().ok()?, encrypted))
 }
 
 /// The OSDs on whole disks, and in the files of `directories`. Logical volumes are skipped, because guests write to them.
@@ -53,26 +39,4 @@ pub(super) async fn scan(directories: Vec<PathBuf>) -> Vec<OsdDisk> {
         devices.iter().filter_map(|device| OsdDisk::read(device)).collect()
     };
     tokio::task::spawn_blocking(read).await.unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
-    use super::*;
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
-        #[test]
-        fn only_a_whole_label_is_read(random: u128, encrypted: bool, noise: [u8; 16], cut in 0..59_usize) {
-            let uuid = Uid::from_random(random);
-            let head = if encrypted { [LUKS2, &noise].concat() } else { BLUESTORE.to_vec() };
-            let sector = [&head, uuid.to_string().as_bytes(), &noise].concat();
-            prop_assert_eq!(parse(&sector), Some((uuid, encrypted)));
-            prop_assert_eq!(parse(&sector[..cut]), None);
-            prop_assert_eq!(parse(&sector[1..]), None);
-        }
-    }
 }

@@ -2,14 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::Places;
+use super::{Places, admin_socket};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -37,8 +34,7 @@ pub async fn needed_mib(places: &Places, targets: &mut Targets) -> u64 {
     for osd in
         daemons.iter().filter(|name| name.strip_prefix("osd.").is_some_and(|id| id.parse::<u32>().is_ok()))
     {
-        let target =
-            timeout(ANSWER_TIMEOUT, target_mib(&places.run.join(format!("{osd}.asok")))).await.ok().flatten();
+        let target = timeout(ANSWER_TIMEOUT, target_mib(places, osd)).await.ok().flatten();
         targets
             .insert(osd.clone(), target.or(last.get(osd).copied()).unwrap_or(default_target_mib(host_mib)));
     }
@@ -51,13 +47,9 @@ fn total_mib(host_mib: u64, targets: &Targets, has_monitor: bool) -> u64 {
     targets.values().sum::<u64>() * 6 / 5 + monitor
 }
 
-/// The admin socket takes a command that ends in NUL. The answer begins with its length.
-async fn target_mib(socket: &Path) -> Option<u64> {
-    let mut socket = UnixStream::connect(socket).await.ok()?;
-    socket.write_all(b"{\"prefix\": \"config get\", \"var\": \"osd_memory_target\"}\0").await.ok()?;
-    let mut answer = vec![0; socket.read_u32().await.ok()?.min(4096) as usize];
-    socket.read_exact(&mut answer).await.ok()?;
-    let answer: serde_json::Value = serde_json::from_slice(&answer).ok()?;
+async fn target_mib(places: &Places, osd: &str) -> Option<u64> {
+    let command = serde_json::json!({"prefix": "config get", "var": "osd_memory_target"});
+    let answer = admin_socket::ask(places, osd, &command).await.ok()?;
     Some(answer["osd_memory_target"].as_str()?.parse::<u64>().ok()? >> 20)
 }
 

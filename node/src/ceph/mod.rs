@@ -4,6 +4,7 @@
 //! an OSD or a monitor.
 
 pub mod addresses;
+pub mod admin_socket;
 mod adopt;
 mod client;
 mod control;
@@ -104,10 +105,14 @@ impl Places {
     }
 }
 
-/// Clears the disks of a host whose daemon has been stopped for good.
+/// Clears the disks of a host whose daemon has been stopped for good. Prints a warning for each that is missing.
+#[allow(clippy::print_stdout, reason = "the installer shows it")]
 pub async fn destroy_osds(config_path: &Path, cluster_id: &str) -> anyhow::Result<()> {
     anyhow::ensure!(!Path::new(pvc_host::daemon_config::PATH).exists(), "this host is still a node");
     let config = crate::daemon::config::read(config_path)?;
     anyhow::ensure!(config.cluster_id == cluster_id, "this host was in another cluster");
-    Ok(Osds::new(Places::of(&config.data_dir, &config.guard_dir)).remove_all().await?)
+    for id in Osds::new(Places::of(&config.data_dir, &config.guard_dir)).remove_all().await? {
+        println!("warning: the disk of osd.{id} was not found on {}, so it may still hold data", config.node);
+    }
+    Ok(())
 }

@@ -205,7 +205,9 @@ impl Osds {
     }
 
     /// For the end of a cluster. Unlike [`Osds::remove`], it also frees the disks of databases, and fails if a disk stays uncleared.
-    pub async fn remove_all(&self) -> Result<(), OsdError> {
+    /// Returns the OSDs whose disks were not found.
+    pub async fn remove_all(&self) -> Result<Vec<u32>, OsdError> {
+        let mut missing = Vec::new();
         for id in self.directories() {
             let layers = self.layers(id);
             self.stop(id).await?;
@@ -213,12 +215,13 @@ impl Osds {
             if let Some(device) = layers.link("db-device") {
                 remove_unused_group(&device).await?;
             }
-            if let Some(device) = layers.link("disk").filter(|device| holds(device, &layers)) {
-                clear(&device).await?;
+            match self.find_disk(&layers).await {
+                Ok(device) => clear(&device).await?,
+                Err(_) => missing.push(id),
             }
             self.remove(id).await?;
         }
-        Ok(())
+        Ok(missing)
     }
 
     /// Switches the light of the disk's slot.

@@ -298,6 +298,7 @@ fn summary(plan: &Plan, status: &Value, connection: &str, problems: &[String]) -
     for problem in problems {
         let _ = writeln!(text, "\n{problem}");
     }
+    text.push_str("\nProve the hardware before you rely on it:\n    pvc cluster test --all\n");
     let network = plan.lan.as_ref().map(|lan| lan.network.as_str()).or(plan.subnet.map(|_| "lan"));
     if let (Some(image), Some(network)) = (&plan.image, network) {
         let options = format!("--nic network={network} --ssh-key ~/.ssh/id_ed25519.pub --start --wait");

@@ -33,6 +33,7 @@ struct Part {
     cluster: String,
     cluster_id: String,
     node: String,
+    is_coordinator: bool,
     disks: Vec<String>,
     /// Those that run.
     vms: Vec<String>,
@@ -55,12 +56,19 @@ struct Living<'m> {
     name: String,
     nodes: Value,
     vms: String,
+    repositories: Value,
 }
 
 pub async fn destroy(cx: &mut Context<'_>, destroy: Destroy) -> Result<(), Failure> {
     let members = members(login::connect_all(cx, &destroy.hosts, &destroy.login).await?).await?;
     let first = &members[0].part;
-    let living = join_all(members.iter().map(ask)).await.into_iter().flatten().next();
+    // A hypervisor can't ask the cluster, but this machine may.
+    let own = connection::own()?.1.connections;
+    let own = own.iter().filter(|(_, connection)| connection.cluster_id == first.cluster_id);
+    let askers =
+        members.iter().map(Member::pvc).chain(own.map(|(name, _)| Pvc { on: None, connection: name }));
+    let living = join_all(askers.map(|pvc| ask(pvc, &first.cluster_id))).await.into_iter().flatten().next();
+    let ends_cluster = living.is_some() || members.iter().any(|member| member.part.is_coordinator);
     let name =
         living.as_ref().map(|living| &living.name).filter(|name| !name.is_empty()).unwrap_or(&first.cluster);
     let plan = plan(name, &members, living.as_ref())?;
@@ -79,10 +87,17 @@ pub async fn destroy(cx: &mut Context<'_>, destroy: Destroy) -> Result<(), Failu
         progress(cx, "wiping Ceph's disks, and cleaning the hosts");
         on_all(&members, &["pvc-bootstrap", "destroy", "clean", &first.cluster_id]).await
     };
-    until_interrupted(stages).await?;
-    forget(&first.cluster_id)?;
-    Kept::of(&destroy.hosts)?.forget()?;
-    let sentence = format!("The cluster {name} is destroyed. Its hosts can form a new one.");
+    let printed = until_interrupted(stages).await?;
+    printed.lines().filter(|line| line.starts_with("warning: ")).for_each(|line| cx.io.note(line));
+    let sentence = if ends_cluster {
+        forget(&first.cluster_id)?;
+        Kept::of(&destroy.hosts)?.forget()?;
+        format!("The cluster {name} is destroyed. Its hosts can form a new one.")
+    } else {
+        format!(
+            "These hypervisors of {name} are cleaned. Its coordinators were not named, and may still run."
+        )
+    };
     cx.done(&serde_json::json!({"name": name}), name, sentence)
 }
 
@@ -106,14 +121,14 @@ async fn members(connections: Vec<Ssh>) -> Result<Vec<Member>, Failure> {
     Ok(members)
 }
 
-/// None: the cluster does not answer this host, or the host may not ask it.
-async fn ask(member: &Member) -> Option<Living<'_>> {
-    let pvc = member.pvc();
+/// None: the cluster does not answer there, or may not be asked from there.
+async fn ask<'m>(pvc: Pvc<'m>, cluster_id: &str) -> Option<Living<'m>> {
     let nodes = pvc.json(&["--timeout", "10s", "node", "list"]).await.ok()?;
     let status = pvc.json(&["cluster", "status"]).await.ok()?;
     let vms = pvc.run(&["--output", "name", "vm", "list"]).await.ok()?;
     let name = status["settings"]["name"].as_str().unwrap_or_default().to_owned();
-    (status["clusterId"] == *member.part.cluster_id).then_some(Living { pvc, name, nodes, vms })
+    let repositories = pvc.json(&["backup", "repository", "list"]).await.ok()?;
+    (status["clusterId"] == cluster_id).then_some(Living { pvc, name, nodes, vms, repositories })
 }
 
 fn plan(name: &str, members: &[Member], living: Option<&Living<'_>>) -> Result<String, Failure> {
@@ -137,11 +152,22 @@ fn plan(name: &str, members: &[Member], living: Option<&Living<'_>>) -> Result<S
         "These stay: backups, volumes outside PVC's own Ceph, logs, the hosts' layouts, and the packages.\n",
     );
     let Some(living) = living else {
-        return Ok(
-            text + "warning: the cluster does not answer, so it is not known whether it has further hosts and VMs\n"
-        );
+        return Ok(text
+            + "warning: the cluster does not answer, so it is not known whether it has further hosts and VMs\n\
+                    warning: its backups can be read only with the keys that you have saved\n");
     };
     let mut findings = Findings::default();
+    for repository in list(&living.repositories["repositories"]) {
+        let name = repository["meta"]["name"].as_str().unwrap_or_default();
+        if repository["status"]["keySaved"] != true {
+            let remedy = format!("save it: `pvc backup repository key {name}`, then `confirm-key`");
+            findings.add(
+                &format!("repository {name}"),
+                "only the cluster has the key of its backups",
+                remedy,
+            );
+        }
+    }
     for node in list(&living.nodes["nodes"]) {
         let name = node["meta"]["name"].as_str().unwrap_or_default();
         if members.iter().any(|member| member.part.node == name) {
@@ -180,12 +206,14 @@ fn confirm(cx: &mut Context<'_>, name: &str, given: Option<String>) -> Result<()
     Err(Failure::new(Exit::Refused, SUBJECT, format!("its name is not {typed:?}; {UNCHANGED}")))
 }
 
-async fn on_all(members: &[Member], words: &[&str]) -> Result<(), Failure> {
+/// Returns what the hosts have printed.
+async fn on_all(members: &[Member], words: &[&str]) -> Result<String, Failure> {
+    let mut printed = String::new();
     let mut findings = Findings::default();
     for outcome in join_all(members.iter().map(|member| member.ssh.run(words, Input::None))).await {
-        findings.take(outcome);
+        printed.extend(findings.take(outcome).map(|text| text + "\n"));
     }
-    findings.refuse("the cluster is destroyed in part")
+    findings.refuse("the cluster is destroyed in part").map(|()| printed)
 }
 
 /// Removes this machine's connections to the cluster, and the credentials that the installer has fetched.

@@ -39,7 +39,7 @@ pub struct Survey {
     pub device_kinds: BTreeMap<String, String>,
     pub has_network_manager: bool,
     pub empty_disks: Vec<Disk>,
-    /// They hold data, and nothing uses them now.
+    /// They hold data, and nothing on them is mounted.
     pub used_disks: Vec<Disk>,
     /// The installed one, or the one that apt offers.
     pub ceph_release: Option<u32>,
@@ -81,6 +81,8 @@ pub struct Disk {
     /// An OSD of this host has it.
     pub is_osd: bool,
     pub may_hold_osd: bool,
+    /// The same on all hosts that see this disk. Empty: it has none.
+    pub wwn: String,
 }
 
 #[derive(Debug, Deserialize)]

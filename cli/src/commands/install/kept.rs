@@ -83,7 +83,7 @@ pub fn read_file(path: &Path) -> Result<Settings, Failure> {
         let line = text[..error.span().map_or(0, |span| span.start)].matches('\n').count() + 1;
         let message = error.message().replace("expected usize", "expected a number without quotes");
         // Only the installer writes these keys.
-        let message = message.replace(" `generated-password`, `wiped-disks`,", "");
+        let message = message.replace(" `generated-password`, `wiped-disks`, `confirmed-hosts`,", "");
         Failure::usage(path.display().to_string(), format!("line {line}: {message}"))
     })?;
     for path in [&mut settings.packages, &mut settings.packages_key].into_iter().flatten() {

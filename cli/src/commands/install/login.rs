@@ -46,7 +46,11 @@ async fn connect(
 ) -> Result<Ssh, Failure> {
     let mut ssh = Ssh::connect(destination).await?;
     let Err(mut refusal) = try_root(&ssh).await else { return Ok(ssh) };
-    if !refusal.detail.contains("password is required") {
+    // The words of sudo, and of sudo-rs.
+    if !["password is required", "authentication is required"]
+        .iter()
+        .any(|words| refusal.detail.contains(words))
+    {
         return Err(
             refusal.help("log in as root; or on the host, as root: apt-get install sudo; adduser USER sudo")
         );

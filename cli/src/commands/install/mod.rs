@@ -68,7 +68,13 @@ pub async fn create(cx: &mut Context<'_>, create: Create) -> Result<(), Failure>
     }
     findings.refuse(ONLY_PACKAGES)?;
 
+    if let Some((given, before)) =
+        settings.disks.as_mut().zip(earlier.as_ref().and_then(|earlier| earlier.disks.as_ref()))
+    {
+        *given = plan::with_earlier_disks(given, before, &Vec::from_iter(hosts.iter().map(Host::name)));
+    }
     questions::complete(cx, &mut kept.answers(), &mut settings, &hosts).await?;
+    settings.confirmed_hosts = Some(create.hosts.clone());
     let mut plan = Plan::of(&settings, &hosts)?;
     let mut findings = Findings::default();
     let confirmed = settings.wiped_disks.clone().unwrap_or_default();

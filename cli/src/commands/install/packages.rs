@@ -69,7 +69,10 @@ impl Source {
         update(ssh).await?;
         let missing: Vec<&str> = missing.iter().map(String::as_str).collect();
         let installed = ssh
-            .run(&[&APT_GET[..], &["install", "--no-install-recommends"], &missing].concat(), Input::None)
+            .run(
+                &[&APT_GET[..], &["install", "--no-install-recommends", "--no-remove"], &missing].concat(),
+                Input::None,
+            )
             .await;
         installed.map_err(|failure| match self {
             Source::HostSources if failure.detail.contains("locate package pvc") => {

@@ -22,6 +22,7 @@ pub const NONE: &str = "none";
 pub const CEPH: &str = "ceph";
 const VM_SUBNETS: [&str; 3] = ["10.1.0.0/24", "192.168.100.0/24", "172.20.0.0/24"];
 const REPLICAS: usize = 3;
+const ALL: &str = "all";
 
 /// Node and device.
 pub type Disks = BTreeSet<(String, String)>;
@@ -314,20 +315,36 @@ pub fn storage(text: &str) -> Result<Storage, Failure> {
     }
 }
 
+/// `all` means the empty disks. In a run that is continued, those that it has given to Ceph count too.
+pub fn with_earlier_disks(given: &str, earlier: &str, hosts: &[&str]) -> String {
+    let is_all = |item: &str| item.rsplit(':').next().is_some_and(|own| own.eq_ignore_ascii_case(ALL));
+    if !items(given).any(is_all) {
+        return given.to_owned();
+    }
+    let is_named = |device: &str| items(given).any(|item| item == device);
+    let kept = items(earlier).filter(|item| {
+        item.split_once(':')
+            .is_some_and(|(node, device)| hosts.contains(&node) && !is_named(item) && !is_named(device))
+    });
+    Vec::from_iter(kept.chain([given])).join(",")
+}
+
 pub fn disks(list: &str, surveys: &[&Survey]) -> Result<Disks, Failure> {
     let mut disks = Disks::new();
     for item in items(list) {
         let before = disks.len();
+        let mut is_all = false;
         for survey in surveys {
             let node = &survey.hostname;
             let own = item.strip_prefix(&format!("{node}:")).unwrap_or(item);
-            if own.eq_ignore_ascii_case("all") {
+            if own.eq_ignore_ascii_case(ALL) {
+                is_all = true;
                 disks.extend(survey.empty_disks.iter().map(|disk| (node.clone(), disk.path.clone())));
             } else if own.starts_with('/') {
                 disks.insert((node.clone(), own.to_owned()));
             }
         }
-        if disks.len() == before && !item.eq_ignore_ascii_case("all") {
+        if disks.len() == before && !is_all {
             return Err(Failure::usage(
                 "--disks",
                 format!(

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use futures::future::join_all;
-use pvc_proto::v1::{GetClusterStatusRequest, ListNodesRequest, Reachability};
+use pvc_proto::v1::{GetClusterStatusRequest, ListNodesRequest, ListTasksRequest, Reachability, TaskState};
 
 use super::findings::Findings;
 use super::host::Survey;
@@ -29,6 +29,16 @@ pub async fn offer_packages(
     args: &UpgradeArgs,
 ) -> Result<(), Failure> {
     packages::require_directory(directory)?;
+    // Its hosts are reading the present packages.
+    let running = ListTasksRequest {
+        state: TaskState::Running.into(),
+        subject: "cluster".to_owned(),
+        ..Default::default()
+    };
+    if let Some(task) = cx.call(running).await?.tasks.iter().find(|task| task.kind == "cluster.upgrade") {
+        let failure = Failure::new(Exit::Refused, "cluster", "an upgrade is running").rule("upgrade-open");
+        return Err(failure.help(format!("pvc task watch {}", name(task.meta.as_ref()))));
+    }
     let cluster_id = cx.call(GetClusterStatusRequest {}).await?.cluster_id;
     let reachable = ListNodesRequest { reachability: Reachability::Reachable.into(), ..Default::default() };
     let nodes = cx.call(reachable).await?.nodes;

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use pvc_identity::Secret;
 use pvc_model::{Name, Rejection};
 use pvc_proto::internal::v1::{AdoptOsdRequest, HostDropOsdRequest, InspectCephRequest, OsdDisk};
@@ -42,6 +43,12 @@ pub(super) async fn take_back(
             let detail = format!("{} holds OSD {}: {why}", disk.device, osd.id);
             Rejection::precondition(rule, format!("node/{node}"), detail)
         };
+        if !disk.known
+            && let Some(other) = other_holder(storage, node, &disk.uuid).await
+        {
+            let why = format!("node {other} has this disk too, and uses it");
+            return Err(refuse(refused("device-usable", &why)));
+        }
         // An interrupted request has left an OSD that never ran, and so has no data. It is made again if it is incomplete.
         if disk.device == request.device && !disk.known && osd.up_from == 0 {
             if !request.overwrite {
@@ -78,6 +85,20 @@ pub(super) async fn take_back(
         }
     }
     Ok(None)
+}
+
+/// The reachable node that has this OSD and still sees its disk, as with a SAN. A disk that was moved is seen only here.
+async fn other_holder(storage: &Storage, node: &Name, uuid: &str) -> Option<Name> {
+    let world = storage.0.core.world();
+    let others = world.nodes.values().filter(|other| other.is_reachable() && other.meta.name != *node);
+    let holds = async |other: Name| {
+        let mut there = host(&storage.0, &world, &other).await.ok()?;
+        let scan = InspectCephRequest { devices: Vec::new(), scan: true };
+        let disks = in_time_of(HOST_WITHIN, &other, there.inspect_ceph(scan)).await.ok()?.disks;
+        disks.iter().any(|disk| disk.known && disk.uuid == uuid).then_some(other)
+    };
+    let asked = Vec::from_iter(others.map(|other| holds(other.meta.name.clone())));
+    join_all(asked).await.into_iter().flatten().next()
 }
 
 /// Returns false if the OSD runs already.

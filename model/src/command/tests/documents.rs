@@ -103,6 +103,15 @@ fn new_xml_names_no_volume_file() {
 }
 
 #[test]
+fn cores_count_as_the_next_power_of_two() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let facts = NodeFacts { cpus: 64, ..c.world.nodes[&name("hv1")].status.facts.clone() };
+    c.tells_facts("hv1", facts);
+    assert_eq!(c.rule(create("a", VmSpec { vcpus: 198, sockets: 3, ..spec() })), "vcpus-of-machine");
+    c.ok(create("a", VmSpec { vcpus: 192, sockets: 2, ..spec() }));
+}
+
+#[test]
 fn what_no_hypervisor_takes_is_refused() {
     let mut c = cluster();
     let facts = NodeFacts { cpus: 64, memory_mib: 4096, ..NodeFacts::default() };

@@ -67,6 +67,14 @@ pub(in crate::command) fn check(world: &World, old: Option<&VmSpec>, vm: &Vm) ->
         );
         return refuse("vcpus-of-topology", detail);
     }
+    if highest_apic_id(spec) >= VCPUS_MAX
+        && old.is_none_or(|old| highest_apic_id(old) != highest_apic_id(spec))
+    {
+        let detail = format!(
+            "spec.sockets: cores and threads count as the next power of two, and then it has more than {VCPUS_MAX} vCPUs"
+        );
+        return refuse("vcpus-of-machine", detail);
+    }
     if spec.firmware == Firmware::SecureBoot && spec.machine == Machine::Pc {
         let detail = "spec.firmware: secure boot needs the machine \"q35\"";
         return refuse("firmware-of-machine", detail.to_owned());
@@ -119,4 +127,11 @@ fn refuse_volume_files(world: &World, vm: &Vm, field: &str, text: &str) -> Resul
     Err(Rejection::invalid("volume-as-disk", vm.subject(), detail).help(format!(
         "make it a disk of the VM: --disk {name}, or <disk type='volume'><source volume='{name}'/>"
     )))
+}
+
+fn highest_apic_id(spec: &VmSpec) -> u32 {
+    let sockets = spec.sockets.max(1);
+    let threads = spec.threads.max(1);
+    let cores = (spec.vcpu_limit() / (sockets * threads)).max(1);
+    ((sockets - 1) * cores.next_power_of_two() + cores - 1) * threads.next_power_of_two() + threads - 1
 }

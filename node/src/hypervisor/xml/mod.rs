@@ -37,9 +37,9 @@ pub use nic::{nic, nic_as_it_is, nic_with_port, nics};
 pub use pci::{LivePci, pci_addresses};
 pub use secret::secret;
 
-/// Namespace of PVC's element in a domain's metadata.
-pub const METADATA_NAMESPACE: &str = "urn:parallelvirtualcluster:vm:1";
-/// The prefix of this namespace in the XML.
+pub use pvc_proto::domain_xml::METADATA_NAMESPACE;
+
+/// The prefix of that namespace in the XML.
 pub const METADATA_PREFIX: &str = "pvc";
 
 #[derive(Debug, thiserror::Error)]

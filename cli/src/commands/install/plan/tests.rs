@@ -121,3 +121,22 @@ fn a_host_that_cannot_get_the_bridge_is_named() {
         ["NetworkManager runs there", "eth1 is a bond, and no plain NIC", "eth1 would lose 10.0.0.3", ""]
     );
 }
+
+#[test]
+fn all_still_means_the_disks_that_an_interrupted_run_has_given_to_ceph() {
+    let survey = |hostname: &str, empty: &[&str]| Survey {
+        hostname: hostname.to_owned(),
+        empty_disks: empty
+            .iter()
+            .map(|path| super::super::host::Disk { path: (*path).to_owned(), ..Default::default() })
+            .collect(),
+        ..Survey::default()
+    };
+    let surveys = [&survey("hv1", &[]), &survey("hv2", &["/dev/sdb"])];
+    let earlier = "hv1:/dev/sdb,hv2:/dev/sdb,hv3:/dev/sdb";
+    for given in ["all", "hv1:ALL,hv2:all", "hv1:/dev/sdb all"] {
+        let found = disks(&with_earlier_disks(given, earlier, &["hv1", "hv2"]), &surveys).unwrap();
+        assert_eq!(Vec::from_iter(found.iter().map(|(node, _)| node)), ["hv1", "hv2"], "{given}");
+    }
+    assert_eq!(with_earlier_disks("/dev/sdc", earlier, &["hv1"]), "/dev/sdc");
+}
