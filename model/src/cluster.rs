@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::Meta;
 use crate::authority::Roll;
 use crate::ceph::Ceph;
+use crate::cluster_test::ClusterTest;
 use crate::enrollment::Enrollment;
 use crate::fence::{Brake, Disarmed};
 use crate::host_networks::HostNetworks;
@@ -142,6 +143,8 @@ pub struct ClusterState {
     pub ceph: Option<Ceph>,
     /// The running change of the hosts' layouts or addresses.
     pub network_change: Option<Box<NetworkChange>>,
+    /// The running test of the hardware.
+    pub test: Option<Box<ClusterTest>>,
 }
 
 /// The backup that this cluster was restored from.

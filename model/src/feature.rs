@@ -131,6 +131,9 @@ pub const HARDWARE_VERSIONS: u32 = 4;
 /// From this level on, nodes report their missing bridges, and the cluster stores that its coordinators serve the web interface.
 pub const SITE_CHOICES: u32 = 4;
 
+/// From this level on, the cluster can test its hardware, and nodes store the results.
+pub const CLUSTER_TEST: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };

@@ -16,7 +16,7 @@ mod distrust;
 pub(crate) use blocker::blocker_of_cutting_off;
 pub use blocker::{Blocker, blocker};
 pub(crate) use distrust::contradiction;
-pub use distrust::{BMC_CONTRADICTED, Distrust, distrust};
+pub use distrust::{BMC_CONTRADICTED, Distrust, distrust, has_verified_bmc};
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -68,7 +68,7 @@ pub struct Absence {
 
 /// Whether the node's host may be powered off or blocked now. Either ends its VMs, which may be healthy.
 pub fn may_cut_off(world: &World, node: &Node, absence: Absence) -> bool {
-    if !node.is_denied_lease() {
+    if !node.is_denied_lease() || crate::cluster_test::risk::spares(world, node) {
         return false;
     }
     let brake = world.cluster.as_ref().and_then(|cluster| cluster.status.brake.as_ref());
@@ -111,7 +111,8 @@ pub fn may_power_on(world: &World, node: &Node, now: Timestamp) -> bool {
             && task.started >= proof.at
             && task.kind.power().is_some_and(|change| change.order == PowerOrder::Off)
     };
-    let is_attended = node.spec.maintenance || !world.is_armed();
+    let is_tested = world.tested_fence() == Some(&node.meta.name);
+    let is_attended = !is_tested && (node.spec.maintenance || !world.is_armed());
     (!is_attended || now < proof.at.plus_seconds(ATTENDED_AFTER_SECONDS))
         && !world.tasks.values().any(is_order_to_stay_off)
 }

@@ -13,6 +13,7 @@ pub mod certificate;
 pub mod change;
 pub mod claim;
 pub mod cluster;
+pub mod cluster_test;
 mod collections;
 pub mod command;
 pub mod context;

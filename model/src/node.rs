@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::Meta;
 use crate::bmc::Bmc;
 use crate::ceph::CephFacts;
+use crate::cluster_test::{Step, StepResult};
 use crate::fence::{Fence, FencePhase, OnReturn};
 use crate::guard::{Guard, Isolation};
 use crate::layout::Layout;
@@ -90,6 +91,8 @@ pub struct NodeStatus {
     pub layout_due: bool,
     /// Why that layout could not be applied. Empty: it was not tried yet.
     pub layout_problem: String,
+    /// The last result of each step of a test of the cluster.
+    pub test_results: BTreeMap<Step, StepResult>,
 }
 
 /// A node's report about itself. It rarely changes. The node's load is not part of it: heartbeats contain it,

@@ -118,6 +118,8 @@ pub enum TaskKind {
     ClusterUpgrade,
     /// Changes the hosts' layouts or addresses. The cluster's `network_change` has its state.
     ClusterNetwork,
+    /// Tests the hardware. The cluster's `test` has its state.
+    ClusterTest,
     /// Works with a backup repository.
     Backup(Box<BackupTask>),
 }
@@ -228,6 +230,7 @@ impl TaskKind {
             TaskKind::ClusterShutdown { .. } => "cluster.shutdown",
             TaskKind::ClusterUpgrade => "cluster.upgrade",
             TaskKind::ClusterNetwork => "cluster.network",
+            TaskKind::ClusterTest => "cluster.test",
             TaskKind::Backup(job) => job.work.as_str(),
         }
     }
@@ -277,6 +280,7 @@ impl TaskKind {
             TaskKind::ClusterShutdown { .. } => &["shut VMs down", "power hosts off"],
             TaskKind::ClusterUpgrade => &["upgrade nodes"],
             TaskKind::ClusterNetwork => &["change nodes"],
+            TaskKind::ClusterTest => &crate::cluster_test::STAGES,
             TaskKind::Backup(job) => job.work.stages(),
         }
     }

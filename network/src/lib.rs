@@ -22,6 +22,7 @@ pub mod frr;
 pub mod gateway;
 pub mod links;
 pub mod look;
+pub mod measure;
 pub mod netboot;
 mod netlink;
 pub mod obstacles;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use pvc_model::Name;
 use pvc_model::network::host::{GatewayRole, HostPlan};
+use rustix::net::sockopt;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
@@ -79,14 +80,20 @@ async fn too_large(mut peers: Vec<(&Name, IpAddr)>) -> Option<String> {
 }
 
 /// The MTU, if the peer gets only smaller packets. A peer that is off, or filters the probes, gets neither.
-async fn lost_size(peer: IpAddr) -> io::Result<Option<usize>> {
-    let mtu = (rustix::net::sockopt::ip_mtu(&connect(peer).await?)? as usize).min(MTU_MAX);
+pub(crate) async fn lost_size(peer: IpAddr) -> io::Result<Option<usize>> {
+    let mtu = mtu_to(peer).await?;
     for _ in 0..PROBES {
         if arrives(peer, mtu).await? || !arrives(peer, HEADER_BYTES).await? {
             return Ok(None);
         }
     }
     Ok(Some(mtu))
+}
+
+pub(crate) async fn mtu_to(peer: IpAddr) -> io::Result<usize> {
+    let socket = connect(peer).await?;
+    let mtu = if peer.is_ipv4() { sockopt::ip_mtu(&socket) } else { sockopt::ipv6_mtu(&socket) };
+    Ok((mtu? as usize).min(MTU_MAX))
 }
 
 async fn connect(peer: IpAddr) -> io::Result<UdpSocket> {

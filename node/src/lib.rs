@@ -13,6 +13,7 @@ pub mod hypervisor;
 pub mod images;
 pub mod layout;
 pub mod leave;
+pub mod measure;
 pub mod network;
 pub mod packages;
 pub mod power;

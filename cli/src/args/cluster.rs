@@ -107,6 +107,8 @@ pub enum ClusterCommand {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Prove the hardware: hosts, networks, disks, migrations and BMCs; on request also bond ports and fences
+    Test(super::cluster_test::ClusterTestArgs),
     /// Install new packages on all nodes, one after the other. VMs keep running
     Upgrade(UpgradeArgs),
     /// Shut all VMs down, then power all hosts off. The VMs start again when their hosts return

@@ -10,6 +10,7 @@ pub mod certificate;
 pub mod cluster;
 pub mod cluster_import;
 pub mod cluster_restore;
+pub mod cluster_test;
 pub mod connection;
 pub mod connectivity;
 pub mod enrollment;

@@ -12,6 +12,12 @@ pub enum StorageCommand {
     /// Show the storage pools, and what Ceph says of itself
     #[command(alias = "util")]
     Status,
+    /// Measure a pool from each node, on a scratch volume
+    Benchmark {
+        pool: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Manage volumes, the disks of VMs
     #[command(subcommand)]
     Volume(VolumeCommand),

@@ -31,6 +31,7 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
             let subject = if all { String::new() } else { "cluster".to_owned() };
             history::run(cx, subject, newest).await
         }
+        ClusterCommand::Test(args) => super::cluster_test::run(cx, args).await,
         ClusterCommand::Failures => super::usage::failures(cx).await,
         ClusterCommand::Set {
             name,

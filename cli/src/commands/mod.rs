@@ -10,6 +10,7 @@ mod bmc;
 mod certificate;
 mod cluster;
 mod cluster_import;
+mod cluster_test;
 mod connection;
 mod enrollment;
 mod history;

@@ -8,6 +8,7 @@ pub mod backup;
 pub mod bmc;
 pub mod certificate;
 pub mod cluster;
+pub mod cluster_test;
 pub mod enrollment;
 pub mod event;
 pub mod import;

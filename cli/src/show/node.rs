@@ -220,6 +220,7 @@ pub fn page(node: &Node, colour: bool) -> String {
         .row("Memory placed", show_mib(node.memory_placed_mib))
         .row("Revision", meta.revision.to_string())
         .row("Enrolled", time(meta.create_time.as_ref()))
+        .section("Hardware test", &super::cluster_test::lines(&status.test_results))
         .finish()
 }
 

@@ -8,7 +8,8 @@ use pvc_model::node::NodeRole;
 use pvc_proto::internal::v1::peer_service_client::PeerServiceClient;
 use pvc_proto::internal::v1::peer_service_server::PeerService;
 use pvc_proto::internal::v1::{
-    AuditGap, AuditPart, PeerLook, PeerLookRequest, PeerNotifyRequest, PeerNotifyResponse,
+    AuditGap, AuditPart, PeerBmcReadings, PeerBmcRequest, PeerLook, PeerLookRequest, PeerNotifyRequest,
+    PeerNotifyResponse,
 };
 use pvc_proto::v1::{ListAuditRequest, ListAuditResponse};
 use tonic::transport::Channel;
@@ -35,6 +36,10 @@ impl PeerService for Peers {
 
     async fn notify(&self, request: Request<PeerNotifyRequest>) -> Reply<PeerNotifyResponse> {
         Ok(Response::new(super::notifiers::deliver_for_leader(&self.0, request.get_ref()).await))
+    }
+
+    async fn read_bmc(&self, request: Request<PeerBmcRequest>) -> Reply<PeerBmcReadings> {
+        super::cluster_test::read_bmc(&self.0, request.get_ref()).await.map(Response::new)
     }
 
     async fn read_audit(&self, request: Request<ListAuditRequest>) -> Reply<AuditPart> {

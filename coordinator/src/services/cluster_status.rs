@@ -84,7 +84,16 @@ fn recommendations(world: &World) -> Vec<String> {
         (world.notifiers.is_empty(), "nobody is told of faults: pvc notify add --help"),
     ];
     let is_possible = world.level() >= pvc_model::feature::ACCESS;
-    all.into_iter().filter(|(applies, _)| *applies && is_possible).map(|(_, text)| text.to_owned()).collect()
+    let applying = all.into_iter().filter(|(applies, _)| *applies && is_possible);
+    applying.map(|(_, text)| text.to_owned()).chain(unproven_fences(world)).collect()
+}
+
+fn unproven_fences(world: &World) -> Option<String> {
+    let mut nodes = Vec::from_iter(world.nodes.values());
+    nodes.retain(|node| node.spec.bmc.is_some() && node.status.fence_proven.is_none());
+    let names = pvc_model::written::listed(nodes.iter().map(|node| &node.meta.name));
+    (!nodes.is_empty() && world.level() >= pvc_model::feature::CLUSTER_TEST)
+        .then(|| format!("the fence of {names} was never proven: pvc cluster test --only fence"))
 }
 
 fn count(items: impl Iterator) -> u32 {

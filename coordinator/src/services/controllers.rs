@@ -3,6 +3,7 @@
 use tokio::runtime::Handle;
 
 use super::backups::{BackupJobs, BackupSchedule};
+use super::cluster_test::ClusterTestRuns;
 use super::layout::NetworkChanges;
 use super::notifiers::Notifications;
 use super::roll::CaRotation;
@@ -18,6 +19,7 @@ pub async fn run_controllers(shared: Shared) {
             drive(core, BackupJobs::new(shared.clone())),
             drive(core, BackupSchedule::new(shared.clone())),
             drive(core, CaRotation(shared.clone())),
+            drive(core, ClusterTestRuns::new(shared.clone())),
             drive(core, NetworkChanges::new(shared.clone())),
             drive(core, Notifications::new(shared.clone())),
             drive(core, OsdReplacements::new(shared.clone())),

@@ -18,6 +18,7 @@ pub(crate) mod certificate;
 mod cluster;
 mod cluster_import;
 mod cluster_status;
+mod cluster_test;
 mod controllers;
 mod enrollment;
 mod event;
@@ -107,6 +108,7 @@ use pvc_proto::v1::backup_plan_service_server::BackupPlanServiceServer;
 use pvc_proto::v1::backup_service_server::BackupServiceServer;
 use pvc_proto::v1::cluster_import_service_server::ClusterImportServiceServer;
 use pvc_proto::v1::cluster_service_server::ClusterServiceServer;
+use pvc_proto::v1::cluster_test_service_server::ClusterTestServiceServer;
 use pvc_proto::v1::enrollment_service_server::EnrollmentServiceServer;
 use pvc_proto::v1::event_service_server::EventServiceServer;
 use pvc_proto::v1::guest_address_service_server::GuestAddressServiceServer;
@@ -165,6 +167,7 @@ pub fn routes(routes: Routes, shared: &Shared) -> Routes {
             NetworkServiceServer::new(Networks(shared.clone())).max_encoding_message_size(ANSWER_BYTES_MAX),
         )
         .add_service(LayoutServiceServer::new(layout::Layouts(shared.clone())))
+        .add_service(ClusterTestServiceServer::new(cluster_test::ClusterTests(shared.clone())))
         .add_service(NodeServiceServer::new(Nodes(shared.clone())))
         .add_service(VolumeServiceServer::new(Volumes(shared.clone())))
         .add_service(StorageServiceServer::new(Storage(shared.clone())))

@@ -347,6 +347,13 @@ impl HostService for FakeHost {
         Err(Status::unimplemented("as an older version"))
     }
 
+    async fn measure(
+        &self,
+        _: Request<pvc_proto::internal::v1::HostMeasureOrder>,
+    ) -> Result<Response<pvc_proto::internal::v1::HostMeasurement>, Status> {
+        Err(Status::unimplemented("as an older version"))
+    }
+
     async fn switch_address(
         &self,
         _: Request<pvc_proto::internal::v1::HostAddressOrder>,

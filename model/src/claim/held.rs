@@ -89,6 +89,7 @@ pub fn of_task(world: &World, task: &Task) -> Vec<Claim> {
         | TaskKind::ClusterShutdown { .. }
         | TaskKind::ClusterUpgrade
         | TaskKind::ClusterNetwork
+        | TaskKind::ClusterTest
         | TaskKind::OsdReplace { .. } => Vec::new(),
         TaskKind::Backup(job) => of_job(world, task, vm, job),
     };

@@ -4,6 +4,7 @@ use super::draft::{Draft, check_revision};
 use crate::Revision;
 use crate::bmc::{self, Bmc, REDFISH_BYTES_MAX, TIMEOUT_SECONDS_MAX, USER_BYTES_MAX, Wiring};
 use crate::change::{Changes, Collection, Object};
+use crate::cluster_test::Step;
 use crate::context::Context;
 use crate::feature;
 use crate::fence;
@@ -24,7 +25,7 @@ pub(super) fn set(
     let bmc = checked(world, old, bmc)?;
     let mut node = Node::clone(old);
     node.spec.bmc = Some(bmc);
-    node.status.fence_proven = None;
+    forget_proofs(world, &mut node);
     let mut draft = Draft::new(world, format!("set the BMC of node/{name}"), context);
     if let Some(fault) = fence::contradiction(world, name) {
         draft.delete(Collection::Faults, fault);
@@ -46,11 +47,20 @@ pub(super) fn clear(
     if old.spec.bmc.is_some() {
         let mut node = Node::clone(old);
         node.spec.bmc = None;
-        node.status.fence_proven = None;
+        forget_proofs(world, &mut node);
         node.meta.updated = draft.context.now;
         draft.put(Object::Node(node));
     }
     Ok(draft.finish_replying(Collection::Nodes, name))
+}
+
+/// They were about another BMC. A running test keeps its results, or it would fence the node again.
+fn forget_proofs(world: &World, node: &mut Node) {
+    node.status.fence_proven = None;
+    let running = world.cluster_test().map(|test| &test.task);
+    node.status
+        .test_results
+        .retain(|step, result| !matches!(step, Step::Bmcs | Step::Fence) || Some(&result.task) == running);
 }
 
 /// Returns the BMC in the form in which it is stored, if it may belong to this node.

@@ -261,6 +261,7 @@ pub enum Command {
     CancelUpgrade,
     /// The hosts' layouts and addresses.
     NetworkChange(super::network_change::NetworkChangeCommand),
+    ClusterTest(super::cluster_test::ClusterTestCommand),
 
     // Affinity rules, requested by users
     CreateRule {

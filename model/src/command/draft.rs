@@ -93,6 +93,13 @@ impl<'a> Draft<'a> {
         self.put(Object::Volume(volume));
     }
 
+    pub fn change_node(&mut self, name: &Name, change: impl FnOnce(&mut Node)) {
+        let Some(mut node) = self.world.nodes.get(name).map(|node| Node::clone(node)) else { return };
+        change(&mut node);
+        node.meta.updated = self.context.now;
+        self.put(Object::Node(node));
+    }
+
     pub fn put_task(&mut self, mut task: Task) {
         task.meta.updated = self.context.now;
         self.put(Object::Task(task));

@@ -48,7 +48,7 @@ pub(super) fn begin(
     Ok(draft.finish_replying(Collection::Nodes, name))
 }
 
-fn begin_in(draft: &mut Draft<'_>, node: &Node, reason: &str, by_person: bool) -> Node {
+pub(super) fn begin_in(draft: &mut Draft<'_>, node: &Node, reason: &str, by_person: bool) -> Node {
     let mut node = node.clone();
     let unproven = node.status.fence.as_ref().filter(|fence| fence.phase == FencePhase::Fencing);
     let order_seconds = unproven.map_or(0, |fence| fence.order_seconds);
@@ -149,6 +149,10 @@ pub(super) fn accept(
     let mut draft = Draft::new(world, format!("node/{name} is fenced ({} proof)", kind.as_str()), context);
     match &node.status.fence {
         Some(fence) if fence.epoch == epoch && fence.phase == FencePhase::Fencing => {
+            if kind != ProofKind::Power && world.tested_fence() == Some(name) {
+                let detail = "its fence is a test of its BMC";
+                return Err(Rejection::precondition("proof-by-power", subject(name), detail));
+            }
             if kind == ProofKind::Lease && node.relied_guard().is_none() {
                 let detail = "it has no armed guard, so its expired lease proves nothing";
                 return Err(Rejection::precondition("guard-armed", subject(name), detail));

@@ -22,6 +22,7 @@ mod balance;
 mod bmc;
 mod certificate;
 mod cluster;
+mod cluster_test;
 mod commands;
 mod draft;
 mod drain;
@@ -79,6 +80,7 @@ pub use backup::{
 pub use balance::BalancePlan;
 pub use bmc::bmc_wiring;
 pub use cluster::{ClusterPatch, FloatingPatch, replaced_fault};
+pub use cluster_test::{ClusterTestCommand, TestWork, test_scope};
 pub use commands::Command;
 pub use enrollment::EnrollmentCommand;
 pub use migration::{MigrationEvent, MigrationReport};
@@ -305,6 +307,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         }
         Command::ResumeUpgrade { back } => upgrade::resume(world, *back, context),
         Command::NetworkChange(command) => network_change::decide(world, command, context),
+        Command::ClusterTest(command) => cluster_test::decide(world, command, context),
         Command::CancelUpgrade => upgrade::cancel(world, context),
         Command::AdvanceUpgrade { sight } => Ok(upgrade_steps::advance(world, sight, context)),
         Command::CreateRule { name, spec } => rule::create(world, name, spec, context),

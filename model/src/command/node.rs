@@ -165,6 +165,7 @@ pub(super) fn new_node(
             key_hashes: Vec::new(),
             layout_due: false,
             layout_problem: String::new(),
+            test_results: [].into(),
         },
     }
 }

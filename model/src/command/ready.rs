@@ -17,6 +17,9 @@ use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::vm::Power;
 use crate::world::World;
 
+/// A host that has just booted may need this long for its mounts and for Ceph.
+const POOLS_TIMEOUT_SECONDS: u64 = 120;
+
 pub(super) fn ready(
     world: &World,
     name: &Name,
@@ -32,6 +35,14 @@ pub(super) fn ready(
     }
     claim::require(world, &[Mode::Exclusive.node(name, NodePart::Maintenance)], None)?;
     refuse_fenced(node)?;
+    if let Some(test) = world.cluster_test().filter(|_| world.test_disrupts(name)) {
+        return Err(Rejection::precondition(
+            "one-host-at-a-time",
+            subject,
+            "a test takes its links down or cuts its power",
+        )
+        .help(format!("pvc task cancel {}", test.task)));
+    }
     let mut draft = Draft::new(world, format!("create {subject} ready"), context);
     let mut node = Node::clone(node);
     let of = Subject::Node { uid: node.meta.uid, name: name.clone() };
@@ -153,6 +164,11 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
     // This is normal for a moment after a host has booted.
     if !node.status.facts.problem.is_empty() && !stay.is_empty() {
         return draft.set_stage(name, 0, "waits for the node to be able to run VMs");
+    }
+    let lacks_pool = node.status.facts.storage.pools.values().any(|pool| !pool.problem.is_empty());
+    if lacks_pool && !stay.is_empty() && !task.started.is_older_than(POOLS_TIMEOUT_SECONDS, draft.context.now)
+    {
+        return draft.set_stage(name, 0, "waits for the node to be able to use its pools");
     }
     if under_way == 0 {
         let message = match stay.len() {

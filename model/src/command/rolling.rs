@@ -1,4 +1,4 @@
-//! The steps that an upgrade and a change of the hosts' networks take with one node after the other.
+//! The steps that an upgrade, a change of the hosts' networks and a test of the cluster take with one node after the other.
 //!
 //! ```text
 //! empty it ─▶ it hands over its roles ─▶ the change itself ─▶ it takes VMs again
@@ -39,6 +39,17 @@ pub(super) enum Yielding {
     /// It still has this.
     HandsOver(String),
     Done,
+}
+
+pub(super) fn refuse_beside_another(world: &World) -> Result<(), Rejection> {
+    let change = world.network_change().map(|change| &change.task);
+    let upgrade = world.open_upgrade().map(|upgrade| &upgrade.task);
+    let test = world.cluster_test().map(|test| &test.task);
+    change.or(upgrade).or(test).map_or(Ok(()), |task| {
+        let detail = "an upgrade, a change of the hosts' networks or a test of the cluster is not finished";
+        Err(Rejection::precondition("one-host-at-a-time", "cluster", detail)
+            .help(format!("pvc task info {task}")))
+    })
 }
 
 /// The message of the task that moves the node's VMs. None: there is none.

@@ -31,6 +31,7 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
             TaskKind::OsdReplace { .. }
                 | TaskKind::ClusterShutdown { .. }
                 | TaskKind::ClusterNetwork
+                | TaskKind::ClusterTest
                 | TaskKind::NodePower(_)
         );
     if context.below_admin && needs_admin {
@@ -45,6 +46,7 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         TaskKind::VmStart
         | TaskKind::VmAttach { .. }
         | TaskKind::ClusterNetwork
+        | TaskKind::ClusterTest
         | TaskKind::VmImport { .. }
         | TaskKind::VmAdopt
         | TaskKind::VolumeAdopt

@@ -123,7 +123,7 @@ fn step_by_kind(draft: &mut Draft<'_>, task: Arc<Task>) {
         // It deletes its snapshot even if the VM is gone.
         TaskKind::VmExport { off_at, .. } => return super::vm::export::step(draft, &task, *off_at),
         TaskKind::Backup(job) => return super::backup::step(draft, &task, job),
-        TaskKind::OsdReplace { .. } | TaskKind::ClusterNetwork => return,
+        TaskKind::OsdReplace { .. } | TaskKind::ClusterNetwork | TaskKind::ClusterTest => return,
         TaskKind::ClusterShutdown { grace_seconds } => {
             return super::shutdown::step(draft, &task, *grace_seconds);
         }

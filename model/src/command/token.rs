@@ -244,6 +244,7 @@ pub(super) fn redeem(
     enrolled.status.key_hashes = vec![key_hash.to_string()];
     enrolled.status.layout_due = enrolled.spec.layout.is_some() || world.settings().layout.is_some();
     enrolled.status.layout_problem.clear();
+    enrolled.status.test_results.clear();
     draft.put(Object::Node(enrolled));
     let mut token = Token::clone(token);
     token.kind = TokenKind::Join { node: only.clone(), key_hash: only_key.clone(), spent: Some(wanted) };

@@ -38,6 +38,11 @@ pub fn distrust(world: &World, node: &Node) -> Option<Distrust> {
     (!bmc.trusted).then(|| Distrust::SharedUuid(twin.meta.name.clone()))
 }
 
+/// Whether the identities of the node and its BMC show that they belong together.
+pub fn has_verified_bmc(world: &World, node: &Node) -> bool {
+    node.spec.bmc.as_ref().is_some_and(|bmc| bmc_wiring(world, node, bmc, &bmc.identity) == Wiring::Verified)
+}
+
 /// The name of the node's fault of that kind, if it stands.
 pub(crate) fn contradiction<'w>(world: &'w World, node: &Name) -> Option<&'w Name> {
     let subject = format!("node/{node}");

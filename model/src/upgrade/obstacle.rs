@@ -43,6 +43,9 @@ pub fn obstacle(world: &World, sight: &Sight, node: &Node, reboot: bool) -> Opti
             format!("pvc task watch {}", change.task),
         ));
     }
+    if let Some(test) = world.cluster_test() {
+        return Some(Obstacle::new("the cluster is being tested", format!("pvc task watch {}", test.task)));
+    }
     if !world.is_armed() && world.brake().is_none() {
         let why =
             "automatic recovery is disabled: the VMs of a host that dies would not be started elsewhere";

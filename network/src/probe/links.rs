@@ -13,7 +13,7 @@ use crate::netlink::Netlink;
 const SPEED_MBIT_MIN: u32 = 1000;
 
 /// The names of the existing devices that carry the hosts' networks and the bridged ones.
-pub(super) async fn in_use(site: &Site, plan: &HostPlan) -> BTreeSet<String> {
+pub(crate) async fn in_use(site: &Site, plan: &HostPlan) -> BTreeSet<String> {
     let mut named = BTreeSet::from([&site.cluster_device]);
     named.extend([&site.upstream_device, &site.storage_device, &site.bridge_device].into_iter().flatten());
     for network in &plan.networks {
@@ -46,7 +46,13 @@ pub(super) struct LinkProblems {
     pub degraded: BTreeSet<String>,
 }
 
-pub(super) struct Links {
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ActivePort {
+    pub bond: String,
+    pub port: String,
+}
+
+pub(crate) struct Links {
     /// /sys/class/net
     root: PathBuf,
     /// The highest speed of each NIC since the daemon started. What a NIC supports says nothing about its switch.
@@ -54,8 +60,48 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub(super) fn new(root: PathBuf) -> Self {
+    fn new(root: PathBuf) -> Self {
         Links { root, best_speeds: BTreeMap::new() }
+    }
+
+    pub(crate) fn of_host() -> Self {
+        Links::new("/sys/class/net".into())
+    }
+
+    /// The speed of the slowest NIC that carries the device's packets.
+    pub(crate) fn slowest(&self, device: &str) -> Option<u32> {
+        let active = self.read(device, "bonding/active_slave");
+        if !active.is_empty() {
+            return self.speed(&active);
+        }
+        self.speed(device).or_else(|| self.below(device).iter().filter_map(|port| self.slowest(port)).min())
+    }
+
+    /// The ports of the bonds at or below these devices, if a bond has several.
+    pub(crate) fn bond_ports(&self, devices: &BTreeSet<String>) -> Vec<String> {
+        let mut ports = BTreeSet::new();
+        for device in devices {
+            let below = BTreeSet::from_iter(self.below(device));
+            if !self.has(device, "bonding") {
+                ports.extend(self.bond_ports(&below));
+            } else if below.len() > 1 {
+                ports.extend(below);
+            }
+        }
+        ports.into_iter().collect()
+    }
+
+    /// The port's bond, and the only port that this uses now. None: it uses all.
+    pub(crate) fn active_beside(&self, port: &str) -> Option<ActivePort> {
+        let bond = fs::read_link(self.root.join(port).join("master")).ok()?.file_name()?.to_str()?.to_owned();
+        let port = self.read(&bond, "bonding/active_slave");
+        (!port.is_empty()).then_some(ActivePort { bond, port })
+    }
+
+    /// Whether it is one of several ports of a bond that all work.
+    pub(crate) fn is_redundant(&self, port: &str) -> bool {
+        let ports = self.below(&format!("{port}/master"));
+        ports.len() > 1 && ports.iter().all(|any| self.read(any, "bonding_slave/mii_status") == "up")
     }
 
     pub(super) fn probe(&mut self, devices: &BTreeSet<String>) -> LinkProblems {
@@ -168,23 +214,47 @@ mod tests {
         bond0/carrier=1 bond0/bonding/mode=802.3ad bond0/bonding/ad_aggregator=1 bond0/lower_eno1= bond0/lower_eno2=";
     const NIC: &str = "device= carrier=1 speed=10000 duplex=full bonding_slave/mii_status=up bonding_slave/ad_aggregator_id=1";
 
+    fn write(directory: &std::path::Path, files: &str) {
+        for (file, value) in files.split_whitespace().map(|pair| pair.split_once('=').unwrap()) {
+            let path = directory.join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, format!("{value}\n")).unwrap();
+        }
+    }
+
+    fn healthy() -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        write(root.path(), HEALTHY);
+        for nic in ["eno1", "eno2"] {
+            write(&root.path().join(nic), NIC);
+            std::os::unix::fs::symlink("../bond0", root.path().join(nic).join("master")).unwrap();
+        }
+        root
+    }
+
+    #[test]
+    fn only_a_port_of_a_bond_whose_ports_all_work_may_go_down() {
+        let root = healthy();
+        let links = Links::new(root.path().to_owned());
+        assert_eq!(links.bond_ports(&["br0".to_owned(), "bond0".to_owned()].into()), ["eno1", "eno2"]);
+        assert!(links.is_redundant("eno1") && !links.is_redundant("bond0") && !links.is_redundant("tap0"));
+        write(root.path(), "eno2/bonding_slave/mii_status=down eno1/speed=1000");
+        assert!(!links.is_redundant("eno1"));
+        assert_eq!((links.slowest("br0"), links.active_beside("eno1")), (Some(1000), None));
+        write(root.path(), "bond0/bonding/active_slave=eno2");
+        let active = ActivePort { bond: "bond0".to_owned(), port: "eno2".to_owned() };
+        assert_eq!((links.slowest("br0"), links.active_beside("eno1")), (Some(10_000), Some(active)));
+        fs::remove_file(root.path().join("bond0/lower_eno2")).unwrap();
+        assert!(links.bond_ports(&["br0".to_owned()].into()).is_empty() && !links.is_redundant("eno1"));
+    }
+
     /// Probes after each step of changes, and returns the last problems.
     fn after(steps: &[&str]) -> String {
-        let root = tempfile::tempdir().unwrap();
-        let write = |directory: &str, files: &str| {
-            for (file, value) in files.split_whitespace().map(|pair| pair.split_once('=').unwrap()) {
-                let path = root.path().join(directory).join(file);
-                fs::create_dir_all(path.parent().unwrap()).unwrap();
-                fs::write(path, format!("{value}\n")).unwrap();
-            }
-        };
-        write("", HEALTHY);
-        write("eno1", NIC);
-        write("eno2", NIC);
+        let root = healthy();
         let mut links = Links::new(root.path().to_owned());
         let mut problems = LinkProblems::default();
         for step in steps {
-            write("", step);
+            write(root.path(), step);
             problems = links.probe(&["br0".to_owned()].into());
         }
         Vec::from_iter(problems.down.into_iter().chain(problems.degraded)).join("; ")

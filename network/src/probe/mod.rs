@@ -6,7 +6,7 @@
 mod bgp;
 mod dependencies;
 pub mod floating;
-mod links;
+pub(crate) mod links;
 mod neighbour;
 mod paths;
 mod peers;
@@ -65,10 +65,9 @@ pub struct Prober {
 
 impl Prober {
     pub fn new(site: Site) -> Self {
-        let links = links::Links::new("/sys/class/net".into());
         Prober {
             site,
-            links,
+            links: links::Links::of_host(),
             peers: peers::Peers::default(),
             rounds: 0,
             had_router: false.into(),

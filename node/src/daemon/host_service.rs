@@ -85,6 +85,7 @@ pub struct Deps {
     pub inspector: NetworkInspector,
     pub packages: Packages,
     pub layouts: crate::layout::Layouts,
+    pub measurer: crate::measure::Measurer,
     pub view: AgentView,
     pub uploads: Arc<Uploads>,
     pub backups: crate::backup::BackupJobs,
@@ -394,6 +395,18 @@ impl HostService for HostCalls {
             .map_err(|_| status::stopping())?
             .map(Response::new)
             .map_err(|error| status::internal(&format!("{error:#}")))
+    }
+
+    async fn measure(
+        &self,
+        request: Request<wire::HostMeasureOrder>,
+    ) -> Result<Response<wire::HostMeasurement>, Status> {
+        let order =
+            request.into_inner().order.ok_or_else(|| Status::unimplemented("an unknown measurement"))?;
+        self.0.measurer.carry_out(order).await.map(Response::new).map_err(|error| {
+            let subject = format!("node/{}", self.0.settings.node);
+            status::of(Code::FailedPrecondition, "measurable", &subject, &format!("{error:#}"), "", None)
+        })
     }
 
     async fn switch_address(

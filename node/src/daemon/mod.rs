@@ -177,6 +177,13 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         inspector: networks.inspector.clone(),
         packages: Packages::new(Places::of_host(config.data_dir.join("packages"))),
         layouts: Layouts::new(config.clone(), config_path),
+        measurer: crate::measure::Measurer {
+            store_dir: config.data_dir.join("store"),
+            fsync_limit: std::time::Duration::from_millis(config.store.fsync_limit_ms.into()),
+            pools: pools.clone(),
+            osds: osds.clone(),
+            networks: networks.inspector.clone(),
+        },
         view: agent_view.clone(),
         uploads: uploads.clone(),
         backups: crate::backup::BackupJobs::new(

@@ -10,6 +10,7 @@ use pvc_model::{Rejection, World};
 
 use super::authority::roll;
 use super::ceph::ceph;
+use super::cluster_test::cluster_test;
 use super::enrollment::enrollment;
 use super::fabric::fabric;
 use super::fence::{brake, disarmed};
@@ -103,6 +104,7 @@ impl From<&ClusterState> for v1::ClusterState {
             enrollment: state.enrollment.as_ref().map(Into::into),
             ceph: state.ceph.as_ref().map(Into::into),
             network_change: state.network_change.as_deref().map(Into::into),
+            test: state.test.as_deref().map(Into::into),
         }
     }
 }
@@ -195,6 +197,11 @@ impl TryFrom<&v1::Cluster> for Cluster {
                     .network_change
                     .as_ref()
                     .map(|wire| network_change(&at.field("network_change"), wire).map(Box::new))
+                    .transpose()?,
+                test: status
+                    .test
+                    .as_ref()
+                    .map(|wire| cluster_test(&at.field("test"), wire).map(Box::new))
                     .transpose()?,
                 ceph: status.ceph.as_ref().map(|wire| ceph(&at.field("ceph"), wire)).transpose()?,
                 enrollment: status

@@ -18,6 +18,7 @@ mod backup_task;
 mod backup_test;
 mod ceph;
 mod cluster;
+mod cluster_test;
 mod disk_changes;
 mod disk_move;
 mod enrollment;
@@ -72,6 +73,7 @@ pub use backup::{missing_backup, repository_spec, repository_view};
 pub use backup_plan::plan_spec;
 pub use ceph::ceph_part;
 pub use cluster::{awaited_nodes, cluster_patch};
+pub use cluster_test::{test_findings, test_scope, wire_test_result};
 pub use disk_changes::DiskChanges;
 pub use enrollment::{
     enrollment_addresses, enrollment_view, hardware, install_order, install_problem, install_stage,

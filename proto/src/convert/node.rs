@@ -11,6 +11,7 @@ use pvc_model::storage::{PoolState, StorageHealth};
 use pvc_model::{Name, Node, Rejection, World};
 
 use super::ceph::ceph_facts;
+use super::cluster_test::{test_results, wire_test_result};
 use super::fence::{fence, on_return};
 use super::guard::{guard, isolation};
 use super::layout::optional_layout;
@@ -111,6 +112,11 @@ impl From<&NodeStatus> for v1::NodeStatus {
             key_hashes: status.key_hashes.clone(),
             layout_due: status.layout_due,
             layout_problem: status.layout_problem.clone(),
+            test_results: status
+                .test_results
+                .iter()
+                .map(|(step, result)| wire_test_result(*step, result))
+                .collect(),
             ..v1::NodeStatus::from(&status.facts)
         }
     }
@@ -327,6 +333,7 @@ impl TryFrom<&v1::Node> for Node {
             key_hashes: status.key_hashes.clone(),
             layout_due: status.layout_due,
             layout_problem: status.layout_problem.clone(),
+            test_results: test_results(&at.field("test_results"), &status.test_results)?,
         };
         Ok(Node { meta: meta(&root, wire.meta.as_ref())?, spec, status })
     }

@@ -124,6 +124,7 @@ fn arguments(task: &Task) -> BTreeMap<String, String> {
         | TaskKind::VolumeRelease
         | TaskKind::ClusterBalance
         | TaskKind::ClusterNetwork
+        | TaskKind::ClusterTest
         | TaskKind::ClusterUpgrade => Vec::new(),
     };
     pairs.extend(task.below_admin.then(|| (BELOW_ADMIN, true.to_string())));
@@ -184,6 +185,7 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
         "cluster.balance" => TaskKind::ClusterBalance,
         "cluster.upgrade" => TaskKind::ClusterUpgrade,
         "cluster.network" => TaskKind::ClusterNetwork,
+        "cluster.test" => TaskKind::ClusterTest,
         "vm.remove" => TaskKind::VmDelete,
         "vm.attach-disk" => TaskKind::VmAttach { volume: name("volume")? },
         "vm.clone" => TaskKind::VmClone { source: name("source")?, start: flag("start") },

@@ -192,6 +192,7 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
         TaskKind::ClusterShutdown { grace_seconds: 60 },
         TaskKind::ClusterUpgrade,
         TaskKind::ClusterNetwork,
+        TaskKind::ClusterTest,
     ];
     prop_oneof![
         one_of(PLAIN),

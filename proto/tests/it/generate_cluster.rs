@@ -100,8 +100,8 @@ prop_compose! {
         disarmed in option::of(disarmed()),
         primary in option::of(primary()),
         authority in option::of(roll()),
-        (floating, fabric, layout, network_change) in
-            (option::of(floating()), generate_network::fabric().boxed(), option::of(generate_layout::layout()), option::of(generate_layout::network_change())),
+        (floating, fabric, layout, (network_change, test)) in
+            (option::of(floating()), generate_network::fabric().boxed(), option::of(generate_layout::layout()), (option::of(generate_layout::network_change()), option::of(crate::generate_cluster_test::test())).boxed()),
         (upgrade, enrollment, ceph) in (option::of(upgrade()), option::of(generate_new_host::enrollment()), option::of(ceph())),
     ) -> Cluster {
         let [incarnation, recoveries] = numbers;
@@ -122,6 +122,7 @@ prop_compose! {
             enrollment,
             ceph,
             network_change: network_change.map(Box::new),
+            test: test.map(Box::new),
         };
         let spec = ClusterSpec {
             name, web_address, replace_voter_after_seconds, admission, migrations_per_node, migration_bandwidth_mib, host_networks,

@@ -154,8 +154,8 @@ prop_compose! {
             one_of(&[OnReturn::Automatic, OnReturn::Home, OnReturn::Manual]),
             one_of(&[Isolation::Keep, Isolation::Stop]),
         ),
-        (on_shutdown, leaving, key_hashes, (layout, layout_due, layout_problem)) in
-            (on_shutdown(), option::of(leaving()), vec(text(), 0..3), (option::of(crate::generate_layout::layout()), any::<bool>(), text()).boxed()),
+        (on_shutdown, leaving, key_hashes, (layout, layout_due, layout_problem, test_results)) in
+            (on_shutdown(), option::of(leaving()), vec(text(), 0..3), (option::of(crate::generate_layout::layout()), any::<bool>(), text(), crate::generate_cluster_test::results()).boxed()),
     ) -> Node {
         let fences = fence.as_ref().map_or(0, |fence| fence.epoch);
         let status = NodeStatus {
@@ -174,6 +174,7 @@ prop_compose! {
             key_hashes,
             layout_due,
             layout_problem,
+            test_results,
         };
         let spec = NodeSpec { layout: layout.map(Into::into), role, schedulable, standby, maintenance, on_return, isolation, on_shutdown, bmc };
         Node { meta, spec, status }

@@ -7,6 +7,7 @@ use pvc_model::bmc::{Bmc, BmcAdapter, Sealed};
 use pvc_model::ceph::Ceph;
 use pvc_model::change::Collection;
 use pvc_model::cluster::{Admission, Balance, Cluster, ClusterSpec, ClusterState, Restored};
+use pvc_model::cluster_test::{ClusterTest, Figure, Findings, Phase, Scope, Step, StepResult, Turn, Unit};
 use pvc_model::enrollment::{Enrollment, Hardware, HostDisk, InstallOrder, NewHostState};
 use pvc_model::fence::{Brake, Disarmed, Fence, FencePhase, OnReturn, Proof, ProofKind};
 use pvc_model::guard::{Guard, GuardKind, Isolation};
@@ -28,6 +29,7 @@ fn node() {
         member_id: 3,
         layout_due: false,
         layout_problem: String::new(),
+        test_results: [].into(),
         session: 9,
         address: "10.0.0.1:7443".into(),
         facts: NodeFacts {
@@ -79,6 +81,16 @@ fn node() {
     check("node.bin", Object::Node(node.clone()));
     node.status.facts.level = 2;
     check("node-level.bin", Object::Node(node.clone()));
+    let findings = Findings {
+        problems: vec!["osd.3 is slow".to_owned()],
+        notes: vec!["a note".to_owned()],
+        figures: Unit::ALL.map(|unit| Figure::new("osd.3", "writes", 7, unit).in_class("OSD ssd")).into(),
+        skipped: "a reason".to_owned(),
+    };
+    let mut tested = node.clone();
+    let result = StepResult { task: name("0000abcd"), time: Timestamp(1_795_000_002_000), findings };
+    tested.status.test_results.insert(Step::Disks, result);
+    check("node-tested.bin", Object::Node(tested));
     node.status.facts.system_uuid = "00112233-4455-6677-8899-aabbccddeeff".into();
     node.spec.bmc = Some(Bmc {
         address: "10.0.0.21:623".into(),
@@ -204,6 +216,7 @@ fn damage_is_told_from_refusal() {
 fn cluster() {
     let status = ClusterState {
         network_change: None,
+        test: None,
         incarnation: 2,
         recoveries: 1,
         removed_nodes: 0,
@@ -269,7 +282,26 @@ fn cluster() {
         &serde_json::from_value(layout).unwrap(),
     );
     cluster.spec.layout = Some(layout.unwrap().into());
-    check("cluster-layout.bin", Object::Cluster(cluster));
+    check("cluster-layout.bin", Object::Cluster(cluster.clone()));
+    let turn = Turn {
+        node: name("hv1"),
+        phase: Phase::Fencing,
+        emptied: true,
+        boot_ids: [(name("hv1"), "first".to_owned())].into(),
+        off_at: Some(Timestamp(1_795_000_006_000)),
+    };
+    cluster.status.test = Some(Box::new(ClusterTest {
+        task: name("0000abcd"),
+        scope: Scope {
+            steps: [Step::Disks, Step::Fence].into(),
+            nodes: [name("hv1")].into(),
+            pool: Some(name("vms")),
+        },
+        turn: Some(turn),
+        since: Timestamp(1_795_000_000_000),
+        failure: "no power".to_owned(),
+    }));
+    check("cluster-test.bin", Object::Cluster(cluster));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod generate;
 mod generate_cluster;
+mod generate_cluster_test;
 mod generate_layout;
 mod generate_network;
 mod generate_new_host;

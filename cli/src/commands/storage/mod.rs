@@ -36,6 +36,7 @@ pub async fn run(cx: &mut Context<'_>, command: StorageCommand) -> Result<(), Fa
             let storage = cx.call(GetStorageRequest {}).await?;
             cx.reply(&storage, |colour| show::storage::page(&storage, colour), || pool_names(&storage))
         }
+        StorageCommand::Benchmark { pool, wait } => super::cluster_test::benchmark(cx, pool, wait).await,
         StorageCommand::Volume(command) => volume::run(cx, command).await,
         StorageCommand::Pool(command) => pool(cx, command).await,
         StorageCommand::Osd(command) => osd(cx, command).await,

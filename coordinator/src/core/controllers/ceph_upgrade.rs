@@ -22,7 +22,12 @@ pub(super) struct Upgrader {
 fn unrest(world: &World, stored: &StoredCeph, report: &Report, monitors: &[String]) -> Option<String> {
     let has_turn = world.open_upgrade().is_some_and(|upgrade| upgrade.current().is_some());
     let is_leaving = world.nodes.values().any(|node| node.is_reachable() && node.status.leaving.is_some());
-    if has_turn || is_leaving || world.network_change().is_some() || !stored.moving.is_empty() {
+    if has_turn
+        || is_leaving
+        || world.network_change().is_some()
+        || world.cluster_test().is_some()
+        || !stored.moving.is_empty()
+    {
         return Some("a host is being upgraded, shut down or moved to another network".to_owned());
     }
     let absent = monitors.iter().find(|monitor| !report.monitors.contains(monitor));

@@ -14,7 +14,7 @@ use self::record::{fail, stop_due};
 use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
 use super::host_networks;
-use super::rolling::TURN_TIMEOUT_MS;
+use super::rolling::{self, TURN_TIMEOUT_MS};
 use crate::change::{Changes, Collection};
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -59,15 +59,7 @@ pub(super) fn decide(
 fn refuse_unless_idle(world: &World) -> Result<(), Rejection> {
     feature::refuse_below(world, feature::LAYOUTS, SUBJECT, "a change of the hosts' networks")?;
     super::shutdown::refuse_during(world)?;
-    let running = world
-        .network_change()
-        .map(|change| &change.task)
-        .or(world.open_upgrade().map(|upgrade| &upgrade.task));
-    running.map_or(Ok(()), |task| {
-        let detail = "an upgrade or another change of the hosts' networks is not finished";
-        Err(Rejection::precondition("one-host-at-a-time", SUBJECT, detail)
-            .help(format!("pvc task info {task}")))
-    })
+    rolling::refuse_beside_another(world)
 }
 
 fn reachable<'w>(world: &'w World, name: &Name) -> Result<&'w Node, Rejection> {

@@ -4,10 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::super::cluster::{put_cluster, the_cluster};
 use super::super::draft::Draft;
-use crate::change::Object;
 use crate::layout::NetworkChange;
 use crate::name::Name;
-use crate::node::Node;
 
 pub(super) fn fail(draft: &mut Draft<'_>, change: &mut NetworkChange, name: &Name, why: String) {
     if change.failure.is_empty() {
@@ -25,15 +23,8 @@ pub(super) fn stop_due(draft: &mut Draft<'_>, name: &Name, why: String) {
         .get(name)
         .is_some_and(|node| node.status.layout_due && node.status.layout_problem.is_empty())
     {
-        change_node(draft, name, |node| node.status.layout_problem = why);
+        draft.change_node(name, |node| node.status.layout_problem = why);
     }
-}
-
-pub(super) fn change_node(draft: &mut Draft<'_>, name: &Name, change: impl FnOnce(&mut Node)) {
-    let Some(mut node) = draft.world.nodes.get(name).map(|node| Node::clone(node)) else { return };
-    change(&mut node);
-    node.meta.updated = draft.context.now;
-    draft.put(Object::Node(node));
 }
 
 /// The node gets the address at once. Its daemon and its part of Ceph follow.
@@ -42,7 +33,7 @@ pub(super) fn set_address(draft: &mut Draft<'_>, name: &Name, address: IpAddr) {
     let in_storage =
         |draft: &Draft<'_>| draft.world.nodes.get(name).and_then(|node| node.address_in(storage));
     let old = in_storage(draft);
-    change_node(draft, name, |node| {
+    draft.change_node(name, |node| {
         if let Ok(socket) = node.status.address.parse::<SocketAddr>() {
             node.status.address = SocketAddr::new(address, socket.port()).to_string();
         }

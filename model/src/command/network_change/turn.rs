@@ -2,7 +2,7 @@
 
 use super::super::draft::Draft;
 use super::super::rolling::{self, Emptying, HANDOVER_TIMEOUT_MS, TURN_TIMEOUT_MS, Yielding, give_back};
-use super::record::{change_node, fail, set_address};
+use super::record::{fail, set_address};
 use crate::layout::{ChangeStep, ChangeWork, NetworkChange, NodeTurn, TRIAL_SECONDS, TrialState};
 use crate::node::Node;
 use crate::upgrade::Sight;
@@ -106,7 +106,7 @@ impl Turn<'_, '_> {
             Ok(Emptying::Interrupted) => Move::Fail("its maintenance was ended".to_owned()),
             Err(rejection) if rejection.rule == "last-node" && rolling::is_empty(&self.draft.world, name) => {
                 self.own.emptied = true;
-                change_node(self.draft, name, |node| node.spec.maintenance = true);
+                self.draft.change_node(name, |node| node.spec.maintenance = true);
                 Move::To(ChangeStep::Yielding)
             }
             Err(rejection) => {
@@ -140,7 +140,7 @@ impl Turn<'_, '_> {
             Some(TrialState::Undone(why)) => Move::Fail(format!("it keeps its earlier network: {why}")),
             Some(TrialState::Kept) => {
                 let layout = self.own.layout.clone().map(Into::into);
-                change_node(self.draft, &self.own.node, |node| {
+                self.draft.change_node(&self.own.node, |node| {
                     (node.spec.layout, node.status.layout_due) = (layout, false);
                     node.status.layout_problem.clear();
                 });

@@ -9,6 +9,7 @@ mod bmc;
 mod ceph;
 mod certificates;
 mod cloning;
+mod cluster_tests;
 mod crossings;
 mod disk_moves;
 mod disk_settings;

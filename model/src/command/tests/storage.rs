@@ -1,5 +1,5 @@
 use crate::command::Command::*;
-use crate::command::SpecPatch;
+use crate::command::{MigrationEvent, SpecPatch};
 use crate::rejection::RejectionKind;
 use crate::storage::PoolState;
 use crate::task::TaskState::{Running, Succeeded};
@@ -157,6 +157,33 @@ fn a_vm_whose_node_lacks_its_pool_goes_where_it_is() {
     assert_eq!(c.map(), "hv1: | hv2: | hv3: a");
     c.sees("a", ObservedPhase::Running);
     c.assert_task("a", Succeeded);
+}
+
+#[test]
+fn a_node_that_is_made_ready_gets_some_time_for_its_pools() {
+    let mut c = Cluster::of(&["hv1", "hv2"]);
+    for node in ["hv1", "hv2"] {
+        finds(&mut c, node, "");
+    }
+    c.ok(CreateVm { name: name("a"), spec: with_disks(&[("root", GIB)]) });
+    c.work_volumes();
+    c.running_as_made("a", "hv1");
+    c.ok(FlushNode { node: name("hv1"), stop_unmovable: false });
+    c.tells("hv2", "a", MigrationEvent::Ready);
+    c.tells("hv1", "a", MigrationEvent::Arrived);
+    c.sees("a", ObservedPhase::Running);
+    finds(&mut c, "hv1", "it is not mounted");
+    c.ok(ReadyNode { node: name("hv1"), no_return: false });
+    let task = c.world.running_tasks().next().expect("it waits").meta.name.clone();
+
+    let mut in_vain = c.clone();
+    in_vain.now += 120_000;
+    in_vain.ok(AdvanceTask { name: task.clone() });
+    assert!(in_vain.world.tasks[&task].message.contains("1 stay where they are"));
+
+    finds(&mut c, "hv1", "");
+    c.ok(AdvanceTask { name: task });
+    assert_eq!(c.vm("a").migration.map(|migration| migration.to), Some(name("hv1")));
 }
 
 #[test]

@@ -58,6 +58,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         | TaskKind::ClusterBalance
         | TaskKind::ClusterShutdown { .. }
         | TaskKind::ClusterNetwork
+        | TaskKind::ClusterTest
         | TaskKind::ClusterUpgrade => {
             draft.end_task(&task.meta.name, TaskState::Failed, "no VM's task on a VM: a defect");
         }

@@ -118,6 +118,7 @@ impl Operation {
             }
             TaskKind::ClusterUpgrade => return Err(NotDrawn("simulated hosts have no packages")),
             TaskKind::ClusterNetwork => return Err(NotDrawn("simulated hosts have no network devices")),
+            TaskKind::ClusterTest => return Err(NotDrawn("simulated hosts have no hardware to measure")),
         })
     }
 

@@ -194,7 +194,12 @@ impl<S: LeaderContext> Fencing<S> {
         let unanswered_for = self.unreachable.answered(name).map_or(Duration::MAX, |at| at.last.elapsed());
         let quiet_for = self.coordinator.heartbeats().absence_of(name).silent_for.min(unanswered_for);
         let is_trusted = distrust(world, node).is_none();
-        match self.bmcs.reading(node, epoch, quiet_for) {
+        let reading = self.bmcs.reading(node, epoch, quiet_for);
+        // Its OSDs ran until now. The guests of other hosts must not wait for them.
+        if world.tested_fence() == Some(name) && matches!(reading, Reading::Off { .. }) {
+            self.delay_block(world, name);
+        }
+        match reading {
             Reading::Off { .. } if is_trusted => {
                 let is_dead = quiet_for > self.coordinator.grace() && is_silent(&self.coordinator, name);
                 // The host is off, so an earlier order has nothing left to do once it has arrived.
@@ -263,17 +268,26 @@ impl<S: LeaderContext> Fencing<S> {
         if let Some(access) = access {
             self.bmcs.ask(access, epoch, if may_cut_off { Order::Off } else { Order::Look });
         }
+        if world.tested_fence() == Some(name) {
+            return None;
+        }
         if !braked(world, name) && ceph::holds_all_disks(world, name) {
             if may_cut_off && self.blocks.blocked(world, node) == Some(Blocked::Fully) {
                 return Some(by_storage(name, epoch));
             } else if may_cut_off {
                 self.block(world, node);
-            } else if self.liveness(name) == HostLiveness::Silent && !self.blocking.contains_key(name) {
-                self.blocking.insert(name.clone(), Blocking::Delayed);
-                self.blocks.mark_osds_down(world, name);
+            } else if self.liveness(name) == HostLiveness::Silent {
+                self.delay_block(world, name);
             }
         }
         self.by_lease(node, epoch)
+    }
+
+    fn delay_block(&mut self, world: &World, name: &Name) {
+        if world.ceph().is_some() && !self.blocking.contains_key(name) {
+            self.blocking.insert(name.clone(), Blocking::Delayed);
+            self.blocks.mark_osds_down(world, name);
+        }
     }
 
     fn block(&mut self, world: &World, node: &Node) {
