@@ -27,6 +27,7 @@ from .process import RigError, command, wait_for
 
 SHARED = "/srv/pvc"
 PACKAGES = "/srv/packages"  # where hosts see the packages
+SWITCH_MAC = "52:54:00:91:00:01"
 BOOT_SECONDS = 60
 REBOOT = 133  # what systemd-nspawn ends with when its host asked for one
 
@@ -222,7 +223,8 @@ class Lab:
         self.shared = self.folder / "shared"
         self.shared.mkdir()
         command("ip", "netns", "add", self.hub)
-        command("ip", "-n", self.hub, "link", "add", "switch", "type", "bridge", "forward_delay", "0")
+        # Without an address of its own, a bridge takes a port's, and so changes it when that host reboots.
+        command("ip", "-n", self.hub, "link", "add", "switch", "address", SWITCH_MAC, "type", "bridge", "forward_delay", "0")
         command("ip", "-n", self.hub, "link", "set", "switch", "up")
         return self
 

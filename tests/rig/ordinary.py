@@ -44,7 +44,7 @@ class OrdinarySite(Site):
         words += [f"--dhcp-host={server.mac},{server.address},{server.name}" for server in self.ordinary_servers()]
         dnsmasq = subprocess.Popen(["ip", "netns", "exec", self.lab.hub, *words])
         try:
-            with relay(self.lab, self.mirror):
+            with relay(self.lab, self.mirror, self.mirror_port):
                 yield
         finally:
             dnsmasq.kill()
@@ -62,6 +62,7 @@ class OrdinarySite(Site):
         server.prepare()
         command("mount", "-o", "remount,size=8G", server.folder / "layer")
         mirror_of(server)
+        self.configure_apt(server)
         etc = server.root / "etc"
         (etc / "hosts").write_text(f"127.0.0.1 localhost\n127.0.1.1 {server.name}\n")
         (etc / "resolv.conf").write_text("")

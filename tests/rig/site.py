@@ -65,11 +65,11 @@ def mirror_of(machine: Machine) -> str:
 
 
 @contextlib.contextmanager
-def relay(lab: Lab, mirror: str) -> Iterator[None]:
-    """Connects port 80 of the site's router with the package mirror of this machine."""
+def relay(lab: Lab, mirror: str, port: int = 80) -> Iterator[None]:
+    """Connects a port of the site's router with the package mirror of this machine."""
     socket = lab.folder / "mirror"
     outside = ["socat", f"UNIX-LISTEN:{socket},fork", f"TCP:{mirror}:80"]
-    inside = ["ip", "netns", "exec", lab.hub, "socat", f"TCP-LISTEN:80,bind={ROUTER},fork", f"UNIX-CONNECT:{socket}"]
+    inside = ["ip", "netns", "exec", lab.hub, "socat", f"TCP-LISTEN:{port},bind={ROUTER},fork", f"UNIX-CONNECT:{socket}"]
     relays = [subprocess.Popen(words, stderr=subprocess.DEVNULL, start_new_session=True) for words in (outside, inside)]
     try:
         yield
@@ -81,6 +81,7 @@ def relay(lab: Lab, mirror: str) -> Iterator[None]:
 
 class Site:
     server_type: type[Machine] = Machine
+    mirror_port = 80
 
     def __init__(self, lab: Lab, releases: list[str]) -> None:
         self.lab = lab
@@ -94,7 +95,10 @@ class Site:
 
     def services(self) -> contextlib.AbstractContextManager[None]:
         """What the router provides."""
-        return relay(self.lab, self.mirror)
+        return relay(self.lab, self.mirror, self.mirror_port)
+
+    def configure_apt(self, machine: Machine) -> None:
+        """Before its first boot."""
 
     def reinstall(self, server: Machine) -> None:
         """It gets a new system, and keeps its spare disk."""
@@ -114,6 +118,7 @@ class Site:
         command("mount", "-o", "remount,size=8G", machine.folder / "layer")
         names = "".join(f"{other.address} {other.name}\n" for other in self.lab.hosts)
         (machine.root / "etc/hosts").write_text(f"127.0.0.1 localhost\n{ROUTER} {mirror_of(machine)}\n{names}")
+        self.configure_apt(machine)
         self.lab.power_on(machine)
         machine.run(*APT, "update", within=300)
         machine.run(*APT, "install", *packages, within=600)

@@ -16,6 +16,10 @@ const KEPT: (&str, &str) = ("/etc/systemd/network", "01-pvc-");
 const HEAD: &str = "# Written by PVC from this node's layout. The next layout replaces it.\n";
 /// Disables a file in /etc from /run: no host has this name.
 const DISABLE: &str = "[Match]\nHost=pvc-layout-trial.invalid\n";
+const NETPLAN: &str = "/etc/netplan";
+const WAIT_ONLINE_DROP_INS: &str = "/etc/systemd/system/systemd-networkd-wait-online.service.d";
+/// Undoes netplan's drop-in, with which each boot would wait two minutes for an address on a NIC that has become a port.
+const WAIT_ONLINE: &str = "[Service]\nExecStart=\nExecStart=/lib/systemd/systemd-networkd-wait-online\n";
 
 /// Texts by the names of their files, without the prefix.
 pub(super) fn render(plan: &Takeover) -> BTreeMap<String, String> {
@@ -145,6 +149,11 @@ pub(super) fn end_trial() -> anyhow::Result<()> {
 /// All files are on the disk before the first one counts, so that a power cut hardly finds a mixture of two layouts.
 pub(super) fn keep(files: &BTreeMap<String, String>) -> anyhow::Result<()> {
     let path = |name: &str, suffix: &str| format!("{}/{}{name}{suffix}", KEPT.0, KEPT.1);
+    if Path::new(NETPLAN).is_dir() {
+        let folder = Path::new(WAIT_ONLINE_DROP_INS);
+        durable_file::make_directory(folder, 0o755)?;
+        durable_file::write(&folder.join("20-pvc.conf"), format!("{HEAD}{WAIT_ONLINE}").as_bytes(), 0o644)?;
+    }
     durable_file::make_directory(Path::new(KEPT.0), 0o755)?;
     for (name, text) in files {
         durable_file::write(Path::new(&path(name, ".new")), text.as_bytes(), 0o644)?;
