@@ -72,6 +72,7 @@ deb: release
 	scripts/install-deps.sh test web
 	$(AS_USER) scripts/build-webui.sh $(RELEASE_DIR)
 	$(AS_USER) mkdir -p $(DEBS)
+	rm -f $(DEBS)/*.deb
 	$(AS_USER) fakeroot debian/rules clean binary PROGRAMS=$(RELEASE_DIR) DEBS=$(DEBS)
 	@ls $(DEBS)/*.deb
 
@@ -244,6 +245,7 @@ bench-guest: deps release
 # RUNS: how many hosts die, and how many with their BMCs
 bench-failover: deps release
 	$(AS_ROOT) benches/system/failover.py $(RELEASE_DIR) --runs $(or $(RUNS),20)
+	$(AS_ROOT) benches/system/full-host-failover.py $(RELEASE_DIR)
 
 # PARTS: only these, with commas between them; RUNS: of hand-overs and cuts
 bench-network: deps release

@@ -14,17 +14,19 @@ STORED = {
     # Beside an empty repository.
     "unchanged VM at 20 TiB": 1.18,
     # Beside the same path without PVC's tables.
-    "bridged packets": 1.14,
-    "VXLAN packets": 1.31,
-    "routed packets": 1.5,
-    "unanswered packets": 1.42,
+    "bridged packets": 1.19,
+    "VXLAN packets": 1.28,
+    "routed packets": 1.11,
+    "unanswered packets": 1.46,
     "bridged packets, full": 1.18,
-    "VXLAN packets, full": 1.29,
-    "routed packets, full": 1.24,
-    "unanswered packets, full": 10.8,
+    "VXLAN packets, full": 1.38,
+    "routed packets, full": 1.38,
+    "unanswered packets, full": 1.49,
     # Beside QEMU's best options.
     "disk in directory": 1.12,
     "disk in Ceph": 1.28,
+    # Seconds, beside the same starts by virsh.
+    "VMs run again": 1.1,
 }
 # In a virtual machine, the ratios of one build vary by about this factor.
 TOLERANCE = 2

@@ -60,6 +60,7 @@ impl Figure {
     pub fn name(self) -> String {
         let op = |op| match op {
             Op::Put => "durable writes",
+            Op::Transaction => "writes of three records",
             Op::Lin => "linearizable reads",
             Op::Local => "local reads",
         };
@@ -147,6 +148,10 @@ pub fn goals() -> Vec<Goal> {
         of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Lin, 64), 1.0, Some(1.31)),
         of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Lin, 256), 1.25, Some(1.34)),
         of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Lin, 256), 1.0, Some(1.3)),
+        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 1), 1.0, None),
+        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 16), 1.0, None),
+        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 64), 1.0, None),
+        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 256), 1.0, None),
         of_pvcd(WITH_TLS, Figure::FanOut(100), 1.0, None),
         of_pvcd(WITH_TLS, Figure::FanOut(1000), 1.0, Some(1.19)),
     ]

@@ -20,6 +20,8 @@ pub const VALUE_BYTES: usize = 256;
 #[serde(rename_all = "lowercase")]
 pub enum Op {
     Put,
+    /// A write with its event and its request ID.
+    Transaction,
     Lin,
     Local,
 }
@@ -130,7 +132,9 @@ pub async fn run(
     let mut all = JoinSet::new();
     let leader = ensemble.leader().await? - 1;
     for client in 0..clients {
-        let mut conn = connect.connect(if op == Op::Put { leader } else { leader + client }).await?;
+        let mut conn = connect
+            .connect(if matches!(op, Op::Put | Op::Transaction) { leader } else { leader + client })
+            .await?;
         let (stop, counting) = (stop.clone(), counting.clone());
         all.spawn(async move {
             let mut tally = Tally::new()?;
@@ -141,6 +145,7 @@ pub async fn run(
                 let start = Instant::now();
                 let done = match op {
                     Op::Put => conn.put(&key, &new_value()).await,
+                    Op::Transaction => conn.transact(&key, &new_value()).await,
                     Op::Lin => conn.get_lin(&key).await.and_then(whole),
                     Op::Local => conn.get_local(&key).await.map(drop),
                 };

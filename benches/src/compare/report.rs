@@ -35,7 +35,7 @@ fn of(figure: Figure, system: System, all: &[Measured]) -> String {
 
 fn figures(plan: &Plan) -> Vec<Figure> {
     let mut figures = vec![Figure::Fill];
-    for op in [Op::Put, Op::Lin, Op::Local] {
+    for op in [Op::Put, Op::Transaction, Op::Lin, Op::Local] {
         for clients in &plan.clients {
             figures.extend([
                 Figure::PerSecond(op, *clients),

@@ -34,13 +34,16 @@ pub enum Part {
     Cut,
     /// All servers stopped and started with their data
     Restart,
+    /// Writes of a VM, its event and its request ID, by the systems with TLS
+    Transactions,
     /// Ours alone under full load for a long time: nobody may be elected
     Calm,
 }
 
 impl Part {
     /// The parts that a run measures by default.
-    pub const USUAL: [Part; 6] = [Part::Fill, Part::Load, Part::Watch, Part::Kill, Part::Cut, Part::Restart];
+    pub const USUAL: [Part; 7] =
+        [Part::Fill, Part::Load, Part::Watch, Part::Kill, Part::Cut, Part::Restart, Part::Transactions];
 }
 
 #[derive(Debug, Clone)]
@@ -150,11 +153,11 @@ pub async fn run(plan: &Plan, tell: &mut dyn FnMut(Measured)) -> Result<()> {
         load::fill(ensemble, 0..HOT_KEYS, 256).await?;
     }
     if has(Part::Load) {
-        measure_load(plan, &all, tell).await?;
+        measure_load(plan, &Vec::from_iter(&all), &[Op::Put, Op::Lin, Op::Local], tell).await?;
     }
     if has(Part::Watch) {
         for round in 0..plan.rounds {
-            for (ensemble, watchers) in each(&all, &plan.watchers) {
+            for (ensemble, watchers) in each(&Vec::from_iter(&all), &plan.watchers) {
                 note(&format!("round {}: {} with {watchers} watchers", round + 1, ensemble.system));
                 let fan_out = watch::run(ensemble, watchers, 60).await?;
                 tell(Measured {
@@ -192,6 +195,13 @@ pub async fn run(plan: &Plan, tell: &mut dyn FnMut(Measured)) -> Result<()> {
             sizes(ensemble, When::Restarted, tell);
         }
     }
+    // Their new keys would count in the sizes above.
+    if has(Part::Transactions) {
+        let has_tls = |ensemble: &&Ensemble| {
+            [System::ZookeeperTls, System::EtcdTls, System::Pvcd].contains(&ensemble.system)
+        };
+        measure_load(plan, &Vec::from_iter(all.iter().filter(has_tls)), &[Op::Transaction], tell).await?;
+    }
     if has(Part::Calm) {
         for ensemble in all.iter().filter(|ensemble| ensemble.system == System::Bare) {
             note(&format!("{}: {:?} under full load", ensemble.system, plan.calm));
@@ -213,8 +223,8 @@ fn note(text: &str) {
 }
 
 /// Combines every system with every count. The systems alternate.
-fn each<'e>(all: &'e [Ensemble], counts: &[usize]) -> impl Iterator<Item = (&'e Ensemble, usize)> {
-    counts.iter().flat_map(move |count| all.iter().map(|e| (e, *count))).collect::<Vec<_>>().into_iter()
+fn each<'e>(all: &[&'e Ensemble], counts: &[usize]) -> Vec<(&'e Ensemble, usize)> {
+    counts.iter().flat_map(move |count| all.iter().map(|ensemble| (*ensemble, *count))).collect()
 }
 
 /// A VM is more than a key, so `pvcd` is left out. `pvc-scale` measures it with many VMs.
@@ -237,15 +247,20 @@ fn sizes(ensemble: &Ensemble, when: When, tell: &mut dyn FnMut(Measured)) {
     tell(Measured { system, sample: Sample::Disk { when, mib } });
 }
 
-async fn measure_load(plan: &Plan, all: &[Ensemble], tell: &mut dyn FnMut(Measured)) -> Result<()> {
+async fn measure_load(
+    plan: &Plan,
+    all: &[&Ensemble],
+    ops: &[Op],
+    tell: &mut dyn FnMut(Measured),
+) -> Result<()> {
     for ensemble in all {
         note(&format!("{}: warming up", ensemble.system));
-        for op in [Op::Put, Op::Lin, Op::Local] {
+        for &op in ops {
             load::run(ensemble, op, 64, HOT_KEYS, Duration::ZERO, Duration::from_secs(2)).await?;
         }
     }
     for round in 0..plan.rounds {
-        for op in [Op::Put, Op::Lin, Op::Local] {
+        for &op in ops {
             for (ensemble, clients) in each(all, &plan.clients) {
                 let cell = load::run(ensemble, op, clients, HOT_KEYS, WARM, plan.time).await?;
                 let system = ensemble.system;

@@ -19,6 +19,10 @@ pub trait Conn: Send {
     async fn create(&mut self, key: &str, value: &[u8]) -> Result<()>;
     /// Overwrites a key. Returns when the change is replicated and durable.
     async fn put(&mut self, key: &str, value: &[u8]) -> Result<()>;
+    /// Like `put`, with the records that `pvcd` stores for it: see [`Records`].
+    async fn transact(&mut self, _key: &str, _value: &[u8]) -> Result<()> {
+        bail!("this system is not compared by transactions")
+    }
     /// A linearizable read. Returns the length of the value. For ZooKeeper it is sync and read, which is the
     /// closest equivalent.
     async fn get_lin(&mut self, key: &str) -> Result<usize>;
@@ -32,6 +36,27 @@ pub trait Conn: Send {
 pub trait Watching: Send {
     /// Returns at the next change of the key.
     async fn next(&mut self) -> Result<()>;
+}
+
+/// What `pvcd` stores when a VM's note changes, in about the same sizes.
+struct Records {
+    vm: Vec<u8>,
+    /// An event, and the ID of the request, with their keys.
+    new: [(String, Vec<u8>); 2],
+}
+
+impl Records {
+    const VM_BYTES: usize = 480;
+    const EVENT_BYTES: usize = 200;
+    const REPLY_BYTES: usize = 40;
+
+    fn of(note: &[u8]) -> Records {
+        let filled = |bytes| note.iter().copied().cycle().take(bytes).collect();
+        let id = pvc_client::request_id();
+        let new =
+            [(format!("e{id}"), filled(Self::EVENT_BYTES)), (format!("r{id}"), filled(Self::REPLY_BYTES))];
+        Records { vm: filled(Self::VM_BYTES), new }
+    }
 }
 
 const CONNECT: Duration = Duration::from_secs(2);
@@ -85,7 +110,7 @@ impl Clients {
 
 mod etcd {
     use super::*;
-    use etcd_client::{Client, GetOptions, WatchStream};
+    use etcd_client::{Client, GetOptions, Txn, TxnOp, WatchStream};
 
     pub struct Conn(pub Client);
 
@@ -103,6 +128,16 @@ mod etcd {
 
         async fn put(&mut self, key: &str, value: &[u8]) -> Result<()> {
             self.0.put(key, value, None).await?;
+            Ok(())
+        }
+
+        async fn transact(&mut self, key: &str, value: &[u8]) -> Result<()> {
+            let Records { vm, new } = Records::of(value);
+            let puts = new
+                .into_iter()
+                .chain([(key.to_owned(), vm)])
+                .map(|(key, value)| TxnOp::put(key, value, None));
+            self.0.txn(Txn::new().and_then(Vec::from_iter(puts))).await?;
             Ok(())
         }
 
@@ -173,6 +208,18 @@ mod zookeeper {
 
         async fn put(&mut self, key: &str, value: &[u8]) -> Result<()> {
             self.0.set_data(&format!("/{key}"), value, None).await?;
+            Ok(())
+        }
+
+        async fn transact(&mut self, key: &str, value: &[u8]) -> Result<()> {
+            let Records { vm, new } = Records::of(value);
+            let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+            let mut writer = self.0.new_multi_writer();
+            writer.add_set_data(&format!("/{key}"), &vm, None)?;
+            for (key, value) in new {
+                writer.add_create(&format!("/{key}"), &value, &options)?;
+            }
+            writer.commit().await?;
             Ok(())
         }
 

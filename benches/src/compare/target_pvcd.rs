@@ -58,6 +58,10 @@ impl target::Conn for Conn {
         Ok(())
     }
 
+    async fn transact(&mut self, key: &str, value: &[u8]) -> Result<()> {
+        self.put(key, value).await
+    }
+
     async fn get_lin(&mut self, key: &str) -> Result<usize> {
         self.get(key, v1::Consistency::Unspecified).await
     }
