@@ -131,7 +131,7 @@ def test_every_host_is_fenced_while_a_vm_runs(start_cluster, options):
     assert not own_objects()
     osds = {"osd.0"} if options else set()
     assert subjects(found) >= {"store", f"pool {pool}", *osds}
-    assert subjects(results(pvc(f"storage benchmark {pool}"))) >= {f"pool {pool}", *osds}
+    assert subjects(results(pvc(f"storage benchmark {pool}"))) == {f"pool {pool}"}
     assert results(pvc("cluster test --results"))["disks", "hv1"] == found["disks", "hv1"]
 
 
