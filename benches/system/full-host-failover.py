@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Measures how long the VMs of a dead host need to run again after its fence, beside the same starts by virsh. Exits with 1 on a regression.
+"""Measures how soon the VMs of a dead host run again after its fence, beside the same starts by virsh. Exits with 1 on a regression.
 
     benches/system/full-host-failover.py PROGRAMS [RUNS]        # PROGRAMS is a folder such as target/release
 
