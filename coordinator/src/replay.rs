@@ -179,6 +179,7 @@ mod tests {
             "PlanBackupDeletion",
             "PlanClusterImport",
             "PlanClusterRestore",
+            "PlanClusterTest",
             "PlanLayout",
             "PlanRestore",
             "PlanVmImport",
