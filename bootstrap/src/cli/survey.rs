@@ -137,7 +137,7 @@ fn described(disk: &Device) -> Value {
     })
 }
 
-/// A closed port answers with a reset, and a firewall that rejects with ICMP. Only the socket's error queue tells them apart.
+/// A TCP reset means a closed port, an ICMP error a firewall. `connect` reports both alike, so this reads the error queue.
 async fn passes(port: SocketAddr) -> std::io::Result<bool> {
     let (socket, level, option) = match port {
         SocketAddr::V4(_) => (TcpSocket::new_v4()?, libc::IPPROTO_IP, libc::IP_RECVERR),

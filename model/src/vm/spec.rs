@@ -171,7 +171,7 @@ impl Smbios {
 
 pub const SMBIOS_CHARS_MAX: usize = 255;
 
-/// What cloud-init in the guest is told by the VM's seed disk.
+/// The cloud-init configuration on the VM's seed disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CloudInit {
     pub ssh_keys: Vec<String>,

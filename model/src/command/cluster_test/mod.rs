@@ -44,7 +44,7 @@ pub enum TestWork {
         step: Step,
         findings: Findings,
     },
-    /// The host whose turn it is has ports for the step links.
+    /// The node under test has a bond with several ports, so its link failover can be tested.
     HasBonds(Name),
     CreateVolume(Box<VolumeSpec>),
     CreateVm(Box<VmSpec>),
