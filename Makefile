@@ -16,7 +16,8 @@ help:
 	@echo "make demo        a cluster of three hosts on this machine, with a VM that migrates"
 	@echo "make demo-down   remove that cluster"
 	@echo "make release     the optimised programs, into target/release"
-	@echo "make deb         Debian packages of them, into target/packages"
+	@echo "make manual      the manual as HTML, into target/manual"
+	@echo "make deb         Debian packages of the programs and the manual, into target/packages"
 	@echo "make repo        an apt repository of these, into target/repository"
 	@echo
 	@echo "make check       formats, lints and unit tests: run it before a commit"
@@ -30,7 +31,7 @@ help:
 
 # ---- Building
 
-.PHONY: programs build release release-tools webui guest python dist-docs deb repo fix clean
+.PHONY: programs build release release-tools webui manual guest python dist-docs deb repo fix clean
 SHIPPED := $(addprefix -p pvc-,node backup network cli bootstrap gateway local)
 PROGRAMS := $(addprefix --bin ,pvcd pvc-backup pvc-dhcp-event pvc pvc-bootstrap pvc-api pvc-local)
 
@@ -56,6 +57,10 @@ release-tools: deps release
 webui: programs
 	scripts/install-deps.sh web
 	$(AS_USER) scripts/build-webui.sh $(DEBUG)
+
+manual:
+	scripts/install-deps.sh manual
+	$(AS_USER) $(PYTHON) -m mkdocs build --site-dir $(TARGET)/manual
 
 guest: programs
 	$(AS_USER) $(DEBUG)/pvc-local guest build $(TARGET)/guest

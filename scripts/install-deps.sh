@@ -1,10 +1,11 @@
 #!/bin/bash
 # Installs the Debian packages that PVC needs on this machine, if they are missing.
 #
-#   scripts/install-deps.sh [build] [run] [test] [ceph] [web] [bench] [files] [outside]   sets of packages; by default the first three
+#   scripts/install-deps.sh [build] [run] [test] [ceph] [web] [manual] [bench] [files] [outside]   by default the first three
 #
 #   build   to compile PVC           run   to run hosts and VMs           test   additional packages for the tests
 #   ceph    for storage on Ceph      web   to build the web interface     bench  programs to which PVC is compared
+#   manual  to build the manual as HTML; part of web
 #   files   to read single files of backups; libguestfs needs a kernel
 #   outside the servers that tests of monitoring and of the web interface talk to
 #
@@ -23,6 +24,7 @@ test=(python3 python3-grpcio python3-protobuf protobuf-compiler protobuf-compile
   git openssh-client python3-venv python3-pytest python3-pytest-timeout restic shellcheck python3-cryptography python3-zstandard
   ansible-core)
 ceph=(ceph-mon ceph-mgr ceph-osd ceph-common qemu-block-extra)
+manual=(mkdocs)
 bench=(zookeeper etcd-server)
 outside=(prometheus python3-aiosmtpd nginx-light)
 files=(bindfs guestfish)
@@ -39,13 +41,17 @@ for set in "${@:-build run test}"; do
       run) packages+=("${run[@]}") ;;
       test) packages+=("${test[@]}") ;;
       ceph) packages+=("${ceph[@]}") ;;
-      # Node.js from other sources brings its own npm, and Debian's would conflict with it.
-      web) command -v npm >/dev/null || packages+=(nodejs npm) ;;
+      web)
+        packages+=("${manual[@]}")
+        # Node.js from other sources brings its own npm, and Debian's would conflict with it.
+        command -v npm >/dev/null || packages+=(nodejs npm)
+        ;;
+      manual) packages+=("${manual[@]}") ;;
       bench) packages+=("${bench[@]}") ;;
       outside) packages+=("${outside[@]}") ;;
       files) packages+=("${files[@]}") ;;
       *)
-        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph, web, bench, files and outside" >&2
+        echo "install-deps: there is no set \"$name\"; the sets are build, run, test, ceph, web, manual, bench, files and outside" >&2
         exit 2
         ;;
     esac

@@ -260,6 +260,18 @@ def purging_keeps_disks(host):
     assert disks and left == disks, f"purging has touched the volumes: {disks} {left}"
 
 
+def test_the_manual_is_in_the_packages(packages):
+    """By the packages' lists, because dpkg leaves /usr/share/doc out on small systems."""
+    html = ["index.html", "troubleshooting.html", "search/index.js", "search/lunr.js"]
+    wanted = {
+        "pvc": ["doc/pvc/docs/recover.md", "doc/pvc/docs/web-overview.png", *(f"doc/pvc/html/{file}" for file in html)],
+        "pvc-web": [f"pvc/webui/manual/{file}" for file in html],
+    }
+    for package, files in wanted.items():
+        listed = command("dpkg-deb", "--contents", *packages.glob(f"{package}_*.deb"))
+        assert not [file for file in files if f" ./usr/share/{file}\n" not in listed], package
+
+
 def test_two_releases_from_installation_to_purge(lab, guest):
     first, second = lab.host("hv12", "bookworm"), lab.host("hv13", "trixie")
     lab.power_on(first, second)
