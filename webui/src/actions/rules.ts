@@ -1,11 +1,25 @@
 // Actions for firewall rules and affinity rules.
 import { call } from '../api/call';
-import type { AclRule, Network, PortRange, Rule } from '../api/schema';
+import type { AclDirection, AclRule, Network, PortRange, Rule } from '../api/schema';
+import { catchAllOf, comesAfter, orderBeforeCatchAll } from '../model/firewall';
 import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
-import { action } from './action';
+import { action, type Values } from './action';
 import { editing } from './conflict';
-import { ARGUMENT, advanced, enumeration, integer, items, json, list, NO_FLAG, named, required, text } from './field';
+import {
+  ARGUMENT,
+  advanced,
+  enumeration,
+  integer,
+  items,
+  json,
+  list,
+  NO_FLAG,
+  named,
+  type Options,
+  required,
+  text,
+} from './field';
 
 export const showPorts = (ports: PortRange[] = []) =>
   ports.map(({ first, last }) => (last && last !== first ? `${first}-${last}` : first)).join(',');
@@ -19,12 +33,21 @@ function parsePort(typed: string): PortRange {
 const asOption = (value: string) => (value ? [`--${value}`] : []);
 const subnets = { hint: 'Addresses or subnets. Empty: any.' };
 
-const FIREWALL = [
-  enumeration('ACL_DIRECTION', 'in out')('rule.direction', 'Direction', asOption, {
-    ...required,
-    initial: 'in',
-    hint: 'in: to the VMs. out: from the VMs.',
-  }),
+const direction = enumeration('ACL_DIRECTION', 'in out')('rule.direction', 'Direction', asOption, {
+  ...required,
+  initial: 'in',
+  hint: 'in: to the VMs. out: from the VMs.',
+});
+const directionOf = (values: Values) => direction.parse(values[direction.path] ?? '') as AclDirection;
+
+const order = integer('rule.order', 'Order', '--order', {
+  zeroIsUnset: false,
+  refusals: /^acl-order$/,
+  hint: 'Lower numbers are checked first.',
+});
+
+const firewallFields = (orderOptions: Options) => [
+  direction,
   enumeration('ACL_ACTION', 'accept drop reject')('rule.action', 'Action', asOption),
   enumeration('ACL_PROTOCOL', 'any tcp udp sctp icmp icmpv6')('rule.protocol', 'Protocol', '--protocol', {
     cleared: 'any',
@@ -37,20 +60,31 @@ const FIREWALL = [
     hint: 'Such as 22,8000-8080.',
     refusals: /^acl-ports$/,
   }),
-  integer('rule.order', 'Order', '--order', {
-    zeroIsUnset: false,
-    refusals: /^acl-order$/,
-    hint: 'Lower numbers are checked first.',
-  }),
+  { ...order, ...orderOptions },
   text('rule.description', 'Description', '--description', { cleared: '', refusals: /^acl-description$/ }),
   text('rule.raw', 'nftables statement instead', '--raw', { ...advanced, refusals: /^acl-raw$/ }),
 ];
 
+/** `others` are the network's rules without the one in the form. */
+function unreachableWarning(others: AclRule[], values: Values, name?: string): string | undefined {
+  const catchAll = catchAllOf(others, directionOf(values));
+  const typed = values[order.path]?.trim();
+  if (!catchAll || !comesAfter({ name, order: typed ? Number(typed) : undefined }, catchAll)) return undefined;
+  const advice = catchAll.order ? `Use an order below ${catchAll.order}.` : `Give that rule a higher order first.`;
+  return `This rule would never match: it comes after "${catchAll.name}", which matches everything. ${advice}`;
+}
+
 export function firewallActions(object: Network) {
   const network = nameOf(object);
+  const rules = object.acl ?? [];
+  const propose = (values: Values): string => String(orderBeforeCatchAll(rules, directionOf(values)) ?? '');
   return {
     add: action('Add rule', 'AddAclRule', { network }, pvc`network acl add ${network}`, {
-      fields: [{ ...named('rule.name'), refusals: /^acl-rule-once$/ }, ...FIREWALL],
+      fields: [
+        { ...named('rule.name'), refusals: /^acl-rule-once$/ },
+        ...firewallFields({ propose, hint: `${order.hint} Empty: last.` }),
+      ],
+      warning: (values) => unreachableWarning(rules, values, values['rule.name']?.trim()),
     }),
     replace: editing(
       object,
@@ -74,7 +108,7 @@ async function presentRule(network?: string, name?: string) {
   return { meta, rule };
 }
 
-export const firewallRuleActions = ({ meta }: Network, rule: AclRule) => ({
+export const firewallRuleActions = ({ meta, acl = [] }: Network, rule: AclRule) => ({
   edit: editing(
     { meta, rule },
     () => presentRule(meta?.name, rule.name),
@@ -84,7 +118,15 @@ export const firewallRuleActions = ({ meta }: Network, rule: AclRule) => ({
         'UpdateAclRule',
         { network: meta?.name, rule, expectedRevision: meta?.revision },
         pvc`network acl modify ${meta?.name} ${rule.name}`,
-        { fields: FIREWALL },
+        {
+          fields: firewallFields(required),
+          warning: (values) =>
+            unreachableWarning(
+              acl.filter((other) => other.name !== rule.name),
+              values,
+              rule.name,
+            ),
+        },
       ),
   ),
   remove: action(

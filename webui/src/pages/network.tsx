@@ -3,10 +3,12 @@
 import { networkActions, removeFromNetwork, reserve } from '../actions/networks';
 import { firewallActions, firewallRuleActions, showPorts } from '../actions/rules';
 import type { AclRule, Network } from '../api/schema';
+import { catchAllOf, comesAfter, rulesInOrder } from '../model/firewall';
 import { parseIp } from '../model/ip';
 import { Button, Buttons } from '../parts/buttons';
 import { Loaded } from '../parts/feedback';
 import { History } from '../parts/history';
+import { State } from '../parts/icon';
 import { AdminMark, Commands, Facts, Heading, Meter, Missing, Panel, Tabs } from '../parts/layout';
 import { Reach } from '../parts/reach';
 import { Table } from '../parts/table';
@@ -144,12 +146,10 @@ function Dhcp({ network, name }: Props) {
 }
 
 const RULES_SHOWN = 6;
-/** The rules of one direction, in the order in which they are checked. */
-const rulesInOrder = ({ acl = [] }: Network, direction: 'in' | 'out') =>
-  acl
-    .filter((rule) => word(rule.direction, 'ACL_DIRECTION') === direction)
-    .sort((a, b) => (a.order ?? 0) - (b.order ?? 0) || ((a.name ?? '') < (b.name ?? '') ? -1 : 1));
-const allRules = (network: Network) => [...rulesInOrder(network, 'in'), ...rulesInOrder(network, 'out')];
+const allRules = ({ acl = [] }: Network): AclRule[] => [
+  ...rulesInOrder(acl, 'ACL_DIRECTION_IN'),
+  ...rulesInOrder(acl, 'ACL_DIRECTION_OUT'),
+];
 const matchOf = ({ raw, protocol, ports, sources, destinations }: AclRule) =>
   raw ||
   [
@@ -180,6 +180,15 @@ export const RuleSummary = ({ network }: { network: Network }) => (
   </Panel>
 );
 
+function Match({ rule, catchAll }: { rule: AclRule; catchAll?: AclRule }) {
+  return (
+    <>
+      {matchOf(rule)}{' '}
+      {catchAll && comesAfter(rule, catchAll) && <State tone="warn" text={`never reached: after "${catchAll.name}"`} />}
+    </>
+  );
+}
+
 function Firewall({ network, name }: Props) {
   const counts = useQuery('GetNetworkState', { name }, 15).data?.hosts?.flatMap((host) => host.counts ?? []);
   return (
@@ -195,7 +204,10 @@ function Firewall({ network, name }: Props) {
             Name: (rule) => rule.name,
             Direction: (rule) => word(rule.direction, 'ACL_DIRECTION'),
             Order: (rule) => rule.order,
-            Match: column.long(matchOf),
+            Match: {
+              ...column.long(matchOf),
+              show: (rule) => <Match rule={rule} catchAll={catchAllOf(network.acl ?? [], rule.direction)} />,
+            },
             Action: (rule) => word(rule.action, 'ACL_ACTION'),
             Packets: column.amount(
               (rule) => counts && sum(counts, (one) => (one.rule === rule.name ? one.packets : 0)),
