@@ -2,10 +2,10 @@
 import { call, finish } from '../api/call';
 import type { ClusterImport, ImportClusterRequest } from '../api/schema';
 import { toBase64 } from '../api/streams';
+import { clusterPlanLines } from '../model/import-plan';
 import { pvc } from '../text/shell';
 import { action, type Context, type Input } from './action';
 import { ARGUMENT, advanced, check, enumeration, file, list, pairs } from './field';
-import { planLines } from './vm-copy';
 
 /** What fits into one request. */
 const PACKED_BYTES_MAX = 700 << 10;
@@ -16,16 +16,6 @@ async function withBackup(options: ImportClusterRequest, { files: [chosen] = [] 
   const packed = await new Response(chosen.stream().pipeThrough(new CompressionStream('gzip'))).arrayBuffer();
   if (packed.byteLength > PACKED_BYTES_MAX) throw new Error('The file is too large here: use pvc cluster import');
   return { ...options, backup: toBase64(new Uint8Array(packed)) };
-}
-
-function lines({ parts = [] }: ClusterImport): string[] {
-  const obstacles = parts.flatMap(({ subject, obstacles = [] }) => obstacles.map((one) => `${subject}: ${one}`));
-  const details = parts.flatMap(({ subject = '', settings, advice }) => [
-    subject,
-    ...planLines({ settings, advice }),
-    '',
-  ]);
-  return [...planLines({ obstacles }), ...details];
 }
 
 async function run(options: ImportClusterRequest, context: Context): Promise<ClusterImport> {
@@ -63,6 +53,6 @@ export const importCluster = action('Import Python PVC', 'ImportCluster', {}, pv
     }),
   ],
   plan: async (options, input) =>
-    lines(await call('PlanClusterImport', { request: await withBackup(options, input) }, input.signal)),
+    clusterPlanLines(await call('PlanClusterImport', { request: await withBackup(options, input) }, input.signal)),
   run,
 });

@@ -1,12 +1,13 @@
 // Actions that copy whole VMs with their disks: clone, export and import.
 import { call, finish, patiently, stream } from '../api/call';
-import type { ImportSetting, ImportVmRequest, Task, TaskFile, Vm, VmImportPlan } from '../api/schema';
+import type { ImportVmRequest, Task, TaskFile, Vm } from '../api/schema';
 import { toBase64 } from '../api/streams';
 import { hex } from '../files/checksum';
 import { joined, openSavedVm } from '../files/saved-vm';
 import { chooseFolder, type Folder, fill, type Sink, savingNote } from '../files/sink';
 import { download, send } from '../files/volume';
-import { nameOf, word } from '../text/format';
+import { vmPlanLines } from '../model/import-plan';
+import { nameOf } from '../text/format';
 import { pvc } from '../text/shell';
 import { action, type Context, type Input } from './action';
 import { poolChoices } from './choices';
@@ -96,16 +97,6 @@ async function planImport(options: ImportVmRequest, { values, files: chosen = []
   return { request, files, plan: await call('PlanVmImport', { request }, signal) };
 }
 
-export function planLines({ settings = [], advice = [], obstacles = [] }: VmImportPlan): string[] {
-  const line = ({ result, name, detail }: ImportSetting) =>
-    `${word(result, 'IMPORT_RESULT').padEnd(8)} ${name}: ${detail}`;
-  return [
-    ...obstacles.map((obstacle) => `refused: ${obstacle}\n`),
-    ...settings.map(line),
-    ...advice.map((one) => `\n${one}`),
-  ];
-}
-
 async function load(options: ImportVmRequest, context: Context): Promise<Task> {
   const { request, files, plan } = await planImport(options, context);
   const contents = new Map(plan.files?.map(({ name, parts = [] }) => [name, joined(parts, files)]));
@@ -153,7 +144,7 @@ export const importVm = action(
         refusals: /^devices-offered$/,
       }),
     ],
-    plan: async (options, input) => planLines((await planImport(options, input)).plan),
+    plan: async (options, input) => vmPlanLines((await planImport(options, input)).plan),
     run: load,
     next: (_, task) => `/vms/${task.subject?.replace('vm/', '')}`,
   },
