@@ -1,6 +1,7 @@
 // A chart of measurements. It shows the values under the pointer, or at the place that the arrow keys choose.
 import { useState } from 'preact/hooks';
 import type { Usage } from '../api/schema';
+import type { TimeRange } from '../model/time-range';
 import { clock, milliseconds } from '../text/format';
 
 type Figure = Exclude<keyof Usage, 'subject' | 'time' | 'fullTime'>;
@@ -21,14 +22,14 @@ const STEPS: Record<string, number> = {
   End: Infinity,
 };
 
-export function Chart({ title, kind, points }: { title: string; kind: ChartKind; points: Usage[] }) {
+export function Chart({ title, kind, range }: { title: string; kind: ChartKind; range: TimeRange }) {
+  const { start, end, points } = range;
   const { series, limit, format } = kind;
   const [chosen, choose] = useState<number | undefined>(undefined);
   const last = points.length - 1;
   const at = Math.min(chosen ?? last, last);
   const times = points.map((point) => milliseconds(point.time));
-  const [start, end] = [Math.min(...times), Math.max(...times)];
-  const places = times.map((time) => (100 * (time - start)) / (end - start || 1));
+  const places = times.map((time) => (100 * (time - start)) / (end - start));
   const peak = Math.max(...points.flatMap((point) => series.map(([, figure]) => point[figure] ?? 0)));
   const top = Math.max(1, peak, ...points.map((point) => (limit && point[limit]) || 0));
   const values = series.map(([label, figure]) => `${format(points[at]?.[figure])} ${label}`);
@@ -88,8 +89,8 @@ export function Chart({ title, kind, points }: { title: string; kind: ChartKind;
         </svg>
       </div>
       <div class="line faint">
-        <span class="grow">{clock(points[0]?.time)}</span>
-        {clock(points.at(-1)?.time)}
+        <span class="grow">{clock(new Date(start).toISOString())}</span>
+        {clock(new Date(end).toISOString())}
       </div>
     </figure>
   );

@@ -1,8 +1,10 @@
-// Measured use: the latest figures, and charts of the last 24 hours.
+// Measured use: the latest figures, and charts of up to 24 hours.
 
 import type { Usage } from '../api/schema';
+import { RANGE_HOURS, timeRange } from '../model/time-range';
 import { useQuery } from '../state/query';
-import { bytes, count, milliseconds, number } from '../text/format';
+import { parameter, setParameter } from '../state/route';
+import { bytes, count, number } from '../text/format';
 import { pvc } from '../text/shell';
 import { Chart, type ChartKind } from './chart';
 import { Loaded } from './feedback';
@@ -29,7 +31,20 @@ const KINDS = {
   Space: { series: [['used', 'storageUsedBytes']], limit: 'storageBytes', format: bytes },
 } satisfies Record<string, ChartKind>;
 
-const NOTHING = 'There are no measurements yet.';
+const RangeButtons = ({ chosen }: { chosen: number }) => (
+  <>
+    {RANGE_HOURS.map((hours) => (
+      <button
+        type="button"
+        class="plain"
+        aria-pressed={hours === chosen}
+        onClick={() => setParameter('range', String(hours))}
+      >
+        {count(hours, 'hour')}
+      </button>
+    ))}
+  </>
+);
 
 export function Charts({
   subject,
@@ -42,21 +57,22 @@ export function Charts({
 }) {
   const history = useQuery('GetUsageHistory', { subject }, 60);
   const latest = useQuery('ListUsage', { subject }, 15).data?.usage?.filter((one) => one.subject === subject) ?? [];
+  const measured = [...(history.data?.usage ?? []), ...latest];
+  const range = timeRange(measured, Number(parameter('range')), Date.now());
   return (
-    <Panel title={title} tools={<span class="faint">up to 24 hours</span>}>
+    <Panel title={title} tools={<RangeButtons chosen={range.hours} />}>
       <Loaded query={history}>
-        {({ usage = [] }) => {
-          const points = [...usage, ...latest].sort((a, b) => milliseconds(a.time) - milliseconds(b.time));
-          return points.length ? (
+        {() =>
+          range.points.length ? (
             <div class="in charts">
               {kinds.map((kind) => (
-                <Chart title={kind} kind={KINDS[kind]} points={points} />
+                <Chart title={kind} kind={KINDS[kind]} range={range} />
               ))}
             </div>
           ) : (
-            <p class="in quiet">{NOTHING}</p>
-          );
-        }}
+            <p class="in quiet">There are no measurements {measured.length ? 'in this time range' : 'yet'}.</p>
+          )
+        }
       </Loaded>
     </Panel>
   );

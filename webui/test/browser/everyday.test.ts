@@ -47,16 +47,35 @@ test("a day's work in the web interface", async (context) => {
       }
       await page.keyboard.press('Escape');
     },
-    async 'a chart shows its values for the pointer and the keys'() {
-      const usage = [1, 2, 3].map((hour) => ({ time: `2020-01-01T0${hour}:00:00Z`, cpusUsed: hour + 0.5 }));
+    async 'a chart shows its values for the pointer and the keys, in the chosen time range'() {
+      const usage = [1, 2, 3].map((hour) => ({
+        time: new Date(Date.now() - (4.5 - hour) * 3_600_000).toISOString(),
+        cpusUsed: hour + 0.5,
+      }));
       await page.route(/usage\/history/, (route) => route.fulfill({ json: { usage } }));
       await tab.visit('/vms/first/usage');
       const chart = page.getByRole('slider', { name: /^CPU/ });
       await chart.hover({ position: { x: 1, y: 20 } });
-      await tab.sees(/1\.5 CPUs busy.*at .*20(19|20)/, '.chart');
+      await tab.sees(/1\.5 CPUs busy.*at .*\d\d:\d\d/, '.chart');
       await chart.press('ArrowRight');
       await tab.sees('2.5 CPUs busy', '.chart');
+      await tab.picture('charts');
+      await tab.press('1 hour');
+      await tab.sees('no measurements in this time range');
       await page.unroute(/usage\/history/);
+    },
+    async 'a new firewall rule goes before one that drops everything, and one behind it is marked'() {
+      await tab.visit('/networks/1001/firewall');
+      await tab.act(['Add rule'], { Name: 'closed', Action: 'drop' });
+      await tab.sees(/closedin10/, 'tr');
+      await tab.act(['Add rule'], { Name: 'ssh', Action: 'accept', Protocol: 'tcp', Ports: '22' });
+      await tab.sees(/sshin5tcp 22 accept/, 'tr');
+      await tab.begin(['Actions for ssh', 'Edit rule'], { Order: '30' });
+      await tab.sees('would never match', 'dialog');
+      await tab.picture('rule-warning');
+      await tab.submit();
+      await tab.sees(/ssh.*never reached: after "closed"/, 'tr');
+      await tab.picture('rules');
     },
     async 'a notifier is added, tested and removed'() {
       const server = createServer((_, response) => response.end()).listen(0, await cluster.machine());
