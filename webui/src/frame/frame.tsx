@@ -55,6 +55,12 @@ function Navigation({ current }: { current: string }) {
             </a>
           </li>
         ))}
+        <li class={expanded ? '' : 'wide-only'}>
+          <a href="/manual/index.html" target="_blank" rel="noopener">
+            <Icon name="manual" />
+            Manual
+          </a>
+        </li>
         {!expanded && (
           <li class="phone-only">
             <button type="button" class="plain" onClick={() => setExpanded(true)}>

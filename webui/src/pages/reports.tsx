@@ -1,7 +1,9 @@
 // Reports for printing: what happened, what is full soon, and who changed what.
 
+import { faultKind } from '../model/faults';
 import { blockerOf } from '../model/fence-blocker';
 import { assignedMib, isReachable } from '../model/states';
+import { TroubleshootingLink } from '../parts/faults';
 import { Loaded } from '../parts/feedback';
 import { Events } from '../parts/history';
 import { IncidentTable } from '../parts/incidents';
@@ -73,6 +75,7 @@ function Activity() {
                     Since: column.time((fault) => fault.firstTime),
                     Object: column.subject((fault) => fault.subject),
                     Fault: column.long((fault) => fault.message),
+                    Manual: { value: faultKind, show: (fault) => <TroubleshootingLink fault={fault} /> },
                   })}
                 />
               </Panel>

@@ -4,6 +4,7 @@ import { nodeActions } from '../actions/nodes';
 import { makeRoom } from '../actions/room';
 import type { Fault } from '../api/schema';
 import { backupFaultPage } from '../model/backups';
+import { faultTitle, troubleshootingAddress } from '../model/faults';
 import { nodes, vms } from '../state/store';
 import { capital, clock, nameOf } from '../text/format';
 import { Button } from './buttons';
@@ -11,13 +12,12 @@ import { Help } from './feedback';
 import { Icon } from './icon';
 import { Subject } from './layout';
 
-/** "BMC unreachable" for bmc-unreachable.hv1. */
-const titleOf = (fault: Fault) =>
-  nameOf(fault)
-    .replace(/^ceph\./, 'Ceph: ')
-    .replace(/\..*/, '')
-    .replaceAll('-', ' ')
-    .replace(/\b(vm|bmc|osd|pg|dns|dhcp|frr)(?=s?\b)/g, (short) => short.toUpperCase());
+/** The router leaves links with a target to the browser. */
+export const TroubleshootingLink = ({ fault }: { fault: Fault }) => (
+  <a href={troubleshootingAddress(fault)} target="_blank" rel="noopener">
+    Troubleshooting
+  </a>
+);
 
 /** For the waiting VM with the highest priority. */
 export function FirstWaiting() {
@@ -36,7 +36,7 @@ export function FirstWaiting() {
 
 export function FaultCard({ fault }: { fault: Fault }) {
   const node = nodes.get(fault.subject?.match(/^node\/(.*)/)?.[1]);
-  const title = titleOf(fault);
+  const title = faultTitle(fault);
   const page = backupFaultPage(fault);
   const acknowledged = fault.state === 'FAULT_STATE_ACKNOWLEDGED';
   const tone = acknowledged ? 'off' : fault.severity === 'SEVERITY_CRITICAL' ? 'bad' : 'warn';
@@ -72,6 +72,7 @@ export function FaultCard({ fault }: { fault: Fault }) {
         ) : (
           <Button look="plain" action={acknowledge(nameOf(fault))} />
         )}
+        <TroubleshootingLink fault={fault} />
       </div>
     </li>
   );
