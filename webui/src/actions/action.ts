@@ -56,8 +56,10 @@ interface Details<Request, Answer, P extends string> {
   latest?(): Promise<Action>;
   /** The object that it uses, such as "vm/web1". Default: the one in the method's path. */
   subject?: string;
-  /** The request is sent once for each of these names. */
+  /** The request is sent once for each of these VMs. */
   names?: string[];
+  /** The part of the request that names one of them. Default: the field "name". */
+  naming?(name: string): Request;
   /** Fetches what the dialog depends on. The returned action takes the place of this one. */
   prepare?(): Promise<Action>;
   /** Fetches lines that say what would be done. */

@@ -1,5 +1,5 @@
 // Actions for backups: create, restore, test and remove them, and download their files.
-import { type RequestOf, stream } from '../api/call';
+import { call, type RequestOf, stream } from '../api/call';
 import type { Backup, Repository } from '../api/schema';
 import { downloadFile } from '../files/backup';
 import { chooseFile, savingNote } from '../files/sink';
@@ -12,6 +12,7 @@ import { pvc, quote, split } from '../text/shell';
 import { type Action, action } from './action';
 import { poolChoices } from './choices';
 import { check, kind, type Options, required, text, time } from './field';
+import { commandForEach, forSelection } from './selection';
 
 export type BackupPath = RequestOf<'BrowseBackup'>;
 
@@ -43,13 +44,16 @@ export const shortSubject = (subject = '') => subject.replace(/^vm\//, '');
 /** The words of a command that name one backup. */
 const named = ({ subject, backup }: BackupPath) => `${shortSubject(subject)}@${shortId(backup)}`;
 
-export function backUp(subject: string, repositories: Repository[]) {
-  const choices = repositories.filter(isWritable).map((one) => ({ value: nameOf(one) }));
-  return action('Back up now', 'CreateBackup', { subject }, pvc`backup create ${shortSubject(subject)}`, {
-    subject,
-    title: `Back up ${shortSubject(subject)}`,
-    confirm: 'The VM may run. This backup stays until it is removed.',
-    obstacle: !choices.length && 'There is no repository to write to.',
+/** Without `repositories`, they are fetched when the dialog opens. */
+export function backUp(names: string[], repositories?: Repository[]): Action {
+  const choices = (repositories ?? []).filter(isWritable).map((one) => ({ value: nameOf(one) }));
+  const withRepositories = async (): Promise<Action> =>
+    backUp(names, (await call('ListRepositories', {})).repositories ?? []);
+  return action('Back up now', 'CreateBackup', {}, commandForEach(names, pvc`backup create`), {
+    ...forSelection(names, 'Back up', 'Running VMs keep running. A manual backup is kept until you remove it.'),
+    naming: (name) => ({ subject: `vm/${name}` }),
+    prepare: repositories ? undefined : withRepositories,
+    obstacle: repositories && !choices.length && 'There is no repository to write to.',
     fields:
       choices.length > 1
         ? [text('repository', 'Repository', '--repository', { ...required, choices: () => choices })]

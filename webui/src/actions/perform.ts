@@ -53,7 +53,7 @@ async function carryOut(action: Action, input: Input): Promise<unknown> {
   const request = buildRequest(action, input.values);
   const context = { ...input, changed: changedFields(action, input.values).map((field) => field.path) };
   const send = async (name?: string) => {
-    const one = name ? { ...request, name } : request;
+    const one = name ? { ...request, ...(action.naming?.(name) ?? { name }) } : request;
     const answer = await (action.run ? action.run(one, context) : call(action.method, one, context.signal));
     track(answer);
     return answer;

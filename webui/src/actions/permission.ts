@@ -17,10 +17,11 @@ export const reserved = (subject: string) =>
 
 function subjectsOf({ subject, method, request, names }: Action): string[] {
   if (subject) return [subject];
+  if (names) return names.map((name) => `vm/${name}`);
   const { path, role } = routes[method];
   const [, kind, field = ''] = /^\/api\/v1\/(\w+)s\/\{(\w+)\}/.exec(path) ?? [];
   if (!kind || role === 'viewer') return [];
-  return (names ?? [(request as Record<string, string>)[field]]).map((name) => `${kind}/${name}`);
+  return [`${kind}/${(request as Record<string, string>)[field]}`];
 }
 
 /** Why it is not allowed. Of a selection, the cluster refuses the admin-only VMs and changes the others. */

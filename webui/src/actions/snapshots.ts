@@ -2,22 +2,31 @@
 import type { VmSnapshot } from '../api/schema';
 import { dateTime } from '../text/format';
 import { pvc } from '../text/shell';
-import { action } from './action';
+import { type Action, action } from './action';
 import { check, named, text } from './field';
+import { commandForEach, forSelection } from './selection';
 
 export type Owner = { vm: string } | { volume: string };
 
 const description = text('description', 'Description', '--description');
 
-export const takeSnapshot = (owner: Owner) =>
+export function snapshotVms(names: string[]): Action {
+  const note =
+    names.length > 1 ? 'Each VM gets a snapshot with this name. They are not taken at the same instant.' : '';
+  return action('Take snapshot', 'CreateVmSnapshot', {}, commandForEach(names, pvc`vm snapshot add`), {
+    ...forSelection(names, 'Take a snapshot of', note),
+    naming: (vm) => ({ vm }),
+    fields: [
+      named('snapshot'),
+      description,
+      check('memory', 'Include the memory. The VM pauses meanwhile', '--memory'),
+    ],
+  });
+}
+
+export const takeSnapshot = (owner: Owner): Action =>
   'vm' in owner
-    ? action('Take snapshot', 'CreateVmSnapshot', owner, pvc`vm snapshot add ${owner.vm}`, {
-        fields: [
-          named('snapshot'),
-          description,
-          check('memory', 'Save the memory too. The VM pauses meanwhile', '--memory'),
-        ],
-      })
+    ? snapshotVms([owner.vm])
     : action('Take snapshot', 'CreateVolumeSnapshot', owner, pvc`storage volume snapshot add ${owner.volume}`, {
         fields: [named('snapshot'), description],
       });

@@ -1,22 +1,18 @@
 // Actions for one VM or many: power, placement, tags and removal.
 import { isOff, isRunning } from '../model/states';
 import { vms } from '../state/store';
-import { count, some } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
 import { targetChoices } from './choices';
 import { advanced, check, enumeration, list, required, text, time } from './field';
+import { commandForEach, forSelection, selectionText } from './selection';
 
 export const migrationMethod = enumeration('MIGRATION_METHOD', 'live shutdown');
 
 export function vmPowerActions(names: string[]) {
   const many = names.length > 1;
-  const who = many ? count(names.length, 'VM') : names.join();
-  const about = (verb: string, confirm = '') => ({
-    names,
-    title: `${verb} ${who}`,
-    confirm: many ? `${some(names, 8)}. ${confirm}` : confirm,
-  });
+  const who = selectionText(names);
+  const about = (verb: string, confirm?: string) => forSelection(names, verb, confirm);
   const grace = time('graceSeconds', 'Power off after', '--grace', advanced);
   const method = migrationMethod('method', 'Method', '--method');
   const node = text('node', 'Node', '--node', {
@@ -24,7 +20,7 @@ export function vmPowerActions(names: string[]) {
     hint: 'By default, the cluster chooses.',
   });
   const target = { ...node, ...required, hint: '' };
-  const modify = many ? `printf '%s\\n' ${names.join(' ')} | xargs -I{} pvc vm modify {}` : pvc`vm modify ${names}`;
+  const modify = commandForEach(names, pvc`vm modify`);
   const vm = many ? undefined : vms.get(who);
   const unlessRunning = { obstacle: vm && isRunning(vm) && 'The VM is running.' };
   const removal = {

@@ -78,7 +78,7 @@ function ofVm(vm: Vm, { repositories }: Known): Hit[] {
     ...tabs(`/vms/${name}`, OBJECT_TABS.vms, name),
     ...actions(name, vmPowerActions([name]), vmSettingActions(vm), deviceActions(name), [
       takeSnapshot({ vm: name }),
-      backUp(`vm/${name}`, repositories),
+      backUp([name], repositories),
       makeRoom(vm),
     ]),
   ];

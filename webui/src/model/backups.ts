@@ -1,6 +1,7 @@
 // The states of backups, restore tests and repositories, and the addresses of their pages.
 import type { BackupState, Fault, Repository, RestoreTest, Task } from '../api/schema';
-import { nameOf, word } from '../text/format';
+import { age, duration, word } from '../text/format';
+import { faultKind } from './faults';
 import type { Condition, Tone } from './states';
 
 const TONES: Record<string, Tone> = {
@@ -16,6 +17,15 @@ const condition = (text: string, reason?: string): Condition => ({ text, reason,
 export const shortId = (id = '') => id.slice(0, 8);
 export const backupHealth = ({ health, failure, leftOut }: BackupState) =>
   condition(word(health, 'BACKUP_HEALTH'), failure || (leftOut?.length ? `left out: ${leftOut.join(', ')}` : failure));
+
+/** The age of a VM's last good backup. If its backups are in trouble, that is added. */
+export function lastBackup(state: BackupState): Condition {
+  const health = backupHealth(state);
+  const seconds = age(state.backupTime);
+  const when = seconds === undefined ? 'never' : `${duration(seconds)} ago`;
+  return { ...health, text: health.tone === 'bad' ? `${when}, ${health.text}` : when };
+}
+
 export const testVerdict = (test?: RestoreTest) => condition(word(test?.verdict, 'TEST_VERDICT'), test?.message);
 export const isBackupTask = ({ kind = '' }: Task) =>
   /^(backup|repository)\.|^cluster\.(backup|restore|rehearse)$/.test(kind);
@@ -56,4 +66,4 @@ const FAULT_PAGES = new Map([
 ]);
 
 /** The page that helps with a fault. Undefined: it is not about backups. */
-export const backupFaultPage = (fault: Fault) => FAULT_PAGES.get(nameOf(fault).replace(/\..*/, ''));
+export const backupFaultPage = (fault: Fault) => FAULT_PAGES.get(faultKind(fault));

@@ -1,7 +1,7 @@
 // The states of VMs, nodes, volumes and tasks as a word, a tone and a reason.
 import type { Node, Task, Vm, Volume } from '../api/schema';
 import { isMissing } from '../state/quorum';
-import { nameOf, some, sum, word } from '../text/format';
+import { age, nameOf, some, sum, word } from '../text/format';
 import { shortId } from './backups';
 
 export type Tone = 'ok' | 'off' | 'busy' | 'warn' | 'bad';
@@ -31,6 +31,11 @@ export const nodeOf = (vm: Vm) => vm.status?.placement?.node ?? '';
 export const isRunning = (vm: Vm) =>
   vm.status?.phase === 'VM_PHASE_RUNNING' || vm.status?.phase === 'VM_PHASE_MIGRATING';
 export const isOff = (vm: Vm) => vm.status?.phase === 'VM_PHASE_STOPPED' || vm.status?.phase === 'VM_PHASE_FAILED';
+/** In seconds. A live migration does not reset it. */
+export function uptime(vm: Vm): number | undefined {
+  const observed = vm.status?.observed;
+  return isRunning(vm) && observed?.phase === 'VM_PHASE_RUNNING' ? age(observed.since) : undefined;
+}
 export const assignedMib = (vms: Vm[]) => sum(vms, (vm) => (isOff(vm) ? 0 : vm.spec?.memoryMib));
 export const isReachable = (node: Node) =>
   node.status?.reachability === 'REACHABILITY_REACHABLE' && !isMissing(nameOf(node));

@@ -13,14 +13,15 @@ import { Table } from '../parts/table';
 import { useQuery } from '../state/query';
 import { parameter, setParameter } from '../state/route';
 import { tasks, vms } from '../state/store';
-import { clock, compare, duration, milliseconds, nameOf, number } from '../text/format';
+import { age, clock, compare, duration, milliseconds, nameOf, number } from '../text/format';
 import { RunningTable } from './tasks';
 
 /** With more VMs, their states are fetched less often. */
 const MANY = 500;
 
-const age = (time?: string) => (time ? (Date.now() - milliseconds(time)) / 1000 : undefined);
 const hasFailedTest = ({ test }: BackupState) => test?.verdict === 'TEST_VERDICT_FAILED';
+const noteOf = (state: BackupState): string | undefined =>
+  backupHealth(state).reason || (hasFailedTest(state) ? state.test?.message : undefined);
 /** The buttons that show this VM. */
 const marks = (state: BackupState): Condition[] => [
   backupHealth(state),
@@ -86,7 +87,7 @@ export function Status({ repositories }: { repositories: Repository[] }) {
               rows={rows}
               id={nameOf}
               empty="No VMs were found."
-              actions={(state) => [backUp(`vm/${nameOf(state)}`, repositories)]}
+              actions={(state) => [backUp([nameOf(state)], repositories)]}
               columns={(column) => ({
                 VM: {
                   value: nameOf,
@@ -94,18 +95,20 @@ export function Status({ repositories }: { repositories: Repository[] }) {
                     <>
                       <a href={`/vms/${nameOf(state)}/backups`}>{nameOf(state)}</a>
                       <AdminMark of={`vm/${nameOf(state)}`} />
+                      {noteOf(state) && <p class="remark quiet phone-only">{noteOf(state)}</p>}
                     </>
                   ),
                 },
                 State: column.state(backupHealth),
                 'Last good backup': { ...column.time((state) => state.backupTime), look: 'mono wide-only' },
                 Age: column.amount((state) => age(state.backupTime), duration),
-                Plans: (state) => state.plans?.join(', '),
+                Plans: { value: (state) => state.plans?.join(', '), look: 'wide-only' },
                 'Last restore test': {
                   value: ({ test }) => milliseconds(test?.time),
                   show: ({ test }) => <Verdict test={test} />,
+                  look: 'wide-only',
                 },
-                Note: column.long((state) => state.failure || (hasFailedTest(state) ? state.test?.message : '')),
+                Note: { value: noteOf, look: 'long quiet wide-only' },
               })}
             />
           )}
@@ -134,7 +137,7 @@ export function VmBackups({ vm }: { vm: Vm }) {
     <Loaded query={query}>
       {({ repositories = [] }) => (
         <>
-          <Panel title="Status" tools={<Button action={backUp(subject, repositories)} />}>
+          <Panel title="Status" tools={<Button action={backUp([nameOf(vm)], repositories)} />}>
             <Loaded query={states}>
               {() =>
                 state && (

@@ -43,6 +43,9 @@ export function duration(seconds: number): string {
 }
 
 export const milliseconds = (time?: string) => (time ? Date.parse(time) : 0);
+/** In whole seconds. */
+export const age = (time?: string): number | undefined =>
+  time ? Math.max(0, Math.floor((Date.now() - milliseconds(time)) / 1000)) : undefined;
 export const between = (from?: string, to?: string) =>
   from && to ? duration((milliseconds(to) - milliseconds(from)) / 1000) : '';
 

@@ -41,8 +41,8 @@ export async function changeVms() {
   await act(snapshotActions({ vm: 'db1' }, { name: 'first' }).rename, { 'New name': 'clean' });
   await act(snapshotActions({ vm: 'db1' }, { name: 'clean' }).rollBack);
   await act(snapshotActions({ volume: 'data' }, { name: 'clean' }).remove);
-  await act(changeBus('db1', { volume: 'data', bus: 'DISK_BUS_VIRTIO' }), { Bus: 'scsi' });
-  assert.equal((await vm()).spec?.disks?.find((disk) => disk.volume === 'data')?.bus, 'DISK_BUS_SCSI');
+  await act(changeBus('db1', { volume: 'data', bus: 'DISK_BUS_SCSI' }), { Bus: 'sata' });
+  assert.equal((await vm()).spec?.disks?.find((disk) => disk.volume === 'data')?.bus, 'DISK_BUS_SATA');
   await act(detachDisk('db1', { volume: 'data' }));
   await act(data.remove);
   await act(cloneVm(await vm()), { Name: 'db2' });

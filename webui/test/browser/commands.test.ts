@@ -43,7 +43,7 @@ const ACTIONS: Action[] = [
   [setProvider({}), removeProvider, exportAudit({ search: 'X', who: 'X', about: 'X', since: 'X', until: 'X' })],
   ...repositories.map(repositoryActions),
   planActions(object, repositories),
-  [addPlan(repositories), backUp('vm/X', repositories), restoreCluster],
+  [addPlan(repositories), backUp(['X'], repositories), restoreCluster],
   ...['vm/X', 'volume/X'].map((subject) => backupActions(object, { id: '4f2a91c7', subject })),
   [downloadFromBackup({ repository: 'X', subject: 'vm/X', backup: '4f2a91c7', path: '/X', fileSystem: 'X' }, false)],
   cluster.clusterActions,

@@ -3,7 +3,9 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import type { Locator } from 'playwright-core';
 import { call } from '../../src/api/call';
+import { routes } from '../../src/api/schema';
 import { nodeOf } from '../../src/model/states';
 import { MIB } from '../../src/text/format';
 import { allPages, DESKTOP, PHONE, runSteps, Tab } from '../support/browser';
@@ -13,6 +15,8 @@ import { assertUnderstood } from '../support/commands';
 import { createObjects, MARKUP, PASSWORD } from '../support/objects';
 import { changeCluster, changeNetworks, changeVms } from './actions';
 import { hasKeys } from './screen';
+
+const STATES = `**${routes.ListBackupStates.path}`;
 
 test('the web interface on a local cluster', async (context) => {
   const cluster = await startCluster(context);
@@ -49,6 +53,14 @@ test('the web interface on a local cluster', async (context) => {
     await page.keyboard.press('Enter');
     await page.keyboard.press('Control+]');
     await tab.sees(answer, '.xterm-rows');
+  }
+
+  async function opensManual(link: Locator, address: string) {
+    const before = page.url();
+    const [manual] = await Promise.all([page.context().waitForEvent('page'), link.click()]);
+    await manual.waitForURL(`${cluster.origin}/manual/${address}`);
+    assert.equal(page.url(), before);
+    await manual.close();
   }
 
   const setHidden = (value: boolean) =>
@@ -133,6 +145,9 @@ test('the web interface on a local cluster', async (context) => {
       await tab.press('Change tags');
       await tab.submit({ 'Add tags': 'chosen' });
       for (const name of ['db1', 'db2']) await tab.sees(new RegExp(`${name}.*chosen`), 'tr');
+      await tab.act(['Take snapshot'], { Name: 'both' });
+      for (const name of ['db1', 'db2']) await cluster.shows(`vm snapshot list ${name}`, /both/);
+      await cluster.lacks('task list', /running/);
       await page.keyboard.type('/db2\n');
       await tab.sees('db2', 'h1');
       await tab.press('More actions');
@@ -161,8 +176,13 @@ test('the web interface on a local cluster', async (context) => {
       await tab.sees('There is no plan yet');
       await tab.act(['Add plan'], { Name: 'nightly', 'VMs with these tags': 'chosen' });
       await tab.sees(/nightly.*active.*tag chosen/, 'tr');
-      await tab.visit('/vms/db1/backups');
+      await tab.visit('/vms');
+      await tab.sees(/web1running.*\d (s|min).*never/, 'tr');
+      await page.getByLabel('Select db1').check();
       await tab.act(['Back up now']);
+      await tab.sees(/db1.* ago/, 'tr');
+      await tab.picture('vms');
+      await tab.visit('/vms/db1/backups');
       await tab.sees(/Last good backup.*in vault/);
       await page.locator('tr', { hasText: 'db1-root' }).first().getByRole('button').press('Enter');
       await tab.act(['Restore as new VM'], { Name: 'db3' });
@@ -194,6 +214,12 @@ test('the web interface on a local cluster', async (context) => {
         .click();
       await tab.sees(`${dead}: node unreachable`, '.incident .fault');
       await tab.picture('incident');
+      await page
+        .context()
+        .route(/\/manual\//, (route) => route.fulfill({ contentType: 'text/html', body: 'The manual' }));
+      const fault = page.locator('.incident .fault', { hasText: 'node unreachable' });
+      await opensManual(fault.getByRole('link', { name: 'Troubleshooting' }), 'troubleshooting.html#node-unreachable');
+      await opensManual(page.getByRole('link', { name: 'Manual' }), 'index.html');
       await tab.visit(`/nodes/${dead}`);
       await tab.act(['Confirm it is off']);
       await tab.sees('user/ada confirmed that it is off');
@@ -236,6 +262,16 @@ test('the web interface on a local cluster', async (context) => {
       await tab.press('Shut down');
       await tab.sees('This needs the role operator', 'dialog');
       await page.keyboard.press('Escape');
+    },
+    async 'the reason of a failed backup is in sight on a phone'() {
+      const failure = `the repository vault is not available: ${VAULT}/config: Input/output error`;
+      const states = [{ meta: { name: 'db1' }, health: 'BACKUP_HEALTH_FAILED', plans: ['nightly'], failure }];
+      await page.route(STATES, (route) => route.fulfill({ json: { states } }));
+      await tab.visit('/backups');
+      const reason = await page.getByText(failure).filter({ visible: true }).boundingBox();
+      assert.ok(reason && reason.x + reason.width < PHONE.width, JSON.stringify(reason));
+      await tab.picture('failed-backup');
+      await page.unroute(STATES);
     },
     async 'a new password ends the session, and a token signs in'() {
       const next = `new ${PASSWORD}`;
