@@ -95,7 +95,7 @@ export function Status({ repositories }: { repositories: Repository[] }) {
                     <>
                       <a href={`/vms/${nameOf(state)}/backups`}>{nameOf(state)}</a>
                       <AdminMark of={`vm/${nameOf(state)}`} />
-                      {noteOf(state) && <p class="remark quiet phone-only">{noteOf(state)}</p>}
+                      {noteOf(state) && <p class="row-note quiet phone-only">{noteOf(state)}</p>}
                     </>
                   ),
                 },

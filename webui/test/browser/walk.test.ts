@@ -269,7 +269,10 @@ test('the web interface on a local cluster', async (context) => {
       await page.route(STATES, (route) => route.fulfill({ json: { states } }));
       await tab.visit('/backups');
       const reason = await page.getByText(failure).filter({ visible: true }).boundingBox();
-      assert.ok(reason && reason.x + reason.width < PHONE.width, JSON.stringify(reason));
+      const row = await page.locator('tr', { hasText: failure }).boundingBox();
+      assert.ok(reason && row);
+      assert.ok(reason.x + reason.width < PHONE.width, 'It is beside the screen');
+      assert.ok(row.y <= reason.y && reason.y + reason.height <= row.y + row.height, 'It is not in its row');
       await tab.picture('failed-backup');
       await page.unroute(STATES);
     },
