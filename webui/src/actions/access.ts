@@ -45,7 +45,7 @@ export const accessActions = {
   }),
   certificate: action('Sign certificate', 'CreateCertificate', {}, pvc`certificate create --out credentials`, {
     confirm:
-      'The certificate has the role admin. A connection of pvc needs a directory with your key as node.key, and the two files that you get here.',
+      'The certificate has the role admin. A pvc connection needs a directory with your key as node.key, and the two files that you get here.',
     fields: [
       named('name'),
       lifetime,
@@ -79,23 +79,23 @@ export function userActions(user: User) {
 
 export const revokeToken = (name: string) =>
   action('Revoke', 'RevokeToken', { name }, pvc`token revoke ${name}`, {
-    confirm: `The token ${name} is refused from now on.`,
+    confirm: `The token ${name} is rejected from now on.`,
   });
 
 export const certificateActions = ({ identity, serial }: Certificate) => ({
   revoke: action('Revoke', 'RevokeCertificate', { serial }, pvc`certificate revoke ${serial}`, {
-    confirm: `This certificate of ${identity} is refused from now on.`,
+    confirm: `This certificate of ${identity} is rejected from now on.`,
     typed: identity,
   }),
   revokeAll: action(
-    'Revoke all of this identity',
+    'Revoke all for this identity',
     'RevokeCertificate',
     { identity },
     pvc`certificate revoke ${identity}`,
     {
-      confirm: `All certificates of ${identity} are refused from now on.`,
+      confirm: `All certificates of ${identity} are rejected from now on.`,
       typed: identity,
-      fields: [check('made', 'Also the tokens and certificates that it has created', '--revoke-issued')],
+      fields: [check('made', 'Also revoke the tokens and certificates that it has created', '--revoke-issued')],
     },
   ),
 });

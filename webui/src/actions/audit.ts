@@ -2,7 +2,7 @@
 import { call } from '../api/call';
 import type { ListAuditResponse, Methods } from '../api/schema';
 import { chooseFile, fill } from '../files/sink';
-import { number, word } from '../text/format';
+import { count, number, word } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
 
@@ -41,7 +41,7 @@ export const exportAudit = (filter: AuditFilter) =>
           size += data.length;
           entries += lines.length;
           for (const gap of page.gaps ?? []) gaps.add(gap);
-          progress(`${number(entries)} entries`);
+          progress(count(entries, 'entry', 'entries'));
         }
         return size;
       });

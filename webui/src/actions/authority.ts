@@ -5,9 +5,9 @@ import { pvc } from '../text/shell';
 import { action } from './action';
 
 export const STEPS: Record<string, string> = {
-  AUTHORITY_STEP_TRUST: '1 of 3: the hosts learn the new root',
+  AUTHORITY_STEP_TRUST: '1 of 3: the hosts trust the new root CA',
   AUTHORITY_STEP_SIGN: '2 of 3: certificates are renewed',
-  AUTHORITY_STEP_END: '3 of 3: the hosts forget the old root',
+  AUTHORITY_STEP_END: '3 of 3: the hosts stop trusting the old root CA',
 };
 
 export const holders = (certificates: Certificate[] = []) =>
@@ -16,9 +16,9 @@ export const holders = (certificates: Certificate[] = []) =>
 export function rollAuthority({ step, waitsFor, ending = [] }: Authority) {
   const command = pvc`cluster ca rotate`;
   if (step === 'AUTHORITY_STEP_SIGN' && !waitsFor?.length) {
-    return action('Remove the old root', 'RollAuthority', { end: true }, command, {
+    return action('Remove the old root CA', 'RollAuthority', { end: true }, command, {
       confirm: ending.length
-        ? `This locks out ${holders(ending)}. They can avoid that by "pvc certificate renew" before. Passwords and tokens stay valid.`
+        ? `This locks out ${holders(ending)}. They can avoid that by running "pvc certificate renew" first. Passwords and tokens stay valid.`
         : 'All known certificates are renewed.',
       obstacle:
         ending.some((one) => one.identity?.startsWith('service/')) &&
@@ -26,7 +26,7 @@ export function rollAuthority({ step, waitsFor, ending = [] }: Authority) {
       typed: 'remove',
     });
   }
-  return action('Rotate the root', 'RollAuthority', { begin: true }, command, {
+  return action('Rotate the root CA', 'RollAuthority', { begin: true }, command, {
     confirm: 'All hosts get certificates from a new root. No VM stops. It pauses before anybody is locked out.',
     obstacle: Boolean(STEPS[step ?? '']) && 'The root is being rotated.',
   });

@@ -47,7 +47,11 @@ const settings = (timeZone?: string) => [
   time('spec.everySeconds', 'Interval', '--every', { empty: 0, cleared: '1d', hint: '1m to 1d. Default: 1d.' }),
   integer('spec.testDays', 'Days between restore tests', testOption, { empty: 0, hint: 'Empty: no tests.' }),
   text('spec.copyTo', 'Copy to repository', '--copy-to', { ...advanced, cleared: '', hint: 'After each run.' }),
-  text('spec.copyKeep', 'Keep of the copies', '--copy-keep', { ...advanced, cleared: '', hint: 'Empty: the same.' }),
+  text('spec.copyKeep', 'Retention of the copies', '--copy-keep', {
+    ...advanced,
+    cleared: '',
+    hint: 'Empty: the same.',
+  }),
   list('spec.days', 'Days', '--days', { ...advanced, cleared: 'all', hint: 'Such as sat,sun. Empty: every day.' }),
   size('spec.rateBytes', 'Rate limit', '--rate', {
     ...advanced,
@@ -84,7 +88,7 @@ export function planActions(plan: BackupPlan, repositories: Repository[]) {
   const paused = !spec?.paused;
   return {
     run: action('Run now', 'RunBackupPlan', { name }, pvc`backup plan run ${name}`, {
-      confirm: `All that ${name} covers is backed up now.`,
+      confirm: `Everything that ${name} covers is backed up now.`,
       obstacle: spec?.paused && 'The plan is paused.',
       next: () => '/backups',
     }),

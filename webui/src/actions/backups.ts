@@ -30,7 +30,7 @@ export const criteriaFields = <const P extends string>(path: P, prefix: string, 
     cleared: '',
     hint: 'The guest agent runs it. It must exit with 0.',
   }),
-  time(`${path}.timeoutSeconds` as const, 'Timeout of the test', `${prefix}within`, {
+  time(`${path}.timeoutSeconds` as const, 'Test timeout', `${prefix}within`, {
     ...options,
     empty: 0,
     cleared: '5m',
@@ -75,7 +75,7 @@ export function backupActions(repository: Repository, backup: Backup): Action[] 
   const command = (verb: string, ...more: string[]) =>
     pvc`backup ${verb} ${named(request)} --repository ${request.repository} ${more}`;
   const isOfNamesake = vm && vm.meta?.uid !== backup.subjectUid;
-  const which = `backup ${id} of ${dateTime(backup.time)}${isOfNamesake ? ', made of another VM with this name' : ''}`;
+  const which = `backup ${id} of ${dateTime(backup.time)}${isOfNamesake ? ', taken from another VM with this name' : ''}`;
   const obstacle = keptOut(backup);
   const disks = { choices: () => (backup.disks ?? []).map((disk) => ({ value: disk.volume ?? '' })) };
   const pool = text('pool', 'Storage pool', '--pool', { choices: poolChoices, hint: "Default: each disk's own." });
@@ -105,13 +105,13 @@ export function backupActions(repository: Repository, backup: Backup): Action[] 
   return [
     action('Restore as new VM', 'RestoreBackup', request, command('restore'), {
       obstacle,
-      confirm: `The ${which} becomes a new VM. With another name, it gets new MAC addresses.`,
+      confirm: `The ${which} becomes a new VM. With a new name, it gets new MAC addresses.`,
       fields: [text('name', 'Name', '--as', vm ? required : { hint: `Default: ${name}.` }), pool, instant],
     }),
     action('Restore in place', 'RestoreBackup', { ...request, replace: true }, command('restore', '--replace'), {
       subject: request.subject,
       obstacle: obstacle || (vm ? !isOff(vm) && `${name} must be off.` : `There is no VM ${name}.`),
-      confirm: `${name} gets the disks and settings of the ${which}. Its present data and snapshots are deleted when the copy is complete.`,
+      confirm: `${name} gets the disks and settings of the ${which}. Its current data and snapshots are deleted when the copy is complete.`,
       fields: [text('disk', 'Only this disk', '--disk', disks), pool, instant],
       typed: name,
     }),

@@ -38,7 +38,7 @@ export const targetChoices = (names: string[]) => async (): Promise<Choice[]> =>
     if (!reason?.node) return [];
     const { node: value, current, obstacle } = reason;
     if (obstacle !== 'PLACEMENT_OBSTACLE_NONE') return [{ value, obstacle: text }];
-    return [current ? { value, label: `${value} (its present node)` } : { value }];
+    return [current ? { value, label: `${value} (its current node)` } : { value }];
   });
   // During an upgrade, a coordinator of an earlier release may answer without reasons.
   return choices.length ? choices : nodeChoices();

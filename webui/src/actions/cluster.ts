@@ -23,14 +23,14 @@ export const editCluster = (settings: ClusterSpec = {}) =>
         }),
         enumeration('BALANCE', 'manual automatic')('balance', 'Balancing', '--balance'),
         integer('migrationsPerNode', 'Migrations per node', '--migrations-per-node'),
-        integer('migrationBandwidthMib', 'Bandwidth of a migration', '--migration-bandwidth', {
+        integer('migrationBandwidthMib', 'Bandwidth per migration', '--migration-bandwidth', {
           hint: 'In MiB per second.',
           empty: 0,
         }),
         text('migrationNetwork', 'Migration network', '--migration-network', { hint: 'Such as 10.0.20.0/24.' }),
         text('storageNetwork', 'Storage network', '--storage-network', { hint: 'Ceph moves there host by host.' }),
         time('fenceDelaySeconds', 'Fence delay', '--fence-delay', {
-          hint: 'How long a host must be silent before it is powered off or blocked.',
+          hint: 'How long a host must be unreachable before it is powered off or blocked.',
         }),
         time('hangTimeoutSeconds', 'Hang timeout', '--hang-timeout', {
           hint: 'How long a VM may be blocked before it is restarted where it can run. Empty: never.',
@@ -42,7 +42,7 @@ export const editCluster = (settings: ClusterSpec = {}) =>
           cleared: 'never',
         }),
         text('floatingAddress', 'Floating address', '--floating-address', { hint: 'Such as 10.0.0.9/24.' }),
-        text('floatingDevice', 'Device of the floating address', '--floating-device'),
+        text('floatingDevice', 'Interface for the floating address', '--floating-device'),
         check('strictRoles', 'Strict roles', onOff('--strict-roles'), {
           hint: "Viewers get no console logs and no user-data. Only admins attach VMs to the hosts' networks.",
         }),

@@ -66,7 +66,7 @@ const managedFields = (nat: Flag) => [
     range('spec.managed.ipv6.dhcp', 'DHCPv6 range', '--dhcp6', { refusals: /^dhcp-range$/ }),
     time('_lease', 'Lease time', '--lease-time', { refusals: /^lease-range$/ }),
     list('spec.managed.nameServers', 'Name servers', '--name-server'),
-    list('spec.managed.ntpServers', 'Time servers', '--ntp-server'),
+    list('spec.managed.ntpServers', 'NTP servers', '--ntp-server'),
     text('spec.managed.boot.server', 'Boot server', '--boot-server', { refusals: /^boot-server$/ }),
     text('spec.managed.boot.file', 'Boot file for BIOS', '--boot-file'),
     text('spec.managed.boot.uefiFile', 'Boot file for UEFI', '--uefi-boot-file'),
@@ -149,11 +149,11 @@ export const forwardPort = (network: string, to?: { vm: string; address: string 
       fields: [
         text('forward.name', 'Name', ARGUMENT, { ...required, initial: to && `${to.vm}-ssh` }),
         enumeration('FORWARD_PROTOCOL', 'tcp udp')('forward.protocol', 'Protocol', '--protocol'),
-        text('forward.address', 'Outside address', '--address', {
+        text('forward.address', 'External IP', '--address', {
           hint: 'Default: the floating address.',
           refusals: /^(forward|outside)-address/,
         }),
-        integer('forward.port', 'Outside port', '--port', {
+        integer('forward.port', 'External port', '--port', {
           ...required,
           initial:
             to &&
@@ -201,7 +201,7 @@ export function networkActions(object: Network) {
     forward: forwardPort(network),
     address: action('Add external IP', 'AddOutsideAddress', { network }, pvc`network address add ${network}`, {
       fields: [
-        named('outsideAddress.address', 'Outside address'),
+        named('outsideAddress.address', 'External IP'),
         text('outsideAddress.to', 'Guest address', '--to', required),
       ],
     }),
@@ -240,7 +240,7 @@ export const removeFromNetwork = (network: string) => ({
     }),
   address: (address?: string) =>
     action('Remove', 'RemoveOutsideAddress', { network, address }, pvc`network address remove ${network} ${address}`, {
-      confirm: `${address} no longer leads to the guest.`,
+      confirm: `${address} is no longer forwarded to the guest.`,
     }),
 });
 

@@ -75,11 +75,11 @@ export function nodeActions(node: Node) {
         text('user', 'User', '--user', { ...required, initial: node.spec?.bmc?.user }),
         secret('password', 'Password', NO_FLAG),
         enumeration('BMC_ADAPTER', 'auto native ipmitool redfish')('adapter', 'Adapter', '--adapter'),
-        time('answerTimeoutSeconds', 'Timeout for an answer', '--answer-timeout', {
+        time('answerTimeoutSeconds', 'Response timeout', '--answer-timeout', {
           hint: 'Default: 60s with Redfish, 5s with IPMI.',
         }),
-        time('powerTimeoutSeconds', 'Timeout for a change of power', '--power-timeout', { hint: 'Default: 60s.' }),
-        check('trustWiring', 'Accept it even if it reports another identity than the host', '--trust-wiring'),
+        time('powerTimeoutSeconds', 'Power action timeout', '--power-timeout', { hint: 'Default: 60s.' }),
+        check('trustWiring', "Accept it even if its identity differs from the host's", '--trust-wiring'),
       ],
     }),
     checkBmc: action('Check BMC', 'CheckNodeBmc', { name }, pvc`node bmc check ${name}`, {
@@ -115,7 +115,7 @@ export function nodeActions(node: Node) {
       fields: [check('force', 'Even if it is reachable', '--force')],
     }),
     remove: action('Remove', 'DeleteNode', { name }, pvc`node remove ${name}`, {
-      confirm: `${name} leaves the cluster. Its certificate is refused from then on.`,
+      confirm: `${name} leaves the cluster. Its certificate is rejected from then on.`,
       typed: name,
       next: () => '/nodes',
     }),
@@ -165,7 +165,7 @@ export const enrollmentActions = {
     },
   ),
   close: action('Close enrollment', 'CloseEnrollment', {}, pvc`node enroll --stop`, {
-    confirm: 'Servers that wait to be accepted are forgotten.',
+    confirm: 'Servers that are waiting to be accepted are removed from the list.',
   }),
   expect: action('Accept in advance', 'ExpectNewHost', {}, pvc`node expect`, {
     fields: [text('mac', 'MAC address', '--mac', required), ...ORDER],

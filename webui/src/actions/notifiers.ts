@@ -3,7 +3,7 @@ import { pvc } from '../text/shell';
 import { action } from './action';
 import { advanced, area, check, enumeration, list, named, required, secret, text } from './field';
 
-const severity = enumeration('SEVERITY', 'warning critical')('spec.severity', 'Lowest severity', '--severity', {
+const severity = enumeration('SEVERITY', 'warning critical')('spec.severity', 'Minimum severity', '--severity', {
   hint: 'Default: warning.',
 });
 const user = text('spec.user', 'User', '--user');
@@ -48,7 +48,8 @@ export const addNotifier = {
     ],
   }),
   heartbeat: action('Add heartbeat', 'CreateNotifier', { spec: { kind: 'NOTIFIER_KIND_HEARTBEAT' } }, pvc`notify add`, {
-    confirm: 'Let a service outside raise an alarm when the requests end: a dead site sends nothing.',
+    confirm:
+      'Have an external service raise an alarm when the requests stop. A site that is down cannot report that itself.',
     fields: [named('name'), url('--heartbeat', 'It gets a request each minute.'), ...OVER_HTTP],
   }),
 };
@@ -59,6 +60,6 @@ export const notifierActions = (name: string) => ({
     result: () => 'The server has accepted the test message.',
   }),
   remove: action('Remove', 'DeleteNotifier', { name }, pvc`notify remove ${name}`, {
-    confirm: `${name} is removed, with the messages that wait for it.`,
+    confirm: `${name} is removed, with its queued messages.`,
   }),
 });

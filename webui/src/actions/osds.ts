@@ -45,8 +45,8 @@ export const osdActions = ({ id = 0, takesData, node }: Osd) => ({
     pvc`storage osd ${takesData ? 'out' : 'in'} ${id}`,
     { confirm: `Ceph moves data ${takesData ? 'away from' : 'to'} osd.${id}.` },
   ),
-  lightOn: action('Turn light on', 'LocateOsd', { id, on: true }, pvc`storage osd locate ${id}`),
-  lightOff: action('Turn light off', 'LocateOsd', { id }, pvc`storage osd locate ${id} --off`),
+  lightOn: action('Turn locate LED on', 'LocateOsd', { id, on: true }, pvc`storage osd locate ${id}`),
+  lightOff: action('Turn locate LED off', 'LocateOsd', { id }, pvc`storage osd locate ${id} --off`),
   replace: action('Replace', 'ReplaceOsd', { id }, pvc`storage osd replace ${id}`, {
     title: `Replace osd.${id} on ${node}`,
     confirm: `osd.${id} is removed and its disk is cleared when its data has moved. That can take hours.`,
@@ -54,7 +54,7 @@ export const osdActions = ({ id = 0, takesData, node }: Osd) => ({
     typed: `osd.${id}`,
   }),
   remove: action('Remove', 'DeleteOsd', { id }, pvc`storage osd remove ${id}`, {
-    confirm: 'Mark it out first. The removal is refused while any data has no other copy.',
+    confirm: 'Mark it out first. The removal is refused while any data has no other replica.',
     typed: `osd.${id}`,
   }),
 });

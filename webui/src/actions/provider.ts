@@ -23,19 +23,19 @@ function parseUserRole(row: string): UserRole {
 const SETTINGS: Field<Path<ProviderSpec>>[] = [
   text('issuer', 'Issuer', '--issuer', { ...required, hint: 'Such as https://id.example.org/realms/main.' }),
   text('clientId', 'Client ID', '--client-id', required),
-  lines('roles', 'Roles', '--role', {
+  lines('roles', 'Group roles', '--role', {
     parse: (typed) => rows(typed).map((row) => parseRole(row, 'GROUP')),
     show: (roles: GroupRole[]) => roles.map(({ group, role }) => `${group}=${word(role, 'ROLE')}`).join('\n'),
     hint: 'One GROUP=ROLE per line. A user gets the highest role of their groups, and no access without one.',
   }),
-  lines('userRoles', 'Single users', '--user-role', {
+  lines('userRoles', 'User roles', '--user-role', {
     parse: (typed) => rows(typed).map(parseUserRole),
     show: (roles: UserRole[]) => roles.map(({ user, role }) => `${user}=${word(role, 'ROLE')}`).join('\n'),
     hint: 'One USER=ROLE per line. USER is the claim sub, or a verified mail address.',
   }),
   list('scopes', 'Scopes', '--scope', { ...advanced, hint: 'Default: profile, email and groups, if offered.' }),
-  text('nameClaim', 'Claim with the name', '--name-claim', advanced),
-  text('groupsClaim', 'Claim with the groups', '--groups-claim', { ...advanced, hint: 'Default: groups.' }),
+  text('nameClaim', 'Name claim', '--name-claim', advanced),
+  text('groupsClaim', 'Groups claim', '--groups-claim', { ...advanced, hint: 'Default: groups.' }),
   list('audiences', 'Other audiences', '--audience', advanced),
   text('proxy', 'Proxy', '--proxy', { ...advanced, hint: 'http://HOST:PORT' }),
   check('noUserinfo', 'Use only the claims of the ID token', '--no-userinfo', advanced),
@@ -60,7 +60,7 @@ async function presentSettings() {
 export const setProvider = (present?: ProviderSpec) =>
   editing(present, presentSettings, (spec) =>
     action(present ? 'Edit provider' : 'Set provider', 'SetProvider', {}, pvc`cluster oidc set`, {
-      confirm: present && "Other settings end the sessions of the provider's users.",
+      confirm: present && "Changing the settings ends the sessions of the provider's users.",
       fields: [
         ...filled(spec),
         secret('clientSecret', 'Client secret', () => ['--client-secret-file', 'secret.txt'], {

@@ -163,7 +163,7 @@ export function repositoryActions(repository: Repository) {
     }),
     repair: action('Repair', 'VerifyRepository', { name, repair: true }, command('repair'), {
       confirm:
-        'What is intact of damaged files is saved, and these files are deleted. Later backups store the lost data again.',
+        'The intact data in damaged files is saved, and the files are deleted. Later backups store the lost data again.',
       obstacle: readOnly,
     }),
     prune: action('Prune', 'PruneRepository', { name }, command('prune'), {

@@ -21,7 +21,7 @@ function planned(base: Action, name: string, plan: FitPlan): Action {
   return {
     ...base,
     confirm: moves.length
-      ? `${lack}. Keep this dialog open while these VMs migrate. The plan does not consider spare capacity, and another VM that waits may take the freed capacity first.`
+      ? `${lack}. Keep this dialog open while these VMs migrate. The plan does not consider spare capacity, and another waiting VM may take the freed capacity first.`
       : `${name} fits on ${node} already.`,
     preview: async () =>
       moves

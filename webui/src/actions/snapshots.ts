@@ -42,12 +42,12 @@ export function snapshotActions(owner: Owner, { name: snapshot = '', createTime,
     rollBack:
       'vm' in owner
         ? action('Roll back', 'RollBackVm', request, command('rollback'), {
-            confirm: `All changes of the disks and settings of ${name} ${since} are lost.`,
-            fields: [check('start', 'Power the VM off before, and start it afterwards', '--start')],
+            confirm: `All changes to the disks and settings of ${name} ${since} are lost.`,
+            fields: [check('start', 'Power the VM off first, and start it afterwards', '--start')],
             typed: name,
           })
         : action('Roll back', 'RollBackVolume', request, command('rollback'), {
-            confirm: `All that was written to ${name} ${since} is lost.`,
+            confirm: `Everything that was written to ${name} ${since} is lost.`,
             typed: name,
           }),
     rename: action('Rename', `Rename${kind}Snapshot`, request, command('rename'), {

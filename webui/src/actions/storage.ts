@@ -7,8 +7,8 @@ import { editing } from './conflict';
 import { ARGUMENT, enumeration, integer, list, NO_FLAG, named, oneOf, required, secret, size, text } from './field';
 
 const CEPH_POOL = [
-  integer('copies', 'Copies', '--replicas'),
-  integer('leastCopies', 'Minimum copies', '--least'),
+  integer('copies', 'Replicas', '--replicas'),
+  integer('leastCopies', 'Minimum replicas', '--least'),
   size('quotaBytes', 'Quota', '--quota', { empty: '0' }),
 ];
 const flag = text('flag', 'Flag', ARGUMENT, {

@@ -124,14 +124,14 @@ export const importVm = action(
   {},
   ({ _files = '' }) => pvc`vm import ${/\.ova$/i.test(_files) ? _files : 'FOLDER'}`,
   {
-    confirm: 'The upload goes on in the background. Keep this tab open.',
+    confirm: 'The upload continues in the background. Keep this tab open.',
     background: ({ name, _files }) => `Import of ${name?.trim() || _files}`,
     fields: [
       file('_files', 'Files', NO_FLAG, {
         input: 'files',
         hint: 'An OVA file; all files of an export; or an .ovf, .vmx, .conf or .xml with its disks.',
       }),
-      text('name', 'Another name', '--name', { hint: 'An export also gets new MAC addresses then.' }),
+      text('name', 'New name', '--name', { hint: 'With a new name, an exported VM also gets new MAC addresses.' }),
       text('pool', 'Storage pool', '--pool', { choices: poolChoices }),
       buses('bus', 'Bus of the disks', '--bus', { hint: "Default: the source's, or else SATA." }),
       ...nicFields('Instead of the saved NICs, in their order.'),

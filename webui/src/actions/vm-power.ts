@@ -68,7 +68,7 @@ export function vmPowerActions(names: string[]) {
       about('Power off', 'The guest is powered off at once. Unsaved data is lost.'),
     ),
     disable: action('Disable', 'DisableVm', {}, pvc`vm disable ${names}`, {
-      ...about('Disable', 'The guest is shut down and marked as off on purpose.'),
+      ...about('Disable', 'The guest is shut down and marked as disabled.'),
       fields: [check('force', 'Power off at once', '--force')],
     }),
     undefine: action('Remove, keep volumes', 'DeleteVm', {}, pvc`vm undefine ${names}`, {

@@ -81,10 +81,10 @@ export function volumeActions(volume: Volume) {
   const image = volume.spec?.image;
   const next = () => (image ? '/images' : '/storage/volumes');
   return {
-    resize: action('Enlarge', 'ResizeVolume', { name, sizeBytes: volume.spec?.sizeBytes }, command('resize'), {
-      title: `Enlarge ${name}`,
+    resize: action('Resize', 'ResizeVolume', { name, sizeBytes: volume.spec?.sizeBytes }, command('resize'), {
+      title: `Resize ${name}`,
       obstacle: image && 'An image never changes.',
-      fields: [size('sizeBytes', 'New size', ARGUMENT, required)],
+      fields: [size('sizeBytes', 'New size', ARGUMENT, { ...required, hint: 'Such as 40G. A volume can only grow.' })],
     }),
     clone: action('Clone', 'CreateVolume', { spec: copy }, command('clone'), {
       subject: `volume/${name}`,

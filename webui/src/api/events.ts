@@ -11,9 +11,9 @@ export const socketProblem = signal<string | undefined>(undefined);
 const PROBE = '/api/v1/whoami';
 const PROBE_TIMEOUT = 35_000;
 const PROBLEMS = {
-  closed: 'WebSockets do not reach the gateway. A reverse proxy must pass the headers Upgrade and Connection on.',
+  closed: 'WebSockets do not reach the gateway. A reverse proxy must forward the Upgrade and Connection headers.',
   refused:
-    'The gateway refuses WebSockets from this page. A reverse proxy must pass the header Host on, with its port.',
+    'The gateway refuses WebSockets from this page. A reverse proxy must forward the Host header, with its port.',
 };
 
 export const socketUrl = (path: string) => location.origin.replace('http', 'ws') + path;

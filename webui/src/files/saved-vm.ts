@@ -20,7 +20,7 @@ async function smallFiles(descriptor: string, files: Map<string, Blob>) {
   const disks = [...files].filter((entry) => DISK.test(entry[0]) && !isSmall(entry) && !/\.yaml$/i.test(descriptor));
   for (const [name, disk] of disks.slice(0, HEADERS_MAX)) small.push([name, disk.slice(0, HEADER_BYTES)]);
   if (small.reduce((sum, [, file]) => sum + file.size, 0) > TEXT_BYTES_MAX)
-    throw new Error('The descriptors are larger than 700 KiB. pvc vm import takes them');
+    throw new Error('The descriptors are larger than 700 KiB. Use pvc vm import');
   return Promise.all(
     small.map(async ([name, file]) => ({ name, data: toBase64(new Uint8Array(await file.arrayBuffer())) })),
   );
@@ -28,7 +28,7 @@ async function smallFiles(descriptor: string, files: Map<string, Blob>) {
 
 export async function openSavedVm(chosen: File[]): Promise<{ request: ImportVmRequest; files: Map<string, Blob> }> {
   if (chosen.some((file) => /\.(zip|vma(\.\w+)?)$/i.test(file.name)))
-    throw new Error('A browser can’t unpack zip and vzdump archives. pvc vm import takes them');
+    throw new Error('A browser can’t unpack zip and vzdump archives. Use pvc vm import');
   const archive = chosen.find((file) => /\.ova$/i.test(file.name));
   const files = archive ? await tarMembers(archive) : new Map<string, Blob>(chosen.map((file) => [file.name, file]));
   const [descriptorName, ...more] = [...files.keys()].filter((name) => (archive ? /\.ovf$/i : DESCRIPTOR).test(name));
@@ -46,7 +46,7 @@ export async function openSavedVm(chosen: File[]): Promise<{ request: ImportVmRe
 export function joined(parts: FilePart[], files: Map<string, Blob>): Blob {
   const pieces = parts.map(({ file = '', offset = 0, sizeBytes = 0, sparse }) => {
     const whole = files.get(file);
-    if (!whole || sparse) throw new Error('A browser can’t join a split sparse disk. pvc vm import takes it');
+    if (!whole || sparse) throw new Error('A browser can’t join a split sparse disk. Use pvc vm import');
     return whole.slice(Number(offset), Number(sizeBytes) ? Number(offset) + Number(sizeBytes) : undefined);
   });
   return new Blob(pieces);

@@ -21,7 +21,7 @@ export async function tarMembers(archive: Blob): Promise<Map<string, Blob>> {
     if (!header.some(Boolean)) break;
     const size = Number(next.size ?? sizeOf(header.subarray(124, 136)));
     at += BLOCK;
-    if (!(at + size <= archive.size)) throw new Error('The file is no tar archive, or it is not complete');
+    if (!(at + size <= archive.size)) throw new Error('The file is not a tar archive, or it is incomplete');
     const content = archive.slice(at, at + size);
     at += Math.ceil(size / BLOCK) * BLOCK;
     const kind = textOf(header.subarray(156, 157)) || '0';

@@ -24,7 +24,7 @@ async function pieceOf(file: Blob, before: Checksum, limit = file.size) {
 
 /** The checksum up to `end`. That lies before `known` if a node has failed, and resumes at its checkpoint. */
 async function checksumTo(file: Blob, known: Checksum, end: number): Promise<Checksum> {
-  if (end > file.size) throw new Error('The upload was begun with a larger file');
+  if (end > file.size) throw new Error('The upload was started with a larger file');
   let sum = end < known.bytes ? EMPTY : known;
   while (sum.bytes < end) ({ sum } = await pieceOf(file, sum, end));
   return sum;

@@ -27,7 +27,7 @@ function FailedTasks() {
   return (
     <div class="notice bad" role="alert">
       <p class="grow">
-        {first.kind} of <Subject of={first.subject} /> failed: {first.message}{' '}
+        The task {first.kind} for <Subject of={first.subject} /> failed: {first.message}{' '}
         {failed.length > 1 && <a href="/tasks?q=failed">({failed.length - 1} more)</a>}
       </p>
       <button type="button" onClick={forget}>
@@ -113,7 +113,7 @@ export function Notices() {
     <>
       {leaderMissing.value && <NoLeader />}
       {staleSince.value && !leaderMissing.value && (
-        <p class="notice">The connection was lost. This is the state of {clock(staleSince.value)}. Reconnecting…</p>
+        <p class="notice">The connection was lost. This is the state as of {clock(staleSince.value)}. Reconnecting…</p>
       )}
       {disarmed && (
         <div class="notice">

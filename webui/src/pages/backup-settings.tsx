@@ -9,8 +9,7 @@ import { State } from '../parts/icon';
 import { Commands, Facts, Panel } from '../parts/layout';
 import { Table } from '../parts/table';
 import type { Query } from '../state/query';
-import { bytes, clock, count, nameOf, some } from '../text/format';
-import { showTime } from '../text/units';
+import { bytes, clock, count, every, nameOf, some } from '../text/format';
 
 const DAY = 86_400;
 
@@ -18,7 +17,7 @@ const covers = ({ tags, volumes }: BackupPlanSpec = {}) =>
   (tags?.length ? `tag ${tags.join(', ')}` : 'all VMs') + (volumes ? ', images, unused volumes' : '');
 
 function when({ days = [], at, timeZone, everySeconds = 0 }: BackupPlanSpec = {}) {
-  const interval = everySeconds % DAY ? `, every ${showTime(everySeconds)}` : '';
+  const interval = everySeconds % DAY ? `, ${every(everySeconds)}` : '';
   return `${days.join(', ')} ${at} ${timeZone}${interval}`.trim();
 }
 
@@ -49,7 +48,7 @@ export const Plans = ({
               When: column.long(({ spec }) => when(spec)),
               'Next run': column.time((plan) => plan.nextTime),
               Keep: ({ spec }) => spec?.keep,
-              'Restore tests': ({ spec }) => (spec?.testDays ? `every ${spec.testDays}d` : 'none'),
+              'Restore tests': ({ spec }) => (spec?.testDays ? every(spec.testDays * DAY) : 'none'),
             })}
           />
         )}

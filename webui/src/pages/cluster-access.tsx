@@ -99,7 +99,7 @@ export function Certificates() {
               of={{
                 Fingerprint: root,
                 Expires: dateTime(expireTime),
-                'Step of the rotation': step && STEPS[step],
+                'Rotation step': step && STEPS[step],
                 'Waiting for': waitsFor?.join('; '),
                 'Not renewed yet': holders(ending),
               }}

@@ -13,7 +13,7 @@ import { Progress } from '../parts/progress';
 import { Table } from '../parts/table';
 import { useQuery } from '../state/query';
 import { cluster, faults, tasks } from '../state/store';
-import { bytes, clock, mebibytes, milliseconds, nameOf, some, word } from '../text/format';
+import { bytes, clock, count, mebibytes, milliseconds, nameOf, some, word } from '../text/format';
 
 const Plan = ({ nodes, problem, help, last }: UpgradePlan) => (
   <>
@@ -128,7 +128,7 @@ export function NewHosts() {
                 Hardware: column.long(
                   ({ hardware }) =>
                     hardware &&
-                    `${hardware.model ?? ''} ${hardware.serial ?? ''}, ${hardware.cpus} CPUs, ${mebibytes(hardware.memoryMib)}`,
+                    `${hardware.model ?? ''} ${hardware.serial ?? ''}, ${count(hardware.cpus ?? 0, 'CPU')}, ${mebibytes(hardware.memoryMib)}`,
                 ),
                 Disks: column.long(({ hardware }) =>
                   hardware?.disks

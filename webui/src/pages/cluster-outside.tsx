@@ -14,7 +14,7 @@ import { nameOf, word } from '../text/format';
 function notifierState({ status }: Notifier): Condition {
   if (status?.problem) return { text: 'failing', tone: 'bad' };
   return status?.queue?.length
-    ? { text: `${status.queue.length} waiting`, tone: 'busy' }
+    ? { text: `${status.queue.length} queued`, tone: 'busy' }
     : { text: 'ready', tone: 'ok' };
 }
 
@@ -26,13 +26,13 @@ export const Notifications = () => (
           <Table
             rows={notifiers}
             id={nameOf}
-            empty="There are no notifiers, so nobody is told of faults and dead hosts."
+            empty="There are no notifiers, so nobody is notified of faults or failed hosts."
             actions={(notifier) => notifierActions(nameOf(notifier))}
             columns={(column) => ({
               Name: nameOf,
               State: column.state(notifierState),
               Kind: ({ spec }) => word(spec?.kind, 'NOTIFIER_KIND'),
-              'Lowest severity': ({ spec }) => word(spec?.severity, 'SEVERITY'),
+              'Minimum severity': ({ spec }) => word(spec?.severity, 'SEVERITY'),
               Server: ({ spec }) => spec?.url,
               Recipients: column.long(({ spec }) => spec?.to?.join(', ')),
               'Last delivery': column.time(({ status }) => status?.deliverTime),
@@ -70,15 +70,15 @@ export function SingleSignOn() {
                   Issuer: spec.issuer,
                   'Client ID': spec.clientId,
                   'Redirect URI': redirect,
-                  'Single users': spec.userRoles?.map(({ user, role }) => `${user}: ${word(role, 'ROLE')}`).join(', '),
-                  Roles: spec.roles?.map(({ group, role }) => (
+                  'User roles': spec.userRoles?.map(({ user, role }) => `${user}: ${word(role, 'ROLE')}`).join(', '),
+                  'Group roles': spec.roles?.map(({ group, role }) => (
                     <p>
                       {group}: {word(role, 'ROLE')}
                     </p>
                   )),
                   Scopes: spec.scopes?.join(', '),
-                  'Claim with the name': spec.nameClaim,
-                  'Claim with the groups': spec.groupsClaim,
+                  'Name claim': spec.nameClaim,
+                  'Groups claim': spec.groupsClaim,
                   Userinfo: spec.noUserinfo && 'not used',
                   'Other audiences': spec.audiences?.join(', '),
                   'Private CA': spec.caPem && 'trusted',

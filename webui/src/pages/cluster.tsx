@@ -9,7 +9,7 @@ import { Commands, Facts, Heading, Panel, Tabs } from '../parts/layout';
 import { rolesOf } from '../parts/memory-map';
 import { Table } from '../parts/table';
 import { cluster, nodes } from '../state/store';
-import { bytes, capital, duration, nameOf, number, word } from '../text/format';
+import { bytes, capital, exactDuration, nameOf, number, word } from '../text/format';
 import { Certificates, Tokens, Users } from './cluster-access';
 import { Audit } from './cluster-audit';
 import { NewHosts, Upgrade } from './cluster-hosts';
@@ -43,7 +43,7 @@ function Summary() {
                 row.member?.voter ? 'voter' : row.spec?.standby ? 'standby' : word(row.spec?.role, 'NODE_ROLE'),
                 ...rolesOf(nameOf(row)),
               ].join(', '),
-            'Entries behind': column.amount(({ member }) => member && (member.behind ?? 0)),
+            'Log entries behind': column.amount(({ member }) => member && (member.behind ?? 0)),
             'fsync, 99th percentile': column.amount(
               ({ member }) => member?.health?.fsyncP99Ms || undefined,
               (value) => `${number(value)} ms`,
@@ -62,16 +62,16 @@ function Summary() {
                 'Web address': settings.webAddress,
                 'Admission control': word(settings.admission, 'ADMISSION'),
                 Balancing: word(settings.balance, 'BALANCE'),
-                'Fence delay': settings.fenceDelaySeconds ? `${settings.fenceDelaySeconds} s` : '',
-                'Hang timeout': settings.hangTimeoutSeconds ? `${settings.hangTimeoutSeconds} s` : 'never',
+                'Fence delay': settings.fenceDelaySeconds ? exactDuration(settings.fenceDelaySeconds) : '',
+                'Hang timeout': settings.hangTimeoutSeconds ? exactDuration(settings.hangTimeoutSeconds) : 'never',
                 'Migrations per node': settings.migrationsPerNode,
-                'Bandwidth of a migration': settings.migrationBandwidthMib
+                'Bandwidth per migration': settings.migrationBandwidthMib
                   ? `${settings.migrationBandwidthMib} MiB/s`
                   : 'no limit',
                 'Migration network': settings.migrationNetwork,
                 'Storage network': settings.storageNetwork,
                 'Replace a failed voter': settings.replaceVoterAfterSeconds
-                  ? `after ${duration(settings.replaceVoterAfterSeconds)}`
+                  ? `after ${exactDuration(settings.replaceVoterAfterSeconds)}`
                   : 'never',
                 'Floating address':
                   settings.floatingAddress && `${settings.floatingAddress} on ${settings.floatingDevice}`,
@@ -92,8 +92,8 @@ function Summary() {
             <p class="in quiet">
               {settings &&
                 (disarmed
-                  ? 'It is off. The VMs of a failed node stay off.'
-                  : 'It is on. Power it off before work on the network or the power supply.')}
+                  ? 'It is disabled. The VMs of a failed node stay off.'
+                  : 'It is enabled. Disable it before you work on the network or the power supply.')}
             </p>
           </Panel>
           <Panel title="Backup" tools={<Buttons actions={[clusterActions.backup, clusterActions.restore]} />}>

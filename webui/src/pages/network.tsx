@@ -53,7 +53,7 @@ export function NetworkFacts({ network }: { network: Network }) {
         Domain: managed?.domain,
         'Name servers': managed?.nameServers?.join(', '),
         NAT: managed && !managed.management && yesNo(managed.nat),
-        Management: managed?.management && "outside it, its VMs reach only the coordinators' API",
+        Management: managed?.management && "outside this network, its VMs reach only the coordinators' API",
         Device: bridged?.device,
         MTU: mtu || 'automatic',
         VMs: vmsInNetwork(nameOf(network)).length,
@@ -236,18 +236,21 @@ function Nat({ network, name }: Props) {
           columns={() => ({
             Name: (one) => one.name,
             Protocol: (one) => word(one.protocol, 'FORWARD_PROTOCOL'),
-            Outside: (one) => `${one.address || 'floating address'}, port ${one.port}`,
+            External: (one) => `${one.address || 'floating address'}, port ${one.port}`,
             Guest: (one) => `${one.to}, port ${one.toPort || one.port}`,
           })}
         />
       </Panel>
-      <Panel title="Outside addresses" tools={<Button action={address} />}>
+      <Panel title="External IPs" tools={<Button action={address} />}>
         <Table
           rows={network.outsideAddresses}
           id={(one) => one.address}
           empty="No guest has an external IP."
           actions={(one) => [remove.address(one.address)]}
-          columns={(column) => ({ Outside: column.mono((one) => one.address), Guest: column.mono((one) => one.to) })}
+          columns={(column) => ({
+            'External IP': column.mono((one) => one.address),
+            Guest: column.mono((one) => one.to),
+          })}
         />
       </Panel>
       <Commands lines={[pvc`network forward list ${name}`, pvc`network address list ${name}`]} />

@@ -122,7 +122,7 @@ function Capacity() {
     <>
       <p class="statement">
         {next
-          ? `At its present growth, pool ${next.name} is full on ${dateTime(next.fullTime)}.`
+          ? `At its current growth rate, pool ${next.name} will be full on ${dateTime(next.fullTime)}.`
           : 'No pool is forecast to fill up.'}
       </p>
       <Panel title="Storage pools" tools={<span class="faint">A forecast needs growth, and an hour of history.</span>}>

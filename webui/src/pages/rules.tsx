@@ -7,7 +7,8 @@ import { Commands, Heading, Panel } from '../parts/layout';
 import { Table } from '../parts/table';
 import { useQuery } from '../state/query';
 import { rules } from '../state/store';
-import { nameOf, some, word } from '../text/format';
+import { affinityText } from '../text/affinity';
+import { nameOf, some } from '../text/format';
 
 export function RulesPage() {
   // The watch does not send a rule again when its VMs move.
@@ -31,8 +32,7 @@ export function RulesPage() {
                 State: column.state((rule) =>
                   rule.brokenBy?.length ? { text: 'violated', tone: 'warn' } : { text: 'satisfied', tone: 'ok' },
                 ),
-                Rule: ({ spec }) =>
-                  `${word(spec?.strength, 'RULE_STRENGTH')} be ${word(spec?.kind, 'RULE_KIND')} ${some(spec?.nodes)}`,
+                Rule: ({ spec }) => affinityText(spec),
                 Tag: (rule) => rule.spec?.tag,
                 VMs: column.long((rule) => some(rule.appliesTo)),
                 'Violated by': column.long((rule) => some(rule.brokenBy)),

@@ -47,7 +47,7 @@ function SessionEnded() {
     <p class="notice">
       The session of {ended.value.identity} has ended: {ended.value.reason.split(';')[0]}.
       {form?.fields && ` Your input in "${form.title ?? form.label}" is kept.`}
-      {transfers.value.some(isActive) && ' Uploads go on when you sign in here, or in another tab.'}
+      {transfers.value.some(isActive) && ' Uploads continue when you sign in here, or in another tab.'}
     </p>
   );
 }
@@ -93,7 +93,8 @@ export function SignIn({ problem }: { problem: Signal<Error | undefined> }) {
         <SessionEnded />
         {noQuorum && (
           <p class="notice bad">
-            {noQuorum.replace(/; (.*)/s, (_, help) => `. ${capital(help)}`)}. A password lets you in to read.
+            {noQuorum.replace(/; (.*)/s, (_, help) => `. ${capital(help)}`)}. You can still sign in with a password, for
+            read-only access.
           </p>
         )}
         {provider && !noQuorum && (

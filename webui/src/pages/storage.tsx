@@ -44,7 +44,7 @@ function Pools() {
                 'Expected to be full': column.time((pool) => usage.get(poolId(pool))?.fullTime),
                 Volumes: column.amount((pool) => pool.volumes ?? 0),
                 Kind: (pool) => pool.kind,
-                Location: (pool) => pool.path || (pool.copies ? `${pool.copies} copies` : ''),
+                Location: (pool) => pool.path || (pool.copies ? count(pool.copies, 'replica') : ''),
                 Problem: { value: (pool) => pool.problem, look: 'long bad' },
               })}
             />
@@ -70,7 +70,7 @@ function CephState({ ceph, osds }: { ceph: CephStatus; osds?: Osd[] }) {
                 tone={ceph.health === 'ok' ? 'ok' : ceph.health === 'warning' ? 'warn' : 'bad'}
               />
             ),
-            'Data with all copies': ceph.health && `${number(Math.floor((ceph.completePercent ?? 0) * 10) / 10)} %`,
+            'Fully replicated': ceph.health && `${number(Math.floor((ceph.completePercent ?? 0) * 10) / 10)} %`,
             'Recovery ends in': Number(ceph.recoverySeconds) > 0 && duration(Number(ceph.recoverySeconds)),
             Monitors: ceph.monitors?.join(', '),
             FSID: ceph.fsid,

@@ -102,7 +102,7 @@ function Pending({ vm }: Props) {
       <Table
         rows={vm.status.pendingSettings}
         id={(setting) => setting.name}
-        empty="The guest does not have all of the settings yet, such as changes of cloud-init or of addresses."
+        empty="Some changes, such as to cloud-init or to addresses, are not applied yet."
         columns={(column) => ({
           Setting: (setting) => setting.name,
           'Running now': column.long((setting) => setting.running),

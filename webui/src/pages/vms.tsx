@@ -64,7 +64,7 @@ export function VmsPage() {
           rows={rows}
           empty={
             problem ??
-            (vms.all.length ? 'No VM matches the filter.' : 'There are no VMs yet. The overview leads to the first.')
+            (vms.all.length ? 'No VM matches the filter.' : 'There are no VMs yet. The overview helps you create one.')
           }
         />
       </div>

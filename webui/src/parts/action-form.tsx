@@ -83,7 +83,7 @@ function Clashes({ field, clashes, input }: { field: Field; clashes: Clash[]; in
         </dl>
       ))}
       <button type="button" onClick={() => input.change(field.path, input.base[field.path] ?? '')}>
-        {clashes[0]?.key === undefined ? 'Take the other value' : 'Drop all my changes'}
+        {clashes[0]?.key === undefined ? 'Use their value' : 'Discard all my changes'}
       </button>
     </div>
   );

@@ -119,7 +119,7 @@ export function BackupList({ repositories, subject, preferred }: Props) {
               actions={(backup) => backupActions(chosen, backup)}
               columns={(column) => ({
                 Time: column.time((backup) => backup.time),
-                Of: {
+                Object: {
                   value: (backup) => backup.subject,
                   show: (backup) => (
                     <>

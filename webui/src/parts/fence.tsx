@@ -87,7 +87,7 @@ export function AffectedVms({ incident }: { incident: Incident }) {
       title={`Where the VMs of ${incident.nodes?.[0]} are`}
       tools={
         <span class="faint">
-          {count((incident.vms?.length ?? 0) + (incident.moreVms ?? 0), 'VM')} at the failure,{' '}
+          {count((incident.vms?.length ?? 0) + (incident.moreVms ?? 0), 'VM')} when it failed at{' '}
           {clock(incident.startTime)}
         </span>
       }

@@ -34,7 +34,7 @@ function IncidentCard({ incident }: { incident: Incident }) {
         {incident.faults?.includes('vms-wait-for-a-node') && <FirstWaiting />}
         {following.length > 0 && (
           <button type="button" class="plain" aria-expanded={expanded} onClick={() => setExpanded(!expanded)}>
-            {expanded ? 'Hide' : 'Show'} its {count(following.length, 'fault')}
+            {expanded ? 'Hide' : 'Show'} {count(following.length, 'fault')}
           </button>
         )}
       </div>
@@ -88,7 +88,7 @@ export const IncidentTable = ({ incidents }: { incidents: Incident[] }) => (
         ),
         look: 'long',
       },
-      Began: { ...column.time((incident) => incident.startTime), look: 'mono wide-only' },
+      Started: { ...column.time((incident) => incident.startTime), look: 'mono wide-only' },
     })}
   />
 );

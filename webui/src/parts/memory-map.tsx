@@ -112,7 +112,7 @@ export function MemoryMap() {
           <span>Node</span>
           <span>Memory assigned to VMs</span>
           <span class="num">Free</span>
-          <span class="wide-only">May it fail?</span>
+          <span class="wide-only">Failover possible?</span>
         </li>
         {nodes.all.map((node) => (
           <Row

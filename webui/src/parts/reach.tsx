@@ -85,8 +85,8 @@ export function Reach() {
         <div role="status">
           {debounced === values && <Result values={values} />}
           <p class="faint small">
-            By PVC's rules for a new connection. No packet is sent. Firewalls and routes in guests or outside, the spoof
-            check and faults are not considered.
+            Based on PVC's rules for a new connection. No packet is sent. Firewalls and routes in guests or outside, the
+            spoof check and faults are not considered.
           </p>
         </div>
       </form>

@@ -27,7 +27,7 @@ export function SpaceMap() {
   ].filter((block) => block.size);
   if (!blocks.length) return null;
   return (
-    <Panel title="What takes the space">
+    <Panel title="Space usage">
       <div class="in field">
         <div class="strip" aria-hidden="true">
           {blocks.map(({ label, size, href }) => (
@@ -45,7 +45,7 @@ export function SpaceMap() {
           ))}
         </div>
         <p class="quiet">
-          By the size of the volumes, without snapshots. They may occupy less.{' '}
+          By provisioned size, without snapshots. Volumes may occupy less.{' '}
           {unused.length > 0 && (
             <>
               Unused: <a href={UNUSED}>{count(unused.length, 'volume')}</a> with {bytes(sizeOf(unused))}.

@@ -67,7 +67,7 @@ export function returnFromProvider(): { page: string; finish(): Promise<void> } 
     page,
     async finish() {
       // Without a flow, anybody may have made this address, so its text is not shown.
-      if (!flow) throw new Error('This sign-in was not begun in this tab.');
+      if (!flow) throw new Error('This sign-in was not started in this tab.');
       if (!code) throw new Error(`The provider has refused the sign-in: ${error_description || error}`);
       await signIn({ flow, code, state });
     },

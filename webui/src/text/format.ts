@@ -11,7 +11,8 @@ export const sum = <T>(items: T[], amount: (item: T) => Amount | undefined) =>
   items.reduce((total, item) => total + Number(amount(item) ?? 0), 0);
 const NUMBER = new Intl.NumberFormat('en', { maximumFractionDigits: 1 });
 export const number = (value: Amount = 0) => NUMBER.format(Number(value));
-export const count = (amount: number, noun: string) => `${number(amount)} ${noun}${amount === 1 ? '' : 's'}`;
+export const count = (amount: number, noun: string, plural = `${noun}s`): string =>
+  `${number(amount)} ${number(amount) === '1' ? noun : plural}`;
 export const capital = (text = '') => text.charAt(0).toUpperCase() + text.slice(1);
 export const yesNo = (value: unknown) => (value ? 'yes' : 'no');
 
@@ -41,6 +42,23 @@ export function duration(seconds: number): string {
   if (seconds < 172_800) return `${Math.round(seconds / 3600)} h`;
   return count(Math.round(seconds / 86_400), 'day');
 }
+
+/** For settings, which must not be rounded: "1 h 30 min". */
+export function exactDuration(seconds: number): string {
+  const days = Math.floor(seconds / 86_400);
+  const hours = Math.floor(seconds / 3600) % 24;
+  const minutes = Math.floor(seconds / 60) % 60;
+  const parts = [
+    days && count(days, 'day'),
+    hours && `${hours} h`,
+    minutes && `${minutes} min`,
+    seconds % 60 && `${seconds % 60} s`,
+  ];
+  return parts.filter(Boolean).join(' ') || '0 s';
+}
+
+export const every = (seconds: number): string =>
+  seconds === 86_400 ? 'every day' : `every ${exactDuration(seconds)}`;
 
 export const milliseconds = (time?: string) => (time ? Date.parse(time) : 0);
 /** In whole seconds. */

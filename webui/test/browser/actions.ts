@@ -63,7 +63,7 @@ export async function changeNetworks() {
   assert.deepEqual([acl?.[0]?.ports?.map((port) => port.first), acl?.[0]?.description], [[443], MARKUP]);
   await act(networkActions(await lan()).forward, {
     Name: 'print',
-    'Outside port': '8631',
+    'External port': '8631',
     'Guest address': '10.1.0.7',
     'Guest port': '631',
   });

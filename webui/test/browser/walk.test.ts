@@ -206,11 +206,11 @@ test('the web interface on a local cluster', async (context) => {
       await eventually(async () => assert.match(await page.title(), new RegExp(`${dead}.* failed`)));
       await setHidden(false);
       await tab.sees(`${dead} is unreachable`, 'h1');
-      await tab.sees(/May still be running: web1.*Show its \d+ faults?/, '.incident');
+      await tab.sees(/May still be running: web1.*Show \d+ faults?/, '.incident');
       await page.locator('.fault', { hasText: `${dead}: node unreachable` }).waitFor({ state: 'detached' });
       await page
         .locator('.incident', { hasText: 'running: web1' })
-        .getByRole('button', { name: /^Show its/ })
+        .getByRole('button', { name: /^Show \d/ })
         .click();
       await tab.sees(`${dead}: node unreachable`, '.incident .fault');
       await tab.picture('incident');

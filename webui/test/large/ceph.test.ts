@@ -49,7 +49,7 @@ test('Ceph', async (context) => {
       await tab.act(['Add Ceph pool'], { Name: 'vms', Quota: '1G' });
       const pool = async () => (await storage()).pools?.find((one) => one.name === 'vms');
       await eventually(async () => assert.equal(Number((await pool())?.quotaBytes), 2 ** 30));
-      await tab.sees(/vms.*of 1 GiB.*3 copies/, 'tr');
+      await tab.sees(/vms.*of 1 GiB.*3 replicas/, 'tr');
       await tab.act(['Actions for vms', 'Edit pool'], { Quota: '' });
       await eventually(async () => assert.equal(Number((await pool())?.quotaBytes ?? 0), 0));
     },
@@ -95,7 +95,7 @@ test('Ceph', async (context) => {
     async 'a disk that data needs is not removed, and a file has no light'() {
       assert.match(String(await tab.answer(['Actions for osd.0', 'Remove'])), /osd-expendable/);
       await tab.press('Actions for osd.0');
-      await tab.press('Turn light on');
+      await tab.press('Turn locate LED on');
       await tab.sees(/led|light/, 'dialog [role=alert]');
       await page.keyboard.press('Escape');
     },

@@ -160,11 +160,11 @@ test('images, exports and imports', async (context) => {
         assert.match(String(await tab.answer(IMPORT, { Files })), /vm\/web1/);
         await cluster.typed(`storage volume add x${name}-data 1M`);
         assert.match(
-          String(await tab.answer(IMPORT, { Files, 'Another name': `x${name}` })),
+          String(await tab.answer(IMPORT, { Files, 'New name': `x${name}` })),
           /-data: a volume of that name exists/,
         );
         await cluster.shows(`storage volume list x${name} -o name`, /^\S+-data\n$/);
-        await tab.act(IMPORT, { Files, 'Another name': name });
+        await tab.act(IMPORT, { Files, 'New name': name });
         await page.getByRole('link', { name: 'Open', exact: true }).click();
         await tab.sees(name, 'h1');
         await hasDisk(`${name}-root`);
@@ -175,7 +175,7 @@ test('images, exports and imports', async (context) => {
           [Buffer.from(DISK).fill(0, 4 * MIB), /CRC-32/],
         ] as const) {
           writeFileSync(path(`${name}/web1-root.raw`), content);
-          assert.match(String(await tab.answer(IMPORT, { Files, 'Another name': 'damaged' })), reason);
+          assert.match(String(await tab.answer(IMPORT, { Files, 'New name': 'damaged' })), reason);
           await cluster.lacks('storage volume list', /damaged/);
         }
       }

@@ -33,7 +33,7 @@ test('hosts and certificates', async (context) => {
       mkdirSync(cwd);
       const { stdout: request } = await run('sh', ['-c', SIGNING_REQUEST], { cwd });
       await tab.visit('/cluster/certificates');
-      for (const revoke of ['Revoke', 'Revoke all of this identity']) {
+      for (const revoke of ['Revoke', 'Revoke all for this identity']) {
         const [own = '', root = ''] = await tab.answer(['Sign certificate'], {
           Name: 'alice',
           'Valid for': '2d',
@@ -56,15 +56,15 @@ test('hosts and certificates', async (context) => {
       const authority = () => cluster.json<Authority>('cluster ca status');
       const before = await authority();
       await cluster.typed(`certificate create bob --out ${cluster.folder}/bob`);
-      await tab.act(['Rotate the root']);
+      await tab.act(['Rotate the root CA']);
       await tab.sees(/^2 of 3/, 'dd');
       await cluster.typed('certificate renew');
       await tab.sees(/^admin\/bob$/, 'dd');
-      await tab.act(['Remove the old root']);
+      await tab.act(['Remove the old root CA']);
       const { root = '' } = await authority();
       assert.notEqual(root, before.root);
       await tab.sees(root, 'dd');
-      await tab.button('Rotate the root').waitFor();
+      await tab.button('Rotate the root CA').waitFor();
     },
     async 'leader, primary and voters change'() {
       await tab.visit('/cluster');

@@ -117,7 +117,7 @@ test('behind nginx', async (context) => {
     },
     async 'behind a wrong proxy, the pages work and say why consoles do not'() {
       for (const [port, reason] of [
-        [ports.withoutPort, 'Host on, with its port'],
+        [ports.withoutPort, 'Host header, with its port'],
         [ports.withoutUpgrade, 'Upgrade and Connection'],
       ] as const) {
         await signIn(`https://127.0.0.1:${port}/vms/web1?view=screen`);
@@ -145,10 +145,10 @@ test('behind nginx', async (context) => {
         Issuer: `https://${issuer}`,
         'Client ID': 'pvc',
         'Client secret': SECRET,
-        Roles: 'cn=admins,ou=Grüppen=admin',
+        'Group roles': 'cn=admins,ou=Grüppen=admin',
         'Private CA': readFileSync(`${folder}/ca.pem`, 'utf8'),
       });
-      await tab.act(['Edit provider'], { Roles: 'cn=admins,ou=Grüppen=admin\ncn=devs,ou=Grüppen = operator' });
+      await tab.act(['Edit provider'], { 'Group roles': 'cn=admins,ou=Grüppen=admin\ncn=devs,ou=Grüppen = operator' });
       await tab.sees('cn=devs,ou=Grüppen: operator');
       await tab.checkAccessibility();
     },
@@ -159,7 +159,7 @@ test('behind nginx', async (context) => {
       await tab.sees('cn=guests', '[role=alert]');
       await tab.picture('sign-in');
       await tab.load(`${origin}/?code=made&state=up`);
-      await tab.sees('not begun in this tab', '[role=alert]');
+      await tab.sees('not started in this tab', '[role=alert]');
     },
     async 'its user arrives at the page that was asked for, until the provider is removed'() {
       await signInAtProvider('ada-admins');

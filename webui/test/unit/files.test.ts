@@ -22,9 +22,9 @@ test('archives of tar, with long names', async () => {
     const members = await tarMembers(archive);
     assert.deepEqual([...members.keys()], [name, 'biome.json']);
     assert.equal(await members.get(name)?.text(), readFileSync('package.json', 'utf8'));
-    await assert.rejects(tarMembers(archive.slice(0, 1600)), /not complete/);
+    await assert.rejects(tarMembers(archive.slice(0, 1600)), /incomplete/);
   }
-  await assert.rejects(tarMembers(new Blob(['some text '.repeat(100)])), /no tar archive/);
+  await assert.rejects(tarMembers(new Blob(['some text '.repeat(100)])), /not a tar archive/);
 });
 
 test('a sparse member of a tar archive is refused', async () => {
