@@ -130,13 +130,13 @@ function Fields({ action, input, error }: { action: Action; input: FormInput; er
       )}
       {inputs(false)}
       {action.preview && <Preview load={action.preview} />}
+      {action.plan && !lacksFile && <Plan action={action} input={input} />}
       {fields.some((field) => field.advanced) && (
         <details ref={more}>
           <summary>More options</summary>
           {inputs(true)}
         </details>
       )}
-      {action.plan && !lacksFile && <Plan action={action} input={input} />}
     </>
   );
 }

@@ -218,6 +218,7 @@ test('images, exports and imports', async (context) => {
       await page.getByText('More options').click();
       await tab.fill({ 'Mapped networks': 'br7=20' });
       await tab.sees(/kept +net0: e1000 of "br7", network 20/, 'pre');
+      await page.locator('dialog pre + details[open]').waitFor();
       await tab.picture('import-plan');
       await tab.submit();
       await cluster.shows('vm network get pve', /bc:24:11:00:00:07/);
