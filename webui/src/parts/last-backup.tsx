@@ -3,13 +3,17 @@ import { useMemo } from 'preact/hooks';
 import type { BackupState } from '../api/schema';
 import { lastBackup } from '../model/backups';
 import { useQuery } from '../state/query';
+import { vms } from '../state/store';
 import { dateTime, nameOf } from '../text/format';
 import { endedTasks } from './backup-list';
 import { State } from './icon';
 
+/** With more VMs, their states are fetched less often. */
+const MANY = 500;
+
 /** By the name of the VM. */
 export function useBackupStates(): Map<string, BackupState> {
-  const states = useQuery('ListBackupStates', {}, 60, endedTasks()).data?.states;
+  const states = useQuery('ListBackupStates', {}, vms.all.length > MANY ? 60 : 10, endedTasks()).data?.states;
   return useMemo(() => new Map(states?.map((state) => [nameOf(state), state])), [states]);
 }
 
