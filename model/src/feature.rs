@@ -134,6 +134,9 @@ pub const SITE_CHOICES: u32 = 4;
 /// From this level on, the cluster can test its hardware, and nodes store the results.
 pub const CLUSTER_TEST: u32 = 4;
 
+/// From this level on, a checkpoint of the store writes only what has changed. Earlier builds can't read that.
+pub const DELTA_CHECKPOINTS: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };
@@ -227,7 +230,7 @@ pub fn refuse_below(world: &World, needed: u32, subject: &str, feature: &str) ->
     let why = if names.is_empty() { String::new() } else { format!(": {} cannot do more", names.join(", ")) };
     let detail = format!("{feature} needs feature level {needed}, and the cluster is at level {level}{why}");
     Err(Rejection::precondition("feature-level", subject, detail)
-        .help("upgrade all nodes; `pvc cluster status` shows the level"))
+        .help("upgrade all nodes; `pvc status --verbose` shows the level"))
 }
 
 #[cfg(test)]

@@ -415,6 +415,43 @@ pub enum Record {
     Request(RequestProto),
 }
 
+/// One change in the stream of checkpoints.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ChangeProto {
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5")]
+    pub change: Option<Change>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum Change {
+    #[prost(message, tag = "1")]
+    Object(ObjectProto),
+    #[prost(message, tag = "2")]
+    Request(RequestProto),
+    #[prost(message, tag = "3")]
+    RemovedObject(KeyProto),
+    #[prost(string, tag = "4")]
+    RemovedRequest(String),
+    /// Ends a checkpoint.
+    #[prost(message, tag = "5")]
+    Head(StateHeadProto),
+}
+
+/// The end of the stream of checkpoints.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct TailProto {
+    #[prost(uint64, tag = "1")]
+    pub blocks: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// About how many of the bytes a new generation would not have.
+    #[prost(uint64, tag = "3")]
+    pub obsolete_bytes: u64,
+    /// CRC-32C of all bytes.
+    #[prost(fixed32, tag = "4")]
+    pub crc: u32,
+}
+
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ObjectProto {
     #[prost(message, optional, tag = "1")]

@@ -71,6 +71,9 @@ pub(crate) trait StateEngine: Send + Sync + 'static {
     /// another member.
     fn checkpoint(&self, state: Arc<State>, replace: bool) -> oneshot::Receiver<io::Result<()>>;
 
+    /// See [`crate::Store::upgrade_format`].
+    fn upgrade_format(&self) {}
+
     fn close(&self) -> oneshot::Receiver<()>;
 }
 

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::codec::{
-    BatchProto, IdentityProto, LogEntryProto, LogHeadProto, LogIdProto, MembershipProto, NodeProto,
-    ObjectProto, Payload, Record, RecordProto, RequestProto, StateHeadProto, VoteProto, VotersProto, decode,
+    BatchProto, Change, ChangeProto, IdentityProto, LogEntryProto, LogHeadProto, LogIdProto, MembershipProto,
+    NodeProto, ObjectProto, Payload, Record, RecordProto, RequestProto, StateHeadProto, TailProto, VoteProto,
+    VotersProto, decode,
 };
 use crate::key::Key;
 use crate::rpc::{AppendRequestProto, EnvelopeProto, SnapshotHeaderProto, VoteRequestProto};
@@ -120,6 +121,22 @@ async fn the_state_is_written_as_ever() {
     check("snapshot.pvcsnap", &bytes);
     let back = crate::snapshot::read(&bytes[..]).await.unwrap();
     assert_eq!((back.head(), back.entries), (state_head(), state.entries));
+}
+
+#[test]
+fn checkpoints_are_written_as_ever() {
+    let key = (&Key::new("vm", "a").unwrap()).into();
+    let changes = [
+        ("change-object.bin", Change::Object(ObjectProto { revision: 41, ..ObjectProto::default() })),
+        ("change-request.bin", Change::Request(RequestProto { revision: 41, ..RequestProto::default() })),
+        ("change-removed-object.bin", Change::RemovedObject(key)),
+        ("change-removed-request.bin", Change::RemovedRequest("0198-request".into())),
+        ("change-head.bin", Change::Head(state_head())),
+    ];
+    for (name, change) in changes {
+        golden(name, &ChangeProto { change: Some(change) });
+    }
+    golden("tail.bin", &TailProto { blocks: 2, bytes: 3000, obsolete_bytes: 100, crc: 7 });
 }
 
 #[test]

@@ -47,6 +47,8 @@ pub struct Options {
     pub timing: Timing,
     pub limits: Limits,
     pub checkpoint: Checkpoint,
+    /// Keeps the directory readable for earlier releases, until [`crate::Store::upgrade_format`] is called.
+    pub keep_format: bool,
     /// The seed for the election timeouts. `None`: a random seed.
     pub seed: Option<u64>,
     /// Members to ask for the state if this member's state database is lost and its log does not reach back
@@ -65,6 +67,7 @@ impl Options {
             timing: Timing::default(),
             limits: Limits::default(),
             checkpoint: Checkpoint::default(),
+            keep_format: false,
             seed: None,
             peers: Vec::new(),
             pause: None,

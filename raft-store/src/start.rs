@@ -42,6 +42,9 @@ impl Store {
             Engine::Memory(disk) => disk.open(&options.cluster_id, options.me.id)?,
             Engine::Disk { dir } => crate::disk::open(dir, &options).await?,
         };
+        if !options.keep_format {
+            opened.state.upgrade_format();
+        }
         let caller = Caller {
             transport,
             cluster_id: options.cluster_id.as_str().into(),

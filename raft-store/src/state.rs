@@ -238,6 +238,12 @@ impl State {
         self.ages.remove(&(at_ms, id));
     }
 
+    pub fn remove_request(&mut self, id: &str) {
+        if let Some((id, recorded)) = self.requests.remove_with_key(id) {
+            self.ages.remove(&(recorded.at_ms, id));
+        }
+    }
+
     /// The head of a snapshot: everything except its records.
     pub fn head(&self) -> StateHeadProto {
         StateHeadProto {

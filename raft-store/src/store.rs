@@ -284,6 +284,12 @@ impl Store {
         self.inner.figures.checkpoint_age()
     }
 
+    /// From now on, a checkpoint writes only what has changed. After the next one, releases up to 0.2.0 refuse
+    /// the directory.
+    pub fn upgrade_format(&self) {
+        self.inner.state_engine.upgrade_format();
+    }
+
     /// How much disk space the store uses. This asks the file system, and may take as long as that needs.
     pub async fn footprint(&self) -> std::io::Result<Footprint> {
         match &self.inner.options.engine {

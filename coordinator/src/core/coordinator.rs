@@ -120,6 +120,8 @@ impl Coordinator {
         coordinator.spawn(&here, stop.clone().run_until_cancelled_owned(measuring).map(|_ended| ()));
         let watching = super::quorum_outage::watch(coordinator.clone());
         coordinator.spawn(&here, stop.clone().run_until_cancelled_owned(watching).map(|_ended| ()));
+        let upgrading = coordinator.clone().upgrade_store_format();
+        coordinator.spawn(&here, stop.clone().run_until_cancelled_owned(upgrading).map(|_ended| ()));
         coordinator.spawn(&here, controllers::supervise(coordinator.clone(), stop));
         tasks.close();
         Ok(coordinator)
@@ -307,6 +309,17 @@ impl Coordinator {
             let change = self.next_change(&[Collection::Cluster]);
             if let Err(error) = self.levels().admit(self.world().level()) {
                 return error;
+            }
+            change.await;
+        }
+    }
+
+    /// Upgrades the store's format as soon as no node can go back to an earlier release.
+    async fn upgrade_store_format(self) {
+        loop {
+            let change = self.next_change(&[Collection::Cluster]);
+            if self.world().level() >= pvc_model::feature::DELTA_CHECKPOINTS {
+                return self.store().upgrade_format();
             }
             change.await;
         }

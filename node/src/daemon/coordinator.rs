@@ -296,7 +296,7 @@ fn store_options(config: &DaemonConfig, options: Options) -> Options {
         bytes: config.store.checkpoint_mib << 20,
         ..options.checkpoint
     };
-    Options { timing: store_timing(config.store.patience), checkpoint, ..options }
+    Options { timing: store_timing(config.store.patience), checkpoint, keep_format: true, ..options }
 }
 
 /// The default timing, with all timeouts multiplied by `patience`.

@@ -10,13 +10,15 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::codec::IdentityProto;
 use crate::engine::{IoFigures, StateEngine};
 use crate::panics::catch_panic;
 use crate::state::State;
 
-use super::state::{Database, replace};
+use super::state::{Database, Format, replace};
+use super::write_identity;
 
-/// The niceness of this thread. Nothing waits for checkpoints, and a large one takes a second of CPU time.
+/// The niceness of this thread. Nothing waits for checkpoints.
 const NICENESS: libc::c_int = 10;
 
 /// Lowers the priority of this thread. The threads that sled starts from it inherit the priority.
@@ -33,6 +35,7 @@ fn step_back() {
 
 enum Job {
     Checkpoint { state: Arc<State>, replace: bool, done: oneshot::Sender<io::Result<()>> },
+    UpgradeFormat,
     Close(oneshot::Sender<()>),
 }
 
@@ -44,12 +47,14 @@ pub(super) struct Writer {
 impl Writer {
     pub fn start(
         dir: &Path,
+        identity: IdentityProto,
         database: Option<Database>,
         checkpoint: Option<State>,
         figures: Arc<IoFigures>,
     ) -> io::Result<Arc<Writer>> {
         let (jobs, queue) = mpsc::channel();
-        let mut thread = Thread { dir: dir.to_owned(), database, checkpoint, figures };
+        let format = database.as_ref().map_or(Format::Records, Database::format);
+        let mut thread = Thread { dir: dir.to_owned(), identity, format, database, checkpoint, figures };
         let run = move || {
             step_back();
             thread.run(&queue);
@@ -67,6 +72,11 @@ impl StateEngine for Writer {
         receiver
     }
 
+    fn upgrade_format(&self) {
+        // If the thread has ended, there are no more checkpoints.
+        let _ = self.jobs.lock().send(Job::UpgradeFormat);
+    }
+
     fn close(&self) -> oneshot::Receiver<()> {
         let (done, receiver) = oneshot::channel();
         let _ = self.jobs.lock().send(Job::Close(done));
@@ -76,6 +86,9 @@ impl StateEngine for Writer {
 
 struct Thread {
     dir: PathBuf,
+    identity: IdentityProto,
+    /// Of the next generation.
+    format: Format,
     database: Option<Database>,
     checkpoint: Option<State>,
     figures: Arc<IoFigures>,
@@ -85,6 +98,7 @@ impl Thread {
     fn run(&mut self, queue: &mpsc::Receiver<Job>) {
         while let Ok(job) = queue.recv() {
             match job {
+                Job::UpgradeFormat => self.format = Format::Deltas,
                 Job::Close(done) => {
                     self.database = None;
                     let _ = done.send(());
@@ -108,12 +122,16 @@ impl Thread {
 
     fn write(&mut self, state: &Arc<State>, anew: bool) -> io::Result<()> {
         let start = Instant::now();
-        let advanced = match (&self.database, &self.checkpoint) {
+        let advanced = match (&mut self.database, &self.checkpoint) {
             (Some(database), Some(checkpoint)) if !anew => database.advance(checkpoint, state)?,
             _ => false,
         };
         if !advanced {
-            self.database = Some(replace(&self.dir, self.database.take(), state)?);
+            let old_format = self.database.as_ref().map_or(Format::Records, Database::format);
+            if old_format != self.format {
+                write_identity(&self.dir, &self.identity, self.format)?;
+            }
+            self.database = Some(replace(&self.dir, self.database.take(), state, self.format)?);
         }
         self.checkpoint = Some((**state).clone());
         self.figures.checkpointed(u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX));
@@ -132,6 +150,12 @@ mod tests {
     const BETWEEN_CHECKPOINTS: u64 = 1_000;
     const MIB: u64 = 1 << 20;
 
+    fn start_writer(dir: &Path) -> Arc<Writer> {
+        let writer = Writer::start(dir, IdentityProto::default(), None, None, Arc::default()).unwrap();
+        writer.upgrade_format();
+        writer
+    }
+
     fn status_bytes(field: &str) -> u64 {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
@@ -145,7 +169,7 @@ mod tests {
         let Ok(writes) = std::env::var(CHILD) else { return };
         let writes: u64 = writes.parse().unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let writer = Writer::start(dir.path(), None, None, Arc::default()).unwrap();
+        let writer = start_writer(dir.path());
         let mut state = State::new("cluster");
         for count in 0..writes {
             let request = |count: u64| format!("request-{:016x}", count.wrapping_mul(0x9e37_79b9_7f4a_7c15));
@@ -171,7 +195,7 @@ mod tests {
     fn child_with_a_burst() {
         let Ok(writes) = std::env::var(CHILD) else { return };
         let dir = tempfile::tempdir().unwrap();
-        let writer = Writer::start(dir.path(), None, None, Arc::default()).unwrap();
+        let writer = start_writer(dir.path());
         let mut state = State::new("cluster");
         writer.checkpoint(Arc::new(state.clone()), false).blocking_recv().unwrap().unwrap();
         for count in 0..writes.parse().unwrap() {

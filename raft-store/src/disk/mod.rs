@@ -2,18 +2,20 @@
 //! log is missing never votes again, whatever else is in its directory.
 //!
 //! ```text
-//! DIR/IDENTITY     the owner of the data: cluster and member
+//! DIR/IDENTITY     the owner of the data: cluster and member. The format of the state
 //! DIR/SEAL         how much of the log was durable, to detect losses
 //! DIR/log/         the log and the vote (raft-engine)
 //! DIR/state-N/     the checkpoint (sled); the highest N counts
 //! ```
 
 mod checkpoints;
+mod deltas;
 mod durable;
 mod footprint;
 pub(crate) mod hung;
 mod log;
 mod log_files;
+mod records;
 mod scan;
 mod seal;
 mod state;
@@ -33,6 +35,8 @@ use crate::member::MemberId;
 use crate::open::{Checkpoint, OpenError, Options, check_identity};
 use crate::state::State;
 use crate::status::Footprint;
+
+use self::state::{Database, Format};
 
 const IDENTITY: &str = "IDENTITY";
 const IDENTITY_MAGIC: &[u8; 8] = b"PVCMEMB\0";
@@ -105,17 +109,18 @@ fn open_blocking(
         return Err(OpenError::LogMissing { path: log_dir, member });
     }
     let mut log = log::open(&log_dir, member, checkpoint)?;
+    let lacks_identity_file = known.is_none();
     let identity = match (log.identity()?, known) {
-        (Some(witness), Some(identity)) if witness != identity => {
+        // The file's version rises with the format of the state.
+        (Some(witness), Some(identity))
+            if witness != (IdentityProto { version: witness.version, ..identity.clone() }) =>
+        {
             check_identity(&witness, cluster_id, member)?;
             let detail = "it was replaced by another log".to_owned();
             return Err(OpenError::LogDamaged { path: log_dir, member, detail });
         }
-        (Some(witness), known) => {
+        (Some(witness), _) => {
             check_identity(&witness, cluster_id, member)?;
-            if known.is_none() {
-                write_identity(dir, &witness)?;
-            }
             witness
         }
         // The identity file is written after the owner is in the log. So if there is an identity, the log has
@@ -131,22 +136,28 @@ fn open_blocking(
             let identity = IdentityProto { version: IDENTITY_VERSION, cluster_id, member, incarnation };
             log.witness(&identity, &LogHeadProto::default()).map_err(at(&log_dir))?;
             durable::sync_dir(dir).map_err(at(dir))?;
-            write_identity(dir, &identity)?;
             identity
         }
     };
+    if lacks_identity_file {
+        write_identity(dir, &identity, Format::Records).map_err(at(&identity_path(dir)))?;
+    }
     let (head, entries) = log.load()?;
     let seal = log.unseal(dir, identity.incarnation)?;
     let figures = Arc::new(IoFigures::default());
     let (database, checkpoint, set_aside) = state::open(dir, &identity.cluster_id).map_err(at(dir))?;
+    if lacks_identity_file && database.as_ref().map(Database::format) == Some(Format::Deltas) {
+        write_identity(dir, &identity, Format::Deltas).map_err(at(&identity_path(dir)))?;
+    }
     Ok(Opened {
-        identity,
+        identity: identity.clone(),
         head,
         entries,
         checkpoint: checkpoint.clone(),
         set_aside,
         log: writer::Writer::start(log, seal, figures.clone()).map_err(at(&log_dir))?,
-        state: checkpoints::Writer::start(dir, database, checkpoint, figures.clone()).map_err(at(dir))?,
+        state: checkpoints::Writer::start(dir, identity, database, checkpoint, figures.clone())
+            .map_err(at(dir))?,
         figures,
     })
 }
@@ -162,12 +173,12 @@ fn seed_blocking(
         return Err(OpenError::NotEmpty);
     }
     // The state comes first, because a directory with a state but no log does not start.
-    drop(state::replace(dir, None, state).map_err(at(dir))?);
+    drop(state::replace(dir, None, state, Format::Records).map_err(at(dir))?);
     let log_dir = dir.join(LOG);
     let mut log = log::open(&log_dir, identity.member, &Checkpoint::default())?;
     log.witness(identity, head).map_err(at(&log_dir))?;
     durable::sync_dir(dir).map_err(at(dir))?;
-    write_identity(dir, identity)
+    write_identity(dir, identity, Format::Records).map_err(at(&identity_path(dir)))
 }
 
 fn identity_path(dir: &Path) -> PathBuf {
@@ -188,17 +199,16 @@ fn read_identity(dir: &Path) -> Result<Option<IdentityProto>, OpenError> {
         return Err(damaged("its checksum is wrong"));
     }
     let identity: IdentityProto = decode("identity", payload).map_err(|e| damaged(&e.to_string()))?;
-    if identity.version > IDENTITY_VERSION {
+    if identity.version > Format::Deltas as u32 {
         return Err(OpenError::NewerFormat { path, version: identity.version });
     }
     Ok(Some(identity))
 }
 
-fn write_identity(dir: &Path, identity: &IdentityProto) -> Result<(), OpenError> {
-    let path = identity_path(dir);
-    let payload = identity.encode_to_vec();
+fn write_identity(dir: &Path, identity: &IdentityProto, format: Format) -> io::Result<()> {
+    let payload = IdentityProto { version: format as u32, ..identity.clone() }.encode_to_vec();
     let mut bytes = IDENTITY_MAGIC.to_vec();
     bytes.extend_from_slice(&crc32c::crc32c(&payload).to_le_bytes());
     bytes.extend_from_slice(&payload);
-    durable::write_file(&path, &bytes).map_err(at(&path))
+    durable::write_file(&identity_path(dir), &bytes)
 }

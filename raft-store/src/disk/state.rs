@@ -1,7 +1,7 @@
-//! Stores the state in sled. sled loses data without the following steps. Its files are synced before and
-//! after opening. Each checkpoint is one batch, one flush and then our own fdatasync of its file,
-//! all from one thread (`checkpoints`). A state with large pages is always written as a new generation. A database that can't be opened or is inconsistent is set aside,
-//! because all its content can be restored.
+//! The state database in sled, and its generations. sled loses data without the following steps. Its files are
+//! synced before and after opening. Each batch is followed by a flush and our own fdatasync, all from one thread
+//! (`checkpoints`). A database that can't be opened or is inconsistent is set aside, because all its content can
+//! be restored.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,108 +11,57 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use imbl::ordmap::DiffItem;
-use prost::Message;
-
-use crate::codec::{ObjectProto, Record, RequestProto, StateHeadProto, decode};
-use crate::key::Key;
+use crate::codec::TailProto;
 use crate::panics::catch_panic_with_threads;
-use crate::state::{State, object_form, request_form};
+use crate::state::State;
 
 use super::durable::{create_dir, sync_dir, sync_tree};
+use super::{deltas, records};
 
-const HEAD: &[u8] = b"m";
-const OBJECT: u8 = b'o';
-const REQUEST: u8 = b'r';
 const CACHE_BYTES: u64 = 8 << 20;
 /// How often opening a locked database is retried, with pauses of 10 ms.
 const LOCK_TRIES: u32 = 1000;
-/// A checkpoint with a larger difference is written completely, because sled keeps a whole batch in memory.
-const BATCH_BYTES: usize = 16 << 20;
-/// Counted for each record of a batch. sled copies the record's page, and keeps the old one until the batch has ended.
-const PAGE_COPY_BYTES: usize = 1 << 10;
-/// sled keeps a page of more than 128 KiB in a file of its own, a blob. It never syncs a blob, and it deletes the one
-/// before, so a power cut could leave neither. Inside a batch a page has old and new records: each may fill half of it.
-const PAGE_BYTES_MAX: usize = 60 << 10;
-/// sled splits a page with 17 records, and merges one with 3 into its neighbour.
-const PAGE_RECORDS_MAX: usize = 20;
-/// An upper limit for the numbers and lengths in a record.
-const RECORD_OVERHEAD: usize = 64;
 /// Each step frees about five hundred pages. The largest batch replaces far fewer pages than this limit
 /// allows.
 const COLLECTOR_STEPS_MAX: u32 = 100_000;
 
-fn object_key(key: &Key) -> Vec<u8> {
-    let mut bytes = vec![OBJECT];
-    bytes.extend_from_slice(key.collection.as_bytes());
-    bytes.push(0);
-    bytes.extend_from_slice(key.name.as_bytes());
-    bytes
+/// The number is the version in the file IDENTITY, by which earlier releases refuse what they can't read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Records = 1,
+    Deltas = 2,
 }
 
-fn request_key(id: &str) -> Vec<u8> {
-    let mut bytes = vec![REQUEST];
-    bytes.extend_from_slice(id.as_bytes());
-    bytes
-}
-
-/// The head of the state, preceded by the expected number of records.
-fn head_value(state: &State) -> Vec<u8> {
-    let mut bytes = ((state.entries.len() + state.requests.len()) as u64).to_be_bytes().to_vec();
-    bytes.extend_from_slice(&state.head().encode_to_vec());
-    bytes
-}
-
-/// An open database and its directory.
 pub(super) struct Database {
-    db: sled::Db,
+    pub db: sled::Db,
     file: File,
-    path: PathBuf,
     generation: u64,
+    /// None: it has the format `Records`.
+    tail: Option<TailProto>,
 }
 
 impl Database {
-    /// Replaces `old`, which is the database's current content, by `new`, and makes that durable. Returns
-    /// false and does nothing if the difference or a page is too large.
-    pub fn advance(&self, old: &State, new: &State) -> io::Result<bool> {
-        if may_need_blobs(old) || may_need_blobs(new) || self.has_blobs()? {
-            return Ok(false);
-        }
-        let mut batch = difference(old, new);
-        if batch.bytes > BATCH_BYTES {
-            return Ok(false);
-        }
-        batch.apply(&self.db)?;
-        self.db.flush().map_err(io::Error::other)?;
-        self.file.sync_data()?;
-        free_replaced_pages();
-        Ok(true)
+    pub fn format(&self) -> Format {
+        if self.tail.is_some() { Format::Deltas } else { Format::Records }
     }
 
-    /// Earlier releases have also left blobs of records that have shrunk since.
-    fn has_blobs(&self) -> io::Result<bool> {
-        let blobs = self.path.join("blobs");
-        Ok(blobs.exists() && fs::read_dir(blobs)?.next().is_some())
+    /// Replaces `old`, which is the database's current content, by `new`, and makes that durable. Returns
+    /// false and does nothing if it needs a new generation.
+    pub fn advance(&mut self, old: &State, new: &State) -> io::Result<bool> {
+        let Some(tail) = self.tail.filter(|tail| !deltas::needs_compaction(tail)) else { return Ok(false) };
+        self.tail = Some(deltas::append(&self.db, &self.file, tail, old, new)?);
+        Ok(true)
     }
 }
 
-/// Whether any records that can share a page are too large together. A record has its key twice.
-fn may_need_blobs(state: &State) -> bool {
-    let objects = state
-        .entries
-        .iter()
-        .map(|(key, entry)| 2 * (key.collection.len() + key.name.len()) + entry.value.len());
-    let requests = state.requests.iter().map(|(id, recorded)| 2 * id.len() + recorded.reply.len());
-    let sizes: Vec<usize> = std::iter::once(head_value(state).len()).chain(objects).chain(requests).collect();
-    let is_large =
-        |page: &[usize]| page.iter().map(|size| size + RECORD_OVERHEAD).sum::<usize>() > PAGE_BYTES_MAX;
-    sizes.windows(PAGE_RECORDS_MAX.min(sizes.len())).any(is_large)
+pub(super) fn invalid(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what.to_owned())
 }
 
 /// Frees the pages that sled has replaced. sled passes them to a garbage collector that the whole process
 /// shares, and which frees a few pages with each later operation. Checkpoints are few and large, so without
 /// this the collector would never catch up.
-fn free_replaced_pages() {
+pub(super) fn free_replaced_pages() {
     let freed = Arc::new(AtomicBool::new(false));
     let last = freed.clone();
     let guard = crossbeam_epoch::pin();
@@ -205,26 +154,11 @@ fn remove_unfinished_snapshots(database: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn load(db: &sled::Db) -> io::Result<State> {
-    let wrong = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
-    let head = db.get(HEAD).map_err(io::Error::other)?.ok_or_else(|| wrong("its header is missing"))?;
-    let (count, head) = head.split_first_chunk().ok_or_else(|| wrong("its header is incomplete"))?;
-    let mut state = State::from_head(decode::<StateHeadProto>("state head", head)?)?;
-    let mut records = 0;
-    for item in db.iter() {
-        let (key, value) = item.map_err(io::Error::other)?;
-        let record = match key.first() {
-            Some(&OBJECT) => Record::Object(decode::<ObjectProto>("object", &value[..])?),
-            Some(&REQUEST) => Record::Request(decode::<RequestProto>("request", &value[..])?),
-            _ => continue,
-        };
-        state.insert(record)?;
-        records += 1;
+fn load(db: &sled::Db) -> io::Result<(State, Option<TailProto>)> {
+    match deltas::tail(db)? {
+        Some(tail) => Ok((deltas::load(db, &tail)?, Some(tail))),
+        None => Ok((records::load(db)?, None)),
     }
-    if records != u64::from_be_bytes(*count) {
-        return Err(wrong("records are missing from it"));
-    }
-    Ok(state)
 }
 
 /// Opens the newest generation. If it is unusable, it is set aside, and the reason is returned.
@@ -239,15 +173,15 @@ pub(super) fn open(
         fs::remove_dir_all(older)?;
     }
     let opened = open_db(&path).and_then(|(db, file)| {
-        let state = catch_panic_with_threads(|| load(&db))
+        let (state, tail) = catch_panic_with_threads(|| load(&db))
             .unwrap_or_else(|| Err(io::Error::other("sled gave up on it")))?;
         if *state.cluster_id != *cluster_id {
             return Err(io::Error::other(format!("it belongs to cluster {}", state.cluster_id)));
         }
-        Ok((db, file, state))
+        Ok((Database { db, file, generation, tail }, state))
     });
     match opened {
-        Ok((db, file, state)) => Ok((Some(Database { db, file, path, generation }), Some(state), None)),
+        Ok((database, state)) => Ok((Some(database), Some(state), None)),
         Err(error) => {
             let aside = dir.join("state.broken");
             if aside.exists() {
@@ -274,7 +208,12 @@ fn remove_leftovers(dir: &Path) -> io::Result<()> {
 
 /// Writes `state` as a new generation and removes the old one. A crash at any point leaves one of them
 /// complete.
-pub(super) fn replace(dir: &Path, old: Option<Database>, state: &State) -> io::Result<Database> {
+pub(super) fn replace(
+    dir: &Path,
+    old: Option<Database>,
+    state: &State,
+    format: Format,
+) -> io::Result<Database> {
     let generation = match &old {
         Some(old) => old.generation + 1,
         None => generations(dir)?.last_key_value().map_or(1, |(newest, _)| newest + 1),
@@ -286,18 +225,10 @@ pub(super) fn replace(dir: &Path, old: Option<Database>, state: &State) -> io::R
     }
     create_dir(&temporary)?;
     let (db, file) = open_db(&temporary)?;
-    let mut batch = SizedBatch::default();
-    for (key, entry) in &state.entries {
-        batch.insert(object_key(key), object_form(key, entry).encode_to_vec());
-        batch.apply_if_full(&db)?;
-    }
-    for (id, recorded) in &state.requests {
-        batch.insert(request_key(id), request_form(id, recorded).encode_to_vec());
-        batch.apply_if_full(&db)?;
-    }
-    batch.insert(HEAD.to_vec(), head_value(state));
-    batch.apply(&db)?;
-    db.flush().map_err(io::Error::other)?;
+    let tail = match format {
+        Format::Records => records::write(&db, state).map(|()| None)?,
+        Format::Deltas => Some(deltas::append(&db, &file, TailProto::default(), &State::default(), state)?),
+    };
     drop((db, file));
     free_replaced_pages();
     // sled is closed now. Its files are made durable before the directory gets its final name.
@@ -310,61 +241,5 @@ pub(super) fn replace(dir: &Path, old: Option<Database>, state: &State) -> io::R
         fs::remove_dir_all(old_path)?;
     }
     let (db, file) = open_db(&path)?;
-    Ok(Database { db, file, path, generation })
-}
-
-/// A batch that counts its bytes.
-#[derive(Default)]
-struct SizedBatch {
-    batch: sled::Batch,
-    bytes: usize,
-}
-
-impl SizedBatch {
-    fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        self.bytes += key.len() + value.len() + PAGE_COPY_BYTES;
-        self.batch.insert(key, value);
-    }
-
-    fn remove(&mut self, key: Vec<u8>) {
-        self.bytes += key.len() + PAGE_COPY_BYTES;
-        self.batch.remove(key);
-    }
-
-    fn apply_if_full(&mut self, db: &sled::Db) -> io::Result<()> {
-        if self.bytes >= 1 << 20 {
-            self.apply(db)?;
-            // They are many times as large as the batch.
-            free_replaced_pages();
-        }
-        Ok(())
-    }
-
-    fn apply(&mut self, db: &sled::Db) -> io::Result<()> {
-        self.bytes = 0;
-        db.apply_batch(std::mem::take(&mut self.batch)).map_err(io::Error::other)
-    }
-}
-
-/// The changes from one checkpoint to the next.
-fn difference(old: &State, new: &State) -> SizedBatch {
-    let mut batch = SizedBatch::default();
-    for item in old.entries.diff(&new.entries) {
-        match item {
-            DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
-                batch.insert(object_key(key), object_form(key, entry).encode_to_vec());
-            }
-            DiffItem::Remove(key, _) => batch.remove(object_key(key)),
-        }
-    }
-    for item in old.requests.diff(&new.requests) {
-        match item {
-            DiffItem::Add(id, recorded) | DiffItem::Update { new: (id, recorded), .. } => {
-                batch.insert(request_key(id), request_form(id, recorded).encode_to_vec());
-            }
-            DiffItem::Remove(id, _) => batch.remove(request_key(id)),
-        }
-    }
-    batch.insert(HEAD.to_vec(), head_value(new));
-    batch
+    Ok(Database { db, file, generation, tail })
 }

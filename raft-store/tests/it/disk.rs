@@ -219,6 +219,29 @@ async fn a_state_that_is_damaged_or_gone_is_rebuilt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_format_is_kept_until_it_is_upgraded() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options { keep_format: true, ..options(dir.path()) };
+    // Behind the magic, the checksum and the field's tag.
+    let format = || std::fs::read(dir.path().join("IDENTITY")).unwrap()[13];
+    for (round, expected) in [1, 1, 2, 2].into_iter().enumerate() {
+        let store = Store::open(options.clone(), Network::default().transport(1)).await.unwrap();
+        match round {
+            0 => store.found().await.unwrap(),
+            2 => store.upgrade_format(),
+            _ => {}
+        }
+        let term = store.leadership().wait_for(Option::is_some).await.unwrap().unwrap().term;
+        write(&store, term, &format!("round{round}"), "1").await;
+        assert_eq!(store.view().len(), round + 1);
+        store.shutdown().await;
+        assert_eq!(format(), expected);
+    }
+    assert!(dir.path().join("state-3").exists(), "the last checkpoint was appended");
+    assert!(!dir.path().join("state.broken").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_that_is_not_whole_or_not_ours_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (store, term) = open(dir.path()).await.unwrap();
