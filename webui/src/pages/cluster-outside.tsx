@@ -27,7 +27,7 @@ export const Notifications = () => (
             rows={notifiers}
             id={nameOf}
             empty="There are no notifiers, so nobody is notified of faults or failed hosts."
-            actions={(notifier) => notifierActions(nameOf(notifier))}
+            actions={notifierActions}
             columns={(column) => ({
               Name: nameOf,
               State: column.state(notifierState),

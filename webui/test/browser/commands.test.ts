@@ -39,7 +39,9 @@ const ACTIONS: Action[] = [
   [access.revokeToken('X'), rollAuthority({})],
   addRepository,
   addNotifier,
-  notifierActions('X'),
+  ...(['MAIL', 'JSON', 'HEARTBEAT'] as const).map((kind) =>
+    notifierActions({ ...object, spec: { kind: `NOTIFIER_KIND_${kind}` } }),
+  ),
   [setProvider({}), removeProvider, exportAudit({ search: 'X', who: 'X', about: 'X', since: 'X', until: 'X' })],
   ...repositories.map(repositoryActions),
   planActions(object, repositories),

@@ -77,7 +77,7 @@ test("a day's work in the web interface", async (context) => {
       await tab.sees(/ssh.*never reached: after "closed"/, 'tr');
       await tab.picture('rules');
     },
-    async 'a notifier is added, tested and removed'() {
+    async 'a notifier is added, changed, tested and removed'() {
       const server = createServer((_, response) => response.end()).listen(0, await cluster.machine());
       await once(server, 'listening');
       context.after(() => server.close().closeAllConnections());
@@ -85,10 +85,19 @@ test("a day's work in the web interface", async (context) => {
       await tab.visit('/cluster');
       await tab.sees('Nobody is told of faults');
       await tab.visit('/cluster/notifications');
-      await tab.act(['Add webhook'], { Name: 'chat', URL: `http://${address}:${port}/hush` });
+      await tab.press('Add webhook');
+      await page.getByText('More options').click();
+      await tab.submit({ Name: 'chat', URL: `http://${address}:${port}/hush`, Password: 'sesame' });
+      await tab.begin(['Actions for chat', 'Edit notifier'], { 'New URL': `https://${address}:${port}/other` });
+      await page.locator('dialog [type=submit]').click();
+      await tab.sees(/^Password: /, 'dialog [role=alert]');
+      await tab.picture('notifier');
+      await tab.submit({ 'New URL': '', 'Minimum severity': 'critical' });
+      await tab.sees(/chat.*critical/, 'tr');
       const request = once(server, 'request');
       assert.match(String(await tab.answer(['Actions for chat', 'Send a test'])), /accepted/);
-      assert.equal((await request)[0].url, '/hush');
+      const [{ url, headers }] = await request;
+      assert.deepEqual([url, headers.authorization], ['/hush', 'Bearer sesame']);
       await tab.act(['Actions for chat', 'Remove']);
       await tab.sees('There are no notifiers');
     },
