@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use pvc_model::written::first_line;
+use pvc_proto::FieldMask;
 use pvc_proto::v1::{
     CreateNotifierRequest, DeleteNotifierRequest, ListNotifiersRequest, Notifier, NotifierKind, NotifierSpec,
-    Severity, TestNotifierRequest,
+    Severity, TestNotifierRequest, UpdateNotifierRequest,
 };
 
 use super::user::PasswordSource;
@@ -28,7 +29,10 @@ pub enum NotifyCommand {
     List,
     /// Add a notifier
     #[command(after_help = EXAMPLES)]
+    #[command(visible_alias = "create")]
     Add(Box<Add>),
+    /// Change a notifier. What is not given stays
+    Modify(Box<Modify>),
     /// Send a test message
     Test { name: String },
     /// Remove a notifier
@@ -37,10 +41,31 @@ pub enum NotifyCommand {
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("target").required(true).args(["mail", "webhook", "heartbeat"]))]
+#[command(group = ArgGroup::new("recipients").arg("mail").requires("smtp"))]
 pub struct Add {
     name: String,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("target").args(["smtp", "webhook", "heartbeat"]))]
+pub struct Modify {
+    name: String,
+    #[command(flatten)]
+    settings: Settings,
+    /// Send mail with STARTTLS again
+    #[arg(long, conflicts_with = "no_tls")]
+    tls: bool,
+    /// Remove the password
+    #[arg(long, conflicts_with_all = ["password_file", "password_stdin"])]
+    no_password: bool,
+}
+
+#[derive(Debug, Args)]
+struct Settings {
     /// Send mail to this address. Can be repeated
-    #[arg(long, value_name = "ADDRESS", requires = "smtp")]
+    #[arg(long, value_name = "ADDRESS")]
     mail: Vec<String>,
     /// The mail server: HOST:PORT with STARTTLS, or with TLS on port 465; smtps://HOST:PORT
     #[arg(long, value_name = "URL", conflicts_with_all = ["webhook", "heartbeat"])]
@@ -61,7 +86,7 @@ pub struct Add {
     #[arg(long, value_enum, ignore_case = true, conflicts_with_all = ["mail", "heartbeat"])]
     format: Option<Format>,
     /// The webhook's body: JSON with variables such as ${title} and ${text}
-    #[arg(long, value_name = "FILE", requires = "webhook")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["mail", "heartbeat"])]
     template: Option<PathBuf>,
     /// A further header, as 'Name: value'. @FILE reads it from a file. Can be repeated
     #[arg(long, value_name = "LINE", conflicts_with = "mail")]
@@ -69,9 +94,9 @@ pub struct Add {
     /// GET this URL each minute while the cluster has a leader. @FILE reads it from a file
     #[arg(long, value_name = "URL")]
     heartbeat: Option<String>,
-    /// The lowest severity that is sent
-    #[arg(long, value_enum, ignore_case = true, default_value = "warning")]
-    severity: SeverityWord,
+    /// The lowest severity that is sent [default: warning]
+    #[arg(long, value_enum, ignore_case = true)]
+    severity: Option<SeverityWord>,
     /// Log in as this user. Without one, a webhook's password is sent as a bearer token
     #[arg(long)]
     user: Option<String>,
@@ -124,6 +149,7 @@ pub async fn run(cx: &mut Context<'_>, command: NotifyCommand) -> Result<(), Fai
             cx.reply(&reply, |colour| table(COLUMNS, &reply.notifiers, colour), names)
         }
         NotifyCommand::Add(given) => add(cx, *given).await,
+        NotifyCommand::Modify(given) => modify(cx, *given).await,
         NotifyCommand::Test { name } => {
             let reply = cx.call(TestNotifierRequest { name: name.clone(), request_id: request_id() }).await?;
             cx.done(&reply, &name, format!("notifier/{name}: the server has accepted a test message"))
@@ -142,42 +168,113 @@ fn line(text: String) -> Result<String, Failure> {
     Ok(in_file.map_or(text, |content| first_line(content.trim()).to_owned()))
 }
 
-async fn add(cx: &mut Context<'_>, given: Add) -> Result<(), Failure> {
-    let (kind, url) = match (given.webhook, given.heartbeat) {
-        (Some(url), _) if given.format == Some(Format::Text) => (NotifierKind::Text, url),
-        (Some(url), _) => (NotifierKind::Json, url),
-        (None, Some(url)) => (NotifierKind::Heartbeat, url),
-        (None, None) => (NotifierKind::Mail, given.smtp.unwrap_or_default()),
-    };
-    let ehlo = given.ehlo.map(|name| format!("/{name}")).unwrap_or_default();
-    let has_password = given.user.is_some() || given.source.is_given();
-    let password = if has_password { given.source.read(cx, "Password: ")? } else { String::new() };
-    let spec = NotifierSpec {
-        kind: kind.into(),
-        severity: if given.severity == SeverityWord::Critical {
-            Severity::Critical
-        } else {
-            Severity::Warning
-        }
-        .into(),
-        url: line(url)? + &ehlo,
-        to: given.mail,
-        from: given.from.unwrap_or_default(),
-        user: given.user.unwrap_or_default(),
-        no_tls: given.no_tls,
-        ca_pem: given.ca.as_deref().map(input::file).transpose()?.unwrap_or_default(),
-        proxy: line(given.proxy.unwrap_or_default())?,
-    };
-    let reply = cx
-        .call(CreateNotifierRequest {
-            name: given.name,
+/// The settings with the contents of their files, and the password.
+struct Loaded {
+    spec: Option<NotifierSpec>,
+    password: String,
+    headers: Vec<String>,
+    template: String,
+}
+
+impl Settings {
+    fn has_password(&self) -> bool {
+        self.user.as_ref().is_some_and(|user| !user.is_empty()) || self.source.is_given()
+    }
+
+    fn load(self, cx: &mut Context<'_>) -> Result<Loaded, Failure> {
+        let password = if self.has_password() { self.source.read(cx, "Password: ")? } else { String::new() };
+        let kind = match self.format {
+            Some(Format::Text) => NotifierKind::Text,
+            Some(Format::Json) => NotifierKind::Json,
+            None if self.webhook.is_some() => NotifierKind::Json,
+            None if self.heartbeat.is_some() => NotifierKind::Heartbeat,
+            None => NotifierKind::Mail,
+        };
+        let severity = match self.severity {
+            Some(SeverityWord::Critical) => Severity::Critical,
+            Some(SeverityWord::Warning) | None => Severity::Warning,
+        };
+        let url = self.webhook.or(self.heartbeat).or(self.smtp).unwrap_or_default();
+        let ehlo = self.ehlo.map(|name| format!("/{name}")).unwrap_or_default();
+        let spec = NotifierSpec {
+            kind: kind.into(),
+            severity: severity.into(),
+            url: line(url)? + &ehlo,
+            to: self.mail,
+            from: self.from.unwrap_or_default(),
+            user: self.user.unwrap_or_default(),
+            no_tls: self.no_tls,
+            ca_pem: self.ca.as_deref().map(input::file).transpose()?.unwrap_or_default(),
+            proxy: line(self.proxy.unwrap_or_default())?,
+        };
+        let headers = self.header.into_iter().filter(|header| !header.is_empty());
+        Ok(Loaded {
             spec: Some(spec),
             password,
-            headers: given.header.into_iter().map(line).collect::<Result<_, _>>()?,
-            template: given.template.as_deref().map(input::file).transpose()?.unwrap_or_default(),
-            request_id: request_id(),
+            headers: headers.map(line).collect::<Result<_, _>>()?,
+            template: self.template.as_deref().map(input::file).transpose()?.unwrap_or_default(),
         })
-        .await?;
+    }
+}
+
+async fn add(cx: &mut Context<'_>, given: Add) -> Result<(), Failure> {
+    let Loaded { spec, password, headers, template } = given.settings.load(cx)?;
+    let request = CreateNotifierRequest {
+        name: given.name,
+        spec,
+        password,
+        headers,
+        template,
+        request_id: request_id(),
+    };
+    let reply = cx.call(request).await?;
     let name = name(reply.meta.as_ref());
     cx.done(&reply, name, format!("notifier/{name} added; try it: pvc notify test {name}"))
+}
+
+impl Modify {
+    fn mask(&self) -> FieldMask {
+        let settings = &self.settings;
+        let fields = [
+            ("spec.kind", settings.format.is_some()),
+            ("spec.severity", settings.severity.is_some()),
+            (
+                "spec.url",
+                settings.smtp.is_some() || settings.webhook.is_some() || settings.heartbeat.is_some(),
+            ),
+            ("spec.to", !settings.mail.is_empty()),
+            ("spec.from", settings.from.is_some()),
+            ("spec.user", settings.user.is_some()),
+            ("spec.no_tls", settings.no_tls || self.tls),
+            ("spec.ca_pem", settings.ca.is_some()),
+            ("spec.proxy", settings.proxy.is_some()),
+            ("password", settings.has_password() || self.no_password),
+            ("headers", !settings.header.is_empty()),
+            ("template", settings.template.is_some()),
+        ];
+        let given = fields.into_iter().filter(|(_, is_given)| *is_given);
+        FieldMask { paths: given.map(|(path, _)| path.to_owned()).collect() }
+    }
+}
+
+async fn modify(cx: &mut Context<'_>, given: Modify) -> Result<(), Failure> {
+    let mask = given.mask();
+    if mask.paths.is_empty() {
+        let failure = Failure::usage(format!("notifier/{}", given.name), "no change is given");
+        return Err(failure.help("see `pvc notify modify --help`"));
+    }
+    let Loaded { spec, password, headers, template } = given.settings.load(cx)?;
+    let name = given.name;
+    let sentence = format!("notifier/{name} changed; try it: pvc notify test {name}");
+    let request = UpdateNotifierRequest {
+        name: name.clone(),
+        spec,
+        password,
+        headers,
+        template,
+        request_id: request_id(),
+        update_mask: Some(mask),
+    };
+    let reply = cx.call(request).await?;
+    cx.done(&reply, &name, sentence)
 }

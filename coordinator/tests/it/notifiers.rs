@@ -21,6 +21,7 @@ use super::test_api::{TestApi, admin};
 struct Webhook {
     is_unreachable: AtomicBool,
     bodies: Mutex<Vec<String>>,
+    last_url: Mutex<String>,
 }
 
 #[async_trait]
@@ -29,6 +30,7 @@ impl Outside for Webhook {
         if !self.connects("", "").await {
             return Err(OutsideError::failed("no route to host"));
         }
+        self.last_url.lock().clone_from(&request.url);
         self.bodies.lock().push(String::from_utf8(request.body.unwrap_or_default()).unwrap());
         Ok(OutsideAnswer { status: 200, body: Vec::new() })
     }
@@ -90,6 +92,53 @@ async fn the_recipes_of_the_manual_give_json() {
         assert_eq!(keys(&body), keys(template));
         assert!(body.contains(&format!("The notifier {name} works")) && !body.contains("${"), "{body}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_keeps_the_other_secrets_but_not_for_another_server() {
+    let api = at_newest_level().await;
+    let webhook = Arc::new(Webhook::default());
+    let notifiers = Notifiers(Shared { outside: webhook.clone(), ..api.leading().await });
+    let request = v1::CreateNotifierRequest {
+        password: "token".to_owned(),
+        template: r#"{"own": "${title}"}"#.to_owned(),
+        ..webhook_request("ops")
+    };
+    notifiers.create_notifier(admin(request)).await.unwrap();
+    let update = async |paths: &[&str]| {
+        let spec = v1::NotifierSpec {
+            severity: v1::Severity::Critical.into(),
+            url: "https://other.example/new".to_owned(),
+            ..Default::default()
+        };
+        let paths = paths.iter().map(ToString::to_string).collect();
+        let request = v1::UpdateNotifierRequest {
+            name: "ops".to_owned(),
+            spec: Some(spec),
+            update_mask: Some(pvc_proto::FieldMask { paths }),
+            ..Default::default()
+        };
+        notifiers.update_notifier(admin(request)).await.map(tonic::Response::into_inner)
+    };
+    let delivers_to = async |url: &str| {
+        let request = v1::TestNotifierRequest { name: "ops".to_owned(), ..Default::default() };
+        notifiers.test_notifier(admin(request)).await.unwrap();
+        assert_eq!(*webhook.last_url.lock(), url);
+        assert!(webhook.bodies.lock().pop().unwrap().starts_with(r#"{"own":"#));
+    };
+
+    let changed = update(&["spec.severity"]).await.unwrap();
+    assert_eq!(changed.spec.unwrap().severity(), v1::Severity::Critical);
+    delivers_to("https://hook.example/pvc").await;
+
+    for (paths, cause) in
+        [(&["spec.url"][..], "given again"), (&[], "must name"), (&["url"], "may name only")]
+    {
+        let refusal = update(paths).await.unwrap_err();
+        assert!(refusal.message().contains(cause), "{refusal}");
+    }
+    update(&["spec.url", "password"]).await.unwrap();
+    delivers_to("https://other.example/new").await;
 }
 
 async fn cut_off() -> CutOff {

@@ -8,7 +8,8 @@ use crate::context::Context;
 use crate::feature;
 use crate::name::Name;
 use crate::notifier::{
-    Item, NOTIFIERS_MAX, News, Notification, Notifier, NotifierSpec, NotifierStatus, QUEUE_MAX, Stage,
+    Item, NOTIFIERS_MAX, News, Notification, Notifier, NotifierKind, NotifierSpec, NotifierStatus, QUEUE_MAX,
+    Stage,
 };
 use crate::rejection::{Rejection, RejectionKind};
 use crate::world::World;
@@ -21,6 +22,12 @@ pub enum NotifierCommand {
     Create {
         spec: NotifierSpec,
         secrets: Sealed,
+    },
+    Update {
+        spec: NotifierSpec,
+        secrets: Sealed,
+        /// What the change was made from. Each update encrypts anew, and deliveries change the revision.
+        old_secrets: Sealed,
     },
     Delete,
     /// The rest are the leader's. This one makes a message of the news.
@@ -62,6 +69,13 @@ pub(super) fn decide(
     let now = draft.context.now;
     match command {
         NotifierCommand::Create { .. } => {}
+        NotifierCommand::Update { spec, secrets, old_secrets } => {
+            check_update(old, spec, old_secrets)?;
+            draft.changes.summary = format!("modify {subject}");
+            new.meta.updated = now;
+            draft.put(Object::Notifier(Notifier { spec: spec.clone(), secrets: secrets.clone(), ..new }));
+            return Ok(draft.finish_replying(Collection::Notifiers, name));
+        }
         NotifierCommand::Delete => {
             draft.changes.summary = format!("remove {subject}");
             draft.delete(Collection::Notifiers, name);
@@ -107,6 +121,25 @@ fn check_room(world: &World, name: &Name, subject: &str) -> Result<(), Rejection
     if world.notifiers.len() >= NOTIFIERS_MAX {
         let detail = format!("a cluster has at most {NOTIFIERS_MAX} notifiers");
         return Err(Rejection::new(RejectionKind::Exhausted, "notifiers-at-most", subject, detail));
+    }
+    Ok(())
+}
+
+fn check_update(old: &Notifier, spec: &NotifierSpec, old_secrets: &Sealed) -> Result<(), Rejection> {
+    if old.secrets != *old_secrets {
+        let detail = "someone has changed it in the meantime";
+        return Err(Rejection::new(
+            RejectionKind::RevisionMismatch,
+            "expected-revision",
+            old.subject(),
+            detail,
+        )
+        .help("repeat the change"));
+    }
+    if (old.spec.kind == NotifierKind::Heartbeat) != (spec.kind == NotifierKind::Heartbeat) {
+        let detail = "a heartbeat gets no messages, so it can't become another kind, nor the other way round";
+        return Err(Rejection::precondition("notifier-kind", old.subject(), detail)
+            .help("add another notifier: pvc notify add --help"));
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ mod driver;
 mod message;
 mod settings;
 mod template;
+mod update;
 
 pub(super) use delivery::deliver_for_leader;
 pub(super) use driver::Notifications;
@@ -51,6 +52,19 @@ impl NotifierService for Notifiers {
             Secrets::take(&self.0.core.world(), &subject, request.get_mut()).map_err(refuse)?;
         let command =
             NotifierCommand::Create { spec, secrets: secrets::seal(&self.0, &subject, &secrets.text())? };
+        self.0
+            .change::<Notifier, _>(request, |_| Ok(Command::Notifier { name, command: command.into() }))
+            .await
+    }
+
+    async fn update_notifier(&self, mut request: Request<v1::UpdateNotifierRequest>) -> Reply<v1::Notifier> {
+        let name = name("notifier", "name", &request.get_ref().name)?;
+        let world = self.0.world(0).await?;
+        let old = world.get::<Notifier>(&name).map_err(refuse)?;
+        let stored = Secrets::of_text(secrets::open(&self.0, &old.subject(), &old.secrets)?.expose());
+        let (spec, secrets) = update::merged(&world, old, stored, request.get_mut()).map_err(refuse)?;
+        let secrets = secrets::seal(&self.0, &old.subject(), &secrets.text())?;
+        let command = NotifierCommand::Update { spec, secrets, old_secrets: old.secrets.clone() };
         self.0
             .change::<Notifier, _>(request, |_| Ok(Command::Notifier { name, command: command.into() }))
             .await
