@@ -18,6 +18,21 @@ async fn pages_need_no_token_and_stay_within_their_folder() {
 }
 
 #[tokio::test]
+async fn the_manual_runs_only_its_own_scripts_and_is_not_the_interface() {
+    let gateway = fake::gateway().await.address;
+    for path in ["/manual/", "/manual/index.html"] {
+        let page = ask_bare(gateway, "GET", path, "", "").await;
+        assert!(page.body.contains("the manual"), "{path}: {}", page.body);
+        assert!(
+            page.head.contains("script-src 'self';") && page.head.contains("worker-src"),
+            "{}",
+            page.head
+        );
+    }
+    assert_eq!(ask_bare(gateway, "GET", "/manual/missing.html", "", "").await.status, 404);
+}
+
+#[tokio::test]
 async fn a_token_becomes_a_cookie_for_our_own_pages() {
     let gateway = fake::gateway().await.address;
     let token = ApiToken::generate().expose();
