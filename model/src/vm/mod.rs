@@ -50,21 +50,6 @@ pub enum ObservedPhase {
     Failed,
 }
 
-impl ObservedPhase {
-    /// True if the guest's QEMU does not run on the node, and the node will not start it until it gets new
-    /// orders. With `Backoff` and `Pending` the node will start the guest by itself.
-    pub fn is_at_rest(self) -> bool {
-        match self {
-            ObservedPhase::Stopped | ObservedPhase::Failed => true,
-            ObservedPhase::Pending
-            | ObservedPhase::Starting
-            | ObservedPhase::Running
-            | ObservedPhase::ShuttingDown
-            | ObservedPhase::Backoff => false,
-        }
-    }
-}
-
 /// The state that the VM's node reported, and the version of the VM's orders that the node knew.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {

@@ -17,7 +17,6 @@ struct State {
     /// Commands with this text are refused.
     denied: Option<String>,
     pools: BTreeSet<String>,
-    unreachable: bool,
     delay: Duration,
 }
 
@@ -43,19 +42,12 @@ impl FakeCeph {
         self.state.lock().denied = text.map(str::to_owned);
     }
 
-    pub fn set_unreachable(&self, unreachable: bool) {
-        self.state.lock().unreachable = unreachable;
-    }
-
     pub fn set_delay(&self, delay: Duration) {
         self.state.lock().delay = delay;
     }
 
     fn answer(&self, command: &Value) -> Result<Value, CephError> {
         let mut state = self.state.lock();
-        if state.unreachable {
-            return Err(CephError::Unreachable { detail: "timed out".to_owned() });
-        }
         if state.denied.as_ref().is_some_and(|text| command.to_string().contains(text)) {
             return Err(CephError::Refused { detail: "access denied".to_owned() });
         }

@@ -188,10 +188,6 @@ impl FakeWorld {
         self.look(|s| s.host_power(host, true));
     }
 
-    pub fn is_powered(&self, host: &Name) -> bool {
-        self.look(|s| s.hosts.get(host).is_some_and(|h| h.powered))
-    }
-
     /// Interrupts or restores the migration path between two hosts. A migration that uses it when it is interrupted
     /// fails after the keepalive time, even if the path is restored before.
     pub fn set_link(&self, a: &Name, b: &Name, up: bool) {
