@@ -16,7 +16,10 @@ use crate::hypervisor::{GuestSpec, HypervisorError, xml};
 pub(super) fn save(domain: &Domain, uid: Uid, file: &Path) -> Result<(), CallError> {
     let render = |source| CallError::Said(HypervisorError::Render { uid, source });
     let wanted = xml::memory_snapshot(&domain.get_xml_desc(0)?, file).map_err(render)?;
+    super::ownership::reclaim_disks(domain)?;
     DomainSnapshot::create_xml(domain, &wanted, sys::VIR_DOMAIN_SNAPSHOT_CREATE_NO_METADATA)?;
+    // The source of a migration may have finished only now.
+    super::ownership::reclaim_disks(domain)?;
     Ok(())
 }
 

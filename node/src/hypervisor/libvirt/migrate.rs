@@ -137,6 +137,7 @@ fn prepare(
             return Err(MigrateError::Failed { detail: "it is still being received here".to_owned() });
         }
     }
+    super::ownership::reclaim_disks(&domain).map_err(failed)?;
     let here = domain.get_xml_desc(XML_MIGRATABLE).map_err(failed)?;
     let there = xml::with_stamp(&here, order.stamp)
         .and_then(|there| xml::without_dynamic_labels(&there))

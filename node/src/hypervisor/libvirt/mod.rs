@@ -26,6 +26,7 @@ mod migration_sockets;
 mod mirror;
 mod monitors;
 mod nics;
+mod ownership;
 mod qmp;
 mod screen;
 mod size;

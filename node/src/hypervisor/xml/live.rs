@@ -30,6 +30,35 @@ pub fn has_file_disk(text: &str) -> bool {
     })
 }
 
+/// The files that libvirt gives to a running guest's QEMU for writing.
+pub struct DiskLabels {
+    pub user: u32,
+    pub group: u32,
+    pub files: Vec<String>,
+}
+
+/// None: libvirt changes no owners for this guest.
+pub fn disk_labels(text: &str) -> Option<DiskLabels> {
+    let root = tree::parse(text).ok()?;
+    let label = root.elements().find(|element| {
+        element.name() == "seclabel"
+            && element.attribute("model") == Some("dac")
+            && element.attribute("relabel") == Some("yes")
+    })?;
+    let owner = label.find("imagelabel")?.own_text();
+    let (user, group) = owner.split_once(':')?;
+    let disks = root.find("devices")?.elements().filter(|element| element.name() == "disk");
+    let sources = disks.filter(|disk| disk.find("readonly").is_none()).filter_map(|disk| disk.find("source"));
+    let files = sources
+        .filter(|source| source.find("seclabel").is_none())
+        .filter_map(|source| source.attribute("file"));
+    Some(DiskLabels {
+        user: user.parse().ok()?,
+        group: group.parse().ok()?,
+        files: files.map(str::to_owned).collect(),
+    })
+}
+
 /// The files that the domain needs on the host for booting, each with its kind.
 pub fn boot_files(text: &str) -> Vec<(&'static str, String)> {
     let Ok(root) = tree::parse(text) else { return Vec::new() };

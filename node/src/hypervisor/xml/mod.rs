@@ -29,8 +29,8 @@ pub use disk::{
 };
 pub use emulation::{with_padded_ram, without_padded_ram};
 pub use live::{
-    boot_files, has_file_disk, machines, read_stamp, with_domain_type, with_stamp, without_cpu_check,
-    without_dynamic_labels,
+    boot_files, disk_labels, has_file_disk, machines, read_stamp, with_domain_type, with_stamp,
+    without_cpu_check, without_dynamic_labels,
 };
 pub use memory::{memory_snapshot, restored};
 pub use nic::{nic, nic_as_it_is, nic_with_port, nics};
