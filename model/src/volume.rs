@@ -7,6 +7,8 @@ use crate::name::{Name, Uid};
 use crate::time::Timestamp;
 use crate::vm::Vm;
 
+/// The reason that a worker reports while only the client can go on.
+pub const AWAITS_UPLOAD: &str = "waits for the upload of its file";
 /// The temporary snapshot of a task that clones, exports or backs up a VM has this prefix, and then the task's name.
 pub(crate) const TASK_SNAPSHOT: &str = "copy-";
 
@@ -193,6 +195,8 @@ pub enum RollBackPhase {
     /// Only in the worker's report.
     Done,
     Failed,
+    /// It has failed before anything was written, and the content was intact.
+    NotBegun,
 }
 
 /// A request to replace the volume's content by that of a snapshot.
@@ -287,7 +291,9 @@ impl Volume {
 
     /// The snapshot of a rollback that is under way or has failed. The content may be half old and half new.
     pub fn unfinished_roll_back(&self) -> Option<&Name> {
-        let snapshot = &self.status.roll_back.as_ref()?.snapshot;
+        let request =
+            self.status.roll_back.as_ref().filter(|request| request.phase != RollBackPhase::NotBegun)?;
+        let snapshot = &request.snapshot;
         // Older versions let users delete the snapshot, and then the rollback can't be repeated.
         self.status.snapshots.iter().any(|one| one.name == *snapshot).then_some(snapshot)
     }

@@ -186,7 +186,7 @@ impl SentState {
                 self.strays.remove(&uid);
             }
             let now = vm.filter(|vm| world.is_confirmed(vm) && (named || concerns));
-            needs_changed |= self.tell_vm(uid, now, &mut message);
+            needs_changed |= self.tell_vm(uid, now.map(|vm| world.as_assigned(vm)).as_ref(), &mut message);
         }
         message.network = self.networks.step(node, (&older, world), self.vms.values(), needs_changed);
         let is_wanted = |volume: &Volume| {

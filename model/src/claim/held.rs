@@ -70,6 +70,7 @@ pub fn of_task(world: &World, task: &Task) -> Vec<Claim> {
         TaskKind::VolumeMove { .. } => {
             let mut claims = whole(&[VolumePart::Work, Location]);
             claims.extend(subject.into_iter().flat_map(|volume| live_disk_move(world, task, volume)));
+            claims.extend(subject.and_then(|volume| offline_disk_move(world, task, volume)));
             claims.extend(own_volumes(world, task));
             claims
         }
@@ -78,7 +79,7 @@ pub fn of_task(world: &World, task: &Task) -> Vec<Claim> {
             let starting = vm.filter(|vm| vm.should_run() && !vm.has_guest());
             starting.map(|vm| Yielding.vm(vm.uid(), Power)).into_iter().collect()
         }
-        // Its guest may migrate or restart meanwhile.
+        // Its guest may migrate or restart meanwhile, without the disk.
         TaskKind::VmAttach { .. } => Vec::new(),
         TaskKind::NodeFlush { .. } | TaskKind::NodeShutdown { .. } | TaskKind::NodeReady { .. } => {
             node(NodePart::Maintenance)
@@ -115,6 +116,11 @@ pub fn of_work(world: &World, volume: &Volume) -> Vec<Claim> {
     }
     for snapshot in &status.snapshots {
         match snapshot.of_running {
+            // QEMU may still be taking it. A deletion that keeps failing must not hold the VM.
+            Some(vm) if snapshot.deleting && !snapshot.ready && status.reason.is_empty() => {
+                claims
+                    .extend([Exclusive.volume(name, Snapshot(snapshot.name.clone())), Shared.vm(vm, Place)]);
+            }
             _ if snapshot.deleting => claims.push(Exclusive.volume(name, Snapshot(snapshot.name.clone()))),
             _ if snapshot.ready => {}
             Some(vm) => {
@@ -215,6 +221,14 @@ fn before_rollback(world: &World, vm: &Vm, snapshot: &Name) -> Vec<Claim> {
         claims.push(Shared.volume(volume, Attachment));
     }
     claims
+}
+
+/// The copy holds its source only until it is complete, but the exchange may be a later decision.
+fn offline_disk_move(world: &World, task: &Task, volume: &Name) -> Option<Claim> {
+    let mut copies = world.volumes_of_task(&task.meta.name).filter(|copy| copy.meta.name != *volume);
+    let is_complete =
+        copies.any(|copy| copy.spec.clone_of.is_some() && copy.status.phase == VolumePhase::Ready);
+    is_complete.then(|| Shared.volume(volume, Content))
 }
 
 fn live_disk_move(world: &World, task: &Task, volume: &Name) -> Vec<Claim> {

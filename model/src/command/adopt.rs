@@ -116,7 +116,7 @@ pub(super) fn count_guests(
 ) -> Result<Changes, Rejection> {
     let stored = world.node(node)?;
     if session != stored.status.session {
-        let detail = format!("session {session} is over, {} has begun", stored.status.session);
+        let detail = format!("session {session} has been replaced by {}", stored.status.session);
         return Err(Rejection::precondition("stale-session", format!("node/{node}"), detail));
     }
     let mut draft = Draft::new(world, "", context);

@@ -13,6 +13,7 @@ use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::world::World;
+use crate::written::counted;
 use crate::{claim, plan};
 
 /// How many moves one decision begins.
@@ -74,7 +75,8 @@ pub(super) fn balance(world: &World, context: &mut Context) -> Result<Changes, R
 pub(super) fn step(draft: &mut Draft<'_>, task: &Task) {
     let name = &task.meta.name;
     if task.cancel_requested {
-        let message = format!("{} moves that have begun will be finished", BalancePlan::moving(&draft.world));
+        let message =
+            format!("{} will still be finished", counted(BalancePlan::moving(&draft.world), "running move"));
         draft.end_task(name, TaskState::Cancelled, message);
     } else if draft.world.running_node_tasks().next().is_some() {
         draft.set_stage(name, 0, "waits: maintenance comes first");
@@ -120,8 +122,11 @@ pub(super) fn advance(world: &World, name: &Name, plan: &BalancePlan, context: &
     match (BalancePlan::moving(&draft.world), refused) {
         (0, _) if plan.at_rest && plan.steps.is_empty() => {
             let message = match tired.len() {
-                0 => "no further move is worth the effort".to_string(),
-                count => format!("{count} VMs could not be moved; no other move is worth the effort"),
+                0 => "no further move would improve the balance".to_string(),
+                count => format!(
+                    "{} could not be moved; no other move would improve the balance",
+                    counted(count, "VM")
+                ),
             };
             draft.end_task(name, TaskState::Succeeded, message);
         }
@@ -129,9 +134,11 @@ pub(super) fn advance(world: &World, name: &Name, plan: &BalancePlan, context: &
             draft.end_task(name, TaskState::Failed, format!("the remaining moves are not allowed: {why}"));
         }
         (0, _) => {}
-        (moving, _) => {
-            draft.set_stage(name, 0, &format!("{moving} moves are running, {left} steps are left"))
-        }
+        (moving, _) => draft.set_stage(
+            name,
+            0,
+            &format!("{} running, {} left", counted(moving, "move"), counted(left, "step")),
+        ),
     }
     draft.finish()
 }

@@ -289,6 +289,6 @@ pub(super) fn refuse_stale(node: &Node, session: u64) -> Result<(), Rejection> {
     if session >= known {
         return Ok(());
     }
-    let detail = format!("session {session} is over, {known} has begun");
+    let detail = format!("session {session} has been replaced by {known}");
     Err(Rejection::precondition("stale-session", format!("node/{}", node.meta.name), detail))
 }

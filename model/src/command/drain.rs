@@ -2,7 +2,9 @@
 //! follow from where the VMs are, so any leader can continue it.
 
 use super::draft::Draft;
-use super::moves::{Moves, empty, guests_on, keep, release, running_task, start_moves, told, with_time_left};
+use super::moves::{
+    Moves, empty, guests_on, keep, release, running_task, start_moves, told, volume_work, with_time_left,
+};
 use super::pacing::Slots;
 use super::ready::start_released;
 use crate::change::{Changes, Collection, Object};
@@ -14,6 +16,39 @@ use crate::rejection::{Rejection, RejectionKind};
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::world::World;
 use crate::{ceph, plan};
+
+/// A user's flush. It must not succeed on a node that will take VMs again by itself.
+pub(super) fn request(
+    world: &World,
+    name: &Name,
+    stop_unmovable: bool,
+    context: &mut Context,
+) -> Result<Changes, Rejection> {
+    if let Some(task) = emptied_by(world, name) {
+        let detail = format!("task {task} has put it into maintenance, and will end that");
+        return Err(Rejection::precondition("one-host-at-a-time", format!("node/{name}"), detail)
+            .help(format!("pvc task watch {task}, or pvc task cancel {task}")));
+    }
+    flush(world, name, stop_unmovable, context)
+}
+
+/// The running upgrade, change of networks or test that has begun the node's maintenance.
+fn emptied_by<'w>(world: &'w World, node: &Name) -> Option<&'w Name> {
+    let upgrade =
+        world.open_upgrade().filter(|upgrade| upgrade.nodes.get(node).is_some_and(|own| own.emptied));
+    let change = world
+        .network_change()
+        .filter(|change| change.turn.as_ref().is_some_and(|turn| turn.node == *node && turn.emptied));
+    let test = world
+        .cluster_test()
+        .filter(|test| test.turn.as_ref().is_some_and(|turn| turn.node == *node && turn.emptied));
+    let tasks = [
+        upgrade.map(|upgrade| &upgrade.task),
+        change.map(|change| &change.task),
+        test.map(|test| &test.task),
+    ];
+    tasks.into_iter().flatten().find(|task| world.tasks.get(*task).is_some_and(|task| !task.is_over()))
+}
 
 pub(super) fn flush(
     world: &World,
@@ -27,8 +62,19 @@ pub(super) fn flush(
         running_task(world, node).filter(|task| matches!(task.kind, TaskKind::NodeFlush { .. }))
     {
         // The node is being emptied already. The caller gets the same task.
-        let task = running.meta.name.clone();
-        return Ok(Changes::new("").replying(crate::ObjectKey { collection: Collection::Tasks, name: task }));
+        let mut draft = Draft::new(world, "", context);
+        if let TaskKind::NodeFlush { vms, stop_unmovable: false } = running.kind
+            && stop_unmovable
+        {
+            draft.changes.summary = format!("flush {subject}, and shut down what can't move");
+            let below_admin = running.below_admin || draft.context.below_admin;
+            draft.put_task(Task {
+                kind: TaskKind::NodeFlush { vms, stop_unmovable },
+                below_admin,
+                ..running.clone()
+            });
+        }
+        return Ok(draft.finish_replying(Collection::Tasks, &running.meta.name));
     }
     claim::require(world, &[Mode::Exclusive.node(name, NodePart::Maintenance)], None)?;
     if !node.is_reachable() {
@@ -49,7 +95,7 @@ pub(super) fn flush(
     let drain = plan::drain(world, name);
     if !drain.stuck.is_empty() && !stop_unmovable {
         let count = drain.stuck.len();
-        let detail = format!("{count} of its VMs fit nowhere else: {}", told(&drain.stuck));
+        let detail = format!("no other node can take {count} of its VMs: {}", told(&drain.stuck));
         return Err(Rejection::new(RejectionKind::Exhausted, "drain-fits", subject, detail).help(format!(
             "pvc node flush {name} --dry-run shows the plan; --stop-unmovable shuts them down until {name} is ready"
         )));
@@ -93,20 +139,18 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
     if node.is_reachable() {
         moves = start_moves(draft, task, &drain, slots, Rank::Background);
         let world = draft.world.clone();
+        let now = draft.context.now;
         let may_stop = |vm: &Name| stop_unmovable && !(task.below_admin && world.vms[vm].spec.admin_only);
         let stop = |vm: &Name| may_stop(vm) && release(draft, vm, Rank::Background);
-        moves.stop_unmovable(&world, task, drain.stuck, stop);
+        moves.stop_unmovable(&world, task, drain.stuck, now, stop);
     }
     if draft.is_full() {
         return;
     }
     let left = guests_on(&draft.world, of);
     if left > 0 {
-        let mut message = format!(
-            "{left} of {} VMs are still here, {} of them are moving",
-            total.max(left),
-            moving + moves.begun
-        );
+        let mut message =
+            format!("VMs still here: {left} of {}; moving: {}", total.max(left), moving + moves.begun);
         if !node.is_reachable() {
             message.push_str("; the node is not reachable");
         }
@@ -116,9 +160,8 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
     if draft.world.awaits(of) {
         return draft.set_stage(name, 0, "its VMs have not been counted yet since a restore or recovery");
     }
-    let worked = draft.world.volumes_of_worker(of).count();
-    if worked > 0 {
-        return draft.set_stage(name, 1, &format!("it is creating, copying or deleting {worked} volumes"));
+    if let Some(message) = volume_work(&draft.world, of) {
+        return draft.set_stage(name, 1, &message);
     }
     if let Some(why) = ceph::needs_host(&draft.world, of) {
         return draft.set_stage(name, 1, &format!("it is empty, but {why}"));

@@ -273,7 +273,7 @@ fn follow_node(world: &World, incident: &mut Incident, node: Option<&Node>, now:
         let cause = match (incident.host_restarted, node.status.session != incident.session) {
             (true, _) => "its host lost power, crashed or was reset",
             (false, true) => "its pvcd was restarted",
-            (false, false) => "its network was interrupted, or its host stood still",
+            (false, false) => "its network was interrupted, or its host was frozen",
         };
         cause.clone_into(&mut incident.cause);
     }

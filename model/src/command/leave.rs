@@ -5,7 +5,9 @@
 //! What must never happen here: a node is marked as empty while a guest runs there or may run there.
 
 use super::draft::{Draft, refuse_stale};
-use super::moves::{Moves, empty, guests_on, keep, release, running_task, start_moves, with_time_left};
+use super::moves::{
+    Moves, empty, guests_on, keep, release, running_task, start_moves, volume_work, with_time_left,
+};
 use super::pacing::Slots;
 use super::ready::begin_return;
 use crate::change::{Changes, Collection, Object};
@@ -17,6 +19,7 @@ use crate::node::Node;
 use crate::plan;
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
+use crate::vm::{Vm, Waiting};
 use crate::world::World;
 
 /// The node reports that its host is being shut down. Repeated reports change nothing.
@@ -99,8 +102,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
         if node.is_reachable() && !late {
             moves = start_moves(draft, task, &drain, slots, Rank::Evacuation);
             let world = draft.world.clone();
+            let now = draft.context.now;
             let stop = |vm: &Name| release(draft, vm, Rank::PowerOff);
-            moves.stop_unmovable(&world, task, drain.stuck, stop);
+            moves.stop_unmovable(&world, task, drain.stuck, now, stop);
         }
     }
     if node.is_reachable() && (late || leaving.policy == OnShutdown::Stop) {
@@ -111,7 +115,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
             .map(|vm| vm.meta.name.clone())
             .collect();
         for vm in here {
-            release(draft, &vm, Rank::PowerOff);
+            if release(draft, &vm, Rank::PowerOff) && node.spec.maintenance {
+                start_elsewhere(draft, &vm, of);
+            }
         }
     }
     if draft.is_full() {
@@ -120,12 +126,8 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
     let left = guests_on(&draft.world, of);
     if left > 0 {
         let mut message = match leaving.policy {
-            OnShutdown::Stop => format!("{left} of {} VMs are still here", total.max(left)),
-            _ => format!(
-                "{left} of {} VMs are still here, {} of them are moving",
-                total.max(left),
-                moving + moves.begun
-            ),
+            OnShutdown::Stop => format!("VMs still here: {left} of {}", total.max(left)),
+            _ => format!("VMs still here: {left} of {}; moving: {}", total.max(left), moving + moves.begun),
         };
         if !node.is_reachable() {
             message.push_str("; the node is not reachable");
@@ -138,12 +140,25 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
     if draft.world.awaits(of) {
         return draft.set_stage(name, 0, "its VMs have not been counted yet since a restore or recovery");
     }
-    let worked = draft.world.volumes_of_worker(of).count();
-    if worked > 0 && node.is_reachable() && !late {
-        return draft.set_stage(name, 1, &format!("it is creating, copying or deleting {worked} volumes"));
+    if let Some(message) = volume_work(&draft.world, of)
+        && node.is_reachable()
+        && !late
+    {
+        return draft.set_stage(name, 1, &message);
     }
     set(draft, node, Leaving { empty: true, ..leaving });
     draft.end_task(name, TaskState::Succeeded, empty(&draft.world, of));
+}
+
+/// The shutdown has ended the node's flush, and the node will start no VM when its host is back.
+fn start_elsewhere(draft: &mut Draft<'_>, vm: &Name, node: &Name) {
+    if draft.world.local_volumes(&draft.world.vms[vm]).next().is_some() {
+        return;
+    }
+    let reason = format!("node {node} was shut down during its maintenance");
+    let waits = Some(Waiting { reason, since: draft.context.now });
+    let vm = Vm { waits, ..Vm::clone(&draft.world.vms[vm]) };
+    draft.put_vm(vm);
 }
 
 /// If the node's daemon has started again and is reachable, the host is up. It takes VMs again unless

@@ -131,7 +131,9 @@ fn end_at_target(draft: &mut Draft<'_>, vm: &Vm, cost: &str) {
         boot_generation: before.as_ref().map_or(vm.boot_generation, |o| o.boot_generation),
         spec_generation: before.as_ref().map_or(vm.spec_generation, |o| o.spec_generation),
         restarts: 0,
-        since: draft.context.now,
+        since: before
+            .filter(|seen| seen.phase == ObservedPhase::Running)
+            .map_or(draft.context.now, |seen| seen.since),
         removed_disks: BTreeSet::new(),
         start_refused: false,
     });

@@ -294,7 +294,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::RenameVmSnapshot { vm, snapshot, new_name } => {
             storage::snapshot_names::of_vm(world, vm, snapshot, new_name, context)
         }
-        Command::FlushNode { node, stop_unmovable } => drain::flush(world, node, *stop_unmovable, context),
+        Command::FlushNode { node, stop_unmovable } => drain::request(world, node, *stop_unmovable, context),
         Command::LeaveNode { node, session, within_seconds } => {
             leave::leave(world, node, *session, *within_seconds, context)
         }

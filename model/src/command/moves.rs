@@ -12,14 +12,20 @@ use crate::name::Name;
 use crate::node::Node;
 use crate::plan::{self, Drain};
 use crate::task::{Task, TaskKind};
+use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, ObservedPhase, Power, Vm};
+use crate::volume::AWAITS_UPLOAD;
 use crate::world::World;
 use crate::written::clip;
+use crate::written::counted;
+use crate::written::listed;
 
 /// How many VMs a refusal or a message lists by name.
 const NAMED_MAX: usize = 5;
 /// After so many failures to move a VM, `--stop-unmovable` shuts it down.
 pub(super) const FAILURES_MAX: usize = 3;
+/// No VM is shut down for lack of a node while one has had trouble for less than this.
+const RECOVERY_TIMEOUT_SECONDS: u64 = 60;
 /// Only this ends other tasks.
 const SHUTDOWN: &str = "the shutdown of its host";
 
@@ -40,6 +46,13 @@ pub(super) fn guests_on(world: &World, node: &Name) -> u32 {
         .unwrap_or(u32::MAX)
 }
 
+/// The message while the node works on volumes. An upload may pause for weeks, and continues after a reboot.
+pub(super) fn volume_work(world: &World, node: &Name) -> Option<String> {
+    let worked = world.volumes_of_worker(node).filter(|volume| volume.status.reason != AWAITS_UPLOAD);
+    let names = listed(worked.map(|volume| volume.subject()));
+    (!names.is_empty()).then(|| format!("it is still working on {names}"))
+}
+
 /// The message for an empty node. No guest of the cluster runs there, and none may start.
 pub(super) fn empty(world: &World, node: &Name) -> String {
     let stopped = world.vms_placed_on(node).filter(|vm| plan::is_released(vm));
@@ -50,7 +63,7 @@ pub(super) fn empty(world: &World, node: &Name) -> String {
         message.push_str(&format!("; shut down until it is ready: {}", clip(&stopped.join(", "), 1000)));
     }
     if stays > 0 {
-        message.push_str(&format!("; {stays} VMs that are off can't be on another node"));
+        message.push_str(&format!("; {} can't move to another node", counted(stays, "stopped VM")));
     }
     message
 }
@@ -72,8 +85,12 @@ impl Moves {
         world: &World,
         task: &Task,
         stuck: Vec<(Name, String)>,
+        now: Timestamp,
         mut stop: impl FnMut(&Name) -> bool,
     ) {
+        if world.nodes.values().any(|node| may_recover(node, now)) {
+            return self.busy.extend(stuck);
+        }
         self.held.retain(|(vm, _)| !(is_given_up(world, task, vm) && stop(vm)));
         self.held.extend(stuck.into_iter().filter(|(vm, _)| !stop(vm)));
     }
@@ -83,6 +100,19 @@ impl Moves {
         let all = [self.held, self.busy].concat();
         if all.is_empty() { String::new() } else { format!("; waiting: {}", told(&all)) }
     }
+}
+
+/// Whether a node takes no VMs because of trouble that has just begun, such as a restart of its daemons.
+fn may_recover(node: &Node, now: Timestamp) -> bool {
+    let facts = &node.status.facts;
+    let is_in_service =
+        node.spec.schedulable && !node.spec.maintenance && node.status.leaving.is_none() && !node.is_fenced();
+    let has_problem =
+        !facts.problem.is_empty() || facts.storage.pools.values().any(|pool| !pool.problem.is_empty());
+    let since = if node.is_reachable() { node.meta.updated } else { node.status.since };
+    is_in_service
+        && (has_problem || !node.is_reachable())
+        && !since.is_older_than(RECOVERY_TIMEOUT_SECONDS, now)
 }
 
 /// Starts as many moves as are allowed at the same time.

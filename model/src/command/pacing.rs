@@ -8,6 +8,7 @@ use crate::task::Task;
 use crate::time::Timestamp;
 use crate::vm::Vm;
 use crate::world::World;
+use crate::written::counted;
 
 /// Seconds to wait before a VM that could not be moved is tried again. The time doubles after each failure.
 const RETRY_SECONDS_FIRST: u64 = 10;
@@ -51,7 +52,7 @@ impl Tries {
         let doubled = RETRY_SECONDS_FIRST.saturating_mul(1 << (self.failed - 1).min(10));
         let has_rested =
             Timestamp(self.last).is_older_than(doubled.min(RETRY_SECONDS_MAX), Timestamp(now_ms));
-        (!has_rested).then(|| format!("could not be moved {} times: {}", self.failed, self.why))
+        (!has_rested).then(|| format!("{} to move it failed: {}", counted(self.failed, "attempt"), self.why))
     }
 }
 

@@ -14,8 +14,9 @@ use crate::node::Node;
 use crate::plan;
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
-use crate::vm::Power;
+use crate::vm::{Power, Vm};
 use crate::world::World;
+use crate::written::counted;
 
 /// A host that has just booted may need this long for its mounts and for Ceph.
 const POOLS_TIMEOUT_SECONDS: u64 = 120;
@@ -165,19 +166,29 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
     if !node.status.facts.problem.is_empty() && !stay.is_empty() {
         return draft.set_stage(name, 0, "waits for the node to be able to run VMs");
     }
-    let lacks_pool = node.status.facts.storage.pools.values().any(|pool| !pool.problem.is_empty());
-    if lacks_pool && !stay.is_empty() && !task.started.is_older_than(POOLS_TIMEOUT_SECONDS, draft.context.now)
-    {
+    let mut staying = stay.iter().filter_map(|(vm, _)| draft.world.vms.get(vm));
+    let lacks_pool = staying.any(|vm| needs_unusable_pool(&draft.world, vm, node));
+    if lacks_pool && !task.started.is_older_than(POOLS_TIMEOUT_SECONDS, draft.context.now) {
         return draft.set_stage(name, 0, "waits for the node to be able to use its pools");
     }
     if under_way == 0 {
         let message = match stay.len() {
-            0 => format!("it accepts VMs again; {total} are back"),
-            count => format!("it accepts VMs again; {count} stay where they are: {}", told(&stay)),
+            0 => format!("it accepts VMs again; {} returned", counted(total, "VM")),
+            count => {
+                format!("it accepts VMs again; {} could not return: {}", counted(count, "VM"), told(&stay))
+            }
         };
         return draft.end_task(name, TaskState::Succeeded, message);
     }
-    let message = format!("{under_way} of {} VMs are not back yet", total.max(under_way));
+    let message = format!("VMs not back yet: {under_way} of {}", total.max(under_way));
     let message = with_time_left(draft, task, message, total, under_way);
     draft.set_stage(name, 0, &message);
+}
+
+fn needs_unusable_pool(world: &World, vm: &Vm, node: &Node) -> bool {
+    let pools = &node.status.facts.storage.pools;
+    world
+        .volumes_of(vm)
+        .filter_map(|volume| pools.get(&volume.spec.pool))
+        .any(|pool| !pool.problem.is_empty())
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::draft::Draft;
 use super::migration::end_at_source;
 use super::placement::{place_on, remember_home, settle_home};
-use super::storage::unusable_pools;
+use super::storage::{snapshots, unusable_pools};
 use super::vm::attach;
 use crate::change::Changes;
 use crate::context::Context;
@@ -145,6 +145,7 @@ fn mark_orphaned(draft: &mut Draft<'_>, vm: &Vm) {
         removed_disks: BTreeSet::new(),
         start_refused: false,
     });
+    snapshots::give_up_live(draft, &vm, &reason);
     vm.waits = vm.release.then_some(Waiting { reason, since: now });
     let is_move = |task: &Name| draft.world.tasks.get(task).is_some_and(|task| task.kind.target().is_some());
     let moving = vm.task.clone().filter(is_move);

@@ -155,8 +155,13 @@ fn observe(draft: &mut Draft<'_>, vm: &Vm, node: &Name, seen: &Observed) {
     }
     let mut observed = seen.clone();
     let old = vm.current_observation();
+    // A restart may be over before the node reports another phase.
+    let has_restarted = |old: &Observed| {
+        seen.phase == ObservedPhase::Running
+            && (old.boot_generation < seen.boot_generation || old.restarts < seen.restarts)
+    };
     observed.since = match old {
-        Some(old) if old.phase == seen.phase => old.since,
+        Some(old) if old.phase == seen.phase && !has_restarted(old) => old.since,
         Some(_) | None => draft.context.now,
     };
     if old == Some(&observed) {

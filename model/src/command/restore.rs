@@ -21,6 +21,7 @@ use crate::user::User;
 use crate::vm::Vm;
 use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
+use crate::written::counted;
 
 /// Begins to restore a backup. `nodes`: the nodes in the backup. If the same backup is being restored
 /// already, this changes nothing, so that the restore can continue.
@@ -48,7 +49,10 @@ pub(super) fn begin_restore(
     }
     if !world.vms.is_empty() || !world.volumes.is_empty() {
         let (vms, volumes) = (world.vms.len(), world.volumes.len());
-        return Err(refuse("cluster-must-be-empty", format!("it has {vms} VMs and {volumes} volumes")));
+        return Err(refuse(
+            "cluster-must-be-empty",
+            format!("it has {} and {}", counted(vms, "VM"), counted(volumes, "volume")),
+        ));
     }
     cluster.status.incarnation += 1;
     cluster.status.awaited = nodes.iter().chain(world.nodes.keys()).cloned().collect();
@@ -210,7 +214,8 @@ pub(super) fn end_restore(world: &World, backup: &str, context: &mut Context) ->
         }
     }
     let (vms, volumes) = (world.vms.len(), world.volumes.len());
-    draft.changes.summary = format!("restored {vms} VMs and {volumes} volumes from a backup");
+    draft.changes.summary =
+        format!("restored {} and {} from a backup", counted(vms, "VM"), counted(volumes, "volume"));
     put_cluster(&mut draft, cluster);
     Ok(draft.finish())
 }

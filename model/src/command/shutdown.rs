@@ -17,6 +17,7 @@ use crate::node::{Node, NodeRole};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::world::World;
+use crate::written::counted;
 use crate::{Timestamp, Uid, Vm, feature};
 
 /// From this stage on, hosts are powered off.
@@ -85,7 +86,11 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
         let busy = select(&draft.world, |_, leaving| !leaving.empty);
         if !busy.is_empty() && !is_late {
             let vms: u32 = busy.iter().map(|node| guests_on(&draft.world, &node.meta.name)).sum();
-            return draft.set_stage(name, 0, &format!("{vms} VMs still run, on {}", names(&busy)));
+            return draft.set_stage(
+                name,
+                0,
+                &format!("{} still running on {}", counted(vms, "VM"), names(&busy)),
+            );
         }
     }
     draft.set_stage(name, POWER_STAGE, "the hypervisors first");
@@ -106,8 +111,10 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
     if !for_each(draft, has_restarted, leave::come_back) || !power_off(draft, NodeRole::Coordinator) {
         return;
     }
+    // Also a node that has returned too late to be emptied.
     let is_unknown = |node: &&Arc<Node>| {
-        !node.is_reachable() && !node.is_fenced() && guests_on(&draft.world, &node.meta.name) > 0
+        let is_emptied = node.is_reachable() && node.status.leaving.is_some();
+        !is_emptied && !node.is_fenced() && guests_on(&draft.world, &node.meta.name) > 0
     };
     let unknown: Vec<Arc<Node>> = draft.world.nodes.values().filter(is_unknown).cloned().collect();
     let (state, message) = if !restarted.is_empty() {
@@ -118,7 +125,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
     } else if !busy.is_empty() {
         (TaskState::Failed, format!("the hosts power off now, although VMs still run on {}", names(&busy)))
     } else if !unknown.is_empty() {
-        let message = "the coordinators power off now, but VMs may still run on the unreachable";
+        let message = "the coordinators power off now, but VMs may still run on nodes that were unreachable:";
         (TaskState::Failed, format!("{message} {}", names(&unknown)))
     } else {
         (TaskState::Succeeded, "all VMs are off; the coordinators power off now".to_owned())

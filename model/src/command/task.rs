@@ -30,6 +30,8 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
             old.kind,
             TaskKind::OsdReplace { .. }
                 | TaskKind::ClusterShutdown { .. }
+                | TaskKind::NodeShutdown { .. }
+                | TaskKind::ClusterUpgrade
                 | TaskKind::ClusterNetwork
                 | TaskKind::ClusterTest
                 | TaskKind::NodePower(_)

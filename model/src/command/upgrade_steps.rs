@@ -18,6 +18,7 @@ use crate::upgrade::{
     HostPackages, NodeUpgrade, Obstacle, Sight, Upgrade, UpgradePhase, UpgradeStep, next, obstacle,
 };
 use crate::world::World;
+use crate::written::counted;
 
 /// Takes the next step of the running upgrade.
 pub(super) fn advance(world: &World, sight: &Sight, context: &mut Context) -> Changes {
@@ -84,16 +85,16 @@ fn progress(upgrade: &Upgrade, why: &str, cancelled: bool) -> String {
         .values()
         .filter(|node| matches!(node.step, UpgradeStep::Done | UpgradeStep::Renewing))
         .count();
-    let mut message = format!("{count} of {} nodes are done", upgrade.nodes.len());
+    let mut message = format!("nodes done: {count} of {}", upgrade.nodes.len());
     if let Some((name, node)) = upgrade.current() {
         let doing = match node.step {
             UpgradeStep::Emptying => "its VMs move away",
             UpgradeStep::Yielding => "it hands over its roles",
             UpgradeStep::Installing => "it installs packages",
             UpgradeStep::Rebooting => "it reboots",
-            UpgradeStep::Settling => "waiting until it is as before",
+            UpgradeStep::Settling => "waiting until it is healthy again",
             UpgradeStep::Returning => "its VMs return",
-            UpgradeStep::Renewing => "it renews what contains PVC's programs",
+            UpgradeStep::Renewing => "it renews the API VMs and the host image",
             UpgradeStep::Waiting | UpgradeStep::Done => "",
         };
         message.push_str(&format!("; {name}: {doing}"));
@@ -117,7 +118,7 @@ fn done(upgrade: &Upgrade) -> String {
         if upgrade.back { "the earlier version".to_owned() } else { format!("pvcd {}", upgrade.version) };
     let mut message = match left.as_slice() {
         [] => format!("all {count} nodes have {version}"),
-        left => format!("{count} nodes have {version}; not upgraded: {}", left.join(", ")),
+        left => format!("{version} is on {}; not upgraded: {}", counted(count, "node"), left.join(", ")),
     };
     // A node that is off stays in maintenance, so that it is not fenced.
     for (name, _) in upgrade.nodes.iter().filter(|(_, node)| node.emptied) {

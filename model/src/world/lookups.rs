@@ -115,6 +115,18 @@ impl World {
             .chain(named.filter(|volume: &&Arc<Volume>| !vm.volume_names().any(|it| *it == volume.meta.name)))
     }
 
+    /// The VM as its nodes get it: without disks whose hot-plug waits for the volume. So the guest restarts, migrates and
+    /// gets other changes meanwhile.
+    pub fn as_assigned(&self, vm: &Arc<Vm>) -> Arc<Vm> {
+        let is_pending =
+            |volume: &Name| self.running_tasks_of(vm.uid()).any(|task| task.kind.attaches(volume));
+        let mut assigned = Arc::clone(vm);
+        if vm.volume_names().any(is_pending) {
+            Arc::make_mut(&mut assigned).spec.disks.retain(|disk| !is_pending(&disk.volume));
+        }
+        assigned
+    }
+
     pub fn volumes_with_uid(&self, uid: Uid) -> impl Found<'_, Volume> {
         self.group(Group::VolumeWithUid(uid))
     }

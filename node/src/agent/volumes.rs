@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use pvc_model::command::VolumeReport;
 use pvc_model::storage::PoolState;
-use pvc_model::volume::{Import, RollBack, RollBackPhase, Volume, VolumePhase, VolumeSnapshot, VolumeStatus};
+use pvc_model::volume::{
+    AWAITS_UPLOAD, Import, RollBack, RollBackPhase, Volume, VolumePhase, VolumeSnapshot, VolumeStatus,
+};
 use pvc_model::{Name, Uid};
 
 use tokio_util::sync::CancellationToken;
@@ -14,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::firmware;
 use super::link::WorkProgress;
 use super::view::NodeView;
-use crate::images::{AWAITS_UPLOAD, Job, Stage, Uploads};
+use crate::images::{Job, Stage, Uploads};
 use crate::storage::across::{self, NewVolume};
 use crate::storage::overlay::Backing;
 pub use crate::storage::pools::Pools;
@@ -257,7 +259,9 @@ pub async fn work(
                 status.phase = VolumePhase::Failed;
             }
             if let Step::RollBack(asked) = &step {
-                status.roll_back = Some(Box::new(RollBack { phase: RollBackPhase::Failed, ..asked.clone() }));
+                let is_intact = asked.was_intact && matches!(error, StorageError::NotBegun(_));
+                let phase = if is_intact { RollBackPhase::NotBegun } else { RollBackPhase::Failed };
+                status.roll_back = Some(Box::new(RollBack { phase, ..asked.clone() }));
                 if matches!(error, StorageError::NoSuchSnapshot { .. }) {
                     status.snapshots.retain(|one| one.name != asked.snapshot);
                 }

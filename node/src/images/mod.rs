@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use pvc_import::checksums::algorithm;
 use pvc_model::Name;
+use pvc_model::volume::AWAITS_UPLOAD;
 use pvc_model::volume::{Import, Imported, Volume, VolumePhase};
 use pvc_proto::v1;
 
@@ -47,8 +48,6 @@ const DISK_BYTES_MAX: u64 = 64 << 40;
 const LAYERS_MAX: usize = 3;
 /// SHA-256 can't skip holes. A raw file with more of them is hashed only on request.
 const HASHED_HOLES_MAX: u64 = 256 << 20;
-
-pub const AWAITS_UPLOAD: &str = "waits for the upload of its file";
 
 /// How far an import has come.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -218,6 +218,9 @@ pub enum StorageError {
     Full { pool: Name, need_bytes: u64, free_bytes: u64 },
     #[error("{place} is too full for it: {} MiB are free, and {} MiB must stay free", free_bytes >> 20, reserved_bytes >> 20)]
     NoRoom { place: String, free_bytes: u64, reserved_bytes: u64 },
+    /// A rollback has left the volume as it was.
+    #[error("{0}")]
+    NotBegun(Box<StorageError>),
     #[error("the data was written with CRC-32 {written}, but reads back with {read}")]
     Corrupt { written: String, read: String },
     /// The file that a new volume should be filled with.

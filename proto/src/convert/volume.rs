@@ -12,7 +12,7 @@ use super::vm_spec::each;
 use crate::v1;
 
 wire_enum!(v1::VolumePhase, VolumePhase, { Creating, Ready, Deleting, Failed });
-wire_enum!(v1::RollBackPhase, RollBackPhase, { Asked, Done, Failed });
+wire_enum!(v1::RollBackPhase, RollBackPhase, { Asked, Done, Failed, NotBegun });
 
 const URL_BYTES_MAX: usize = 2048;
 const CHECKSUMS_MAX: usize = 1024;

@@ -139,7 +139,7 @@ prop_compose! {
     fn roll_back()(
         snapshot in name(),
         id in uid(),
-        phase in one_of(&[RollBackPhase::Asked, RollBackPhase::Done, RollBackPhase::Failed]),
+        phase in one_of(&[RollBackPhase::Asked, RollBackPhase::Done, RollBackPhase::Failed, RollBackPhase::NotBegun]),
         state_of in option::of(uid()),
         was_intact in any::<bool>(),
     ) -> RollBack {

@@ -1,6 +1,6 @@
 //! `pvc vm disk` and `pvc vm cd`.
 
-use pvc_proto::v1::{Disk, DiskChange, ListTasksRequest, UpdateVmRequest, Vm};
+use pvc_proto::v1::{Disk, DiskChange, ListTasksRequest, Task, UpdateVmRequest, Vm};
 
 use super::edit::{send, when};
 use super::get;
@@ -79,16 +79,21 @@ async fn change(cx: &mut Context<'_>, request: UpdateVmRequest, sentence: String
         return Err(Failure::new(Exit::Other, format!("vm/{name}"), detail).help("finish the upgrade first"));
     }
     for disk in &request.add_disks {
-        await_hot_plug(cx, name, &vm, disk).await?;
+        let Some(task) = hot_plug(cx, name, &vm, disk).await? else { continue };
+        // Others' volumes may take hours.
+        if disk.create_bytes == 0 && disk.image.is_empty() {
+            let task = crate::show::words::name(task.meta.as_ref());
+            let sentence =
+                format!("vm/{name} gets {} when that is ready: pvc task watch {task}", disk.volume);
+            return cx.done(&vm, name, sentence);
+        }
+        follow::succeeded(cx, task).await?;
     }
     cx.done(&vm, name, sentence + &when(name, &vm))
 }
 
-/// A running VM gets a new volume by a task, which the change of `vm` has started. Others' volumes may take hours.
-async fn await_hot_plug(cx: &mut Context<'_>, name: &str, vm: &Vm, disk: &Disk) -> Result<(), Failure> {
-    if disk.create_bytes == 0 && disk.image.is_empty() {
-        return Ok(());
-    }
+/// A running VM gets a volume that is not ready by a task, which the change of `vm` has started.
+async fn hot_plug(cx: &mut Context<'_>, name: &str, vm: &Vm, disk: &Disk) -> Result<Option<Task>, Failure> {
     let changed = vm.meta.as_ref().and_then(|meta| meta.update_time);
     let request = ListTasksRequest { subject: format!("vm/{name}"), ..ListTasksRequest::default() };
     let task = cx.call(request).await?.tasks.into_iter().find(|task| {
@@ -96,8 +101,5 @@ async fn await_hot_plug(cx: &mut Context<'_>, name: &str, vm: &Vm, disk: &Disk) 
             && task.arguments.get("volume") == Some(&disk.volume)
             && task.start_time == changed
     });
-    match task {
-        Some(task) => follow::succeeded(cx, task).await,
-        None => Ok(()),
-    }
+    Ok(task)
 }

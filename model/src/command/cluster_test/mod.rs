@@ -251,6 +251,11 @@ fn end(draft: &mut Draft<'_>, test: &ClusterTest) {
         counted(count(Outcome::Passed), "check"),
         count(Outcome::Skipped)
     ));
+    let away = nodes.iter().flat_map(|node| world.vms_away_from(&node.meta.name));
+    let away = listed(away.map(|vm| vm.subject()));
+    if !away.is_empty() && test.scope.steps.iter().any(|step| step.empties_nodes()) {
+        parts.push(format!("not back on their home nodes: {away}"));
+    }
     draft.changes.summary = "the test of the cluster is over".to_owned();
     draft.end_task(&test.task, state, parts.join("; "));
     store(draft, None);

@@ -128,7 +128,7 @@ impl Taking<'_, '_> {
 
     fn survey(&mut self) -> Move {
         if self.is_due(Step::Links) {
-            self.wait("its bonds are looked for")
+            self.wait("looking for its bonds")
         } else if self.check_fence() {
             Move::To(Phase::Emptying)
         } else {

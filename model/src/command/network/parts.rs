@@ -12,6 +12,7 @@ use crate::rejection::{Rejection, RejectionKind};
 use crate::time::Timestamp;
 use crate::vm::Vm;
 use crate::world::World;
+use crate::written::counted;
 
 pub(super) fn add_reservation(
     world: &World,
@@ -179,7 +180,7 @@ pub(super) fn replace_acl(
     expected: Revision,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
-    let verb = format!("give {} rules to", rules.rules.len());
+    let verb = format!("give {} to", counted(rules.rules.len(), "rule"));
     change(world, network, expected, &verb, context, |network| {
         let acl = acl(network)?;
         acl.clone_from(rules);

@@ -106,7 +106,7 @@ pub(in crate::command) fn forget(world: &World, context: &mut Context) -> Result
         let detail = "PVC runs it, and its OSDs may hold data";
         return Err(Rejection::precondition("ceph-of-the-site", SUBJECT, detail));
     }
-    change(world, format!("use Ceph {} no more", old.fsid), context, |ceph| *ceph = None)
+    change(world, format!("stop using Ceph {}", old.fsid), context, |ceph| *ceph = None)
 }
 
 pub(in crate::command) fn add_pool(

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::volume_checks::{require_idle, snapshot_exists, snapshot_not_found};
+use super::volume_checks::{refuse_temporary, require_idle, snapshot_exists, snapshot_not_found};
 use crate::change::{Changes, Collection, Object, ObjectKey};
 use crate::claim::{Mode, VolumePart};
 use crate::command::draft::Draft;
@@ -81,6 +81,7 @@ fn rename(
     let mut draft = Draft::new(world, format!("rename snapshot {snapshot} to {new_name}"), context);
     for old in volumes {
         require_idle(world, old, None)?;
+        refuse_temporary(world, old, snapshot)?;
         draft.require(&[Mode::Exclusive.volume(&old.meta.name, VolumePart::Snapshot(snapshot.clone()))])?;
         if has(old, new_name) {
             return Err(snapshot_exists(format!("{}@{new_name}", old.subject())));

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::volume::SNAPSHOTS_MAX;
 use super::volume_checks::{
-    refuse_image, require_idle, require_quiet, require_ready, require_rolled_back, snapshot_exists,
-    snapshot_not_found,
+    refuse_image, refuse_temporary, require_idle, require_quiet, require_ready, require_rolled_back,
+    snapshot_exists, snapshot_not_found,
 };
 use super::worker::give_worker;
 use crate::change::{Changes, Collection};
@@ -20,6 +20,7 @@ use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::vm::Vm;
 use crate::volume::{RollBack, RollBackPhase, SnapshotLabel, Volume, VolumeSnapshot};
 use crate::world::World;
+use crate::written::listed;
 
 /// What happens with a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +148,7 @@ fn asked(
     let Request { act, snapshot, vm, memory, .. } = *request;
     let subject = format!("{}@{snapshot}", old.subject());
     let mut volume = Volume::clone(old);
-    if act == Act::Take && !old.has_work() && old.status.roll_back.is_none() {
+    if act != Act::RollBack && !old.has_work() && old.status.roll_back.is_none() {
         // That of an earlier failure.
         volume.status.reason.clear();
     }
@@ -182,7 +183,7 @@ fn asked(
             let with_state = vm.filter(is_first).filter(|vm| memory || storage::remembers(vm));
             if memory && with_state.is_some() && world.keeps_bases(&old.spec.pool) {
                 let detail = format!(
-                    "the memory of VMs can only be saved in a directory, and pool {} is none",
+                    "the memory of VMs can only be saved in a directory, and pool {} is not one",
                     old.spec.pool
                 );
                 return Err(Rejection::precondition("memory-needs-directory", subject, detail)
@@ -209,6 +210,7 @@ fn asked(
             feature::refuse_below(world, feature::IMAGES, &subject, "going back to a snapshot")?;
             require_ready(old)?;
             refuse_image(old)?;
+            refuse_temporary(world, old, snapshot)?;
             require_quiet(world, old)?;
             let state_of = found.state_of.filter(|uid| vm.is_some_and(|vm| vm.uid() == *uid));
             let phase = RollBackPhase::Asked;
@@ -238,13 +240,15 @@ fn progress(volume: &Volume, act: Act, snapshot: &Name) -> Progress {
     let found = status.snapshots.iter().find(|one| one.name == *snapshot);
     let waits = || Progress::Waits(volume.delay());
     match (act, found) {
-        (Act::Take, None) => Progress::Failed(status.reason.clone()),
+        (Act::Take, found) if found.is_none_or(|found| found.deleting) => {
+            Progress::Failed(status.reason.clone())
+        }
         (Act::Take, Some(found)) if found.ready => Progress::Done,
         (Act::Delete, None) => Progress::Done,
-        (Act::Take | Act::Delete, Some(_)) => waits(),
+        (Act::Take | Act::Delete, _) => waits(),
         (Act::RollBack, _) => match status.roll_back.as_ref().map(|one| one.phase) {
             None | Some(RollBackPhase::Done) => Progress::Done,
-            Some(RollBackPhase::Failed) => Progress::Failed(status.reason.clone()),
+            Some(RollBackPhase::Failed | RollBackPhase::NotBegun) => Progress::Failed(status.reason.clone()),
             Some(RollBackPhase::Asked) => waits(),
         },
     }
@@ -287,6 +291,12 @@ pub(in crate::command) fn advance(
             }
         }
     }
+    let rolled_back =
+        volumes.iter().filter(|volume| act == Act::RollBack && volume.status.roll_back.is_none());
+    let rolled_back = listed(rolled_back.map(|volume| &volume.meta.name));
+    if let Some(why) = failure.as_mut().filter(|_| !rolled_back.is_empty()) {
+        why.push_str(&format!("; only these disks were rolled back: {rolled_back}"));
+    }
     for volume in volumes {
         let mut volume = Volume::clone(&volume);
         volume.status.task = None;
@@ -306,6 +316,20 @@ pub(in crate::command) fn advance(
         None if cancelled => (TaskState::Cancelled, "what was copied is deleted".to_owned()),
         None => (TaskState::Succeeded, String::new()),
     })
+}
+
+/// Fails the snapshots that were to be taken of a guest that is gone. Its successor has another state.
+pub(in crate::command) fn give_up_live(draft: &mut Draft<'_>, vm: &Vm, reason: &str) {
+    let world = draft.world.clone();
+    for volume in world.volumes_of(vm).filter(|volume| volume.copied_from() == Some(vm.uid())) {
+        super::worker::change(draft, volume, |volume| {
+            let snapshots = volume.status.snapshots.iter_mut();
+            for snapshot in snapshots.filter(|snapshot| !snapshot.ready && snapshot.of_running.is_some()) {
+                snapshot.deleting = true;
+            }
+            reason.clone_into(&mut volume.status.reason);
+        });
+    }
 }
 
 fn volumes_of_task(world: &World, task: &Name) -> Vec<Arc<Volume>> {

@@ -167,6 +167,8 @@ pub(in crate::command) fn resize(
     }
     let mut volume = Volume::clone(old);
     volume.spec.size_bytes = size_bytes;
+    // That of an earlier failure would count as a failure of this resize.
+    volume.status.reason.clear();
     with_work(world, volume, format!("resize {subject}"), TaskKind::VolumeResize, context)
 }
 

@@ -100,6 +100,18 @@ pub(in crate::command) fn task_of_snapshot(world: &World, snapshot: &Name) -> Op
     world.tasks.get(&task).is_some_and(|task| !task.is_over()).then_some(task)
 }
 
+/// A task's own snapshot may be only a view in QEMU, and goes with the task.
+pub(in crate::command) fn refuse_temporary(
+    world: &World,
+    volume: &Volume,
+    snapshot: &Name,
+) -> Result<(), Rejection> {
+    let Some(task) = task_of_snapshot(world, snapshot) else { return Ok(()) };
+    let detail = format!("it is a temporary snapshot of task {task}");
+    Err(Rejection::precondition("volume-busy", format!("{}@{snapshot}", volume.subject()), detail)
+        .help("take one of your own: pvc vm snapshot add VM SNAPSHOT"))
+}
+
 /// The VM that is being cloned from this snapshot. Nothing else may be copied from it, because it is deleted afterwards.
 pub(in crate::command) fn clone_of_snapshot(world: &World, snapshot: &Name) -> Option<Uid> {
     let task = &world.tasks[&task_of_snapshot(world, snapshot)?];
@@ -187,7 +199,12 @@ pub(in crate::command) fn require_users_off(world: &World, volume: &Volume) -> R
         Some(vm) => {
             claim::require(world, &[Mode::Shared.vm(vm.uid(), VmPart::Qemu)], None)?;
             let name = &vm.meta.name;
-            let detail = format!("vm/{name} uses it as a disk, and must be off for this");
+            let detail = match vm.is_proven_off() {
+                true => {
+                    format!("vm/{name} uses it as a disk, and may start by itself unless it is shut down")
+                }
+                false => format!("vm/{name} uses it as a disk, and must be off for this"),
+            };
             Err(Rejection::precondition("vm-must-be-off", volume.subject(), detail)
                 .help(format!("pvc vm shutdown {name}")))
         }

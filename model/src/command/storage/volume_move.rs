@@ -68,7 +68,10 @@ pub(in crate::command) fn request(
     let mut disks = user.iter().flat_map(|user| &user.spec.disks).filter(|disk| disk.volume == *name);
     disks.try_for_each(|disk| check_cache(world, disk, pool))?;
     let node = user.filter(|_| world.is_local_pool(pool)).and_then(|user| {
-        let beside = world.local_volumes(user).find_map(|volume| volume.spec.node.clone());
+        // The copy of another disk that is moving decides too.
+        let tasks = world.volumes_of(user).filter_map(|disk| disk.status.task.as_ref());
+        let copies = tasks.flat_map(|task| world.volumes_of_task(task));
+        let beside = world.volumes_of(user).chain(copies).find_map(|volume| volume.spec.node.clone());
         beside.or_else(|| Some(user.placement.as_ref()?.node.clone()))
     });
     let spec = VolumeSpec { clone_of, node, ..VolumeSpec::new(pool.clone(), old.spec.size_bytes) };

@@ -393,3 +393,16 @@ fn only_one_runs_at_a_time() {
     let node = &site.c.world.nodes[&name("hv2")];
     assert!(crate::upgrade::obstacle(&site.c.world, &Sight::default(), node, false).is_some());
 }
+
+#[test]
+fn a_user_can_not_flush_a_node_that_the_test_will_make_ready() {
+    let mut site = Site::new(&[]);
+    site.c.ok(begin(&[Step::Fence]));
+    let emptied = loop {
+        site.step();
+        if let Some(turn) = site.c.world.cluster_test().unwrap().turn.clone().filter(|turn| turn.emptied) {
+            break turn.node;
+        }
+    };
+    assert_eq!(site.c.rule(FlushNode { node: emptied, stop_unmovable: false }), "one-host-at-a-time");
+}

@@ -159,6 +159,18 @@ fn a_vm_with_a_disk_that_an_earlier_release_has_deleted_is_found_and_not_backed_
 }
 
 #[test]
+fn a_node_gets_a_hot_plugged_disk_only_when_its_volume_is_ready() {
+    let mut c = running(false);
+    let assigned = |c: &Cluster| c.world.as_assigned(&c.world.vms[&name("a")]);
+    add_disk(&mut c, disk("extra", MIB));
+    let pending = c.vm("a");
+    assert_eq!((pending.spec.disks.len(), assigned(&c).spec.disks.len()), (2, 1));
+    c.work_volumes();
+    assert_eq!(assigned(&c).spec.disks.len(), 2);
+    assert!(c.vm("a").intent > pending.intent, "only a changed VM is sent again");
+}
+
+#[test]
 fn a_hot_plug_that_does_not_end_well_leaves_the_vm_as_it_was() {
     for is_fenced in [false, true] {
         let mut c = running(false);
@@ -445,4 +457,160 @@ fn the_events_of_a_vm_name_who_has_copied_or_overwritten_its_disks() {
         "disks: the restore from backup cd by operator/otto succeeded",
     ];
     assert_eq!(events, expected);
+}
+
+#[test]
+fn no_guest_opens_an_image_that_is_being_moved() {
+    let mut c = running(false);
+    let image = VolumeSpec { image: true, ..VolumeSpec::new(name("shared"), MIB) };
+    c.ok(CreateVolume { name: name("iso"), spec: image });
+    c.work_volumes();
+    let cd = Disk { cdrom: true, read_only: true, ..disk("iso", 0) };
+    c.ok(CreateVm { name: name("b"), spec: VmSpec { disks: vec![cd.clone()], ..spec() } });
+    c.ok(MoveVolume { name: name("iso"), pool: name("fast"), expected_revision: 0 });
+    assert_eq!(c.rule(StartVm { name: name("b"), node: None }), "volume-busy");
+    let hot_plug = changed(&c, |spec| spec.disks.push(Disk { cdrom: false, ..cd }));
+    assert_eq!(c.rule(hot_plug), "volume-busy");
+    c.work_volumes();
+    c.ok(StartVm { name: name("b"), node: None });
+}
+
+#[test]
+fn a_shutdown_of_the_cluster_during_a_flush_leaves_no_vm_off() {
+    let mut c = running(false);
+    let snapshot = begin(&mut c, take_snapshot());
+    c.ok(flush(false));
+    let shutdown = begin(&mut c, ShutDownCluster { grace_seconds: 5 });
+    let tasks: Vec<Name> = c.world.running_node_tasks().map(|task| task.meta.name.clone()).collect();
+    for name in tasks {
+        c.ok(AdvanceTask { name });
+    }
+    settle(&mut c, &snapshot);
+    c.ok(CancelTask { name: shutdown });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(Recover);
+    assert!(c.vm("a").should_run() && !c.vm("a").placed_on(&name("hv1")), "{:?}", c.vm("a"));
+}
+
+#[test]
+fn a_rollback_that_has_no_room_to_begin_leaves_the_vm_able_to_start() {
+    let mut c = running(false);
+    c.ok(take_snapshot());
+    c.work_volumes();
+    let task = begin(&mut c, RollBackAndStartVm { vm: name("a"), snapshot: name("s") });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(AdvanceTask { name: task.clone() });
+    worker_reports(&mut c, "root", |status| {
+        status.roll_back.as_mut().unwrap().phase = RollBackPhase::NotBegun;
+        status.reason = "pool shared is full".into();
+    });
+    assert_eq!(settle(&mut c, &task), (Failed, "pool shared is full".to_owned()));
+    assert_eq!(c.world.volumes[&name("root")].status.snapshots.len(), 1);
+    c.ok(StartVm { name: name("a"), node: None });
+}
+
+#[test]
+fn a_resize_after_a_failed_snapshot_does_not_pass_a_migration() {
+    let mut c = running(false);
+    c.ok(take_snapshot());
+    worker_reports(&mut c, "root", |status| {
+        status.snapshots.clear();
+        status.reason = "the pool is full".into();
+    });
+    c.ok(MigrateVm { name: name("a"), node: None, method: None });
+    let resize = ResizeVolume { name: name("root"), size_bytes: 2 * MIB, expected_revision: 0 };
+    assert_eq!(c.rule(resize), "vm-busy");
+}
+
+#[test]
+fn a_fence_fails_what_was_to_be_copied_from_the_running_guest() {
+    let c = running(false);
+    let clone = CloneVm {
+        source: name("a"),
+        name: name("b"),
+        spec: spec_of_clone(&c.world, &c.vm("a"), &name("b")).unwrap(),
+        start: false,
+    };
+    for copy in [take_snapshot(), ExportVm { name: name("a") }, clone] {
+        let mut c = c.clone();
+        let task = begin(&mut c, copy);
+        host_dies(&mut c, "hv1");
+        c.ok(AssignVolumeWorker { name: name("root") });
+        c.ok(AdvanceTask { name: task.clone() });
+        let (state, message) = settle(&mut c, &task);
+        assert!(state == Failed && message.contains("hv1 was fenced"), "{message}");
+    }
+}
+
+#[test]
+fn a_flush_does_not_wait_for_an_upload_that_has_paused() {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.ok(CreateVolume { name: name("late"), spec: VolumeSpec::new(name("shared"), MIB) });
+    let node = c.world.volumes[&name("late")].status.worker.clone().unwrap();
+    let task = begin(&mut c, FlushNode { node, stop_unmovable: false });
+    assert_eq!(c.world.tasks[&task].message, "it is still working on volume/late");
+    worker_reports(&mut c, "late", |status| status.reason = crate::volume::AWAITS_UPLOAD.into());
+    c.ok(AdvanceTask { name: task.clone() });
+    assert_eq!(c.world.tasks[&task].state, Succeeded);
+}
+
+#[test]
+fn a_flush_stops_no_vm_for_a_target_that_was_away_for_a_moment() {
+    let mut c = running(false);
+    c.ok(changed(&c, |spec| spec.node_limit = [name("hv1"), name("hv2")].into()));
+    c.unreachable("hv2");
+    let task = begin(&mut c, flush(true));
+    c.now += 50_000;
+    c.ok(AdvanceTask { name: task.clone() });
+    assert!(c.vm("a").should_run());
+    c.now += 20_000;
+    c.ok(AdvanceTask { name: task });
+    assert!(!c.vm("a").should_run());
+    let events = c.events_of(c.vm("a").uid());
+    assert!(events.iter().any(|event| event.contains("its node is being emptied")), "{events:?}");
+}
+
+#[test]
+fn a_second_flush_can_allow_to_stop_vms() {
+    let mut c = running(false);
+    c.ok(flush(false));
+    c.ok(flush(true));
+    let task = c.world.running_node_tasks().next().unwrap();
+    assert!(matches!(task.kind, crate::task::TaskKind::NodeFlush { stop_unmovable: true, .. }));
+}
+
+#[test]
+fn a_temporary_snapshot_can_be_neither_kept_nor_rolled_back_to() {
+    let mut c = running(false);
+    let export = begin(&mut c, ExportVm { name: name("a") });
+    settle(&mut c, &export);
+    let snapshot = c.world.volumes[&name("root")].status.snapshots[0].name.clone();
+    let rename = RenameVmSnapshot { vm: name("a"), snapshot: snapshot.clone(), new_name: name("keep") };
+    assert_eq!(c.rule(rename), "volume-busy");
+    assert_eq!(c.rule(RollBackAndStartVm { vm: name("a"), snapshot }), "volume-busy");
+}
+
+#[test]
+fn no_vm_starts_between_the_copy_of_its_disk_and_the_exchange() {
+    let mut c = running(false);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let task = begin(&mut c, MoveVolume { name: name("root"), pool: name("fast"), expected_revision: 0 });
+    // As after a report that was too large to take the task's next step too.
+    let mut copy =
+        c.world.volumes_of_task(&task).find(|copy| copy.meta.name != name("root")).unwrap().as_ref().clone();
+    copy.status.phase = VolumePhase::Ready;
+    c.put(Object::Volume(copy));
+    assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "disk-not-copied");
+}
+
+#[test]
+fn a_cancelled_snapshot_holds_the_guest_until_its_node_has_stopped() {
+    let mut c = running(false);
+    let task = begin(&mut c, take_snapshot());
+    c.ok(CancelTask { name: task });
+    let migrate = || MigrateVm { name: name("a"), node: None, method: None };
+    assert_eq!(c.rule(migrate()), "vm-busy");
+    c.work_volumes();
+    c.ok(migrate());
 }

@@ -72,7 +72,7 @@ fn a_node_is_emptied_two_at_a_time_and_filled_again() {
     assert_eq!(moving(&c), ["a", "b"], "at most two leave it at once");
     assert_eq!(c.vm("off").placement.map(|p| p.node), Some(name("hv3")), "what is off moves by word");
     c.sees("off", ObservedPhase::Stopped);
-    assert_eq!(node_task(&c).message, "5 of 5 VMs are still here, 2 of them are moving");
+    assert_eq!(node_task(&c).message, "VMs still here: 5 of 5; moving: 2");
     arrive(&mut c, "a");
     assert_eq!(moving(&c), ["b", "c"], "the next begins as soon as one has arrived");
     let rule = c.rule(MigrateVm { name: name("a"), node: Some(name("hv1")), method: None });
@@ -126,7 +126,7 @@ fn a_drain_that_cannot_fit_is_refused_before_anything_moves() {
     assert_eq!(refused.rule, "drain-fits");
     assert_eq!(
         refused.detail,
-        "1 of its VMs fit nowhere else: vm/big: no node can run it: hv1 is being emptied; hv2 has 509 MiB free, \
+        "no other node can take 1 of its VMs: vm/big: no node can run it: hv1 is being emptied; hv2 has 509 MiB free, \
          the VM needs 3075 MiB"
     );
     assert!(!c.world.nodes[&name("hv1")].spec.maintenance && moving(&c).is_empty());
@@ -199,7 +199,7 @@ fn a_failed_move_is_tried_again_but_not_at_once() {
     fail(&mut c, "a");
     advance(&mut c, &task);
     assert!(moving(&c).is_empty());
-    assert!(node_task(&c).message.contains("could not be moved 1 times"), "{}", node_task(&c).message);
+    assert!(node_task(&c).message.contains("1 attempt to move it failed"), "{}", node_task(&c).message);
     c.now += 11_000;
     advance(&mut c, &task);
     assert_eq!(moving(&c), ["a"]);
@@ -261,7 +261,7 @@ fn nothing_starts_after_which_a_death_could_not_be_borne() {
     assert_eq!(refused.rule, "one-node-may-die");
     assert_eq!(
         refused.detail,
-        "if node hv1 died, vm/a would find no capacity on the others: 2071 MiB are short"
+        "if node hv1 died, vm/a would not fit on the other nodes: 2071 MiB are missing"
     );
     // A VM with `recover` switched off needs no room on other nodes.
     for vm in ["a", "b"] {
@@ -317,7 +317,7 @@ fn balancing_ends_where_no_step_is_worth_it() {
     let task = node_task(&c);
     assert_eq!(
         (task.state, task.message.as_str()),
-        (TaskState::Succeeded, "no further move is worth the effort")
+        (TaskState::Succeeded, "no further move would improve the balance")
     );
     assert_eq!(c.map(), "hv1: c d | hv2: a b");
     assert_eq!(c.vm("a").migrated_from, None, "it is not away: it has moved");

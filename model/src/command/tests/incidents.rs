@@ -82,6 +82,33 @@ fn message(c: &mut Cluster) -> Vec<String> {
 }
 
 #[test]
+fn why_names_the_failure_or_the_move_that_placed_a_vm() {
+    let placement = |c: &Cluster| {
+        let findings = crate::why::of_vm(&c.world, &c.vm("a"));
+        findings.into_iter().find(|finding| finding.topic == "placement").unwrap().text
+    };
+    let mut c = cluster();
+    c.unreachable("hv2");
+    after(&mut c, 0);
+    c.ok(BeginFence { node: name("hv2"), reason: "it is unreachable".into() });
+    c.ok(AcceptProof { node: name("hv2"), epoch: 1, kind: ProofKind::Power });
+    after(&mut c, 2);
+    c.sees("a", ObservedPhase::Running);
+    after(&mut c, 1);
+    let text = placement(&c);
+    assert!(text.starts_with("it was restarted on node hv1 because hv2 failed"), "{text}");
+
+    let started = c.vm("a").observed.unwrap().since;
+    c.now += 60_000;
+    c.ok(MigrateVm { name: name("a"), node: Some(name("hv3")), method: None });
+    c.tells("hv3", "a", crate::command::MigrationEvent::Ready);
+    c.tells("hv3", "a", crate::command::MigrationEvent::Arrived);
+    let text = placement(&c);
+    assert!(text.starts_with("it was moved to node hv3 by admin/test"), "{text}");
+    assert_eq!(c.vm("a").observed.unwrap().since, started, "its uptime continues");
+}
+
+#[test]
 fn a_dead_host_is_one_message_that_says_where_its_vms_run() {
     let mut c = cluster();
     c.unreachable("hv2");

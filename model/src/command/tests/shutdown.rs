@@ -157,7 +157,7 @@ fn it_does_not_claim_that_the_vms_of_an_unreachable_node_are_off() {
     advance(&mut c);
     assert_eq!(ordered_off(&c), ["hv1"]);
     assert_eq!(c.world.tasks[&task].state, TaskState::Failed);
-    assert!(c.world.tasks[&task].message.ends_with("unreachable hv2"));
+    assert!(c.world.tasks[&task].message.ends_with("unreachable: hv2"));
 }
 
 #[test]

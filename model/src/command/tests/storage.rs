@@ -40,7 +40,7 @@ fn only_what_was_made_with_a_vm_goes_with_it() {
     c.ok(CreateVm { name: name("a"), spec: with_disks(&[("data", GIB), ("root", GIB)]) });
     c.work_volumes();
     c.ok(DeleteVm { name: name("a"), delete_volumes: true, expected_revision: 0 });
-    assert_eq!(c.task_of("a").message, "1 of 1 volumes left");
+    assert_eq!(c.task_of("a").message, "volumes left: 1 of 1");
     c.work_volumes();
     assert_eq!((volumes(&c), c.world.vms.len()), (vec!["data"], 0));
 
@@ -179,7 +179,7 @@ fn a_node_that_is_made_ready_gets_some_time_for_its_pools() {
     let mut in_vain = c.clone();
     in_vain.now += 120_000;
     in_vain.ok(AdvanceTask { name: task.clone() });
-    assert!(in_vain.world.tasks[&task].message.contains("1 stay where they are"));
+    assert!(in_vain.world.tasks[&task].message.contains("1 VM could not return"));
 
     finds(&mut c, "hv1", "");
     c.ok(AdvanceTask { name: task });

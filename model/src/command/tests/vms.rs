@@ -129,7 +129,7 @@ fn removed_with_its_volumes() {
     c.ok(CreateVm { name: name("a"), spec: with_disks });
     c.work_volumes();
     c.ok(DeleteVm { name: name("a"), delete_volumes: true, expected_revision: 0 });
-    assert_eq!(c.task_of("a").message, "2 of 2 volumes left");
+    assert_eq!(c.task_of("a").message, "volumes left: 2 of 2");
     assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "vm-being-removed");
     c.work_volumes();
     assert!(c.world.vms.is_empty() && c.world.volumes.is_empty());

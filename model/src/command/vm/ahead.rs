@@ -50,7 +50,7 @@ fn renew(draft: &mut Draft<'_>, task: &Task, plan: &ImportPlan) -> Result<(), Re
     if let Some(uid) = plan.uid.filter(|uid| *uid != old.uid()) {
         return Err(refusal(
             task,
-            format!("a VM of that name is copied ahead, which has not the UUID {uid}"),
+            format!("a VM of that name is copied ahead, which does not have the UUID {uid}"),
         ));
     }
     draft.task = Some(task.meta.name.clone());

@@ -1,5 +1,5 @@
-//! The hot-plug of a disk whose volume is still being created. The disk is in the spec at once, and the guest gets it when the
-//! volume is ready.
+//! The hot-plug of a disk whose volume is still being created. The disk is in the spec at once, and the node gets it when the
+//! volume is ready (`World::as_assigned`).
 //!
 //! What must never happen here: the VM keeps a disk that will never be ready. It could not start again.
 
@@ -47,7 +47,11 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm, volu
         return draft.end_task(name, TaskState::Cancelled, "the disk was removed meanwhile");
     };
     let (state, message) = match volume.status.phase {
-        VolumePhase::Ready => return draft.end_task(name, TaskState::Succeeded, ""),
+        VolumePhase::Ready => {
+            // Its node gets the disk with this change.
+            draft.put_vm(Vm { intent: vm.intent + u64::from(vm.should_run()), ..vm.clone() });
+            return draft.end_task(name, TaskState::Succeeded, "");
+        }
         VolumePhase::Creating if !task.cancel_requested => return draft.set_stage(name, 0, &volume.delay()),
         VolumePhase::Creating | VolumePhase::Deleting => {
             (TaskState::Cancelled, "the disk was not added".to_owned())

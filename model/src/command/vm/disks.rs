@@ -79,14 +79,21 @@ pub(in crate::command) fn refuse_shared_volumes(world: &World, vm: &Vm) -> Resul
     Ok(())
 }
 
-/// Refuses to let a guest write to its disks while one of them is copied or rolled back, or after a rollback has failed. `own`:
-/// the task that asks.
+/// Refuses to let a guest open its disks while one of them is copied, moved or rolled back, or after a rollback has failed.
+/// `own`: the task that asks.
 pub(in crate::command) fn require_writable(
     world: &World,
     vm: &Vm,
     own: Option<&Name>,
 ) -> Result<(), Rejection> {
-    world.volumes_of(vm).filter(|volume| !volume.spec.image).try_for_each(|volume| {
+    world.volumes_of(vm).try_for_each(|volume| {
+        if volume.spec.image {
+            return claim::require(
+                world,
+                &[Mode::Shared.volume(&volume.meta.name, VolumePart::Location)],
+                own,
+            );
+        }
         claim::require(world, &[Mode::Exclusive.volume(&volume.meta.name, VolumePart::Content)], own)?;
         require_rolled_back(world, volume)
     })

@@ -41,7 +41,7 @@ pub(in crate::command) fn check(world: &World, old: Option<&VmSpec>, vm: &Vm) ->
             spec.firmware != Firmware::Bios || spec.tpm || spec.watchdog || spec.os != GuestOs::Linux;
         let grows = spec.max_vcpus > 0 || spec.max_memory_mib > 0;
         if machine || grows || spec.io_thread || spec.has_topology() || !spec.boot_order.is_empty() {
-            let detail = "spec.raw_xml says these itself: firmware, tpm, os, max_vcpus, max_memory_mib, io_thread, boot_order, sockets, threads, watchdog";
+            let detail = "with spec.raw_xml, set these in the XML: firmware, tpm, os, max_vcpus, max_memory_mib, io_thread, boot_order, sockets, threads, watchdog";
             return refuse("document-says-it", detail.to_owned());
         }
         let new = old.is_none_or(|old| old.raw_xml != spec.raw_xml);

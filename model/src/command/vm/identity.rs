@@ -176,7 +176,7 @@ fn check_layout(world: &World, old: Option<&VmSpec>, vm: &Vm) -> Result<(), Reje
         feature::refuse_below(world, feature::GUEST_LAYOUT, &vm.subject(), what)?;
     }
     if has_details && !spec.raw_xml.is_empty() {
-        let detail = "spec.raw_xml says these itself: smbios, drive addresses, dmi-bridge";
+        let detail = "with spec.raw_xml, set these in the XML: smbios, drive addresses, dmi-bridge";
         return refuse("document-says-it", detail.to_owned());
     }
     if let Some(address) = spec.pci_addresses.get(pci::DMI_BRIDGE)

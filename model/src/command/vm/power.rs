@@ -222,7 +222,7 @@ fn grace(vm: &Vm, asked: u32) -> Result<u32, Rejection> {
     match asked {
         0 => Ok(vm.spec.shutdown_grace_seconds),
         1..=3600 => Ok(asked),
-        _ => Err(Rejection::invalid("grace-range", vm.subject(), "the grace is 1 to 3600 seconds")
+        _ => Err(Rejection::invalid("grace-range", vm.subject(), "the grace period is 1 to 3600 seconds")
             .help(format!("pvc vm stop {} powers it off at once", vm.meta.name))),
     }
 }

@@ -281,7 +281,7 @@ fn remove(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         }
     }
     if left > 0 {
-        return draft.set_stage(name, 1, &format!("{left} of {} volumes left", vm.spec.disks.len()));
+        return draft.set_stage(name, 1, &format!("volumes left: {left} of {}", vm.spec.disks.len()));
     }
     let node = vm.placement.as_ref().and_then(|placement| draft.world.nodes.get(&placement.node));
     // If the node is not reachable, its files of the VM stay there. No other VM ever uses them, because they

@@ -61,6 +61,9 @@ impl DirectoryStorage {
             self.make(&new, size, |to| {
                 copy(&from, to, size, work)?;
                 Ok(to.set_modified(UNWRITTEN)?)
+            })
+            .map_err(|error| {
+                if error.is_lack_of_room() { StorageError::NotBegun(error.into()) } else { error }
             })?;
             let pointer = before[before.len() - 1].with_extension("next");
             self.make(&pointer, 0, |file| Ok(file.write_all(name.as_bytes())?))?;

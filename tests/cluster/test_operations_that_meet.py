@@ -1,0 +1,60 @@
+"""Operations that meet, where real QEMU or a real file system decides. `model::command::tests::crossings` has the rules."""
+
+import os
+import signal
+
+import pytest
+
+from rig.cluster import running, volume, volumes
+from rig.disks import MIB, make_disk
+from rig.process import pvc, refused, wait_for
+
+pytestmark = [pytest.mark.long, pytest.mark.root]
+
+
+def start(vm, disk):
+    pvc(f"vm create {vm} --vcpus 1 --memory 32M --disk {disk}")
+    pvc(f"vm start {vm} -t hv1")
+
+
+def test_a_guest_runs_on_after_its_memory_was_saved_on_the_target_of_a_migration(start_cluster):
+    hosts = start_cluster("--hosts 2")
+    start("db", "db:4M")
+    started = pvc("vm info db")["status"]["observed"]["since"]
+    pvc("vm migrate db -t hv2")
+    wait_for("the source's libvirt gives the disk to root", lambda: os.stat(hosts.image("db")).st_uid == 0, within=60)
+    pvc("vm snapshot add db moved --memory")
+    assert hosts.local("exec hv2 virsh domstate db").strip() == "running"
+    assert pvc("vm info db")["status"]["observed"]["since"] == started
+
+
+def test_a_rollback_without_room_leaves_the_vm_as_it_was(start_cluster):
+    hosts = start_cluster("--hosts 1")
+    hosts.local("exec hv1 mkdir /var/lib/pvc/small")
+    hosts.local("exec hv1 mount -t tmpfs -o size=250M small /var/lib/pvc/small")
+    pvc("storage pool add small --local-directory /var/lib/pvc/small")
+    make_disk("disk", 100 * MIB, 100, MIB)
+    volume("import db disk --pool small")
+    pvc("vm create db --vcpus 1 --memory 32M --disk db")
+    pvc("vm snapshot add db before")
+    refused("vm snapshot rollback db before", "is full")
+    pvc("vm snapshot remove db before")
+    hosts.holds("db", "disk")
+    pvc("vm start db")
+
+
+def test_a_vm_migrates_and_restarts_while_its_new_disk_is_uploaded(start_cluster):
+    hosts = start_cluster("--hosts 2")
+    start("db", "db:4M")
+    make_disk("disk", 400 * MIB, 400, MIB)
+    with running("storage volume import late disk") as upload:
+        wait_for("the volume", lambda: len(volumes()) == 2, every=0.01)
+        upload.send_signal(signal.SIGSTOP)
+        assert "when that is ready" in pvc("vm disk add db late", text=True)
+        pvc("vm migrate db -t hv2")
+        pvc("vm restart db --grace 1")
+        pvc("node flush hv1")
+        upload.send_signal(signal.SIGCONT)
+        assert upload.wait() == 0
+    image = os.path.basename(hosts.image("late"))
+    wait_for("the hot-plug", lambda: image in hosts.local("exec hv2 virsh domblklist db"), within=60)
