@@ -6,9 +6,8 @@ use std::ffi::OsString;
 const PAGE: &str = include_str!("../../docs/python-pvc.md");
 
 /// What its playbooks and timers call.
-const SPELLINGS: [(&str, &str); 9] = [
+const SPELLINGS: [(&str, &str); 8] = [
     ("cluster task", "task list"),
-    ("vm snapshot create", "vm snapshot add"),
     ("vm volume get", "vm disk list"),
     ("--format json", "-o json"),
     ("--format json-pretty", "-o json"),

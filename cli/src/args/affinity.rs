@@ -8,6 +8,7 @@ use super::Watch;
 pub enum AffinityCommand {
     /// Add an affinity rule (at most 1000). A rule that contradicts another one is refused
     #[command(after_help = ADD_EXAMPLES)]
+    #[command(visible_alias = "create")]
     Add {
         name: String,
         #[arg(value_enum)]
@@ -23,6 +24,7 @@ pub enum AffinityCommand {
     /// List affinity rules
     List(RuleList),
     /// Show the details of an affinity rule
+    #[command(visible_alias = "info")]
     Get { name: String },
     /// Remove an affinity rule
     Remove { name: String },

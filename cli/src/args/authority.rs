@@ -5,6 +5,7 @@ use clap::Subcommand;
 #[derive(Debug, Subcommand)]
 pub enum AuthorityCommand {
     /// Show the CA's root certificate, and the progress of its replacement
+    #[command(visible_alias = "info")]
     Status,
     /// Rotate the cluster's CA without interrupting the cluster. Asks before certificates of people become invalid
     #[command(

@@ -174,7 +174,7 @@ pub struct Restore {
 #[derive(Debug, Subcommand)]
 pub enum FilesCommand {
     /// List a directory
-    #[command(alias = "list")]
+    #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
         at: InBackup,
@@ -207,6 +207,7 @@ pub struct InBackup {
 pub enum PlanCommand {
     /// Add a backup plan (at most 64)
     #[command(after_help = PLAN_EXAMPLES)]
+    #[command(visible_alias = "create")]
     Add(Box<PlanSettings>),
     /// Change a backup plan. Each option replaces the old value
     Modify(Box<PlanSettings>),

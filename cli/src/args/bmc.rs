@@ -9,10 +9,12 @@ use super::cluster::parse_seconds;
 #[derive(Debug, Subcommand)]
 pub enum BmcCommand {
     /// Set the BMC that can power a node off when the node does not answer. The BMC is contacted first, as a test
+    #[command(visible_alias = "modify")]
     Set(BmcSet),
     /// Show a node's BMC, its identity and the power state. Switches nothing
     Check { node: String },
     /// Remove a node's BMC settings. The node can then no longer be fenced by power
+    #[command(visible_alias = "remove")]
     Clear { node: String },
 }
 

@@ -36,6 +36,7 @@ pub enum CertificateCommand {
         afterwards is good.\n\n\
         What the person has made for others is listed before: API tokens, unused join tokens, certificates."
     )]
+    #[command(visible_alias = "remove")]
     Revoke {
         /// admin/NAME, service/NAME, or a serial number from pvc certificate list
         who: String,

@@ -14,8 +14,10 @@ pub enum ClusterCommand {
     /// Make a cluster of Debian servers, over ssh: with storage, a network, an image and the web interface
     Create(Box<super::install::Create>),
     /// End a cluster for good, over ssh: power its VMs off, wipe Ceph's disks, and clean the hosts
+    #[command(visible_alias = "remove")]
     Destroy(super::install::Destroy),
-    /// Show the state and health of the cluster
+    /// Show the state and health of the cluster. With --verbose also its settings, and the internals of the store
+    #[command(visible_alias = "info")]
     Status,
     /// Show the cluster's past events: changes of the primary, storm brake, restores
     History {
@@ -44,6 +46,7 @@ pub enum ClusterCommand {
             "floating_device",
             "strict_roles",
         ]))]
+    #[command(visible_alias = "modify")]
     Set {
         /// What people call the cluster
         #[arg(long)]

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Subcommand)]
 pub enum ConnectionCommand {
     /// Add a connection, or replace the one with that name. The connection is tested first
+    #[command(visible_alias = "create")]
     Add(Add),
     /// Remove a connection
     Remove { name: String },
@@ -15,6 +16,7 @@ pub enum ConnectionCommand {
     /// Make a connection the default
     Use { name: String },
     /// Show the details of a connection without its secrets [default: the current connection]
+    #[command(visible_alias = "info")]
     Detail { name: Option<String> },
 }
 

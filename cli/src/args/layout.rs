@@ -22,6 +22,7 @@ pub enum LayoutCommand {
         wait: Wait,
     },
     /// Print the cluster's layout, or that of a node, as `apply` reads it
+    #[command(visible_alias = "info")]
     Show { node: Option<String> },
     /// Move nodes to other cluster addresses, one after the other. Their hosts must have these already
     Address {

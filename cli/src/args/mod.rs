@@ -87,7 +87,7 @@ pub struct Global {
     /// Print only results and errors
     #[arg(short, long, global = true)]
     pub quiet: bool,
-    /// Print on stderr which connection is used
+    /// Print on stderr which connection is used. `status` also shows settings and internals
     #[arg(short, long, global = true)]
     pub verbose: bool,
     /// Do not ask for confirmation before destructive actions

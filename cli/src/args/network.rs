@@ -13,6 +13,7 @@ use super::{Last, Watch, parse_duration};
 pub enum NetworkCommand {
     /// Create a client network (at most 4096 in a cluster)
     #[command(after_help = ADD_EXAMPLES)]
+    #[command(visible_alias = "create")]
     Add(Box<NetworkAdd>),
     /// Change a network. Each option replaces the old value
     #[command(after_help = MODIFY_EXAMPLES)]

@@ -11,6 +11,7 @@ pub enum DhcpCommand {
     #[command(after_help = "Examples:
   pvc network dhcp add lan web1 52:54:00:12:34:56 10.1.0.10
   pvc network dhcp add 1001 db1 52:54:00:ab:cd:ef 10.1.0.11 2001:db8:1::11")]
+    #[command(visible_alias = "create")]
     Add {
         /// Number or description of the network
         network: String,
@@ -64,6 +65,7 @@ pub struct LeaseList {
 pub enum AclCommand {
     /// Add a firewall rule (at most 2000 in a network). The first match decides; traffic without a match is accepted
     #[command(after_help = ADD_EXAMPLES)]
+    #[command(visible_alias = "create")]
     Add(AclAdd),
     /// Change a rule. Each option replaces the old value
     #[command(after_help = "Examples:
@@ -191,6 +193,7 @@ pub enum ProtocolWord {
 pub enum PeerCommand {
     /// Add an upstream router (at most 16). All coordinators announce the client networks to it
     #[command(after_help = "Example:\n  pvc network peer add rtr1 192.0.2.1 --asn 65001")]
+    #[command(visible_alias = "create")]
     Add {
         name: String,
         address: std::net::IpAddr,
@@ -216,6 +219,7 @@ pub enum FabricCommand {
   pvc network fabric set --asn 65500
   pvc network fabric set --zone-secondary 192.0.2.53 --zone-secondary 192.0.2.54 --forwarder 9.9.9.9
   pvc network fabric set --forwarder host")]
+    #[command(visible_alias = "modify")]
     Set(FabricSet),
 }
 

@@ -12,6 +12,7 @@ pub enum ForwardCommand {
     #[command(after_help = "Examples:
   pvc network forward add lan web --port 443 --to 10.1.0.10:8443
   pvc network forward add lan dns --protocol udp --port 53 --address 192.0.2.60 --to 10.1.0.11")]
+    #[command(visible_alias = "create")]
     Add {
         /// Number or description of the network
         network: String,
@@ -50,6 +51,7 @@ pub enum ForwardCommand {
 pub enum AddressCommand {
     /// Give a VM an external IP, for connections to it and from it
     #[command(after_help = "Example:\n  pvc network address add lan 192.0.2.50 --to 10.1.0.10")]
+    #[command(visible_alias = "create")]
     Add {
         /// Number or description of the network
         network: String,

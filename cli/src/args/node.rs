@@ -29,6 +29,7 @@ pub enum NodeCommand {
         newest: Last,
     },
     /// Change a node's settings
+    #[command(visible_alias = "modify")]
     Update {
         node: String,
         /// Whether new VMs may be placed on the node
@@ -113,6 +114,7 @@ pub enum NodeCommand {
     #[command(flatten)]
     Enrollment(EnrollmentCommand),
     /// Make a Debian server a node of this cluster, over ssh, or let it replace a dead node
+    #[command(visible_alias = "create")]
     Add(Box<super::install::AddNode>),
     /// Remove a node that has no VMs. Its certificate is then refused
     Remove { node: String },

@@ -12,6 +12,7 @@ use super::vm::SpecFlags;
 pub enum ProfileCommand {
     /// Add a profile (at most 1000)
     #[command(after_help = ADD_EXAMPLES)]
+    #[command(visible_alias = "create")]
     Add(Box<Settings>),
     /// Change a profile. VMs that were made with it stay as they are
     ///

@@ -11,6 +11,7 @@ pub enum RepositoryCommand {
     /// Add a repository (at most 16). An empty location is initialized; an existing one needs --key-file
     #[command(after_help = ADD_EXAMPLES)]
     #[command(group = clap::ArgGroup::new("location").required(true).args(["directory", "s3"]))]
+    #[command(visible_alias = "create")]
     Add {
         name: String,
         #[command(flatten)]

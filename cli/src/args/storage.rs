@@ -63,6 +63,7 @@ pub enum CephCommand {
 #[derive(Debug, Subcommand)]
 pub enum PoolCommand {
     /// Add a storage pool: in Ceph, or in a directory or an LVM thin pool that the hosts have
+    #[command(visible_alias = "create")]
     Add(PoolAdd),
     /// Change a storage pool
     Modify {
@@ -139,6 +140,7 @@ fn replication(text: &str) -> Result<(u32, u32), &'static str> {
 #[derive(Debug, Subcommand)]
 pub enum OsdCommand {
     /// Give disks of a node to Ceph
+    #[command(visible_alias = "create")]
     Add {
         node: String,
         /// Such as /dev/sdb; `pvc storage osd devices NODE` lists them
@@ -206,6 +208,7 @@ pub enum OsdCommand {
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
     /// Create an empty volume
+    #[command(visible_alias = "create")]
     Add {
         name: String,
         /// Size, such as 10G; up to 64T
@@ -330,6 +333,7 @@ pub struct VolumeList {
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     /// Create a snapshot (at most 64 of a volume), also while a VM uses the volume
+    #[command(visible_alias = "create")]
     Add {
         volume: String,
         snapshot: String,

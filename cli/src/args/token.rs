@@ -39,6 +39,7 @@ pub enum TokenCommand {
         kind: Option<KindWord>,
     },
     /// Revoke a token immediately
+    #[command(visible_alias = "remove")]
     Revoke { name: String },
 }
 

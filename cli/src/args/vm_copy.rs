@@ -84,6 +84,7 @@ pub struct Import {
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     /// Take a snapshot of the disks and settings of a VM, also while it runs
+    #[command(visible_alias = "create")]
     Add {
         vm: String,
         snapshot: String,

@@ -11,6 +11,7 @@ pub enum DiskCommand {
     List { vm: String },
     /// Add a disk to a VM, also while it runs
     #[command(after_help = "Example:\n  pvc vm disk add web1 web1-data:100G")]
+    #[command(visible_alias = "create")]
     Add {
         vm: String,
         /// VOLUME uses an existing volume, VOLUME:SIZE creates it if missing. Optional: ,bus=scsi ,pool=NAME ,ro

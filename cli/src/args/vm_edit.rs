@@ -102,8 +102,10 @@ impl Meta {
 #[derive(Debug, Subcommand)]
 pub enum TagCommand {
     /// Show a VM's tags
+    #[command(visible_alias = "list")]
     Get { vm: String },
     /// Add tags to a VM (at most 64)
+    #[command(visible_alias = "create")]
     Add {
         vm: String,
         #[arg(required = true)]
@@ -120,16 +122,20 @@ pub enum TagCommand {
 #[derive(Debug, Subcommand)]
 pub enum VcpuCommand {
     /// Show the number of virtual CPUs
+    #[command(visible_alias = "info")]
     Get { vm: String },
     /// Change the number of virtual CPUs
+    #[command(visible_alias = "modify")]
     Set { vm: String, count: u32 },
 }
 
 #[derive(Debug, Subcommand)]
 pub enum MemoryCommand {
     /// Show the memory
+    #[command(visible_alias = "info")]
     Get { vm: String },
     /// Change the memory
+    #[command(visible_alias = "modify")]
     Set {
         vm: String,
         /// Memory in MiB, or with a unit, such as 2G

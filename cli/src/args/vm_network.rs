@@ -9,9 +9,11 @@ use crate::spec::nic::{parse_rate, parse_rate_or_none};
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
     /// List a VM's NICs
+    #[command(visible_alias = "list")]
     Get { vm: String },
     /// Add a NIC to a VM (at most 16). A running VM gets it immediately
     #[command(after_help = ADD_EXAMPLES)]
+    #[command(visible_alias = "create")]
     Add(NicAdd),
     /// Change a VM's NIC, or move it to another network. Takes effect immediately in a running VM
     #[command(after_help = MODIFY_EXAMPLES)]

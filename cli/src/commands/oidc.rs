@@ -29,6 +29,7 @@ pub enum OidcCommand {
     #[command(
         after_help = "Example:\n  pvc cluster oidc set --issuer https://id.example.org --client-id pvc --role ops=admin"
     )]
+    #[command(visible_alias = "modify")]
     Set(Box<Set>),
     /// Remove the provider, and end the sessions of its users
     Remove,

@@ -25,6 +25,7 @@ pub enum UserCommand {
     /// Show a user
     Info { name: String },
     /// Add a user. Asks for the password: 10 to 256 characters
+    #[command(visible_alias = "create")]
     Add {
         name: String,
         /// What the user may do

@@ -1,9 +1,10 @@
-//! Checks that the tables in docs/cli.md match the program's commands.
+//! Checks that docs/cli.md matches the program's commands.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use clap::Command;
+use clap::builder::PossibleValue;
+use clap::{Arg, Command};
 
 const BEGIN: &str = "<!-- commands: begin -->\n";
 const END: &str = "<!-- commands: end -->";
@@ -16,32 +17,82 @@ fn guide() -> String {
     std::fs::read_to_string(path()).unwrap()
 }
 
-/// Adds a row for each command below this one: its words and arguments, and its description.
-fn rows(command: &Command, words: &str, text: &mut String) {
-    if command.has_subcommands() {
-        for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
-            rows(below, &format!("{words} {}", below.get_name()), text);
-        }
-        return;
-    }
+/// Text of the program as Markdown. Its backticks are Markdown's.
+fn escaped(text: &str) -> String {
+    let escape = |(index, part): (usize, &str)| match index % 2 {
+        0 => part.replace('<', "&lt;").replace('*', "\\*"),
+        _ => part.to_owned(),
+    };
+    text.split('`').enumerate().map(escape).collect::<Vec<_>>().join("`").replace('\n', " ")
+}
+
+fn value_name(argument: &Arg) -> String {
+    argument.get_value_names().map_or(argument.get_id().as_str(), |names| names[0].as_str()).to_uppercase()
+}
+
+fn usage(command: &Command, words: &str) -> String {
     let mut usage = words.to_owned();
-    for argument in command.get_positionals() {
-        let name = argument.get_value_names().map_or(argument.get_id().as_str(), |names| names[0].as_str());
+    for argument in command.get_positionals().filter(|argument| !argument.is_hide_set()) {
         let several = if argument.get_num_args().is_some_and(|n| n.max_values() > 1) { "…" } else { "" };
-        let name = format!("{}{several}", name.to_uppercase());
+        let name = value_name(argument) + several;
         let shown = if argument.is_required_set() { format!(" {name}") } else { format!(" [{name}]") };
         usage.push_str(&shown);
     }
+    usage
+}
+
+/// One line of a list, for an option or a positional argument.
+fn item(argument: &Arg) -> String {
+    let takes_value = argument.get_action().takes_values();
+    let mut names = Vec::from_iter(argument.get_short().map(|letter| format!("-{letter},")));
+    names.extend(argument.get_long().map(|long| format!("--{long}")));
+    names.extend(takes_value.then(|| value_name(argument)));
+    let mut help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+    let values = argument.get_possible_values();
+    let values: Vec<&str> =
+        values.iter().filter(|value| !value.is_hide_set()).map(PossibleValue::get_name).collect();
+    if takes_value && !values.is_empty() {
+        write!(help, " [values: {}]", values.join(", ")).unwrap();
+    }
+    if let Some(default) = argument.get_default_values().first().filter(|_| takes_value) {
+        write!(help, " [default: {}]", default.display()).unwrap();
+    }
+    format!("- `{}`: {}\n", names.join(" "), escaped(help.trim()))
+}
+
+fn items<'c>(arguments: impl Iterator<Item = &'c Arg>) -> String {
+    let is_listed = |argument: &&Arg| {
+        let is_explained = argument.get_help().is_some() || !argument.get_possible_values().is_empty();
+        is_explained && !argument.is_hide_set() && argument.get_id() != "help"
+    };
+    let list: String = arguments.filter(is_listed).map(item).collect();
+    if list.is_empty() { list } else { format!("\n{list}") }
+}
+
+/// Adds each command below this one, with its description and options.
+fn describe(command: &Command, words: &str, text: &mut String) {
+    if command.has_subcommands() {
+        for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
+            describe(below, &format!("{words} {}", below.get_name()), text);
+        }
+        return;
+    }
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-    writeln!(text, "| `{usage}` | {} |", about.replace('|', "\\|")).unwrap();
+    let aliases: String = command.get_visible_aliases().map(|alias| format!(" Alias: `{alias}`.")).collect();
+    let about = escaped(about.trim_end_matches('.'));
+    writeln!(text, "\n#### `{}`\n\n{about}.{aliases}", usage(command, words)).unwrap();
+    text.push_str(&items(command.get_arguments().filter(|argument| !argument.is_global_set())));
 }
 
 fn all_commands() -> String {
     let mut command = pvc_cli::command();
     command.build();
-    let mut text = "| command | |\n| --- | --- |\n".to_owned();
-    rows(&command, "pvc", &mut text);
-    text
+    let mut text = format!("\n### Options of every command\n{}", items(command.get_arguments()));
+    for noun in command.get_subcommands().filter(|noun| !noun.is_hide_set()) {
+        writeln!(text, "\n### {}", noun.get_name()).unwrap();
+        describe(noun, &format!("pvc {}", noun.get_name()), &mut text);
+    }
+    text + "\n"
 }
 
 #[test]

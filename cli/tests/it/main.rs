@@ -18,3 +18,4 @@ mod nodes;
 mod one_request;
 mod tasks;
 mod upload;
+mod verbs;

@@ -35,8 +35,10 @@ const VMS: [&str; 2] = ["pvc-api-1", "pvc-api-2"];
 #[derive(Debug, Subcommand)]
 pub enum ApiCommand {
     /// Create the two VMs, or replace them one after the other with new ones
+    #[command(visible_alias = "create")]
     Deploy(Deploy),
     /// Show the address, the VMs, and which of them answers
+    #[command(visible_alias = "info")]
     Status,
     /// Remove the VMs with their disks and their network, and revoke their certificates
     Remove,
