@@ -128,7 +128,7 @@ pub async fn until(
             let failure = Failure::new(
                 Exit::Interrupted,
                 format!("task/{task_name}"),
-                "no longer followed; it continues in the cluster",
+                "no longer watching; the task continues in the cluster",
             );
             Err(failure.help(format!("pvc task watch {task_name}\npvc task cancel {task_name}")))
         }

@@ -24,7 +24,7 @@ pub enum LeaderError {
     Connection(#[from] ConnectionError),
     #[error("could not ask the cluster for its leader")]
     Call(#[from] CallError),
-    #[error("the cluster has no leader now; `pvc cluster status` shows its members")]
+    #[error("the cluster has no leader now; `pvc status --verbose` shows its members")]
     None,
     #[error("the cluster's leader is {0:?}, which is no host of this machine")]
     Stranger(String),

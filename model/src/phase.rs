@@ -27,7 +27,7 @@ pub enum VmPhase {
 /// The phase of `vm`, and the reason for it.
 pub fn vm_phase(world: &World, vm: &Vm) -> (VmPhase, String) {
     if !world.is_confirmed(vm) {
-        return (VmPhase::Unknown, "it is being looked for on all nodes".to_string());
+        return (VmPhase::Unknown, "looking for it on all nodes".to_string());
     }
     if let Some(waits) = vm.waits.as_ref().filter(|_| world.hang_of(vm).is_none()) {
         return (VmPhase::Pending, waits.reason.clone());

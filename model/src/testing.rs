@@ -153,7 +153,7 @@ impl Cluster {
         Ok(changes)
     }
 
-    /// The events of an object since the last call: "power: it should run".
+    /// The events of an object since the last call: "power: start requested".
     pub fn events_of(&mut self, uid: Uid) -> Vec<String> {
         let (of, rest) = std::mem::take(&mut self.events).into_iter().partition(|(of, _)| *of == uid);
         self.events = rest;

@@ -350,7 +350,7 @@ pub fn common_offer(hosts: &BTreeMap<Name, HostPackages>) -> Result<String, Obst
     match (versions.first(), versions.len()) {
         (None, _) => Err(Obstacle::new(
             "no node that answers knows a version of pvcd",
-            "see `pvc cluster upgrade --check`",
+            "check that the hosts have an apt repository with pvcd",
         )),
         (Some(version), 1) => Ok((*version).to_owned()),
         _ => {

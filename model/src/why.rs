@@ -9,7 +9,7 @@ use crate::node::{Node, Reachability};
 use crate::phase::{VmPhase, vm_phase};
 use crate::plan::{self, Obstacle, Table};
 use crate::rule::{Strength, broken_by};
-use crate::task::{Task, TaskState};
+use crate::task::{Task, TaskKind, TaskState};
 use crate::time::Timestamp;
 use crate::vm::{Power, Vm};
 use crate::world::World;
@@ -49,7 +49,7 @@ pub fn of_vm(world: &World, vm: &Vm) -> Vec<Finding> {
     let mut found = vec![state(world, vm)];
     let waits = vm.waits.as_ref();
     found.extend(waits.map(|waits| {
-        let text = format!("it lost its node, and waits for another: {}", waits.reason);
+        let text = format!("it has lost its node, and is waiting for another: {}", waits.reason);
         finding("waits", text, Some(waits.since))
     }));
     found.extend(placement(world, vm));
@@ -58,9 +58,9 @@ pub fn of_vm(world: &World, vm: &Vm) -> Vec<Finding> {
         let here = vm.placed_on(node);
         let obstacle = table.obstacle(vm, node);
         let text = match &obstacle {
-            None if here => "it is here, and could stay".to_string(),
+            None if here => "it is here".to_string(),
             None => "could take it".to_string(),
-            Some(why) if here => format!("it is here; but as a new place, the node {why}"),
+            Some(why) if here => format!("it is here, but would not be placed here now: the node {why}"),
             Some(why) => why.to_string(),
         };
         let reason = Some(PlacementReason { node: node.clone(), current: here, obstacle });
@@ -72,8 +72,8 @@ pub fn of_vm(world: &World, vm: &Vm) -> Vec<Finding> {
         let how = if broken.is_empty() { "kept".into() } else { format!("broken by {}", broken.join(", ")) };
         found.push(finding("rule", format!("{rule}, {strength}: {how}"), Some(rule.meta.updated)));
     }
-    let recovery = if vm.spec.recover { "it is started elsewhere" } else { "it is left to a person" };
-    let text = format!("when its node is dead {recovery}; priority {}", vm.spec.priority);
+    let recovery = if vm.spec.recover { "it is restarted on another one" } else { "it stays off" };
+    let text = format!("if its node fails, {recovery} (priority {})", vm.spec.priority);
     found.push(finding("recovery", text, None));
     found.extend(last_task(world, |task| task.subject.uid() == vm.uid()));
     found.extend(faults(world, &vm.subject()));
@@ -83,15 +83,15 @@ pub fn of_vm(world: &World, vm: &Vm) -> Vec<Finding> {
 fn state(world: &World, vm: &Vm) -> Finding {
     let (phase, reason) = vm_phase(world, vm);
     let word = match phase {
-        VmPhase::Stopped if vm.desired == Power::Disabled => "it is off on purpose",
+        VmPhase::Stopped if vm.desired == Power::Disabled => "it is disabled",
         VmPhase::Stopped => "it is off",
-        VmPhase::Pending => "it should run, and waits",
+        VmPhase::Pending => "it is waiting to start",
         VmPhase::Starting => "it is being started",
         VmPhase::Running => "it runs",
         VmPhase::Blocked => "it is blocked",
         VmPhase::ShuttingDown => "it is being shut down",
-        VmPhase::Migrating => "it is being moved live",
-        VmPhase::Backoff => "it does not run, and is started again after a pause",
+        VmPhase::Migrating => "it is migrating",
+        VmPhase::Backoff => "it is not running, and will be restarted after a delay",
         VmPhase::Failed => "it has failed, and is not restarted any more; `pvc vm start` tries again",
         VmPhase::Unknown => "its present state is not known",
         VmPhase::Deleting => "it is being removed",
@@ -109,17 +109,20 @@ fn state(world: &World, vm: &Vm) -> Finding {
 
 fn placement(world: &World, vm: &Vm) -> Vec<Finding> {
     let Some(placement) = &vm.placement else {
-        return vec![finding("placement", "it has never been started, so it is nowhere yet", None)];
+        return vec![finding("placement", "it has never been started, so it has no node yet", None)];
     };
     let node = &placement.node;
-    let mut text = format!("it is placed on node {node}, its {} place", ordinal(placement.epoch));
+    let causes = [last_recovery(world, vm), last_move(world, vm)].into_iter().flatten();
+    let cause = causes.max_by_key(|cause| cause.at).filter(|cause| cause.node == *node);
+    let at = cause.as_ref().map(|cause| cause.at);
+    let mut text = cause.map_or_else(|| format!("it is on node {node}"), |cause| cause.text);
     match (&vm.migrated_from, &vm.spec.home) {
-        (Some(from), _) => text.push_str(&format!("; for a while: it comes from {from} and returns there")),
-        (None, Some(home)) if home == node => text.push_str(", which is its home"),
-        (None, Some(home)) => text.push_str(&format!("; its home is {home}")),
+        (Some(from), _) => text.push_str(&format!("; it is away from its home node {from}")),
+        (None, Some(home)) if home == node => text.push_str("; that is its home node"),
+        (None, Some(home)) => text.push_str(&format!("; its home node is {home}")),
         (None, None) => {}
     }
-    let mut found = vec![finding("placement", text, None)];
+    let mut found = vec![finding("placement", text, at)];
     if vm.desired == Power::On && vm.is_proven_off() {
         found.push(finding("placement", format!("node {node} has reported that it is off there"), None));
     } else if vm.current_observation().is_none() && world.nodes.contains_key(node) {
@@ -132,13 +135,43 @@ fn placement(world: &World, vm: &Vm) -> Vec<Finding> {
     found
 }
 
-fn ordinal(number: u64) -> String {
-    match (number % 10, number % 100) {
-        (1, n) if n != 11 => format!("{number}st"),
-        (2, n) if n != 12 => format!("{number}nd"),
-        (3, n) if n != 13 => format!("{number}rd"),
-        _ => format!("{number}th"),
-    }
+/// What has brought a VM to a node.
+struct Cause {
+    node: Name,
+    text: String,
+    at: Timestamp,
+}
+
+fn last_recovery(world: &World, vm: &Vm) -> Option<Cause> {
+    let recoveries = world.incidents.values().filter_map(|incident| {
+        let entry = incident.vms.iter().find(|entry| entry.uid == vm.uid())?;
+        let node = entry.node.clone()?;
+        let failed = incident.node().filter(|failed| **failed != node)?;
+        let cause = if incident.cause.is_empty() { String::new() } else { format!(" ({})", incident.cause) };
+        let text = format!("it was restarted on node {node} because {failed} failed{cause}");
+        Some(Cause { node, text, at: entry.since? })
+    });
+    recoveries.max_by_key(|cause| cause.at)
+}
+
+fn last_move(world: &World, vm: &Vm) -> Option<Cause> {
+    let tasks = world.tasks.values().filter(|task| task.subject.uid() == vm.uid());
+    let moves = tasks.filter(|task| task.state == TaskState::Succeeded).filter_map(|task| {
+        let node = task.kind.target()?.clone();
+        let left = vm.migrated_from.as_ref().and_then(|home| world.nodes.get(home));
+        let text = match (&task.kind, left.filter(|home| home.spec.maintenance)) {
+            (TaskKind::VmRebalance { .. }, _) => {
+                format!("it was moved to node {node} to balance the cluster")
+            }
+            (TaskKind::VmUnmigrate { .. }, _) => format!("it has returned to node {node}"),
+            (_, Some(home)) => {
+                format!("it was moved to node {node}, and {} is in maintenance", home.meta.name)
+            }
+            (_, None) => format!("it was moved to node {node} by {}", task.actor),
+        };
+        Some(Cause { node, text, at: task.ended? })
+    });
+    moves.max_by_key(|cause| cause.at)
 }
 
 /// Explains the state of a node, and lists its VMs.
@@ -163,7 +196,7 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
     }
     found.extend(node.status.leaving.as_ref().map(leaving));
     if !node.spec.schedulable {
-        found.push(finding("placement", "it accepts no new VMs: an administrator has set this", None));
+        found.push(finding("placement", "an administrator has set it to accept no new VMs", None));
     }
     if !node.status.facts.problem.is_empty() {
         found.push(finding("placement", format!("it can't run VMs: {}", node.status.facts.problem), None));
@@ -171,7 +204,7 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
     let usage = Table::of(world).usage(name);
     let usable = plan::usable_mib(node);
     let text = format!(
-        "{} with {} and {} of {usable} MiB may run on it",
+        "it has {} with {}, using {} of {usable} MiB",
         counted(usage.vms, "VM"),
         counted(usage.vcpus, "vCPU"),
         usage.memory_mib
@@ -180,7 +213,7 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
     let held = world.vms_placed_on(name).map(|vm| vm.meta.name.clone()).collect();
     found.extend(names("holds", "placed on it", held));
     let away = world.vms_away_from(name).filter(|vm| !vm.placed_on(name));
-    found.extend(names("away", "away from it, to return", away.map(|vm| vm.meta.name.clone()).collect()));
+    found.extend(names("away", "moved away, and will return", away.map(|vm| vm.meta.name.clone()).collect()));
     for rule in world.rules.values().filter(|rule| rule.spec.nodes.contains(name)) {
         found.push(finding("rule", rule.to_string(), Some(rule.meta.updated)));
     }
@@ -212,7 +245,7 @@ fn isolation(node: &Node) -> Option<Finding> {
 fn leaving(leaving: &Leaving) -> Finding {
     let policy = leaving.policy.as_str();
     let text = match (leaving.empty, leaving.policy) {
-        (true, _) => "its host was shut down in an orderly way and has no VMs: its silence is expected".to_owned(),
+        (true, _) => "its host was shut down in an orderly way and has no VMs: it is expected to be unreachable".to_owned(),
         (false, OnShutdown::Keep) => {
             "its host was shut down in an orderly way, and its VMs wait for it: it is not fenced for a quarter of an hour".to_owned()
         }
@@ -266,7 +299,7 @@ fn last_task(world: &World, about: impl Fn(&Task) -> bool) -> Option<Finding> {
         .max_by_key(|task| (task.started, task.meta.revision))?;
     let (task, kind, who) = (&newest.meta.name, newest.kind.as_str(), &newest.actor);
     let how = match newest.state {
-        TaskState::Running => format!("is at \"{}\"", newest.stage_name()),
+        TaskState::Running => format!("is running, at the stage \"{}\"", newest.stage_name()),
         TaskState::Succeeded => "has succeeded".to_string(),
         TaskState::Failed => "has failed".to_string(),
         TaskState::Cancelled => "was cancelled".to_string(),
@@ -313,12 +346,12 @@ mod tests {
             told(&found),
             [
                 "state: it runs".to_string(),
-                "placement: it is placed on node hv1, its 1st place".into(),
-                "node hv1: it is here, and could stay".into(),
+                "placement: it is on node hv1".into(),
+                "node hv1: it is here".into(),
                 "node hv2: has vm/b, from which affinity/r keeps it apart".into(),
                 "node hv3: is not reachable".into(),
                 "rule: affinity/r (apart), must: kept".into(),
-                "recovery: when its node is dead it is started elsewhere; priority 100".into(),
+                "recovery: if its node fails, it is restarted on another one (priority 100)".into(),
                 format!("task: {task} (vm.start, requested by admin/test) has succeeded"),
             ]
         );
@@ -338,7 +371,7 @@ mod tests {
         let mut c = Cluster::of(&["hv1"]);
         c.create("a");
         let found = told(&of_vm(&c.world, &c.vm("a")));
-        assert!(found.contains(&"placement: it has never been started, so it is nowhere yet".into()));
+        assert!(found.contains(&"placement: it has never been started, so it has no node yet".into()));
     }
 
     #[test]
@@ -358,14 +391,14 @@ mod tests {
         for line in [
             "state: the leader gets its heartbeats",
             "maintenance: it is in maintenance: nothing is placed on it; `pvc node ready` ends that",
-            "holds: 1 VM with 1 vCPU and 192 of 3584 MiB may run on it",
+            "holds: it has 1 VM with 1 vCPU, using 192 of 3584 MiB",
             "holds: placed on it: vm/a",
             "fault: its disk is slow",
         ] {
             assert!(told.contains(&line.to_string()), "{line}: {told:?}");
         }
         assert!(
-            told.iter().any(|line| line.contains("node.flush, requested by admin/test) is at")),
+            told.iter().any(|line| line.contains("node.flush, requested by admin/test) is running")),
             "{told:?}"
         );
         assert!(found[0].at.is_some());

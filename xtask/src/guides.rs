@@ -66,7 +66,8 @@ pub fn check(root: &Path) -> Result<()> {
 
 fn guides(root: &Path) -> Result<Vec<PathBuf>> {
     let mut guides = vec![root.join("README.md")];
-    for entry in fs::read_dir(root.join("docs")).context("docs")? {
+    let development = fs::read_dir(root.join("docs/development")).context("docs/development")?;
+    for entry in fs::read_dir(root.join("docs")).context("docs")?.chain(development) {
         guides.push(entry?.path());
     }
     guides.retain(|path| path.extension().is_some_and(|extension| extension == "md"));

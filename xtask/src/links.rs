@@ -43,8 +43,8 @@ fn broken(page: &Path) -> Vec<String> {
 
 #[test]
 fn every_link_of_the_manual_resolves() {
-    let folders =
-        ["", "docs", "docs/decisions"].map(|folder| fs::read_dir(crate::root().join(folder)).unwrap());
+    let folders = ["", "docs", "docs/decisions", "docs/development"]
+        .map(|folder| fs::read_dir(crate::root().join(folder)).unwrap());
     let files = folders.into_iter().flatten().map(|entry| entry.unwrap().path());
     let pages = files.filter(|path| path.extension().is_some_and(|it| it == "md"));
     let broken: Vec<_> =

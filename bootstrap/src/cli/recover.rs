@@ -31,7 +31,7 @@ impl RecoverArgs {
         eprintln!("recovered; the old store is kept in {}", plan.kept().display());
         eprintln!(
             "start pvcd (systemctl start pvcd), then see `pvc cluster status`; the next steps are in \
-             docs/recover.md"
+             /usr/share/doc/pvc/docs/recover.md"
         );
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! `pvc cluster backup` and `restore`. A backup file counts as good only after it has been read back completely and its
 //! checksums match.
 
+use pvc_model::written::counted;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read as _, Write as _};
@@ -42,7 +43,7 @@ struct Shown {
 impl Shown {
     fn page(&self, colour: bool) -> String {
         let objects: Vec<String> =
-            self.objects.iter().map(|(what, count)| format!("{count} {what}")).collect();
+            self.objects.iter().map(|(what, count)| format!("{}: {count}", what.replace('_', " "))).collect();
         Page::new(colour)
             .row("File", &self.file)
             .row("Bytes", self.bytes.to_string())
@@ -177,10 +178,10 @@ pub async fn restore(cx: &mut Context<'_>, path: &Path, ca: Option<&Path>) -> Re
     }
     let shown = read(path).await?;
     let what = format!(
-        "revision {} of cluster {} ({} VMs) is restored into this cluster",
+        "revision {} of cluster {} ({}) is restored into this cluster",
         shown.revision,
         shown.cluster_id,
-        shown.objects.get("vms").unwrap_or(&0)
+        counted(shown.objects.get("vms").unwrap_or(&0), "VM")
     );
     cx.confirm("cluster", &what)?;
     let session = cx.session()?;
@@ -239,12 +240,15 @@ async fn upload(
 
 fn sentence(answer: &RestoreClusterResponse) -> String {
     let mut said = format!(
-        "restored {} VMs and {} volumes of revision {} of cluster {}",
-        answer.vms, answer.volumes, answer.revision, answer.cluster_id
+        "restored {} and {} of revision {} of cluster {}",
+        counted(answer.vms, "VM"),
+        counted(answer.volumes, "volume"),
+        answer.revision,
+        answer.cluster_id
     );
     if !answer.awaited_nodes.is_empty() {
         said.push_str(&format!(
-            "\nTheir guests are looked for on all nodes, and none is started before these have said what runs on them: {}.\n\
+            "\nNo VM starts before these nodes have reported which VMs run on them: {}.\n\
              Join those that have not joined; for one on which certainly nothing runs: pvc node confirm-off NODE",
             answer.awaited_nodes.join(", ")
         ));

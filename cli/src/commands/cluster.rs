@@ -25,7 +25,8 @@ pub async fn run(cx: &mut Context<'_>, command: ClusterCommand) -> Result<(), Fa
             let status = status(cx).await?;
             connection::learn_coordinators(cx, &status);
             let shown = status.name.clone();
-            cx.reply(&status, |colour| show::cluster::page(&status, colour), || vec![shown])
+            let verbose = cx.global.verbose;
+            cx.reply(&status, |colour| show::cluster::page(&status, colour, verbose), || vec![shown])
         }
         ClusterCommand::History { all, newest } => {
             let subject = if all { String::new() } else { "cluster".to_owned() };

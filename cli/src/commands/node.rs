@@ -1,5 +1,6 @@
 //! `pvc node`.
 
+use pvc_model::written::counted;
 use pvc_proto::v1::{
     ConfirmNodeOffRequest, DeleteNodeRequest, FenceNodeRequest, FlushNodeRequest, GetNodeRequest,
     GetStorageRequest, HandOverPrimaryRequest, Isolation, ListNodesRequest, Node, NodeRole, OnReturn,
@@ -116,7 +117,10 @@ pub async fn run(cx: &mut Context<'_>, command: NodeCommand) -> Result<(), Failu
             cx.done(
                 &status,
                 &node,
-                format!("the cluster no longer waits for {subject}; it still waits for {left} nodes"),
+                format!(
+                    "the cluster no longer waits for {subject}; it still waits for {}",
+                    counted(left, "node")
+                ),
             )
         }
         NodeCommand::Add(add) => super::install::add_node(cx, *add).await,

@@ -69,7 +69,7 @@ pub async fn failures(cx: &mut Context<'_>) -> Result<(), Failure> {
         let lines: String = waiting.iter().map(|vm| format!("  vm/{}: {}\n", vm.vm, vm.reason)).collect();
         format!(
             "if {node} died, {}\n{lines}",
-            if waiting.is_empty() { "no VM would wait" } else { "these VMs would wait:" }
+            if waiting.is_empty() { "all its VMs would restart" } else { "these VMs could not restart:" }
         )
     };
     let at_risk =

@@ -172,7 +172,7 @@ pub fn plan(plan: &BackupPlan, colour: bool) -> String {
         .row("Next", next(plan))
         .row("Keep", &spec.keep)
         .row("Copy to", spec.copy_to())
-        .row("Keep of copies", &spec.copy_keep)
+        .row("Retention of copies", &spec.copy_keep)
         .row(
             "Rate",
             if spec.rate_bytes == 0 { String::new() } else { format!("{}/s", show_bytes(spec.rate_bytes)) },

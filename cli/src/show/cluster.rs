@@ -1,5 +1,6 @@
 //! The cluster and its faults.
 
+use pvc_model::written::counted;
 use pvc_proto::v1::{
     Admission, Balance, BalancePlan, ClusterStatus, Fault, FaultState, PrimaryPhase, RaftMember,
     RunningVersion, StoreStatus, WhoAmIResponse,
@@ -20,8 +21,52 @@ const FAULTS: &Columns<Fault> = &[
     (text("SEVERITY"), |fault| choice(fault.severity().as_str_name(), "SEVERITY_").into()),
 ];
 
-/// The details of the cluster.
-pub fn page(status: &ClusterStatus, colour: bool) -> String {
+/// How the cluster is. What is in order takes at most nine lines.
+pub fn page(status: &ClusterStatus, colour: bool, verbose: bool) -> String {
+    let bad = |count: u32| if count == 0 { Tone::Plain } else { Tone::Bad };
+    let unreachable = status.nodes.saturating_sub(status.nodes_reachable);
+    let failed =
+        if status.vms_failed == 0 { String::new() } else { format!(", {} failed", status.vms_failed) };
+    let faults = match status.faults {
+        0 => "none".to_owned(),
+        count => format!("{count}; see `pvc cluster fault list`"),
+    };
+    let is_mixed = status.versions.len() > 1 || status.level < status.level_best;
+    let mut page = Page::new(colour)
+        .row("Cluster", &status.name)
+        .toned(
+            "Health",
+            if status.healthy { "healthy" } else { "needs attention" },
+            if status.healthy { Tone::Good } else { Tone::Bad },
+        )
+        .section("Problems", &status.problems)
+        .toned("Nodes", format!("{} of {} reachable", status.nodes_reachable, status.nodes), bad(unreachable))
+        .toned(
+            "VMs",
+            format!("{} of {} running{failed}", status.vms_running, status.vms),
+            bad(status.vms_failed),
+        )
+        .toned("Faults", faults, bad(status.faults))
+        .row("Leader", &status.leader)
+        .row("Primary", primary(status, verbose))
+        .row("Web interface", status.settings.as_ref().map_or("", |settings| &settings.web_address))
+        .row("Version", &status.version);
+    if verbose || is_mixed {
+        page = page.row("Feature level", level(status)).section("Running", &versions(status));
+    }
+    if verbose || status.disarmed.is_some() {
+        page = page.toned("Recovery", recovery(status), bad(status.disarmed.is_some().into()));
+    }
+    page = page
+        .toned("Storm brake", brake(status), Tone::Bad)
+        .section("Nodes that have not reported their VMs", &status.awaited_nodes)
+        .section("Store alarms", status.store.as_ref().map_or(&[], |store| &store.alarms))
+        .section("Recommended", &status.recommendations);
+    if verbose { details(page, status) } else { page }.finish()
+}
+
+/// Adds the settings, and the internals of the store.
+fn details(page: Page, status: &ClusterStatus) -> Page {
     let members: Vec<String> = status
         .members
         .iter()
@@ -46,42 +91,15 @@ pub fn page(status: &ClusterStatus, colour: bool) -> String {
         })
         .collect();
     let store = status.store.clone().unwrap_or_default();
-    let bad = |count: u32| if count == 0 { Tone::Plain } else { Tone::Bad };
-    Page::new(colour)
-        .row("Cluster", &status.name)
-        .row("Id", &status.cluster_id)
-        .row("Web interface", status.settings.as_ref().map_or("", |settings| &settings.web_address))
-        .row("Version", &status.version)
-        .row("Feature level", level(status))
-        .section("Running", &versions(status))
-        .toned(
-            "Health",
-            if status.healthy { "healthy" } else { "needs a person" },
-            if status.healthy { Tone::Good } else { Tone::Bad },
-        )
-        .section("Problems", &status.problems)
-        .section("Recommended", &status.recommendations)
-        .toned(
-            "Nodes",
-            format!("{} of {} reachable", status.nodes_reachable, status.nodes),
-            bad(status.nodes - status.nodes_reachable.min(status.nodes)),
-        )
-        .row("VMs", format!("{}, {} running", status.vms, status.vms_running))
-        .toned("VMs failed", status.vms_failed.to_string(), bad(status.vms_failed))
+    page.row("Id", &status.cluster_id)
         .row("Volumes", status.volumes.to_string())
-        .toned("Faults", status.faults.to_string(), bad(status.faults))
-        .row("Leader", &status.leader)
-        .toned("Recovery", recovery(status), if status.disarmed.is_some() { Tone::Bad } else { Tone::Plain })
-        .toned("Storm brake", brake(status), Tone::Bad)
-        .row("Primary", primary(status))
         .row("Floating address", floating(status))
         .row("Host networks", host_networks(status).join("; "))
-        .row("Silent voters", silent_voters(status))
+        .row("Unreachable voters", silent_voters(status))
         .row("Fence delay", fence_delay(status).unwrap_or_default())
         .row("Hang timeout", hang_timeout(status).unwrap_or_default())
         .row("Strict roles", yes_no(has_strict_roles(status)))
         .row("Placement", placement(status))
-        .section("Guests not counted", &status.awaited_nodes)
         .section("Members", &members)
         .section(
             "Store",
@@ -94,8 +112,6 @@ pub fn page(status: &ClusterStatus, colour: bool) -> String {
             ],
         )
         .section("Disks", &disks(status))
-        .section("Store alarms", &store.alarms)
-        .finish()
 }
 
 /// The node for which the leader keeps old log entries.
@@ -175,11 +191,14 @@ fn brake(status: &ClusterStatus) -> String {
     }
 }
 
-/// The primary, its epoch, and since when it has the role.
-fn primary(status: &ClusterStatus) -> String {
+/// `verbose`: with its epoch, and since when it has the role.
+fn primary(status: &ClusterStatus, verbose: bool) -> String {
     let Some(primary) = &status.primary else { return "none".to_owned() };
     let since = time(primary.since.as_ref());
-    let held = format!("{}, epoch {}, since {since} ({})", primary.node, primary.epoch, primary.reason);
+    let mut held = primary.node.clone();
+    if verbose {
+        held += &format!(", epoch {}, since {since} ({})", primary.epoch, primary.reason);
+    }
     match primary.phase() {
         PrimaryPhase::HandingOver => format!("{held}, hands over to {}", primary.other),
         PrimaryPhase::TakingOver => format!("{held}, takes over from {}", primary.other),
@@ -233,22 +252,24 @@ fn host_networks(status: &ClusterStatus) -> Vec<String> {
 fn placement(status: &ClusterStatus) -> String {
     let settings = status.settings.clone().unwrap_or_default();
     let admission = match settings.admission() {
-        Admission::Off => "starts need no spare capacity for a node's death",
-        Admission::Warn | Admission::Unspecified => "missing spare capacity for a node's death is a fault",
-        Admission::Refuse => "no VM starts without spare capacity for a node's death",
+        Admission::Off => "no spare capacity is kept for a node failure",
+        Admission::Warn | Admission::Unspecified => {
+            "a fault is raised when there is no spare capacity for a node failure"
+        }
+        Admission::Refuse => "no VM starts without spare capacity for a node failure",
     };
     let balance = match settings.balance() {
-        Balance::Automatic => "balanced automatically",
-        Balance::Manual | Balance::Unspecified => "balanced by people",
+        Balance::Automatic => "automatic balancing",
+        Balance::Manual | Balance::Unspecified => "manual balancing",
     };
     let migrations = if settings.migrations_per_node == 0 { 2 } else { settings.migrations_per_node };
-    format!("{admission}; {migrations} migrations at once for each node; {balance}")
+    format!("{admission}; {} at once per node; {balance}", counted(migrations, "migration"))
 }
 
 /// The moves that are worthwhile.
 pub fn balance(plan: &BalancePlan, colour: bool) -> String {
     if plan.steps.is_empty() {
-        return "no move is worth the effort\n".to_owned();
+        return "no move would improve the balance\n".to_owned();
     }
     let table = super::plain::table(&plan.steps, colour);
     format!("{table}carry them out with: pvc cluster balance --apply\n")
@@ -257,7 +278,7 @@ pub fn balance(plan: &BalancePlan, colour: bool) -> String {
 /// What happens to a voter that dies.
 fn silent_voters(status: &ClusterStatus) -> String {
     match status.settings.as_ref().map_or(0, |settings| settings.replace_voter_after_seconds) {
-        0 => "an unreachable voter is replaced by people only".to_owned(),
+        0 => "an unreachable voter is not replaced automatically".to_owned(),
         seconds => format!("a voter is replaced by a standby when it was unreachable for {seconds} s"),
     }
 }
@@ -291,4 +312,28 @@ pub fn who(who: &WhoAmIResponse, colour: bool) -> String {
         .row("May change", yes_no(matches!(role.as_str(), "operator" | "admin")))
         .row("Answered by", &who.answered_by)
         .finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn internals_need_an_option_but_trouble_does_not() {
+        let mut status = ClusterStatus {
+            name: "prod".to_owned(),
+            healthy: true,
+            members: vec![RaftMember::default(); 3],
+            ..ClusterStatus::default()
+        };
+        let short = page(&status, false, false);
+        assert!(short.lines().count() <= 9 && !short.contains("Store"), "{short}");
+        assert!(page(&status, false, true).contains("Members:"));
+
+        status.disarmed = Some(pvc_proto::v1::Disarmed::default());
+        status.store =
+            Some(StoreStatus { alarms: vec!["its disk is full".to_owned()], ..Default::default() });
+        let short = page(&status, false, false);
+        assert!(short.contains("disarmed") && short.contains("its disk is full"), "{short}");
+    }
 }

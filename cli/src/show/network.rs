@@ -114,7 +114,7 @@ pub fn page(network: &Network, around: &Around<'_>, colour: bool) -> String {
     if let Some(managed) = &spec.managed {
         page = served(page, managed, *primary);
         let ways = network_translation::ways_out(&spec.description, managed, fabric);
-        page = page.section("Way to the outside", &ways);
+        page = page.section("Outside access", &ways);
     }
     let reservations: Vec<String> =
         network.reservations.iter().map(network_parts::reservation_line).collect();

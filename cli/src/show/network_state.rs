@@ -64,7 +64,7 @@ fn bridge(host: &HostNetworkState) -> String {
     if addresses.is_empty() { there.to_owned() } else { format!("{there}, with {addresses}") }
 }
 
-/// "session with hv2: up for 3 m 2 s, EVPN 12 in 11 out".
+/// "session with hv2: up for 3 min 2 s, EVPN 12 in 11 out".
 fn session(peer: &FabricPeer) -> String {
     let who = match (peer.name.as_str(), peer.kind()) {
         ("", _) => peer.address.clone(),
@@ -217,7 +217,7 @@ Seen by hv1:
   primary: gateways, DHCP, names
   bridge up, with 10.1.0.1, fe80::1
   also used by hv2
-  session with router rtr1 (192.0.2.9): up for 3 m 2 s, alive by BFD, IPv4 1 in 2 out
+  session with router rtr1 (192.0.2.9): up for 3 min 2 s, alive by BFD, IPv4 1 in 2 out
   session with 192.0.2.3: down (Active), it has never answered
   guests here: web1, web2
   guests on hv2: 52:54:00:00:00:01

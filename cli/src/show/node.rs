@@ -1,5 +1,6 @@
 //! Nodes.
 
+use pvc_model::written::counted;
 use pvc_proto::v1::{
     FlushPlan, Guard, GuardKind, Isolation, Leaving, Node, NodeRole, NodeStatus, OnShutdown, Reachability,
 };
@@ -180,13 +181,13 @@ pub fn page(node: &Node, colour: bool) -> String {
         .toned("Fence", fence(node), Tone::Bad)
         .toned("Host", shutdown(node), Tone::Busy)
         .row("Role", role(node))
-        .row("Leads Raft now", yes_no(node.leader))
+        .row("Leader", yes_no(node.leader))
         .row("Raft member", some(status.member_id))
         .row("Takes new VMs", yes_no(schedulable(node) && !maintenance(node)))
         .row("In maintenance", yes_no(maintenance(node)))
-        .row("When cut off, guests", isolation(node))
+        .row("VMs if isolated", isolation(node))
         .row(
-            "On shutdown its VMs",
+            "VMs on shutdown",
             policy(node.spec.as_ref().map_or(OnShutdown::Move, |spec| spec.on_shutdown())),
         )
         .row("Address", &status.address)
@@ -241,14 +242,15 @@ pub fn flush(plan: &FlushPlan, colour: bool) -> String {
     let table = render(FLUSH_COLUMNS, rows, colour);
     let length = super::words::duration(std::time::Duration::from_secs(plan.estimated_seconds.into()));
     let copied = format!(
-        "{} VMs with {} of memory move; at 1 Gbit/s that takes about {length}\n",
-        plan.moves.len(),
+        "{} with {} of memory will move; at 1 Gbit/s that takes about {length}\n",
+        counted(plan.moves.len(), "VM"),
         show_mib(plan.memory_mib)
     );
     match plan.stuck.len() {
         0 => format!("{table}{copied}"),
         count => format!(
-            "{table}{copied}{count} VMs fit nowhere else: a flush is refused without --stop-unmovable\n"
+            "{table}{copied}no other node can take {}: a flush is refused without --stop-unmovable\n",
+            counted(count, "VM")
         ),
     }
 }

@@ -84,7 +84,7 @@ pub fn page(repository: &Repository, colour: bool) -> String {
         .row("Key saved", yes_no(status.key_saved))
         .row(
             "Object lock",
-            if status.lock_days == 0 { String::new() } else { format!("{} days", status.lock_days) },
+            if status.lock_days == 0 { String::new() } else { counted(status.lock_days, "day") },
         )
         .row("ID", &status.id)
         .row("Size", size(&status))
@@ -95,7 +95,7 @@ pub fn page(repository: &Repository, colour: bool) -> String {
         .row("Last cluster backup", time(status.cluster_backup_time.as_ref()))
         .section("Maintenance", &Vec::from_iter(status.maintenance.iter().map(maintenance)))
         .section("Missing backups", &missing)
-        .section("Backups of the future", &future)
+        .section("Dated in the future", &future)
         .section("Damaged backups", &damaged)
         .section("Damaged files", &status.damaged_files)
         .row("Revision", meta.revision.to_string())

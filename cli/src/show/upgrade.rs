@@ -14,7 +14,7 @@ const COLUMNS: &Columns<UpgradeCandidate> = &[
     }),
     (figures("OTHER UPDATES"), |node| node.updates.to_string().into()),
     (optional("REBOOT"), |node| node.reboot_due.as_str().into()),
-    (optional("IN THE WAY"), |node| Cell::toned(node.problem.as_str(), Tone::Bad)),
+    (optional("OBSTACLE"), |node| Cell::toned(node.problem.as_str(), Tone::Bad)),
 ];
 
 /// The nodes in the order of their turns, and the state of the last upgrade.
@@ -80,7 +80,7 @@ mod tests {
             ..UpgradePlan::default()
         };
         let expected = "\
-NODE  INSTALLED  AVAILABLE  OTHER UPDATES  IN THE WAY
+NODE  INSTALLED  AVAILABLE  OTHER UPDATES  OBSTACLE
 hv3   -          -                      0  it does not answer
 hv1   0.1.0      0.2.0                  0  -
 the upgrade to pvcd 0.2.0 has stopped: node hv2: no space left. Go on with --continue, --rollback or --cancel

@@ -1,5 +1,6 @@
 //! VMs.
 
+use pvc_model::written::counted;
 use std::collections::BTreeMap;
 
 use pvc_proto::v1::{
@@ -136,9 +137,8 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
         .toned("State", state(vm), tone(phase(vm)))
         .row("Reason", &status.reason)
         .row("Since", time(status.since.as_ref()))
-        .row("Wanted", choice(vm.desired().as_str_name(), "POWER_"))
+        .row("Desired state", choice(vm.desired().as_str_name(), "POWER_"))
         .row("Node", if placement.node.is_empty() { "none yet" } else { &placement.node })
-        .row("Placement epoch", some(placement.epoch))
         .row("Home", &spec.home)
         .row("Migrated from", &status.migrated_from)
         .row("Migration", migration(&status))
@@ -159,7 +159,7 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
     let page = page
         .row("vCPUs", up_to(spec.vcpus, spec.max_vcpus, |count| count.to_string()))
         .row("Sockets", some(spec.sockets.into()))
-        .row("Threads of a core", some(spec.threads.into()))
+        .row("Threads per core", some(spec.threads.into()))
         .row("Memory", up_to(spec.memory_mib, spec.max_memory_mib, show_mib))
         .row("CPU model", cpu_model(&spec, &status))
         .row("Machine", machine(&spec, &status))
@@ -200,9 +200,9 @@ pub fn page(vm: &Vm, guest: Option<&VmGuest>, used: &[String], colour: bool) -> 
             format!("{} in ten minutes", spec.restart.and_then(|restart| restart.max_restarts).unwrap_or(5)),
         )
         .row("Priority", priority.to_string())
-        .row("When its node is dead", recovery);
+        .row("If its node fails", recovery);
     page.section("Guest", &guest.map(self::guest).unwrap_or_default())
-        .section("Seen by its node", &seen(&observed))
+        .section("Reported state", &seen(&observed))
         .row("Revision", meta.revision.to_string())
         .row("Created", time(meta.create_time.as_ref()))
         .row("Changed", time(meta.update_time.as_ref()))
@@ -263,7 +263,7 @@ pub fn seed(seed: &VmSeed) -> String {
 
 /// The VM's priority, and what happens to it when its node is dead.
 fn recovery(spec: &VmSpec) -> (u32, &'static str) {
-    let word = if spec.recover.unwrap_or(true) { "started elsewhere" } else { "left to a person" };
+    let word = if spec.recover.unwrap_or(true) { "started elsewhere" } else { "stays off" };
     (spec.priority.unwrap_or(100), word)
 }
 
@@ -314,7 +314,7 @@ pub fn disks(spec: &VmSpec) -> Vec<String> {
             line.push_str(&format!(", made from {}", disk.image));
         }
         if disk.create_bytes > 0 {
-            line.push_str(&format!(", made with {}", show_bytes(disk.create_bytes)));
+            line.push_str(&format!(", created with {}", show_bytes(disk.create_bytes)));
         }
         if !disk.cache.is_empty() {
             line.push_str(&format!(", cache {}", disk.cache));
@@ -367,7 +367,7 @@ fn seen(observed: &pvc_proto::v1::Observed) -> Vec<String> {
         lines.push(observed.reason.clone());
     }
     if observed.restarts > 0 {
-        lines.push(format!("restarted automatically: {} times", observed.restarts));
+        lines.push(format!("restarted automatically: {}", counted(observed.restarts, "time")));
     }
     lines
 }
@@ -382,7 +382,7 @@ pub fn settings(vm: &Vm, colour: bool) -> String {
         .row("Migration method", method(spec.migration_method()))
         .row("Max downtime", format!("{} ms", default_to(spec.migration_max_downtime_ms, 100)))
         .row("Priority", priority.to_string())
-        .row("When its node is dead", recovery)
+        .row("If its node fails", recovery)
         .row("Disabled", yes_no(vm.desired() == Power::Disabled))
         .section("Notes", &spec.meta.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>())
         .finish()

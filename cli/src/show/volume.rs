@@ -150,7 +150,7 @@ pub fn page(volume: &Volume, used: &str, colour: bool) -> String {
         .row("SHA-256", status.imported.clone().map(|imported| imported.sha256).unwrap_or_default())
         .row("Used by", if volume.used_by.is_empty() { "no VM" } else { &volume.used_by })
         .row("Removed with it", if volume.goes_with_vm { "yes: it was made with that VM" } else { "" })
-        .row("Worked on by", &status.worker)
+        .row("Worker", &status.worker)
         .row("Task", &status.task)
         .section("Snapshots", &snapshots)
         .row("Revision", meta.revision.to_string())

@@ -23,21 +23,19 @@ fn moment(stamp: Option<&Stamp>) -> Option<Timestamp> {
     Timestamp::new(stamp.seconds, stamp.nanos).ok()
 }
 
-/// The time between the two: "2.1 s", "3 m 20 s". Empty if either is missing.
+/// The time between the two: "2.1 s", "3 min 20 s". Empty if either is missing.
 pub fn between(from: Option<&Stamp>, to: Option<&Stamp>) -> String {
     let (Some(from), Some(to)) = (moment(from), moment(to)) else { return String::new() };
     let ms = to.as_millisecond().saturating_sub(from.as_millisecond()).max(0);
     duration(std::time::Duration::from_millis(ms as u64))
 }
 
-/// "2.1 s", "3 m 20 s", "5 h 2 m", "3 d 4 h".
+/// "2.1 s", "3 min 20 s", "5 h 2 min", "3 d 4 h".
 pub fn duration(length: std::time::Duration) -> String {
     let seconds = length.as_secs();
     match seconds {
         0..60 => format!("{:.1} s", length.as_secs_f64()),
-        60..3600 => format!("{} m {} s", seconds / 60, seconds % 60),
-        3600..86400 => format!("{} h {} m", seconds / 3600, seconds % 3600 / 60),
-        _ => format!("{} d {} h", seconds / 86400, seconds % 86400 / 3600),
+        _ => pvc_model::written::show_seconds(seconds),
     }
 }
 
@@ -71,7 +69,7 @@ mod tests {
         assert_eq!(time(at(1_763_892_000, 0).as_ref()), "2025-11-23 10:00:00Z");
         assert_eq!(time(None), "");
         assert_eq!(between(at(10, 0).as_ref(), at(12, 100_000_000).as_ref()), "2.1 s");
-        assert_eq!(between(at(0, 0).as_ref(), at(200, 0).as_ref()), "3 m 20 s");
+        assert_eq!(between(at(0, 0).as_ref(), at(200, 0).as_ref()), "3 min 20 s");
         assert_eq!(between(at(12, 0).as_ref(), at(10, 0).as_ref()), "0.0 s");
         assert_eq!(between(at(10, 0).as_ref(), None), "");
     }

@@ -11,7 +11,7 @@ async fn a_node_is_emptied_filled_and_explained() {
     assert_eq!(ran.exit, 0, "{ran:?}");
     for line in [
         "at 1 Gbit/s that takes about 20.0 s",
-        "1 VMs fit nowhere else: a flush is refused without --stop-unmovable",
+        "no other node can take 1 VM: a flush is refused without --stop-unmovable",
         "no node can run it",
     ] {
         assert!(ran.out.contains(line), "{line}: {ran:?}");

@@ -512,7 +512,7 @@ async fn peers_and_the_fabric() {
 async fn ways_between_guests_and_the_outside() {
     let (home, _) = with(&LAN).await;
     let ran = home.pvc(&["network", "info", "lan"]).await;
-    assert!(ran.out.contains("Way to the outside:\n  IPv4: guests can't reach the outside"), "{ran:?}");
+    assert!(ran.out.contains("Outside access:\n  IPv4: guests can't reach the outside"), "{ran:?}");
     assert_eq!(home.pvc(&["network", "modify", "lan", "--nat", "on"]).await.exit, 0);
     let add = ["network", "forward", "add", "lan", "web", "--port", "443", "--to", "10.1.0.10:8443"];
     let ran = home.pvc(&add).await;
@@ -527,7 +527,7 @@ async fn ways_between_guests_and_the_outside() {
     assert_eq!(home.pvc(&["network", "address", "list", "lan", "-o", "name"]).await.out, "192.0.2.50\n");
     let ran = home.pvc(&["network", "info", "lan"]).await;
     for line in [
-        "Way to the outside:\n  IPv4: guests come from an address of the primary (source NAT)\n",
+        "Outside access:\n  IPv4: guests come from an address of the primary (source NAT)\n",
         "Port forwards:\n  web: tcp port 443 of the floating address to 10.1.0.10:8443\n",
         "Outside addresses:\n  192.0.2.50 to 10.1.0.10\n",
     ] {

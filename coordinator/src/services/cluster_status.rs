@@ -195,7 +195,7 @@ impl Problems {
         }
         let rest = problems.count();
         if rest > 0 {
-            self.tell(format!("{rest} more {more}"));
+            self.tell(format!("more {more}: {rest}"));
         }
     }
 
@@ -240,7 +240,7 @@ impl Problems {
             let name = &node.meta.name;
             format!("node {name} joined as a coordinator and does not vote yet: pvc cluster voter add {name}")
         });
-        self.tell_some(waiting, "coordinators do not vote yet");
+        self.tell_some(waiting, "coordinators that do not vote yet");
         if let Some(held) = &store.log_held {
             let name = member_name(world, held.member.id);
             let name = name.map_or_else(|| held.member.to_string(), |name| name.to_string());
@@ -290,18 +290,18 @@ impl Problems {
         let unable = world.nodes.values().filter(|node| !node.status.facts.problem.is_empty());
         let unable =
             unable.map(|n| format!("node {} can't run VMs: {}", n.meta.name, n.status.facts.problem));
-        self.tell_some(unable, "nodes can't run VMs");
+        self.tell_some(unable, "nodes that can't run VMs");
         let unfenceable = pvc_model::plan::unfenceable(world).map(|node| {
             format!("node {node} can't be fenced, so its VMs would not restart if it died: pvc node bmc set {node}")
         });
-        self.tell_some(unfenceable, "nodes can't be fenced");
+        self.tell_some(unfenceable, "nodes that can't be fenced");
         let failed = world.failed_vms().filter_map(|vm| match vm_phase(world, vm) {
             (VmPhase::Failed, reason) => Some(format!("{} has failed: {reason}", vm.subject())),
             _ => None,
         });
-        self.tell_some(failed, "VMs have failed");
+        self.tell_some(failed, "failed VMs");
         let broken =
             world.failed_volumes().map(|v| format!("volume/{} has failed: {}", v.meta.name, v.status.reason));
-        self.tell_some(broken, "volumes have failed");
+        self.tell_some(broken, "failed volumes");
     }
 }

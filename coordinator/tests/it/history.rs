@@ -30,7 +30,7 @@ async fn what_happened_to_a_vm_is_told_by_whom() {
         [
             "state: it runs on hv1 (node/hv1)",
             "placement: it is placed on hv1 (admin/root)",
-            "power: it should run (admin/root)",
+            "power: start requested (admin/root)",
             "settings: created (admin/root)"
         ]
     );

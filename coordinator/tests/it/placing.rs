@@ -83,7 +83,9 @@ async fn a_flush_is_previewed_done_and_explained() {
     let why = v1::ExplainVmRequest { name: "a".into(), ..Default::default() };
     let told = texts(&api.vms().await.explain_vm(admin(why)).await.expect("told").into_inner());
     assert!(
-        told.contains(&"node hv1: it is here; but as a new place, the node is in maintenance".into()),
+        told.contains(
+            &"node hv1: it is here, but would not be placed here now: the node is in maintenance".into()
+        ),
         "{told:?}"
     );
 
@@ -106,7 +108,7 @@ async fn missing_room_for_a_death_is_a_fault_that_goes_by_itself() {
     let stands = |world: &pvc_model::World| world.faults.contains_key(&name("capacity-short"));
     let raised = tokio::time::timeout(Duration::from_secs(60), worlds.wait_for(stands)).await;
     let message = raised.expect("in time").expect("raised").faults[&name("capacity-short")].message.clone();
-    assert_eq!(message, "if node hv1 died, vm/a would find no capacity on the others: 2071 MiB are short");
+    assert_eq!(message, "if node hv1 died, vm/a would not fit on the other nodes: 2071 MiB are missing");
     api.vms()
         .await
         .stop_vm(admin(v1::StopVmRequest { name: "c".into(), ..Default::default() }))
@@ -147,5 +149,5 @@ async fn a_balance_is_shown_and_carried_out() {
     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     let world = api.leading().await.core.world();
     let task = &world.tasks[&task.meta.expect("set").name.parse::<pvc_model::Name>().expect("a name")];
-    assert_eq!(task.message, "1 moves are running, 0 steps are left");
+    assert_eq!(task.message, "1 move running, 0 steps left");
 }

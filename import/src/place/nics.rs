@@ -41,7 +41,7 @@ impl Placed {
                         self.report.obstacle(
                             "network-mapped",
                             detail,
-                            format!("{help}; nothing after the = drops the NIC"),
+                            format!("{help}; an empty value after the = drops the NIC"),
                         );
                     }
                     continue;

@@ -55,7 +55,7 @@ pub async fn wait_for_boot(
         }
         if Instant::now() >= deadline {
             match outcome {
-                Ok(_) => bail!("the guest says nothing on its console; `pvc vm log {vm}` shows it"),
+                Ok(_) => bail!("the guest prints nothing on its console; `pvc vm log {vm}` shows it"),
                 Err(error) => bail!("the guest's console cannot be read: {error}"),
             }
         }

@@ -77,7 +77,7 @@ pub async fn replace(
     // connected.
     while session(client, &old.to_string()).await? <= sessions {
         if released.elapsed() >= BACK_LIMIT {
-            bail!("{old}'s pvcd does not come back; `pvc-local status` shows how it is");
+            bail!("{old}'s pvcd does not come back; `pvc-local status` shows its state");
         }
         sleep(Duration::from_millis(50)).await;
     }
@@ -85,7 +85,7 @@ pub async fn replace(
     found::wait_until_member(client, &old.to_string(), RaftRole::Voter, BACK_LIMIT, &mut quiet).await?;
     let back = released.elapsed();
     let pings = pings.finish().await.context("the pings could not be counted")?;
-    tell.line(&format!("{old}'s pvcd is started again and does its part after {}", seconds(back)));
+    tell.line(&format!("{old}'s pvcd has restarted, and is back in the cluster after {}", seconds(back)));
     tell.line(&format!("the guest did not notice: {}", pings_in_words(&pings)));
     Ok(Replaced { old: old.to_string(), new: new.to_string(), next_write, back, pings })
 }

@@ -80,7 +80,7 @@ async fn play(
     ]);
     enrolment::set_bmcs(dir, &state, &client, &mut |line: &str| tell.line(line)).await?;
 
-    tell.chapter(&format!("A VM: {}, a small Linux that says something every second", vm::NAME));
+    tell.chapter(&format!("A VM: {}, a small Linux that prints a line every second", vm::NAME));
     lay_out_guest(dir, guest_dir, tell).await?;
     let address = vm::address(state.addresses());
     vm::define(&client, tell, address).await?;
@@ -111,7 +111,7 @@ async fn kill_leader(
 async fn lay_out_guest(dir: &ClusterDir, built: Option<&Path>, tell: &Teller) -> anyhow::Result<()> {
     let shared = dir.shared().join(vm::BOOT_DIR);
     let built = built.unwrap_or(&shared);
-    let guest = guest::build_if_missing(built).await.context("the little guest could not be built")?;
+    let guest = guest::build_if_missing(built).await.context("the small guest could not be built")?;
     if guest.built {
         tell.line("its kernel and busybox come from Debian's packages, unpacked and not installed");
     }
@@ -140,14 +140,14 @@ fn summary(outcome: &Outcome, dir: &ClusterDir, tell: &Teller) {
     tell.line(&format!("the cluster was up after {}", seconds(*up)));
     match boot {
         Some(boot) => tell.line(&format!(
-            "{} booted: first words on its console {} after `vm start`, first ping answered after {}",
+            "{} booted: first line on its console {} after `vm start`, first ping answered after {}",
             vm::NAME,
             seconds(boot.first_line),
             seconds(boot.first_answer)
         )),
-        None => tell.line(&format!("{} ran already", vm::NAME)),
+        None => tell.line(&format!("{} was already running", vm::NAME)),
     }
-    let uptime = if moved.is_unbroken() { "its uptime is unbroken" } else { "its uptime was BROKEN" };
+    let uptime = if moved.is_unbroken() { "it was not restarted" } else { "it was RESTARTED" };
     tell.line(&format!(
         "it moved live from {} to {} in {}: {}; {uptime}",
         moved.from,

@@ -84,13 +84,13 @@ pub async fn placed(client: &Client) -> anyhow::Result<(Vm, String)> {
     let vm = get(client).await?.context("the VM is gone: somebody has removed it")?;
     let node =
         vm.status.as_ref().and_then(|status| status.placement.as_ref()).map(|place| place.node.clone());
-    Ok((vm, node.context("the VM has no place")?))
+    Ok((vm, node.context("the VM has no node")?))
 }
 
 /// Defines the VM unless it exists.
 pub async fn define(client: &Client, tell: &Teller, address: Ipv4Addr) -> anyhow::Result<()> {
     if get(client).await?.is_some() {
-        tell.line(&format!("{NAME} is defined already, by an earlier demo"));
+        tell.line(&format!("{NAME} was already defined by an earlier demo"));
         return Ok(());
     }
     let spec = spec(address);
@@ -138,16 +138,16 @@ pub async fn start(client: &Client, tell: &Teller, address: Ipv4Addr) -> anyhow:
     }
     let pings = Pings::start(address).context("could not open a socket for pings")?;
     if !pings.answered_within(BOOT_LIMIT).await {
-        bail!("the guest does not answer pings at {address}; `pvc vm log {NAME}` shows what it says");
+        bail!("the guest does not answer pings at {address}; `pvc vm log {NAME}` shows its console");
     }
     let (_, node) = placed(client).await?;
     if running {
-        tell.line(&format!("it runs already, on {node}, and answers at {address}"));
+        tell.line(&format!("it is already running on {node}, and answers at {address}"));
         return Ok(None);
     }
     let first_answer = started.elapsed();
     tell.line(&format!(
-        "it runs on {node}: first words on its console after {}, first answer to a ping after {}",
+        "it runs on {node}: first line on its console after {}, first answer to a ping after {}",
         seconds(first_line),
         seconds(first_answer)
     ));

@@ -18,7 +18,7 @@ async fn the_demo_runs_twice() {
     // In the second round, everything already exists.
     for round in ["first", "second"] {
         let told = bench.local(&["demo", "--guest", &guest]).await;
-        assert!(told.contains("its uptime is unbroken"), "{round}: {told}");
+        assert!(told.contains("it was not restarted"), "{round}: {told}");
         assert!(told.contains("the next write was acknowledged"), "{round}: {told}");
         // On an idle machine, one lost ping is the goal.
         assert!(lost_while_moving(&told) <= 5, "{round}: {told}");

@@ -122,6 +122,6 @@ async fn users_see_what_is_used() {
     })
     .await;
     bench.shows("usage pool", "pool/shared").await;
-    bench.shows("cluster failures", "if hv2 died, no VM would wait").await;
+    bench.shows("cluster failures", "if hv2 died, all its VMs would restart").await;
     bench.down().await;
 }

@@ -13,8 +13,11 @@ pub(super) fn repository_events(old: Option<&Repository>, new: &Repository) -> V
         "" => "reachable".to_owned(),
         problem => format!("unreachable: {problem}"),
     };
-    let damage =
-        format!("{} damaged files, {} damaged backups", now.damage.files.len(), now.damage.backups.len());
+    let damage = format!(
+        "{}, {}",
+        counted(now.damage.files.len(), "damaged file"),
+        counted(now.damage.backups.len(), "damaged backup")
+    );
     let missing = counted(now.inventory.missing.len(), "missing backup");
     let changes = [
         (old.spec != new.spec, said("settings", format!("changed: {settings}"))),

@@ -48,7 +48,7 @@ pub(super) fn events(old: Option<&Cluster>, new: &Cluster) -> Vec<Said> {
     }
     match (&was.ceph, &is.ceph) {
         (None, Some(ceph)) => events.push(said("storage", format!("it uses Ceph {}", ceph.fsid))),
-        (Some(ceph), None) => events.push(said("storage", format!("it uses Ceph {} no more", ceph.fsid))),
+        (Some(ceph), None) => events.push(said("storage", format!("it no longer uses Ceph {}", ceph.fsid))),
         (Some(was), Some(is)) => {
             let added = is.pools.difference(&was.pools).map(|pool| format!("storage pool {pool} was added"));
             let removed =

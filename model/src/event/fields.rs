@@ -175,7 +175,7 @@ pub(super) fn cluster(spec: &ClusterSpec) -> [Field; 20] {
         ("upstream routers", listed(&peers)),
         ("zone secondaries", listed(zone_secondaries)),
         ("forwarders", listed(forwarders)),
-        ("names outside by the hosts' own resolvers", on(*host_resolvers).to_owned()),
+        ("outside names are resolved by the hosts' own resolvers", on(*host_resolvers).to_owned()),
     ]
 }
 

@@ -33,7 +33,7 @@ pub(super) fn events(old: Option<&Node>, new: &Node) -> Vec<Said> {
         });
     }
     if is.session > was.session && was.session > 0 {
-        events.push(said("contact", format!("its daemon started, the {}. time", is.session)));
+        events.push(said("contact", format!("its daemon started (start number {})", is.session)));
     }
     if is.facts.version != was.facts.version && !was.facts.version.is_empty() {
         let text = format!("its daemon has version {}, it had {}", is.facts.version, was.facts.version);
@@ -87,7 +87,7 @@ fn settings(old: &Node, new: &Node) -> Vec<Said> {
         "its maintenance began",
         "its maintenance ended",
     ));
-    events.extend(switched(was.schedulable, is.schedulable, "it takes new VMs", "it takes no new VM"));
+    events.extend(switched(was.schedulable, is.schedulable, "it takes new VMs", "it takes no new VMs"));
     events.extend(switched(was.standby, is.standby, "it is a standby", "it is no longer a standby"));
     if let Some(layout) = is.layout.as_deref().filter(|_| is.layout != was.layout) {
         events.push(said("settings", format!("it has a new layout: {}", fields::networks_of(layout))));

@@ -59,8 +59,8 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
     let mut list = List::default();
     list.value("vCPUs", old.vcpus, *vcpus, "");
     list.value("memory", old.memory_mib, *memory_mib, " MiB");
-    list.value("most vCPUs while it runs", old.max_vcpus, *max_vcpus, "");
-    list.value("most memory while it runs", old.max_memory_mib, *max_memory_mib, " MiB");
+    list.value("maximum vCPUs", old.max_vcpus, *max_vcpus, "");
+    list.value("maximum memory", old.max_memory_mib, *max_memory_mib, " MiB");
     disk_changes(&mut list, &old.disks, disks);
     nic_changes(&mut list, &old.nics, nics);
     list.set("tag", &old.tags, tags);
@@ -74,7 +74,7 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
         list.add(format!("note {} removed (was {})", clipped(key), clipped(was)));
     }
     list.value("boot", fields::boot(old.boot.as_deref()), fields::boot(boot.as_deref()), "");
-    list.value("way of migrating", word(&old.migration_method), word(migration_method), "");
+    list.value("migration method", word(&old.migration_method), word(migration_method), "");
     list.value("longest pause", old.migration_max_downtime_ms, *migration_max_downtime_ms, " ms");
     list.set("allowed node", &old.node_limit, node_limit);
     // A VM gets its home at its first start. That is not a change by a user.
@@ -86,23 +86,19 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
         let bytes = |document: &str| {
             if document.is_empty() { "none".to_owned() } else { format!("{} bytes", document.len()) }
         };
-        list.add(format!(
-            "libvirt document changed ({} before, {} now)",
-            bytes(&old.raw_xml),
-            bytes(raw_xml)
-        ));
+        list.add(format!("libvirt XML changed ({} before, {} now)", bytes(&old.raw_xml), bytes(raw_xml)));
     }
     list.value("CPU model", model(&old.cpu_model), model(cpu_model), "");
     list.value("machine type", word(&old.machine), word(machine), "");
-    list.value("grace at shutdown", old.shutdown_grace_seconds, *shutdown_grace_seconds, " s");
-    list.value("recovery when its node dies", on(old.recover), on(*recover), "");
+    list.value("shutdown timeout", old.shutdown_grace_seconds, *shutdown_grace_seconds, " s");
+    list.value("recovery after a node failure", on(old.recover), on(*recover), "");
     list.value("priority", old.priority, *priority, "");
     list.value("firmware", word(&old.firmware), word(firmware), "");
     list.value("TPM", on(old.tpm), on(*tpm), "");
     list.value("operating system", word(&old.os), word(os), "");
     if old.cloud_init != *cloud_init {
         // It may hold secrets.
-        list.add("what cloud-init is told changed".to_owned());
+        list.add("cloud-init settings changed".to_owned());
     }
     list.value("screen", on(old.screen), on(*screen), "");
     list.value("boot order", fields::listed(&old.boot_order), fields::listed(boot_order), "");
@@ -111,7 +107,7 @@ pub(super) fn changes(old: &VmSpec, new: &VmSpec) -> String {
     list.value("I/O thread", on(old.io_thread), on(*io_thread), "");
     list.value("hardware version", old.hardware_version, *hardware_version, "");
     list.value("sockets", old.sockets, *sockets, "");
-    list.value("threads of a core", old.threads, *threads, "");
+    list.value("threads per core", old.threads, *threads, "");
     list.value("protection", on(old.protected), on(*protected), "");
     list.finish()
 }

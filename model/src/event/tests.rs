@@ -32,14 +32,14 @@ fn the_life_of_a_vm_is_told() {
         vm(&mut c, "a"),
         [
             "settings: created",
-            "power: it should run",
+            "power: start requested",
             "placement: it is placed on hv1",
             "state: it runs on hv1"
         ]
     );
     c.ok(Command::StopVm { name: name("a") });
     c.sees("a", ObservedPhase::Stopped);
-    assert_eq!(vm(&mut c, "a"), ["power: it should be off", "state: it is off on hv1"]);
+    assert_eq!(vm(&mut c, "a"), ["power: stop requested", "state: it is off on hv1"]);
     c.sees("a", ObservedPhase::Stopped);
     assert_eq!(vm(&mut c, "a"), [""; 0], "nothing new");
 }
@@ -57,7 +57,7 @@ fn a_migration_and_one_that_fails() {
     assert_eq!(vm(&mut c, "a")[..2], [began, "placement: it migrated live from hv1 to hv2"]);
     c.ok(Command::MigrateVm { name: name("a"), node: Some(name("hv3")), method: None });
     c.tells("hv3", "a", MigrationEvent::Failed);
-    assert_eq!(vm(&mut c, "a")[1..], ["placement: its live migration from hv2 to hv3 did not take place"]);
+    assert_eq!(vm(&mut c, "a")[1..], ["placement: its live migration from hv2 to hv3 was not completed"]);
 }
 
 #[test]

@@ -34,16 +34,19 @@ pub(super) fn events(world: &World, old: Option<&Vm>, new: &Vm) -> Vec<Said> {
 fn power(old: &Vm, new: &Vm) -> Option<Said> {
     if old.desired != new.desired {
         let text = match new.desired {
-            Power::On => "it should run",
-            Power::Off => "it should be off",
-            Power::Disabled => "it should be off: it was disabled",
+            Power::On => "start requested",
+            Power::Off => "stop requested",
+            Power::Disabled => "disabled",
         };
         return Some(said("power", text));
+    }
+    if new.release && !old.release && new.task.is_none() && !new.is_proven_off() {
+        return Some(said("power", "shutdown requested, because its node is being emptied or shut down"));
     }
     let stays =
         old.placement.as_ref().map(|place| &place.node) == new.placement.as_ref().map(|place| &place.node);
     let again = new.boot_generation > old.boot_generation && new.desired == Power::On && stays;
-    again.then(|| said("power", "it should restart"))
+    again.then(|| said("power", "restart requested"))
 }
 
 /// The new placement, if the VM has just arrived there by a live migration.
@@ -61,7 +64,7 @@ fn migration(old: &Vm, new: &Vm) -> Option<Said> {
             Some(said("placement", format!("it migrated live from {} to {}", was.from, was.to)))
         }
         (Some(was), None) => {
-            let text = format!("its live migration from {} to {} did not take place", was.from, was.to);
+            let text = format!("its live migration from {} to {} was not completed", was.from, was.to);
             Some(said("placement", text))
         }
         (Some(was), Some(is)) if is.cancel && !was.cancel => {
@@ -101,7 +104,7 @@ fn state(old: &Vm, new: &Vm) -> Option<Said> {
         ObservedPhase::Running => format!("it runs on {node}"),
         ObservedPhase::Stopped => format!("it is off on {node}{why}"),
         ObservedPhase::Backoff => {
-            format!("it does not run on {node}, and is started again after a pause{why}")
+            format!("it does not run on {node}, and will be restarted after a delay{why}")
         }
         ObservedPhase::Failed => format!("it has failed on {node}{why}"),
         ObservedPhase::Pending if !now.reason.is_empty() => format!("it waits on {node}{why}"),

@@ -17,8 +17,6 @@ pub const SYNC_WINDOW: Duration = Duration::from_secs(30);
 pub const SYNCS_LEAST: u32 = 5;
 /// The default limit for the 99th percentile of the log's fsync times.
 pub const SYNC_LIMIT_DEFAULT: Duration = Duration::from_millis(100);
-/// The range that users can set, in milliseconds.
-pub const SYNC_LIMIT_MS_RANGE: std::ops::RangeInclusive<u32> = 1..=10_000;
 /// A voter that is this many entries behind counts as lagging.
 pub const LAG_ENTRIES: u64 = 5_000;
 /// Reports that are older than this say nothing about the present state.
@@ -250,7 +248,7 @@ pub fn readings(
                 }),
                 format!(
                     "every change waits for the disks of a majority: give {node}'s data_dir a faster disk, or one \
-                     of its own; `pvc cluster status` shows the figures"
+                     of its own; `pvc status --verbose` shows the figures"
                 ),
             ),
             Condition::DiskFilling => (
@@ -271,7 +269,7 @@ pub fn readings(
             Condition::Lagging => (
                 Some(following.map_or(Level::Good, lagging)),
                 format!("coordinator {node} lags: it is thousands of entries behind, and does not catch up"),
-                format!("see `pvc cluster status` for its disk and its lag; check its network: pvc node log {node}"),
+                format!("see `pvc status --verbose` for its disk and its lag; check its network: pvc node log {node}"),
             ),
             Condition::LogHeld => (
                 Some(following.map_or(Level::Good, |f| if f.held > 0 { Level::Bad } else { Level::Good })),

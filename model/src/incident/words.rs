@@ -6,6 +6,7 @@ use super::{Fate, Incident, IncidentVm};
 use crate::fence::ProofKind;
 use crate::time::Timestamp;
 use crate::world::World;
+use crate::written::counted;
 use crate::written::show_seconds;
 
 /// In each sentence.
@@ -64,7 +65,7 @@ impl Incident {
             };
             all.push(format!("{what}: {}.", names(vms.iter().map(|vm| vm.name.as_str()))));
         }
-        all.extend((self.more_vms > 0).then(|| format!("{} more VMs ran there.", self.more_vms)));
+        all.extend((self.more_vms > 0).then(|| format!("{} ran there.", counted(self.more_vms, "more VM"))));
         all.extend((self.vms.is_empty() && self.node().is_some()).then(|| "No VM ran there.".to_owned()));
         all
     }
@@ -80,9 +81,9 @@ impl Incident {
             }
             (Some(_), _) if !world.is_armed() => "Automatic recovery is disarmed: pvc cluster arm".to_owned(),
             (Some(_), _) if world.faults.values().any(|fault| fault.subject == self.subject() && fault.needs_a_person()) => {
-                format!("It can't be fenced, so its VMs do not restart. Make certain that it is off, then: pvc node fence {node} --confirm-off")
+                format!("It can't be fenced, so its VMs do not restart. Make sure that it is off, then: pvc node fence {node} --confirm-off")
             }
-            (Some(_), _) => format!("If it is not fenced soon, make certain that it is off, then: pvc node fence {node} --confirm-off"),
+            (Some(_), _) => format!("If it is not fenced soon, make sure that it is off, then: pvc node fence {node} --confirm-off"),
             (None, Some(vm)) => format!("See why a VM does not start: pvc why vm {}", vm.name),
             (None, None) if self.ended.is_none() => format!("Check the host: pvc why node {node}"),
             (None, None) => String::new(),

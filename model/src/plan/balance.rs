@@ -41,8 +41,8 @@ impl std::fmt::Display for Gain {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let percent = |per_mille: u64| format!("{}.{}", per_mille / 10, per_mille % 10);
         match self {
-            Gain::Rules { must: 0, should } => write!(f, "keeps {should} should rules more"),
-            Gain::Rules { must, .. } => write!(f, "keeps {must} must rules more"),
+            Gain::Rules { must: 0, should } => write!(f, "satisfies more should rules (+{should})"),
+            Gain::Rules { must, .. } => write!(f, "satisfies more must rules (+{must})"),
             Gain::Load { from: [a, b], to: [c, d] } => write!(
                 f,
                 "{} → {} % of memory where it is, {} → {} % where it goes",

@@ -100,11 +100,15 @@ impl Obstacle {
             Obstacle::Leaving => ["is being emptied", "are being emptied"],
             Obstacle::Problem(_) => ["can't run VMs", "can't run VMs"],
             Obstacle::Machine(_) => ["lacks its machine type", "lack its machine type"],
-            Obstacle::Bridge(_) => ["has no bridge for a NIC of it", "have no bridge for a NIC of it"],
-            Obstacle::Pool { .. } => ["lacks a storage pool of it", "lack a storage pool of it"],
-            Obstacle::LocalVolume(_) => ["lacks a local disk of it", "lack a local disk of it"],
-            Obstacle::IoThread(_) => ["can't receive a local disk of it", "can't receive a local disk of it"],
-            Obstacle::Memory { .. } => ["has too little memory free", "have too little memory free"],
+            Obstacle::Bridge(_) => {
+                ["has no bridge for one of its NICs", "have no bridge for one of its NICs"]
+            }
+            Obstacle::Pool { .. } => ["lacks one of its storage pools", "lack one of its storage pools"],
+            Obstacle::LocalVolume(_) => ["lacks one of its local disks", "lack one of its local disks"],
+            Obstacle::IoThread(_) => {
+                ["can't receive one of its local disks", "can't receive one of its local disks"]
+            }
+            Obstacle::Memory { .. } => ["has too little free memory", "have too little free memory"],
             Obstacle::Vcpus { .. } => ["has too many vCPUs placed", "have too many vCPUs placed"],
             Obstacle::Together { .. } => {
                 ["lacks a VM that it must run with", "lack a VM that it must run with"]
@@ -142,7 +146,7 @@ impl fmt::Display for Obstacle {
                 network.as_str()
             ),
             Obstacle::Pool { pool, why } => write!(f, "can't use storage pool {pool}: {why}"),
-            Obstacle::LocalVolume(why) => write!(f, "lacks a disk of it: {why}"),
+            Obstacle::LocalVolume(why) => write!(f, "lacks one of its disks: {why}"),
             Obstacle::IoThread(volume) => {
                 write!(
                     f,

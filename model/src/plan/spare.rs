@@ -35,7 +35,7 @@ impl std::fmt::Display for Shortage {
         let named = named.join(", ");
         write!(
             f,
-            "if node {} died, {named}{more} would find no capacity on the others: {} MiB are short",
+            "if node {} died, {named}{more} would not fit on the other nodes: {} MiB are missing",
             self.node, self.memory_mib
         )
     }

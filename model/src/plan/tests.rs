@@ -149,7 +149,7 @@ fn many_nodes_are_counted_and_not_named() {
     let plan = fixture::plan(&fixture::world(&cluster), "recover hv00");
     assert_eq!(
         plan.waiting[0].1,
-        "no node can run it: 1 node is fenced; 20 nodes have too little memory free; 19 nodes are not \
+        "no node can run it: 1 node is fenced; 20 nodes have too little free memory; 19 nodes are not \
          reachable"
     );
 }
@@ -295,7 +295,7 @@ fn a_shortage_names_the_node_and_who_would_wait() {
     assert_eq!(short("hv1 8G: a=2G | hv2 8G: b=2G"), None);
     assert_eq!(
         short("hv1 8G: a=5G b=1G | hv2 8G: c=3G"),
-        Some("if node hv2 died, vm/c would find no capacity on the others: 3072 MiB are short".into())
+        Some("if node hv2 died, vm/c would not fit on the other nodes: 3072 MiB are missing".into())
     );
     // These VMs do not count: they are limited to their node, have `recover` switched off, or are in a
     // cluster with a single node.

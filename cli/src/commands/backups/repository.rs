@@ -78,7 +78,7 @@ pub async fn run(cx: &mut Context<'_>, command: RepositoryCommand) -> Result<(),
             let reply = cx
                 .call(ConfirmRepositoryKeyRequest { name: name.clone(), key, request_id: request_id() })
                 .await?;
-            cx.done(&reply, &name, format!("repository/{name}: this is its key"))
+            cx.done(&reply, &name, format!("repository/{name}: the key is correct, and now confirmed"))
         }
         RepositoryCommand::Verify { name, wait } => verify(cx, name, false, wait).await,
         RepositoryCommand::Repair { name, wait } => verify(cx, name, true, wait).await,

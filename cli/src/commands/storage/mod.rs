@@ -306,7 +306,7 @@ async fn set_in(cx: &mut Context<'_>, id: u32, is_in: bool) -> Result<(), Failur
     let osd = cx.call(UpdateOsdRequest { id, takes_data: is_in, request_id: request_id() }).await?;
     let sentence = match is_in {
         true => format!("OSD {id} gets data again"),
-        false => format!("the data of OSD {id} moves to others: pvc storage status shows how far it is"),
+        false => format!("the data of OSD {id} moves to others: pvc storage status shows the progress"),
     };
     cx.done(&osd, &id.to_string(), sentence)
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::change::Collection;
+use pvc_model::written::counted;
 use pvc_model::{Command, Name, World};
 use tokio::time::Instant;
 
@@ -52,8 +53,9 @@ impl Adoption {
             name,
             subject: "cluster".to_owned(),
             message: format!(
-                "{vms} VMs have not been found since the restore or recovery. They may run on nodes that \
-                 have not reported yet: {}{more}",
+                "{} could not be found since the restore or recovery. These nodes have not reported their \
+                 VMs yet: {}{more}",
+                counted(vms, "VM"),
                 told.join(", ")
             ),
             help: "start these nodes, and let them join again if necessary; for a node on which certainly \

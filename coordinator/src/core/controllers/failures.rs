@@ -90,7 +90,7 @@ fn is_expected_to_start(world: &World, vm: &Vm) -> bool {
 fn failed_vms(world: &World) -> Option<Finding> {
     let vms: Vec<_> = world.failed_vms().filter(|vm| vm_phase(world, vm).0 == VmPhase::Failed).collect();
     let causes = vms.iter().map(|vm| format!("{} ({})", vm.meta.name, vm_phase(world, vm).1));
-    let message = format!("{} VMs have failed: {}", vms.len(), listed(causes));
+    let message = format!("{} failed: {}", counted(vms.len(), "VM"), listed(causes));
     let help = "see `pvc why vm NAME`; when the cause is repaired: pvc vm start NAME";
     Finding::of_cluster(FAILED_VMS, message, help).if_affecting(vms.iter().map(|vm| vm.subject()))
 }
@@ -98,7 +98,7 @@ fn failed_vms(world: &World) -> Option<Finding> {
 fn failed_volumes(world: &World) -> Option<Finding> {
     let causes =
         world.failed_volumes().map(|volume| format!("{} ({})", volume.meta.name, volume.status.reason));
-    let message = format!("{} volumes have failed: {}", world.failed_volumes().count(), listed(causes));
+    let message = format!("{} failed: {}", counted(world.failed_volumes().count(), "volume"), listed(causes));
     let help = "see `pvc storage volume info NAME`; a volume that can't be repaired can be removed";
     Finding::of_cluster(FAILED_VOLUMES, message, help)
         .if_affecting(world.failed_volumes().map(|volume| volume.subject()))

@@ -112,7 +112,7 @@ impl<S: LeaderContext> Liveness<S> {
                 format!("repair the network between {node} and the coordinators"),
             ),
             None => (
-                format!("node {node} has been unreachable for more than {grace:?}"),
+                format!("node {node} has been unreachable for more than {} s", grace.as_secs_f32()),
                 format!(
                     "check its power and network, then its daemon; `pvc why node {node}` shows what happens \
                      to its VMs"

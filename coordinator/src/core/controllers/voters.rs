@@ -55,7 +55,7 @@ impl Voters {
         let lasts = self.changing_since.is_some_and(|since| since.elapsed() > CHANGE_PATIENCE);
         let message = "a change of voters is not finished: the old and the new ones must each have a majority, and the death \
                        of one may stop the cluster";
-        let help = "bring back the coordinators that do not answer: pvc cluster status";
+        let help = "bring back the coordinators that do not answer: pvc status --verbose";
         cluster_fault(world, CHANGE_FAULT, lasts.then(|| (message.to_owned(), help)))
     }
 

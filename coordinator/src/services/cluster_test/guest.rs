@@ -6,7 +6,7 @@ const DISK_BYTES: usize = 1 << 20;
 pub(super) const MEMORY_MIB: u64 = 128;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum Output {
     Round(u32),
     Failure(String),
 }
@@ -18,13 +18,13 @@ pub(super) fn disk() -> Vec<u8> {
 }
 
 /// Of its last complete line. A migration may cut a line in two.
-pub(super) fn last_said(console: &str) -> Option<Said> {
-    let said = |line: &str| match line.strip_suffix('\n')?.rsplit_once("pvc ")?.1.split_once(' ')? {
-        ("round", digits) if digits.len() == 8 => u32::from_str_radix(digits, 16).ok().map(Said::Round),
-        ("failure", what) => Some(Said::Failure(what.to_owned())),
+pub(super) fn last_output(console: &str) -> Option<Output> {
+    let parse = |line: &str| match line.strip_suffix('\n')?.rsplit_once("pvc ")?.1.split_once(' ')? {
+        ("round", digits) if digits.len() == 8 => u32::from_str_radix(digits, 16).ok().map(Output::Round),
+        ("failure", what) => Some(Output::Failure(what.to_owned())),
         _ => None,
     };
-    console.split_inclusive('\n').rev().find_map(said)
+    console.split_inclusive('\n').rev().find_map(parse)
 }
 
 #[cfg(test)]
@@ -35,15 +35,15 @@ mod tests {
     fn only_whole_lines_count() {
         for (console, expected) in [
             ("SeaBIOS\r\nBooting\r\n", None),
-            ("pvc round 00000010\npvc round 0000", Some(Said::Round(16))),
-            ("pvc round 00000010\npvc round 00020\n", Some(Said::Round(16))),
-            ("pvc roupvc round 000000a0\n", Some(Said::Round(160))),
+            ("pvc round 00000010\npvc round 0000", Some(Output::Round(16))),
+            ("pvc round 00000010\npvc round 00020\n", Some(Output::Round(16))),
+            ("pvc roupvc round 000000a0\n", Some(Output::Round(160))),
             (
                 "pvc round 00000010\npvc failure a block is lost\n",
-                Some(Said::Failure("a block is lost".to_owned())),
+                Some(Output::Failure("a block is lost".to_owned())),
             ),
         ] {
-            assert_eq!(last_said(console), expected, "{console:?}");
+            assert_eq!(last_output(console), expected, "{console:?}");
         }
     }
 

@@ -33,9 +33,9 @@ impl ClusterTestService for ClusterTests {
         request: Request<v1::PlanClusterTestRequest>,
     ) -> Reply<v1::ClusterTestPlan> {
         let world = self.0.core.world();
-        let asked =
+        let requested =
             convert::test_scope(&FieldPath::new("request").field("scope"), request.get_ref().scope.as_ref());
-        let scope = asked.and_then(|asked| test_scope(&world, &asked)).map_err(refuse)?;
+        let scope = requested.and_then(|scope| test_scope(&world, &scope)).map_err(refuse)?;
         let planned = |step: &Step| v1::PlannedTestStep {
             step: v1::TestStep::from(*step).into(),
             description: step.description().to_owned(),
@@ -49,8 +49,9 @@ impl ClusterTestService for ClusterTests {
     }
 
     async fn test_cluster(&self, request: Request<v1::TestClusterRequest>) -> Reply<v1::Task> {
-        let command = |asked: v1::TestClusterRequest| {
-            let scope = convert::test_scope(&FieldPath::new("request").field("scope"), asked.scope.as_ref());
+        let command = |request: v1::TestClusterRequest| {
+            let scope =
+                convert::test_scope(&FieldPath::new("request").field("scope"), request.scope.as_ref());
             Ok(Command::ClusterTest(ClusterTestCommand::Begin(scope.map_err(refuse)?)))
         };
         self.0.start(request, command).await
@@ -60,9 +61,9 @@ impl ClusterTestService for ClusterTests {
         &self,
         request: Request<v1::GetClusterTestReportRequest>,
     ) -> Reply<v1::ClusterTestReport> {
-        let asked = request.into_inner();
-        let task = optional_name("task", "task", &asked.task)?;
-        Ok(Response::new(report(&self.0.world(asked.consistency).await?, task.as_ref())))
+        let request = request.into_inner();
+        let task = optional_name("task", "task", &request.task)?;
+        Ok(Response::new(report(&self.0.world(request.consistency).await?, task.as_ref())))
     }
 }
 

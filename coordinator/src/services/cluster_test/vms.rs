@@ -13,7 +13,7 @@ use pvc_proto::v1;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::guest::{self, Said};
+use super::guest::{self, Output};
 use super::run::{POLL_INTERVAL, Problem, Run, next_in_ring};
 use crate::peers::Line;
 use crate::services::hosts::{in_time, transfers};
@@ -140,13 +140,13 @@ async fn watch(run: &Run, node: &Name, since: u32) -> Result<u32, Problem> {
     let deadline = Instant::now() + GUEST_TIMEOUT;
     let mut first = None;
     while Instant::now() < deadline {
-        match guest::last_said(&console(run, node).await?) {
-            Some(Said::Failure(what)) => return Err(Problem(format!("the VM reports on {node}: {what}"))),
+        match guest::last_output(&console(run, node).await?) {
+            Some(Output::Failure(what)) => return Err(Problem(format!("the VM reports on {node}: {what}"))),
             // The log still has the rounds of an earlier stay on this node.
-            Some(Said::Round(round)) if round > since && round > *first.get_or_insert(round) => {
+            Some(Output::Round(round)) if round > since && round > *first.get_or_insert(round) => {
                 return Ok(round);
             }
-            Some(Said::Round(_)) | None => sleep(POLL_INTERVAL).await,
+            Some(Output::Round(_)) | None => sleep(POLL_INTERVAL).await,
         }
     }
     Err(Problem(format!("the VM has made no progress on {node} for {} s", GUEST_TIMEOUT.as_secs())))

@@ -97,8 +97,8 @@ async fn other_holder(storage: &Storage, node: &Name, uuid: &str) -> Option<Name
         let disks = in_time_of(HOST_WITHIN, &other, there.inspect_ceph(scan)).await.ok()?.disks;
         disks.iter().any(|disk| disk.known && disk.uuid == uuid).then_some(other)
     };
-    let asked = Vec::from_iter(others.map(|other| holds(other.meta.name.clone())));
-    join_all(asked).await.into_iter().flatten().next()
+    let calls = Vec::from_iter(others.map(|other| holds(other.meta.name.clone())));
+    join_all(calls).await.into_iter().flatten().next()
 }
 
 /// Returns false if the OSD runs already.

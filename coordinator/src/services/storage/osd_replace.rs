@@ -137,7 +137,7 @@ async fn work(storage: &Storage, task: &Task) -> Result<OsdProgress, Status> {
         {
             Ok(OsdProgress::At(
                 MOVE_STAGE,
-                format!("the data of OSD {id} moves: pvc storage status shows how far it is"),
+                format!("the data of OSD {id} moves: pvc storage status shows the progress"),
             ))
         }
         Err(status) => Err(status),
