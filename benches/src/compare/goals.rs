@@ -103,7 +103,7 @@ pub const WITHOUT_TLS: &[System] = &[System::Zookeeper, System::Etcd];
 pub const CLIENTS: [usize; 4] = [1, 16, 64, 256];
 
 const WITH_TLS: &[System] = &[System::EtcdTls, System::ZookeeperTls];
-/// A ratio may be worse than the recorded one by this factor. One checkpoint within a round halves its rate.
+/// A ratio may be worse than the recorded one by this factor.
 const TOLERANCE: f64 = 2.0;
 
 pub fn goals() -> Vec<Goal> {
@@ -148,10 +148,10 @@ pub fn goals() -> Vec<Goal> {
         of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Lin, 64), 1.0, Some(1.31)),
         of_pvcd(&[System::EtcdTls], Figure::PerSecond(Op::Lin, 256), 1.25, Some(1.34)),
         of_pvcd(&[System::ZookeeperTls], Figure::PerSecond(Op::Lin, 256), 1.0, Some(1.3)),
-        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 1), 1.0, None),
-        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 16), 1.0, None),
-        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 64), 1.0, None),
-        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 256), 1.0, None),
+        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 1), 1.0, Some(0.53)),
+        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 16), 1.0, Some(0.72)),
+        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 64), 1.0, Some(0.69)),
+        of_pvcd(WITH_TLS, Figure::PerSecond(Op::Transaction, 256), 1.0, Some(0.75)),
         of_pvcd(WITH_TLS, Figure::FanOut(100), 1.0, None),
         of_pvcd(WITH_TLS, Figure::FanOut(1000), 1.0, Some(1.19)),
     ]

@@ -131,10 +131,13 @@ pub async fn run(
     let (stop, counting) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let mut all = JoinSet::new();
     let leader = ensemble.leader().await? - 1;
+    // All connect before the load begins. Under it, a handshake with ZooKeeper can time out.
+    let mut connections = Vec::new();
     for client in 0..clients {
-        let mut conn = connect
-            .connect(if matches!(op, Op::Put | Op::Transaction) { leader } else { leader + client })
-            .await?;
+        let server = if matches!(op, Op::Put | Op::Transaction) { leader } else { leader + client };
+        connections.push(connect.connect(server).await?);
+    }
+    for (client, mut conn) in connections.into_iter().enumerate() {
         let (stop, counting) = (stop.clone(), counting.clone());
         all.spawn(async move {
             let mut tally = Tally::new()?;
