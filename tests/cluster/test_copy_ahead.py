@@ -76,7 +76,7 @@ def test_a_copy_is_kept_from_mistakes_and_goes_with_its_task(start_cluster):
     assert sent("--ahead") == 0
     refused("storage volume import a-root root --raw", "a-root")
     conf("scsi0: lvm:root", "smbios1: uuid=6a0d44c8-1b7f-4e23-b5d9-0c8e7f310008")
-    refused("vm import a.conf", "has not the UUID")
+    refused("vm import a.conf", "does not have the UUID")
     conf("scsi0: lvm:root", "smbios1: uuid=6a0d44c8-1b7f-4e23-b5d9-0c8e7f310007")
     Path("b.conf").write_text(Path("a.conf").read_text().replace("name: a", "name: renamed"))
     refused("vm import b.conf", "copied ahead as vm/a")

@@ -67,7 +67,7 @@ async fn a_destroyed_cluster_is_restored_around_its_running_guest() {
     eventually("the guest as a VM of the new cluster", SOON, adopted).await;
     assert_eq!(bench.emulator().await.as_ref(), Some(&before), "the same process on the same host");
     let status = bench.pvc(&["cluster", "status"]).await;
-    assert!(!status.contains("Guests not counted"), "{status}");
+    assert!(!status.contains("have not reported their VMs"), "{status}");
     // The VM belongs to the new cluster now, so the cluster can stop it.
     writer.lost_nothing().await;
     assert_eq!(bench.emulator().await, None);

@@ -55,6 +55,16 @@ fn take_snapshot() -> Command {
     CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: false, description: String::new() }
 }
 
+/// Returns the task when the worker has the request.
+fn begin_rollback(c: &mut Cluster) -> Name {
+    c.ok(take_snapshot());
+    c.work_volumes();
+    let task = begin(c, RollBackAndStartVm { vm: name("a"), snapshot: name("s") });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(AdvanceTask { name: task.clone() });
+    task
+}
+
 fn flush(stop_unmovable: bool) -> Command {
     FlushNode { node: name("hv1"), stop_unmovable }
 }
@@ -94,11 +104,7 @@ fn a_node_keeps_a_snapshot_whose_guest_has_left_until_it_has_reported() {
 fn a_rollback_that_finds_no_snapshot_in_the_pool_leaves_the_vm_able_to_start() {
     for is_missing in [true, false] {
         let mut c = running(false);
-        c.ok(take_snapshot());
-        c.work_volumes();
-        let task = begin(&mut c, RollBackAndStartVm { vm: name("a"), snapshot: name("s") });
-        c.sees("a", ObservedPhase::Stopped);
-        c.ok(AdvanceTask { name: task.clone() });
+        let task = begin_rollback(&mut c);
         worker_reports(&mut c, "root", |status| {
             status.roll_back.as_mut().unwrap().phase = RollBackPhase::Failed;
             status.snapshots.retain(|_| !is_missing);
@@ -495,11 +501,7 @@ fn a_shutdown_of_the_cluster_during_a_flush_leaves_no_vm_off() {
 #[test]
 fn a_rollback_that_has_no_room_to_begin_leaves_the_vm_able_to_start() {
     let mut c = running(false);
-    c.ok(take_snapshot());
-    c.work_volumes();
-    let task = begin(&mut c, RollBackAndStartVm { vm: name("a"), snapshot: name("s") });
-    c.sees("a", ObservedPhase::Stopped);
-    c.ok(AdvanceTask { name: task.clone() });
+    let task = begin_rollback(&mut c);
     worker_reports(&mut c, "root", |status| {
         status.roll_back.as_mut().unwrap().phase = RollBackPhase::NotBegun;
         status.reason = "pool shared is full".into();
