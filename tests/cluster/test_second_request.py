@@ -270,10 +270,34 @@ def try_flat(api, flat):
     return try_fields(flat.path, flat.refused, fields, lambda field, schema: try_setting(api, flat.path, field, schema))
 
 
+def check_notifier(api):
+    """Its PATCH always has a mask, because no answer has its secrets."""
+    mail = {"kind": "NOTIFIER_KIND_MAIL", "url": "smtp://127.0.0.1:9", "to": ["a@example.org"]}
+    shown = {
+        "mail": api.ok("POST", "notifiers", {"name": "mail", "spec": mail})["spec"],
+        "it": next(found["spec"] for found in api.ok("GET", "notifiers")["notifiers"] if found["meta"]["name"] == "it"),
+    }
+    changes = {
+        "mail": {"to": ["b@example.org"], "from": "pvc@example.org", "noTls": True, "severity": "SEVERITY_CRITICAL"},
+        "it": {"kind": "NOTIFIER_KIND_TEXT", "url": "http://127.0.0.1:7", "proxy": "http://127.0.0.1:9"},
+    }
+    for name, fields in changes.items():
+        before = shown[name]
+        for field, value in fields.items():
+            for wanted in (value, value, before[field]):
+                request = {"spec": {field: wanted}, "updateMask": f"spec.{field}"}
+                assert api.ok("PATCH", f"notifiers/{name}", request)["spec"] == before | {field: wanted}
+    assert api.call("PATCH", "notifiers/it", {"spec": {"user": "ops"}, "updateMask": "spec.user"}).status == 400
+    login = {"spec": {"user": "ops"}, "password": PASSWORD, "updateMask": "spec.user,password"}
+    assert api.ok("PATCH", "notifiers/it", login)["spec"] == shown["it"] | {"user": "ops"}
+    for refused in ({}, {"spec": {"caPem": "no certificate"}, "updateMask": "spec.caPem"}):
+        assert api.call("PATCH", "notifiers/it", refused).status == 400, refused
+
+
 def check_all_patches_are_tried(api):
     routes = {path.removeprefix("/api/v1/").split("/{")[0] for path, methods in api.paths.items() if "patch" in methods}
     tried = [kind.route for kind in KINDS] + [flat.path.rsplit("/", 1)[0] for flat in FLAT]
-    assert routes == {*tried, *UNTRIED_PATCHES}
+    assert routes == {*tried, "notifiers", *UNTRIED_PATCHES}
 
 
 def check_masks(api):
@@ -351,4 +375,5 @@ def test_objects_without_a_spec_are_sent_twice_replaced_and_changed(api):
         try_part(api, part)
     wrong = [line for flat in FLAT for line in try_flat(api, flat)]
     assert not wrong, "\n".join(wrong)
+    check_notifier(api)
     check_all_patches_are_tried(api)
