@@ -213,7 +213,11 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
     let held = world.vms_placed_on(name).map(|vm| vm.meta.name.clone()).collect();
     found.extend(names("holds", "placed on it", held));
     let away = world.vms_away_from(name).filter(|vm| !vm.placed_on(name));
-    found.extend(names("away", "moved away, and will return", away.map(|vm| vm.meta.name.clone()).collect()));
+    found.extend(names(
+        "away",
+        "at home here, but on other nodes",
+        away.map(|vm| vm.meta.name.clone()).collect(),
+    ));
     for rule in world.rules.values().filter(|rule| rule.spec.nodes.contains(name)) {
         found.push(finding("rule", rule.to_string(), Some(rule.meta.updated)));
     }

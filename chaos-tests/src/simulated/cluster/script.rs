@@ -312,8 +312,9 @@ impl Fixture {
             self.cluster.pass(Duration::from_millis(500)).await;
             let world = self.cluster.world();
             let mut ailments = dead_host::ailments(&self.cluster.sim, &world, &dead);
-            let node = &world.nodes[&dead];
-            if node.is_reachable() || self.cluster.leader().is_none() {
+            // The world is empty while no coordinator runs.
+            let node = world.nodes.get(&dead);
+            if node.is_none_or(|node| node.is_reachable()) || self.cluster.leader().is_none() {
                 ailments.push(format!("the death of {dead} is not noticed"));
             }
             if ailments.is_empty() {
@@ -325,7 +326,8 @@ impl Fixture {
                     .for_each(|ailment| self.violated(Invariant::OutlivesAHost, ailment));
             }
             self.do_a_chore(&world);
-            if let Some(help) = chores::without_host(&world, node).filter(|_| self.clients.waiting() == 0) {
+            let help = node.and_then(|node| chores::without_host(&world, node));
+            if let Some(help) = help.filter(|_| self.clients.waiting() == 0) {
                 self.clients.send(help);
             }
         }

@@ -616,3 +616,16 @@ fn a_cancelled_snapshot_holds_the_guest_until_its_node_has_stopped() {
     c.work_volumes();
     c.ok(migrate());
 }
+
+#[test]
+fn an_export_releases_a_volume_that_is_being_deleted() {
+    let mut c = running(false);
+    let task = begin(&mut c, ExportVm { name: name("a") });
+    let mut root = crate::Volume::clone(&c.world.volumes[&name("root")]);
+    root.status.phase = VolumePhase::Deleting;
+    c.put(Object::Volume(root));
+    c.put(Object::Vm(crate::Vm { deleting: true, ..c.vm("a") }));
+    c.ok(CancelTask { name: task.clone() });
+    assert!(c.world.tasks[&task].is_over());
+    assert_eq!(c.world.volumes[&name("root")].status.task, None);
+}

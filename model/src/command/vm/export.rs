@@ -231,6 +231,10 @@ pub(in crate::command) fn clean_up(draft: &mut Draft<'_>, task: &Task, failure: 
     {
         return draft.set_stage(name, CLEANUP_STAGE, failure);
     }
+    // Those that are being deleted with their VM.
+    for volume in draft.world.clone().volumes_of_task(name) {
+        temporary::release(draft, name, volume, false);
+    }
     let state = match failure {
         "" if task.cancel_requested => TaskState::Cancelled,
         "" => TaskState::Succeeded,
