@@ -16,9 +16,7 @@ use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, ObservedPhase, Power, Vm};
 use crate::volume::AWAITS_UPLOAD;
 use crate::world::World;
-use crate::written::clip;
-use crate::written::counted;
-use crate::written::listed;
+use crate::written::{clip, counted, listed};
 
 /// How many VMs a refusal or a message lists by name.
 const NAMED_MAX: usize = 5;

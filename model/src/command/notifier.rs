@@ -26,7 +26,7 @@ pub enum NotifierCommand {
     Update {
         spec: NotifierSpec,
         secrets: Sealed,
-        /// What the change was made from. Each update encrypts anew, and deliveries change the revision.
+        /// Detects a concurrent update, which always re-encrypts the secrets. The revision can't: deliveries change it too.
         old_secrets: Sealed,
     },
     Delete,

@@ -6,8 +6,7 @@ use super::{Fate, Incident, IncidentVm};
 use crate::fence::ProofKind;
 use crate::time::Timestamp;
 use crate::world::World;
-use crate::written::counted;
-use crate::written::show_seconds;
+use crate::written::{counted, show_seconds};
 
 /// In each sentence.
 const NAMES_MAX: usize = 30;

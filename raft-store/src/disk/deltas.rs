@@ -34,7 +34,7 @@ pub(super) fn tail(db: &sled::Db) -> io::Result<Option<TailProto>> {
     Ok(Some(decode("tail", &bytes[..])?))
 }
 
-/// Whether most of the stream is obsolete. Writing the state anew then costs less than those changes did.
+/// True when over half of the stream is obsolete, so a compaction writes fewer bytes than it frees.
 pub(super) fn needs_compaction(tail: &TailProto) -> bool {
     tail.obsolete_bytes > OBSOLETE_BYTES_MIN.max(tail.bytes / 2)
 }
