@@ -49,12 +49,13 @@ pub(super) fn of_vm(
         |volume: &Arc<Volume>| world.running_user(volume).is_some() || require_quiet(world, volume).is_ok();
     if !world.writable_disks(vm).all(is_steady) {
         world.writable_disks(vm).try_for_each(|volume| require_idle(world, volume, None))?;
-        return Err(Rejection::precondition(
-            "vm-steady",
-            vm.subject(),
-            "it is starting, stopping or migrating",
-        )
-        .help(format!("try again; pvc vm info {name} shows its state")));
+        let refusal = |detail| Rejection::precondition("vm-steady", vm.subject(), detail);
+        return Err(if vm.is_proven_off() {
+            refusal("it is off, but may start by itself at any moment").help(format!("pvc vm stop {name}"))
+        } else {
+            refusal("it is starting, stopping or migrating")
+                .help(format!("try again; pvc vm info {name} shows its state"))
+        });
     }
     let mut draft = Draft::new(world, format!("back up {}", vm.subject()), context);
     let work = |off_at| Work::Create { plan: plan.cloned(), off_at, summary: String::new() };

@@ -1,0 +1,174 @@
+//! Flushes and shutdowns that meet other operations.
+
+use super::{add_disk, changed, flush, running, take_snapshot, worker_reports};
+use crate::command::Command::*;
+use crate::command::tests::backups::{back_up, with_repository};
+use crate::command::tests::saved_vms::{MIB, begin, settle};
+use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
+use crate::testing::{Cluster, disk, name};
+use crate::vm::{DiskBus, MigrationMethod, ObservedPhase, Power};
+use crate::volume::VolumeSpec;
+use crate::{Name, Object};
+
+#[test]
+fn a_shutdown_of_the_cluster_does_not_wait_for_a_slow_copy_or_start() {
+    let move_disk = MoveVolume { name: name("root"), pool: name("fast"), expected_revision: 0 };
+    for slow in [move_disk, take_snapshot(), RestartVm { name: name("a"), grace_seconds: 3600 }] {
+        let mut c = running(false);
+        let task = begin(&mut c, slow);
+        let shutdown = begin(&mut c, ShutDownCluster { grace_seconds: 5 });
+        let tasks: Vec<Name> = c.world.running_node_tasks().map(|task| task.meta.name.clone()).collect();
+        for name in tasks {
+            c.ok(AdvanceTask { name });
+        }
+        let vm = c.vm("a");
+        assert!(!vm.should_run() && vm.desired == Power::On && vm.off_grace_seconds == 5, "{vm:?}");
+        assert_eq!(settle(&mut c, &task).0, Cancelled);
+        assert!(!c.world.tasks[&shutdown].is_over());
+    }
+}
+
+#[test]
+fn a_flush_waits_for_the_export_of_a_local_disk_and_then_migrates() {
+    for stop_unmovable in [false, true] {
+        let mut c = running(true);
+        let export = begin(&mut c, ExportVm { name: name("a") });
+        settle(&mut c, &export);
+        let task = begin(&mut c, flush(stop_unmovable));
+        let (state, message) = settle(&mut c, &task);
+        assert!(state == Running && message.contains(export.as_str()), "{message}");
+        assert!(c.vm("a").should_run());
+        c.ok(FinishExport { task: export.clone() });
+        assert_eq!(settle(&mut c, &export).0, Succeeded);
+        c.ok(AdvanceTask { name: task });
+        assert!(c.vm("a").migration.is_some());
+    }
+}
+
+#[test]
+fn a_flush_does_not_wait_for_what_may_never_end() {
+    let snapshot_named_like_a_tasks = |c: &mut Cluster| {
+        let snapshot = name("copy-before-update");
+        c.ok(CreateVmSnapshot { vm: name("a"), snapshot, memory: false, description: String::new() });
+        c.work_volumes();
+    };
+    let failing_deletion = |c: &mut Cluster| {
+        c.ok(take_snapshot());
+        c.work_volumes();
+        c.ok(DeleteVmSnapshot { vm: name("a"), snapshot: name("s") });
+        worker_reports(c, "root", |status| status.reason = "Permission denied".into());
+    };
+    let disk_that_the_guest_keeps = |c: &mut Cluster| {
+        let task = add_disk(c, disk("data", MIB));
+        settle(c, &task);
+        c.ok(changed(c, |spec| spec.disks.truncate(1)));
+    };
+    let states: [fn(&mut Cluster); 3] =
+        [snapshot_named_like_a_tasks, failing_deletion, disk_that_the_guest_keeps];
+    for prepare in states {
+        let mut c = running(true);
+        prepare(&mut c);
+        assert_eq!(c.rule(flush(false)), "drain-fits");
+    }
+}
+
+#[test]
+fn a_flush_knows_that_qemu_7_gets_no_scsi_disk_with_an_io_thread() {
+    let mut c = running(true);
+    let mut vm = c.vm("a");
+    vm.spec.io_thread = true;
+    vm.spec.disks[0].bus = DiskBus::Scsi;
+    c.put(Object::Vm(vm));
+    let set_qemu = |c: &mut Cluster, node: &str, hypervisor: &str| {
+        let facts = c.world.nodes[&name(node)].status.facts.clone();
+        c.tells_facts(node, crate::node::NodeFacts { hypervisor: hypervisor.into(), ..facts });
+    };
+    set_qemu(&mut c, "hv2", "QEMU 7.2");
+    set_qemu(&mut c, "hv3", "QEMU 7.2");
+    let refusal = c.run(flush(false)).unwrap_err();
+    assert!(refusal.rule == "drain-fits" && refusal.detail.contains("I/O thread"), "{refusal}");
+    set_qemu(&mut c, "hv3", "QEMU 10.0");
+    c.ok(flush(false));
+    assert_eq!(c.vm("a").migration.unwrap().to, name("hv3"));
+}
+
+#[test]
+fn a_migration_by_shutdown_whose_target_has_died_starts_the_vm_at_its_source() {
+    let mut c = running(false);
+    let method = Some(MigrationMethod::Shutdown);
+    let task = begin(&mut c, MigrateVm { name: name("a"), node: Some(name("hv3")), method });
+    c.unreachable("hv3");
+    c.sees("a", ObservedPhase::Stopped);
+    let message = "node hv3 is not reachable; it starts again where it was".to_owned();
+    assert_eq!(settle(&mut c, &task), (Failed, message));
+    assert!(c.vm("a").should_run() && c.vm("a").placed_on(&name("hv1")));
+}
+
+#[test]
+fn a_shutdown_of_the_cluster_during_a_flush_leaves_no_vm_off() {
+    let mut c = running(false);
+    let snapshot = begin(&mut c, take_snapshot());
+    c.ok(flush(false));
+    let shutdown = begin(&mut c, ShutDownCluster { grace_seconds: 5 });
+    let tasks: Vec<Name> = c.world.running_node_tasks().map(|task| task.meta.name.clone()).collect();
+    for name in tasks {
+        c.ok(AdvanceTask { name });
+    }
+    settle(&mut c, &snapshot);
+    c.ok(CancelTask { name: shutdown });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(Recover);
+    assert!(c.vm("a").should_run() && !c.vm("a").placed_on(&name("hv1")), "{:?}", c.vm("a"));
+}
+
+#[test]
+fn a_flush_does_not_wait_for_an_upload_that_has_paused() {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.ok(CreateVolume { name: name("late"), spec: VolumeSpec::new(name("shared"), MIB) });
+    let node = c.world.volumes[&name("late")].status.worker.clone().unwrap();
+    let task = begin(&mut c, FlushNode { node, stop_unmovable: false });
+    assert_eq!(c.world.tasks[&task].message, "it is still working on volume/late");
+    worker_reports(&mut c, "late", |status| status.reason = crate::volume::AWAITS_UPLOAD.into());
+    c.ok(AdvanceTask { name: task.clone() });
+    assert_eq!(c.world.tasks[&task].state, Succeeded);
+}
+
+#[test]
+fn a_flush_stops_no_vm_for_a_target_that_was_away_for_a_moment() {
+    let mut c = running(false);
+    c.ok(changed(&c, |spec| spec.node_limit = [name("hv1"), name("hv2")].into()));
+    c.unreachable("hv2");
+    let task = begin(&mut c, flush(true));
+    c.now += 50_000;
+    c.ok(AdvanceTask { name: task.clone() });
+    assert!(c.vm("a").should_run());
+    c.now += 20_000;
+    c.ok(AdvanceTask { name: task });
+    assert!(!c.vm("a").should_run());
+    let events = c.events_of(c.vm("a").uid());
+    assert!(events.iter().any(|event| event.contains("its node is being emptied")), "{events:?}");
+}
+
+#[test]
+fn a_second_flush_can_allow_to_stop_vms() {
+    let mut c = running(false);
+    c.ok(flush(false));
+    c.ok(flush(true));
+    let task = c.world.running_node_tasks().next().unwrap();
+    assert!(matches!(task.kind, crate::task::TaskKind::NodeFlush { stop_unmovable: true, .. }));
+}
+
+#[test]
+fn the_backup_of_a_vm_that_is_off_for_a_flush_is_refused_with_a_remedy() {
+    let mut c = with_repository();
+    let mut vm = c.vm("a");
+    vm.desired = Power::On;
+    vm.release = true;
+    c.put(Object::Vm(vm));
+    c.sees("a", ObservedPhase::Stopped);
+    let refusal = c.run(back_up()).unwrap_err();
+    assert!(refusal.detail.starts_with("it is off"), "{refusal}");
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(back_up());
+}

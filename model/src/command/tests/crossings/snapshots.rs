@@ -1,0 +1,171 @@
+//! Snapshots, rollbacks, clones and exports that meet other operations.
+
+use super::{host_dies, running, take_snapshot, worker_reports};
+use crate::command::Command::*;
+use crate::command::spec_of_clone;
+use crate::command::tests::saved_vms::{begin, settle};
+use crate::task::TaskState::{Cancelled, Failed, Succeeded};
+use crate::testing::{Cluster, name};
+use crate::vm::ObservedPhase;
+use crate::volume::{RollBackPhase, VolumePhase};
+use crate::{Name, Object};
+
+/// Returns the task when the worker has the request.
+fn begin_rollback(c: &mut Cluster) -> Name {
+    c.ok(take_snapshot());
+    c.work_volumes();
+    let task = begin(c, RollBackAndStartVm { vm: name("a"), snapshot: name("s") });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(AdvanceTask { name: task.clone() });
+    task
+}
+
+#[test]
+fn a_node_keeps_a_snapshot_whose_guest_has_left_until_it_has_reported() {
+    let mut c = running(false);
+    let task = begin(&mut c, take_snapshot());
+    // As after a hang of its QEMU.
+    c.put(Object::Vm(c.vm("a").given_up("it hangs".into(), crate::Timestamp(c.now))));
+    c.ok(UpdateNode {
+        name: name("hv1"),
+        schedulable: Some(false),
+        on_return: None,
+        isolation: None,
+        on_shutdown: None,
+        expected_revision: 0,
+    });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(Recover);
+    c.ok(AssignVolumeWorker { name: name("root") });
+    assert!(!c.vm("a").placed_on(&name("hv1")));
+    assert_eq!(c.world.volumes[&name("root")].status.worker, Some(name("hv1")));
+    worker_reports(&mut c, "root", |status| {
+        status.snapshots.clear();
+        status.reason = "there is no guest".into();
+    });
+    assert_eq!(c.world.tasks[&task].state, Failed);
+}
+
+#[test]
+fn a_rollback_that_finds_no_snapshot_in_the_pool_leaves_the_vm_able_to_start() {
+    for is_missing in [true, false] {
+        let mut c = running(false);
+        let task = begin_rollback(&mut c);
+        worker_reports(&mut c, "root", |status| {
+            status.roll_back.as_mut().unwrap().phase = RollBackPhase::Failed;
+            status.snapshots.retain(|_| !is_missing);
+            status.reason = "it has failed".into();
+        });
+        assert_eq!(c.world.tasks[&task].state, Failed);
+        assert_eq!(c.world.volumes[&name("root")].status.roll_back.is_none(), is_missing);
+        let started = c.run(StartVm { name: name("a"), node: None });
+        assert_eq!(started.err().map(|refusal| refusal.rule), (!is_missing).then_some("roll-back-complete"));
+    }
+}
+
+#[test]
+fn a_missing_snapshot_does_not_release_a_disk_that_an_earlier_rollback_has_half_written() {
+    let mut c = running(false);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    for snapshot in ["kept", "missing"].map(name) {
+        c.ok(CreateVolumeSnapshot { volume: name("root"), snapshot, description: String::new() });
+        c.work_volumes();
+    }
+    for snapshot in ["kept", "missing"] {
+        c.ok(RollBackVolume { volume: name("root"), snapshot: name(snapshot) });
+        worker_reports(&mut c, "root", |status| {
+            status.roll_back.as_mut().unwrap().phase = RollBackPhase::Failed;
+            status.snapshots.retain(|listed| snapshot == "kept" || listed.name != name("missing"));
+            status.reason = "it has failed".into();
+        });
+        assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "roll-back-complete");
+    }
+    c.ok(RollBackVolume { volume: name("root"), snapshot: name("kept") });
+    c.work_volumes();
+    c.ok(StartVm { name: name("a"), node: None });
+}
+
+#[test]
+fn ten_clones_of_a_running_vm_take_turns() {
+    let mut c = running(false);
+    let mut request = |number: usize| {
+        let clone = name(&format!("clone{number}"));
+        let spec = spec_of_clone(&c.world, &c.vm("a"), &clone).unwrap();
+        begin(&mut c, CloneVm { source: name("a"), name: clone, spec, start: false })
+    };
+    let tasks: Vec<Name> = (0..10).map(&mut request).collect();
+    c.ok(CancelTask { name: tasks[9].clone() });
+    while crate::command::tests::pairs::hosts::act(&mut c) {}
+    let states: Vec<_> = tasks.iter().map(|task| c.world.tasks[task].state).collect();
+    assert_eq!(states, [[Succeeded; 9].as_slice(), &[Cancelled]].concat());
+    assert_eq!((c.world.vms.len(), c.world.volumes[&name("root")].status.snapshots.len()), (10, 0));
+}
+
+#[test]
+fn a_rollback_that_has_no_room_to_begin_leaves_the_vm_able_to_start() {
+    let mut c = running(false);
+    let task = begin_rollback(&mut c);
+    worker_reports(&mut c, "root", |status| {
+        status.roll_back.as_mut().unwrap().phase = RollBackPhase::NotBegun;
+        status.reason = "pool shared is full".into();
+    });
+    assert_eq!(settle(&mut c, &task), (Failed, "pool shared is full".to_owned()));
+    assert_eq!(c.world.volumes[&name("root")].status.snapshots.len(), 1);
+    c.ok(StartVm { name: name("a"), node: None });
+}
+
+#[test]
+fn a_fence_fails_what_was_to_be_copied_from_the_running_guest() {
+    let c = running(false);
+    let clone = CloneVm {
+        source: name("a"),
+        name: name("b"),
+        spec: spec_of_clone(&c.world, &c.vm("a"), &name("b")).unwrap(),
+        start: false,
+    };
+    for copy in [take_snapshot(), ExportVm { name: name("a") }, clone] {
+        let mut c = c.clone();
+        let task = begin(&mut c, copy);
+        host_dies(&mut c, "hv1");
+        c.ok(AssignVolumeWorker { name: name("root") });
+        c.ok(AdvanceTask { name: task.clone() });
+        let (state, message) = settle(&mut c, &task);
+        assert!(state == Failed && message.contains("hv1 was fenced"), "{message}");
+    }
+}
+
+#[test]
+fn a_temporary_snapshot_can_be_neither_kept_nor_rolled_back_to() {
+    let mut c = running(false);
+    let export = begin(&mut c, ExportVm { name: name("a") });
+    settle(&mut c, &export);
+    let snapshot = c.world.volumes[&name("root")].status.snapshots[0].name.clone();
+    let rename = RenameVmSnapshot { vm: name("a"), snapshot: snapshot.clone(), new_name: name("keep") };
+    assert_eq!(c.rule(rename), "volume-busy");
+    assert_eq!(c.rule(RollBackAndStartVm { vm: name("a"), snapshot }), "volume-busy");
+}
+
+#[test]
+fn a_cancelled_snapshot_holds_the_guest_until_its_node_has_stopped() {
+    let mut c = running(false);
+    let task = begin(&mut c, take_snapshot());
+    c.ok(CancelTask { name: task });
+    let migrate = || MigrateVm { name: name("a"), node: None, method: None };
+    assert_eq!(c.rule(migrate()), "vm-busy");
+    c.work_volumes();
+    c.ok(migrate());
+}
+
+#[test]
+fn an_export_releases_a_volume_that_is_being_deleted() {
+    let mut c = running(false);
+    let task = begin(&mut c, ExportVm { name: name("a") });
+    let mut root = crate::Volume::clone(&c.world.volumes[&name("root")]);
+    root.status.phase = VolumePhase::Deleting;
+    c.put(Object::Volume(root));
+    c.put(Object::Vm(crate::Vm { deleting: true, ..c.vm("a") }));
+    c.ok(CancelTask { name: task.clone() });
+    assert!(c.world.tasks[&task].is_over());
+    assert_eq!(c.world.volumes[&name("root")].status.task, None);
+}

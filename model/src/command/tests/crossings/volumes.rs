@@ -1,0 +1,163 @@
+//! Hot-plugs, resizes, moves and restores of volumes that meet other operations.
+
+use super::{add_disk, changed, host_dies, restore, running, take_snapshot, worker_reports};
+use crate::Object;
+use crate::backup::{BackupTask, Boot, Work};
+use crate::command::Command::*;
+use crate::command::tests::backups::{back_up, with_repository};
+use crate::command::tests::saved_vms::{MIB, begin, settle};
+use crate::command::{BackupCommand, RestoredVm};
+use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
+use crate::testing::{Cluster, disk, name, spec};
+use crate::vm::{Disk, ObservedPhase, Power, VmSpec};
+use crate::volume::{VolumePhase, VolumeSpec};
+use crate::world::Violation;
+
+#[test]
+fn a_volume_that_a_vm_has_is_not_deleted_by_a_cancellation() {
+    let mut c = running(false);
+    let task =
+        begin(&mut c, CreateVolume { name: name("extra"), spec: VolumeSpec::new(name("shared"), MIB) });
+    let plug = add_disk(&mut c, disk("extra", 0));
+    assert_eq!(c.rule(CancelTask { name: task.clone() }), "volume-unused");
+    c.ok(CancelTask { name: plug });
+    assert_eq!(c.vm("a").spec.disks.len(), 1);
+    assert_eq!(c.world.tasks[&task].state, Running, "the volume is not the hot-plug's");
+    c.ok(CancelTask { name: task.clone() });
+    assert_eq!(settle(&mut c, &task).0, Cancelled);
+}
+
+#[test]
+fn a_vm_with_a_disk_that_an_earlier_release_has_deleted_is_found_and_not_backed_up() {
+    let mut c = with_repository();
+    c.world.delete(&Object::Volume(crate::Volume::clone(&c.world.volumes[&name("data")])).key());
+    assert_eq!(c.world.check(), [Violation::DiskMissing { vm: name("a"), volume: name("data") }]);
+    assert_eq!(c.rule(back_up()), "must-exist");
+    c.ok(changed(&c, |spec| drop(spec.disks.pop())));
+    assert_eq!(c.world.check(), []);
+}
+
+#[test]
+fn a_node_gets_a_hot_plugged_disk_only_when_its_volume_is_ready() {
+    let mut c = running(false);
+    let assigned = |c: &Cluster| c.world.as_assigned(&c.world.vms[&name("a")]);
+    add_disk(&mut c, disk("extra", MIB));
+    let pending = c.vm("a");
+    assert_eq!((pending.spec.disks.len(), assigned(&c).spec.disks.len()), (2, 1));
+    c.work_volumes();
+    assert_eq!(assigned(&c).spec.disks.len(), 2);
+    assert!(c.vm("a").intent > pending.intent, "only a changed VM is sent again");
+}
+
+#[test]
+fn a_hot_plug_that_does_not_end_well_leaves_the_vm_as_it_was() {
+    for is_fenced in [false, true] {
+        let mut c = running(false);
+        let before = c.vm("a").spec;
+        let task = add_disk(&mut c, disk("extra", MIB));
+        if is_fenced {
+            host_dies(&mut c, "hv1");
+            c.ok(AssignVolumeWorker { name: name("extra") });
+        } else {
+            worker_reports(&mut c, "extra", |status| {
+                status.phase = VolumePhase::Failed;
+                status.reason = "File too large".into();
+            });
+            assert!(c.world.tasks[&task].message.ends_with("could not be created: File too large"));
+        }
+        assert_eq!(settle(&mut c, &task).0, if is_fenced { Cancelled } else { Failed });
+        assert_eq!((c.vm("a").spec, c.world.volumes.len()), (before, 1));
+    }
+}
+
+#[test]
+fn a_resize_that_keeps_failing_does_not_hold_its_vm_on_the_host() {
+    let mut c = running(false);
+    c.ok(ResizeVolume { name: name("root"), size_bytes: 2 * MIB, expected_revision: 0 });
+    let migrate = || MigrateVm { name: name("a"), node: None, method: None };
+    assert_eq!(c.rule(migrate()), "vm-busy");
+    worker_reports(&mut c, "root", |status| status.reason = "File too large".into());
+    c.ok(migrate());
+}
+
+#[test]
+fn a_cancellation_starts_no_vm_that_was_off() {
+    let mut c = running(false);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    c.unreachable("hv1");
+    let disable = DisableVm { name: name("a"), grace_seconds: 0, force: false };
+    let task = begin(&mut c, disable.clone());
+    assert_eq!(c.world.tasks[&task].state, Succeeded, "its node has nothing to do");
+
+    let mut c = running(false);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let start = begin(&mut c, StartVm { name: name("a"), node: None });
+    c.ok(CancelTask { name: start });
+    let task = begin(&mut c, disable);
+    c.ok(CancelTask { name: task });
+    assert_eq!(c.vm("a").desired, Power::Off);
+}
+
+#[test]
+fn an_attached_volume_is_still_only_attached_after_a_restore() {
+    for boot in [Boot::No, Boot::Instant] {
+        let mut c = with_repository();
+        c.ok(CreateVolume { name: name("records"), spec: VolumeSpec::new(name("shared"), MIB) });
+        c.work_volumes();
+        c.ok(changed(&c, |spec| spec.disks.push(disk("records", 0))));
+        let saved = RestoredVm { spec: c.vm("a").spec, machine_type: String::new() };
+        let task = begin(&mut c, restore(&saved, boot));
+        settle(&mut c, &task);
+        c.ok(BackupCommand::Replace { task: task.clone(), vm: Box::new(saved) }.into());
+        let restored = c.world.tasks[&task].clone();
+        assert!(matches!(restored.kind.backup(), Some(BackupTask { work: Work::Restore { .. }, .. })));
+        assert_eq!(restored.stage, Work::FIRMWARE_STAGE, "{}", restored.message);
+        let goes = ["root", "records"].map(|volume| c.world.volumes[&name(volume)].goes_with(&c.vm("a")));
+        assert_eq!(goes, [true, false]);
+    }
+}
+
+#[test]
+fn no_guest_opens_an_image_that_is_being_moved() {
+    let mut c = running(false);
+    let image = VolumeSpec { image: true, ..VolumeSpec::new(name("shared"), MIB) };
+    c.ok(CreateVolume { name: name("iso"), spec: image });
+    c.work_volumes();
+    let cd = Disk { cdrom: true, read_only: true, ..disk("iso", 0) };
+    c.ok(CreateVm { name: name("b"), spec: VmSpec { disks: vec![cd.clone()], ..spec() } });
+    c.ok(MoveVolume { name: name("iso"), pool: name("fast"), expected_revision: 0 });
+    assert_eq!(c.rule(StartVm { name: name("b"), node: None }), "volume-busy");
+    let hot_plug = changed(&c, |spec| spec.disks.push(Disk { cdrom: false, ..cd }));
+    assert_eq!(c.rule(hot_plug), "volume-busy");
+    c.work_volumes();
+    c.ok(StartVm { name: name("b"), node: None });
+}
+
+#[test]
+fn a_resize_after_a_failed_snapshot_does_not_pass_a_migration() {
+    let mut c = running(false);
+    c.ok(take_snapshot());
+    worker_reports(&mut c, "root", |status| {
+        status.snapshots.clear();
+        status.reason = "the pool is full".into();
+    });
+    c.ok(MigrateVm { name: name("a"), node: None, method: None });
+    let resize = ResizeVolume { name: name("root"), size_bytes: 2 * MIB, expected_revision: 0 };
+    assert_eq!(c.rule(resize), "vm-busy");
+}
+
+#[test]
+fn no_vm_starts_between_the_copy_of_its_disk_and_the_exchange() {
+    let mut c = running(false);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let task = begin(&mut c, MoveVolume { name: name("root"), pool: name("fast"), expected_revision: 0 });
+    // As after a report that was too large to take the task's next step too.
+    let mut copy =
+        c.world.volumes_of_task(&task).find(|copy| copy.meta.name != name("root")).unwrap().as_ref().clone();
+    copy.status.phase = VolumePhase::Ready;
+    c.put(Object::Volume(copy));
+    assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "disk-not-copied");
+}
