@@ -128,6 +128,17 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Takes a step of a task with the name and the rights of who has asked for it. The tasks that it starts get them too.
+    pub fn as_requester<T>(&mut self, task: &Name, step: impl FnOnce(&mut Self) -> T) -> T {
+        let Some(task) = self.world.tasks.get(task).cloned() else { return step(self) };
+        let actor = std::mem::replace(&mut self.context.actor, task.actor.clone());
+        let below_admin = std::mem::replace(&mut self.context.below_admin, task.below_admin);
+        let result = step(self);
+        self.context.actor = actor;
+        self.context.below_admin = below_admin;
+        result
+    }
+
     /// Refuses if others hold what a user's command wants.
     pub fn require(&self, wanted: &[Claim]) -> Result<(), Rejection> {
         claim::require(&self.world, wanted, self.task.as_ref())

@@ -106,12 +106,7 @@ fn step(draft: &mut Draft<'_>, name: &Name) {
     let Some(task) = draft.world.tasks.get(name).filter(|t| !t.is_over()).cloned() else {
         return;
     };
-    // The tasks that it starts are its requester's too.
-    let actor = std::mem::replace(&mut draft.context.actor, task.actor.clone());
-    let below_admin = std::mem::replace(&mut draft.context.below_admin, task.below_admin);
-    step_by_kind(draft, task);
-    draft.context.actor = actor;
-    draft.context.below_admin = below_admin;
+    draft.as_requester(name, |draft| step_by_kind(draft, task));
 }
 
 fn step_by_kind(draft: &mut Draft<'_>, task: Arc<Task>) {

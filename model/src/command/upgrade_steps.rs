@@ -34,10 +34,12 @@ pub(super) fn advance(world: &World, sight: &Sight, context: &mut Context) -> Ch
         Some(name) if upgrade.nodes[name].step == UpgradeStep::Renewing => {
             upgrade_renewal::take(&mut upgrade, sight, name, draft.context.now)
         }
-        Some(name) => match Turn::of(&mut draft, &mut upgrade, sight, name) {
-            Some(turn) => turn.take(cancelled),
-            None => Ok(Taken::Waits(String::new())),
-        },
+        Some(name) => {
+            draft.as_requester(&old.task, |draft| match Turn::of(draft, &mut upgrade, sight, name) {
+                Some(turn) => turn.take(cancelled),
+                None => Ok(Taken::Waits(String::new())),
+            })
+        }
         None if cancelled => Ok(Taken::Ends(TaskState::Cancelled, done(&upgrade))),
         None => choose(&draft, &mut upgrade, sight),
     };

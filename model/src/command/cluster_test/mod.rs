@@ -174,7 +174,7 @@ fn advance(world: &World, sight: &Sight, context: &mut Context) -> Changes {
     let step = test.step(world).filter(|_| !test.is_ending(world));
     let stage = world.tasks.get(&test.task).map_or(0, |task| task.stage);
     let message = match (test.turn.clone(), step) {
-        (Some(turn), _) => turn::take(&mut draft, &mut test, turn, sight),
+        (Some(turn), _) => draft.as_requester(&old.task, |draft| turn::take(draft, &mut test, turn, sight)),
         (None, Some(step)) if !step.empties_nodes() => {
             let due = test.nodes_due(world, step);
             draft.set_stage(&test.task, step.stage(), &format!("{} left", counted(due.len(), "node")));

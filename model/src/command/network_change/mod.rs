@@ -203,7 +203,8 @@ fn advance(
             let host = host
                 .filter(|(node, step, _)| (node, *step) == (&turn.node, turn.step))
                 .map(|(.., state)| state);
-            turn::take(&mut draft, &mut change, turn, sight, host, cancelled)
+            draft
+                .as_requester(&old.task, |draft| turn::take(draft, &mut change, turn, sight, host, cancelled))
         }
         // Ceph uses the old address until it has moved.
         None if !is_stopped && matches!(change.work, ChangeWork::Addresses(_)) && is_ceph_moving(world) => {

@@ -211,7 +211,7 @@ impl Site {
             self.elect();
         }
         let sight = self.sight(false);
-        self.c.ok(AdvanceUpgrade { sight: Box::new(sight.clone()) });
+        self.c.ok_by("pvc", AdvanceUpgrade { sight: Box::new(sight.clone()) });
         if let Some((node, order)) = due_order(&self.c.world, &sight) {
             self.hosts.get_mut(&node).expect("a host").accept(&order);
         }
@@ -282,6 +282,16 @@ fn hypervisors_come_first_and_the_leader_last() {
     assert_eq!(begun.len(), 5, "one order for each host");
     let rejection = s.begin(plain()).expect_err("nothing to do");
     assert_eq!(rejection.rule, "upgrade-due");
+}
+
+#[test]
+fn the_flushes_of_an_upgrade_name_who_has_begun_it() {
+    let mut s = Site::new();
+    s.begin(REBOOT).expect("begins");
+    s.run();
+    let flushes = s.c.world.tasks.values().filter(|task| matches!(task.kind, TaskKind::NodeFlush { .. }));
+    let actors: BTreeSet<&str> = flushes.map(|task| task.actor.as_str()).collect();
+    assert_eq!(actors, ["admin/test"].into());
 }
 
 #[test]
