@@ -18,7 +18,7 @@ use crate::storage::{DiskSource, StorageDriver, StorageError, StoredSnapshot, Wo
 /// The disks of one guest that get the same snapshot, perhaps with its memory.
 #[derive(Clone, Debug)]
 pub(super) struct LiveSnapshot {
-    guest: Uid,
+    pub guest: Uid,
     name: Name,
     pub volumes: Vec<Volume>,
 }
@@ -213,10 +213,15 @@ impl LiveSnapshot {
             Ok(())
         };
         let copied: Result<(), StorageError> = copied.await;
-        if let Err(error) = hypervisor.release(self.guest).await {
-            tracing::error!(guest = %self.guest, %error, "a guest stays paused after its snapshot");
-        }
+        release(hypervisor, self.guest).await;
         copied.map(|()| taken)
+    }
+}
+
+/// Resumes the guest, if a snapshot has paused it.
+pub(super) async fn release(hypervisor: &dyn Hypervisor, guest: Uid) {
+    if let Err(error) = hypervisor.release(guest).await {
+        tracing::error!(%guest, %error, "a guest stays paused after its snapshot");
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::link;
-use super::live_snapshots::LiveSnapshot;
+use super::live_snapshots::{self, LiveSnapshot};
 use super::{Agent, Done, volumes};
 use crate::images::is_dormant;
 
@@ -113,6 +113,7 @@ impl Agent {
                     move |p: link::WorkProgress| drop(payload.lock().progress.insert(p.task.clone(), p));
                 // The work is cancelled when the lease expires, because another node may get it then.
                 let cancel = called_off.clone();
+                let guest = live.as_ref().map(|live| live.guest);
                 let work = async {
                     let Some(live) = live else {
                         return vec![(
@@ -121,13 +122,16 @@ impl Agent {
                         )];
                     };
                     let work = volumes::attended(volume.status.task.clone(), progress, cancel);
-                    live.take(hypervisor, pools, &work).await
+                    live.take(hypervisor.clone(), pools, &work).await
                 };
                 let reports = tokio::select! {
                     biased;
                     reports = work => reports,
                     () = lease.lapsed() => {
                         called_off.cancel();
+                        if let Some(guest) = guest {
+                            live_snapshots::release(&*hypervisor, guest).await;
+                        }
                         uids.into_iter().map(|uid| (uid, None)).collect()
                     }
                 };

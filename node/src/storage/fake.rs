@@ -35,6 +35,8 @@ pub struct PoolFaults {
     pub locked: bool,
     /// There is no free space, however small its volumes are.
     pub full: bool,
+    /// It takes snapshots itself while the guest is paused, as Ceph does.
+    pub snapshots_at_once: bool,
 }
 
 struct Pool {
@@ -304,6 +306,10 @@ impl StorageDriver for FakeStorage {
             Ok(())
         })
         .await
+    }
+
+    async fn snapshots_at_once(&self, _: Uid) -> bool {
+        self.pool.lock().faults.snapshots_at_once
     }
 
     async fn snapshot(

@@ -10,7 +10,7 @@ use pvc_model::task::TaskState;
 use pvc_model::vm::{Disk, VmSpec};
 
 use super::{Lab, name, spec};
-use crate::hypervisor::Hypervisor;
+use crate::hypervisor::{GuestState, Hypervisor};
 
 fn disk(volume: &str) -> Disk {
     Disk { create_bytes: 1 << 30, ..Disk::new(name(volume), name("shared")) }
@@ -102,6 +102,25 @@ async fn snapshots_of_a_running_guest_are_whole_or_none() {
     lab.pass(10.0).await;
     assert_eq!(ready(&lab), 2);
     lab.assert_task(TaskState::Failed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guest_continues_when_the_lease_lapses_during_its_snapshot() {
+    let lab = lab().await;
+    let state = || lab.hosts.guests_on(&name("hv1"))[0].state;
+    lab.pool.faults(|faults| faults.snapshots_at_once = true);
+    lab.pool.faults(|faults| faults.copy = Duration::from_secs(120));
+    lab.ok(CreateVmSnapshot {
+        vm: name("a"),
+        snapshot: name("s"),
+        memory: false,
+        description: String::new(),
+    });
+    lab.pass(2.0).await;
+    assert_eq!(state(), GuestState::Paused);
+    lab.leader.cut("hv1");
+    lab.pass(30.0).await;
+    assert_eq!(state(), GuestState::Running);
 }
 
 #[tokio::test(start_paused = true)]

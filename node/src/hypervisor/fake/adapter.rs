@@ -213,6 +213,16 @@ impl Hypervisor for FakeHypervisor {
         self.world.look(|s| s.live_disks(&self.host, uid)).map(drop)
     }
 
+    async fn hold(&self, uid: Uid) -> Result<(), HypervisorError> {
+        self.world.stand(uid, GuestState::Paused);
+        Ok(())
+    }
+
+    async fn release(&self, uid: Uid) -> Result<(), HypervisorError> {
+        self.world.stand(uid, GuestState::Running);
+        Ok(())
+    }
+
     async fn resize(&self, uid: Uid, vcpus: u32, memory_mib: u64) -> Result<(), HypervisorError> {
         self.reach("resize the guest").await?;
         self.world.look(|s| {
