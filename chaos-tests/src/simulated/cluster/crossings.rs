@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pvc_model::backup::Work;
 use pvc_model::task::{Subject, TaskKind, TaskState};
-use pvc_model::vm::VmSpec;
+use pvc_model::vm::{MigrationMethod, VmSpec};
 use pvc_model::{Command, Name, Task, World};
 use tokio::time::Instant;
 
@@ -88,13 +88,8 @@ impl Round<'_> {
         let closes_nodes = self
             .has(|other| matches!(other.kind, TaskKind::NodeShutdown { .. } | TaskKind::NodeFlush { .. }));
         // The guest has already got the power button, and ends at any moment.
-        let has_cancelled_shutdown = self.has(|other| {
-            other.state == TaskState::Cancelled
-                && matches!(
-                    other.kind,
-                    TaskKind::VmShutdown | TaskKind::VmDisable | TaskKind::ClusterShutdown { .. }
-                )
-        });
+        let has_cancelled_shutdown =
+            self.has(|other| other.state == TaskState::Cancelled && presses_power_button(other));
         // What is left on that host ends with it.
         let has_cut_power =
             self.has(|other| other.cancel_requested && matches!(other.kind, TaskKind::NodeShutdown { .. }));
@@ -103,6 +98,7 @@ impl Round<'_> {
             || yields(task) && says(" during the ")
             || says(MIXED_POOLS)
             || closes_nodes && (says("no node can run it") || says("have restarted meanwhile"))
+            || closes_nodes && task.kind.target().is_some_and(|to| says(&format!("node {to} is shut down")))
             || has_cancelled_shutdown && (says("lost during the migration") || says("its guest has stopped"))
             || Operation::of(&task.kind) == Ok(Operation::BackupRemoveMatching) && says("removed, but not")
     }
@@ -115,6 +111,16 @@ impl Round<'_> {
             _ => false,
         }
     }
+}
+
+fn presses_power_button(task: &Task) -> bool {
+    matches!(
+        task.kind,
+        TaskKind::VmShutdown
+            | TaskKind::VmDisable
+            | TaskKind::VmMigrate { method: MigrationMethod::Shutdown, .. }
+            | TaskKind::ClusterShutdown { .. }
+    )
 }
 
 /// No user waits for the backup of a plan, or for a task that reads the disks of a VM that is off.
