@@ -130,11 +130,20 @@ pub fn kill(emulators: &[Emulator]) {
     }
 }
 
-/// Waits up to `within`, and returns how many processes are still there. A process that has gone writes nothing more:
-/// the kernel removes it only after its writes are done.
-pub fn left(emulators: &[Emulator], within: Duration) -> usize {
-    let until = Instant::now() + within;
-    emulators.iter().filter(|emulator| !emulator.is_gone(until)).count()
+/// The killed processes that have not ended. One that waits for its I/O has lost its command line, so no search finds it again.
+#[derive(Debug, Default)]
+pub struct Dying(Vec<Emulator>);
+
+impl Dying {
+    /// Adds `killed`, waits up to `within`, and returns how many processes are still there. A process that has gone writes
+    /// nothing more: the kernel removes it only after its writes are done.
+    pub fn left(&mut self, killed: Vec<Emulator>, within: Duration) -> usize {
+        let until = Instant::now() + within;
+        self.0.retain(|earlier| killed.iter().all(|emulator| emulator.pid != earlier.pid));
+        self.0.extend(killed);
+        self.0.retain(|emulator| !emulator.is_gone(until));
+        self.0.len()
+    }
 }
 
 impl Emulator {
@@ -171,5 +180,21 @@ mod tests {
         assert!(!is_of(b"/usr/bin/qemu-system-x86_64\0-uuid\0other\0", "one"));
         assert!(!is_of(b"/usr/bin/tail\0one\0", "one"));
         assert!(!is_of(b"", "one"));
+    }
+
+    #[test]
+    fn a_killed_guest_counts_until_it_has_ended_although_no_search_finds_it() {
+        // Like a pidfd, the pipe becomes readable at its end.
+        let (reader, process) = io::pipe().expect("a pipe");
+        let found = || {
+            let held = reader.try_clone().expect("a descriptor").into();
+            vec![Emulator { uuid: "one".to_owned(), pid: Pid::INIT, held }]
+        };
+        let mut dying = Dying::default();
+        for killed in [found(), found(), Vec::new()] {
+            assert_eq!(dying.left(killed, Duration::ZERO), 1);
+        }
+        drop(process);
+        assert_eq!(dying.left(Vec::new(), Duration::from_secs(10)), 0);
     }
 }

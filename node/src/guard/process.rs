@@ -13,6 +13,7 @@ use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::emulators::Dying;
 use super::memory::Memory;
 use super::watchdog::{Held, Watchdog, WatchdogDevice};
 use super::{Answer, Ask, GuardAction, Terms, Watch, emulators, since_boot, socket};
@@ -152,12 +153,13 @@ fn only_one(run_dir: &Path) -> anyhow::Result<File> {
 /// Checks the time again and again, and ends this host's guests when they must stop.
 fn strike_in_time(post: &Mutex<Post>, state: &Path, over: &AtomicBool) {
     let mut rehearsed = Instant::now();
+    let mut dying = Dying::default();
     while !over.load(Ordering::Relaxed) {
         let action = post.lock().watch.action(since_boot());
         match action {
             GuardAction::Rest => {}
             GuardAction::Watch => post.lock().pet(),
-            GuardAction::Strike => strike(post, state),
+            GuardAction::Strike => strike(post, state, &mut dying),
         }
         if action != GuardAction::Strike && rehearsed.elapsed() >= REHEARSE_EVERY {
             rehearsed = Instant::now();
@@ -170,7 +172,7 @@ fn strike_in_time(post: &Mutex<Post>, state: &Path, over: &AtomicBool) {
 }
 
 /// Kills all guests. The watchdog is not petted until it is certain that none is left.
-fn strike(post: &Mutex<Post>, state: &Path) {
+fn strike(post: &Mutex<Post>, state: &Path, dying: &mut Dying) {
     let found = match emulators::emulators(state) {
         Ok(found) => found,
         Err(error) => return tracing::error!(%error, "could not find the VMs of this host"),
@@ -183,7 +185,7 @@ fn strike(post: &Mutex<Post>, state: &Path) {
         }
         emulators::kill(&found);
     }
-    match emulators::left(&found, GONE_WITHIN) {
+    match dying.left(found, GONE_WITHIN) {
         0 => post.lock().pet(),
         left => tracing::error!(left, "some killed VMs have not ended yet"),
     }
