@@ -8,6 +8,7 @@ use super::super::{cluster, fence, power};
 use crate::bmc::PowerOrder;
 use crate::cluster_test::{ClusterTest, Figure, Findings, Outcome, Step, Turn, Unit, risk};
 use crate::fence::{BMC_CONTRADICTED, Blocker, Fence, ORDER_TRANSIT, ProofKind, blocker, distrust};
+use crate::name::Name;
 use crate::node::Node;
 use crate::time::Timestamp;
 use crate::world::World;
@@ -20,7 +21,7 @@ const VICTIM_TIMEOUT_SECONDS: u64 = 30;
 pub(super) enum Progress {
     Waits(&'static str),
     Over(Findings),
-    /// The test was cancelled before the power was cut.
+    /// The test was cancelled before the power was cut, or by a shutdown of the cluster.
     Withdrawn,
 }
 
@@ -60,6 +61,12 @@ pub(super) fn follow(
     let world = draft.world.clone();
     let now = draft.context.now;
     let node = &world.nodes[&turn.node];
+    // From now on, hosts fall silent and boot without any order to a BMC.
+    let mut leaving = world.nodes.values().filter_map(|any| any.status.leaving.as_ref());
+    if is_cancelled && leaving.any(|leaving| leaving.with_cluster && leaving.since >= began) {
+        withdraw(draft, &turn.node);
+        return Progress::Withdrawn;
+    }
     let fence = node.status.fence.as_ref();
     let proof = fence.and_then(|fence| fence.proof.as_ref()).filter(|proof| proof.kind == ProofKind::Power);
     turn.off_at = turn.off_at.or(proof.map(|proof| proof.at));
@@ -112,10 +119,7 @@ fn await_proof(
     if !is_over {
         return Progress::Waits("its BMC is told to cut the power");
     }
-    // The leader cancels such a fence when no order can take effect any more.
-    draft.change_node(name, |node| {
-        node.status.fence = node.status.fence.take().map(|fence| Fence { by_person: false, ..fence });
-    });
+    withdraw(draft, name);
     Progress::Over(if is_contradicted || !hit.is_empty() {
         Findings::failed(undo_wrong_order(draft, node, &hit))
     } else if is_cancelled {
@@ -127,6 +131,13 @@ fn await_proof(
     } else {
         Findings::failed(format!("its BMC has not cut the power in {}", show_seconds(timeout)))
     })
+}
+
+/// The leader cancels such a fence when no order can take effect any more.
+fn withdraw(draft: &mut Draft<'_>, name: &Name) {
+    draft.change_node(name, |node| {
+        node.status.fence = node.status.fence.take().map(|fence| Fence { by_person: false, ..fence });
+    });
 }
 
 fn hit_by_mistake<'w>(world: &'w World, turn: &Turn, began: Timestamp) -> Vec<&'w Node> {

@@ -330,6 +330,20 @@ fn a_host_that_does_not_return_stays_in_maintenance() {
     assert_eq!(site.power_cuts, ["hv2"]);
 }
 
+#[test]
+fn boots_after_a_shutdown_of_the_cluster_do_not_fail_the_fence() {
+    let mut site = Site::new(&[]);
+    site.until_fence();
+    site.step();
+    site.c.ok(ShutDownCluster { grace_seconds: 0 });
+    site.step();
+    let facts = site.c.world.nodes[&name("hv3")].status.facts.clone();
+    site.c.tells_facts("hv3", NodeFacts { boot_id: "second".to_owned(), ..facts });
+    let task = site.finish();
+    assert_eq!(task.state, TaskState::Cancelled, "{}", task.message);
+    assert!(site.c.world.nodes[&name("hv2")].status.test_results.is_empty());
+}
+
 /// `switch_power` checks that no guest loses its power.
 #[test]
 fn at_any_moment_a_user_may_cancel_it_or_take_the_node_back() {
