@@ -212,3 +212,16 @@ def test_it_survives_its_leader_and_a_cancel_leaves_nothing(start_cluster):
     wait_for("its end", lambda: pvc(f"task info {task}")["state"] == "TASK_STATE_CANCELLED")
     assert not own_objects()
     site.empty("shared")
+
+
+@pytest.mark.long
+def test_a_host_that_dies_with_its_vm_fails_alone(start_cluster):
+    site = start_cluster()
+    task = pvc("cluster test --only vms --node hv2 --node hv3 --no-wait")["meta"]["name"]
+    wait_for("its VM", lambda: any("placement" in vm["status"] for vm in pvc("vm list")["vms"]), every=0.05)
+    site.local("kill hv2 --what host")
+    wait_for("hv2 is unreachable", lambda: not is_reachable("hv2"))
+    pvc("-y node fence hv2 --confirm-off")
+    wait_for("its end", lambda: pvc(f"task info {task}")["state"] == "TASK_STATE_FAILED", within=180)
+    assert set(failed(results(pvc("cluster test --results")))) == {("vms", "hv2")}
+    assert not own_objects()

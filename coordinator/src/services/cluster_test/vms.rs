@@ -6,7 +6,7 @@ use pvc_model::cluster_test::{Figure, Findings, Step, Unit};
 use pvc_model::command::TestWork;
 use pvc_model::vm::MigrationMethod;
 use pvc_model::volume::{Import, VolumeSpec};
-use pvc_model::{Command, Name, World};
+use pvc_model::{Command, Name, Node, World};
 use pvc_proto::convert::{FieldPath, vm_spec};
 use pvc_proto::internal::v1::{HostUploadRequest, HostVmLogRequest};
 use pvc_proto::v1;
@@ -32,6 +32,8 @@ pub(super) async fn migrate_round(run: &Run) {
     for node in run.nodes_for(Step::Vms).await {
         let name = &node.meta.name;
         let findings = match &pool {
+            _ if !holds_for(run, name, Node::is_reachable) => Findings::failed("it is unreachable"),
+            _ if is_vm_stranded(run) => Findings::skipped("the test's VM is on an unreachable node"),
             None => Findings::skipped("the cluster has no pool"),
             Some(_) if !node.status.facts.machines.iter().any(|machine| machine.starts_with("pc-")) => {
                 Findings::skipped("the test's VM needs an x86 host")
@@ -39,9 +41,36 @@ pub(super) async fn migrate_round(run: &Run) {
             Some(pool) if !ring(&run.world(), pool).contains(name) => {
                 Findings::skipped(format!("it takes no VMs in pool {pool}"))
             }
-            Some(pool) => leg(run, pool, name, &mut running).await.unwrap_or_else(Findings::from),
+            Some(pool) => tokio::select! {
+                biased;
+                found = leg(run, pool, name, &mut running) => found.unwrap_or_else(Findings::from),
+                () = until_lost(run, name) => Findings::failed("it has become unreachable"),
+            },
         };
         run.record(name, Step::Vms, findings).await;
+    }
+}
+
+fn holds_for(run: &Run, node: &Name, condition: fn(&Node) -> bool) -> bool {
+    run.world().nodes.get(node).is_some_and(|node| condition(node))
+}
+
+/// Whether the test's VM can't be removed before a node is fenced or back.
+fn is_vm_stranded(run: &Run) -> bool {
+    let world = run.world();
+    let vm = world.vms.get(&run.test.scratch_name()).filter(|vm| !vm.is_proven_off());
+    let placement = vm.and_then(|vm| vm.placement.as_ref());
+    placement.is_some_and(|placement| !holds_for(run, &placement.node, Node::is_reachable))
+}
+
+/// The VM is not recovered, so its task on a dead host would not end.
+async fn until_lost(run: &Run, node: &Name) {
+    let mut heard = Instant::now();
+    while heard.elapsed() < GUEST_TIMEOUT && !holds_for(run, node, Node::is_fenced) {
+        sleep(POLL_INTERVAL).await;
+        if holds_for(run, node, Node::is_reachable) {
+            heard = Instant::now();
+        }
     }
 }
 
