@@ -420,3 +420,17 @@ fn a_user_can_not_flush_a_node_that_the_test_will_make_ready() {
     };
     assert_eq!(site.c.rule(FlushNode { node: emptied, stop_unmovable: false }), "one-host-at-a-time");
 }
+
+#[test]
+fn a_skipped_step_keeps_what_the_last_check_has_found() {
+    let mut site = Site::new(&[]);
+    for findings in [Findings::failed("no link"), Findings::skipped("busy"), Findings::skipped("busy")] {
+        site.c.now += 1;
+        site.c.ok(begin(&[Step::Hosts]));
+        site.work(TestWork::Record { node: name("hv2"), step: Step::Hosts, findings }).unwrap();
+        site.finish();
+    }
+    let found = &site.c.world.nodes[&name("hv2")].status.test_results[&Step::Hosts].findings;
+    assert_eq!(found.outcome(), Outcome::Skipped);
+    assert!(matches!(&found.notes[..], [note] if note.ends_with(": no link")), "{found:?}");
+}
