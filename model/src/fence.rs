@@ -20,7 +20,6 @@ pub use distrust::{BMC_CONTRADICTED, Distrust, distrust, has_verified_bmc};
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bmc::PowerOrder;
@@ -106,15 +105,18 @@ pub fn inherited_order(world: &World, node: &Node) -> Duration {
 /// Whether the cluster may power a fenced host on. Somebody may be working on it.
 pub fn may_power_on(world: &World, node: &Node, now: Timestamp) -> bool {
     let Some(proof) = node.status.fence.as_ref().and_then(|fence| fence.proof.as_ref()) else { return false };
-    let is_order_to_stay_off = |task: &Arc<Task>| {
-        task.subject.uid() == node.meta.uid
-            && task.started >= proof.at
-            && task.kind.power().is_some_and(|change| change.order == PowerOrder::Off)
-    };
     let is_tested = world.tested_fence() == Some(&node.meta.name);
     let is_attended = !is_tested && (node.spec.maintenance || !world.is_armed());
     (!is_attended || now < proof.at.plus_seconds(ATTENDED_AFTER_SECONDS))
-        && !world.tasks.values().any(is_order_to_stay_off)
+        && !world.tasks.values().any(|task| is_order_to_stay_off(node, task))
+}
+
+/// Whether a user has powered the host off with this task, after its fence.
+pub(crate) fn is_order_to_stay_off(node: &Node, task: &Task) -> bool {
+    let proof = node.status.fence.as_ref().and_then(|fence| fence.proof.as_ref());
+    task.subject.uid() == node.meta.uid
+        && proof.is_some_and(|proof| task.started >= proof.at)
+        && task.kind.power().is_some_and(|change| change.order == PowerOrder::Off)
 }
 
 /// Whether the node's fence goes on without a delay, and even while the node is reachable.

@@ -5,6 +5,7 @@ use crate::bmc::{Bmc, BmcAdapter, PowerOrder, Sealed};
 use crate::command::bmc_wiring;
 use crate::command::{Command, PowerReport, may_order_power};
 use crate::feature::OURS;
+use crate::fence::{ProofKind, may_power_on};
 use crate::name::Name;
 use crate::node::NodeFacts;
 use crate::rejection::Rejection;
@@ -252,4 +253,23 @@ fn a_node_that_is_being_powered_off_takes_no_vm() {
         cluster.rule(Command::StartVm { name: name("a"), node: Some(name("hv2")) }),
         "target-takes-vm"
     );
+}
+
+#[test]
+fn a_fenced_host_that_a_user_has_powered_off_stays_off_when_tasks_are_pruned() {
+    let mut cluster = upgraded();
+    cluster.unreachable("hv2");
+    cluster.ok(Command::BeginFence { node: name("hv2"), reason: String::new() });
+    cluster.ok(Command::AcceptProof { node: name("hv2"), epoch: 1, kind: ProofKind::Power });
+    cluster.ok(power("hv2", PowerOrder::Off));
+    let task = only_task(&cluster);
+    cluster.ok(Command::ReportPower(PowerReport::Reached {
+        task: task.clone(),
+        stage: 0,
+        remark: String::new(),
+    }));
+    assert!(cluster.world.tasks[&task].is_over());
+    cluster.now += 365 * 24 * 3_600_000;
+    cluster.ok(Command::Prune);
+    assert!(!may_power_on(&cluster.world, &cluster.world.nodes[&name("hv2")], Timestamp(cluster.now)));
 }
