@@ -12,6 +12,7 @@ use serde::Deserialize;
 /// Devices that programs create.
 const VIRTUAL: [&str; 5] = ["/dev/zram", "/dev/rbd", "/dev/nbd", "/dev/drbd", "/dev/zd"];
 const ASK: Duration = Duration::from_secs(20);
+const IN_USE: &str = "it is in use";
 /// Ceph needs some room for itself.
 pub const SIZE_MIN: u64 = 1 << 30;
 
@@ -95,7 +96,7 @@ impl Block {
             raid if raid.starts_with("raid") || raid == "md" => format!("mdadm --stop {path}"),
             _ => return None,
         };
-        Some(format!("it is in use by {path}; if that is old, `{remedy}` frees it"))
+        Some(format!("{IN_USE} by {path}; if that is old, `{remedy}` frees it"))
     }
 }
 
@@ -136,7 +137,23 @@ pub async fn devices() -> Result<Vec<Device>, DiskError> {
             overwritable,
         });
     }
+    refuse_other_paths(&mut devices);
     Ok(devices)
+}
+
+/// Without multipathd, each path to a disk is a device of its own, and the kernel protects only the one that is used.
+fn refuse_other_paths(devices: &mut [Device]) {
+    let is_used = |device: &Device| device.obstacle.starts_with(IN_USE);
+    let used = Vec::from_iter(devices.iter().filter(|device| is_used(device)).cloned());
+    for device in devices.iter_mut().filter(|device| !device.wwn.is_empty() && !is_used(device)) {
+        // Some firmware gives all its disks one WWN.
+        if let Some(other) =
+            used.iter().find(|other| other.wwn == device.wwn && other.serial == device.serial)
+        {
+            device.obstacle = format!("{IN_USE} as {}", other.path);
+            device.overwritable = false;
+        }
+    }
 }
 
 /// The disk that has this path or link. Tests use a regular file.
@@ -165,7 +182,7 @@ async fn obstacle(block: &Block) -> (String, bool) {
         .open(&block.path)
         .is_err_and(|error| error.kind() == ErrorKind::ResourceBusy);
     if claimed || block.is_used() {
-        return (block.activation().unwrap_or_else(|| "it is in use".to_owned()), false);
+        return (block.activation().unwrap_or_else(|| IN_USE.to_owned()), false);
     }
     if block.ro {
         return ("it can only be read".to_owned(), false);
@@ -228,6 +245,27 @@ mod tests {
         assert!(activation("lvm", None).unwrap().contains("vgchange"));
         assert!(activation("raid1", None).unwrap().contains("`mdadm --stop /dev/old`"));
         assert_eq!([activation("lvm", Some("/")), activation("mpath", None)], [None, None]);
+    }
+
+    #[test]
+    fn another_path_to_a_disk_in_use_is_not_overwritten() {
+        let device = |path: &str, wwn: &str, obstacle: &str| Device {
+            path: path.to_owned(),
+            wwn: wwn.to_owned(),
+            obstacle: obstacle.to_owned(),
+            overwritable: obstacle != IN_USE,
+            ..Device::default()
+        };
+        let mut devices = [
+            device("/dev/sda", "0x5001", "it has partitions"),
+            device("/dev/sdb", "0x5001", IN_USE),
+            device("/dev/sdc", "0x5002", "it has partitions"),
+            device("/dev/vda", "", IN_USE),
+            device("/dev/vdb", "", "it has partitions"),
+        ];
+        refuse_other_paths(&mut devices);
+        assert_eq!(devices[0].obstacle, "it is in use as /dev/sdb");
+        assert_eq!(devices.map(|device| device.overwritable), [false, false, true, false, true]);
     }
 
     #[tokio::test]
