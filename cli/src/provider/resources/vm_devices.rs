@@ -1,6 +1,7 @@
 //! The disks and NICs of `pvc_vm`. They are maps, so that removing one leaves the others alone. A disk is known by its volume or its
 //! serial number, and a NIC by its MAC or its name.
 
+use pvc_model::vm::SERIAL_CHARS_MAX;
 use pvc_model::written::listed;
 use pvc_proto::call::Reflected as _;
 use pvc_proto::v1::{Disk, GetVolumeRequest, Nic, Vm, VmSpec};
@@ -108,14 +109,26 @@ pub(super) async fn shown_disks(api: &Api, vm: &Vm, state: &Value) -> Result<Val
     Ok(map_or_null(disks))
 }
 
+/// For ignore_changes, OpenTofu passes the state as the configuration. For `all` it leaves `owned` out. The sign is then that the
+/// configuration repeats all that the cluster has chosen. In doubt, the user has written the volume.
+fn is_ignored(config: &Value, disk: &Value) -> bool {
+    let all_have = |map: &str, attribute: &str| {
+        entries(&config[map]).all(|(_, device)| !device[attribute].is_null() || device["cdrom"] == true)
+    };
+    let has_default_serial =
+        text(&disk["volume"]).chars().take(SERIAL_CHARS_MAX).eq(text(&disk["serial"]).chars());
+    disk["owned"] == true
+        || has_default_serial
+            && all_have("disks", "volume")
+            && all_have("disks", "serial")
+            && all_have("nics", "mac")
+}
+
 pub(super) fn mark_owned(config: &Value, prior: &Value, planned: &mut Value) {
     for (key, disk) in entries(&config["disks"]).filter(|(_, disk)| !disk.is_null() && !is_unknown(disk)) {
-        // For ignore_changes, OpenTofu passes the state as the configuration, with all that the cluster has chosen.
         let was = &prior["disks"][key];
-        let is_ignored =
-            ["volume", "serial"].iter().all(|name| !disk[name].is_null() && disk[name] == was[name]);
-        let is_owned =
-            disk["volume"].is_null() || is_ignored && was["owned"] == true && disk["size"] == was["size"];
+        let is_owned = disk["volume"].is_null()
+            || was["owned"] == true && disk["volume"] == was["volume"] && is_ignored(config, disk);
         planned["disks"][key]["owned"] = is_owned.then_some(true).into();
     }
 }
@@ -307,4 +320,29 @@ pub(super) async fn grow_and_move(api: &Api, change: &Change) -> Result<(), Fail
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_disk_that_gets_a_volume_is_not_owned_whatever_its_serial() {
+        let is_owned = |disk: Value, nic: Value| {
+            let was = json!({"volume": "a-data", "serial": disk["serial"], "owned": true});
+            let config = json!({"disks": {"data": disk}, "nics": {"main": nic}});
+            let mut planned = config.clone();
+            mark_owned(&config, &json!({"disks": {"data": was}}), &mut planned);
+            planned["disks"]["data"]["owned"] == true
+        };
+        let fixed = json!({"mac": "52:54:00:00:00:01"});
+        assert!(is_owned(json!({"serial": "DATA"}), json!({})));
+        assert!(!is_owned(json!({"volume": "a-data", "serial": "DATA"}), fixed.clone()));
+        assert!(!is_owned(json!({"volume": "a-data", "serial": "a-data"}), json!({})));
+        // ignore_changes = [disks], and all.
+        assert!(is_owned(json!({"volume": "a-data", "serial": "DATA", "owned": true}), json!({})));
+        assert!(is_owned(json!({"volume": "a-data", "serial": "a-data"}), fixed));
+    }
 }
