@@ -270,6 +270,7 @@ def test_a_replacement_loses_no_data_that_the_plan_does_not_name(start_cluster):
     tofu.edit('size = "2M"', 'volume = "a-data"')
     tofu.refuses("plan", "would delete the volume of disk data")
     tofu.edit('image = "os"', 'size = "4M"')
+    tofu.refuses("plan -replace=pvc_vm.a", "would delete the volume of disk data")
     tofu.apply()
 
     tofu.edit('size = "4M"', 'image = "os"')

@@ -199,9 +199,10 @@ impl Provider {
         let mut planned =
             if config.is_null() { Value::Null } else { state::planned(&kind.attributes, &config, &prior) };
         kind.resource.derive(&config, &prior, &mut planned);
-        let present = state::completed(&kind.attributes, &prior, &shown_before(&request.private));
+        let before = shown_before(&request.private);
+        let present = state::completed(&kind.attributes, &prior, &before);
         let mut change =
-            Change { present, is_known: is_wholly_known(&config), ..Change::new(prior, planned) };
+            Change { present, before, is_known: is_wholly_known(&config), ..Change::new(prior, planned) };
         if change.is_update() {
             change.replacing = state::replacing(&kind.attributes, &change.present, &change.planned);
         }

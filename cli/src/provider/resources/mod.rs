@@ -34,6 +34,8 @@ pub(super) struct Change {
     pub planned: Value,
     /// In a plan: `prior`, with what the cluster has for the settings that the configuration has left out.
     pub present: Value,
+    /// In a plan: what the cluster showed last. A creation has it too if it replaces an object that is not tainted.
+    pub before: Value,
     /// In a plan: no value of the configuration waits for the apply.
     pub is_known: bool,
     /// The attributes whose change needs a new object.
@@ -49,6 +51,7 @@ impl Change {
             prior,
             planned,
             present: Value::Null,
+            before: Value::Null,
             is_known: false,
             replacing: Vec::new(),
             is_created: false,

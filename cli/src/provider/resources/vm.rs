@@ -315,6 +315,7 @@ impl Resource for Vms {
         vm_devices::spec(&Vm::default(), change)?;
         vm_devices::plan(change)?;
         if !change.is_update() || !change.replacing.is_empty() {
+            vm_devices::refuse_losing_volumes(change)?;
             return match api {
                 Some(api) if change.is_update() => vm_devices::plan_replacement(api, change).await,
                 Some(api) if change.is_known => plan_creation(api, change).await,

@@ -145,15 +145,24 @@ pub(super) async fn volumes_to_save(api: &Api, vm: &Vm, state: &Value) -> Result
     Ok(volumes)
 }
 
-/// A replacement deletes the old VM first, by the old state.
+/// A replacement deletes the old VM first, by the old state. One by `-replace` is planned as a creation.
+pub(super) fn refuse_losing_volumes(change: &Change) -> Result<(), Failure> {
+    let old = if change.prior.is_null() { &change.before } else { &change.prior };
+    for (key, was) in entries(&old["disks"]).filter(|(_, was)| was["owned"] == true) {
+        let mut disks = entries(&change.planned["disks"]);
+        if disks.any(|(_, disk)| disk["owned"] != true && disk["volume"] == was["volume"]) {
+            let detail = format!("its replacement would delete the volume of disk {key}");
+            return Err(Failure::usage(format!("vm/{}", text(&old["name"])), detail)
+                .help("apply the disk's volume first, without the change that replaces the VM"));
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn plan_replacement(api: &Api, change: &mut Change) -> Result<(), Failure> {
     let refuse = |detail: String| Failure::usage(format!("vm/{}", text(&change.prior["name"])), detail);
     for (key, disk) in entries(&change.planned["disks"]) {
         let was = &change.prior["disks"][key];
-        if was["owned"] == true && disk["owned"] != true && was["volume"] == disk["volume"] {
-            return Err(refuse(format!("its replacement would delete the volume of disk {key}"))
-                .help("apply the disk's volume first, without the change that replaces the VM"));
-        }
         let image = text(&disk["image"]);
         if !image.is_empty()
             && disk["owned"] != true
@@ -344,5 +353,20 @@ mod tests {
         // ignore_changes = [disks], and all.
         assert!(is_owned(json!({"volume": "a-data", "serial": "DATA", "owned": true}), json!({})));
         assert!(is_owned(json!({"volume": "a-data", "serial": "a-data"}), fixed));
+    }
+
+    #[test]
+    fn no_replacement_deletes_a_volume_that_the_new_vm_names() {
+        let old = json!({"name": "a", "disks": {"data": {"volume": "a-data", "owned": true}}});
+        for planned in [
+            json!({"disks": {"data": {"volume": "a-data"}}}),
+            json!({"disks": {"kept": {"volume": "a-data"}}}),
+        ] {
+            assert!(refuse_losing_volumes(&Change::new(old.clone(), planned.clone())).is_err());
+            let creation = Change::new(Value::Null, planned);
+            assert!(refuse_losing_volumes(&creation).is_ok());
+            assert!(refuse_losing_volumes(&Change { before: old.clone(), ..creation }).is_err());
+        }
+        assert!(refuse_losing_volumes(&Change::new(old.clone(), old)).is_ok());
     }
 }
