@@ -82,6 +82,13 @@ def test_one_vm_is_created_changed_and_destroyed(start_cluster):
     assert int(volume("info renamed")["status"]["sizeBytes"]) == 6 * MIB
     assert (spec("a")["priority"], boots("a")) == (100, "1")
 
+    tofu.edit("vcpus  = 1", 'vcpus  = 1\n tags = ["web"]')
+    tofu.run("plan -out=saved")
+    pvc("vm modify a --field priority=7")
+    tofu.run("apply saved")
+    tofu.apply()
+    assert spec("a")["priority"] == 100
+
     tofu.run("destroy -auto-approve")
     assert pvc("vm list")["vms"] == pvc("network list")["networks"] == volumes() == []
 

@@ -246,12 +246,17 @@ impl Provider {
             None
         });
         let shown = shown.unwrap_or_default();
+        let before = shown_before(&request.private);
+        let remembered = match has_succeeded && !is_created && !before.is_null() && !shown.is_null() {
+            true => private(&state::remembered(&kind.attributes, &prior, &planned, &before, &shown)),
+            false => private(&shown),
+        };
         let state = match is_as_planned {
             true => state::applied(&kind.attributes, &planned, &shown),
             false if shown.is_null() => prior,
-            false => state::refreshed(&kind.attributes, &prior, &shown_before(&request.private), &shown),
+            false => state::refreshed(&kind.attributes, &prior, &before, &shown),
         };
-        Ok(ApplyResponse { state: encode(&state), private: private(&shown), diagnostics })
+        Ok(ApplyResponse { state: encode(&state), private: remembered, diagnostics })
     }
 
     async fn carry_out(&self, kind: &Kind, change: &mut Change) -> Result<(), Failure> {

@@ -6,8 +6,8 @@
 use serde_json::Value;
 
 use super::protocol::AttributePath;
-use super::schema::{Attribute, Refresh, Source, Type, map_objects};
-use super::value::{is_unknown, unknown};
+use super::schema::{Attribute, Nesting, Refresh, Source, Type, map_objects};
+use super::value::{entries, is_unknown, unknown};
 
 fn object(attributes: &[Attribute], value_of: impl Fn(&Attribute, &str) -> Value) -> Value {
     attributes
@@ -79,6 +79,29 @@ pub(super) fn applied(attributes: &[Attribute], planned: &Value, shown: &Value) 
     })
 }
 
+/// The private state after an update. What the update has not touched stays as it was `before`, so that the next refresh finds what
+/// others have changed since the plan.
+pub(super) fn remembered(
+    attributes: &[Attribute],
+    prior: &Value,
+    planned: &Value,
+    before: &Value,
+    shown: &Value,
+) -> Value {
+    let choose = |planned: &Value, [prior, before, shown]: [&Value; 3]| {
+        if planned == prior { before.clone() } else { shown.clone() }
+    };
+    object(attributes, |attribute, name| {
+        let others = [&prior[name], &before[name], &shown[name]];
+        match attribute.kind {
+            Type::Nested(Nesting::Map, _) if entries(&planned[name]).next().is_some() => {
+                map_objects(Nesting::Map, &planned[name], others, choose)
+            }
+            _ => choose(&planned[name], others),
+        }
+    })
+}
+
 /// The state, with what has changed in the cluster since it showed `before`.
 pub(super) fn refreshed(attributes: &[Attribute], state: &Value, before: &Value, shown: &Value) -> Value {
     if state.is_null() {
@@ -114,7 +137,6 @@ pub(super) fn imported(attributes: &[Attribute], shown: &Value, defaults: &Value
 mod tests {
     use serde_json::json;
 
-    use super::super::schema::Nesting;
     use super::*;
 
     fn attributes() -> Vec<Attribute> {
@@ -149,5 +171,32 @@ mod tests {
         let shown = json!({"node": "hv2", "os": "windows", "home": "hv2", "nics": {"a": before["nics"]["a"], "x": foreign}});
         let expected = json!({"node": "hv2", "os": "windows", "home": null, "nics": {"a": state["nics"]["a"], "x": foreign}});
         assert_eq!(refreshed(&attributes(), &state, &before, &shown), expected);
+    }
+
+    #[test]
+    fn an_update_does_not_hide_what_others_have_changed_since_its_plan() {
+        let prior =
+            json!({"node": "hv1", "os": "linux", "home": null, "nics": {"a": {"network": "1", "mac": "1"}}});
+        let mut planned = prior.clone();
+        planned["nics"]["b"] = json!({"network": "lan", "mac": "2"});
+        let mut shown = planned.clone();
+        shown["nics"]["b"]["network"] = "1001".into();
+        let next = |shown: &Value| {
+            refreshed(
+                &attributes(),
+                &planned,
+                &remembered(&attributes(), &prior, &planned, &prior, shown),
+                shown,
+            )
+        };
+        assert_eq!(next(&shown), planned);
+
+        let mut expected = planned.clone();
+        for state in [&mut shown, &mut expected] {
+            state["os"] = "windows".into();
+            state["nics"]["a"]["network"] = "2".into();
+            state["nics"]["x"] = json!({"network": "3", "mac": "3"});
+        }
+        assert_eq!(next(&shown), expected);
     }
 }
