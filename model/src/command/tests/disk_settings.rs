@@ -97,3 +97,13 @@ fn no_blank_disk_takes_the_place_of_a_renamed_one() {
     assert_eq!(cluster.rule(send(vec![disk("data", GIB)])), "serial-once");
     cluster.ok(send(vec![Disk { serial: "other".into(), ..disk("data", GIB) }]));
 }
+
+#[test]
+fn a_new_disk_gets_no_volume_in_another_pool_than_it_names() {
+    let mut cluster = cluster(&["fast", "slow"]);
+    let in_pool = |pool: &str| Disk { pool: Some(name(pool)), ..disk("os", GIB) };
+    assert_eq!(cluster.rule(create("a", in_pool("slow"))), "disk-pool-fixed");
+    cluster.ok(CreateVm { name: name("a"), spec: spec() });
+    assert_eq!(cluster.rule(send(vec![in_pool("slow")])), "disk-pool-fixed");
+    cluster.ok(send(vec![in_pool("fast")]));
+}

@@ -65,6 +65,8 @@ pub(in crate::command) fn create(
     uid: Option<Uid>,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
+    refuse_taken(world, name)?;
+    spec.disks.iter().try_for_each(|disk| disks::refuse_other_pool(world, disk))?;
     let mut draft = Draft::new(world, format!("define vm/{name}"), context);
     let mut spec = spec.clone();
     if spec.hardware_version == 0 && spec.raw_xml.is_empty() {

@@ -195,20 +195,36 @@ fn size_is_fixed(volume: &Volume, disk: &Disk) -> Rejection {
     ))
 }
 
+/// A new disk never gets a volume in another pool than it names. Release 0.2.0 wrote the default's name for none.
+pub(in crate::command) fn refuse_other_pool(world: &World, disk: &Disk) -> Result<(), Rejection> {
+    let named = disk.pool.as_ref().filter(|pool| pool.as_str() != crate::pool::DEFAULT);
+    match world.volumes.get(&disk.volume).zip(named) {
+        Some((volume, pool)) if *pool != volume.spec.pool => Err(pool_is_fixed(volume, pool)),
+        _ => Ok(()),
+    }
+}
+
+fn pool_is_fixed(volume: &Volume, pool: &Name) -> Rejection {
+    let detail = format!("it is in pool {}, and a spec does not move it", volume.spec.pool);
+    Rejection::precondition("disk-pool-fixed", volume.subject(), detail)
+        .help(format!("pvc storage volume move {} {pool}", volume.meta.name))
+}
+
 /// A disk's pool, image and size count only when its volume is created. Later they pass if they are left out, unchanged, or true
 /// of the volume, and the disk keeps those that it has.
 pub(in crate::command) fn carry_over(world: &World, old: &Vm, new: &mut VmSpec) -> Result<(), Rejection> {
     refuse_impostor(world, old, new)?;
     for disk in &mut new.disks {
         let was = old.spec.disks.iter().find(|was| was.volume == disk.volume);
-        let Some((was, volume)) = was.zip(world.volumes.get(&disk.volume)) else { continue };
+        let Some((was, volume)) = was.zip(world.volumes.get(&disk.volume)) else {
+            refuse_other_pool(world, disk)?;
+            continue;
+        };
         let refuse = |rule, detail: String| Rejection::precondition(rule, volume.subject(), detail);
         if let Some(pool) =
             world.named_pool(disk).filter(|pool| disk.pool != was.pool && **pool != volume.spec.pool)
         {
-            let detail = format!("it is in pool {}, and a spec does not move it", volume.spec.pool);
-            return Err(refuse("disk-pool-fixed", detail)
-                .help(format!("pvc storage volume move {} {pool}", disk.volume)));
+            return Err(pool_is_fixed(volume, pool));
         }
         if let Some(image) = disk
             .image

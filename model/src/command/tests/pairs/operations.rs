@@ -217,7 +217,8 @@ fn change_disks(world: &World, change: impl FnOnce(&mut Vec<Disk>)) -> Option<Co
 }
 
 fn add_disk(world: &World, volume: &str, create_bytes: u64) -> Option<Command> {
-    change_disks(world, |disks| disks.push(Disk { create_bytes, ..Disk::new(name(volume), pool()) }))
+    let pool = world.volumes.get(&name(volume)).map_or_else(pool, |volume| volume.spec.pool.clone());
+    change_disks(world, |disks| disks.push(Disk { create_bytes, ..Disk::new(name(volume), pool) }))
 }
 
 fn clone_vm(world: &World, clone: &str) -> Option<Command> {
