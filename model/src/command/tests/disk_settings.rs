@@ -1,11 +1,12 @@
 //! A disk's `pool`, `image` and `create_bytes` take effect when its volume is created. Later they must be true.
 
+use crate::change::Object;
 use crate::command::Command::{self, *};
 use crate::command::SpecPatch;
 use crate::pool::{PoolKind, PoolSpec};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{Disk, VmSpec};
-use crate::volume::VolumeSpec;
+use crate::volume::{Volume, VolumeSpec};
 
 const GIB: u64 = 1 << 30;
 
@@ -106,4 +107,15 @@ fn a_new_disk_gets_no_volume_in_another_pool_than_it_names() {
     cluster.ok(CreateVm { name: name("a"), spec: spec() });
     assert_eq!(cluster.rule(send(vec![in_pool("slow")])), "disk-pool-fixed");
     cluster.ok(send(vec![in_pool("fast")]));
+}
+
+#[test]
+fn the_spec_that_has_made_a_vm_stays_true_after_its_restore() {
+    let mut cluster = cluster(&["fast"]);
+    cluster.ok(create("a", disk("root", GIB)));
+    cluster.work_volumes();
+    let mut restored = Volume::clone(&cluster.world.volumes[&name("root")]);
+    restored.spec.import = Some(Box::default());
+    cluster.world.put(Object::Volume(restored));
+    assert_eq!(cluster.ok(send(vec![copy("root", None)])), 0);
 }

@@ -220,24 +220,15 @@ pub(in crate::command) fn carry_over(world: &World, old: &Vm, new: &mut VmSpec) 
             refuse_other_pool(world, disk)?;
             continue;
         };
-        let refuse = |rule, detail: String| Rejection::precondition(rule, volume.subject(), detail);
         if let Some(pool) =
             world.named_pool(disk).filter(|pool| disk.pool != was.pool && **pool != volume.spec.pool)
         {
             return Err(pool_is_fixed(volume, pool));
         }
-        if let Some(image) = disk
-            .image
-            .as_ref()
-            .filter(|image| was.image.as_ref() != Some(image) || disk.image_snapshot != was.image_snapshot)
-        {
-            let detail = format!("it exists, so it can't become a copy of {image}");
-            return Err(refuse("disk-image-fixed", detail)
-                .help("give the disk another volume name, or leave the image out"));
-        }
-        if disk.image_snapshot.is_some() && disk.image_snapshot != was.image_snapshot {
-            let detail = "it exists, so it can't become a copy of a snapshot".to_owned();
-            return Err(refuse("disk-image-fixed", detail).help("give the disk another volume name"));
+        // A backup or an export does not record the image that its disk began as.
+        let is_origin_lost = was.image.is_none() && volume.spec.import.is_some();
+        if !is_origin_lost {
+            refuse_other_image(volume, was, disk)?;
         }
         if ![0, was.create_bytes, size(volume)].contains(&disk.create_bytes) {
             return Err(size_is_fixed(volume, disk));
@@ -246,6 +237,23 @@ pub(in crate::command) fn carry_over(world: &World, old: &Vm, new: &mut VmSpec) 
         disk.image.clone_from(&was.image);
         disk.image_snapshot.clone_from(&was.image_snapshot);
         disk.create_bytes = was.create_bytes;
+    }
+    Ok(())
+}
+
+fn refuse_other_image(volume: &Volume, was: &Disk, disk: &Disk) -> Result<(), Rejection> {
+    let refuse = |detail: String| Rejection::precondition("disk-image-fixed", volume.subject(), detail);
+    if let Some(image) = disk
+        .image
+        .as_ref()
+        .filter(|image| was.image.as_ref() != Some(image) || disk.image_snapshot != was.image_snapshot)
+    {
+        return Err(refuse(format!("it exists, so it can't become a copy of {image}"))
+            .help("give the disk another volume name, or leave the image out"));
+    }
+    if disk.image_snapshot.is_some() && disk.image_snapshot != was.image_snapshot {
+        return Err(refuse("it exists, so it can't become a copy of a snapshot".to_owned())
+            .help("give the disk another volume name"));
     }
     Ok(())
 }
