@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 import threading
-from typing import Any, Callable, Iterator
+from typing import Any, Callable, Iterator, NamedTuple
 
 import grpc
 
@@ -28,11 +28,27 @@ FINAL = {
 }
 
 
-def _uid(thing: Any) -> str:
+class _Key(NamedTuple):
+    """Not the uid: a rename has it twice, and a volume gets another one when it moves."""
+
+    kind: str
+    name: str
+
+
+def _own(thing: Any) -> Any:
     if isinstance(thing, v1.AnyObject):
         # It looks empty if it has a kind that this version does not know.
-        thing = next((value for _, value in thing.ListFields()), v1.Meta())
-    return thing.uid if isinstance(thing, v1.Meta) else thing.meta.uid
+        return next((value for _, value in thing.ListFields()), v1.Meta())
+    return thing
+
+
+def _meta(thing: Any) -> Any:
+    own = _own(thing)
+    return own if isinstance(own, v1.Meta) else own.meta
+
+
+def _key(thing: Any) -> _Key:
+    return _Key(_own(thing).DESCRIPTOR.name, _meta(thing).name)
 
 
 class Watch:
@@ -49,7 +65,7 @@ class Watch:
         self._start = start_revision
         self._change = change
         self._field = next(field.name for field in change.DESCRIPTOR.fields if field.message_type)
-        self._known: dict[str, Any] = {}
+        self._known: dict[_Key, Any] = {}
         self._call: grpc.Call = None
         self._over = threading.Event()
         self._changes = self._run()
@@ -82,7 +98,7 @@ class Watch:
                 if self._over.is_set():
                     self._call.cancel()
                 telling = self.revision
-                listed: set[str] = set()
+                listed: set[_Key] = set()
                 for message in self._call:
                     failures = 0
                     if message.kind == v1.CHANGE_KIND_BOOKMARK:
@@ -91,7 +107,8 @@ class Watch:
                         self.revision = telling = message.revision
                         continue
                     if self.revision == 0:
-                        listed.add(_uid(getattr(message, self._field)))
+                        listed.add(_key(getattr(message, self._field)))
+                        yield from self._replaced(message)
                     elif message.revision > telling:
                         # The changes of the previous revision are complete now. The initial list is complete only at
                         # its bookmark.
@@ -119,22 +136,31 @@ class Watch:
     def _is_news(self, message: Any) -> bool:
         """Remembers a change. False: it was returned before."""
         thing = getattr(message, self._field)
-        uid = _uid(thing)
-        before = self._known.get(uid)
+        key = _key(thing)
+        before = self._known.get(key)
         if message.kind == v1.CHANGE_KIND_DELETED:
-            self._known.pop(uid, None)
+            self._known.pop(key, None)
             return before is not None or self._start != 0
         if before == thing:
             return False
-        self._known[uid] = thing
+        self._known[key] = thing
         if before is not None:
             message.kind = v1.CHANGE_KIND_UPDATED
         elif self._start == 0:
             message.kind = v1.CHANGE_KIND_CREATED
         return True
 
-    def _gone(self, listed: set[str], revision: int) -> Iterator[Any]:
+    def _replaced(self, message: Any) -> Iterator[Any]:
+        """The earlier object with the name of this listed one, as deleted."""
+        thing = getattr(message, self._field)
+        before = self._known.get(_key(thing))
+        if before is not None and _meta(before).uid != _meta(thing).uid:
+            yield self._deleted(_key(thing), message.revision)
+
+    def _gone(self, listed: set[_Key], revision: int) -> Iterator[Any]:
         """The objects that are not in the new list any more, as deleted."""
-        for uid in [uid for uid in self._known if uid not in listed]:
-            thing = self._known.pop(uid)
-            yield self._change(kind=v1.CHANGE_KIND_DELETED, revision=revision, **{self._field: thing})
+        for key in [key for key in self._known if key not in listed]:
+            yield self._deleted(key, revision)
+
+    def _deleted(self, key: _Key, revision: int) -> Any:
+        return self._change(kind=v1.CHANGE_KIND_DELETED, revision=revision, **{self._field: self._known.pop(key)})

@@ -78,6 +78,27 @@ class Watching(WithCluster):
             self.cluster.put("web3")
             self.assertEqual(told(watch, 1), ["+web3"])
 
+    def test_a_vm_that_was_replaced_meanwhile_goes_before_its_successor_comes(self):
+        with self.client().watch_vms() as watch:
+            told(watch, 2)
+
+            def meanwhile(context):
+                self.cluster.on_watch = None
+                self.cluster.remove("db1")
+                self.cluster.put("db1")
+                compacted(context)
+
+            self.cluster.on_watch = meanwhile
+            self.cut()
+            self.assertEqual(told(watch, 2), ["-db1", "+db1"])
+
+    def test_each_rename_ends_the_old_name(self):
+        kinds = {"+": v1.CHANGE_KIND_CREATED, "-": v1.CHANGE_KIND_DELETED}
+        # The changes of one revision are sorted by name.
+        changes = ["+b", "+a", "-b", "-a", "+c"]
+        sent = [v1.VmChange(kind=kinds[sign], vm={"meta": {"uid": "1", "name": name}}) for sign, name in changes]
+        self.assertEqual(told(pvc.watch.Watch(lambda _: sent, 0, v1.VmChange), 5), changes)
+
     def test_from_a_revision_of_a_list(self):
         client = self.client()
         listed = client.list_vms()
