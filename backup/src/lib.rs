@@ -18,6 +18,8 @@ mod copy;
 mod directory;
 mod disk_writer;
 mod error;
+#[cfg(test)]
+mod fake_s3;
 mod index;
 mod inventory;
 mod lock;

@@ -68,6 +68,8 @@ enum Place {
 
 struct S3 {
     objects: AmazonS3,
+    /// It has no read timeout, because that runs while a request is sent.
+    uploads: AmazonS3,
     prefix: String,
     bucket: Bucket,
 }
@@ -80,6 +82,7 @@ impl S3 {
 
 pub struct Store {
     place: Place,
+    s3_timeout: Duration,
     pub location: String,
     /// The path of a file that shows that the repository is there.
     anchor: Mutex<String>,
@@ -90,14 +93,31 @@ pub struct Store {
 impl Store {
     /// `create`: a missing directory is made, but not its parent.
     pub fn open(spec: &RepositorySpec, credentials: &S3Credentials, create: bool) -> Result<Self> {
+        Store::with_s3_timeout(spec, credentials, create, TIMEOUT)
+    }
+
+    pub fn with_s3_timeout(
+        spec: &RepositorySpec,
+        credentials: &S3Credentials,
+        create: bool,
+        s3_timeout: Duration,
+    ) -> Result<Self> {
         let location = spec.location.clone();
         let place = if location.starts_with('/') {
             let path = location.clone().into();
             Place::Directory(blocking("open", &location, "", move || Directory::open(path, create))?.into())
         } else {
-            Place::S3(s3(spec, credentials).map_err(|error| failed("open", &location, &error))?.into())
+            Place::S3(
+                s3(spec, credentials, s3_timeout).map_err(|error| failed("open", &location, &error))?.into(),
+            )
         };
-        Ok(Store { place, location, anchor: Mutex::new(CONFIG.to_owned()), locked_until: Mutex::new(None) })
+        Ok(Store {
+            place,
+            s3_timeout,
+            location,
+            anchor: Mutex::new(CONFIG.to_owned()),
+            locked_until: Mutex::new(None),
+        })
     }
 
     /// From now on, the repository counts as absent without this file. That is `config`, or a key file if it is lost.
@@ -135,7 +155,7 @@ impl Store {
         call: impl Future<Output = object_store::Result<T>>,
     ) -> Result<Option<T>> {
         let path = format!("{}/{path}", self.location);
-        match RUNTIME.block_on(async { tokio::time::timeout(TIMEOUT, call).await }) {
+        match RUNTIME.block_on(async { tokio::time::timeout(self.s3_timeout, call).await }) {
             Ok(Ok(answer)) => Ok(Some(answer)),
             Ok(Err(object_store::Error::NotFound { .. })) => Ok(None),
             Ok(Err(error)) => Err(failed(action, &path, &error)),
@@ -260,7 +280,7 @@ impl Store {
                 })
             }
             Place::S3(s3) => {
-                let written = self.in_s3("write", path, s3.objects.put(&s3.key(path), content.into()))?;
+                let written = self.in_s3("write", path, s3.uploads.put(&s3.key(path), content.into()))?;
                 written.map(drop).ok_or_else(|| Error::Absent(self.location.clone()))
             }
         }
@@ -326,7 +346,7 @@ fn blocking<T: Send + 'static>(
 }
 
 /// With explicit credentials, the library asks no other address for them.
-fn s3(spec: &RepositorySpec, credentials: &S3Credentials) -> object_store::Result<S3> {
+fn s3(spec: &RepositorySpec, credentials: &S3Credentials, timeout: Duration) -> object_store::Result<S3> {
     // It fails if there is one already.
     drop(rustls::crypto::ring::default_provider().install_default());
     let (scheme, rest) = spec.location.split_once("://").unwrap_or_default();
@@ -334,8 +354,8 @@ fn s3(spec: &RepositorySpec, credentials: &S3Credentials) -> object_store::Resul
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
     let mut options = ClientOptions::new()
         .with_allow_http(scheme == "http")
-        .with_timeout(TIMEOUT)
-        .with_read_timeout(RETRY_FOR);
+        .with_timeout(timeout)
+        .with_read_timeout(timeout / 5);
     if !spec.ca_pem.is_empty() {
         options = Certificate::from_pem_bundle(spec.ca_pem.as_bytes())?
             .into_iter()
@@ -343,13 +363,12 @@ fn s3(spec: &RepositorySpec, credentials: &S3Credentials) -> object_store::Resul
     }
     let region = if spec.region.is_empty() { "us-east-1" } else { &spec.region };
     let direct = Bucket::new(format!("{scheme}://{server}/{bucket}"), prefix, region, credentials, &options)?;
-    let objects = AmazonS3Builder::new()
+    let builder = AmazonS3Builder::new()
         .with_endpoint(format!("{scheme}://{server}"))
         .with_bucket_name(bucket)
         .with_region(region)
         .with_access_key_id(&credentials.access_key)
         .with_secret_access_key(&credentials.secret_key)
-        .with_client_options(options)
         .with_retry(RetryConfig {
             max_retries: RETRIES_MAX,
             retry_timeout: RETRY_FOR,
@@ -357,7 +376,23 @@ fn s3(spec: &RepositorySpec, credentials: &S3Credentials) -> object_store::Resul
         })
         // Buckets with object lock refuse uploads without a checksum.
         .with_checksum_algorithm(Checksum::SHA256)
-        .with_disable_bulk_delete(true)
-        .build()?;
-    Ok(S3 { objects, prefix: prefix.to_owned(), bucket: direct })
+        .with_disable_bulk_delete(true);
+    let objects = builder.clone().with_client_options(options.clone()).build()?;
+    let uploads = builder.with_client_options(options.with_read_timeout_disabled()).build()?;
+    Ok(S3 { objects, uploads, prefix: prefix.to_owned(), bucket: direct })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fake_s3::{self, Response};
+
+    #[test]
+    fn an_upload_may_take_longer_than_the_read_timeout() {
+        let store = fake_s3::store(Duration::from_secs(15), |_| {
+            std::thread::sleep(Duration::from_secs(4));
+            Response::empty(200)
+        });
+        store.write(CONFIG, Bytes::from_static(b"content")).unwrap();
+    }
 }
