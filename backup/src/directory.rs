@@ -100,14 +100,14 @@ impl Directory {
 
     pub fn ids(&self, folder: &str) -> io::Result<Vec<Id>> {
         let mut ids = Vec::new();
-        visit(&self.hold()?.join(folder), &mut |_, entry| ids.extend(id_at(folder, &entry.path())))?;
+        visit(&self.hold()?.join(folder), "", &mut |_, entry| ids.extend(id_at(folder, &entry.path())))?;
         Ok(ids)
     }
 
-    /// A file whose size can't be read counts as empty.
-    pub fn sizes(&self, folder: &str) -> io::Result<Vec<Listed>> {
+    /// The files whose IDs begin with `digit`. One whose size can't be read counts as empty.
+    pub fn sizes(&self, folder: &str, digit: &str) -> io::Result<Vec<Listed>> {
         let mut files = Vec::new();
-        visit(&self.hold()?.join(folder), &mut |_, entry| {
+        visit(&self.hold()?.join(folder), digit, &mut |_, entry| {
             let size = unless_missing(entry.path().metadata().map(|file| file.len())).unwrap_or(Some(0));
             files.extend(id_at(folder, &entry.path()).zip(size).map(|(id, size)| Listed { id, size }));
         })?;
@@ -144,7 +144,7 @@ impl Directory {
 
     /// Removes what killed writers have left.
     pub fn remove_unfinished(&self, folder: &str) -> io::Result<()> {
-        visit(&self.hold()?.join(folder), &mut |name, entry| {
+        visit(&self.hold()?.join(folder), "", &mut |name, entry| {
             if name.split_once(UNFINISHED).is_some_and(|(id, _)| id.parse::<Id>().is_ok()) {
                 // The next prune tries again.
                 drop(fs::remove_file(entry.path()));
@@ -180,12 +180,13 @@ fn make_folders(held: &Held, file: &str) -> io::Result<PathBuf> {
     Ok(parent)
 }
 
-/// Calls `each` for the files of a folder, and of its subfolders "00" to "ff".
-fn visit(folder: &Path, each: &mut dyn FnMut(&str, &fs::DirEntry)) -> io::Result<()> {
+/// Calls `each` for the files of a folder, and of its subfolders "00" to "ff". Only names that begin with `digit` count.
+fn visit(folder: &Path, digit: &str, each: &mut dyn FnMut(&str, &fs::DirEntry)) -> io::Result<()> {
     for entry in unless_missing(folder.read_dir())?.into_iter().flatten() {
         let entry = entry?;
         match entry.file_name().to_str() {
-            Some(name) if name.len() == 2 && entry.path().is_dir() => visit(&entry.path(), each)?,
+            Some(name) if !name.starts_with(digit) => {}
+            Some(name) if name.len() == 2 && entry.path().is_dir() => visit(&entry.path(), digit, each)?,
             Some(name) => each(name, &entry),
             None => {}
         }

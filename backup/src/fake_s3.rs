@@ -17,6 +17,16 @@ impl Response {
     pub fn empty(status: u16) -> Self {
         Response { status, body: String::new() }
     }
+
+    /// A page of a list with this file. `next`: the token of the next page.
+    pub fn page(file: &str, next: Option<usize>) -> Self {
+        let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";
+        let contents = format!("<Contents><Key>pvc/{file}</Key><Size>1</Size>{time}</Contents>");
+        let next = next
+            .map(|next| format!("<NextContinuationToken>{next}</NextContinuationToken>"))
+            .unwrap_or_default();
+        Response { status: 200, body: format!("<ListBucketResult>{contents}{next}</ListBucketResult>") }
+    }
 }
 
 /// Its files have the prefix "pvc". `answer` gets the first line of each request.

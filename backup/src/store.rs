@@ -231,19 +231,35 @@ impl Store {
         }
     }
 
+    /// A large repository takes longer than one timeout, so it is listed in parts.
     pub fn sizes(&self, folder: &str) -> Result<Vec<Listed>> {
         let s3 = match &self.place {
             Place::Directory(directory) => {
-                return self.in_directory("list", directory, folder, Directory::sizes);
+                let mut files = Vec::new();
+                for digit in 0..16_u8 {
+                    files.extend(self.in_directory(
+                        "list",
+                        directory,
+                        folder,
+                        move |directory, folder| directory.sizes(folder, &format!("{digit:x}")),
+                    )?);
+                }
+                return Ok(files);
             }
             Place::S3(s3) => s3,
         };
-        let files = s3.objects.list(Some(&s3.key(folder))).try_filter_map(async |file| {
+        let mut listing = s3.objects.list(Some(&s3.key(folder)));
+        let mut files = Vec::new();
+        loop {
+            let file = match self.in_s3("list", folder, listing.try_next())? {
+                Some(Some(file)) => file,
+                None if !files.is_empty() => return Err(Error::Absent(self.location.clone())),
+                Some(None) | None => break,
+            };
             let id = id_at(folder, Path::new(file.location.as_ref()));
-            Ok(id.map(|id| Listed { id, size: file.size }))
-        });
+            files.extend(id.map(|id| Listed { id, size: file.size }));
+        }
         // A bucket that has gone must not look like an empty folder.
-        let files: Vec<_> = self.in_s3("list", folder, files.try_collect())?.unwrap_or_default();
         let anchor = self.anchor.lock().clone();
         if files.is_empty() && folder != KEYS && self.read(&anchor)?.is_none() {
             return Err(Error::Absent(self.location.clone()));
@@ -394,5 +410,18 @@ mod tests {
             Response::empty(200)
         });
         store.write(CONFIG, Bytes::from_static(b"content")).unwrap();
+    }
+
+    #[test]
+    fn a_list_may_take_longer_than_one_timeout() {
+        const PAGES: usize = 30;
+        let store = fake_s3::store(Duration::from_secs(5), |request| {
+            std::thread::sleep(Duration::from_millis(200));
+            let token =
+                request.split(['?', '&', ' ']).find_map(|part| part.strip_prefix("continuation-token="));
+            let page: usize = token.map_or(1, |token| token.parse().unwrap());
+            Response::page(&path(PACKS, Id::random()), (page < PAGES).then_some(page + 1))
+        });
+        assert_eq!(store.sizes(PACKS).unwrap().len(), PAGES);
     }
 }
