@@ -35,7 +35,13 @@ pub fn extend_locks(store: &std::sync::Arc<Store>, channel: &mut Channel<'_>) ->
         files.extend(store.ids(folder)?.into_iter().map(|id| path(folder, id)));
     }
     let (store, count) = (store.clone(), files.len());
-    let retain = move |file: String| store.bucket()?.retain(&file, &retention.mode, until);
+    let retain = move |file: String| -> Result<()> {
+        match store.bucket()?.retain(&file, &retention.mode, until) {
+            // It has expired or was pruned since the list, and S3 refuses to lock a delete marker.
+            Err(_) if matches!(store.size(&file), Ok(None)) => Ok(()),
+            retained => retained,
+        }
+    };
     for (done, retained) in window::map(files, REQUESTS_AT_ONCE, retain).enumerate() {
         retained?;
         channel.progress((done * 100 / count) as u64, format!("{done} of {count} files"))?;
@@ -77,4 +83,43 @@ pub fn undelete(store: &Store, channel: &mut Channel<'_>) -> Result<JobResult> {
         }
     }
     Ok(JobResult { summary: format!("{} brought back", counted(count, "file")), ..JobResult::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::fake_s3::{self, Response};
+
+    /// The lock of its only snapshot file is refused. `head`: the status of a request for that file's size.
+    fn answer(request: &str, head: u16) -> Response {
+        let rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention></Rule>";
+        if request.contains("?object-lock") {
+            Response {
+                status: 200,
+                body: format!("<ObjectLockConfiguration>{rule}</ObjectLockConfiguration>"),
+            }
+        } else if request.contains("list-type") {
+            Response::page(&path(SNAPSHOTS, Id::random()), None)
+        } else if request.starts_with("HEAD") {
+            Response::empty(head)
+        } else if request.contains("/snapshots/") {
+            Response::empty(405)
+        } else {
+            Response { status: 200, body: "content".to_owned() }
+        }
+    }
+
+    fn extend(answer: fn(&str) -> Response) -> Result<JobResult> {
+        let store = Arc::new(fake_s3::store(Duration::from_secs(300), answer));
+        extend_locks(&store, &mut Channel { input: &mut std::iter::empty(), output: &mut |_| Ok(()) })
+    }
+
+    #[test]
+    fn only_a_file_that_was_deleted_meanwhile_needs_no_lock() {
+        assert_eq!(extend(|request| answer(request, 404)).unwrap().lock_days, 30);
+        assert!(extend(|request| answer(request, 200)).is_err());
+    }
 }
