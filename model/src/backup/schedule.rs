@@ -165,18 +165,19 @@ pub fn due_maintenance(world: &World, repository: &Repository, now: Timestamp) -
     let is_lock_due = status.locked.is_none()
         || is_older(status.locked, lock_after)
         || is_retried(Maintenance::ExtendLocks);
+    let is_locking = tasks().any(|job| job.work == Work::ExtendLocks);
     let is_idle = tasks().next().is_none();
     if is_save_due || is_retried(Maintenance::SaveCluster) {
         Some(Work::SaveCluster)
     } else if is_maintained {
         None
+    } else if !repository.spec.location.starts_with('/') && is_lock_due && !is_locking {
+        // This and the prune come first, because a verification that takes over a day is always due.
+        Some(Work::ExtendLocks)
     } else if status.verified > status.pruned && is_older(status.pruned, 3 * DAY) && status.may_prune() {
-        // A verification that takes over a day would always be due first.
         Some(Work::Prune)
     } else if is_older(status.verified, verify_after) || is_retried(Maintenance::Verify) {
         Some(Work::Verify { daily: true, repair: true })
-    } else if !repository.spec.location.starts_with('/') && is_lock_due {
-        Some(Work::ExtendLocks)
     } else {
         let is_due = is_older(status.pruned, if is_idle { DAY } else { 2 * DAY });
         (is_due || is_idle && is_retried(Maintenance::Prune)).then_some(Work::Prune)

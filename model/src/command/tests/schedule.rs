@@ -318,3 +318,17 @@ fn a_prune_that_never_begins_is_overdue_and_comes_before_the_next_verification()
     cluster.ok(BackupCommand::Begin { repository: name("vault"), work: Work::SaveCluster }.into());
     assert_eq!(due_maintenance(&cluster.world, &vault(&cluster), Timestamp(cluster.now)), Some(Work::Prune));
 }
+
+#[test]
+fn object_locks_are_extended_although_a_verification_is_always_due() {
+    let mut c = with_repository();
+    let spec =
+        RepositorySpec { location: "https://s3.example.org/bucket".into(), ..RepositorySpec::default() };
+    let secrets = Sealed::default();
+    c.ok(BackupCommand::UpdateRepository { name: name("vault"), spec, secrets, expected_revision: 0 }.into());
+    c.now += 2 * DAY;
+    c.ok(start(Work::SaveCluster));
+    assert_eq!(next_maintenance(&c), Some(Work::ExtendLocks));
+    c.ok(start(Work::ExtendLocks));
+    assert_eq!(next_maintenance(&c), Some(VERIFY));
+}
