@@ -26,7 +26,7 @@ pub struct BackupPlan {
     pub requested: Option<Timestamp>,
     /// From another cluster, whose series it continues.
     pub restored: bool,
-    /// The retentions of the copies that it has made earlier, by the IDs of their repositories.
+    /// The retentions that it had in the repositories which it no longer writes or copies to, by their IDs.
     pub former_copies: BTreeMap<String, Keep>,
 }
 

@@ -200,6 +200,9 @@ impl SavedSettings<'_> {
         } else if let Some(copy) =
             copy.filter(|copy| id(&copy.repository) == Some(&self.repository.status.id))
         {
+            if let Some(id) = id(&saved.spec.repository) {
+                plan.former_copies.insert(id.clone(), plan.spec.keep);
+            }
             // It continues the series of its copies.
             plan.spec.keep = copy.keep.unwrap_or(plan.spec.keep);
             lost_copy = Some(format!("it writes to this repository, not to {}", saved.spec.repository));

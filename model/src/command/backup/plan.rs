@@ -50,6 +50,7 @@ pub(super) fn update(
     check_revision(&old.subject(), expected, old.meta.revision)?;
     let id = |name: &Name| world.repositories.get(name).map(|repository| repository.status.id.clone());
     let mut former_copies = old.former_copies.clone();
+    former_copies.extend(id(&old.spec.repository).map(|id| (id, old.spec.keep)));
     if let Some(copy) = &old.spec.copy {
         former_copies.extend(id(&copy.repository).zip(old.spec.copy_keep(&copy.repository)));
     }
@@ -65,11 +66,11 @@ pub(super) fn update(
 }
 
 /// A plan that returns to a repository, or whose backups and copies change places, would make some expire there, although nobody
-/// has named a shorter retention. `of_copies`: the retention that its copies have had in a repository.
+/// has named a shorter retention. `former`: the retention that its backups or copies have had in a repository.
 fn refuse_shorter_retention(
     old: &BackupPlan,
     new: &PlanSpec,
-    of_copies: impl Fn(&Name) -> Option<Keep>,
+    former: impl Fn(&Name) -> Option<Keep>,
 ) -> Result<(), Rejection> {
     let refuse = |repository: &Name, kept: Keep, option: &str| {
         let detail =
@@ -78,7 +79,7 @@ fn refuse_shorter_retention(
             .help(format!("add {option} {kept}")))
     };
     if let Some(kept) =
-        of_copies(&new.repository).filter(|kept| new.keep == old.spec.keep && !new.keep.covers(*kept))
+        former(&new.repository).filter(|kept| new.keep == old.spec.keep && !new.keep.covers(*kept))
     {
         return refuse(&new.repository, kept, "--keep");
     }
@@ -89,12 +90,7 @@ fn refuse_shorter_retention(
     let Some(copy) = new.copy.as_ref().filter(|copy| is_new_target(copy) && !is_named(copy)) else {
         return Ok(());
     };
-    let kept = if copy.repository == old.spec.repository {
-        Some(old.spec.keep)
-    } else {
-        of_copies(&copy.repository)
-    };
-    match kept.filter(|kept| !copy.keep.unwrap_or(new.keep).covers(*kept)) {
+    match former(&copy.repository).filter(|kept| !copy.keep.unwrap_or(new.keep).covers(*kept)) {
         Some(kept) => refuse(&copy.repository, kept, "--copy-keep"),
         None => Ok(()),
     }

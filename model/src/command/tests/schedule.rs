@@ -225,8 +225,7 @@ fn a_missing_backup_stops_the_prune_until_it_is_removed() {
     c.ok(start(Work::Prune));
 }
 
-#[test]
-fn a_copy_follows_each_run_and_is_behind_until_it_succeeds() {
+fn with_offsite() -> Cluster {
     let mut c = with_plan();
     let spec = RepositorySpec { location: "/mnt/offsite".into(), ..RepositorySpec::default() };
     let create = BackupCommand::CreateRepository {
@@ -239,6 +238,25 @@ fn a_copy_follows_each_run_and_is_behind_until_it_succeeds() {
     let task = begin(&mut c, create.into());
     c.ok(BackupCommand::Opened { task: task.clone(), id: "ef".into(), secrets: Sealed::default() }.into());
     c.ok(end(&task, BackupOutcome::Done(String::new())));
+    c
+}
+
+#[test]
+fn a_plan_returns_to_its_repository_with_a_shorter_retention_only_if_that_is_named() {
+    let mut c = with_offsite();
+    let first = c.world.backup_plans[&name("nightly")].spec.clone();
+    let update = |repository: &str, keep: &str| {
+        let spec = PlanSpec { repository: name(repository), keep: keep.parse().unwrap(), ..first.clone() };
+        Command::from(BackupCommand::UpdatePlan { name: name("nightly"), spec, expected_revision: 0 })
+    };
+    c.ok(update("offsite", "2d"));
+    assert_eq!(c.rule(update("vault", "2d")), "retention-kept");
+    c.ok(update("vault", "5d"));
+}
+
+#[test]
+fn a_copy_follows_each_run_and_is_behind_until_it_succeeds() {
+    let mut c = with_offsite();
     let plan = |c: &Cluster| c.world.backup_plans[&name("nightly")].clone();
     let copy_to = |c: &Cluster, repository| {
         let spec = PlanSpec {
