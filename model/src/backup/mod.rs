@@ -222,6 +222,16 @@ impl World {
         volumes.filter_map(|volume| Some((volume, volume.status.overlay.as_deref()?)))
     }
 
+    /// The VM whose backups have the volume. None: it needs backups of its own, as images and CDs do.
+    pub fn backed_up_with(&self, volume: &Volume) -> Option<&Name> {
+        if volume.spec.image {
+            return None;
+        }
+        let name = &volume.meta.name;
+        let is_its_cd = |vm: &Arc<Vm>| vm.spec.disks.iter().any(|disk| disk.cdrom && disk.volume == *name);
+        self.users_of_volume(name).find(|user| !self.vms.get(*user).is_some_and(is_its_cd))
+    }
+
     /// Whether the VM is the temporary one of a restore test.
     pub fn is_test_vm(&self, vm: &Vm) -> bool {
         let job = vm.task.as_ref().and_then(|task| self.tasks.get(task)?.kind.backup());

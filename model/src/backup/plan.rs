@@ -100,7 +100,7 @@ impl BackupPlan {
     pub fn covers_volume(&self, world: &World, volume: &Volume) -> bool {
         self.spec.volumes
             && volume.status.phase == VolumePhase::Ready
-            && (volume.spec.image || world.volume_user(&volume.meta.name).is_none())
+            && world.backed_up_with(volume).is_none()
     }
 
     /// The time for which an object needs a backup. Missed times before it need none.

@@ -89,7 +89,7 @@ pub(super) fn of_volume(
     require_ready(volume)?;
     require_idle(world, volume, None)?;
     require_rolled_back(world, volume)?;
-    if let Some(user) = world.volume_user(name).filter(|_| !volume.spec.image) {
+    if let Some(user) = world.backed_up_with(volume) {
         return Err(Rejection::precondition(
             "volume-unused",
             volume.subject(),
@@ -132,7 +132,7 @@ fn unchanged(world: &World, task: &Task, off_at: Option<u64>) -> Result<(), Stri
         .volumes
         .get(name)
         .filter(|volume| volume.meta.uid == *uid && volume.meta.updated <= task.started);
-    match volume.map(|volume| world.volume_user(name).filter(|_| !volume.spec.image)) {
+    match volume.map(|volume| world.backed_up_with(volume)) {
         None => Err("the volume was changed during the backup".to_owned()),
         Some(Some(user)) => Err(format!("the volume was attached to vm/{user} during the backup")),
         Some(None) => Ok(()),

@@ -8,8 +8,9 @@ use crate::command::{
     BackupCommand, BackupOutcome, RestorePlan, RestoreTarget, RestoredDisk, VolumeReport, backed_up,
 };
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
-use crate::testing::{Cluster, name};
-use crate::volume::VolumePhase;
+use crate::testing::{Cluster, disk, name, spec};
+use crate::vm::{Disk, VmSpec};
+use crate::volume::{VolumePhase, VolumeSpec};
 use crate::{Command, Name};
 
 pub(super) fn end(task: &Name, outcome: BackupOutcome) -> Command {
@@ -154,4 +155,24 @@ fn no_prune_begins_while_damage_is_known() {
         c.ok(end(&repair, found(Damage::default())));
         c.ok(start(Work::Prune));
     }
+}
+
+#[test]
+fn a_volume_in_a_cd_drive_has_backups_of_its_own() {
+    let mut c = with_repository();
+    c.ok(CreateVolume { name: name("cd"), spec: VolumeSpec::new(name("shared"), MIB) });
+    c.work_volumes();
+    let drive = Disk { cdrom: true, ..disk("cd", 0) };
+    c.ok(CreateVm { name: name("b"), spec: VmSpec { disks: vec![drive], ..spec() } });
+    let back_up_volume = |volume: &str| {
+        Command::from(BackupCommand::BackUpVolume {
+            name: name(volume),
+            repository: name("vault"),
+            plan: None,
+        })
+    };
+    assert_eq!(c.rule(back_up_volume("data")), "volume-unused");
+    let task = begin(&mut c, back_up_volume("cd"));
+    settle(&mut c, &task);
+    assert_eq!(backed_up(&c.world, &c.world.tasks[&task]), Ok(()));
 }
