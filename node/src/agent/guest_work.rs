@@ -156,6 +156,7 @@ impl Agent {
         let (seed, seed_disk) = (seeds::of(&self.view, &vm), deps.settings.seed(&vm));
         let ceph = self.prepare_ceph(&vm);
         self.works.spawn(async move {
+            deps.settings.remove_earlier_console_log(&vm.meta);
             if let Err(why) = seeds::write(seed_disk.as_deref(), seed) {
                 return Done::Guest(uid, GuestDone::Stalled(why));
             }

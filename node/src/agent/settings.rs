@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use pvc_host::daemon_config::STARTS_AT_ONCE;
 use pvc_model::node::NetworkHealth;
-use pvc_model::{Name, Uid, Vm};
+use pvc_model::{Meta, Name, Uid, Vm};
 use tokio::sync::watch;
 
 use super::heartbeat::{HeartbeatRunner, LoadSource};
@@ -103,8 +104,40 @@ impl Settings {
         self.console_dir.join(format!("{vm}.log"))
     }
 
+    /// A restored VM keeps its uid. What an earlier VM has logged under it must not pass the checks of this one's boot.
+    pub(super) fn remove_earlier_console_log(&self, vm: &Meta) {
+        let log = self.console_log(vm.uid);
+        let created = UNIX_EPOCH + Duration::from_millis(vm.created.0);
+        if log.metadata().and_then(|file| file.modified()).is_ok_and(|written| written < created) {
+            drop(std::fs::remove_file(log));
+        }
+    }
+
     /// The VM's seed disk, if it has one.
     pub fn seed(&self, vm: &Vm) -> Option<PathBuf> {
         vm.spec.cloud_init.is_some().then(|| seeds::path(&self.seeds_dir, vm.uid()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn only_the_console_log_of_an_earlier_vm_with_the_uid_is_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let settings = Settings { console_dir: folder.path().to_owned(), ..Settings::simulated("") };
+        let uid = Uid::from_random(1);
+        let log = settings.console_log(uid);
+        std::fs::File::create(&log).unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(20)).unwrap();
+        let stays = |created: Timestamp| {
+            let vm = Meta { name: "web".parse().unwrap(), uid, revision: 1, created, updated: created };
+            settings.remove_earlier_console_log(&vm);
+            log.exists()
+        };
+        assert!(stays(Timestamp(10_000)));
+        assert!(!stays(Timestamp(30_000)));
     }
 }
