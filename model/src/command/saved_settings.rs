@@ -16,6 +16,7 @@ use crate::network::fabric::Fabric;
 use crate::network::{Network, Vni};
 use crate::node::Node;
 use crate::rule::AffinityRule;
+use crate::volume::Volume;
 use crate::world::World;
 use crate::written::listed;
 
@@ -89,6 +90,7 @@ impl SavedSettings<'_> {
     /// Rules that name VMs, and what could hold up their restore, such as the admission.
     pub fn after_vms(&self, world: &World) -> Vec<Setting> {
         let mut all = self.rules(world, |rule| rule.spec.tag.is_none());
+        all.extend(self.protections(world));
         if self.networks.is_some() {
             all.push(left(
                 "settings",
@@ -177,6 +179,21 @@ impl SavedSettings<'_> {
             added(Object::Rule(rule), same)
         };
         self.old.rules.values().filter(|rule| is_meant(rule)).filter_map(|rule| setting(rule)).collect()
+    }
+
+    /// No backup says whether a volume was protected, and a restored disk is deleted with its VM.
+    fn protections(&self, world: &World) -> Vec<Setting> {
+        let setting = |saved: &Volume| {
+            let name = &saved.meta.name;
+            let here = world.volumes.get(name).filter(|here| saved.spec.protected && !here.spec.protected)?;
+            let is_restored_disk =
+                world.volume_user(name).is_some_and(|user| self.vms.values().any(|vm| vm == user));
+            let protect =
+                Command::UpdateVolume { name: name.clone(), protected: Some(true), expected_revision: 0 };
+            (is_restored_disk || here.meta.uid == saved.meta.uid)
+                .then(|| restored(format!("protection of {}", saved.subject()), protect))
+        };
+        self.old.volumes.values().filter_map(|saved| setting(saved)).collect()
     }
 
     fn plan(&self, world: &World, saved: &BackupPlan) -> Vec<Setting> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::backups::{end, with_repository};
-use super::saved_vms::{MIB, begin, settle};
+use super::saved_vms::{MIB, begin, settle, with_vm};
 use crate::backup::{
     Boot, ClusterRestore, Fallback, Rehearsal, RestoreCourse, TestCriteria, TestRun, Verdict, Work,
 };
@@ -245,4 +245,21 @@ fn the_settings_of_a_cluster_in_use_stay_and_the_others_are_named() {
     assert_eq!(new.world.settings(), before);
     assert_eq!(restore_settings(&mut new, &old, None), ["network/10!", "setting/fence-delay", "node/hv1"]);
     assert_eq!(new.world.settings().fence_delay_seconds, 60);
+}
+
+#[test]
+fn the_disks_of_a_restored_vm_are_protected_again() {
+    let mut old = with_repository();
+    old.ok(UpdateVolume { name: name("data"), protected: Some(true), expected_revision: 0 });
+    let mut new = with_vm();
+    let repository = &old.world.repositories[&name("vault")];
+    let vms = BTreeMap::from([(old.vm("a").uid(), name("a"))]);
+    let saved = SavedSettings { old: &old.world, repository, vms: &vms, networks: None };
+    for setting in saved.after_vms(&new.world) {
+        if let Fate::Restored(command) = setting.fate {
+            new.ok(*command);
+        }
+    }
+    let protected = ["root", "data"].map(|volume| new.world.volumes[&name(volume)].spec.protected);
+    assert_eq!(protected, [false, true]);
 }
