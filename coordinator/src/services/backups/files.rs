@@ -7,7 +7,7 @@ use pvc_proto::convert::FieldPath;
 use pvc_proto::internal::v1::PathJob;
 use pvc_proto::internal::v1::job::Work;
 use pvc_proto::internal::v1::job_output::Output;
-use pvc_proto::v1::BrowseBackupRequest;
+use pvc_proto::v1::{Backup, BrowseBackupRequest};
 use tokio::time::timeout;
 use tonic::{Request, Status};
 
@@ -40,6 +40,12 @@ fn absolute(at: &FieldPath<'_>, text: &str) -> Result<String, Rejection> {
     Ok(format!("/{}", text.trim_matches('/')))
 }
 
+/// A damaged backup is not passed over: most of its files can be read, and nothing would tell the user that these are older ones.
+fn meant(here: Here<'_>, subject: &Subject, mut all: Vec<Backup>, wanted: &str) -> Result<Backup, Status> {
+    all.iter_mut().for_each(|backup| backup.damaged = false);
+    Ok(choice::choose(here, subject, &all, wanted)?.backup)
+}
+
 /// `answer`: the client's message for an output of the job.
 pub(super) async fn stream<T: Default + Send + 'static>(
     shared: &Shared,
@@ -54,8 +60,8 @@ pub(super) async fn stream<T: Default + Send + 'static>(
     let at = FieldPath::new(&about);
     let path = absolute(&at.field("path"), &request.path).map_err(refuse)?;
     at.field("file_system").at_most(file_system.len(), PATH_BYTES_MAX, "bytes").map_err(refuse)?;
-    let all = catalog::list(shared, &repository).await?;
-    let backup = choice::choose(Here::of(shared, &world), &subject, &all, &request.backup)?.backup;
+    let all = catalog::list_for_restore(shared, &repository).await?;
+    let backup = meant(Here::of(shared, &world), &subject, all, &request.backup)?;
     if backup.admin_only && caller.pass.below_admin {
         return Err(refuse(Rejection::admin_only(about)));
     }
@@ -85,7 +91,15 @@ pub(super) async fn stream<T: Default + Send + 'static>(
 
 #[cfg(test)]
 mod tests {
+    use super::super::testing::{backup, here, id, name, world};
     use super::*;
+
+    #[test]
+    fn files_do_not_come_from_an_older_backup_unasked() {
+        let all =
+            vec![Backup { damaged: true, ..backup("vm/web", 1, 20, &[]) }, backup("vm/web", 1, 10, &[])];
+        assert_eq!(meant(here(&world([])), &Subject::Vm(name("web")), all, "").unwrap().id, id(20));
+    }
 
     #[test]
     fn paths() {
