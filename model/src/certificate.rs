@@ -68,6 +68,17 @@ impl World {
         revoked.iter().any(|known| known.revokes(identity, serial, issued))
     }
 
+    /// Who is recorded for a token or certificate that this actor creates. A link of `pvc ui` ends within hours, so its own maker
+    /// takes its place.
+    pub(crate) fn maker(&self, actor: &str) -> String {
+        let token =
+            actor.strip_prefix("token/").and_then(|name| self.tokens.get(&name.parse::<Name>().ok()?));
+        match token {
+            Some(link) if matches!(link.kind, TokenKind::Visit { .. }) => link.created_by.clone(),
+            _ => actor.to_owned(),
+        }
+    }
+
     /// What this user or program has created for others and is still valid: API tokens, unused join tokens,
     /// and certificates. This includes what was created with the help of such a token or certificate.
     pub fn made_by(&self, identity: &str, now: Timestamp) -> Vec<&Arc<Token>> {

@@ -130,7 +130,7 @@ fn put(draft: &mut Draft<'_>, certificate: Certificate, expires: Timestamp) {
         meta: draft.new_meta(name),
         kind: TokenKind::Certificate(certificate),
         expires,
-        created_by: draft.context.actor.clone(),
+        created_by: draft.world.maker(&draft.context.actor),
         description: String::new(),
         secret_hash: String::new(),
     };

@@ -137,7 +137,7 @@ fn create(
         meta: draft.new_meta(name.clone()),
         kind,
         expires: draft.context.now.plus_seconds(lifetime_seconds),
-        created_by: draft.context.actor.clone(),
+        created_by: draft.world.maker(&draft.context.actor),
         description: description.to_string(),
         secret_hash: secret_hash.to_string(),
     };

@@ -129,6 +129,33 @@ fn what_a_person_has_made_is_revoked_with_them() {
 }
 
 #[test]
+fn what_was_made_through_a_link_is_revoked_after_the_link_has_ended() {
+    let mut cluster = Cluster::newest(&["hv1"]);
+    let link = CreateLinkToken {
+        name: name("link"),
+        role: crate::Role::Admin,
+        lifetime_seconds: 0,
+        description: String::new(),
+        secret_hash: "00".repeat(32),
+    };
+    let api = CreateApiToken {
+        name: name("ci"),
+        role: crate::Role::Admin,
+        lifetime_seconds: 0,
+        description: String::new(),
+        secret_hash: "11".repeat(32),
+    };
+    let now = cluster.now;
+    cluster.ok_by("admin/alice", link);
+    cluster.ok_by("token/link", api);
+    cluster.ok_by("token/link", note("admin/bob", "b1", now));
+    cluster.ok_by("token/link", RevokeToken { name: name("link") });
+    cluster.ok(RevokeCertificate { identity: "admin/alice".into(), serial: String::new(), made: true });
+    assert!(!cluster.world.tokens.contains_key(&name("ci")));
+    assert!(cluster.world.is_revoked("admin/bob", "b1", Timestamp(now)));
+}
+
+#[test]
 fn a_node_is_known_by_the_key_that_it_has_now() {
     let mut c = Cluster::of(&["hv1", "hv2"]);
     let is_key = |c: &Cluster, key: &str| c.world.is_key_of(&name("hv2"), key);
