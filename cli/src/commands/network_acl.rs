@@ -177,6 +177,14 @@ fn apply(network: &str, settings: &AclSettings, rule: &mut AclRule) -> Result<()
         return Ok(());
     }
     let AclSettings { accept, drop, reject, .. } = *settings;
+    let has_match = settings.protocol.is_some()
+        || [&settings.from, &settings.to, &settings.ports].iter().any(|given| !given.is_empty());
+    if !rule.raw.is_empty() && (accept || drop || reject) && !has_match {
+        let detail = format!("rule {} is raw: with only an action, it would match all packets", rule.name);
+        let help =
+            "change its statement with --raw, or say what it matches, such as --protocol tcp --port 22";
+        return Err(Failure::usage(format!("network/{network}"), detail).help(help));
+    }
     for (chosen, action) in
         [(accept, AclAction::Accept), (drop, AclAction::Drop), (reject, AclAction::Reject)]
     {
@@ -214,5 +222,20 @@ fn port(network: &str, text: &str) -> Result<PortRange, Failure> {
             let detail = format!("{text:?} is neither a port nor a range of ports, as in 22 or 8000-8080");
             Err(Failure::usage(format!("network/{network}"), detail))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_action_does_not_make_a_raw_rule_match_everything() {
+        let mut rule = AclRule { raw: "tcp dport 22 drop".to_owned(), ..AclRule::default() };
+        let accept = AclSettings { accept: true, ..AclSettings::default() };
+        assert_eq!(apply("lan", &accept, &mut rule).map_err(|failure| failure.exit), Err(Exit::Usage));
+        let accept_all = AclSettings { protocol: Some(ProtocolWord::Any), ..accept };
+        assert_eq!(apply("lan", &accept_all, &mut rule), Ok(()));
+        assert!(rule.raw.is_empty());
     }
 }
