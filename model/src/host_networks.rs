@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 
 use crate::name::Name;
+use crate::network::dependency::bmc_addresses;
 use crate::node::{CLUSTER_NETWORK, Node, NodeRole};
 use crate::world::World;
 
@@ -37,6 +38,8 @@ pub struct HostAddresses {
     pub peers: Vec<HostPeer>,
     /// Guests must not reach them. Only for coordinators.
     pub closed: BTreeSet<IpAddr>,
+    /// Guests with NAT must not reach them, because they have the address of a host. Only for coordinators.
+    pub bmcs: BTreeSet<IpAddr>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,6 +123,7 @@ impl World {
         }
         if is_coordinator(of) {
             told.closed.extend(self.nodes.values().flat_map(|node| self.closed_addresses(node)));
+            told.bmcs.extend(self.nodes.values().flat_map(|node| bmc_addresses(node)));
         }
         told
     }

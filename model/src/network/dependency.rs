@@ -49,6 +49,15 @@ fn of_bmc(node: &Node) -> Option<Dependency> {
     Some(hardware(address, format!("the address of the BMC of node {}", node.meta.name)))
 }
 
+/// The address of the node's BMC, or those that the node has found for its host name.
+pub(crate) fn bmc_addresses(node: &Node) -> Vec<IpAddr> {
+    let literal = node.spec.bmc.as_ref().and_then(|bmc| literal_address(&bmc.address));
+    let reported = node.status.facts.network_health.dependencies.iter();
+    let resolved =
+        reported.filter(|(_, purpose)| purpose.as_str() == BMC_PURPOSE).map(|(address, _)| *address);
+    literal.into_iter().chain(resolved).collect()
+}
+
 fn of_node(world: &World, node: &Node) -> Vec<Dependency> {
     let facts = &node.status.facts;
     let description = || format!("an address of node {}", node.meta.name);

@@ -84,6 +84,7 @@ pub fn add(plan: &HostPlan, storage: &[IpAddr], table: &mut Table) -> Guards {
     }
     let mut translated = Set::of("type ipv4_addr; flags interval");
     merged(&hidden).into_iter().for_each(|subnet| translated.insert(subnet));
+    let servers = storage.iter().chain(&plan.host_addresses.bmcs).copied();
     let sets = [
         ("forwards4", forwards),
         ("forwarded4", forwarded),
@@ -94,10 +95,7 @@ pub fn add(plan: &HostPlan, storage: &[IpAddr], table: &mut Table) -> Guards {
         ("within4", within),
         ("translated4", translated),
         ("coordinators4", of(plan.coordinators.iter().map(|(_, address)| *address))),
-        (
-            "trusting4",
-            of(plan.hypervisors.iter().map(|(_, address)| *address).chain(storage.iter().copied())),
-        ),
+        ("trusting4", of(plan.hypervisors.iter().map(|(_, address)| *address).chain(servers))),
     ];
     table.sets.extend(sets.into_iter().map(|(name, set)| (name.to_owned(), set)));
     table.chains.insert("nat-in".to_owned(), Chain::hooked(NAT_IN, nat_in()));

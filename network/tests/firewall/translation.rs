@@ -80,6 +80,13 @@ fn guests_of_a_hidden_network_are_the_host_to_the_outside() {
     assert_eq!(source(&lab.second, "192.0.2.2:80"), "10.2.0.7", "others come with their own address");
     plan.hypervisors.clear();
 
+    // So does the site's firewall in front of the BMCs.
+    plan.host_addresses.bmcs.insert(address("192.0.2.2"));
+    host.reconcile(&plan);
+    assert!(lab.first.connects("192.0.2.2:80", NEVER).is_none());
+    assert_eq!(source(&lab.second, "192.0.2.2:80"), "10.2.0.7");
+    plan.host_addresses.bmcs.clear();
+
     // If the way out leads through another coordinator, that one translates.
     lab.other.ip(&["addr add 198.51.100.1/32 dev lo"]);
     lab.host.ip(&["route add 198.51.100.0/24 via 10.255.0.2"]);

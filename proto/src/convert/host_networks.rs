@@ -27,6 +27,7 @@ impl From<&HostAddresses> for wire::HostAddresses {
         wire::HostAddresses {
             peers: addresses.peers.iter().map(peer).collect(),
             closed: addresses.closed.iter().map(ToString::to_string).collect(),
+            bmcs: addresses.bmcs.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -43,5 +44,6 @@ pub fn host_addresses(at: &FieldPath<'_>, wire: &wire::HostAddresses) -> Result<
     Ok(HostAddresses {
         peers: each(&wire.peers, peer)?,
         closed: each(&wire.closed, |index, text| ip(&at.item("closed", index), text))?,
+        bmcs: each(&wire.bmcs, |index, text| ip(&at.item("bmcs", index), text))?,
     })
 }

@@ -55,6 +55,17 @@ fn a_host_is_probed_there_and_closed_to_guests() {
 }
 
 #[test]
+fn coordinators_learn_the_addresses_of_all_bmcs() {
+    let mut c = cluster();
+    let mut node = crate::Node::clone(&c.world.nodes[&name("hv2")]);
+    node.spec.bmc = Some(crate::bmc::Bmc { address: "198.51.100.2:623".to_owned(), ..Default::default() });
+    c.put(crate::Object::Node(node));
+    let bmcs = |of: &str| c.world.host_addresses(&c.world.nodes[&name(of)]).bmcs;
+    assert_eq!(Vec::from_iter(bmcs("hv1")), [ip("198.51.100.2")]);
+    assert!(bmcs("hv2").is_empty(), "a hypervisor does not route");
+}
+
+#[test]
 fn ceph_keeps_its_addresses_until_a_host_has_its_turn() {
     let mut c = cluster();
     c.ok(SetCeph(Box::new(Ceph { founder: None, ..own("hv1") })));
