@@ -18,7 +18,8 @@ pub(super) async fn open(format: Format, path: &Path) -> Result<Source, StorageE
         return Source::file(path.to_owned(), Arc::new(unreadable)).await;
     }
     let what = format!("the {} image", format.name());
-    let input = ["-f", format.driver(), sandbox::INPUT];
+    let options = format!("driver={},file.filename={}", format.driver(), sandbox::INPUT);
+    let input = ["--image-opts", options.as_str()];
     let qemu_img = |command| sandbox::reading(path, "qemu-img").args([command, "--output=json"]).args(input);
     let info = qemu_img("info").run(INFO_TIMEOUT).await.map_err(|error| sandbox::failed(&what, &error))?;
     let facts: serde_json::Value =

@@ -48,9 +48,10 @@ impl Format {
         }
     }
 
-    /// QEMU's name.
+    /// QEMU's name, with its options. For a vhd of VirtualBox or Azure, QEMU would take the size from the geometry, which
+    /// is rounded down.
     pub fn driver(self) -> &'static str {
-        if self == Format::Vhd { "vpc" } else { self.name() }
+        if self == Format::Vhd { "vpc,force_size_calc=current_size" } else { self.name() }
     }
 
     /// Whether the file is what the guest sees.

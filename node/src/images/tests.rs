@@ -155,6 +155,24 @@ async fn every_format_gives_its_disk_and_is_refused_when_cut_short() {
     }
 }
 
+#[tokio::test]
+async fn a_vhd_keeps_what_is_beyond_its_geometry() {
+    let (disk, directory) = (disk(), tempfile::tempdir().unwrap());
+    fs::write(directory.path().join("disk.raw"), &disk).unwrap();
+    let args = "convert -O vpc -o force_size=on disk.raw file".split(' ');
+    let make = Cmd::new("qemu-img").args(args).current_dir(directory.path());
+    make.run(Duration::from_secs(60)).await.unwrap();
+    let mut file = fs::read(directory.path().join("file")).unwrap();
+    // The creator, 120 cylinders with 4 heads and 17 sectors, and the checksum.
+    file[28..32].copy_from_slice(b"vbox");
+    file[56..60].copy_from_slice(&[0, 120, 4, 17]);
+    file[64..68].fill(0);
+    let sum: u32 = file[..512].iter().map(|byte| u32::from(*byte)).sum();
+    file[64..68].copy_from_slice(&(!sum).to_be_bytes());
+    let pieces = (0..file.len().div_ceil(MIB)).map(|number| piece(&file, number)).collect();
+    assert!(import(pieces).await.1.unwrap() == disk);
+}
+
 fn of_blocks(file: &[u8], blocks: BlockRequest) -> HostUploadRequest {
     HostUploadRequest { file_bytes: file.len() as u64, blocks: Some(blocks), ..HostUploadRequest::default() }
 }
