@@ -30,6 +30,12 @@ pub fn is_vmdk_snapshot(name: &str) -> bool {
     number.is_some_and(|(_, digits)| digits.len() == 6 && digits.bytes().all(|digit| digit.is_ascii_digit()))
 }
 
+/// Whether VMware would give these names to a disk, and to the changes since its snapshot.
+pub fn is_named_below(disk: &str, snapshot: &str) -> bool {
+    let stem = disk.strip_suffix("-flat.vmdk").or_else(|| disk.strip_suffix(".vmdk"));
+    is_vmdk_snapshot(snapshot) && snapshot.rsplit_once('-').map(|(stem, _)| stem) == stem
+}
+
 /// Whether a disk still builds on this parent. A write to the parent changes its CID, so a forgotten snapshot does not count.
 pub fn is_child(child: &[u8], parent: &[u8]) -> bool {
     let value = |descriptor: &[u8], wanted: &str| {

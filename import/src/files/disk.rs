@@ -110,6 +110,13 @@ impl<'r> Files<'r> {
             Some(descriptor) => self.add_extents(&mut upload, disk, file, descriptor, report)?,
             None => self.add_file(&mut upload, disk, file, report),
         }
+        if !self.is_ahead && vmdk::is_named_below(base_name(file.name), base_name(disk.original)) {
+            report.obstacle(
+                "disk-current",
+                format!("{} lacks the writes since a snapshot, which are in {}", file.name, disk.original),
+                "delete the VM's snapshots and use its new descriptor; if you have made the disk whole, rename the file",
+            );
+        }
         self.refuse_shared(&upload, disk, report);
         Ok(upload)
     }

@@ -121,3 +121,17 @@ fn the_disk_below_a_snapshot_is_only_copied_ahead() {
     with_snapshot("1111AAAA").with(|request| request.ahead = true).plan();
     with_snapshot("33333333").plan();
 }
+
+#[test]
+fn the_disk_below_a_snapshot_is_not_given_in_its_place() {
+    let given = |name: &str| {
+        let path = format!("scsi0:2/{name}");
+        example().edit("\"wiki.vmdk", "\"wiki-000001.vmdk").file(&path, 2 * MIB).given("scsi0:2", &path)
+    };
+    for name in ["wiki.vmdk", "wiki-flat.vmdk"] {
+        given(name).is_refused("lacks the writes since a snapshot, which are in wiki-000001.vmdk");
+        given(name).with(|request| request.ahead = true).plan();
+    }
+    given("wiki.raw").plan();
+    given("wiki-000001-flat.vmdk").plan();
+}
