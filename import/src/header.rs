@@ -76,13 +76,14 @@ struct Magic {
     stream: &'static str,
 }
 
-const STREAMS: [Magic; 10] = [
+const STREAMS: [Magic; 11] = [
     Magic { offset: 0, bytes: b"\x1f\x8b\x08", stream: "a gzip file" },
     Magic { offset: 0, bytes: b"\xfd7zXZ\0", stream: "an xz file" },
     Magic { offset: 0, bytes: b"\x28\xb5\x2f\xfd", stream: "a zstd file" },
     Magic { offset: 0, bytes: b"BZh", stream: "a bzip2 file" },
     Magic { offset: 0, bytes: b"\x89LZO", stream: "an lzop file" },
     Magic { offset: 0, bytes: b"PK\x03\x04", stream: "a zip archive" },
+    Magic { offset: 0, bytes: b"VMA\0", stream: "a vzdump archive" },
     Magic { offset: 257, bytes: b"ustar", stream: "a tar archive" },
     Magic { offset: 0, bytes: b"rbd image v2", stream: "an export of Ceph in format 2" },
     Magic { offset: 0, bytes: b"rbd diff v", stream: "a diff of Ceph" },

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
+use pvc_import::header::Header;
+
 /// How much of the beginning is examined. The description in a vmdk file is within it.
 const HEAD_BYTES: u64 = 1 << 20;
 
@@ -124,7 +126,16 @@ pub fn look(head: &[u8]) -> Result<Content, String> {
     if text.starts_with("<!doctype") || text.starts_with("<html") {
         return Err("it is a web page, not an image: look for the address of the file itself".to_owned());
     }
-    Err("it is neither an image of a known format nor a disk that can be started; for a raw data disk: volume import --raw".to_owned())
+    Err(match Header::of(head) {
+        Some(Header::Stream(what)) => format!("it is {what}, not a disk"),
+        // The deltas of ESXi are the only images that are left.
+        Some(Header::Image(_)) => "it holds only the difference to another file".to_owned(),
+        None => {
+            "it is neither an image of a known format nor a disk that can be started; for a raw data disk: \
+             volume import --raw, which does not decompress it"
+                .to_owned()
+        }
+    })
 }
 
 fn number(head: &[u8], at: usize) -> Option<[u8; 8]> {
@@ -211,6 +222,9 @@ mod tests {
             (with(&[(257, b"ustar")]), Ok(Content::Archive)),
             (b"  <!DOCTYPE html>".to_vec(), Err("web page")),
             (b"hello".to_vec(), Err("neither")),
+            (with(&[(0, b"VMA\0")]), Err("a vzdump archive, not a disk")),
+            (with(&[(0, b"PK\x03\x04")]), Err("a zip archive, not a disk")),
+            (with(&[(0, b"COWD")]), Err("difference")),
             (Vec::new(), Err("empty")),
         ] {
             match (look(&head), expected) {
