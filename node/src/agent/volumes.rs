@@ -381,9 +381,9 @@ async fn fill(
     let gateways = gateways.flat_map(|managed| managed.gateways()).map(|gateway| gateway.addr());
     let floating = view.floating.iter().map(|floating| floating.address.address);
     let own: Vec<IpAddr> = nodes.chain(gateways).chain(floating).collect();
-    Job { new, import, recorded: volume.status.imported.as_deref(), uploads, own_addresses: &own, proxy }
-        .advance()
-        .await
+    let recorded = volume.status.imported.as_deref();
+    let is_of_vm = volume.status.made_with.is_some();
+    Job { new, import, recorded, uploads, is_of_vm, own_addresses: &own, proxy }.advance().await
 }
 
 /// What lies beside it of VMs that are no more goes first: as long as the volume is there, it is known.

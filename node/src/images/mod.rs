@@ -66,6 +66,8 @@ pub struct Job<'a> {
     pub import: &'a Import,
     pub recorded: Option<&'a Imported>,
     pub uploads: &'a Uploads,
+    /// The disks of a VM arrive one after the other, so it may wait for days until its first piece.
+    pub is_of_vm: bool,
     /// Where the cluster itself can be reached. Nothing is fetched from there.
     pub own_addresses: &'a [IpAddr],
     /// The URL of an HTTP proxy.

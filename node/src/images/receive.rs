@@ -19,7 +19,8 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// Stores pieces as long as they come. Returns whether the file is complete.
 pub(super) async fn receive(job: &Job<'_>, intake: &mut Intake<'_>) -> Result<bool, StorageError> {
     let (uploads, volume) = (job.uploads, job.new.uid);
-    if uploads.idle_for(volume) > GIVE_UP_AFTER {
+    let awaits_its_turn = job.is_of_vm && intake.state().written.bytes == 0;
+    if uploads.idle_for(volume) > GIVE_UP_AFTER && !awaits_its_turn {
         return Err(bad("its upload was not continued for a day"));
     }
     if !uploads.has_piece(volume) {

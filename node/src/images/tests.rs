@@ -73,8 +73,15 @@ async fn import_with<T>(
     let agent = async {
         let mut recorded = None;
         loop {
-            let job =
-                Job { new, import, recorded: recorded.as_ref(), uploads, own_addresses: &[], proxy: None };
+            let job = Job {
+                new,
+                import,
+                recorded: recorded.as_ref(),
+                uploads,
+                is_of_vm: false,
+                own_addresses: &[],
+                proxy: None,
+            };
             let stage = job.advance().await.map_err(|error| error.to_string())?;
             if stage != Stage::AwaitsUpload {
                 assert_eq!(job.advance().await.unwrap(), stage, "its report may get lost");
@@ -120,6 +127,26 @@ async fn only_the_same_file_continues_an_upload() {
     let (replies, content) = import(pieces).await;
     assert_eq!(replies, expected);
     assert!(content.unwrap() == file);
+}
+
+#[tokio::test]
+async fn only_the_disk_of_a_vm_waits_longer_than_a_day_for_its_first_piece() {
+    let directory = tempfile::tempdir().unwrap();
+    let driver = &DirectoryStorage::new("a".parse().unwrap(), directory.path().to_owned());
+    driver.identify(&Proof::New).await.unwrap();
+    let name = &"a".parse().unwrap();
+    let uid = Uid::from_random(1);
+    let new = NewVolume { pool: name, driver, uid, worker: name, work: &Work::unattended() };
+    let import = &Import::default();
+    let uploads = &Uploads::default();
+    let job =
+        |is_of_vm| Job { new, import, recorded: None, uploads, is_of_vm, own_addresses: &[], proxy: None };
+    assert_eq!(job(false).advance().await.unwrap(), Stage::AwaitsUpload);
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(25 * 3600)).await;
+    tokio::time::resume();
+    assert_eq!(job(true).advance().await.unwrap(), Stage::AwaitsUpload);
+    assert!(job(false).advance().await.unwrap_err().to_string().contains("for a day"));
 }
 
 #[tokio::test]
