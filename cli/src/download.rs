@@ -25,8 +25,13 @@ pub enum Origin {
     Export(DownloadExportFileRequest),
 }
 
-/// Saves it in a new file.
-pub async fn save(cx: &mut Context<'_>, origin: Origin, path: &Path) -> Result<Checksum, Failure> {
+/// Saves it in a new file. `earlier`: of as much of its part as the caller has read.
+pub async fn save(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    path: &Path,
+    earlier: Checksum,
+) -> Result<Checksum, Failure> {
     let shown = path.display().to_string();
     let refuse = |error: io::Error| Failure::usage(&shown, error.to_string()).rule("file-must-be-new");
     let require_new = || match path.symlink_metadata() {
@@ -40,7 +45,7 @@ pub async fn save(cx: &mut Context<'_>, origin: Origin, path: &Path) -> Result<C
         origin,
         file: open(&part).map_err(refuse)?,
         shown: part.display().to_string(),
-        sum: Checksum::default(),
+        sum: earlier,
         progressed: None,
         bar: upload::bar(cx, "download", 0),
     };
@@ -64,6 +69,18 @@ pub async fn save(cx: &mut Context<'_>, origin: Origin, path: &Path) -> Result<C
     require_new()?;
     fs::rename(&part, path).map_err(refuse)?;
     Ok(download.sum)
+}
+
+/// Reads what an interrupted command has saved: the whole file, or its part.
+pub async fn read_earlier(path: &Path) -> Result<Checksum, Failure> {
+    let Ok(file) = File::open(path).or_else(|_| File::open(part_of(path))) else {
+        return Ok(Checksum::default());
+    };
+    let shown = path.display().to_string();
+    let failed = |error: io::Error| Failure::new(Exit::Other, &shown, error.to_string());
+    let length = file.metadata().map_err(failed)?.len();
+    let source = Source::of_file(&shown, file).map_err(failed)?;
+    source.checksum(Checksum::default(), length).await
 }
 
 /// Whether the same command may continue after this failure.
@@ -107,6 +124,10 @@ impl Download {
 
     async fn run(&mut self) -> Result<(), Failure> {
         let length = self.file.metadata().map_err(|error| self.failed(error))?.len();
+        // The part was removed since the caller has read it.
+        if length < self.sum.bytes {
+            self.sum = Checksum::default();
+        }
         let begun = self.file.try_clone().and_then(|file| Source::of_file(&self.shown, file));
         self.sum = begun.map_err(|error| self.failed(error))?.checksum(self.sum, length).await?;
         loop {
@@ -163,5 +184,23 @@ impl Download {
         self.file.set_len(first.size_bytes).map_err(|error| (self.failed(error), false))?;
         // Older versions send no checksum.
         Ok(crc32 == self.sum.crc32() || crc32.is_empty() && first.offset == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_whole_file_of_an_earlier_command_counts_before_its_part() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.raw");
+        assert_eq!(read_earlier(&path).await, Ok(Checksum::default()));
+        for (file, content) in [(part_of(&path), "part"), (path.clone(), "whole")] {
+            fs::write(file, content).unwrap();
+            let mut expected = Checksum::default();
+            expected.add(0, content.as_bytes());
+            assert_eq!(read_earlier(&path).await, Ok(expected));
+        }
     }
 }

@@ -68,4 +68,13 @@ async fn a_stream_ends_at_a_piece_of_another_file_and_the_right_one_continues() 
     let content = admin.volumes().download_volume(download).await.expect("a stream").into_inner();
     let content: Vec<u8> = content.map_ok(|piece| piece.data.to_vec()).try_concat().await.expect("read");
     assert!(content == file);
+
+    let offset = 3 * PIECE as u64;
+    let resumed = v1::DownloadVolumeRequest { name: "a".to_owned(), offset, ..Default::default() };
+    let rest = admin.volumes().download_volume(resumed).await.expect("a stream").into_inner();
+    let rest: Vec<v1::VolumePiece> = rest.try_collect().await.expect("read");
+    let signs_of_life =
+        rest.iter().skip(1).take_while(|piece| piece.data.is_empty() && piece.offset == offset);
+    assert!(signs_of_life.count() >= 3, "the host reports that it reads the earlier part");
+    assert!(rest.iter().flat_map(|piece| piece.data.iter()).eq(&file[3 * PIECE..]));
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pvc_client::content::Checksum;
 use pvc_proto::v1::{
     AdoptVolumeRequest, CreateVolumeRequest, CreateVolumeSnapshotRequest, DeleteVolumeRequest,
     DeleteVolumeSnapshotRequest, DownloadVolumeRequest, GetVolumeRequest, GetVolumeUsageRequest, Import,
@@ -47,7 +48,7 @@ pub async fn run(cx: &mut Context<'_>, command: VolumeCommand) -> Result<(), Fai
                 snapshot: snapshot.unwrap_or_default(),
                 offset: 0,
             };
-            download::save(cx, download::Origin::Volume(request), &file).await?;
+            download::save(cx, download::Origin::Volume(request), &file, Checksum::default()).await?;
             cx.done(&volume, &name, format!("volume/{name} saved in {}", file.display()))
         }
         VolumeCommand::List(list) => listing::run(cx, &list, list.watch).await,

@@ -1,8 +1,10 @@
 //! `pvc vm export`: saves the files of an export task in a directory.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
+use pvc_client::content::Checksum;
 use pvc_proto::v1::{
     CancelTaskRequest, DownloadExportFileRequest, ExportVmRequest, FinishExportRequest, Task, TaskFile,
 };
@@ -32,10 +34,17 @@ pub async fn run(cx: &mut Context<'_>, export: vm_copy::Export) -> Result<(), Fa
     } else {
         cancel_earlier(cx, &mark).await;
     }
+    // Reading the files may take longer than the task would wait for a download.
+    let mut earlier = BTreeMap::new();
+    for disk in exported.spec.as_ref().map_or(&[][..], |spec| &spec.disks[..]) {
+        let file = format!("{}.raw", disk.volume);
+        let sum = download::read_earlier(&folder.join(&file)).await?;
+        earlier.insert(file, sum);
+    }
     let saved = async {
         let task = cx.call(ExportVmRequest { name: vm.clone(), request_id: request_id() }).await?;
         drop(std::fs::write(&mark, name(task.meta.as_ref())));
-        match save(cx, &task, &folder, &mark).await {
+        match save(cx, &task, &folder, &mark, &earlier).await {
             Ok(()) => follow::succeeded(cx, task).await,
             Err(failure) => Err(follow::cancelled(cx, name(task.meta.as_ref()), failure).await),
         }
@@ -63,7 +72,13 @@ fn unusable(folder: &Path, error: &std::io::Error) -> Failure {
         .help("name a directory that does not exist, in one that you may write to")
 }
 
-async fn save(cx: &mut Context<'_>, task: &Task, folder: &Path, mark: &Path) -> Result<(), Failure> {
+async fn save(
+    cx: &mut Context<'_>,
+    task: &Task,
+    folder: &Path,
+    mark: &Path,
+    earlier: &BTreeMap<String, Checksum>,
+) -> Result<(), Failure> {
     let (id, failed) = (name(task.meta.as_ref()), |error| unusable(folder, &error));
     let path_of = |file: &str| folder.join(Path::new(file).file_name().unwrap_or_default());
     follow::until_stage(cx, id, "download").await?;
@@ -75,7 +90,8 @@ async fn save(cx: &mut Context<'_>, task: &Task, folder: &Path, mark: &Path) -> 
             std::fs::rename(&path, download::part_of(&path)).map_err(failed)?;
         }
         let request = DownloadExportFileRequest { task: id.to_owned(), file: file.name.clone(), offset: 0 };
-        let sum = download::save(cx, Origin::Export(request), &path).await?;
+        let begun = earlier.get(&file.name).copied().unwrap_or_default();
+        let sum = download::save(cx, Origin::Export(request), &path, begun).await?;
         if sum.bytes == 0 {
             std::fs::remove_file(&path).map_err(failed)?;
         }

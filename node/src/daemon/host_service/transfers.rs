@@ -117,10 +117,9 @@ async fn send(mut source: Source, from: u64, sink: Sink<VolumePiece>) -> Result<
     let mut sum = Checksum::default();
     while let Some((offset, data)) = source.next().await.map_err(unreadable)? {
         sum.add(offset, &data);
-        if sum.bytes > from {
-            let data = data.slice(from.saturating_sub(offset) as usize..);
-            sink.send(VolumePiece { offset: offset.max(from), data, ..VolumePiece::default() }).await?;
-        }
+        // Before `from`, pieces without data keep an export from counting as abandoned.
+        let data = data.slice(from.saturating_sub(offset).min(data.len() as u64) as usize..);
+        sink.send(VolumePiece { offset: offset.max(from), data, ..VolumePiece::default() }).await?;
     }
     source.close().await;
     sum.pad_to(size_bytes);
