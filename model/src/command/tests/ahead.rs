@@ -111,6 +111,23 @@ fn another_vm_pool_or_format_does_not_take_the_copy() {
 }
 
 #[test]
+fn a_disk_in_another_format_moves_up_when_one_is_removed() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let with_image_last = |run, volumes: &[&str]| {
+        let mut plan = plan(run, volumes);
+        let (file, content) = plan.files.last_mut().unwrap();
+        file.name = "data.qcow2".into();
+        content.as_mut().unwrap().1.raw = false;
+        import(plan)
+    };
+    let uids = |c: &Cluster| ["root", "disk2"].map(|volume| c.world.volumes[&name(volume)].meta.uid);
+    begin(&mut c, with_image_last(ImportRun::Ahead, &["root", "disk2", "disk3"]));
+    let [root, second] = uids(&c);
+    c.ok(with_image_last(ImportRun::Final, &["root", "disk2"]));
+    assert!(uids(&c)[0] == root && uids(&c)[1] != second);
+}
+
+#[test]
 fn without_a_final_run_nothing_stays() {
     for end in ["cancel", "month"] {
         let mut c = Cluster::newest(&["hv1"]);

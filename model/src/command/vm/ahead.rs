@@ -106,12 +106,25 @@ fn keep_or_discard(
         None
     };
     match difference {
-        Some(_) if has_failed || !volume.is_by_blocks() => discard(draft, volume),
+        Some(_) if has_failed || !volume.is_by_blocks() || gets_other_disk(task, plan, name) => {
+            discard(draft, volume)
+        }
         Some(detail) => return Err(refusal(task, detail)),
         None if is_complete => {}
         None => resume(draft, plan, volume),
     }
     Ok(())
+}
+
+/// Volumes are named after the positions of their disks, which change when a disk is added or removed.
+fn gets_other_disk(task: &Task, plan: &ImportPlan, volume: &Name) -> bool {
+    task.kind.files().iter().any(|earlier| {
+        let same_file = plan.files.iter().find(|(file, _)| file.name == earlier.name);
+        match (&earlier.volume, same_file) {
+            (Some((old, _)), Some((_, Some((new, _))))) => old != new && (old == volume || new == volume),
+            _ => false,
+        }
+    })
 }
 
 fn resume(draft: &mut Draft<'_>, plan: &ImportPlan, volume: &Volume) {
