@@ -253,6 +253,27 @@ def test_an_image_is_fetched_over_breaking_connections(hosts: Cluster, pool: str
     hosts.empty(pool)
 
 
+@pytest.mark.parametrize("pool", ["own"])
+def test_an_image_that_is_replaced_during_its_download_is_refused(hosts: Cluster, pool: str) -> None:
+    class Server(http.server.BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            data = Path("dense").read_bytes()
+            start = int(self.headers.get("Range", "0").strip("bytes=-"))
+            self.send_response_only(206 if start else 200)
+            self.send_header("ETag", '"new"' if start else '"old"')
+            self.send_header("Content-Range", f"bytes {start}-{len(data) - 1}/{len(data)}")
+            self.send_header("Content-Length", str(len(data) - start))
+            self.end_headers()
+            self.wfile.write(data[start:] if start else data[: 4 * MIB])
+
+    with http.server.HTTPServer((hosts.outside_address(), 0), Server) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        url = f"http://{hosts.outside_address()}:{server.server_port}/current"
+        refused(f"image add current {url} --pool {pool}", "has replaced it")
+        server.shutdown()
+    hosts.empty(pool)
+
+
 @in_ceph
 def test_a_packed_disk_of_unknown_size(hosts: Cluster, pool: str) -> None:
     """The size of a packed disk is known only at its end, so its volume grows and shrinks."""

@@ -19,6 +19,8 @@ const FORWARDS_MAX: usize = 10;
 const TRIES: usize = 5;
 /// Begins the line with the response's code and the address to which it forwards.
 const RESPONSE: &str = "response ";
+/// Begins the lines with the headers that tell one file at an address from the next.
+const VERSION: &str = "version=";
 /// curl's codes for connections that broke: part of the file, timeout, nothing received, receiving failed.
 const BROKEN: [i32; 4] = [18, 28, 52, 56];
 
@@ -40,11 +42,24 @@ pub(super) async fn fetch<'a>(job: &Job<'a>) -> Result<Intake<'a>, StorageError>
 async fn get(url: &str, intake: &mut Intake<'_>, job: &Job<'_>) -> Result<Option<String>, StorageError> {
     let route = route(url, job.proxy, job.own_addresses).await?;
     let mut tries = 0;
+    let mut first_version = None;
     let output = loop {
         let offset = intake.state().written.bytes;
-        match intake.pipe(curl(&route, url, offset), "fetching").await? {
-            Ok(output) => break output.stderr_text().into_owned(),
-            Err(error) if is_broken(&error) && intake.state().written.bytes > offset => tries = 0,
+        let ended = intake.pipe(curl(&route, url, offset), "fetching").await?;
+        let has_grown = intake.state().written.bytes > offset;
+        let output = match &ended {
+            Ok(output) => output.stderr_text().into_owned(),
+            Err(error) => error.tail().to_owned(),
+        };
+        if has_grown
+            && let Some(found) = version(&output)
+            && *first_version.get_or_insert_with(|| found.to_owned()) != found
+        {
+            return Err(bad("the server has replaced it during the download"));
+        }
+        match ended {
+            Ok(_) => break output,
+            Err(error) if is_broken(&error) && has_grown => tries = 0,
             Err(error) if is_broken(&error) && tries < TRIES => tries += 1,
             Err(error) => {
                 let why = error.tail().lines().find(|line| !line.starts_with(RESPONSE));
@@ -59,6 +74,11 @@ async fn get(url: &str, intake: &mut Intake<'_>, job: &Job<'_>) -> Result<Option
         (false, "") => Err(bad(format!("the server answered with the code {code}"))),
         (false, next) => Ok(Some(next.to_owned())),
     }
+}
+
+/// The time goes before the ETag, which may differ among the servers behind one address.
+fn version(output: &str) -> Option<&str> {
+    output.lines().filter_map(|line| line.strip_prefix(VERSION)).find(|value| !value.is_empty())
 }
 
 fn is_broken(error: &CmdError) -> bool {
@@ -94,6 +114,7 @@ async fn route(url: &str, proxy: Option<&str>, own: &[IpAddr]) -> Result<Vec<Str
 }
 
 fn curl(route: &[String], url: &str, offset: u64) -> Cmd {
+    let versions = ["last-modified", "etag"].map(|name| format!("{VERSION}%header{{{name}}}\n")).concat();
     let mut cmd = sandbox::fetching("curl")
         .args(["--disable", "--silent", "--show-error", "--fail", "--noproxy", ""])
         .args(route)
@@ -107,7 +128,10 @@ fn curl(route: &[String], url: &str, offset: u64) -> Cmd {
             "--speed-time",
             "60",
         ])
-        .args(["--write-out", &["%{stderr}", RESPONSE, "%{http_code} %{redirect_url}\n"].concat()]);
+        .args([
+            "--write-out",
+            &["%{stderr}", RESPONSE, "%{http_code} %{redirect_url}\n", versions.as_str()].concat(),
+        ]);
     if offset > 0 {
         cmd = cmd.args(["--continue-at", &offset.to_string()]);
     }
@@ -223,12 +247,17 @@ mod tests {
             let mut request = vec![0; 4096];
             let length = stream.read(&mut request).await.expect("a request");
             assert!(request[..length].starts_with(format!("GET {url} ").as_bytes()));
-            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ndisk").await.expect("sent");
+            stream
+                .write_all(b"HTTP/1.1 200 OK\r\nETag: a1\r\nContent-Length: 4\r\n\r\ndisk")
+                .await
+                .expect("sent");
         };
         let timeout = std::time::Duration::from_secs(30);
         let fetch = curl(&options, url, 0);
         let (output, served) = tokio::join!(fetch.run(timeout), tokio::time::timeout(timeout, serve));
-        assert_eq!(output.expect("fetched").stdout_text(), "disk");
+        let output = output.expect("fetched");
+        assert_eq!(output.stdout_text(), "disk");
+        assert_eq!(version(&output.stderr_text()), Some("a1"));
         served.expect("the proxy was used");
     }
 
