@@ -262,6 +262,9 @@ fn read_other_devices(machine: &mut Machine, conf: &mut Settings) {
     if !conf.take("agent").is_empty() {
         machine.report.kept("agent", "every VM has a channel for the guest agent");
     }
+    if !conf.take("vmstate").is_empty() {
+        machine.report.lost("suspended state", "the guest boots as after a power cut");
+    }
     if conf.take_flag("onboot") {
         machine.report.changed("onboot", "the VM arrives off; once started, the cluster keeps it running");
     }

@@ -261,3 +261,9 @@ fn a_map_may_name_variables_that_are_of_no_use() {
     let old = example().edit(",efitype=4m", "").file("efidisk0/vars", MIB).given("efidisk0", "efidisk0/vars");
     reports(&old.plan(), Dropped, &["UEFI variables"]);
 }
+
+#[test]
+fn a_hibernated_guest_loses_its_state() {
+    let hibernated = example().edit("agent: 1", "vmstate: ceph:vm-7-state-suspend");
+    reports(&hibernated.plan(), Dropped, &["suspended state"]);
+}
