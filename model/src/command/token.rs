@@ -237,6 +237,11 @@ pub(super) fn redeem(
         (enrolled.status.member_id, enrolled.status.address) = (member_id, address.to_owned());
         (enrolled.status.facts.addresses, enrolled.status.facts.listen_address) = (Vec::new(), None);
         guard::forget(&mut enrolled);
+        // The BMC may be that of the old server. Trusted, it would prove that this one is off.
+        enrolled.status.fence_proven = None;
+        if let Some(bmc) = &mut enrolled.spec.bmc {
+            bmc.trusted = false;
+        }
         shut_out(&mut draft, old);
     }
     let_in(&mut draft, node, key_hash);

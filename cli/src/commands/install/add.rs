@@ -65,17 +65,23 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     let found = host.survey.bmc.as_ref().filter(|_| !replaces).map(|bmc| bmc.address.clone());
     let bmc = add.bmc.clone().or(found).filter(|address| !plan::is_none(address));
     let login = bmc.as_ref().map(|_| bmc_login(cx, &add, host)).transpose()?;
+    let old_bmc = site.own.as_ref().and_then(|spec| spec.bmc.as_ref()).map(|old| old.address.clone());
 
     let mut text = format!(
         "{name} {} the cluster {}; {}\n",
         if host.survey.member.is_some() { "is already in" } else { "joins" },
         status.name,
-        plan::equipment(&host.survey, bmc.as_ref(), &disks)
+        plan::equipment(&host.survey, bmc.as_ref().or(old_bmc.as_ref()), &disks)
     );
     if replaces {
         let _ = writeln!(
             text,
             "The old node {name} is fenced on your word. If its VMs still run there, their disks get two writers."
+        );
+    }
+    if replaces && bmc.is_none() && old_bmc.is_some() {
+        text.push_str(
+            "warning: that is the BMC of the old node. If this is another server, name its own with --bmc\n",
         );
     }
     if let Some(why) = site.lan.as_ref().and_then(|lan| lan.obstacle(&host.survey)) {

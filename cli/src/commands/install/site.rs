@@ -1,7 +1,7 @@
 //! The choices of `pvc cluster create` that a further host follows, as the cluster has stored them.
 
 use pvc_model::ceph_upgrade::release_of;
-use pvc_proto::v1::{ClusterStatus, ListNodesRequest, Node, NodeRole};
+use pvc_proto::v1::{ClusterStatus, ListNodesRequest, Node, NodeRole, NodeSpec};
 
 use super::host::Host;
 use super::lan::Lan;
@@ -21,6 +21,8 @@ pub struct Site {
     pub lan: Option<Lan>,
     /// The release of Ceph on the oldest coordinator.
     pub oldest_monitor: Option<u32>,
+    /// The settings of the node that has the host's name.
+    pub own: Option<NodeSpec>,
     web_on_coordinators: bool,
     has_api_vms: bool,
     /// The role that the host gets if none is named.
@@ -44,6 +46,7 @@ impl Site {
         Ok(Site {
             lan: Lan::of_nodes(&others).filter(|_| settings.layout.is_none()),
             oldest_monitor,
+            own: own.first().and_then(|node| node.spec.clone()),
             web_on_coordinators: settings.web_on_coordinators,
             has_api_vms: api::is_deployed(cx).await?,
             is_coordinator: own.first().map_or(has_too_few, is_coordinator),

@@ -5,9 +5,9 @@ use crate::bmc::{Bmc, BmcAdapter, PowerOrder, Sealed};
 use crate::command::bmc_wiring;
 use crate::command::{Command, PowerReport, may_order_power};
 use crate::feature::OURS;
-use crate::fence::{ProofKind, may_power_on};
+use crate::fence::{self, Distrust, ProofKind, may_power_on};
 use crate::name::Name;
-use crate::node::NodeFacts;
+use crate::node::{NodeFacts, NodeRole};
 use crate::rejection::Rejection;
 use crate::task::TaskState;
 use crate::testing::{Cluster, name};
@@ -229,6 +229,30 @@ fn a_fence_is_proven_only_for_the_present_bmc() {
     assert!(cluster.world.nodes[&name("hv2")].status.fence_proven.is_some());
     set(&mut cluster, "hv2", Bmc { user: "other".into(), ..first.clone() }).expect("its own");
     cluster.ok(proof());
+    assert_eq!(cluster.world.nodes[&name("hv2")].status.fence_proven, None);
+}
+
+#[test]
+fn a_server_that_replaces_another_is_not_fenced_by_the_old_bmc() {
+    let mut cluster = cluster();
+    set(&mut cluster, "hv2", Bmc { trusted: true, ..bmc("10.0.0.22:623", OTHER) }).expect("trusted");
+    let mut old = crate::Node::clone(&cluster.world.nodes[&name("hv2")]);
+    old.status.fence_proven = Some(Timestamp(cluster.now));
+    cluster.put(crate::Object::Node(old));
+    let distrust = |cluster: &Cluster| fence::distrust(&cluster.world, &cluster.world.nodes[&name("hv2")]);
+    assert_eq!(distrust(&cluster), None);
+
+    cluster.now += 1;
+    cluster.unreachable("hv2");
+    cluster.ok(Command::FenceNode { name: name("hv2"), confirmed_off: true, force: false });
+    cluster.ok(Command::CreateJoinToken {
+        name: name("own"),
+        lifetime_seconds: 0,
+        node: Some(name("hv2")),
+        secret_hash: "hash".into(),
+    });
+    cluster.ok(cluster.redeem(&name("own"), "hv2", "192.0.2.1:7371", NodeRole::Hypervisor));
+    assert_eq!(distrust(&cluster), Some(Distrust::OtherHost));
     assert_eq!(cluster.world.nodes[&name("hv2")].status.fence_proven, None);
 }
 
