@@ -13,7 +13,7 @@ use super::kept::Answers;
 use super::packages::{self, Source};
 use super::plan;
 use super::remote_cli::{Pvc, list};
-use super::site::Site;
+use super::site::{Part, Site};
 use super::{ONLY_PACKAGES, confirm, login, progress, questions, until_interrupted};
 use crate::args::install::AddNode;
 use crate::context::Context;
@@ -54,10 +54,12 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
         _ => plan::Disks::new(),
     };
     let mut site = Site::read(cx, &status, name).await?;
+    let is_member = host.survey.member.is_some();
+    let part = site.part(add.role.as_deref(), is_member);
     let mut findings = Findings::default();
     let consent = Consent { to_all: add.overwrite, earlier: &[], keeps_osds: add.replace };
     let wiped = disks::examine(cx, &mut findings, &hosts, &disks, consent).await;
-    if has_own_ceph && (!disks.is_empty() || site.makes_coordinator(add.role.as_deref())) {
+    if has_own_ceph && (!disks.is_empty() || part != Part::Hypervisor) {
         disks::check_release(&mut findings, host, site.oldest_monitor);
     }
     findings.refuse(ONLY_PACKAGES)?;
@@ -68,9 +70,10 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     let old_bmc = site.own.as_ref().and_then(|spec| spec.bmc.as_ref()).map(|old| old.address.clone());
 
     let mut text = format!(
-        "{name} {} the cluster {}; {}\n",
-        if host.survey.member.is_some() { "is already in" } else { "joins" },
+        "{name} {} the cluster {} as a {}; {}\n",
+        if is_member { "is already in" } else { "joins" },
         status.name,
+        part.as_str(),
         plan::equipment(&host.survey, bmc.as_ref().or(old_bmc.as_ref()), &disks)
     );
     if replaces {
@@ -78,6 +81,9 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
             text,
             "The old node {name} is fenced on your word. If its VMs still run there, their disks get two writers."
         );
+    }
+    if part == Part::Coordinator && site.has_one_coordinator() {
+        text.push_str("warning: with two coordinators, the cluster needs both. Add a third one soon, or use --role hypervisor\n");
     }
     if replaces && bmc.is_none() && old_bmc.is_some() {
         text.push_str(
@@ -114,10 +120,13 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     for (key, value) in [
         ("cluster", Some(cluster)),
         ("virt-type", Some(add.virt_type)),
-        ("role", add.role),
+        ("role", site.role(add.role.as_deref())),
         ("address", address),
     ] {
         answers.extend(value.map(|value| (key.to_owned(), value.into())));
+    }
+    if part == Part::Standby {
+        answers.insert("standby".to_owned(), true.into());
     }
     let steps = async {
         if ceph.is_some() {

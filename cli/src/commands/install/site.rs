@@ -15,7 +15,27 @@ use crate::show::words::name;
 
 /// With fewer, a host that joins becomes one.
 const COORDINATORS: usize = 3;
+const COORDINATOR: &str = "coordinator";
 
+/// What a host becomes in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    Coordinator,
+    Standby,
+    Hypervisor,
+}
+
+impl Part {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Part::Coordinator => COORDINATOR,
+            Part::Standby => "standby",
+            Part::Hypervisor => "hypervisor",
+        }
+    }
+}
+
+#[derive(Default)]
 pub struct Site {
     /// None also if the cluster has a layout for all nodes.
     pub lan: Option<Lan>,
@@ -25,8 +45,7 @@ pub struct Site {
     pub own: Option<NodeSpec>,
     web_on_coordinators: bool,
     has_api_vms: bool,
-    /// The role that the host gets if none is named.
-    is_coordinator: bool,
+    other_coordinators: usize,
 }
 
 impl Site {
@@ -40,7 +59,6 @@ impl Site {
         let releases =
             coordinators.iter().filter_map(|node| release_of(&node.status.as_ref()?.ceph.as_ref()?.version));
         let oldest_monitor = releases.min();
-        let has_too_few = coordinators.len() < COORDINATORS;
         let (own, others): (Vec<Node>, Vec<Node>) =
             nodes.into_iter().partition(|node| name(node.meta.as_ref()) == host);
         Ok(Site {
@@ -49,12 +67,28 @@ impl Site {
             own: own.first().and_then(|node| node.spec.clone()),
             web_on_coordinators: settings.web_on_coordinators,
             has_api_vms: api::is_deployed(cx).await?,
-            is_coordinator: own.first().map_or(has_too_few, is_coordinator),
+            other_coordinators: others.iter().filter(|node| is_coordinator(node)).count(),
         })
     }
 
-    pub fn makes_coordinator(&self, role: Option<&str>) -> bool {
-        role.map_or(self.is_coordinator, |role| role == "coordinator")
+    /// The role to ask for. None: the cluster chooses, and by then it has forgotten that a replaced node was a coordinator.
+    pub fn role(&self, given: Option<&str>) -> Option<String> {
+        let was_coordinator = self.own.as_ref().is_some_and(|spec| spec.role() == NodeRole::Coordinator);
+        given.or(was_coordinator.then_some(COORDINATOR)).map(str::to_owned)
+    }
+
+    /// `is_member`: the host has joined already.
+    pub fn part(&self, given: Option<&str>, is_member: bool) -> Part {
+        let has_too_few = !is_member && self.other_coordinators < COORDINATORS;
+        match self.role(given).map_or(has_too_few, |role| role == COORDINATOR) {
+            true if self.own.as_ref().is_some_and(|spec| spec.standby) => Part::Standby,
+            true => Part::Coordinator,
+            false => Part::Hypervisor,
+        }
+    }
+
+    pub fn has_one_coordinator(&self) -> bool {
+        self.other_coordinators == 1
     }
 
     /// It serves the web interface, or renews its VMs after an upgrade, as the others do.
@@ -73,5 +107,33 @@ impl Site {
             host.ssh.run(&["pvc-bootstrap", "web"], Input::None).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn site(role: NodeRole, standby: bool, other_coordinators: usize) -> Site {
+        let own = NodeSpec { role: role.into(), standby, ..NodeSpec::default() };
+        Site { own: Some(own), other_coordinators, ..Site::default() }
+    }
+
+    #[test]
+    fn a_replaced_coordinator_keeps_its_part() {
+        let fifth = site(NodeRole::Coordinator, false, 4);
+        assert_eq!(fifth.role(None).as_deref(), Some("coordinator"));
+        assert_eq!(fifth.part(None, false), Part::Coordinator);
+        assert_eq!(fifth.part(Some("hypervisor"), false), Part::Hypervisor);
+        assert_eq!(site(NodeRole::Coordinator, true, 3).part(None, false), Part::Standby);
+    }
+
+    #[test]
+    fn a_host_that_joins_fewer_than_three_coordinators_becomes_one() {
+        let demoted = site(NodeRole::Hypervisor, false, 2);
+        assert_eq!(demoted.role(None), None);
+        assert_eq!(demoted.part(None, false), Part::Coordinator);
+        assert_eq!(demoted.part(None, true), Part::Hypervisor, "it has joined already");
+        assert_eq!(site(NodeRole::Hypervisor, false, 3).part(None, false), Part::Hypervisor);
     }
 }
