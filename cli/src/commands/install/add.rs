@@ -12,6 +12,7 @@ use super::host::{Address, Host};
 use super::kept::Answers;
 use super::packages::{self, Source};
 use super::plan;
+use super::ports::Joining;
 use super::remote_cli::{Pvc, list};
 use super::site::{Part, Site};
 use super::{ONLY_PACKAGES, confirm, login, progress, questions, until_interrupted};
@@ -62,6 +63,11 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     if has_own_ceph && (!disks.is_empty() || part != Part::Hypervisor) {
         disks::check_release(&mut findings, host, site.oldest_monitor);
     }
+    let joining = Joining {
+        is_coordinator: part != Part::Hypervisor,
+        has_ceph: has_own_ceph && !site.has_storage_network,
+    };
+    joining.check(&mut findings, host, &site.others).await;
     findings.refuse(ONLY_PACKAGES)?;
     // A node that is replaced keeps its BMC.
     let found = host.survey.bmc.as_ref().filter(|_| !replaces).map(|bmc| bmc.address.clone());

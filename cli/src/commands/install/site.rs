@@ -43,6 +43,9 @@ pub struct Site {
     pub oldest_monitor: Option<u32>,
     /// The settings of the node that has the host's name.
     pub own: Option<NodeSpec>,
+    /// All other nodes.
+    pub others: Vec<Node>,
+    pub has_storage_network: bool,
     web_on_coordinators: bool,
     has_api_vms: bool,
     other_coordinators: usize,
@@ -68,6 +71,8 @@ impl Site {
             web_on_coordinators: settings.web_on_coordinators,
             has_api_vms: api::is_deployed(cx).await?,
             other_coordinators: others.iter().filter(|node| is_coordinator(node)).count(),
+            has_storage_network: !settings.storage_network.is_empty(),
+            others,
         })
     }
 
