@@ -2,6 +2,7 @@
 
 use super::{Obstacle, PackageOrder, Sight, UpgradePhase, UpgradeStep, in_order};
 use crate::fence::{Fence, FencePhase};
+use crate::guard::Isolation;
 use crate::name::Name;
 use crate::node::Node;
 use crate::task::Subject;
@@ -52,6 +53,18 @@ pub fn obstacle(world: &World, sight: &Sight, node: &Node, reboot: bool) -> Opti
         return Some(Obstacle::new(why, "pvc cluster arm"));
     }
     turn_obstacle(world, sight, node, reboot)
+        .or_else(|| guard_obstacle(world, sight, &node.meta.name).filter(|_| reboot))
+}
+
+/// Why the host of this coordinator must not be away for long: the others are no majority, and guards stop their VMs without one.
+pub fn guard_obstacle(world: &World, sight: &Sight, name: &Name) -> Option<Obstacle> {
+    if !sight.voters.contains_key(name) || sight.voters.len() > 2 {
+        return None;
+    }
+    let mut others = world.nodes.values().filter(|other| other.meta.name != *name);
+    let guarded = &others.find(|other| other.spec.isolation == Isolation::Stop)?.meta.name;
+    let why = format!("without it there is no quorum, so the guard of node {guarded} would stop its VMs");
+    Some(Obstacle::new(why, format!("pvc node update {guarded} --isolation keep")))
 }
 
 /// The part of that which holds for all work on one host after the other. `reboot`: the host will be away.

@@ -24,7 +24,7 @@ use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
 use crate::task::{Subject, TaskKind, TaskState};
-use crate::upgrade::{Sight, in_order, turn_obstacle};
+use crate::upgrade::{Sight, guard_obstacle, in_order, turn_obstacle};
 use crate::world::World;
 
 const SUBJECT: &str = "cluster";
@@ -234,7 +234,10 @@ fn choose(draft: &mut Draft<'_>, change: &mut NetworkChange, sight: &Sight) -> S
     let (world, now) = (draft.world.clone(), draft.context.now);
     let Some(&node) = in_order(&world, sight, change.waiting.iter()).first() else { return String::new() };
     let name = &node.meta.name;
-    if let Some(obstacle) = turn_obstacle(&world, sight, node, true) {
+    // The daemon is stopped until the layout works.
+    let guard =
+        guard_obstacle(&world, sight, name).filter(|_| matches!(change.work, ChangeWork::Layout { .. }));
+    if let Some(obstacle) = turn_obstacle(&world, sight, node, true).or(guard) {
         if now.millis_since(change.since) > TURN_TIMEOUT_MS {
             fail(draft, change, name, format!("{}; {}", obstacle.why, obstacle.help));
         }

@@ -131,6 +131,23 @@ impl Site {
 }
 
 #[test]
+fn no_layout_takes_the_quorum_from_a_guard() {
+    let mut site = Site::new();
+    site.c.ok(UpdateNode {
+        name: name("hv2"),
+        schedulable: None,
+        on_return: None,
+        on_shutdown: None,
+        isolation: Some(crate::guard::Isolation::Stop),
+        expected_revision: 0,
+    });
+    site.c.ok(NetworkChange(ApplyLayout { layout: layout(), nodes: [name("hv1")].into() }));
+    let sight = Sight { voters: [(name("hv1"), true)].into(), ..Sight::default() };
+    site.c.ok(NetworkChange(Advance { sight: Box::new(sight), host: None }));
+    assert!(site.task().message.contains("the guard of node hv2"), "{}", site.task().message);
+}
+
+#[test]
 fn a_failed_host_stops_the_change_and_the_same_request_continues() {
     let mut site = Site { broken: "hv3", ..Site::new() };
     let task = site.run(apply(layout()));

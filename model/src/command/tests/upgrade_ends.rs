@@ -3,10 +3,11 @@
 use super::upgrading::Site;
 use crate::ceph_upgrade::CephPart::{self, Manager, Monitor, Osds};
 use crate::ceph_upgrade::{common_release, next, reboot_obstacle};
-use crate::command::Command::SetCephRestart;
+use crate::command::Command::{SetCephRestart, UpdateNode};
+use crate::guard::Isolation;
 use crate::task::TaskState;
 use crate::testing::{Cluster, name};
-use crate::upgrade::UpgradeOptions;
+use crate::upgrade::{Sight, UpgradeOptions};
 
 fn has(c: &mut Cluster, node: &str, version: &str, outdated: &[CephPart]) {
     let mut facts = c.world.nodes[&name(node)].status.facts.clone();
@@ -62,4 +63,29 @@ fn the_first_coordinator_that_can_renews_the_image_once() {
             site.hosts.iter().filter(|(_, host)| host.begun.len() == 2).map(|(node, _)| node.as_str());
         assert_eq!(Vec::from_iter(renewers), builders[..builders.len().min(1)]);
     }
+}
+
+#[test]
+fn no_reboot_takes_the_quorum_from_a_guard() {
+    let mut c = Cluster::newest(&["hv1", "hv2", "hv3"]);
+    let why = |c: &Cluster, voters: &[&str], reboot: bool| {
+        let voters = voters.iter().map(|voter| (name(voter), true)).collect();
+        let sight = Sight { voters, ..Sight::default() };
+        crate::upgrade::obstacle(&c.world, &sight, &c.world.nodes[&name("hv1")], reboot)
+            .map(|found| found.why)
+    };
+    assert_eq!(why(&c, &["hv1"], true), None);
+    c.ok(UpdateNode {
+        name: name("hv2"),
+        schedulable: None,
+        on_return: None,
+        on_shutdown: None,
+        isolation: Some(Isolation::Stop),
+        expected_revision: 0,
+    });
+    for voters in [&["hv1"][..], &["hv1", "hv3"]] {
+        assert!(why(&c, voters, true).is_some_and(|why| why.contains("the guard of node hv2")));
+        assert_eq!(why(&c, voters, false), None);
+    }
+    assert_eq!(why(&c, &["hv1", "hv2", "hv3"], true), None);
 }
