@@ -37,7 +37,10 @@ async fn install(places: &Places, order: &Accepted) -> Result<(), AptError> {
     if renewed.any() {
         return super::renewal::renew(places, renewed).await;
     }
-    apt::repair(places).await?;
+    // dpkg does not wait for its lock. apt-get does, and it fails if something is left to repair.
+    if let Err(error) = apt::repair(places).await {
+        tracing::warn!(%error, "dpkg has not finished earlier installations");
+    }
     if !order.install.is_empty() {
         tracing::info!(packages = apt::listed(&order.install), "installing");
         // Going back must not replace what it installs.

@@ -20,7 +20,7 @@ const TOOLS: [(&str, &str); 8] = [
   --listfiles) printf '/.\n/boot\n/boot/program\n/excluded\n' ;;
 esac"#,
     ),
-    ("dpkg", r#"echo "dpkg $*" >>"$here/said""#),
+    ("dpkg", r#"echo "dpkg $*" >>"$here/said"; [ ! -e "$here/locked" ]"#),
     (
         "apt-cache",
         r#"case $1 in
@@ -179,6 +179,15 @@ async fn an_order_survives_the_restart_of_the_daemon_and_is_carried_out_once() {
     let late = host.order(6, install("1")).await.unwrap_err();
     assert!(late.contains("order 6 is old: this host has accepted order 7 since"), "{late}");
     assert_eq!(host.said(), "", "nothing is done twice");
+}
+
+#[tokio::test]
+async fn a_held_lock_of_dpkg_stops_no_order() {
+    let host = Host::new();
+    host.write("tools/locked", "");
+    host.order(7, install("2")).await.expect("accepted");
+    host.unit_ends().await;
+    assert_eq!(host.state().await, (7, OrderState::Done));
 }
 
 #[tokio::test]
