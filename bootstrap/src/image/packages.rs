@@ -39,8 +39,8 @@ const PACKAGES: [&str; 22] = [
 /// For systems that people set up and log in to.
 const ACCESS_PACKAGES: [&str; 3] = ["cloud-init", "cloud-guest-utils", "openssh-server"];
 /// Hosts also have these, and what PVC's packages depend on.
-const HOST_PACKAGES: [&str; 7] =
-    ["busybox", "efibootmgr", "ethtool", "fdisk", "mdadm", "nfs-common", "openipmi"];
+const HOST_PACKAGES: [&str; 8] =
+    ["busybox", "efibootmgr", "ethtool", "fdisk", "mdadm", "nfs-common", "openipmi", "smartmontools"];
 /// So that a new host runs every VM, and can have OSDs and local pools. Debian's installer gives other hosts AppArmor too.
 const GUEST_PACKAGES: [&str; 10] = [
     "apparmor",

@@ -11,7 +11,7 @@ use super::ssh::{Input, Ssh};
 use crate::failure::{Exit, Failure};
 
 /// With what `pvcd` recommends.
-pub const NODE: &[&str] = &["pvcd", "pvc", "openipmi", "ovmf", "swtpm", "swtpm-tools"];
+pub const NODE: &[&str] = &["pvcd", "pvc", "openipmi", "ovmf", "smartmontools", "swtpm", "swtpm-tools"];
 pub const CEPH: &[&str] = &["ceph-mon", "ceph-mgr", "ceph-osd", "ceph-common", "qemu-block-extra"];
 pub const WEB: &[&str] = &["pvc-api", "pvc-web"];
 pub const IMAGES: &[&str] = &["mmdebstrap"];
@@ -168,6 +168,16 @@ fn file_of(directory: &Path, package: &str, architecture: &str) -> Result<PathBu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_gets_what_pvcd_recommends() {
+        let control = include_str!("../../../../debian/control");
+        let lines = control.lines().skip_while(|line| *line != "Recommends:").skip(1);
+        let recommended: Vec<&str> =
+            lines.map_while(|line| line.strip_prefix(' ')?.split([' ', ',']).next()).collect();
+        assert_eq!(recommended.len(), NODE.len() - 1);
+        assert!(recommended.iter().all(|package| NODE.contains(package)), "{recommended:?}");
+    }
 
     #[test]
     fn a_package_is_chosen_by_its_whole_name_and_the_architecture() {
