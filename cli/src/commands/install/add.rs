@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::disks::{self, Consent};
 use super::findings::Findings;
-use super::host::{Address, Host};
+use super::host::{Address, Host, Survey};
 use super::kept::Answers;
 use super::packages::{self, Source};
 use super::plan;
@@ -186,16 +186,29 @@ async fn wait_for_layout(pvc: &Pvc<'_>, name: &str) -> Result<(), Failure> {
 
 /// Whether another host has this one's name in the cluster. That needs `--replace`.
 async fn replaces(cx: &mut Context<'_>, host: &Host, is_allowed: bool) -> Result<bool, Failure> {
-    let subject = format!("node/{}", host.name());
     let exists = match cx.call(GetNodeRequest { name: host.name().to_owned(), ..Default::default() }).await {
         Ok(_) => true,
         Err(failure) if failure.exit == Exit::NotFound => false,
         Err(failure) => return Err(failure),
     };
+    takes_place(&host.survey, exists, is_allowed)
+}
+
+/// `exists`: the cluster has a node with the host's name.
+fn takes_place(survey: &Survey, exists: bool, is_allowed: bool) -> Result<bool, Failure> {
+    let subject = format!("node/{}", survey.hostname);
     match (exists, is_allowed) {
-        _ if host.survey.member.is_some() => Ok(false),
+        (false, _) if survey.member.as_ref().is_some_and(|member| member.node == survey.hostname) => {
+            Err(Failure::new(
+                Exit::Refused,
+                subject,
+                "it was removed from the cluster, and still has its old identity",
+            )
+            .help("run `pvc-bootstrap leave` on it first; `pvc-bootstrap rejoin` keeps its OSDs"))
+        }
+        _ if survey.member.is_some() => Ok(false),
         // The interrupted run may have created the node.
-        (true, false) if host.survey.is_joining => Ok(false),
+        (true, false) if survey.is_joining => Ok(false),
         (true, false) => {
             Err(Failure::new(Exit::Refused, subject, "another host has this name in the cluster").help(
                 "if that host is dead, use --replace; otherwise rename this one with `hostnamectl hostname`",
@@ -217,4 +230,19 @@ fn bmc_login(cx: &mut Context<'_>, add: &AddNode, host: &Host) -> Result<(String
         None => questions::bmc_password(cx)?,
     };
     Ok((user, password))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_host_that_was_removed_is_not_taken_for_a_member() {
+        let member = json!({"cluster": "pvc", "cluster_id": "c-1", "node": "hv2"});
+        let survey: Survey = serde_json::from_value(json!({"hostname": "hv2", "member": member})).unwrap();
+        assert_eq!(takes_place(&survey, true, false), Ok(false));
+        assert!(takes_place(&survey, false, false).unwrap_err().detail.contains("was removed"));
+    }
 }
