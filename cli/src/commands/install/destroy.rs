@@ -152,6 +152,9 @@ fn plan(name: &str, members: &[Member], living: Option<&Living<'_>>) -> Result<S
         "These stay: backups, volumes outside PVC's own Ceph, logs, the hosts' layouts, and the packages.\n",
     );
     let Some(living) = living else {
+        if !members.iter().any(|member| member.part.is_coordinator) {
+            text.push_str("warning: these hosts are only hypervisors. If the cluster still runs, it loses their VMs and OSDs\n");
+        }
         return Ok(text
             + "warning: the cluster does not answer, so it is not known whether it has further hosts and VMs\n\
                     warning: its backups can be read only with the keys that you have saved\n");
@@ -161,11 +164,8 @@ fn plan(name: &str, members: &[Member], living: Option<&Living<'_>>) -> Result<S
         let name = repository["meta"]["name"].as_str().unwrap_or_default();
         if repository["status"]["keySaved"] != true {
             let remedy = format!("save it: `pvc backup repository key {name}`, then `confirm-key`");
-            findings.add(
-                &format!("repository {name}"),
-                "only the cluster has the key of its backups",
-                remedy,
-            );
+            let problem = "only the cluster has the key of its backups";
+            findings.push(Failure::new(Exit::Refused, format!("repository/{name}"), problem).help(remedy));
         }
     }
     for node in list(&living.nodes["nodes"]) {
@@ -231,4 +231,52 @@ fn forget(cluster_id: &str) -> Result<(), Failure> {
         std::fs::remove_dir_all(credentials)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    async fn member(is_coordinator: bool) -> Member {
+        let part = Part {
+            cluster: "site".to_owned(),
+            cluster_id: "c-1".to_owned(),
+            node: "hv1".to_owned(),
+            is_coordinator,
+            disks: Vec::new(),
+            vms: Vec::new(),
+        };
+        Member { ssh: Ssh::connect("localhost").await.unwrap(), part }
+    }
+
+    fn living(nodes: &[&str], key_saved: bool) -> Living<'static> {
+        let node = |name: &&str| json!({"meta": {"name": name}, "status": {"reachability": "REACHABILITY_REACHABLE"}});
+        let nodes: Vec<Value> = nodes.iter().map(node).collect();
+        Living {
+            pvc: Pvc { on: None, connection: "site" },
+            name: "site".to_owned(),
+            nodes: json!({"nodes": nodes}),
+            vms: String::new(),
+            repositories: json!({"repositories": [{"meta": {"name": "nas"}, "status": {"keySaved": key_saved}}]}),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_key_that_only_the_cluster_has_stops_its_destruction() {
+        let members = [member(true).await];
+        assert!(plan("site", &members, Some(&living(&["hv1"], true))).is_ok());
+        let refusal = plan("site", &members, Some(&living(&["hv1"], false))).unwrap_err();
+        assert_eq!(refusal.subject, "repository/nas");
+    }
+
+    #[tokio::test]
+    async fn hypervisors_alone_are_refused_or_get_a_warning() {
+        let members = [member(false).await];
+        let refusal = plan("site", &members, Some(&living(&["hv1", "hv2"], true))).unwrap_err();
+        assert_eq!(refusal.subject, "host hv2");
+        assert!(plan("site", &members, None).unwrap().contains("only hypervisors"));
+        assert!(!plan("site", &[member(true).await], None).unwrap().contains("only hypervisors"));
+    }
 }

@@ -12,6 +12,11 @@ impl Findings {
         self.0.push(Failure::new(Exit::Refused, format!("host {host}"), problem).help(remedy));
     }
 
+    /// For what concerns no single host.
+    pub fn push(&mut self, failure: Failure) {
+        self.0.push(failure);
+    }
+
     /// Notes a failure, and goes on.
     pub fn take<T>(&mut self, outcome: Result<T, Failure>) -> Option<T> {
         outcome.map_err(|failure| self.0.push(failure)).ok()
