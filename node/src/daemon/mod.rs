@@ -166,6 +166,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     let (requests, request) = watch::channel(RoleRequest::default());
     let core = part.as_ref().map(|part| part.shared().core.clone());
     let networks = networks::start(&config, link.clone(), lease.clone(), role_view.clone(), core).await?;
+    layout::complete_kept();
     let host = HostCalls::new(host_service::Deps {
         meter: Default::default(),
         config_path: config_path.to_owned(),

@@ -72,6 +72,16 @@ pub fn trial_config(config: &DaemonConfig) -> PathBuf {
     config.guard_dir.join("layout/pvcd.toml")
 }
 
+/// Adds what a layout lacks that an earlier release has kept.
+pub fn complete_kept() {
+    if system::is_service()
+        && !networkd::kept_devices().is_empty()
+        && let Err(error) = networkd::override_netplan(Path::new("/"))
+    {
+        tracing::warn!(%error, "each boot may wait two minutes for the devices that netplan names");
+    }
+}
+
 impl Layouts {
     pub fn new(config: DaemonConfig, config_path: &Path) -> Self {
         Layouts { config, config_path: config_path.to_owned(), accepting: Mutex::default() }

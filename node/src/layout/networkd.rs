@@ -16,8 +16,8 @@ const KEPT: (&str, &str) = ("/etc/systemd/network", "01-pvc-");
 const HEAD: &str = "# Written by PVC from this node's layout. The next layout replaces it.\n";
 /// Disables a file in /etc from /run: no host has this name.
 const DISABLE: &str = "[Match]\nHost=pvc-layout-trial.invalid\n";
-const NETPLAN: &str = "/etc/netplan";
-const WAIT_ONLINE_DROP_INS: &str = "/etc/systemd/system/systemd-networkd-wait-online.service.d";
+const NETPLAN: &str = "etc/netplan";
+const WAIT_ONLINE_DROP_INS: &str = "etc/systemd/system/systemd-networkd-wait-online.service.d";
 /// Undoes netplan's drop-in, with which each boot would wait two minutes for an address on a NIC that has become a port.
 const WAIT_ONLINE: &str = "[Service]\nExecStart=\nExecStart=/lib/systemd/systemd-networkd-wait-online\n";
 
@@ -146,14 +146,21 @@ pub(super) fn end_trial() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Does nothing on a host without netplan, or with the drop-in.
+pub(super) fn override_netplan(root: &Path) -> anyhow::Result<()> {
+    let folder = root.join(WAIT_ONLINE_DROP_INS);
+    let file = folder.join("20-pvc.conf");
+    if root.join(NETPLAN).is_dir() && !file.exists() {
+        durable_file::make_directory(&folder, 0o755)?;
+        durable_file::write(&file, format!("{HEAD}{WAIT_ONLINE}").as_bytes(), 0o644)?;
+    }
+    Ok(())
+}
+
 /// All files are on the disk before the first one counts, so that a power cut hardly finds a mixture of two layouts.
 pub(super) fn keep(files: &BTreeMap<String, String>) -> anyhow::Result<()> {
     let path = |name: &str, suffix: &str| format!("{}/{}{name}{suffix}", KEPT.0, KEPT.1);
-    if Path::new(NETPLAN).is_dir() {
-        let folder = Path::new(WAIT_ONLINE_DROP_INS);
-        durable_file::make_directory(folder, 0o755)?;
-        durable_file::write(&folder.join("20-pvc.conf"), format!("{HEAD}{WAIT_ONLINE}").as_bytes(), 0o644)?;
-    }
+    override_netplan(Path::new("/"))?;
     durable_file::make_directory(Path::new(KEPT.0), 0o755)?;
     for (name, text) in files {
         durable_file::write(Path::new(&path(name, ".new")), text.as_bytes(), 0o644)?;
@@ -165,4 +172,20 @@ pub(super) fn keep(files: &BTreeMap<String, String>) -> anyhow::Result<()> {
         fs::remove_file(path(&name, ""))?;
     }
     Ok(fs::File::open(KEPT.0)?.sync_all()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_with_netplan_gets_the_drop_in() {
+        let root = tempfile::tempdir().unwrap();
+        let file = root.path().join(WAIT_ONLINE_DROP_INS).join("20-pvc.conf");
+        override_netplan(root.path()).unwrap();
+        assert!(!file.exists());
+        fs::create_dir_all(root.path().join(NETPLAN)).unwrap();
+        override_netplan(root.path()).unwrap();
+        assert!(fs::read_to_string(&file).unwrap().ends_with(WAIT_ONLINE));
+    }
 }
