@@ -87,7 +87,7 @@ fn judge_virtualization(wanted: VirtType, cpuinfo: &str, has_kvm: bool, architec
             format!("PVC runs VMs only on amd64 hosts, and this one is {architecture}"),
         )
         .help(
-            "for a coordinator without VMs, use --force, and then `pvc node update NODE --schedulable false`",
+            "for a coordinator without VMs, use --force, and then `pvc node update NODE --schedulable off`",
         );
     }
     match (wanted, has_kvm) {

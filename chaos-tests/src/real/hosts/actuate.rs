@@ -196,9 +196,13 @@ pub fn words(order: &AdminCommand) -> Result<Words, String> {
             words.extend(stop_unmovable.then(|| "--stop-unmovable".to_owned()));
             unwaited(words)
         }
-        Command::UpdateNode { name, schedulable: Some(schedulable), .. } => {
-            words_of(["node", "update", name.as_str(), "--schedulable", &schedulable.to_string()])
-        }
+        Command::UpdateNode { name, schedulable: Some(schedulable), .. } => words_of([
+            "node",
+            "update",
+            name.as_str(),
+            "--schedulable",
+            if *schedulable { "on" } else { "off" },
+        ]),
         Command::Disarm { reason } => words_of(["cluster", "disarm", "--reason", reason]),
         Command::Arm => words_of(["cluster", "arm"]),
         Command::ReleaseBrake => words_of(["cluster", "release-brake", "-y"]),
