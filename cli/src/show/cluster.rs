@@ -135,7 +135,7 @@ fn disks(status: &ClusterStatus) -> Vec<String> {
         };
         let checkpoint = match health.checkpoint_age_seconds {
             Some(age) => format!("checkpoint {} {age:.0} s ago", health.checkpoint),
-            None => format!("checkpoint {} before its start", health.checkpoint),
+            None => format!("checkpoint {}, from before the daemon started", health.checkpoint),
         };
         let mib = |bytes: u64| bytes >> 20;
         format!(

@@ -81,7 +81,7 @@ fn recommendations(world: &World) -> Vec<String> {
             !world.has_strict_roles(),
             "keep console logs and user-data from viewers: pvc cluster set --strict-roles on",
         ),
-        (world.notifiers.is_empty(), "nobody is told of faults: pvc notify add --help"),
+        (world.notifiers.is_empty(), "no notifier sends faults: pvc notify add --help"),
     ];
     let is_possible = world.level() >= pvc_model::feature::ACCESS;
     let applying = all.into_iter().filter(|(applies, _)| *applies && is_possible);

@@ -2,7 +2,7 @@
 
 use super::fields::{self, differences, word};
 use super::{Said, because, said};
-use crate::fence::{Fence, FencePhase};
+use crate::fence::{Fence, FencePhase, Proof, ProofKind};
 use crate::leaving::Leaving;
 use crate::node::{NetworkHealth, Node, NodeRole, NodeSpec, Reachability};
 
@@ -130,6 +130,15 @@ fn shutdown(was: Option<&Leaving>, is: Option<&Leaving>) -> Option<Said> {
     Some(said("shutdown", text))
 }
 
+fn evidence(proof: &Proof) -> String {
+    match proof.kind {
+        ProofKind::Power => "its BMC reports that the power is off".to_owned(),
+        ProofKind::Storage => "the storage blocks it".to_owned(),
+        ProofKind::Lease => "its lease has expired, so its guard has stopped its VMs".to_owned(),
+        ProofKind::Operator => format!("{} has confirmed that it is off", proof.by),
+    }
+}
+
 fn fence(was: Option<&Fence>, is: Option<&Fence>) -> Option<Said> {
     let phase = |fence: Option<&Fence>| fence.map(|fence| (fence.epoch, fence.phase));
     if phase(was) == phase(is) {
@@ -139,10 +148,7 @@ fn fence(was: Option<&Fence>, is: Option<&Fence>) -> Option<Said> {
         (_, Some(fence)) => match fence.phase {
             FencePhase::Fencing => format!("its fence began{}", because(&fence.reason)),
             FencePhase::Fenced => {
-                let by = |proof: &crate::fence::Proof| {
-                    format!(", proven by {} ({})", proof.kind.as_str(), proof.by)
-                };
-                format!("it is fenced{}", fence.proof.as_ref().map(by).unwrap_or_default())
+                format!("it is fenced{}", because(&fence.proof.as_ref().map(evidence).unwrap_or_default()))
             }
             FencePhase::Returned => "it is back from its fence, and runs no VM".to_owned(),
         },

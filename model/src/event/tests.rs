@@ -72,7 +72,7 @@ fn a_fence_is_told_of_the_node_and_of_its_vms() {
     c.ok(Command::AcceptProof { node: name("hv2"), epoch: 1, kind: ProofKind::Power });
     let told = c.events_of(hv2);
     assert_eq!(told[..2], ["contact: it became unreachable", "fence: its fence began: it is unreachable"]);
-    assert!(told[2].starts_with("fence: it is fenced, proven by power ("), "{told:?}");
+    assert_eq!(told[2], "fence: it is fenced: its BMC reports that the power is off");
     assert_eq!(vm(&mut c, "a")[..1], ["placement: it is placed on hv1, after hv2, which was fenced"]);
     assert_eq!(
         c.world.node(&name("hv2")).unwrap().status.fence.as_ref().map(|f| f.phase),

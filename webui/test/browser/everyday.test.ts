@@ -83,7 +83,7 @@ test("a day's work in the web interface", async (context) => {
       context.after(() => server.close().closeAllConnections());
       const { address, port } = server.address() as AddressInfo;
       await tab.visit('/cluster');
-      await tab.sees('Nobody is told of faults');
+      await tab.sees('No notifier sends faults');
       await tab.visit('/cluster/notifications');
       await tab.press('Add webhook');
       await page.getByText('More options').click();
