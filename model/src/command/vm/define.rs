@@ -22,7 +22,7 @@ use crate::rejection::{Rejection, RejectionKind};
 use crate::storage;
 use crate::task::{Subject, Task, TaskKind};
 use crate::vm::{Disk, DiskBus, LeavingDisk, Mac, Nic, NicChange, Power, Vm, VmSpec};
-use crate::volume::Volume;
+use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
 
 /// Changes of a VM's spec. Unset fields stay unchanged.
@@ -142,6 +142,7 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
     let disks = if live { &old.spec.disks } else { &vm.spec.disks };
     if live {
         let gone = old.spec.disks.iter().filter(|disk| !disk.cdrom && !has_volume(&vm.spec, &disk.volume));
+        let gone = gone.filter(|disk| !is_unfinished(world, &disk.volume));
         let leaving =
             |disk: &Disk| LeavingDisk { volume: disk.volume.clone(), removal: draft.context.draw_uid() };
         vm.leaving_disks.extend(gone.map(leaving).collect::<Vec<_>>());
@@ -247,6 +248,12 @@ fn can_change_live(world: &World, vm: &Vm, new: &VmSpec) -> bool {
         && (first(old).is_none() || first(old) == first(new))
         && old.disks.iter().all(fits)
         && new.disks.iter().all(|disk| disk.cdrom || has(old, disk) || plugged(disk))
+}
+
+/// No guest has had this volume, and no node finds it in its pool.
+fn is_unfinished(world: &World, volume: &Name) -> bool {
+    let phase = world.volumes.get(volume).map(|volume| volume.status.phase);
+    matches!(phase, Some(VolumePhase::Creating | VolumePhase::Failed))
 }
 
 fn has_volume(spec: &VmSpec, volume: &Name) -> bool {

@@ -161,3 +161,15 @@ fn no_vm_starts_between_the_copy_of_its_disk_and_the_exchange() {
     c.put(Object::Volume(copy));
     assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "disk-not-copied");
 }
+
+#[test]
+fn a_disk_that_is_removed_before_its_hot_plug_is_free_at_once() {
+    let mut c = running(false);
+    let task =
+        begin(&mut c, CreateVolume { name: name("extra"), spec: VolumeSpec::new(name("shared"), MIB) });
+    add_disk(&mut c, disk("extra", 0));
+    c.ok(changed(&c, |spec| spec.disks.truncate(1)));
+    assert!(c.vm("a").leaving_disks.is_empty());
+    c.ok(CancelTask { name: task.clone() });
+    assert_eq!(settle(&mut c, &task).0, Cancelled);
+}
