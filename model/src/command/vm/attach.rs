@@ -46,7 +46,11 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm, volu
     let Some(volume) = draft.world.volumes.get(volume).filter(|_| is_wanted).cloned() else {
         return draft.end_task(name, TaskState::Cancelled, "the disk was removed meanwhile");
     };
+    let is_cd = vm.spec.disks.iter().any(|disk| disk.cdrom && disk.volume == volume.meta.name);
     let (state, message) = match volume.status.phase {
+        VolumePhase::Ready if is_cd && vm.migration.is_some() => {
+            return draft.set_stage(name, 0, "waits for the end of the VM's migration");
+        }
         VolumePhase::Ready => {
             // Its node gets the disk with this change.
             draft.put_vm(Vm { intent: vm.intent + u64::from(vm.should_run()), ..vm.clone() });

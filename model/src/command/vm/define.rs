@@ -137,6 +137,10 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
         };
         let mode = if volumes(&vm) == volumes(old) { Mode::Shared } else { Mode::Exclusive };
         draft.require(&[mode.vm(old.uid(), VmPart::Disks)])?;
+        // The target of a migration leaves the drives as the guest brings them.
+        if cds(&vm.spec) != cds(&old.spec) {
+            draft.require(&[Mode::Shared.vm(old.uid(), VmPart::Place)])?;
+        }
     }
     let live = !old.is_proven_off() && can_change_live(world, old, &vm.spec);
     let disks = if live { &old.spec.disks } else { &vm.spec.disks };
@@ -254,6 +258,10 @@ fn can_change_live(world: &World, vm: &Vm, new: &VmSpec) -> bool {
 fn is_unfinished(world: &World, volume: &Name) -> bool {
     let phase = world.volumes.get(volume).map(|volume| volume.status.phase);
     matches!(phase, Some(VolumePhase::Creating | VolumePhase::Failed))
+}
+
+fn cds(spec: &VmSpec) -> Vec<&Name> {
+    spec.disks.iter().filter(|disk| disk.cdrom).map(|disk| &disk.volume).collect()
 }
 
 fn has_volume(spec: &VmSpec, volume: &Name) -> bool {

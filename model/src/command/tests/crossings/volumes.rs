@@ -173,3 +173,18 @@ fn a_disk_that_is_removed_before_its_hot_plug_is_free_at_once() {
     c.ok(CancelTask { name: task.clone() });
     assert_eq!(settle(&mut c, &task).0, Cancelled);
 }
+
+#[test]
+fn no_cd_changes_during_a_live_migration() {
+    let mut c = running(false);
+    let image = VolumeSpec { image: true, ..VolumeSpec::new(name("shared"), MIB) };
+    begin(&mut c, CreateVolume { name: name("iso"), spec: image });
+    let insert = add_disk(&mut c, Disk { cdrom: true, read_only: true, ..disk("iso", 0) });
+    let migration = begin(&mut c, MigrateVm { name: name("a"), node: None, method: None });
+    let eject = changed(&c, |spec| spec.disks.truncate(1));
+    assert_eq!(c.rule(eject), "vm-busy");
+    assert_eq!(settle(&mut c, &insert).0, Running);
+    c.ok(CancelTask { name: migration });
+    assert_eq!(settle(&mut c, &insert).0, Succeeded);
+    c.ok(changed(&c, |spec| spec.disks.truncate(1)));
+}
