@@ -152,12 +152,14 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
 
 /// The shutdown has ended the node's flush, and the node will start no VM when its host is back.
 fn start_elsewhere(draft: &mut Draft<'_>, vm: &Name, node: &Name) {
-    if draft.world.local_volumes(&draft.world.vms[vm]).next().is_some() {
+    let old = &draft.world.vms[vm];
+    // The recovery would not place it, and `node ready` starts no VM that waits for the recovery.
+    if !old.spec.recover || draft.world.local_volumes(old).next().is_some() {
         return;
     }
     let reason = format!("node {node} was shut down during its maintenance");
     let waits = Some(Waiting { reason, since: draft.context.now });
-    let vm = Vm { waits, ..Vm::clone(&draft.world.vms[vm]) };
+    let vm = Vm { waits, ..Vm::clone(old) };
     draft.put_vm(vm);
 }
 

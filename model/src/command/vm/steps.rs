@@ -239,17 +239,19 @@ fn by_shutdown(draft: &mut Draft<'_>, task: &Task, vm: &Vm, to: &Name, permanent
 /// Ends a migration by shutdown whose target can't take the VM any more. The VM is off.
 fn stay(draft: &mut Draft<'_>, task: &Task, vm: &Vm, why: &str) {
     let source = vm.placement.as_ref().and_then(|placement| draft.world.nodes.get(&placement.node));
+    // It starts no VM when its host is back.
+    let is_flushed = source.is_some_and(|source| source.spec.maintenance);
     let mut vm = vm.clone();
     let outcome = if source.is_some_and(|source| source.status.leaving.is_none()) {
         vm.release = false;
         vm.boot_generation += 1;
         vm.intent += 1;
         "it starts again where it was"
-    } else if plan::place(&draft.world, &vm, None).is_ok() {
+    } else if vm.spec.recover && (is_flushed || plan::place(&draft.world, &vm, None).is_ok()) {
         vm.waits = Some(Waiting { reason: why.to_owned(), since: draft.context.now });
         "it starts on another node"
     } else {
-        "it starts when its host is back"
+        "it starts when its node accepts VMs again"
     };
     draft.put_vm(vm);
     draft.end_task(&task.meta.name, TaskState::Failed, format!("{why}; {outcome}"));

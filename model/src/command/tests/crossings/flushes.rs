@@ -122,6 +122,39 @@ fn a_shutdown_of_the_cluster_during_a_flush_leaves_no_vm_off() {
 }
 
 #[test]
+fn a_vm_that_a_shutdown_meets_during_a_flush_starts_elsewhere_or_when_its_node_is_ready() {
+    for (method, recover) in [
+        (MigrationMethod::Shutdown, true),
+        (MigrationMethod::Shutdown, false),
+        (MigrationMethod::Live, false),
+    ] {
+        let mut c = running(false);
+        c.ok(changed(&c, |spec| {
+            spec.migration_method = method;
+            spec.recover = recover;
+        }));
+        c.ok(flush(false));
+        c.ok(ShutDownCluster { grace_seconds: 5 });
+        let shutdown = c.world.cluster_shutdown().unwrap().0.meta.name.clone();
+        let advance_all = |c: &mut Cluster| {
+            let tasks = c.world.running_node_tasks().chain(c.world.running_moves());
+            let tasks: Vec<Name> = tasks.map(|task| task.meta.name.clone()).collect();
+            for name in tasks {
+                c.ok(AdvanceTask { name });
+            }
+        };
+        advance_all(&mut c);
+        advance_all(&mut c);
+        c.sees("a", ObservedPhase::Stopped);
+        c.ok(CancelTask { name: shutdown });
+        c.ok(Recover);
+        assert_eq!(c.vm("a").should_run(), recover, "{method:?}");
+        c.ok(ReadyNode { node: name("hv1"), no_return: true });
+        assert!(c.vm("a").should_run(), "{method:?}");
+    }
+}
+
+#[test]
 fn a_flush_does_not_wait_for_an_upload_that_has_paused() {
     let mut c = Cluster::newest(&["hv1", "hv2"]);
     c.ok(CreateVolume { name: name("late"), spec: VolumeSpec::new(name("shared"), MIB) });
