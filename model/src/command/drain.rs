@@ -147,7 +147,8 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
     if draft.is_full() {
         return;
     }
-    let left = guests_on(&draft.world, of);
+    // A VM that is off for its migration starts here again if its target has failed.
+    let left = guests_on(&draft.world, of).max(moving);
     if left > 0 {
         let mut message =
             format!("VMs still here: {left} of {}; moving: {}", total.max(left), moving + moves.begun);

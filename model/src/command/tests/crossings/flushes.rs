@@ -205,3 +205,20 @@ fn the_backup_of_a_vm_that_is_off_for_a_flush_is_refused_with_a_remedy() {
     c.sees("a", ObservedPhase::Stopped);
     c.ok(back_up());
 }
+
+#[test]
+fn a_flush_does_not_end_while_a_migration_by_shutdown_may_start_its_vm_there_again() {
+    let mut c = running(false);
+    c.ok(changed(&c, |spec| spec.migration_method = MigrationMethod::Shutdown));
+    c.ok(flush(false));
+    let task = c.world.running_node_tasks().next().unwrap().meta.name.clone();
+    // As after a report whose decision takes the step of the flush first.
+    let mut vm = c.vm("a");
+    let seen = vm.observed.as_mut().unwrap();
+    seen.phase = ObservedPhase::Stopped;
+    seen.seen_intent = vm.intent;
+    c.put(Object::Vm(vm));
+    assert_eq!(settle(&mut c, &task).0, Running);
+    c.ok(AdvanceTask { name: c.vm("a").task.unwrap() });
+    assert_eq!(settle(&mut c, &task).0, Succeeded);
+}
