@@ -297,6 +297,12 @@ pub(in crate::command) fn advance(
     if let Some(why) = failure.as_mut().filter(|_| !rolled_back.is_empty()) {
         why.push_str(&format!("; only these disks were rolled back: {rolled_back}"));
     }
+    // A VM gets them before its disks are rolled back.
+    let has_settings =
+        act == Act::RollBack && draft.world.recorded_snapshot(task.subject.uid(), snapshot).is_some();
+    if let Some(why) = failure.as_mut().filter(|_| has_settings) {
+        why.push_str("; the VM now has the snapshot's settings, without any disks that were added later");
+    }
     for volume in volumes {
         let mut volume = Volume::clone(&volume);
         volume.status.task = None;

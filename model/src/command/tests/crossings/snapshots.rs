@@ -110,7 +110,9 @@ fn a_rollback_that_has_no_room_to_begin_leaves_the_vm_able_to_start() {
         status.roll_back.as_mut().unwrap().phase = RollBackPhase::NotBegun;
         status.reason = "pool shared is full".into();
     });
-    assert_eq!(settle(&mut c, &task), (Failed, "pool shared is full".to_owned()));
+    let (state, message) = settle(&mut c, &task);
+    assert_eq!(state, Failed);
+    assert!(message.starts_with("pool shared is full; the VM now has the snapshot's settings"), "{message}");
     assert_eq!(c.world.volumes[&name("root")].status.snapshots.len(), 1);
     c.ok(StartVm { name: name("a"), node: None });
 }
