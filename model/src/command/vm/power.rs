@@ -170,6 +170,11 @@ pub(in crate::command) fn restart(
         return Err(Rejection::precondition("vm-must-run", old.subject(), detail)
             .help(format!("pvc vm start {name}")));
     }
+    if let Some(waits) = &old.waits {
+        let detail = format!("it waits for a node: {}", waits.reason);
+        return Err(Rejection::precondition("vm-must-run", old.subject(), detail)
+            .help(format!("pvc vm start {name}")));
+    }
     let mut vm = Vm::clone(old);
     settle_machine(world, &mut vm);
     vm.off_grace_seconds = grace(old, grace_seconds)?;

@@ -1,6 +1,6 @@
 //! Flushes and shutdowns that meet other operations.
 
-use super::{add_disk, changed, flush, running, take_snapshot, worker_reports};
+use super::{add_disk, changed, flush, host_dies, running, take_snapshot, worker_reports};
 use crate::command::Command::*;
 use crate::command::tests::backups::{back_up, with_repository};
 use crate::command::tests::saved_vms::{MIB, begin, settle};
@@ -221,4 +221,13 @@ fn a_flush_does_not_end_while_a_migration_by_shutdown_may_start_its_vm_there_aga
     assert_eq!(settle(&mut c, &task).0, Running);
     c.ok(AdvanceTask { name: c.vm("a").task.unwrap() });
     assert_eq!(settle(&mut c, &task).0, Succeeded);
+}
+
+#[test]
+fn no_restart_holds_a_vm_that_waits_to_be_started_by_hand() {
+    let mut c = running(false);
+    c.ok(changed(&c, |spec| spec.recover = false));
+    host_dies(&mut c, "hv1");
+    assert_eq!(c.rule(RestartVm { name: name("a"), grace_seconds: 0 }), "vm-must-run");
+    c.ok(StartVm { name: name("a"), node: None });
 }
