@@ -10,6 +10,7 @@ use crate::command::storage::volume_checks::{check_cache, refuse_overlay, requir
 use crate::name::Name;
 use crate::plan;
 use crate::rejection::{Rejection, RejectionKind};
+use crate::task::TaskKind;
 use crate::vm::{Disk, Power, Vm, VmSpec};
 use crate::volume::{CloneSource, Volume, VolumePhase, VolumeSpec};
 use crate::world::World;
@@ -120,6 +121,9 @@ pub(in crate::command) fn provide(
     for disk in &vm.spec.disks {
         let pool = draft.world.pool_of(disk);
         check_cache(&draft.world, disk, &pool)?;
+        if let Some(next) = next_pool(&draft.world, &disk.volume) {
+            check_cache(&draft.world, disk, next)?;
+        }
         refuse_leftover(&draft.world, old, vm, disk)?;
         refuse_smaller(&draft.world, old, vm, disk)?;
         if !draft.world.volumes.contains_key(&disk.volume) {
@@ -142,6 +146,15 @@ pub(in crate::command) fn provide(
     let had = old.map(volumes).unwrap_or_default();
     let attach = |volume| Mode::Exclusive.volume(volume, VolumePart::Attachment);
     draft.require(&had.symmetric_difference(&volumes(vm)).map(attach).collect::<Vec<_>>())
+}
+
+/// The pool to which the volume is being moved.
+fn next_pool<'w>(world: &'w World, volume: &Name) -> Option<&'w Name> {
+    let task = world.volumes.get(volume)?.status.task.as_ref()?;
+    match &world.tasks.get(task)?.kind {
+        TaskKind::VolumeMove { pool } => Some(pool),
+        _ => None,
+    }
 }
 
 /// A disk that is to be a copy never gets an older volume that only has its name.

@@ -7,9 +7,10 @@ use crate::command::Command::*;
 use crate::command::tests::backups::{back_up, with_repository};
 use crate::command::tests::saved_vms::{MIB, begin, settle};
 use crate::command::{BackupCommand, RestoredVm};
+use crate::pool::{PoolKind, PoolSpec};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::{Disk, ObservedPhase, Power, VmSpec};
+use crate::vm::{Disk, DiskCache, ObservedPhase, Power, VmSpec};
 use crate::volume::{VolumePhase, VolumeSpec};
 use crate::world::Violation;
 
@@ -187,4 +188,16 @@ fn no_cd_changes_during_a_live_migration() {
     c.ok(CancelTask { name: migration });
     assert_eq!(settle(&mut c, &insert).0, Succeeded);
     c.ok(changed(&c, |spec| spec.disks.truncate(1)));
+}
+
+#[test]
+fn a_disk_gets_no_writeback_cache_while_it_moves_to_a_shared_directory() {
+    let mut c = running(true);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let spec = PoolSpec { kind: PoolKind::Directory, path: "/srv/nfs".into(), nodes: [].into() };
+    c.ok(CreatePool { name: name("nfs"), spec });
+    c.ok(MoveVolume { name: name("root"), pool: name("nfs"), expected_revision: 0 });
+    let cached = changed(&c, |spec| spec.disks[0].cache = Some(DiskCache::Writeback));
+    assert_eq!(c.rule(cached), "cache-safe");
 }
