@@ -1,6 +1,7 @@
 """Operations that meet, where real QEMU or a real file system decides. `model::command::tests::crossings` has the rules."""
 
 import os
+import shutil
 import signal
 
 import pytest
@@ -10,6 +11,27 @@ from rig.disks import MIB, make_disk
 from rig.process import pvc, refused, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.root]
+
+SHARED = "/var/lib/pvc/volumes/shared"
+# The first process of a guest whose agent needs longer to freeze than pvcd waits.
+SLOW_AGENT = r"""#!/bin/busybox sh
+export PATH=/bin
+mount -t devtmpfs dev /dev
+for module in $(cat /mod/order); do insmod "/mod/$module.ko"; done
+until port=$(ls /dev/vport*p1); do sleep 1; done
+exec 3<>"$port"
+echo "agent: ready"
+while :; do
+  read -r request <&3 || continue
+  case $request in
+    *guest-sync*) answer=$(echo "$request" | tr -dc 0-9) ;;
+    *fsfreeze-freeze*) sleep 65; echo "agent: frozen"; answer=1 ;;
+    *fsfreeze-thaw*) echo "agent: thawed"; answer=1 ;;
+    *) answer={} ;;
+  esac
+  echo "{\"return\":$answer}" >&3
+done
+"""
 
 
 def start(vm, disk):
@@ -58,3 +80,26 @@ def test_a_vm_migrates_and_restarts_while_its_new_disk_is_uploaded(start_cluster
         assert upload.wait() == 0
     image = os.path.basename(hosts.image("late"))
     wait_for("the hot-plug", lambda: image in hosts.local("exec hv2 virsh domblklist db"), within=60)
+
+
+def with_program(initramfs, name, text):
+    """The kernel unpacks all cpio archives that follow each other."""
+    fields = (1, 0o100755, 0, 0, 1, 0, len(text), 0, 0, 0, 0, len(name) + 1, 0)
+    for part in ("070701" + "".join(f"{field:08x}" for field in fields) + name + "\0", text):
+        initramfs += part.encode()
+        initramfs += bytes(-len(initramfs) % 4)
+    return initramfs
+
+
+def test_a_guest_runs_on_after_a_freeze_that_has_outlasted_its_backup(start_cluster, guest):
+    hosts = start_cluster("--hosts 1")
+    shutil.copy(guest / "vmlinuz", hosts.folder / "shared")
+    initramfs = with_program((guest / "initramfs.cpio").read_bytes(), "agent", SLOW_AGENT)
+    (hosts.folder / "shared" / "initramfs.cpio").write_bytes(initramfs)
+    boot = f"--kernel {SHARED}/vmlinuz --initrd {SHARED}/initramfs.cpio"
+    pvc(f"vm create db --vcpus 1 --memory 160M --disk db:4M {boot} --start --cmdline", "console=ttyS0 quiet rdinit=/agent")
+    pvc(f"backup repository add vault --directory {SHARED}/vault")
+    wait_for("its agent", lambda: "agent: ready" in pvc("vm log db", text=True), every=1)
+    refused("backup create db", "hold the guest")
+    wait_for("the thaw", lambda: "agent: thawed" in pvc("vm log db", text=True), within=40, every=1)
+    wait_for("a running guest", lambda: hosts.local("exec hv1 virsh domstate db").strip() == "running", within=20)

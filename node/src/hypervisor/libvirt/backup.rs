@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use pvc_model::Uid;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use virt::domain::Domain;
 use virt::error::Error;
 use virt::sys;
@@ -156,14 +157,22 @@ fn runs(domain: &Domain) -> Result<bool, CallError> {
     Ok(domain.get_state()?.0 == sys::VIR_DOMAIN_RUNNING)
 }
 
-/// Keeps the guest from writing until [`release`]. If this daemon dies meanwhile, the next one releases it.
-pub(super) fn hold(domain: &Domain) -> Result<(), CallError> {
+/// Keeps the guest from writing until [`release`]. If this daemon dies meanwhile, the next one releases it. `abandoned`: the
+/// caller no longer waits, and would not release it.
+pub(super) fn hold(domain: &Domain, abandoned: &CancellationToken) -> Result<(), CallError> {
     clear(domain)?;
     if runs(domain)? {
         mark(domain, STANDS)?;
         freeze(domain);
         // Not all that a guest writes is in a file system.
-        domain.suspend()?;
+        let suspended = domain.suspend();
+        if suspended.is_err() || abandoned.is_cancelled() {
+            // A release that came too early may have removed the mark, which `clear` needs.
+            go_on(domain)?;
+            thaw(domain);
+            remove_mark(domain);
+        }
+        suspended?;
     }
     Ok(())
 }

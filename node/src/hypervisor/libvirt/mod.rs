@@ -48,6 +48,7 @@ use pvc_model::{Name, Uid};
 use tokio::net::UnixStream;
 use tokio::sync::{RwLock, watch};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use virt::domain::Domain;
 use virt::error::ErrorNumber;
 use virt::secret::Secret;
@@ -301,7 +302,18 @@ impl Hypervisor for Libvirt {
     }
 
     async fn hold(&self, uid: Uid) -> Result<(), HypervisorError> {
-        self.change_disks("hold the guest", uid, backup::hold).await
+        // A freeze has no timeout, so the call may continue after its deadline, or after this future is dropped.
+        let abandoned = CancellationToken::new();
+        let waiting = abandoned.clone().drop_guard();
+        let hold = move |domain: &Domain| backup::hold(domain, &abandoned);
+        let held = self.change_disks("hold the guest", uid, hold).await;
+        drop(waiting);
+        if held.as_ref().is_err_and(HypervisorError::outcome_unknown)
+            && let Err(error) = self.release(uid).await
+        {
+            tracing::warn!(%uid, %error, "could not release a guest whose snapshot has timed out");
+        }
+        held
     }
 
     async fn release(&self, uid: Uid) -> Result<(), HypervisorError> {
