@@ -1,4 +1,5 @@
-//! `pvcd guard`, the guard's process. One thread only checks the time and strikes. The main thread answers the daemon.
+//! `pvcd guard`, the guard's process. One thread only checks the time and strikes, and one rehearses the search for
+//! guests. The main thread answers the daemon.
 //!
 //! The process uses no cluster configuration, no network and no database. It needs only the clock, libvirt's state
 //! files and the watchdog, if there is one.
@@ -11,7 +12,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use super::emulators::Dying;
 use super::memory::Memory;
@@ -131,6 +131,8 @@ pub fn run(options: Options) -> anyhow::Result<()> {
             .name("guard".into())
             .spawn(move || strike_in_time(&post, &state, &over))?
     };
+    let state = options.libvirt_state.clone();
+    std::thread::Builder::new().name("rehearsal".into()).spawn(move || rehearse(&state))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let served = runtime.block_on(serve(&options.run_dir, &post, &options.libvirt_state));
     over.store(true, Ordering::Relaxed);
@@ -152,7 +154,6 @@ fn only_one(run_dir: &Path) -> anyhow::Result<File> {
 
 /// Checks the time again and again, and ends this host's guests when they must stop.
 fn strike_in_time(post: &Mutex<Post>, state: &Path, over: &AtomicBool) {
-    let mut rehearsed = Instant::now();
     let mut dying = Dying::default();
     while !over.load(Ordering::Relaxed) {
         let action = post.lock().watch.action(since_boot());
@@ -161,13 +162,18 @@ fn strike_in_time(post: &Mutex<Post>, state: &Path, over: &AtomicBool) {
             GuardAction::Watch => post.lock().pet(),
             GuardAction::Strike => strike(post, state, &mut dying),
         }
-        if action != GuardAction::Strike && rehearsed.elapsed() >= REHEARSE_EVERY {
-            rehearsed = Instant::now();
-            if let Err(error) = emulators::emulators(state) {
-                tracing::error!(%error, "could not find the VMs of this host");
-            }
-        }
         std::thread::sleep(TICK);
+    }
+}
+
+/// Not on the thread that pets the watchdog: reading a command line waits for the lock of that process's memory map, which a large
+/// guest can hold for seconds.
+fn rehearse(state: &Path) {
+    loop {
+        std::thread::sleep(REHEARSE_EVERY);
+        if let Err(error) = emulators::emulators(state) {
+            tracing::error!(%error, "could not find the VMs of this host");
+        }
     }
 }
 
@@ -228,5 +234,54 @@ async fn serve(run_dir: &Path, post: &Arc<Mutex<Post>>, state: &Path) -> anyhow:
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::sync::mpsc::{Receiver, Sender, channel};
+
+    use rustix::fs::{CWD, Mode, mkfifoat};
+
+    use super::super::Armed;
+    use super::*;
+
+    /// Sends what a real watchdog would have written to its device.
+    struct FakeWatchdog(Sender<u8>);
+
+    impl Watchdog for FakeWatchdog {
+        fn pet(&mut self) -> io::Result<()> {
+            self.0.send(0).map_err(io::Error::other)
+        }
+
+        fn let_go(self: Box<Self>) -> io::Result<()> {
+            self.0.send(b'V').map_err(io::Error::other)
+        }
+    }
+
+    fn armed(run_dir: &Path) -> (Post, Receiver<u8>) {
+        let (device, written) = channel();
+        let mut post = Post::take_over(Memory::at(run_dir).expect("a boot"), WatchdogDevice::at(None));
+        post.watchdog = Some(Box::new(FakeWatchdog(device)));
+        let until = since_boot() + Duration::from_secs(600);
+        let answer = post.take(Ask::Arm(Armed { until, strike_after: Duration::from_secs(600) }));
+        assert!(answer.expect("stored").armed);
+        (post, written)
+    }
+
+    #[test]
+    fn a_search_that_would_hang_does_not_starve_the_watchdog() {
+        let dir = tempfile::tempdir().expect("a directory");
+        mkfifoat(CWD, dir.path().join("hung.xml"), Mode::RUSR).expect("a pipe without a writer");
+        let (post, written) = armed(dir.path());
+        let over = Arc::new(AtomicBool::new(false));
+        let its_over = over.clone();
+        let striker = std::thread::spawn(move || strike_in_time(&Mutex::new(post), dir.path(), &its_over));
+        for _ in 0..REHEARSE_EVERY.as_millis() / TICK.as_millis() + 5 {
+            assert_eq!(written.recv_timeout(Duration::from_secs(20)), Ok(0));
+        }
+        over.store(true, Ordering::Relaxed);
+        striker.join().expect("it ends");
     }
 }
