@@ -22,6 +22,7 @@ use crate::agent::SharedView;
 use crate::agent::lease::{Lease, Restraint};
 use crate::agent::link::{CoordinatorLink, LinkError};
 use crate::agent::view::NodeView;
+use crate::leave::order_to_power_off;
 
 /// How often the keeper pets and checks the guard.
 const EVERY: Duration = Duration::from_millis(250);
@@ -114,7 +115,8 @@ impl Keeper {
     async fn pass(&mut self, view: &NodeView, stopping: bool) -> Next {
         let isolation = view.node.as_ref().map(|node| node.spec.isolation);
         let stored = view.node.as_ref().and_then(|node| node.status.guard.clone());
-        let wanted = isolation == Some(Isolation::Stop) && !stopping;
+        // In a shutdown of the cluster, the last daemons stop when there is no leader any more.
+        let wanted = isolation == Some(Isolation::Stop) && !stopping && order_to_power_off(view).is_none();
         if !wanted && !self.maybe_armed && stored.is_none() {
             return Next::WhenTold;
         }

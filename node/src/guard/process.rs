@@ -90,15 +90,25 @@ impl Post {
             (Some(_), None) => tracing::info!("disarmed"),
             _ => {}
         }
-        if after.is_none()
-            && let Some(watchdog) = self.watchdog.take()
-        {
-            if let Err(error) = watchdog.let_go() {
-                tracing::error!(%error, "could not stop the watchdog: it will reset this host");
-            }
-            self.watch = self.watch.with(Terms::process());
+        if after.is_none() {
+            self.stop_watchdog();
         }
         Ok(self.watch.answer(now))
+    }
+
+    fn stop_watchdog(&mut self) {
+        let Some(watchdog) = self.watchdog.take() else { return };
+        if let Err(error) = watchdog.let_go() {
+            tracing::error!(%error, "could not stop the watchdog: it will reset this host");
+        }
+        self.watch = self.watch.with(Terms::process());
+    }
+
+    /// For a guard that was told to end, and has struck. The watchdog would reset a host that is powering off.
+    fn end(&mut self, mut dying: Dying) {
+        if dying.left(Vec::new(), GONE_WITHIN) == 0 {
+            self.stop_watchdog();
+        }
     }
 
     fn pet(&mut self) {
@@ -136,10 +146,10 @@ pub fn run(options: Options) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let served = runtime.block_on(serve(&options.run_dir, &post, &options.libvirt_state));
     over.store(true, Ordering::Relaxed);
-    if striker.join().is_err() {
-        bail!("the thread that stops the VMs has failed");
-    }
-    served
+    let Ok(dying) = striker.join() else { bail!("the thread that stops the VMs has failed") };
+    served?;
+    post.lock().end(dying);
+    Ok(())
 }
 
 /// The lock is held as long as this guard lives.
@@ -153,7 +163,7 @@ fn only_one(run_dir: &Path) -> anyhow::Result<File> {
 }
 
 /// Checks the time again and again, and ends this host's guests when they must stop.
-fn strike_in_time(post: &Mutex<Post>, state: &Path, over: &AtomicBool) {
+fn strike_in_time(post: &Mutex<Post>, state: &Path, over: &AtomicBool) -> Dying {
     let mut dying = Dying::default();
     while !over.load(Ordering::Relaxed) {
         let action = post.lock().watch.action(since_boot());
@@ -164,6 +174,7 @@ fn strike_in_time(post: &Mutex<Post>, state: &Path, over: &AtomicBool) {
         }
         std::thread::sleep(TICK);
     }
+    dying
 }
 
 /// Not on the thread that pets the watchdog: reading a command line waits for the lock of that process's memory map, which a large
@@ -283,5 +294,14 @@ mod tests {
         }
         over.store(true, Ordering::Relaxed);
         striker.join().expect("it ends");
+    }
+
+    #[test]
+    fn an_armed_guard_that_ends_without_guests_stops_the_watchdog() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (mut post, written) = armed(dir.path());
+        post.end(Dying::default());
+        assert_eq!(written.try_recv(), Ok(b'V'));
+        assert!(post.memory.read(since_boot()).is_some(), "its successor is armed");
     }
 }

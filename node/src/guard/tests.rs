@@ -299,3 +299,15 @@ async fn it_follows_the_fence_delay_and_is_never_later_than_recorded() {
         assert_eq!(house.relied().map(|guard| guard.strike_after.as_secs()), Some(strike_after));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_of_the_cluster_disarms_it_while_there_is_a_leader() {
+    let house = House::armed().await;
+    house.leader.submit(Command::RaiseLevel { leader: pvc_model::feature::OURS }).expect("raised");
+    house.leader.submit(Command::ShutDownCluster { grace_seconds: 60 }).expect("begun");
+    for name in house.leader.world().tasks.keys() {
+        drop(house.leader.submit(Command::AdvanceTask { name: name.clone() }));
+    }
+    house.pass(crate::leave::POWER_OFF_DELAY.as_secs_f64()).await;
+    assert!(!house.port.is_armed() && house.stored().is_none());
+}

@@ -1,6 +1,6 @@
 //! The host's watchdog device. It resets the host when it has not been petted for a while. The guard opens it only
-//! while it is armed, and closes it properly only when it is disarmed. If a guard dies while the device is open, the
-//! host is reset.
+//! while it is armed, and closes it properly only when it is disarmed, or ends after all guests. If a guard dies while
+//! the device is open, the host is reset.
 //!
 //! What must never happen here: opening a watchdog that can't be stopped (`nowayout`), because then every end of the
 //! guard would reset the host.
