@@ -18,6 +18,8 @@ use crate::hypervisor::xml::METADATA_NAMESPACE;
 
 /// Where libvirt's system daemon stores the state of each running guest.
 pub const STATE_DIR: &str = "/run/libvirt/qemu";
+/// Of linux/sched.h.
+const PF_EXITING: u32 = 0x4;
 
 /// A guest's process. The open descriptor ensures that a signal can't reach another process that has got the same PID.
 #[derive(Debug)]
@@ -96,7 +98,20 @@ pub fn emulator(path: &Path) -> io::Result<Option<Emulator>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    Ok(is_of(&command, &uuid).then_some(Emulator { uuid, pid, held }))
+    let found = Emulator { uuid, pid, held };
+    // One that somebody has killed may still wait for its I/O. It has no command line any more.
+    let is_dying = || {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
+        stat.is_ok_and(|stat| is_exiting(&stat)) && !found.is_gone(Instant::now())
+    };
+    let counts = is_of(&command, &found.uuid) || command.is_empty() && is_dying();
+    Ok(counts.then_some(found))
+}
+
+/// `stat`: the text of /proc/PID/stat. The flags are the seventh field after the name.
+fn is_exiting(stat: &str) -> bool {
+    let flags = stat.rsplit_once(')').and_then(|(_, fields)| fields.split_whitespace().nth(6));
+    flags.and_then(|flags| flags.parse::<u32>().ok()).is_some_and(|flags| flags & PF_EXITING != 0)
 }
 
 /// Parses a state file. None: the guest is not PVC's.
@@ -130,7 +145,7 @@ pub fn kill(emulators: &[Emulator]) {
     }
 }
 
-/// The killed processes that have not ended. One that waits for its I/O has lost its command line, so no search finds it again.
+/// The killed processes that have not ended. A search finds one only as long as libvirt keeps its state file.
 #[derive(Debug, Default)]
 pub struct Dying(Vec<Emulator>);
 
@@ -180,6 +195,14 @@ mod tests {
         assert!(!is_of(b"/usr/bin/qemu-system-x86_64\0-uuid\0other\0", "one"));
         assert!(!is_of(b"/usr/bin/tail\0one\0", "one"));
         assert!(!is_of(b"", "one"));
+    }
+
+    #[test]
+    fn a_process_without_a_command_line_counts_only_while_it_exits() {
+        assert!(is_exiting("4711 (CPU 0 (KVM)) D 1 4710 4710 0 -1 4195404 9 0"));
+        assert!(!is_exiting("4711 (kworker/0:1) I 2 0 0 0 -1 69238880 0 0"));
+        assert!(!is_exiting(&fs::read_to_string("/proc/self/stat").expect("read")));
+        assert!(!is_exiting(""));
     }
 
     #[test]
