@@ -111,6 +111,27 @@ impl Ceph<'_> {
             osds: self.osds().await?,
         })
     }
+
+    /// [`Report::hosts`], checked with Ceph. The living OSDs of a host with a dead one may have copies that another host still lacks.
+    pub async fn hosts(&self, report: &Report) -> OsdHosts {
+        let mut hosts = report.hosts();
+        if !report.lacks_copies {
+            return hosts;
+        }
+        let unneeded = &hosts.all - &hosts.needed;
+        for host in unneeded {
+            let living = report.osds.iter().filter(|osd| osd.up && osd.host == host.as_str());
+            let ids = Vec::from_iter(living.map(|osd| osd.id.to_string()));
+            if ids.is_empty() {
+                continue;
+            }
+            let check = self.tell(json!({"prefix": "osd ok-to-stop", "ids": ids}));
+            if !matches!(timeout(STATUS_WITHIN, check).await, Ok(Ok(()))) {
+                hosts.needed.insert(host);
+            }
+        }
+        hosts
+    }
 }
 
 impl Report {
@@ -134,5 +155,31 @@ impl Report {
         let lacks = self.lacks_copies || self.missing_osd().is_some();
         let needed = all.iter().filter(|host| lacks && !hurt.iter().eq([*host])).cloned().collect();
         OsdHosts { all, needed }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::Uid;
+    use pvc_model::bmc::Sealed;
+
+    use super::super::{CephLogin, FakeCeph};
+    use super::*;
+
+    #[tokio::test]
+    async fn a_host_with_a_dead_osd_is_needed_while_data_depends_on_its_other_ones() {
+        let fake = FakeCeph::default();
+        let keys = Sealed(Vec::new());
+        let login = CephLogin { fsid: Uid::from_random(1), monitors: Vec::new(), user: None, keys };
+        let ceph = Ceph::at(&fake, login);
+        let osd =
+            |id, host: &str, up| OsdFacts { id, host: host.to_owned(), up, is_in: up, ..OsdFacts::default() };
+        let osds = vec![osd(0, "hv1", false), osd(1, "hv1", true), osd(2, "hv2", true)];
+        let mut report = Report { osds, lacks_copies: true, ..Report::default() };
+        assert_eq!(ceph.hosts(&report).await.needed.len(), 1);
+        fake.deny(Some("ok-to-stop"));
+        assert_eq!(ceph.hosts(&report).await.needed.len(), 2);
+        report.osds[1].up = false;
+        assert_eq!(ceph.hosts(&report).await.needed.len(), 1, "nothing runs there");
     }
 }

@@ -190,8 +190,9 @@ impl Controller for CephCare {
                     commands.push(Command::CephBegun { fsid: stored.fsid });
                 }
                 Ok(report) if stored.is_own() => {
-                    if report.hosts() != stored.hosts {
-                        commands.push(Command::NoteOsdHosts(report.hosts()));
+                    let hosts = ceph.hosts(report).await;
+                    if hosts != stored.hosts {
+                        commands.push(Command::NoteOsdHosts(hosts));
                     }
                     if let Err(error) = self.teach(&world, &ceph, report).await {
                         tracing::warn!(%error, "Ceph could not be told about the nodes");
