@@ -81,6 +81,17 @@ pub fn problems(report: &Result<Report, CephError>, pools: &BTreeSet<Name>) -> B
     found
 }
 
+impl Report {
+    /// Ceph warns of an OSD that is down only until it has marked it out.
+    pub fn dead_osds(&self) -> Option<Problem> {
+        let affected = osds(self, |osd| !osd.up && !osd.is_in && !osd.host.is_empty());
+        let message = format!("disks do not answer, and Ceph no longer uses them: {}", affected.join(", "));
+        let help =
+            "bring their hosts back; for a dead disk: pvc storage osd replace, or pvc storage osd remove";
+        (!affected.is_empty()).then_some(Problem { message, help, detail: String::new(), affected })
+    }
+}
+
 fn osds(report: &Report, is_meant: impl Fn(&OsdFacts) -> bool) -> Vec<String> {
     report
         .osds
@@ -189,5 +200,14 @@ mod tests {
         report.osds.push(OsdFacts { id: 4, is_in: true, ..OsdFacts::default() });
         assert!(report.hosts().needed.is_empty());
         assert_eq!(report.degraded(), None);
+    }
+
+    #[test]
+    fn a_dead_disk_stays_a_problem_when_ceph_is_healthy_again() {
+        let mut report = healthy();
+        report.osds[0].is_in = false;
+        assert_eq!(report.dead_osds(), None);
+        report.osds[0].up = false;
+        assert_eq!(report.dead_osds().unwrap().affected, ["OSD 1 on hv1"]);
     }
 }

@@ -27,6 +27,9 @@ const SLOW_FOR: Duration = Duration::from_secs(20);
 /// A new monitor needs less time to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
 const MONITOR_MISSING: &str = "mon-missing";
+/// An OSD that is being removed is down and out for less time.
+const DEAD_FOR: Duration = Duration::from_secs(60);
+const OSD_DEAD: &str = "osd-dead";
 /// While a new cluster begins.
 const SOON: Duration = Duration::from_millis(500);
 
@@ -218,6 +221,7 @@ impl Controller for CephCare {
             }
             if let Some(report) = report.as_ref().ok().filter(|_| stored.is_own() && stored.founder.is_none())
             {
+                found.extend(report.dead_osds().map(|problem| (OSD_DEAD.to_owned(), problem)));
                 if !found.contains_key("mon-down") {
                     found.extend(
                         unjoined_monitors(&world, report)
@@ -247,10 +251,13 @@ impl Controller for CephCare {
             let problem = self.revoke_old_keys(&world).await.unwrap_or_else(|error| Some(failed(error)));
             found.extend(problem.map(|problem| ("old-key".to_owned(), problem)));
         }
-        for (problem, patience) in [(SLOW, SLOW_FOR), (MONITOR_MISSING, JOIN_TIMEOUT)] {
+        for (problem, patience) in [(SLOW, SLOW_FOR), (MONITOR_MISSING, JOIN_TIMEOUT), (OSD_DEAD, DEAD_FOR)] {
+            // An earlier leader may have waited already.
+            let stands =
+                problem.parse().is_ok_and(|name| world.faults.contains_key(&fault_name(KIND, &name)));
             if !found.contains_key(problem) {
                 self.since.remove(problem);
-            } else if now < *self.since.entry(problem).or_insert(now) + patience {
+            } else if now < *self.since.entry(problem).or_insert(now) + patience && !stands {
                 found.remove(problem);
             }
         }
