@@ -146,6 +146,7 @@ impl Osds {
             }
             require_fit(device, order.overwrite).await?;
         }
+        self.free_number(order.id).await?;
         self.free_database(order).await?;
         for device in blank.into_iter().filter(|_| order.overwrite) {
             clear(device).await?;
@@ -158,6 +159,18 @@ impl Osds {
         }
         self.changed.notify_one();
         Ok(order.id)
+    }
+
+    /// An OSD that was removed while this host was away may have had the number. Its disks keep their data.
+    async fn free_number(&self, id: u32) -> Result<(), String> {
+        let layers = self.layers(id);
+        if !layers.0.exists() {
+            return Ok(());
+        }
+        let _starting = self.starting.lock().await;
+        drop(fs::remove_file(layers.0.join(COMPLETE)));
+        self.stop(id).await?;
+        layers.close().await
     }
 
     async fn prepare(&self, order: &OsdOrder, access: &CephAccess) -> Result<(), String> {
@@ -323,5 +336,22 @@ mod tests {
         assert_eq!(osds.with_device(&device), None);
         osds.remove(2).await.unwrap();
         assert_eq!(fs::read_to_string(&device).unwrap(), other);
+    }
+
+    #[tokio::test]
+    async fn a_new_osd_inherits_no_crashes_with_its_number() {
+        let dir = tempfile::tempdir().unwrap();
+        let places = Places { dir: dir.path().to_owned(), run: dir.path().join("run") };
+        let data = places.data("osd.2");
+        fs::create_dir_all(&data).unwrap();
+        fs::create_dir_all(&places.run).unwrap();
+        fs::write(data.join(COMPLETE), "").unwrap();
+        let mut crashes = Crashes::default();
+        crashes.record(0);
+        crashes.save(&places, 2).unwrap();
+        let osds = Osds::new(places);
+        osds.free_number(2).await.unwrap();
+        assert_eq!(Crashes::load(&osds.places, 2), Crashes::default());
+        assert!(osds.numbers().is_empty());
     }
 }
