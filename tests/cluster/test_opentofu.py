@@ -292,3 +292,20 @@ def test_a_replacement_loses_no_data_that_the_plan_does_not_name(start_cluster):
     tofu.edit('cloud_init = { user = "ops" }', "")
     tofu.apply()
     assert not spec("a")["cloudInit"]["user"]
+
+
+def test_a_reservation_belongs_to_one_resource(start_cluster):
+    start_cluster("--hosts 1")
+    pvc("network add 7 -d lan -n lan.example -i 10.7.0.0/24 -g 10.7.0.1")
+    tofu = Tofu(HEADER + """
+        resource "pvc_reservation" "db" {
+          network  = "lan"
+          hostname = "db"
+          mac      = "52:54:00:00:00:10"
+          ipv4     = "10.7.0.10"
+          lifecycle { create_before_destroy = true }
+        }""")
+    tofu.apply()
+    tofu.edit('"lan"', "7")
+    tofu.refuses("apply -auto-approve", "it has db already")
+    assert len(pvc("network info 7")["reservations"]) == 1

@@ -84,7 +84,15 @@ impl Resource for Parts {
     }
 
     async fn create(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {
-        let network = self.place(&change.planned)?.network;
+        let Place { network, name } = self.place(&change.planned)?;
+        // The cluster would accept an equal one, and its other resource would remove it later.
+        if self.read(api, &change.planned).await?.is_some() {
+            return Err(Failure::usage(format!("network/{network}"), format!("it has {name} already"))
+                .rule("name-taken")
+                .help(format!(
+                    "if this apply has destroyed it, apply again; otherwise import {network}/{name}"
+                )));
+        }
         match self {
             Parts::Reservations => {
                 let reservation = Some(message(&change.planned, &[])?);
