@@ -309,3 +309,21 @@ def test_a_reservation_belongs_to_one_resource(start_cluster):
     tofu.edit('"lan"', "7")
     tofu.refuses("apply -auto-approve", "it has db already")
     assert len(pvc("network info 7")["reservations"]) == 1
+
+
+def test_a_nic_follows_the_description_that_it_names(start_cluster):
+    start_cluster("--hosts 1")
+    pvc("network add 8 -d lan -n old.example -i 10.8.0.0/24 -g 10.8.0.1")
+    tofu = Tofu(HEADER + """
+        resource "pvc_vm" "a" {
+          name    = "a"
+          vcpus   = 1
+          memory  = "32M"
+          running = false
+          nics    = { main = { network = "lan" } }
+        }""")
+    tofu.apply()
+    pvc("network modify 8 -d retired")
+    pvc("network add 9 -d lan -n new.example -i 10.9.0.0/24 -g 10.9.0.1")
+    tofu.apply()
+    assert spec("a")["nics"][0]["network"] == "9"

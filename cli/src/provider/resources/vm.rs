@@ -289,7 +289,7 @@ impl Resource for Vms {
             "node": vm.status.as_ref().and_then(|status| Some(&status.placement.as_ref()?.node)),
             "ip_addresses": addresses(&vm),
             "disks": vm_devices::shown_disks(api, &vm, state).await?,
-            "nics": vm_devices::shown_nics(&vm, state),
+            "nics": vm_devices::shown_nics(api, &vm, state).await?,
         });
         Ok(Some(shown(&vm.spec.unwrap_or_default(), own)))
     }

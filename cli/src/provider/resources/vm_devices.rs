@@ -4,7 +4,7 @@
 use pvc_model::vm::SERIAL_CHARS_MAX;
 use pvc_model::written::listed;
 use pvc_proto::call::Reflected as _;
-use pvc_proto::v1::{Disk, GetVolumeRequest, Nic, Vm, VmSpec};
+use pvc_proto::v1::{Disk, GetNetworkRequest, GetVolumeRequest, Nic, Vm, VmSpec};
 use serde_json::{Map, Value};
 
 use super::{Change, volume};
@@ -200,10 +200,20 @@ pub(super) async fn refuse_missing_images(api: &Api, change: &Change) -> Result<
     Ok(())
 }
 
-pub(super) fn shown_nics(vm: &Vm, state: &Value) -> Value {
-    map_or_null(
-        keyed_nics(vm, state).into_iter().map(|nic| (nic.key, shown(&nic.device, Value::Null))).collect(),
-    )
+/// A network has its description as in the state only while that still names it.
+pub(super) async fn shown_nics(api: &Api, vm: &Vm, state: &Value) -> Result<Value, Failure> {
+    let mut nics = Map::new();
+    for Keyed { key, mut device } in keyed_nics(vm, state) {
+        let written = text(&state["nics"][&key]["network"]);
+        if !written.is_empty() && written != device.network {
+            let named = api.get(GetNetworkRequest { name: written.to_owned(), consistency: 0 }).await?;
+            if named.map(|network| network.vni.to_string()).as_ref() == Some(&device.network) {
+                written.clone_into(&mut device.network);
+            }
+        }
+        nics.insert(key, shown(&device, Value::Null));
+    }
+    Ok(map_or_null(nics))
 }
 
 /// None: it has no disk, or several and no sign which is first.
