@@ -245,15 +245,19 @@ pub(super) fn plan(change: &mut Change) -> Result<(), Failure> {
     }
     for (key, disk) in entries(&change.planned["disks"]) {
         let was = &change.present["disks"][key];
-        // After an import: the cluster does not know what a restored or cloned disk was first made from.
-        if was["owned"] != true && disk["owned"] == true {
-            continue;
-        }
         let is_other =
             |name: &&str| was["volume"] == disk["volume"] && has_other_origin(&was[name], &disk[name]);
         let Some(origin) = ["image", "image_snapshot"].into_iter().find(is_other) else {
             continue;
         };
+        // After an import: the cluster does not know what a restored or cloned disk was first made from.
+        if was["owned"] != true && disk["owned"] == true {
+            change.diagnostics.push(Diagnostic::warning(
+                format!("disk {key} of vm/{vm} keeps its volume {}", text(&was["volume"])),
+                format!("Its {origin} counts only for a new volume. For one, give the disk another key."),
+            ));
+            continue;
+        }
         if boot_disk(&change.planned) != Some(key) {
             return Err(refuse(format!("disk {key} exists, so its {origin} can't change"))
                 .help("give the new disk another key"));
@@ -363,6 +367,17 @@ mod tests {
         // ignore_changes = [disks], and all.
         assert!(is_owned(json!({"volume": "a-data", "serial": "DATA", "owned": true}), json!({})));
         assert!(is_owned(json!({"volume": "a-data", "serial": "a-data"}), fixed));
+    }
+
+    #[test]
+    fn a_plan_warns_of_an_image_that_has_no_effect() {
+        let prior = json!({"name": "a", "disks": {"root": {"volume": "old"}}});
+        let planned =
+            json!({"name": "a", "disks": {"root": {"volume": "old", "image": "os", "owned": true}}});
+        let mut change = Change { present: prior.clone(), ..Change::new(prior, planned) };
+        assert!(plan(&mut change).is_ok());
+        assert!(change.replacing.is_empty());
+        assert_eq!(change.diagnostics.len(), 1);
     }
 
     #[test]
