@@ -163,6 +163,10 @@ impl Resource for Volumes {
             let origin = ["source", "sha256"].map(AttributePath::of);
             change.replacing.retain(|path| !origin.contains(path));
         }
+        if change.planned["node"] == change.before["node"] {
+            // It has moved there with its VM.
+            change.replacing.retain(|path| *path != AttributePath::of("node"));
+        }
         let name = text(&change.prior["name"]);
         if change.replacing.is_empty() {
             return refuse_shrinking(name, &change.present, &change.planned);
@@ -235,5 +239,26 @@ impl Resource for Volumes {
     async fn delete(&self, api: &Api, state: &Value) -> Result<(), Failure> {
         let Some(name) = present_name(api, state).await? else { return Ok(()) };
         api.run(DeleteVolumeRequest { name, expected_revision: 0, request_id: request_id() }).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_volume_is_not_replaced_for_the_node_that_it_has_moved_to() {
+        let on = |node: &str| json!({"name": "data", "node": node});
+        for (node, is_replaced) in [("hv2", false), ("hv3", true)] {
+            let mut change = Change {
+                present: on("hv1"),
+                before: on("hv2"),
+                replacing: vec![AttributePath::of("node")],
+                ..Change::new(on("hv1"), on(node))
+            };
+            let volumes = Volumes { are_images: false };
+            assert!(volumes.plan(None, &mut change).await.is_ok());
+            assert_eq!(change.replacing.len(), usize::from(is_replaced));
+        }
     }
 }
