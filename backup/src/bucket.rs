@@ -94,6 +94,9 @@ impl Bucket {
                 *request.method_mut() = "PUT".parse()?;
                 let checksum = BASE64_STANDARD.encode(digest(&SHA256, body.as_bytes()));
                 request.headers_mut().insert("x-amz-checksum-sha256", checksum.parse()?);
+                // Older MinIO and Storj take no other checksum for a lock.
+                let md5 = BASE64_STANDARD.encode(md5::compute(body.as_bytes()).0);
+                request.headers_mut().insert("content-md5", md5.parse()?);
             }
             AwsAuthorizer::new(&self.credential, "s3", &self.region).try_authorize(&mut request, None)?;
             let response = self.client.execute(request).await?;
@@ -185,5 +188,24 @@ impl Bucket {
     pub fn read(&self, version: &Version) -> Result<Option<Bytes>> {
         let target = format!("/{}{}?versionId={}", self.prefix, version.key, escaped(&version.version_id));
         self.request("read an old version in", &target, String::new())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::fake_s3::{self, Response};
+
+    fn retain(answer: fn(&str) -> Response) -> Result<()> {
+        let store = fake_s3::store(Duration::from_secs(300), answer);
+        store.bucket()?.retain("config", "COMPLIANCE", Timestamp::UNIX_EPOCH)
+    }
+
+    #[test]
+    fn a_lock_is_sent_with_its_md5() {
+        retain(|request| Response::empty(if request.contains("\ncontent-md5: ") { 200 } else { 400 }))
+            .unwrap();
     }
 }

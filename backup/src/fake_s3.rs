@@ -29,7 +29,7 @@ impl Response {
     }
 }
 
-/// Its files have the prefix "pvc". `answer` gets the first line of each request.
+/// Its files have the prefix "pvc". `answer` gets the first line of each request, and its headers in lower case.
 pub fn store(timeout: Duration, answer: fn(&str) -> Response) -> Store {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let location = format!("http://{}/bucket/pvc", listener.local_addr().unwrap());
@@ -53,6 +53,7 @@ fn serve(mut client: &TcpStream, answer: fn(&str) -> Response) -> io::Result<()>
         if let Some(value) = header.to_ascii_lowercase().strip_prefix("content-length:") {
             length = value.trim().parse().unwrap();
         }
+        request.push_str(&header.to_ascii_lowercase());
         header.clear();
     }
     reader.read_exact(&mut vec![0; length])?;
