@@ -1,6 +1,7 @@
 //! The S3 requests that object_store lacks: object lock, and the versions of objects.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -14,11 +15,19 @@ use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::store::failed;
+use crate::store::{failed, uptime};
 use crate::window::RUNTIME;
 use crate::{Error, Result};
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+const RETRY_FOR: Duration = Duration::from_secs(120);
+const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(250);
+
+/// An answer that another attempt would not change.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Refusal(String);
 
 pub struct Bucket {
     client: HttpClient,
@@ -101,19 +110,25 @@ impl Bucket {
             AwsAuthorizer::new(&self.credential, "s3", &self.region).try_authorize(&mut request, None)?;
             let response = self.client.execute(request).await?;
             let (status, content) = (response.status(), response.into_body().bytes().await?);
+            let text = || format!("{status} {}", String::from_utf8_lossy(&content));
             match status.as_u16() {
                 200..300 => Ok(Some(content)),
                 404 | 501 => Ok(None),
-                _ => Err(format!("{status} {}", String::from_utf8_lossy(&content)).into()),
+                code if code == 429 || status.is_server_error() => Err(text().into()),
+                _ => Err(Refusal(text()).into()),
             }
         };
-        let answer = RUNTIME.block_on(async {
-            match send().await {
-                Err(_) => send().await,
-                answer => answer,
+        let give_up = uptime() + RETRY_FOR;
+        let mut pause = RETRY_PAUSE_FIRST;
+        loop {
+            match RUNTIME.block_on(send()) {
+                Err(cause) if !cause.is::<Refusal>() && uptime() + pause < give_up => {
+                    std::thread::sleep(pause);
+                    pause *= 2;
+                }
+                answer => return answer.map_err(|cause| failed(action, &self.url, &*cause)),
             }
-        });
-        answer.map_err(|cause| failed(action, &self.url, &*cause))
+        }
     }
 
     fn document<T: DeserializeOwned + Default>(&self, action: &'static str, target: &str) -> Result<T> {
@@ -193,7 +208,7 @@ impl Bucket {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::sync::atomic::{AtomicU32, Ordering};
 
     use super::*;
     use crate::fake_s3::{self, Response};
@@ -201,6 +216,13 @@ mod tests {
     fn retain(answer: fn(&str) -> Response) -> Result<()> {
         let store = fake_s3::store(Duration::from_secs(300), answer);
         store.bucket()?.retain("config", "COMPLIANCE", Timestamp::UNIX_EPOCH)
+    }
+
+    #[test]
+    fn a_busy_server_is_asked_again() {
+        static REQUESTS: AtomicU32 = AtomicU32::new(0);
+        retain(|_| Response::empty(if REQUESTS.fetch_add(1, Ordering::Relaxed) < 3 { 503 } else { 200 }))
+            .unwrap();
     }
 
     #[test]
