@@ -114,7 +114,7 @@ impl BackupPlan {
     pub fn is_due(&self, slots: Slots, object: &Meta, series: Option<&Series>, now: Timestamp) -> bool {
         let Some(needed) = self.needed(slots, object, now) else { return false };
         series.is_none_or(|series| {
-            let retries = (1..ATTEMPTS_MAX).contains(&series.attempts);
+            let retries = !series.attempts.is_multiple_of(ATTEMPTS_MAX);
             unless_future(series.attempted, now) < needed
                 || retries && series.attempted.is_older_than(RETRY_SECONDS, now)
         })

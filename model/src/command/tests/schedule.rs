@@ -350,3 +350,31 @@ fn object_locks_are_extended_although_a_verification_is_always_due() {
     c.ok(start(Work::ExtendLocks));
     assert_eq!(next_maintenance(&c), Some(VERIFY));
 }
+
+#[test]
+fn each_run_of_a_plan_has_three_attempts() {
+    let mut c = with_plan();
+    let is_due = |c: &Cluster, slot: u64| {
+        let plan = &c.world.backup_plans[&name("nightly")];
+        let slots = Slots { previous: Timestamp(0), last: Timestamp(slot) };
+        let series = c.world.series_of_plan(c.vm("a").uid(), plan);
+        plan.is_due(slots, &c.vm("a").meta, series, Timestamp(c.now))
+    };
+    for _ in 0..2 {
+        let slot = c.now;
+        for _ in 0..3 {
+            assert!(is_due(&c, slot));
+            let plan = Some(name("nightly"));
+            let task = begin(
+                &mut c,
+                BackupCommand::BackUpVm { name: name("a"), repository: name("vault"), plan }.into(),
+            );
+            settle(&mut c, &task);
+            c.ok(end(&task, BackupOutcome::Failed("why".into())));
+            settle(&mut c, &task);
+            c.now += HOUR;
+        }
+        assert!(!is_due(&c, slot));
+        c.now += DAY;
+    }
+}
