@@ -92,15 +92,23 @@ async fn keep_serving(shared: &Shared, uid: Uid) {
     }
 }
 
+/// The repository's problem may be that of another host, so it only makes the attempts rare.
+fn may_merge(problem: &str, since_last_attempt: Option<Duration>) -> bool {
+    problem.is_empty() || since_last_attempt.is_none_or(|waited| waited >= MERGE_PAUSE_MAX)
+}
+
 async fn keep_merging(shared: &Shared, uid: Uid) {
     let mut pause = MERGE_PAUSE_MIN;
+    let mut last_attempt: Option<Instant> = None;
     loop {
         sleep(LOOK_EVERY).await;
         let world = shared.core.world();
-        let is_reachable = |(_, it): &(_, &Overlay)| {
-            world.repositories.get(&it.repository).is_some_and(|it| it.status.problem.is_empty())
+        let waited = last_attempt.map(|ended| ended.elapsed());
+        let is_due = |(_, overlay): &(_, &Overlay)| {
+            let repository = world.repositories.get(&overlay.repository);
+            repository.is_some_and(|repository| may_merge(&repository.status.problem, waited))
         };
-        let Some((volume, _)) = find(&world, uid).filter(is_reachable) else { continue };
+        let Some((volume, _)) = find(&world, uid).filter(is_due) else { continue };
         let merge = BackupCommand::Merge { volume: volume.meta.name.clone() };
         if shared.core.check(&world, &merge.clone().into(), ACTOR).is_err()
             || submit(shared, merge).await.is_err()
@@ -110,7 +118,22 @@ async fn keep_merging(shared: &Shared, uid: Uid) {
         while find(&shared.core.world(), uid).is_some_and(|(volume, _)| volume.status.task.is_some()) {
             sleep(LOOK_EVERY).await;
         }
+        last_attempt = Some(Instant::now());
         sleep(pause).await;
         pause = MERGE_PAUSE_MAX.min(pause * 2);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_without_the_repository_does_not_stop_the_copies() {
+        let problem = "hv3: it does not answer";
+        assert!(may_merge(problem, None));
+        assert!(!may_merge(problem, Some(MERGE_PAUSE_MIN)));
+        assert!(may_merge(problem, Some(MERGE_PAUSE_MAX)));
+        assert!(may_merge("", Some(MERGE_PAUSE_MIN)));
     }
 }
