@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::fs;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use pvc_model::backup::short;
@@ -13,13 +14,15 @@ use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 
 use crate::repository::{Content, REQUESTS_AT_ONCE, Repository};
-use crate::store::{RECEIPTS, SNAPSHOTS, path};
+use crate::store::{RECEIPTS, SNAPSHOTS, path, uptime};
 use crate::tree::disk_folder;
 use crate::{Channel, Error, Result, receipt, window};
 
 const CACHE_FILE: &str = "catalog";
 /// The cache is rewritten when it lacks one of so many backups. Until then, each job reads these from the repository.
 const REWRITE_AT_ONE_OF: usize = 256;
+/// A request may time out before all files are read. The next one then continues.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 const OWN_TAG: &str = "pvc";
 const ADMIN_TAG: &str = "admin-only";
 const CREATED: &str = "created=";
@@ -171,14 +174,29 @@ impl Catalog {
         self.snapshots.retain(|id, _| self.listed.contains(id));
         let known = self.snapshots.len();
         let new = self.listed.iter().filter(|id| !self.snapshots.contains_key(id)).copied().collect();
-        for file in self.repository.load_all::<Snapshot>(SNAPSHOTS, new) {
-            if let (id, Content::Intact(snapshot)) = file? {
-                self.snapshots.insert(id, serde_json::to_string(&snapshot).expect("texts and numbers"));
-            }
-        }
+        let files = self.repository.load_all::<Snapshot>(SNAPSHOTS, new);
+        self.add(files, CHECKPOINT_INTERVAL)?;
         if self.snapshots.len() - known > known / REWRITE_AT_ONE_OF {
             // Without it, the next job is only slower.
             drop(self.write_cache());
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        files: impl Iterator<Item = Result<(Id, Content<Snapshot>)>>,
+        checkpoint_interval: Duration,
+    ) -> Result<()> {
+        let mut checkpoint = uptime();
+        for file in files {
+            if let (id, Content::Intact(snapshot)) = file? {
+                self.snapshots.insert(id, serde_json::to_string(&snapshot).expect("texts and numbers"));
+            }
+            if uptime() >= checkpoint + checkpoint_interval {
+                drop(self.write_cache());
+                checkpoint = uptime();
+            }
         }
         Ok(())
     }
@@ -273,4 +291,37 @@ pub fn remove(repository: &Repository, id: Id) -> Result<()> {
     [RECEIPTS, SNAPSHOTS, RECEIPTS]
         .into_iter()
         .try_for_each(|folder| repository.store.remove(&path(folder, id)))
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_proto::internal::v1::job::Work;
+    use pvc_proto::internal::v1::{JobMark, RepositoryAccess, RepositorySecrets};
+    use pvc_proto::v1::RepositorySpec;
+
+    use super::*;
+
+    #[test]
+    fn an_interrupted_job_leaves_what_it_has_read_in_the_cache() {
+        let folder = tempfile::tempdir().unwrap();
+        let location = folder.path().join("vault").display().to_string();
+        let access = RepositoryAccess {
+            spec: Some(RepositorySpec { location, ..Default::default() }),
+            secrets: Some(RepositorySecrets { key: "key".into(), ..Default::default() }),
+            cache_dir: folder.path().join("cache").display().to_string(),
+            ..Default::default()
+        };
+        let repository = Repository::open(&access, &Work::Open(JobMark {})).unwrap();
+        let id = Id::random();
+        let snapshot = Snapshot {
+            time: Timestamp::UNIX_EPOCH,
+            tree: id,
+            paths: Vec::new(),
+            hostname: String::new(),
+            tags: Vec::new(),
+        };
+        let files = [Ok((id, Content::Intact(snapshot))), Err(Error::Protocol("it is interrupted"))];
+        assert!(Catalog::load(&repository).unwrap().add(files.into_iter(), Duration::ZERO).is_err());
+        assert!(read_cache(&repository).unwrap().contains_key(&id));
+    }
 }
