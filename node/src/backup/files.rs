@@ -1,5 +1,6 @@
 //! Lists and reads single files in a backup. A session stays open for ten minutes, because it starts slowly.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ pub(super) struct Session {
     file_systems: Vec<String>,
     /// As in the request. None: nothing is mounted yet.
     mounted: Option<String>,
+    /// The guest's mount points whose file systems could not be mounted.
+    unmounted: Vec<String>,
 }
 
 /// Why a request has failed.
@@ -121,12 +124,29 @@ async fn obtain(jobs: &BackupJobs, job: Job, work: &PathJob) -> Result<Session, 
     }
 }
 
+/// A mount point without its file system would look like an empty directory, also in an archive.
+fn require_mounted(unmounted: &[String], path: &str, download: bool) -> Result<(), Failure> {
+    let is_needed = |point: &Path| Path::new(path).starts_with(point) || download && point.starts_with(path);
+    match unmounted.iter().find(|point| is_needed(Path::new(point.as_str()))) {
+        Some(point) => Err(Failure::Request(format!(
+            "the guest's file system at {point} can't be mounted; --file-system reads a single one"
+        ))),
+        None => Ok(()),
+    }
+}
+
 impl Session {
     async fn open(mut guestfish: Guestfish, work: &PathJob) -> Result<Self, String> {
         let mut found = guestfish.table("list-filesystems").await?;
         found.retain(|(_, kind)| !matches!(kind.as_str(), "swap" | "unknown" | "crypto_LUKS" | "BitLocker"));
         let file_systems = found.into_iter().map(|(device, _)| device).collect();
-        let mut session = Session { guestfish, backup: work.backup.clone(), file_systems, mounted: None };
+        let mut session = Session {
+            guestfish,
+            backup: work.backup.clone(),
+            file_systems,
+            mounted: None,
+            unmounted: Vec::new(),
+        };
         match session.mount(&work.file_system).await {
             Ok(()) | Err(Failure::Request(_) | Failure::Missing(_)) => Ok(session),
             Err(Failure::Session(why)) => Err(why),
@@ -163,11 +183,16 @@ impl Session {
             return Ok(());
         }
         self.mounted = None;
+        self.unmounted.clear();
         self.guestfish.ask("umount-all").await?;
         for (point, device) in self.mounts(wanted).await? {
             // The guest's fstab may name disks that it no longer has.
             let optional = if point == "/" { "" } else { "-" };
-            self.guestfish.ask(&format!("{optional}mount-ro {} {}", quoted(device), quoted(point))).await?;
+            let before = self.guestfish.ask("mounts").await?;
+            self.guestfish.ask(&format!("{optional}mount-ro {} {}", quoted(device), quoted(&point))).await?;
+            if self.guestfish.ask("mounts").await? == before {
+                self.unmounted.push(point);
+            }
         }
         self.mounted = Some(wanted.to_owned());
         Ok(())
@@ -217,7 +242,9 @@ impl Session {
             sink.send(JobOutput { output: Some(output) }).await.map_err(|status| status.message().to_owned())
         };
         self.mount(&work.file_system).await?;
+        require_mounted(&self.unmounted, &work.path, download)?;
         let (path, file) = self.resolve(&work.path).await?;
+        require_mounted(&self.unmounted, &path, download)?;
         if download {
             let command = match file.kind() {
                 BackupFileKind::File => format!("download {} /dev/stdout", quoted(&path)),
@@ -250,5 +277,19 @@ impl Session {
             }
         }
         Ok(send(Output::Directory(directory)).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_that_is_not_mounted_does_not_look_empty() {
+        let unmounted = ["/srv/data".to_owned()];
+        let paths = ["/srv/data", "/srv/data/a", "/srv", "/srv/database"];
+        let allowed = |download: bool| paths.map(|path| require_mounted(&unmounted, path, download).is_ok());
+        assert_eq!(allowed(false), [false, false, true, true]);
+        assert_eq!(allowed(true), [false, false, false, true]);
     }
 }
