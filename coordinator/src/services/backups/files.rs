@@ -25,14 +25,19 @@ const PATH_BYTES_MAX: usize = 4096;
 /// An empty message keeps proxies from closing the stream.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// Also takes a path of Windows, and one without its first slash.
-fn absolute(at: &FieldPath<'_>, text: &str) -> Result<String, Rejection> {
+/// Also takes a path of Windows, and one without its first slash. Without a file system, only drive C: is mounted.
+fn absolute(at: &FieldPath<'_>, text: &str, file_system: &str) -> Result<String, Rejection> {
     at.at_most(text.len(), PATH_BYTES_MAX, "bytes")?;
     if text.contains('\0') {
         return Err(at.refuse("bad-text", "can't contain a NUL"));
     }
     let text = match text.as_bytes() {
         [drive, b':'] | [drive, b':', b'\\' | b'/', ..] if drive.is_ascii_alphabetic() => {
+            if file_system.is_empty() && !drive.eq_ignore_ascii_case(&b'c') {
+                return Err(at
+                    .refuse("bad-text", "another drive than C: needs its file system")
+                    .help("--file-system DEVICE"));
+            }
             text[2..].replace('\\', "/")
         }
         _ => text.to_owned(),
@@ -58,7 +63,7 @@ pub(super) async fn stream<T: Default + Send + 'static>(
         (super::repository(&world, &request.repository, false)?, Subject::parse(&request.subject)?);
     let (about, file_system) = (subject.to_string(), request.file_system.trim().to_owned());
     let at = FieldPath::new(&about);
-    let path = absolute(&at.field("path"), &request.path).map_err(refuse)?;
+    let path = absolute(&at.field("path"), &request.path, &file_system).map_err(refuse)?;
     at.field("file_system").at_most(file_system.len(), PATH_BYTES_MAX, "bytes").map_err(refuse)?;
     let all = catalog::list_for_restore(shared, &repository).await?;
     let backup = meant(Here::of(shared, &world), &subject, all, &request.backup)?;
@@ -106,7 +111,13 @@ mod tests {
         for (text, path) in
             [("", "/"), ("etc/", "/etc"), ("c:", "/"), (r"C:\Users\a b", "/Users/a b"), (r"/a\b", r"/a\b")]
         {
-            assert_eq!(absolute(&FieldPath::new("x"), text).unwrap(), path);
+            assert_eq!(absolute(&FieldPath::new("x"), text, "").unwrap(), path);
         }
+    }
+
+    #[test]
+    fn a_path_on_another_drive_is_not_read_from_the_first() {
+        assert!(absolute(&FieldPath::new("x"), r"D:\data", "").is_err());
+        assert_eq!(absolute(&FieldPath::new("x"), r"D:\data", "sdb1").unwrap(), "/data");
     }
 }
