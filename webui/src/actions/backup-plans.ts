@@ -38,9 +38,8 @@ const volumes = (flag: Flag) => check('spec.volumes', 'Also images, and volumes 
 const settings = (timeZone?: string) => [
   list('spec.tags', 'VMs with these tags', tagOptions, { hint: 'Empty: all VMs.' }),
   text('spec.keep', 'Keep', '--keep', {
-    initial: KEEP,
     cleared: KEEP,
-    hint: '3,24h,7d: the last 3, and one for each of 24 hours and 7 days. Also w, m and y.',
+    hint: `3,24h,7d: the last 3, and one for each of 24 hours and 7 days. Also w, m and y. Default: ${KEEP}.`,
   }),
   text('spec.at', 'Time of day', '--at', { initial: '02:00', cleared: '02:00' }),
   text('spec.timeZone', 'Time zone', '--time-zone', { initial: timeZone, cleared: 'UTC' }),
