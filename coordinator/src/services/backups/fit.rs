@@ -155,7 +155,12 @@ impl Fitting<'_> {
             let saved = if disk.cdrom { None } else { saved_disks.next() };
             let is_shared = saved.is_none_or(|(_, saved)| saved.image && !options.is_copy);
             if is_shared && let Some(same) = self.same_volume(&volume).await? {
-                spec.disks.push(v1::Disk { volume: same.to_string(), ..disk });
+                match other_user(world, &same, self.name).filter(|_| disk.cdrom) {
+                    Some(user) => {
+                        notes.push(format!("vm/{user} has its CD {same}, so the drive is left out"))
+                    }
+                    None => spec.disks.push(v1::Disk { volume: same.to_string(), ..disk }),
+                }
                 continue;
             }
             let Some((index, saved)) = saved else {
@@ -329,6 +334,12 @@ impl Fitting<'_> {
     }
 }
 
+/// The VM that keeps `vm` from having the volume. Only images can be shared.
+fn other_user<'w>(world: &'w World, volume: &Name, vm: &Name) -> Option<&'w Name> {
+    let volume = world.volumes.get(volume).filter(|volume| !volume.spec.image)?;
+    world.users_of_volume(&volume.meta.name).find(|user| *user != vm)
+}
+
 /// For a restore over a VM: refuses to delete a disk that has only the name of one in the backup, if the VM still has that one too.
 /// Returns notes on the disks that are younger than the backup.
 pub(super) async fn check_replaced(
@@ -365,4 +376,27 @@ pub(super) async fn check_replaced(
         }
     }
     Ok(notes)
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::Object;
+
+    use super::super::testing::{meta, name, vm, volume, world};
+    use super::other_user;
+
+    #[test]
+    fn a_copy_can_not_have_the_cd_of_its_original_unless_that_is_an_image() {
+        let user = |image: bool, restored: &str| {
+            let mut cd = volume(meta("iso", 2, 10));
+            if let Object::Volume(cd) = &mut cd {
+                cd.spec.image = image;
+            }
+            let world = world([cd, Object::Vm(vm(meta("web", 1, 10), &["iso"]))]);
+            other_user(&world, &name("iso"), &name(restored)).cloned()
+        };
+        assert_eq!(user(false, "copy"), Some(name("web")));
+        assert_eq!(user(false, "web"), None);
+        assert_eq!(user(true, "copy"), None);
+    }
 }
