@@ -56,13 +56,21 @@ impl Events {
     }
 }
 
+/// The last event of an address, until the plan shows it.
+struct Reported {
+    at: Instant,
+    /// None: the lease has ended.
+    lease: Option<LeaseReport>,
+    /// It only renews the plan's lease. The cluster does not store every renewal, so it must not hide that lease's removal.
+    is_renewal: bool,
+}
+
 /// All leases that this host knows: those of the plan, and those that were reported since.
 #[derive(Default)]
 pub(super) struct LeaseTable {
     subnets: Vec<(IpNet, Vni)>,
     planned: BTreeMap<IpAddr, LeaseReport>,
-    /// None: the lease has ended.
-    reported: BTreeMap<IpAddr, (Instant, Option<LeaseReport>)>,
+    reported: BTreeMap<IpAddr, Reported>,
     duid: String,
     /// The epoch of the primary in the plan.
     epoch: u64,
@@ -89,19 +97,20 @@ impl LeaseTable {
         let planned: BTreeMap<IpAddr, LeaseReport> =
             plan.leases.iter().map(|lease| (lease.address, LeaseReport::from(&**lease))).collect();
         let before = std::mem::replace(&mut self.planned, planned);
+        self.reported.retain(|address, reported| !reported.is_renewal || self.planned.contains_key(address));
         let gone = before.into_iter().filter(|(address, lease)| {
             let known =
                 self.planned.contains_key(address) || self.network_of(*address) != Some(lease.network);
             !known && lease.expires > now && !self.reported.contains_key(address)
         });
         let gone = gone.map(|(_, lease)| lease).collect();
-        self.reported.retain(|address, (at, reported)| {
-            let stored = match (&*reported, self.planned.get(address)) {
+        self.reported.retain(|address, reported| {
+            let stored = match (&reported.lease, self.planned.get(address)) {
                 (Some(reported), Some(planned)) => says_all(planned, reported),
                 (None, None) => true,
                 _ => false,
             };
-            !stored && at.elapsed() < ON_ITS_WAY
+            !stored && reported.at.elapsed() < ON_ITS_WAY
         });
         gone
     }
@@ -113,8 +122,8 @@ impl LeaseTable {
     /// The lease file for a server that starts.
     pub fn init(&self, family: Family, now: Timestamp) -> String {
         let mut all = self.planned.clone();
-        for (address, (_, reported)) in &self.reported {
-            match reported {
+        for (address, reported) in &self.reported {
+            match &reported.lease {
                 Some(lease) => all.insert(*address, lease.clone()),
                 None => all.remove(address),
             };
@@ -128,7 +137,7 @@ impl LeaseTable {
     /// either has, unless both have reservations, which go by the MAC.
     fn twins(&self, event: &LeaseEvent) -> Option<[Mac; 2]> {
         let address = event.lease.address;
-        let reported = self.reported.get(&address).and_then(|(_, lease)| lease.as_ref());
+        let reported = self.reported.get(&address).and_then(|reported| reported.lease.as_ref());
         let known = reported.or_else(|| self.planned.get(&address))?;
         let client = |lease: &LeaseReport| (lease.iaid.clone(), lease.client_id.clone());
         let same = known.iaid.is_some() && client(known) == client(&event.lease);
@@ -160,14 +169,18 @@ impl LeaseTable {
         let twins = self.twins(&event);
         let news = match event.change {
             Change::Del => {
-                planned.is_some() || self.reported.get(&address).is_some_and(|(_, lent)| lent.is_some())
+                planned.is_some()
+                    || self.reported.get(&address).is_some_and(|reported| reported.lease.is_some())
             }
             Change::Add | Change::Old => !planned.is_some_and(|planned| says_all(planned, &event.lease)),
         };
         self.twins_seen = twins.map(|twins| (Instant::now(), twins)).or(self.twins_seen);
-        let kept = (event.change != Change::Del).then(|| event.lease.clone());
+        let lease = (event.change != Change::Del).then(|| event.lease.clone());
+        let is_renewal = lease.is_some()
+            && planned.is_some_and(|planned| planned.mac == event.lease.mac)
+            && self.reported.get(&address).is_none_or(|earlier| earlier.is_renewal);
         if news {
-            self.reported.insert(address, (Instant::now(), kept));
+            self.reported.insert(address, Reported { at: Instant::now(), lease, is_renewal });
         } else {
             self.reported.remove(&address);
         }

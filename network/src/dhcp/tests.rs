@@ -418,6 +418,33 @@ fn the_book_goes_by_the_plan_and_by_what_is_on_its_way_there() {
     assert_eq!(table.init(Family::V4, now), "");
 }
 
+fn with_range(last: &str) -> HostPlan {
+    plan(vec![network(5, Some(subnet("10.0.0.0/24", "10.0.0.1", Some(("10.0.0.6", last)))), None)])
+}
+
+#[test]
+fn a_renewal_that_is_not_stored_does_not_hide_a_removal() {
+    let now = Timestamp(0);
+    let empty = with_range("10.0.0.99");
+    let lease = event(Change::Add, 10).lease;
+    let leased = HostPlan { leases: vec![stored(&lease)], ..empty.clone() };
+    let mut renewal = event(Change::Old, 10);
+    renewal.lease.expires = lease.expires.plus_seconds(5);
+
+    let mut table = LeaseTable::default();
+    table.plan(&leased, "00".into(), now);
+    assert!(table.report(renewal.clone(), false).is_some());
+    assert_eq!(table.plan(&empty, "00".into(), now), [lease]);
+    assert_eq!(table.init(Family::V4, now), "");
+
+    // The guest has released the address and leased it again, and the plan shows only the first step.
+    table.plan(&leased, "00".into(), now);
+    table.report(event(Change::Del, 10), false);
+    table.report(renewal, false);
+    assert!(table.plan(&empty, "00".into(), now).is_empty());
+    assert!(table.init(Family::V4, now).contains("10.0.0.10"));
+}
+
 #[test]
 fn guests_that_dhcpv6_cannot_tell_apart_are_told_of() {
     let mut table = LeaseTable::default();
