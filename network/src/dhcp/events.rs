@@ -79,10 +79,10 @@ pub(super) struct LeaseTable {
 }
 
 impl LeaseTable {
-    /// Applies a new plan. Returns the leases that somebody has removed before their end, because the servers can't
-    /// know that.
+    /// Applies a new plan. Returns the leases that somebody has removed before their end, or restored from a backup,
+    /// because the servers can't know that.
     pub fn plan(&mut self, plan: &HostPlan, duid: String, now: Timestamp) -> Vec<LeaseReport> {
-        self.duid = duid;
+        let is_first = std::mem::replace(&mut self.duid, duid).is_empty();
         if std::mem::replace(&mut self.epoch, plan.epoch) != plan.epoch {
             // Reports that are not stored by now were refused, and another primary may have given out the addresses
             // since.
@@ -98,12 +98,16 @@ impl LeaseTable {
             plan.leases.iter().map(|lease| (lease.address, LeaseReport::from(&**lease))).collect();
         let before = std::mem::replace(&mut self.planned, planned);
         self.reported.retain(|address, reported| !reported.is_renewal || self.planned.contains_key(address));
-        let gone = before.into_iter().filter(|(address, lease)| {
-            let known =
-                self.planned.contains_key(address) || self.network_of(*address) != Some(lease.network);
-            !known && lease.expires > now && !self.reported.contains_key(address)
+        let gone = before.values().filter(|lease| {
+            !self.planned.contains_key(&lease.address)
+                && self.network_of(lease.address) == Some(lease.network)
         });
-        let gone = gone.map(|(_, lease)| lease).collect();
+        let added = self.planned.values().filter(|lease| !is_first && !before.contains_key(&lease.address));
+        let unknown = gone
+            .chain(added)
+            .filter(|lease| lease.expires > now && !self.reported.contains_key(&lease.address))
+            .cloned()
+            .collect();
         self.reported.retain(|address, reported| {
             let stored = match (&reported.lease, self.planned.get(address)) {
                 (Some(reported), Some(planned)) => says_all(planned, reported),
@@ -112,7 +116,7 @@ impl LeaseTable {
             };
             !stored && reported.at.elapsed() < ON_ITS_WAY
         });
-        gone
+        unknown
     }
 
     fn network_of(&self, address: IpAddr) -> Option<Vni> {

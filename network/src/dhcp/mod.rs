@@ -146,8 +146,8 @@ impl Reconciler for Dhcp {
     }
 
     async fn reconcile(&mut self, plan: &HostPlan) -> Result<Outcome, Blocked> {
-        let removed = self.table.lock().plan(plan, duid(plan), now());
-        for lease in removed {
+        let unknown = self.table.lock().plan(plan, duid(plan), now());
+        for lease in unknown {
             self.servers
                 .iter_mut()
                 .filter(|server| server.serves(lease.address))

@@ -60,7 +60,7 @@ impl Server {
         self.family.has(address)
     }
 
-    /// Restarts the server at the next pass, because a lease that it knows was removed.
+    /// Restarts the server at the next pass, because a lease was removed or restored.
     pub fn begin_afresh(&mut self) {
         self.afresh = true;
     }

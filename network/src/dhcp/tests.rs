@@ -382,7 +382,11 @@ fn the_book_goes_by_the_plan_and_by_what_is_on_its_way_there() {
     assert!(table.plan(&plan, "00".into(), now).is_empty());
     assert_eq!(table.init(Family::V4, now), line(10));
     plan.leases = vec![stored(&event(Change::Add, 10).lease), stored(&event(Change::Add, 11).lease)];
-    assert!(table.plan(&plan, "00".into(), now).is_empty());
+    assert_eq!(
+        table.plan(&plan, "00".into(), now),
+        [event(Change::Add, 11).lease],
+        "no server has reported it"
+    );
     assert_eq!(table.init(Family::V4, now), line(10) + &line(11));
 
     // A lease that is already stored is not reported again, even if dnsmasq has forgotten the client's identifier.
@@ -443,6 +447,18 @@ fn a_renewal_that_is_not_stored_does_not_hide_a_removal() {
     table.report(renewal, false);
     assert!(table.plan(&empty, "00".into(), now).is_empty());
     assert!(table.init(Family::V4, now).contains("10.0.0.10"));
+}
+
+#[test]
+fn a_restored_lease_restarts_the_server_and_a_new_daemon_does_not() {
+    let now = Timestamp(0);
+    let [old, restored] = [10, 11].map(|host| event(Change::Add, host).lease);
+    let mut plan = HostPlan { leases: vec![stored(&old)], ..with_range("10.0.0.99") };
+    let mut table = LeaseTable::default();
+    assert!(table.plan(&plan, "00".into(), now).is_empty());
+    plan.leases.push(stored(&restored));
+    assert_eq!(table.plan(&plan, "00".into(), now), [restored]);
+    assert!(table.plan(&plan, "00".into(), now).is_empty());
 }
 
 #[test]
