@@ -28,6 +28,8 @@ const HOOK: &str = "type filter hook prerouting priority -300";
 const OUTSIDE: &str = "outside";
 /// The same for NICs whose addresses are set in the VM.
 const OUTSIDE_OWNED: &str = "owned";
+/// The chain for messages to a DHCP server.
+const DHCP: &str = "dhcp";
 
 /// The source addresses of one family that a network accepts from its guests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +64,8 @@ pub fn table(plan: &HostPlan) -> Table {
     let mut owned_v6 = Set::of("type ifname . ipv6_addr");
     // The target address of a neighbour advertisement. This version of nft has no name for that field.
     let mut targets = Set::of("typeof iifname . @th,64,128");
+    // The client's MAC address in a DHCP message (RFC 2131 section 2).
+    let mut chaddrs = Set::of("typeof iifname . @th,288,48");
     let owned = Owned::of(plan);
     let networks: HashMap<Vni, Rules<'_>> = plan
         .networks
@@ -76,6 +80,7 @@ pub fn table(plan: &HostPlan) -> Table {
     for port in plan.ports.iter().filter(|port| port.spoof_check) {
         let device = format!("\"{}\"", port.device());
         macs.insert(format!("{device} . {}", port.mac));
+        chaddrs.insert(format!("{device} . 0x{}", port.mac.to_string().replace(':', "")));
         let managed = match port.attachment {
             Attachment::Network(vni) => networks.get(&vni),
             Attachment::Host(_) | Attachment::Bridge(_) => None,
@@ -103,11 +108,13 @@ pub fn table(plan: &HostPlan) -> Table {
     let sets = [
         ("nics", devices),
         ("macs", macs),
+        ("chaddrs", chaddrs),
         ("owned4", owned_v4),
         ("owned6", owned_v6),
         ("targets6", targets),
     ];
     table.sets.extend(sets.into_iter().map(|(name, set)| (name.to_owned(), set)));
+    table.chains.insert(DHCP.to_owned(), Chain::of(dhcp()));
     let begin = vec![NftRule::new("iifname vmap @nics", "")];
     table.chains.insert("prerouting".to_owned(), Chain::hooked(HOOK, begin));
     table
@@ -229,6 +236,7 @@ impl<'a> Rules<'a> {
         let mut rules = Vec::new();
         if self.is_served {
             rules.push(dropped("udp sport 67", "a DHCP server"));
+            rules.push(NftRule::new("udp dport 67", format!("jump {DHCP}")));
         }
         rules.push(NftRule::new(
             "ip saddr 0.0.0.0 ip daddr 255.255.255.255 udp sport 68 udp dport 67",
@@ -328,6 +336,16 @@ fn gateways(managed: &Managed) -> Vec<IpAddr> {
 
 fn of_family(addresses: &[IpAddr], v4: bool) -> Vec<IpAddr> {
     addresses.iter().copied().filter(|address| address.is_ipv4() == v4).collect()
+}
+
+/// The server believes the MAC address in the message, and the leases say which addresses a NIC may use.
+fn dhcp() -> Vec<NftRule> {
+    // The hardware type is Ethernet, and its addresses have six bytes.
+    const ETHERNET: &str = "@th,72,16 0x106";
+    vec![
+        NftRule::new(format!("{ETHERNET} iifname . @th,288,48 @chaddrs"), "return"),
+        dropped("", "DHCP with another's MAC"),
+    ]
 }
 
 fn outside() -> Vec<NftRule> {

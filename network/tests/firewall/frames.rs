@@ -36,13 +36,24 @@ impl Frame {
     }
 
     pub fn udp4(mac: Mac, source: (Ipv4Addr, u16), target: (Ipv4Addr, u16)) -> Frame {
-        let datagram = udp(source.1, target.1);
+        Frame::ipv4(mac, source.0, target.0, udp(source.1, target.1, b"word"))
+    }
+
+    /// A broadcast to the DHCP server in the name of `client`, without options.
+    pub fn dhcp(mac: Mac, source: Ipv4Addr, client: Mac) -> Frame {
+        let mut message = [0; 236];
+        message[..3].copy_from_slice(&[1, 1, 6]);
+        message[28..34].copy_from_slice(&client.0);
+        Frame::ipv4(mac, source, Ipv4Addr::BROADCAST, udp(68, 67, &message))
+    }
+
+    fn ipv4(mac: Mac, source: Ipv4Addr, target: Ipv4Addr, datagram: Vec<u8>) -> Frame {
         let length = u16::try_from(20 + datagram.len()).expect("short");
         let mut packet = vec![0x45, 0];
         packet.extend(length.to_be_bytes());
         packet.extend([0, 0, 0, 0, 64, 17, 0, 0]);
-        packet.extend(source.0.octets());
-        packet.extend(target.0.octets());
+        packet.extend(source.octets());
+        packet.extend(target.octets());
         let sum = checksum(&packet);
         packet[10..12].copy_from_slice(&sum.to_be_bytes());
         packet.extend(datagram);
@@ -50,7 +61,7 @@ impl Frame {
     }
 
     pub fn udp6(mac: Mac, source: (Ipv6Addr, u16), target: (Ipv6Addr, u16)) -> Frame {
-        Frame::ipv6(mac, source.0, target.0, 17, &udp(source.1, target.1))
+        Frame::ipv6(mac, source.0, target.0, 17, &udp(source.1, target.1, b"word"))
     }
 
     /// A router advertisement without options.
@@ -97,11 +108,12 @@ fn arp(operation: u8, from: Mac, from_address: Ipv4Addr, to: Mac, to_address: Ip
     bytes
 }
 
-fn udp(source: u16, target: u16) -> Vec<u8> {
+fn udp(source: u16, target: u16, payload: &[u8]) -> Vec<u8> {
     let mut bytes = source.to_be_bytes().to_vec();
     bytes.extend(target.to_be_bytes());
-    bytes.extend([0, 12, 0, 0]);
-    bytes.extend(*b"word");
+    bytes.extend(u16::try_from(8 + payload.len()).expect("short").to_be_bytes());
+    bytes.extend([0, 0]);
+    bytes.extend(payload);
     bytes
 }
 

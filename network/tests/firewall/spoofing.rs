@@ -106,13 +106,23 @@ fn with_dhcp_a_guest_has_what_it_was_lent() {
     }
     // What a guest sends to get an address.
     let to_server = (Ipv4Addr::BROADCAST, 67);
-    assert!(lab.passes(&Frame::udp4(mac(GUEST), (Ipv4Addr::UNSPECIFIED, 68), to_server)));
+    assert!(lab.passes(&Frame::dhcp(mac(GUEST), Ipv4Addr::UNSPECIFIED, mac(GUEST))));
     assert!(lab.passes(&Frame::arp_probe(mac(GUEST), v4("10.1.0.9"))));
     assert!(!lab.passes(&Frame::udp4(mac(GUEST), (Ipv4Addr::UNSPECIFIED, 4000), to_server)));
     // In a network with only an IPv4 subnet, the only IPv6 addresses that are allowed are link-local ones.
     assert!(lab.from6("fe80::1:1") && !lab.from6("2001:db8:1::5"));
     // Frames whose content can't be checked, such as those with a VLAN tag, are not allowed either.
     assert!(!lab.passes(&Frame::ethernet(mac(GUEST), 0x8100, &[0, 1, 8, 0])));
+}
+
+#[test]
+fn a_guest_sends_dhcp_for_its_own_mac_only() {
+    let Some(lab) = Lab::new() else { return };
+    lab.apply(&with_guest(Some(("10.1.0.0/24", true)), None, &["10.1.0.7"]));
+    for source in [Ipv4Addr::UNSPECIFIED, v4("10.1.0.7")] {
+        assert!(lab.passes(&Frame::dhcp(mac(GUEST), source, mac(GUEST))), "{source}");
+        assert!(!lab.passes(&Frame::dhcp(mac(GUEST), source, mac(9))), "{source}");
+    }
 }
 
 #[test]
