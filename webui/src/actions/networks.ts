@@ -110,6 +110,21 @@ function networkWarning(values: Values) {
   return !has('nat') && 'Without NAT, VMs reach the outside only if your router has a route to this subnet.';
 }
 
+/** Why the changed values would cut off VMs of the network. */
+function changeWarning({ spec, users = [] }: Network, values: Values) {
+  if (users.length === 0) return undefined;
+  for (const family of ['ipv4', 'ipv6'] as const) {
+    const old = spec?.managed?.[family];
+    if (!old) continue;
+    const typed = (part: string) => values[`spec.managed.${family}.${part}`]?.trim() ?? '';
+    if (typed('subnet') !== old.subnet || (old.gateway && typed('gateway') !== old.gateway))
+      return "With another subnet or gateway, the VMs can't be reached until they have new addresses.";
+    if (!old.dhcp && typed('dhcp'))
+      return 'With DHCP, the spoof check blocks addresses that are only set inside a VM. Reserve those first.';
+  }
+  return undefined;
+}
+
 const NUMBER = { ...required, refusals: /^(vni-taken|vlan-range)$/ };
 
 export const createNetwork = {
@@ -181,7 +196,7 @@ export function networkActions(object: Network) {
     edit: editing(
       object,
       () => call('GetNetwork', { name: network }),
-      ({ spec, meta }) =>
+      ({ spec, meta, users }) =>
         action(
           'Edit network',
           'UpdateNetwork',
@@ -189,6 +204,7 @@ export function networkActions(object: Network) {
           pvc`network modify ${network}`,
           {
             fields: spec?.managed ? managedFields(onOff('--nat')) : BRIDGED,
+            warning: (values) => changeWarning({ spec, users }, values),
             run: (request, context) => call('UpdateNetwork', completed(request, context, spec), context.signal),
           },
         ),

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { initialValues, withValue } from '../../src/actions/form';
-import { createNetwork } from '../../src/actions/networks';
+import { createNetwork, networkActions } from '../../src/actions/networks';
 import { Pace } from '../../src/model/pace';
 import { addressPlan, freeSubnet } from '../../src/model/proposals';
 
@@ -20,6 +20,16 @@ test('proposed values follow, and typed ones stay', () => {
   const values = withValue(form, withValue(form, initialValues(form), dhcp, ''), subnet, '10.5.0.0/24');
   assert.deepEqual([values[gateway], values[dhcp]], ['10.5.0.1', '']);
   assert.match(String(form.warning?.(values)), /DHCP range/);
+});
+
+test('a change of a network warns if it would cut off its VMs', () => {
+  const spec = { managed: { ipv4: { subnet: '10.1.0.0/24', gateway: '10.1.0.1' } } };
+  const form = networkActions({ spec, users: ['web1'] }).edit;
+  const warning = (part: string, typed: string) =>
+    form.warning?.({ ...initialValues(form), [`spec.managed.${part}`]: typed }) || '';
+  assert.equal(warning('domain', 'lan.test'), '');
+  assert.match(warning('ipv4.dhcp', '10.1.0.100-10.1.0.199'), /spoof check/);
+  assert.match(warning('ipv4.gateway', '10.1.0.2'), /can't be reached/);
 });
 
 test('the remaining time follows the recent speed', () => {
