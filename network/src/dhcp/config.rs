@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
 use ipnet::{IpNet, Ipv6Net};
+use pvc_model::Timestamp;
 use pvc_model::command::LEASES_OF_NETWORK_MAX;
 use pvc_model::network::addresses::FixedAddress;
 use pvc_model::network::host::HostPlan;
@@ -220,6 +221,35 @@ fn lent_at_most(managed: &Managed) -> usize {
         .map(|one| usize::from(one.ipv4.is_some()) + usize::from(one.ipv6.is_some()));
     let ranges = managed.subnets().filter(|subnet| subnet.dhcp.is_some()).count().max(1);
     (LEASES_OF_NETWORK_MAX.saturating_sub(reserved.sum()) / ranges).max(1)
+}
+
+/// A warning for each IPv4 range in which no address is left.
+pub(super) fn full_ranges(plan: &HostPlan, now: Timestamp) -> Vec<String> {
+    let leased = plan.leases.iter().filter(|lease| lease.expires > now).map(|lease| lease.address);
+    let fixed = plan.fixed_addresses.iter().map(|fixed| fixed.address);
+    let reservations = plan
+        .networks
+        .iter()
+        .filter_map(|network| network.managed())
+        .flat_map(|managed| &managed.reservations);
+    let reserved = reservations.filter_map(|reservation| reservation.ipv4.map(IpAddr::V4));
+    let taken: BTreeSet<IpAddr> = leased.chain(fixed).chain(reserved).collect();
+    let mut warnings = Vec::new();
+    for network in &plan.networks {
+        let Some(managed) = network.managed() else { continue };
+        let range = managed.ipv4.as_ref().and_then(|subnet| subnet.dhcp.as_ref());
+        let Some(DhcpRange { first: IpAddr::V4(first), last: IpAddr::V4(last), .. }) = range else {
+            continue;
+        };
+        let mut offered = (*first..=*last).take(lent_at_most(managed));
+        if offered.all(|address| taken.contains(&IpAddr::V4(address))) {
+            warnings.push(format!(
+                "the DHCP range of network {} is full, so new VMs get no address",
+                network.vni
+            ));
+        }
+    }
+    warnings
 }
 
 /// The first address of the /64 that contains this address.

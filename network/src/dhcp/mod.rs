@@ -30,6 +30,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use pvc_model::network::host::{GatewayRole, HostPlan};
+use pvc_model::written::listed;
 use pvc_process::supervised::complaints;
 use tokio::sync::mpsc;
 
@@ -39,7 +40,7 @@ pub use wire::{Change, LeaseEvent};
 use crate::files::open_dir;
 use crate::netlink::{Device, Netlink};
 use crate::{Blocked, NetlinkError, Outcome, Reconciler, Site};
-use config::duid;
+use config::{duid, full_ranges};
 use events::{LeaseEventServer, LeaseTable, now};
 use former::Former;
 use router::{Adverts, Router, make_room_for_groups};
@@ -56,6 +57,7 @@ pub struct Dhcp {
     servers: [Server; 2],
     router: Option<Router>,
     former: Former,
+    full_ranges: Vec<String>,
 }
 
 impl Dhcp {
@@ -71,6 +73,7 @@ impl Dhcp {
             servers: Family::ALL.map(|family| Server::new(family, &dir)),
             router: None,
             former: Former::new(site.state_dir.join("advertised-prefixes.json")),
+            full_ranges: Vec::new(),
             dir,
         };
         (dhcp, events)
@@ -142,7 +145,12 @@ impl Reconciler for Dhcp {
     fn complaint(&self) -> String {
         let servers = complaints(self.servers.iter().map(|server| &server.process));
         let clients = self.table.lock().complaint().unwrap_or_default();
-        [servers, clients].into_iter().filter(|words| !words.is_empty()).collect::<Vec<_>>().join("; ")
+        let ranges = listed(&self.full_ranges);
+        [servers, clients, ranges]
+            .into_iter()
+            .filter(|words| !words.is_empty())
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 
     async fn reconcile(&mut self, plan: &HostPlan) -> Result<Outcome, Blocked> {
@@ -153,6 +161,8 @@ impl Reconciler for Dhcp {
                 .filter(|server| server.serves(lease.address))
                 .for_each(Server::begin_afresh);
         }
+        self.full_ranges =
+            if plan.gateway_role == GatewayRole::Primary { full_ranges(plan, now()) } else { Vec::new() };
         // The socket is also needed where no addresses are given out, because the last leases are still being reported.
         self.open_desk()?;
         let devices = match plan.gateway_role {

@@ -10,7 +10,7 @@ use pvc_model::network::{DhcpRange, Managed, Network, NetworkKind, NetworkSpec, 
 use pvc_model::{Meta, Timestamp, name::Uid};
 
 use super::advert::{advertisement, farewell};
-use super::config::{Place, Rendered, render};
+use super::config::{Place, Rendered, full_ranges, render};
 use super::events::LeaseTable;
 use super::former::Former;
 use super::wire::{Asked, Call, Change, Family, LeaseEvent};
@@ -459,6 +459,18 @@ fn a_restored_lease_restarts_the_server_and_a_new_daemon_does_not() {
     plan.leases.push(stored(&restored));
     assert_eq!(table.plan(&plan, "00".into(), now), [restored]);
     assert!(table.plan(&plan, "00".into(), now).is_empty());
+}
+
+#[test]
+fn a_range_without_a_free_address_is_a_warning() {
+    // 10.0.0.7 is reserved.
+    let mut plan = with_range("10.0.0.8");
+    plan.leases.push(stored(&event(Change::Add, 6).lease));
+    assert!(full_ranges(&plan, Timestamp(0)).is_empty());
+    let last = event(Change::Add, 8).lease;
+    plan.leases.push(stored(&last));
+    assert_eq!(full_ranges(&plan, Timestamp(0)).len(), 1);
+    assert!(full_ranges(&plan, last.expires).is_empty());
 }
 
 #[test]
