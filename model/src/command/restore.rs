@@ -96,6 +96,7 @@ pub(super) fn restore_objects(
         if !key.collection.is_restored() || world.meta(&key).is_some() {
             continue;
         }
+        let now = draft.context.now;
         draft.put(match object {
             Object::Vm(vm) => Object::Vm(Vm {
                 migration: None,
@@ -108,6 +109,7 @@ pub(super) fn restore_objects(
                 ..vm.clone()
             }),
             Object::Volume(volume) => Object::Volume(at_rest(volume)),
+            Object::Lease(lease) => Object::Lease(lease.renewed(now)),
             // Its repository is not restored.
             Object::BackupPlan(plan) => Object::BackupPlan(BackupPlan {
                 spec: PlanSpec { paused: true, ..plan.spec.clone() },

@@ -63,6 +63,15 @@ impl AddressLease {
         AddressLease { meta, network, address, mac, hostname, client_id, iaid, expires }
     }
 
+    /// The lease from a backup, as if it were renewed now. Its guest may have renewed it since, and the spoof check would block that
+    /// guest when the saved lease ends.
+    pub(crate) fn renewed(&self, now: Timestamp) -> AddressLease {
+        let seconds = self.expires.millis_since(self.meta.updated) / 1000;
+        let mut lease = AddressLease { expires: self.expires.max(now.plus_seconds(seconds)), ..self.clone() };
+        lease.meta.updated = now;
+        lease
+    }
+
     /// The name of the lease for `address` in the store.
     pub fn name(network: Vni, address: IpAddr) -> Name {
         let hex = match address {

@@ -143,6 +143,19 @@ fn leases_go_with_their_addresses_and_long_after_their_end() {
 }
 
 #[test]
+fn a_lease_from_an_old_backup_lasts_until_its_guest_renews_it() {
+    let mut old = with_primary();
+    old.ok(report(1, vec![lease(&old, "10.1.0.100", 1, DAY)], vec![]));
+    let objects = old.world.leases.values().map(|saved| crate::Object::Lease((**saved).clone())).collect();
+    let mut c = cluster();
+    c.now = old.now + 7 * DAY * 1000;
+    c.ok(BeginRestore { backup: "abc".into(), cluster_id: "old".into(), revision: 7, nodes: [].into() });
+    c.ok(RestoreObjects { backup: "abc".into(), objects });
+    let restored = c.world.leases_of(vni(1001)).next().expect("it is restored");
+    assert!(restored.expires > Timestamp(c.now).plus_seconds(DAY / 2));
+}
+
+#[test]
 fn the_leases_of_one_network_are_found_among_those_of_others() {
     let mut c = with_primary();
     for (number, third) in [(100, 2), (10010, 3), (1000, 4)] {
