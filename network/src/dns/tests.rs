@@ -112,6 +112,18 @@ fn reverse_zones_cover_a_subnet_and_nothing_else() {
 }
 
 #[test]
+fn only_a_reservation_names_the_web_proxy() {
+    let mut net = network(1, 5, "a.test", &[("10.0.0.0/24", "10.0.0.1")]);
+    let has_name = |net: &Network| {
+        let leases = vec![lease(1, 6, "52:54:00:00:00:02", "10.0.0.100", "wpad")];
+        zones(&plan(vec![net.clone()], leases))["a.test"].records.contains_key("wpad.a.test")
+    };
+    assert!(!has_name(&net));
+    reserve(&mut net, "52:54:00:00:00:01", "10.0.0.7", "wpad");
+    assert!(has_name(&net));
+}
+
+#[test]
 fn a_network_has_names_both_ways() {
     let mut net = network(1, 5, "a.test", &[("10.0.0.0/24", "10.0.0.1"), ("fd00::/64", "fd00::1")]);
     reserve(&mut net, "52:54:00:00:00:01", "10.0.0.7", "db");

@@ -23,6 +23,8 @@ const TTL_NEGATIVE: u32 = 5;
 const REFRESH: u32 = 300;
 const RETRY: u32 = 60;
 const EXPIRE: u32 = 604_800;
+/// Clients look up these names to find their web proxy and their IPv6 router. Only a reservation gives them.
+const DISCOVERY_NAMES: [&str; 2] = ["wpad", "isatap"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -115,7 +117,9 @@ pub fn zones(plan: &HostPlan) -> BTreeMap<String, Content> {
     leases.sort_by_key(|lease| (lease.meta.created, lease.address));
     for lease in leases {
         let Some(managed) = networks.get(&lease.network) else { continue };
-        if let Some(hostname) = &lease.hostname {
+        if let Some(hostname) = &lease.hostname
+            && !DISCOVERY_NAMES.contains(&hostname.as_str())
+        {
             table.host(managed, hostname.as_str(), &Owner::of(lease), lease.address);
         }
     }
