@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use pvc_client::content::{Checksum, PIECE_BYTES, is_blank};
 use pvc_import::header::{self, PREFIX_BYTES, Prefixed};
 
+use super::frozen;
 use super::local::{self, Stdin};
 use super::parts::{Part, Parts, Window};
 use crate::failure::{Exit, Failure};
@@ -174,6 +175,7 @@ impl VolumeFile {
 fn window(path: &Path, stdin: &mut Stdin) -> io::Result<Window> {
     let whole = Window::whole(local::open(path, stdin)?)?;
     whole.refuse_locked()?;
+    frozen::refuse(path)?;
     if whole.length() == 0 { Err(io::Error::other("it is empty")) } else { Ok(whole) }
 }
 

@@ -200,6 +200,18 @@ async fn a_vhd_keeps_what_is_beyond_its_geometry() {
     assert!(import(pieces).await.1.unwrap() == disk);
 }
 
+#[tokio::test]
+async fn an_archive_does_not_give_the_disk_below_a_checkpoint() {
+    let directory = tempfile::tempdir().unwrap();
+    let names = ["db.vhdx", "db_1.avhdx"];
+    for name in names {
+        fs::write(directory.path().join(name), &disk()[..4096]).unwrap();
+    }
+    let pack = Cmd::new("tar").args(["-cf", "-"]).args(names).current_dir(directory.path());
+    let file = pack.run(Duration::from_secs(60)).await.unwrap().stdout;
+    assert!(import(vec![piece(&file, 0)]).await.1.is_err_and(|why| why.contains("2 disks")));
+}
+
 fn of_blocks(file: &[u8], blocks: BlockRequest) -> HostUploadRequest {
     HostUploadRequest { file_bytes: file.len() as u64, blocks: Some(blocks), ..HostUploadRequest::default() }
 }

@@ -9,8 +9,9 @@ use super::{bad, sandbox};
 use crate::storage::StorageError;
 use crate::storage::stream::WHOLE_VOLUME;
 
-/// How the names of disks in archives end.
-const DISKS: [&str; 9] = [".vmdk", ".qcow2", ".raw", ".img", ".vhd", ".vhdx", ".vdi", ".iso", ".gz"];
+/// How the names of disks in archives end. Hyper-V's checkpoints count, because the disk below one is outdated.
+const DISKS: [&str; 11] =
+    [".vmdk", ".qcow2", ".raw", ".img", ".vhd", ".vhdx", ".avhd", ".avhdx", ".vdi", ".iso", ".gz"];
 
 pub(super) fn packed(packing: Packing, from: &Path) -> Cmd {
     let program = match packing {
