@@ -6,6 +6,8 @@ use std::path::Path;
 
 use pvc_import::header::Header;
 
+use super::DISK_BYTES_MAX;
+
 /// How much of the beginning is examined. The description in a vmdk file is within it.
 const HEAD_BYTES: u64 = 1 << 20;
 
@@ -130,12 +132,21 @@ pub fn look(head: &[u8]) -> Result<Content, String> {
         Some(Header::Stream(what)) => format!("it is {what}, not a disk"),
         // The deltas of ESXi are the only images that are left.
         Some(Header::Image(_)) => "it holds only the difference to another file".to_owned(),
+        None if begins_with_size(head) => {
+            "it begins like a file of `pvesm export`, which `volume import` reads if it is complete"
+                .to_owned()
+        }
         None => {
             "it is neither an image of a known format nor a disk that can be started; for a raw data disk: \
              volume import --raw, which does not decompress it"
                 .to_owned()
         }
     })
+}
+
+fn begins_with_size(head: &[u8]) -> bool {
+    let stated = number(head, 0).map_or(0, u64::from_le_bytes);
+    (1..=DISK_BYTES_MAX).contains(&stated) && stated.is_multiple_of(1 << 20)
 }
 
 fn number(head: &[u8], at: usize) -> Option<[u8; 8]> {
@@ -225,6 +236,7 @@ mod tests {
             (with(&[(0, b"VMA\0")]), Err("a vzdump archive, not a disk")),
             (with(&[(0, b"PK\x03\x04")]), Err("a zip archive, not a disk")),
             (with(&[(0, b"COWD")]), Err("difference")),
+            (with(&[(2, b"\x40"), (518, b"\x55\xaa")]), Err("pvesm export")),
             (Vec::new(), Err("empty")),
         ] {
             match (look(&head), expected) {
