@@ -116,7 +116,7 @@ async fn route(url: &str, proxy: Option<&str>, own: &[IpAddr]) -> Result<Vec<Str
 fn curl(route: &[String], url: &str, offset: u64) -> Cmd {
     let versions = ["last-modified", "etag"].map(|name| format!("{VERSION}%header{{{name}}}\n")).concat();
     let mut cmd = sandbox::fetching("curl")
-        .args(["--disable", "--silent", "--show-error", "--fail", "--noproxy", ""])
+        .args(["--disable", "--globoff", "--silent", "--show-error", "--fail", "--noproxy", ""])
         .args(route)
         .args([
             "--proto",
@@ -240,7 +240,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let proxy = format!("http://{}", listener.local_addr().expect("bound"));
         assert!(route("http://127.0.0.1/a", Some(&proxy), &[]).await.is_err());
-        let url = "http://192.0.2.1/a.img";
+        let url = "http://192.0.2.1/a.img?filter[os]={a}";
         let options = route(url, Some(&proxy), &[]).await.expect("allowed");
         let serve = async {
             let (mut stream, _) = listener.accept().await.expect("curl connects");
