@@ -89,6 +89,15 @@ fn disks_change_only_while_it_is_off() {
 }
 
 #[test]
+fn a_missing_cd_is_not_replaced_by_a_blank_volume() {
+    let mut with_cd = spec();
+    with_cd.disks = vec![disk("seed", 0)];
+    with_cd.disks[0].cdrom = true;
+    let refusal = Cluster::newest(&["hv1"]).run(CreateVm { name: name("a"), spec: with_cd }).unwrap_err();
+    assert!(refusal.help.contains("leave this CD drive out"), "{refusal}");
+}
+
+#[test]
 fn a_volume_has_one_user() {
     let mut c = cluster();
     let mut with_disk = spec();

@@ -28,8 +28,12 @@ pub(in crate::command) fn check(world: &World, vm: &Vm, disk: &Disk) -> Result<(
             return Ok(());
         }
         let detail = format!("volume {} does not exist", disk.volume);
-        return Err(Rejection::precondition("volume-must-exist", subject, detail)
-            .help(format!("pvc storage volume add {} SIZE, or give the disk a size", disk.volume)));
+        let help = if disk.cdrom {
+            format!("pvc image add {} FILE, or leave this CD drive out of the spec", disk.volume)
+        } else {
+            format!("pvc storage volume add {} SIZE, or give the disk a size", disk.volume)
+        };
+        return Err(Rejection::precondition("volume-must-exist", subject, detail).help(help));
     };
     if volume.status.phase == VolumePhase::Deleting {
         let detail = format!("volume {} is being deleted", disk.volume);
