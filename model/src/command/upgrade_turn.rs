@@ -159,6 +159,13 @@ impl<'t, 'd> Turn<'t, 'd> {
         if !installs && !reboots(self.upgrade, &self.own) {
             return self.to(UpgradeStep::Settling, "has its packages");
         }
+        // A disk or another host may have failed while this one installed its packages.
+        if !installs && let Some(why) = crate::ceph::needs_host(&self.draft.world, self.name) {
+            if self.since > TURN_TIMEOUT_MS {
+                return Err(Obstacle::new(why, "pvc storage status"));
+            }
+            return Ok(Move::Stay(why));
+        }
         // The host may know a higher number from before a recovery of the cluster.
         let known = host.order.as_ref().map_or(0, |order| order.number);
         self.upgrade.order = self.upgrade.order.max(known) + 1;

@@ -96,6 +96,31 @@ fn no_host_reboots_while_copies_are_missing() {
 }
 
 #[test]
+fn a_reboot_waits_for_copies_that_were_lost_during_the_installation() {
+    let mut site = super::upgrading::Site::new();
+    let hosts = |needed: &[&str]| {
+        let needed = needed.iter().copied().map(name).collect();
+        NoteOsdHosts(OsdHosts { all: ["hv3", "hv4", "hv5"].map(name).into(), needed })
+    };
+    let orders = |site: &super::upgrading::Site| site.hosts[&name("hv4")].begun.len();
+    site.c.ok(SetCeph(Box::new(own("hv1"))));
+    site.c.ok(hosts(&[]));
+    site.begin(crate::upgrade::UpgradeOptions { reboot: true, all_packages: false }).expect("begins");
+    for _ in 0..60 {
+        if orders(&site) == 0 {
+            site.tick();
+        }
+    }
+    site.c.ok(hosts(&["hv3", "hv4"]));
+    (0..60).for_each(|_| site.tick());
+    assert_eq!(orders(&site), 1, "{}", site.task().message);
+    assert!(site.task().message.contains("Ceph needs this host"), "{}", site.task().message);
+    site.c.ok(hosts(&[]));
+    (0..5).for_each(|_| site.tick());
+    assert_eq!(orders(&site), 2, "{}", site.task().message);
+}
+
+#[test]
 fn only_one_host_with_osds_is_free_for_maintenance() {
     let mut c = Cluster::newest(&["hv1", "hv2", "hv3"]);
     c.ok(SetCeph(Box::new(own("hv1"))));
