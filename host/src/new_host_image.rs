@@ -39,6 +39,7 @@ pub struct ImageFacts {
 #[serde(rename_all = "kebab-case")]
 pub struct Recipe {
     pub kernel: String,
+    /// Empty: those of root on the host that builds it.
     pub ssh_keys: String,
     pub answers: String,
 }

@@ -166,6 +166,7 @@ mod tests {
             packages: Vec::new(),
             kernel: "linux-image-amd64".to_owned(),
             ssh_keys: "ssh-ed25519 AAAA\n".to_owned(),
+            has_named_keys: true,
             answers: "virt-type = \"qemu\"\n".to_owned(),
             mounts: Vec::new(),
             out: root.to_owned(),

@@ -22,7 +22,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pvc_host::new_host_image::{BOOT_FOLDER, DISK_FILE, ImageFacts, Recipe};
+use pvc_host::new_host_image::{BOOT_FOLDER, DISK_FILE, ImageFacts};
 use pvc_process::{Cmd, CmdError};
 use tokio::time::Instant;
 
@@ -81,11 +81,7 @@ pub async fn build(order: &Order, tell: &mut dyn FnMut(&str)) -> Result<(), Imag
         disk_bytes: disk::HOST_BYTES,
         seed_offset: places.seed_offset,
         seed_bytes: places.seed_bytes,
-        recipe: Some(Recipe {
-            kernel: order.kernel.clone(),
-            ssh_keys: order.ssh_keys.clone(),
-            answers: order.answers.clone(),
-        }),
+        recipe: Some(order.recipe()),
     };
     let text = toml::to_string(&facts).expect("plain values can be written as TOML");
     workshop.publish(&text)?;

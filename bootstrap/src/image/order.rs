@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use pvc_host::new_host_image::Recipe;
 use pvc_model::written;
 
 use super::mounts::{self, Mount};
@@ -78,6 +79,8 @@ pub struct Order {
     pub(super) kernel: String,
     /// Lines of an `authorized_keys` file.
     pub(super) ssh_keys: String,
+    /// The user has named them. Otherwise they are those of root.
+    pub(super) has_named_keys: bool,
     /// The answer file that is the same on all new hosts.
     pub(super) answers: String,
     /// What new hosts mount besides their own disk.
@@ -97,6 +100,7 @@ impl Order {
             },
             kernel: request.kernel,
             ssh_keys: ssh_keys(&request.ssh_keys)?,
+            has_named_keys: !request.ssh_keys.is_empty(),
             answers: request.answers.map_or_else(|| Ok(String::new()), |file| answers(&file))?,
             mounts: mounts::of_this_host(),
             out: request.out,
@@ -114,8 +118,23 @@ impl Order {
                 out.display()
             )));
         };
-        let (ssh_keys, answers, mounts) = (recipe.ssh_keys, recipe.answers, mounts::of_this_host());
-        Ok(Order { ssh_keys, answers, mounts, ..Order::for_vms(System::Host, release, recipe.kernel, out)? })
+        let has_named_keys = !recipe.ssh_keys.is_empty();
+        Ok(Order {
+            ssh_keys: if has_named_keys { recipe.ssh_keys } else { ssh_keys(&[])? },
+            has_named_keys,
+            answers: recipe.answers,
+            mounts: mounts::of_this_host(),
+            ..Order::for_vms(System::Host, release, recipe.kernel, out)?
+        })
+    }
+
+    /// It lacks the keys of root: one that has lost its access must not get into the next image.
+    pub(super) fn recipe(&self) -> Recipe {
+        Recipe {
+            kernel: self.kernel.clone(),
+            ssh_keys: if self.has_named_keys { self.ssh_keys.clone() } else { String::new() },
+            answers: self.answers.clone(),
+        }
     }
 
     /// An image for VMs. `out`: the folder in which it is made.
@@ -131,6 +150,7 @@ impl Order {
             packages: Vec::new(),
             kernel,
             ssh_keys: String::new(),
+            has_named_keys: false,
             answers: String::new(),
             mounts: Vec::new(),
             out,
@@ -269,6 +289,23 @@ mod tests {
         let private = public_keys("-----BEGIN OPENSSH PRIVATE KEY-----\nb3B\n", "id_ed25519");
         assert!(private.unwrap_err().to_string().contains("use the file id_ed25519.pub"));
         assert!(public_keys("hello\n", "letter").unwrap_err().to_string().contains("letter has a line"));
+    }
+
+    #[test]
+    fn only_named_keys_are_kept_for_the_next_image() {
+        let order = |has_named_keys| Order {
+            system: System::Host,
+            release: Release::Trixie,
+            packages: Vec::new(),
+            kernel: "linux-image-amd64".to_owned(),
+            ssh_keys: "ssh-ed25519 AAAA\n".to_owned(),
+            has_named_keys,
+            answers: String::new(),
+            mounts: Vec::new(),
+            out: PathBuf::new(),
+        };
+        assert_eq!(order(true).recipe().ssh_keys, "ssh-ed25519 AAAA\n");
+        assert_eq!(order(false).recipe().ssh_keys, "");
     }
 
     #[test]
