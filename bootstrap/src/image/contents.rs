@@ -19,6 +19,9 @@ const DISABLED: [&str; 1] = ["pdns.service"];
 /// Debian's packages write boot loaders for one kind of firmware, and to one EFI partition.
 const LOADERS_HOOK: &str = "DPkg::Post-Invoke { \"/usr/local/sbin/pvc-boot-loaders || echo 'The boot loaders were not updated' >&2\"; };\n";
 
+/// Of `pvc cluster upgrade --packages`. Its directory is only on this host, and `apt-get update` fails without it.
+const LOCAL_SOURCE: &str = "etc/apt/sources.list.d/pvc-local.list";
+
 /// Each host makes these for itself when it boots first.
 const OF_ONE_HOST: [&str; 4] =
     ["etc/hostname", "etc/resolv.conf", "var/lib/dbus/machine-id", "var/lib/systemd/random-seed"];
@@ -52,6 +55,7 @@ pub(super) fn write(order: &Order, root: &Path, kernel: &str, filesystem: &Uuid)
     put("etc/default/locale", 0o644, "LANG=C.UTF-8\n")?;
     put("etc/default/grub", 0o644, include_str!("files/default-grub"))?;
     name_sources(&root.join("etc/apt/sources.list.d"))?;
+    durable_file::remove(&root.join(LOCAL_SOURCE))?;
     let cloud_init = match order.system {
         System::Host => include_str!("files/cloud.cfg"),
         System::Vm => include_str!("files/vm-cloud.cfg"),
@@ -160,6 +164,7 @@ mod tests {
             place(&format!("etc/{name}"));
         }
         place("etc/apt/sources.list.d/0000debian.sources");
+        place("etc/apt/sources.list.d/0001pvc-local.list");
         let order = Order {
             system: System::Host,
             release: Release::Trixie,
@@ -180,5 +185,6 @@ mod tests {
         assert_eq!(read("root/.ssh/authorized_keys"), order.ssh_keys);
         assert!(read("boot/grub/grub.cfg").contains("linux /boot/vmlinuz-6.12.1-amd64 root=UUID=00000000-"));
         assert!(root.join("etc/apt/sources.list.d/debian.sources").exists());
+        assert!(!root.join(LOCAL_SOURCE).exists());
     }
 }
