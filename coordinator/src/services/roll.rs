@@ -108,15 +108,16 @@ async fn step(
         seal_anew(shared, caller, &world).await?;
     }
     let mut waits = hand_out(shared, caller, &world, roll).await?;
+    if roll.step == RollStep::Sign {
+        // At once: this step may last for days, and a coordinator that joins in it gets only the new root's key.
+        seal_anew(shared, caller, &world).await?;
+    }
     waits.extend(waits_for(shared, &world, roll));
     if !waits.is_empty() {
         return view(shared, &newest(shared).await?, waits);
     }
-    if roll.step == RollStep::Sign {
-        seal_anew(shared, caller, &world).await?;
-        if !(request.end || may_end && ending(shared, &world).is_empty()) {
-            return view(shared, &world, waits);
-        }
+    if roll.step == RollStep::Sign && !(request.end || may_end && ending(shared, &world).is_empty()) {
+        return view(shared, &world, waits);
     }
     shared.submit(caller, Command::RollAuthority(RollOrder::After(roll.step)), "").await?;
     tracing::info!(after = ?roll.step, by = %caller.identity, "the rotation of the CA continues");

@@ -72,6 +72,20 @@ impl Scene {
         self.shared.vault.roots().expect("roots").pins()
     }
 
+    async fn set_bmc(&self) {
+        let bmc = Bmc {
+            address: "192.0.2.9:623".into(),
+            user: "pvc".into(),
+            password: Sealed(self.shared.vault.seal("node/hv1", &Secret::new("lab-secret")).expect("sealed")),
+            adapter: BmcAdapter::Auto,
+            identity: String::new(),
+            trusted: true,
+            ..Bmc::default()
+        };
+        let set = Command::SetNodeBmc { name: name("hv1"), bmc: Box::new(bmc), expected_revision: 0 };
+        self.shared.core.submit(set, "admin/test", None).await.expect("set");
+    }
+
     fn opens(&self) -> Option<String> {
         let world = self.shared.core.world();
         let sealed = &world.nodes[&name("hv1")].spec.bmc.as_ref().expect("a BMC").password;
@@ -89,17 +103,7 @@ async fn each_step_waits_for_the_hosts_and_the_old_root_goes_with_all_that_it_ha
     let scene = Scene::new().await;
     let old = scene.roots()[0];
     let core = &scene.shared.core;
-    let bmc = Bmc {
-        address: "192.0.2.9:623".into(),
-        user: "pvc".into(),
-        password: Sealed(scene.shared.vault.seal("node/hv1", &Secret::new("lab-secret")).expect("sealed")),
-        adapter: BmcAdapter::Auto,
-        identity: String::new(),
-        trusted: true,
-        ..Bmc::default()
-    };
-    let set = Command::SetNodeBmc { name: name("hv1"), bmc: Box::new(bmc), expected_revision: 0 };
-    core.submit(set, "admin/test", None).await.expect("set");
+    scene.set_bmc().await;
     let certificate = Certificate {
         identity: "admin/alice".into(),
         serial: "4a".into(),
@@ -146,6 +150,21 @@ async fn each_step_waits_for_the_hosts_and_the_old_root_goes_with_all_that_it_ha
         AuthorityStep::Unspecified,
         "asked again, it begins no other one"
     );
+}
+
+/// A coordinator that joins then gets only the new root's key, and may become the leader.
+#[tokio::test(start_paused = true)]
+async fn secrets_need_only_the_new_root_as_soon_as_it_signs() {
+    let scene = Scene::new().await;
+    scene.set_bmc().await;
+    scene.roll(true, false).await;
+    let (old, new) = (scene.roots()[0], scene.roots()[1]);
+    scene.look(&[old.to_string(), new.to_string()], &old.to_string()).await;
+    assert_eq!(scene.roll(false, false).await.step(), AuthorityStep::Sign);
+    assert_eq!(scene.roll(false, false).await.waits_for.len(), 1, "hv1 has not renewed its certificate");
+    let joined = scene.shared.vault.roots().expect("roots").only(new).expect("the new one");
+    scene.shared.vault.keep(&joined).expect("kept");
+    assert_eq!(scene.opens().as_deref(), Some("lab-secret"));
 }
 
 /// With the old root's key somebody can call as any coordinator.
