@@ -75,6 +75,11 @@ async fn roll(cx: &mut Context<'_>) -> Result<(), Failure> {
             false => status(cx).await?,
         };
         if now.step() == AuthorityStep::Unspecified {
+            if !cx.global.quiet {
+                cx.io.note(
+                    "copy /etc/pvc/ca of a coordinator again: an earlier copy opens no later state backup",
+                );
+            }
             return cx.done(&now, &now.root, format!("the cluster's CA has a new root, {}", now.root));
         }
         let line = show::authority::progress(&now);
