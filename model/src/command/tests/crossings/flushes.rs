@@ -194,10 +194,8 @@ fn a_second_flush_can_allow_to_stop_vms() {
 #[test]
 fn the_backup_of_a_vm_that_is_off_for_a_flush_is_refused_with_a_remedy() {
     let mut c = with_repository();
-    let mut vm = c.vm("a");
-    vm.desired = Power::On;
-    vm.release = true;
-    c.put(Object::Vm(vm));
+    c.running_as_made("a", "hv1");
+    c.put(Object::Vm(crate::Vm { release: true, ..c.vm("a") }));
     c.sees("a", ObservedPhase::Stopped);
     let refusal = c.run(back_up()).unwrap_err();
     assert!(refusal.detail.starts_with("it is off"), "{refusal}");
