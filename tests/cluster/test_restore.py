@@ -145,8 +145,7 @@ def test_backups_are_removed_by_vm_plan_and_age(hosts):
     preview = pvc("backup remove --vm web --dry-run")
     assert (preview["count"], preview["leftWithout"]) == (2, ["vm/web"])
     pvc("backup plan remove nightly")
-    refused("backup plan add nightly", "--keep")
-    pvc("backup plan add nightly --keep 3 --paused true")
+    pvc("backup plan add nightly --paused true")
     assert "2 backups removed" in pvc("backup remove --plan nightly")["message"]
     time.sleep(2)
     pvc("backup create web")

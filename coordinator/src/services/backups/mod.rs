@@ -10,6 +10,7 @@ mod faults;
 mod files;
 mod fit;
 mod history;
+mod inherited;
 mod inventory;
 mod job;
 mod maintenance;

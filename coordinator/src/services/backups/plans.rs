@@ -3,15 +3,14 @@
 use jiff::tz::TimeZone;
 use pvc_model::backup::{BackupPlan, PlanSpec};
 use pvc_model::command::BackupCommand;
-use pvc_model::written::counted;
-use pvc_model::{Name, Rejection, World};
+use pvc_model::{Name, World};
 use pvc_proto::convert::{FieldPath, plan_spec, wire_time};
 use pvc_proto::v1;
 use pvc_proto::v1::backup_plan_service_server::BackupPlanService;
 use tonic::{Request, Status};
 
-use super::choice::Here;
-use super::{catalog, repository, slots};
+use super::inherited::UnnamedRetention;
+use super::{repository, slots};
 use crate::services::objects::{Reply, Shown, SpecUpdate, called};
 use crate::services::shared::{Shared, name, refuse};
 use crate::services::vm::host::fresh;
@@ -66,50 +65,6 @@ fn changed_spec(
     update.masked(request.update_mask.as_ref(), world, plan, |old: &BackupPlan| (&old.spec).into())
 }
 
-/// A repository in which a plan begins to apply a retention that the request does not name.
-struct UnnamedRetention<'a> {
-    plan: &'a Name,
-    repository: &'a Name,
-    /// It would name the retention.
-    option: &'static str,
-}
-
-impl<'a> UnnamedRetention<'a> {
-    fn of_copies(world: &World, plan: &'a Name, spec: &'a PlanSpec) -> Option<Self> {
-        let copy = spec.copy.as_ref().filter(|copy| copy.keep.is_none())?;
-        let old = world.backup_plans.get(plan);
-        let is_new = old.is_none_or(|old| old.spec.copy_keep(&copy.repository).is_none());
-        is_new.then_some(UnnamedRetention { plan, repository: &copy.repository, option: "--copy-keep" })
-    }
-
-    async fn check(&self, shared: &Shared, world: &World) -> Result<(), Status> {
-        let target = repository(world, self.repository.as_str(), true)?;
-        let all = catalog::list(shared, &target).await?;
-        self.refuse_inherited(Here::of(shared, world), &all).map_err(refuse)
-    }
-
-    /// Backups know their plan only by its name, so those of a removed plan would expire by this one's retention.
-    fn refuse_inherited(&self, here: Here<'_>, all: &[v1::Backup]) -> Result<(), Rejection> {
-        let created = here.world.backup_plans.get(self.plan).map(|plan| plan.meta.created);
-        let is_inherited = |backup: &&v1::Backup| {
-            backup.plan == self.plan.as_str()
-                && backup.cluster_id == here.cluster_id
-                && created.is_none_or(|created| catalog::time_of(backup) < created)
-        };
-        let count = all.iter().filter(is_inherited).count();
-        if count == 0 {
-            return Ok(());
-        }
-        let detail = format!(
-            "repository/{} has {} of an earlier plan with this name, to which its retention would apply",
-            self.repository,
-            counted(count, "backup")
-        );
-        Err(Rejection::precondition("retention-kept", format!("backup-plan/{}", self.plan), detail)
-            .help(format!("name the retention with {}, or give the plan another name", self.option)))
-    }
-}
-
 #[tonic::async_trait]
 impl BackupPlanService for BackupPlans {
     async fn list_backup_plans(
@@ -137,8 +92,7 @@ impl BackupPlanService for BackupPlans {
             && let Ok(spec) = parse_spec(&world, &plan, fields.spec.clone())
         {
             if fields.spec.as_ref().is_none_or(|given| given.keep.trim().is_empty()) {
-                let own = UnnamedRetention { plan: &plan, repository: &spec.repository, option: "--keep" };
-                own.check(&self.0, &world).await?;
+                UnnamedRetention::of_backups(&plan, &spec).check(&self.0, &world).await?;
             }
             if let Some(copies) = UnnamedRetention::of_copies(&world, &plan, &spec) {
                 copies.check(&self.0, &world).await?;
@@ -192,7 +146,6 @@ impl BackupPlanService for BackupPlans {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{self, LOST, OWN};
     use super::*;
 
     fn plan() -> BackupPlan {
@@ -209,28 +162,6 @@ mod tests {
         let mut world = World::default();
         world.backup_plans.insert(name.clone(), plan.into());
         changed_spec(&world, &name, serde_json::from_str(request).unwrap()).ok()?.spec
-    }
-
-    #[test]
-    fn the_backups_of_a_removed_plan_get_no_retention_unasked() {
-        let long = plan();
-        let plan_name = long.meta.name.clone();
-        let spec = long.spec.clone();
-        let created = long.meta.created.0 / 1000;
-        let mut world = World::default();
-        let copies = UnnamedRetention::of_copies(&world, &plan_name, &spec).unwrap();
-        let is_refused = |world: &World, cluster: &str, time: u64| {
-            let backup = testing::of(cluster, testing::backup("vm/web", 1, time, &[]));
-            let all = [v1::Backup { plan: "long".into(), ..backup }];
-            copies.refuse_inherited(testing::here(world), &all).is_err()
-        };
-        assert!(is_refused(&world, OWN, created - 1));
-        assert!(!is_refused(&world, LOST, created - 1));
-
-        world.backup_plans.insert(plan_name.clone(), long.into());
-        assert!(is_refused(&world, OWN, created - 1));
-        assert!(!is_refused(&world, OWN, created + 1));
-        assert!(UnnamedRetention::of_copies(&world, &plan_name, &spec).is_none());
     }
 
     #[test]
