@@ -55,10 +55,10 @@ pub fn of_task(world: &World, task: &Task) -> Vec<Claim> {
             claims.push(Exclusive.vm(uid, Power));
             claims
         }
+        TaskKind::VmRollBack { .. } => during_rollback(world, task, vm),
         // They work only through their volumes.
         TaskKind::VmSnapshotCreate { .. }
         | TaskKind::VmSnapshotDelete { .. }
-        | TaskKind::VmRollBack { .. }
         | TaskKind::VolumeSnapshotCreate { .. }
         | TaskKind::VolumeSnapshotDelete { .. }
         | TaskKind::VolumeRollBack { .. }
@@ -219,6 +219,19 @@ fn before_rollback(world: &World, vm: &Vm, snapshot: &Name) -> Vec<Claim> {
     for volume in volumes {
         claims.extend([VolumePart::Work, Content].map(|part| Exclusive.volume(volume, part)));
         claims.push(Shared.volume(volume, Attachment));
+    }
+    claims
+}
+
+/// The VM gets the snapshot's settings last. Until then it can't start, and no other VM takes a disk that it gets back.
+fn during_rollback(world: &World, task: &Task, vm: Option<&Vm>) -> Vec<Claim> {
+    let Some(vm) = vm.filter(|vm| !vm.deleting) else { return Vec::new() };
+    let mut claims = Vec::new();
+    for volume in world.volumes_of_task(&task.meta.name).map(|volume| &volume.meta.name) {
+        claims.push(Shared.volume(volume, Content));
+        if vm.volume_names().all(|attached| attached != volume) {
+            claims.extend([Shared.volume(volume, Attachment), Shared.vm(vm.uid(), Power)]);
+        }
     }
     claims
 }

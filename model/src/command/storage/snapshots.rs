@@ -31,7 +31,7 @@ pub(in crate::command) enum Act {
 }
 
 impl Act {
-    /// None: the task has nothing to do with snapshots.
+    /// None: the task does not work on snapshots alone.
     fn of(kind: &TaskKind) -> Option<(Self, &Name)> {
         match kind {
             TaskKind::VolumeSnapshotCreate { snapshot } | TaskKind::VmSnapshotCreate { snapshot } => {
@@ -40,9 +40,7 @@ impl Act {
             TaskKind::VolumeSnapshotDelete { snapshot } | TaskKind::VmSnapshotDelete { snapshot } => {
                 Some((Act::Delete, snapshot))
             }
-            TaskKind::VolumeRollBack { snapshot } | TaskKind::VmRollBack { snapshot } => {
-                Some((Act::RollBack, snapshot))
-            }
+            TaskKind::VolumeRollBack { snapshot } => Some((Act::RollBack, snapshot)),
             _ => None,
         }
     }
@@ -296,12 +294,6 @@ pub(in crate::command) fn advance(
     let rolled_back = listed(rolled_back.map(|volume| &volume.meta.name));
     if let Some(why) = failure.as_mut().filter(|_| !rolled_back.is_empty()) {
         why.push_str(&format!("; only these disks were rolled back: {rolled_back}"));
-    }
-    // A VM gets them before its disks are rolled back.
-    let has_settings =
-        act == Act::RollBack && draft.world.recorded_snapshot(task.subject.uid(), snapshot).is_some();
-    if let Some(why) = failure.as_mut().filter(|_| has_settings) {
-        why.push_str("; the VM now has the snapshot's settings, without any disks that were added later");
     }
     for volume in volumes {
         let mut volume = Volume::clone(&volume);

@@ -158,18 +158,17 @@ fn refuse_host_resources(
     Err(Rejection::new(RejectionKind::Denied, "role-needed", vm.subject(), detail))
 }
 
-/// Gives the VM its settings of then at once, and requests the rollback of its disks. It can't start before they are done.
+/// Requests the rollback of the disks. The VM can't start before they are done, and gets its settings of then afterwards.
 fn restore(draft: &mut Draft<'_>, task: &Name, old: &Vm, snapshot: &Name) -> Result<(), Rejection> {
     let world = draft.world.clone();
     let recorded = world.recorded_snapshot(old.uid(), snapshot);
-    let mut vm = old.clone();
     define::refuse_deleting(old)?;
     if let Some(volume) = recorded.iter().flat_map(|recorded| &recorded.missing).next() {
         let detail = format!("its disk {volume}, or that disk's part of the snapshot, was deleted");
         return Err(Rejection::precondition("snapshot-complete", format!("{}@{snapshot}", old.subject()), detail)
             .help(format!("the other disks can be rolled back singly: pvc storage volume snapshot rollback VOLUME {snapshot}")));
     }
-    if let Some(record) = recorded.as_ref().and_then(|recorded| recorded.record) {
+    if recorded.is_some() {
         define::require_off(old, "rolled back").map_err(|refusal| {
             refusal.help(format!(
                 "pvc vm snapshot rollback {} {snapshot} --start powers it off before",
@@ -177,23 +176,77 @@ fn restore(draft: &mut Draft<'_>, task: &Name, old: &Vm, snapshot: &Name) -> Res
             ))
         })?;
         draft.require(&claim::idle(old))?;
+    }
+    rehearse(draft, task, |trial| restore_settings(trial, old, snapshot))?;
+    let volumes: Vec<&Arc<Volume>> = match &recorded {
+        Some(recorded) => recorded.parts.iter().map(|(volume, _)| *volume).collect(),
+        None => world.writable_disks(old).collect(),
+    };
+    if volumes.is_empty() {
+        return Err(not_found(old, snapshot, "it has no disk"));
+    }
+    request_all(draft, task, &volumes, &Request::new(Act::RollBack, snapshot, Some(old)))?;
+    if world.level() < feature::CLAIMS {
+        // A leader of an earlier release would end the task without them.
+        restore_settings(draft, old, snapshot)?;
+    }
+    Ok(())
+}
+
+fn restore_settings(draft: &mut Draft<'_>, old: &Vm, snapshot: &Name) -> Result<(), Rejection> {
+    let world = draft.world.clone();
+    define::refuse_deleting(old)?;
+    let mut vm = old.clone();
+    if let Some(record) = world.recorded_snapshot(old.uid(), snapshot).and_then(|recorded| recorded.record) {
         vm.spec = settings(&world, record, &old.spec);
         if !record.machine_type.is_empty() || vm.spec.machine != old.spec.machine {
             vm.machine_type.clone_from(&record.machine_type);
         }
-        define::replace(draft, old, vm)?;
+        // It has been off since the request, but a node that has got it meanwhile may not have confirmed that.
+        let off = Vm { placement: old.placement.clone().filter(|_| old.is_proven_off()), ..old.clone() };
+        define::require_off(&off, "rolled back")?;
+        define::replace(draft, &off, vm)?;
         vm = Vm::clone(&draft.world.vms[&old.meta.name]);
     }
     if let Some(id) = &mut vm.spec.generation_id {
         *id = draft.context.draw_uid();
-        draft.put_vm(vm.clone());
+        draft.put_vm(vm);
     }
-    let world = draft.world.clone();
-    let volumes: Vec<&Arc<Volume>> = world.writable_disks(&vm).collect();
-    if volumes.is_empty() {
-        return Err(not_found(&vm, snapshot, "it has no disk"));
+    Ok(())
+}
+
+/// The outcome of a rollback. None: it waits for its disks. The VM keeps its settings if none of them was written.
+fn advance(draft: &mut Draft<'_>, task: &Task, vm: &Vm, snapshot: &Name) -> Option<(TaskState, String)> {
+    let name = &task.meta.name;
+    let has_written = draft
+        .world
+        .volumes_of_task(name)
+        .any(|volume| volume.status.roll_back.is_none() || volume.unfinished_roll_back().is_some());
+    let (state, message) = snapshots::advance(draft, task, Act::RollBack, snapshot)?;
+    if !has_written {
+        return Some((state, message));
     }
-    request_all(draft, task, &volumes, &Request::new(Act::RollBack, snapshot, Some(&vm)))
+    let has_settings = draft.world.recorded_snapshot(vm.uid(), snapshot).is_some();
+    let message = match on_behalf_of(draft, name, |draft| restore_settings(draft, vm, snapshot)) {
+        Ok(()) if state == TaskState::Failed && has_settings => {
+            format!(
+                "{message}; the VM now has the snapshot's settings, without any disks that were added later"
+            )
+        }
+        Err(refusal) if state == TaskState::Succeeded => {
+            let why = format!("its disks are rolled back, but not its settings: {}", refusal.detail);
+            return Some((TaskState::Failed, why));
+        }
+        _ => message,
+    };
+    Some((state, message))
+}
+
+/// The next step of a rollback without a start.
+pub(in crate::command) fn step_without_start(draft: &mut Draft<'_>, task: &Task, vm: &Vm, snapshot: &Name) {
+    if let Some((state, message)) = advance(draft, task, vm, snapshot) {
+        draft.end_task(&task.meta.name, state, message);
+    }
 }
 
 /// The spec of then, with the current names of its volumes. Where the VM may run is not rolled back.
@@ -245,15 +298,16 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm, snap
         }
         return;
     }
-    match snapshots::advance(draft, task, Act::RollBack, snapshot) {
+    match advance(draft, task, vm, snapshot) {
         None => {}
         Some((TaskState::Succeeded, _)) if task.cancel_requested => {
             draft.end_task(name, TaskState::Cancelled, "it is rolled back, and stays off");
         }
         Some((TaskState::Succeeded, _)) => {
+            let restored = draft.world.vms[&vm.meta.name].clone();
             // A task of an earlier release has not held the VM.
             let started = claim::require(&draft.world, &claim::idle(vm), Some(name))
-                .and_then(|()| power::started(&draft.world, vm, None, Some(name)));
+                .and_then(|()| power::started(&draft.world, &restored, None, Some(name)));
             match started {
                 Ok(started) => {
                     draft.put_vm(Vm { task: Some(name.clone()), ..started });

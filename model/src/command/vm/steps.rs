@@ -35,13 +35,13 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         TaskKind::ImageBuild { image, keep } => image_build::step(draft, task, vm, image, *keep),
         TaskKind::VmRollBackAndStart { .. } if task.stage == snapshots::START_STAGE => start(draft, task, vm),
         TaskKind::VmRollBackAndStart { snapshot } => snapshots::step(draft, task, vm, snapshot),
+        TaskKind::VmRollBack { snapshot } => snapshots::step_without_start(draft, task, vm, snapshot),
         // `task_steps` takes the steps of these.
         TaskKind::VmSnapshotCreate { .. }
         | TaskKind::VmExport { .. }
         | TaskKind::Backup(_)
         | TaskKind::OsdReplace { .. }
         | TaskKind::VmSnapshotDelete { .. }
-        | TaskKind::VmRollBack { .. }
         | TaskKind::VolumeRollBack { .. }
         | TaskKind::VolumeCreate
         | TaskKind::VolumeResize

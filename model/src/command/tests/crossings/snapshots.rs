@@ -1,12 +1,12 @@
 //! Snapshots, rollbacks, clones and exports that meet other operations.
 
-use super::{host_dies, running, take_snapshot, worker_reports};
+use super::{changed, host_dies, running, take_snapshot, worker_reports};
 use crate::command::Command::*;
 use crate::command::spec_of_clone;
-use crate::command::tests::saved_vms::{begin, settle};
+use crate::command::tests::saved_vms::{MIB, begin, settle};
 use crate::task::TaskState::{Cancelled, Failed, Succeeded};
-use crate::testing::{Cluster, name};
-use crate::vm::ObservedPhase;
+use crate::testing::{Cluster, disk, name, spec};
+use crate::vm::{ObservedPhase, VmSpec};
 use crate::volume::{RollBackPhase, VolumePhase};
 use crate::{Name, Object};
 
@@ -110,11 +110,59 @@ fn a_rollback_that_has_no_room_to_begin_leaves_the_vm_able_to_start() {
         status.roll_back.as_mut().unwrap().phase = RollBackPhase::NotBegun;
         status.reason = "pool shared is full".into();
     });
-    let (state, message) = settle(&mut c, &task);
-    assert_eq!(state, Failed);
-    assert!(message.starts_with("pool shared is full; the VM now has the snapshot's settings"), "{message}");
+    assert_eq!(settle(&mut c, &task), (Failed, "pool shared is full".to_owned()));
     assert_eq!(c.world.volumes[&name("root")].status.snapshots.len(), 1);
     c.ok(StartVm { name: name("a"), node: None });
+}
+
+/// The VM is off. Since its snapshot it has got another vCPU, and the disk "new" instead of "root".
+fn changed_since_snapshot() -> Cluster {
+    let mut c = running(false);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(take_snapshot());
+    c.work_volumes();
+    c.ok(changed(&c, |spec| {
+        spec.vcpus += 1;
+        spec.disks = vec![disk("new", MIB)];
+    }));
+    c.work_volumes();
+    c
+}
+
+#[test]
+fn a_failed_rollback_changes_the_settings_only_if_it_has_written() {
+    let plain = RollBackVm { vm: name("a"), snapshot: name("s") };
+    let with_start = RollBackAndStartVm { vm: name("a"), snapshot: name("s") };
+    for command in [plain, with_start] {
+        for phase in [RollBackPhase::NotBegun, RollBackPhase::Failed] {
+            let mut c = changed_since_snapshot();
+            let before = c.vm("a").spec;
+            let task = begin(&mut c, command.clone());
+            worker_reports(&mut c, "root", |status| {
+                status.roll_back.as_mut().unwrap().phase = phase;
+                status.reason = "pool shared is full".into();
+            });
+            let (state, message) = settle(&mut c, &task);
+            let has_written = phase == RollBackPhase::Failed;
+            assert_eq!(state, Failed);
+            assert_eq!(c.vm("a").spec != before, has_written);
+            assert_eq!(message.contains("has the snapshot's settings"), has_written, "{message}");
+        }
+    }
+}
+
+#[test]
+fn a_rollback_holds_the_disks_that_its_vm_gets_back() {
+    let mut c = changed_since_snapshot();
+    let task = begin(&mut c, RollBackVm { vm: name("a"), snapshot: name("s") });
+    let other = VmSpec { disks: vec![disk("root", 0)], ..spec() };
+    assert_eq!(c.rule(CreateVm { name: name("b"), spec: other }), "volume-busy");
+    assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "vm-busy");
+    // Its new node does not answer before the end.
+    c.ok(MoveVm { name: name("a"), node: Some(name("hv2")), method: None });
+    assert_eq!(settle(&mut c, &task).0, Succeeded);
+    assert_eq!(c.vm("a").spec.disks[0].volume, "root");
 }
 
 #[test]
