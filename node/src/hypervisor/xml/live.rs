@@ -52,10 +52,12 @@ pub fn disk_labels(text: &str) -> Option<DiskLabels> {
     let files = sources
         .filter(|source| source.find("seclabel").is_none())
         .filter_map(|source| source.attribute("file"));
+    // QEMU opens the UEFI variables like a disk.
+    let variables = root.find("os").and_then(|os| os.find("nvram")).map(Element::own_text);
     Some(DiskLabels {
         user: user.parse().ok()?,
         group: group.parse().ok()?,
-        files: files.map(str::to_owned).collect(),
+        files: files.map(str::to_owned).chain(variables).collect(),
     })
 }
 

@@ -7,7 +7,7 @@ use pvc_model::network::{Attachment, HostNetwork, Vni};
 use pvc_model::vm::{DirectBoot, Disk, DiskBus, Firmware, GuestOs, Machine, Nic, NicModel, Rate, VmSpec};
 use pvc_model::{Name, Uid, vm::Mac};
 
-use super::{has_file_disk, new_disk, nic_with_port, nics, read_stamp, render, with_stamp};
+use super::{disk_labels, has_file_disk, new_disk, nic_with_port, nics, read_stamp, render, with_stamp};
 use crate::hypervisor::{GuestNic, GuestSpec, LiveNic, NicPort, ResolvedDisk, Stamp, VirtType};
 use crate::storage::DiskSource;
 
@@ -308,6 +308,14 @@ fn disks_without_an_address_are_where_libvirt_had_them_or_give_way() {
     guest.spec.disks[2].drive_address = "0:1".parse().ok();
     guest.disks[2].drive_address = "0:1".parse().ok();
     assert_eq!(drive_addresses(&render(&guest).expect("rendered")), ["0:0", "0:0", "0:1", "0:3"]);
+}
+
+#[test]
+fn the_files_that_qemu_writes_include_the_uefi_variables() {
+    let document = "<domain><os><nvram template='/t'>/pool/a.nvram</nvram></os>\
+        <devices><disk><source file='/pool/a.raw'/></disk></devices>\
+        <seclabel model='dac' relabel='yes'><imagelabel>+64055:+64055</imagelabel></seclabel></domain>";
+    assert_eq!(disk_labels(document).expect("it has labels").files, ["/pool/a.raw", "/pool/a.nvram"]);
 }
 
 #[test]
