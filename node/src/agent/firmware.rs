@@ -196,7 +196,9 @@ impl Firmware {
             files.map(|path| gone(std::fs::remove_file(path))).fold(self.forget_here(), io::Result::and);
         let mut outcome = here.map_err(|error| self.failed("delete its firmware state", error));
         for pool in self.pool.iter().chain(&self.other_pools) {
-            outcome = outcome.and(pool.delete_state(self.vm).await);
+            if !pool.is_new().await {
+                outcome = outcome.and(pool.delete_state(self.vm).await);
+            }
         }
         outcome
     }

@@ -294,12 +294,8 @@ async fn snapshot(
     work: &Work,
 ) -> Result<u64, StorageError> {
     if let Some(vm) = wanted.state_of {
-        let mut others: Vec<&dyn StorageDriver> = Vec::new();
-        for (_, other) in pools.iter().filter(|(name, _)| **name != volume.spec.pool) {
-            // A new pool has no identity until it gets its first volume.
-            let is_new = other.identify(&Proof::Holds(Vec::new())).await.is_ok_and(|found| found.is_empty());
-            others.extend((!is_new).then_some(&**other));
-        }
+        let others: Vec<&dyn StorageDriver> =
+            pools.iter().filter(|(name, _)| **name != volume.spec.pool).map(|(_, other)| &**other).collect();
         // A rollback to a snapshot without the firmware state would delete that state.
         if let Err(error) = firmware::gather(vm, true, pool, others).await
             && pool.states(vm).await?.is_empty()

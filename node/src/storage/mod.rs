@@ -302,6 +302,11 @@ pub trait StorageDriver: Send + Sync + 'static {
     /// new, or the driver needs no identity. A pool without a marker gets one if the proof holds.
     async fn identify(&self, proof: &Proof) -> Result<String, StorageError>;
 
+    /// Whether the pool has not had its first volume. It has no firmware state either, and refuses to be searched for one.
+    async fn is_new(&self) -> bool {
+        self.identify(&Proof::Holds(Vec::new())).await.is_ok_and(|identity| identity.is_empty())
+    }
+
     /// All complete volumes of the pool.
     async fn list(&self) -> Result<Vec<StoredVolume>, StorageError>;
 

@@ -27,7 +27,10 @@ pub async fn gather<'a>(
             }
             if there.is_empty() { Ok(()) } else { other.delete_state(vm).await }
         };
-        outcome = outcome.and(moved.await);
+        let result = moved.await;
+        if result.is_err() && !other.is_new().await {
+            outcome = outcome.and(result);
+        }
     }
     outcome
 }

@@ -169,6 +169,17 @@ async fn what_firmware_remembers_follows_the_first_disk_into_another_pool() {
 }
 
 #[tokio::test]
+async fn a_pool_without_a_first_volume_delays_neither_a_start_nor_a_removal() {
+    let site = Site::new().await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let unused = DirectoryStorage::new("unused".parse().expect("a name"), directory.path().into());
+    let firmware = Firmware { other_pools: vec![Arc::new(unused.clone())], ..site.on(0, 2) };
+    firmware.bring().await.expect("it gets its TPM only now");
+    firmware.forget().await.expect("gone");
+    assert!(unused.is_new().await);
+}
+
+#[tokio::test]
 async fn an_interrupted_move_of_the_state_is_continued_past_a_pool_that_is_away() {
     let (site, vm) = (Site::new().await, Uid::from_random(1));
     let (new, old) = (site.pool(0), site.pool(1));

@@ -50,6 +50,9 @@ pub(super) async fn read(pools: &Pools, request: &HostFirmwareRequest) -> Result
     }
     // If the first disk was replaced, the state follows at the VM's next start.
     for (_, other) in pools.iter().filter(|(name, _)| name.as_str() != request.pool) {
+        if other.is_new().await {
+            continue;
+        }
         if let Some(state) = other.state(vm, part).await.map_err(unreadable)? {
             return Ok(state);
         }
