@@ -155,6 +155,7 @@ fn keep(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mut 
         verdict.action = Action::PowerOff;
         return verdict;
     }
+    memory.firmware.runs(vm);
     let move_step = disk_move_step(vm, input, memory);
     if !vm.should_run() || guest.stamp.boot_generation < vm.boot_generation {
         let verdict = go_off(vm, placement, input, memory);
@@ -202,7 +203,6 @@ fn keep(vm: &Vm, placement: &Placement, input: &DecisionInput<'_>, memory: &mut 
     if standing.is_some() {
         verdict.requeue_at = Some(input.now + GO_ON_AGAIN);
     }
-    memory.firmware.runs(vm);
     if verdict.action == Action::Nothing && memory.firmware.is_due(vm, input.now) {
         verdict.action = Action::SaveTpm { last: false };
     }

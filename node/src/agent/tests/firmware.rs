@@ -161,6 +161,19 @@ async fn a_guest_that_ended_while_the_daemon_was_down_has_its_tpm_saved() {
     }
 }
 
+/// As after a migration that ends during a shutdown.
+#[tokio::test(start_paused = true)]
+async fn a_guest_that_is_first_seen_when_it_must_stop_has_its_tpm_saved() {
+    let mut lab = lab(&["hv1"]).await;
+    let uid = lab.vm("a").uid();
+    lab.kill_agent(0);
+    writes(&lab, 0, "sealed");
+    lab.ok(StopVm { name: name("a") });
+    lab.boot_agent(0);
+    lab.pass(15.0).await;
+    assert_eq!((lab.phase("a"), in_pool(&lab, uid).await.as_deref()), (VmPhase::Stopped, Some("sealed")));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_host_that_is_cut_off_saves_nothing() {
     let lab = lab(&["hv1"]).await;
