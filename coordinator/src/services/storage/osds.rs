@@ -53,7 +53,7 @@ pub(super) async fn create(storage: &Storage, asked: v1::CreateOsdRequest) -> Re
     // The disk has an OSD already. Ceph may have forgotten that one while its host was away.
     if let Ok(old) = made
         && old != id
-        && find(&ceph, old).await.is_err_and(|unknown| unknown.code() == Code::NotFound)
+        && ceph.osds().await.is_ok_and(|osds| is_forgotten(&osds, old, &node))
     {
         made = if overwrite {
             in_time_of(HOST_WITHIN, &node, there.drop_osd(HostDropOsdRequest { id: old })).await?;
@@ -70,6 +70,12 @@ pub(super) async fn create(storage: &Storage, asked: v1::CreateOsdRequest) -> Re
         tracing::warn!(id, %error, "an OSD that was not made stays in Ceph's list");
     }
     Ok(v1::Osd { node: node.to_string(), ..view(&find(&ceph, made?).await?) })
+}
+
+/// Whether Ceph has removed the OSD that has this number on the node. Another host's OSD may have the number by now. One without
+/// a host has not started yet.
+fn is_forgotten(osds: &[OsdFacts], id: u32, node: &Name) -> bool {
+    !osds.iter().any(|osd| osd.id == id && (osd.host.is_empty() || osd.host == node.as_str()))
 }
 
 pub(super) async fn update(storage: &Storage, asked: v1::UpdateOsdRequest) -> Result<v1::Osd, Status> {
@@ -135,5 +141,18 @@ pub(super) fn view(osd: &OsdFacts) -> v1::Osd {
         latency_milliseconds: osd.latency_ms,
         device: osd.device.clone(),
         device_id: osd.device_id.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_osd_is_forgotten_also_if_another_host_has_got_its_number() {
+        let osd = |id, host: &str| OsdFacts { id, host: host.to_owned(), ..OsdFacts::default() };
+        let osds = [osd(0, "hv3"), osd(1, ""), osd(2, "hv4")];
+        let node: Name = "hv3".parse().unwrap();
+        assert_eq!([0, 1, 2, 3].map(|id| is_forgotten(&osds, id, &node)), [false, false, true, true]);
     }
 }
