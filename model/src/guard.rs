@@ -72,11 +72,15 @@ impl Guard {
     /// Time after the last heartbeat that may have been acknowledged, by which certainly no guest runs on the
     /// node.
     pub fn certain_after(&self) -> Duration {
-        let by_its_clock = LEASE + self.strike_after;
+        let second_timeout = if self.device == ITCO { ITCO_TIMEOUT } else { Duration::ZERO };
+        let by_its_clock = LEASE + self.strike_after + second_timeout;
         by_its_clock + by_its_clock.mul_f64(DRIFT) + MARGIN
     }
 }
 
+/// The watchdog of Intel's chipsets may reset its host only when the guard's timeout has expired twice.
+const ITCO: &str = "iTCO_wdt";
+const ITCO_TIMEOUT: Duration = Duration::from_secs(4);
 /// The largest difference between the speeds of two hosts' clocks: 1 %.
 const DRIFT: f64 = 0.01;
 /// Time for killed processes to end, and for their last writes to complete.
@@ -117,6 +121,16 @@ mod tests {
             let by_a_slow_clock = (LEASE + Duration::from_secs(seconds)).mul_f64(1.01);
             assert!(guard(seconds).certain_after() >= by_a_slow_clock + Duration::from_secs(2));
         }
+    }
+
+    #[test]
+    fn the_leader_waits_for_the_second_timeout_of_intels_watchdog() {
+        let guard = |device: &str| Guard {
+            kind: GuardKind::Device,
+            device: device.to_owned(),
+            strike_after: Duration::from_secs(10),
+        };
+        assert!(guard("iTCO_wdt").certain_after() >= guard("IPMI").certain_after() + Duration::from_secs(4));
     }
 
     #[test]
