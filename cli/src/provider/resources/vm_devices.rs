@@ -309,16 +309,26 @@ fn merged<D: Clone>(
 /// The spec that the change asks for. `vm`: the VM as it is now.
 pub(super) fn spec(vm: &Vm, change: &Change) -> Result<VmSpec, Failure> {
     let Change { prior, planned, .. } = change;
+    // The default bus and model depend on `os`. After an import, or with another `os`, a device has others, and keeps them.
+    let stays_unset = |map: &str, key: &str, attribute: &str| {
+        prior[map][key][attribute].is_null() && planned[map][key][attribute].is_null()
+    };
     let make_disk = |key: &str, wanted: &Value, present: Option<&Disk>| {
         let volume = match text(&wanted["volume"]) {
             "" => format!("{}-{key}", text(&planned["name"])),
             given => given.to_owned(),
         };
         let exists = present.is_some_and(|disk| disk.volume == volume);
-        Ok(Disk { volume, ..message(wanted, if exists { &OF_CREATION } else { &[] })? })
+        let disk: Disk = message(wanted, if exists { &OF_CREATION } else { &[] })?;
+        let kept = present.filter(|old| old.cdrom == disk.cdrom && stays_unset("disks", key, "bus"));
+        Ok(Disk { volume, bus: kept.map_or(disk.bus, |old| old.bus), ..disk })
     };
-    let make_nic = |key: &str, wanted: &Value, _: Option<&Nic>| {
-        Ok(Nic { name: key.to_owned(), ..message(wanted, &[])? })
+    let make_nic = |key: &str, wanted: &Value, present: Option<&Nic>| {
+        let mut nic = Nic { name: key.to_owned(), ..message(wanted, &[])? };
+        if let Some(old) = present.filter(|_| stays_unset("nics", key, "model")) {
+            nic.model.clone_from(&old.model);
+        }
+        Ok(nic)
     };
     let first_disk =
         planned["boot_disk"].as_str().or(boot_disk(planned).filter(|key| Some(*key) != boot_disk(prior)));
@@ -378,6 +388,26 @@ mod tests {
         assert!(plan(&mut change).is_ok());
         assert!(change.replacing.is_empty());
         assert_eq!(change.diagnostics.len(), 1);
+    }
+
+    #[test]
+    fn a_changed_device_keeps_a_bus_and_a_model_that_the_plan_does_not_change() {
+        let mac = "52:54:00:00:00:01";
+        let bus = i32::from(pvc_proto::v1::DiskBus::Virtio);
+        let disks = vec![Disk { volume: "a-root".to_owned(), bus, ..Disk::default() }];
+        let nics = vec![Nic { mac: mac.to_owned(), model: "virtio".to_owned(), ..Nic::default() }];
+        let vm = Vm { spec: Some(VmSpec { disks, nics, ..VmSpec::default() }), ..Vm::default() };
+        let mut prior = json!({"disks": {"root": {"volume": "a-root"}}, "nics": {"main": {"mac": mac}}});
+        let mut planned = prior.clone();
+        planned["disks"]["root"]["size"] = "6M".into();
+        planned["nics"]["main"]["link_down"] = true.into();
+        let kept = spec(&vm, &Change::new(prior.clone(), planned.clone())).unwrap();
+        assert_eq!((kept.disks[0].bus, kept.nics[0].model.as_str()), (bus, "virtio"));
+
+        prior["disks"]["root"]["bus"] = "virtio".into();
+        prior["nics"]["main"]["model"] = "virtio".into();
+        let reset = spec(&vm, &Change::new(prior, planned)).unwrap();
+        assert_eq!((reset.disks[0].bus, reset.nics[0].model.as_str()), (0, ""));
     }
 
     #[test]
