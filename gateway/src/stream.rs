@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::failure::Failure;
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+const START_KEYS: [&str; 2] = ["start_revision", "startRevision"];
 const KEEP_ALIVE: &[u8] = b":\n\n";
 const END: &[u8] = b"event: end\ndata: {}\n\n";
 
@@ -77,7 +78,7 @@ pub enum StreamError {
 }
 
 /// Continues the stream of a browser's `EventSource` after an interruption: on paths that watch a collection,
-/// `Last-Event-ID` becomes `start_revision`.
+/// `Last-Event-ID` becomes `start_revision`. It replaces that of the query, which is the one of the first connection.
 pub fn resume_target(uri: &Uri, headers: &HeaderMap) -> String {
     let target = uri.path_and_query().map_or(uri.path(), |whole| whole.as_str());
     let last = headers
@@ -87,9 +88,14 @@ pub fn resume_target(uri: &Uri, headers: &HeaderMap) -> String {
     let query = uri.query().unwrap_or_default();
     let collection = uri.path().ends_with("watch") && uri.path().matches('/').count() == 3;
     match last {
-        Some(last) if collection && !query.contains("start") => {
-            let joint = if query.is_empty() { "?" } else { "&" };
-            format!("{}{joint}start_revision={last}", target.trim_end_matches('?'))
+        Some(last) if collection => {
+            let is_start =
+                |pair: &str| pair.split_once('=').is_some_and(|(key, _)| START_KEYS.contains(&key));
+            let start = format!("start_revision={last}");
+            let mut pairs: Vec<&str> =
+                query.split('&').filter(|pair| !pair.is_empty() && !is_start(pair)).collect();
+            pairs.push(&start);
+            format!("{}?{}", uri.path(), pairs.join("&"))
         }
         _ => target.to_owned(),
     }
@@ -98,9 +104,7 @@ pub fn resume_target(uri: &Uri, headers: &HeaderMap) -> String {
 /// Whether the watch of this target has no revision to start from.
 pub fn begins_with_list(target: &str) -> bool {
     let mut pairs = target.split(['?', '&']).filter_map(|pair| pair.split_once('='));
-    !pairs.any(|(key, value)| {
-        matches!(key, "start_revision" | "startRevision") && value.parse().is_ok_and(|start: u64| start > 0)
-    })
+    !pairs.any(|(key, value)| START_KEYS.contains(&key) && value.parse().is_ok_and(|start: u64| start > 0))
 }
 
 struct State {
@@ -244,7 +248,8 @@ mod tests {
         for (uri, target) in [
             ("/api/v1/vms:watch", "/api/v1/vms:watch?start_revision=42"),
             ("/api/v1/vms:watch?node=hv1", "/api/v1/vms:watch?node=hv1&start_revision=42"),
-            ("/api/v1/vms:watch?startRevision=7", "/api/v1/vms:watch?startRevision=7"),
+            ("/api/v1/vms:watch?startRevision=7", "/api/v1/vms:watch?start_revision=42"),
+            ("/api/v1/vms:watch?tags=autostart", "/api/v1/vms:watch?tags=autostart&start_revision=42"),
             ("/api/v1/tasks/t1:watch", "/api/v1/tasks/t1:watch"),
             ("/api/v1/watch", "/api/v1/watch?start_revision=42"),
             ("/api/v1/vms", "/api/v1/vms"),
