@@ -14,6 +14,7 @@ use crate::change::{Changes, Object};
 use crate::cluster::{Cluster, Restored};
 use crate::context::Context;
 use crate::name::Name;
+use crate::network::Network;
 use crate::network::fabric::Fabric;
 use crate::node::{Node, NodeSpec};
 use crate::rejection::Rejection;
@@ -87,6 +88,7 @@ pub(super) fn restore_objects(
         match object {
             Object::Cluster(old) => restore_cluster(&mut draft, old),
             Object::Node(old) => restore_node(&mut draft, old),
+            Object::Network(old) => replace_network(&mut draft, old),
             // The user may have been removed since the backup.
             Object::User(old) if world.meta(&key).is_none() => {
                 draft.put(Object::User(User { disabled: true, ..old.clone() }));
@@ -177,6 +179,17 @@ fn restore_node(draft: &mut Draft<'_>, old: &Node) {
     if node != *joined {
         node.meta.updated = draft.context.now;
         draft.put(Object::Node(node));
+    }
+}
+
+/// The new cluster may have a network of that number, such as the installer's `lan`. No VM uses it, and the restored ones need
+/// their subnets and firewall rules.
+fn replace_network(draft: &mut Draft<'_>, old: &Network) {
+    let Some(here) = draft.world.networks.get(&old.meta.name) else { return };
+    if here.spec != old.spec {
+        let mut network = Network { meta: here.meta.clone(), ..old.clone() };
+        network.meta.updated = draft.context.now;
+        draft.put(Object::Network(network));
     }
 }
 

@@ -112,8 +112,9 @@ pub(super) async fn run(
             );
         }
         for mut objects in steps {
-            // A repetition continues where the last attempt stopped.
-            objects.retain(|object| world.meta(&object.key()).is_none());
+            // A repetition continues where the last attempt stopped. Networks replace those of the new cluster.
+            objects
+                .retain(|object| matches!(object, Object::Network(_)) || world.meta(&object.key()).is_none());
             if !objects.is_empty() {
                 put(objects).await?;
             }

@@ -156,6 +156,22 @@ fn a_lease_from_an_old_backup_lasts_until_its_guest_renews_it() {
 }
 
 #[test]
+fn a_restored_network_replaces_the_one_with_its_number() {
+    let mut old = cluster();
+    let reservation =
+        Reservation { hostname: name("web"), mac: mac(1), ipv4: Some([10, 1, 0, 10].into()), ipv6: None };
+    old.ok(network(AddReservation { network: name("lan"), reservation, expected_revision: 0 }));
+    let saved = &old.world.networks[&name("1001")];
+    let restore =
+        || RestoreObjects { backup: "abc".into(), objects: vec![crate::Object::Network((**saved).clone())] };
+    let mut c = cluster();
+    c.ok(BeginRestore { backup: "abc".into(), cluster_id: "old".into(), revision: 7, nodes: [].into() });
+    c.ok(restore());
+    assert_eq!(c.world.networks[&name("1001")].spec, saved.spec);
+    assert_eq!(c.ok(restore()), 0, "a repetition changes nothing");
+}
+
+#[test]
 fn the_leases_of_one_network_are_found_among_those_of_others() {
     let mut c = with_primary();
     for (number, third) in [(100, 2), (10010, 3), (1000, 4)] {
