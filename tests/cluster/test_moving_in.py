@@ -161,6 +161,19 @@ def test_single_images(site: OldSite) -> None:
     clear(site)
 
 
+def test_a_rollback_to_a_snapshot_from_before_the_object_map(site: OldSite) -> None:
+    write(site, "data", "earlier")
+    site.rbd("snap create --no-progress vms/data@old")
+    write(site, "data", "later")
+    site.rbd("feature enable vms/data object-map fast-diff")
+    site.rbd("object-map rebuild --no-progress vms/data")
+    volume("adopt vms/data")
+    volume("snapshot rollback data old")
+    site.hosts.holds("data", "earlier")
+    holds(site, volume("info data")["meta"]["uid"], "earlier")
+    clear(site)
+
+
 def test_an_import_adopts_images_and_copies_the_rest(site: OldSite) -> None:
     Path("7.conf").write_text(PROXMOX.replace("local:vm-7-disk-0", "ceph:vm-7-disk-0,size=8M\nscsi1: lvm:data"))
     write(site, "vm-7-disk-0", "system")

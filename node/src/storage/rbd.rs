@@ -190,6 +190,11 @@ impl StorageDriver for RbdStorage {
         if self.info(&image).await?.is_some_and(|info| info.has("object-map")) {
             (work.progress)(0, "checking the object map");
             self.work("check", ["object-map", "rebuild", "--no-progress", &image], work).await?;
+            // Ceph gives the image the snapshot's map as a valid one, even if it is not. That of a snapshot from before
+            // the feature is empty, so the whole image would read as zeroes.
+            if self.info(&name).await?.is_some_and(|info| !info.flags.is_empty()) {
+                self.work("check", ["object-map", "rebuild", "--no-progress", &name], work).await?;
+            }
         }
         (work.progress)(50, "rolling back");
         self.work("roll back", ["snap", "rollback", "--no-progress", &name], work).await?;

@@ -19,6 +19,9 @@ pub(super) struct Info {
     pub id: String,
     pub size: u64,
     features: Vec<String>,
+    /// Ceph has two: "object map invalid" and "fast diff invalid".
+    #[serde(default)]
+    pub flags: Vec<String>,
     pub parent: Option<Parent>,
 }
 
