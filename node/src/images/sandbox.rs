@@ -69,6 +69,10 @@ pub fn fetching(program: &str) -> Cmd {
 /// What users are told when the program failed: its own last line.
 pub fn failed(what: &str, error: &CmdError) -> StorageError {
     match error.tail().lines().last() {
+        // QEMU's advice names the file's place in the sandbox, and not the reason.
+        Some(_) if error.tail().contains("a log that needs to be replayed") => bad(format!(
+            "{what} is in use or was not closed; shut its VM down and copy it again, or repair it with `qemu-img check -r all`"
+        )),
         Some(line) => bad(format!("{what}: {line}")),
         None => bad(format!("{what}: {error}")),
     }

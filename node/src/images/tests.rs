@@ -201,6 +201,16 @@ async fn a_vhd_keeps_what_is_beyond_its_geometry() {
 }
 
 #[tokio::test]
+async fn a_vhdx_with_a_log_is_refused_with_the_reason() {
+    let script =
+        "printf 'contains a log that needs to be replayed\\nqemu-img check -r all /file\\n' >&2; exit 1";
+    let ended = Cmd::new("sh").args(["-c", script]).run(Duration::from_secs(60)).await;
+    let Err(error) = ended else { panic!("it has succeeded") };
+    let why = super::sandbox::failed("the vhdx image", &error).to_string();
+    assert!(why.contains("was not closed"), "{why}");
+}
+
+#[tokio::test]
 async fn an_archive_does_not_give_the_disk_below_a_checkpoint() {
     let directory = tempfile::tempdir().unwrap();
     let names = ["db.vhdx", "db_1.avhdx"];
