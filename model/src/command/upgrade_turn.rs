@@ -9,7 +9,8 @@ use crate::node::Node;
 use crate::rejection::Rejection;
 use crate::task::TaskState;
 use crate::upgrade::{
-    DAEMON, Guest, HostPackages, NodeUpgrade, Obstacle, OrderState, Sight, Upgrade, UpgradeStep, others_away,
+    DAEMON, Guest, HostPackages, NodeUpgrade, Obstacle, OrderState, Sight, Upgrade, UpgradeStep,
+    guard_obstacle, others_away,
 };
 use crate::vm::{ObservedPhase, Power, Vm};
 use crate::world::World;
@@ -159,12 +160,11 @@ impl<'t, 'd> Turn<'t, 'd> {
         if !installs && !reboots(self.upgrade, &self.own) {
             return self.to(UpgradeStep::Settling, "has its packages");
         }
-        // A disk or another host may have failed while this one installed its packages.
-        if !installs && let Some(why) = crate::ceph::needs_host(&self.draft.world, self.name) {
+        if !installs && let Some(obstacle) = self.reboot_obstacle() {
             if self.since > TURN_TIMEOUT_MS {
-                return Err(Obstacle::new(why, "pvc storage status"));
+                return Err(obstacle);
             }
-            return Ok(Move::Stay(why));
+            return Ok(Move::Stay(obstacle.why));
         }
         // The host may know a higher number from before a recovery of the cluster.
         let known = host.order.as_ref().map_or(0, |order| order.number);
@@ -176,6 +176,15 @@ impl<'t, 'd> Turn<'t, 'd> {
         }
         self.own.boot.clone_from(&host.boot);
         self.to(UpgradeStep::Rebooting, &format!("reboots, order {}", self.own.order))
+    }
+
+    /// A disk or another host may have failed during the installation, and the leader that began the turn may have been of an
+    /// earlier release.
+    fn reboot_obstacle(&self) -> Option<Obstacle> {
+        let world = &self.draft.world;
+        let of_ceph =
+            crate::ceph::needs_host(world, self.name).map(|why| Obstacle::new(why, "pvc storage status"));
+        of_ceph.or_else(|| guard_obstacle(world, self.sight, self.name))
     }
 
     /// How far the host is with its order. None: it has not accepted it, as far as known.

@@ -3,7 +3,7 @@
 use super::upgrading::Site;
 use crate::ceph_upgrade::CephPart::{self, Manager, Monitor, Osds};
 use crate::ceph_upgrade::{common_release, next, reboot_obstacle};
-use crate::command::Command::{SetCephRestart, UpdateNode};
+use crate::command::Command::{AdvanceUpgrade, SetCephRestart, UpdateNode};
 use crate::guard::Isolation;
 use crate::task::TaskState;
 use crate::testing::{Cluster, name};
@@ -88,4 +88,27 @@ fn no_reboot_takes_the_quorum_from_a_guard() {
         assert_eq!(why(&c, voters, false), None);
     }
     assert_eq!(why(&c, &["hv1", "hv2", "hv3"], true), None);
+}
+
+#[test]
+fn a_reboot_waits_for_a_guard_also_when_its_turn_has_begun() {
+    let mut site = Site::new();
+    site.begin(UpgradeOptions { reboot: true, all_packages: false }).expect("begins");
+    for _ in 0..500 {
+        if !site.c.world.last_upgrade().expect("there is one").nodes[&name("hv2")].installed {
+            site.tick();
+        }
+    }
+    site.c.ok(UpdateNode {
+        name: name("hv4"),
+        schedulable: None,
+        on_return: None,
+        on_shutdown: None,
+        isolation: Some(Isolation::Stop),
+        expected_revision: 0,
+    });
+    let mut sight = site.sight(false);
+    sight.voters.remove(&name("hv3"));
+    site.c.ok(AdvanceUpgrade { sight: Box::new(sight) });
+    assert!(site.task().message.contains("the guard of node hv4"), "{}", site.task().message);
 }
