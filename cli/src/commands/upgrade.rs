@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use pvc_proto::call::Call;
-use pvc_proto::v1::{PlanUpgradeRequest, UpgradeAction, UpgradeClusterRequest, UpgradePhase, UpgradePlan};
+use pvc_proto::v1::{
+    GetStorageRequest, PlanUpgradeRequest, UpgradeAction, UpgradeClusterRequest, UpgradePhase, UpgradePlan,
+};
 use tonic::Request;
 
 use crate::args::upgrade::UpgradeArgs;
@@ -38,6 +40,12 @@ pub async fn run(cx: &mut Context<'_>, args: UpgradeArgs) -> Result<(), Failure>
         super::install::offer_packages(cx, directory, &args).await?;
     }
     let plan = patiently(cx, PlanUpgradeRequest { nodes: args.nodes.clone(), reboot: args.reboot }).await?;
+    if args.reboot
+        && let Ok(storage) = cx.call(GetStorageRequest {}).await
+        && let Some(warning) = show::upgrade::reboot_warning(&storage)
+    {
+        cx.io.note(warning);
+    }
     if args.check {
         let nodes = || plan.nodes.iter().map(|node| node.node.clone()).collect();
         return cx.reply(&plan, |colour| show::upgrade::plan(&plan, colour), nodes);

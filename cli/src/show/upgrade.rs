@@ -1,6 +1,6 @@
 //! What an upgrade of the nodes would do.
 
-use pvc_proto::v1::{Upgrade, UpgradeCandidate, UpgradePhase, UpgradePlan};
+use pvc_proto::v1::{Storage, Upgrade, UpgradeCandidate, UpgradePhase, UpgradePlan};
 
 use crate::output::Tone;
 use crate::output::table::{self, Cell, Columns, figures, optional, text};
@@ -55,8 +55,23 @@ pub fn question(asked: &UpgradePlan, reboot: bool, all_packages: bool) -> String
     text
 }
 
+/// None: the other hosts serve the disks in Ceph while any one of them reboots.
+pub fn reboot_warning(storage: &Storage) -> Option<String> {
+    let monitors = &storage.ceph.as_ref().filter(|ceph| ceph.own)?.monitors;
+    // Without a quorum of monitors, nobody marks the host's OSDs as down.
+    let why = if monitors.len() < 3 && storage.osds.iter().any(|osd| monitors.contains(&osd.node)) {
+        "fewer than three of its monitors run".to_owned()
+    } else {
+        let pool = storage.pools.iter().find(|pool| pool.copies > 0 && pool.copies <= pool.least_copies)?;
+        format!("its pool {} needs all its replicas", pool.name)
+    };
+    Some(format!("warning: VMs with disks in Ceph will block while a host reboots, because {why}"))
+}
+
 #[cfg(test)]
 mod tests {
+    use pvc_proto::v1::{CephStatus, Osd, StoragePool};
+
     use super::*;
 
     #[test]
@@ -87,5 +102,23 @@ the upgrade to pvcd 0.2.0 has stopped: node hv2: no space left. Go on with --con
 ";
         assert_eq!(plan(&asked, false), expected);
         assert!(question(&asked, true, false).ends_with("Its VMs move away first, and return afterwards.\n"));
+    }
+
+    #[test]
+    fn a_reboot_that_blocks_ceph_is_announced() {
+        let warning = |monitors: &[&str], least_copies: u32| {
+            let monitors = monitors.iter().copied().map(str::to_owned).collect();
+            let pool =
+                StoragePool { name: "vms".to_owned(), copies: 2, least_copies, ..StoragePool::default() };
+            reboot_warning(&Storage {
+                ceph: Some(CephStatus { own: true, monitors, ..CephStatus::default() }),
+                pools: vec![StoragePool::default(), pool],
+                osds: vec![Osd { node: "hv1".to_owned(), ..Osd::default() }],
+            })
+        };
+        assert!(warning(&["hv1"], 1).is_some_and(|text| text.contains("monitors")));
+        assert_eq!(warning(&["hv2"], 1), None);
+        assert_eq!(warning(&["hv1", "hv2", "hv3"], 1), None);
+        assert!(warning(&["hv1", "hv2", "hv3"], 2).is_some_and(|text| text.contains("pool vms")));
     }
 }
