@@ -146,14 +146,15 @@ impl Report {
         down.or_else(|| self.lacks_copies.then(|| "some data lacks replicas".to_owned()))
     }
 
-    /// A host whose own OSDs are the only dead ones is not needed: it must go off for its repair.
+    /// A host whose own OSDs are the only dead ones is not needed: it must go off for its repair. Nor is one on which no OSD
+    /// runs: a replaced host needs its layout before its OSDs can return.
     pub fn hosts(&self) -> OsdHosts {
         let of = |counts: fn(&OsdFacts) -> bool| -> BTreeSet<Name> {
             self.osds.iter().filter(|osd| counts(osd)).filter_map(|osd| osd.host.parse().ok()).collect()
         };
         let (all, hurt) = (of(|_| true), of(|osd| !osd.up));
         let lacks = self.lacks_copies || self.missing_osd().is_some();
-        let needed = all.iter().filter(|host| lacks && !hurt.iter().eq([*host])).cloned().collect();
+        let needed = of(|osd| osd.up).into_iter().filter(|host| lacks && !hurt.iter().eq([host])).collect();
         OsdHosts { all, needed }
     }
 }
@@ -181,5 +182,14 @@ mod tests {
         assert_eq!(ceph.hosts(&report).await.needed.len(), 2);
         report.osds[1].up = false;
         assert_eq!(ceph.hosts(&report).await.needed.len(), 1, "nothing runs there");
+    }
+
+    #[test]
+    fn a_host_without_a_running_osd_is_not_needed() {
+        let osd =
+            |id, host: &str, up| OsdFacts { id, host: host.to_owned(), up, is_in: up, ..OsdFacts::default() };
+        let osds = vec![osd(0, "hv1", true), osd(1, "hv2", false), osd(2, "hv3", true), osd(3, "hv3", false)];
+        let hosts = Report { osds, lacks_copies: true, ..Report::default() }.hosts();
+        assert_eq!(Vec::from_iter(hosts.needed.iter().map(Name::as_str)), ["hv1", "hv3"]);
     }
 }
