@@ -222,15 +222,6 @@ async fn an_archive_does_not_give_the_disk_below_a_checkpoint() {
     assert!(import(vec![piece(&file, 0)]).await.1.is_err_and(|why| why.contains("2 disks")));
 }
 
-#[tokio::test]
-async fn a_gzip_file_may_end_with_a_signature() {
-    let disk = disk()[..MIB].to_vec();
-    let pack = Cmd::new("gzip").stdin(disk.clone());
-    let mut file = pack.run(Duration::from_secs(60)).await.unwrap().stdout;
-    file.extend_from_slice(b"# fake certificate");
-    assert!(import(vec![piece(&file, 0)]).await.1.unwrap() == disk);
-}
-
 fn of_blocks(file: &[u8], blocks: BlockRequest) -> HostUploadRequest {
     HostUploadRequest { file_bytes: file.len() as u64, blocks: Some(blocks), ..HostUploadRequest::default() }
 }

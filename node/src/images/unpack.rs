@@ -20,9 +20,7 @@ pub(super) fn packed(packing: Packing, from: &Path) -> Cmd {
         Packing::Zstd => "zstd",
         Packing::Bzip2 => "bzip2",
     };
-    let cmd = sandbox::reading(from, program).args(["-dc", sandbox::INPUT]);
-    // gzip's 2 is a warning of bytes after the verified stream. OpenWrt's images have a signature there.
-    if packing == Packing::Gzip { cmd.accept_codes([0, 2]) } else { cmd }
+    sandbox::reading(from, program).args(["-dc", sandbox::INPUT])
 }
 
 /// Takes the disk out of a tar archive.
