@@ -221,7 +221,7 @@ def test_a_host_that_dies_with_its_vm_fails_alone(start_cluster):
     wait_for("its VM", lambda: any("placement" in vm["status"] for vm in pvc("vm list")["vms"]), every=0.05)
     site.local("kill hv2 --what host")
     wait_for("hv2 is unreachable", lambda: not is_reachable("hv2"))
-    pvc("-y node fence hv2 --confirm-off")
+    pvc("node fence hv2 --confirm-off")
     wait_for("its end", lambda: pvc(f"task info {task}")["state"] == "TASK_STATE_FAILED", within=180)
     assert set(failed(results(pvc("cluster test --results")))) == {("vms", "hv2")}
     assert not own_objects()
