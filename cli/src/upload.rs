@@ -2,7 +2,7 @@
 //! Each piece carries the checksum of the file so far, so only the same file can continue it.
 
 pub mod blocks;
-mod frozen;
+pub mod frozen;
 pub mod local;
 mod parts;
 mod scratch;

@@ -28,7 +28,7 @@ pub use files::{IMAGES_MAX, Images, Role, Upload};
 pub use place::{Cluster, Placed};
 pub use report::Report;
 pub use survey::{Names, Survey};
-pub use vmdk::{is_named_below, is_vmdk_snapshot};
+pub use vmdk::{is_child, is_named_below, is_vmdk_snapshot};
 
 /// The endings of descriptors' names.
 pub const DESCRIPTORS: [&str; 4] = ["ovf", "vmx", "conf", "xml"];

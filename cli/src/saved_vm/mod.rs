@@ -20,7 +20,7 @@ use pvc_proto::v1::{FilePart, VmImportPlan};
 pub use self::request::Depth;
 use crate::failure::Failure;
 use crate::upload::local::{self, Stdin};
-use crate::upload::{Identity, Part, Source, Window};
+use crate::upload::{Identity, Part, Source, Window, frozen};
 
 /// Where the content of a file is.
 #[derive(Clone)]
@@ -49,6 +49,12 @@ impl Entry {
 /// By name. A file that the user has given for a disk is `DISK/NAME`, and so are those beside it.
 type Files = BTreeMap<String, Entry>;
 
+struct Given {
+    /// Its label in the descriptor.
+    disk: String,
+    path: PathBuf,
+}
+
 pub struct SavedVm {
     /// As the user has written it.
     shown: String,
@@ -56,8 +62,8 @@ pub struct SavedVm {
     /// An archive from a pipe. `path` leads to it while it is open.
     _piped: Option<File>,
     files: Files,
-    /// The disks of the given files, by the files' names.
-    given: BTreeMap<String, String>,
+    /// The files that the user has given, by their names in `files`.
+    given: BTreeMap<String, Given>,
     descriptor: String,
 }
 
@@ -115,7 +121,7 @@ impl SavedVm {
             self.files.extend(beside.into_iter().map(|(name, entry)| (format!("{disk}/{name}"), entry)));
         }
         self.files.insert(name.clone(), Entry::open(window));
-        self.given.insert(name, disk.to_owned());
+        self.given.insert(name, Given { disk: disk.to_owned(), path: path.to_owned() });
         Ok(())
     }
 
@@ -123,15 +129,17 @@ impl SavedVm {
         Failure::usage(&self.shown, format!("{name}: {error}")).rule("file-must-be-readable")
     }
 
-    /// Finds what the cluster can't see: a locked file, a damaged extent, one file under two names. Nothing is unpacked.
+    /// Finds what the cluster can't see: a locked or outdated file, a damaged extent, one file under two names. Nothing is unpacked.
     pub fn check(&mut self, plan: &VmImportPlan, may_run: bool) -> Result<(), Failure> {
         let parts: Vec<&FilePart> = plan.files.iter().flat_map(|file| &file.parts).collect();
         let is_used = |disk: &String| {
             FIRMWARE_LABELS.contains(&disk.to_lowercase().as_str())
                 || parts.iter().any(|part| part.file.starts_with(&format!("{disk}/")))
         };
-        if let Some((name, disk)) =
-            self.given.iter().find(|(_, disk)| plan.obstacles.is_empty() && !may_run && !is_used(disk))
+        if let Some((name, Given { disk, .. })) = self
+            .given
+            .iter()
+            .find(|(_, given)| plan.obstacles.is_empty() && !may_run && !is_used(&given.disk))
         {
             let detail = format!(
                 "the plan does not use it for {disk}; exports and clusters of release 0.2 take no --disk"
@@ -160,6 +168,7 @@ impl SavedVm {
         let window = self.window(&part.file)?;
         if !may_run {
             window.refuse_locked()?;
+            self.path_of(&part.file).map_or(Ok(()), |path| frozen::refuse(&path))?;
         }
         let is_given = |name: &str| name.contains('/');
         match names.insert(window.identity()?, &part.file) {
@@ -189,6 +198,14 @@ impl SavedVm {
             }
             _ => Part::Plain(self.window(&part.file)?.within(part.offset, part.size_bytes)?),
         })
+    }
+
+    /// None: the file is in an archive.
+    fn path_of(&self, name: &str) -> Option<PathBuf> {
+        match &self.files.get(name)?.place {
+            Place::Directory(directory) => Some(directory.join(name.rsplit('/').next()?)),
+            _ => Some(self.given.get(name)?.path.clone()),
+        }
     }
 
     fn entry(&self, name: &str) -> io::Result<Entry> {
@@ -281,6 +298,36 @@ mod tests {
         }
         archive.finish().unwrap();
         assert!(check(file.path()).unwrap_err().contains("sparse member"));
+    }
+
+    #[test]
+    fn a_single_file_below_a_snapshot_is_only_copied_ahead() {
+        for (disk, beside, content, is_refused) in [
+            ("db.vhdx", "db_1234.avhdx", "", true),
+            ("db.vmdk", "db-000001.vmdk", "parentCID=1111aaaa\nparentFileNameHint=\"db.vmdk\"", true),
+            ("db.vmdk", "db-000001.vmdk", "parentCID=22222222\nparentFileNameHint=\"db.vmdk\"", false),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = |name| directory.path().join(name);
+            for (name, text) in [("a.vmx", ""), (disk, "KDMV\nCID=1111aaaa\n"), (beside, content)] {
+                std::fs::write(path(name), text).unwrap();
+            }
+            let mut saved = SavedVm::open(&path("a.vmx"), &mut None).unwrap();
+            for file in [disk.to_owned(), format!("scsi0/{disk}")] {
+                if file != disk {
+                    saved.give("scsi0", &path(disk), &mut None).unwrap();
+                }
+                let parts = vec![FilePart { file, ..FilePart::default() }];
+                let files = vec![ImportFile { name: disk.to_owned(), parts }];
+                let plan = VmImportPlan { files, ..Default::default() };
+                let refusal = saved.check(&plan, false).err();
+                assert_eq!(
+                    refusal.map(|failure| failure.detail.contains(beside)),
+                    is_refused.then_some(true)
+                );
+                assert!(saved.check(&plan, true).is_ok());
+            }
+        }
     }
 
     #[test]

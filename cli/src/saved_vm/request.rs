@@ -44,7 +44,7 @@ impl SavedVm {
         let listed = |(name, entry): (&String, &Entry)| TaskFile {
             name: name.clone(),
             size_bytes: entry.size_bytes,
-            volume: self.given.get(name).cloned().unwrap_or_default(),
+            volume: self.given.get(name).map(|given| given.disk.clone()).unwrap_or_default(),
             ..TaskFile::default()
         };
         if depth == Depth::Descriptor { Vec::new() } else { self.files.iter().map(listed).collect() }

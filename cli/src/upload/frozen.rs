@@ -4,18 +4,19 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use pvc_import::is_named_below;
+use pvc_import::{is_child, is_named_below};
 
 use super::parts::Window;
 
 /// Nothing in the disk's own file shows that it is outdated.
-pub(super) fn refuse(path: &Path) -> io::Result<()> {
+pub fn refuse(path: &Path) -> io::Result<()> {
     let disk = path.file_name().unwrap_or_default().to_string_lossy();
     let Ok(entries) = std::fs::read_dir(path.with_file_name(".")) else { return Ok(()) };
     for entry in entries.flatten() {
         let other = entry.file_name().to_string_lossy().into_owned();
         if is_checkpoint(&disk.to_lowercase(), &other.to_lowercase())
-            || is_named_below(&disk, &other) && names_parent(&entry.path())
+            || is_named_below(&disk, &other)
+                && builds_on(&entry.path(), &path.with_file_name(disk.replace("-flat.vmdk", ".vmdk")))
         {
             return Err(io::Error::other(format!(
                 "it lacks the writes since a snapshot, which are in {other}; delete the VM's snapshots or checkpoints where it \
@@ -33,10 +34,18 @@ fn is_checkpoint(disk: &str, other: &str) -> bool {
     rest.rsplit_once('_').is_some_and(|(base, _)| base == stem)
 }
 
-/// The six digits in a name may also be a date.
-fn names_parent(vmdk: &Path) -> bool {
-    let head = File::open(vmdk).and_then(Window::whole).and_then(|whole| whole.head());
-    head.is_ok_and(|head| String::from_utf8_lossy(&head).contains("parentFileNameHint"))
+/// The six digits in a name may also be a date, and a forgotten snapshot names an earlier CID of its parent.
+fn builds_on(child: &Path, descriptor: &Path) -> bool {
+    let head =
+        |path| File::open(path).and_then(Window::whole).and_then(|whole| whole.head()).unwrap_or_default();
+    let contains = |head: &[u8], key| String::from_utf8_lossy(head).contains(key);
+    let child = head(child);
+    let parent = head(descriptor);
+    if contains(&parent, "\nCID=") {
+        is_child(&child, &parent)
+    } else {
+        contains(&child, "parentFileNameHint")
+    }
 }
 
 #[cfg(test)]
