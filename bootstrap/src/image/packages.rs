@@ -36,6 +36,8 @@ const PACKAGES: [&str; 22] = [
     "nano",
     "bash-completion",
 ];
+/// Only Debian 13 has it. Without it, users can't ping, and the kernel does not protect links in /tmp.
+const SYSCTL_DEFAULTS: &str = "linux-sysctl-defaults";
 /// For systems that people set up and log in to.
 const ACCESS_PACKAGES: [&str; 3] = ["cloud-init", "cloud-guest-utils", "openssh-server"];
 /// Hosts also have these, and what PVC's packages depend on.
@@ -107,6 +109,7 @@ pub(super) async fn install(order: &Order, workshop: &Workshop, root: &Path) -> 
         option("--dpkgopt", &setting);
     }
     option("--include", &PACKAGES.join(","));
+    option("--include", &those_that_exist(&[SYSCTL_DEFAULTS]));
     option("--include", &order.kernel);
     match order.system {
         System::Api(_) => option("--include", &API_PACKAGES.join(",")),
