@@ -1,6 +1,8 @@
 //! Adds, removes and changes NICs of a running guest. Its domain is transient, so only the running domain is changed,
 //! and no stored definition.
 
+use std::os::fd::AsRawFd as _;
+
 use pvc_model::Uid;
 use pvc_model::vm::Mac;
 use rustix::net;
@@ -20,11 +22,25 @@ pub(super) fn device_exists(name: &str) -> bool {
     socket.is_ok_and(|socket| net::netdevice::name_to_index(socket, name).is_ok())
 }
 
+/// Not from /sys, which in a container may show the devices of another network namespace.
+fn device_mtu(name: &str) -> Option<u32> {
+    let socket = net::socket(net::AddressFamily::INET, net::SocketType::DGRAM, None).ok()?;
+    let mut ifr_name = [0; libc::IFNAMSIZ];
+    for (target, byte) in ifr_name.get_mut(..name.len())?.iter_mut().zip(name.bytes()) {
+        *target = byte as libc::c_char;
+    }
+    let mut request = libc::ifreq { ifr_name, ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_mtu: 0 } };
+    // SAFETY: this request takes a pointer to an `ifreq`, and writes only its MTU.
+    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU, &raw mut request) };
+    // SAFETY: the union was created with this field.
+    let mtu = unsafe { request.ifr_ifru.ifru_mtu };
+    u32::try_from(mtu).ok().filter(|_| result == 0)
+}
+
 /// The NIC with the MTU that its guest must learn. A guest that gets none assumes Ethernet's, and if the bridge takes less, its
 /// larger packets vanish.
 pub(super) fn with_real_mtu(nic: &GuestNic) -> GuestNic {
-    let text = std::fs::read_to_string(format!("/sys/class/net/{}/mtu", nic.port.bridge)).unwrap_or_default();
-    let smaller = text.trim().parse().ok().filter(|mtu| *mtu < nic.mtu.unwrap_or(ETHERNET_MTU));
+    let smaller = device_mtu(&nic.port.bridge).filter(|mtu| *mtu < nic.mtu.unwrap_or(ETHERNET_MTU));
     GuestNic { mtu: smaller.or(nic.mtu), ..nic.clone() }
 }
 
