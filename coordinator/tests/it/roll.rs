@@ -158,7 +158,8 @@ async fn secrets_need_only_the_new_root_as_soon_as_it_signs() {
     let scene = Scene::new().await;
     scene.set_bmc().await;
     scene.roll(true, false).await;
-    let (old, new) = (scene.roots()[0], scene.roots()[1]);
+    let old = scene.roots()[0];
+    let new = scene.roots()[1];
     scene.look(&[old.to_string(), new.to_string()], &old.to_string()).await;
     assert_eq!(scene.roll(false, false).await.step(), AuthorityStep::Sign);
     assert_eq!(scene.roll(false, false).await.waits_for.len(), 1, "hv1 has not renewed its certificate");

@@ -104,7 +104,7 @@ impl Post {
         self.watch = self.watch.with(Terms::process());
     }
 
-    /// For a guard that was told to end, and has struck. The watchdog would reset a host that is powering off.
+    /// Stops the watchdog at the guard's exit, if all killed VMs have ended. It would reset a host that is powering off.
     fn end(&mut self, mut dying: Dying) {
         if dying.left(Vec::new(), GONE_WITHIN) == 0 {
             self.stop_watchdog();

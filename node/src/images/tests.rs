@@ -184,7 +184,8 @@ async fn every_format_gives_its_disk_and_is_refused_when_cut_short() {
 
 #[tokio::test]
 async fn a_vhd_keeps_what_is_beyond_its_geometry() {
-    let (disk, directory) = (disk(), tempfile::tempdir().unwrap());
+    let disk = disk();
+    let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("disk.raw"), &disk).unwrap();
     let args = "convert -O vpc -o force_size=on disk.raw file".split(' ');
     let make = Cmd::new("qemu-img").args(args).current_dir(directory.path());
