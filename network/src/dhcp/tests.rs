@@ -449,6 +449,27 @@ fn a_renewal_that_is_not_stored_does_not_hide_a_removal() {
     assert!(table.init(Family::V4, now).contains("10.0.0.10"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_lease_that_the_cluster_keeps_returns_to_the_server() {
+    let now = Timestamp(0);
+    let leases = [10, 11, 12].map(|host| event(Change::Add, host).lease);
+    let plan = HostPlan { leases: leases.iter().map(stored).collect(), ..with_range("10.0.0.99") };
+    let mut moved = event(Change::Old, 11);
+    moved.lease.mac = leases[0].mac;
+    let mut renewal = event(Change::Old, 12);
+    renewal.lease.expires = renewal.lease.expires.plus_seconds(5);
+
+    let mut table = LeaseTable::default();
+    table.plan(&plan, "00".into(), now);
+    for told in [event(Change::Del, 10), moved, renewal] {
+        table.report(told, false);
+    }
+    assert!(table.plan(&plan, "00".into(), now).is_empty(), "the reports may still be stored");
+    tokio::time::advance(std::time::Duration::from_secs(61)).await;
+    assert_eq!(table.plan(&plan, "00".into(), now), leases[..2]);
+    assert!(table.plan(&plan, "00".into(), now).is_empty());
+}
+
 #[test]
 fn a_restored_lease_restarts_the_server_and_a_new_daemon_does_not() {
     let now = Timestamp(0);

@@ -44,6 +44,7 @@ mod saved_vms;
 mod schedule;
 mod shutdown;
 mod snapshots;
+mod spoof_check;
 mod storage;
 mod tasks;
 mod translations;
