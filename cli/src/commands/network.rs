@@ -133,7 +133,6 @@ async fn modify(cx: &mut Context<'_>, modify: NetworkModify) -> Result<(), Failu
     apply(&subject, &modify.settings, &mut spec)?;
     apply_nat(&subject, modify.nat.map(|nat| nat == SwitchWord::On), &mut spec)?;
     network_parts::confirm_readdressing(cx, &subject, old.vni, [&before, &spec]).await?;
-    network_parts::confirm_dhcp(cx, &subject, &old.users, [&before, &spec])?;
     let request = UpdateNetworkRequest {
         update_mask: None,
         name: old.vni.to_string(),

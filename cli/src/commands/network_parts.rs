@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use pvc_model::vm::Mac;
-use pvc_model::written::listed;
 use pvc_proto::v1::{
     AddPeerRequest, AddReservationRequest, Addresses, DeleteLeaseRequest, GetFabricRequest, Lease,
     ListLeasesRequest, NetworkSpec, Peer, RemovePeerRequest, RemoveReservationRequest, Reservation,
@@ -151,28 +150,6 @@ pub(super) async fn confirm_readdressing(
     let what = format!(
         "{subject} gets another subnet or gateway; these VMs have old addresses, and can't be reached until they request new ones: {}{more}",
         affected[..affected.len().min(NAMED_MAX)].join(", ")
-    );
-    confirm_or_tell(cx, subject, &what)
-}
-
-/// Asks for confirmation before a subnet gets DHCP, because the spoof check then blocks addresses that are only set inside VMs.
-pub(super) fn confirm_dhcp(
-    cx: &mut Context<'_>,
-    subject: &str,
-    users: &[String],
-    [old, new]: [&NetworkSpec; 2],
-) -> Result<(), Failure> {
-    let (Some(old), Some(new)) = (&old.managed, &new.managed) else { return Ok(()) };
-    let gets_dhcp = [(&old.ipv4, &new.ipv4), (&old.ipv6, &new.ipv6)].into_iter().any(|(before, after)| {
-        before.as_ref().is_some_and(|subnet| subnet.dhcp.is_none())
-            && after.as_ref().is_some_and(|subnet| subnet.dhcp.is_some())
-    });
-    if !gets_dhcp || users.is_empty() {
-        return Ok(());
-    }
-    let what = format!(
-        "{subject} gets DHCP; the spoof check then blocks addresses that are only set inside a VM. Reserve those first (pvc network dhcp add). These VMs are in the network: {}",
-        listed(users)
     );
     confirm_or_tell(cx, subject, &what)
 }

@@ -357,14 +357,6 @@ async fn a_network_is_made_changed_shown_and_removed() {
 }
 
 #[tokio::test]
-async fn dhcp_is_not_turned_on_beside_vms_without_a_question() {
-    let (home, _) = with(&LAN[..9]).await;
-    let ran = home.pvc_asking(&["network", "modify", "lan", "--dhcp", "10.1.0.100-10.1.0.199"], "n").await;
-    assert!(ran.exit == 8 && ran.out.contains("spoof check") && ran.out.contains("web1"), "{ran:?}");
-    assert!(!home.pvc(&["network", "list"]).await.out.contains("10.1.0.199"));
-}
-
-#[tokio::test]
 async fn words_that_do_not_fit_are_refused_before_anything_is_asked() {
     let home = Home::new();
     for words in [

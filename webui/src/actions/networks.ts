@@ -119,8 +119,6 @@ function changeWarning({ spec, users = [] }: Network, values: Values) {
     const typed = (part: string) => values[`spec.managed.${family}.${part}`]?.trim() ?? '';
     if (typed('subnet') !== old.subnet || (old.gateway && typed('gateway') !== old.gateway))
       return "With another subnet or gateway, the VMs can't be reached until they have new addresses.";
-    if (!old.dhcp && typed('dhcp'))
-      return 'With DHCP, the spoof check blocks addresses that are only set inside a VM. Reserve those first.';
   }
   return undefined;
 }

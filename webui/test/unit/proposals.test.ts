@@ -28,7 +28,6 @@ test('a change of a network warns if it would cut off its VMs', () => {
   const warning = (part: string, typed: string) =>
     form.warning?.({ ...initialValues(form), [`spec.managed.${part}`]: typed }) || '';
   assert.equal(warning('domain', 'lan.test'), '');
-  assert.match(warning('ipv4.dhcp', '10.1.0.100-10.1.0.199'), /spoof check/);
   assert.match(warning('ipv4.gateway', '10.1.0.2'), /can't be reached/);
 });
 

@@ -1,6 +1,7 @@
 //! Changing a client network: what all such commands have in common.
 
 use super::lease;
+use super::spoof_check::refuse_unknown_addresses;
 use crate::Revision;
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::{Draft, check_revision};
@@ -36,6 +37,7 @@ pub(super) fn change(
 pub(super) fn put(mut draft: Draft<'_>, network: Network) -> Result<Changes, Rejection> {
     check_network(&network)?;
     refuse_conflicts(&draft.world, &network)?;
+    refuse_unknown_addresses(&draft.world, &network)?;
     let name = network.meta.name.clone();
     draft.put(Object::Network(network.clone()));
     lease::forget_stray(&mut draft, &network);

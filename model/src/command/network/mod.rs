@@ -4,6 +4,7 @@ mod edit;
 mod fabric;
 mod lease;
 mod parts;
+mod spoof_check;
 mod translation;
 
 pub use lease::LEASES_OF_NETWORK_MAX;
