@@ -79,8 +79,8 @@ pub(super) struct LeaseTable {
 }
 
 impl LeaseTable {
-    /// Applies a new plan. Returns the leases that somebody has removed before their end, or restored from a backup,
-    /// because the servers can't know that.
+    /// Applies a new plan. Returns the leases that somebody has removed before their end, restored from a backup, or
+    /// kept against a server's report, because the servers can't know that.
     pub fn plan(&mut self, plan: &HostPlan, duid: String, now: Timestamp) -> Vec<LeaseReport> {
         let is_first = std::mem::replace(&mut self.duid, duid).is_empty();
         if std::mem::replace(&mut self.epoch, plan.epoch) != plan.epoch {
@@ -103,18 +103,26 @@ impl LeaseTable {
                 && self.network_of(lease.address) == Some(lease.network)
         });
         let added = self.planned.values().filter(|lease| !is_first && !before.contains_key(&lease.address));
-        let unknown = gone
+        let mut unknown: Vec<LeaseReport> = gone
             .chain(added)
             .filter(|lease| lease.expires > now && !self.reported.contains_key(&lease.address))
             .cloned()
             .collect();
         self.reported.retain(|address, reported| {
-            let stored = match (&reported.lease, self.planned.get(address)) {
+            let planned = self.planned.get(address);
+            let stored = match (&reported.lease, planned) {
                 (Some(reported), Some(planned)) => says_all(planned, reported),
                 (None, None) => true,
                 _ => false,
             };
-            !stored && reported.at.elapsed() < ON_ITS_WAY
+            let is_on_its_way = reported.at.elapsed() < ON_ITS_WAY;
+            let is_kept = |planned: &&LeaseReport| {
+                planned.expires > now && reported.lease.as_ref().is_none_or(|lease| lease.mac != planned.mac)
+            };
+            if !is_on_its_way {
+                unknown.extend(planned.filter(is_kept).cloned());
+            }
+            !stored && is_on_its_way
         });
         unknown
     }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use super::spoof_check::{dependent, dependent_after_expiry};
 use crate::change::{Changes, Collection, Object};
 use crate::command::draft::{Draft, refuse_stale};
 use crate::context::Context;
@@ -24,6 +25,8 @@ pub const LEASES_OF_NETWORK_MAX: usize = 4000;
 pub const KEPT_AFTER_SECONDS: u64 = 6 * 3600;
 /// The largest number of leases that are deleted at once.
 const FORGOTTEN_AT_ONCE: usize = 1000;
+/// A lease that ends so many seconds early has expired: the primary's clock may be ahead of the leader's.
+const CLOCK_SKEW_SECONDS: u64 = 30;
 
 /// `epoch`: the primary's epoch in which the node leased the addresses. If the epoch has changed, the report
 /// is refused.
@@ -53,15 +56,40 @@ pub(super) fn report_leases(
     // Nobody requested this, and it would crowd out users' actions in the audit log.
     let mut draft = Draft::new(world, "", context);
     for name in gone {
-        if draft.world.leases.contains_key(name) {
-            draft.delete(Collection::Leases, name);
-        }
+        end(&mut draft, name);
     }
     let mut counts = BTreeMap::new();
     for report in put {
         take(&mut draft, report, &mut counts);
     }
     Ok(draft.finish())
+}
+
+/// The DHCP server has forgotten the lease. If the cluster keeps it, the primary gives it back to the server.
+fn end(draft: &mut Draft<'_>, name: &Name) {
+    let Some(lease) = draft.world.leases.get(name).cloned() else { return };
+    let now = draft.context.now;
+    if lease.expires > now.plus_seconds(CLOCK_SKEW_SECONDS) {
+        if !is_protected(&draft.world, &lease) {
+            draft.delete(Collection::Leases, name);
+        }
+        return;
+    }
+    match dependent_after_expiry(&draft.world, &lease).map(|found| found.range.lease_seconds) {
+        Some(seconds) => {
+            let mut renewed = AddressLease::clone(&lease);
+            renewed.expires = now.plus_seconds(u64::from(seconds));
+            renewed.meta.updated = now;
+            draft.put(Object::Lease(renewed));
+        }
+        None => draft.delete(Collection::Leases, name),
+    }
+}
+
+/// Whether the DHCP server may neither end the lease early nor move it to another NIC. Any guest can release or renew an IPv6 address
+/// with the DUID of another. The spoof check can't prevent that as it does for IPv4, because a DUID has no fixed place in a message.
+fn is_protected(world: &World, lease: &AddressLease) -> bool {
+    lease.address.is_ipv6() && dependent(world, lease).is_some()
 }
 
 /// `counts`: the number of leases in each network that has got a new one.
@@ -73,6 +101,9 @@ fn take(draft: &mut Draft<'_>, report: &LeaseReport, counts: &mut BTreeMap<Vni, 
         return;
     }
     let old = draft.world.leases.get(&name).cloned();
+    if old.as_deref().is_some_and(|old| old.mac != report.mac && is_protected(&draft.world, old)) {
+        return;
+    }
     let hostname = hostname(&draft.world, &network, old.as_deref(), report);
     let known = old.as_ref().filter(|old| is_same(old, report) && old.hostname == hostname);
     if known.is_some_and(|old| hardly_longer(old.expires, report.expires, draft.context.now)) {
@@ -142,19 +173,31 @@ pub(super) fn delete_lease(world: &World, name: &Name, context: &mut Context) ->
         let help = "pvc network lease list";
         return Err(Rejection::not_found(format!("lease/{name}")).help(help));
     };
+    if let Some(found) = dependent(world, lease) {
+        let detail = format!(
+            "{} is running and has {}: the spoof check would cut it off",
+            found.vm.subject(),
+            lease.address
+        );
+        return Err(Rejection::precondition("lease-unused", format!("network/{}", lease.network), detail)
+            .help(format!("shut it down first: pvc vm shutdown {}", found.vm.meta.name)));
+    }
     let mut draft =
         Draft::new(world, format!("release {} of network/{}", lease.address, lease.network), context);
     draft.delete(Collection::Leases, name);
     Ok(draft.finish())
 }
 
-/// Deletes leases that expired long ago, and leases whose network was removed or has other subnets now.
+/// Deletes unused leases that expired long ago, and leases whose network was removed or has other subnets now.
 pub(in crate::command) fn prune_leases(draft: &mut Draft<'_>) {
     if draft.is_full() {
         return;
     }
     let now = draft.context.now;
-    let over = |lease: &AddressLease| now.millis_since(lease.expires) > KEPT_AFTER_SECONDS * 1000;
+    let over = |lease: &AddressLease| {
+        now.millis_since(lease.expires) > KEPT_AFTER_SECONDS * 1000
+            && dependent_after_expiry(&draft.world, lease).is_none()
+    };
     let networks: BTreeMap<Vni, _> = draft.world.networks.values().map(|it| (it.vni, it)).collect();
     let stray = |lease: &AddressLease| {
         networks.get(&lease.network).is_none_or(|network| !has_room_for(network, lease.address))

@@ -3,9 +3,12 @@
 //!
 //! What must never happen: a change of a network or a lease that takes an address from a VM that may be running.
 
-use crate::network::{Network, addresses};
+use crate::network::addresses::{self, NicAddress, Source};
+use crate::network::lease::AddressLease;
+use crate::network::{DhcpRange, Network};
 use crate::nic::Nic;
 use crate::rejection::Rejection;
+use crate::vm::Vm;
 use crate::world::World;
 use crate::written::listed;
 
@@ -44,4 +47,32 @@ pub(super) fn refuse_unknown_addresses(world: &World, network: &Network) -> Resu
         }
     }
     Ok(())
+}
+
+/// A VM that may be running, and may use an address only because of its lease.
+pub(super) struct Dependent<'w> {
+    pub vm: &'w Vm,
+    /// The range of the lease's subnet.
+    pub range: &'w DhcpRange,
+}
+
+/// Who would be cut off without this lease.
+pub(super) fn dependent<'w>(world: &'w World, lease: &AddressLease) -> Option<Dependent<'w>> {
+    let vm = addresses::vm_with_nic(world, lease.network, lease.mac?).filter(|vm| !vm.is_proven_off())?;
+    let nic = vm.spec.nics.iter().find(|nic| nic.mac == lease.mac && nic.spoof_check)?;
+    let managed = world.networks.get(&lease.network.name())?.managed()?;
+    let range = managed.subnets().find(|subnet| subnet.subnet.contains(&lease.address))?.dhcp.as_ref()?;
+    let leased = NicAddress { address: lease.address, source: Source::Leased };
+    let is_only_leased =
+        !nic.addresses.contains(&lease.address) && addresses::of_nic(world, nic).contains(&leased);
+    is_only_leased.then_some(Dependent { vm, range })
+}
+
+/// The same after the lease has expired. A guest that was paused does not know that, unless it has leased another address since.
+pub(super) fn dependent_after_expiry<'w>(world: &'w World, lease: &AddressLease) -> Option<Dependent<'w>> {
+    let found = dependent(world, lease)?;
+    let is_replaced = world.leases_of_client(lease.network, lease.mac).any(|other| {
+        other.address.is_ipv4() == lease.address.is_ipv4() && other.meta.created > lease.meta.updated
+    });
+    (!is_replaced).then_some(found)
 }
