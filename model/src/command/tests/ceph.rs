@@ -120,6 +120,56 @@ fn a_reboot_waits_for_copies_that_were_lost_during_the_installation() {
     assert_eq!(orders(&site), 2, "{}", site.task().message);
 }
 
+/// hv1, hv2 and hv3 get OSDs, and the VM "a" runs on hv2 with a disk in Ceph.
+pub(super) fn run_a_vm_in_ceph(cluster: &mut Cluster) {
+    cluster.ok(SetCeph(Box::new(own("hv1"))));
+    cluster.ok(AddCephPool { name: name("vms") });
+    cluster.ok(NoteOsdHosts(OsdHosts { all: ["hv1", "hv2", "hv3"].map(name).into(), needed: [].into() }));
+    let mut root = disk("root", 1 << 30);
+    root.pool = Some(name("vms"));
+    cluster.ok(CreateVm { name: name("a"), spec: VmSpec { disks: vec![root], ..spec() } });
+    cluster.work_volumes();
+    cluster.running_as_made("a", "hv2");
+}
+
+#[test]
+fn the_only_monitor_does_not_reboot_under_running_vms() {
+    let why = |cluster: &Cluster, node: &str, reboot: bool| {
+        let node = &cluster.world.nodes[&name(node)];
+        let obstacle =
+            crate::upgrade::obstacle(&cluster.world, &crate::upgrade::Sight::default(), node, reboot);
+        obstacle.map(|obstacle| obstacle.why)
+    };
+    let mut cluster = Cluster::newest(&["hv1", "hv2", "hv3"]);
+    run_a_vm_in_ceph(&mut cluster);
+    assert!(why(&cluster, "hv1", true).is_some_and(|why| why.contains("vm/a")));
+    assert_eq!(why(&cluster, "hv1", false), None);
+    assert_eq!(why(&cluster, "hv3", true), None);
+    cluster.ok(StopVm { name: name("a") });
+    cluster.sees("a", crate::vm::ObservedPhase::Stopped);
+    assert_eq!(why(&cluster, "hv1", true), None);
+}
+
+#[test]
+fn an_upgrade_reboots_no_monitor_while_another_one_is_down() {
+    let mut site = super::upgrading::Site::new();
+    run_a_vm_in_ceph(&mut site.c);
+    site.c.ok(RaiseFault {
+        name: name("ceph.mon-down"),
+        subject: "cluster".to_owned(),
+        message: "a monitor is down".to_owned(),
+        help: String::new(),
+        affected: ["node/hv2/monitor".to_owned()].into(),
+    });
+    let options = crate::upgrade::UpgradeOptions { reboot: true, all_packages: false };
+    let sight = Box::new(site.sight(true));
+    let begin = BeginUpgrade { options, nodes: [name("hv3")].into(), sight };
+    let refusal = site.c.run(begin.clone()).expect_err("hv1 would be alone");
+    assert!(refusal.detail.contains("monitors"), "{}", refusal.detail);
+    site.c.ok(ClearFault { name: name("ceph.mon-down") });
+    site.c.ok(begin);
+}
+
 #[test]
 fn only_one_host_with_osds_is_free_for_maintenance() {
     let mut c = Cluster::newest(&["hv1", "hv2", "hv3"]);

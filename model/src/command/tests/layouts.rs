@@ -148,6 +148,15 @@ fn no_layout_takes_the_quorum_from_a_guard() {
 }
 
 #[test]
+fn the_only_monitor_gets_no_layout_under_running_vms() {
+    let mut site = Site::new();
+    super::ceph::run_a_vm_in_ceph(&mut site.c);
+    site.c.ok(NetworkChange(ApplyLayout { layout: layout(), nodes: [name("hv1")].into() }));
+    site.second();
+    assert!(site.task().message.contains("Ceph's monitors"), "{}", site.task().message);
+}
+
+#[test]
 fn a_failed_host_stops_the_change_and_the_same_request_continues() {
     let mut site = Site { broken: "hv3", ..Site::new() };
     let task = site.run(apply(layout()));
