@@ -9,6 +9,7 @@ use crate::fence::may_run_on;
 use crate::name::{Name, Uid};
 use crate::node::{Node, NodeRole};
 use crate::task::Subject;
+use crate::vm::Vm;
 use crate::world::World;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,6 +169,30 @@ pub fn holds_all_disks(world: &World, node: &Name) -> bool {
                 volume.spec.image || volume.spec.node.is_some() || ceph.pools.contains(&volume.spec.pool)
             })
     })
+}
+
+/// The entry of a node's monitor in [`crate::fault::Fault::affected`].
+pub fn monitor_subject(node: &Name) -> String {
+    format!("node/{node}/monitor")
+}
+
+/// A running VM whose disks would block while the node's host is away, because the other monitors are no majority. Without a
+/// quorum, nobody marks the host's OSDs as down.
+pub fn vm_blocked_without<'w>(world: &'w World, node: &Name) -> Option<&'w Vm> {
+    let ceph = world.ceph().filter(|ceph| ceph.is_own() && ceph.hosts.all.contains(node))?;
+    let monitors = || world.nodes.values().filter(|any| any.spec.role == NodeRole::Coordinator);
+    let stays = |other: &Node| {
+        let monitor = monitor_subject(&other.meta.name);
+        let is_down = world.faults.values().any(|fault| fault.affected.contains_key(&monitor));
+        other.meta.name != *node && other.is_reachable() && !is_down
+    };
+    if monitors().filter(|other| stays(other)).count() * 2 > monitors().count() {
+        return None;
+    }
+    let is_in_ceph =
+        |name: &Name| world.volumes.get(name).is_some_and(|volume| ceph.pools.contains(&volume.spec.pool));
+    let blocked = world.vms.values().find(|vm| !vm.is_proven_off() && vm.volume_names().any(is_in_ceph));
+    blocked.map(AsRef::as_ref)
 }
 
 /// Why the node's host must not be switched off now: only one host with OSDs may be away at a time.

@@ -16,7 +16,9 @@ use crate::node::{Node, NodeRole};
 use crate::time::Timestamp;
 use crate::world::World;
 
-pub use obstacle::{asked, due_order, guard_obstacle, next, obstacle, others_away, turn_obstacle};
+pub use obstacle::{
+    asked, due_order, guard_obstacle, monitor_obstacle, next, obstacle, others_away, turn_obstacle,
+};
 
 /// The package with the daemon. Its version stands for the version of PVC.
 pub const DAEMON: &str = "pvcd";

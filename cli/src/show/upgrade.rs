@@ -55,22 +55,18 @@ pub fn question(asked: &UpgradePlan, reboot: bool, all_packages: bool) -> String
     text
 }
 
-/// None: the other hosts serve the disks in Ceph while any one of them reboots.
+/// None: every pool in Ceph serves its disks with one replica less.
 pub fn reboot_warning(storage: &Storage) -> Option<String> {
-    let monitors = &storage.ceph.as_ref().filter(|ceph| ceph.own)?.monitors;
-    // Without a quorum of monitors, nobody marks the host's OSDs as down.
-    let why = if monitors.len() < 3 && storage.osds.iter().any(|osd| monitors.contains(&osd.node)) {
-        "fewer than three of its monitors run".to_owned()
-    } else {
-        let pool = storage.pools.iter().find(|pool| pool.copies > 0 && pool.copies <= pool.least_copies)?;
-        format!("its pool {} needs all its replicas", pool.name)
-    };
-    Some(format!("warning: VMs with disks in Ceph will block while a host reboots, because {why}"))
+    storage.ceph.as_ref().filter(|ceph| ceph.own)?;
+    let pool = &storage.pools.iter().find(|pool| pool.copies > 0 && pool.copies <= pool.least_copies)?.name;
+    Some(format!(
+        "warning: VMs will block while a host reboots, because the pool {pool} needs all its replicas"
+    ))
 }
 
 #[cfg(test)]
 mod tests {
-    use pvc_proto::v1::{CephStatus, Osd, StoragePool};
+    use pvc_proto::v1::{CephStatus, StoragePool};
 
     use super::*;
 
@@ -106,19 +102,16 @@ the upgrade to pvcd 0.2.0 has stopped: node hv2: no space left. Go on with --con
 
     #[test]
     fn a_reboot_that_blocks_ceph_is_announced() {
-        let warning = |monitors: &[&str], least_copies: u32| {
-            let monitors = monitors.iter().copied().map(str::to_owned).collect();
+        let warning = |least_copies: u32| {
             let pool =
                 StoragePool { name: "vms".to_owned(), copies: 2, least_copies, ..StoragePool::default() };
             reboot_warning(&Storage {
-                ceph: Some(CephStatus { own: true, monitors, ..CephStatus::default() }),
+                ceph: Some(CephStatus { own: true, ..CephStatus::default() }),
                 pools: vec![StoragePool::default(), pool],
-                osds: vec![Osd { node: "hv1".to_owned(), ..Osd::default() }],
+                osds: Vec::new(),
             })
         };
-        assert!(warning(&["hv1"], 1).is_some_and(|text| text.contains("monitors")));
-        assert_eq!(warning(&["hv2"], 1), None);
-        assert_eq!(warning(&["hv1", "hv2", "hv3"], 1), None);
-        assert!(warning(&["hv1", "hv2", "hv3"], 2).is_some_and(|text| text.contains("pool vms")));
+        assert_eq!(warning(1), None);
+        assert!(warning(2).is_some_and(|text| text.contains("pool vms")));
     }
 }

@@ -10,7 +10,7 @@ use crate::rejection::Rejection;
 use crate::task::TaskState;
 use crate::upgrade::{
     DAEMON, Guest, HostPackages, NodeUpgrade, Obstacle, OrderState, Sight, Upgrade, UpgradeStep,
-    guard_obstacle, others_away,
+    guard_obstacle, monitor_obstacle, others_away,
 };
 use crate::vm::{ObservedPhase, Power, Vm};
 use crate::world::World;
@@ -184,7 +184,9 @@ impl<'t, 'd> Turn<'t, 'd> {
         let world = &self.draft.world;
         let of_ceph =
             crate::ceph::needs_host(world, self.name).map(|why| Obstacle::new(why, "pvc storage status"));
-        of_ceph.or_else(|| guard_obstacle(world, self.sight, self.name))
+        of_ceph
+            .or_else(|| guard_obstacle(world, self.sight, self.name))
+            .or_else(|| monitor_obstacle(world, self.name))
     }
 
     /// How far the host is with its order. None: it has not accepted it, as far as known.

@@ -52,8 +52,19 @@ pub fn obstacle(world: &World, sight: &Sight, node: &Node, reboot: bool) -> Opti
             "automatic recovery is disabled: the VMs of a host that dies would not be started elsewhere";
         return Some(Obstacle::new(why, "pvc cluster arm"));
     }
-    turn_obstacle(world, sight, node, reboot)
-        .or_else(|| guard_obstacle(world, sight, &node.meta.name).filter(|_| reboot))
+    let name = &node.meta.name;
+    let of_quorums = || guard_obstacle(world, sight, name).or_else(|| monitor_obstacle(world, name));
+    turn_obstacle(world, sight, node, reboot).or_else(|| of_quorums().filter(|_| reboot))
+}
+
+/// Why this host must not be away while VMs use Ceph.
+pub fn monitor_obstacle(world: &World, name: &Name) -> Option<Obstacle> {
+    let vm = crate::ceph::vm_blocked_without(world, name)?.subject();
+    let why = format!("without it Ceph's monitors have no quorum, so the disks of {vm} would block");
+    Some(Obstacle::new(
+        why,
+        "shut down the VMs with disks in Ceph, or have three monitors running: pvc storage status",
+    ))
 }
 
 /// Why the host of this coordinator must not be away for long: the others are no majority, and guards stop their VMs without one.

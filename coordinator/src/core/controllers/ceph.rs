@@ -142,7 +142,7 @@ fn faults(world: &World, problems: BTreeMap<String, Problem>) -> Vec<Command> {
 fn missing_monitors(world: &World, report: &Report) -> Vec<String> {
     let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
     let missing = coordinators.filter(|node| !report.monitors.contains(&node.meta.name.to_string()));
-    missing.map(|node| format!("node/{}/monitor", node.meta.name)).collect()
+    missing.map(|node| pvc_model::ceph::monitor_subject(&node.meta.name)).collect()
 }
 
 /// Ceph does not miss a monitor that has never joined.
@@ -159,7 +159,7 @@ fn unjoined_monitors(world: &World, report: &Report) -> Option<Problem> {
         message: format!("Ceph has no monitor on {}", listed(described)),
         help: "the host needs Ceph's packages, of no older release than the others; there: journalctl -u 'pvc-ceph-mon*'",
         detail: String::new(),
-        affected: missing.iter().map(|node| format!("node/{}/monitor", node.meta.name)).collect(),
+        affected: missing.iter().map(|node| pvc_model::ceph::monitor_subject(&node.meta.name)).collect(),
     })
 }
 

@@ -12,7 +12,7 @@ use super::{fence, record};
 use crate::cluster_test::{ClusterTest, Findings, Outcome, Phase, Step, Turn};
 use crate::fence::{Blocker, blocker};
 use crate::node::Node;
-use crate::upgrade::{Sight, in_order, others_away, turn_obstacle};
+use crate::upgrade::{Obstacle, Sight, in_order, monitor_obstacle, others_away, turn_obstacle};
 
 /// By then, a port is up again whose test was broken off.
 const PORT_UP_TIMEOUT_MS: u64 = 30_000;
@@ -136,9 +136,14 @@ impl Taking<'_, '_> {
         }
     }
 
+    fn obstacle(&self) -> Option<Obstacle> {
+        let world = &self.draft.world;
+        turn_obstacle(world, self.sight, &self.node, true)
+            .or_else(|| monitor_obstacle(world, &self.node.meta.name))
+    }
+
     fn empty(&mut self) -> Move {
-        let obstacle = turn_obstacle(&self.draft.world, self.sight, &self.node, true);
-        if let Some(obstacle) = obstacle.filter(|_| !self.turn.emptied) {
+        if let Some(obstacle) = self.obstacle().filter(|_| !self.turn.emptied) {
             return self.wait(&obstacle.why);
         }
         match rolling::empty(self.draft, &self.node, &mut self.turn.emptied) {
@@ -156,7 +161,7 @@ impl Taking<'_, '_> {
         if !self.node.spec.maintenance || !rolling::is_empty(&world, name) {
             return Move::Fail("it is no longer empty and in maintenance".to_owned());
         }
-        if let Some(obstacle) = turn_obstacle(&world, self.sight, &self.node, true) {
+        if let Some(obstacle) = self.obstacle() {
             return self.wait(&obstacle.why);
         }
         match rolling::yield_roles(&world, self.sight, name, self.since) {

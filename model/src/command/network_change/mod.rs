@@ -24,7 +24,7 @@ use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
 use crate::task::{Subject, TaskKind, TaskState};
-use crate::upgrade::{Sight, guard_obstacle, in_order, turn_obstacle};
+use crate::upgrade::{Sight, guard_obstacle, in_order, monitor_obstacle, turn_obstacle};
 use crate::world::World;
 
 const SUBJECT: &str = "cluster";
@@ -234,10 +234,13 @@ fn choose(draft: &mut Draft<'_>, change: &mut NetworkChange, sight: &Sight) -> S
     let (world, now) = (draft.world.clone(), draft.context.now);
     let Some(&node) = in_order(&world, sight, change.waiting.iter()).first() else { return String::new() };
     let name = &node.meta.name;
-    // The daemon is stopped until the layout works.
-    let guard =
-        guard_obstacle(&world, sight, name).filter(|_| matches!(change.work, ChangeWork::Layout { .. }));
-    if let Some(obstacle) = turn_obstacle(&world, sight, node, true).or(guard) {
+    // A replaced host needs its layout before its OSDs can return.
+    let of_ceph = || monitor_obstacle(&world, name).filter(|_| !node.status.layout_due);
+    // The host may be cut off, and its daemon is stopped, until the layout works.
+    let of_quorums = guard_obstacle(&world, sight, name)
+        .or_else(of_ceph)
+        .filter(|_| matches!(change.work, ChangeWork::Layout { .. }));
+    if let Some(obstacle) = turn_obstacle(&world, sight, node, true).or(of_quorums) {
         if now.millis_since(change.since) > TURN_TIMEOUT_MS {
             fail(draft, change, name, format!("{}; {}", obstacle.why, obstacle.help));
         }
