@@ -257,6 +257,39 @@ fn a_server_that_replaces_another_is_not_fenced_by_the_old_bmc() {
 }
 
 #[test]
+fn a_bmc_that_cannot_be_verified_stays_only_with_the_same_server() {
+    const PLACEHOLDER: &str = "03000200-0400-0500-0006-000700080009";
+    for (guid, old_uuid, new_uuid, stays) in [
+        ("", HV2, HV2, true),
+        ("", HV2, OTHER, false),
+        ("", HV2, "", false),
+        ("", "", "", false),
+        ("", HV1, HV1, false),
+        ("", PLACEHOLDER, PLACEHOLDER, false),
+        (HV2, HV2, HV2, true),
+        (HV2, HV2, "", false),
+    ] {
+        let facts = |uuid: &str| NodeFacts { system_uuid: uuid.into(), ..NodeFacts::default() };
+        let mut cluster = cluster();
+        cluster.tells_facts("hv2", facts(""));
+        cluster.tells_facts("hv3", facts(old_uuid));
+        set(&mut cluster, "hv3", bmc("10.0.0.23", guid)).expect("nothing speaks against it");
+        cluster.now += 1;
+        cluster.unreachable("hv3");
+        cluster.ok(Command::FenceNode { name: name("hv3"), confirmed_off: true, force: false });
+        cluster.ok(Command::CreateJoinToken {
+            name: name("own"),
+            lifetime_seconds: 0,
+            node: Some(name("hv3")),
+            secret_hash: "hash".into(),
+        });
+        cluster.ok(cluster.redeem(&name("own"), "hv3", "192.0.2.99:7371", NodeRole::Hypervisor));
+        cluster.tells_facts("hv3", facts(new_uuid));
+        assert_eq!(stored(&cluster, "hv3").is_some(), stays, "{guid:?}: {old_uuid:?} to {new_uuid:?}");
+    }
+}
+
+#[test]
 fn timeouts_and_systems_are_checked() {
     let slow = |seconds| Bmc { answer_timeout_seconds: seconds, ..bmc("10.0.0.22", "") };
     assert_eq!(set(&mut cluster(), "hv2", slow(9)).expect_err("old nodes").rule, "feature-level");
