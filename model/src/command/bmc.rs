@@ -54,6 +54,43 @@ pub(super) fn clear(
     Ok(draft.finish_replying(Collection::Nodes, name))
 }
 
+/// Another host takes the node's place. The BMC may be that of the old server, and would then prove that the new one is off.
+/// It stays if [`follow_server`] can tell the two apart.
+pub(super) fn doubt(world: &World, node: &mut Node) {
+    node.status.fence_proven = None;
+    if !has_own_uuid(world, node) {
+        node.spec.bmc = None;
+    }
+    if let Some(bmc) = &mut node.spec.bmc {
+        bmc.trusted = false;
+    }
+}
+
+/// If the node reports another system UUID than before, it is another server. Its BMC stays only if the GUID shows whose it is.
+pub(super) fn follow_server(world: &World, old: &Node, node: &mut Node) {
+    let Some(bmc) = &node.spec.bmc else { return };
+    let is_same =
+        bmc::wiring(&old.status.facts.system_uuid, &node.status.facts.system_uuid) == Wiring::Verified;
+    if is_same || !has_own_uuid(world, old) {
+        return;
+    }
+    if bmc_wiring(world, node, bmc, &bmc.identity) == Wiring::NotVerified {
+        node.spec.bmc = None;
+    }
+    forget_proofs(world, node);
+}
+
+/// Whether the node's system UUID tells its server from others.
+fn has_own_uuid(world: &World, node: &Node) -> bool {
+    let uuid = &node.status.facts.system_uuid;
+    // A missing UUID does not even match the node itself.
+    let matching = world
+        .nodes
+        .values()
+        .filter(|any| bmc::wiring(uuid, &any.status.facts.system_uuid) == Wiring::Verified);
+    matching.count() == 1 && !bmc::is_placeholder(uuid)
+}
+
 /// They were about another BMC. A running test keeps its results, or it would fence the node again.
 fn forget_proofs(world: &World, node: &mut Node) {
     node.status.fence_proven = None;

@@ -4,7 +4,7 @@ use super::draft::{Draft, refuse_stale};
 use super::migration::{self, MigrationReport};
 use super::storage::worker::VolumeReport;
 use super::storage::{disk_move, worker};
-use super::{guard, leave, refused_start};
+use super::{bmc, guard, leave, refused_start};
 use crate::change::{Changes, Object};
 use crate::context::Context;
 use crate::disk_move::DiskMoveReport;
@@ -111,6 +111,7 @@ pub(super) fn report(
         }
         new.status.session = session;
         new.status.facts = facts.clone();
+        bmc::follow_server(world, stored, &mut new);
         if new != **stored {
             new.meta.updated = draft.context.now;
             draft.put(Object::Node(new));

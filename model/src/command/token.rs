@@ -2,8 +2,8 @@
 
 use super::certificate::{let_in, shut_out};
 use super::draft::Draft;
-use super::guard;
 use super::node::new_node;
+use super::{bmc, guard};
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::enrollment::NewHost;
@@ -237,11 +237,7 @@ pub(super) fn redeem(
         (enrolled.status.member_id, enrolled.status.address) = (member_id, address.to_owned());
         (enrolled.status.facts.addresses, enrolled.status.facts.listen_address) = (Vec::new(), None);
         guard::forget(&mut enrolled);
-        // The BMC may be that of the old server. Trusted, it would prove that this one is off.
-        enrolled.status.fence_proven = None;
-        if let Some(bmc) = &mut enrolled.spec.bmc {
-            bmc.trusted = false;
-        }
+        bmc::doubt(world, &mut enrolled);
         shut_out(&mut draft, old);
     }
     let_in(&mut draft, node, key_hash);

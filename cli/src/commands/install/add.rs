@@ -69,7 +69,7 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
     };
     joining.check(&mut findings, host, &site.others).await;
     findings.refuse(ONLY_PACKAGES)?;
-    // A node that is replaced keeps its BMC.
+    // A node that is replaced keeps its BMC, if it is the same server.
     let found = host.survey.bmc.as_ref().filter(|_| !replaces).map(|bmc| bmc.address.clone());
     let bmc = add.bmc.clone().or(found).filter(|address| !plan::is_none(address));
     let login = bmc.as_ref().map(|_| bmc_login(cx, &add, host)).transpose()?;
@@ -154,8 +154,15 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
         let Some((address, (user, password))) = bmc.as_ref().zip(login.as_ref()) else { return Ok(None) };
         Ok(pvc.set_bmc(name, address, user, password).await)
     };
-    let problem = until_interrupted(steps).await?.map(|problem| format!("\n{problem}")).unwrap_or_default();
+    let mut problem =
+        until_interrupted(steps).await?.map(|problem| format!("\n{problem}")).unwrap_or_default();
     let node = cx.call(GetNodeRequest { name: name.to_owned(), ..Default::default() }).await?;
+    if old_bmc.is_some() && node.spec.as_ref().is_some_and(|spec| spec.bmc.is_none()) {
+        let _ = write!(
+            problem,
+            "\nIts BMC is cleared, because this may be another server: pvc node bmc set {name}"
+        );
+    }
     cx.done(&node, name, format!("node/{name} is in the cluster{problem}"))
 }
 
