@@ -155,6 +155,62 @@ fn what_was_made_through_a_link_is_revoked_after_the_link_has_ended() {
     assert!(cluster.world.is_revoked("admin/bob", "b1", Timestamp(now)));
 }
 
+fn admin_token(token: &str, lifetime_seconds: u64) -> crate::Command {
+    CreateApiToken {
+        name: name(token),
+        role: crate::Role::Admin,
+        lifetime_seconds,
+        description: String::new(),
+        secret_hash: "00".repeat(32),
+    }
+}
+
+#[test]
+fn what_a_token_has_made_is_revoked_after_the_token_has_ended() {
+    let ends: [fn(&mut Cluster); 3] = [
+        |cluster| cluster.now += 120_000,
+        |cluster| {
+            cluster.now += 3 * 24 * 3_600_000;
+            cluster.ok(Prune);
+            assert!(!cluster.world.tokens.contains_key(&name("first")));
+        },
+        |cluster| {
+            cluster.ok(RevokeToken { name: name("first") });
+            cluster.ok(RevokeToken { name: name("second") });
+        },
+    ];
+    for end in ends {
+        let mut cluster = Cluster::newest(&["hv1"]);
+        let issued = cluster.now;
+        cluster.ok_by("admin/alice", admin_token("first", 60));
+        cluster.ok_by("token/first", admin_token("second", 60));
+        cluster.ok_by("token/second", admin_token("third", 0));
+        cluster.ok_by("token/second", note("admin/bob", "b1", issued));
+        cluster.ok_by("admin/carol", admin_token("other", 0));
+        end(&mut cluster);
+        cluster.ok(RevokeCertificate { identity: "admin/alice".into(), serial: String::new(), made: true });
+        assert!(!cluster.world.tokens.contains_key(&name("third")));
+        assert!(cluster.world.is_revoked("admin/bob", "b1", Timestamp(issued)));
+        assert!(cluster.world.tokens.contains_key(&name("other")));
+    }
+}
+
+#[test]
+fn what_was_made_while_a_revoked_certificate_was_valid_is_revoked_too() {
+    let mut cluster = Cluster::newest(&["hv1"]);
+    let issued = cluster.now;
+    cluster.ok_by("admin/alice", note("admin/bob", "b1", issued));
+    cluster.ok_by("admin/bob", admin_token("early", 0));
+    cluster.ok_by("admin/alice", revoke("admin/bob", ""));
+    cluster.now += 5_000;
+    cluster.ok_by("admin/bob", admin_token("late", 0));
+    cluster.now += 5_000;
+    cluster.ok_by("admin/carol", revoke("admin/bob", ""));
+    cluster.ok(RevokeCertificate { identity: "admin/alice".into(), serial: String::new(), made: true });
+    assert!(!cluster.world.tokens.contains_key(&name("early")));
+    assert!(cluster.world.tokens.contains_key(&name("late")), "he made it with another certificate");
+}
+
 #[test]
 fn a_node_is_known_by_the_key_that_it_has_now() {
     let mut c = Cluster::of(&["hv1", "hv2"]);
