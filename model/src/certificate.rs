@@ -5,6 +5,7 @@
 //! signed for an identity so far.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::name::Name;
@@ -45,6 +46,32 @@ impl Certificate {
     }
 }
 
+const FOREVER: Timestamp = Timestamp(u64::MAX);
+
+/// Who acts with a token or certificate.
+struct Maker {
+    actor: String,
+    /// At other times, the name may have belonged to something else.
+    during: RangeInclusive<Timestamp>,
+}
+
+impl Maker {
+    fn of(token: &Token) -> Option<Maker> {
+        let since = token.meta.created;
+        match &token.kind {
+            TokenKind::Api { .. } | TokenKind::Visit { .. } => {
+                Some(Maker { actor: format!("token/{}", token.meta.name), during: since..=FOREVER })
+            }
+            TokenKind::Certificate(known) if !known.serial.is_empty() => {
+                let end =
+                    known.revoked.as_ref().map_or(token.expires, |revoked| revoked.at.min(token.expires));
+                Some(Maker { actor: known.identity.clone(), during: since..=end })
+            }
+            TokenKind::Certificate(_) | TokenKind::Join { .. } | TokenKind::Session { .. } => None,
+        }
+    }
+}
+
 /// An entry of `former_keys`. It has the name, because a node can report any key as its own.
 pub(crate) fn former_key(node: &Name, key_hash: &str) -> String {
     format!("{node}:{key_hash}")
@@ -80,39 +107,25 @@ impl World {
     }
 
     /// What this user or program has created for others and is still valid: API tokens, unused join tokens,
-    /// and certificates. This includes what was created with the help of such a token or certificate.
+    /// and certificates. This includes what was created with the help of such a token or certificate, also if that has ended.
     pub fn made_by(&self, identity: &str, now: Timestamp) -> Vec<&Arc<Token>> {
-        // The makers, and the time from which each counts. Before that time, the name may have belonged to
-        // something else.
-        let mut makers = BTreeMap::from([(identity.to_owned(), Timestamp(0))]);
+        let mut makers = vec![Maker { actor: identity.to_owned(), during: Timestamp(0)..=FOREVER }];
         let mut made: BTreeMap<&Name, &Arc<Token>> = BTreeMap::new();
-        loop {
-            let before = made.len();
+        while let Some(maker) = makers.pop() {
             for (name, token) in &self.tokens {
-                let counts = makers.get(&token.created_by).is_some_and(|since| token.meta.created >= *since);
-                if !counts || made.contains_key(name) || token.expires <= now {
-                    continue;
+                let counts = token.created_by == maker.actor && maker.during.contains(&token.meta.created);
+                if counts && made.insert(name, token).is_none() {
+                    makers.extend(Maker::of(token));
                 }
-                let maker = match &token.kind {
-                    TokenKind::Join { spent: Some(_), .. } => continue,
-                    TokenKind::Certificate(known)
-                        if known.revoked.is_some() || known.identity == identity =>
-                    {
-                        continue;
-                    }
-                    TokenKind::Join { .. } | TokenKind::Session { .. } => None,
-                    TokenKind::Api { .. } | TokenKind::Visit { .. } => Some(format!("token/{name}")),
-                    TokenKind::Certificate(known) => Some(known.identity.clone()),
-                };
-                made.insert(name, token);
-                if let Some(maker) = maker {
-                    makers.entry(maker).or_insert(token.meta.created);
-                }
-            }
-            if made.len() == before {
-                return made.into_values().collect();
             }
         }
+        let is_valid = |token: &Token| match &token.kind {
+            _ if token.expires <= now => false,
+            TokenKind::Join { spent, .. } => spent.is_none(),
+            TokenKind::Certificate(known) => known.revoked.is_none() && known.identity != identity,
+            TokenKind::Api { .. } | TokenKind::Session { .. } | TokenKind::Visit { .. } => true,
+        };
+        made.into_values().filter(|token| is_valid(token)).collect()
     }
 
     /// Whether the key is that of a host that was removed or replaced. Its certificate may name a present node.

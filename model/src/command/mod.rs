@@ -361,7 +361,7 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
             Ok(incident::quorum_is_back(world, *lost, missing, context))
         }
         Command::AdvanceIncidents => Ok(incident::advance(world, context)),
-        Command::RevokeToken { name } => token::revoke(world, name),
+        Command::RevokeToken { name } => token::revoke(world, name, context),
         Command::NoteCertificate { certificate, expires } => {
             certificate::note(world, certificate, *expires, context)
         }

@@ -148,7 +148,7 @@ pub(super) fn prune(world: &World, context: &mut Context) -> Changes {
         let spent = matches!(token.kind, TokenKind::Join { spent: Some(_), .. });
         let dead_since = if spent { token.meta.updated.min(token.expires) } else { token.expires };
         if now.millis_since(dead_since) > DEAD_TOKEN_SECONDS_MAX * 1000 && !draft.is_full() {
-            draft.delete(Collection::Tokens, &token.meta.name);
+            super::token::delete(&mut draft, &token.meta.name);
         }
     }
     network::prune_leases(&mut draft);

@@ -145,7 +145,7 @@ fn create(
     Ok(draft.finish_replying(Collection::Tokens, name))
 }
 
-pub(super) fn revoke(world: &World, name: &Name) -> Result<Changes, Rejection> {
+pub(super) fn revoke(world: &World, name: &Name, context: &mut Context) -> Result<Changes, Rejection> {
     let subject = format!("token/{name}");
     let token = world.tokens.get(name).ok_or_else(|| Rejection::not_found(&subject))?;
     if matches!(token.kind, TokenKind::Certificate(_)) {
@@ -153,9 +153,21 @@ pub(super) fn revoke(world: &World, name: &Name) -> Result<Changes, Rejection> {
         return Err(Rejection::precondition("token-needed", subject, "it is the record of a certificate")
             .help("see `pvc certificate list` and `pvc certificate revoke`"));
     }
-    let mut changes = Changes::new(format!("revoke token/{name}"));
-    changes.delete(crate::ObjectKey { collection: Collection::Tokens, name: name.clone() });
-    Ok(changes)
+    let mut draft = Draft::new(world, format!("revoke {subject}"), context);
+    delete(&mut draft, name);
+    Ok(draft.finish())
+}
+
+/// What the token has created passes to its own maker, so that [`World::made_by`] still finds it.
+pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) {
+    let Some(token) = draft.world.tokens.get(name).cloned() else { return };
+    draft.delete(Collection::Tokens, name);
+    let actor = format!("token/{name}");
+    let tokens = draft.world.tokens.values();
+    let made = tokens.filter(|made| made.created_by == actor && made.meta.created >= token.meta.created);
+    for made in Vec::from_iter(made.cloned()) {
+        draft.put(Object::Token(Token { created_by: token.created_by.clone(), ..Token::clone(&made) }));
+    }
 }
 
 /// A host that joins with a token.
