@@ -187,6 +187,26 @@ fn unreadable(path: &str, why: impl ToString) -> Failure {
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_file_of_pvesm_export_is_taken_only_if_it_is_whole() {
+        const DISK: usize = 1 << 20;
+        let disk = Vec::from_iter((0..DISK).map(|offset| (offset % 251) as u8));
+        let export = [&(DISK as u64).to_le_bytes()[..], &disk[..]].concat();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("disk.raw");
+        let open = |length: usize| {
+            std::fs::write(&path, &export[..length]).unwrap();
+            VolumeFile::open(&path, &mut None)
+        };
+        for length in [1000, 4096, 4096 + 8, DISK / 2, DISK, DISK + 7] {
+            let failure = open(length).err();
+            assert!(failure.is_some_and(|failure| failure.detail.contains("pvesm export")), "{length}");
+        }
+        let whole = open(export.len()).unwrap();
+        assert_eq!(whole.is_raw, Some(true));
+        assert_eq!(whole.source.read_all(DISK as u64).unwrap(), disk);
+    }
+
     #[tokio::test]
     async fn holes_and_zeroes_are_not_sent() {
         let file = tempfile::tempfile().unwrap();

@@ -75,6 +75,13 @@ fn the_size_that_pvesm_writes_before_a_disk_is_left_out() {
 }
 
 #[test]
+fn a_file_of_pvesm_that_is_cut_at_a_whole_block_is_refused() {
+    let bootable = prefixed(DISK, &head(&[(510, b"\x55\xaa")]));
+    domain("raw").head("a.img", MIB, prefixed(DISK, &head(&[]))).is_refused("but 1048568 bytes follow");
+    conf("lvm:disk").head("disk.raw", DISK, bootable).is_refused("but 8388600 bytes follow");
+}
+
+#[test]
 fn a_raw_disk_has_its_stated_size_or_that_of_whole_extents() {
     conf("lvm:disk").head("disk", 2 * DISK, head(&[])).is_refused("has 16777216 bytes");
     sends(&conf("lvm:disk").edit("8M", "5M").head("disk", DISK, head(&[])), true, 0..DISK);
