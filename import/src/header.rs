@@ -168,19 +168,27 @@ pub enum Prefixed {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it is a disk of {stated} bytes from `pvesm export`, but {found} bytes follow its size")]
+#[error(
+    "it is a disk of {stated} bytes from `pvesm export`, but {found} bytes follow its size; \
+     if it is a whole raw disk that only begins so, convert it to qcow2"
+)]
 pub struct PrefixError {
     stated: u64,
     found: u64,
 }
 
-/// None: the file begins with the disk. A raw disk has whole sectors, so its guest can't make it look otherwise.
+/// None: the file begins with the disk. A raw disk has whole sectors, so its guest can't make it lose its first bytes.
 pub fn prefixed(head: &[u8], file_bytes: u64) -> Result<Option<Prefixed>, PrefixError> {
     let stated = field(head, 0).map_or(0, u64::from_le_bytes);
-    if file_bytes.is_multiple_of(SECTOR) || stated == 0 || !stated.is_multiple_of(SECTOR) {
+    if stated == 0 || !stated.is_multiple_of(SECTOR) {
         return Ok(None);
     }
     let found = file_bytes.saturating_sub(PREFIX_BYTES);
+    if file_bytes.is_multiple_of(SECTOR) {
+        // A full file system cuts a file at a whole block.
+        let is_cut = found < stated && stated <= DISK_BYTES_MAX;
+        return if is_cut { Err(PrefixError { stated, found }) } else { Ok(None) };
+    }
     if found == stated {
         Ok(Some(Prefixed::Raw))
     } else if image(&head[PREFIX_BYTES as usize..]).is_some_and(|image| image.size_bytes == Some(stated)) {

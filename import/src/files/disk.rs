@@ -204,7 +204,16 @@ impl<'r> Files<'r> {
 
     fn add_file(&self, upload: &mut Upload, disk: &Described<'_>, file: Listed<'r>, report: &mut Report) {
         let head = self.head(file, Role::Disk);
-        let prefixed = head.map_or(Ok(None), |head| header::prefixed(head, file.size_bytes));
+        // A guest can begin its disk with any number. But a boot sector after that number shows a file that lacks only its last bytes.
+        let is_bare = |head: &[u8]| {
+            file.size_bytes.is_multiple_of(SECTOR)
+                && disk.size.is(file.size_bytes)
+                && !header::has(head, PREFIX_BYTES as usize + 510, b"\x55\xaa")
+        };
+        let prefixed = match head {
+            Some(head) if !is_bare(head) => header::prefixed(head, file.size_bytes),
+            _ => Ok(None),
+        };
         let offset = if prefixed == Ok(None) { 0 } else { PREFIX_BYTES };
         let size_bytes = file.size_bytes.saturating_sub(offset);
         let content = match (head, prefixed) {
