@@ -125,6 +125,9 @@ pub const GUEST_LAYOUT: u32 = 4;
 /// From this level on, an import can be copied ahead, and adopt RBD images.
 pub const COPY_AHEAD: u32 = 4;
 
+/// From this level on, a VM records where its TPM's state stays when its first disk is replaced.
+pub const TPM_PLACES: u32 = 4;
+
 /// From this level on, VMs have a hardware version.
 pub const HARDWARE_VERSIONS: u32 = 4;
 

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::hang::Hang;
 use crate::name::{Name, Uid};
 use crate::node::Node;
-use crate::vm::{Firmware, Vm};
+use crate::rejection::Rejection;
+use crate::vm::{Firmware, TpmPlace, Vm};
 use crate::world::World;
 
 /// A pool or an OSD that is fuller than this is a fault. Ceph itself warns at 85 %, and stops all writes at 95 %.
@@ -168,6 +169,29 @@ pub fn remembers(vm: &Vm) -> bool {
     }
     let names = |word: &&str| vm.spec.raw_xml.contains(*word);
     ["efi", "pflash", "<nvram", "<tpm"].iter().any(names)
+}
+
+pub fn has_tpm(vm: &Vm) -> bool {
+    vm.spec.tpm || vm.spec.raw_xml.contains("<tpm")
+}
+
+/// A snapshot, an export or a backup without the TPM's state would bring the VM back with an empty TPM.
+pub(crate) fn require_tpm_in_reach(world: &World, vm: &Vm) -> Result<(), Rejection> {
+    let Some(first) = vm.spec.firmware_disk().and_then(|disk| world.volumes.get(&disk.volume)) else {
+        return Ok(());
+    };
+    let sees = |node: &Name, place: &TpmPlace| {
+        let state = world.nodes[node].status.facts.storage.pools.get(&place.pool);
+        place.is_on(node) && state.is_some_and(|state| !state.identity.is_empty())
+    };
+    for place in &vm.former_tpm_places {
+        if let Some(node) = world.readers_of(first).find(|node| !sees(node, place)) {
+            let detail = format!("its TPM state is still in {place}, which {node} can't read");
+            return Err(Rejection::precondition("tpm-state-in-reach", vm.subject(), detail)
+                .help("mount that pool, or start the VM once on a node that has it"));
+        }
+    }
+    Ok(())
 }
 
 /// The node that deletes the stored state of the firmware of a VM that is off. This is its own node, or

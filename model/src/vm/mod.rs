@@ -157,6 +157,31 @@ pub struct Vm {
     pub refused_by: BTreeSet<Name>,
     /// None: its guest has never ended or hung by itself.
     pub last_restart: Option<Box<Restart>>,
+    /// Where its first disk was before it was replaced. The TPM's state stays there until the next start, and a host can't tell a
+    /// pool that is not mounted from one that was never used.
+    pub former_tpm_places: Vec<TpmPlace>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TpmPlace {
+    pub pool: Name,
+    /// None: the pool is shared.
+    pub node: Option<Name>,
+}
+
+impl TpmPlace {
+    pub fn is_on(&self, node: &Name) -> bool {
+        self.node.as_ref().is_none_or(|own| own == node)
+    }
+}
+
+impl std::fmt::Display for TpmPlace {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.node {
+            Some(node) => write!(f, "pool {} on {node}", self.pool),
+            None => write!(f, "pool {}", self.pool),
+        }
+    }
 }
 
 /// An automatic restart of a guest on a node that was alive.
@@ -224,12 +249,16 @@ impl Vm {
             running_settings: BTreeMap::new(),
             refused_by: BTreeSet::new(),
             last_restart: None,
+            former_tpm_places: Vec::new(),
         }
     }
 
     /// Stores what is known of its guest. A guest that is off has no disks.
     pub fn observe(&mut self, observed: Observed) {
         self.leaving_disks.retain(|disk| !observed.removed_disks.contains(&disk.removal));
+        if observed.phase == ObservedPhase::Running && self.spec.firmware_disk().is_some() {
+            self.former_tpm_places.clear();
+        }
         self.observed = Some(observed);
         if self.is_proven_off() {
             self.leaving_disks.clear();

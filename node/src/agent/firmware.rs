@@ -15,6 +15,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pvc_model::vm::TpmPlace;
 use pvc_model::{Name, Uid, Vm};
 use ring::digest::{SHA256, digest};
 
@@ -60,7 +61,15 @@ pub struct Firmware {
     pool: Option<Arc<dyn StorageDriver>>,
     /// Where its first disk may have been before.
     other_pools: Vec<Arc<dyn StorageDriver>>,
+    former_places: Vec<FormerPlace>,
     places: Places,
+}
+
+/// Where the cluster knows that the VM's first disk was.
+struct FormerPlace {
+    place: TpmPlace,
+    /// None: this host does not have it.
+    pool: Option<Arc<dyn StorageDriver>>,
 }
 
 impl Firmware {
@@ -68,16 +77,21 @@ impl Firmware {
     pub fn of(vm: &Vm, places: &Places, pools: &Pools, pool: Option<&Name>) -> Self {
         let epoch = vm.placement.as_ref().map_or(0, |placement| placement.epoch);
         let others = pools.iter().filter(|(name, _)| Some(*name) != pool);
+        let former = |place: &TpmPlace| {
+            let is_here = vm.placement.as_ref().is_some_and(|placement| place.is_on(&placement.node));
+            FormerPlace { place: place.clone(), pool: pools.get(&place.pool).filter(|_| is_here).cloned() }
+        };
         Firmware {
             vm: vm.uid(),
             name: vm.meta.name.clone(),
             // A VM that is defined again, or restored from a backup, may have the same UUID and count its placements anew.
             mark: format!("{epoch} {} {}", vm.meta.created.0, vm.confirmed),
             created_ms: vm.meta.created.0,
-            has_tpm: vm.spec.tpm || vm.spec.raw_xml.contains("<tpm"),
+            has_tpm: pvc_model::storage::has_tpm(vm),
             was_started: vm.boot_generation > 1,
             pool: pool.and_then(|pool| pools.get(pool)).cloned(),
             other_pools: others.map(|(_, pool)| pool.clone()).collect(),
+            former_places: vm.former_tpm_places.iter().map(former).collect(),
             places: places.clone(),
         }
     }
@@ -125,10 +139,22 @@ impl Firmware {
 
     async fn follow_disk(&self, pool: &dyn StorageDriver) -> Result<(), StorageError> {
         let others: Vec<&dyn StorageDriver> = self.other_pools.iter().map(|other| &**other).collect();
-        match gather(self.vm, self.has_tpm, pool, others).await {
+        // This comes first, because a pool may be mounted just after it was searched.
+        let unseen = self.unseen_place().await;
+        let gathered = gather(self.vm, self.has_tpm, pool, others).await;
+        if let Some(place) = unseen
+            && !self.is_newest_here()
+            && pool.states(self.vm).await?.iter().all(|part| *part == StatePart::Variables)
+        {
+            let why = format!(
+                "it is in {place}, which this host can't read; if it is lost, remove the VM's TPM and add it again"
+            );
+            return Err(self.failed("fetch its TPM state", io::Error::other(why)));
+        }
+        match gathered {
             Ok(()) => Ok(()),
             // With an empty TPM the guest could not read its own disk.
-            Err(error) if self.has_tpm && self.was_started => Err(error),
+            Err(error) if self.has_tpm && self.was_started || !self.former_places.is_empty() => Err(error),
             Err(error) => {
                 tracing::warn!(
                     vm = %self.name, %error,
@@ -137,6 +163,17 @@ impl Firmware {
                 Ok(())
             }
         }
+    }
+
+    /// A former place that `gather` passes over without an error.
+    async fn unseen_place(&self) -> Option<&TpmPlace> {
+        for former in &self.former_places {
+            let Some(pool) = &former.pool else { return Some(&former.place) };
+            if pool.is_new().await {
+                return Some(&former.place);
+            }
+        }
+        None
     }
 
     /// Brings what is on the host into the pool, where it is newer.

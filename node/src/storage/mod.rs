@@ -302,7 +302,8 @@ pub trait StorageDriver: Send + Sync + 'static {
     /// new, or the driver needs no identity. A pool without a marker gets one if the proof holds.
     async fn identify(&self, proof: &Proof) -> Result<String, StorageError>;
 
-    /// Whether the pool has not had its first volume. It has no firmware state either, and refuses to be searched for one.
+    /// Whether nothing on this host shows that the pool has had a volume. It then refuses to be searched for firmware state. A pool
+    /// that was not mounted since the daemon's start looks the same: see `Vm::former_tpm_places`.
     async fn is_new(&self) -> bool {
         self.identify(&Proof::Holds(Vec::new())).await.is_ok_and(|identity| identity.is_empty())
     }

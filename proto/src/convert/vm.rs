@@ -3,7 +3,8 @@
 use pvc_model::cpu::Baseline;
 use pvc_model::phase;
 use pvc_model::vm::{
-    LeavingDisk, Migration, MigrationPhase, Observed, ObservedPhase, Placement, Power, Restart, Waiting,
+    LeavingDisk, Migration, MigrationPhase, Observed, ObservedPhase, Placement, Power, Restart, TpmPlace,
+    Waiting,
 };
 use pvc_model::{Rejection, Timestamp, Uid, Vm};
 
@@ -64,6 +65,14 @@ pub(super) fn without_spec(vm: &Vm) -> v1::Vm {
                 reason: restart.reason.clone(),
             }),
             disk_move: vm.disk_move.as_deref().map(Into::into),
+            former_tpm_places: vm
+                .former_tpm_places
+                .iter()
+                .map(|place| v1::TpmPlace {
+                    pool: place.pool.to_string(),
+                    node: wire_name(place.node.as_ref()),
+                })
+                .collect(),
             ..v1::VmStatus::default()
         }),
         boot_generation: vm.boot_generation,
@@ -186,6 +195,13 @@ fn migration(at: &FieldPath<'_>, wire: &v1::Migration) -> Result<Migration, Reje
     })
 }
 
+fn tpm_place(at: &FieldPath<'_>, wire: &v1::TpmPlace) -> Result<TpmPlace, Rejection> {
+    Ok(TpmPlace {
+        pool: at.field("pool").name(&wire.pool)?,
+        node: at.field("node").optional_name(&wire.node)?,
+    })
+}
+
 fn waiting(at: &FieldPath<'_>, wire: &v1::Waiting) -> Result<Waiting, Rejection> {
     Ok(Waiting { reason: wire.reason.clone(), since: at.field("since").time(wire.since.as_ref())? })
 }
@@ -240,6 +256,9 @@ impl TryFrom<&v1::Vm> for Vm {
                 .map(|it| disk_move(&part("disk_move"), it))
                 .transpose()?
                 .map(Box::new),
+            former_tpm_places: each(&status.former_tpm_places, |i, place| {
+                tpm_place(&at.item("former_tpm_places", i), place)
+            })?,
             leaving_disks: each(&wire.leaving_disks, |i, disk| {
                 leaving_disk(&root.item("leaving_disks", i), disk)
             })?,

@@ -133,6 +133,7 @@ fn vm() {
         running_settings: Default::default(),
         refused_by: BTreeSet::new(),
         last_restart: None,
+        former_tpm_places: Vec::new(),
     };
     check("vm.bin", Object::Vm(vm.clone()));
     vm.spec.recover = false;

@@ -179,6 +179,9 @@ fn asked(
             let is_first =
                 |vm: &&Vm| vm.spec.firmware_disk().is_some_and(|disk| disk.volume == old.meta.name);
             let with_state = vm.filter(is_first).filter(|vm| memory || storage::remembers(vm));
+            if let Some(vm) = with_state {
+                storage::require_tpm_in_reach(world, vm)?;
+            }
             if memory && with_state.is_some() && world.keeps_bases(&old.spec.pool) {
                 let detail = format!(
                     "the memory of VMs can only be saved in a directory, and pool {} is not one",

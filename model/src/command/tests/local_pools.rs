@@ -3,7 +3,9 @@
 use crate::Uid;
 use crate::command::Command::{self, *};
 use crate::command::MigrationEvent::{Absent, Arrived, Failed, Ready};
+use crate::command::SpecPatch;
 use crate::pool::{PoolKind, PoolSpec};
+use crate::storage::PoolState;
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{Disk, DiskCache, MigrationMethod, MigrationPhase, ObservedPhase, Power, VmSpec};
 use crate::volume::VolumeSpec;
@@ -143,4 +145,37 @@ fn qemu_7_gets_no_scsi_disk_with_an_io_thread() {
     facts.hypervisor = "libvirt 11.3.0, QEMU 10.0.2".into();
     c.tells_facts("hv2", facts);
     c.ok(to("hv2"));
+}
+
+#[test]
+fn a_vm_knows_where_its_tpm_state_is_until_it_has_run_with_its_new_first_disk() {
+    let mut c = Cluster::newest(&["hv1"]);
+    for pool in ["fast", "slow"] {
+        let nodes = [name("hv1")].into();
+        let spec = PoolSpec { kind: PoolKind::LocalDirectory, path: format!("/srv/{pool}"), nodes };
+        c.ok(CreatePool { name: name(pool), spec });
+    }
+    let with_disk = |volume: &str, pool: &str| VmSpec {
+        disks: vec![Disk { pool: Some(name(pool)), ..disk(volume, GIB) }],
+        raw_xml: "<domain type='kvm'><os/><devices><tpm/></devices></domain>".to_owned(),
+        ..spec()
+    };
+    c.ok(CreateVm { name: name("a"), spec: with_disk("old", "slow") });
+    c.work_volumes();
+    c.running_as_made("a", "hv1");
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let patch = SpecPatch { spec: Some(with_disk("new", "fast")), ..SpecPatch::default() };
+    c.ok(UpdateVm { name: name("a"), patch: Box::new(patch), expected_revision: 0 });
+    c.work_volumes();
+    let places = Vec::from_iter(c.vm("a").former_tpm_places.iter().map(ToString::to_string));
+    assert_eq!(places, ["pool slow on hv1"]);
+
+    let mut unmounted = c.world.nodes[&name("hv1")].status.facts.clone();
+    unmounted.storage.pools = ["fast", "slow"].map(|pool| (name(pool), PoolState::default())).into();
+    c.tells_facts("hv1", unmounted);
+    assert_eq!(c.rule(ExportVm { name: name("a") }), "tpm-state-in-reach");
+
+    c.running_as_made("a", "hv1");
+    assert!(c.vm("a").former_tpm_places.is_empty());
 }

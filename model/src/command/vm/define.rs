@@ -21,7 +21,7 @@ use crate::plan;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage;
 use crate::task::{Subject, Task, TaskKind};
-use crate::vm::{Disk, DiskBus, LeavingDisk, Mac, Nic, NicChange, Power, Vm, VmSpec};
+use crate::vm::{Disk, DiskBus, LeavingDisk, Mac, Nic, NicChange, Power, TpmPlace, Vm, VmSpec};
 use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
 
@@ -185,6 +185,7 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
     nic::complete_macs(draft, &mut vm);
     identity::complete(draft, Some(&old.spec), &mut vm.spec);
     disks::provide(draft, Some(old), &mut vm)?;
+    note_tpm_place(&draft.world, old, &mut vm);
     if storage::remembers(old) && !storage::remembers(&vm) {
         // Its document tells no more that there is anything.
         volume::note_firmware(draft, vm.uid(), old.spec.firmware_disk().map(|disk| &disk.volume));
@@ -197,6 +198,29 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
         }
     }
     Ok(())
+}
+
+/// The TPM's state does not follow a new first disk before the next start.
+fn note_tpm_place(world: &World, old: &Vm, vm: &mut Vm) {
+    if !storage::has_tpm(vm) {
+        vm.former_tpm_places.clear();
+        return;
+    }
+    let first =
+        |spec: &VmSpec| spec.firmware_disk().and_then(|disk| world.volumes.get(&disk.volume)).cloned();
+    let place = |volume: &Volume| TpmPlace { pool: volume.spec.pool.clone(), node: volume.spec.node.clone() };
+    let Some(before) = first(&old.spec) else { return };
+    // An import or a restore brings a state before the first start.
+    let is_imported = before.spec.import.is_some() || before.status.adopted.is_some();
+    let may_have_state = storage::has_tpm(old) && (old.boot_generation > 0 || is_imported);
+    let former = place(&before);
+    if may_have_state
+        && world.level() >= feature::TPM_PLACES
+        && first(&vm.spec).is_none_or(|now| place(&now) != former)
+        && !vm.former_tpm_places.contains(&former)
+    {
+        vm.former_tpm_places.push(former);
+    }
 }
 
 /// Chooses a new machine type if the VM gets another kind of machine, or if the newest type is requested.

@@ -40,7 +40,7 @@ fn firmware_kinds(vm: &Vm) -> Vec<&'static str> {
     let kinds = [
         ("nvram", vm.spec.firmware != Firmware::Bios || !xml.is_empty()),
         ("tpm12", xml.contains("<tpm")),
-        ("tpm2", vm.spec.tpm || xml.contains("<tpm")),
+        ("tpm2", storage::has_tpm(vm)),
     ];
     kinds.into_iter().filter_map(|(kind, has)| (has && has_state).then_some(kind)).collect()
 }
@@ -69,6 +69,7 @@ pub(in crate::command) fn begin(
 ) -> Result<Name, Rejection> {
     let (world, name) = (&draft.world.clone(), &vm.meta.name);
     define::refuse_deleting(vm)?;
+    storage::require_tpm_in_reach(world, vm)?;
     let mut files = Vec::new();
     for disk in vm.spec.disks.iter().filter(|disk| !disk.cdrom) {
         let volume = world.volume(&disk.volume)?;

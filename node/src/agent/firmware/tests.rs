@@ -38,6 +38,7 @@ impl Site {
             was_started: epoch > 1,
             pool: Some(Arc::new(self.pool(0))),
             other_pools: vec![Arc::new(self.pool(1))],
+            former_places: Vec::new(),
             places: Places { tpms: directory.join("swtpm"), variables: directory.to_owned() },
         }
     }
@@ -177,6 +178,30 @@ async fn a_pool_without_a_first_volume_delays_neither_a_start_nor_a_removal() {
     firmware.bring().await.expect("it gets its TPM only now");
     firmware.forget().await.expect("gone");
     assert!(unused.is_new().await);
+}
+
+#[tokio::test]
+async fn a_vm_waits_for_the_pool_of_its_former_first_disk() {
+    let site = Site::new().await;
+    let old: Arc<dyn StorageDriver> = Arc::new(site.pool(1));
+    let place = TpmPlace { pool: "fast".parse().expect("a name"), node: None };
+    let with = |pool: Option<Arc<dyn StorageDriver>>| Firmware {
+        other_pools: pool.iter().cloned().collect(),
+        former_places: vec![FormerPlace { place: place.clone(), pool }],
+        ..site.on(0, 2)
+    };
+    let firmware = with(Some(old));
+    site.pool(1).keep_state(firmware.vm, StatePart::Tpm2, b"seal".to_vec()).await.expect("kept");
+    let share = site.shares[1].path();
+    let away = share.with_extension("away");
+    std::fs::rename(share, &away).expect("renamed");
+    std::fs::create_dir(share).expect("an empty mount point");
+    firmware.bring().await.expect_err("it was not mounted since the daemon's start");
+    with(None).bring().await.expect_err("this host does not have it");
+    std::fs::rename(&away, share).expect("mounted");
+    firmware.bring().await.expect("brought");
+    assert_eq!(seen(&firmware).as_deref(), Some("seal"));
+    with(None).bring().await.expect("the state has moved");
 }
 
 #[tokio::test]
