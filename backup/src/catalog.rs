@@ -81,11 +81,12 @@ pub fn time_of(time: Option<pbjson_types::Timestamp>) -> Result<Timestamp> {
 }
 
 fn disk_tag(index: usize, disk: &BackupDisk) -> String {
-    let BackupDisk { volume, pool, size_bytes, image, create_time } = disk;
+    let BackupDisk { volume, pool, size_bytes, image, create_time, protected } = disk;
     let image = if *image { ":image" } else { "" };
+    let protected = if *protected { ":protected" } else { "" };
     let created =
         time_of(*create_time).map(|time| format!(":{CREATED}{}", time.as_millisecond())).unwrap_or_default();
-    format!("{}={volume}:{pool}:{size_bytes}{image}{created}", disk_folder(index))
+    format!("{}={volume}:{pool}:{size_bytes}{image}{protected}{created}", disk_folder(index))
 }
 
 fn wire_time(time: Timestamp) -> pbjson_types::Timestamp {
@@ -130,6 +131,7 @@ pub fn described(id: Id, snapshot: &Snapshot) -> Option<Backup> {
             pool: pool.to_owned(),
             size_bytes: size.parse().ok()?,
             image: more.contains(&"image"),
+            protected: more.contains(&"protected"),
             create_time: more
                 .iter()
                 .find_map(|part| Timestamp::from_millisecond(part.strip_prefix(CREATED)?.parse().ok()?).ok())
@@ -300,6 +302,22 @@ mod tests {
     use pvc_proto::v1::RepositorySpec;
 
     use super::*;
+
+    #[test]
+    fn a_backup_says_which_disks_were_protected() {
+        let disks = [false, true].map(|protected| BackupDisk { protected, ..Default::default() });
+        let mut tags = vec![OWN_TAG.to_owned(), "subject=vm/db".to_owned()];
+        tags.extend(disks.iter().enumerate().map(|(index, disk)| disk_tag(index, disk)));
+        let id = Id::random();
+        let snapshot = Snapshot {
+            time: Timestamp::UNIX_EPOCH,
+            tree: id,
+            paths: Vec::new(),
+            hostname: String::new(),
+            tags,
+        };
+        assert_eq!(described(id, &snapshot).unwrap().disks, disks);
+    }
 
     #[test]
     fn an_interrupted_job_leaves_what_it_has_read_in_the_cache() {

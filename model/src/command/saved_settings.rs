@@ -181,7 +181,7 @@ impl SavedSettings<'_> {
         self.old.rules.values().filter(|rule| is_meant(rule)).filter_map(|rule| setting(rule)).collect()
     }
 
-    /// No backup says whether a volume was protected, and a restored disk is deleted with its VM.
+    /// The state may be newer than a volume's backup, and a restored disk is deleted with its VM.
     fn protections(&self, world: &World) -> Vec<Setting> {
         let setting = |saved: &Volume| {
             let name = &saved.meta.name;

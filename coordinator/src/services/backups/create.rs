@@ -125,6 +125,7 @@ pub(super) async fn run(
         pool: volume.spec.pool.to_string(),
         size_bytes: origin(volume, task).1,
         image: volume.spec.image,
+        protected: volume.spec.protected,
         create_time: Some(wire_time(volume.meta.created)),
     };
     let is_admin_vm = world.vm_by_uid(task.subject.uid()).is_some_and(|vm| vm.spec.admin_only);

@@ -90,7 +90,10 @@ impl Options {
             Some(pool) => pool.clone(),
             None => world.default_pool(),
         };
-        Ok(RestoredDisk { index, volume, pool, size_bytes: disk.size_bytes, is_overlay: false })
+        // A cluster's restore takes it from the saved state, which may be newer than the backup.
+        let protected =
+            disk.protected && !self.is_copy && self.state.is_none() && !matches!(self.boot, Boot::Test(_));
+        Ok(RestoredDisk { index, volume, pool, size_bytes: disk.size_bytes, is_overlay: false, protected })
     }
 }
 

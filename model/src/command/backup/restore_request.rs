@@ -11,6 +11,7 @@ use crate::command::vm::define;
 use crate::command::vm::import::{self, ImportPlan, ImportRun};
 use crate::command::vm::requester::rehearse;
 use crate::context::Context;
+use crate::feature;
 use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskFile};
@@ -54,6 +55,8 @@ pub struct RestoredDisk {
     pub size_bytes: u64,
     /// It is not copied before the VM starts.
     pub is_overlay: bool,
+    /// A volume that it replaces keeps its own setting.
+    pub protected: bool,
 }
 
 impl RestoredDisk {
@@ -90,15 +93,26 @@ pub(super) fn begin(draft: &mut Draft<'_>, plan: &RestorePlan) -> Result<Name, R
         Target::Disk => over_vm(draft, plan, None)?,
     };
     let files = draft.world.tasks[&task].kind.files().to_vec();
-    for (disk, file) in plan.disks.iter().zip(&files).filter(|(disk, _)| disk.is_overlay) {
+    for (disk, file) in plan.disks.iter().zip(&files).filter(|(disk, _)| disk.is_overlay || disk.protected) {
         let Some(volume) = file.volume.as_ref().map(|(name, _)| draft.world.volumes[name].clone()) else {
             continue;
         };
+        if disk.protected {
+            feature::refuse_below(
+                &draft.world,
+                feature::AUTOMATION,
+                &volume.subject(),
+                "a protected volume",
+            )?;
+        }
         let (repository, backup) = (plan.repository.clone(), plan.backup.clone());
         let overlay = Overlay { repository, backup, disk: disk.index as u32, replaced: None };
         worker::change(draft, &volume, |volume| {
-            (volume.spec.import, volume.spec.size_bytes) = (None, disk.size_bytes);
-            volume.status.overlay = Some(Box::new(overlay));
+            volume.spec.protected = disk.protected;
+            if disk.is_overlay {
+                (volume.spec.import, volume.spec.size_bytes) = (None, disk.size_bytes);
+                volume.status.overlay = Some(Box::new(overlay));
+            }
         });
     }
     Ok(task)

@@ -112,6 +112,7 @@ fn a_disk_is_replaced_only_by_a_complete_one() {
                 pool: old.spec.pool.clone(),
                 size_bytes: MIB,
                 is_overlay: false,
+                protected: false,
             }],
             boot: Boot::No,
             course: Default::default(),

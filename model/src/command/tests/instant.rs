@@ -35,6 +35,7 @@ fn boot(c: &mut Cluster, vm: &str, volume: &str, boot: Boot) -> Name {
         pool: name("shared"),
         size_bytes: MIB,
         is_overlay: true,
+        protected: false,
     }];
     let plan = RestorePlan {
         repository: name("vault"),

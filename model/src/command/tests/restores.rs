@@ -48,6 +48,7 @@ fn plan(backup: &str, target: RestoreTarget) -> RestorePlan {
             pool: name("shared"),
             size_bytes: MIB,
             is_overlay: false,
+            protected: false,
         }],
         boot: Boot::No,
         course: RestoreCourse {
@@ -262,4 +263,23 @@ fn the_disks_of_a_restored_vm_are_protected_again() {
     }
     let protected = ["root", "data"].map(|volume| new.world.volumes[&name(volume)].spec.protected);
     assert_eq!(protected, [false, true]);
+}
+
+#[test]
+fn a_single_restore_protects_a_disk_again_and_can_still_be_cancelled() {
+    for target in [new_vm(Vec::new()), new_volume()] {
+        let mut c = with_repository();
+        let mut plan = plan("cd", target);
+        plan.disks[0].protected = true;
+        let cancelled = begin(&mut c, restore(plan.clone()));
+        c.ok(CancelTask { name: cancelled.clone() });
+        assert_eq!(settle(&mut c, &cancelled).0, Cancelled);
+        assert!(!c.world.volumes.contains_key(&name("r")));
+
+        let task = begin(&mut c, restore(plan));
+        settle(&mut c, &task);
+        c.ok(end(&task, BackupOutcome::Done(String::new())));
+        assert_eq!(settle(&mut c, &task).0, Succeeded);
+        assert!(c.world.volumes[&name("r")].spec.protected);
+    }
 }

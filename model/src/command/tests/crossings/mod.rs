@@ -73,6 +73,7 @@ fn restore(vm: &RestoredVm, boot: Boot) -> Command {
         pool: name("shared"),
         size_bytes: MIB,
         is_overlay,
+        protected: false,
     };
     let plan = RestorePlan {
         repository: name("vault"),

@@ -264,7 +264,14 @@ fn restore_volume() -> Command {
 
 fn restore_plan(subject: Name, target: RestoreTarget, volumes: Vec<Name>, boot: Boot) -> Command {
     let is_overlay = boot != Boot::No;
-    let disk = |(index, volume)| RestoredDisk { index, volume, pool: pool(), size_bytes: MIB, is_overlay };
+    let disk = |(index, volume)| RestoredDisk {
+        index,
+        volume,
+        pool: pool(),
+        size_bytes: MIB,
+        is_overlay,
+        protected: false,
+    };
     let plan = RestorePlan {
         repository: name("vault"),
         backup: "cd".into(),
