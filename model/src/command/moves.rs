@@ -22,8 +22,6 @@ use crate::written::{clip, counted, listed};
 const NAMED_MAX: usize = 5;
 /// After so many failures to move a VM, `--stop-unmovable` shuts it down.
 pub(super) const FAILURES_MAX: usize = 3;
-/// No VM is shut down for lack of a node while one has had trouble for less than this.
-const RECOVERY_TIMEOUT_SECONDS: u64 = 60;
 /// Only this ends other tasks.
 const SHUTDOWN: &str = "the shutdown of its host";
 
@@ -86,7 +84,7 @@ impl Moves {
         now: Timestamp,
         mut stop: impl FnMut(&Name) -> bool,
     ) {
-        if world.nodes.values().any(|node| may_recover(node, now)) {
+        if plan::may_regain_room(world, now) {
             return self.busy.extend(stuck);
         }
         self.held.retain(|(vm, _)| !(is_given_up(world, task, vm) && stop(vm)));
@@ -98,19 +96,6 @@ impl Moves {
         let all = [self.held, self.busy].concat();
         if all.is_empty() { String::new() } else { format!("; waiting: {}", told(&all)) }
     }
-}
-
-/// Whether a node takes no VMs because of trouble that has just begun, such as a restart of its daemons.
-fn may_recover(node: &Node, now: Timestamp) -> bool {
-    let facts = &node.status.facts;
-    let is_in_service =
-        node.spec.schedulable && !node.spec.maintenance && node.status.leaving.is_none() && !node.is_fenced();
-    let has_problem =
-        !facts.problem.is_empty() || facts.storage.pools.values().any(|pool| !pool.problem.is_empty());
-    let since = if node.is_reachable() { node.meta.updated } else { node.status.since };
-    is_in_service
-        && (has_problem || !node.is_reachable())
-        && !since.is_older_than(RECOVERY_TIMEOUT_SECONDS, now)
 }
 
 /// Starts as many moves as are allowed at the same time.

@@ -8,15 +8,19 @@ use crate::claim;
 use crate::leaving::OnShutdown;
 use crate::name::Name;
 use crate::node::Node;
+use crate::time::Timestamp;
 use crate::vm::{Power, Vm};
 use crate::world::World;
+
+/// No VM is shut down for lack of a node while one has had trouble for less than this.
+const RECOVERY_TIMEOUT_SECONDS: u64 = 60;
 
 /// A plan for emptying a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Drain {
     /// VMs that run here, and their new nodes, in the order of the moves.
     pub moves: Vec<(Name, Name)>,
-    /// VMs that run here and fit on no other node, with the reason. Waiting would not help them.
+    /// VMs that run here and fit on no other node, with the reason. Waiting for tasks would not help them.
     pub stuck: Vec<(Name, String)>,
     /// VMs that are off, and the nodes where they are placed in the meantime. VMs that may be placed on no
     /// other node stay. This does no harm, because they use nothing on the host.
@@ -60,6 +64,24 @@ fn off(world: &World, node: &Name, table: &Table<'_>) -> Vec<(Name, Name)> {
     let free =
         off.filter(|vm| !vm.deleting && world.is_confirmed(vm) && claim::is_free(world, &claim::idle(vm)));
     free.filter_map(|vm| Some((vm.meta.name.clone(), table.choose(vm, None).ok()?))).collect()
+}
+
+/// Whether the VMs that are stuck may fit in a moment.
+pub fn may_regain_room(world: &World, now: Timestamp) -> bool {
+    world.nodes.values().any(|node| may_recover(node, now))
+}
+
+/// Whether a node takes no VMs because of trouble that has just begun, such as a restart of its daemons.
+fn may_recover(node: &Node, now: Timestamp) -> bool {
+    let facts = &node.status.facts;
+    let is_in_service =
+        node.spec.schedulable && !node.spec.maintenance && node.status.leaving.is_none() && !node.is_fenced();
+    let has_problem =
+        !facts.problem.is_empty() || facts.storage.pools.values().any(|pool| !pool.problem.is_empty());
+    let since = if node.is_reachable() { node.meta.updated } else { node.status.since };
+    is_in_service
+        && (has_problem || !node.is_reachable())
+        && !since.is_older_than(RECOVERY_TIMEOUT_SECONDS, now)
 }
 
 /// Whether the VM was shut down because it fits on no other node. It is started here again when the node is
