@@ -52,7 +52,7 @@ pub async fn until_stage(cx: &mut Context<'_>, task_name: &str, stage: &str) -> 
 
 fn started(cx: &mut Context<'_>, task: &Task) -> Result<(), Failure> {
     let task_name = name(task.meta.as_ref()).to_owned();
-    let sentence = format!("task {task_name}: {} of {}", task.kind, task.subject);
+    let sentence = format!("task {task_name}: {}", task.title());
     cx.done(task, &task_name, sentence)?;
     if !cx.global.quiet && cx.global.output == Output::Table {
         cx.io.note(format!("follow it with: pvc task watch {task_name}"));
@@ -66,7 +66,7 @@ pub fn outcome(cx: &mut Context<'_>, task: &Task) -> Result<(), Failure> {
     let took = between(task.start_time.as_ref(), task.end_time.as_ref());
     let took = if took.is_empty() { String::new() } else { format!(" in {took}") };
     let message = if task.message.is_empty() { String::new() } else { format!(": {}", task.message) };
-    let sentence = format!("{} of {}: succeeded{took}{message}", task.kind, task.subject);
+    let sentence = format!("{}: succeeded{took}{message}", task.title());
     cx.done(task, name(task.meta.as_ref()), sentence)
 }
 
@@ -170,8 +170,8 @@ impl Meter {
             }
             Meter::Lines { last } => {
                 let line = match task.message.as_str() {
-                    "" => format!("{} of {}: {stage}", task.kind, task.subject),
-                    message => format!("{} of {}: {stage}: {message}", task.kind, task.subject),
+                    "" => format!("{}: {stage}", task.title()),
+                    message => format!("{}: {stage}: {message}", task.title()),
                 };
                 if *last != line {
                     cx.io.note(&line);

@@ -5,6 +5,7 @@ use crate::backup::{BackupTask, RestoreMode, Work};
 use crate::bmc::{PowerChange, PowerOrder};
 use crate::name::Name;
 use crate::time::Timestamp;
+use crate::written::task_title;
 use crate::{Meta, Uid, World};
 
 /// The kind of operation.
@@ -360,6 +361,11 @@ pub struct Task {
 }
 
 impl Task {
+    /// "the flush of node hv2".
+    pub fn title(&self) -> String {
+        task_title(self.kind.as_str(), &self.subject.to_string())
+    }
+
     pub fn is_over(&self) -> bool {
         self.state != TaskState::Running
     }

@@ -301,7 +301,7 @@ fn last_task(world: &World, about: impl Fn(&Task) -> bool) -> Option<Finding> {
         .values()
         .filter(|task| about(task))
         .max_by_key(|task| (task.started, task.meta.revision))?;
-    let (task, kind, who) = (&newest.meta.name, newest.kind.as_str(), &newest.actor);
+    let task = format!("{} ({}, requested by {})", newest.meta.name, newest.title(), newest.actor);
     let how = match newest.state {
         TaskState::Running => format!("is running, at the stage \"{}\"", newest.stage_name()),
         TaskState::Succeeded => "has succeeded".to_string(),
@@ -310,7 +310,7 @@ fn last_task(world: &World, about: impl Fn(&Task) -> bool) -> Option<Finding> {
     };
     let message = if newest.message.is_empty() { String::new() } else { format!(": {}", newest.message) };
     let at = newest.ended.unwrap_or(newest.stage_since);
-    Some(finding("task", format!("{task} ({kind}, requested by {who}) {how}{message}"), Some(at)))
+    Some(finding("task", format!("{task} {how}{message}"), Some(at)))
 }
 
 fn faults(world: &World, subject: &str) -> Vec<Finding> {
@@ -356,7 +356,7 @@ mod tests {
                 "node hv3: is not reachable".into(),
                 "rule: affinity/r (apart), must: kept".into(),
                 "recovery: if its node fails, it is restarted on another one (priority 100)".into(),
-                format!("task: {task} (vm.start, requested by admin/test) has succeeded"),
+                format!("task: {task} (the start of VM a, requested by admin/test) has succeeded"),
             ]
         );
         let reason = |node, current, obstacle| PlacementReason { node: name(node), current, obstacle };
@@ -402,7 +402,8 @@ mod tests {
             assert!(told.contains(&line.to_string()), "{line}: {told:?}");
         }
         assert!(
-            told.iter().any(|line| line.contains("node.flush, requested by admin/test) is running")),
+            told.iter()
+                .any(|line| line.contains("the flush of node hv1, requested by admin/test) is running")),
             "{told:?}"
         );
         assert!(found[0].at.is_some());

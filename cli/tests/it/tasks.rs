@@ -8,8 +8,8 @@ async fn a_task_is_followed_over_a_broken_stream() {
     let home = Home::new();
     home.connect(&serve(&home).await).await;
     let ran = home.pvc(&["task", "watch", "t1"]).await;
-    assert_eq!((ran.exit, ran.out.as_str()), (0, "vm.start of vm/web1: succeeded\n"), "{ran:?}");
-    assert_eq!(ran.err, "vm.start of vm/web1: start\n");
+    assert_eq!((ran.exit, ran.out.as_str()), (0, "the start of VM web1: succeeded\n"), "{ran:?}");
+    assert_eq!(ran.err, "the start of VM web1: start\n");
     let ran = home.pvc(&["task", "watch", "t2"]).await;
     assert_eq!(ran.exit, 7, "{ran:?}");
     assert!(ran.err.ends_with("error: vm/web1: the task failed [task-failed]\n  help: pvc task info t1\n"));

@@ -188,7 +188,7 @@ pub fn succeed(task: Task) -> anyhow::Result<Task> {
     match task.state() {
         TaskState::Succeeded => Ok(task),
         _ => {
-            bail!("task {} ({} of {}) failed: {}", name_of(&task), task.kind, task.subject, task.message)
+            bail!("task {} ({}) failed: {}", name_of(&task), task.title(), task.message)
         }
     }
 }

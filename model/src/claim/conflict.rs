@@ -62,9 +62,10 @@ impl Conflict<'_> {
             (Some(copy), ..) => {
                 (format!("volume {copy} is being made from it"), format!("pvc storage volume info {copy}"))
             }
-            (None, Some(Task { meta, kind, actor, .. }), _) => {
-                let task = &meta.name;
-                let detail = format!("task {task} ({}, requested by {actor}) is running", kind.as_str());
+            (None, Some(holder), _) => {
+                let task = &holder.meta.name;
+                let detail =
+                    format!("task {task} ({}, requested by {}) is running", holder.title(), holder.actor);
                 (detail, format!("pvc task watch {task}, or pvc task cancel {task}"))
             }
             (None, None, volume) => {

@@ -59,9 +59,8 @@ pub(super) fn balance(world: &World, context: &mut Context) -> Result<Changes, R
         return Ok(Changes::new("").replying(crate::ObjectKey { collection: Collection::Tasks, name: task }));
     }
     if let Some(running) = world.running_node_tasks().next() {
-        let (task, kind) = (&running.meta.name, running.kind.as_str());
-        let detail =
-            format!("task {task} ({kind} of {}) is running; maintenance comes first", running.subject);
+        let task = &running.meta.name;
+        let detail = format!("task {task} ({}) is running; maintenance comes first", running.title());
         return Err(Rejection::precondition("maintenance-first", "cluster", detail)
             .help(format!("pvc task watch {task}")));
     }
@@ -85,7 +84,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task) {
 
 /// Begins the steps of the plan that the present state allows.
 pub(super) fn advance(world: &World, name: &Name, plan: &BalancePlan, context: &mut Context) -> Changes {
-    let mut draft = Draft::new(world, "go on with cluster.balance", context);
+    let mut draft = Draft::new(world, "go on with the balancing of the cluster", context);
     let Some(task) = BalancePlan::task(world).filter(|task| task.meta.name == *name) else {
         return draft.finish();
     };

@@ -84,7 +84,7 @@ pub(super) fn cancel(world: &World, name: &Name, context: &mut Context) -> Resul
         | TaskKind::VmRollBack { .. } => false,
     };
     if !cancellable {
-        let detail = format!("a {} can't be cancelled", old.kind.as_str());
+        let detail = format!("{} can't be cancelled", old.title());
         return Err(Rejection::precondition("task-cancellable", subject, detail)
             .help(format!("pvc task watch {name}")));
     }
@@ -118,7 +118,7 @@ fn refuse_part_of_shutdown(world: &World, task: &Task) -> Result<(), Rejection> 
 
 /// The leader's request to look at a task again. `decide` lets the task go on.
 pub(super) fn advance(world: &World, name: &Name) -> Result<Changes, Rejection> {
-    Ok(Changes::new(format!("go on with {}", world.task(name)?.kind.as_str())))
+    Ok(Changes::new(format!("go on with {}", world.task(name)?.title())))
 }
 
 /// Removes ended tasks, tokens and leases that nobody needs any more, as many as fit into one step.

@@ -8,6 +8,7 @@ mod number;
 mod properties;
 mod shown;
 mod size;
+mod task_title;
 mod text;
 
 pub use clip::clip;
@@ -15,4 +16,5 @@ pub use duration::{DurationError, parse_duration};
 pub use number::Decimal;
 pub use shown::{counted, disk_label, listed, show_bytes, show_seconds};
 pub use size::{SizeError, parse_bytes, parse_mib};
+pub use task_title::task_title;
 pub use text::{TextError, first_line, text};

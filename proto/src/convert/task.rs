@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use pvc_model::bmc::{PowerChange, PowerOrder};
 use pvc_model::task::{Subject, TaskFile, TaskKind, TaskState};
 use pvc_model::vm::MigrationMethod;
+use pvc_model::written::task_title;
 use pvc_model::{Name, Rejection, Task};
 
 use super::meta::{meta, subject};
@@ -20,6 +21,13 @@ wire_enum!(v1::TaskState, TaskState, { Running, Succeeded, Failed, Cancelled });
 /// Reads a filter. Unset means no filter.
 pub fn task_state(at: &FieldPath<'_>, number: i32) -> Result<Option<TaskState>, Rejection> {
     if number == 0 { Ok(None) } else { TaskState::from_wire(number, at).map(Some) }
+}
+
+impl v1::Task {
+    /// "the flush of node hv2".
+    pub fn title(&self) -> String {
+        task_title(&self.kind, &self.subject)
+    }
 }
 
 impl From<&Task> for v1::Task {

@@ -164,13 +164,13 @@ impl Run {
         let deadline = Instant::now() + TASK_TIMEOUT;
         loop {
             let task = self.world().task(name)?.clone();
-            let kind = task.kind.as_str();
+            let title = task.title();
             match task.state {
                 TaskState::Succeeded => return Ok(task),
                 TaskState::Running if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-                TaskState::Running => return Err(Problem(format!("{kind} does not end: {}", task.message))),
+                TaskState::Running => return Err(Problem(format!("{title} does not end: {}", task.message))),
                 TaskState::Failed | TaskState::Cancelled => {
-                    return Err(Problem(format!("{kind} has failed: {}", task.message)));
+                    return Err(Problem(format!("{title} has failed: {}", task.message)));
                 }
             }
         }

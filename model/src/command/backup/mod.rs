@@ -260,7 +260,7 @@ fn advance(
 ) -> Changes {
     let mut draft = Draft::new(world, "", context);
     if let Some((task, job)) = world.backup_tasks().find(|(running, _)| running.meta.name == *task) {
-        draft.changes.summary = format!("go on with {} of {}", job.work.as_str(), task.subject);
+        draft.changes.summary = format!("go on with {}", task.title());
         step(&mut draft, task, job);
     }
     draft.finish()

@@ -16,7 +16,7 @@ use crate::name::Name;
 use crate::rejection::{Rejection, RejectionKind};
 use crate::task::{Subject, Task, TaskState};
 use crate::world::World;
-use crate::written::{clip, counted};
+use crate::written::{clip, counted, task_title};
 use crate::{Revision, feature};
 
 const FAILURE_CHARS_MAX: usize = 500;
@@ -257,7 +257,8 @@ pub(super) fn begin(
     if let Work::Remove { backup } = work {
         refuse_read(world, repository, |read| read == backup)?;
     }
-    let mut draft = Draft::new(world, format!("{} of {}", work.as_str(), repository.subject()), context);
+    let mut draft =
+        Draft::new(world, format!("begin {}", task_title(work.as_str(), &repository.subject())), context);
     let now = Some(draft.context.now);
     edit(&mut draft, name, |it| match work {
         Work::Verify { .. } => it.status.verified = now,

@@ -169,6 +169,8 @@ fn meetings(setting: Setting) -> (Vec<Meeting>, Vec<String>) {
     for (number, first) in ALL.iter().enumerate() {
         let mut cluster = start.clone();
         let Some(Ok(Some(task))) = request(&mut cluster, first) else { continue };
+        let title = cluster.world.tasks[&task].title();
+        assert!(!title.contains(['.', '/']), "{title}");
         let mut stages = Vec::new();
         while !cluster.world.tasks[&task].is_over() || cluster.world.running_tasks().next().is_some() {
             stages.push(cluster.clone());

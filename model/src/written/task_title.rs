@@ -1,0 +1,62 @@
+//! What tasks are called in messages.
+
+/// "the flush of node hv2" for the kind "node.flush" and the subject "node/hv2". It takes text, so that clients can use it too.
+pub fn task_title(kind: &str, subject: &str) -> String {
+    let object = match subject.split_once('/') {
+        Some(("vm", name)) => format!("VM {name}"),
+        Some((noun, name)) => format!("{noun} {name}"),
+        None => format!("the {subject}"),
+    };
+    let words = match kind {
+        "vm.start" => "the start of",
+        "vm.shutdown" | "node.shutdown" | "cluster.shutdown" => "the shutdown of",
+        "vm.stop" => "the stop of",
+        "vm.restart" => "the restart of",
+        "vm.disable" => "the disabling of",
+        "vm.migrate" => "the migration of",
+        "vm.unmigrate" => "the return of",
+        "vm.move" | "volume.move" => "the move of",
+        "vm.rebalance" | "cluster.balance" => "the balancing of",
+        "vm.remove" | "volume.delete" => "the removal of",
+        "vm.attach-disk" => "the hot-plug of a disk into",
+        "vm.clone" => "the cloning to",
+        "vm.export" => "the export of",
+        "vm.import" => "the import of",
+        "vm.adopt" | "volume.adopt" => "the adoption of",
+        "vm.snapshot" | "volume.snapshot" => "the snapshot of",
+        "vm.snapshot-delete" | "volume.snapshot-delete" => "the removal of a snapshot of",
+        "vm.roll-back" | "volume.roll-back" => "the rollback of",
+        "vm.roll-back-and-start" => "the rollback and start of",
+        "image.build" => "the image build in",
+        "osd.replace" => "the replacement of an OSD of",
+        "volume.create" => "the creation of",
+        "volume.resize" => "the resize of",
+        "volume.release" => "the release of",
+        "node.flush" => "the flush of",
+        "node.ready" => "the return to service of",
+        "node.power-on" => "the power-on of",
+        "node.power-off" => "the power-off of",
+        "node.power-cycle" => "the power cycle of",
+        "cluster.upgrade" => "the upgrade of",
+        "cluster.network" => "the network change of",
+        "cluster.test" => "the test of",
+        "cluster.backup" => "the backup of the cluster to",
+        "cluster.restore" => "the restore of the cluster from",
+        "cluster.rehearse" => "the rehearsal of a restore from",
+        "backup.create" => "the backup of",
+        "backup.restore" => "the restore of",
+        "backup.test" => "the restore test in",
+        "backup.remove" => "the removal of a backup from",
+        "backup.remove-matching" => "the removal of backups from",
+        "repository.add" => "the addition of",
+        "repository.verify" => "the verification of",
+        "repository.repair" => "the repair of",
+        "repository.prune" => "the pruning of",
+        "repository.copy" => "the copy of backups to",
+        "repository.lock" => "the extension of the locks of",
+        "repository.undelete" => "the recovery of deleted files in",
+        // A newer server may have more kinds.
+        _ => return format!("the task {kind} of {object}"),
+    };
+    format!("{words} {object}")
+}
