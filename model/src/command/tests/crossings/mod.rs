@@ -1,5 +1,6 @@
 //! Operations that meet, where more matters than `pairs` checks: a slow or failing host, a third command, or the rights.
 
+mod backups;
 mod flushes;
 mod rights;
 mod snapshots;

@@ -1,0 +1,69 @@
+//! Backups that meet what would take their guest, or its view of the disks, away.
+
+use super::take_snapshot;
+use crate::command::Command::*;
+use crate::command::tests::backups::back_up;
+use crate::command::tests::saved_vms::{begin, settle};
+use crate::command::tests::schedule::with_plan;
+use crate::command::{BackupCommand, spec_of_clone};
+use crate::task::TaskState::{Cancelled, Running};
+use crate::testing::{Cluster, name};
+use crate::{Command, Name};
+
+fn live_copies(c: &Cluster) -> [Command; 3] {
+    let spec = spec_of_clone(&c.world, &c.vm("a"), &name("twin")).unwrap();
+    let clone = CloneVm { source: name("a"), name: name("twin"), spec, start: false };
+    [clone, ExportVm { name: name("a") }, take_snapshot()]
+}
+
+fn reading(c: &mut Cluster, backup: Command) -> Name {
+    let task = begin(c, backup);
+    assert_eq!(settle(c, &task).0, Running);
+    task
+}
+
+fn assert_interrupted(c: &mut Cluster, backup: &Name, cause: &str) {
+    let (state, message) = settle(c, backup);
+    assert!(state == Cancelled && message.contains(cause), "{state:?}: {message}");
+    let events = c.events_of(c.vm("a").uid());
+    assert!(events.iter().any(|event| event.contains(&format!("was cancelled: {message}"))), "{events:?}");
+}
+
+#[test]
+fn a_copy_of_a_running_vm_is_refused_during_a_users_backup() {
+    let mut c = with_plan();
+    let backup = reading(&mut c, back_up());
+    for copy in live_copies(&c) {
+        let refusal = c.run(copy).unwrap_err();
+        assert!(refusal.rule == "vm-busy" && refusal.detail.contains(backup.as_str()), "{refusal}");
+    }
+}
+
+#[test]
+fn a_copy_of_a_running_vm_cancels_a_plans_backup_and_is_named() {
+    let titles = ["the cloning to VM twin", "the export of VM a", "the snapshot of VM a"];
+    for (copy, title) in live_copies(&with_plan()).into_iter().zip(titles) {
+        let mut c = with_plan();
+        let planned = BackupCommand::BackUpVm {
+            name: name("a"),
+            repository: name("vault"),
+            plan: Some(name("nightly")),
+        };
+        let backup = reading(&mut c, planned.into());
+        c.ok(copy);
+        assert_interrupted(&mut c, &backup, title);
+    }
+}
+
+#[test]
+fn a_power_off_cancels_a_backup_and_is_named() {
+    for (command, title) in [
+        (ShutDownCluster { grace_seconds: 5 }, "the shutdown of the cluster"),
+        (StopVm { name: name("a") }, "the stop of VM a"),
+    ] {
+        let mut c = with_plan();
+        let backup = reading(&mut c, back_up());
+        c.ok(command);
+        assert_interrupted(&mut c, &backup, title);
+    }
+}
