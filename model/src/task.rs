@@ -366,6 +366,11 @@ impl Task {
         task_title(self.kind.as_str(), &self.subject.to_string())
     }
 
+    /// "task 72a13717 (the flush of node hv2)".
+    pub fn label(&self) -> String {
+        format!("task {} ({})", self.meta.name, self.title())
+    }
+
     pub fn is_over(&self) -> bool {
         self.state != TaskState::Running
     }
@@ -373,6 +378,12 @@ impl Task {
     /// Whether only the start of its VM is left.
     pub fn is_starting(&self) -> bool {
         self.stage_name() == "start"
+    }
+
+    /// Whether it is an export or a backup that still needs its disks.
+    pub fn is_reading(&self) -> bool {
+        let is_backup = self.kind.backup().is_some_and(|job| matches!(job.work, Work::Create { .. }));
+        (is_backup || matches!(self.kind, TaskKind::VmExport { .. })) && self.stage <= Work::TRANSFER_STAGE
     }
 
     pub fn stage_name(&self) -> &'static str {

@@ -1,6 +1,6 @@
 //! What happens when an operation wants what another one holds.
 
-use super::{Claim, Mode, Resource, VolumePart};
+use super::{Claim, Mode, Resource, VmPart, VolumePart};
 use crate::backup::{Boot, Work};
 use crate::rejection::Rejection;
 use crate::task::{Task, TaskKind};
@@ -49,10 +49,27 @@ impl Conflict<'_> {
     pub fn answer(&self, rank: Rank) -> Answer {
         let to_power_off = || self.task.map_or(Answer::Pass, answer_to_power_off);
         match rank {
-            Rank::User | Rank::PowerOff if self.held == Mode::Yielding => Answer::Pass,
+            Rank::User | Rank::PowerOff if self.held == Mode::Yielding => {
+                if self.closes_view(rank) {
+                    Answer::Cancel
+                } else {
+                    Answer::Pass
+                }
+            }
             Rank::Evacuation if to_power_off() == Answer::Cancel => Answer::CancelAndWait,
             Rank::Background | Rank::User | Rank::Evacuation => Answer::Refuse,
             Rank::PowerOff => to_power_off(),
+        }
+    }
+
+    /// Whether the holder is a backup that would lose its view, and could not tell why.
+    fn closes_view(&self, rank: Rank) -> bool {
+        let job = self.task.and_then(|task| task.kind.backup());
+        let has_snapshot = job.is_some_and(|job| matches!(job.work, Work::Create { off_at: None, .. }));
+        match self.wanted.resource {
+            Resource::Vm(_, VmPart::View) => true,
+            Resource::Vm(_, VmPart::Power) => has_snapshot && rank == Rank::PowerOff,
+            _ => false,
         }
     }
 
@@ -111,7 +128,7 @@ impl Conflict<'_> {
 
 fn answer_to_power_off(task: &Task) -> Answer {
     let is_starting = task.is_starting();
-    let is_reading = task.stage <= Work::TRANSFER_STAGE;
+    let is_reading = task.is_reading();
     match &task.kind {
         // Its guest is on two hosts.
         TaskKind::VmMigrate { method: MigrationMethod::Live, .. }

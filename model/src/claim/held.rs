@@ -1,7 +1,7 @@
 //! What each kind of task, and each kind of work on a volume, holds.
 
 use super::Mode::{Exclusive, Shared, Yielding};
-use super::VmPart::{Definition, Disks, Place, Power, Qemu};
+use super::VmPart::{Definition, Disks, Place, Power, Qemu, View};
 use super::VolumePart::{Attachment, Content, Existence, Location, Snapshot};
 use super::{Claim, NodePart, RepositoryPart, VolumePart, idle};
 use crate::backup::{BackupTask, Work};
@@ -197,12 +197,15 @@ fn reading(world: &World, task: &Task, vm: Option<&Vm>, is_direct: bool) -> Vec<
     // A plan tries again, so no user waits for it.
     let is_planned =
         task.kind.backup().is_some_and(|job| matches!(job.work, Work::Create { plan: Some(_), .. }));
-    claims.push(if is_planned { Yielding } else { Shared }.vm(vm.uid(), Disks));
+    let mode = if is_planned { Yielding } else { Shared };
+    claims.push(mode.vm(vm.uid(), Disks));
     let has_view = |volume: &Volume| {
         own_snapshot(task, volume).is_some_and(|snapshot| snapshot.backup_to.is_some() && !snapshot.copied)
             && !world.keeps_bases(&volume.spec.pool)
     };
-    if is_direct || world.writable_disks(vm).any(|volume| has_view(volume)) {
+    if world.writable_disks(vm).any(|volume| has_view(volume)) {
+        claims.extend([Yielding.vm(vm.uid(), Power), mode.vm(vm.uid(), View)]);
+    } else if is_direct {
         claims.push(Yielding.vm(vm.uid(), Power));
     }
     claims

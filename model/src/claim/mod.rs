@@ -37,6 +37,8 @@ pub enum VmPart {
     Place,
     /// The block jobs of its QEMU.
     Qemu,
+    /// The view of its disks that QEMU keeps for a backup. QEMU closes it when it copies a disk.
+    View,
     /// Which disks it has.
     Disks,
 }
@@ -76,7 +78,7 @@ pub enum Mode {
     Exclusive,
     /// It must stay as it is.
     Shared,
-    /// Like `Shared`, but a user may take it. The holder notices that, and fails.
+    /// Like `Shared`, but a user may take it. The holder is then cancelled, or notices that and fails.
     Yielding,
 }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::storage::volume_checks::without_tasks;
+use super::vm::export;
 use crate::change::{Changes, Collection, Object, ObjectKey};
 use crate::claim::{self, Answer, Claim, Rank};
 use crate::context::Context;
@@ -151,11 +152,11 @@ impl<'a> Draft<'a> {
         let conflicts = claim::conflicts(&world, wanted, self.task.as_ref());
         let answered = |answer| conflicts.iter().filter(move |conflict| conflict.answer(rank) == answer);
         let holders = |answer| answered(answer).filter_map(|conflict| Some(&conflict.task?.meta.name));
-        holders(Answer::CancelAndWait).for_each(|task| self.cancel_task(task));
+        holders(Answer::CancelAndWait).for_each(|task| self.interrupt(task, by));
         if let Some(conflict) = answered(Answer::Refuse).chain(answered(Answer::CancelAndWait)).next() {
             return Err(conflict.refusal());
         }
-        holders(Answer::Cancel).for_each(|task| self.cancel_task(task));
+        holders(Answer::Cancel).for_each(|task| self.interrupt(task, by));
         for task in holders(Answer::Supersede) {
             self.end_task(task, TaskState::Cancelled, format!("superseded by {by}"));
         }
@@ -191,7 +192,7 @@ impl<'a> Draft<'a> {
             ended: None,
             cancel_requested: false,
         };
-        self.take(rank, &claim::of_task(&self.world, &task), &format!("task {name}"))?;
+        self.take(rank, &claim::of_task(&self.world, &task), &task.label())?;
         self.put_task(task);
         Ok(name)
     }
@@ -213,6 +214,14 @@ impl<'a> Draft<'a> {
         {
             self.put_task(Task { cancel_requested: true, ..Task::clone(task) });
         }
+    }
+
+    /// Cancels a task for an operation of a higher rank. An export or a backup keeps `by` in its message.
+    pub fn interrupt(&mut self, name: &Name, by: &str) {
+        if self.world.tasks.get(name).is_some_and(|task| task.is_reading() && !task.cancel_requested) {
+            self.set_stage(name, export::CLEANUP_STAGE, &format!("interrupted by {by}"));
+        }
+        self.cancel_task(name);
     }
 
     /// Ends a running task, and releases the object that it has worked on.

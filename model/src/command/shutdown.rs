@@ -78,7 +78,10 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
         return;
     }
     if task.stage < POWER_STAGE {
-        if !empty_all(draft, task, grace_seconds) || !shorten_grace(draft, grace_seconds) {
+        if !cancel_backups(draft, task)
+            || !empty_all(draft, task, grace_seconds)
+            || !shorten_grace(draft, grace_seconds)
+        {
             return;
         }
         let is_late =
@@ -131,6 +134,18 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
         (TaskState::Succeeded, "all VMs are off; the coordinators power off now".to_owned())
     };
     draft.end_task(name, state, message);
+}
+
+/// Also those that need no guest would lose their hosts. Returns false if the draft is full before all are cancelled.
+fn cancel_backups(draft: &mut Draft<'_>, task: &Task) -> bool {
+    let world = draft.world.clone();
+    for backup in world.running_backup_tasks().filter(|other| other.is_reading() && !other.cancel_requested) {
+        if draft.is_full() {
+            return false;
+        }
+        draft.interrupt(&backup.meta.name, &task.label());
+    }
+    true
 }
 
 /// Returns false if the draft is full before all nodes are being emptied.

@@ -22,7 +22,7 @@ pub(super) fn events(before: &World, after: &World, task: &Task) -> Option<Objec
         // Another actor ends the task, so the text names who has requested it.
         TaskState::Succeeded => format!("{what} by {actor} succeeded"),
         TaskState::Failed => format!("{what} by {actor} failed{}", because(&task.message)),
-        TaskState::Cancelled => format!("{what} by {actor} was cancelled"),
+        TaskState::Cancelled => format!("{what} by {actor} was cancelled{}", because(&task.message)),
     };
     Some(object_events(vm.uid(), vm.subject(), vec![said("disks", text)]))
 }

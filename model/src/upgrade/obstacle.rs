@@ -95,7 +95,7 @@ pub fn turn_obstacle(world: &World, sight: &Sight, node: &Node, reboot: bool) ->
         | Subject::Cluster { .. } => false,
     };
     if let Some(task) = world.running_tasks().find(|task| in_the_way(&task.subject)) {
-        let why = format!("task {} ({}) is running", task.meta.name, task.title());
+        let why = format!("{} is running", task.label());
         return Some(Obstacle::new(why, format!("pvc task watch {}", task.meta.name)));
     }
     if reboot

@@ -9,6 +9,7 @@ use super::volume_checks::{
 };
 use super::worker::give_worker;
 use crate::change::{Changes, Collection};
+use crate::claim::{Mode, Rank, VmPart};
 use crate::command::draft::Draft;
 use crate::context::Context;
 use crate::feature;
@@ -128,6 +129,13 @@ pub(in crate::command) fn request_all(
         require_idle(&draft.world, old, Some(task))?;
         let mut volume = asked(&draft.world, old, request, id, label.clone())?;
         draft.require_for_work(&volume, Some(task))?;
+        if let Some(vm) = volume.copied_from()
+            && request.act == Act::Take
+            && !draft.world.keeps_bases(&volume.spec.pool)
+        {
+            let by = draft.world.task(task)?.label();
+            draft.take(Rank::User, &[Mode::Exclusive.vm(vm, VmPart::View)], &by)?;
+        }
         volume.status.task = Some(task.clone());
         give_worker(&draft.world, &mut volume);
         draft.put_volume(volume);

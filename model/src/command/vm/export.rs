@@ -220,7 +220,7 @@ pub(in crate::command) fn prepare(draft: &mut Draft<'_>, task: &Task, state: Res
     }
 }
 
-/// Deletes the snapshot and ends the task. Meanwhile, its message keeps the failure.
+/// Deletes the snapshot and ends the task. Meanwhile, its message keeps the failure, or the cause of the cancellation.
 pub(in crate::command) fn clean_up(draft: &mut Draft<'_>, task: &Task, failure: &str) {
     let name = &task.meta.name;
     for volume in volumes(&draft.world, task) {
@@ -237,7 +237,7 @@ pub(in crate::command) fn clean_up(draft: &mut Draft<'_>, task: &Task, failure: 
         temporary::release(draft, name, volume, false);
     }
     let state = match failure {
-        "" if task.cancel_requested => TaskState::Cancelled,
+        _ if task.cancel_requested => TaskState::Cancelled,
         "" => TaskState::Succeeded,
         _ => TaskState::Failed,
     };
