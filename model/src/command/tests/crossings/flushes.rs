@@ -7,7 +7,7 @@ use crate::command::tests::saved_vms::{MIB, begin, settle};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name};
 use crate::vm::{DiskBus, MigrationMethod, ObservedPhase, Power};
-use crate::volume::VolumeSpec;
+use crate::volume::{Import, VolumeSpec};
 use crate::{Name, Object};
 
 #[test]
@@ -156,14 +156,17 @@ fn a_vm_that_a_shutdown_meets_during_a_flush_starts_elsewhere_or_when_its_node_i
 
 #[test]
 fn a_flush_does_not_wait_for_an_upload_that_has_paused() {
-    let mut c = Cluster::newest(&["hv1", "hv2"]);
-    c.ok(CreateVolume { name: name("late"), spec: VolumeSpec::new(name("shared"), MIB) });
-    let node = c.world.volumes[&name("late")].status.worker.clone().unwrap();
-    let task = begin(&mut c, FlushNode { node, stop_unmovable: false });
-    assert_eq!(c.world.tasks[&task].message, "it is still working on volume/late");
-    worker_reports(&mut c, "late", |status| status.reason = crate::volume::AWAITS_UPLOAD.into());
-    c.ok(AdvanceTask { name: task.clone() });
-    assert_eq!(c.world.tasks[&task].state, Succeeded);
+    let download = Import { url: "https://example.com/disk.raw".into(), ..Import::default() };
+    for (import, wanted) in [(None, Running), (Some(download), Running), (Some(Import::default()), Succeeded)]
+    {
+        let mut c = Cluster::newest(&["hv1", "hv2"]);
+        let spec = VolumeSpec { import: import.map(Box::new), ..VolumeSpec::new(name("shared"), MIB) };
+        c.ok(CreateVolume { name: name("late"), spec });
+        worker_reports(&mut c, "late", |status| status.reason = "waits".into());
+        let node = c.world.volumes[&name("late")].status.worker.clone().unwrap();
+        let task = begin(&mut c, FlushNode { node, stop_unmovable: false });
+        assert_eq!(c.world.tasks[&task].state, wanted);
+    }
 }
 
 #[test]
