@@ -7,8 +7,6 @@ use crate::name::{Name, Uid};
 use crate::time::Timestamp;
 use crate::vm::Vm;
 
-/// The reason that a worker reports while only the client can go on.
-pub const AWAITS_UPLOAD: &str = "waits for the upload of its file";
 /// The temporary snapshot of a task that clones, exports or backs up a VM has this prefix, and then the task's name.
 pub(crate) const TASK_SNAPSHOT: &str = "copy-";
 
@@ -271,6 +269,12 @@ impl Volume {
     /// What the volume is copied from, while it is being created.
     pub fn pending_source(&self) -> Option<&CloneSource> {
         self.spec.clone_of.as_ref().filter(|_| self.status.phase == VolumePhase::Creating)
+    }
+
+    /// Whether it is still being filled with a file that is sent to its worker.
+    pub fn awaits_upload(&self) -> bool {
+        let is_sent = self.spec.import.as_ref().is_some_and(|import| import.url.is_empty());
+        is_sent && self.status.phase == VolumePhase::Creating
     }
 
     /// Whether its file comes as blocks, in several runs.

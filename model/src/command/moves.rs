@@ -14,7 +14,6 @@ use crate::plan::{self, Drain};
 use crate::task::{Task, TaskKind};
 use crate::time::Timestamp;
 use crate::vm::{MigrationMethod, ObservedPhase, Power, Vm};
-use crate::volume::AWAITS_UPLOAD;
 use crate::world::World;
 use crate::written::{clip, counted, listed};
 
@@ -44,7 +43,7 @@ pub(super) fn guests_on(world: &World, node: &Name) -> u32 {
 
 /// The message while the node works on volumes. An upload may pause for weeks, and continues after a reboot.
 pub(super) fn volume_work(world: &World, node: &Name) -> Option<String> {
-    let worked = world.volumes_of_worker(node).filter(|volume| volume.status.reason != AWAITS_UPLOAD);
+    let worked = world.volumes_of_worker(node).filter(|volume| !volume.awaits_upload());
     let names = listed(worked.map(|volume| volume.subject()));
     (!names.is_empty()).then(|| format!("it is still working on {names}"))
 }

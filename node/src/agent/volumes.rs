@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 use pvc_model::command::VolumeReport;
 use pvc_model::storage::PoolState;
-use pvc_model::volume::{
-    AWAITS_UPLOAD, Import, RollBack, RollBackPhase, Volume, VolumePhase, VolumeSnapshot, VolumeStatus,
-};
+use pvc_model::volume::{Import, RollBack, RollBackPhase, Volume, VolumePhase, VolumeSnapshot, VolumeStatus};
 use pvc_model::{Name, Uid};
 
 use tokio_util::sync::CancellationToken;
@@ -16,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::firmware;
 use super::link::WorkProgress;
 use super::view::NodeView;
-use crate::images::{Job, Stage, Uploads};
+use crate::images::{AWAITS_UPLOAD, Job, Stage, Uploads};
 use crate::storage::across::{self, NewVolume};
 use crate::storage::overlay::Backing;
 pub use crate::storage::pools::Pools;

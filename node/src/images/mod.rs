@@ -31,8 +31,7 @@ use std::sync::Arc;
 
 use pvc_import::checksums::algorithm;
 use pvc_model::Name;
-use pvc_model::volume::AWAITS_UPLOAD;
-use pvc_model::volume::{Import, Imported, Volume, VolumePhase};
+use pvc_model::volume::{Import, Imported, Volume};
 use pvc_proto::v1;
 
 use crate::storage::StorageError;
@@ -42,6 +41,8 @@ use format::{Content, Format};
 pub use inbox::{Refusal, Uploads};
 use intake::{Arrived, Intake, staged};
 
+/// The reason that a worker reports while only the client can go on.
+pub const AWAITS_UPLOAD: &str = "waits for the upload of its file";
 /// The largest volume: 64 TiB.
 const DISK_BYTES_MAX: u64 = 64 << 40;
 /// How often a file may be packed: a tar archive in a gzip file, with a disk in it.
@@ -76,8 +77,7 @@ pub struct Job<'a> {
 
 /// Whether this node takes the volume's file from a user.
 pub fn awaits_upload(volume: &Volume, me: &Name) -> bool {
-    let uploaded = volume.spec.import.as_ref().is_some_and(|import| import.url.is_empty());
-    uploaded && volume.status.phase == VolumePhase::Creating && volume.status.worker.as_ref() == Some(me)
+    volume.awaits_upload() && volume.status.worker.as_ref() == Some(me)
 }
 
 /// Whether the volume has reported that it waits for blocks, and none are there. That may last for weeks.
