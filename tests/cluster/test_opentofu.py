@@ -327,3 +327,29 @@ def test_a_nic_follows_the_description_that_it_names(start_cluster):
     pvc("network add 9 -d lan -n new.example -i 10.9.0.0/24 -g 10.9.0.1")
     tofu.apply()
     assert spec("a")["nics"][0]["network"] == "9"
+
+
+def test_a_destroy_keeps_a_disk_that_gets_a_volume_or_is_ignored(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + """
+        resource "pvc_vm" "a" {
+          name    = "a"
+          vcpus   = 1
+          memory  = "32M"
+          running = false
+          disks   = { root = { size = "4M" } }
+        }
+        resource "pvc_vm" "b" {
+          name    = "b"
+          vcpus   = 1
+          memory  = "32M"
+          running = false
+          disks   = { root = { size = "6M" } }
+        }""")
+    tofu.apply()
+    tofu.edit('size = "6M"', 'volume = "b-root", serial = "b-root"')
+    tofu.apply()
+    tofu.edit('size = "4M"', 'volume = "a-root"')
+    tofu.run("destroy -auto-approve")
+    assert pvc("vm list")["vms"] == []
+    assert [volume(f"info {name}")["status"]["phase"] for name in ("a-root", "b-root")] == ["VOLUME_PHASE_READY"] * 2
