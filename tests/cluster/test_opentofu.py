@@ -22,7 +22,7 @@ resource "pvc_vm" "a" {
   memory = "32M"
   # It has no operating system that could shut down.
   shutdown_grace_seconds = 1
-  disks = { root = { size = "4M" }, data = { size = "2M", bus = "scsi" } }
+  disks = { root = { size = "4M", delete_with_vm = true }, data = { size = "2M", delete_with_vm = true, bus = "scsi" } }
   nics  = { one = { network = pvc_network.lan.description }, two = { network = pvc_network.lan.description } }
 }
 
@@ -152,7 +152,7 @@ def test_the_manuals_example_through_twenty_edits_and_a_dead_host(start_cluster)
     refuse('size = "100G"', 'size = "99G"', "a volume only grows")
     refuse('pool = "second", bus = "scsi"', 'pool = "second", bus = "virtio"', "set allow_restart")
     refuse('bus = "scsi"', 'bus = "ide"', "must be one of virtio, scsi, sata")
-    refuse("root = { image = pvc_image.debian.name }", 'root = { image = "another" }', "it is protected")
+    refuse("image = pvc_image.debian.name, delete_with_vm", 'image = "another", delete_with_vm', "it is protected")
     tofu.refuses("plan -destroy", "it is protected")
     refused("vm remove db", "it is protected")
     # The third vCPU still waits for a restart.
@@ -168,7 +168,7 @@ def test_the_manuals_example_through_twenty_edits_and_a_dead_host(start_cluster)
     assert pvc("vm info db1")["meta"]["uid"] != uid
     assert tofu.output("db") == "10.2.0.10"
     tofu.run("destroy -auto-approve")
-    assert [found["meta"]["name"] for found in volumes()] == ["db-logs"]
+    assert [found["meta"]["name"] for found in volumes()] == ["db-data", "db-logs", "db1-data"]
     assert pvc("vm list")["vms"] == pvc("network list")["networks"] == []
 
 
@@ -268,13 +268,13 @@ def test_a_replacement_loses_no_data_that_the_plan_does_not_name(start_cluster):
     tofu.apply()
     data = volume("info a-data")["meta"]["uid"]
 
-    tofu.edit('root = { size = "4M" }', 'root = { image = "typo" }')
+    tofu.edit('size = "4M"', 'image = "typo"')
     tofu.refuses("plan", "which does not exist")
     tofu.edit('"typo"', '"os"')
     tofu.edit("one = {", "One = {")
     tofu.refuses("plan", "bad-name")
     tofu.edit("One = {", "one = {")
-    tofu.edit('size = "2M"', 'volume = "a-data"')
+    tofu.edit('size = "2M", delete_with_vm = true', 'volume = "a-data"')
     tofu.refuses("plan", "would delete the volume of disk data")
     tofu.edit('image = "os"', 'size = "4M"')
     tofu.refuses("plan -replace=pvc_vm.a", "would delete the volume of disk data")
@@ -292,6 +292,10 @@ def test_a_replacement_loses_no_data_that_the_plan_does_not_name(start_cluster):
     tofu.edit('cloud_init = { user = "ops" }', "")
     tofu.apply()
     assert not spec("a")["cloudInit"]["user"]
+
+    tofu.edit(", delete_with_vm = true", "")
+    tofu.apply()
+    tofu.refuses("plan -replace=pvc_vm.a", "volume a-root stays")
 
 
 def test_a_reservation_belongs_to_one_resource(start_cluster):

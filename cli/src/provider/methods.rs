@@ -196,9 +196,8 @@ impl Provider {
         let kind = self.kind(&request.type_name)?;
         let prior = decode(request.prior.as_ref())?;
         let config = decode(request.config.as_ref())?;
-        let mut planned =
+        let planned =
             if config.is_null() { Value::Null } else { state::planned(&kind.attributes, &config, &prior) };
-        kind.resource.derive(&config, &prior, &mut planned);
         let before = shown_before(&request.private);
         let present = state::completed(&kind.attributes, &prior, &before);
         let mut change =

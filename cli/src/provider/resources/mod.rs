@@ -80,9 +80,6 @@ pub(super) trait Resource {
         Value::Null
     }
 
-    /// Sets the computed attributes that follow from the configuration alone.
-    fn derive(&self, _config: &Value, _prior: &Value, _planned: &mut Value) {}
-
     /// Checks a creation or an update, and completes its plan. Without `api`, the provider's configuration is not known yet.
     async fn plan(&self, api: Option<&Api>, change: &mut Change) -> Result<(), Failure>;
 

@@ -135,14 +135,25 @@ async fn preview(api: &Api, change: &mut Change) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A replacement by `-replace` or a taint looks like a creation, except that the VM exists.
-async fn plan_creation(api: &Api, change: &Change) -> Result<(), Failure> {
-    let name = text(&change.planned["name"]).to_owned();
-    check_form(api, change).await?;
-    if api.get(GetVmRequest { name, consistency: 0 }).await?.is_some() {
-        vm_devices::refuse_missing_images(api, change).await?;
+async fn plan_replacement(api: &Api, change: &mut Change) -> Result<(), Failure> {
+    let vm = present(api, &change.prior).await?;
+    let deleted = vm_devices::own_volumes(api, &vm, &change.prior).await?.deleted;
+    vm_devices::refuse_impossible_copies(api, change, &deleted).await?;
+    if !deleted.is_empty() {
+        let summary = format!("the replacement of vm/{} deletes {}", name(&vm), listed(deleted.iter()));
+        change.diagnostics.push(Diagnostic::warning(summary, "A disk without delete_with_vm stays."));
     }
     Ok(())
+}
+
+/// A replacement by `-replace` or a taint looks like a creation, except that the VM exists.
+async fn plan_creation(api: &Api, change: &Change) -> Result<(), Failure> {
+    check_form(api, change).await?;
+    // Of a tainted VM, the provider does not get the state.
+    let old = if change.before.is_null() { &change.planned } else { &change.before };
+    let Some(vm) = find(api, old).await? else { return Ok(()) };
+    let deleted = vm_devices::own_volumes(api, &vm, old).await?.deleted;
+    vm_devices::refuse_impossible_copies(api, change, &deleted).await
 }
 
 /// Asks the cluster whether such a VM can ever be valid. It has another name, because a VM that it replaces still exists.
@@ -304,10 +315,6 @@ impl Resource for Vms {
         shown(&vm.ok().and_then(|vm| vm.spec).unwrap_or_default(), json!({ "running": true }))
     }
 
-    fn derive(&self, config: &Value, prior: &Value, planned: &mut Value) {
-        vm_devices::mark_owned(config, prior, planned);
-    }
-
     async fn plan(&self, api: Option<&Api>, change: &mut Change) -> Result<(), Failure> {
         if !WAITS_FOR.contains(&text(&change.planned["wait_for"])) {
             return Err(Failure::usage("wait_for", "it must be ipv4, ipv6 or cloud-init"));
@@ -317,7 +324,7 @@ impl Resource for Vms {
         if !change.is_update() || !change.replacing.is_empty() {
             vm_devices::refuse_losing_volumes(change)?;
             return match api {
-                Some(api) if change.is_update() => vm_devices::plan_replacement(api, change).await,
+                Some(api) if change.is_update() => plan_replacement(api, change).await,
                 Some(api) if change.is_known => plan_creation(api, change).await,
                 _ => Ok(()),
             };
@@ -391,22 +398,25 @@ impl Resource for Vms {
 
     async fn delete(&self, api: &Api, state: &Value) -> Result<(), Failure> {
         let Some(vm) = find(api, state).await? else { return Ok(()) };
-        let remove_disks = vm_devices::volumes_to_save(api, &vm, state).await?;
+        let own = vm_devices::own_volumes(api, &vm, state).await?;
         let request = DeleteVmRequest {
             name: name(&vm),
-            delete_volumes: true,
+            delete_volumes: !own.deleted.is_empty() || own.kept.is_empty(),
             request_id: request_id(),
             ..DeleteVmRequest::default()
         };
+        let saves_volumes = request.delete_volumes && !own.kept.is_empty();
         // The cluster names all other obstacles first, so the VM is changed only if it will be removed.
-        if remove_disks.is_empty() || vm.spec.as_ref().is_some_and(|spec| spec.protected) {
+        if !saves_volumes || vm.spec.as_ref().is_some_and(|spec| spec.protected) {
             match api.run(request.clone()).await {
                 Err(refusal) if refusal.rule == MUST_BE_OFF => {}
                 removed => return removed,
             }
         }
         set_power(api, &vm, false).await?;
-        if !remove_disks.is_empty() {
+        // Others may have added a disk during the shutdown.
+        let remove_disks = vm_devices::own_volumes(api, &present(api, state).await?, state).await?.kept;
+        if request.delete_volumes && !remove_disks.is_empty() {
             api.call(UpdateVmRequest {
                 name: name(&vm),
                 remove_disks,

@@ -1,8 +1,8 @@
 //! The disks and NICs of `pvc_vm`. They are maps, so that removing one leaves the others alone. A disk is known by its volume or its
 //! serial number, and a NIC by its MAC or its name.
+//!
+//! What must never happen here: a volume is deleted, although the state does not have `delete_with_vm` for its disk.
 
-use pvc_model::vm::SERIAL_CHARS_MAX;
-use pvc_model::written::listed;
 use pvc_proto::call::Reflected as _;
 use pvc_proto::v1::{Disk, GetNetworkRequest, GetVolumeRequest, Nic, Vm, VmSpec};
 use serde_json::{Map, Value};
@@ -19,6 +19,8 @@ use crate::provider::value::{entries, is_unknown, text};
 const BOOT_DISK_DEFAULT: &str = "root";
 /// They count when a disk's volume is created.
 const OF_CREATION: [&str; 4] = ["size", "pool", "image", "image_snapshot"];
+/// A destroy gets only the state. So keeping is the default, and no other attribute has a say.
+const DELETE_WITH_VM: &str = "delete_with_vm";
 
 struct Keyed<D> {
     key: String,
@@ -42,8 +44,8 @@ pub(super) fn device_attributes() -> [Attribute; 4] {
         "name" | "pci_address" => None,
         _ => Some(field),
     });
-    let owned = "The configuration gives no volume. Only then is the volume deleted with the VM.";
-    let disk = disk.chain([Attribute::new("owned", Type::Flag, owned).computed()]);
+    let deletes = "Delete the volume with the VM, if it was created for this VM. Default: it stays.";
+    let disk = disk.chain([Attribute::new(DELETE_WITH_VM, Type::Flag, deletes).unread()]);
     [
         Attribute::new("disks", Type::Nested(Nesting::Map, disk.collect()), "Disks and CDs."),
         Attribute::new("nics", Type::Nested(Nesting::Map, nic.collect()), "NICs, by their names."),
@@ -103,101 +105,86 @@ pub(super) async fn shown_disks(api: &Api, vm: &Vm, state: &Value) -> Result<Val
     for Keyed { key, device } in keyed_disks(vm, state) {
         let volume = api.get(GetVolumeRequest { name: device.volume.clone(), consistency: 0 }).await?;
         let mut disk = shown(&device, volume.as_ref().map(volume::size_and_pool).unwrap_or_default());
-        disk["owned"] = state["disks"][&key]["owned"].clone();
+        disk[DELETE_WITH_VM] = state["disks"][&key][DELETE_WITH_VM].clone();
         disks.insert(key, disk);
     }
     Ok(map_or_null(disks))
 }
 
-/// For ignore_changes, OpenTofu passes the state as the configuration. For `all` it leaves `owned` out. The sign is then that the
-/// configuration repeats all that the cluster has chosen. In doubt, the user has written the volume.
-fn is_ignored(config: &Value, disk: &Value) -> bool {
-    let all_have = |map: &str, attribute: &str| {
-        entries(&config[map]).all(|(_, device)| !device[attribute].is_null() || device["cdrom"] == true)
-    };
-    let has_default_serial =
-        text(&disk["volume"]).chars().take(SERIAL_CHARS_MAX).eq(text(&disk["serial"]).chars());
-    disk["owned"] == true
-        || has_default_serial
-            && all_have("disks", "volume")
-            && all_have("disks", "serial")
-            && all_have("nics", "mac")
+/// The volumes that were created for a VM. The cluster can delete only all of them with it, or none.
+#[derive(Default)]
+pub(super) struct OwnVolumes {
+    pub deleted: Vec<String>,
+    pub kept: Vec<String>,
 }
 
-pub(super) fn mark_owned(config: &Value, prior: &Value, planned: &mut Value) {
-    for (key, disk) in entries(&config["disks"]).filter(|(_, disk)| !disk.is_null() && !is_unknown(disk)) {
-        let was = &prior["disks"][key];
-        let is_owned = disk["volume"].is_null()
-            || was["owned"] == true && disk["volume"] == was["volume"] && is_ignored(config, disk);
-        planned["disks"][key]["owned"] = is_owned.then_some(true).into();
-    }
-}
-
-/// The volumes that the cluster would delete with the VM, although they are not the configuration's to delete.
-pub(super) async fn volumes_to_save(api: &Api, vm: &Vm, state: &Value) -> Result<Vec<String>, Failure> {
-    let mut volumes = Vec::new();
+pub(super) async fn own_volumes(api: &Api, vm: &Vm, state: &Value) -> Result<OwnVolumes, Failure> {
+    let mut own = OwnVolumes::default();
     for Keyed { key, device } in keyed_disks(vm, state) {
-        if state["disks"][&key]["owned"] != true {
-            let volume = api.get(GetVolumeRequest { name: device.volume.clone(), consistency: 0 }).await?;
-            volumes.extend(volume.filter(|volume| volume.goes_with_vm).map(|_| device.volume));
+        let volume = api.get(GetVolumeRequest { name: device.volume.clone(), consistency: 0 }).await?;
+        if volume.is_some_and(|volume| volume.goes_with_vm) {
+            let is_deleted = state["disks"][&key][DELETE_WITH_VM] == true;
+            let place = if is_deleted { &mut own.deleted } else { &mut own.kept };
+            place.push(device.volume);
         }
     }
-    Ok(volumes)
+    Ok(own)
 }
 
 /// A replacement deletes the old VM first, by the old state. One by `-replace` is planned as a creation.
 pub(super) fn refuse_losing_volumes(change: &Change) -> Result<(), Failure> {
     let old = if change.prior.is_null() { &change.before } else { &change.prior };
-    for (key, was) in entries(&old["disks"]).filter(|(_, was)| was["owned"] == true) {
-        let mut disks = entries(&change.planned["disks"]);
-        if disks.any(|(_, disk)| disk["owned"] != true && disk["volume"] == was["volume"]) {
+    for (key, was) in entries(&old["disks"]).filter(|(_, was)| was[DELETE_WITH_VM] == true) {
+        let needs_it = |(new_key, disk): (&String, &Value)| {
+            let is_same = disk["volume"] == was["volume"] || new_key == key && is_unknown(&disk["volume"]);
+            let is_created = !disk["size"].is_null() || !disk["image"].is_null();
+            is_same && (disk[DELETE_WITH_VM] != true || !is_created)
+        };
+        if entries(&change.planned["disks"]).any(needs_it) {
             let detail = format!("its replacement would delete the volume of disk {key}");
-            return Err(Failure::usage(format!("vm/{}", text(&old["name"])), detail)
-                .help("apply the disk's volume first, without the change that replaces the VM"));
+            return Err(Failure::usage(format!("vm/{}", text(&old["name"])), detail).help(
+                "apply the disk without delete_with_vm first, and without the change that replaces the VM",
+            ));
         }
     }
     Ok(())
 }
 
-pub(super) async fn plan_replacement(api: &Api, change: &mut Change) -> Result<(), Failure> {
-    let refuse = |detail: String| Failure::usage(format!("vm/{}", text(&change.prior["name"])), detail);
+/// For a VM that takes the place of another one, whose volumes in `deleted` go first.
+pub(super) async fn refuse_impossible_copies(
+    api: &Api,
+    change: &Change,
+    deleted: &[String],
+) -> Result<(), Failure> {
+    let refuse = |detail: String| Failure::usage(format!("vm/{}", text(&change.planned["name"])), detail);
     for (key, disk) in entries(&change.planned["disks"]) {
-        let was = &change.prior["disks"][key];
         let image = text(&disk["image"]);
-        if !image.is_empty()
-            && disk["owned"] != true
-            && disk["cdrom"] != true
-            && was["volume"] == disk["volume"]
-        {
-            return Err(refuse(format!(
-                "disk {key} has a volume that stays, so it can't be a new copy of {image}"
-            ))
-            .help("take its image or its volume out"));
+        if image.is_empty() {
+            continue;
         }
-    }
-    refuse_missing_images(api, change).await?;
-    let owned = entries(&change.prior["disks"]).filter(|(_, disk)| disk["owned"] == true);
-    let volumes = listed(owned.map(|(_, disk)| text(&disk["volume"])));
-    if !volumes.is_empty() {
-        let summary = format!("the replacement of vm/{} deletes {volumes}", text(&change.prior["name"]));
-        change
-            .diagnostics
-            .push(Diagnostic::warning(summary, "A disk that has a volume in the configuration stays."));
+        if api.get(GetVolumeRequest { name: image.to_owned(), consistency: 0 }).await?.is_none() {
+            return Err(refuse(format!(
+                "it would be deleted for a copy of image {image}, which does not exist"
+            ))
+            .help("if the image is new, apply it first: -target=pvc_image.NAME"));
+        }
+        let volume = volume_name(&change.planned, key, disk);
+        let found = api.get(GetVolumeRequest { name: volume.clone(), consistency: 0 }).await?;
+        if found.is_some() && !deleted.contains(&volume) {
+            return Err(refuse(format!(
+                "volume {volume} stays, so disk {key} can't be a new copy of {image}"
+            ))
+            .help("take its image out, or give the disk another key, or apply delete_with_vm = true first"));
+        }
     }
     Ok(())
 }
 
-/// For a VM that takes the place of an existing one.
-pub(super) async fn refuse_missing_images(api: &Api, change: &Change) -> Result<(), Failure> {
-    let images = entries(&change.planned["disks"]).map(|(_, disk)| text(&disk["image"]));
-    for image in images.filter(|image| !image.is_empty()) {
-        if api.get(GetVolumeRequest { name: image.to_owned(), consistency: 0 }).await?.is_none() {
-            let detail = format!("it would be deleted for a copy of image {image}, which does not exist");
-            return Err(Failure::usage(format!("vm/{}", text(&change.planned["name"])), detail)
-                .help("if the image is new, apply it first: -target=pvc_image.NAME"));
-        }
+fn volume_name(state: &Value, key: &str, disk: &Value) -> String {
+    match text(&disk["volume"]) {
+        "" => format!("{}-{key}", text(&state["name"])),
+        given => given.to_owned(),
     }
-    Ok(())
 }
 
 /// A network has its description as in the state only while that still names it.
@@ -251,7 +238,7 @@ pub(super) fn plan(change: &mut Change) -> Result<(), Failure> {
             continue;
         };
         // After an import: the cluster does not know what a restored or cloned disk was first made from.
-        if was["owned"] != true && disk["owned"] == true {
+        if was["image"].is_null() && change.prior["disks"][key][DELETE_WITH_VM] != true {
             change.diagnostics.push(Diagnostic::warning(
                 format!("disk {key} of vm/{vm} keeps its volume {}", text(&was["volume"])),
                 format!("Its {origin} counts only for a new volume. For one, give the disk another key."),
@@ -314,10 +301,7 @@ pub(super) fn spec(vm: &Vm, change: &Change) -> Result<VmSpec, Failure> {
         prior[map][key][attribute].is_null() && planned[map][key][attribute].is_null()
     };
     let make_disk = |key: &str, wanted: &Value, present: Option<&Disk>| {
-        let volume = match text(&wanted["volume"]) {
-            "" => format!("{}-{key}", text(&planned["name"])),
-            given => given.to_owned(),
-        };
+        let volume = volume_name(planned, key, wanted);
         let exists = present.is_some_and(|disk| disk.volume == volume);
         let disk: Disk = message(wanted, if exists { &OF_CREATION } else { &[] })?;
         let kept = present.filter(|old| old.cdrom == disk.cdrom && stays_unset("disks", key, "bus"));
@@ -362,28 +346,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_gets_a_volume_is_not_owned_whatever_its_serial() {
-        let is_owned = |disk: Value, nic: Value| {
-            let was = json!({"volume": "a-data", "serial": disk["serial"], "owned": true});
-            let config = json!({"disks": {"data": disk}, "nics": {"main": nic}});
-            let mut planned = config.clone();
-            mark_owned(&config, &json!({"disks": {"data": was}}), &mut planned);
-            planned["disks"]["data"]["owned"] == true
-        };
-        let fixed = json!({"mac": "52:54:00:00:00:01"});
-        assert!(is_owned(json!({"serial": "DATA"}), json!({})));
-        assert!(!is_owned(json!({"volume": "a-data", "serial": "DATA"}), fixed.clone()));
-        assert!(!is_owned(json!({"volume": "a-data", "serial": "a-data"}), json!({})));
-        // ignore_changes = [disks], and all.
-        assert!(is_owned(json!({"volume": "a-data", "serial": "DATA", "owned": true}), json!({})));
-        assert!(is_owned(json!({"volume": "a-data", "serial": "a-data"}), fixed));
-    }
-
-    #[test]
     fn a_plan_warns_of_an_image_that_has_no_effect() {
         let prior = json!({"name": "a", "disks": {"root": {"volume": "old"}}});
-        let planned =
-            json!({"name": "a", "disks": {"root": {"volume": "old", "image": "os", "owned": true}}});
+        let planned = json!({"name": "a", "disks": {"root": {"volume": "old", "image": "os"}}});
         let mut change = Change { present: prior.clone(), ..Change::new(prior, planned) };
         assert!(plan(&mut change).is_ok());
         assert!(change.replacing.is_empty());
@@ -412,8 +377,10 @@ mod tests {
 
     #[test]
     fn no_replacement_deletes_a_volume_that_the_new_vm_names() {
-        let old = json!({"name": "a", "disks": {"data": {"volume": "a-data", "owned": true}}});
+        let old = json!({"name": "a", "disks": {"data": {"volume": "a-data", "size": "2M", "delete_with_vm": true}}});
         for planned in [
+            json!({"disks": {"data": {"volume": crate::provider::value::unknown(), "size": "2M"}}}),
+            json!({"disks": {"data": {"volume": "a-data", "delete_with_vm": true}}}),
             json!({"disks": {"data": {"volume": "a-data"}}}),
             json!({"disks": {"kept": {"volume": "a-data"}}}),
         ] {
