@@ -119,6 +119,9 @@ pub const BACKUP_MAINTENANCE: u32 = 4;
 /// From this level on, VMs and volumes can be protected, and NICs can have names.
 pub const AUTOMATION: u32 = 4;
 
+/// From this level on, nodes report which devices a running guest has got.
+pub const APPLIED_DEVICES: u32 = 4;
+
 /// From this level on, VMs store drive addresses, a boot order by device, SMBIOS values and the PCI buses of Proxmox.
 pub const GUEST_LAYOUT: u32 = 4;
 

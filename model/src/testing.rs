@@ -227,6 +227,7 @@ impl Cluster {
             restarts: 0,
             since: Timestamp(0),
             removed_disks: Default::default(),
+            applied_devices: 0,
             start_refused: false,
         };
         let report = VmReport { observed: Some(observed), ..VmReport::new(vm.uid()) };

@@ -84,6 +84,11 @@ def test_ansible_runs_the_life_of_a_vm(start_site):
     assert listed["_meta"]["hostvars"]["web1"]["ansible_host"] == results[1]["address"] == "10.47.1.20"
     assert set(listed["all"]["children"]) == {"ungrouped", "tag_web", "tag_front_end", "node_hv1", "network_1001", "state_running"}
 
+    plugged = {"name": "web1", "timeout": 5, "spec": {"nics": [*results[5]["vm"]["spec"]["nics"], {"bridge": "missing0"}]}}
+    first, second = ansible.vm(plugged, plugged)
+    assert_failed(first, "the bridge missing0 is missing", changed=True)
+    assert_failed(second, "the bridge missing0 is missing")
+
     absent = {"name": "web1", "state": "absent", "force": True}
     assert outcomes(ansible.vm(absent | {"check": True}, absent, absent)) == ["changed", "changed", "ok"]
     assert not names()

@@ -89,6 +89,9 @@ def test_one_vm_is_created_changed_and_destroyed(start_cluster):
     tofu.apply()
     assert spec("a")["priority"] == 100
 
+    tofu.edit("nics  = {", 'wait_seconds = 5\n nics = { lost = { bridge = "missing0" },')
+    tofu.refuses("apply -auto-approve", "the bridge missing0 is missing")
+
     tofu.run("destroy -auto-approve")
     assert pvc("vm list")["vms"] == pvc("network list")["networks"] == volumes() == []
 

@@ -156,6 +156,7 @@ pub fn report_of(vm: &Vm, phase: ObservedPhase, reason: &str) -> VmReport {
         restarts: 0,
         since: Timestamp(0),
         removed_disks: Default::default(),
+        applied_devices: 0,
         start_refused: false,
     };
     VmReport { observed: Some(observed), ..VmReport::new(vm.uid()) }

@@ -249,6 +249,7 @@ pub(super) fn settle(world: &World, context: &mut Context) -> Changes {
             restarts: 0,
             since: now,
             removed_disks: BTreeSet::new(),
+            applied_devices: 0,
             start_refused: false,
         });
         match known {

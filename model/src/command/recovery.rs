@@ -143,6 +143,7 @@ fn mark_orphaned(draft: &mut Draft<'_>, vm: &Vm) {
         restarts: 0,
         since: now,
         removed_disks: BTreeSet::new(),
+        applied_devices: 0,
         start_refused: false,
     });
     snapshots::give_up_live(draft, &vm, &reason);

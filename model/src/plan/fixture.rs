@@ -236,6 +236,7 @@ pub fn placed(
         restarts: 0,
         since: Timestamp(1_000),
         removed_disks: Default::default(),
+        applied_devices: 0,
         start_refused: false,
     };
     vm::Vm {

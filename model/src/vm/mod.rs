@@ -1,6 +1,7 @@
 //! VMs. The fields are separated by who sets them: users (`spec`, `desired`), the leader (`placement`,
 //! `migration`, `release`), and the VM's node (`observed`).
 
+mod devices;
 mod spec;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +71,8 @@ pub struct Observed {
     pub since: Timestamp,
     /// Those of `Vm::leaving_disks` that the guest no longer has, by their `removal`.
     pub removed_disks: BTreeSet<Uid>,
+    /// The `VmSpec::devices_checksum` that the running guest last matched. 0: none yet, or a change has failed.
+    pub applied_devices: u64,
 }
 
 /// A disk that was removed from the spec while the VM ran. The guest may still write to it, so the volume stays in use.

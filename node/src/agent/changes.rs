@@ -63,11 +63,16 @@ impl ChangeMemory {
     /// Whether to change the guest now. `wanted` is None while a volume is being created.
     pub fn is_due(&self, wanted: Option<&Wanted>, guest: &Guest, now: Instant) -> bool {
         let Some(wanted) = wanted else { return false };
-        let same = |has: &Wanted| has.disks == wanted.disks && has.size == wanted.size;
-        let differs = !self.has.as_ref().is_some_and(same)
-            || wanted.leaving.keys().any(|removal| !self.removed.contains(removal));
+        let differs =
+            !self.is_applied(wanted) || wanted.leaving.keys().any(|removal| !self.removed.contains(removal));
         let waits = self.again_at.is_some_and(|at| now < at);
         differs && !waits && !guest.outgoing && guest.state == GuestState::Running
+    }
+
+    /// After a failure, the guest may have a part of a change, even if that was taken back.
+    pub fn is_applied(&self, wanted: &Wanted) -> bool {
+        self.problem.is_empty()
+            && self.has.as_ref().is_some_and(|has| has.disks == wanted.disks && has.size == wanted.size)
     }
 
     /// Whether the guest has other disks, and no attempt to change them has failed.

@@ -557,5 +557,6 @@ fn observation(
             && matches!(phase, ObservedPhase::Pending | ObservedPhase::Backoff | ObservedPhase::Failed),
         since: Timestamp(0),
         removed_disks: memory.changes.removed(vm),
+        applied_devices: 0,
     }
 }

@@ -7,9 +7,9 @@ use pvc_model::command::{CountedGuest, VmReport};
 use pvc_model::disk_move::DiskMoveReport;
 use pvc_model::guard::Isolation;
 use pvc_model::network::Attachment;
-use pvc_model::vm::Observed;
+use pvc_model::vm::{Observed, ObservedPhase};
 use pvc_model::written::clip;
-use pvc_model::{Uid, Vm};
+use pvc_model::{Uid, Vm, feature};
 use tokio::time::Instant;
 
 use super::changes;
@@ -159,7 +159,14 @@ impl Agent {
             ending,
             migration_address: &self.deps.settings.migration_address,
         };
-        decide(vm, &input, memory)
+        let mut verdict = decide(vm, &input, memory);
+        // An older leader would drop it, and get the same report for ever.
+        if self.view.level >= feature::APPLIED_DEVICES
+            && let Some(seen) = verdict.observed.as_mut().filter(|seen| seen.phase == ObservedPhase::Running)
+        {
+            seen.applied_devices = applied_devices(vm, input.wanted.as_ref(), memory);
+        }
+        verdict
     }
 
     /// Adds what is new to the next report.
@@ -222,6 +229,17 @@ impl Agent {
     fn missing_bridge(&self, vm: &Vm) -> Option<Attachment> {
         let mut attachments = vm.spec.nics.iter().map(|nic| &nic.attachment);
         attachments.find(|attachment| !self.deps.hypervisor.has_bridge(&attachment.bridge())).cloned()
+    }
+}
+
+/// While nothing is known, the last report holds. So a restart of the daemon reports nothing new.
+fn applied_devices(vm: &Vm, wanted: Option<&changes::Wanted>, memory: &VmMemory) -> u64 {
+    if memory.nics.is_applied(vm) && wanted.is_some_and(|wanted| memory.changes.is_applied(wanted)) {
+        vm.spec.devices_checksum()
+    } else if memory.nics.problem(vm).is_empty() && memory.changes.problem().is_empty() {
+        vm.current_observation().map_or(0, |seen| seen.applied_devices)
+    } else {
+        0
     }
 }
 

@@ -51,6 +51,10 @@ impl NicMemory {
         self.last.is_none()
     }
 
+    pub fn is_applied(&self, vm: &Vm) -> bool {
+        self.last.as_ref().is_some_and(|last| last.wanted == vm.spec.nics && last.problem.is_empty())
+    }
+
     /// The guest has ended. The next one starts with the wanted NICs.
     pub fn forget(&mut self) {
         *self = NicMemory { busy: self.busy, ..NicMemory::default() };

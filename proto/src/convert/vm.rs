@@ -112,6 +112,7 @@ impl From<&Observed> for v1::Observed {
             boot_generation: observed.boot_generation,
             restarts: observed.restarts,
             start_refused: observed.start_refused,
+            applied_devices: observed.applied_devices,
             since: Some(wire_time(observed.since)),
             spec_generation: observed.spec_generation,
             removed_disks: observed.removed_disks.iter().map(Uid::to_string).collect(),
@@ -154,6 +155,7 @@ pub fn observed(at: &FieldPath<'_>, wire: &v1::Observed) -> Result<Observed, Rej
         spec_generation: wire.spec_generation,
         restarts: wire.restarts,
         start_refused: wire.start_refused,
+        applied_devices: wire.applied_devices,
         since: wire.since.as_ref().map_or(Ok(Timestamp(0)), |since| at.field("since").time(Some(since)))?,
         removed_disks: each(&wire.removed_disks, |i, uid| at.item("removed_disks", i).uid(uid))?,
     })

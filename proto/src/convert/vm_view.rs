@@ -56,6 +56,7 @@ fn view_without_spec(world: &World, vm: &Vm) -> v1::Vm {
         status.cloud_init.get_or_insert_default();
     }
     status.restart_pending = vm.is_restart_pending();
+    status.hot_plug_pending = vm.is_hot_plug_pending(world);
     let pending = |(name, running, next): (&str, &str, String)| v1::PendingSetting {
         name: name.to_owned(),
         running: running.to_owned(),

@@ -200,6 +200,7 @@ prop_compose! {
         Observed {
             node, epoch, phase, reason, seen_intent, boot_generation, spec_generation, restarts, since, removed_disks,
             start_refused: restarts % 2 == 1,
+            applied_devices: epoch ^ seen_intent,
         }
     }
 }

@@ -92,6 +92,7 @@ fn vm() {
         restarts: 1,
         since: Timestamp(1_795_000_002_000),
         removed_disks: BTreeSet::new(),
+        applied_devices: 0,
         start_refused: false,
     };
     let migration = Migration {

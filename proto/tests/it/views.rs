@@ -74,6 +74,7 @@ fn world() -> World {
         restarts: 0,
         since: Timestamp(5000),
         removed_disks: Default::default(),
+        applied_devices: 0,
         start_refused: false,
     };
     let placement = Some(Placement { node: name("hv1"), epoch: 1 });

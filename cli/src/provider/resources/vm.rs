@@ -29,6 +29,7 @@ use crate::provider::value::{is_wholly_known, text, unknown};
 
 const WAIT_SECONDS_DEFAULT: u64 = 600;
 const WAITS_FOR: [&str; 4] = ["", "ipv4", "ipv6", "cloud-init"];
+const HOT_PLUGGED: [&str; 4] = ["disks", "nics", "vcpus", "memory"];
 const MUST_BE_OFF: &str = "vm-must-be-off";
 
 pub(super) struct Vms;
@@ -229,8 +230,10 @@ async fn set_power(api: &Api, vm: &Vm, is_to_run: bool) -> Result<(), Failure> {
     }
 }
 
-/// Waits for `wait_for`, and until the guest has released the disks that it has lost.
-async fn await_guest(api: &Api, planned: &Value) -> Result<(), Failure> {
+/// Waits for `wait_for`, and until the guest has the changed devices and has released the disks that it has lost.
+async fn await_guest(api: &Api, change: &Change) -> Result<(), Failure> {
+    let planned = &change.planned;
+    let plugs = change.is_update() && HOT_PLUGGED.iter().any(|attribute| change.changes(attribute));
     let wanted = if should_run(planned) { text(&planned["wait_for"]) } else { "" };
     let seconds = planned["wait_seconds"].as_u64().unwrap_or(WAIT_SECONDS_DEFAULT);
     let began = Instant::now();
@@ -252,10 +255,13 @@ async fn await_guest(api: &Api, planned: &Value) -> Result<(), Failure> {
             ("cloud-init", Some(run)) => run.finished,
             _ => true,
         };
-        let missing = match vm.leaving_disks.first() {
-            Some(disk) => format!("its guest to release volume {}", disk.volume),
-            None if is_ready => return Ok(()),
-            None => wanted.to_owned(),
+        let plugging = vm.status.as_ref().filter(|status| plugs && status.hot_plug_pending);
+        let missing = match (vm.leaving_disks.first(), plugging) {
+            (Some(disk), _) => format!("its guest to release volume {}", disk.volume),
+            (None, Some(status)) if status.reason.is_empty() => "the hot-plug".to_owned(),
+            (None, Some(status)) => format!("the hot-plug: {}", status.reason),
+            (None, None) if is_ready => return Ok(()),
+            (None, None) => wanted.to_owned(),
         };
         if began.elapsed() > Duration::from_secs(seconds) {
             return Err(failure(format!("waited {seconds} s for {missing}"))
@@ -283,7 +289,12 @@ impl Resource for Vms {
             Attribute::new("allow_restart", Type::Flag, "Restart the VM for a change that needs it.")
                 .unread(),
             Attribute::new("wait_for", Type::Text, "ipv4, ipv6 or cloud-init.").unread(),
-            Attribute::new("wait_seconds", Type::Number, "The limit for wait_for. Default: 600.").unread(),
+            Attribute::new(
+                "wait_seconds",
+                Type::Number,
+                "The limit for wait_for and a hot-plug. Default: 600.",
+            )
+            .unread(),
             Attribute::new("node", Type::Text, "Where it is placed.").computed(),
             Attribute::new("ip_addresses", Type::Texts, "Its leased, reserved and fixed addresses.")
                 .computed(),
@@ -363,7 +374,7 @@ impl Resource for Vms {
         change.is_created = true;
         await_volumes(api, &vm).await?;
         set_power(api, &vm, should_run(&change.planned)).await?;
-        await_guest(api, &change.planned).await
+        await_guest(api, change).await
     }
 
     async fn update(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {
@@ -393,7 +404,7 @@ impl Resource for Vms {
                 false => change.diagnostics.push(warning),
             }
         }
-        await_guest(api, &change.planned).await
+        await_guest(api, change).await
     }
 
     async fn delete(&self, api: &Api, state: &Value) -> Result<(), Failure> {

@@ -39,6 +39,7 @@ fn on_its_way() -> (Vm, Name) {
         restarts: 0,
         since: Timestamp(0),
         removed_disks: Default::default(),
+        applied_devices: 0,
         start_refused: false,
     };
     let report = VmReport { observed: Some(seen), ..VmReport::new(vm.uid()) };

@@ -5,9 +5,10 @@ use std::time::Duration;
 use pvc_model::command::Command::*;
 use pvc_model::command::SpecPatch;
 use pvc_model::feature::OURS;
+use pvc_model::network::Attachment;
 use pvc_model::phase::VmPhase;
 use pvc_model::task::TaskState;
-use pvc_model::vm::{Disk, VmSpec};
+use pvc_model::vm::{Disk, Nic, VmSpec};
 
 use super::{Lab, name, spec};
 use crate::hypervisor::{GuestState, Hypervisor};
@@ -59,6 +60,40 @@ async fn nobody_gets_a_disk_that_a_guest_does_not_release() {
     lab.pass(5.0).await;
     assert_eq!(lab.phase("b"), VmPhase::Running);
     assert_eq!(lab.hosts.written_disks().len(), 2, "each disk has one writer");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hot_plug_is_pending_until_the_guest_has_the_device() {
+    let lab = lab().await;
+    let is_pending = || lab.vm("a").is_hot_plug_pending(&lab.leader.world());
+    let intent = lab.vm("a").intent;
+    lab.pass(3.0).await;
+    assert!(!is_pending());
+
+    lab.hosts.faults(&name("hv1"), |faults| faults.missing_bridges = ["br0".into()].into());
+    change(&lab, |spec| spec.nics.push(Nic::new(Attachment::Bridge("br0".into()))));
+    assert!(is_pending(), "the node has not seen it");
+    lab.pass(5.0).await;
+    assert!(is_pending(), "it has failed");
+    lab.hosts.faults(&name("hv1"), |faults| faults.missing_bridges.clear());
+    lab.pass(20.0).await;
+    assert!(!is_pending());
+    assert_eq!(lab.vm("a").intent, intent);
+
+    change(&lab, |spec| spec.disks.push(disk("logs")));
+    assert!(is_pending());
+    lab.pass(20.0).await;
+    assert!(!is_pending());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_hot_plug_is_pending_while_nodes_may_be_too_old_to_report_it() {
+    let lab = Lab::of(&["hv1"]).await;
+    lab.running("a", "hv1").await;
+    change(&lab, |spec| spec.nics.push(Nic::new(Attachment::Bridge("br0".into()))));
+    assert!(!lab.vm("a").is_hot_plug_pending(&lab.leader.world()));
+    lab.pass(5.0).await;
+    assert_eq!(lab.vm("a").observed.map(|seen| seen.applied_devices), Some(0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -111,6 +111,7 @@ fn guest(world: &World, vm: &Vm) -> Option<Command> {
         start_refused: false,
         since: seen.map_or(crate::Timestamp(0), |seen| seen.since),
         removed_disks: vm.leaving_disks.iter().map(|disk| disk.removal).collect(),
+        applied_devices: 0,
     };
     let mut vm_report = VmReport::new(vm.uid());
     let moving = vm.disk_move.as_ref().filter(|moving| moving.phase != DiskMovePhase::Preparing);

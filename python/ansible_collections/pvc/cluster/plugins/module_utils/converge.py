@@ -15,6 +15,7 @@ from .errors import FailedError, RefusedError, TimeIsUpError
 from .waiting import Waiting
 
 MUST_BE_OFF = "vm-must-be-off"
+HOT_PLUGGED = frozenset({"disks", "nics", "vcpus", "memory_mib"})
 
 
 @dataclass(frozen=True)
@@ -74,6 +75,8 @@ class Convergence:
             self._wait.disks()
         if state != "stopped":
             self._restart_if_allowed()
+        if not self._check_mode and not HOT_PLUGGED.isdisjoint(self._spec):
+            self._wait.devices()
         if state == "started":
             self._switch_on()
         if not self._check_mode:

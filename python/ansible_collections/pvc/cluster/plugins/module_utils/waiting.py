@@ -77,6 +77,16 @@ class Waiting:
 
         self._until(probe)
 
+    def devices(self) -> None:
+        """Until a running guest has the spec's devices. Its node repeats a hot-plug that has failed, so only the deadline ends this."""
+
+        def probe() -> None:
+            status = self._api.get_vm(self._name)["status"]
+            if status.get("hot_plug_pending"):
+                raise _NotYet(": ".join(filter(None, ["its guest does not have all its devices", status["reason"]])))
+
+        self._until(probe)
+
     def running(self, event: str | None) -> None:
         """`event` is a value of the option wait_for."""
 

@@ -1,0 +1,52 @@
+//! Whether a running guest has the devices of its VM's spec. The node reports a checksum of those that it has applied: a counter would
+//! have to follow every change of a spec, and a new `intent` would resume a paused guest.
+//!
+//! What must never happen here: two releases compute different checksums for one spec.
+
+use super::{ObservedPhase, Vm, VmSpec};
+use crate::feature;
+use crate::world::World;
+
+const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x0100_0000_01b3;
+
+impl VmSpec {
+    /// Of what can be hot-plugged: vCPUs, memory, disks, CDs and NICs. Never 0.
+    pub fn devices_checksum(&self) -> u64 {
+        let mut lines = vec![format!("{} {}", self.vcpus, self.memory_mib)];
+        lines.extend(self.disks.iter().map(|disk| disk.volume.to_string()));
+        for nic in &self.nics {
+            let mac = nic.mac.map(|mac| mac.to_string()).unwrap_or_default();
+            lines.push(format!("{mac} {} {}", nic.attachment.bridge(), nic.link_up));
+        }
+        let mix = |sum: u64, byte: u8| (sum ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+        lines.join("\n").bytes().fold(FNV_OFFSET, mix).max(1)
+    }
+}
+
+impl Vm {
+    /// Whether its node has yet to confirm that the running guest has the spec's devices. Below the feature level, nodes do not say.
+    pub fn is_hot_plug_pending(&self, world: &World) -> bool {
+        world.level() >= feature::APPLIED_DEVICES
+            && self.should_run()
+            && self.current_observation().is_some_and(|seen| {
+                seen.phase == ObservedPhase::Running && seen.applied_devices != self.spec.devices_checksum()
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::Attachment;
+    use crate::testing::disk;
+    use crate::vm::{Mac, Nic};
+
+    #[test]
+    fn the_checksum_of_devices_is_the_same_in_every_release() {
+        let nic =
+            Nic { mac: Some(Mac([0x52, 0x54, 0, 0, 0, 1])), ..Nic::new(Attachment::Bridge("br0".into())) };
+        let spec = VmSpec { disks: vec![disk("root", 1)], nics: vec![nic], ..VmSpec::new(1, 128) };
+        assert_eq!(spec.devices_checksum(), 0x70f8_8733_902c_b94e);
+    }
+}
