@@ -226,6 +226,11 @@ def test_ansible_reports_failures(start_site, guest):
     assert_failed(no_address, "timeout after 10 s: the cluster knows no IPv6 address", changed=True)
     assert_failed(no_seed, "no seed disk")
     assert_failed(no_success, "Running module scripts-user failed", changed=True)
+    repaired = {"cloud_init": {"network_config": "version: 2\n", "generation": 1}}
+    again = {"name": "guest", "state": "started", "wait_for": "cloud-init", "spec": repaired}
+    not_restarted, *restarted = ansible.vm(again, again | {"allow_restart": True}, again)
+    assert_failed(not_restarted, "only after a restart", changed=True)
+    assert outcomes(restarted) == ["changed", "ok"]
     assert outcomes(ansible.vm({"name": "broken", "state": "started", "spec": {"boot": None}})) == ["changed"]
 
 

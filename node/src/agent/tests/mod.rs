@@ -125,6 +125,8 @@ impl Lab {
                     tpms: self.firmware[index].path().into(),
                     variables: "/simulated/nvram".into(),
                 },
+                console_dir: self.firmware[index].path().into(),
+                seeds_dir: self.firmware[index].path().into(),
                 ..Settings::simulated(format!("address-of-{me}"))
             },
             uploads: Arc::default(),

@@ -8,7 +8,7 @@ use pvc_model::feature::OURS;
 use pvc_model::network::Attachment;
 use pvc_model::phase::VmPhase;
 use pvc_model::task::TaskState;
-use pvc_model::vm::{Disk, Nic, VmSpec};
+use pvc_model::vm::{CloudInit, CloudInitResult, Disk, Nic, VmSpec};
 
 use super::{Lab, name, spec};
 use crate::hypervisor::{GuestState, Hypervisor};
@@ -178,4 +178,38 @@ async fn a_failed_snapshot_leaves_its_namesake_on_another_disk() {
     let first = &world.volumes[&disks[0].volume];
     assert!(world.volumes[&disks[1].volume].status.snapshots.is_empty(), "the second has failed");
     assert_eq!(lab.pool.snapshots(first.meta.uid), [first.status.snapshots[0].stored_name().clone()]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_instance_gets_the_result_of_its_own_run_of_cloud_init() {
+    const END: &str = "Cloud-init v. 25 finished at noon\n";
+    let lab = Lab::of(&["hv1"]).await;
+    lab.ok(RaiseLevel { leader: OURS });
+    lab.ok(CreateVm { name: name("a"), spec: VmSpec { cloud_init: Some(CloudInit::default()), ..spec() } });
+    let log = lab.firmware[0].path().join(format!("{}.log", lab.vm("a").uid()));
+    let mut console = String::new();
+    let mut print = |text: &str| {
+        console.push_str(text);
+        std::fs::write(&log, &console).expect("it is written");
+    };
+    lab.ok(StartVm { name: name("a"), node: Some(name("hv1")) });
+    lab.pass(5.0).await;
+    print("[WARNING]: Running module scripts-user failed\n");
+    print(END);
+    lab.pass(30.0).await;
+    assert!(matches!(lab.vm("a").cloud_init_result, Some(CloudInitResult::Failed(_))));
+
+    change(&lab, |spec| spec.cloud_init = Some(CloudInit { generation: 1, ..CloudInit::default() }));
+    lab.pass(5.0).await;
+    print(END);
+    lab.pass(30.0).await;
+    assert_eq!(lab.vm("a").cloud_init_result, None, "the guest has the old seed disk");
+    lab.ok(StopVm { name: name("a") });
+    lab.pass(5.0).await;
+    lab.ok(StartVm { name: name("a"), node: Some(name("hv1")) });
+    lab.pass(30.0).await;
+    assert_eq!(lab.vm("a").cloud_init_result, None, "the log has only earlier runs");
+    print(END);
+    lab.pass(30.0).await;
+    assert_eq!(lab.vm("a").cloud_init_result, Some(CloudInitResult::Succeeded));
 }
