@@ -122,6 +122,9 @@ pub const AUTOMATION: u32 = 4;
 /// From this level on, nodes report which devices a running guest has got.
 pub const APPLIED_DEVICES: u32 = 4;
 
+/// From this level on, each instance ID of cloud-init has its own result.
+pub const RESEED_RESULTS: u32 = 4;
+
 /// From this level on, VMs store drive addresses, a boot order by device, SMBIOS values and the PCI buses of Proxmox.
 pub const GUEST_LAYOUT: u32 = 4;
 

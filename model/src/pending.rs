@@ -43,6 +43,11 @@ impl Vm {
             .is_some_and(|seen| ![0, self.spec_generation].contains(&seen.spec_generation))
     }
 
+    /// Whether the running guest has a seed disk with an earlier instance ID.
+    pub fn has_outdated_seed(&self) -> bool {
+        self.current_observation().is_some_and(|seen| (1..self.reseeded_in).contains(&seen.spec_generation))
+    }
+
     /// Call this for a change that needs a restart.
     pub(crate) fn note_running_settings(&mut self, old: &Vm, has_unlisted_change: bool) {
         if !old.is_restart_pending() {

@@ -120,6 +120,7 @@ def test_ansible_follows_the_manual(start_site, guest):
 
     pvc("vm migrate web1")
     pvc("vm reseed web1")
+    pvc("vm restart web1")
     pvc("storage volume resize web1-root 21G")
     moved = pvc("vm info web1")
     assert (changes("--check"), changes()) == (0, 0)

@@ -50,7 +50,8 @@ impl GuestFacts {
     /// The VM with these facts. None: it has them.
     pub fn added_to(&self, vm: &Vm) -> Option<Vm> {
         let spec = self.spec_of(vm);
-        let result = self.cloud_init.as_ref().filter(|_| vm.cloud_init_result.is_none());
+        let is_awaited = vm.cloud_init_result.is_none() && self.spec_generation >= vm.reseeded_in;
+        let result = self.cloud_init.as_ref().filter(|_| is_awaited);
         (spec.is_some() || result.is_some()).then(|| Vm {
             spec: spec.unwrap_or_else(|| vm.spec.clone()),
             cloud_init_result: result.or(vm.cloud_init_result.as_ref()).cloned(),

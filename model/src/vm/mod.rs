@@ -152,8 +152,10 @@ pub struct Vm {
     /// Disks that its spec no longer has, but perhaps its guest.
     pub leaving_disks: Vec<LeavingDisk>,
     pub disk_move: Option<Box<DiskMove>>,
-    /// None: cloud-init has not finished its first run.
+    /// None: cloud-init has not finished its first run with the present instance ID.
     pub cloud_init_result: Option<CloudInitResult>,
+    /// The `spec_generation` that has last changed cloud-init's instance ID. 0: none has.
+    pub reseeded_in: u64,
     /// While a restart is pending: the values of changed settings that the guest still has.
     pub running_settings: BTreeMap<String, String>,
     /// The nodes that have refused its present start.
@@ -249,6 +251,7 @@ impl Vm {
             leaving_disks: Vec::new(),
             disk_move: None,
             cloud_init_result: None,
+            reseeded_in: 0,
             running_settings: BTreeMap::new(),
             refused_by: BTreeSet::new(),
             last_restart: None,

@@ -19,6 +19,8 @@ pub(super) struct FactsMemory {
     /// Of the running guest. None: they have not been read.
     pub pci: Option<LivePci>,
     cloud_init: cloud_init::Watch,
+    /// The `Vm::reseeded_in` that `cloud_init` watches.
+    reseeded_in: u64,
 }
 
 impl FactsMemory {
@@ -33,7 +35,13 @@ impl FactsMemory {
         if view.level < feature::VM_IDENTITY {
             return None;
         }
-        let is_awaited = vm.spec.cloud_init.is_some() && vm.cloud_init_result.is_none();
+        let is_awaited = vm.spec.cloud_init.is_some()
+            && vm.cloud_init_result.is_none()
+            && guest.stamp.spec_generation >= vm.reseeded_in;
+        if is_awaited && self.reseeded_in != vm.reseeded_in {
+            self.reseeded_in = vm.reseeded_in;
+            self.cloud_init = cloud_init::Watch::from_end_of(&settings.console_log(vm.uid()));
+        }
         let facts = GuestFacts {
             spec_generation: vm.spec_generation,
             pci_addresses: self.addresses(view, vm, guest).unwrap_or_default(),

@@ -90,7 +90,9 @@ impl From<&CloudInitResult> for v1::CloudInitStatus {
     fn from(result: &CloudInitResult) -> Self {
         match result {
             CloudInitResult::Succeeded => Self { finished: true, ..Self::default() },
-            CloudInitResult::Failed(output) => Self { finished: true, failed: true, output: output.clone() },
+            CloudInitResult::Failed(output) => {
+                Self { finished: true, failed: true, output: output.clone(), ..Self::default() }
+            }
         }
     }
 }

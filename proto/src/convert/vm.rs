@@ -57,6 +57,7 @@ pub(super) fn without_spec(vm: &Vm) -> v1::Vm {
             cpu_model: vm.cpu.model.clone(),
             cpu_flags: vm.cpu.flags.clone(),
             cloud_init: vm.cloud_init_result.as_ref().map(Into::into),
+            reseeded_in: vm.reseeded_in,
             running_settings: vm.running_settings.clone(),
             refused_by: vm.refused_by.iter().map(ToString::to_string).collect(),
             last_restart: vm.last_restart.as_ref().map(|restart| v1::AutomaticRestart {
@@ -245,6 +246,7 @@ impl TryFrom<&v1::Vm> for Vm {
             machine_type: status.machine_type.clone(),
             cpu: Baseline { model: status.cpu_model.clone(), flags: status.cpu_flags.clone() },
             cloud_init_result: cloud_init_result(status.cloud_init.as_ref()),
+            reseeded_in: status.reseeded_in,
             running_settings: status.running_settings.clone(),
             refused_by: at.names("status.refused_by", &status.refused_by)?,
             last_restart: status

@@ -53,7 +53,7 @@ fn view_without_spec(world: &World, vm: &Vm) -> v1::Vm {
     status.set_phase(phase.into());
     status.reason = reason;
     if vm.spec.cloud_init.is_some() && world.level() >= pvc_model::feature::VM_IDENTITY {
-        status.cloud_init.get_or_insert_default();
+        status.cloud_init.get_or_insert_default().needs_restart = vm.has_outdated_seed();
     }
     status.restart_pending = vm.is_restart_pending();
     status.hot_plug_pending = vm.is_hot_plug_pending(world);

@@ -252,6 +252,7 @@ prop_compose! {
             meta, spec, desired, placement, observed, migration: migration.map(Box::new), migrated_from, boot_generation,
             spec_generation, intent, release, off_grace_seconds, task, deleting, delete_volumes, confirmed,
             running_settings: [("Memory".to_owned(), "32 MiB".to_owned())].into(),
+            reseeded_in: spec_generation / 2,
             refused_by: ["hv2".parse().unwrap()].into(),
             former_tpm_places: vec![pvc_model::vm::TpmPlace { pool: "fast".parse().unwrap(), node: Some("hv2".parse().unwrap()) }],
             last_restart: Some(Box::new(pvc_model::vm::Restart { number: 3, time: pvc_model::Timestamp(7000), reason: "it crashed".into() })),

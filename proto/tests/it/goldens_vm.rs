@@ -131,6 +131,7 @@ fn vm() {
         leaving_disks: Vec::new(),
         disk_move: None,
         cloud_init_result: None,
+        reseeded_in: 0,
         running_settings: Default::default(),
         refused_by: BTreeSet::new(),
         last_restart: None,

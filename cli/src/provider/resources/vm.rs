@@ -252,6 +252,10 @@ async fn await_guest(api: &Api, change: &Change) -> Result<(), Failure> {
             ("cloud-init", Some(run)) if run.failed => {
                 return Err(failure("cloud-init has failed".to_owned()).help(&run.output));
             }
+            ("cloud-init", Some(run)) if run.needs_restart => {
+                return Err(failure("cloud-init runs again only after a restart".to_owned())
+                    .help(format!("pvc vm restart {}", name(&vm))));
+            }
             ("cloud-init", Some(run)) => run.finished,
             _ => true,
         };

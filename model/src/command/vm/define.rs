@@ -120,10 +120,24 @@ pub(in crate::command) fn update(
     identity::carry_over(&old.spec, &mut vm.spec);
     change_machine(world, &mut vm, old, patch.newest_machine)?;
     hardware::refuse_keyless_secure_boot(world, old, &vm.spec)?;
+    if is_reseeded(&old.spec, &vm.spec) && world.level() >= feature::RESEED_RESULTS {
+        vm.cloud_init_result = None;
+        // Every change of cloud-init needs a restart.
+        vm.reseeded_in = old.spec_generation + 1;
+    }
     let mut draft = Draft::new(world, format!("modify {subject}"), context);
     replace(&mut draft, old, vm)?;
     attach::begin(&mut draft, old)?;
     Ok(draft.finish_replying(Collection::Vms, name))
+}
+
+/// Whether cloud-init loses its instance ID, so that its next run is a first one.
+fn is_reseeded(old: &VmSpec, new: &VmSpec) -> bool {
+    old.cloud_init.as_ref().is_some_and(|was| {
+        new.cloud_init
+            .as_ref()
+            .is_none_or(|now| now.generation != was.generation || now.instance_id != was.instance_id)
+    })
 }
 
 /// Stores the VM with its new spec, and the volumes that it lacks.

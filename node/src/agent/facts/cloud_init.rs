@@ -24,6 +24,11 @@ pub(super) struct Watch {
 }
 
 impl Watch {
+    /// For a log that has the runs of earlier instances. Nothing in it tells them from the present one.
+    pub fn from_end_of(log: &Path) -> Self {
+        Watch { position: log.metadata().map_or(0, |file| file.len()), ..Watch::default() }
+    }
+
     /// Reads what is new in the log. None: cloud-init has not finished.
     pub fn read(&mut self, log: &Path) -> Option<CloudInitResult> {
         if self.result.is_none() {

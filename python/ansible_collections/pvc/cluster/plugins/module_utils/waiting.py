@@ -128,6 +128,8 @@ class Waiting:
             raise FailedError(f"vm/{self._name} has no seed disk, so cloud-init can't be waited for; give it spec.cloud_init")
         if run["failed"]:
             raise FailedError(f"vm/{self._name}: cloud-init has failed. The last lines of the console:\n{run['output']}")
+        if run.get("needs_restart"):
+            raise FailedError(f"vm/{self._name}: cloud-init runs again only after a restart; set allow_restart")
         if not run["finished"]:
             raise _NotYet("cloud-init has not finished")
 
