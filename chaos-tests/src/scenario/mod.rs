@@ -1,6 +1,6 @@
 //! Scenarios: short tests in plain text, with faults and the expected behaviour of the cluster. Each line is a setup,
-//! an event or an expectation. docs/testing-failover.md describes the language. `simulated::scenario` and `real::hosts`
-//! play them.
+//! an event or an expectation. docs/development/testing-failover.md describes the language. `simulated::scenario` and
+//! `real::hosts` play them.
 //!
 //! A line that is not understood must never be ignored.
 
