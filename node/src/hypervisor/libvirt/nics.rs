@@ -74,3 +74,15 @@ pub(super) fn detach(domain: &Domain, uid: Uid, mac: Mac) -> Result<(), CallErro
 fn described<T>(uid: Uid, described: Result<T, xml::RenderError>) -> Result<T, CallError> {
     described.map_err(|source| CallError::Said(HypervisorError::Render { uid, source }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kernel_tells_the_mtu_of_a_device_that_exists() {
+        assert_eq!(device_mtu("lo"), Some(65_536));
+        assert_eq!(device_mtu("no-such-device"), None);
+        assert_eq!(device_mtu("longer-than-a-name-may-be"), None);
+    }
+}
