@@ -167,11 +167,13 @@ def test_the_manuals_example_through_twenty_edits_and_a_dead_host(start_cluster)
     edit("running = false", "", "boots")
 
     uid = pvc("vm info db1")["meta"]["uid"]
+    tofu.refuses("plan -replace=pvc_vm.db", "in place of volume db-data")
+    edit('size = "100G"', 'volume = "db-data", size = "100G"')
     tofu.apply("-replace=pvc_vm.db")
     assert pvc("vm info db1")["meta"]["uid"] != uid
     assert tofu.output("db") == "10.2.0.10"
     tofu.run("destroy -auto-approve")
-    assert [found["meta"]["name"] for found in volumes()] == ["db-data", "db-logs", "db1-data"]
+    assert [found["meta"]["name"] for found in volumes()] == ["db-data", "db-logs"]
     assert pvc("vm list")["vms"] == pvc("network list")["networks"] == []
 
 
@@ -360,3 +362,32 @@ def test_a_destroy_keeps_a_disk_that_gets_a_volume_or_is_ignored(start_cluster):
     tofu.run("destroy -auto-approve")
     assert pvc("vm list")["vms"] == []
     assert [volume(f"info {name}")["status"]["phase"] for name in ("a-root", "b-root")] == ["VOLUME_PHASE_READY"] * 2
+
+
+def test_no_vm_is_destroyed_for_a_successor_that_cannot_get_its_disks(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + """
+        resource "terraform_data" "release" {}
+        resource "pvc_vm" "a" {
+          name    = "a"
+          vcpus   = 1
+          memory  = "32M"
+          running = false
+          meta    = { release = terraform_data.release.id }
+          disks   = { root = { size = "4M", delete_with_vm = true }, data = { size = "2M" } }
+        }""")
+    tofu.apply()
+    data = volume("info a-data")["meta"]["uid"]
+    for changed in ['size = "6M"', 'size = "2M", pool = "second"']:
+        tofu.edit('size = "2M"', changed)
+        tofu.refuses("plan -replace=pvc_vm.a", "a replacement neither enlarges nor moves it")
+        # A value is unknown in this plan.
+        tofu.refuses("plan -replace=pvc_vm.a -replace=terraform_data.release", "a replacement neither enlarges nor moves it")
+        tofu.edit(changed, 'size = "2M"')
+
+    volume("rename a-data ledger")
+    tofu.refuses("plan -replace=pvc_vm.a", "in place of volume ledger")
+    tofu.edit('size = "2M"', 'volume = "ledger"')
+    tofu.apply("-replace=pvc_vm.a")
+    assert [disk["volume"] for disk in spec("a")["disks"]] == ["a-root", "ledger"]
+    assert volume("info ledger")["meta"]["uid"] == data
