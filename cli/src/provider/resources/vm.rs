@@ -139,7 +139,6 @@ async fn preview(api: &Api, change: &mut Change) -> Result<(), Failure> {
 async fn plan_replacement(api: &Api, change: &mut Change) -> Result<(), Failure> {
     let vm = present(api, &change.prior).await?;
     let deleted = vm_devices::own_volumes(api, &vm, &change.prior).await?.deleted;
-    vm_devices::refuse_impossible_copies(api, change, &deleted).await?;
     if !deleted.is_empty() {
         let summary = format!("the replacement of vm/{} deletes {}", name(&vm), listed(deleted.iter()));
         change.diagnostics.push(Diagnostic::warning(summary, "A disk without delete_with_vm stays."));
@@ -147,14 +146,19 @@ async fn plan_replacement(api: &Api, change: &mut Change) -> Result<(), Failure>
     Ok(())
 }
 
-/// A replacement by `-replace` or a taint looks like a creation, except that the VM exists.
+/// Every replacement is planned as a creation too, one by `-replace` or a taint only so. The sign is that the VM exists.
 async fn plan_creation(api: &Api, change: &Change) -> Result<(), Failure> {
-    check_form(api, change).await?;
+    if change.is_known {
+        check_form(api, change).await?;
+    }
     // Of a tainted VM, the provider does not get the state.
     let old = if change.before.is_null() { &change.planned } else { &change.before };
+    if text(&old["name"]).is_empty() {
+        return Ok(());
+    }
     let Some(vm) = find(api, old).await? else { return Ok(()) };
     let deleted = vm_devices::own_volumes(api, &vm, old).await?.deleted;
-    vm_devices::refuse_impossible_copies(api, change, &deleted).await
+    vm_devices::refuse_impossible_disks(api, change, &deleted).await
 }
 
 /// Asks the cluster whether such a VM can ever be valid. It has another name, because a VM that it replaces still exists.
@@ -340,8 +344,8 @@ impl Resource for Vms {
             vm_devices::refuse_losing_volumes(change)?;
             return match api {
                 Some(api) if change.is_update() => plan_replacement(api, change).await,
-                Some(api) if change.is_known => plan_creation(api, change).await,
-                _ => Ok(()),
+                Some(api) => plan_creation(api, change).await,
+                None => Ok(()),
             };
         }
         let stays_on = should_run(&change.prior) && should_run(&change.planned);

@@ -150,31 +150,51 @@ pub(super) fn refuse_losing_volumes(change: &Change) -> Result<(), Failure> {
     Ok(())
 }
 
-/// For a VM that takes the place of another one, whose volumes in `deleted` go first.
-pub(super) async fn refuse_impossible_copies(
+/// For a new VM that takes the place of another one, whose volumes in `deleted` go first. The cluster would refuse it only after that.
+pub(super) async fn refuse_impossible_disks(
     api: &Api,
     change: &Change,
     deleted: &[String],
 ) -> Result<(), Failure> {
-    let refuse = |detail: String| Failure::usage(format!("vm/{}", text(&change.planned["name"])), detail);
+    let name = text(&change.planned["name"]);
+    let refuse = |detail: String| Failure::usage(format!("vm/{name}"), detail);
     for (key, disk) in entries(&change.planned["disks"]) {
         let image = text(&disk["image"]);
-        if image.is_empty() {
-            continue;
-        }
-        if api.get(GetVolumeRequest { name: image.to_owned(), consistency: 0 }).await?.is_none() {
+        if !image.is_empty()
+            && api.get(GetVolumeRequest { name: image.to_owned(), consistency: 0 }).await?.is_none()
+        {
             return Err(refuse(format!(
                 "it would be deleted for a copy of image {image}, which does not exist"
             ))
             .help("if the image is new, apply it first: -target=pvc_image.NAME"));
         }
-        let volume = volume_name(&change.planned, key, disk);
-        let found = api.get(GetVolumeRequest { name: volume.clone(), consistency: 0 }).await?;
-        if found.is_some() && !deleted.contains(&volume) {
+        let wanted = volume_name(&change.planned, key, disk);
+        if name.is_empty() || deleted.contains(&wanted) {
+            continue;
+        }
+        let is_copy = !disk["image"].is_null();
+        // After a rename or an import, a key's volume does not have the name that a new VM gives it.
+        let had = text(&change.before["disks"][key]["volume"]);
+        let stays_behind = !had.is_empty() && had != wanted && deleted.iter().all(|gone| gone != had);
+        let is_successor = change.before["name"] == change.planned["name"];
+        if is_successor && stays_behind && is_unknown(&disk["volume"]) && !is_copy {
+            return Err(refuse(format!("its replacement would get {wanted} in place of volume {had}"))
+                .help(format!("give disk {key} volume = \"{had}\"")));
+        }
+        let Some(found) = api.get(GetVolumeRequest { name: wanted.clone(), consistency: 0 }).await? else {
+            continue;
+        };
+        if is_copy {
             return Err(refuse(format!(
-                "volume {volume} stays, so disk {key} can't be a new copy of {image}"
+                "volume {wanted} stays, so disk {key} can't be a new copy of an image"
             ))
             .help("take its image out, or give the disk another key, or apply delete_with_vm = true first"));
+        }
+        if volume::needs_change(&found, disk)? {
+            return Err(refuse(format!(
+                "volume {wanted} stays, and a replacement neither enlarges nor moves it"
+            ))
+            .help("apply its size and pool first, without the change that replaces the VM"));
         }
     }
     Ok(())

@@ -51,6 +51,15 @@ pub(super) fn refuse_shrinking(volume: &str, prior: &Value, planned: &Value) -> 
     }
 }
 
+/// Whether the volume is smaller than the disk asks, or in another pool.
+pub(super) fn needs_change(volume: &Volume, disk: &Value) -> Result<bool, Failure> {
+    let spec = volume.spec.clone().unwrap_or_default();
+    let present_bytes = spec.size_bytes.max(volume.status.as_ref().map_or(0, |status| status.size_bytes));
+    let pool = text(&disk["pool"]);
+    let moves = !pool.is_empty() && !pool.eq_ignore_ascii_case(&spec.pool);
+    Ok(moves || size_bytes(disk)?.is_some_and(|wanted_bytes| wanted_bytes > present_bytes))
+}
+
 pub(super) async fn grow_and_move(api: &Api, name: &str, planned: &Value) -> Result<(), Failure> {
     let name = name.to_owned();
     let spec =
