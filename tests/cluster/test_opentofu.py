@@ -391,3 +391,26 @@ def test_no_vm_is_destroyed_for_a_successor_that_cannot_get_its_disks(start_clus
     tofu.apply("-replace=pvc_vm.a")
     assert [disk["volume"] for disk in spec("a")["disks"]] == ["a-root", "ledger"]
     assert volume("info ledger")["meta"]["uid"] == data
+
+
+def test_a_destroy_respects_a_protected_volume_and_keeps_the_firmware_of_a_disk_that_stays(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + """
+        resource "pvc_vm" "a" {
+          name    = "a"
+          vcpus   = 1
+          memory  = "32M"
+          running = false
+          tpm     = true
+          disks   = { root = { size = "4M" }, scratch = { size = "2M", delete_with_vm = true } }
+        }""")
+    tofu.apply()
+    uid = pvc("vm info a")["meta"]["uid"]
+    volume("modify a-scratch --protected on")
+    tofu.refuses("destroy -auto-approve", "it is protected")
+    assert [disk["volume"] for disk in spec("a")["disks"]] == ["a-root", "a-scratch"]
+
+    volume("modify a-scratch --protected off")
+    tofu.run("destroy -auto-approve")
+    assert [found["meta"]["name"] for found in volumes()] == ["a-root"]
+    assert volume("info a-root")["status"]["firmwareOf"] == [uid]
