@@ -10,9 +10,9 @@ use pvc_proto::FieldMask;
 use pvc_proto::call::Reflected as _;
 use pvc_proto::spec_file::schema::names;
 use pvc_proto::v1::{
-    CreateVmRequest, DeleteVmRequest, Disk, GetVmRequest, GetVolumeRequest, ListVmsRequest, Nic, Power,
-    RenameVmRequest, RestartVmRequest, ShutdownVmRequest, StartVmRequest, UpdateVmRequest, Vm, VmPhase,
-    VmSpec, VolumePhase,
+    CreateVmRequest, DeleteVmRequest, DeleteVolumeRequest, Disk, GetVmRequest, GetVolumeRequest,
+    ListVmsRequest, Nic, Power, RenameVmRequest, RestartVmRequest, ShutdownVmRequest, StartVmRequest,
+    UpdateVmRequest, Vm, VmPhase, VmSpec, VolumePhase,
 };
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -279,6 +279,43 @@ async fn await_guest(api: &Api, change: &Change) -> Result<(), Failure> {
     }
 }
 
+/// Shuts the VM down and removes it. The volumes in `own.kept` stay in any case.
+async fn remove(
+    api: &Api,
+    vm: &Vm,
+    state: &Value,
+    own: &vm_devices::OwnVolumes,
+    delete_volumes: bool,
+) -> Result<(), Failure> {
+    let request = DeleteVmRequest {
+        name: name(vm),
+        delete_volumes,
+        request_id: request_id(),
+        ..DeleteVmRequest::default()
+    };
+    let saves_volumes = delete_volumes && !own.kept.is_empty();
+    // The cluster names all other obstacles first, so the VM is changed only if it will be removed.
+    if !saves_volumes || vm.spec.as_ref().is_some_and(|spec| spec.protected) {
+        match api.run(request.clone()).await {
+            Err(refusal) if refusal.rule == MUST_BE_OFF => {}
+            removed => return removed,
+        }
+    }
+    set_power(api, vm, false).await?;
+    // Others may have added a disk during the shutdown.
+    let remove_disks = vm_devices::own_volumes(api, &present(api, state).await?, state).await?.kept;
+    if delete_volumes && !remove_disks.is_empty() {
+        api.call(UpdateVmRequest {
+            name: name(vm),
+            remove_disks,
+            request_id: request_id(),
+            ..UpdateVmRequest::default()
+        })
+        .await?;
+    }
+    api.run(request).await
+}
+
 #[tonic::async_trait(?Send)]
 impl Resource for Vms {
     fn attributes(&self) -> Vec<Attribute> {
@@ -418,32 +455,21 @@ impl Resource for Vms {
     async fn delete(&self, api: &Api, state: &Value) -> Result<(), Failure> {
         let Some(vm) = find(api, state).await? else { return Ok(()) };
         let own = vm_devices::own_volumes(api, &vm, state).await?;
-        let request = DeleteVmRequest {
-            name: name(&vm),
-            delete_volumes: !own.deleted.is_empty() || own.kept.is_empty(),
-            request_id: request_id(),
-            ..DeleteVmRequest::default()
-        };
-        let saves_volumes = request.delete_volumes && !own.kept.is_empty();
-        // The cluster names all other obstacles first, so the VM is changed only if it will be removed.
-        if !saves_volumes || vm.spec.as_ref().is_some_and(|spec| spec.protected) {
-            match api.run(request.clone()).await {
-                Err(refusal) if refusal.rule == MUST_BE_OFF => {}
-                removed => return removed,
+        // The cluster would refuse only after the VM was shut down and has lost its other disks.
+        if let Some(volume) = own.protected.first() {
+            return Err(Failure::usage(format!("volume/{volume}"), "it is protected")
+                .rule("not-protected")
+                .help(format!("pvc storage volume modify {volume} --protected off")));
+        }
+        // With its volumes, a VM loses the state of its TPM. A first disk that stays may be encrypted with that.
+        let first = vm.spec.iter().flat_map(|spec| &spec.disks).find(|disk| !disk.cdrom);
+        let delete_volumes = first.is_none_or(|disk| own.deleted.contains(&disk.volume));
+        remove(api, &vm, state, &own, delete_volumes).await?;
+        if !delete_volumes {
+            for name in own.deleted {
+                api.run(DeleteVolumeRequest { name, expected_revision: 0, request_id: request_id() }).await?;
             }
         }
-        set_power(api, &vm, false).await?;
-        // Others may have added a disk during the shutdown.
-        let remove_disks = vm_devices::own_volumes(api, &present(api, state).await?, state).await?.kept;
-        if request.delete_volumes && !remove_disks.is_empty() {
-            api.call(UpdateVmRequest {
-                name: name(&vm),
-                remove_disks,
-                request_id: request_id(),
-                ..UpdateVmRequest::default()
-            })
-            .await?;
-        }
-        api.run(request).await
+        Ok(())
     }
 }

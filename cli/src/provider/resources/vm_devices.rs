@@ -116,14 +116,19 @@ pub(super) async fn shown_disks(api: &Api, vm: &Vm, state: &Value) -> Result<Val
 pub(super) struct OwnVolumes {
     pub deleted: Vec<String>,
     pub kept: Vec<String>,
+    /// Those of `deleted` that the cluster would refuse to delete.
+    pub protected: Vec<String>,
 }
 
 pub(super) async fn own_volumes(api: &Api, vm: &Vm, state: &Value) -> Result<OwnVolumes, Failure> {
     let mut own = OwnVolumes::default();
     for Keyed { key, device } in keyed_disks(vm, state) {
         let volume = api.get(GetVolumeRequest { name: device.volume.clone(), consistency: 0 }).await?;
-        if volume.is_some_and(|volume| volume.goes_with_vm) {
+        if let Some(volume) = volume.filter(|volume| volume.goes_with_vm) {
             let is_deleted = state["disks"][&key][DELETE_WITH_VM] == true;
+            if is_deleted && volume.spec.is_some_and(|spec| spec.protected) {
+                own.protected.push(device.volume.clone());
+            }
             let place = if is_deleted { &mut own.deleted } else { &mut own.kept };
             place.push(device.volume);
         }
