@@ -30,3 +30,19 @@ pub(super) fn shown(message: &impl Reflected, more: Value) -> Value {
     }
     object
 }
+
+#[cfg(test)]
+mod tests {
+    use pvc_proto::v1::VmSpec;
+    use serde_json::json;
+
+    use super::*;
+    use crate::provider::value::unknown;
+
+    #[test]
+    fn a_map_may_have_a_value_that_waits_for_the_apply() {
+        let planned = json!({"meta": {"team": "web", "release": unknown()}});
+        let spec: VmSpec = message(&planned, &[]).unwrap();
+        assert_eq!(spec.meta.len(), 1);
+    }
+}
