@@ -21,11 +21,15 @@ pub(super) fn is_wholly_known(value: &Value) -> bool {
     known(value) == *value
 }
 
-/// With null for what is unknown. A list leaves that out.
+/// With null for what is unknown. A list or a map leaves that out.
 pub(super) fn known(value: &Value) -> Value {
     match value {
         Value::Array(items) => items.iter().filter(|item| !is_unknown(item)).map(known).collect(),
-        Value::Object(entries) => entries.iter().map(|(key, entry)| (key.clone(), known(entry))).collect(),
+        Value::Object(entries) => entries
+            .iter()
+            .filter(|(_, entry)| !is_unknown(entry))
+            .map(|(key, entry)| (key.clone(), known(entry)))
+            .collect(),
         _ if is_unknown(value) => Value::Null,
         _ => value.clone(),
     }
