@@ -16,6 +16,10 @@ fn live_copies(c: &Cluster) -> [Command; 3] {
     [clone, ExportVm { name: name("a") }, take_snapshot()]
 }
 
+fn planned_backup() -> Command {
+    BackupCommand::BackUpVm { name: name("a"), repository: name("vault"), plan: Some(name("nightly")) }.into()
+}
+
 fn reading(c: &mut Cluster, backup: Command) -> Name {
     let task = begin(c, backup);
     assert_eq!(settle(c, &task).0, Running);
@@ -44,14 +48,22 @@ fn a_copy_of_a_running_vm_cancels_a_plans_backup_and_is_named() {
     let titles = ["the cloning to VM twin", "the export of VM a", "the snapshot of VM a"];
     for (copy, title) in live_copies(&with_plan()).into_iter().zip(titles) {
         let mut c = with_plan();
-        let planned = BackupCommand::BackUpVm {
-            name: name("a"),
-            repository: name("vault"),
-            plan: Some(name("nightly")),
-        };
-        let backup = reading(&mut c, planned.into());
+        let backup = reading(&mut c, planned_backup());
         c.ok(copy);
         assert_interrupted(&mut c, &backup, title);
+    }
+}
+
+#[test]
+fn frequent_snapshots_do_not_cancel_every_attempt_of_a_plan() {
+    let mut c = with_plan();
+    for (snapshot, expected) in [("first", Cancelled), ("second", Cancelled), ("third", Running)] {
+        let backup = reading(&mut c, planned_backup());
+        let snapshot = name(snapshot);
+        let take = CreateVmSnapshot { vm: name("a"), snapshot, memory: false, description: String::new() };
+        let task = begin(&mut c, take);
+        settle(&mut c, &task);
+        assert_eq!(settle(&mut c, &backup).0, expected);
     }
 }
 
