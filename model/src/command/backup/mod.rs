@@ -13,6 +13,7 @@ mod settings;
 mod test;
 
 pub use create::backed_up;
+pub(super) use create::take_view;
 pub use fallback::is_discarded;
 pub use rehearsal::stand_in;
 pub use restore::RestoredVm;

@@ -9,7 +9,7 @@ use super::volume_checks::{
 };
 use super::worker::give_worker;
 use crate::change::{Changes, Collection};
-use crate::claim::{Mode, Rank, VmPart};
+use crate::command::backup::take_view;
 use crate::command::draft::Draft;
 use crate::context::Context;
 use crate::feature;
@@ -134,7 +134,7 @@ pub(in crate::command) fn request_all(
             && !draft.world.keeps_bases(&volume.spec.pool)
         {
             let by = draft.world.task(task)?.label();
-            draft.take(Rank::User, &[Mode::Exclusive.vm(vm, VmPart::View)], &by)?;
+            take_view(draft, vm, &by)?;
         }
         volume.status.task = Some(task.clone());
         give_worker(&draft.world, &mut volume);
