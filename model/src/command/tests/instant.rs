@@ -15,6 +15,7 @@ use crate::pool::{Pool, PoolKind, PoolSpec};
 use crate::task::TaskState::{Cancelled, Failed, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{ObservedPhase, VmSpec};
+use crate::volume::VolumePhase;
 use crate::{Command, Name};
 
 fn restored(volume: &str) -> RestoredVm {
@@ -23,6 +24,14 @@ fn restored(volume: &str) -> RestoredVm {
 
 /// Returns when the VM runs.
 fn boot(c: &mut Cluster, vm: &str, volume: &str, boot: Boot) -> Name {
+    let task = restore_disks(c, vm, volume, "shared", boot);
+    c.ok(end(&task, BackupOutcome::Done(String::new())));
+    c.sees(vm, ObservedPhase::Running);
+    task
+}
+
+/// Returns before the firmware state is written.
+fn restore_disks(c: &mut Cluster, vm: &str, volume: &str, pool: &str, boot: Boot) -> Name {
     let replaces = c.world.vms.contains_key(&name(vm));
     let target = if replaces {
         RestoreTarget::InPlace(restored(volume))
@@ -32,9 +41,9 @@ fn boot(c: &mut Cluster, vm: &str, volume: &str, boot: Boot) -> Name {
     let disks = vec![RestoredDisk {
         index: 0,
         volume: name(volume),
-        pool: name("shared"),
+        pool: name(pool),
         size_bytes: MIB,
-        is_overlay: true,
+        is_overlay: boot != Boot::No,
         protected: false,
     }];
     let plan = RestorePlan {
@@ -50,8 +59,6 @@ fn boot(c: &mut Cluster, vm: &str, volume: &str, boot: Boot) -> Name {
     let task = begin(c, BackupCommand::Restore(Box::new(plan)).into());
     settle(c, &task);
     c.ok(BackupCommand::Replace { task: task.clone(), vm: Box::new(restored(volume)) }.into());
-    c.ok(end(&task, BackupOutcome::Done(String::new())));
-    c.sees(vm, ObservedPhase::Running);
     task
 }
 
@@ -124,6 +131,23 @@ fn a_second_instant_restore_leaves_nothing_of_the_first() {
     report(&mut c, &last, DiskMovePhase::Copying, "");
     report(&mut c, &last, DiskMovePhase::Switching, "");
     assert_eq!((settle(&mut c, &last).0, c.world.volumes.len()), (Succeeded, volumes));
+}
+
+#[test]
+fn the_old_disk_does_not_take_the_firmware_state_that_has_returned_to_its_pool() {
+    let mut c = with_repository();
+    let old = c.world.volumes[&name("root")].meta.uid;
+    let task = restore_disks(&mut c, "a", "root", "fast", Boot::Instant);
+    c.ok(end(&task, BackupOutcome::Done(String::new())));
+    c.sees("a", ObservedPhase::Running);
+    assert_eq!(settle(&mut c, &task).0, Succeeded);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+
+    restore_disks(&mut c, "a", "root", "shared", Boot::No);
+    assert_eq!(c.world.volumes_with_uid(old).next().unwrap().status.phase, VolumePhase::Deleting);
+    let deleting = c.world.volumes_with_firmware_of(c.vm("a").uid());
+    assert_eq!(Vec::from_iter(deleting.map(|volume| volume.spec.pool.as_str())), ["fast"]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! VMs whose disks are on one node.
 
+use super::saved_vms::begin;
 use crate::Uid;
 use crate::command::Command::{self, *};
 use crate::command::MigrationEvent::{Absent, Arrived, Failed, Ready};
@@ -147,8 +148,8 @@ fn qemu_7_gets_no_scsi_disk_with_an_io_thread() {
     c.ok(to("hv2"));
 }
 
-#[test]
-fn a_vm_knows_where_its_tpm_state_is_until_it_has_run_with_its_new_first_disk() {
+/// VM "a" has run with a TPM and a disk in "slow". Now it is off, and has the disk "new" in "fast" instead.
+fn with_replaced_first_disk(with_tpm: &VmSpec) -> Cluster {
     let mut c = Cluster::newest(&["hv1"]);
     for pool in ["fast", "slow"] {
         let nodes = [name("hv1")].into();
@@ -157,8 +158,7 @@ fn a_vm_knows_where_its_tpm_state_is_until_it_has_run_with_its_new_first_disk() 
     }
     let with_disk = |volume: &str, pool: &str| VmSpec {
         disks: vec![Disk { pool: Some(name(pool)), ..disk(volume, GIB) }],
-        raw_xml: "<domain type='kvm'><os/><devices><tpm/></devices></domain>".to_owned(),
-        ..spec()
+        ..with_tpm.clone()
     };
     c.ok(CreateVm { name: name("a"), spec: with_disk("old", "slow") });
     c.work_volumes();
@@ -168,6 +168,22 @@ fn a_vm_knows_where_its_tpm_state_is_until_it_has_run_with_its_new_first_disk() 
     let patch = SpecPatch { spec: Some(with_disk("new", "fast")), ..SpecPatch::default() };
     c.ok(UpdateVm { name: name("a"), patch: Box::new(patch), expected_revision: 0 });
     c.work_volumes();
+    c
+}
+
+#[test]
+fn a_cancelled_move_leaves_the_tpm_state_that_was_in_its_target_before() {
+    let mut c = with_replaced_first_disk(&VmSpec { tpm: true, ..spec() });
+    let task = begin(&mut c, MoveVolume { name: name("new"), pool: name("slow"), expected_revision: 0 });
+    c.ok(CancelTask { name: task.clone() });
+    assert!(c.world.tasks[&task].is_over());
+    assert_eq!(c.world.volumes_with_firmware_of(c.vm("a").uid()).count(), 0);
+}
+
+#[test]
+fn a_vm_knows_where_its_tpm_state_is_until_it_has_run_with_its_new_first_disk() {
+    let raw_xml = "<domain type='kvm'><os/><devices><tpm/></devices></domain>".to_owned();
+    let mut c = with_replaced_first_disk(&VmSpec { raw_xml, ..spec() });
     let places = Vec::from_iter(c.vm("a").former_tpm_places.iter().map(ToString::to_string));
     assert_eq!(places, ["pool slow on hv1"]);
 
