@@ -75,6 +75,7 @@ pub(super) fn exchange(
         let mut restored = Volume::clone(new);
         (restored.meta.name, restored.status.task) = (name.clone(), None);
         draft.delete(Collection::Volumes, &new.meta.name);
+        let mut unwanted = None;
         if let Some(replaced) = world.volumes.get(name) {
             if replaced.status.task.as_ref() != Some(&task.meta.name) {
                 refuse_taken(&world, name)?;
@@ -103,7 +104,7 @@ pub(super) fn exchange(
                     refuse_taken(&draft.world, &left.meta.name)?;
                     draft.put_volume(left);
                 }
-                None => replacement::delete(draft, left),
+                None => unwanted = Some(left),
             }
         }
         for disk in vm.spec.disks.iter_mut().filter(|disk| disk.volume == *name) {
@@ -116,6 +117,9 @@ pub(super) fn exchange(
             }
         }
         draft.put_volume(restored);
+        if let Some(left) = unwanted {
+            replacement::delete(draft, left);
+        }
     }
     if let Some(id) = &mut vm.spec.generation_id {
         *id = draft.context.draw_uid();

@@ -6,7 +6,7 @@ use super::volume::{make, to_be_deleted};
 use super::worker::give_worker;
 use crate::claim::{self, Mode, VolumePart};
 use crate::command::draft::Draft;
-use crate::name::Name;
+use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
 use crate::vm::Vm;
 use crate::volume::{Volume, VolumePhase, VolumeSpec};
@@ -96,7 +96,17 @@ pub(super) fn set_pool_of_disks(draft: &mut Draft<'_>, volume: &Name, pool: &Nam
     }
 }
 
-/// Deletes a copy or old data, with the firmware state beside it.
+/// A pool has one firmware state for each VM, so what lies beside a leftover may be the VM's only one.
+fn needs_state_beside(world: &World, vm: Uid, leftover: &Volume) -> bool {
+    let Some(vm) = world.vm_by_uid(vm) else { return false };
+    let is_beside =
+        |pool: &Name, node: Option<&Name>| *pool == leftover.spec.pool && node == leftover.spec.node.as_ref();
+    let first = vm.spec.firmware_disk().and_then(|disk| world.volumes.get(&disk.volume));
+    first.is_some_and(|first| is_beside(&first.spec.pool, first.spec.node.as_ref()))
+        || vm.former_tpm_places.iter().any(|place| is_beside(&place.pool, place.node.as_ref()))
+}
+
+/// Deletes a copy or old data, with the firmware state beside it. Its successor must be stored before.
 pub(in crate::command) fn delete(draft: &mut Draft<'_>, old: Volume) {
     let replaced = old.status.overlay.as_ref().and_then(|overlay| overlay.replaced);
     let replaced = replaced.and_then(|uid| draft.world.volumes_with_uid(uid).next().cloned());
@@ -114,7 +124,8 @@ pub(in crate::command) fn delete(draft: &mut Draft<'_>, old: Volume) {
         delete(draft, Volume::clone(&replaced));
     }
     let mut volume = to_be_deleted(&draft.world, &old);
-    volume.status.firmware_of = old.status.firmware_of;
+    volume.status.firmware_of.clone_from(&old.status.firmware_of);
+    volume.status.firmware_of.retain(|vm| !needs_state_beside(&draft.world, *vm, &old));
     volume.status.task = None;
     give_worker(&draft.world, &mut volume);
     draft.put_volume(volume);
