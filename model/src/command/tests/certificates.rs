@@ -196,6 +196,18 @@ fn what_a_token_has_made_is_revoked_after_the_token_has_ended() {
 }
 
 #[test]
+fn what_a_revoked_token_has_made_still_names_it() {
+    let mut cluster = Cluster::newest(&["hv1"]);
+    cluster.ok_by("admin/alice", admin_token("first", 0));
+    cluster.ok_by("token/first", admin_token("leaked", 0));
+    cluster.ok_by("token/leaked", admin_token("backup", 0));
+    cluster.ok(RevokeToken { name: name("leaked") });
+    assert_eq!(cluster.world.tokens[&name("backup")].created_by, "token/first via token/leaked");
+    cluster.ok(RevokeToken { name: name("first") });
+    assert_eq!(cluster.world.tokens[&name("backup")].created_by, "admin/alice via token/leaked");
+}
+
+#[test]
 fn what_was_made_while_a_revoked_certificate_was_valid_is_revoked_too() {
     let mut cluster = Cluster::newest(&["hv1"]);
     let issued = cluster.now;
