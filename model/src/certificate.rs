@@ -113,7 +113,7 @@ impl World {
         let mut made: BTreeMap<&Name, &Arc<Token>> = BTreeMap::new();
         while let Some(maker) = makers.pop() {
             for (name, token) in &self.tokens {
-                let counts = token.created_by == maker.actor && maker.during.contains(&token.meta.created);
+                let counts = token.creator() == maker.actor && maker.during.contains(&token.meta.created);
                 if counts && made.insert(name, token).is_none() {
                     makers.extend(Maker::of(token));
                 }

@@ -7,6 +7,9 @@ use crate::name::Name;
 use crate::role::Role;
 use crate::time::Timestamp;
 
+/// In `Token::created_by`, before the name of a deleted token.
+const VIA: &str = " via token/";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenKind {
     Api {
@@ -60,6 +63,7 @@ pub struct Token {
     pub meta: Meta,
     pub kind: TokenKind,
     pub expires: Timestamp,
+    /// "admin/alice via token/ci": by that token of hers, which was deleted since.
     pub created_by: String,
     pub description: String,
     /// SHA-256 of the secret, in hex.
@@ -67,6 +71,17 @@ pub struct Token {
 }
 
 impl Token {
+    /// For whom it counts as created.
+    pub(crate) fn creator(&self) -> &str {
+        self.created_by.split_once(VIA).map_or(self.created_by.as_str(), |(creator, _)| creator)
+    }
+
+    /// After its creator, the token `deleted`, has gone. That one may have leaked, so users must still see what it has created.
+    pub(crate) fn passed_on(&self, deleted: &Token) -> Token {
+        let used = self.created_by.split_once(VIA).map_or(deleted.meta.name.as_str(), |(_, used)| used);
+        Token { created_by: format!("{}{VIA}{used}", deleted.creator()), ..self.clone() }
+    }
+
     /// Whether this is a join token for one host, which is known by its key.
     pub fn is_for_key(&self, key: &str) -> bool {
         matches!(&self.kind, TokenKind::Join { key_hash: Some(only), .. } if only == key)

@@ -164,9 +164,9 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) {
     draft.delete(Collection::Tokens, name);
     let actor = format!("token/{name}");
     let tokens = draft.world.tokens.values();
-    let made = tokens.filter(|made| made.created_by == actor && made.meta.created >= token.meta.created);
+    let made = tokens.filter(|made| made.creator() == actor && made.meta.created >= token.meta.created);
     for made in Vec::from_iter(made.cloned()) {
-        draft.put(Object::Token(Token { created_by: token.created_by.clone(), ..Token::clone(&made) }));
+        draft.put(Object::Token(made.passed_on(&token)));
     }
 }
 
