@@ -151,6 +151,19 @@ fn the_only_monitor_does_not_reboot_under_running_vms() {
 }
 
 #[test]
+fn no_host_with_osds_reboots_while_the_monitors_do_not_answer() {
+    let may_reboot = |cluster: &Cluster| {
+        let node = &cluster.world.nodes[&name("hv3")];
+        crate::upgrade::obstacle(&cluster.world, &crate::upgrade::Sight::default(), node, true).is_none()
+    };
+    let mut cluster = Cluster::newest(&["hv1", "hv2", "hv3"]);
+    run_a_vm_in_ceph(&mut cluster);
+    assert!(may_reboot(&cluster));
+    super::incidents::raise(&mut cluster, "ceph.unreachable", "storage/ceph");
+    assert!(!may_reboot(&cluster));
+}
+
+#[test]
 fn an_upgrade_reboots_no_monitor_while_another_one_is_down() {
     let mut site = super::upgrading::Site::new();
     run_a_vm_in_ceph(&mut site.c);

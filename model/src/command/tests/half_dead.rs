@@ -1,12 +1,13 @@
 //! Hosts that answer, but refuse starts or have blocked VMs.
 
 use crate::bmc::Bmc;
+use crate::ceph::OsdHosts;
 use crate::change::Object;
 use crate::command::Command::*;
 use crate::command::{ClusterPatch, MigrationEvent, VmReport};
 use crate::fence::{Blocker, ProofKind, is_forced};
 use crate::hang::{self, Hang, NoRemedy, Remedy};
-use crate::node::Node;
+use crate::node::{Node, NodeRole};
 use crate::phase::{VmPhase, vm_phase};
 use crate::storage::PoolState;
 use crate::task::TaskState;
@@ -82,6 +83,22 @@ fn a_vm_that_is_blocked_in_ceph_restarts_elsewhere_once_it_has_ended() {
     assert!(cluster.vm("a").should_run() && !cluster.vm("a").placed_on(&name("hv2")));
     assert_eq!(cluster.vm("a").restart_count(), 1);
     assert!(hv2(&cluster).status.fence.is_none() && cluster.vm("b").task.is_none());
+}
+
+#[test]
+fn no_fence_for_a_blocked_vm_takes_the_quorum_from_cephs_monitors() {
+    let mut cluster = hung("vms");
+    cluster.ok(NoteOsdHosts(OsdHosts { all: NODES.map(name).into(), needed: [].into() }));
+    recover(&mut cluster, Remedy::Restart);
+    assert_eq!(remedy(&cluster), Ok(Remedy::Fence));
+    let mut standby = hv2(&cluster).clone();
+    standby.spec.role = NodeRole::Coordinator;
+    standby.spec.standby = true;
+    standby.status.member_id = 77;
+    cluster.put(Object::Node(standby));
+    assert_eq!(remedy(&cluster), Err(NoRemedy::NeededByCeph));
+    super::incidents::raise(&mut cluster, "ceph.unreachable", "storage/ceph");
+    assert_eq!(remedy(&cluster), Ok(Remedy::Fence), "the leader may be the one that has lost Ceph");
 }
 
 #[test]

@@ -154,6 +154,9 @@ fn the_only_monitor_gets_no_layout_under_running_vms() {
     site.c.ok(NetworkChange(ApplyLayout { layout: layout(), nodes: [name("hv1")].into() }));
     site.second();
     assert!(site.task().message.contains("Ceph's monitors"), "{}", site.task().message);
+    super::incidents::raise(&mut site.c, "ceph.unreachable", "storage/ceph");
+    site.second();
+    assert!(!site.task().message.contains("Ceph's monitors"), "the layout may be their repair");
 }
 
 #[test]
