@@ -176,6 +176,11 @@ pub fn monitor_subject(node: &Name) -> String {
     format!("node/{node}/monitor")
 }
 
+/// Whether the leader gets no answer from the monitors. Then no fault names those that are down.
+pub fn is_unreachable(world: &World) -> bool {
+    world.faults.keys().any(|name| name.as_str() == "ceph.unreachable")
+}
+
 /// A running VM whose disks would block while the node's host is away, because the other monitors are no majority. Without a
 /// quorum, nobody marks the host's OSDs as down.
 pub fn vm_blocked_without<'w>(world: &'w World, node: &Name) -> Option<&'w Vm> {
@@ -186,7 +191,7 @@ pub fn vm_blocked_without<'w>(world: &'w World, node: &Name) -> Option<&'w Vm> {
         let is_down = world.faults.values().any(|fault| fault.affected.contains_key(&monitor));
         other.meta.name != *node && other.is_reachable() && !is_down
     };
-    if monitors().filter(|other| stays(other)).count() * 2 > monitors().count() {
+    if !is_unreachable(world) && monitors().filter(|other| stays(other)).count() * 2 > monitors().count() {
         return None;
     }
     let is_in_ceph =

@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::ceph::{is_unreachable, vm_blocked_without};
 use crate::fault::{self, Severity};
 use crate::feature;
 use crate::fence::{self, FencePhase};
@@ -67,7 +68,7 @@ pub enum NoRemedy {
     Blocker(fence::Blocker),
     #[error("its node must be fenced, but node {0} is away")]
     NodeAway(Name),
-    #[error("its node must be fenced, but Ceph needs its disks")]
+    #[error("its node must be fenced, but Ceph needs that host")]
     NeededByCeph,
     #[error("its node must be fenced, but vm/{0} can't leave it")]
     Unmovable(Name),
@@ -194,7 +195,10 @@ fn check_fence(
     if let Some(other) = world.nodes.values().find(|other| other.meta.name != *name && is_away(other)) {
         return Err(NoRemedy::NodeAway(other.meta.name.clone()));
     }
-    if world.ceph().is_some_and(|ceph| ceph.hosts.needed.contains(name)) {
+    // Only a BMC ends its monitor. A leader that does not reach Ceph knows nothing about the others.
+    let ends_quorum =
+        node.spec.bmc.is_some() && !is_unreachable(world) && vm_blocked_without(world, name).is_some();
+    if ends_quorum || world.ceph().is_some_and(|ceph| ceph.hosts.needed.contains(name)) {
         return Err(NoRemedy::NeededByCeph);
     }
     let blocked_since = remedies.iter().filter_map(|(vm, _)| stalled_since(world, vm)).min();

@@ -234,8 +234,9 @@ fn choose(draft: &mut Draft<'_>, change: &mut NetworkChange, sight: &Sight) -> S
     let (world, now) = (draft.world.clone(), draft.context.now);
     let Some(&node) = in_order(&world, sight, change.waiting.iter()).first() else { return String::new() };
     let name = &node.meta.name;
-    // A replaced host needs its layout before its OSDs can return.
-    let of_ceph = || monitor_obstacle(&world, name).filter(|_| !node.status.layout_due);
+    // A replaced host needs its layout before its OSDs can return, and monitors that do not answer may need one too.
+    let may_repair = node.status.layout_due || crate::ceph::is_unreachable(&world);
+    let of_ceph = || monitor_obstacle(&world, name).filter(|_| !may_repair);
     // The host may be cut off, and its daemon is stopped, until the layout works.
     let of_quorums = guard_obstacle(&world, sight, name)
         .or_else(of_ceph)
