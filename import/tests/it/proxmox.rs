@@ -257,6 +257,18 @@ fn a_map_that_is_older_than_a_move_of_the_disk_is_refused() {
 }
 
 #[test]
+fn the_file_that_a_moved_disk_has_left_behind_is_refused() {
+    let moved_from =
+        |volume: &str| example().edit("unused0: ceph:vm-7-disk-3", &format!("unused0: {volume}"));
+    let moved = moved_from("local:7/vm-7-disk-1.qcow2");
+    moved.plan();
+    let outdated = moved.without("vm-7-disk-1.raw").file("vm-7-disk-1.qcow2", MIB);
+    outdated.is_refused("vm-7-disk-1.qcow2, which is taken for scsi1, is also the name of an unused volume");
+    outdated.with(|request| request.ahead = true).plan();
+    moved_from("local:7/vm-7-disk-9.raw").is_refused("which is taken for efidisk0");
+}
+
+#[test]
 fn a_map_may_name_variables_that_are_of_no_use() {
     let old = example().edit(",efitype=4m", "").file("efidisk0/vars", MIB).given("efidisk0", "efidisk0/vars");
     reports(&old.plan(), Dropped, &["UEFI variables"]);
