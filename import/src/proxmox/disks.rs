@@ -20,8 +20,8 @@ pub struct Volumes<'a> {
     dumped: Vec<&'a str>,
     /// Of all drives. Each storage has names of its own, so two may be equal.
     stems: Vec<&'a str>,
-    /// The same of the volumes that are no longer attached.
-    unused_stems: Vec<&'a str>,
+    /// The volumes that are no longer attached.
+    unused: Vec<&'a str>,
 }
 
 /// "vm-104-disk-0.qcow2" of "local:104/vm-104-disk-0.qcow2".
@@ -49,28 +49,42 @@ impl<'a> Volumes<'a> {
     pub fn of(lines: &[&'a str], files: &'a Files<'a>) -> Self {
         let dumped =
             lines.iter().filter_map(|line| line.strip_prefix(DUMPED)?.strip_prefix("map:")).collect();
-        let stems_of = |words: &[&str]| {
+        let volumes_of = |words: &[&str]| -> Vec<&'a str> {
             let volume = |line: &&'a str| {
                 let (key, options) = line.split_once(':')?;
                 let word = key.trim().trim_end_matches(|c: char| c.is_ascii_digit()).to_lowercase();
                 words.contains(&word.as_str()).then_some(())?;
                 options.split(',').find(|option| option.contains(':'))
             };
-            lines.iter().filter_map(volume).map(stem_of).collect()
+            lines.iter().filter_map(volume).collect()
         };
-        let stems = stems_of(&["ide", "sata", "scsi", "virtio", "efidisk", "tpmstate"]);
-        Volumes { files, dumped, stems, unused_stems: stems_of(&["unused"]) }
+        let attached = volumes_of(&["ide", "sata", "scsi", "virtio", "efidisk", "tpmstate"]);
+        let stems = attached.into_iter().map(stem_of).collect();
+        Volumes { files, dumped, stems, unused: volumes_of(&["unused"]) }
     }
 
     /// A map is written days before, and a disk that has moved since leaves its old volume behind.
     pub fn refuse_other_volume(&self, drive: &str, volume: &str, report: &mut Report) {
         let given = self.files.image(drive).or_else(|| Some(self.files.given(drive)?.name));
-        let Some(stem) = given.map(stem_of).filter(|_| !self.files.is_ahead) else { return };
-        if is_volume_name(stem) && stem != stem_of(volume) {
-            let detail = format!("{drive} is {volume}, but {stem} is given for it");
-            report.obstacle("disk-current", detail, "correct --disk or the map, or rename the file");
-        } else if self.unused_stems.contains(&stem) {
-            let detail = format!("{stem}, which is given for {drive}, is also the name of an unused volume");
+        let namesake = match given.map(stem_of) {
+            _ if self.files.is_ahead => None,
+            Some(stem) if is_volume_name(stem) && stem != stem_of(volume) => {
+                let detail = format!("{drive} is {volume}, but {stem} is given for it");
+                report.obstacle("disk-current", detail, "correct --disk or the map, or rename the file");
+                None
+            }
+            Some(stem) => self.unused.iter().copied().map(stem_of).find(|unused| *unused == stem),
+            None => {
+                let beside = self.file(drive, volume).and_then(|name| self.files.find(&name));
+                self.unused
+                    .iter()
+                    .copied()
+                    .map(name_of)
+                    .find(|unused| beside.is_some_and(|file| file.name == *unused))
+            }
+        };
+        if let Some(name) = namesake {
+            let detail = format!("{name}, which is taken for {drive}, is also the name of an unused volume");
             let help =
                 format!("make sure that it is {volume}, and remove the unused one from the configuration");
             report.obstacle("disk-current", detail, help);
