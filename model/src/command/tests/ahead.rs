@@ -218,6 +218,22 @@ fn a_continued_import_takes_new_settings_but_no_other_image() {
 }
 
 #[test]
+fn a_copy_leaves_no_tpm_state_behind_when_an_image_becomes_its_first_disk() {
+    let mut c = with_ceph();
+    let with_tpm = |run| {
+        let mut plan = plan(run, &["data"]);
+        plan.spec.tpm = true;
+        plan
+    };
+    c.ok(import(with_tpm(ImportRun::Ahead)));
+    let mut last = with_tpm(ImportRun::Final);
+    last.spec.disks.insert(0, Disk { pool: Some(name("vms")), ..disk("root", 0) });
+    last.images.push(Adoption { volume: name("root"), pool: name("vms"), image: "old".into() });
+    c.ok(import(last));
+    assert!(c.vm("b").former_tpm_places.is_empty());
+}
+
+#[test]
 fn backups_are_due_from_the_final_run_on() {
     let mut c = with_plan();
     let run = |run| import(ImportPlan { name: name("mail"), ..plan(run, &["system"]) });
