@@ -224,8 +224,9 @@ fn note_tpm_place(world: &World, old: &Vm, vm: &mut Vm) {
         |spec: &VmSpec| spec.firmware_disk().and_then(|disk| world.volumes.get(&disk.volume)).cloned();
     let place = |volume: &Volume| TpmPlace { pool: volume.spec.pool.clone(), node: volume.spec.node.clone() };
     let Some(before) = first(&old.spec) else { return };
-    // An import or a restore brings a state before the first start.
-    let is_imported = before.spec.import.is_some() || before.status.adopted.is_some();
+    // An import or a restore brings a state before the first start. A copy ahead gets it only after its last change.
+    let is_imported = (before.spec.import.is_some() || before.status.adopted.is_some())
+        && world.copied_ahead(&old.meta.name).is_none();
     let may_have_state = storage::has_tpm(old) && (old.boot_generation > 0 || is_imported);
     let former = place(&before);
     if may_have_state
