@@ -398,6 +398,41 @@ fn it_stops_where_apt_fails_and_goes_back() {
 }
 
 #[test]
+fn a_rollback_reaches_the_nodes_that_were_upgraded_one_by_one() {
+    let mut s = Site::new();
+    for node in ["hv4", "hv5", "hv2"] {
+        let sight = Box::new(s.sight(true));
+        s.c.ok(BeginUpgrade { options: plain(), nodes: [name(node)].into(), sight });
+        assert_eq!(s.run(), [node]);
+    }
+    assert_eq!(s.versions(), "1 2 1 2 2");
+    s.c.ok(ResumeUpgrade { back: true });
+    s.run();
+    assert_eq!(s.versions(), "1 1 1 1 1");
+}
+
+#[test]
+fn reboots_do_not_forget_the_earlier_version() {
+    let mut s = Site::new();
+    for options in [plain(), REBOOT, REBOOT] {
+        s.begin(options).expect("begins");
+        s.run();
+    }
+    s.c.ok(ResumeUpgrade { back: true });
+    s.run();
+    assert_eq!(s.versions(), "1 1 1 1 1");
+}
+
+#[test]
+fn there_is_no_rollback_without_an_earlier_version() {
+    let mut s = Site::new();
+    s.hosts.values_mut().for_each(|host| host.offered = "1".into());
+    s.begin(REBOOT).expect("begins");
+    s.run();
+    assert_eq!(s.c.rule(ResumeUpgrade { back: true }), "upgrade-due");
+}
+
+#[test]
 fn there_is_no_way_back_when_the_level_has_risen() {
     let mut s = Site::new();
     s.begin(plain()).expect("begins");
