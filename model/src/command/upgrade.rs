@@ -13,8 +13,8 @@ use crate::node::Node;
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::upgrade::{
-    HostPackages, NodeUpgrade, Obstacle, Sight, Upgrade, UpgradeOptions, UpgradePhase, UpgradeStep,
-    common_offer, in_order, obstacle,
+    DAEMON, HostPackages, NodeUpgrade, Obstacle, Sight, Upgrade, UpgradeOptions, UpgradePhase, UpgradeStep,
+    common_offer, has, in_order, obstacle,
 };
 use crate::world::World;
 
@@ -66,10 +66,10 @@ pub(super) fn begin(
         reason: String::new(),
         options,
         back: false,
-        version,
         order: world.last_upgrade().map_or(0, |last| last.order),
         since: draft.context.now,
-        nodes: BTreeMap::new(),
+        nodes: upgraded_before(world, &version),
+        version,
         renewal: None,
     };
     for name in world.nodes.keys().filter(chosen) {
@@ -98,13 +98,39 @@ pub(super) fn begin(
     Ok(draft.finish_replying(Collection::Tasks, &task))
 }
 
+/// The nodes that have got this version before. They stay part of the upgrade, so that a rollback reaches them.
+fn upgraded_before(world: &World, version: &str) -> BTreeMap<Name, NodeUpgrade> {
+    let same = world.last_upgrade().filter(|last| !last.back && last.version == version);
+    let mut nodes = BTreeMap::new();
+    for (name, node) in same.into_iter().flat_map(|last| &last.nodes) {
+        if had_other(node, version) && (node.installed || node.step == UpgradeStep::Done) {
+            let done = NodeUpgrade {
+                step: UpgradeStep::Done,
+                from: node.from.clone(),
+                level: node.level,
+                ..NodeUpgrade::default()
+            };
+            nodes.insert(name.clone(), done);
+        }
+    }
+    nodes
+}
+
+/// Whether the node had another version of pvcd before this one.
+fn had_other(node: &NodeUpgrade, version: &str) -> bool {
+    node.from.get(DAEMON).is_some_and(|earlier| earlier != version)
+}
+
 /// A node's part of a new upgrade. If the last one brought the same version, the version before that one is kept.
 fn first_look(world: &World, upgrade: &Upgrade, name: &Name, host: Option<&HostPackages>) -> NodeUpgrade {
     let last = world.last_upgrade();
     // The node was off when the last upgrade ended, and is still in maintenance.
     let emptied = last.and_then(|last| last.nodes.get(name)).is_some_and(|node| node.emptied);
-    let same = last.filter(|last| !last.back && last.version == upgrade.version);
-    let known = same.and_then(|last| last.nodes.get(name)).filter(|node| node.installed);
+    let same = last.filter(|last| last.version == upgrade.version);
+    let may_have_it = host.is_none_or(|host| has(host, &upgrade.version));
+    let known = same
+        .and_then(|last| last.nodes.get(name))
+        .filter(|node| may_have_it && had_other(node, &upgrade.version));
     let level = world.nodes.get(name).map_or(0, |node| node.status.facts.level);
     match known {
         Some(known) => {
@@ -134,6 +160,7 @@ pub(super) fn resume(world: &World, back: bool, context: &mut Context) -> Result
     }
     let turns_back = back && !last.back;
     if turns_back {
+        refuse_without_earlier(last)?;
         refuse_raised(world, last)?;
     }
     let what =
@@ -223,6 +250,16 @@ fn told(rule: &'static str, obstacle: Obstacle) -> Rejection {
 /// Older coordinators would lose the state of the upgrade.
 fn refuse_level(world: &World) -> Result<(), Rejection> {
     feature::refuse_below(world, feature::CLUSTER_UPGRADE, SUBJECT, "an upgrade by the cluster")
+}
+
+/// The rollback of an upgrade that has stopped still ends it, and the maintenance that it has begun.
+fn refuse_without_earlier(last: &Upgrade) -> Result<(), Rejection> {
+    if last.phase != UpgradePhase::Over || last.nodes.values().any(|node| had_other(node, &last.version)) {
+        return Ok(());
+    }
+    let detail =
+        format!("no earlier version is known: the nodes had pvcd {} before the last upgrade", last.version);
+    Err(refuse("upgrade-due", detail, "downgrade by hand: apt-get install --allow-downgrades pvcd=VERSION"))
 }
 
 /// The earlier version may not know the cluster's feature level.
