@@ -176,7 +176,7 @@ fn owner_of<'a>(world: &'a World, node: &Node, identity: &str) -> Option<&'a Nod
     if identity.is_empty() || is(node) || bmc::is_placeholder(identity) {
         return None;
     }
-    world.nodes.values().map(AsRef::as_ref).find(|other| is(other))
+    world.nodes.values().map(AsRef::as_ref).find(|other| other.meta.name != node.meta.name && is(other))
 }
 
 /// Whether a BMC that now reports the identity `found` is the node's. It must be the one that was set, and
