@@ -281,6 +281,10 @@ impl Cluster {
     pub fn work_volumes(&mut self) {
         let busy: Vec<_> = self.world.volumes.values().filter(|v| v.has_work()).cloned().collect();
         for volume in busy {
+            let awaits_snapshot = volume.pending_source().is_some_and(|source| source.snapshot.is_some());
+            if awaits_snapshot && volume.status.worker.is_none() {
+                continue;
+            }
             let worker = volume.status.worker.clone().expect("has a worker");
             let mut status = volume.status.clone();
             let deleted = status.phase == VolumePhase::Deleting;
@@ -292,8 +296,8 @@ impl Cluster {
             let report =
                 VolumeReport { name: volume.meta.name.clone(), uid: volume.meta.uid, status, deleted };
             self.ok(Command::Report {
+                session: self.session(&worker),
                 node: worker,
-                session: 1,
                 vms: vec![],
                 volumes: vec![report],
                 facts: None,

@@ -68,14 +68,20 @@ fn frequent_snapshots_do_not_cancel_every_attempt_of_a_plan() {
 }
 
 #[test]
-fn a_power_off_cancels_a_backup_and_is_named() {
-    for (command, title) in [
-        (ShutDownCluster { grace_seconds: 5 }, "the shutdown of the cluster"),
-        (StopVm { name: name("a") }, "the stop of VM a"),
-    ] {
-        let mut c = with_plan();
-        let backup = reading(&mut c, back_up());
-        c.ok(command);
-        assert_interrupted(&mut c, &backup, title);
-    }
+fn a_stop_cancels_a_backup_and_is_named() {
+    let mut c = with_plan();
+    let backup = reading(&mut c, back_up());
+    c.ok(StopVm { name: name("a") });
+    assert_interrupted(&mut c, &backup, "the stop of VM a");
+}
+
+#[test]
+fn a_shutdown_of_the_cluster_cancels_a_backup_and_is_named() {
+    let mut c = with_plan();
+    let backup = reading(&mut c, back_up());
+    let shutdown = begin(&mut c, ShutDownCluster { grace_seconds: 5 });
+    assert!(c.world.tasks[&backup].cancel_requested);
+    // Its snapshot is deleted when a node is in service again.
+    c.ok(CancelTask { name: shutdown });
+    assert_interrupted(&mut c, &backup, "the shutdown of the cluster");
 }
