@@ -43,7 +43,9 @@ pub(super) fn restore(world: &World, object: &Object, context: &mut Context) -> 
         // The user may have been removed since the backup.
         Object::User(old) => draft.put(Object::User(User { disabled: true, ..old.clone() })),
         // The guests still use their addresses.
-        Object::Lease(old) if world.networks.contains_key(&old.network.name()) => draft.put(object.clone()),
+        Object::Lease(old) if world.networks.contains_key(&old.network.name()) => {
+            draft.put(Object::Lease(old.renewed(draft.context.now)));
+        }
         _ => {}
     }
     Ok(draft.finish())

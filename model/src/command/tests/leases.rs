@@ -172,6 +172,21 @@ fn a_restored_network_replaces_the_one_with_its_number() {
 }
 
 #[test]
+fn a_lease_that_returns_with_the_clusters_settings_is_renewed_too() {
+    let mut old = with_primary();
+    old.ok(report(1, vec![lease(&old, "10.1.0.100", 1, DAY)], vec![]));
+    let saved = old.world.leases_of(vni(1001)).next().expect("it is stored");
+    let mut c = with_primary();
+    c.now = old.now + 7 * DAY * 1000;
+    c.ok(crate::command::BackupCommand::RestoreObject(Box::new(crate::Object::Lease(AddressLease::clone(
+        saved,
+    ))))
+    .into());
+    let restored = c.world.leases_of(vni(1001)).next().expect("it is restored");
+    assert!(restored.expires > Timestamp(c.now).plus_seconds(DAY / 2));
+}
+
+#[test]
 fn the_leases_of_one_network_are_found_among_those_of_others() {
     let mut c = with_primary();
     for (number, third) in [(100, 2), (10010, 3), (1000, 4)] {
