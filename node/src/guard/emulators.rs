@@ -88,8 +88,10 @@ pub fn emulator(path: &Path) -> io::Result<Option<Emulator>> {
     let Some(pid) = Pid::from_raw(pid) else { return Ok(None) };
     let held = match pidfd_open(pid, PidfdFlags::empty()) {
         Ok(held) => held,
-        // The process has ended, and libvirt has not noticed that yet.
-        Err(rustix::io::Errno::SRCH) => return Ok(None),
+        // The process has ended, and libvirt has not noticed that yet. Its number may now be that of a thread.
+        Err(rustix::io::Errno::SRCH | rustix::io::Errno::INVAL | rustix::io::Errno::NOENT) => {
+            return Ok(None);
+        }
         Err(error) => return Err(error.into()),
     };
     let command = PathBuf::from(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
@@ -187,6 +189,18 @@ mod tests {
         assert_eq!(written(&STATE.replace("parallelvirtualcluster", "other")), None, "somebody else's");
         assert_eq!(written(&STATE.replace("pid='4711'", "pid='x'")), None);
         assert_eq!(written(""), None);
+    }
+
+    #[test]
+    fn a_state_file_that_names_a_thread_does_not_end_the_search() {
+        let search = || {
+            let thread = fs::read_link("/proc/thread-self").expect("its directory");
+            let number = thread.file_name().expect("its number").to_string_lossy();
+            let state_dir = tempfile::tempdir().expect("a directory");
+            fs::write(state_dir.path().join("ended.xml"), STATE.replace("4711", &number)).expect("written");
+            emulators(state_dir.path()).expect("searched")
+        };
+        assert!(std::thread::spawn(search).join().expect("no panic").is_empty());
     }
 
     #[test]
