@@ -7,8 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use pvc_model::change::Collection;
 use pvc_model::command::OsdProgress;
-use pvc_model::task::{TaskKind, TaskState};
-use pvc_model::{Command, Name, Task};
+use pvc_model::task::TaskKind::OsdReplace;
+use pvc_model::task::TaskState;
+use pvc_model::{Command, Name, Task, World};
 use pvc_proto::v1;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
@@ -42,8 +43,7 @@ impl Controller for OsdReplacements {
 
     async fn reconcile(&mut self) -> Outcome {
         let world = self.shared.core.world();
-        let tasks =
-            world.running_cluster_tasks().filter(|task| matches!(task.kind, TaskKind::OsdReplace { .. }));
+        let tasks = world.running_cluster_tasks().filter(|task| matches!(task.kind, OsdReplace { .. }));
         let work = |task: &Name, blocker| replace(Storage(self.shared.clone()), task.clone(), blocker);
         self.jobs.keep(tasks.map(|task| task.meta.name.clone()), work)
     }
@@ -80,12 +80,24 @@ async fn step(storage: &Storage, name: &Name) -> Result<(), Status> {
             ),
         }
     });
-    let command = Command::AdvanceOsdReplacement { task: name.clone(), progress };
+    report(storage, name, progress).await
+}
+
+async fn report(storage: &Storage, task: &Name, progress: OsdProgress) -> Result<(), Status> {
+    let command = Command::AdvanceOsdReplacement { task: task.clone(), progress };
     storage.0.core.submit(command, ACTOR, None).await.map(drop).map_err(|error| status::submit(&error, None))
 }
 
+/// Whether an earlier attempt, also of a cancelled task, may have made the disk an OSD.
+fn was_attempted(world: &World, task: &Task) -> bool {
+    let OsdReplace { id, device, .. } = &task.kind else { return false };
+    let is_same = |other: &Task| matches!(&other.kind, OsdReplace { id: old, device: disk, .. } if old == id && disk == device);
+    !task.message.is_empty()
+        || world.tasks.values().any(|other| other.state == TaskState::Cancelled && is_same(other))
+}
+
 async fn work(storage: &Storage, task: &Task) -> Result<OsdProgress, Status> {
-    let TaskKind::OsdReplace { id, device, overwrite } = task.kind.clone() else {
+    let OsdReplace { id, device, overwrite } = task.kind.clone() else {
         return Err(Status::internal("another task"));
     };
     let ended = |state, message: String| Ok(OsdProgress::Ended(state, message));
@@ -108,18 +120,29 @@ async fn work(storage: &Storage, task: &Task) -> Result<OsdProgress, Status> {
         );
     }
     if task.stage == ADD_STAGE {
-        let (node, device_class) = (old.host, old.device_class);
+        let earlier_osds = ceph.osds().await?;
+        let is_repeated = was_attempted(&storage.0.core.world(), task);
+        if task.message.is_empty() {
+            report(storage, &task.meta.name, OsdProgress::At(ADD_STAGE, format!("preparing {device}")))
+                .await?;
+        }
         let request = v1::CreateOsdRequest {
-            node,
-            device,
+            node: old.host,
+            device: device.clone(),
             overwrite,
-            device_class,
+            device_class: old.device_class,
             like: Some(id),
             ..Default::default()
         };
         let new = osds::create(storage, request).await?.id;
         if new == id {
             return ended(TaskState::Failed, format!("OSD {id} can't be replaced by its own disk"));
+        }
+        if !is_repeated && earlier_osds.iter().any(|osd| osd.id == new) {
+            let message = format!(
+                "{device} is already OSD {new}; to go on with one disk less: pvc storage osd remove {id}"
+            );
+            return ended(TaskState::Failed, message);
         }
         ceph.set_osd_in(id, false).await?;
         return Ok(OsdProgress::At(MOVE_STAGE, format!("OSD {new} is added")));

@@ -1,9 +1,10 @@
-//! An OSD is replaced although the leader dies at each stage, and stays if the task is cancelled.
+//! An OSD is replaced although the leader dies at each stage, and stays if the task is cancelled or its new disk is in use.
 
 use crate::bench::{Bench, eventually, nothing_is_left};
 use crate::writer::{SOON, Writer};
 
 const SPARE: &str = "/var/lib/pvc/spare.img";
+const USED: &str = "/var/lib/pvc/used.img";
 /// With these flags no data moves, so the task stays at its last stage.
 const FLAGS: [&str; 2] = ["nobackfill", "norecover"];
 
@@ -43,6 +44,13 @@ async fn a_guest_writes_through_interrupted_replacements() {
     }
     reaches(&task, "TASK_STATE_SUCCEEDED").await;
     assert!(matches!(osds_of(bench, "hv1").await[..], [new] if new != old));
+
+    let new = osds_of(bench, "hv1").await[0];
+    bench.root("hv1", &format!("truncate -s 6G {USED}")).await.unwrap();
+    bench.typed(&format!("storage osd add hv1 {USED}")).await;
+    let task = bench.field(&format!("storage osd replace {new} {USED} --no-wait"), "/meta/name").await;
+    reaches(&task, "is already OSD").await;
+    assert_eq!(osds_of(bench, "hv1").await.len(), 2);
     writer.goes_on().await;
     writer.lost_nothing().await;
     bench.local(&["down"]).await;
