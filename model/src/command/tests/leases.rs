@@ -176,7 +176,8 @@ fn a_lease_that_returns_with_the_clusters_settings_is_renewed_too() {
     let mut old = with_primary();
     old.ok(report(1, vec![lease(&old, "10.1.0.100", 1, DAY)], vec![]));
     let saved = old.world.leases_of(vni(1001)).next().expect("it is stored");
-    let mut c = with_primary();
+    let mut c = Cluster::newest(&["hv1"]);
+    c.ok(create(1001, managed("lan", "10.1.0.0/24 via 10.1.0.1", "")));
     c.now = old.now + 7 * DAY * 1000;
     c.ok(crate::command::BackupCommand::RestoreObject(Box::new(crate::Object::Lease(AddressLease::clone(
         saved,

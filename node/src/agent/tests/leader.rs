@@ -291,6 +291,7 @@ impl AssignmentStream for Stream {
             host_addresses: None,
             incarnation: world.incarnation(),
             count_guests: world.awaits(me),
+            level: world.level(),
             fence_delay_seconds: world.settings().fence_delay_seconds,
             primary: Some(PrimaryRole {
                 primary: world.primary().cloned(),

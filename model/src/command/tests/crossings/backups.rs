@@ -79,7 +79,8 @@ fn a_stop_cancels_a_backup_and_is_named() {
 fn a_shutdown_of_the_cluster_cancels_a_backup_and_is_named() {
     let mut c = with_plan();
     let backup = reading(&mut c, back_up());
-    let shutdown = begin(&mut c, ShutDownCluster { grace_seconds: 5 });
+    c.ok(ShutDownCluster { grace_seconds: 5 });
+    let shutdown = c.world.running_cluster_tasks().next().expect("it runs").meta.name.clone();
     assert!(c.world.tasks[&backup].cancel_requested);
     // Its snapshot is deleted when a node is in service again.
     c.ok(CancelTask { name: shutdown });
