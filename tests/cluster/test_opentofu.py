@@ -15,6 +15,8 @@ from rig.tofu import TOFU, Tofu, example
 pytestmark = [pytest.mark.root, pytest.mark.needs(TOFU)]
 
 HEADER = example().split("variable")[0]
+# Guests without an operating system release no NIC. libvirt waits 5 s for that.
+UNPLUG_SECONDS = 12
 ONE_VM = """
 resource "pvc_vm" "a" {
   name   = "a"
@@ -74,11 +76,9 @@ def test_one_vm_is_created_changed_and_destroyed(start_cluster):
 
     volume("rename a-data renamed")
     pvc("vm modify a --field priority=7")
-    tofu.edit("one = { network = pvc_network.lan.description }, ", "")
     tofu.edit('size = "2M"', 'size = "6M"')
     tofu.edit('"32M"', '"48M"')
     assert "needs a restart for Memory" in tofu.apply()
-    assert macs("a") == {"two": first["two"]}
     assert int(volume("info renamed")["status"]["sizeBytes"]) == 6 * MIB
     assert (spec("a")["priority"], boots("a")) == (100, "1")
 
@@ -89,8 +89,14 @@ def test_one_vm_is_created_changed_and_destroyed(start_cluster):
     tofu.apply()
     assert spec("a")["priority"] == 100
 
-    tofu.edit("nics  = {", 'wait_seconds = 5\n nics = { lost = { bridge = "missing0" },')
+    lost = 'lost = { bridge = "missing0" },'
+    tofu.edit("nics  = {", f"wait_seconds = {UNPLUG_SECONDS}\n nics = {{ {lost}")
     tofu.refuses("apply -auto-approve", "the bridge missing0 is missing")
+    tofu.edit(lost, "")
+    tofu.apply()
+    tofu.edit("one = { network = pvc_network.lan.description }, ", "")
+    tofu.refuses("apply -auto-approve", "has not released it")
+    assert (macs("a"), boots("a")) == ({"two": first["two"]}, "1")
 
     tofu.run("destroy -auto-approve")
     assert pvc("vm list")["vms"] == pvc("network list")["networks"] == volumes() == []
@@ -124,7 +130,15 @@ def test_the_manuals_example_through_twenty_edits_and_a_dead_host(start_cluster)
         tofu.edit(new, old)
 
     edit('["web"]', '["web", "prod"]')
-    edit('    front = { network = pvc_network.lan.description }\n', "", "front")
+    before = identities()
+    short_wait = f"wait_seconds = {2 * UNPLUG_SECONDS}\n"
+    tofu.edit("  shutdown_grace_seconds", f"{short_wait}  shutdown_grace_seconds")
+    tofu.edit("    front = { network = pvc_network.lan.description }\n", "")
+    tofu.refuses("apply -auto-approve", "has not released it")
+    assert identities() == {key: value for key, value in before.items() if "front" not in key}
+    tofu.edit(short_wait, "")
+    for number in range(9):
+        pvc(f"vm restart web{number}")
     edit("rear  = { network = pvc_network.db.description }", "rear = { network = pvc_network.lan.vni }")
     assert spec("web3")["nics"][0]["network"] == "1001"
     edit("rear = {", 'admin = { network = pvc_network.db.description, link_down = true }\n rear = {', "admin")
