@@ -99,7 +99,10 @@ impl Round<'_> {
             || says(MIXED_POOLS)
             || closes_nodes && (says("no node can run it") || says("have restarted meanwhile"))
             || closes_nodes && task.kind.target().is_some_and(|to| says(&format!("node {to} is shut down")))
-            || has_cancelled_shutdown && (says("lost during the migration") || says("its guest has stopped"))
+            || has_cancelled_shutdown
+                && ["lost during the migration", "its guest has stopped", "there is no guest"]
+                    .into_iter()
+                    .any(says)
             || Operation::of(&task.kind) == Ok(Operation::BackupRemoveMatching) && says("removed, but not")
     }
 
