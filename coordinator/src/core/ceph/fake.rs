@@ -18,6 +18,8 @@ struct State {
     denied: Option<String>,
     pools: BTreeSet<String>,
     delay: Duration,
+    /// The state of the placement groups. None: all OSDs serve some of them.
+    remapped: Option<String>,
 }
 
 /// Clones share it.
@@ -42,6 +44,11 @@ impl FakeCeph {
         self.state.lock().denied = text.map(str::to_owned);
     }
 
+    /// From now on, no OSD that is asked about serves a placement group, and these have this state.
+    pub fn remap(&self, state: &str) {
+        self.state.lock().remapped = Some(state.to_owned());
+    }
+
     pub fn set_delay(&self, delay: Duration) {
         self.state.lock().delay = delay;
     }
@@ -61,6 +68,12 @@ impl FakeCeph {
             ("osd pool create", _) => json!(state.pools.insert(text("pool"))),
             ("osd pool delete", _) => json!(state.pools.remove(&text("pool"))),
             ("status", _) => json!({"health": {"status": "HEALTH_OK"}, "quorum_names": ["hv1"]}),
+            ("osd safe-to-destroy", _) if state.remapped.is_some() => {
+                json!({"safe_to_destroy": command["ids"][0].as_str().and_then(|id| id.parse::<u32>().ok()).as_slice()})
+            }
+            ("pg stat", _) => {
+                json!({"pg_summary": {"num_pg_by_state": [{"name": state.remapped, "num": 1}]}})
+            }
             ("osd safe-to-destroy", _) => json!({"safe_to_destroy": [], "active": command["ids"]}),
             ("osd pool ls", _) => {
                 state.pools.iter().map(|pool| json!({"pool_name": pool, "size": 3, "min_size": 2})).collect()

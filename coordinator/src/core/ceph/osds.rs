@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::CephError;
 use super::commands::{Ceph, read};
+use super::report::Groups;
 
 const FIGURES_WITHIN: Duration = Duration::from_secs(2);
 
@@ -150,7 +151,8 @@ impl Ceph<'_> {
         // With an answer in JSON, the command itself succeeds in any case.
         let answer: Answer =
             self.ask(json!({"prefix": "osd safe-to-destroy", "ids": [id.to_string()]})).await?;
-        if answer.safe_to_destroy.contains(&id) {
+        // The manager discards the figures of an OSD that is out. So it calls one safe that is still a source of a recovery.
+        if answer.safe_to_destroy.contains(&id) && !self.lacks_copies().await? {
             return Ok(());
         }
         let detail = match answer.missing_stats.contains(&id) {
@@ -158,6 +160,20 @@ impl Ceph<'_> {
             false => "its data has not moved to other OSDs yet",
         };
         Err(CephError::Refused { detail: detail.to_owned() })
+    }
+
+    /// Asks the manager, because the figures of `status` are some seconds older.
+    async fn lacks_copies(&self) -> Result<bool, CephError> {
+        #[derive(Deserialize)]
+        struct Answer {
+            pg_summary: Summary,
+        }
+        #[derive(Deserialize)]
+        struct Summary {
+            num_pg_by_state: Vec<Groups>,
+        }
+        let answer: Answer = self.ask(json!({"prefix": "pg stat"})).await?;
+        Ok(answer.pg_summary.num_pg_by_state.iter().any(Groups::lack_copies))
     }
 
     /// Forgets an OSD that has been stopped. Succeeds if it is not known.
@@ -218,5 +234,18 @@ mod tests {
         let login = CephLogin { fsid: Uid::from_random(1), monitors: Vec::new(), user: None, keys };
         let refused = Ceph::at(&fake, login).require_expendable(3).await;
         assert!(matches!(refused, Err(CephError::Refused { .. })), "{refused:?}");
+    }
+
+    #[tokio::test]
+    async fn an_osd_that_serves_nothing_is_not_expendable_before_the_recovery_has_ended() {
+        let fake = FakeCeph::default();
+        let keys = Sealed(Vec::new());
+        let login = CephLogin { fsid: Uid::from_random(1), monitors: Vec::new(), user: None, keys };
+        let ceph = Ceph::at(&fake, login);
+        fake.remap("active+recovery_wait+degraded");
+        let refused = ceph.require_expendable(3).await;
+        assert!(matches!(refused, Err(CephError::Refused { .. })), "{refused:?}");
+        fake.remap("active+clean");
+        ceph.require_expendable(3).await.expect("all data has its copies");
     }
 }

@@ -73,13 +73,15 @@ struct Data {
 }
 
 #[derive(Deserialize)]
-struct Groups {
+pub(super) struct Groups {
+    /// `status` and `pg stat` name it differently.
+    #[serde(alias = "name")]
     /// Such as "active+undersized+degraded".
     state_name: String,
 }
 
 impl Groups {
-    fn lack_copies(&self) -> bool {
+    pub fn lack_copies(&self) -> bool {
         let is = |word| self.state_name.split('+').any(|part| part == word);
         !is("active") || is("degraded") || is("undersized") || is("stale")
     }
