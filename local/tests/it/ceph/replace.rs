@@ -50,7 +50,8 @@ async fn a_guest_writes_through_interrupted_replacements() {
     bench.typed(&format!("storage osd add hv1 {USED}")).await;
     let task = bench.field(&format!("storage osd replace {new} {USED} --no-wait"), "/meta/name").await;
     reaches(&task, "is already OSD").await;
-    assert_eq!(osds_of(bench, "hv1").await.len(), 2);
+    reaches(&task, "TASK_STATE_FAILED").await;
+    assert!(osds_of(bench, "hv1").await.contains(&new));
     writer.goes_on().await;
     writer.lost_nothing().await;
     bench.local(&["down"]).await;
