@@ -361,6 +361,9 @@ pub struct Task {
 }
 
 impl Task {
+    /// The stage at which an export or a backup deletes its snapshot.
+    pub(crate) const SNAPSHOT_CLEANUP_STAGE: u32 = 2;
+
     /// "the flush of node hv2".
     pub fn title(&self) -> String {
         task_title(self.kind.as_str(), &self.subject.to_string())

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use super::storage::volume_checks::without_tasks;
-use super::vm::export;
 use crate::change::{Changes, Collection, Object, ObjectKey};
 use crate::claim::{self, Answer, Claim, Rank};
 use crate::context::Context;
@@ -219,7 +218,7 @@ impl<'a> Draft<'a> {
     /// Cancels a task for an operation of a higher rank. An export or a backup keeps `by` in its message.
     pub fn interrupt(&mut self, name: &Name, by: &str) {
         if self.world.tasks.get(name).is_some_and(|task| task.is_reading() && !task.cancel_requested) {
-            self.set_stage(name, export::CLEANUP_STAGE, &format!("interrupted by {by}"));
+            self.set_stage(name, Task::SNAPSHOT_CLEANUP_STAGE, &format!("interrupted by {by}"));
         }
         self.cancel_task(name);
     }

@@ -74,9 +74,8 @@ struct Data {
 
 #[derive(Deserialize)]
 pub(super) struct Groups {
-    /// `status` and `pg stat` name it differently.
+    /// Such as "active+undersized+degraded". `pg stat` has another key for it.
     #[serde(alias = "name")]
-    /// Such as "active+undersized+degraded".
     state_name: String,
 }
 

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use super::record;
+use super::view::count_read_failure;
 use crate::backup::{BackupTask, Repository, Work};
 use crate::change::{Changes, Collection};
-use crate::claim::{self, Mode, Rank, VmPart};
 use crate::command::draft::Draft;
 use crate::command::storage::volume_checks::{
     require_idle, require_quiet, require_ready, require_rolled_back, task_snapshot,
@@ -156,23 +156,6 @@ pub(super) fn fail_to_read(draft: &mut Draft<'_>, task: &Task, why: &str) {
         count_read_failure(draft, task);
     }
     fail(draft, task, why);
-}
-
-fn count_read_failure(draft: &mut Draft<'_>, task: &Task) {
-    record::set_read_failures(draft, task.subject.uid(), &task.meta.name, |count| count.saturating_add(1));
-}
-
-/// Lets QEMU copy a disk of the VM. A backup that is cancelled for it counts as a failure of its view. Otherwise, frequent snapshots
-/// would cancel every attempt of a long backup.
-pub(in crate::command) fn take_view(draft: &mut Draft<'_>, vm: Uid, by: &str) -> Result<(), Rejection> {
-    let world = draft.world.clone();
-    let wanted = [Mode::Exclusive.vm(vm, VmPart::View)];
-    let holder = claim::conflicts(&world, &wanted, None).into_iter().find_map(|conflict| conflict.task);
-    draft.take(Rank::User, &wanted, by)?;
-    if let Some(backup) = holder.filter(|backup| !backup.cancel_requested) {
-        count_read_failure(draft, backup);
-    }
-    Ok(())
 }
 
 /// The backup is listed in the repository, so a cancellation comes too late.

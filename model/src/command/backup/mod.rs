@@ -11,9 +11,9 @@ mod restore_request;
 mod restore_steps;
 mod settings;
 mod test;
+pub(super) mod view;
 
 pub use create::backed_up;
-pub(super) use create::take_view;
 pub use fallback::is_discarded;
 pub use rehearsal::stand_in;
 pub use restore::RestoredVm;

@@ -9,7 +9,7 @@ use super::volume_checks::{
 };
 use super::worker::give_worker;
 use crate::change::{Changes, Collection};
-use crate::command::backup::take_view;
+use crate::command::backup::view::take_view;
 use crate::command::draft::Draft;
 use crate::context::Context;
 use crate::feature;

@@ -24,7 +24,7 @@ use crate::{feature, storage};
 
 const SNAPSHOT_STAGE: u32 = 0;
 const DOWNLOAD_STAGE: u32 = 1;
-pub(in crate::command) const CLEANUP_STAGE: u32 = 2;
+pub(in crate::command) const CLEANUP_STAGE: u32 = Task::SNAPSHOT_CLEANUP_STAGE;
 /// A client retries a download for ten minutes.
 const IDLE_MINUTES_MAX: u64 = 15;
 /// A task that transfers data is stored again after this many seconds, so that it does not count as abandoned.
