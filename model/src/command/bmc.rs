@@ -80,7 +80,7 @@ pub(super) fn follow_server(world: &World, old: &Node, node: &mut Node) {
     forget_proofs(world, node);
 }
 
-/// Whether the node's system UUID tells its server from others.
+/// Whether the node's system UUID is unique, and no placeholder.
 fn has_own_uuid(world: &World, node: &Node) -> bool {
     let uuid = &node.status.facts.system_uuid;
     // A missing UUID does not even match the node itself.

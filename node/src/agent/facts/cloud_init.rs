@@ -24,7 +24,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// For a log that has the runs of earlier instances. Nothing in it tells them from the present one.
+    /// Skips what the log has so far, because the output of earlier instances looks like that of the current one.
     pub fn from_end_of(log: &Path) -> Self {
         Watch { position: log.metadata().map_or(0, |file| file.len()), ..Watch::default() }
     }
