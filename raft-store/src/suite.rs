@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use openraft::StorageError;
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 
 use crate::audit::Audit;
@@ -14,7 +15,7 @@ use crate::machine::{Shown, StateMachine};
 use crate::member::Member;
 use crate::memory::MemoryDisk;
 use crate::open::{Engine, Options};
-use crate::raft::TypeConfig;
+use crate::raft::{CommittedLeader, LogId, SnapshotMeta, TypeConfig};
 use crate::state::State;
 use crate::watch::Hub;
 
@@ -58,4 +59,18 @@ async fn openraft_suite_in_memory() {
 async fn openraft_suite_on_disk() {
     let dir = tempfile::tempdir().unwrap();
     Suite::test_all(Disk(dir.path())).await.unwrap();
+}
+
+/// openraft builds snapshots in a task of their own, which may run late.
+#[tokio::test]
+async fn a_late_checkpoint_does_not_replace_an_installed_snapshot() {
+    let disk = MemoryDisk::new();
+    let (_, mut machine) = assemble(disk.open("suite", 1).unwrap());
+    let mut builder = machine.get_snapshot_builder().await;
+    let applied = Some(LogId::new(CommittedLeader::new(1), 5));
+    let state = State { applied, ..State::new("suite") };
+    let meta = SnapshotMeta { last_log_id: applied, last_membership: (*state.membership).clone() };
+    machine.install_snapshot(&meta, Arc::new(state)).await.unwrap();
+    builder.build_snapshot().await.unwrap();
+    assert_eq!(disk.open("suite", 1).unwrap().checkpoint.unwrap().applied, applied);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_store::{Outcome, Precondition, ProposeError, ReadError, Role};
+use raft_store::{Checkpoint, Outcome, Precondition, ProposeError, ReadError, Role};
 
 use crate::network::{Cluster, key, put};
 
@@ -191,4 +191,29 @@ async fn the_same_seeds_elect_the_same_leader_at_the_same_time() {
         seen.push((leader.options().me.id, term, start.elapsed()));
     }
     assert_eq!(seen[0], seen[1]);
+}
+
+/// Raft applies entries before its own log is durable. The log on the disk then still has the entries that they replace.
+#[tokio::test(start_paused = true)]
+async fn a_former_leader_starts_after_a_power_cut_right_behind_a_checkpoint() {
+    let mut cluster = Cluster::with(3, Checkpoint { entries: 20, keep: 0, ..Checkpoint::default() }).await;
+    cluster.settle().await;
+    let (old, term) = cluster.leader().await;
+    let id = old.options().me.id;
+    cluster.network.cut(id);
+    let lost = (0..100).map(|i| old.propose(term, vec![put(&format!("lost{i}"), "1")], 0));
+    let _ = tokio::time::timeout(Duration::from_secs(5), futures::future::join_all(lost)).await;
+    for i in 0..30 {
+        cluster.write(put(&format!("n{i}"), "1")).await;
+    }
+    cluster.disks[&id].set_sync_delay(Duration::from_secs(1));
+    cluster.network.heal(id);
+    let mut status = old.status();
+    let checkpointed = status.wait_for(|now| now.snapshot.is_some());
+    tokio::time::timeout(Duration::from_secs(60), checkpointed).await.unwrap().unwrap();
+    cluster.crash(id).await;
+    cluster.disks[&id].set_sync_delay(Duration::ZERO);
+    let store = cluster.start(id).await;
+    cluster.settle().await;
+    assert_eq!(store.view().len(), 30);
 }
