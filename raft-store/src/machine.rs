@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::audit::Audit;
 use crate::engine::StateEngine;
+use crate::log::LogStore;
 use crate::raft::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::state::State;
 use crate::transaction::Revision;
@@ -33,7 +34,10 @@ pub(crate) struct Shown {
     pub audit: Mutex<Audit>,
     /// The last durable checkpoint.
     checkpoint: Mutex<Option<Arc<State>>>,
+    /// Held while a checkpoint is written. openraft builds one in a separate task, also while it installs a snapshot.
+    writing: tokio::sync::Mutex<()>,
     engine: Arc<dyn StateEngine>,
+    log: LogStore,
 }
 
 impl Shown {
@@ -43,6 +47,7 @@ impl Shown {
         hub: Arc<Hub>,
         audit: Audit,
         engine: Arc<dyn StateEngine>,
+        log: LogStore,
     ) -> Shown {
         Shown {
             view: RwLock::new(View::new(Arc::new(state.clone()))),
@@ -50,7 +55,9 @@ impl Shown {
             hub,
             audit: Mutex::new(audit),
             checkpoint: Mutex::new(checkpoint.map(Arc::new)),
+            writing: tokio::sync::Mutex::default(),
             engine,
+            log,
         }
     }
 
@@ -80,6 +87,15 @@ impl Shown {
 
     /// Makes the state durable. From then on, peers get this state as the snapshot.
     async fn checkpoint(&self, state: Arc<State>, replace: bool) -> io::Result<()> {
+        let _alone = self.writing.lock().await;
+        // The log may have been purged up to the newer checkpoint.
+        let is_outdated = self.checkpoint.lock().as_ref().is_some_and(|last| last.applied > state.applied);
+        if is_outdated && !replace {
+            return Ok(());
+        }
+        // Raft applies entries before they are durable here. Until then the disk may have the entries that they replace, and
+        // Raft does not start with a log that contradicts the checkpoint.
+        self.log.flush().await?;
         let done = self.engine.checkpoint(state.clone(), replace);
         done.await.unwrap_or_else(|_| Err(io::Error::other("the state's writer has stopped")))?;
         *self.checkpoint.lock() = Some(state);

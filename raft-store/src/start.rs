@@ -87,7 +87,7 @@ async fn start(
 ) -> Result<Store, OpenError> {
     let state = checkpoint.clone().unwrap_or_else(|| State::new(&options.cluster_id));
     let hub = Hub::new(options.limits.clone(), state.revision());
-    let shown = Arc::new(Shown::new(&state, checkpoint, hub, audit, opened.state.clone()));
+    let shown = Arc::new(Shown::new(&state, checkpoint, hub, audit, opened.state.clone(), log.clone()));
     let machine = StateMachine::new(state, shown.clone(), opened.head.committed.map(|id| id.index));
     let config = config(&options)?;
     let seed = options.seed.unwrap_or_else(rand::random);

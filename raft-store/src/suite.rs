@@ -23,7 +23,8 @@ fn assemble(opened: Opened) -> (LogStore, StateMachine) {
     let log = LogStore::new(&opened.head, opened.entries, opened.log);
     let state = opened.checkpoint.clone().unwrap_or_else(|| State::new("suite"));
     let hub = Hub::new(Limits::default(), state.revision());
-    let shown = Arc::new(Shown::new(&state, opened.checkpoint, hub, Audit::default(), opened.state));
+    let shown =
+        Arc::new(Shown::new(&state, opened.checkpoint, hub, Audit::default(), opened.state, log.clone()));
     (log, StateMachine::new(state, shown, None))
 }
 
