@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_store::{Alarm, Checkpoint, Engine, OpenError, Options, Store, Transaction};
+use raft_store::{Alarm, Checkpoint, Engine, OpenError, Options, Store, Timing, Transaction};
 
 use crate::network::{CLUSTER, Network, key, member, put};
 
@@ -216,6 +216,41 @@ async fn a_state_that_is_damaged_or_gone_is_rebuilt() {
     store.leadership().wait_for(Option::is_some).await.unwrap();
     assert_eq!(store.linearizable().await.unwrap().len(), 100, "from the log alone");
     store.shutdown().await;
+}
+
+/// As in `pvcd`, no peers are configured. The entries that name them have been purged.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_state_is_fetched_from_a_member_that_the_log_no_longer_names() {
+    let dir = tempfile::tempdir().unwrap();
+    let network = Network::default();
+    let open = |id: u64| {
+        let own = options(&dir.path().join(id.to_string()));
+        Store::open(Options { me: member(id), timing: Timing::default(), ..own }, network.transport(id))
+    };
+    let leader = open(1).await.unwrap();
+    let learner = open(2).await.unwrap();
+    network.connect(&leader);
+    network.connect(&learner);
+    leader.found().await.unwrap();
+    leader.add_learner(member(2)).await.unwrap();
+    let term = leader.leadership().borrow().unwrap().term;
+    for i in 0..100 {
+        write(&leader, term, &format!("n{i}"), "1").await;
+    }
+    learner.status().wait_for(|now| now.purged > Some(10)).await.unwrap();
+    network.disconnect(2);
+    learner.shutdown().await;
+    drop(learner);
+    for entry in std::fs::read_dir(dir.path().join("2")).unwrap() {
+        let entry = entry.unwrap();
+        if entry.file_name().to_str().unwrap().starts_with("state") {
+            std::fs::remove_dir_all(entry.path()).unwrap();
+        }
+    }
+    let learner = open(2).await.unwrap();
+    assert_eq!(learner.view().len(), 100);
+    learner.shutdown().await;
+    leader.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
