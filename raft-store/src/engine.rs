@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::codec::{IdentityProto, LogHeadProto};
+use crate::member::Member;
 use crate::raft::TypeConfig;
 use crate::state::State;
 
@@ -87,6 +88,8 @@ pub(crate) struct Opened {
     pub checkpoint: Option<State>,
     /// Why the checkpoint was set aside. Reported as an alarm.
     pub set_aside: Option<String>,
+    /// The members at the last checkpoint, even if that is lost. Empty: unknown.
+    pub members: Vec<Member>,
     pub log: Arc<dyn LogEngine>,
     pub state: Arc<dyn StateEngine>,
     pub figures: Arc<IoFigures>,

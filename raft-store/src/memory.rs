@@ -139,6 +139,7 @@ impl MemoryDisk {
             entries: disk.durable.entries.iter().map(|(i, e)| (*i, e.clone())).collect(),
             checkpoint: disk.checkpoint.clone(),
             set_aside: None,
+            members: Vec::new(),
             log: handle.clone(),
             state: handle,
             figures,

@@ -52,7 +52,7 @@ pub struct Options {
     /// The seed for the election timeouts. `None`: a random seed.
     pub seed: Option<u64>,
     /// Members to ask for the state if this member's state database is lost and its log does not reach back
-    /// far enough. Members that are named in the log are asked too.
+    /// far enough. The members that the log or the file MEMBERS names are asked too.
     pub peers: Vec<Member>,
     /// Lets a simulation freeze the member and resume it.
     pub pause: Option<Pause>,

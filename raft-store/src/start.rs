@@ -53,7 +53,7 @@ impl Store {
             patience: Patience::new(&options.timing),
         };
         let entries = std::mem::take(&mut opened.entries);
-        let peers = peers(&options, &entries);
+        let peers = peers(&options, &opened.members, &entries);
         let mut audit = recall(&entries, opened.checkpoint.as_ref());
         let log = LogStore::new(&opened.head, entries, opened.log.clone());
         let mut alarms = Vec::new();
@@ -173,9 +173,10 @@ fn recall(entries: &[(u64, bytes::Bytes)], checkpoint: Option<&State>) -> Audit 
     })
 }
 
-/// The members to ask for a state: the configured peers, and those named in the log.
-fn peers(options: &Options, entries: &[(u64, bytes::Bytes)]) -> Vec<Member> {
+/// The members to ask for a state: the configured peers, those of the last checkpoint, and those named in the log.
+fn peers(options: &Options, checkpointed: &[Member], entries: &[(u64, bytes::Bytes)]) -> Vec<Member> {
     let mut peers = options.peers.clone();
+    peers.extend_from_slice(checkpointed);
     for (_, entry) in entries {
         let form = crate::codec::decode::<LogEntryProto>("log entry", entry.clone());
         let Ok(LogEntryProto { payload: Some(crate::codec::Payload::Membership(m)), .. }) = form else {

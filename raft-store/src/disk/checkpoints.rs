@@ -16,7 +16,7 @@ use crate::panics::catch_panic;
 use crate::state::State;
 
 use super::state::{Database, Format, replace};
-use super::write_identity;
+use super::{write_identity, write_members};
 
 /// The niceness of this thread. Nothing waits for checkpoints.
 const NICENESS: libc::c_int = 10;
@@ -122,6 +122,8 @@ impl Thread {
 
     fn write(&mut self, state: &Arc<State>, anew: bool) -> io::Result<()> {
         let start = Instant::now();
+        // After this checkpoint, the entries that name the members may be purged.
+        write_members(&self.dir, state)?;
         let advanced = match (&mut self.database, &self.checkpoint) {
             (Some(database), Some(checkpoint)) if !anew => database.advance(checkpoint, state)?,
             _ => false,

@@ -4,6 +4,7 @@
 //! ```text
 //! DIR/IDENTITY     the owner of the data: cluster and member. The format of the state
 //! DIR/SEAL         how much of the log was durable, to detect losses
+//! DIR/MEMBERS      whom to ask for the state if the checkpoint is lost
 //! DIR/log/         the log and the vote (raft-engine)
 //! DIR/state-N/     the checkpoint (sled); the highest N counts
 //! ```
@@ -29,9 +30,9 @@ use prost::Message;
 
 use crate::backup::IDENTITY_VERSION;
 use crate::boxed;
-use crate::codec::{IdentityProto, LogHeadProto, decode};
+use crate::codec::{IdentityProto, LogHeadProto, MembershipProto, decode};
 use crate::engine::{IoFigures, Opened};
-use crate::member::MemberId;
+use crate::member::{Member, MemberId};
 use crate::open::{Checkpoint, OpenError, Options, check_identity};
 use crate::state::State;
 use crate::status::Footprint;
@@ -40,6 +41,7 @@ use self::state::{Database, Format};
 
 const IDENTITY: &str = "IDENTITY";
 const IDENTITY_MAGIC: &[u8; 8] = b"PVCMEMB\0";
+const MEMBERS: &str = "MEMBERS";
 const LOG: &str = "log";
 
 /// Opens the existing data, or creates empty ones.
@@ -155,6 +157,7 @@ fn open_blocking(
         entries,
         checkpoint: checkpoint.clone(),
         set_aside,
+        members: read_members(dir),
         log: writer::Writer::start(log, seal, figures.clone()).map_err(at(&log_dir))?,
         state: checkpoints::Writer::start(dir, identity, database, checkpoint, figures.clone())
             .map_err(at(dir))?,
@@ -179,6 +182,22 @@ fn seed_blocking(
     log.witness(identity, head).map_err(at(&log_dir))?;
     durable::sync_dir(dir).map_err(at(dir))?;
     write_identity(dir, identity, Format::Records).map_err(at(&identity_path(dir)))
+}
+
+/// The file is only a hint. If it is missing or damaged, the next checkpoint writes it again.
+fn read_members(dir: &Path) -> Vec<Member> {
+    let bytes = std::fs::read(dir.join(MEMBERS)).unwrap_or_default();
+    let form = MembershipProto::decode(&bytes[..]).unwrap_or_default();
+    form.nodes.into_iter().map(|node| Member::new(node.id, node.address)).collect()
+}
+
+fn write_members(dir: &Path, state: &State) -> io::Result<()> {
+    let path = dir.join(MEMBERS);
+    let bytes = MembershipProto::from(&*state.membership).encode_to_vec();
+    if std::fs::read(&path).is_ok_and(|old| old == bytes) {
+        return Ok(());
+    }
+    durable::write_file(&path, &bytes)
 }
 
 fn identity_path(dir: &Path) -> PathBuf {
