@@ -316,6 +316,26 @@ directory = "/"
     }
 
     #[test]
+    fn an_expired_certificate_is_left_to_the_daemon() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let dir = folder.path();
+        let mut config = parse(GOOD).expect("nothing is wrong with the text");
+        config.identity_dir = dir.to_owned();
+        config.ca_dir = Some(dir.to_owned());
+        let long_ago = jiff::Timestamp::now() - jiff::SignedDuration::from_hours(24 * 30);
+        let ca = Ca::create("c", long_ago).expect("a CA");
+        ca.save(&dir.join("root.pem"), &dir.join("root.key")).expect("saved");
+        let leaf = pvc_identity::LeafSpec::node("hv1", [config.listen.ip()]).expect("a node");
+        let expired = ca.issue(&leaf, long_ago).expect("signed");
+        expired.save(dir).expect("saved");
+
+        let found = of_host(GOOD, &config);
+        assert!(!found.iter().any(|problem| problem.says.starts_with("identity_dir")), "{found:?}");
+        let stored = std::fs::read_to_string(dir.join("node.pem")).expect("a certificate");
+        assert_eq!(stored, expired.cert_chain_pem());
+    }
+
+    #[test]
     fn what_the_host_lacks_is_named_with_its_line_and_a_cure() {
         let folder = tempfile::tempdir().expect("a folder");
         let missing = folder.path().join("not-mounted").display().to_string();
