@@ -185,7 +185,8 @@ fn of_host(text: &str, config: &DaemonConfig) -> Vec<Problem> {
             say(&["storage", &place.to_string(), "directory"], says);
         }
     }
-    if let Err(error) = config::identity(config) {
+    // With the CA, loading would replace a certificate that is not valid by this host's clock.
+    if let Err(error) = config::identity(&DaemonConfig { ca_dir: None, ..config.clone() }) {
         say(&["identity_dir"], format!("identity_dir: {error:#}"));
     }
     if let Some(dir) = &config.ca_dir
