@@ -3,20 +3,22 @@
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::http::Request;
 use axum::routing::post;
+use axum::{Extension, Router};
 use http_body_util::BodyExt;
 use jiff::Timestamp;
 use pvc_client::KeepAlive;
 use pvc_coordinator::auth_layer::AuthLayer;
 use pvc_coordinator::peers::Peers;
-use pvc_coordinator::services::Shared;
+use pvc_coordinator::services::{Caller, Joins, Shared};
 use pvc_identity::{ApiToken, Ca, Credentials, Identity, KeyPair, LeafSpec, PeerIdentity, TlsStore};
 use pvc_model::node::NodeRole;
 use pvc_model::{Command, Role};
-use tokio::sync::watch;
+use pvc_proto::internal::v1::RenewRequest;
+use pvc_proto::internal::v1::join_service_server::JoinService;
+use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status};
 use tower::ServiceExt;
 
@@ -232,4 +234,46 @@ async fn a_request_whose_end_does_not_come_is_given_up() {
     let response = tokio::time::timeout(Duration::from_secs(60), response).await.expect("in time");
     let said = response.expect("an answer").into_body().collect().await.expect("a text").to_bytes();
     assert_eq!(said, "given up");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_has_no_longer_lifetime_than_the_callers_certificate() {
+    const RENEW: &str = "/pvc.internal.v1.JoinService/Renew";
+    let api = TestApi::open().await;
+    let shared = api.leading().await;
+    let (sender, mut admitted) = mpsc::unbounded_channel();
+    let handler = post(move |Extension(caller): Extension<Caller>| async move {
+        sender.send(caller).expect("the test waits");
+    });
+    let router = AuthLayer::new(shared.clone(), peers()).guard(Router::new().route(RENEW, handler));
+
+    let now =
+        Timestamp::from_millisecond(i64::try_from(shared.wall_now().0).expect("a time")).expect("a date");
+    let ca = shared.ca().expect("a CA");
+    let for_a_week = LeafSpec::new(Identity::admin("alice").expect("a name"));
+    let for_an_hour = LeafSpec { lifetime: Duration::from_secs(3600), ..for_a_week.clone() };
+    let longer = ca.issue(&for_a_week, now).expect("signed");
+    let held = ca.issue(&for_an_hour, now).expect("signed");
+    let peer = PeerIdentity { cluster_id: CLUSTER_ID.to_owned(), ..held.leaf().clone() };
+    let direct =
+        Request::post(RENEW).extension(pvc_client::Caller { peer: Some(peer), ..person("admin/alice", "") });
+    let forwarded = Request::post(RENEW)
+        .extension(person("node/hv2", ""))
+        .header("pvc-on-behalf-of", "admin/alice")
+        .header("pvc-caller-certificate", "admin/alice 4a 1000 3601000");
+
+    let joins = Joins { shared };
+    for request in [direct, forwarded] {
+        router.clone().oneshot(request.body(Body::empty()).expect("a request")).await.expect("an answer");
+        let caller = admitted.try_recv().expect("she is an administrator");
+        for certificate_pem in ["", held.cert_chain_pem(), longer.cert_chain_pem()] {
+            let csr_pem = KeyPair::generate().and_then(|key| key.csr_pem()).expect("a request");
+            let mut renewal =
+                tonic::Request::new(RenewRequest { csr_pem, certificate_pem: certificate_pem.to_owned() });
+            renewal.extensions_mut().insert(caller.clone());
+            let answer = joins.renew(renewal).await.expect("renewed").into_inner();
+            let new = PeerIdentity::of_pem(&answer.certificate_pem).expect("a certificate");
+            assert_eq!(new.not_after.duration_since(new.issued()).as_secs(), 3600);
+        }
+    }
 }
