@@ -328,11 +328,11 @@ async fn enter(
     next: Next,
 ) -> Result<Response, Status> {
     let shared = &auth.0.shared;
-    if let Some(Command::NoteCertificate { certificate, .. }) = forwarded_certificate(&request) {
+    if let Some(Command::NoteCertificate { certificate, expires }) = forwarded_certificate(&request) {
         // The other coordinator may not know yet that the certificate was revoked.
         let world = shared.core.world();
         refuse_revoked(&world, &certificate.identity, &certificate.serial, certificate.issued)?;
-        caller.pass.certificate = Some(certificate);
+        caller.set_certificate(certificate, expires);
     }
     if caller.node().is_none() {
         caller.pass.origin = calls::origin(&request, method, caller.pass.origin.actor_id);

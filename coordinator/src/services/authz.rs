@@ -164,7 +164,7 @@ fn identify(
             None => Caller::new(shown, None),
         },
     };
-    caller.pass.certificate = Some(certificate::shown(peer));
+    caller.set_certificate(certificate::shown(peer), certificate::time(peer.not_after));
     match credentials.on_behalf_of {
         None => Ok(caller),
         Some(_) => Err(not_for_others(&caller.identity)),

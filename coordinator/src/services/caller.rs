@@ -1,8 +1,10 @@
 //! The identified caller. `authz` puts it into the request's extensions, and the services read it.
 
 use std::ops::Deref;
+use std::time::Duration;
 
-use pvc_model::{Name, Rejection, RejectionKind, Role, Token, Vm, Volume, World};
+use pvc_model::certificate::Certificate;
+use pvc_model::{Name, Rejection, RejectionKind, Role, Timestamp, Token, Vm, Volume, World};
 use tonic::{Request, Status};
 
 use crate::core::{Fingerprint, Origin, Pass};
@@ -17,17 +19,30 @@ pub struct Identified {
     pub role: Option<Role>,
     /// The credentials with which the caller was admitted.
     pub pass: Pass,
+    /// For how long the certificate in `pass` was signed.
+    pub certificate_lifetime: Option<Duration>,
 }
 
 impl Identified {
     /// A caller without credentials that could be revoked.
     pub fn new(identity: impl Into<String>, role: Option<Role>) -> Self {
         let below_admin = !matches!(role, Some(Role::Admin | Role::Node));
-        Identified { identity: identity.into(), role, pass: Pass { below_admin, ..Pass::default() } }
+        Identified {
+            identity: identity.into(),
+            role,
+            pass: Pass { below_admin, ..Pass::default() },
+            certificate_lifetime: None,
+        }
     }
 
     pub fn anonymous() -> Self {
         Identified::new("anonymous", None)
+    }
+
+    /// Records the certificate of a user or a program.
+    pub(crate) fn set_certificate(&mut self, certificate: Certificate, expires: Timestamp) {
+        self.certificate_lifetime = Some(Duration::from_millis(expires.millis_since(certificate.issued)));
+        self.pass.certificate = Some(certificate);
     }
 
     /// The name of the calling node, if the caller is a node.

@@ -135,7 +135,7 @@ impl JoinService for Joins {
         let caller = Caller::of(&request)?;
         let request = request.into_inner();
         let ca = self.ca()?;
-        let leaf = match caller.identity.parse::<Identity>() {
+        let mut leaf = match caller.identity.parse::<Identity>() {
             // The cluster's information about a node is newer than the node's certificate.
             Ok(Identity::Node(node)) => {
                 let node: Name = node.parse().map_err(|_| status::internal("a node's name is no name"))?;
@@ -167,6 +167,10 @@ impl JoinService for Joins {
                 ));
             }
         };
+        // The request may contain no certificate, or another one of the same identity.
+        if let Some(granted) = caller.certificate_lifetime {
+            leaf.lifetime = leaf.lifetime.min(granted);
+        }
         let certificate_pem = self.sign(&ca, &request.csr_pem, &leaf)?;
         match &leaf.identity {
             Identity::Node(node) => {
