@@ -211,6 +211,7 @@ fn kinds(bench: &Bench) -> Vec<Kind> {
         Kind::new("for a revoked token", hv1(), "", nothing).for_another("token/gone"),
         Kind::new("for a join token", hv1(), "", nothing).for_another("token/join"),
         Kind::new("for a made-up kind", hv1(), "", nothing).for_another("root"),
+        Kind::new("a stranger for another", None, "", nothing).for_another("admin/root"),
         Kind::new("a hypervisor for another", hv2(), "", nothing).for_another("admin/root"),
         Kind::new("a removed node for another", Some(peer("node/hv9")), "", nothing)
             .for_another("admin/root"),
@@ -277,6 +278,13 @@ fn refusals_name_their_rule() {
         (list, "a hypervisor for another", Code::PermissionDenied, "on-behalf-of"),
         (list, "for a revoked token", Code::Unauthenticated, "token-valid"),
         ("/pvc.internal.v1.RaftService/Call", "a hypervisor", Code::PermissionDenied, "member-expelled"),
+        // The layer lets `member-expelled` through to Raft.
+        (
+            "/pvc.internal.v1.RaftService/Call",
+            "a hypervisor for another",
+            Code::PermissionDenied,
+            "on-behalf-of",
+        ),
         ("/pvc.v1.VmService/Explode", "a person", Code::Unimplemented, "method-known"),
     ] {
         assert_eq!(refused(path, kind), (code, rule.to_owned()), "{kind} at {path}");
