@@ -63,7 +63,9 @@ pub fn admit(context: AuthContext<'_>, path: &str, credentials: &Credentials<'_>
     };
     let caller = match credentials.peer {
         Some(peer) => identify(context, method, path, peer, credentials)?,
-        None if method.is_some_and(|m| m.anonymous) => return Ok(Caller::anonymous()),
+        None if method.is_some_and(|m| m.anonymous) && credentials.on_behalf_of.is_none() => {
+            return Ok(Caller::anonymous());
+        }
         None => bearer(context, path, credentials)?,
     };
     if OF_HOLDERS.contains(&path) || method.is_some_and(|m| m.anonymous) {
@@ -202,6 +204,9 @@ fn node(
         return Err(status::denied("node-enrolled", &caller.identity, detail, help));
     }
     let votes = object.spec.role == NodeRole::Coordinator;
+    if on_behalf_of.is_some() && !votes {
+        return Err(not_for_others(&caller.identity));
+    }
     if matches!(service, Some(RAFT_SERVICE | HOST_SERVICE | PEER_SERVICE)) && !votes {
         let detail = "only coordinators may call it, and this node is not one";
         // A node that makes Raft calls was a coordinator before. This refusal tells it that it no longer is one.
@@ -210,7 +215,6 @@ fn node(
     }
     match on_behalf_of {
         None => Ok(caller),
-        Some(_) if !votes => Err(not_for_others(&caller.identity)),
         Some(other) => on_behalf(context, other),
     }
 }
