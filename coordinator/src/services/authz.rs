@@ -185,7 +185,7 @@ fn node(
     key_hash: &str,
     on_behalf_of: Option<&str>,
 ) -> Result<Caller, Status> {
-    let caller = Caller::new(format!("node/{name}"), Some(Role::Node));
+    let mut caller = Caller::new(format!("node/{name}"), Some(Role::Node));
     let object = find_node(context.world, name);
     if service == Some(RAFT_SERVICE) && object.is_none() && on_behalf_of.is_none() {
         // A replica that lags, or has no data yet, learns of new members only through these calls.
@@ -197,8 +197,9 @@ fn node(
             "a node that was removed comes back with a token from `pvc token join`: pvc-bootstrap rejoin";
         return Err(status::denied("node-enrolled", &caller.identity, "the cluster has no such node", help));
     };
-    // `services::raft` knows a former coordinator by its member id, and only its refusal makes that one stop.
-    if service != Some(RAFT_SERVICE) && context.world.is_former_key(&object.meta.name, key_hash) {
+    caller.is_former_host = context.world.is_former_key(&object.meta.name, key_hash);
+    // Only a refusal by `services::raft` makes a former coordinator stop.
+    if caller.is_former_host && (service != Some(RAFT_SERVICE) || on_behalf_of.is_some()) {
         let detail = "another host has taken this node's place";
         let help = "power this host off, and reinstall it before it joins again";
         return Err(status::denied("node-enrolled", &caller.identity, detail, help));

@@ -21,6 +21,8 @@ pub struct Identified {
     pub pass: Pass,
     /// For how long the certificate in `pass` was signed.
     pub certificate_lifetime: Option<Duration>,
+    /// The caller has a coordinator's name, but the key of a host that was removed or replaced. Only Raft admits it.
+    pub is_former_host: bool,
 }
 
 impl Identified {
@@ -32,6 +34,7 @@ impl Identified {
             role,
             pass: Pass { below_admin, ..Pass::default() },
             certificate_lifetime: None,
+            is_former_host: false,
         }
     }
 

@@ -89,6 +89,10 @@ impl Raft {
         let Some(node) = caller.node() else {
             return Err(refused(&caller.identity, "only nodes take part in Raft"));
         };
+        // It could name the member id of its successor.
+        if caller.is_former_host {
+            return Err(refused(&caller.identity, "another host has taken this node's place"));
+        }
         let judge = |world: &World| sender(world, node, from, self.0.core.store().standing(from));
         match judge(&self.0.core.world()) {
             Ok(()) => Ok(()),

@@ -372,6 +372,18 @@ fn the_former_host_of_a_node_is_refused() {
             assert_eq!(rule(&call(old).expect_err("the former host")), "node-enrolled", "{path}");
         }
     }
+
+    let mut node = Node::clone(&bench.world.nodes[&name("hv2")]);
+    node.spec.role = NodeRole::Coordinator;
+    bench.world.put(Object::Node(node));
+    let call_raft = |key: &str, on_behalf_of: Option<&'static str>| {
+        let peer = PeerIdentity { key_hash: key.to_owned(), ..peer("node/hv2") };
+        let credentials = Credentials { peer: Some(&peer), authorization: None, on_behalf_of };
+        bench.admit("/pvc.internal.v1.RaftService/Call", &credentials)
+    };
+    assert!(!call_raft("key", None).expect("the present host").is_former_host);
+    assert!(call_raft("second", None).expect("Raft refuses it").is_former_host);
+    assert_eq!(rule(&call_raft("second", Some("node/hv1")).expect_err("the former host")), "node-enrolled");
 }
 
 #[test]

@@ -100,6 +100,17 @@ async fn a_removed_node_does_not_get_into_raft() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_former_host_does_not_speak_as_its_successor() {
+    let api = TestApi::open().await;
+    let shared = api.leading().await;
+    let successor = shared.core.world().nodes[&name("hv2")].status.member_id;
+    let mut former = request(&shared, "hv2", successor, HELLO);
+    former.extensions_mut().get_mut::<Caller>().expect("a caller").is_former_host = true;
+    let refused = Raft(shared).call(former).await.expect_err("its key is a former one");
+    assert_eq!(rule(&refused), "raft-peer");
+}
+
 /// A replica that was away must accept calls from members that it does not know. Otherwise it would never
 /// learn of them.
 #[tokio::test(start_paused = true)]
