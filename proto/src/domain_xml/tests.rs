@@ -436,5 +436,17 @@ mod taking {
         }
     }
 
+    #[test]
+    fn a_cd_drive_stays_one_in_the_spec() {
+        for mark in ["", "<readonly/>"] {
+            let drive = format!("<disk type='volume' device='cdrom'><source volume='d1'/>{mark}</disk>");
+            let (spec, _) = taken("", &drive);
+            assert!(spec.disks[0].cdrom && spec.disks[0].read_only, "{drive}");
+        }
+        let (spec, _) =
+            taken("", "<disk type='volume' device='disk'><source volume='d1'/><readonly/></disk>");
+        assert!(!spec.disks[0].cdrom);
+    }
+
     const WINDOWS: &str = include_str!("../../testdata/windows.xml");
 }
