@@ -52,6 +52,8 @@ pub(super) fn disks(
         }
         disk.set("type", "volume");
         disk.replace(Element::new("source").with("volume", volume.as_str()));
+        let cdrom = disk.attribute("device") == Some("cdrom");
+        let read_only = cdrom || disk.find("readonly").is_some();
         if !spec.disks.iter().any(|known| volume == *known.volume.as_str()) {
             let bus = match disk.find("target").and_then(|target| target.attribute("bus")) {
                 Some("scsi") => v1::DiskBus::Scsi,
@@ -61,12 +63,13 @@ pub(super) fn disks(
             spec.disks.push(v1::Disk {
                 volume: volume.to_string(),
                 bus: bus.into(),
-                read_only: disk.find("readonly").is_some(),
+                read_only,
+                cdrom,
                 ..v1::Disk::default()
             });
         }
         // The guest gets what the document says. The rules, such as that nobody writes to an image, look at the spec.
-        if disk.find("readonly").is_none() && disk.attribute("device") != Some("cdrom") {
+        if !read_only {
             for known in spec.disks.iter_mut().filter(|known| volume == *known.volume.as_str()) {
                 known.read_only = false;
                 known.cdrom = false;
