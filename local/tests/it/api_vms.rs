@@ -35,6 +35,18 @@ async fn mistakes_leave_nothing() {
     bench.down().await;
 }
 
+#[tokio::test]
+async fn a_volume_that_stays_fails_the_removal() {
+    let bench = &Bench::up(&[]).await;
+    let instance = "pvc-api-1-0123abcd";
+    let options = format!("--admin-only --meta instance={instance} --disk {instance}-root:1M");
+    bench.typed(&format!("vm define pvc-api-1 --vcpus 1 --memory 64M {options}")).await;
+    bench.shows(&format!("-o json storage volume info {instance}-root"), "VOLUME_PHASE_READY").await;
+    bench.typed(&format!("storage volume modify {instance}-root --protected on")).await;
+    bench.refused("api remove", "it is protected").await;
+    bench.down().await;
+}
+
 async fn nothing_is_deployed(bench: &Bench) {
     for list in ["vm list", "storage volume list", "network list", "affinity list"] {
         assert!(!bench.typed(list).await.contains("pvc-api"), "{list}");
