@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use pvc_proto::v1::{
-    DeleteNetworkRequest, DeleteRuleRequest, DeleteVmRequest, Forward, GetClusterStatusRequest,
-    GetNetworkRequest, GetRuleRequest, GetVmGuestRequest, ListCertificatesRequest, ListVolumesRequest,
-    Network, RevokeCertificateRequest, Rule, RuleKind, RuleSpec, RuleStrength, ShutdownVmRequest, Vm,
-    VmPhase,
+    DeleteNetworkRequest, DeleteRuleRequest, DeleteVmRequest, DeleteVolumeRequest, Forward,
+    GetClusterStatusRequest, GetNetworkRequest, GetRuleRequest, GetVmGuestRequest, ListCertificatesRequest,
+    ListVolumesRequest, Network, RevokeCertificateRequest, Rule, RuleKind, RuleSpec, RuleStrength,
+    ShutdownVmRequest, Vm, VmPhase, Volume,
 };
 
 use super::network::{self, Addresses};
@@ -91,6 +91,23 @@ impl Found {
         Some(network::url(&self.dns(), forward.address.parse().ok().or(self.floating)?, forward.port))
     }
 
+    /// Whether the text names an instance that has no VM.
+    fn is_unused(&self, text: &str) -> bool {
+        is_instance(text) && !self.vms.iter().any(|vm| note(vm, INSTANCE) == Some(text))
+    }
+
+    async fn unused_volumes(&self, cx: &mut Context<'_>) -> Result<Vec<Volume>, Failure> {
+        let list = ListVolumesRequest { name_filter: format!("^{NAME}-"), ..Default::default() };
+        let mut volumes = cx.call(list).await?.volumes;
+        volumes.retain(|volume| {
+            let name = name(volume.meta.as_ref());
+            let instance = name.strip_suffix("-root").or(name.strip_suffix("-settings"));
+            volume.spec.as_ref().is_some_and(|spec| spec.admin_only)
+                && instance.is_some_and(|text| self.is_unused(text))
+        });
+        Ok(volumes)
+    }
+
     /// Whether the VM says that it has the shared address.
     pub async fn is_active(&self, cx: &mut Context<'_>, vm: &str) -> bool {
         let Some(addresses) = self.network.as_ref().and_then(Addresses::of) else { return false };
@@ -159,23 +176,16 @@ pub async fn remove_vm(cx: &mut Context<'_>, vm: &str) -> Result<(), Failure> {
 /// Without any VM, the affinity rule goes too, and with `network` the network and its firewall rules.
 pub async fn remove_unused(cx: &mut Context<'_>, network: bool) -> Result<(), Failure> {
     let found = Found::read(cx).await?;
-    let is_unused =
-        |text: &str| is_instance(text) && !found.vms.iter().any(|vm| note(vm, INSTANCE) == Some(text));
     let certificates = cx.call(ListCertificatesRequest::default()).await?.certificates;
     let valid = certificates.into_iter().filter(|one| one.revoke_time.is_none());
     for identity in valid.map(|one| one.identity).collect::<BTreeSet<_>>() {
-        if identity.strip_prefix("service/").is_some_and(is_unused) {
+        if identity.strip_prefix("service/").is_some_and(|text| found.is_unused(text)) {
             cx.call(RevokeCertificateRequest { identity, request_id: request_id(), ..Default::default() })
                 .await?;
         }
     }
-    let list = ListVolumesRequest { name_filter: format!("^{NAME}-"), ..Default::default() };
-    for volume in cx.call(list).await?.volumes {
-        let name = name(volume.meta.as_ref());
-        let instance = name.strip_suffix("-root").or(name.strip_suffix("-settings"));
-        if volume.spec.as_ref().is_some_and(|spec| spec.admin_only) && instance.is_some_and(is_unused) {
-            image::discard(cx, name, &volume.meta.clone().unwrap_or_default().uid).await;
-        }
+    for meta in found.unused_volumes(cx).await?.into_iter().filter_map(|volume| volume.meta) {
+        image::discard(cx, &meta.name, &meta.uid).await;
     }
     if found.vms.is_empty() && found.rule.is_some_and(|rule| rule.spec == Some(rule_spec())) {
         if_there(
@@ -196,6 +206,23 @@ pub async fn remove_unused(cx: &mut Context<'_>, network: bool) -> Result<(), Fa
             })
             .await,
         )?;
+    }
+    Ok(())
+}
+
+/// Waits for the volumes that [`remove_unused`] has left, and fails with the reason why one of them stays.
+pub async fn require_volumes_gone(cx: &mut Context<'_>) -> Result<(), Failure> {
+    let found = Found::read(cx).await?;
+    for volume in found.unused_volumes(cx).await? {
+        let running = volume.status.unwrap_or_default().task;
+        if !running.is_empty() {
+            if_there(follow::to_its_end(cx, &running).await)?;
+        }
+        let name = volume.meta.unwrap_or_default().name;
+        let request = DeleteVolumeRequest { name, expected_revision: 0, request_id: request_id() };
+        if let Some(task) = if_there(cx.call(request).await)? {
+            follow::succeeded(cx, task).await?;
+        }
     }
     Ok(())
 }

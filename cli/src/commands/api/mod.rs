@@ -155,6 +155,9 @@ async fn remove(cx: &mut Context<'_>) -> Result<(), Failure> {
     for vm in &found.vms {
         found::remove_vm(cx, name(vm.meta.as_ref())).await?;
     }
+    // The network goes last: as long as it exists, this command can be repeated.
+    found::remove_unused(cx, false).await?;
+    found::require_volumes_gone(cx).await?;
     found::remove_unused(cx, true).await?;
     cx.done(&VMS, NAME, "the API VMs are removed".to_owned())
 }
