@@ -16,6 +16,7 @@ mod modify;
 mod networks;
 mod nodes;
 mod one_request;
+mod restore;
 mod tasks;
 mod upgrade;
 mod upload;
