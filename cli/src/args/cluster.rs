@@ -132,7 +132,11 @@ pub enum ClusterCommand {
     },
     /// Restore a backup file into a new, empty cluster, where running VMs are found and adopted; or all from a repository
     Restore {
-        #[arg(required_unless_present = "from", conflicts_with_all = ["from", "access_key", "region", "s3_ca"])]
+        // `requires = "from"` refuses none of these: clap waives it, because --from conflicts with the file.
+        #[arg(required_unless_present = "from", conflicts_with_all = [
+            "from", "access_key", "secret_key_file", "region", "s3_ca", "key_file", "pools", "start",
+            "cluster", "at", "state", "tags", "instant", "rehearse", "text", "command", "within", "hold", "dry_run",
+        ])]
         file: Option<PathBuf>,
         /// Copy of the old cluster's /etc/pvc/ca. It decrypts the keys of Ceph and its disks, and the BMCs' passwords
         #[arg(long, value_name = "DIR", conflicts_with = "from")]
