@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use futures::StreamExt as _;
@@ -180,4 +181,52 @@ async fn a_file_does_not_go_into_a_volume_that_another_kind_of_task_fills() {
     home.connect(&serve_with(&home, server).await).await;
     let ran = home.pvc(&["storage", "volume", "import", "a", &home.write("disk", "data"), "--raw"]).await;
     assert_eq!(ran.exit, 9, "{ran:?}");
+}
+
+/// Another command has completed the volume, and pieces are refused. The flag tells whether its deletion was requested.
+#[derive(Clone, Default)]
+struct Completed(Arc<AtomicBool>);
+
+impl NamedService for Completed {
+    const NAME: &'static str = "pvc.v1.VolumeService";
+}
+
+impl Service<http::Request<Body>> for Completed {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let create = service_fn(|_: Request<CreateVolumeRequest>| {
+            ready(Ok::<_, Status>(Response::new(Task { subject_uid: "u1".into(), ..Task::default() })))
+        });
+        let volume = service_fn(|_: Request<GetVolumeRequest>| {
+            let meta = Some(Meta { uid: "u1".into(), ..Meta::default() });
+            let status = Some(VolumeStatus { phase: VolumePhase::Ready.into(), ..VolumeStatus::default() });
+            ready(Ok::<_, Status>(Response::new(Volume { meta, status, ..Volume::default() })))
+        });
+        self.0.fetch_or(request.uri().path().ends_with("/DeleteVolume"), Ordering::Relaxed);
+        Box::pin(async move {
+            Ok(match request.uri().path().rsplit('/').next() {
+                Some("CreateVolume") => Grpc::new(ProstCodec::default()).unary(create, request).await,
+                Some("GetVolume") => Grpc::new(ProstCodec::default()).unary(volume, request).await,
+                _ => Status::failed_precondition("it does not wait for a file").into_http(),
+            })
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_refused_upload_deletes_no_complete_volume() {
+    let home = Home::new();
+    let volumes = Completed::default();
+    let server = tonic::transport::Server::builder().add_service(volumes.clone());
+    home.connect(&serve_with(&home, server).await).await;
+    let ran = home.pvc(&["storage", "volume", "import", "a", &home.write("disk", "data"), "--raw"]).await;
+    assert_eq!(ran.exit, 4, "{ran:?}");
+    assert!(!volumes.0.load(Ordering::Relaxed));
 }
