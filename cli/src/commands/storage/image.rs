@@ -175,8 +175,11 @@ pub(in crate::commands) async fn fill(
             return Err(failure.help(format!("the first file continues the upload; {cancel}")));
         }
         Err(failure) if failure.exit == Exit::Refused => {
-            // The file is of no use, so nothing of it stays.
-            discard(cx, name, &uid).await;
+            // The file is of no use, so nothing of it stays. But another command may have completed the volume.
+            let status = get(cx, name).await.ok().and_then(|volume| volume.status);
+            if status.is_some_and(|status| status.phase() != VolumePhase::Ready) {
+                discard(cx, name, &uid).await;
+            }
             return Err(if failure.rule == "upload-expected" { failure.help("") } else { failure });
         }
         Err(failure) if failure.exit == Exit::NotFound => return Err(failure),
