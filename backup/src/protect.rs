@@ -93,8 +93,8 @@ mod tests {
     use super::*;
     use crate::fake_s3::{self, Response};
 
-    /// The lock of its only snapshot file is refused. `head`: the status of a request for that file's size.
-    fn answer(request: &str, head: u16) -> Response {
+    /// `lock` and `head`: the statuses of requests for the lock and the size of its only snapshot file.
+    fn answer(request: &str, lock: u16, head: u16) -> Response {
         let rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention></Rule>";
         if request.contains("?object-lock") {
             Response {
@@ -106,7 +106,7 @@ mod tests {
         } else if request.starts_with("HEAD") {
             Response::empty(head)
         } else if request.contains("/snapshots/") {
-            Response::empty(405)
+            Response::empty(lock)
         } else {
             Response { status: 200, body: "content".to_owned() }
         }
@@ -119,7 +119,15 @@ mod tests {
 
     #[test]
     fn only_a_file_that_was_deleted_meanwhile_needs_no_lock() {
-        assert_eq!(extend(|request| answer(request, 404)).unwrap().lock_days, 30);
-        assert!(extend(|request| answer(request, 200)).is_err());
+        assert_eq!(extend(|request| answer(request, 405, 404)).unwrap().lock_days, 30);
+        assert_eq!(extend(|request| answer(request, 404, 404)).unwrap().lock_days, 30);
+        assert!(extend(|request| answer(request, 405, 200)).is_err());
+        assert!(extend(|request| answer(request, 404, 200)).is_err());
+    }
+
+    #[test]
+    fn a_server_that_can_not_extend_locks_fails_only_if_the_bucket_has_a_retention() {
+        assert!(extend(|request| answer(request, 501, 200)).is_err());
+        assert_eq!(extend(|_| Response::empty(501)).unwrap().lock_days, 0);
     }
 }
