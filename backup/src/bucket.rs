@@ -23,6 +23,8 @@ type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 const RETRY_FOR: Duration = Duration::from_secs(120);
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(250);
+const NOT_FOUND: u16 = 404;
+const NOT_IMPLEMENTED: u16 = 501;
 
 /// An answer that another attempt would not change.
 #[derive(Debug, thiserror::Error)]
@@ -93,8 +95,14 @@ impl Bucket {
         })
     }
 
-    /// A request with a body is a PUT. None: the server does not have what it asks for.
-    fn request(&self, action: &'static str, target: &str, body: String) -> Result<Option<Bytes>> {
+    /// A request with a body is a PUT. None: the answer has one of the statuses in `absent`.
+    fn request(
+        &self,
+        action: &'static str,
+        target: &str,
+        body: String,
+        absent: &[u16],
+    ) -> Result<Option<Bytes>> {
         let url = format!("{}{target}", self.url);
         let send = async || -> std::result::Result<Option<Bytes>, Cause> {
             let mut request = HttpRequest::new(body.clone().into());
@@ -113,8 +121,10 @@ impl Bucket {
             let text = || format!("{status} {}", String::from_utf8_lossy(&content));
             match status.as_u16() {
                 200..300 => Ok(Some(content)),
-                404 | 501 => Ok(None),
-                code if code == 429 || status.is_server_error() => Err(text().into()),
+                code if absent.contains(&code) => Ok(None),
+                code if code == 429 || status.is_server_error() && code != NOT_IMPLEMENTED => {
+                    Err(text().into())
+                }
                 _ => Err(Refusal(text()).into()),
             }
         };
@@ -131,8 +141,15 @@ impl Bucket {
         }
     }
 
-    fn document<T: DeserializeOwned + Default>(&self, action: &'static str, target: &str) -> Result<T> {
-        let Some(text) = self.request(action, target, String::new())? else { return Ok(T::default()) };
+    fn document<T: DeserializeOwned + Default>(
+        &self,
+        action: &'static str,
+        target: &str,
+        absent: &[u16],
+    ) -> Result<T> {
+        let Some(text) = self.request(action, target, String::new(), absent)? else {
+            return Ok(T::default());
+        };
         quick_xml::de::from_reader(&text[..]).map_err(|error| failed(action, &self.url, &error))
     }
 
@@ -148,10 +165,12 @@ impl Bucket {
         struct Configuration {
             rule: Rule,
         }
-        Ok(self.document::<Configuration>("read the object lock of", "?object-lock")?.rule.default_retention)
+        let configuration: Configuration =
+            self.document("read the object lock of", "?object-lock", &[NOT_FOUND, NOT_IMPLEMENTED])?;
+        Ok(configuration.rule.default_retention)
     }
 
-    /// A file that is gone, or locked for longer, stays as it is.
+    /// A file that is locked for longer stays as it is.
     pub fn retain(&self, path: &str, mode: &str, until: Timestamp) -> Result<()> {
         #[derive(Default, Deserialize)]
         #[serde(default, rename_all = "PascalCase")]
@@ -164,9 +183,10 @@ impl Bucket {
              <RetainUntilDate>{until:.0}</RetainUntilDate></Retention>",
             escaped(mode)
         );
-        self.request(action, &target, body).map(drop).or_else(|error| {
-            let is_locked =
-                self.document::<Lock>(action, &target).is_ok_and(|it| it.retain_until_date >= Some(until));
+        self.request(action, &target, body, &[]).map(drop).or_else(|error| {
+            let is_locked = self
+                .document::<Lock>(action, &target, &[])
+                .is_ok_and(|lock| lock.retain_until_date >= Some(until));
             if is_locked { Ok(()) } else { Err(error) }
         })
     }
@@ -184,7 +204,7 @@ impl Bucket {
         let first = format!("?versions&prefix={}", escaped(&format!("{}{beginning}", self.prefix)));
         let (mut target, mut all) = (first.clone(), Vec::new());
         loop {
-            let page: Page = self.document("list the versions in", &target)?;
+            let page: Page = self.document("list the versions in", &target, &[])?;
             let relative =
                 |it: Version| Some(Version { key: it.key.strip_prefix(&self.prefix)?.to_owned(), ..it });
             all.extend(page.version.into_iter().filter_map(relative));
@@ -202,7 +222,7 @@ impl Bucket {
 
     pub fn read(&self, version: &Version) -> Result<Option<Bytes>> {
         let target = format!("/{}{}?versionId={}", self.prefix, version.key, escaped(&version.version_id));
-        self.request("read an old version in", &target, String::new())
+        self.request("read an old version in", &target, String::new(), &[NOT_FOUND])
     }
 }
 
