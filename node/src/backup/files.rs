@@ -28,11 +28,9 @@ pub(super) struct Sessions {
 
 impl Sessions {
     fn take(&self, backup: &str) -> Option<Session> {
-        self.idle
-            .lock()
-            .extract_if(.., |(session, _)| session.backup == backup)
-            .next()
-            .map(|(session, _)| session)
+        let mut idle = self.idle.lock();
+        idle.retain(|(session, _)| session.server.is_open());
+        idle.extract_if(.., |(session, _)| session.backup == backup).next().map(|(session, _)| session)
     }
 
     fn put(self: Arc<Self>, session: Session) {
@@ -51,6 +49,8 @@ impl Sessions {
 
 pub(super) struct Session {
     guestfish: Guestfish,
+    /// The sandbox has only this server's socket, so the session ends with it.
+    server: server::Connection,
     backup: String,
     file_systems: Vec<String>,
     /// As in the request. None: nothing is mounted yet.
@@ -87,10 +87,16 @@ pub(super) async fn run(
         Ok(session) => session,
         Err(why) => return failure(why),
     };
-    let last = match session.answer(work, download, sink).await {
+    let answered = session.answer(work, download, sink).await;
+    // After an I/O error, files look missing. Only a download fails by itself.
+    let is_downloaded = download && answered.is_ok();
+    if !is_downloaded && !session.server.is_open() {
+        return failure("the repository could not be read; try again".to_owned());
+    }
+    let last = match answered {
         Ok(()) => Output::Result(JobResult::default()),
         Err(Failure::Request(why)) => failure(why),
-        Err(Failure::Missing(why)) => Output::Missing(why),
+        Err(Failure::Missing(why)) => server::take_damage(&work.backup).unwrap_or(Output::Missing(why)),
         Err(Failure::Session(why)) => return failure(why),
     };
     jobs.sessions.clone().put(session);
@@ -109,12 +115,16 @@ async fn obtain(jobs: &BackupJobs, job: Job, work: &PathJob) -> Result<Session, 
         let has_kvm = jobs.settings.virt_type == VirtType::Kvm;
         // It goes on if the client gives up, so that the next request need not begin again.
         let open = tokio::spawn(async move {
+            // The wait and the start can take longer than a server stays without a client.
+            let server = server::Connection::open(&socket)
+                .await
+                .map_err(|error| format!("the backup's server has ended: {error}"))?;
             let _turn = sessions.opening.lock().await;
             let session = match sessions.take(&work.backup) {
                 Some(session) => session,
                 None => {
-                    Session::open(Guestfish::start(&cache, &socket, work.disks, has_kvm).await?, &work)
-                        .await?
+                    let guestfish = Guestfish::start(&cache, &socket, work.disks, has_kvm).await?;
+                    Session::open(guestfish, server, &work).await?
                 }
             };
             sessions.clone().put(session);
@@ -136,12 +146,17 @@ fn require_mounted(unmounted: &[String], path: &str, download: bool) -> Result<(
 }
 
 impl Session {
-    async fn open(mut guestfish: Guestfish, work: &PathJob) -> Result<Self, String> {
+    async fn open(
+        mut guestfish: Guestfish,
+        server: server::Connection,
+        work: &PathJob,
+    ) -> Result<Self, String> {
         let mut found = guestfish.table("list-filesystems").await?;
         found.retain(|(_, kind)| !matches!(kind.as_str(), "swap" | "unknown" | "crypto_LUKS" | "BitLocker"));
         let file_systems = found.into_iter().map(|(device, _)| device).collect();
         let mut session = Session {
             guestfish,
+            server,
             backup: work.backup.clone(),
             file_systems,
             mounted: None,

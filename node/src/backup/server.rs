@@ -1,7 +1,7 @@
 //! Starts the process that serves a backup's disks on this host. It must survive this daemon, because guests read from it.
 
 use std::fs::Permissions;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,6 +23,20 @@ const START_TIMEOUT: Duration = Duration::from_secs(400);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 static STARTING: Mutex<()> = Mutex::const_new(());
+
+/// A server does not end for idleness while it has one.
+pub(super) struct Connection(std::os::unix::net::UnixStream);
+
+impl Connection {
+    pub async fn open(socket: &Path) -> io::Result<Self> {
+        UnixStream::connect(socket).await?.into_std().map(Connection)
+    }
+
+    /// False: the server has ended. It discards the server's greeting, and does not block.
+    pub fn is_open(&self) -> bool {
+        io::copy(&mut &self.0, &mut io::sink()).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+}
 
 /// Makes sure that the backup is served, and reports the damage that its server has met since the last time.
 pub(super) async fn run(program: &Path, job: Job, backup: &str) -> Output {
@@ -102,4 +116,25 @@ async fn start(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Shutdown;
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_shows_that_its_server_has_ended() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("backup.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let connection = Connection::open(&socket).await.unwrap();
+        let mut accepted = listener.accept().unwrap().0;
+        accepted.write_all(b"NBDMAGIC").unwrap();
+        assert!(connection.is_open());
+        accepted.shutdown(Shutdown::Both).unwrap();
+        assert!(!connection.is_open());
+    }
 }
