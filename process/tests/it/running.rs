@@ -179,3 +179,10 @@ async fn many_at_once() {
     }
     assert_eq!(answered, 50);
 }
+
+#[tokio::test]
+async fn a_piped_program_is_not_blocked_by_its_own_warnings() {
+    let piped = sh("head -c 1000000 /dev/zero >&2; exit 3").start_piped(SOON).unwrap();
+    let end = tokio::time::timeout(SOON, piped.end).await.expect("it ends").unwrap();
+    assert_eq!(end.exit(), Some(Exit::Code(3)));
+}
