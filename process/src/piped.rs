@@ -29,13 +29,19 @@ impl Cmd {
         let ((stdin, stdout), stderr) = pipes.expect("all three are pipes");
         let (mut ended, end) = oneshot::channel();
         tokio::spawn(async move {
-            let (mut stderr, mut text) = (stderr.take(STDERR_BYTES_MAX), Vec::new());
+            let mut text = Vec::new();
+            let listen = async {
+                let mut head = stderr.take(STDERR_BYTES_MAX);
+                head.read_to_end(&mut text).await?;
+                // A full pipe would block the program.
+                tokio::io::copy(&mut head.into_inner(), &mut tokio::io::sink()).await
+            };
             let given_up = async {
                 ended.closed().await;
                 tokio::time::sleep(grace).await;
             };
             let status = tokio::select! {
-                (status, _) = async { tokio::join!(child.wait(), stderr.read_to_end(&mut text)) } => status,
+                (status, _) = async { tokio::join!(child.wait(), listen) } => status,
                 // Dropping the child kills it.
                 () = given_up => return,
             };
