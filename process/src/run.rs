@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -214,7 +214,20 @@ pub(crate) fn spawn(cmd: &Cmd, command: &str, stdin: Stdio) -> Result<Child, Cmd
     if let Some(dir) = &cmd.current_dir {
         real.current_dir(dir);
     }
-    real.spawn().map_err(|source| start_error(cmd, command, source))
+    let child = real.spawn().map_err(|source| start_error(cmd, command, source))?;
+    if let Some(pid) = child.id() {
+        drop_oom_protection(Path::new(&format!("/proc/{pid}/oom_score_adj")));
+    }
+    Ok(child)
+}
+
+/// A program inherits pvcd's protection from the OOM killer, so guests would be killed for its memory. `pre_exec` could undo that
+/// too, but rules out `posix_spawn`. A program that has raised its own score keeps it.
+fn drop_oom_protection(score: &Path) {
+    if std::fs::read_to_string(score).is_ok_and(|text| text.starts_with('-')) {
+        // It may have ended already.
+        drop(std::fs::write(score, "0"));
+    }
 }
 
 pub(crate) fn start_error(cmd: &Cmd, command: &str, source: io::Error) -> CmdError {
@@ -281,5 +294,21 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         self.kill();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With a plain file, because containers lack the capability to lower a real score.
+    #[test]
+    fn only_a_protection_from_the_oom_killer_is_undone() {
+        let score = tempfile::NamedTempFile::new().unwrap();
+        for (before, after) in [("-900\n", "0"), ("500\n", "500\n")] {
+            std::fs::write(score.path(), before).unwrap();
+            drop_oom_protection(score.path());
+            assert_eq!(std::fs::read_to_string(score.path()).unwrap(), after);
+        }
     }
 }
