@@ -49,8 +49,11 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
             }));
         }
         (DiskMovePhase::Copying, Some((target, MirrorJob::None))) => {
-            require_same_size(domain.get_block_info(&target, 0)?.capacity, &mirror.to)?;
+            let new_size = size_to_grow_to(domain.get_block_info(&target, 0)?.capacity, mirror)?;
             super::view::close(domain, None)?;
+            if let Some(bytes) = new_size {
+                domain.block_resize(&target, bytes, sys::VIR_DOMAIN_BLOCK_RESIZE_BYTES)?;
+            }
             set_mark(domain, mirror, "")?;
             start(domain, uid, &target, mirror)?;
             return Ok(MirrorProgress::Percent(0));
@@ -94,12 +97,15 @@ pub(super) fn advance(domain: &Domain, uid: Uid, mirror: &DiskMirror) -> Result<
     Ok(MirrorProgress::Done)
 }
 
-/// LVM rounds sizes up to whole extents. QEMU would end such a mirror without a reason that libvirt passes on.
-fn require_same_size(disk_bytes: u64, copy: &DiskSource) -> Result<(), CallError> {
-    let (DiskSource::RawFile { path } | DiskSource::Block { path }) = copy else { return Ok(()) };
+/// QEMU mirrors only disks of equal sizes, and LVM rounds a copy up to whole extents. So the disk grows, as in the move of a VM that
+/// is off. QEMU can't grow a logical volume. None: the sizes are equal, or the copy is in Ceph.
+fn size_to_grow_to(disk_bytes: u64, mirror: &DiskMirror) -> Result<Option<u64>, CallError> {
+    let (DiskSource::RawFile { path } | DiskSource::Block { path }) = &mirror.to else { return Ok(None) };
     let measured = File::open(path).and_then(|mut file| file.seek(SeekFrom::End(0))).ok();
-    match measured.filter(|bytes| bytes.next_multiple_of(SECTOR_BYTES) != disk_bytes) {
-        None => Ok(()),
+    let can_grow = !matches!(mirror.from, DiskSource::Block { .. });
+    match measured.map(|bytes| bytes.next_multiple_of(SECTOR_BYTES)).filter(|bytes| *bytes != disk_bytes) {
+        None => Ok(None),
+        Some(copy_bytes) if can_grow && copy_bytes > disk_bytes => Ok(Some(copy_bytes)),
         Some(copy_bytes) => Err(refused(&format!(
             "LVM has rounded a size up, and QEMU mirrors only disks of equal sizes; resize the volume to {}M first",
             disk_bytes.max(copy_bytes).div_ceil(1 << 20)
@@ -164,12 +170,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_that_was_rounded_up_is_refused_with_the_size_that_works() {
+    fn a_disk_grows_to_a_copy_that_was_rounded_up_and_never_shrinks() {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(12 << 20).unwrap();
-        let copy = DiskSource::Block { path: file.path().to_owned() };
-        assert!(require_same_size(12 << 20, &copy).is_ok());
-        let Err(CallError::Said(error)) = require_same_size(10 << 20, &copy) else {
+        let mut mirror = DiskMirror {
+            task: "0000aaaa".parse().unwrap(),
+            phase: DiskMovePhase::Copying,
+            from: DiskSource::RawFile { path: "/pool/a.raw".into() },
+            to: DiskSource::Block { path: file.path().to_owned() },
+        };
+        assert_eq!(size_to_grow_to(12 << 20, &mirror).ok(), Some(None));
+        assert_eq!(size_to_grow_to(10 << 20, &mirror).ok(), Some(Some(12 << 20)));
+        assert!(size_to_grow_to(16 << 20, &mirror).is_err());
+        mirror.from = DiskSource::Block { path: "/dev/vg0/a".into() };
+        let Err(CallError::Said(error)) = size_to_grow_to(10 << 20, &mirror) else {
             panic!("it is accepted")
         };
         assert!(error.to_string().contains("resize the volume to 12M"), "{error}");
