@@ -6,6 +6,7 @@ import { test } from 'node:test';
 import { gzipSync } from 'node:zlib';
 import { appended, EMPTY, hex, padded } from '../../src/files/checksum';
 import { tarMembers } from '../../src/files/tar';
+import { upload } from '../../src/files/volume';
 import { seeded } from './random';
 
 test('archives of tar, with long names', async () => {
@@ -44,4 +45,20 @@ test("the checksum is gzip's, and holes count as zeros", () => {
     assert.deepEqual(sum, { bytes: file.length, crc32: gzipSync(file).subarray(-8).readUInt32LE() });
   }
   assert.equal(hex(padded(EMPTY, 5 * 2 ** 30)), '193838c3');
+});
+
+test('an upload that loses sight of its task deletes a failed volume, but no ready one', async (context) => {
+  let phase = '';
+  const deleted: string[] = [];
+  context.mock.method(globalThis, 'fetch', async (url: string, { method }: { method: string }) => {
+    if (url.includes('/tasks/')) return new Response('{}', { status: 404 });
+    if (method === 'DELETE') deleted.push(phase);
+    const task = { meta: { name: 't' }, subjectUid: 'u', state: 'TASK_STATE_RUNNING' };
+    const volume = { meta: { uid: 'u' }, status: { phase } };
+    if (url.endsWith('/volumes')) return new Response(JSON.stringify(task));
+    return new Response(JSON.stringify(method === 'GET' ? volume : { receivedBytes: '4' }));
+  });
+  for (phase of ['VOLUME_PHASE_READY', 'VOLUME_PHASE_FAILED'])
+    await assert.rejects(upload({ name: 'a' }, new Blob(['data']), { values: {}, changed: [], progress() {} }), /404/);
+  assert.deepEqual(deleted, ['VOLUME_PHASE_FAILED']);
 });

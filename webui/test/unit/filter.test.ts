@@ -56,3 +56,8 @@ test('no text breaks the filter, and a wrong filter matches nothing', () => {
     assert.ok(found(filter).length === 0 || !parse(filter).problem, filter);
   }
 });
+
+test('a bridge with capitals is found, and left out', () => {
+  const vm: Vm = { spec: { nics: [{ bridge: 'brDMZ' }] } };
+  assert.deepEqual([parse('net:brDMZ').matches(vm), parse('-net:brDMZ').matches(vm)], [true, false]);
+});

@@ -4,12 +4,16 @@ import { test } from 'node:test';
 import { accessActions } from '../../src/actions/access';
 import { addPlan, planActions } from '../../src/actions/backup-plans';
 import { editCluster } from '../../src/actions/cluster';
-import { buildCommand, buildRequest, initialValues } from '../../src/actions/form';
+import { buildCommand, buildRequest, initialValues, withValue } from '../../src/actions/form';
+import { nodeActions } from '../../src/actions/nodes';
 import { addOsd } from '../../src/actions/osds';
 import { PartialFailure, perform } from '../../src/actions/perform';
 import { addRepository } from '../../src/actions/repositories';
+import { poolActions } from '../../src/actions/storage';
+import { nicActions } from '../../src/actions/vm-devices';
 import { vmPowerActions } from '../../src/actions/vm-power';
 import { createVolume } from '../../src/actions/volumes';
+import type { Bmc } from '../../src/api/schema';
 import { draftKey } from '../../src/state/drafts';
 
 test('only changed settings are sent', () => {
@@ -78,4 +82,36 @@ test("the draft for one disk is not another disk's, and that of an edit outlasts
   assert.equal(new Set(keys).size, keys.length);
   const editKey = (revision: string) => draftKey(planActions({ meta: { name: 'p', revision } }, []).edit);
   assert.equal(editKey('1'), editKey('2'));
+});
+
+test("a NIC's new limit keeps its peak and its burst", () => {
+  const { edit } = nicActions('a', { mac: 'm', rateIn: { averageKbit: 1000, peakKbit: 5000, burstKib: 64 } });
+  const path = edit.fields?.find((field) => field.label.startsWith('Inbound'))?.path ?? '';
+  for (const [typed, rateIn, option] of [
+    ['2000', { averageKbit: 2000, peakKbit: 5000, burstKib: 64 }, '2000K/5000K/64K'],
+    ['9000', { averageKbit: 9000, peakKbit: 9000, burstKib: 64 }, '9000K/9000K/64K'],
+    ['0', {}, 'none'],
+    ['', {}, 'none'],
+  ] as const) {
+    const values = { ...initialValues(edit), [path]: typed };
+    const changeNics = [{ mac: 'm', addresses: undefined, setAddresses: true, rateIn }];
+    assert.deepEqual(buildRequest(edit, values), { name: 'a', changeNics });
+    assert.equal(buildCommand(edit, values), `pvc vm network modify a m --rate-in ${option}`);
+  }
+});
+
+test("a BMC's new password keeps its settings, and another BMC is not trusted", () => {
+  const kept: Bmc = { user: 'pvc', adapter: 'BMC_ADAPTER_REDFISH', answerTimeoutSeconds: 90, powerTimeoutSeconds: 120 };
+  const bmc = { ...kept, address: 'https://bmc.test:443', system: '/redfish/v1/Systems/2', trusted: true };
+  const { setBmc } = nodeActions({ meta: { name: 'hv1' }, spec: { bmc } });
+  const values = { ...initialValues(setBmc), password: 'new' };
+  const request = { ...kept, name: 'hv1', password: 'new' };
+  assert.deepEqual(buildRequest(setBmc, values), { ...request, address: bmc.address + bmc.system, trustWiring: true });
+  const address = 'https://other.test';
+  assert.deepEqual(buildRequest(setBmc, withValue(setBmc, values, 'address', address)), { ...request, address });
+});
+
+test("the form for a pool's nodes begins with those that it has", () => {
+  const { edit } = poolActions({ name: 'fast', kind: 'lvm-thin', nodes: ['hv1', 'hv2'] });
+  assert.deepEqual(buildRequest(edit, initialValues(edit)), { name: 'fast', nodes: ['hv1', 'hv2'] });
 });
