@@ -1,9 +1,10 @@
 // Actions for nodes, and for new hosts that become nodes.
 
 import { call } from '../api/call';
-import type { Node } from '../api/schema';
+import type { Bmc, Node } from '../api/schema';
 import { nameOf, word } from '../text/format';
 import { pvc } from '../text/shell';
+import { showTime } from '../text/units';
 import { action } from './action';
 import { nodeChoices } from './choices';
 import { editing } from './conflict';
@@ -26,6 +27,32 @@ export const confirmEmpty = (node: string) =>
     confirm: risk(node),
     typed: node,
   });
+
+/** The method replaces all settings, so the form begins with the present ones. */
+function bmcFields(bmc: Bmc = {}) {
+  const address = (bmc.address ?? '') + (bmc.system ?? '');
+  const present = (seconds?: number) => (seconds ? showTime(seconds) : '');
+  return [
+    text('address', 'Address', '--address', { ...required, initial: address }),
+    text('user', 'User', '--user', { ...required, initial: bmc.user }),
+    secret('password', 'Password', NO_FLAG),
+    enumeration('BMC_ADAPTER', 'auto native ipmitool redfish')('adapter', 'Adapter', '--adapter', {
+      initial: word(bmc.adapter, 'BMC_ADAPTER'),
+    }),
+    time('answerTimeoutSeconds', 'Response timeout', '--answer-timeout', {
+      initial: present(bmc.answerTimeoutSeconds),
+      hint: 'Default: 60s with Redfish, 5s with IPMI.',
+    }),
+    time('powerTimeoutSeconds', 'Power action timeout', '--power-timeout', {
+      initial: present(bmc.powerTimeoutSeconds),
+      hint: 'Default: 60s.',
+    }),
+    check('trustWiring', "Accept it even if its identity differs from the host's", '--trust-wiring', {
+      // Nobody has vouched for the BMC at another address.
+      propose: (values) => (bmc.trusted && values.address?.trim() === address ? 'true' : ''),
+    }),
+  ];
+}
 
 export function nodeActions(node: Node) {
   const name = nameOf(node);
@@ -70,17 +97,7 @@ export function nodeActions(node: Node) {
         }),
     ),
     setBmc: action('Set BMC', 'SetNodeBmc', { name }, pvc`node bmc set ${name}`, {
-      fields: [
-        text('address', 'Address', '--address', { ...required, initial: node.spec?.bmc?.address }),
-        text('user', 'User', '--user', { ...required, initial: node.spec?.bmc?.user }),
-        secret('password', 'Password', NO_FLAG),
-        enumeration('BMC_ADAPTER', 'auto native ipmitool redfish')('adapter', 'Adapter', '--adapter'),
-        time('answerTimeoutSeconds', 'Response timeout', '--answer-timeout', {
-          hint: 'Default: 60s with Redfish, 5s with IPMI.',
-        }),
-        time('powerTimeoutSeconds', 'Power action timeout', '--power-timeout', { hint: 'Default: 60s.' }),
-        check('trustWiring', "Accept it even if its identity differs from the host's", '--trust-wiring'),
-      ],
+      fields: bmcFields(node.spec?.bmc),
     }),
     checkBmc: action('Check BMC', 'CheckNodeBmc', { name }, pvc`node bmc check ${name}`, {
       ...needsBmc,

@@ -57,10 +57,13 @@ export const poolActions = ({ name, kind, ...pool }: StoragePool) => ({
   edit: editing<StoragePool>(
     pool,
     () => presentPool(name),
-    ({ copies, leastCopies, quotaBytes }) =>
+    ({ copies, leastCopies, quotaBytes, nodes = [] }) =>
       action('Edit pool', 'UpdateStoragePool', { name }, pvc`storage pool modify ${name}`, {
         current: { copies, leastCopies, quotaBytes },
-        fields: kind === 'ceph' ? CEPH_POOL : [list('nodes', 'Nodes that have the pool', nodesOption, required)],
+        fields:
+          kind === 'ceph'
+            ? CEPH_POOL
+            : [list('nodes', 'Nodes that have the pool', nodesOption, { ...required, initial: nodes.join() })],
       }),
   ),
   remove: action('Remove', 'DeleteStoragePool', { name }, pvc`storage pool remove ${name}`, {

@@ -1,7 +1,7 @@
 // Actions for a VM's disks and NICs.
 
 import { call } from '../api/call';
-import type { Disk, Nic } from '../api/schema';
+import type { Disk, Nic, NicRate } from '../api/schema';
 import { pvc } from '../text/shell';
 import { parseSize } from '../text/units';
 import { action, type Values } from './action';
@@ -20,6 +20,7 @@ import {
   required,
   size,
   text,
+  wholeNumber,
 } from './field';
 
 export const buses = enumeration('DISK_BUS', 'virtio scsi sata');
@@ -47,13 +48,30 @@ const diskOf = ({ _volume, _size, _pool, _bus, _readOnly, _iops, _rate }: Values
   maxBytesPerSecond: _rate ? String(parseSize(_rate)) : undefined,
 });
 
-function rates<const P extends string>(nic: P) {
-  const flag = (option: string) => (kbit: string) => [option, Number(kbit) ? `${kbit}K` : 'none'];
-  return [
-    integer(`${nic}.rateIn.averageKbit`, 'Inbound limit in kbit/s', flag('--rate-in'), advanced),
-    integer(`${nic}.rateOut.averageKbit`, 'Outbound limit in kbit/s', flag('--rate-out'), advanced),
-  ];
+/** The form shows only the average, but a request replaces the whole limit. So the present peak and burst go with it. */
+function rate<const P extends string>(path: P, label: string, option: string, present: NicRate = {}) {
+  const { peakKbit = 0, burstKib = 0 } = present;
+  const limit = (averageKbit: number): NicRate =>
+    averageKbit ? { averageKbit, peakKbit: peakKbit && Math.max(peakKbit, averageKbit), burstKib } : {};
+  function flag(typed: string): string[] {
+    const { averageKbit, peakKbit: peak } = limit(Number(typed));
+    const parts = [averageKbit, peak || (burstKib && averageKbit), burstKib].flatMap((part) =>
+      part ? `${part}K` : [],
+    );
+    return [option, averageKbit ? parts.join('/') : 'none'];
+  }
+  return text(path, label, flag, {
+    ...advanced,
+    parse: (typed) => limit(wholeNumber(typed)),
+    show: ({ averageKbit }: NicRate) => String(averageKbit || ''),
+    empty: {},
+  });
 }
+
+const rates = <const P extends string>(at: P, { rateIn, rateOut }: Nic = {}) => [
+  rate(`${at}.rateIn` as const, 'Inbound limit in kbit/s', '--rate-in', rateIn),
+  rate(`${at}.rateOut` as const, 'Outbound limit in kbit/s', '--rate-out', rateOut),
+];
 
 export const deviceActions = (name: string) => ({
   addDisk: action('Add disk', 'UpdateVm', { name }, (values) => pvc`vm disk add ${name} ${diskText(values)}`, {
@@ -128,7 +146,7 @@ export const nicActions = (name: string, nic: Nic) => ({
             text('changeNics.0.bridge', 'Or a bridge of the hosts', '--bridge'),
             check('changeNics.0.linkDown', 'Link is down', (down) => ['--link', down ? 'down' : 'up']),
             check('changeNics.0.trusted', 'Allow any source address', (any) => ['--spoof-check', any ? 'off' : 'on']),
-            ...rates('changeNics.0'),
+            ...rates('changeNics.0', nic),
             text('changeNics.0.model', 'Model', '--model', models),
             list(
               'changeNics.0.addresses',
