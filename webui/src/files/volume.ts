@@ -87,7 +87,9 @@ export async function upload(request: CreateVolumeRequest, file: Blob | undefine
     // The incomplete volume would block its name. If it can't be deleted, it stays in the list.
     await call('CancelTask', { name: nameOf(task) })
       .catch(async () => {
-        if ((await call('GetVolume', { name })).meta?.uid === uid) await call('DeleteVolume', { name });
+        // It may have been completed and used while this tab slept, or waited for a sign-in.
+        const { meta, status } = await call('GetVolume', { name });
+        if (meta?.uid === uid && status?.phase !== 'VOLUME_PHASE_READY') await call('DeleteVolume', { name });
       })
       .catch(() => undefined);
     throw error;
