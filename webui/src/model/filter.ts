@@ -43,7 +43,7 @@ function parseTerm(term: string, lookup: Lookup): Test | undefined {
   if (key === 'tag') return (vm) => wanted.some((tag) => vm.spec?.tags?.includes(tag));
   return (vm) =>
     (vm.spec?.nics ?? []).some(({ network = '', bridge = '' }) =>
-      [network, bridge, lookup.networkName(network)].some((name) => wanted.includes(name)),
+      [network, bridge, lookup.networkName(network)].some((name) => wanted.includes(name.toLowerCase())),
     );
 }
 
