@@ -36,7 +36,8 @@ pub struct OsdFacts {
     pub latency_ms: u32,
     pub device: String,
     pub device_id: String,
-    /// As of its last start. Only known in a Ceph that PVC runs.
+    /// As of its last start. Only known in a Ceph that PVC runs. Rebuilt monitors know nothing of a dead OSD, so it counts
+    /// as encrypted if any other one is.
     pub encrypted: bool,
 }
 
@@ -89,6 +90,10 @@ impl Ceph<'_> {
         let (used, speeds): (Use, Speeds) =
             timeout(FIGURES_WITHIN, figures).await.ok().and_then(Result::ok).unwrap_or_default();
         let hosts = || tree.nodes.iter().filter(|branch| branch.kind == "host");
+        // PVC takes only whole disks, so a device of the device mapper is that of LUKS.
+        let is_encrypted =
+            |osd: &Hardware| ["/dev/dm-", "/dev/mapper/"].iter().any(|prefix| osd.path.starts_with(*prefix));
+        let is_any_encrypted = hardware.iter().any(is_encrypted);
         let facts = |branch: &Branch| {
             let host = hosts().find(|host| host.children.contains(&branch.id));
             let used = used.nodes.iter().find(|used| used.id == branch.id);
@@ -112,10 +117,9 @@ impl Ceph<'_> {
                 latency_ms: speed.map_or(0, |speed| speed.perf_stats.commit_latency_ms.round() as u32),
                 device: hardware.map(|hardware| hardware.devices.clone()).unwrap_or_default(),
                 device_id: device_id.map(|(_, id)| id.to_owned()).unwrap_or_default(),
-                // PVC takes only whole disks, so a device of the device mapper is that of LUKS.
-                encrypted: hardware.is_some_and(|hardware| {
-                    ["/dev/dm-", "/dev/mapper/"].iter().any(|prefix| hardware.path.starts_with(*prefix))
-                }),
+                encrypted: hardware
+                    .filter(|hardware| !hardware.path.is_empty())
+                    .map_or(is_any_encrypted, is_encrypted),
             })
         };
         Ok(tree

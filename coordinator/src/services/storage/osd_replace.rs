@@ -202,6 +202,19 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn the_successor_of_an_osd_that_rebuilt_monitors_have_not_seen_is_encrypted_if_another_one_is() {
+        let fake = FakeCeph::default();
+        let ceph = fake.client();
+        fake.set_answer("osd tree", json!({"nodes": [{"id": 3, "name": "osd.3", "type": "osd"}]}));
+        for (path, encrypted) in [("/dev/dm-2", true), ("/dev/sdb", false)] {
+            let other = json!({"id": 4, "bluestore_bdev_partition_path": path});
+            fake.set_answer("osd metadata", json!([{"id": 3}, other]));
+            let old = osds::find(&ceph, 3).await.unwrap();
+            assert_eq!(successor_of(old, "/dev/sdd", false).encrypt, encrypted, "{path}");
+        }
+    }
+
     #[test]
     fn only_an_osd_that_a_task_has_made_is_a_successor_whatever_the_task_says() {
         let uid = Uid::from_random(u128::MAX);
