@@ -164,6 +164,8 @@ impl Step<HostSetup> for Libvirtd {
         systemctl(&[&["stop"][..], &LIBVIRT_SOCKETS].concat()).await?;
         systemctl(&["stop", "libvirtd.service"]).await?;
         systemctl(&["enable", "libvirtd-tls.socket"]).await?;
+        // The socket fails with libvirtd, whose next start would pull in only the local ones. `disable` undoes this too.
+        systemctl(&["add-wants", "libvirtd.service", "libvirtd-tls.socket"]).await?;
         systemctl(&[&["start", "libvirtd-tls.socket"][..], &LIBVIRT_SOCKETS].concat()).await?;
         systemctl(&["start", "libvirtd.service"]).await?;
         // If libvirtd does not start, the check after this step reports what is missing.
