@@ -211,7 +211,11 @@ pub async fn work(
         }
         Step::Resize => {
             let want = volume.spec.size_bytes;
-            pool.resize(uid, want).await.map(|()| status.size_bytes = want)
+            match pool.resize(uid, want).await {
+                // LVM rounds up, and a live move needs the real size. For a volume that exists, `create` only returns that.
+                Ok(()) => pool.create(uid, want).await.map(|size| status.size_bytes = size),
+                Err(error) => Err(error),
+            }
         }
         Step::Snapshot(wanted) => {
             snapshot(&pools, &**pool, &volume, wanted, &attended).await.map(|size_bytes| {
