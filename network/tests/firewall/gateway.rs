@@ -172,3 +172,35 @@ fn tunnels_take_no_packets_from_guests_nor_at_other_addresses() {
         assert!(!arrives(&lab.outside, "192.0.2.1", 1001, NEVER), "{gateway_role:?}");
     }
 }
+
+#[test]
+fn tunnels_take_packets_only_from_the_hosts() {
+    let Some(lab) = Lab::new() else { return };
+    let listen = |ns: &Ns| ns.run(|| UdpSocket::bind("0.0.0.0:4789")).expect("a socket");
+    let (here, there) = (listen(&lab.host), listen(&lab.other));
+    let arrives = |from: &Ns, to: &'static str, ear: &UdpSocket, patience| {
+        let header = [[8, 0, 0, 0], (1001u32 << 8).to_be_bytes()].concat();
+        from.run(move || UdpSocket::bind("0.0.0.0:0")?.send_to(&header, (to, 4789))).expect("it is sent");
+        ear.set_read_timeout(Some(patience)).expect("a time");
+        ear.recv(&mut [0; 8]).is_ok()
+    };
+    assert!(arrives(&lab.outside, "10.255.0.2", &there, SOON), "without the firewall");
+    let mut plan = Lab::plan(&[], &[]);
+    let mut host = lab.host.firewall(site());
+    host.reconcile(&plan);
+    assert!(!arrives(&lab.outside, "10.255.0.2", &there, NEVER), "through a coordinator");
+
+    for gateway_role in [GatewayRole::Primary, GatewayRole::Hypervisor] {
+        plan.gateway_role = gateway_role;
+        plan.hypervisors = vec![(crate::plans::name("hv4"), address("10.255.0.4"))];
+        host.reconcile(&plan);
+        assert!(arrives(&lab.other, "10.255.0.1", &here, SOON), "{gateway_role:?}");
+        assert!(!arrives(&lab.outside, "10.255.0.1", &here, NEVER), "{gateway_role:?}");
+        plan.hypervisors.push((crate::plans::name("hv5"), address("192.0.2.2")));
+        host.reconcile(&plan);
+        assert!(arrives(&lab.outside, "10.255.0.1", &here, SOON), "it has joined: {gateway_role:?}");
+    }
+    plan.hypervisors.clear();
+    host.reconcile(&plan);
+    assert!(arrives(&lab.outside, "10.255.0.1", &here, SOON), "an older coordinator names no hypervisors");
+}
