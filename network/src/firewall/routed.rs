@@ -134,6 +134,7 @@ fn coordinator(plan: &HostPlan, around: &Around, rules: &Chains, table: &mut Tab
     let management = management::add(plan, table);
     let mut forward_guard = [forward_guard(around, &management), guards.forward].concat();
     forward_guard.extend(tunnel_packets_of_guests(plan));
+    forward_guard.extend(routed_tunnel_packets(plan, around));
     let mut first = vec![NftRule::new("iifname \"lo\"", "accept")];
     first.extend(stray_tunnel_packets(plan, around));
     let input = [first, guards.input, input(around, management)].concat();
@@ -167,15 +168,39 @@ fn forward_guard(around: &Around, management: &ManagementRules) -> Vec<NftRule> 
     [first, management.forward.clone(), hosts].concat()
 }
 
-/// The kernel takes VXLAN packets at every address of the host, and puts their frames into the network, past all rules.
-fn stray_tunnel_packets(plan: &HostPlan, around: &Around) -> Option<NftRule> {
+/// Matches the VXLAN packets of client networks. None: there are none.
+fn tunnel_packets(plan: &HostPlan) -> Option<String> {
     // The network's number in the VXLAN header (RFC 7348 section 5).
     const VNI: &str = "@th,96,24";
-    let own = around.tunnel_end.filter(IpAddr::is_ipv4)?;
     let managed = plan.networks.iter().filter(|network| network.managed().is_some());
     let numbers: Vec<u32> = managed.map(|network| network.vni.get()).collect();
-    let matches = format!("ip daddr != {own} udp dport {VXLAN_PORT} {VNI} {}", acl::one_of(&numbers));
-    (!numbers.is_empty()).then(|| NftRule::new(matches, "counter drop"))
+    (!numbers.is_empty()).then(|| format!("udp dport {VXLAN_PORT} {VNI} {}", acl::one_of(&numbers)))
+}
+
+/// The addresses of this host and of all that the plan names. A host that joins gets its BGP sessions from the same lists.
+fn tunnel_ends(plan: &HostPlan, own: IpAddr) -> String {
+    let others = plan.coordinators.iter().chain(&plan.hypervisors).map(|(_, end)| *end);
+    let ends: Vec<IpNet> = others.chain([own]).filter(IpAddr::is_ipv4).map(IpNet::from).collect();
+    acl::one_of(&acl::merged(&ends))
+}
+
+/// The kernel takes VXLAN packets from everybody and at every address of the host, and puts their frames into the network, past all rules.
+fn stray_tunnel_packets(plan: &HostPlan, around: &Around) -> Vec<NftRule> {
+    let (Some(own), Some(packets)) = (around.tunnel_end.filter(IpAddr::is_ipv4), tunnel_packets(plan)) else {
+        return Vec::new();
+    };
+    let mut rules = vec![NftRule::new(format!("ip daddr != {own} {packets}"), "counter drop")];
+    // A coordinator of an older release names no hypervisors to a hypervisor, not even itself.
+    if plan.gateway_role.is_coordinator() || !plan.hypervisors.is_empty() {
+        rules.push(NftRule::new(format!("ip saddr != {} {packets}", tunnel_ends(plan, own)), "counter drop"));
+    }
+    rules
+}
+
+/// Hosts do not reach each other through a coordinator, so the source of such a packet is foreign or forged.
+fn routed_tunnel_packets(plan: &HostPlan, around: &Around) -> Option<NftRule> {
+    let ends = tunnel_ends(plan, around.tunnel_end.filter(IpAddr::is_ipv4)?);
+    Some(NftRule::new(format!("ip daddr {ends} {}", tunnel_packets(plan)?), "counter drop"))
 }
 
 /// On a site with only one network, guests reach the ends of the hypervisors' tunnels.
