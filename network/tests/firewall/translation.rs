@@ -178,3 +178,23 @@ fn a_udp_peer_that_keeps_sending_follows_each_change_of_a_translation() {
     }
     assert_eq!(host.complaint(), "");
 }
+
+#[test]
+fn a_packet_of_no_connection_does_not_leave_a_hidden_network() {
+    // Without a request it belongs to no connection, like a late FIN or RST.
+    const ECHO_REPLY: [u8; 8] = [0, 0, 0xff, 0xff, 0, 0, 0, 0];
+    let Some(lab) = Lab::new() else { return };
+    let icmp = |ns: &Ns| {
+        let raw = socket2::Type::from(libc::SOCK_RAW);
+        let open = move || socket2::Socket::new(socket2::Domain::IPV4, raw, Some(socket2::Protocol::ICMPV4));
+        UdpSocket::from(ns.run(open).expect("a socket"))
+    };
+    let (guest, outside) = (icmp(&lab.first), icmp(&lab.outside));
+    let mut host = lab.host.firewall(site());
+    for (nat, patience) in [(false, SOON), (true, NEVER)] {
+        host.reconcile(&plan(Translation { nat, ..Translation::default() }));
+        guest.send_to(&ECHO_REPLY, "192.0.2.2:0").expect("it is sent");
+        outside.set_read_timeout(Some(patience)).expect("a time");
+        assert_eq!(outside.recv(&mut [0; 64]).is_ok(), !nat);
+    }
+}
