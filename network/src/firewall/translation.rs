@@ -101,10 +101,11 @@ pub fn add(plan: &HostPlan, storage: &[IpAddr], table: &mut Table) -> Guards {
     table.chains.insert("nat-in".to_owned(), Chain::hooked(NAT_IN, nat_in()));
     table.chains.insert("nat-out".to_owned(), Chain::hooked(NAT_OUT, nat_out()));
     Guards {
-        forward: vec![NftRule::new(
-            "iifname @known ip saddr @translated4 ip daddr @trusting4",
-            "counter drop",
-        )],
+        forward: vec![
+            NftRule::new("iifname @known ip saddr @translated4 ip daddr @trusting4", "counter drop"),
+            // The kernel does not translate these, so they would leave with the guest's address.
+            NftRule::new("ip saddr @translated4 ip daddr != @clients4 ct state invalid", "counter drop"),
+        ],
         // Nothing of the host itself answers there. Packets that belong to no connection are not translated, and the
         // host would reset the guest's connection.
         input: vec![
