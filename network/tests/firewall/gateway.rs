@@ -145,6 +145,9 @@ fn a_bridge_of_the_administrator_stays_open_whatever_its_name() {
         plan.gateway_role = gateway_role;
         lab.host.firewall(site()).reconcile(&plan);
         assert!(server.pings("198.51.100.1", SOON), "{gateway_role:?}");
+        plan.networks.insert(0, network(1, Some(subnet("10.9.0.0/24", true)), None).into());
+        lab.host.firewall(site()).reconcile(&plan);
+        assert!(server.pings("198.51.100.1", SOON), "with a network 1: {gateway_role:?}");
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use pvc_model::network::host::GatewayRole;
 use pvc_model::network::{Attachment, HostNetwork};
+use pvc_network::gateway::Gateway;
 use pvc_network::links::Links;
 use pvc_network::{Outcome, Reconciler, Wake};
 use serde_json::Value;
@@ -133,6 +134,7 @@ fn a_network_is_made_kept_and_taken_away() {
             "dstport",
             "4789",
         ]);
+        netns.ip(&["link", "set", "vxlan7", "alias", "pvc network 7"]);
         settle(&mut links, &coordinator).await;
         assert_eq!(show(&netns, "vxlan7").expect("a tunnel")["linkinfo"]["info_data"]["local"], "10.255.0.1");
 
@@ -151,6 +153,41 @@ fn a_network_is_made_kept_and_taken_away() {
         links.reconcile(&empty).await.expect("it can be done");
         until("the guest's network is gone too", || show(&netns, "vmbr7").is_none()).await;
         assert!(show(&netns, "vmbr9").is_some());
+    });
+}
+
+#[test]
+fn devices_of_the_administrator_are_not_taken_over() {
+    if !can_run() {
+        return;
+    }
+    let (netns, dir) = host();
+    netns.ip(&["link", "add", "name", "vmbr1", "type", "bridge"]);
+    netns.ip(&["addr", "add", "198.51.100.1/24", "dev", "vmbr1"]);
+    netns.ip(&["link", "add", "name", "vxlan2", "type", "vxlan", "id", "99", "dstport", "4789"]);
+    let site = site("hv1", "10.255.0.1", dir.path());
+    netns.within(|| async {
+        let mut links = Links::new(site.clone());
+        let before = ["vmbr1", "vxlan2"].map(|device| show(&netns, device));
+        let networks = [1, 2, 3].map(|number| managed(number, &[&format!("10.0.{number}.1/24")]));
+        let plan = plan(GatewayRole::Standby, &networks);
+        let mut reason = String::new();
+        for _ in 0..3 {
+            reason = cannot(&mut links, &plan).await;
+        }
+        assert!(
+            reason.contains("device vmbr1 exists") && reason.contains("device vxlan2 exists"),
+            "{reason}"
+        );
+        assert_eq!(["vmbr1", "vxlan2"].map(|device| show(&netns, device)), before);
+        assert!(show(&netns, "vxlan1").is_none());
+        Gateway::new(site).reconcile(&plan).await.expect("it can be done");
+        assert!(netns.ip(&["addr", "show", "dev", "vmbr1"]).contains("198.51.100.1/24"));
+
+        // A daemon that is killed while it creates a bridge leaves it without the mark.
+        netns.ip(&["link", "set", "vmbr3", "alias", ""]);
+        cannot(&mut links, &plan).await;
+        assert_eq!(show(&netns, "vmbr3").expect("a bridge")["ifalias"], "pvc network 3");
     });
 }
 

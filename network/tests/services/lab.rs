@@ -108,6 +108,8 @@ impl Lab {
         }
         sysctl(None, "net.ipv6.conf.default.accept_dad=0").await;
         ip(&format!("link add {bridge} type bridge stp_state 0 forward_delay 0 mcast_snooping 0")).await;
+        let mark = Cmd::new("ip").args(["link", "set", bridge.as_str(), "alias"]);
+        mark.arg(format!("pvc network {}", network.vni)).run(LONG).await.expect("it is marked");
         // With an explicit MTU, the bridge does not adopt that of its ports.
         ip(&format!("link set {bridge} mtu 1450 up")).await;
     }

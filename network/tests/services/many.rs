@@ -70,6 +70,7 @@ async fn devices(networks: &[Network], dir: &std::path::Path) {
     for network in &networks[..networks.len() - 1] {
         let bridge = network.vni.bridge();
         batch += &format!("link add {bridge} type bridge\nlink set {bridge} up\n");
+        batch += &format!("link set {bridge} alias \"pvc network {}\"\n", network.vni);
         // A bridge needs a port to have a carrier, as on real hosts.
         let tunnel = network.vni.tunnel();
         batch += &format!("link add {tunnel} type vxlan id {} dstport 4789 local 127.0.0.1\n", network.vni);
