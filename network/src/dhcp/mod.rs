@@ -29,6 +29,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use pvc_model::Name;
 use pvc_model::network::host::{GatewayRole, HostPlan};
 use pvc_model::written::listed;
 use pvc_process::supervised::complaints;
@@ -38,8 +39,9 @@ pub use events::Events;
 pub use wire::{Change, LeaseEvent};
 
 use crate::files::open_dir;
-use crate::netlink::{Device, Netlink};
-use crate::{Blocked, NetlinkError, Outcome, Reconciler, Site};
+use crate::links::servable;
+use crate::netlink::{Device, devices};
+use crate::{Blocked, Outcome, Reconciler, Site};
 use config::{duid, full_ranges};
 use events::{LeaseEventServer, LeaseTable, now};
 use former::Former;
@@ -49,6 +51,7 @@ use wire::Family;
 
 /// The part "dhcp".
 pub struct Dhcp {
+    node: Name,
     dir: PathBuf,
     program: PathBuf,
     table: Arc<Mutex<LeaseTable>>,
@@ -67,6 +70,7 @@ impl Dhcp {
         let (tell, events) = events::events(Arc::clone(&table));
         let dir = site.run_dir.join("dhcp");
         let dhcp = Dhcp {
+            node: site.node.clone(),
             program: site.program.clone(),
             table,
             tell,
@@ -132,11 +136,6 @@ impl Dhcp {
     }
 }
 
-async fn devices() -> Result<Vec<Device>, Blocked> {
-    let devices = async { Netlink::open()?.devices().await };
-    devices.await.map_err(|error: NetlinkError| Blocked::new(error.to_string()))
-}
-
 #[async_trait]
 impl Reconciler for Dhcp {
     fn name(&self) -> &'static str {
@@ -179,7 +178,8 @@ impl Reconciler for Dhcp {
         {
             trouble.push(format!("the networks' IPv6 prefixes can't be stored: {error}"));
         }
-        match self.advertise(plan, &devices) {
+        let plan = servable(&self.node, plan, &devices);
+        match self.advertise(&plan, &devices) {
             Ok(news) => done.extend(news.then(|| "changed the IPv6 router advertisements".to_owned())),
             Err(blocked) => trouble.push(blocked.reason),
         }
@@ -194,7 +194,7 @@ impl Reconciler for Dhcp {
                 | GatewayRole::Standby
                 | GatewayRole::Hypervisor => Wanted::Stopped,
             };
-            match server.reconcile(plan, wanted, Path::new(&self.program), &mtus).await {
+            match server.reconcile(&plan, wanted, Path::new(&self.program), &mtus).await {
                 Ok(words) => done.extend(words),
                 Err(blocked) => trouble.push(blocked.reason),
             }

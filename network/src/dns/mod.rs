@@ -35,7 +35,8 @@ use pvc_process::supervised::{Seen, SupervisedProcess, complaints};
 use tokio::time::sleep;
 
 use crate::files::{account, open_dir, write_if_changed};
-use crate::netlink::Netlink;
+use crate::links::servable;
+use crate::netlink::{Netlink, devices};
 use crate::{Blocked, NetlinkError, Outcome, Reconciler, Site};
 use backend::{Backend, Served};
 use serials::Serials;
@@ -155,8 +156,10 @@ impl Dns {
     }
 
     async fn keep_resolver(&mut self, plan: &HostPlan, done: &mut Vec<String>) -> Result<(), Blocked> {
+        let devices = devices().await?;
+        let served = servable(&self.site.node, plan, &devices);
         // Without a bridge to listen on, dnsmasq would use port 53 on all devices, including that of PowerDNS.
-        if !plan.networks.iter().any(|network| network.managed().is_some()) {
+        if !served.networks.iter().any(|network| network.managed().is_some()) {
             return self.stop_resolver(done).await;
         }
         let servers = self.dir.join("resolver-servers.conf");
@@ -164,7 +167,7 @@ impl Dns {
         let changed = write_if_changed(&servers, list.as_bytes()).map_err(|error| file(&servers, &error))?;
         self.told &= !changed;
         let user = account(RESOLVER_USER).map(|_| RESOLVER_USER);
-        let conf = config::resolver(plan, &servers, user);
+        let conf = config::resolver(&served, &servers, user);
         let path = self.dir.join("resolver.conf");
         write_if_changed(&path, conf.as_bytes()).map_err(|error| file(&path, &error))?;
         let args = ["--keep-in-foreground".to_owned(), format!("--conf-file={}", path.display())];

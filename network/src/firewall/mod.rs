@@ -40,6 +40,8 @@ pub(crate) use networks::storage_servers;
 pub use nft::NftError;
 
 use crate::conntrack;
+use crate::links::servable;
+use crate::netlink::devices;
 use crate::reconciler::{Blocked, Outcome, Reconciler};
 use crate::site::Site;
 use changes::Monitor;
@@ -263,13 +265,16 @@ impl Reconciler for Firewall {
     async fn reconcile(&mut self, plan: &HostPlan) -> Result<Outcome, Blocked> {
         let failed = |error: NftError| Blocked::new(format!("nftables: {}", chain_of(&error)));
         let mut said = self.listen().await?;
+        let devices = devices().await?;
+        // The checks of NICs do not depend on the bridge.
+        let ports = ports_of(plan);
+        let served = servable(&self.site.node, plan, &devices);
+        let plan = &*served;
         self.rules.update(&plan.networks);
         let internal = networks::internal(&self.site).await;
         let internal = internal
             .map_err(|error| Blocked::new(format!("the host's own networks can't be read: {error}")))?;
-        let foreign_bridges = networks::foreign_bridges(plan).await;
-        let foreign_bridges = foreign_bridges
-            .map_err(|error| Blocked::new(format!("the host's own bridges can't be read: {error}")))?;
+        let foreign_bridges = networks::foreign_bridges(plan, &devices);
         // Only guests that look like this host are kept from them.
         let storage = if translation::has_nat(plan) { storage_servers() } else { Vec::new() };
         let pressure = self.measure_pressure(plan).await;
@@ -280,7 +285,6 @@ impl Reconciler for Firewall {
             foreign_bridges,
             tunnel_end: Some(self.site.address),
         };
-        let ports = ports_of(plan);
 
         let (mut chains, mut complaints) = self.rules.settle();
         let mut routed = routed_of(plan, &around, &chains);

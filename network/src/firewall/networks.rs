@@ -9,7 +9,7 @@ use pvc_model::network::Vni;
 use pvc_model::network::host::HostPlan;
 
 use crate::links::{is_ours, of_bridge};
-use crate::netlink::{Address, Netlink, NetlinkError};
+use crate::netlink::{Address, Device, Netlink, NetlinkError};
 use crate::site::Site;
 
 /// The networks of the cluster and of its storage, if they are separate networks. If the cluster's device also leads to
@@ -46,19 +46,12 @@ async fn of(netlink: &Netlink, device: &str) -> Result<Vec<IpNet>, NetlinkError>
 }
 
 /// The administrator's own devices that are named like the bridge of a client network, such as "vmbr1".
-pub async fn foreign_bridges(plan: &HostPlan) -> Result<Vec<String>, NetlinkError> {
+pub(super) fn foreign_bridges(plan: &HostPlan, devices: &[Device]) -> Vec<String> {
     let planned: BTreeSet<Vni> = plan.networks.iter().map(|network| network.vni).collect();
-    // This is much cheaper than a list of all devices with their settings.
-    let listing = std::fs::read_to_string("/proc/thread-self/net/dev")?;
-    let named: BTreeSet<Vni> =
-        listing.lines().filter_map(|line| of_bridge(line.split_once(':')?.0.trim())).collect();
-    let netlink = Netlink::open()?;
-    let mut foreign = Vec::new();
-    for vni in named.difference(&planned) {
-        let device = netlink.device_named(&vni.bridge()).await;
-        foreign.extend(device.filter(|device| !is_ours(device)).map(|device| device.name));
-    }
-    Ok(foreign)
+    let is_foreign = |device: &&Device| {
+        of_bridge(&device.name).is_some_and(|vni| !planned.contains(&vni)) && !is_ours(device)
+    };
+    devices.iter().filter(is_foreign).map(|device| device.name.clone()).collect()
 }
 
 /// The servers whose directories this host has mounted. Most of them know the hosts by their addresses alone.

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::announce::Announcer;
 use crate::links::{is_ours, of_bridge};
-use crate::netlink::{Address, Device, Kind, Netlink, NetlinkError, said};
+use crate::netlink::{Address, Device, Netlink, NetlinkError, said};
 use crate::reconciler::{Blocked, Outcome, Reconciler};
 use crate::words;
 use outside::Outside;
@@ -85,7 +85,7 @@ impl Gateway {
     async fn put_right(&mut self, plan: &HostPlan) -> Result<(Vec<String>, Vec<String>), NetlinkError> {
         let netlink = Netlink::open()?;
         let devices = netlink.devices().await?;
-        let bridges = bridges(plan, &devices);
+        let bridges = bridges(&devices);
         let there = netlink.addresses().await?;
         // These come first: another host may be waiting until they are gone here.
         let (mut done, mut problems) = self.outside.put_right(plan, &netlink, &devices, &there).await;
@@ -149,11 +149,9 @@ fn addresses(some: &[(Vni, Address)]) -> Vec<Address> {
 }
 
 /// Without the administrator's own bridges, which may have such a name too.
-fn bridges<'d>(plan: &HostPlan, devices: &'d [Device]) -> BTreeMap<Vni, &'d Device> {
-    let planned: BTreeSet<Vni> = plan.networks.iter().map(|network| network.vni).collect();
-    let bridges = devices.iter().filter(|device| matches!(device.kind, Kind::Bridge(_)));
-    let named = bridges.filter_map(|device| Some((of_bridge(&device.name)?, device)));
-    named.filter(|(vni, device)| planned.contains(vni) || is_ours(device)).collect()
+fn bridges(devices: &[Device]) -> BTreeMap<Vni, &Device> {
+    let ours = devices.iter().filter(|device| is_ours(device));
+    ours.filter_map(|device| Some((of_bridge(&device.name)?, device))).collect()
 }
 
 /// The addresses that must be on the existing bridges.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use pvc_model::network::Vni;
 
-use super::names::{Role, is_ours, mark, role};
+use super::names::{Role, is_foreign_bridge, is_ours, mark, role};
 use super::wanted::{Carrier, Wanted, WantedNetwork};
 use crate::netlink::{Device, Kind, no_address_generation};
 
@@ -82,14 +82,16 @@ pub(super) fn diff(wanted: &Wanted, devices: &[Device]) -> (Vec<Action>, Vec<Str
             actions.push(Action::AddBridge { vni: network.vni, mac: network.mac, mtu: network.mtu });
             continue;
         };
-        if !matches!(bridge.kind, Kind::Bridge(_)) {
-            problems.push(format!("the device {} exists and is not a bridge; rename it", bridge.name));
+        if is_foreign_bridge(bridge, network.mac) {
+            problems.push(name_is_taken(&bridge.name, network.vni));
             continue;
         }
         settings(bridge, network, &mut actions);
         adjust(bridge, bridge_change(bridge, network), &mut actions);
         match network.carrier {
-            Carrier::Tunnel { local, below } => tunnel(network, local, below, bridge, &by_name, &mut actions),
+            Carrier::Tunnel { local, below } => {
+                problems.extend(tunnel(network, local, below, bridge, &by_name, &mut actions));
+            }
             Carrier::Vlan { id, below } => {
                 problems.extend(vlan(network, id, below, bridge, &by_name, &mut actions));
             }
@@ -104,6 +106,13 @@ pub(super) fn diff(wanted: &Wanted, devices: &[Device]) -> (Vec<Action>, Vec<Str
         loose(v4.rp_filter, &device.name, &mut actions);
     }
     (actions, problems)
+}
+
+fn name_is_taken(device: &str, vni: Vni) -> String {
+    format!(
+        "the device {device} exists, but does not belong to client networks, so network {vni} does not work here; \
+         rename that device, or use another number"
+    )
 }
 
 fn bridge_change(bridge: &Device, network: &WantedNetwork) -> Change {
@@ -132,6 +141,7 @@ fn adjust(device: &Device, change: Change, actions: &mut Vec<Action>) {
     }
 }
 
+/// Like [`vlan`], for the tunnel.
 fn tunnel(
     network: &WantedNetwork,
     local: IpAddr,
@@ -139,12 +149,15 @@ fn tunnel(
     bridge: &Device,
     by_name: &HashMap<&str, &Device>,
     actions: &mut Vec<Action>,
-) {
+) -> Option<String> {
     let vni = network.vni;
     let Some(tunnel) = by_name.get(vni.tunnel().as_str()) else {
         actions.push(Action::AddTunnel { vni, local, below, bridge: bridge.index, mtu: network.mtu });
-        return;
+        return None;
     };
+    if !is_ours(tunnel) && tunnel.master != Some(bridge.index) {
+        return Some(name_is_taken(&tunnel.name, vni));
+    }
     let as_ours = match &tunnel.kind {
         Kind::Tunnel(found) => {
             found.vni == vni.get()
@@ -157,7 +170,7 @@ fn tunnel(
     };
     if !as_ours {
         actions.push(Action::Remake { index: tunnel.index, name: tunnel.name.clone() });
-        return;
+        return None;
     }
     no_addresses(tunnel, actions);
     let enslaved = tunnel.master == Some(bridge.index);
@@ -167,6 +180,7 @@ fn tunnel(
     let port =
         enslaved && tunnel.port.as_ref().is_none_or(|port| port.learning || port.neighbour_suppression);
     adjust(tunnel, Change { port, ..change(tunnel, network, None, Some(bridge.index)) }, actions);
+    None
 }
 
 /// Creates or changes the VLAN device. Returns a problem if a device of that name exists that may be the
@@ -185,11 +199,7 @@ fn vlan(
         return None;
     };
     if !is_ours(device) && device.master != Some(bridge.index) {
-        return Some(format!(
-            "the device {name} exists, but does not belong to client networks, so bridged network {} does \
-             not work here; rename that device",
-            network.vni
-        ));
+        return Some(name_is_taken(&name, network.vni));
     }
     if device.kind != Kind::Vlan(id) || device.below != Some(below) {
         actions.push(Action::Remake { index: device.index, name });

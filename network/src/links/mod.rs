@@ -19,9 +19,12 @@ mod neighbours;
 mod remove;
 mod wanted;
 
+use std::borrow::Cow;
 use std::path::Path;
 
 use async_trait::async_trait;
+use pvc_model::Name;
+use pvc_model::network::Vni;
 use pvc_model::network::host::HostPlan;
 
 use crate::netlink::{Device, Netlink, NetlinkError};
@@ -38,6 +41,20 @@ pub(crate) use names::{is_ours, of_bridge};
 /// The maximum number of checks in one pass: for the bridges, the devices on them, the port flags, and to confirm that
 /// nothing is left.
 const LOOKS: usize = 4;
+
+/// The plan without the networks whose bridge's name is taken by a device of the administrator, which must be neither served nor
+/// filtered. [`Links`] reports them.
+pub(crate) fn servable<'p>(node: &Name, plan: &'p HostPlan, devices: &[Device]) -> Cow<'p, HostPlan> {
+    let taken_by = |device: &Device| {
+        of_bridge(&device.name).filter(|vni| names::is_foreign_bridge(device, bridge_mac(node, *vni)))
+    };
+    let taken: Vec<Vni> = devices.iter().filter_map(taken_by).collect();
+    let mut servable = Cow::Borrowed(plan);
+    if plan.networks.iter().any(|network| taken.contains(&network.vni)) {
+        servable.to_mut().networks.retain(|network| !taken.contains(&network.vni));
+    }
+    servable
+}
 
 pub struct Links {
     site: Site,

@@ -59,6 +59,13 @@ pub(crate) fn is_ours(device: &Device) -> bool {
     role(device).is_some_and(|(_, vni)| device.alias == mark(vni))
 }
 
+/// Whether a device with the name of a network's bridge is somebody else's. A new bridge has no mark yet, but it is created with
+/// its MAC address, `own_mac`.
+pub(super) fn is_foreign_bridge(device: &Device, own_mac: [u8; 6]) -> bool {
+    let is_new = matches!(device.kind, Kind::Bridge(_)) && device.mac == own_mac;
+    !is_ours(device) && !is_new
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

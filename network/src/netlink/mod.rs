@@ -16,6 +16,7 @@ use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::link::LinkExtentMask;
 use tokio::task::JoinHandle;
 
+use crate::Blocked;
 pub(crate) use addresses::Address;
 #[cfg(test)]
 pub(crate) use device::Bridge;
@@ -95,6 +96,12 @@ impl Drop for Netlink {
     fn drop(&mut self) {
         self.connection.abort();
     }
+}
+
+/// All devices, over a connection of its own.
+pub(crate) async fn devices() -> Result<Vec<Device>, Blocked> {
+    let devices = async { Netlink::open()?.devices().await };
+    devices.await.map_err(|error: NetlinkError| Blocked::new(error.to_string()))
 }
 
 /// The kernel's answer as a system error.
