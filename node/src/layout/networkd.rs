@@ -98,8 +98,26 @@ fn network(plan: &Takeover, device: &HostDevice) -> String {
     plan.name_servers.iter().filter(|_| is_main).for_each(|server| line(format!("DNS={server}")));
     plan.search_domains.iter().filter(|_| is_main).for_each(|domain| line(format!("Domains={domain}")));
     for route in plan.routes.iter().filter(|route| route.dev == *name) {
-        line(format!("\n[Route]\nGateway={}", route.gateway));
-        (route.dst != "default").then(|| line(format!("Destination={}", route.dst)));
+        let paths = Vec::from_iter(plan.routes.iter().filter(|path| path.is_beside(route)));
+        match paths.first() {
+            None => {
+                line(format!("\n[Route]\nGateway={}", route.gateway));
+                (route.dst != "default").then(|| line(format!("Destination={}", route.dst)));
+            }
+            // The kernel wants the first path on the device that the route is set up for.
+            Some(first) if *first == route => {
+                line(format!("\n[Route]\nDestination={}", route.subnet()));
+                for path in &paths {
+                    line(format!(
+                        "MultiPathRoute={}@{} {}",
+                        path.gateway,
+                        path.dev,
+                        path.weight.unwrap_or(1)
+                    ));
+                }
+            }
+            Some(_) => continue,
+        }
         route.metric.into_iter().for_each(|metric| line(format!("Metric={metric}")));
     }
     text

@@ -60,6 +60,42 @@ pub(super) struct Route {
     pub gateway: IpAddr,
     pub dev: String,
     pub metric: Option<u32>,
+    /// Only if it is one of the paths of a multipath route.
+    pub weight: Option<u32>,
+}
+
+impl Route {
+    /// The paths of a route as `ip -json route` prints it. None, unless somebody has configured it.
+    pub fn paths(shown: &serde_json::Value) -> Vec<Route> {
+        if !matches!(shown["protocol"].as_str(), None | Some("boot" | "static" | "dhcp")) {
+            return Vec::new();
+        }
+        let path = |hop: &serde_json::Value| {
+            let mut hop = hop.as_object()?.clone();
+            hop.extend(["dst", "metric"].map(|key| (key.to_owned(), shown[key].clone())));
+            serde_json::from_value::<Route>(hop.into()).ok()
+        };
+        let hops = shown["nexthops"].as_array().map_or(std::slice::from_ref(shown), Vec::as_slice);
+        hops.iter().filter_map(path).collect()
+    }
+
+    /// Whether both are paths of one multipath route.
+    pub fn is_beside(&self, other: &Route) -> bool {
+        self.weight.is_some()
+            && other.weight.is_some()
+            && self.dst == other.dst
+            && self.metric == other.metric
+            && self.gateway.is_ipv4() == other.gateway.is_ipv4()
+    }
+
+    /// Also for a default route, whose family no single gateway shows if it has several paths.
+    pub fn subnet(&self) -> &str {
+        match self.dst.as_str() {
+            "default" if self.gateway.is_ipv4() => "0.0.0.0/0",
+            "default" => "::/0",
+            subnet => subnet,
+        }
+    }
 }
 
 impl Device {
@@ -94,12 +130,7 @@ impl Survey {
         let mut routes = Vec::new();
         for family in ["-4", "-6"] {
             let all: Vec<serde_json::Value> = ip(&[family, "route", "show"]).await?;
-            let is_configured = |route: &serde_json::Value| {
-                matches!(route["protocol"].as_str(), None | Some("boot" | "static" | "dhcp"))
-            };
-            routes.extend(
-                all.into_iter().filter(is_configured).filter_map(|route| serde_json::from_value(route).ok()),
-            );
+            routes.extend(all.iter().flat_map(Route::paths));
         }
         let managed = devices.iter().filter(|device| networkd::manages(device.ifindex));
         let mut name_servers = pvc_network::dns::outside::host_resolvers();

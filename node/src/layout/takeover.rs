@@ -160,6 +160,7 @@ fn routes(
             gateway: network.gateway?,
             dev: layout.device_of(network),
             metric: None,
+            weight: None,
         })
     };
     let given: Vec<Route> = layout.networks.iter().filter_map(default).collect();
@@ -169,6 +170,13 @@ fn routes(
         let new = given.iter().find(|new| is_default && new.gateway.is_ipv4() == gateway.is_ipv4());
         if replaced.iter().all(|device| device.ifname != old.dev) {
             ensure!(new.is_none(), "it has a default route on {}, which is not in the layout", old.dev);
+            let is_replaced = |path: &Route| replaced.iter().any(|device| device.ifname == path.dev);
+            ensure!(
+                !survey.routes.iter().any(|path| path.is_beside(old) && is_replaced(path)),
+                "its route to {} also has a path on {}, which is not in the layout",
+                old.dst,
+                old.dev
+            );
             continue;
         }
         match (new, layout.network_with(gateway)) {

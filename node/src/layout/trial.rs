@@ -172,9 +172,19 @@ impl Before {
                 .await;
             }
         }
-        for Route { dst, gateway, dev, metric } in &self.routes {
-            let (gateway, metric) = (gateway.to_string(), metric.unwrap_or(0).to_string());
-            attempt("ip", ["route", "replace", dst, "via", &gateway, "dev", dev, "metric", &metric]).await;
+        for route in &self.routes {
+            let mut words = format!("route replace {} metric {}", route.subnet(), route.metric.unwrap_or(0));
+            if route.weight.is_none() {
+                words += &format!(" via {} dev {}", route.gateway, route.dev);
+            }
+            for path in self.routes.iter().filter(|path| path.is_beside(route)) {
+                let weight = path.weight.unwrap_or(1);
+                words += &format!(" nexthop via {} dev {} weight {weight}", path.gateway, path.dev);
+            }
+            let restore = Cmd::new("ip").args(words.split(' '));
+            if let Err(error) = restore.run(COMMAND_TIMEOUT).await {
+                tracing::warn!(%error, "a route could not be restored");
+            }
         }
         if self.had_networkd {
             attempt("systemctl", ["start", NETWORKD]).await;

@@ -99,3 +99,21 @@ fn what_would_lock_people_out_or_could_not_be_undone_is_refused() {
     let replaced = plan(&[cluster(), upstream()], &stacked).expect("a plan").replaced;
     assert_eq!(Vec::from_iter(replaced.iter().map(|device| &device.ifname)), ["eno1", "eno2", "eno1.5"]);
 }
+
+#[test]
+fn a_route_with_several_paths_keeps_them() {
+    let with_path = |gateway: &str, dev: &str| {
+        let hops = [
+            json!({"gateway": "10.0.0.1", "dev": "eno1", "weight": 2, "flags": []}),
+            json!({"gateway": gateway, "dev": dev, "weight": 1, "flags": []}),
+        ];
+        let routes = Route::paths(&json!({"dst": "default", "flags": [], "nexthops": hops}));
+        plan(&[cluster(), upstream()], &Survey { routes, ..survey(&[nic("eno3", 3, "198.51.100.5")]) })
+    };
+    let files = networkd::render(&with_path("192.0.2.1", "eno2").expect("a plan"));
+    let route = "[Route]\nDestination=0.0.0.0/0\nMultiPathRoute=10.0.0.1@bond0 2\nMultiPathRoute=192.0.2.1@br-site 1\n";
+    assert!(files["bond0.network"].ends_with(route), "{files:?}");
+    assert!(!files["br-site.network"].contains("[Route]"), "{files:?}");
+    let refusal = with_path("198.51.100.1", "eno3").expect_err("refused").to_string();
+    assert!(refusal.contains("also has a path on eno3"), "{refusal}");
+}
