@@ -1,13 +1,13 @@
 //! What a cluster's restore would do, for people.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_model::backup::{ClusterRestore, Repository};
 use pvc_model::command::{Fate, SavedSettings, Setting};
-use pvc_model::network::HostNetwork;
+use pvc_model::network::{Attachment, HostNetwork};
 use pvc_model::node::NodeFacts;
 use pvc_model::written::listed;
-use pvc_model::{Name, Uid};
+use pvc_model::{Name, Uid, World};
 use pvc_proto::v1::{ClusterRestorePlan, RestoreAction, RestorePart};
 
 use super::contents::{Contents, Item, VmItem};
@@ -58,6 +58,33 @@ pub(super) fn missing_bridges(nodes: &[&NodeFacts], vms: &[VmItem]) -> Vec<Resto
     HostNetwork::ALL.into_iter().filter_map(missing).collect()
 }
 
+/// The hand-made bridges that its VMs need, and on which no VM runs here. Nodes don't report such bridges, so nothing else shows that
+/// one exists.
+pub(super) fn unproven_bridges(world: &World, vms: &[VmItem]) -> Vec<RestorePart> {
+    let running = world.vms.values().filter(|vm| vm.has_guest());
+    let proven: BTreeSet<&Attachment> =
+        running.flat_map(|vm| &vm.spec.nics).map(|nic| &nic.attachment).collect();
+    let mut users: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
+    for vm in vms.iter().filter(|vm| vm.was_running) {
+        for nic in vm.spec.iter().flat_map(|spec| &spec.nics) {
+            if let Attachment::Bridge(bridge) = &nic.attachment
+                && !proven.contains(&nic.attachment)
+            {
+                users.entry(bridge).or_default().insert(vm.item.subject());
+            }
+        }
+    }
+    let mut parts = Vec::new();
+    for (bridge, subjects) in users {
+        let reason = format!(
+            "no node is known to have it for {}: run any VM on it during the rehearsal",
+            listed(Vec::from_iter(subjects))
+        );
+        parts.push(part(format!("bridge/{bridge}"), RestoreAction::Missing, [reason]));
+    }
+    parts
+}
+
 pub(super) fn of(
     shared: &Shared,
     here: Here<'_>,
@@ -98,6 +125,9 @@ pub(super) fn of(
     if restore.start || is_rehearsal {
         let nodes: Vec<&NodeFacts> = here.world.nodes.values().map(|node| &node.status.facts).collect();
         parts.extend(missing_bridges(&nodes, &contents.vms));
+    }
+    if is_rehearsal {
+        parts.extend(unproven_bridges(here.world, &contents.vms));
     }
 
     let vms = contents.vms.iter().filter(|vm| vm.item.backup.is_some());

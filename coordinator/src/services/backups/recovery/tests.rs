@@ -292,3 +292,13 @@ async fn a_network_of_the_hosts_is_missing_if_no_node_has_its_bridge() {
     assert_eq!(Vec::from_iter(missing.iter().map(|part| part.subject.as_str())), ["network/upstream"]);
     assert!(preview::missing_bridges(&[&without, &NodeFacts::default()], &contents.vms).is_empty());
 }
+
+#[tokio::test]
+async fn a_hand_made_bridge_is_missing_while_no_vm_runs_on_it() {
+    let mut saved = vm(meta("web", 1, 1), &[]);
+    saved.desired = Power::On;
+    saved.spec.nics.push(Nic::new(Attachment::Bridge("vmbr0".to_owned())));
+    let contents = Vault::with([Object::Vm(saved.clone())], [backup("vm/web", 1, 10, &[])]).contents().await;
+    let missing = preview::unproven_bridges(&world([Object::Vm(saved)]), &contents.vms);
+    assert_eq!(Vec::from_iter(missing.iter().map(|part| part.subject.as_str())), ["bridge/vmbr0"]);
+}
