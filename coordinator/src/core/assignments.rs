@@ -49,7 +49,7 @@ pub struct Assignments {
     pub node: Option<Arc<Node>>,
     /// All coordinators with their addresses. Set if they have changed.
     pub coordinators: Option<Vec<(Name, String)>>,
-    /// All hypervisors with their addresses. Set if they have changed, and sent only to coordinators.
+    /// All hypervisors with their addresses. Set if they have changed.
     pub hypervisors: Option<Vec<(Name, String)>>,
     /// The reachable nodes with their addresses. Set if they have changed.
     pub reachable: Option<BTreeMap<Name, String>>,
@@ -130,12 +130,8 @@ impl SentState {
         first.host_addresses = Some(sent.host_addresses.clone());
         first.pools = Some(sent.pools.clone());
         first.network.fabric = Some(sent.networks.fabric().clone());
-        first.hypervisors = sent.is_coordinator().then(|| sent.hypervisors.clone());
+        first.hypervisors = Some(sent.hypervisors.clone());
         (sent, first)
-    }
-
-    fn is_coordinator(&self) -> bool {
-        self.node.as_ref().is_some_and(|node| node.spec.role == NodeRole::Coordinator)
     }
 
     fn nothing(&self, revision: u64) -> Assignments {
@@ -237,8 +233,7 @@ impl SentState {
                 self.coordinators.clone_from(&coordinators);
                 message.coordinators = Some(coordinators);
             }
-            let whole = self.is_coordinator();
-            let hypervisors = if whole { addresses(world, NodeRole::Hypervisor) } else { Vec::new() };
+            let hypervisors = addresses(world, NodeRole::Hypervisor);
             if hypervisors != self.hypervisors {
                 self.hypervisors.clone_from(&hypervisors);
                 message.hypervisors = Some(hypervisors);

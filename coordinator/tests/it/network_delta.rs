@@ -184,7 +184,7 @@ fn vni(number: u32) -> Vni {
 }
 
 #[test]
-fn a_coordinator_is_told_where_hypervisors_are_and_a_hypervisor_is_not() {
+fn every_node_is_told_where_hypervisors_are() {
     let mut bench = Bench::new();
     let told = |bench: &Bench, mirror: usize| {
         let hypervisors = bench.mirrors[mirror].hypervisors.clone()?;
@@ -195,7 +195,7 @@ fn a_coordinator_is_told_where_hypervisors_are_and_a_hypervisor_is_not() {
     assert_eq!(told(&bench, 0), Some(vec!["hv2 192.0.2.2:1".to_owned(), "hv3 192.0.2.3:1".to_owned()]));
     bench.run(Command::DeleteNode { name: name("hv3"), expected_revision: 0 });
     assert_eq!(told(&bench, 0), Some(vec!["hv2 192.0.2.2:1".to_owned()]));
-    assert_eq!(told(&bench, 1), None);
+    assert_eq!(told(&bench, 1), told(&bench, 0));
 }
 
 #[test]

@@ -77,7 +77,7 @@ pub struct Assignments {
     pub node: Option<Node>,
     /// All coordinators, with the addresses of their daemons. None: unchanged.
     pub coordinators: Option<Vec<(Name, String)>>,
-    /// All hypervisors, with the addresses of their daemons. Sent to coordinators only. None: unchanged.
+    /// All hypervisors, with the addresses of their daemons. None: unchanged.
     pub hypervisors: Option<Vec<(Name, String)>>,
     /// The reachable nodes, with the addresses of their daemons. None: unchanged.
     pub reachable: Option<BTreeMap<Name, String>>,
