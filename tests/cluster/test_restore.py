@@ -114,6 +114,39 @@ def test_a_vm_gets_no_cd_or_network_by_its_name_alone(hosts):
     assert spec["nics"] != connected
 
 
+def test_the_xml_of_a_vm_follows_its_cd(hosts):
+    make_disk("setup.iso", MIB, 1, MIB)
+    pvc("image add setup setup.iso")
+    import_volume("web")
+    Path("web.xml").write_text("""
+        <domain type='qemu'>
+          <name>web</name> <memory unit='MiB'>32</memory> <vcpu>1</vcpu> <os><type machine='q35'>hvm</type></os>
+          <devices>
+            <disk type='volume'><source volume='web'/><target dev='vda' bus='virtio'/></disk>
+            <disk type='volume' device='cdrom'><source volume='setup'/><target dev='sda' bus='sata'/></disk>
+          </devices>
+        </domain>""")
+    pvc("vm define web --xml web.xml")
+    add_repository("vault")
+    pvc("backup create web")
+
+    def restored_volumes():
+        pvc("backup restore web")
+        spec = pvc("vm info web")["spec"]
+        volumes = [disk["volume"] for disk in spec["disks"]]
+        assert re.findall(r'<source volume="(\w+)"', spec["rawXml"]) == volumes
+        return volumes
+
+    pvc("vm remove web --attached-volumes")
+    volume("rename setup renamed")
+    assert restored_volumes() == ["web", "renamed"]
+
+    pvc("vm remove web --attached-volumes")
+    volume("remove renamed")
+    assert restored_volumes() == ["web"]
+    pvc("vm start web")
+
+
 def test_a_restore_that_hits_damage_goes_on_with_an_older_backup(hosts):
     vault = add_repository("vault")
     guest = running_guest(hosts, "web")
