@@ -2,7 +2,7 @@
 //!
 //! What must never happen here: the VM gets an image, a CD or a network that only has the name of the one in its backup.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_model::backup::Boot;
 use pvc_model::boot::{BootDevice, BootKind};
@@ -148,6 +148,7 @@ impl Fitting<'_> {
         let Fitting { options, world, .. } = self;
         let mut saved_disks = self.backup.disks.iter().enumerate();
         let mut restored = Vec::new();
+        let mut changed = BTreeMap::new();
         for mut disk in std::mem::take(&mut spec.disks) {
             if disk.cdrom && disk.volume.is_empty() {
                 spec.disks.push(disk);
@@ -159,9 +160,15 @@ impl Fitting<'_> {
             if is_shared && let Some(same) = self.same_volume(&volume).await? {
                 match other_user(world, &same, self.name).filter(|_| disk.cdrom) {
                     Some(user) => {
-                        notes.push(format!("vm/{user} has its CD {same}, so the drive is left out"))
+                        notes.push(format!("vm/{user} has its CD {same}, so the drive is left out"));
+                        changed.insert(volume, None);
                     }
-                    None => spec.disks.push(v1::Disk { volume: same.to_string(), ..disk }),
+                    None => {
+                        spec.disks.push(v1::Disk { volume: same.to_string(), ..disk });
+                        if same != volume {
+                            changed.insert(volume, Some(same));
+                        }
+                    }
                 }
                 continue;
             }
@@ -172,6 +179,7 @@ impl Fitting<'_> {
                     "is not here"
                 };
                 notes.push(format!("its CD {volume} {reason}, so the drive is left out"));
+                changed.insert(volume, None);
                 continue;
             };
             if options.without.contains(&volume) {
@@ -182,6 +190,7 @@ impl Fitting<'_> {
             if is_shared && world.volumes.get(&volume).is_some_and(|namesake| !self.is_replaced(namesake)) {
                 let copy = name("volume", "volume", &format!("{}-{volume}", self.name))?;
                 notes.push(format!("image {volume} is another volume here, so its own copy is {copy}"));
+                changed.insert(volume, Some(copy.clone()));
                 volume = copy;
                 disk.volume = volume.to_string();
             }
@@ -192,6 +201,7 @@ impl Fitting<'_> {
             restored.push(RestoredDisk { is_overlay, ..planned });
             spec.disks.push(disk);
         }
+        document::replace_volumes(spec, &changed);
         if let Some(vm) = self.replaced() {
             let is_kept = |volume: &&Name| spec.disks.iter().any(|disk| disk.volume == volume.as_str());
             let disks = vm.spec.disks.iter().filter(|disk| !disk.cdrom).map(|disk| &disk.volume);

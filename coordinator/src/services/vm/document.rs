@@ -1,7 +1,7 @@
 //! Checks of a VM's spec before the cluster decides: parsing of the spec's XML document, the caller's
 //! permission for its content, and whether a host would accept the VM at all.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pvc_model::vm::{Mac, VmSpec};
@@ -134,6 +134,33 @@ pub(super) fn replace_nics(spec: &mut v1::VmSpec, nics: &[v1::Nic]) {
     }
 }
 
+/// Gives the disks of the XML other volumes. None: a CD drive is empty then, and another disk is removed.
+pub(in crate::services) fn replace_volumes(spec: &mut v1::VmSpec, volumes: &BTreeMap<Name, Option<Name>>) {
+    // `read` refuses a document that is not well-formed.
+    if volumes.is_empty() || domain_xml::check_raw_xml(&spec.raw_xml).is_err() {
+        return;
+    }
+    let Ok(mut domain) = tree::parse(&spec.raw_xml) else { return };
+    let devices = domain.find_or_add("devices");
+    for disk in devices.elements_mut().filter(|device| device.name() == "disk") {
+        let old = disk.find("source").and_then(|source| source.attribute("volume")?.parse::<Name>().ok());
+        match old.and_then(|old| volumes.get(&old)) {
+            Some(Some(new)) => disk.replace(Element::new("source").with("volume", new.as_str())),
+            Some(None) if disk.attribute("device") == Some("cdrom") => {
+                disk.set("type", "file");
+                disk.drop_elements(|part| part.name() == "source");
+            }
+            // libvirt refuses a disk without a source.
+            Some(None) => *disk = Element::new(""),
+            None => {}
+        }
+    }
+    devices.drop_elements(|device| device.name().is_empty());
+    if let Ok(text) = tree::text_of(&domain) {
+        spec.raw_xml = text;
+    }
+}
+
 /// Whether only a host can tell if it would accept the VM. Everything else is known to be accepted.
 fn is_unusual(spec: &VmSpec) -> bool {
     !spec.raw_xml.is_empty() || !spec.cpu_model.is_empty() || spec.vcpus > USUAL_VCPUS_MAX
@@ -205,4 +232,33 @@ fn refusal(answer: &Status) -> Option<String> {
     let info = details.error_info()?;
     let refused = REFUSALS.contains(&info.reason.as_str());
     refused.then(|| info.metadata.get("detail").cloned().unwrap_or_else(|| answer.message().to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_xml_is_read_with_its_replaced_volumes() {
+        let disk = |device: &str, volume: &str| {
+            format!("<disk type='volume' device='{device}'><source volume='{volume}'/><readonly/></disk>")
+        };
+        let devices =
+            [disk("disk", "root"), disk("cdrom", "a"), disk("cdrom", "b"), disk("disk", "c")].concat();
+        let raw_xml = format!("<domain type='kvm'><os/><devices>{devices}</devices></domain>");
+        let disks = ["root", "b"].map(|volume| v1::Disk { volume: volume.into(), ..v1::Disk::default() });
+        let mut spec = v1::VmSpec { raw_xml, disks: disks.to_vec(), ..v1::VmSpec::default() };
+        let name = |text: &str| text.parse::<Name>().unwrap();
+        let volumes = BTreeMap::from([(name("a"), Some(name("b"))), (name("b"), None), (name("c"), None)]);
+        replace_volumes(&mut spec, &volumes);
+
+        let caller = Caller::new("admin/root".to_owned(), Some(Role::Admin));
+        read(&World::default(), &caller, "vm/web", None, &mut spec).unwrap();
+        assert_eq!(spec.disks, disks);
+        let domain = tree::parse(&spec.raw_xml).unwrap();
+        let drives = domain.find("devices").unwrap().elements();
+        let types: Vec<_> = drives.filter_map(|drive| drive.attribute("type")).collect();
+        assert_eq!(types, ["volume", "volume", "file"]);
+        assert_eq!(spec.raw_xml.matches("<source").count(), 2);
+    }
 }
