@@ -256,6 +256,17 @@ fn ceph_access(vault: &Vault, role: &core::CephRole, node: &Name, world: &World)
     }
 }
 
+/// A host can be replaced while the list of coordinators stays the same, so every message has these. Hypervisors refuse all other
+/// names anyway.
+fn former_keys(world: &World) -> Vec<String> {
+    let names_coordinator = |key: &&String| {
+        let node = key.split_once(':').and_then(|(node, _)| world.nodes.get(&node.parse::<Name>().ok()?));
+        node.is_some_and(|node| node.spec.role == NodeRole::Coordinator)
+    };
+    let keys = world.cluster.iter().flat_map(|cluster| &cluster.status.former_keys);
+    keys.filter(names_coordinator).cloned().collect()
+}
+
 fn message(told: &core::Assignments) -> Assignments {
     let coordinator =
         |(node, address): &(Name, String)| Coordinator { node: node.to_string(), address: address.clone() };
@@ -268,6 +279,7 @@ fn message(told: &core::Assignments) -> Assignments {
         volumes_gone: told.volumes_gone.iter().map(Uid::to_string).collect(),
         node: told.node.as_deref().map(Into::into),
         coordinators: told.coordinators.iter().flatten().map(coordinator).collect(),
+        former_keys: former_keys(&told.world),
         incarnation: told.incarnation,
         count_guests: told.count_guests,
         level: told.world.level(),

@@ -4,20 +4,21 @@ use std::time::Duration;
 
 use prost::Message;
 use pvc_coordinator::raft_proof::Proof;
-use pvc_coordinator::services::{Caller, Raft, Shared};
+use pvc_coordinator::services::{Agents, Caller, Raft, Shared};
 use pvc_identity::Vault;
-use pvc_model::feature::PROVEN_COORDINATORS;
+use pvc_model::feature::{MIGRATION_CA, PROVEN_COORDINATORS};
 use pvc_model::node::{NodeFacts, NodeRole};
 use pvc_model::{Command, Role};
+use pvc_proto::internal::v1::agent_service_server::AgentService;
 use pvc_proto::internal::v1::raft_service_server::RaftService;
-use pvc_proto::internal::v1::{RaftCall, RaftReply};
+use pvc_proto::internal::v1::{RaftCall, RaftReply, WatchAssignmentsRequest};
 use pvc_proto::v1;
 use pvc_proto::v1::cluster_service_server::ClusterService;
 use raft_store::{Member, MemberId, RpcKind};
 use tonic::{Code, Request, Response, Status};
 
 use super::cluster::{CLUSTER_ID, name};
-use super::test_api::{TestApi, admin, rule};
+use super::test_api::{TestApi, admin, next, rule};
 
 /// A proof made with the cluster's CA. Every coordinator still has a copy of it after its removal.
 fn proof(api: &TestApi, node: &str) -> Proof {
@@ -109,6 +110,48 @@ async fn a_former_host_does_not_speak_as_its_successor() {
     former.extensions_mut().get_mut::<Caller>().expect("a caller").is_former_host = true;
     let refused = Raft(shared).call(former).await.expect_err("its key is a former one");
     assert_eq!(rule(&refused), "raft-peer");
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_learn_the_former_keys_of_a_name_that_a_coordinator_takes() {
+    let api = TestApi::open().await;
+    let (_, leader) = api.cluster.leader().await;
+    for node in ["hv1", "hv2", "hv3"] {
+        let facts = NodeFacts { level: MIGRATION_CA, ..NodeFacts::default() };
+        leader.report(&name(node), 1, vec![], vec![], Some(facts), None).await.expect("reported");
+    }
+    leader.worlds().wait_for(|world| world.level() == MIGRATION_CA).await.expect("raised");
+    api.cluster.enrol("hv8", NodeRole::Hypervisor).await;
+    let remove = Command::DeleteNode { name: name("hv8"), expected_revision: 0 };
+    leader.submit(remove, "admin/root", None).await.expect("removed");
+    let mut watch = Request::new(WatchAssignmentsRequest { node: "hv1".to_owned(), guests: Vec::new() });
+    watch.extensions_mut().insert(Caller::new("node/hv1", Some(Role::Node)));
+    let agents = Agents(api.leading().await);
+    let mut stream = agents.watch_assignments(watch).await.expect("a stream").into_inner();
+    let mut told = next(&mut stream).await.expect("the first message");
+    assert!(told.former_keys.is_empty(), "no coordinator has that name");
+
+    let create = Command::CreateJoinToken {
+        name: name("again"),
+        lifetime_seconds: 0,
+        node: None,
+        secret_hash: "00".repeat(32),
+    };
+    leader.submit(create, "admin/root", None).await.expect("a token");
+    let redeem = Command::RedeemJoinToken {
+        token: name("again"),
+        secret_hash: "00".repeat(32),
+        node: name("hv8"),
+        role: Some(NodeRole::Coordinator),
+        address: "hv8:7443".to_owned(),
+        key_hash: "22".repeat(32),
+        standby: false,
+    };
+    let joined = leader.submit(redeem, "anonymous", None).await.expect("joined");
+    while told.revision < joined.revision {
+        told = next(&mut stream).await.expect("a change");
+    }
+    assert_eq!(told.former_keys, [format!("hv8:{}", "11".repeat(32))]);
 }
 
 /// A replica that was away must accept calls from members that it does not know. Otherwise it would never

@@ -11,23 +11,36 @@ use axum::response::Response;
 use parking_lot::RwLock;
 use pvc_coordinator::status;
 use pvc_identity::{Identity, PeerIdentity};
+use pvc_proto::internal::v1::Assignments;
 use tonic::Status;
 
-/// The names of all coordinators that this node knows.
+/// All coordinators that this node knows.
 #[derive(Clone)]
-pub struct KnownCoordinators(Arc<RwLock<BTreeSet<String>>>);
+pub struct KnownCoordinators(Arc<RwLock<Known>>);
+
+struct Known {
+    names: BTreeSet<String>,
+    /// Of hosts that had one of these names before, each as "NAME:KEY_HASH". Their certificates may still be valid.
+    former_keys: Vec<String>,
+}
 
 impl KnownCoordinators {
     pub fn new<'a>(names: impl Iterator<Item = &'a str>) -> Self {
-        KnownCoordinators(Arc::new(RwLock::new(names.map(str::to_owned).collect())))
+        let known = Known { names: names.map(str::to_owned).collect(), former_keys: Vec::new() };
+        KnownCoordinators(Arc::new(RwLock::new(known)))
     }
 
-    pub fn replace(&self, names: impl Iterator<Item = String>) {
-        *self.0.write() = names.collect();
+    pub fn update(&self, told: &Assignments) {
+        let mut known = self.0.write();
+        if !told.coordinators.is_empty() {
+            known.names = told.coordinators.iter().map(|coordinator| coordinator.node.clone()).collect();
+        }
+        known.former_keys.clone_from(&told.former_keys);
     }
 
-    fn has(&self, name: &str) -> bool {
-        self.0.read().contains(name)
+    fn has(&self, name: &str, key_hash: &str) -> bool {
+        let known = self.0.read();
+        known.names.contains(name) && !known.former_keys.contains(&format!("{name}:{key_hash}"))
     }
 }
 
@@ -68,7 +81,7 @@ impl HostAuthLayer {
             _ if peer.cluster_id != *self.cluster_id => {
                 Err(status::denied("same-cluster", &shown, "its certificate is of another cluster", ""))
             }
-            Identity::Node(name) if self.known.has(name) => Ok(()),
+            Identity::Node(name) if self.known.has(name, &peer.key_hash) => Ok(()),
             Identity::Node(_) | Identity::Admin(_) | Identity::Service(_) => Err(status::denied(
                 pvc_client::NO_COORDINATOR,
                 &shown,
@@ -81,6 +94,8 @@ impl HostAuthLayer {
 
 #[cfg(test)]
 mod tests {
+    use pvc_proto::internal::v1::Coordinator;
+
     use super::*;
 
     fn peer(cluster: &str, identity: Identity) -> PeerIdentity {
@@ -106,8 +121,25 @@ mod tests {
         assert!(!admitted(&peer("other", node("hv1"))), "another cluster's");
         assert!(!admitted(&peer("c", Identity::admin("root").expect("an admin"))));
         assert!(auth.admit(None).is_err());
-        known.replace(["hv2".to_owned()].into_iter());
+        let coordinators = vec![Coordinator { node: "hv2".to_owned(), address: String::new() }];
+        known.update(&Assignments { coordinators, ..Assignments::default() });
         assert!(!admitted(&peer("c", node("hv1"))), "no longer one");
         assert!(admitted(&peer("c", node("hv2"))));
+    }
+
+    #[test]
+    fn a_former_host_is_refused_under_the_name_of_a_coordinator() {
+        let known = KnownCoordinators::new(["hv1", "hv2"].into_iter());
+        let auth = HostAuthLayer { known: known.clone(), cluster_id: "c".into() };
+        let admitted = |name: &str, key: &str| {
+            let identity = Identity::node(name).expect("a node");
+            auth.admit(Some(&PeerIdentity { key_hash: key.to_owned(), ..peer("c", identity) })).is_ok()
+        };
+        known.update(&Assignments { former_keys: vec!["hv1:old".to_owned()], ..Assignments::default() });
+        assert!(!admitted("hv1", "old"));
+        assert!(admitted("hv1", "new"));
+        assert!(admitted("hv2", "old"), "a node can report any key as its own");
+        known.update(&Assignments::default());
+        assert!(admitted("hv1", "old"), "it has joined again with its key");
     }
 }

@@ -216,8 +216,8 @@ impl AssignmentStream for GrpcStream {
             let addresses: Vec<String> = told.coordinators.iter().map(|c| c.address.clone()).collect();
             cluster.replace(&addresses);
             pulse.replace(&addresses);
-            known.replace(told.coordinators.iter().map(|c| c.node.clone()));
         }
+        known.update(&told);
         assignments(&told).map_err(|rejection| {
             // A newer coordinator may send what this version can't read. The earlier assignments remain valid.
             LinkError::Unavailable(format!("the assignments can't be read: {rejection}"))
