@@ -95,6 +95,7 @@ impl HostAuthLayer {
 #[cfg(test)]
 mod tests {
     use pvc_proto::internal::v1::Coordinator;
+    use tonic::codegen::Service as _;
 
     use super::*;
 
@@ -125,6 +126,23 @@ mod tests {
         known.update(&Assignments { coordinators, ..Assignments::default() });
         assert!(!admitted(&peer("c", node("hv1"))), "no longer one");
         assert!(admitted(&peer("c", node("hv2"))));
+    }
+
+    #[tokio::test]
+    async fn a_heartbeat_of_a_coordinator_is_sent_on_to_another_host() {
+        let routes = tonic::service::Routes::default().into_axum_router();
+        let mut router = guard(routes, KnownCoordinators::new(["hv1"].into_iter()), "c");
+        let caller = pvc_client::Caller {
+            peer: Some(peer("c", Identity::node("hv1").expect("a node"))),
+            remote_addr: ([127, 0, 0, 1], 1).into(),
+        };
+        let request = http::Request::post("/pvc.internal.v1.AgentService/Heartbeat")
+            .header("content-type", "application/grpc")
+            .extension(caller)
+            .body(axum::body::Body::empty());
+        let response = router.call(request.expect("a request")).await.expect("an answer");
+        let refusal = Status::from_header_map(response.headers()).expect("a status");
+        assert_eq!(refusal.code(), tonic::Code::Unavailable);
     }
 
     #[test]
