@@ -53,7 +53,14 @@ struct HostAuthLayer {
 /// Puts everything in `router` behind the auth layer.
 pub fn guard(router: Router, known: KnownCoordinators, cluster_id: &str) -> Router {
     let auth = HostAuthLayer { known, cluster_id: cluster_id.into() };
-    router.layer(from_fn_with_state(auth, pass))
+    router.fallback(not_served).layer(from_fn_with_state(auth, pass))
+}
+
+/// A coordinator whose store is closed is still in everybody's list. A client takes `Unimplemented` for the cluster's answer, and
+/// would never ask another one.
+async fn not_served(request: Request) -> Response {
+    let refusal = status::unreachable("host", "it does not work as a coordinator now");
+    pvc_coordinator::auth_layer::refusal_for(&request)(refusal)
 }
 
 async fn pass(State(auth): State<HostAuthLayer>, request: Request, next: Next) -> Response {
