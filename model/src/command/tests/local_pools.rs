@@ -241,3 +241,31 @@ fn a_guest_that_has_started_without_its_tpm_state_gets_its_first_disk_only_when_
         c.ok(with(vec![disk("root", 0)]));
     }
 }
+
+#[test]
+fn xml_brings_no_unsafe_cache_to_a_shared_directory() {
+    let mut c = cluster();
+    c.ok(pool(PoolKind::Directory, "nfs"));
+    let cached = |pool: &str, mode: &str| VmSpec {
+        raw_xml: format!(
+            "<domain><os/><devices><disk type='volume'><driver cache='{mode}'/><source volume='{pool}'/></disk></devices></domain>"
+        ),
+        disks: vec![Disk { pool: Some(name(pool)), ..disk(pool, GIB) }],
+        ..spec()
+    };
+    let update = |spec| {
+        let patch = Box::new(SpecPatch { spec: Some(spec), ..SpecPatch::default() });
+        UpdateVm { name: name("b"), patch, expected_revision: 0 }
+    };
+    for mode in ["writeback", "unsafe", "default"] {
+        assert_eq!(c.rule(CreateVm { name: name("b"), spec: cached("nfs", mode) }), "cache-safe");
+    }
+    c.ok(CreateVm { name: name("c"), spec: cached("fast", "writeback") });
+    c.ok(CreateVm { name: name("b"), spec: cached("nfs", "none") });
+    c.work_volumes();
+    let unsafe_spec = VmSpec { raw_xml: cached("nfs", "unsafe").raw_xml, ..c.vm("b").spec };
+    assert_eq!(c.rule(update(unsafe_spec.clone())), "cache-safe");
+    // A VM that an earlier release has accepted can still be changed.
+    c.put(crate::Object::Vm(crate::Vm { spec: unsafe_spec.clone(), ..c.vm("b") }));
+    c.ok(update(VmSpec { tags: [name("web")].into(), ..unsafe_spec }));
+}
