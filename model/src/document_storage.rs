@@ -52,25 +52,36 @@ impl Vm {
 impl VmSpec {
     /// The writable disks of its own XML that are not its volumes, each by its target, such as "vdb". No backup has them.
     pub fn foreign_disks(&self) -> Vec<String> {
+        let foreign = self.xml_disks().into_iter().filter(XmlDisk::is_foreign_and_writable);
+        foreign
+            .map(|disk| clip(disk.target.as_deref().unwrap_or("a disk"), TARGET_CHARS_MAX).into_owned())
+            .collect()
+    }
+
+    /// The volumes whose writes its own XML leaves in the host's cache.
+    pub(crate) fn volumes_cached_by_xml(&self) -> Vec<String> {
+        let cached = self.xml_disks().into_iter().filter(|disk| disk.caches_writes && !disk.is_read_only);
+        cached.filter_map(|disk| disk.volume).collect()
+    }
+
+    fn xml_disks(&self) -> Vec<XmlDisk> {
         let mut reader = Reader::from_str(&self.raw_xml);
         let mut path = Vec::<String>::new();
         let mut disk = XmlDisk::default();
-        let mut foreign = Vec::new();
+        let mut disks = Vec::new();
         while let Some(event) = reader.read_event().ok().filter(|event| *event != Event::Eof) {
             if let Event::Start(element) | Event::Empty(element) = &event {
                 path.push(element.name().as_ref().to_owned());
                 disk.read(self, &path, element);
             }
             if let Event::End(_) | Event::Empty(_) = event {
-                if is_in(&path, "devices", "disk") && disk.is_foreign_and_writable() {
-                    foreign.push(
-                        clip(disk.target.as_deref().unwrap_or("a disk"), TARGET_CHARS_MAX).into_owned(),
-                    );
+                if is_in(&path, "devices", "disk") {
+                    disks.push(std::mem::take(&mut disk));
                 }
                 path.pop();
             }
         }
-        foreign
+        disks
     }
 }
 
@@ -80,6 +91,8 @@ struct XmlDisk {
     is_volume: bool,
     is_read_only: bool,
     is_foreign: bool,
+    caches_writes: bool,
+    volume: Option<String>,
     target: Option<String>,
 }
 
@@ -95,9 +108,14 @@ impl XmlDisk {
             }
             ["devices", "disk", "readonly"] => self.is_read_only = true,
             ["devices", "disk", "target"] => self.target = attribute(element, "dev"),
+            ["devices", "disk", "driver"] => {
+                self.caches_writes |= attribute(element, "cache")
+                    .is_some_and(|mode| !matches!(mode.as_str(), "none" | "directsync" | "writethrough"));
+            }
             ["devices", "disk", "source"] => {
                 let volume = attribute(element, "volume")
                     .filter(|_| self.is_volume && attribute(element, "pool").is_none());
+                self.volume.clone_from(&volume);
                 self.is_foreign |= !volume
                     .is_some_and(|volume| spec.disks.iter().any(|disk| disk.volume == *volume.as_str()));
             }

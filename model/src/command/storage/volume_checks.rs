@@ -5,7 +5,7 @@ use crate::name::{Name, Uid};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
 use crate::task::TaskKind;
-use crate::vm::{Disk, DiskCache};
+use crate::vm::{Disk, DiskCache, VmSpec};
 use crate::volume::{TASK_SNAPSHOT, Volume, VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus};
 use crate::world::World;
 
@@ -29,10 +29,34 @@ pub(in crate::command) fn check_pool(world: &World, subject: &str, pool: &Name) 
 
 /// In a shared directory, the cache of a fenced host could reach the disk after another host has started the VM.
 pub(in crate::command) fn check_cache(world: &World, disk: &Disk, pool: &Name) -> Result<(), Rejection> {
-    if disk.cache != Some(DiskCache::Writeback) || world.is_ceph_pool(pool) || world.is_local_pool(pool) {
+    if disk.cache != Some(DiskCache::Writeback) {
         return Ok(());
     }
-    let detail = format!("cache=writeback is not safe in pool {pool}, which is a shared directory");
+    refuse_shared_directory(world, disk, pool, "cache=writeback")
+}
+
+/// The same for the XML that a user gives. What a VM has already passes, so that it can still be changed.
+pub(in crate::command) fn check_xml_cache(
+    world: &World,
+    old: Option<&VmSpec>,
+    new: &VmSpec,
+) -> Result<(), Rejection> {
+    let had = old.map(VmSpec::volumes_cached_by_xml).unwrap_or_default();
+    let mut added = new.volumes_cached_by_xml();
+    added.retain(|volume| !had.contains(volume));
+    let is_added = |disk: &&Disk| added.iter().any(|volume| volume == disk.volume.as_str());
+    for disk in new.disks.iter().filter(is_added).filter(|disk| !disk.read_only && !disk.cdrom) {
+        refuse_shared_directory(world, disk, &world.pool_of(disk), "its cache mode in the XML")
+            .map_err(|refusal| refusal.help("give its <driver> cache='none'"))?;
+    }
+    Ok(())
+}
+
+fn refuse_shared_directory(world: &World, disk: &Disk, pool: &Name, mode: &str) -> Result<(), Rejection> {
+    if world.is_ceph_pool(pool) || world.is_local_pool(pool) {
+        return Ok(());
+    }
+    let detail = format!("{mode} is not safe in pool {pool}, which is a shared directory");
     Err(Rejection::precondition("cache-safe", format!("volume/{}", disk.volume), detail))
 }
 

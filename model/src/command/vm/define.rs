@@ -11,7 +11,7 @@ use crate::claim::{self, Mode, VmPart, VolumePart};
 use crate::command::draft::{Draft, check_revision};
 use crate::command::placement::place_on;
 use crate::command::storage::volume;
-use crate::command::storage::volume_checks::refuse_protected;
+use crate::command::storage::volume_checks::{check_xml_cache, refuse_protected};
 use crate::context::Context;
 use crate::feature;
 use crate::hardware_version;
@@ -73,6 +73,7 @@ pub(in crate::command) fn create(
         spec.hardware_version = hardware_version::for_new_vm(world);
     }
     define(&mut draft, name, &spec, uid)?;
+    check_xml_cache(&draft.world, None, &spec)?;
     Ok(draft.finish_replying(Collection::Vms, name))
 }
 
@@ -127,6 +128,7 @@ pub(in crate::command) fn update(
     identity::carry_over(&old.spec, &mut vm.spec);
     change_machine(world, &mut vm, old, patch.newest_machine)?;
     hardware::refuse_keyless_secure_boot(world, old, &vm.spec)?;
+    check_xml_cache(world, Some(&old.spec), &vm.spec)?;
     if is_reseeded(&old.spec, &vm.spec) && world.level() >= feature::RESEED_RESULTS {
         vm.cloud_init_result = None;
         // Every change of cloud-init needs a restart.
