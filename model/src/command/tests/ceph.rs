@@ -255,3 +255,14 @@ fn vms_get_no_memory_of_ceph_or_of_the_hosts_reserve() {
     c.tells_facts("hv1", facts);
     assert_eq!(crate::plan::usable_mib(&c.world.nodes[&name("hv1")]), 23_488);
 }
+
+#[test]
+fn a_host_that_ceph_needs_is_powered_off_only_by_force() {
+    let mut c = Cluster::newest(&["hv1", "hv2", "hv3"]);
+    let off = |node: &str, force| OrderPower { node: name(node), order: crate::bmc::PowerOrder::Off, force };
+    c.ok(SetCeph(Box::new(own("hv1"))));
+    c.ok(NoteOsdHosts(OsdHosts { all: ["hv2", "hv3"].map(name).into(), needed: [name("hv2")].into() }));
+    assert_eq!(c.rule(off("hv2", false)), "ceph-spares-host");
+    c.ok(off("hv3", false));
+    c.ok(off("hv2", true));
+}
