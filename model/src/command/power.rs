@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::draft::Draft;
 use crate::bmc::{Bmc, PowerChange, PowerOrder};
+use crate::ceph;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::feature;
@@ -200,16 +201,38 @@ fn put(draft: &mut Draft<'_>, mut node: Node) {
     draft.put(Object::Node(node));
 }
 
-/// Refuses to switch a node's power off while VMs are placed on it or are moving to it. `force`: the user
-/// accepts that they are cut off.
+/// Refuses to switch a node's power off while anything depends on it. `force`: the user accepts the outage.
 fn refuse_power_off(world: &World, name: &Name, force: bool) -> Result<(), Rejection> {
-    world.node(name)?;
+    let node = world.node(name)?;
+    if force {
+        return Ok(());
+    }
+    refuse_vms(world, name)?;
+    if !node.is_reachable() {
+        return Ok(());
+    }
+    let subject = format!("node/{name}");
+    if blocker(world, node) == Some(Blocker::Quorum) {
+        return Err(Rejection::precondition("quorum-kept", subject, Blocker::Quorum.to_string()).help(
+            format!("`pvc cluster shutdown` powers off all hosts; or: pvc node power {name} off --force"),
+        ));
+    }
+    let blocked = || {
+        let vm = ceph::vm_blocked_without(world, name)?;
+        Some(format!("Ceph's monitors have no quorum without it, so {} would block", vm.subject()))
+    };
+    let Some(why) = ceph::needs_host(world, name).or_else(blocked) else { return Ok(()) };
+    Err(Rejection::precondition("ceph-spares-host", subject, why)
+        .help("see `pvc storage status`; or use --force"))
+}
+
+fn refuse_vms(world: &World, name: &Name) -> Result<(), Rejection> {
     let vms = world
         .vms_concerning(name)
         .filter(|vm| vm.placed_on(name) || vm.migration.as_ref().is_some_and(|m| m.to == *name))
         .map(|vm| vm.meta.name.as_str());
     let held: Vec<&str> = vms.collect();
-    if held.is_empty() || force {
+    if held.is_empty() {
         return Ok(());
     }
     let shown = held.iter().take(5).copied().collect::<Vec<_>>().join(", ");
