@@ -331,3 +331,25 @@ fn a_fenced_host_that_a_user_has_powered_off_stays_off_when_tasks_are_pruned() {
     cluster.ok(Command::Prune);
     assert!(!may_power_on(&cluster.world, &cluster.world.nodes[&name("hv2")], Timestamp(cluster.now)));
 }
+
+#[test]
+fn a_fence_powers_its_host_on_only_once() {
+    let mut cluster = upgraded();
+    let own = bmc("10.0.0.22:623", HV2);
+    let switched =
+        || Command::ReportPower(PowerReport::Proven { node: name("hv2"), bmc: own.clone().into() });
+    let may = |cluster: &Cluster| {
+        may_power_on(&cluster.world, &cluster.world.nodes[&name("hv2")], Timestamp(cluster.now))
+    };
+    set(&mut cluster, "hv2", own.clone()).expect("its own");
+    cluster.unreachable("hv2");
+    cluster.ok(Command::BeginFence { node: name("hv2"), reason: String::new() });
+    cluster.ok(Command::AcceptProof { node: name("hv2"), epoch: 1, kind: ProofKind::Power });
+    cluster.now += 100;
+    cluster.ok(switched());
+    cluster.now += 10_000;
+    assert!(may(&cluster), "that was the order to power it off");
+    cluster.ok(switched());
+    cluster.now += 3_600_000;
+    assert!(!may(&cluster));
+}
