@@ -50,6 +50,8 @@ pub const ORDER_TRANSIT: Duration = Duration::from_secs(10);
 
 /// So long after its proof, a host in maintenance is still powered on: it has failed during a flush or an upgrade.
 const ATTENDED_AFTER_SECONDS: u64 = 60;
+/// So long after a proof by power, the order that has led to it is recorded, and none to power the host on has been sent.
+const OFF_RECORDED_SECONDS: u64 = 8;
 
 /// How long a host must be silent before it is powered off or blocked. `seconds`: the setting, in which 0 is the default.
 pub fn delay(seconds: u32) -> Duration {
@@ -107,7 +109,12 @@ pub fn may_power_on(world: &World, node: &Node, now: Timestamp) -> bool {
     let Some(proof) = node.status.fence.as_ref().and_then(|fence| fence.proof.as_ref()) else { return false };
     let is_tested = world.tested_fence() == Some(&node.meta.name);
     let is_attended = !is_tested && (node.spec.maintenance || !world.is_armed());
-    (!is_attended || now < proof.at.plus_seconds(ATTENDED_AFTER_SECONDS))
+    // Only this tells a new leader that the host was powered on already. If it is off again, somebody wants that.
+    let after_off = proof.at.plus_seconds(OFF_RECORDED_SECONDS)..=now;
+    let was_powered_on =
+        proof.kind == ProofKind::Power && node.status.fence_proven.is_some_and(|at| after_off.contains(&at));
+    !was_powered_on
+        && (!is_attended || now < proof.at.plus_seconds(ATTENDED_AFTER_SECONDS))
         && !world.tasks.values().any(|task| is_order_to_stay_off(node, task))
 }
 
