@@ -428,3 +428,24 @@ fn a_coordinator_that_the_quorum_needs_is_not_fenced_by_force() {
     let force = Command::FenceNode { name: name("hv3"), confirmed_off: false, force: true };
     assert_eq!(cluster.rule(force), "quorum-kept");
 }
+
+/// A second fence would replace the first, and be cancelled when the node answers.
+#[test]
+fn a_node_that_waits_for_a_person_still_waits_after_a_gap() {
+    let mut cluster = fenced(&["a"]);
+    cluster.ok(Command::UpdateNode {
+        name: name("hv2"),
+        schedulable: None,
+        on_return: Some(OnReturn::Manual),
+        isolation: None,
+        on_shutdown: None,
+        expected_revision: 0,
+    });
+    hear(&mut cluster, "hv2");
+    cluster.ok(Command::FenceReturned { node: name("hv2") });
+    cluster.unreachable("hv2");
+    assert_eq!(cluster.rule(begin("hv2")), "fence-not-maintained");
+    hear(&mut cluster, "hv2");
+    cluster.ok(Command::CallOffFence { node: name("hv2") });
+    assert_eq!(phase(&cluster, "hv2"), Some(FencePhase::Returned));
+}
