@@ -207,11 +207,13 @@ impl Fence {
     }
 }
 
-/// Whether the node is in maintenance, and no guest runs there or may run there. It is then expected that it
-/// stops answering. Until it is empty, a node in maintenance is treated like any other.
+/// Whether the node takes no VMs until a person makes it ready, and no guest runs there or may run there. It is then expected that
+/// it stops answering. Until it is empty, such a node is treated like any other.
 pub fn is_worked_on(world: &World, node: &Node) -> bool {
     let name = &node.meta.name;
-    node.spec.maintenance && !world.vms_concerning(name).any(|vm| may_run_on(world, vm, name))
+    let has_returned = node.status.fence.as_ref().is_some_and(|fence| fence.phase == FencePhase::Returned);
+    let awaits_person = node.spec.maintenance || has_returned && node.spec.on_return == OnReturn::Manual;
+    awaits_person && !world.vms_concerning(name).any(|vm| may_run_on(world, vm, name))
 }
 
 /// Whether the VM's guest runs or may run on the node, or is migrating to it.

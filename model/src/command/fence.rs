@@ -36,7 +36,7 @@ pub(super) fn begin(
         return refuse("fence-silent", "it is reachable, so it is not fenced");
     }
     if is_worked_on(world, node) {
-        return refuse("fence-not-maintained", "it is in maintenance, and empty");
+        return refuse("fence-not-maintained", "it is out of service, and empty");
     }
     if !world.is_armed() {
         return refuse("recovery-armed", "automatic recovery is disarmed");
