@@ -262,6 +262,20 @@ fn who_belongs_together_leaves_together() {
     arrive(&mut c, "a");
     arrive(&mut c, "b");
     assert_eq!(c.map(), "hv1: | hv2: a b | hv3:");
+
+    c.now += 1;
+    let mut tied = c.clone();
+    c.ok(ready("hv1"));
+    arrive(&mut c, "a");
+    arrive(&mut c, "b");
+    assert_eq!(c.map(), "hv1: a b | hv2: | hv3:");
+
+    tied.running("c", "hv2");
+    let spec = tied.world.rule(&name("t")).expect("it exists").spec.clone();
+    let spec = crate::rule::RuleSpec { vms: [name("b"), name("c")].into(), ..spec };
+    tied.ok(CreateRule { name: name("u"), spec });
+    tied.ok(ready("hv1"));
+    assert!(moving(&tied).is_empty(), "c has never been on hv1");
 }
 
 #[test]
