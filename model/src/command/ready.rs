@@ -4,7 +4,7 @@ use super::draft::Draft;
 use super::moves::{FAILURES_MAX, keep, method_now, running_task, told, with_time_left};
 use super::pacing::{Slots, Tries};
 use super::recovery;
-use super::relocate::begin;
+use super::relocate::begin_planned_return;
 use crate::change::{Changes, Collection, Object};
 use crate::claim::{self, Mode, NodePart};
 use crate::context::Context;
@@ -149,8 +149,7 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32) 
         under_way += 1;
         let method = method_now(&vm).filter(|_| slots.free(&from, of));
         if let Some(method) = method.filter(|_| tries.rest(draft.context.now.0).is_none()) {
-            let kind = TaskKind::VmUnmigrate { to: of.clone(), method };
-            match begin(draft, &vm, of, method, false, kind) {
+            match begin_planned_return(draft, &vm, of, method) {
                 Ok(_) => slots.take(&from, of),
                 Err(refused) => {
                     under_way -= 1;

@@ -102,7 +102,33 @@ pub(super) fn begin(
     permanent: bool,
     kind: TaskKind,
 ) -> Result<Name, Rejection> {
-    draft.attempt(|draft| start_move(draft, old, to, method, permanent, kind))
+    draft.attempt(|draft| {
+        refuse_unmovable(&draft.world, old)?;
+        plan::check_target(&draft.world, old, to)?;
+        start_move(draft, old, to, method, permanent, kind)
+    })
+}
+
+/// The same for a VM that [`plan::returning`] has just found no obstacle for. It may be the first of several that must be together.
+pub(super) fn begin_planned_return(
+    draft: &mut Draft<'_>,
+    old: &Vm,
+    to: &Name,
+    method: MigrationMethod,
+) -> Result<Name, Rejection> {
+    let kind = TaskKind::VmUnmigrate { to: to.clone(), method };
+    // Its target is checked again when it is off, so it is not shut down before that check would pass.
+    if method != MigrationMethod::Live {
+        return begin(draft, old, to, method, false, kind);
+    }
+    refuse_unmovable(&draft.world, old)?;
+    draft.attempt(|draft| start_move(draft, old, to, method, false, kind))
+}
+
+fn refuse_unmovable(world: &World, vm: &Vm) -> Result<(), Rejection> {
+    refuse_unconfirmed(world, &vm.meta.name)?;
+    refuse_deleting(vm)?;
+    world.volumes_of(vm).try_for_each(|volume| super::storage::volume_checks::refuse_overlay(volume))
 }
 
 fn start_move(
@@ -114,13 +140,6 @@ fn start_move(
     kind: TaskKind,
 ) -> Result<Name, Rejection> {
     let name = &old.meta.name;
-    refuse_unconfirmed(&draft.world, name)?;
-    refuse_deleting(old)?;
-    draft
-        .world
-        .volumes_of(old)
-        .try_for_each(|volume| super::storage::volume_checks::refuse_overlay(volume))?;
-    plan::check_target(&draft.world, old, to)?;
     let subject = Subject::Vm { uid: old.uid(), name: name.clone() };
     let mut vm = Vm::clone(old);
     if vm.desired != Power::On {

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::recover::{Plan, UNFOUND, seat_all};
-use super::{NoPlace, Table};
+use super::{NoPlace, Obstacle, Table};
 use crate::claim;
 use crate::leaving::OnShutdown;
 use crate::name::Name;
 use crate::node::Node;
+use crate::rule::RuleKind;
 use crate::time::Timestamp;
-use crate::vm::{Power, Vm};
+use crate::vm::{MigrationMethod, Power, Vm};
 use crate::world::World;
 
 /// No VM is shut down for lack of a node while one has had trouble for less than this.
@@ -102,9 +103,14 @@ pub fn returning(world: &World, node: &Name) -> Vec<(Name, Option<String>)> {
     let mut away: Vec<&Vm> =
         away.map(AsRef::as_ref).filter(|vm| !vm.deleting && world.is_confirmed(vm)).collect();
     // Those that are off come last: each takes room on the node until that has confirmed that it does not run.
-    away.sort_by_cached_key(|vm| (vm.runs_on().is_none(), super::recover::order(vm)));
+    // Those that must follow one come first, so that no other takes their room.
+    let follows = |vm: &Vm| !table.bonds(vm).is_empty() && table.obstacle(vm, node).is_none();
+    away.sort_by_cached_key(|vm| (vm.runs_on().is_none(), !follows(vm), super::recover::order(vm)));
     let mut returning = Vec::new();
     for vm in away {
+        if matches!(table.obstacle(vm, node), Some(Obstacle::Together { .. })) {
+            send_group_home(world, &mut table, vm, node);
+        }
         let obstacle = table.obstacle(vm, node);
         if obstacle.is_none() {
             table.send(vm, node);
@@ -113,4 +119,46 @@ pub fn returning(world: &World, node: &Name) -> Vec<(Name, Option<String>)> {
         returning.push((vm.meta.name.clone(), why.map(|why| why.to_string())));
     }
     returning
+}
+
+/// Counts `first` and all VMs that must run with it on `node`, if all of them can return there now.
+fn send_group_home(world: &World, table: &mut Table<'_>, first: &Vm, node: &Name) {
+    // A migration by shutdown checks its target again, and would find none of the others there.
+    if first.spec.migration_method != MigrationMethod::Live || !first.has_guest() {
+        return;
+    }
+    let group = group_of(world, first);
+    let may_return = |vm: &&Vm| {
+        vm.migrated_from.as_ref() == Some(node)
+            && world.is_confirmed(vm)
+            && claim::is_free(world, &claim::idle(vm))
+    };
+    if !group.iter().all(may_return) {
+        return;
+    }
+    let mut then = table.clone();
+    for vm in &group {
+        then.send(vm, node);
+    }
+    if group.iter().all(|vm| then.obstacle(vm, node).is_none()) {
+        *table = then;
+    }
+}
+
+/// `first`, and the running VMs that `Must` rules tie to it, also through others.
+fn group_of<'w>(world: &'w World, first: &'w Vm) -> Vec<&'w Vm> {
+    let mut group = vec![first];
+    let mut found = BTreeSet::from([first.uid()]);
+    let mut followed = BTreeSet::new();
+    let mut next = 0;
+    while let Some(member) = group.get(next).copied() {
+        next += 1;
+        for rule in world.rules_about(member) {
+            if rule.is_must() && rule.spec.kind == RuleKind::Together && followed.insert(rule.meta.uid) {
+                let running = world.vms_of_rule(rule).into_iter().filter(|vm| vm.runs_on().is_some());
+                group.extend(running.filter(|vm| found.insert(vm.uid())));
+            }
+        }
+    }
+    group
 }
