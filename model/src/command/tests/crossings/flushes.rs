@@ -171,6 +171,21 @@ fn a_flush_does_not_wait_for_an_upload_that_has_paused() {
 }
 
 #[test]
+fn a_start_that_waits_for_an_upload_leaves_a_node_that_is_flushed() {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    let upload = VolumeSpec { import: Some(Box::default()), ..VolumeSpec::new(name("shared"), MIB) };
+    c.ok(CreateVolume { name: name("late"), spec: upload });
+    c.ok(CreateVm { name: name("a"), spec: VmSpec { disks: vec![disk("late", 0)], ..spec() } });
+    let start = begin(&mut c, StartVm { name: name("a"), node: Some(name("hv1")) });
+    c.sees("a", ObservedPhase::Pending);
+    c.ok(FlushNode { node: name("hv1"), stop_unmovable: false });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(Recover);
+    assert_eq!(c.map(), "hv1: | hv2: a");
+    assert_eq!(c.world.tasks[&start].state, Running);
+}
+
+#[test]
 fn a_flush_stops_no_vm_for_a_target_that_was_away_for_a_moment() {
     let mut c = running(false);
     c.ok(changed(&c, |spec| spec.node_limit = [name("hv1"), name("hv2")].into()));
