@@ -7,6 +7,7 @@ use super::moves::{
 };
 use super::pacing::Slots;
 use super::ready::start_released;
+use super::storage::unusable_pools::is_waiting_there;
 use crate::change::{Changes, Collection, Object};
 use crate::claim::{self, Mode, NodePart, Rank};
 use crate::context::Context;
@@ -137,6 +138,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
     let moving = slots.from(of);
     let mut moves = Moves::default();
     if node.is_reachable() {
+        for (vm, _) in &drain.moves {
+            reassign_if_awaiting_upload(draft, vm, of);
+        }
         moves = start_moves(draft, task, &drain, slots, Rank::Background);
         let world = draft.world.clone();
         let now = draft.context.now;
@@ -171,4 +175,14 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
         return draft.set_stage(name, 1, &format!("it is empty, but {why}"));
     }
     draft.end_task(name, TaskState::Succeeded, empty(&draft.world, of));
+}
+
+/// An upload may pause for weeks, and neither a start nor a migration of its VM ends before it. So the start goes on elsewhere.
+fn reassign_if_awaiting_upload(draft: &mut Draft<'_>, vm: &Name, node: &Name) {
+    let Some(vm) = draft.world.vms.get(vm).cloned() else { return };
+    let awaits_upload = draft.world.volumes_of(&vm).any(|volume| volume.awaits_upload());
+    if awaits_upload && draft.world.is_armed() && is_waiting_there(&draft.world, &vm) && !draft.is_full() {
+        let vm = vm.given_up(format!("node {node} is being emptied"), draft.context.now);
+        draft.put_vm(vm);
+    }
 }

@@ -36,7 +36,7 @@ pub(in crate::command) fn release(draft: &mut Draft<'_>) -> usize {
 }
 
 /// Whether the VM's node has reported that it should run the VM but can't yet.
-fn is_waiting_there(world: &World, vm: &Vm) -> bool {
+pub(in crate::command) fn is_waiting_there(world: &World, vm: &Vm) -> bool {
     let seen = vm.current_observation().is_some_and(|seen| {
         matches!(seen.phase, ObservedPhase::Pending | ObservedPhase::Backoff) && seen.seen_intent >= vm.intent
     });
