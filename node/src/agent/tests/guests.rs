@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use pvc_model::command::Command::*;
 use pvc_model::guard::Isolation;
 use pvc_model::phase::VmPhase;
@@ -132,7 +134,7 @@ async fn guests_run_on_for_a_day_without_coordinators() {
     lab.running("a", "hv1").await;
     lab.leader.cut("hv1");
     lab.leader.cut("hv2");
-    tokio::time::sleep(std::time::Duration::from_secs(24 * 3600)).await;
+    tokio::time::sleep(Duration::from_secs(24 * 3600)).await;
     assert_eq!((lab.writer("a").as_str(), lab.boots("a")), ("hv1", 1));
 }
 
@@ -173,6 +175,25 @@ async fn a_silent_hypervisor_makes_nobody_believe_that_the_guest_is_gone() {
     lab.pass(10.0).await;
     lab.assert_task(TaskState::Succeeded);
     assert_eq!(lab.leader.world().nodes[&name("hv1")].status.facts.problem, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_with_a_slow_hypervisor_keeps_up_with_a_busy_cluster() {
+    let mut lab = Lab::of(&["hv1"]).await;
+    lab.leader.queue_assignments();
+    lab.kill_agent(0);
+    lab.boot_agent(0);
+    lab.create("a");
+    lab.pass(2.0).await;
+    lab.hosts.faults(&name("hv1"), |faults| faults.delay = Duration::from_secs(1));
+    for index in 0..65 {
+        lab.create(&format!("vm{index}"));
+        if index == 25 {
+            lab.ok(StartVm { name: name("a"), node: Some(name("hv1")) });
+        }
+        lab.pass(0.4).await;
+    }
+    assert_eq!(lab.phase("a"), VmPhase::Running);
 }
 
 /// Boots a guest without the agents' knowledge.

@@ -10,7 +10,7 @@ use pvc_model::command::{Command, NetworkCommand, PrimaryReport, decide};
 use pvc_model::guard::Guard;
 use pvc_model::node::{NodeRole, Reachability};
 use pvc_model::{Context, Name, Rejection, Revision, Timestamp, Uid, Vm, World};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::agent::link::{
@@ -34,6 +34,8 @@ struct State {
     untold: BTreeSet<Name>,
     /// The number of reports that are processed, but whose answers are lost.
     lose_answers: u32,
+    /// New streams queue the messages that their node has not read yet, as a connection does.
+    queues: bool,
 }
 
 impl Leader {
@@ -126,6 +128,10 @@ impl Leader {
         self.state.lock().lose_answers = count;
     }
 
+    pub fn queue_assignments(&self) {
+        self.state.lock().queues = true;
+    }
+
     pub fn link(&self, node: &Name) -> Link {
         Link { leader: self.clone(), node: node.clone() }
     }
@@ -183,7 +189,19 @@ impl CoordinatorLink for Link {
         self.travel().await?;
         let changed = self.leader.changed.subscribe();
         let link = Link { leader: self.leader.clone(), node: node.clone() };
-        Ok(Box::new(Stream { link, guests, changed, first: true, due: true, known: BTreeSet::new() }))
+        let mut stream = Stream { link, guests, changed, first: true, due: true, known: BTreeSet::new() };
+        if !self.leader.state.lock().queues {
+            return Ok(Box::new(stream));
+        }
+        let (sender, queue) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            while let Ok(told) = stream.next().await {
+                if sender.send(told).is_err() {
+                    return;
+                }
+            }
+        });
+        Ok(Box::new(Queue(queue)))
     }
 
     async fn report_primary(
@@ -238,6 +256,15 @@ impl CoordinatorLink for Link {
         let answer = self.leader.submit(Command::Report { node, session, vms, volumes, facts });
         self.lose_answer()?;
         Ok(answer?)
+    }
+}
+
+struct Queue(mpsc::UnboundedReceiver<Assignments>);
+
+#[async_trait]
+impl AssignmentStream for Queue {
+    async fn next(&mut self) -> Result<Assignments, LinkError> {
+        self.0.recv().await.ok_or_else(|| LinkError::Unavailable("ended".into()))
     }
 }
 
