@@ -44,17 +44,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pvc_model::command::{VmReport, VolumeReport};
 use pvc_model::node::NodeFacts;
 use pvc_model::{Name, Revision, Uid};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use crate::hypervisor::Ending;
 use heartbeat::{HeartbeatPayload, Heartbeats};
-use link::{AssignmentStream, GuestCount, LinkError};
+use link::{AssignmentStream, Assignments, GuestCount, LinkError};
 use memory::VmMemory;
 pub use settings::{Deps, Settings};
 use view::NodeView;
@@ -182,6 +183,10 @@ impl Agent {
         let began = Instant::now();
         let mut known_guests_asked = began;
         loop {
+            // After each slow pass a message may be waiting, and it comes first below.
+            while let Some(done) = self.works.try_join_next() {
+                self.finish(done);
+            }
             if Instant::now() >= facts_at {
                 self.facts = self.look_at_host().await;
                 facts_at = Instant::now() + Duration::from_secs(60);
@@ -215,7 +220,7 @@ impl Agent {
                 && !self.view.count_guests;
             tokio::select! {
                 biased;
-                told = bookmarks::skip(&mut **stream, &mut self.view, &self.view_out, is_settled), if !ask_again => match told.and_then(|told| self.take(told)) {
+                told = bookmarks::skip(&mut **stream, &mut self.view, &self.view_out, is_settled), if !ask_again => match told.and_then(|told| self.catch_up(told, &mut **stream)) {
                     Ok(()) => {}
                     Err(error) => {
                         tracing::info!(%error, "the stream of assignments has ended; opening it again");
@@ -225,10 +230,7 @@ impl Agent {
                         }
                     }
                 },
-                Some(done) = self.works.join_next(), if !self.works.is_empty() => match done {
-                    Ok(done) => self.finish(done),
-                    Err(error) => std::panic::resume_unwind(error.into_panic()),
-                },
+                Some(done) = self.works.join_next(), if !self.works.is_empty() => self.finish(done),
                 _ = wakeups.changed() => {}
                 Ok(()) = addresses.changed() => {}
                 () = self.deps.uploads.unattended() => self.volumes_wait.clear(),
@@ -244,8 +246,18 @@ impl Agent {
         }
     }
 
-    fn finish(&mut self, done: Done) {
-        match done {
+    /// Also takes the messages that have queued up behind `told`. With a pass for each, a slow hypervisor would leave the view
+    /// further and further behind, and the lease would not cover it.
+    fn catch_up(&mut self, told: Assignments, stream: &mut dyn AssignmentStream) -> Result<(), LinkError> {
+        self.take(told)?;
+        while let Some(queued) = stream.next().now_or_never() {
+            self.take(queued?)?;
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, done: Result<Done, JoinError>) {
+        match done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())) {
             Done::Guest(uid, done) => self.finish_guest(uid, done),
             Done::Storage(survey) => self.finish_survey(*survey),
             Done::Pools(pools) => {
