@@ -39,16 +39,23 @@ mod tests {
 
     #[tokio::test]
     async fn only_news_reach_a_settled_agent() {
-        let bookmark = |revision| Assignments { revision, ..Assignments::default() };
+        let bookmark =
+            |revision| Assignments { revision, level: 2, fence_delay_seconds: 30, ..Assignments::default() };
         let messages = vec![
             bookmark(1),
             bookmark(2),
             Assignments { count_guests: true, ..bookmark(3) },
             Assignments { incarnation: 1, ..bookmark(4) },
+            Assignments { level: 3, ..bookmark(5) },
+            Assignments { fence_delay_seconds: 60, ..bookmark(6) },
         ];
-        let (mut stream, mut view) = (Messages(messages.into_iter()), NodeView::default());
+        let mut stream = Messages(messages.into_iter());
+        let mut view = NodeView::default();
+        view.take(bookmark(0));
         let shown = watch::Sender::default();
-        for (is_settled, returned, passed) in [(false, 1, 0), (true, 3, 2), (true, 4, 2)] {
+        for (is_settled, returned, passed) in
+            [(false, 1, 0), (true, 3, 2), (true, 4, 2), (true, 5, 2), (true, 6, 2)]
+        {
             let assignments = skip(&mut stream, &mut view, &shown, is_settled).await.expect("a message");
             assert_eq!(
                 (assignments.revision, view.revision, shown.borrow().revision),
