@@ -16,12 +16,24 @@ pub(super) async fn skip(
 ) -> Result<Assignments, LinkError> {
     loop {
         let assignments = stream.next().await?;
-        if !is_settled || !assignments.is_bookmark(view.incarnation) || assignments.level != view.level {
+        if !is_settled || !is_bookmark(&assignments, view) {
             return Ok(assignments);
         }
         view.revision = assignments.revision;
         view_out.send_replace(Arc::new(view.clone()));
     }
+}
+
+/// Whether it only brings a new revision. Each message repeats the incarnation, the feature level and the fence delay.
+fn is_bookmark(assignments: &Assignments, view: &NodeView) -> bool {
+    let bookmark = Assignments {
+        revision: assignments.revision,
+        incarnation: view.incarnation,
+        level: view.level,
+        fence_delay_seconds: view.fence_delay_seconds,
+        ..Assignments::default()
+    };
+    *assignments == bookmark
 }
 
 #[cfg(test)]

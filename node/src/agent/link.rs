@@ -108,13 +108,6 @@ pub struct Assignments {
     pub pools: Option<Vec<Pool>>,
 }
 
-impl Assignments {
-    /// Whether it only brings a new revision to a node that is in this incarnation, and counts no guests.
-    pub fn is_bookmark(&self, incarnation: u64) -> bool {
-        *self == Assignments { revision: self.revision, incarnation, ..Assignments::default() }
-    }
-}
-
 /// The primary's role, as it is sent to nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrimaryRole {
