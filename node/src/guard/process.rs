@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::emulators::Dying;
 use super::memory::Memory;
 use super::watchdog::{Held, Watchdog, WatchdogDevice};
-use super::{Answer, Ask, GuardAction, Terms, Watch, emulators, since_boot, socket};
+use super::{Answer, Armed, Ask, GuardAction, Terms, Watch, emulators, since_boot, socket};
 use crate::realtime;
 
 /// How often the thread checks whether it must strike.
@@ -51,13 +51,20 @@ impl Post {
     /// Continues from the state that the previous guard process has left.
     fn take_over(memory: Memory, watchdog_device: WatchdogDevice) -> Self {
         let left = memory.read(since_boot());
-        let watch = Watch::take_over(Terms::process(), left, since_boot());
-        let mut post = Post { watch, memory, watchdog_device, watchdog: None };
         if left.is_some() {
             tracing::warn!("the previous guard process was armed; continuing for it");
-            post.take_dog();
         }
-        post
+        let held = left.and_then(|_| watchdog_device.open());
+        Post::new(memory, watchdog_device, left, held)
+    }
+
+    /// The daemon's grace period depends on the watchdog, because a guard with one strikes earlier.
+    fn new(memory: Memory, watchdog_device: WatchdogDevice, left: Option<Armed>, held: Option<Held>) -> Self {
+        let terms = held
+            .as_ref()
+            .map_or_else(Terms::process, |held| Terms { kind: held.kind, device: held.name.clone() });
+        let watch = Watch::take_over(terms, left, since_boot());
+        Post { watch, memory, watchdog_device, watchdog: held.map(|held| held.watchdog) }
     }
 
     fn take_dog(&mut self) {
@@ -255,7 +262,7 @@ mod tests {
 
     use rustix::fs::{CWD, Mode, mkfifoat};
 
-    use super::super::Armed;
+    use super::super::Kind;
     use super::*;
 
     /// Sends what a real watchdog would have written to its device.
@@ -279,6 +286,19 @@ mod tests {
         let answer = post.take(Ask::Arm(Armed { until, strike_after: Duration::from_secs(600) }));
         assert!(answer.expect("stored").armed);
         (post, written)
+    }
+
+    #[test]
+    fn a_late_successor_with_a_watchdog_waits_for_the_daemon() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let memory = Memory::at(dir.path()).expect("a boot");
+        let held =
+            Held { watchdog: Box::new(FakeWatchdog(channel().0)), kind: Kind::Device, name: String::new() };
+        let left = Armed { until: Duration::ZERO, strike_after: Duration::from_secs(10) };
+        let began = since_boot();
+        let post = Post::new(memory, WatchdogDevice::at(None), Some(left), Some(held));
+        assert_eq!(post.watch.action(began + Duration::from_secs(2)), GuardAction::Watch);
+        assert_eq!(post.watch.action(since_boot() + Duration::from_secs(3)), GuardAction::Strike);
     }
 
     #[test]
