@@ -62,6 +62,13 @@ def a_refused_disk_costs_no_answer_and_no_data(site: OrdinarySite) -> None:
     assert "ext4" in used.run("wipefs", used.disk) and not used.succeeds("systemctl", "is-active", "pvcd")
 
 
+def root_knows_another_cluster_with_this_name(server: Machine) -> None:
+    """It has no credentials, so each use of it fails."""
+    folder = server.root / "root/.config/pvc"
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / "connections.toml").write_text('[connections.site]\ncoordinators = ["127.0.0.1:1"]\ncluster_id = "another"\n')
+
+
 def the_cluster_is_created(site: OrdinarySite) -> None:
     answers = [
         ("Password for sudo on hv1", PASSWORD),
@@ -171,6 +178,7 @@ def test_a_cluster_from_its_creation_to_its_end(lab: Lab, guest: pathlib.Path) -
         site.set_up()
         all_obstacles_are_in_one_list(site)
         a_refused_disk_costs_no_answer_and_no_data(site)
+        root_knows_another_cluster_with_this_name(site.servers[0])
         the_cluster_is_created(site)
         a_vm_is_in_the_lan_and_migrates(site, guest)
         it_is_upgraded_from_a_directory(site)
