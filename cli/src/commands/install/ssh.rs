@@ -20,11 +20,13 @@ const OPTIONS: [&str; 6] = [
     "ServerAliveCountMax=4",
     "RequestTTY=no",
 ];
-const ENVIRONMENT: [&str; 4] = [
+const ENVIRONMENT: [&str; 5] = [
     "env",
     "LC_ALL=C.UTF-8",
     "DEBIAN_FRONTEND=noninteractive",
     "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+    // Hides root's own connections. One to another cluster would take the place of the host's with the same name.
+    "XDG_CONFIG_HOME=/run/pvc-install-config",
 ];
 /// A program outlives an interrupted ssh. The next run waits for it.
 const LOCK: [&str; 3] = ["flock", "--close", "/run/pvc-install.lock"];
