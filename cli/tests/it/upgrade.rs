@@ -70,3 +70,12 @@ async fn a_stopped_upgrade_keeps_its_packages() {
         assert!(ran.err.contains(told), "{told}: {ran:?}");
     }
 }
+
+#[tokio::test]
+async fn hosts_are_refused_where_no_packages_are_copied() {
+    let home = Home::new();
+    for action in ["--check", "--continue", "--rollback", "--cancel"] {
+        let ran = home.pvc(&["cluster", "upgrade", "--hosts", "hv2", action]).await;
+        assert!(ran.exit == 2 && ran.err.contains("cannot be used with"), "{action}: {ran:?}");
+    }
+}
