@@ -34,7 +34,13 @@ pub struct UpgradeArgs {
     #[arg(long, value_name = "DIR", conflicts_with = "action")]
     pub packages: Option<PathBuf>,
     /// For --packages: the servers as ssh names them, with commas between them [default: the nodes' names]
-    #[arg(long, value_name = "LIST", value_delimiter = ',', requires = "packages")]
+    #[arg(
+        long,
+        value_name = "LIST",
+        value_delimiter = ',',
+        requires = "packages",
+        conflicts_with = "action"
+    )]
     pub hosts: Vec<String>,
     #[command(flatten)]
     pub login: Login,
