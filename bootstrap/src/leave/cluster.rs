@@ -214,6 +214,16 @@ mod tests {
     }
 
     #[test]
+    fn coordinators_that_came_after_this_host_are_asked() {
+        let dir = tempfile::tempdir().unwrap();
+        let leaver = crate::leave::files::tests::leaver(dir.path());
+        let text =
+            "cluster_id = 'c-1'\nrecoveries = 0\n[[coordinators]]\nnode = 'hv7'\naddress = '10.0.0.7:7741'\n";
+        std::fs::write(leaver.data().join("coordinators"), text).unwrap();
+        assert_eq!(addresses(&leaver), ["10.0.0.7:7741"]);
+    }
+
+    #[test]
     fn a_monitor_goes_only_when_the_others_have_a_quorum_without_it() {
         let quorum = |monitors: &[&str]| CephStatus {
             own: true,
