@@ -37,20 +37,28 @@ pub struct Member {
     pub note: String,
 }
 
-/// The file that `pvcd` writes when the other coordinators refuse it, because it was removed from the cluster.
+/// A file in which `pvcd` notes coordinators: the last ones that it knew, or those that have refused it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Refusal {
+struct Noted {
     coordinators: Vec<Coordinator>,
 }
 
 fn addresses(leaver: &Leaver) -> Vec<String> {
-    let refusal = durable_file::read_text_if_there(&leaver.data().join(EXPELLED_MARK)).ok().flatten();
-    let refusal: Refusal = refusal.and_then(|text| toml::from_str(&text).ok()).unwrap_or_default();
-    let known = leaver.config.coordinators.iter().chain(&refusal.coordinators);
+    let read = |name: &str| -> Noted {
+        let text = durable_file::read_text_if_there(&leaver.data().join(name)).ok().flatten();
+        text.and_then(|text| toml::from_str(&text).ok()).unwrap_or_default()
+    };
+    let noted = ["coordinators", EXPELLED_MARK].map(read);
+    // The configuration has those of the day when this host joined.
+    let known = noted.iter().flat_map(|file| &file.coordinators).chain(&leaver.config.coordinators);
     let own = leaver.config.listen.to_string();
-    let mut found: Vec<String> =
-        known.map(|coordinator| coordinator.address.to_string()).filter(|address| *address != own).collect();
+    let mut found: Vec<String> = Vec::new();
+    for address in known.map(|coordinator| coordinator.address.to_string()) {
+        if address != own && !found.contains(&address) {
+            found.push(address);
+        }
+    }
     // This host's own daemon may be the only one that is known, or the only one.
     if leaver.config.ca_dir.is_some() {
         found.push(own);
