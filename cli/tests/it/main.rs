@@ -10,6 +10,7 @@ mod coverage;
 mod guide;
 mod history;
 mod home;
+mod ignored_options;
 mod limits;
 mod maintenance;
 mod modify;

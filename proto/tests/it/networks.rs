@@ -11,8 +11,10 @@ use pvc_model::network::{
     DhcpRange, Managed, Network, NetworkKind, NetworkSpec, Reservation, Subnet, Vni, check,
 };
 use pvc_model::vm::Mac;
-use pvc_model::{Object, Timestamp};
-use pvc_proto::convert::{FieldPath, acl_rule, lease_report, network_spec, reservation, vni};
+use pvc_model::{Object, Timestamp, World};
+use pvc_proto::convert::{
+    FieldPath, acl_rule, asked_acl, lease_report, network_spec, network_view, reservation, vni,
+};
 use pvc_proto::{internal, v1};
 
 use crate::generate_network;
@@ -191,6 +193,20 @@ fn a_rule_is_raw_or_typed() {
     };
     assert_eq!((protocol, ports[0]), (Protocol::Any, PortRange { first: 22, last: 22 }));
     assert_eq!(sources[0].to_string(), "10.1.0.7/32", "an address stands for itself");
+}
+
+#[test]
+fn a_rule_with_order_0_stays_first_when_a_client_sends_the_rules_back() {
+    let mut network = lan();
+    let NetworkKind::Managed(managed) = &mut network.spec.kind else { panic!("it is managed") };
+    managed.acl.rules[1].direction = Direction::In;
+    managed.acl.rules[1].order = 0;
+    let expected = managed.acl.clone();
+
+    let shown = network_view(&World::default(), &network);
+    let mut sent = asked_acl(&FieldPath::new("network/1001"), "rules", &shown.acl).unwrap();
+    sent.settle(0);
+    assert_eq!(sent, expected);
 }
 
 #[test]
