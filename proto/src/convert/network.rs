@@ -111,7 +111,11 @@ impl From<&Network> for v1::Network {
 /// A network as the API shows it, with its users and counts.
 pub fn network_view(world: &World, network: &Network) -> v1::Network {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    let whole = v1::Network::from(network);
+    let mut whole = v1::Network::from(network);
+    // The stored form omits order 0. A rule that a client sends back without an order would come last.
+    for rule in &mut whole.acl {
+        rule.order = Some(rule.order());
+    }
     v1::Network {
         users: world.network_users(network.vni).iter().map(ToString::to_string).collect(),
         lease_count: count(world.leases_of(network.vni).count()),
