@@ -7,6 +7,9 @@ use clap::Args;
 use super::backup::{Words, test_time, words};
 use super::parse_duration;
 
+/// Each option of a rehearsal names these: clap waives `requires = "rehearse"` beside an option that --rehearse conflicts with.
+const REAL_START: [&str; 2] = ["instant", "start"];
+
 #[derive(Clone, Debug, Args)]
 pub struct Choices {
     /// With --from: the lost cluster's name or ID [default: the only other one in the repository]
@@ -25,19 +28,19 @@ pub struct Choices {
     #[arg(long, requires = "from")]
     pub instant: bool,
     /// With --from: boot the VMs that were running in networks without a gateway, check them, and remove everything
-    #[arg(long, requires = "from", conflicts_with_all = ["instant", "start"])]
+    #[arg(long, requires = "from", conflicts_with_all = REAL_START)]
     pub rehearse: bool,
     /// With --rehearse: a VM passes when its serial console shows this [default: when its guest agent answers]
-    #[arg(long, requires = "rehearse")]
+    #[arg(long, requires = "rehearse", conflicts_with_all = REAL_START)]
     pub text: Option<String>,
     /// With --rehearse: a VM passes when its guest agent has run this, and it has exited with 0
-    #[arg(long, value_parser = words, requires = "rehearse")]
+    #[arg(long, value_parser = words, requires = "rehearse", conflicts_with_all = REAL_START)]
     pub command: Option<Words>,
     /// With --rehearse: how long a guest may take, 10s to 1h [default: 5m]
-    #[arg(long, value_name = "TIME", value_parser = test_time, requires = "rehearse")]
+    #[arg(long, value_name = "TIME", value_parser = test_time, requires = "rehearse", conflicts_with_all = REAL_START)]
     pub within: Option<Duration>,
     /// With --rehearse: let the VMs run this long after their checks, up to 7d, or until the task is cancelled
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "rehearse")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "rehearse", conflicts_with_all = REAL_START)]
     pub hold: Option<Duration>,
     /// With --from: show the plan, and change nothing
     #[arg(long, requires = "from")]

@@ -25,7 +25,7 @@ pub enum RepositoryCommand {
         #[arg(long, requires = "key_file")]
         read_only: bool,
         /// First bring back its deleted files from the bucket's old versions
-        #[arg(long, requires = "key_file", requires = "s3")]
+        #[arg(long, requires = "key_file", requires = "s3", conflicts_with = "directory")]
         undelete: bool,
         #[command(flatten)]
         verification: Verification,

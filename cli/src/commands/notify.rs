@@ -74,7 +74,7 @@ struct Settings {
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["webhook", "heartbeat"])]
     from: Option<String>,
     /// How the hosts introduce themselves to the mail server [default: their node's name]
-    #[arg(long, value_name = "NAME", requires = "smtp")]
+    #[arg(long, value_name = "NAME", requires = "smtp", conflicts_with_all = ["webhook", "heartbeat"])]
     ehlo: Option<String>,
     /// Send mail without STARTTLS
     #[arg(long, conflicts_with_all = ["webhook", "heartbeat"])]
