@@ -154,13 +154,13 @@ pub struct Restore {
     #[arg(long, conflicts_with_all = ["replace", "instant"])]
     pub salvage: bool,
     /// Restore only this disk
-    #[arg(long, value_name = "VOLUME")]
+    #[arg(long, value_name = "VOLUME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub disk: Option<String>,
     /// Storage pool for the disks [default: where each disk is, or was]
     #[arg(long)]
     pub pool: Option<String>,
     /// Use only the backups of the cluster with this ID
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub cluster: Option<String>,
     /// Show which backup it would restore, and change nothing
     #[arg(long)]
