@@ -105,6 +105,11 @@ fn the_format_before_version_1_gives_the_same() {
 }
 
 #[test]
+fn a_storage_extent_of_xenserver_is_a_disk() {
+    assert_eq!(example().edit(">17<", ">19<").plan(), example().plan());
+}
+
+#[test]
 fn the_dialect_of_ovirt() {
     let source = example()
         .edit("</Name>", "</Name><BiosType>3</BiosType>")
