@@ -14,7 +14,8 @@ pub const PROCESSOR: u32 = 3;
 pub const MEMORY: u32 = 4;
 pub const NIC: u32 = 10;
 pub const CDS: [u32; 2] = [15, 16];
-pub const DISKS: [u32; 3] = [17, 31, 32];
+/// XenServer writes its disks as storage extents, which is 19.
+pub const DISKS: [u32; 4] = [17, 19, 31, 32];
 const CONTROLLERS: [u32; 3] = [5, 6, 20];
 const TPM: u32 = 34;
 const ITEMS_MAX: usize = 1024;
