@@ -84,6 +84,11 @@ fn the_guest_sees_the_same_uuid_and_serial_number() {
 }
 
 #[test]
+fn windows_is_recognised_by_its_code_name() {
+    assert_eq!(example().edit("ubuntu-64", "longhorn-64").plan().spec.os, "windows");
+}
+
+#[test]
 fn the_settings_of_a_controller_are_reported() {
     let shared = example().edit("sound.present", "scsi0.sharedBus = \"physical\"\nscsi0.queueDepth");
     reports(&shared.plan(), Dropped, &["scsi0: sharedBus=physical", "scsi0: queuedepth"]);

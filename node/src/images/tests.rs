@@ -259,6 +259,17 @@ async fn an_archive_does_not_give_the_disk_below_a_checkpoint() {
 }
 
 #[tokio::test]
+async fn an_archive_of_macos_has_one_disk() {
+    let disk = disk();
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("db.raw"), &disk).unwrap();
+    fs::write(directory.path().join("._db.raw"), "attributes").unwrap();
+    let pack = Cmd::new("tar").args(["-cf", "file", "./._db.raw", "./db.raw"]).current_dir(directory.path());
+    pack.run(Duration::from_secs(60)).await.unwrap();
+    assert!(upload(&fs::read(directory.path().join("file")).unwrap()).await.unwrap() == disk);
+}
+
+#[tokio::test]
 async fn the_disk_of_an_ova_is_compared_with_its_manifest() {
     let disk = disk();
     let directory = tempfile::tempdir().unwrap();
