@@ -23,7 +23,9 @@ pub fn read(text: &str, files: &Files<'_>) -> Result<Machine, Rejection> {
     if os.starts_with("arm-") {
         return Err(unreadable("it is a VM for ARM processors"));
     }
-    let mut machine = Machine::new(&vmx.take("displayname"), os.starts_with("win"));
+    // Longhorn is Windows Server 2008.
+    let is_windows = os.starts_with("win") || os.starts_with("longhorn");
+    let mut machine = Machine::new(&vmx.take("displayname"), is_windows);
     machine.set_description(&vmx.take("annotation"));
     let vcpus = vmx.take_number("numvcpus")?.unwrap_or(1);
     machine.set_vcpus(vcpus, vcpus, vmx.take_number("cpuid.corespersocket")?.map(Topology::of_cores));
