@@ -41,8 +41,10 @@ pub(super) async fn archive(from: &Path) -> Result<Unpack, StorageError> {
     let list = tar().args(["-tf", sandbox::INPUT]);
     let listed = list.run(WHOLE_VOLUME).await.map_err(|error| sandbox::failed("the archive", &error))?;
     let names = listed.stdout_text();
+    // macOS adds a file "._NAME" for each file.
+    let files = names.lines().filter(|name| !name.starts_with("._") && !name.contains("/._"));
     let disks: Vec<&str> =
-        names.lines().filter(|name| DISKS.iter().any(|end| name.to_lowercase().ends_with(end))).collect();
+        files.filter(|name| DISKS.iter().any(|end| name.to_lowercase().ends_with(end))).collect();
     let disk = match disks.as_slice() {
         [disk] => *disk,
         [] => return Err(bad("there is no disk in the archive")),
