@@ -432,8 +432,18 @@ mod taking {
             spec.disks =
                 vec![v1::Disk { volume: "d1".into(), read_only: true, cdrom: true, ..v1::Disk::default() }];
             read(&mut spec).expect("taken");
-            assert_eq!([spec.disks[0].read_only, spec.disks[0].cdrom], [!is_writable; 2], "{disk}");
+            assert_eq!(spec.disks[0].read_only, !is_writable, "{disk}");
+            assert_eq!(spec.disks[0].cdrom, device == "cdrom", "{disk}");
         }
+    }
+
+    #[test]
+    fn a_cd_that_becomes_a_read_only_disk_is_one_in_the_spec() {
+        let mut spec =
+            document("", "<disk type='volume' device='disk'><source volume='d1'/><readonly/></disk>");
+        spec.disks = vec![v1::Disk { volume: "d1".into(), cdrom: true, ..v1::Disk::default() }];
+        read(&mut spec).expect("taken");
+        assert!(spec.disks[0].read_only && !spec.disks[0].cdrom, "{spec:?}");
     }
 
     #[test]
