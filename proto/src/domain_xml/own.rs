@@ -69,9 +69,9 @@ pub(super) fn disks(
             });
         }
         // The guest gets what the document says. The rules, such as that nobody writes to an image, look at the spec.
-        if !read_only {
+        if !cdrom {
             for known in spec.disks.iter_mut().filter(|known| volume == *known.volume.as_str()) {
-                known.read_only = false;
+                known.read_only = read_only && (known.read_only || known.cdrom);
                 known.cdrom = false;
             }
         }
