@@ -150,6 +150,23 @@ async fn a_nic_is_removed_only_together_with_its_interface() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_volume_is_removed_only_together_with_its_drive() {
+    let api = TestApi::open().await;
+    let vms = api.vms().await;
+    let disks = vec![v1::Disk { volume: "d1".into(), create_bytes: 1 << 30, ..Default::default() }];
+    let drive = "<disk type='volume'><source volume='d1'/><target dev='vda' bus='virtio'/></disk>";
+    vms.create_vm(admin(create("a", v1::VmSpec { disks, ..xml(drive) }))).await.expect("defined");
+    for validate_only in [true, false] {
+        let remove_disks = vec!["d1".to_owned()];
+        let remove =
+            v1::UpdateVmRequest { name: "a".into(), remove_disks, validate_only, ..Default::default() };
+        assert_eq!(refused(vms.update_vm(admin(remove)).await).1, "disks-in-xml");
+    }
+    let changed = vms.update_vm(admin(update("a", xml("")))).await.expect("removed from both").into_inner();
+    assert!(changed.spec.expect("it has").disks.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_nics_of_an_import_replace_those_of_its_xml() {
     let api = TestApi::open().await;
     let saved = SavedVms(api.vms().await.0.clone());
