@@ -101,13 +101,37 @@ fn mac_of(device: &Element) -> Option<Mac> {
     device.find("mac").filter(|_| device.name() == "interface")?.attribute("address")?.parse().ok()
 }
 
-/// Refuses to remove a NIC whose interface stays in the XML. The guest would have it again at its next start,
-/// without a spoof check. `vm` is the VM after the change.
-pub(super) fn refuse_left_interface(now: &World, vm: &Vm) -> Result<(), Rejection> {
+/// None: the device is no disk, or not a volume.
+fn volume_of(device: &Element) -> Option<&str> {
+    let is_volume = device.name() == "disk" && device.attribute("type") == Some("volume");
+    device.find("source").filter(|_| is_volume)?.attribute("volume")
+}
+
+/// Refuses to remove from the spec what stays in the XML. `vm` is the VM after the change.
+pub(super) fn refuse_left_devices(now: &World, vm: &Vm) -> Result<(), Rejection> {
     let Some(old) = now.vm_by_uid(vm.uid()) else { return Ok(()) };
     let Ok(domain) = tree::parse(&vm.spec.raw_xml) else { return Ok(()) };
+    let Some(devices) = domain.find("devices") else { return Ok(()) };
+    refuse_left_drive(old, vm, devices)?;
+    refuse_left_interface(old, vm, devices)
+}
+
+/// No host could start the VM.
+fn refuse_left_drive(old: &Vm, vm: &Vm, devices: &Element) -> Result<(), Rejection> {
+    let has = |spec: &VmSpec, volume: &str| spec.disks.iter().any(|disk| disk.volume.as_str() == volume);
+    let mut volumes = devices.elements().filter_map(volume_of);
+    let Some(volume) = volumes.find(|volume| has(&old.spec, volume) && !has(&vm.spec, volume)) else {
+        return Ok(());
+    };
+    let detail = format!("volume {volume} is also in its own XML, so it could not start without it");
+    let help = format!("remove it from both disks and raw_xml: pvc vm edit {}", vm.meta.name);
+    Err(Rejection::precondition("disks-in-xml", vm.subject(), detail).help(help))
+}
+
+/// The guest would have the NIC again at its next start, without a spoof check.
+fn refuse_left_interface(old: &Vm, vm: &Vm, devices: &Element) -> Result<(), Rejection> {
     let has = |spec: &VmSpec, mac: Mac| spec.nics.iter().any(|nic| nic.mac == Some(mac));
-    let mut macs = domain.find("devices").into_iter().flat_map(Element::elements).filter_map(mac_of);
+    let mut macs = devices.elements().filter_map(mac_of);
     let Some(mac) = macs.find(|mac| has(&old.spec, *mac) && !has(&vm.spec, *mac)) else { return Ok(()) };
     let detail =
         format!("NIC {mac} is also in its own XML, so the guest would have it again at its next start");
