@@ -28,6 +28,7 @@ mod primary;
 mod profiles;
 mod quiet;
 mod removed;
+mod repositories;
 mod returning;
 mod roll;
 mod served;

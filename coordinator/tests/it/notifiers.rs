@@ -48,7 +48,7 @@ struct CutOff {
     webhook: Arc<Webhook>,
 }
 
-async fn at_newest_level() -> TestApi {
+pub async fn at_newest_level() -> TestApi {
     let api = TestApi::open().await;
     let (_, leader) = api.cluster.leader().await;
     for node in leader.world().nodes.values() {
