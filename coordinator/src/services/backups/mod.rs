@@ -209,6 +209,9 @@ impl BackupService for Backups {
     }
 
     async fn delete_backup(&self, request: Request<v1::DeleteBackupRequest>) -> Reply<v1::Task> {
+        if let Some(task) = self.0.started_before(&request) {
+            return task;
+        }
         let repository = repository(&fresh(&self.0).await?, &request.get_ref().repository, true)?;
         let all = catalog::with_lost(catalog::list(&self.0, &repository).await?, &repository);
         let work = Work::Remove { backup: catalog::by_id(&all, &request.get_ref().id)?.id.clone() };
