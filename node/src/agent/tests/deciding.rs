@@ -5,7 +5,7 @@ use std::time::Duration;
 use pvc_model::command::Command::*;
 use pvc_model::command::{MigrationEvent, VmReport};
 use pvc_model::node::NodeFacts;
-use pvc_model::vm::{MigrationPhase, Observed, ObservedPhase};
+use pvc_model::vm::{MigrationPhase, Observed, ObservedPhase, Placement};
 use pvc_model::{Name, Timestamp, Vm};
 use tokio::time::Instant;
 
@@ -13,7 +13,7 @@ use super::leader::Leader;
 use super::{name, spec};
 use crate::agent::changes::{Outcome, Wanted};
 use crate::agent::decide::{Action, DecisionInput, Verdict, decide};
-use crate::agent::memory::{Receiving, VmMemory};
+use crate::agent::memory::{Receiving, Sending, VmMemory};
 use crate::hypervisor::{Guest, GuestState, Stamp};
 
 /// A VM that runs on hv1. hv2 has been asked whether it can receive it.
@@ -197,4 +197,34 @@ fn what_an_earlier_try_has_left_goes_before_the_target_is_ready() {
     let mut ready = knows(task, Receiving::Ready);
     let old = guest(&vm, false, 0);
     assert_eq!(decided(&vm, Some(&old), &mut ready).action, Action::PowerOff);
+}
+
+/// libvirt resumes the source if the target's last answer is lost, although the guest runs there.
+#[test]
+fn a_guest_that_has_arrived_is_ended_if_its_migration_has_failed() {
+    let (mut vm, task) = on_its_way();
+    vm.migration = None;
+    let arrived = guest(&vm, false, 2);
+    let mut memory = knows(task, Receiving::Ready);
+    assert_eq!(decided(&vm, Some(&arrived), &mut memory).action, Action::PowerOff);
+
+    let placed_here = Vm { placement: Some(Placement { node: name("hv2"), epoch: 2 }), ..vm.clone() };
+    decided(&placed_here, Some(&arrived), &mut memory);
+    assert_eq!(decided(&vm, Some(&arrived), &mut memory).action, Action::Nothing, "an outdated view");
+}
+
+/// The target's locks keep the source from resuming, so the target has the only guest that is up to date.
+#[tokio::test(start_paused = true)]
+async fn a_source_that_stays_paused_lets_the_target_report_first() {
+    let (mut vm, task) = on_its_way();
+    vm.migration.as_mut().expect("it is on its way").phase = MigrationPhase::Transferring;
+    let running = guest(&vm, false, 1);
+    let paused = Guest { state: GuestState::Paused, ..running.clone() };
+    let mut memory = VmMemory::default();
+    memory.sending = Some((task, Sending::Failed("the connection is lost".to_owned())));
+    let mut event = |guest| decided_by("hv1", &vm, Some(guest), &mut memory).word.map(|word| word.event);
+    assert_eq!(event(&running), Some(MigrationEvent::Failed));
+    assert_eq!(event(&paused), None);
+    tokio::time::advance(Duration::from_secs(10)).await;
+    assert_eq!(event(&paused), Some(MigrationEvent::Failed));
 }
