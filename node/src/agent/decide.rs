@@ -3,7 +3,8 @@
 //!
 //! Two rules here keep two hosts from writing to the same disk:
 //! - A guest is started only where it is placed, with a valid lease, and never during a migration's transfer.
-//! - A guest that has run is ended only by order, or when it is placed elsewhere with a newer epoch than its own.
+//! - A guest that has run is ended only by order, when it is placed elsewhere with a newer epoch than its own, or when
+//!   its migration to this node has failed.
 
 use std::time::Duration;
 
@@ -37,6 +38,8 @@ const BRIDGE_LOOK: Duration = Duration::from_millis(250);
 /// The source reports first that a guest has arrived, because it knows the cost of the migration. If it reports nothing
 /// for this time, the target does.
 const SOURCE_FIRST: Duration = Duration::from_secs(1);
+/// A guest that stays paused after its migration has failed may run at the target. The target has this time to report that.
+const TARGET_FIRST: Duration = Duration::from_secs(10);
 /// If the source no longer has the guest, a guest that is still incoming here after this time will never run: only the
 /// source's hypervisor could let it continue. The hypervisor here would notice that by itself only 15 seconds later.
 const ORPHANED_AFTER: Duration = Duration::from_secs(1);
@@ -128,6 +131,7 @@ pub fn decide(vm: &Vm, input: &DecisionInput<'_>, memory: &mut VmMemory) -> Verd
     let Some(placement) = &vm.placement else { return Verdict::nothing() };
     let migration = vm.migration.as_ref();
     if placement.node == *input.me {
+        memory.receiving = None;
         return match migration {
             Some(m) if m.phase == MigrationPhase::Transferring => send(vm, placement, m, input, memory),
             Some(_) | None => keep(vm, placement, input, memory),
@@ -418,8 +422,12 @@ fn send(
         (Some(guest), _) if guest.outgoing => {}
         // A new daemon can't tell the direction while QEMU is busy with the last step.
         (Some(guest), _) if guest.incoming => {}
-        (Some(_), Some(Sending::Failed(why) | Sending::Unknown(why))) => {
-            verdict.word = word(MigrationEvent::Failed, &why);
+        (Some(guest), Some(Sending::Failed(why) | Sending::Unknown(why))) => {
+            if guest.state != GuestState::Paused
+                || input.now >= memory.left_paused_at(task, input.now) + TARGET_FIRST
+            {
+                verdict.word = word(MigrationEvent::Failed, &why);
+            }
         }
         (Some(_), None) if migration.cancel => verdict.word = word(MigrationEvent::Failed, "cancelled"),
         (Some(guest), None) if input.lease_valid => {
@@ -512,7 +520,9 @@ fn not_ours(placement: &Placement, input: &DecisionInput<'_>, memory: &VmMemory)
     let mut verdict = Verdict::nothing();
     let sending = matches!(memory.sending, Some((_, Sending::UnderWay)));
     let idle = input.guest.filter(|g| !g.outgoing && !sending);
-    if idle.is_some_and(|guest| guest.stamp.epoch < placement.epoch || guest.incoming) {
+    // A migration that breaks in its last step can leave a guest on both hosts.
+    let has_failed_to_come = memory.receiving.is_some();
+    if idle.is_some_and(|guest| guest.stamp.epoch < placement.epoch || guest.incoming || has_failed_to_come) {
         verdict.action = Action::PowerOff;
     }
     if input.guest.is_none() && memory.firmware.is_used() {

@@ -99,11 +99,14 @@ pub struct VmMemory {
     pub lease_life: u64,
     pub going_off: Option<GoingOff>,
     pub sending: Option<(Name, Sending)>,
+    /// The last migration to this node, until the VM is placed here.
     pub receiving: Option<(Name, Receiving)>,
     /// The migration's task, and when its guest was first seen running here.
     arrived: Option<(Name, Instant)>,
     /// The migration's task, and when its guest was first seen here without a source.
     orphaned: Option<(Name, Instant)>,
+    /// The migration's task, and when its guest was first seen paused here after the failure.
+    left_paused: Option<(Name, Instant)>,
     /// The result of the last phase of a disk's move.
     pub disk_moved: Option<DiskMoveReport>,
     pub(super) nics: NicMemory,
@@ -228,6 +231,11 @@ impl VmMemory {
     /// When the guest of this migration was first seen still incoming, with its source gone.
     pub fn orphaned_at(&mut self, task: &Name, now: Instant) -> Instant {
         first_seen(&mut self.orphaned, task, now)
+    }
+
+    /// When the guest of this failed migration was first seen paused here.
+    pub fn left_paused_at(&mut self, task: &Name, now: Instant) -> Instant {
+        first_seen(&mut self.left_paused, task, now)
     }
 
     /// How long a needed bridge has been missing. None: no bridge is missing.
