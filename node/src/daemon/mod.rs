@@ -117,6 +117,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         uri: config.hypervisor.uri.clone(),
         // libvirt's built-in test driver accepts no other type.
         domain_type: config.hypervisor.uri.starts_with("test:").then(|| "test".to_owned()),
+        bridges_of: config.node.parse().ok().filter(|_| config.network.enabled),
         ..LibvirtConfig::default()
     }));
     let ceph = ceph::Places::of(&config.data_dir, &config.guard_dir);

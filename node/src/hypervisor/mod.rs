@@ -481,7 +481,7 @@ pub trait Hypervisor: Send + Sync + 'static {
     async fn change_cd(&self, uid: Uid, drive: &str, cd: Option<&DiskSource>) -> Result<(), HypervisorError>;
 
     /// Whether this host has a bridge of that name. Without it, a guest with a NIC on that bridge can't be started or
-    /// received.
+    /// received. A device of the administrator that has the name of a client network's bridge does not count.
     fn has_bridge(&self, bridge: &str) -> bool;
 
     /// The NICs that a guest on this host has now.

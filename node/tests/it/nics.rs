@@ -4,10 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pvc_model::Uid;
-use pvc_model::network::Attachment;
+use pvc_model::network::{Attachment, Vni};
 use pvc_model::nic::Nic;
 use pvc_model::vm::{Mac, Machine, VmSpec};
+use pvc_model::{Name, Uid};
+use pvc_network::links::bridge_mac;
 use pvc_node::hypervisor::libvirt::{Libvirt, LibvirtConfig};
 use pvc_node::hypervisor::{
     GuestNic, GuestSpec, Hypervisor, HypervisorError, LiveNic, NicPort, Stamp, VirtType,
@@ -39,6 +40,34 @@ fn a_real_guest_gets_and_changes_nics_while_it_runs() {
         assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWNET) }, 0, "a network namespace");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(with_both_machines());
+    };
+    std::thread::Builder::new().spawn(body).expect("a thread").join().expect("it went well");
+}
+
+#[test]
+fn a_bridge_of_the_administrator_is_not_that_of_a_network() {
+    // SAFETY: it takes nothing.
+    if unsafe { libc::geteuid() } != 0 {
+        pvc_process::skip_test("it needs root, for a network namespace");
+        return;
+    }
+    let body = || {
+        // SAFETY: it takes a number.
+        assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWNET) }, 0, "a network namespace");
+        let node: Name = "hv1".parse().expect("a name");
+        let mac = Mac(bridge_mac(&node, Vni::new(2).expect("a number"))).to_string();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(async {
+            ip(&["link", "add", "vmbr0", "type", "bridge"]).await;
+            ip(&["link", "add", "vmbr1", "type", "bridge"]).await;
+            ip(&["link", "add", "vmbr2", "address", &mac, "type", "bridge"]).await;
+        });
+        let found = |bridges_of: Option<Name>| {
+            let libvirt = Libvirt::new(LibvirtConfig { bridges_of, ..LibvirtConfig::default() });
+            ["vmbr0", "vmbr1", "vmbr2", "vmbr3"].map(|bridge| libvirt.has_bridge(bridge))
+        };
+        assert_eq!(found(Some(node)), [true, false, true, false]);
+        assert_eq!(found(None), [true, true, true, false], "client networks are disabled");
     };
     std::thread::Builder::new().spawn(body).expect("a thread").join().expect("it went well");
 }

@@ -80,6 +80,8 @@ pub struct LibvirtConfig {
     pub long_deadline: Duration,
     /// If set, every domain gets this type instead of its own. Used for libvirt's built-in `test` driver.
     pub domain_type: Option<String>,
+    /// This node, if PVC creates the bridges of its client networks. None: the administrator does, so their names are enough.
+    pub bridges_of: Option<Name>,
 }
 
 impl Default for LibvirtConfig {
@@ -89,6 +91,7 @@ impl Default for LibvirtConfig {
             deadline: Duration::from_secs(10),
             long_deadline: Duration::from_secs(60),
             domain_type: None,
+            bridges_of: None,
         }
     }
 }
@@ -358,7 +361,7 @@ impl Hypervisor for Libvirt {
     }
 
     fn has_bridge(&self, bridge: &str) -> bool {
-        nics::device_exists(bridge)
+        nics::has_bridge(bridge, self.config.bridges_of.as_ref())
     }
 
     async fn nics(&self, uid: Uid) -> Result<Vec<LiveNic>, HypervisorError> {

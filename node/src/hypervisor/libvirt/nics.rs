@@ -3,8 +3,10 @@
 
 use std::os::fd::AsRawFd as _;
 
-use pvc_model::Uid;
+use pvc_model::network::Vni;
 use pvc_model::vm::Mac;
+use pvc_model::{Name, Uid};
+use pvc_network::links::bridge_mac;
 use rustix::net;
 use virt::domain::Domain;
 use virt::sys;
@@ -15,26 +17,48 @@ use crate::hypervisor::{GuestNic, HypervisorError, NicPort, xml};
 const ETHERNET_MTU: u32 = 1500;
 const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
 
+/// The name of a client network's bridge counts only on PVC's own device. That has its MAC address from its creation on, and gets
+/// it back if somebody changes it. `node`: see `LibvirtConfig::bridges_of`.
+pub(super) fn has_bridge(name: &str, node: Option<&Name>) -> bool {
+    match node.zip(Vni::of_bridge(name)) {
+        Some((node, vni)) => device_mac(name) == Some(bridge_mac(node, vni)),
+        None => device_exists(name),
+    }
+}
+
 /// Whether the host has a network device of that name. libvirt, the guests' devices and this process are in the same
 /// network namespace. If the device is not a bridge, libvirt will refuse it.
-pub(super) fn device_exists(name: &str) -> bool {
+fn device_exists(name: &str) -> bool {
     let socket = net::socket(net::AddressFamily::INET, net::SocketType::DGRAM, None);
     socket.is_ok_and(|socket| net::netdevice::name_to_index(socket, name).is_ok())
 }
 
 /// Not from /sys, which in a container may show the devices of another network namespace.
-fn device_mtu(name: &str) -> Option<u32> {
+fn query_device(name: &str, code: libc::c_ulong) -> Option<libc::ifreq> {
     let socket = net::socket(net::AddressFamily::INET, net::SocketType::DGRAM, None).ok()?;
     let mut ifr_name = [0; libc::IFNAMSIZ];
     for (target, byte) in ifr_name.get_mut(..name.len())?.iter_mut().zip(name.bytes()) {
         *target = byte as libc::c_char;
     }
-    let mut request = libc::ifreq { ifr_name, ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_mtu: 0 } };
-    // SAFETY: this request takes a pointer to an `ifreq`, and writes only its MTU.
-    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU, &raw mut request) };
+    let ifru_hwaddr = libc::sockaddr { sa_family: 0, sa_data: [0; 14] };
+    let mut request = libc::ifreq { ifr_name, ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_hwaddr } };
+    // SAFETY: both requests that are made here take a pointer to an `ifreq`, and write only into it.
+    let result = unsafe { libc::ioctl(socket.as_raw_fd(), code, &raw mut request) };
+    (result == 0).then_some(request)
+}
+
+fn device_mtu(name: &str) -> Option<u32> {
+    let answer = query_device(name, libc::SIOCGIFMTU)?;
+    // SAFETY: the kernel has written this field.
+    let mtu = unsafe { answer.ifr_ifru.ifru_mtu };
+    u32::try_from(mtu).ok()
+}
+
+fn device_mac(name: &str) -> Option<[u8; 6]> {
+    let answer = query_device(name, libc::SIOCGIFHWADDR)?;
     // SAFETY: the union was created with this field.
-    let mtu = unsafe { request.ifr_ifru.ifru_mtu };
-    u32::try_from(mtu).ok().filter(|_| result == 0)
+    let address = unsafe { answer.ifr_ifru.ifru_hwaddr };
+    Some(std::array::from_fn(|index| u8::from_ne_bytes(address.sa_data[index].to_ne_bytes())))
 }
 
 /// The NIC with the MTU that its guest must learn. A guest that gets none assumes Ethernet's, and if the bridge takes less, its
