@@ -91,15 +91,28 @@ def with_program(initramfs, name, text):
     return initramfs
 
 
-def test_a_guest_runs_on_after_a_freeze_that_has_outlasted_its_backup(start_cluster, guest):
+def start_with_agent(start_cluster, guest, agent):
     hosts = start_cluster("--hosts 1")
     shutil.copy(guest / "vmlinuz", hosts.folder / "shared")
-    initramfs = with_program((guest / "initramfs.cpio").read_bytes(), "agent", SLOW_AGENT)
+    initramfs = with_program((guest / "initramfs.cpio").read_bytes(), "agent", agent)
     (hosts.folder / "shared" / "initramfs.cpio").write_bytes(initramfs)
     boot = f"--kernel {SHARED}/vmlinuz --initrd {SHARED}/initramfs.cpio"
     pvc(f"vm create db --vcpus 1 --memory 160M --disk db:4M {boot} --start --cmdline", "console=ttyS0 quiet rdinit=/agent")
     pvc(f"backup repository add vault --directory {SHARED}/vault")
     wait_for("its agent", lambda: "agent: ready" in pvc("vm log db", text=True), every=1)
+    return hosts
+
+
+def test_a_guest_is_thawed_when_its_agent_is_back(start_cluster, guest):
+    restart = 'if [ -z "$back" ]; then back=1; exec 3>&-; sleep 20; exec 3<>"$port"; continue; fi; '
+    agent = SLOW_AGENT.replace("sleep 65; ", "").replace("*fsfreeze-thaw*) ", "*fsfreeze-thaw*) " + restart)
+    start_with_agent(start_cluster, guest, agent)
+    pvc("backup create db")
+    wait_for("the thaw", lambda: "agent: thawed" in pvc("vm log db", text=True), within=90, every=1)
+
+
+def test_a_guest_runs_on_after_a_freeze_that_has_outlasted_its_backup(start_cluster, guest):
+    hosts = start_with_agent(start_cluster, guest, SLOW_AGENT)
     refused("backup create db", "hold the guest")
     wait_for("the thaw", lambda: "agent: thawed" in pvc("vm log db", text=True), within=40, every=1)
     wait_for("a running guest", lambda: hosts.local("exec hv1 virsh domstate db").strip() == "running", within=20)
