@@ -2,7 +2,8 @@
 //!
 //! QEMU copies them while the guest goes on writing. For the moment at which the copy begins, the guest agent stops the guest's
 //! file systems. They must never stay stopped, also if this daemon is killed at that moment: so a mark in the domain says that
-//! its disks are copied, and the next daemon clears it up. Copies without this mark belong to others.
+//! its disks are copied, and the next daemon clears it up. Copies without this mark belong to others. A second mark
+//! stays until the guest agent has answered the thaw, so that [`super::leftovers`] can try again.
 //!
 //! QEMU refuses to copy a disk to a file of another size, and libvirt 9.0 crashes when QEMU refuses one of several copies. So the
 //! files get the sizes that QEMU has for the disks, and the disks must not change before the copy has begun.
@@ -18,7 +19,7 @@ use pvc_model::Uid;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use virt::domain::Domain;
-use virt::error::Error;
+use virt::error::{Error, ErrorNumber};
 use virt::sys;
 
 use super::connection::Connection;
@@ -32,6 +33,13 @@ const MARK: &str = "urn:parallelvirtualcluster:copy:1";
 const MARK_PREFIX: &str = "pvccopy";
 /// The mark while the guest is paused for a snapshot. The next daemon resumes it.
 const STANDS: &str = r#"<copy stands="yes"/>"#;
+/// Marks a domain whose file systems PVC may have stopped.
+const FREEZE_MARK: &str = "urn:parallelvirtualcluster:freeze:1";
+const FREEZE_PREFIX: &str = "pvcfreeze";
+/// That mark after a thaw that has not reached the guest agent.
+const OVERDUE: &str = r#"<freeze overdue="yes"/>"#;
+/// As libvirt writes it in the XML of a running domain.
+const AGENT_CONNECTED: &str = "name='org.qemu.guest_agent.0' state='connected'";
 const ELEMENT: c_int = sys::VIR_DOMAIN_METADATA_ELEMENT as c_int;
 const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
 /// How long an earlier copy may take to end when it is cancelled.
@@ -122,10 +130,10 @@ fn begin(domain: &Domain, uid: Uid, copies: &[DiskCopy], moment: &Moment) -> Res
     let begun = match moment {
         Moment::Now => {
             mark(domain, "<copy/>")?;
-            let frozen = freeze(domain);
+            let frozen = freeze(domain)?;
             let begun = begin_backup(domain, &backup);
             if frozen {
-                thaw(domain);
+                thaw(domain)?;
             }
             begun
         }
@@ -142,14 +150,14 @@ fn begin(domain: &Domain, uid: Uid, copies: &[DiskCopy], moment: &Moment) -> Res
             saved
         }
         // Without the mark, somebody else has paused it, and it stays paused.
-        Moment::Held if !marked(domain).is_some_and(|mark| is_standstill(&mark)) => {
+        Moment::Held if !marked(domain, MARK)?.is_some_and(|mark| is_standstill(&mark)) => {
             mark(domain, "<copy/>")?;
             begin_at_standstill(domain, &backup)
         }
         Moment::Held => {
             let begun = begin_at_standstill(domain, &backup);
             go_on(domain)?;
-            thaw(domain);
+            thaw(domain)?;
             mark(domain, "<copy/>")?;
             begun
         }
@@ -181,13 +189,13 @@ pub(super) fn hold(domain: &Domain, abandoned: &CancellationToken) -> Result<(),
     clear(domain)?;
     if runs(domain)? {
         mark(domain, STANDS)?;
-        freeze(domain);
+        freeze(domain)?;
         // Not all that a guest writes is in a file system.
         let suspended = domain.suspend();
         if suspended.is_err() || abandoned.is_cancelled() {
             // A release that came too early may have removed the mark, which `clear` needs.
             go_on(domain)?;
-            thaw(domain);
+            thaw(domain)?;
             remove_mark(domain);
         }
         suspended?;
@@ -213,8 +221,19 @@ fn mark(domain: &Domain, text: &str) -> Result<(), CallError> {
     Ok(())
 }
 
-fn marked(domain: &Domain) -> Option<String> {
-    domain.get_metadata(ELEMENT, Some(MARK), LIVE).ok()
+/// None: the domain has no such mark, or has ended.
+fn marked(domain: &Domain, namespace: &str) -> Result<Option<String>, CallError> {
+    match domain.get_metadata(ELEMENT, Some(namespace), LIVE) {
+        Ok(mark) => Ok(Some(mark)),
+        Err(error) => match error.code() {
+            ErrorNumber::NoDomainMetadata | ErrorNumber::NoDomain | ErrorNumber::OperationInvalid => Ok(None),
+            _ => Err(error.into()),
+        },
+    }
+}
+
+fn is_overdue(mark: &str) -> bool {
+    mark.contains("overdue")
 }
 
 fn is_standstill(mark: &str) -> bool {
@@ -236,11 +255,11 @@ fn begin_backup(domain: &Domain, backup: &CStr) -> Result<(), CallError> {
 
 /// Ends what PVC has begun, also an earlier daemon: the copy, and stopped file systems.
 fn clear(domain: &Domain) -> Result<(), CallError> {
-    let Some(mark) = marked(domain) else { return Ok(()) };
+    let Some(mark) = marked(domain, MARK)? else { return Ok(()) };
     if is_standstill(&mark) {
         go_on(domain)?;
     }
-    thaw(domain);
+    thaw(domain)?;
     let until = Instant::now() + OLD_ENDS;
     while is_running(domain) {
         if Instant::now() > until {
@@ -256,9 +275,28 @@ fn clear(domain: &Domain) -> Result<(), CallError> {
     Ok(())
 }
 
-pub(super) fn clear_all(connection: &Connection) -> Result<(), CallError> {
-    let domains = connection.list_all_domains(sys::VIR_CONNECT_LIST_DOMAINS_ACTIVE)?;
-    domains.iter().try_for_each(clear)
+/// The guests that are held or copied.
+pub(super) fn copied_guests(connection: &Connection) -> Result<Vec<Uid>, CallError> {
+    marked_guests(connection, MARK, |_| true)
+}
+
+/// The guests whose thaw has failed.
+pub(super) fn frozen_guests(connection: &Connection) -> Result<Vec<Uid>, CallError> {
+    marked_guests(connection, FREEZE_MARK, is_overdue)
+}
+
+fn marked_guests(
+    connection: &Connection,
+    namespace: &str,
+    is_meant: fn(&str) -> bool,
+) -> Result<Vec<Uid>, CallError> {
+    let mut guests = Vec::new();
+    for domain in connection.list_all_domains(sys::VIR_CONNECT_LIST_DOMAINS_ACTIVE)? {
+        if marked(&domain, namespace)?.is_some_and(|mark| is_meant(&mark)) {
+            guests.extend(domain.get_uuid_string()?.parse::<Uid>().ok());
+        }
+    }
+    Ok(guests)
 }
 
 fn remove_mark(domain: &Domain) {
@@ -299,24 +337,47 @@ fn percent(copies: &[DiskCopy]) -> u8 {
 }
 
 /// Stops the guest's file systems. False: they run, because the guest has no agent.
-fn freeze(domain: &Domain) -> bool {
+fn freeze(domain: &Domain) -> Result<bool, CallError> {
+    // Without an agent each thaw fails, and would be repeated for ever.
+    if domain.get_xml_desc(0)?.contains(AGENT_CONNECTED) {
+        mark_freeze(domain, Some("<freeze/>"))?;
+    }
     // SAFETY: the domain is alive; null with 0 means all file systems.
     let frozen = unsafe { sys::virDomainFSFreeze(domain.as_ptr(), std::ptr::null_mut(), 0, 0) };
     if frozen < 0 {
         tracing::info!(error = %Error::last_error(), "a snapshot is taken without the guest agent");
         // Some of them may have stopped.
-        thaw(domain);
+        thaw(domain)?;
     }
-    frozen >= 0
+    Ok(frozen >= 0)
 }
 
-/// Lets the guest's file systems go on.
-fn thaw(domain: &Domain) {
-    for _ in 0..3 {
-        // SAFETY: as for `freeze`.
-        if unsafe { sys::virDomainFSThaw(domain.as_ptr(), std::ptr::null_mut(), 0, 0) } >= 0 {
-            return;
-        }
-        tracing::debug!(error = %Error::last_error(), "letting a guest's file systems go on");
+/// Lets the guest's file systems go on. If its agent does not answer, that is recorded for a later attempt.
+pub(super) fn thaw(domain: &Domain) -> Result<(), CallError> {
+    let thawed = try_thaw(domain).or_else(|_| try_thaw(domain)).or_else(|_| try_thaw(domain));
+    let Some(mark) = marked(domain, FREEZE_MARK)? else { return Ok(()) };
+    let Err(error) = thawed else { return mark_freeze(domain, None) };
+    let vm = domain.get_name()?;
+    // The agent has answered: the command is disabled, or Windows has thawed by itself.
+    if matches!(error.code(), ErrorNumber::InternalError | ErrorNumber::AgentCommandFailed) {
+        tracing::warn!(vm, %error, "the guest agent refuses to thaw the file systems");
+        return mark_freeze(domain, None);
     }
+    if is_overdue(&mark) {
+        return Ok(());
+    }
+    tracing::warn!(vm, %error, "the file systems may stay frozen until the guest agent answers");
+    mark_freeze(domain, Some(OVERDUE))
+}
+
+fn try_thaw(domain: &Domain) -> Result<(), Error> {
+    // SAFETY: as for `freeze`.
+    let thawed = unsafe { sys::virDomainFSThaw(domain.as_ptr(), std::ptr::null_mut(), 0, 0) };
+    if thawed < 0 { Err(Error::last_error()) } else { Ok(()) }
+}
+
+/// None removes the mark.
+fn mark_freeze(domain: &Domain, text: Option<&str>) -> Result<(), CallError> {
+    domain.set_metadata(ELEMENT, text, Some(FREEZE_PREFIX), Some(FREEZE_MARK), LIVE)?;
+    Ok(())
 }

@@ -3,17 +3,14 @@
 //! What must never happen here: a guest that may still be arriving counts as arrived.
 
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures::future::try_join_all;
 use pvc_model::Uid;
 
-use super::connection::Connection;
 use super::jobs::Job;
 use super::monitors::BUSY_TIMEOUT;
 use super::threads::Terms;
-use super::{Libvirt, backup, listing, migration_sockets, view};
+use super::{Libvirt, listing, migration_sockets};
 use crate::hypervisor::{Guest, GuestState, HypervisorError};
 
 impl Libvirt {
@@ -27,18 +24,7 @@ impl Libvirt {
                 tracing::warn!(vm = %guest.name, %error, "could not set the timeouts of a migration");
             }
         }
-        if !self.cleared.swap(true, Ordering::AcqRel) {
-            let terms = Terms { suspects: false, ..self.terms(self.config.long_deadline, true) };
-            let views = self.views.clone();
-            let look = move |c: &Arc<Connection>| {
-                let found = view::all(c)?;
-                views.lock().extend(found);
-                backup::clear_all(c)
-            };
-            if let Err(error) = self.threads.run("end old copies", terms, look).await {
-                tracing::warn!(%error, "could not look for copies of disks that an earlier daemon has begun");
-            }
-        }
+        self.clear_leftovers().await?;
         // Query a guest's job only if it may have one, because the query may have to wait for the emulator.
         let starting = self.starting.lock().clone();
         let unsure = seen.iter().filter(|s| {

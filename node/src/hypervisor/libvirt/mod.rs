@@ -17,6 +17,7 @@ mod host_cpu;
 mod host_facts;
 mod inventory;
 mod jobs;
+mod leftovers;
 mod lifecycle;
 mod listing;
 mod memory;
@@ -38,7 +39,6 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -56,6 +56,7 @@ use virt::sys;
 
 use self::connection::Connection;
 use self::events::Notices;
+use self::leftovers::Leftovers;
 use self::threads::{CallError, Terms, Threads};
 use super::{
     Console, DiskCopy, DiskMirror, EmulatorState, Ending, Guest, GuestNic, GuestSpec, HostFacts, Hypervisor,
@@ -109,8 +110,7 @@ pub struct Libvirt {
     starting: Arc<Mutex<HashSet<Uid>>>,
     /// A guest's disks do not change while they are copied. See `backup`.
     locks: Mutex<HashMap<Uid, Arc<RwLock<()>>>>,
-    /// Copies of disks that an earlier daemon has begun were looked for.
-    cleared: AtomicBool,
+    leftovers: Arc<Leftovers>,
     /// The views that guests may have.
     views: Arc<Mutex<HashSet<(Uid, Name)>>>,
     /// The CPU models that QEMU has called usable.
@@ -126,6 +126,7 @@ impl Libvirt {
             measuring: Threads::new(config.uri.clone(), Arc::new(Notices::new())),
             monitors: monitors::Monitors::new(config.uri.clone()),
             system_disk: system_disk::SystemDisk::default(),
+            leftovers: Arc::new(Leftovers::new(config.uri.clone())),
             config,
             notices,
             threads,
@@ -133,7 +134,6 @@ impl Libvirt {
             locks: Mutex::default(),
             views: Arc::default(),
             cpu_models: Mutex::default(),
-            cleared: AtomicBool::new(false),
         }
     }
 
@@ -287,6 +287,7 @@ impl Hypervisor for Libvirt {
         moment: &Moment,
         work: &Work,
     ) -> Result<(), HypervisorError> {
+        self.leftovers.unreleased.lock().remove(&uid);
         let alone = self.lock_of(uid).write_owned().await;
         // If this call is dropped, the copy is cancelled, and the guest can be changed again only after its end.
         let cancel = work.cancel.child_token();
@@ -306,6 +307,7 @@ impl Hypervisor for Libvirt {
     }
 
     async fn hold(&self, uid: Uid) -> Result<(), HypervisorError> {
+        self.leftovers.unreleased.lock().remove(&uid);
         // A freeze has no timeout, so the call may continue after its deadline, or after this future is dropped.
         let abandoned = CancellationToken::new();
         let waiting = abandoned.clone().drop_guard();
@@ -321,7 +323,11 @@ impl Hypervisor for Libvirt {
     }
 
     async fn release(&self, uid: Uid) -> Result<(), HypervisorError> {
-        self.change_guest("release the guest", uid, backup::release).await
+        let released = self.change_guest("release the guest", uid, backup::release).await;
+        if released.is_err() {
+            self.leftovers.unreleased.lock().insert(uid);
+        }
+        released
     }
 
     fn views(&self) -> Option<&dyn Views> {
