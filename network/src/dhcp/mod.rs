@@ -148,6 +148,7 @@ impl Reconciler for Dhcp {
         let ranges = listed(&self.full_ranges);
         [servers, clients, ranges]
             .into_iter()
+            .chain(self.servers.iter().flat_map(|server| server.unserved.iter().cloned()))
             .filter(|words| !words.is_empty())
             .collect::<Vec<_>>()
             .join("; ")

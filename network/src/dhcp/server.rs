@@ -32,6 +32,8 @@ pub(super) struct Server {
     tested: Option<String>,
     /// The server must discard its leases, and start again with those that `init` returns.
     afresh: bool,
+    /// The networks that can't be served, and why. No coordinator could serve them, so they must not block a hand-over.
+    pub unserved: Vec<String>,
 }
 
 /// The wanted state after this pass.
@@ -53,6 +55,7 @@ impl Server {
             process: SupervisedProcess::new(family.name(), dir, marker),
             tested: None,
             afresh: false,
+            unserved: Vec::new(),
         }
     }
 
@@ -79,24 +82,19 @@ impl Server {
     ) -> Result<Vec<String>, Blocked> {
         let name = self.family.name();
         if wanted == Wanted::Stopped {
+            self.unserved.clear();
             let stopped = self.process.stop().await?;
             return Ok(stopped.then(|| format!("stopped {name}")).into_iter().collect());
         }
         let user = account(USER).map(|_| USER);
         let place = Place { hosts_dir: &self.hosts.dir, script, user, mtus };
         let rendered = render(self.family, plan, &place);
-        let done = if rendered.networks == 0 {
+        self.unserved.clone_from(&rendered.complaints);
+        if rendered.networks == 0 {
             let stopped = self.process.stop().await?;
-            stopped.then(|| format!("stopped {name}: no network needs it")).into_iter().collect()
-        } else {
-            self.keep(&rendered, wanted).await?
-        };
-        // The other networks are served nevertheless.
-        if rendered.complaints.is_empty() {
-            Ok(done)
-        } else {
-            Err(Blocked::new(rendered.complaints.join("; ")))
+            return Ok(stopped.then(|| format!("stopped {name}: no network needs it")).into_iter().collect());
         }
+        self.keep(&rendered, wanted).await
     }
 
     async fn keep(&mut self, rendered: &Rendered, wanted: Wanted) -> Result<Vec<String>, Blocked> {

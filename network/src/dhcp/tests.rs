@@ -14,6 +14,7 @@ use super::advert::{advertisement, farewell};
 use super::config::{Place, Rendered, full_ranges, render};
 use super::events::{LeaseTable, events};
 use super::former::Former;
+use super::server::{Server, Wanted};
 use super::wire::{Asked, Call, Change, Family, LeaseEvent};
 
 fn subnet(net: &str, gateway: &str, range: Option<(&str, &str)>) -> Subnet {
@@ -125,6 +126,17 @@ fn ipv6_is_served_as_its_prefix_allows() {
     }
     assert_eq!(of("fd00::/48", "fd00:0:0:1::1", range), (String::new(), 1), "the gateway is in another /64");
     assert_eq!(of("fd00::/64", "none", range), (String::new(), 0), "nobody is there to serve it");
+}
+
+#[tokio::test]
+async fn a_range_that_cannot_be_served_does_not_block_a_hand_over() {
+    let dir = tempfile::tempdir().unwrap();
+    let apart = subnet("fd00::/48", "fd00:0:0:1::1", Some(("fd00::10", "fd00::20")));
+    let plan = plan(vec![network(6, None, Some(apart))]);
+    let mut server = Server::new(Family::V6, dir.path());
+    let done = server.reconcile(&plan, Wanted::Prepared, Path::new("/s"), &HashMap::new()).await;
+    assert_eq!(done, Ok(Vec::new()));
+    assert!(server.unserved[0].starts_with("network 6: "), "{:?}", server.unserved);
 }
 
 /// Without a range, only clients with a reservation are served. Others get no answer.
