@@ -263,12 +263,15 @@ mod tests {
     fn locations() {
         let read = |text| location(&FieldPath::new("x"), text).ok();
         assert_eq!(read(" /mnt/my backups/ ").as_deref(), Some("/mnt/my backups"));
+        assert_eq!(read("/mnt / /").as_deref(), Some("/mnt"));
         for text in ["https://s3.test:9000/b/p", "s3:https://s3.test:9000/b/p/", "HTTPS://s3.test:9000/b/p"] {
             assert_eq!(read(text).as_deref(), Some("https://s3.test:9000/b/p"), "{text}");
         }
         for text in [
             "",
             "/",
+            "/ /",
+            "/a/.. /",
             "mnt",
             "/a/../b",
             "/a\nb",

@@ -64,3 +64,26 @@ fn path(at: &FieldPath<'_>, kind: PoolKind, text: &str) -> Result<String, Reject
         _ => Err(at.refuse("bad-name", "must be a volume group and a thin pool in it, such as vg0/data")),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_accepted_path_is_read_again_as_it_is() {
+        let read = |path: &str| {
+            let wire = v1::PoolSpec {
+                kind: v1::PoolKind::Directory.into(),
+                path: path.to_owned(),
+                ..Default::default()
+            };
+            pool_spec(&FieldPath::new("pool/fast"), &wire).ok().map(|spec| spec.path)
+        };
+        for path in ["/srv/my vms", " /srv//my vms/. ", "/srv/my vms / /"] {
+            assert_eq!(read(path).as_deref(), Some("/srv/my vms"), "{path}");
+        }
+        for path in ["/ /", "/ /.", "/srv/.. /"] {
+            assert_eq!(read(path), None, "{path}");
+        }
+    }
+}

@@ -129,6 +129,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn accepted_user_data_is_read_again_as_it_is() {
+        let read = |text: &str| {
+            let wire = v1::CloudInit { user_data: text.to_owned(), ..Default::default() };
+            cloud_init(&FieldPath::new("vm/web1"), &wire).ok().map(|seed| seed.user_data)
+        };
+        let mail = "Content-Type: text/plain\n";
+        for start in ["", "\r\r\r\n", "\n\u{feff}\n"] {
+            assert_eq!(read(&format!("{start}{mail}")).as_deref(), Some(mail), "{start:?}");
+        }
+        assert_eq!(read(&format!("MIME-Version: 1.0\n\r\r\r\n{mail}")), None);
+        assert_eq!(read("#!/bin/sh\r\r\na\rb\r").as_deref(), Some("#!/bin/sh\na\rb\r"));
+    }
+
+    #[test]
     fn user_data_is_accepted_if_some_guest_understands_it() {
         let read = |text: &str| user_data(&FieldPath::new("vm/web1"), text.to_owned()).ok();
         for text in [
