@@ -106,7 +106,7 @@ fn maintenance(at: &FieldPath<'_>, wire: &v1::Maintenance) -> Result<(Maintenanc
 /// Also takes restic's "s3:https://…".
 fn location(at: &FieldPath<'_>, text: &str) -> Result<String, Rejection> {
     at.at_most(text.len(), LOCATION_BYTES_MAX, "bytes")?;
-    let text = text.trim().trim_end_matches('/');
+    let text = text.trim_start().trim_end_matches(|c: char| c == '/' || c.is_whitespace());
     if text.starts_with('/') && !text.contains(char::is_control) && !text.split('/').any(|part| part == "..")
     {
         return Ok(text.to_owned());

@@ -48,7 +48,14 @@ pub fn pool_spec(at: &FieldPath<'_>, wire: &v1::PoolSpec) -> Result<PoolSpec, Re
 /// One spelling for each place, so that two pools at the same place are recognised.
 fn path(at: &FieldPath<'_>, kind: PoolKind, text: &str) -> Result<String, Rejection> {
     at.at_most(text.len(), PATH_BYTES_MAX, "bytes")?;
-    let parts: Vec<&str> = text.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let mut parts: Vec<&str> = text.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    // A stored path is trimmed when it is read, so it must not end with a blank.
+    while let Some(last) = parts.pop().map(str::trim_end) {
+        if !matches!(last, "" | ".") {
+            parts.push(last);
+            break;
+        }
+    }
     let is_plain = !parts.is_empty() && !parts.contains(&"..") && !text.contains(char::is_control);
     if kind != PoolKind::LvmThin {
         let path = (is_plain && text.starts_with('/')).then(|| format!("/{}", parts.join("/")));

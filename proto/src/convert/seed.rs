@@ -29,7 +29,7 @@ impl From<&CloudInit> for v1::CloudInit {
 /// Lines may end as on Windows, and editors may have put a mark at the beginning.
 pub(super) fn cloud_init(at: &FieldPath<'_>, wire: &v1::CloudInit) -> Result<CloudInit, Rejection> {
     let text = |field, text: &str| {
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let text = with_unix_line_ends(text.trim_start_matches('\u{feff}'));
         at.field(field).at_most(text.len(), TEXT_BYTES_MAX, "bytes").map(|()| text)
     };
     Ok(CloudInit {
@@ -40,6 +40,15 @@ pub(super) fn cloud_init(at: &FieldPath<'_>, wire: &v1::CloudInit) -> Result<Clo
         generation: wire.generation,
         instance_id: instance_id(&at.field("instance_id"), &wire.instance_id)?,
     })
+}
+
+/// Removes all carriage returns before a line's end, so that reading the stored text changes nothing more.
+fn with_unix_line_ends(text: &str) -> String {
+    let mut lines: Vec<&str> = text.split('\n').collect();
+    for line in lines.iter_mut().rev().skip(1) {
+        *line = line.trim_end_matches('\r');
+    }
+    lines.join("\n")
 }
 
 /// cloud-init uses it as the name of a directory.
@@ -96,7 +105,7 @@ fn user_data(at: &FieldPath<'_>, text: String) -> Result<String, Rejection> {
         return Ok(text);
     }
     // A script is recognised only if its first line is the very first.
-    let trimmed = text.trim_start();
+    let trimmed = text.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
     if is_for_cloud_init(trimmed) || is_for_other_system(trimmed) {
         return Ok(trimmed.to_owned());
     }
