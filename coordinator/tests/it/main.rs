@@ -18,6 +18,7 @@ mod hosts;
 mod large;
 mod liveness;
 mod members;
+mod monitors;
 mod network_delta;
 mod networks;
 mod notifiers;

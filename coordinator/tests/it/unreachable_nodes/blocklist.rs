@@ -81,27 +81,3 @@ async fn a_removed_host_stays_blocked_until_it_has_joined_again_without_guests()
         assert_eq!(house.ceph.blocked().len(), entries, "{problem}");
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_node_is_removed_only_when_ceph_has_given_up_its_monitor() {
-    let house = House::new().await;
-    house.use_ceph().await;
-    let leader = house.cluster.leader().await.1;
-    let set_quorum = |monitors: &[&str]| {
-        let status = serde_json::json!({"health": {"status": "HEALTH_OK"}, "quorum_names": monitors});
-        house.ceph.set_answer("status", status);
-    };
-    let remove = |node: &str| Command::DeleteNode { name: name(node), expected_revision: 0 };
-    let refusal = async || match leader.submit(remove("hv4"), "admin/test", None).await {
-        Err(pvc_coordinator::core::SubmitError::Rejected(rejection)) => rejection.rule,
-        _ => "",
-    };
-    set_quorum(&["hv1", "hv2", "hv4"]);
-    assert_eq!(refusal().await, "monitor-expendable", "the monitor of hv3 is down");
-    leader.submit(remove("hv5"), "admin/test", None).await.expect("it has no monitor");
-    set_quorum(&["hv1", "hv2", "hv3", "hv4"]);
-    house.ceph.deny(Some("mon remove"));
-    assert_eq!(refusal().await, "monitor-expendable");
-    house.ceph.deny(None);
-    leader.submit(remove("hv4"), "admin/test", None).await.expect("removed");
-}
