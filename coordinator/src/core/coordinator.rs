@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use super::assignment_stream::AssignmentStream;
 use super::batch::{check_size, stored_bytes};
-use super::ceph::{CephControl, Report, release_monitor};
+use super::ceph::{CephControl, Report};
 use super::commit_pipeline::{CommitPipeline, Committed, PipelineStats, Request};
 use super::controllers;
 use super::environment::Environment;
@@ -170,13 +170,6 @@ impl Coordinator {
         asked: Option<Fingerprint>,
         pass: Pass,
     ) -> Result<Committed, SubmitError> {
-        // The world does not list Ceph's monitors, so the decision can't check this.
-        if let Command::DeleteNode { name, .. } = &command
-            && self.leading().is_some()
-        {
-            let world = self.world();
-            release_monitor(self.ceph(), &world, name).boxed().await?;
-        }
         let (answer, answered) = oneshot::channel();
         let request = Request { command, actor: actor.to_owned(), request_id, asked, pass, answer };
         self.shared.queue.push(request)?;

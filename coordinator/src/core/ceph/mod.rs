@@ -28,7 +28,7 @@ pub use commands::Ceph;
 pub use crashes::CrashState;
 pub use fake::FakeCeph;
 pub use keys::CephKeys;
-pub(super) use monitors::release_monitor;
+pub(crate) use monitors::release_monitor;
 pub use osds::{OsdFacts, OsdKeys};
 pub use pools::{PoolContent, PoolFacts, PoolWish};
 pub use problems::{Problem, SLOW, problems};

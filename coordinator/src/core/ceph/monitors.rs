@@ -21,7 +21,7 @@ struct Status {
 }
 
 /// Removes the monitor of a former coordinator now, which the controller would do within seconds. Refuses if Ceph may need it.
-pub(in crate::core) async fn release_monitor(
+pub(crate) async fn release_monitor(
     control: &dyn CephControl,
     world: &World,
     name: &Name,
