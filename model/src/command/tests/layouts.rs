@@ -199,6 +199,19 @@ fn a_node_that_joins_gets_the_layout_and_a_failure_is_not_repeated() {
 }
 
 #[test]
+fn a_node_that_was_made_ready_does_not_try_its_layout() {
+    let mut site = Site::new();
+    site.c.ok(apply(layout()));
+    let step = |site: &Site| site.c.world.network_change().unwrap().turn.as_ref().map(|turn| turn.step);
+    while step(&site) != Some(ChangeStep::Yielding) {
+        site.second();
+    }
+    site.c.ok(ReadyNode { node: name("hv2"), no_return: true });
+    let task = site.finish();
+    assert!(task.message.contains("hv2: its maintenance was ended") && site.turns.is_empty(), "{task:?}");
+}
+
+#[test]
 fn no_layout_is_applied_during_a_shutdown() {
     let mut site = Site::new();
     site.c.ok(ShutDownCluster { grace_seconds: 60 });

@@ -504,6 +504,22 @@ fn vms_leave_before_a_reboot_and_return() {
 }
 
 #[test]
+fn a_node_that_was_made_ready_during_its_installation_does_not_reboot() {
+    let mut s = Site::new();
+    s.begin(REBOOT).expect("begins");
+    while s.hosts[&name("hv4")].doing.is_none() {
+        s.tick();
+    }
+    s.c.ok(ReadyNode { node: name("hv4"), no_return: true });
+    s.run();
+    assert_eq!(s.c.world.last_upgrade().unwrap().reason, "node hv4: its maintenance was ended");
+    assert_eq!(s.hosts[&name("hv4")].boot, 1);
+    s.c.ok(ResumeUpgrade { back: false });
+    s.run();
+    assert_eq!((s.task().state, s.hosts[&name("hv4")].boot), (TaskState::Succeeded, 2));
+}
+
+#[test]
 fn cancelled_it_finishes_the_node_and_begins_no_other() {
     let mut s = Site::new();
     s.begin(plain()).expect("begins");
