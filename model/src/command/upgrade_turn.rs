@@ -142,10 +142,12 @@ impl<'t, 'd> Turn<'t, 'd> {
             Emptying::Waits(message) => Ok(Move::Stay(message)),
             Emptying::Begun => self.to(UpgradeStep::Emptying, "is emptied for its reboot"),
             Emptying::Done => self.to(UpgradeStep::Yielding, "is empty"),
-            Emptying::Interrupted => {
-                Err(Obstacle::new("its maintenance was ended", format!("pvc node history {}", self.name)))
-            }
+            Emptying::Interrupted => Err(self.interrupted()),
         }
+    }
+
+    fn interrupted(&self) -> Obstacle {
+        Obstacle::new("its maintenance was ended", format!("pvc node history {}", self.name))
     }
 
     /// Ends the turn before anything was installed.
@@ -169,6 +171,10 @@ impl<'t, 'd> Turn<'t, 'd> {
         let installs = !self.own.installed && (!self.own.to.is_empty() || updates);
         if !installs && !reboots(self.upgrade, &self.own) {
             return self.to(UpgradeStep::Settling, "has its packages");
+        }
+        // After a `node ready` during the installation, its VMs are back.
+        if !installs && !self.node.spec.maintenance {
+            return Err(self.interrupted());
         }
         if !installs && let Some(obstacle) = self.reboot_obstacle() {
             if self.since > TURN_TIMEOUT_MS {

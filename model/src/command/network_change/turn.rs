@@ -92,11 +92,14 @@ impl Turn<'_, '_> {
         }
     }
 
+    /// Somebody has changed the daemon's address by hand. Only the cluster's record must follow.
+    fn is_record(&self) -> bool {
+        self.own.layout.is_none() && self.node.listens_elsewhere()
+    }
+
     fn empty(&mut self) -> Move {
         let name = &self.own.node;
-        // Somebody has changed the daemon's address by hand. Only the cluster's record must follow.
-        let is_record = self.own.layout.is_none() && self.node.listens_elsewhere();
-        if is_record && !self.own.emptied && rolling::moving(&self.draft.world, &self.node).is_none() {
+        if self.is_record() && !self.own.emptied && rolling::moving(&self.draft.world, &self.node).is_none() {
             return Move::To(ChangeStep::Yielding);
         }
         match rolling::empty(self.draft, &self.node, &mut self.own.emptied) {
@@ -116,6 +119,9 @@ impl Turn<'_, '_> {
 
     fn yield_roles(&mut self, work: &ChangeWork) -> Move {
         let name = &self.own.node;
+        if !self.node.spec.maintenance && !self.is_record() {
+            return Move::Fail("its maintenance was ended".to_owned());
+        }
         match rolling::yield_roles(&self.draft.world, self.sight, name, self.since) {
             Yielding::Blocked(obstacle) => return self.wait(&obstacle.why),
             Yielding::HandsOver(role) => return Move::Stay(format!("it hands over {role}")),
