@@ -105,7 +105,7 @@ pub enum NodeCommand {
         node: String,
         #[arg(value_enum)]
         to: PowerWord,
-        /// Cut the power even if VMs are placed on the node
+        /// Cut the power even if VMs are placed on the node, or the quorum or Ceph needs it
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -213,9 +213,8 @@ fn refuse_power_off(world: &World, name: &Name, force: bool) -> Result<(), Rejec
     }
     let subject = format!("node/{name}");
     if blocker(world, node) == Some(Blocker::Quorum) {
-        return Err(Rejection::precondition("quorum-kept", subject, Blocker::Quorum.to_string()).help(
-            format!("`pvc cluster shutdown` powers off all hosts; or: pvc node power {name} off --force"),
-        ));
+        return Err(Rejection::precondition("quorum-kept", subject, Blocker::Quorum.to_string())
+            .help("`pvc cluster shutdown` powers off all hosts; or use --force"));
     }
     let blocked = || {
         let vm = ceph::vm_blocked_without(world, name)?;

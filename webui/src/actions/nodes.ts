@@ -61,7 +61,7 @@ export function nodeActions(node: Node) {
     ...needsBmc,
     typed: name,
     confirm: `The power of ${name} is cut without a shutdown.`,
-    fields: [check('force', 'Even if VMs are placed on it', '--force')],
+    fields: [check('force', 'Even if VMs, the quorum or Ceph need it', '--force')],
   };
   return {
     flush: action('Start maintenance', 'FlushNode', { name }, pvc`node flush ${name}`, {
