@@ -246,6 +246,18 @@ async fn a_daemon_that_does_not_run_is_replaced_by_the_earlier_one() {
 }
 
 #[tokio::test]
+async fn an_order_waits_until_the_installed_versions_are_known() {
+    let host = Host::new();
+    let query = std::fs::read_to_string(host.folder.path().join("tools/dpkg-query")).expect("read");
+    host.write("tools/dpkg-query", "#!/bin/sh\nexit 2\n");
+    assert!(host.order(1, install("2")).await.unwrap_err().contains("installed versions"));
+    assert_eq!(host.said(), "");
+    host.write("tools/dpkg-query", &query);
+    host.order(1, install("2")).await.expect("accepted");
+    assert_eq!(host.state().await, (1, OrderState::Running));
+}
+
+#[tokio::test]
 async fn nothing_is_installed_without_a_way_back() {
     let host = Host::new();
     host.order(1, install("2")).await.expect("accepted");
