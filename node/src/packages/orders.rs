@@ -50,6 +50,8 @@ pub enum OrderError {
     Old { number: u64, last: u64 },
     #[error("order {0} is still being carried out")]
     Busy(u64),
+    #[error("the installed versions, which a rollback needs, are not known: {0}")]
+    Versions(apt::AptError),
     #[error("{0:#}")]
     File(#[from] FileError),
     #[error("{path} can't be read: {why}")]
@@ -152,7 +154,7 @@ pub async fn accept(places: &Places, order: &PackageOrder) -> Result<(), OrderEr
         PackageWork::Install { versions, all } => {
             next.install.clone_from(versions);
             next.all = *all;
-            next.earlier = apt::installed(places).await.unwrap_or_default();
+            next.earlier = apt::installed(places).await.map_err(OrderError::Versions)?;
         }
     }
     let create = std::fs::create_dir_all(&places.state);
