@@ -152,13 +152,18 @@ pub async fn floating(
             Some(address) => {
                 let address = SocketAddr::new(address, own.port());
                 let started = start(address, tls.clone(), router.clone(), threads.clone(), until.clone());
+                let attempt = async {
+                    let started = started.await;
+                    if let Err(error) = &started {
+                        tracing::error!(%error, "could not serve on the floating address");
+                        tokio::time::sleep(BIND_PATIENCE).await;
+                    }
+                    started
+                };
                 tokio::select! {
-                    started = started => match started {
+                    started = attempt => match started {
                         Ok(serving) => Some(serving),
-                        Err(error) => {
-                            tracing::error!(%error, "could not serve on the floating address");
-                            None
-                        }
+                        Err(_) => continue,
                     },
                     // The address may have been removed while the port was waited for.
                     changed = shown.changed() => match changed {
