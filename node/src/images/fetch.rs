@@ -275,6 +275,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_proxy_is_resolved_for_the_port_that_curl_takes() {
+        for (proxy, place) in
+            [("http://localhost", "localhost:1080:"), ("http://localhost:80", "localhost:80:")]
+        {
+            let options = route("http://192.0.2.1/a", Some(proxy), &[]).await.expect("allowed");
+            assert!(options.iter().any(|option| option.starts_with(place)), "{options:?}");
+        }
+    }
+
+    #[tokio::test]
     async fn which_failures_of_curl_are_tried_again() {
         for (code, expected) in [(92, [true, true]), (7, [false, true]), (22, [false, false])] {
             let ended =
