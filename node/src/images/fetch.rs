@@ -2,7 +2,7 @@
 //!
 //! Users of the cluster choose the addresses, and the node asks for them from inside the site. So it never asks itself,
 //! the cluster's hosts, or link-local addresses, behind which clouds offer their secrets. This holds for each address to
-//! which a server sends it on. The address that was checked is the one that curl connects to, unless a proxy
+//! which a server sends it on. curl connects only to the addresses that were checked, unless a proxy
 //! looks the name up again.
 
 use std::net::{IpAddr, Ipv6Addr};
@@ -16,6 +16,8 @@ use super::{Job, bad, sandbox};
 use crate::storage::StorageError;
 
 const FORWARDS_MAX: usize = 10;
+/// What curl takes for an http proxy without a port.
+const PROXY_PORT: u16 = 1080;
 /// How often in a row a connection may break without any progress.
 const TRIES: u32 = 5;
 /// It doubles with each try, so a server has about a minute to come back.
@@ -111,7 +113,7 @@ async fn route(url: &str, proxy: Option<&str>, own: &[IpAddr]) -> Result<Vec<Str
         None => (server, addresses?),
         // Behind a proxy, hosts often can't look up outside names.
         Some(proxy) => {
-            let proxy = Place::of(proxy)
+            let proxy = Place::with_http_port(proxy, PROXY_PORT)
                 .map_err(|_| bad("image_proxy in pvcd.toml must be like http://proxy:3128"))?;
             let addresses = proxy.addresses().await?;
             (proxy, addresses)
@@ -119,9 +121,13 @@ async fn route(url: &str, proxy: Option<&str>, own: &[IpAddr]) -> Result<Vec<Str
     };
     let mut options = vec!["--proxy".to_owned(), proxy.unwrap_or_default().to_owned()];
     if first_hop.ip().is_none() {
-        let address = addresses.first().ok_or_else(|| bad(format!("{} has no address", first_hop.host)))?;
-        let address = if address.is_ipv6() { format!("[{address}]") } else { address.to_string() };
-        options.extend(["--resolve".to_owned(), format!("{}:{}:{address}", first_hop.host, first_hop.port)]);
+        if addresses.is_empty() {
+            return Err(bad(format!("{} has no address", first_hop.host)));
+        }
+        let written =
+            |address: &IpAddr| if address.is_ipv6() { format!("[{address}]") } else { address.to_string() };
+        let all = addresses.iter().map(written).collect::<Vec<_>>().join(",");
+        options.extend(["--resolve".to_owned(), format!("{}:{}:{all}", first_hop.host, first_hop.port)]);
     }
     Ok(options)
 }
@@ -160,10 +166,14 @@ struct Place {
 
 impl Place {
     fn of(url: &str) -> Result<Self, StorageError> {
+        Place::with_http_port(url, 80)
+    }
+
+    fn with_http_port(url: &str, http_port: u16) -> Result<Self, StorageError> {
         let wrong = || bad("its address must begin with http:// or https:// and name a server");
         let uri: Uri = url.parse().map_err(|_| wrong())?;
         let usual = match uri.scheme_str() {
-            Some("http") => 80,
+            Some("http") => http_port,
             Some("https") => 443,
             _ => return Err(wrong()),
         };
