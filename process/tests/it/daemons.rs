@@ -4,6 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
+use pvc_process::supervised::{Seen, SupervisedProcess};
 use pvc_process::{Cmd, CmdError, DaemonId, DaemonLogs, Exit};
 use tokio::time::Instant;
 
@@ -100,4 +101,15 @@ async fn what_cannot_start_is_told() {
     let nowhere = DaemonLogs::joined(dir.path().join("no/such/log"));
     let error = Cmd::new("true").spawn_daemon(&nowhere).unwrap_err();
     assert!(error.to_string().contains("no/such/log"), "{error}");
+}
+
+#[tokio::test]
+async fn a_process_is_supervised_although_its_pid_file_cannot_be_written() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("sleeper.process")).unwrap();
+    let marker = dir.path().display().to_string();
+    let mut process = SupervisedProcess::new("sleeper", dir.path(), marker.clone());
+    process.start("sh", &["-c".to_owned(), "exec sleep 60".to_owned(), marker], &[], "a").unwrap();
+    assert_eq!(process.look(), Ok(Seen::Running { digest: "a".to_owned(), adopted: false }));
+    assert_eq!(process.stop().await, Ok(true));
 }
