@@ -148,8 +148,10 @@ impl SupervisedProcess {
         let blocked = |error: &dyn std::fmt::Display| Supervision(format!("{}: {error}", self.name));
         let daemon = cmd.spawn_daemon(&DaemonLogs::joined(self.log())).map_err(|error| blocked(&error))?;
         let id = daemon.id();
-        // If it is written only in part, the process is found by its marker.
-        fs::write(self.id_file(), format!("{id} {digest}\n")).map_err(|error| blocked(&error))?;
+        // Without the whole file, the next daemon finds the process by its marker.
+        if let Err(error) = fs::write(self.id_file(), format!("{id} {digest}\n")) {
+            tracing::warn!(process = %self.name, %error, "could not write the PID file");
+        }
         self.running = Some(Running {
             id,
             child: Some(daemon),
