@@ -77,8 +77,20 @@ impl Held {
     fn renew(&self) -> Result<()> {
         let (store, begun, mut file) = (&self.repository.store, uptime(), self.file.lock());
         let Some(old) = *file else { return Ok(()) };
-        *file = Some(self.repository.save(LOCKS, &LockFile::now(self.exclusive))?);
-        let was_there = store.read(&path(LOCKS, old)).is_ok_and(|found| found.is_some());
+        let new = self.repository.save(LOCKS, &LockFile::now(self.exclusive))?;
+        let was_there = match store.read(&path(LOCKS, old)) {
+            Ok(found) => found.is_some(),
+            // The old file remains the lock, with its old term, and the next renewal looks for it again.
+            Err(error) => {
+                drop(store.remove(&path(LOCKS, new)));
+                return Err(match error {
+                    // No backup is damaged by that.
+                    Error::Unreadable { path, cause } => Error::Storage { action: "read", path, cause },
+                    error => error,
+                });
+            }
+        };
+        *file = Some(new);
         let mut until = store.locked_until.lock();
         let is_unbroken = was_there && until.is_some_and(|until| uptime() < until);
         *until = Some(if is_unbroken { begun + VALID_FOR } else { Duration::ZERO });
