@@ -286,7 +286,12 @@ impl Session {
         names.sort_unstable();
         directory.truncated = names.len() > ENTRIES_MAX;
         for name in names.into_iter().take(ENTRIES_MAX) {
-            directory.files.extend(self.describe(&[path.as_bytes(), name].join(&b'/')).await?);
+            let described = self.describe(&[path.as_bytes(), name].join(&b'/')).await?;
+            // An entry whose inode can't be read has only its name. Reading it reports the damage.
+            directory.files.push(described.unwrap_or_else(|| BackupFile {
+                name: String::from_utf8_lossy(name).into_owned(),
+                ..BackupFile::default()
+            }));
             if directory.files.len() == ENTRIES_AT_ONCE {
                 send(Output::Directory(std::mem::take(&mut directory))).await?;
             }
