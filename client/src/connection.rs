@@ -136,9 +136,13 @@ impl Connection {
 
 fn pinned(ca_pem: &str) -> Result<Trust, ConnectionError> {
     let bad = |error: &dyn std::fmt::Display| ConnectionError::Ca(error.to_string());
-    let certificate = CertificateDer::from_pem_slice(ca_pem.as_bytes()).map_err(|e| bad(&e))?;
-    let pin = CaPin::of_certificate(&certificate).map_err(|e| bad(&e))?;
-    Ok(Trust::Pinned(Arc::new(PinnedCa::new(pin).map_err(|e| bad(&e))?)))
+    let pin = |certificate: CertificateDer<'_>| -> Result<Arc<PinnedCa>, ConnectionError> {
+        let pin = CaPin::of_certificate(&certificate).map_err(|e| bad(&e))?;
+        Ok(Arc::new(PinnedCa::new(pin).map_err(|e| bad(&e))?))
+    };
+    let first = pin(CertificateDer::from_pem_slice(ca_pem.as_bytes()).map_err(|e| bad(&e))?)?;
+    let others = CertificateDer::pem_slice_iter(ca_pem.as_bytes()).skip(1).map_while(Result::ok);
+    Ok(Trust::Bundle { first, others: others.filter_map(|other| pin(other).ok()).collect() })
 }
 
 /// Shows no secrets.

@@ -57,6 +57,8 @@ pub enum Trust {
     Mutual(Arc<TlsStore>, ExpectedPeer),
     /// Accepts any node with a certificate from the CA whose key is pinned. The client shows no certificate.
     Pinned(Arc<PinnedCa>),
+    /// The same for each CA of a bundle, which has two while the CA is replaced.
+    Bundle { first: Arc<PinnedCa>, others: Vec<Arc<PinnedCa>> },
 }
 
 impl Trust {
@@ -64,6 +66,16 @@ impl Trust {
         match self {
             Trust::Mutual(store, expected) => store.connect(address, expected, alpn, CONNECT_TIMEOUT).await,
             Trust::Pinned(ca) => ca.connect(address, CONNECT_TIMEOUT).await,
+            Trust::Bundle { first, others } => {
+                let mut ca = first;
+                for next in others {
+                    match ca.connect(address, CONNECT_TIMEOUT).await {
+                        Err(ConnectError::NotTrusted { .. }) => ca = next,
+                        connected => return connected,
+                    }
+                }
+                ca.connect(address, CONNECT_TIMEOUT).await
+            }
         }
     }
 }
