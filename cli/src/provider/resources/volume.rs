@@ -270,4 +270,16 @@ mod tests {
             assert_eq!(change.replacing.len(), usize::from(is_replaced));
         }
     }
+
+    /// For `-replace`, OpenTofu plans a creation, with the private data of the old image.
+    #[tokio::test]
+    async fn a_forced_replacement_needs_its_source() {
+        let directory = tempfile::tempdir().unwrap();
+        let planned = json!({"name": "os", "source": directory.path().join("gone.raw")});
+        for (before, is_refused) in [(json!({"name": "os"}), true), (Value::Null, false)] {
+            let mut change = Change { before, ..Change::new(Value::Null, planned.clone()) };
+            let images = Volumes { are_images: true };
+            assert_eq!(images.plan(None, &mut change).await.is_err(), is_refused);
+        }
+    }
 }
