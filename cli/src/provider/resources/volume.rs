@@ -82,6 +82,16 @@ pub(super) async fn grow_and_move(api: &Api, name: &str, planned: &Value) -> Res
     Ok(())
 }
 
+/// For a replacement, because the old image is deleted first.
+fn require_source(planned: &Value) -> Result<(), Failure> {
+    let source = text(&planned["source"]);
+    if source.is_empty() || image::is_url(source) || Path::new(source).exists() {
+        return Ok(());
+    }
+    let subject = format!("volume/{}", text(&planned["name"]));
+    Err(Failure::usage(subject, format!("its new source {source} does not exist")))
+}
+
 fn create_time(volume: &Volume) -> Value {
     json!(volume.meta.as_ref().and_then(|meta| meta.create_time))
 }
@@ -176,6 +186,10 @@ impl Resource for Volumes {
             // It has moved there with its VM.
             change.replacing.retain(|path| *path != AttributePath::of("node"));
         }
+        if change.prior.is_null() && !change.before.is_null() {
+            // It replaces an object, also if only `-replace` asks for that.
+            require_source(&change.planned)?;
+        }
         let name = text(&change.prior["name"]);
         if change.replacing.is_empty() {
             return refuse_shrinking(name, &change.present, &change.planned);
@@ -188,15 +202,7 @@ impl Resource for Volumes {
                 .help(format!("take {origin} out, or make it a new resource"))
                 .rule("origin-fixed"));
         }
-        // The old image is deleted first.
-        let source = text(&change.planned["source"]);
-        if !source.is_empty() && !image::is_url(source) && !Path::new(source).exists() {
-            return Err(Failure::usage(
-                format!("volume/{name}"),
-                format!("its new source {source} does not exist"),
-            ));
-        }
-        Ok(())
+        require_source(&change.planned)
     }
 
     async fn create(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {
