@@ -47,6 +47,7 @@ pub async fn run(cx: &mut Context<'_>, asked: Deploy) -> Result<(), Failure> {
     if found.rule.as_ref().is_some_and(|rule| rule.spec != Some(found::rule_spec())) {
         return found::foreign(format!("rule/{NAME}"));
     }
+    found.refuse_protected()?;
     let plan = Plan::of(&asked, &found)?;
     let image = asked.image_file.as_deref().map(Source::open).transpose()?;
     let addresses = network::provide(cx, &found, asked.subnet).await?;

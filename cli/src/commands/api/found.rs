@@ -67,6 +67,14 @@ impl Found {
         self.vms.iter().find(|vm| name(vm.meta.as_ref()) == wanted)
     }
 
+    /// The cluster would refuse the deletion too, but only after the VM's shutdown.
+    pub fn refuse_protected(&self) -> Result<(), Failure> {
+        let protected = self.vms.iter().find(|vm| vm.spec.as_ref().is_some_and(|spec| spec.protected));
+        let Some(vm) = protected.map(|vm| name(vm.meta.as_ref())) else { return Ok(()) };
+        let refused = Failure::new(Exit::Refused, format!("vm/{vm}"), "it is protected");
+        Err(refused.rule("not-protected").help(format!("pvc vm modify {vm} --field protected=false")))
+    }
+
     /// The VM with the settings of the last complete run.
     pub fn oldest(&self) -> Option<&Vm> {
         self.vms.iter().min_by_key(|vm| vm.meta.as_ref().and_then(|meta| Some(meta.create_time?.seconds)))

@@ -142,6 +142,7 @@ async fn status(cx: &mut Context<'_>) -> Result<(), Failure> {
 
 async fn remove(cx: &mut Context<'_>) -> Result<(), Failure> {
     let found = deployed(cx).await?;
+    found.refuse_protected()?;
     let url = found.url().unwrap_or_default();
     cx.confirm(
         "cluster",
