@@ -4,9 +4,11 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { gzipSync } from 'node:zlib';
+import { stream } from '../../src/api/call';
+import { downloadFile } from '../../src/files/backup';
 import { appended, EMPTY, hex, padded } from '../../src/files/checksum';
 import { tarMembers } from '../../src/files/tar';
-import { upload } from '../../src/files/volume';
+import { download, upload } from '../../src/files/volume';
 import { seeded } from './random';
 
 test('archives of tar, with long names', async () => {
@@ -61,4 +63,23 @@ test('an upload that loses sight of its task deletes a failed volume, but no rea
   for (phase of ['VOLUME_PHASE_READY', 'VOLUME_PHASE_FAILED'])
     await assert.rejects(upload({ name: 'a' }, new Blob(['data']), { values: {}, changed: [], progress() {} }), /404/);
   assert.deepEqual(deleted, ['VOLUME_PHASE_FAILED']);
+});
+
+test('a download that ends early is not saved', async (context) => {
+  let [body, saved] = ['', 0];
+  context.mock.method(globalThis, 'fetch', async () => new Response(body));
+  const sink = { async write() {}, async abort() {}, close: async () => void saved++ };
+  const quiet = { values: {}, changed: [], progress() {} };
+  const volume = () => download('a', stream('DownloadVolume', { name: 'a' }), sink, quiet);
+  const file = () => downloadFile(stream('DownloadBackupFile', {}), sink, quiet);
+
+  body = '{"sizeBytes":"8"}\n';
+  await assert.rejects(volume(), /incomplete/);
+  body += `{"offset":"8","crc32":"${hex(padded(EMPTY, 8))}"}\n`;
+  await volume();
+  body = '{"file":{"kind":"BACKUP_FILE_KIND_FILE","sizeBytes":"8"}}\n{"data":"AAAA"}\n';
+  await assert.rejects(file(), /incomplete/);
+  body = '{"file":{"kind":"BACKUP_FILE_KIND_DIRECTORY"}}\n{"data":"AA';
+  await assert.rejects(file(), /incomplete/);
+  assert.equal(saved, 1);
 });
