@@ -91,7 +91,8 @@ export async function* stream<M extends Method>(
   request: RequestOf<M>,
   signal?: AbortSignal,
 ): AsyncGenerator<AnswerOf<M>> {
-  for await (const lines of records(texts(await send(method, request, 'application/x-ndjson', signal)), '\n')) {
+  const response = await send(method, request, 'application/x-ndjson', signal);
+  for await (const lines of records(texts(response), '\n', true)) {
     for (const line of lines.filter((one) => one.trim())) {
       const message = JSON.parse(line);
       if (message.error) throw streamError(message.error);

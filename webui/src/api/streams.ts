@@ -12,14 +12,19 @@ export async function* texts(response: Response): AsyncGenerator<string> {
   }
 }
 
-/** For each piece that arrives, yields the records that it completes. */
-export async function* records(pieces: AsyncIterable<string>, separator: string): AsyncGenerator<string[]> {
+/** For each piece that arrives, yields the records that it completes. `whole`: an end within a record is an error. */
+export async function* records(
+  pieces: AsyncIterable<string>,
+  separator: string,
+  whole = false,
+): AsyncGenerator<string[]> {
   let rest = '';
   for await (const piece of pieces) {
     const complete = (rest + piece).split(separator);
     rest = complete.pop() ?? '';
     yield complete;
   }
+  if (whole && rest.trim()) throw new Error('The answer is incomplete');
 }
 
 export function fromBase64(text = '') {

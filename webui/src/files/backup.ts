@@ -33,6 +33,7 @@ export async function downloadFile(pieces: AsyncIterable<BackupFilePiece>, sink:
       size += data.length;
       progress(bytes(size) + (total ? ` of ${bytes(total)}` : ''), { done: size, total });
     }
+    if (size < total) throw new Error('The download is incomplete. Nothing was saved.');
     return size;
   });
 }

@@ -119,8 +119,10 @@ export async function download(
       progress(`${name}: ${bytes(offset)} of ${bytes(size)}`, { done: offset, total: size });
     }
     sum = padded(sum, size);
-    // Hosts of version 0.1 send none.
-    if (crc32 && crc32 !== hex(sum)) throw new Error(`The download of ${name} is damaged. Nothing was saved.`);
+    // Only the checksum tells a stream that has ended early from one whose rest is zeros.
+    if (!crc32)
+      throw new Error(`The download of ${name} is incomplete, or its host has version 0.1. Nothing was saved.`);
+    if (crc32 !== hex(sum)) throw new Error(`The download of ${name} is damaged. Nothing was saved.`);
     return size;
   });
   return sum;
