@@ -23,6 +23,14 @@ test('only changed settings are sent', () => {
   assert.equal(buildCommand(action, values), "pvc cluster set --name 'our lab' --floating-address none");
 });
 
+test('a setting that has no empty value is required', () => {
+  const { fields = [] } = editCluster({ admission: 'ADMISSION_WARN', migrationsPerNode: 2, hangTimeoutSeconds: 60 });
+  assert.deepEqual(
+    fields.filter((field) => field.required).map((field) => field.path),
+    ['admission', 'migrationsPerNode'],
+  );
+});
+
 test('an error names its field', () => {
   assert.throws(() => buildRequest(createVolume.blank, { 'spec.sizeBytes': 'big' }), /Size: expected a size/);
 });
