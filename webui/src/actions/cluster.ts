@@ -3,7 +3,7 @@
 import { call } from '../api/call';
 import type { ClusterSpec } from '../api/schema';
 import { downloadBackup, restoreBackup } from '../files/backup';
-import { count } from '../text/format';
+import { count, word } from '../text/format';
 import { pvc } from '../text/shell';
 import { action } from './action';
 import { editing } from './conflict';
@@ -15,14 +15,20 @@ export const editCluster = (settings: ClusterSpec = {}) =>
   editing(settings, presentSettings, (current) =>
     action('Edit settings', 'UpdateCluster', {}, pvc`cluster set`, {
       current,
+      // The API can't unset a setting that has no empty value, so it is required once it is set.
       fields: [
         text('name', 'Name', '--name', { cleared: '' }),
         text('webAddress', 'Web address', '--web-address', { cleared: '' }),
         enumeration('ADMISSION', 'off warn refuse')('admission', 'Admission control', '--admission', {
           hint: 'For starts that leave no capacity for the failure of a node.',
+          required: Boolean(word(current.admission, 'ADMISSION')),
         }),
-        enumeration('BALANCE', 'manual automatic')('balance', 'Balancing', '--balance'),
-        integer('migrationsPerNode', 'Migrations per node', '--migrations-per-node'),
+        enumeration('BALANCE', 'manual automatic')('balance', 'Balancing', '--balance', {
+          required: Boolean(word(current.balance, 'BALANCE')),
+        }),
+        integer('migrationsPerNode', 'Migrations per node', '--migrations-per-node', {
+          required: Boolean(current.migrationsPerNode),
+        }),
         integer('migrationBandwidthMib', 'Bandwidth per migration', '--migration-bandwidth', {
           hint: 'In MiB per second.',
           empty: 0,
@@ -31,6 +37,7 @@ export const editCluster = (settings: ClusterSpec = {}) =>
         text('storageNetwork', 'Storage network', '--storage-network', { hint: 'Ceph moves there host by host.' }),
         time('fenceDelaySeconds', 'Fence delay', '--fence-delay', {
           hint: 'How long a host must be unreachable before it is powered off or blocked.',
+          required: Boolean(current.fenceDelaySeconds),
         }),
         time('hangTimeoutSeconds', 'Hang timeout', '--hang-timeout', {
           hint: 'How long a VM may be blocked before it is restarted where it can run. Empty: never.',
