@@ -352,6 +352,23 @@ fn object_locks_are_extended_although_a_verification_is_always_due() {
 }
 
 #[test]
+fn object_locks_are_extended_during_other_long_tasks() {
+    for work in [Work::Copy { from: name("offsite"), plan: None }, VERIFY, Work::Prune, Work::SaveCluster] {
+        let mut c = with_offsite();
+        let spec =
+            RepositorySpec { location: "https://s3.example.org/bucket".into(), ..RepositorySpec::default() };
+        let secrets = Sealed::default();
+        c.ok(BackupCommand::UpdateRepository { name: name("vault"), spec, secrets, expected_revision: 0 }
+            .into());
+        c.ok(start(work.clone()));
+        c.now += 8 * DAY;
+        assert_eq!(next_maintenance(&c), Some(Work::ExtendLocks), "{work:?}");
+        c.ok(start(Work::ExtendLocks));
+        assert_eq!(next_maintenance(&c), Some(Work::SaveCluster), "{work:?}");
+    }
+}
+
+#[test]
 fn each_run_of_a_plan_has_three_attempts() {
     let mut c = with_plan();
     let is_due = |c: &Cluster, slot: u64| {
