@@ -167,14 +167,15 @@ pub fn due_maintenance(world: &World, repository: &Repository, now: Timestamp) -
         || is_retried(Maintenance::ExtendLocks);
     let is_locking = tasks().any(|job| job.work == Work::ExtendLocks);
     let is_idle = tasks().next().is_none();
-    if is_save_due || is_retried(Maintenance::SaveCluster) {
+    if !repository.spec.location.starts_with('/') && is_lock_due && !is_locking {
+        // Locks must not run out while another task takes weeks. This one takes no lock of the repository, and skips pruned files.
+        Some(Work::ExtendLocks)
+    } else if is_save_due || is_retried(Maintenance::SaveCluster) {
         Some(Work::SaveCluster)
     } else if is_maintained {
         None
-    } else if !repository.spec.location.starts_with('/') && is_lock_due && !is_locking {
-        // This and the prune come first, because a verification that takes over a day is always due.
-        Some(Work::ExtendLocks)
     } else if status.verified > status.pruned && is_older(status.pruned, 3 * DAY) && status.may_prune() {
+        // A verification that takes over a day is always due.
         Some(Work::Prune)
     } else if is_older(status.verified, verify_after) || is_retried(Maintenance::Verify) {
         Some(Work::Verify { daily: true, repair: true })
