@@ -6,15 +6,17 @@ use futures::StreamExt;
 use pvc_coordinator::core::ceph::KEYS_OWNER;
 use pvc_coordinator::services::{ClusterInfo, Rules};
 use pvc_identity::Secret;
+use pvc_model::backup::{PlanSpec, RepositorySpec, Work};
 use pvc_model::bmc::{Bmc, Sealed};
 use pvc_model::ceph::Ceph;
 use pvc_model::command::CountedGuest;
-use pvc_model::command::{ClusterPatch, NetworkCommand};
+use pvc_model::command::{BackupCommand, BackupOutcome, ClusterPatch, NetworkCommand};
 use pvc_model::network::fabric::Peer;
 use pvc_model::node::NodeFacts;
 use pvc_model::phase::{VmPhase, vm_phase};
 use pvc_model::vm::{CloudInit, VmSpec};
 use pvc_model::{Command, Uid};
+use pvc_proto::convert::{FieldPath, plan_spec};
 use pvc_proto::v1;
 use pvc_proto::v1::cluster_service_server::ClusterService;
 use pvc_proto::v1::rule_service_server::RuleService;
@@ -280,6 +282,63 @@ async fn settings_come_back_and_secrets_follow_with_the_old_ca() {
     assert!(!node.schedulable && world.is_ceph_pool(&name("vms")));
     assert_eq!(open("node/hv1", &node.bmc.as_ref().expect("a BMC").password).expose(), "secret");
     assert_eq!(open(KEYS_OWNER, &world.ceph().expect("Ceph").keys).expose(), keys);
+}
+
+async fn add_repository(api: &TestApi, repository: &str, id: &str) {
+    let (_, leader) = api.cluster.leader().await;
+    let create = BackupCommand::CreateRepository {
+        name: name(repository),
+        spec: RepositorySpec { location: format!("/mnt/{id}"), ..RepositorySpec::default() },
+        secrets: Sealed::default(),
+        key_saved: true,
+        then: Work::Open,
+    };
+    let world = leader.submit(create.into(), "admin/test", None).await.expect("created").world;
+    let task = world.backup_tasks().next().expect("it is opened").0.meta.name.clone();
+    for command in [
+        BackupCommand::Opened { task: task.clone(), id: id.to_owned(), secrets: Sealed::default() },
+        BackupCommand::End { task, outcome: BackupOutcome::Done(String::new()) },
+    ] {
+        leader.submit(command.into(), "admin/test", None).await.expect("accepted");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_plan_continues_its_series_with_the_retention_of_each_repository() {
+    let old = at_newest_level().await;
+    add_repository(&old, "vault", "ab").await;
+    add_repository(&old, "offsite", "cd").await;
+    let wire = v1::BackupPlanSpec {
+        repository: "vault".into(),
+        keep: "7d".into(),
+        copy_to: Some("offsite".into()),
+        copy_keep: "24m".into(),
+        ..Default::default()
+    };
+    let spec = plan_spec(&FieldPath::new("plan"), &wire).expect("a plan");
+    let create = BackupCommand::CreatePlan { name: name("nightly"), spec: spec.clone() };
+    old.leading().await.core.submit(create.into(), "admin/test", None).await.expect("created");
+    let file = backup(&old.info().await).await;
+
+    let new = at_newest_level().await;
+    let info = new.info().await;
+    let warnings = restore(&info, &file, 1 << 20).await.expect("restored").warnings.join("\n");
+    assert!(warnings.contains("only when the old cluster is off"), "{warnings}");
+    let world = info.shared.core.world();
+    let plan = &world.backup_plans[&name("nightly")];
+    assert!(plan.restored && plan.spec.paused);
+    let kept = ["ab", "cd"].map(|id| plan.former_copies[id].to_string());
+    assert_eq!(kept, ["7d", "24m"]);
+
+    // Only the copies have survived, and their repository gets the name of the lost one.
+    add_repository(&new, "vault", "cd").await;
+    let resume = |keep: &str| {
+        let spec = PlanSpec { copy: None, keep: keep.parse().expect("a retention"), ..spec.clone() };
+        let command = BackupCommand::UpdatePlan { name: name("nightly"), spec, expected_revision: 0 };
+        info.shared.core.check(&info.shared.core.world(), &command.into(), "admin/test")
+    };
+    assert!(resume("7d").is_err(), "the monthly copies would expire");
+    assert!(resume("24m").is_ok());
 }
 
 #[tokio::test(start_paused = true)]
