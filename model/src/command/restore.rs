@@ -116,6 +116,7 @@ pub(super) fn restore_objects(
             // Its repository is not restored.
             Object::BackupPlan(plan) => Object::BackupPlan(BackupPlan {
                 spec: PlanSpec { paused: true, ..plan.spec.clone() },
+                restored: true,
                 ..plan.clone()
             }),
             other => other.clone(),

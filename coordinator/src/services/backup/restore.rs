@@ -1,8 +1,11 @@
 //! Turns a backup into commands that each fit into a log entry, and encrypts its secrets for this cluster.
 
+use std::collections::BTreeMap;
+
 use pvc_identity::{Secret, Vault};
+use pvc_model::backup::BackupPlan;
 use pvc_model::bmc::Sealed;
-use pvc_model::{Cluster, Command, Node, Object, Rejection};
+use pvc_model::{Cluster, Command, Name, Node, Object, Rejection};
 use raft_store::Backup;
 use tonic::Status;
 
@@ -27,6 +30,7 @@ struct Content {
 impl Content {
     fn of(backup: &Backup) -> Result<Self, Status> {
         let (view, mut content, mut bytes) = (backup.view(), Content::default(), 0);
+        let mut repository_ids = BTreeMap::new();
         // Events are skipped, because they belong to the history of the cluster that was backed up.
         for (key, entry) in view.iter().filter(|(key, _)| !is_event(key)) {
             let object = decode(key, entry).map_err(|error| {
@@ -36,6 +40,9 @@ impl Content {
             match object {
                 Object::Cluster(cluster) => content.cluster = Some(cluster),
                 Object::Node(node) => content.nodes.push(node),
+                Object::Repository(saved) => {
+                    repository_ids.insert(saved.meta.name, saved.status.id);
+                }
                 _ if object.collection().is_restored() || matches!(object, Object::User(_)) => {
                     bytes += entry.value.len();
                     match content.steps.last_mut() {
@@ -49,7 +56,21 @@ impl Content {
                 _ => {}
             }
         }
+        for object in content.steps.iter_mut().flatten() {
+            if let Object::BackupPlan(plan) = object {
+                note_retentions(plan, &repository_ids);
+            }
+        }
         Ok(content)
+    }
+}
+
+/// The repositories are not restored, and may get other names.
+fn note_retentions(plan: &mut BackupPlan, repository_ids: &BTreeMap<Name, String>) {
+    for (name, id) in repository_ids {
+        if let Some(keep) = plan.spec.keep_in(name) {
+            plan.former_copies.entry(id.clone()).or_insert(keep);
+        }
     }
 }
 
@@ -108,7 +129,9 @@ pub(super) async fn run(
         }
         if steps.iter().flatten().any(|object| matches!(object, Object::BackupPlan(_))) {
             warnings.push(
-                "The backup plans are paused. Add their repositories again, each with its key".to_owned(),
+                "The backup plans are paused. Add their repositories again, each with its key. \
+                 Resume the plans only when the old cluster is off, because its backups then expire too"
+                    .to_owned(),
             );
         }
         for mut objects in steps {

@@ -50,9 +50,10 @@ pub(super) fn update(
     check_revision(&old.subject(), expected, old.meta.revision)?;
     let id = |name: &Name| world.repositories.get(name).map(|repository| repository.status.id.clone());
     let mut former_copies = old.former_copies.clone();
-    former_copies.extend(id(&old.spec.repository).map(|id| (id, old.spec.keep)));
-    if let Some(copy) = &old.spec.copy {
-        former_copies.extend(id(&copy.repository).zip(old.spec.copy_keep(&copy.repository)));
+    let present = old.spec.repositories().filter_map(|name| id(name).zip(old.spec.keep_in(name)));
+    for (id, keep) in present {
+        // After a restore, the name may belong to another one of its repositories.
+        former_copies.entry(id).or_insert(keep);
     }
     refuse_shorter_retention(old, spec, |name| former_copies.get(&id(name)?).copied())?;
     for used in spec.repositories().filter_map(id) {
