@@ -8,7 +8,7 @@ use crate::task::TaskState::{self, Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{ObservedPhase, VmSpec};
 use crate::volume::{CloneSource, VolumeSpec};
-use crate::{Name, Uid};
+use crate::{Name, Object, Uid};
 
 struct Move {
     c: Cluster,
@@ -100,6 +100,18 @@ fn a_guest_that_ends_gets_the_data_that_the_cluster_has_chosen() {
         it.report("hv1", Copying, "");
         it.ends(state, pool);
     }
+}
+
+#[test]
+fn a_restored_cluster_does_not_continue_a_move_and_keeps_both_copies() {
+    let old = Move::copying().c.world;
+    let vms = old.vms.values().map(|vm| Object::Vm((**vm).clone()));
+    let volumes = old.volumes.values().map(|volume| Object::Volume((**volume).clone()));
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.ok(BeginRestore { backup: "abc".into(), cluster_id: "old".into(), revision: 77, nodes: [].into() });
+    c.ok(RestoreObjects { backup: "abc".into(), objects: volumes.chain(vms).collect() });
+    c.ok(EndRestore { backup: "abc".into() });
+    assert_eq!((c.vm("a").disk_move, c.world.volumes.len()), (None, 3));
 }
 
 #[test]
