@@ -103,6 +103,7 @@ pub(super) fn restore_objects(
         draft.put(match object {
             Object::Vm(vm) => Object::Vm(Vm {
                 migration: None,
+                disk_move: None,
                 release: false,
                 task: None,
                 deleting: false,
