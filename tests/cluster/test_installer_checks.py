@@ -22,4 +22,5 @@ def test_a_disk_that_two_hosts_see_is_an_osd_of_one(start_cluster):
     disk = "/var/lib/pvc/volumes/shared/lun"
     pvc(f"storage osd add hv2 {disk}")
     for options in ("", "--overwrite"):
+        refused(f"storage osd add hv2 {disk} --encrypt {options}", "it is not encrypted")
         refused(f"storage osd add hv3 {disk} {options}", "node hv2 has this disk too")
