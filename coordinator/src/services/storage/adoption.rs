@@ -49,6 +49,13 @@ pub(super) async fn take_back(
             let why = format!("node {other} has this disk too, and uses it");
             return Err(refuse(refused("device-usable", &why)));
         }
+        let is_kept = disk.device == request.device && (disk.known || !request.overwrite);
+        if is_kept && request.encrypt && !disk.encrypted {
+            let help =
+                format!("remove it first: pvc storage osd out {0}, then pvc storage osd remove {0}", osd.id);
+            let why = "it is not encrypted, and an existing OSD stays so";
+            return Err(refuse(refused("device-empty", why).help(help)));
+        }
         // An interrupted request has left an OSD that never ran, and so has no data. It is made again if it is incomplete.
         if disk.device == request.device && !disk.known && osd.up_from == 0 {
             if !request.overwrite {
@@ -63,7 +70,7 @@ pub(super) async fn take_back(
             ceph.forget_osd(osd.id).await?;
             continue;
         }
-        if disk.device == request.device && (disk.known || !request.overwrite) {
+        if is_kept {
             let hosts = ceph.osds().await?;
             if osd.is_up() && hosts.iter().any(|known| known.id == osd.id && known.host != node.as_str()) {
                 return Err(refuse(refused("device-usable", "it runs on another host")));
