@@ -212,6 +212,17 @@ fn a_node_that_was_made_ready_does_not_try_its_layout() {
 }
 
 #[test]
+fn a_node_is_not_made_ready_while_it_tries_its_layout() {
+    let mut site = Site::new();
+    site.c.ok(apply(layout()));
+    let step = |site: &Site| site.c.world.network_change().unwrap().turn.as_ref().map(|turn| turn.step);
+    while step(&site) != Some(ChangeStep::Trying) {
+        site.second();
+    }
+    assert_eq!(site.c.rule(ReadyNode { node: name("hv2"), no_return: true }), "one-host-at-a-time");
+}
+
+#[test]
 fn no_layout_is_applied_during_a_shutdown() {
     let mut site = Site::new();
     site.c.ok(ShutDownCluster { grace_seconds: 60 });

@@ -520,6 +520,16 @@ fn a_node_that_was_made_ready_during_its_installation_does_not_reboot() {
 }
 
 #[test]
+fn a_node_is_not_made_ready_while_it_is_told_to_reboot() {
+    let mut s = Site::new();
+    s.begin(REBOOT).expect("begins");
+    while s.c.world.last_upgrade().unwrap().nodes[&name("hv4")].step != UpgradeStep::Rebooting {
+        s.tick();
+    }
+    assert_eq!(s.c.rule(ReadyNode { node: name("hv4"), no_return: true }), "one-host-at-a-time");
+}
+
+#[test]
 fn cancelled_it_finishes_the_node_and_begins_no_other() {
     let mut s = Site::new();
     s.begin(plain()).expect("begins");
