@@ -298,7 +298,10 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::LeaveNode { node, session, within_seconds } => {
             leave::leave(world, node, *session, *within_seconds, context)
         }
-        Command::ReadyNode { node, no_return } => ready::ready(world, node, *no_return, context),
+        Command::ReadyNode { node, no_return } => {
+            ready::refuse_during_turn(world, node)?;
+            ready::ready(world, node, *no_return, context)
+        }
         Command::BalanceCluster => balance::balance(world, context),
         Command::ShutDownCluster { grace_seconds } => shutdown::begin(world, *grace_seconds, context),
         Command::AdvanceBalance { task, plan } => Ok(balance::advance(world, task, plan, context)),

@@ -9,11 +9,13 @@ use crate::change::{Changes, Collection, Object};
 use crate::claim::{self, Mode, NodePart};
 use crate::context::Context;
 use crate::fence::{Fence, FencePhase, inherited_order};
+use crate::layout::ChangeStep;
 use crate::name::Name;
 use crate::node::Node;
 use crate::plan;
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
+use crate::upgrade::{UpgradePhase, UpgradeStep};
 use crate::vm::{Power, Vm};
 use crate::world::World;
 use crate::written::counted;
@@ -70,6 +72,26 @@ pub(super) fn ready(
     }
     let task = begin_return(&mut draft, name, of)?;
     Ok(draft.finish_replying(Collection::Tasks, &task))
+}
+
+/// Refuses to end the maintenance of a host whose reboot or change of networks can't be stopped any more.
+pub(super) fn refuse_during_turn(world: &World, name: &Name) -> Result<(), Rejection> {
+    let refuse = |detail: &str, task: &Name| {
+        Err(Rejection::precondition("one-host-at-a-time", format!("node/{name}"), detail)
+            .help(format!("pvc task wait {task}")))
+    };
+    if let Some(change) = world.network_change()
+        && let Some(turn) = change.turn.as_ref().filter(|turn| turn.node == *name)
+        && matches!(turn.step, ChangeStep::Trying | ChangeStep::Keeping | ChangeStep::Switching)
+    {
+        return refuse("its networks are being changed", &change.task);
+    }
+    if let Some(upgrade) = world.last_upgrade().filter(|upgrade| upgrade.phase == UpgradePhase::Running)
+        && upgrade.nodes.get(name).is_some_and(|turn| turn.step == UpgradeStep::Rebooting)
+    {
+        return refuse("an upgrade reboots its host", &upgrade.task);
+    }
+    Ok(())
 }
 
 /// Whether an order to its BMC or to Ceph may be under way.
