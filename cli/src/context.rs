@@ -75,7 +75,11 @@ impl<'a> Context<'a> {
         if self.global.quiet && self.global.output == Output::Table {
             return Ok(());
         }
-        self.reply(reply, |_| shown_lines(&sentence).into_owned() + "\n", || vec![name.to_owned()])
+        match self.reply(reply, |_| shown_lines(&sentence).into_owned() + "\n", || vec![name.to_owned()]) {
+            // It would end the command as a success, without its further steps.
+            Err(failure) if failure.is_broken_pipe() => Ok(()),
+            printed => printed,
+        }
     }
 
     /// Asks for confirmation before a destructive action. `what` is a sentence: "vm/web1 and its volumes are removed".
