@@ -78,7 +78,7 @@ pub(super) fn ready(
 pub(super) fn refuse_during_turn(world: &World, name: &Name) -> Result<(), Rejection> {
     let refuse = |detail: &str, task: &Name| {
         Err(Rejection::precondition("one-host-at-a-time", format!("node/{name}"), detail)
-            .help(format!("pvc task wait {task}")))
+            .help(format!("pvc task watch {task}")))
     };
     if let Some(change) = world.network_change()
         && let Some(turn) = change.turn.as_ref().filter(|turn| turn.node == *name)

@@ -11,7 +11,7 @@ use crate::task::{Task, TaskKind, TaskState};
 use crate::testing::{Cluster, name};
 use crate::upgrade::{
     HostPackages, OrderReport, OrderState, PackageOrder, PackageWork, Sight, UpgradeOptions, UpgradePhase,
-    Versions, asked, due_order,
+    UpgradeStep, Versions, asked, due_order,
 };
 use crate::vm::ObservedPhase;
 
