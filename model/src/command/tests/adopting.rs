@@ -274,3 +274,21 @@ fn many_guests_are_adopted_in_steps() {
     assert!(!c.world.awaits(&name("hv1")));
     assert!(c.world.vms.values().all(|vm| vm.should_run()));
 }
+
+#[test]
+fn no_maintenance_starts_a_vm_that_was_not_found() {
+    for maintenance in
+        [FlushNode { node: name("hv1"), stop_unmovable: true }, ShutDownCluster { grace_seconds: 5 }]
+    {
+        let mut c = Cluster::newest(&["hv1", "hv2"]);
+        c.running("a", "hv1");
+        c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+        count(&mut c, "hv1", &[]);
+        count(&mut c, "hv2", &[]);
+        c.ok(SettleUnfound);
+        let before = c.vm("a");
+        c.ok(maintenance);
+        assert_eq!(c.vm("a"), before, "it may run on a host that the cluster does not know");
+        assert_eq!(vm_phase(&c.world, &before).0, VmPhase::Failed);
+    }
+}

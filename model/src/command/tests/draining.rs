@@ -391,3 +391,40 @@ fn what_is_still_looked_for_is_not_moved() {
     assert_eq!(node_task(&c).state, TaskState::Running, "it is not empty before that is known");
     assert!(moving(&c).is_empty());
 }
+
+#[test]
+fn a_failed_vm_is_not_restarted_on_a_node_in_maintenance() {
+    let mut c = Cluster::of(&["hv1", "hv2"]);
+    c.running("a", "hv1");
+    c.sees("a", ObservedPhase::Failed);
+    c.ok(flush("hv1"));
+    assert_eq!(node_task(&c).state, TaskState::Succeeded);
+    c.ok(RestartVm { name: name("a"), grace_seconds: 1 });
+    assert_eq!(c.map(), "hv1: | hv2: a");
+}
+
+#[test]
+fn a_node_gets_ready_without_its_vms_that_nothing_will_start() {
+    let mut away = Cluster::of(&["hv1", "hv2", "hv3"]);
+    let node_limit = [name("hv1"), name("hv2")].into();
+    away.ok(CreateVm { name: name("a"), spec: VmSpec { node_limit, recover: false, ..spec() } });
+    away.running_as_made("a", "hv1");
+    away.ok(flush("hv1"));
+    arrive(&mut away, "a");
+
+    let mut failed = away.clone();
+    failed.sees("a", ObservedPhase::Failed);
+    let mut released = away.clone();
+    released.ok(FlushNode { node: name("hv2"), stop_unmovable: true });
+    released.sees("a", ObservedPhase::Stopped);
+    let mut lost = away;
+    lost.unreachable("hv2");
+    lost.ok(FenceNode { name: name("hv2"), confirmed_off: true, force: false });
+    for mut c in [failed, released, lost] {
+        c.now += 1;
+        c.ok(ready("hv1"));
+        let task = node_task(&c);
+        assert_eq!(task.state, TaskState::Succeeded, "{task:?}");
+        assert!(task.message.contains("pvc vm start a -t hv1"), "{task:?}");
+    }
+}
