@@ -163,7 +163,7 @@ fn is_given_up(world: &World, task: &Task, vm: &Name) -> bool {
 
 /// Shuts a VM down until its node is ready. Returns whether it did.
 pub(super) fn release(draft: &mut Draft<'_>, vm: &Name, rank: Rank) -> bool {
-    let is_due = |vm: &&Arc<Vm>| vm.should_run() && draft.world.is_confirmed(vm);
+    let is_due = |vm: &&Arc<Vm>| vm.should_run() && !vm.is_failed() && draft.world.is_confirmed(vm);
     let Some(uid) = draft.world.vms.get(vm).filter(is_due).map(|vm| vm.uid()) else { return false };
     if draft.is_full() || draft.take(rank, &[Mode::Exclusive.vm(uid, VmPart::Power)], SHUTDOWN).is_err() {
         return false;

@@ -39,7 +39,9 @@ pub fn drain(world: &World, node: &Name) -> Drain {
     let mut table = Table::of(world).without(&leaving);
     table.is_patient = true;
     let mut plan = Plan::default();
-    let running_on = |at| world.vms_placed_on(at).filter(|vm| vm.runs_on().is_some() && !is_released(vm));
+    let running_on = |at| {
+        world.vms_placed_on(at).filter(|vm| vm.runs_on().is_some() && !is_released(vm) && !vm.is_failed())
+    };
     let (moving, staying): (Vec<&Vm>, Vec<&Vm>) =
         leaving.iter().flat_map(running_on).map(AsRef::as_ref).partition(|vm| vm.migration.is_none());
     // VMs that are moving already count at their target.
@@ -108,6 +110,12 @@ pub fn returning(world: &World, node: &Name) -> Vec<(Name, Option<String>)> {
     away.sort_by_cached_key(|vm| (vm.runs_on().is_none(), !follows(vm), super::recover::order(vm)));
     let mut returning = Vec::new();
     for vm in away {
+        if is_held_off(world, vm) {
+            let name = &vm.meta.name;
+            let why = format!("it does not run; `pvc vm start {name} -t {node}` starts it here");
+            returning.push((name.clone(), Some(why)));
+            continue;
+        }
         if matches!(table.obstacle(vm, node), Some(Obstacle::Together { .. })) {
             send_group_home(world, &mut table, vm, node);
         }
@@ -119,6 +127,12 @@ pub fn returning(world: &World, node: &Name) -> Vec<(Name, Option<String>)> {
         returning.push((vm.meta.name.clone(), why.map(|why| why.to_string())));
     }
     returning
+}
+
+/// Whether it should run, but waits for a user or for another node.
+fn is_held_off(world: &World, vm: &Vm) -> bool {
+    let is_unrecovered = vm.waits.is_some() && !(vm.spec.recover && world.is_armed());
+    vm.desired == Power::On && (vm.is_failed() || is_released(vm) || is_unrecovered)
 }
 
 /// Counts `first` and all VMs that must run with it on `node`, if all of them can return there now.

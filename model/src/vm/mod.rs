@@ -369,6 +369,14 @@ impl Vm {
         })
     }
 
+    /// Whether it should run, but its start was given up. Only a user starts it again: after a restore, it may run on an unknown host.
+    pub(crate) fn is_failed(&self) -> bool {
+        let is_final = |seen: &Observed| {
+            seen.phase == ObservedPhase::Failed && seen.boot_generation >= self.boot_generation
+        };
+        self.should_run() && self.migration.is_none() && self.current_observation().is_some_and(is_final)
+    }
+
     /// Whether the VM's node should keep it running.
     pub fn should_run(&self) -> bool {
         self.desired == Power::On && !self.release && !self.deleting && self.placement.is_some()

@@ -179,9 +179,15 @@ pub(in crate::command) fn restart(
         return Err(Rejection::precondition("vm-must-run", old.subject(), detail)
             .help(format!("pvc vm start {name}")));
     }
+    let off_grace_seconds = grace(old, grace_seconds)?;
+    if old.is_failed() {
+        // It is off, and its node may have been emptied since.
+        let vm = Vm { off_grace_seconds, ..started(world, old, None, None)? };
+        return run_task(world, vm, TaskKind::VmRestart, Rank::User, "restart", context);
+    }
     let mut vm = Vm::clone(old);
     settle_machine(world, &mut vm);
-    vm.off_grace_seconds = grace(old, grace_seconds)?;
+    vm.off_grace_seconds = off_grace_seconds;
     vm.boot_generation += 1;
     vm.intent += 1;
     run_task(world, vm, TaskKind::VmRestart, Rank::User, "restart", context)
