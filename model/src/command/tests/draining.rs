@@ -428,3 +428,34 @@ fn a_node_gets_ready_without_its_vms_that_nothing_will_start() {
         assert!(task.message.contains("pvc vm start a -t hv1"), "{task:?}");
     }
 }
+
+/// VM "a" runs on hv1 with the first size, and has the second one from its next start on.
+fn resized(running_mib: u64, memory_mib: u64) -> Cluster {
+    let mut c = Cluster::of(&["hv1", "hv2"]);
+    c.ok(CreateVm { name: name("a"), spec: VmSpec::new(1, running_mib) });
+    c.ok(CreateVm { name: name("b"), spec: VmSpec::new(1, 1000) });
+    c.running_as_made("a", "hv1");
+    if running_mib < memory_mib {
+        c.running_as_made("b", "hv1");
+    }
+    let spec = Some(VmSpec { memory_mib, ..c.vm("a").spec });
+    let patch = Box::new(SpecPatch { spec, ..SpecPatch::default() });
+    c.ok(UpdateVm { name: name("a"), patch, expected_revision: 0 });
+    c
+}
+
+#[test]
+fn a_guest_counts_with_its_old_memory_until_it_is_restarted() {
+    let mut c = resized(3000, 128);
+    assert_eq!(c.rule(StartVm { name: name("b"), node: Some(name("hv1")) }), "target-takes-vm");
+    c.ok(RestartVm { name: name("a"), grace_seconds: 1 });
+    c.sees("a", ObservedPhase::Running);
+    c.running_as_made("b", "hv1");
+}
+
+#[test]
+fn a_restart_gives_a_guest_no_memory_that_its_node_lacks() {
+    let restart = RestartVm { name: name("a"), grace_seconds: 1 };
+    assert_eq!(resized(128, 3000).rule(restart.clone()), "target-takes-vm");
+    resized(128, 2000).ok(restart);
+}
