@@ -22,7 +22,9 @@ pub struct Usage {
 
 impl Usage {
     pub(crate) fn of(vm: &Vm) -> Self {
-        Usage { vms: 1, vcpus: vm.spec.vcpus, memory_mib: super::needed_mib(&vm.spec) }
+        // A guest gives up memory only when it is restarted.
+        let kept_mib = vm.running_memory_limit_mib().saturating_sub(vm.spec.memory_limit_mib());
+        Usage { vms: 1, vcpus: vm.spec.vcpus, memory_mib: super::needed_mib(&vm.spec) + kept_mib }
     }
 
     pub(crate) fn plus(self, other: Usage) -> Self {

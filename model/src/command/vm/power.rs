@@ -185,12 +185,24 @@ pub(in crate::command) fn restart(
         let vm = Vm { off_grace_seconds, ..started(world, old, None, None)? };
         return run_task(world, vm, TaskKind::VmRestart, Rank::User, "restart", context);
     }
+    refuse_growth_without_room(world, old)?;
     let mut vm = Vm::clone(old);
     settle_machine(world, &mut vm);
     vm.off_grace_seconds = off_grace_seconds;
     vm.boot_generation += 1;
     vm.intent += 1;
     run_task(world, vm, TaskKind::VmRestart, Rank::User, "restart", context)
+}
+
+/// A restart stays on its node, which would run out of memory and kill guests.
+fn refuse_growth_without_room(world: &World, vm: &Vm) -> Result<(), Rejection> {
+    let grows = vm.spec.memory_limit_mib() > vm.running_memory_limit_mib();
+    let Some(node) = vm.runs_on().filter(|_| grows) else { return Ok(()) };
+    let Some(why @ plan::Obstacle::Memory { .. }) = plan::Table::of(world).obstacle(vm, node) else {
+        return Ok(());
+    };
+    Err(Rejection::precondition("target-takes-vm", vm.subject(), format!("node {node} {why}"))
+        .help(format!("migrate it first: pvc vm migrate {}", vm.meta.name)))
 }
 
 pub(in crate::command) fn disable(
