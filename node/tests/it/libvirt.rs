@@ -149,7 +149,11 @@ async fn a_thaw_that_has_failed_is_made_up_for() {
     domain.set_metadata(ELEMENT, overdue, Some("pvcfreeze"), Some(FREEZE), LIVE).expect("marked");
 
     libvirt.guests().await.expect("listed");
-    assert!(domain.get_metadata(ELEMENT, Some(FREEZE), LIVE).is_err(), "it is thawed");
+    let began = tokio::time::Instant::now();
+    while domain.get_metadata(ELEMENT, Some(FREEZE), LIVE).is_ok() {
+        assert!(began.elapsed() < Duration::from_secs(20), "it is not thawed");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     libvirt.power_off(frozen.uid).await.expect("off");
 }
 

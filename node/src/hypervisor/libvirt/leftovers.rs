@@ -42,15 +42,16 @@ impl Leftovers {
 }
 
 impl Libvirt {
-    /// Only the first call waits for the guests. No snapshot may begin before it has succeeded.
+    /// No snapshot may begin before this has succeeded once. It waits for no guest: a silent guest agent would delay the first
+    /// heartbeat of a new daemon until its host is fenced.
     pub(super) async fn clear_leftovers(&self) -> Result<(), HypervisorError> {
         self.leftovers.inherited.get_or_try_init(|| self.inherit()).await?;
         let mut running = self.leftovers.round.lock();
         if running.as_ref().is_none_or(JoinHandle::is_finished) {
             let round = self.round();
             *running = Some(tokio::spawn(async move {
-                tokio::time::sleep(RETRY_INTERVAL).await;
                 round.run().await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }));
         }
         Ok(())
@@ -65,7 +66,6 @@ impl Libvirt {
         };
         let guests = self.ask("look for old copies", look).await?;
         self.leftovers.unreleased.lock().extend(guests);
-        self.round().run().await;
         Ok(())
     }
 
