@@ -220,12 +220,15 @@ fn a_failed_vm_is_moved_and_tried_there() {
 }
 
 #[test]
-fn a_failed_vm_leaves_a_node_that_is_emptied() {
-    let mut c = cluster();
+fn a_failed_vm_stays_on_a_node_that_is_emptied_and_needs_no_power() {
+    let mut c = Cluster::of(&["hv1", "hv2"]);
+    c.running("a", "hv2");
     c.sees("a", ObservedPhase::Failed);
-    c.ok(FlushNode { node: name("hv1"), stop_unmovable: false });
-    c.sees("a", ObservedPhase::Stopped);
-    assert!(!c.vm("a").placed_on(&name("hv1")), "{}", c.map());
+    c.ok(FlushNode { node: name("hv2"), stop_unmovable: false });
+    assert_eq!(c.map(), "hv1: | hv2: a");
+    let flush = c.world.tasks.values().find(|task| task.message.starts_with("it is empty")).unwrap();
+    assert_eq!(flush.message, "it is empty; failed, and not moved: vm/a");
+    c.ok(OrderPower { node: name("hv2"), order: crate::bmc::PowerOrder::Off, force: false });
 }
 
 #[test]
