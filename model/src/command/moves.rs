@@ -52,10 +52,14 @@ pub(super) fn volume_work(world: &World, node: &Name) -> Option<String> {
 pub(super) fn empty(world: &World, node: &Name) -> String {
     let stopped = world.vms_placed_on(node).filter(|vm| plan::is_released(vm));
     let stopped: Vec<_> = stopped.map(|vm| format!("vm/{}", vm.meta.name)).collect();
-    let stays = world.vms_placed_on(node).filter(|vm| !plan::is_released(vm)).count();
+    let failed = listed(world.vms_placed_on(node).filter(|vm| vm.is_failed()).map(|vm| vm.subject()));
+    let stays = world.vms_placed_on(node).filter(|vm| !plan::is_released(vm) && !vm.is_failed()).count();
     let mut message = "it is empty".to_string();
     if !stopped.is_empty() {
         message.push_str(&format!("; shut down until it is ready: {}", clip(&stopped.join(", "), 1000)));
+    }
+    if !failed.is_empty() {
+        message.push_str(&format!("; failed, and not moved: {}", clip(&failed, 1000)));
     }
     if stays > 0 {
         message.push_str(&format!("; {} can't move to another node", counted(stays, "stopped VM")));

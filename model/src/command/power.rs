@@ -10,7 +10,9 @@ use crate::ceph;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::feature;
-use crate::fence::{BMC_CONTRADICTED, Blocker, Distrust, Fence, blocker, distrust, unrecorded_order};
+use crate::fence::{
+    BMC_CONTRADICTED, Blocker, Distrust, Fence, blocker, distrust, may_run_on, unrecorded_order,
+};
 use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
@@ -226,11 +228,8 @@ fn refuse_power_off(world: &World, name: &Name, force: bool) -> Result<(), Rejec
 }
 
 fn refuse_vms(world: &World, name: &Name) -> Result<(), Rejection> {
-    let vms = world
-        .vms_concerning(name)
-        .filter(|vm| vm.placed_on(name) || vm.migration.as_ref().is_some_and(|m| m.to == *name))
-        .map(|vm| vm.meta.name.as_str());
-    let held: Vec<&str> = vms.collect();
+    let vms = world.vms_concerning(name).filter(|vm| may_run_on(world, vm, name));
+    let held: Vec<&str> = vms.map(|vm| vm.meta.name.as_str()).collect();
     if held.is_empty() {
         return Ok(());
     }
