@@ -7,6 +7,9 @@ use crate::written::clip;
 const VALUE_CHARS_MAX: usize = 200;
 /// Among the running settings: their values are all that differs from the running guest.
 const ALL_LISTED: &str = "All listed";
+const MEMORY: &str = "Memory";
+const MOST_MEMORY: &str = "Most memory";
+const MIB: &str = " MiB";
 
 /// Among the running settings. Each NIC has its own entry, because NICs come and go without a restart.
 fn model_key(mac: Mac) -> String {
@@ -17,9 +20,9 @@ fn model_key(mac: Mac) -> String {
 fn settings(spec: &VmSpec) -> [(&'static str, String); 18] {
     let all = [
         ("vCPUs", spec.vcpus.to_string()),
-        ("Memory", format!("{} MiB", spec.memory_mib)),
+        (MEMORY, format!("{}{MIB}", spec.memory_mib)),
         ("Most vCPUs", spec.max_vcpus.to_string()),
-        ("Most memory", format!("{} MiB", spec.max_memory_mib)),
+        (MOST_MEMORY, format!("{}{MIB}", spec.max_memory_mib)),
         ("Sockets", spec.sockets.to_string()),
         ("Threads", spec.threads.to_string()),
         ("CPU model", if spec.cpu_model.is_empty() { "default".to_owned() } else { spec.cpu_model.clone() }),
@@ -44,6 +47,16 @@ impl Vm {
         // 0 means that no guest runs.
         self.current_observation()
             .is_some_and(|seen| ![0, self.spec_generation].contains(&seen.spec_generation))
+    }
+
+    /// The [`VmSpec::memory_limit_mib`] that its guest was started with.
+    pub(crate) fn running_memory_limit_mib(&self) -> u64 {
+        if !self.is_restart_pending() {
+            return self.spec.memory_limit_mib();
+        }
+        let noted = |name: &str| self.running_settings.get(name)?.strip_suffix(MIB)?.parse::<u64>().ok();
+        let most = noted(MOST_MEMORY).unwrap_or(self.spec.max_memory_mib);
+        noted(MEMORY).unwrap_or(self.spec.memory_mib).max(most)
     }
 
     /// Whether the running guest has a seed disk with an earlier instance ID.

@@ -285,16 +285,6 @@ impl Vm {
         Vm { release: true, waits, off_grace_seconds: 0, intent: self.intent + 1, ..self.clone() }
     }
 
-    /// The [`VmSpec::memory_limit_mib`] that its guest was started with. The keys are the stored names of `running_settings`.
-    pub(crate) fn running_memory_limit_mib(&self) -> u64 {
-        if !self.is_restart_pending() {
-            return self.spec.memory_limit_mib();
-        }
-        let noted = |key: &str| self.running_settings.get(key)?.strip_suffix(" MiB")?.parse::<u64>().ok();
-        let most = noted("Most memory").unwrap_or(self.spec.max_memory_mib);
-        noted("Memory").unwrap_or(self.spec.memory_mib).max(most)
-    }
-
     /// Whether its node has last reported that the guest is on.
     pub fn has_guest(&self) -> bool {
         self.current_observation()
