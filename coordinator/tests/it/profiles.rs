@@ -120,4 +120,14 @@ async fn an_operator_stores_nothing_in_a_profile_that_needs_an_admin() {
     assert_eq!(refused(profiles.update_profile(operator(update(in_network("lan")))).await).1, "admin-only");
     let delete = v1::DeleteProfileRequest { name: "web".into(), ..Default::default() };
     assert_eq!(refused(profiles.delete_profile(operator(delete)).await).1, "admin-only");
+
+    let preview = v1::CreateVmRequest {
+        name: "web1".into(),
+        profiles: vec!["web".into()],
+        apply_defaults: true,
+        validate_only: true,
+        ..Default::default()
+    };
+    let vms = Vms(api.leading().await);
+    assert_eq!(refused(vms.create_vm(operator(preview)).await).1, "admin-only");
 }
