@@ -1,6 +1,6 @@
 //! `CreateVm`: turns the request into a command.
 
-use pvc_model::{Command, Profile, World, feature};
+use pvc_model::{Command, Profile, Rejection, World, feature};
 use pvc_proto::convert::{FieldPath, check_new_cloud_init, optional_uid, vm_spec, with_profiles};
 use pvc_proto::domain_xml::tree;
 use pvc_proto::v1;
@@ -30,7 +30,7 @@ pub(super) async fn command(
     let mut wire = at.present(given).map_err(refuse)?;
     if !request.profiles.is_empty() || !request.variables.is_empty() {
         let world = fresh(shared).await?;
-        let profiles = profiles(&world, &request.profiles)?;
+        let profiles = profiles(&world, caller, &request.profiles)?;
         wire = with_profiles(&name, &profiles, &request.variables, &wire).map_err(refuse)?;
     }
     let world = shared.core.world();
@@ -55,10 +55,16 @@ pub(super) async fn command(
     })
 }
 
-fn profiles<'w>(world: &'w World, names: &[String]) -> Result<Vec<&'w Profile>, Status> {
+fn profiles<'w>(world: &'w World, caller: &Caller, names: &[String]) -> Result<Vec<&'w Profile>, Status> {
     let found = |text: &String| {
         let name = name("profile", "profiles", text)?;
-        world.get::<Profile>(&name).map(|profile| &**profile).map_err(refuse)
+        let profile = world.get::<Profile>(&name).map_err(refuse)?;
+        // The decision comes too late: a preview or a refusal can show the values of its variables.
+        let is_admin_only = v1::ProfileSpec::from(&profile.spec).vm.is_some_and(|vm| vm.admin_only);
+        if is_admin_only && caller.pass.below_admin {
+            return Err(refuse(Rejection::admin_only(format!("profile/{name}"))));
+        }
+        Ok(&**profile)
     };
     names.iter().map(found).collect()
 }
