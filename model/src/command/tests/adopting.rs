@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use super::backups::{back_up, with_repository};
+use super::saved_vms::with_vm;
 use crate::change::Object;
 use crate::command::Command::*;
 use crate::command::CountedGuest;
@@ -11,7 +13,7 @@ use crate::phase::{VmPhase, vm_phase};
 use crate::task::TaskState;
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{ObservedPhase, Power};
-use crate::volume::VolumePhase;
+use crate::volume::{VolumePhase, VolumeSpec};
 
 const BACKUP: &str = "abc";
 
@@ -257,6 +259,61 @@ fn a_restore_does_not_repeat_a_rollback() {
     c.ok(EndRestore { backup: BACKUP.into() });
     assert!(!c.world.volumes[&name("data")].has_work());
     assert_eq!(c.world.volumes[&name("data")].unfinished_roll_back(), Some(&name("s")));
+}
+
+/// The cluster after a recovery, and a new one with its volumes restored.
+fn gone_back(old: &Cluster) -> [Cluster; 2] {
+    let mut recovered = old.clone();
+    recovered.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    let objects = old.world.volumes.values().map(|volume| Object::Volume((**volume).clone())).collect();
+    let mut restored = Cluster::newest(&["hv1"]);
+    restored.ok(begin(&["hv1"]));
+    restored.ok(RestoreObjects { backup: BACKUP.into(), objects });
+    restored.ok(EndRestore { backup: BACKUP.into() });
+    for volume in old.world.volumes.keys() {
+        restored.ok(AssignVolumeWorker { name: volume.clone() });
+    }
+    [recovered, restored]
+}
+
+#[test]
+fn the_snapshots_of_a_backup_that_was_running_are_deleted() {
+    for is_taken in [false, true] {
+        let mut old = with_repository();
+        old.running_as_made("a", "hv1");
+        old.ok(back_up());
+        if is_taken {
+            old.work_volumes();
+        }
+        assert_eq!(old.world.volumes[&name("data")].status.snapshots.len(), 1);
+        for mut c in gone_back(&old) {
+            c.work_volumes();
+            assert!(c.world.volumes.values().all(|volume| volume.status.snapshots.is_empty()));
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_that_the_pool_may_have_is_neither_taken_again_nor_mistaken_for_a_new_one() {
+    let take =
+        || CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() };
+    let mut old = with_vm();
+    old.ok(take());
+    for mut c in gone_back(&old) {
+        assert!(!c.world.volumes[&name("data")].has_work());
+        c.ok(take());
+        assert_ne!(c.world.volumes[&name("data")].status.snapshots[0].stored_name(), &name("s"));
+    }
+}
+
+#[test]
+fn a_volume_that_was_being_created_is_completed() {
+    let mut old = Cluster::newest(&["hv1"]);
+    old.ok(CreateVolume { name: name("data"), spec: VolumeSpec::new(name("shared"), 1 << 20) });
+    for mut c in gone_back(&old) {
+        c.work_volumes();
+        assert_eq!(c.world.volumes[&name("data")].status.phase, VolumePhase::Ready);
+    }
 }
 
 #[test]
