@@ -97,11 +97,11 @@ pub(super) fn begin_recovery(
         volume.status.task = None;
         draft.put_volume(volume);
     }
-    for volume in world.volumes.values().filter(|volume| volume.status.roll_back.is_some()) {
+    for volume in world.volumes.values().filter(|volume| !volume.status.snapshots.is_empty()) {
         if draft.is_full() {
             return Ok(draft.finish());
         }
-        worker::change(&mut draft, volume, snapshots::withdraw_roll_back);
+        worker::change(&mut draft, volume, snapshots::withdraw_requests);
     }
     // Last, because the leader repeats this command, and sends no assignments, until the recovery is recorded.
     cluster.status.recoveries = recoveries;

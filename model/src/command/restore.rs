@@ -8,7 +8,7 @@ use super::bmc;
 use super::cluster::{put_cluster, the_cluster};
 use super::draft::Draft;
 use super::node::new_node;
-use super::storage::snapshots::withdraw_roll_back;
+use super::storage::snapshots::withdraw_requests;
 use crate::backup::{BackupPlan, PlanSpec};
 use crate::ceph::Ceph;
 use crate::change::{Changes, Object};
@@ -214,11 +214,7 @@ fn at_rest(volume: &Volume) -> Volume {
         VolumePhase::Ready => volume.status.size_bytes,
         _ => volume.spec.size_bytes,
     };
-    volume.status.snapshots.retain(|snapshot| snapshot.ready);
-    for snapshot in &mut volume.status.snapshots {
-        snapshot.deleting = false;
-    }
-    withdraw_roll_back(&mut volume);
+    withdraw_requests(&mut volume);
     volume
 }
 

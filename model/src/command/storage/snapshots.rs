@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::volume::SNAPSHOTS_MAX;
 use super::volume_checks::{
-    refuse_image, refuse_temporary, require_idle, require_quiet, require_ready, require_rolled_back,
-    snapshot_exists, snapshot_not_found,
+    is_of_task, refuse_image, refuse_temporary, require_idle, require_quiet, require_ready,
+    require_rolled_back, snapshot_exists, snapshot_not_found,
 };
 use super::worker::give_worker;
 use crate::change::{Changes, Collection};
@@ -341,8 +341,16 @@ pub(in crate::command) fn give_up_live(draft: &mut Draft<'_>, vm: &Vm, reason: &
     }
 }
 
-/// For an old state of the cluster. Its rollback may have ended long ago, and a repetition would destroy what was written since.
-pub(in crate::command) fn withdraw_roll_back(volume: &mut Volume) {
+/// For an old state of the cluster. Its requests may have ended long ago. A repetition would destroy what was written since, or give
+/// a snapshot a later content.
+pub(in crate::command) fn withdraw_requests(volume: &mut Volume) {
+    // A clone may need its task's snapshot. If the pool lacks that, the clone fails.
+    volume.status.snapshots.retain(|snapshot| snapshot.ready || is_of_task(snapshot));
+    for snapshot in &mut volume.status.snapshots {
+        snapshot.deleting = is_of_task(snapshot) && (snapshot.deleting || snapshot.backup_to.is_some());
+        snapshot.ready = true;
+        snapshot.of_running = None;
+    }
     if let Some(asked) = volume.status.roll_back.as_mut().filter(|one| one.phase == RollBackPhase::Asked) {
         asked.phase = RollBackPhase::Failed;
         "it is not known whether its rollback was completed".clone_into(&mut volume.status.reason);
