@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::volume::SNAPSHOTS_MAX;
 use super::volume_checks::{
     is_of_task, refuse_image, refuse_temporary, require_idle, require_quiet, require_ready,
-    require_rolled_back, snapshot_exists, snapshot_not_found,
+    require_rolled_back, snapshot_exists, snapshot_not_found, task_of_snapshot,
 };
 use super::worker::give_worker;
 use crate::change::{Changes, Collection};
@@ -198,8 +198,12 @@ fn asked(
                 return Err(Rejection::precondition("memory-needs-directory", subject, detail)
                     .help("take the snapshot without --memory"));
             }
-            // A snapshot that was renamed may still have this name in the pool.
-            let stored = snapshots.iter().any(|one| one.stored_name() == snapshot);
+            // A snapshot that was renamed may still have this name in the pool. So may one that a restore or a recovery has
+            // forgotten, and the worker would report that one as the new one.
+            let may_be_forgotten = world.incarnation() > 0
+                && world.level() >= feature::VM_SNAPSHOTS
+                && task_of_snapshot(world, snapshot).is_none();
+            let stored = may_be_forgotten || snapshots.iter().any(|one| one.stored_name() == snapshot);
             snapshots.push(VolumeSnapshot {
                 stored_as: stored.then(|| id.to_string().parse().expect("a uid is a name")),
                 of_running: running.map(|vm| vm.uid()),
