@@ -196,19 +196,21 @@ fn replace_network(draft: &mut Draft<'_>, old: &Network) {
     }
 }
 
-/// Removes unfinished work from a volume, because it is not known whether it was completed.
+/// Removes unfinished work from a volume, because it is not known whether it was completed. A creation goes on: the volume may hold
+/// data by now, and no worker replaces one that exists.
 fn at_rest(volume: &Volume) -> Volume {
     let mut volume = volume.clone();
     volume.status.worker = None;
     volume.status.task = None;
     match volume.status.phase {
-        VolumePhase::Creating => {
+        // The adoption may have been cancelled, and the image be in use elsewhere.
+        VolumePhase::Creating if volume.status.adopted.is_some() => {
             volume.status.phase = VolumePhase::Failed;
             volume.status.reason =
-                "it was being created when the backup was taken: delete it, and create it again".into();
+                "it was being adopted when the backup was taken: delete it, which gives the image back, and adopt that again".into();
         }
         VolumePhase::Deleting => volume.status.phase = VolumePhase::Ready,
-        VolumePhase::Ready | VolumePhase::Failed => {}
+        VolumePhase::Creating | VolumePhase::Ready | VolumePhase::Failed => {}
     }
     volume.spec.size_bytes = match volume.status.phase {
         VolumePhase::Ready => volume.status.size_bytes,

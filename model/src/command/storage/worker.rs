@@ -216,6 +216,8 @@ pub(in crate::command) fn report(draft: &mut Draft<'_>, node: &Name, report: &Vo
         && status.phase == VolumePhase::Creating
     {
         status.imported = Some(imported.clone());
+    }
+    if volume.spec.import.is_some() && status.phase == VolumePhase::Creating {
         volume.spec.size_bytes = volume.spec.size_bytes.max(status.size_bytes);
     }
     if status.phase == VolumePhase::Creating {
