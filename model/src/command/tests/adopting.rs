@@ -297,7 +297,9 @@ fn the_snapshots_of_a_backup_that_was_running_are_deleted() {
 fn a_snapshot_that_the_pool_may_have_is_neither_taken_again_nor_mistaken_for_a_new_one() {
     let take =
         || CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() };
-    let mut old = with_vm();
+    let mut old = Cluster::newest(&["hv1"]);
+    old.ok(CreateVolume { name: name("data"), spec: VolumeSpec::new(name("shared"), 1 << 20) });
+    old.work_volumes();
     old.ok(take());
     for mut c in gone_back(&old) {
         assert!(!c.world.volumes[&name("data")].has_work());
@@ -314,6 +316,21 @@ fn a_volume_that_was_being_created_is_completed() {
         c.work_volumes();
         assert_eq!(c.world.volumes[&name("data")].status.phase, VolumePhase::Ready);
     }
+}
+
+#[test]
+fn a_disk_is_neither_rolled_back_nor_moved_while_its_vm_may_run() {
+    let mut c = with_vm();
+    c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() });
+    c.work_volumes();
+    c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    let roll_back = RollBackVolume { volume: name("data"), snapshot: name("s") };
+    assert_eq!(c.rule(roll_back.clone()), "vm-confirmed");
+    let move_root = MoveVolume { name: name("root"), pool: name("fast"), expected_revision: 0 };
+    assert_eq!(c.rule(move_root), "vm-confirmed");
+    count(&mut c, "hv1", &[]);
+    c.ok(SettleUnfound);
+    c.ok(roll_back);
 }
 
 #[test]
