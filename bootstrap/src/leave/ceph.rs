@@ -99,4 +99,15 @@ mod tests {
             assert!(!ceph.exists());
         }
     }
+
+    #[tokio::test]
+    async fn a_pool_in_the_place_of_ceph_s_files_stays() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut leaver = leaver(dir.path());
+        let pool = dir.path().join("data/ceph");
+        fs::create_dir(&pool).unwrap();
+        fs::write(pool.join(".pvc-pool-cephfs"), "").unwrap();
+        let why = Ceph.act(&mut leaver).await.unwrap_err().to_string();
+        assert!(why.contains("contains storage pool cephfs") && pool.exists(), "{why}");
+    }
 }

@@ -323,6 +323,17 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
+    async fn a_pool_that_only_the_cluster_knew_is_never_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut leaver = leaver(dir.path());
+        let pool = dir.path().join("data/store.fast/vms");
+        fs::create_dir_all(&pool).unwrap();
+        fs::write(pool.join(".pvc-pool-fast"), "").unwrap();
+        let why = State.act(&mut leaver).await.unwrap_err().to_string();
+        assert!(why.contains("contains storage pool fast") && pool.exists(), "{why}");
+    }
+
+    #[tokio::test]
     async fn connections_to_other_clusters_stay() {
         let dir = tempfile::tempdir().unwrap();
         let mut leaver = leaver(dir.path());
