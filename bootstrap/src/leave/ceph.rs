@@ -68,6 +68,7 @@ impl Step<Leaver> for Ceph {
 
     async fn act(&self, leaver: &mut Leaver) -> anyhow::Result<()> {
         leaver.refuse_osds()?;
+        files::refuse_others(&leaver.ceph(), leaver, &files::host_mounts()?)?;
         if Path::new(services::SYSTEMD).exists() {
             services::systemctl(&["stop", UNITS]).await?;
         }

@@ -93,7 +93,7 @@ impl State {
             Err(error) => return Err(error).with_context(|| format!("could not read {}", data.display())),
         }
         found.retain(|path| path.symlink_metadata().is_ok());
-        let mounts = mounts(&fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?);
+        let mounts = host_mounts()?;
         for path in &found {
             refuse_others(path, leaver, &mounts)?;
         }
@@ -101,24 +101,37 @@ impl State {
     }
 }
 
+pub(super) fn host_mounts() -> anyhow::Result<Vec<Mount>> {
+    Ok(mounts(&fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?))
+}
+
 /// Refuses to remove a directory if it contains a storage pool, or if something is mounted below it.
-fn refuse_others(path: &Path, leaver: &Leaver, mounts: &[Mount]) -> anyhow::Result<()> {
+pub(super) fn refuse_others(path: &Path, leaver: &Leaver, mounts: &[Mount]) -> anyhow::Result<()> {
     let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    for pool in &leaver.config.storage {
-        let directory = pool.directory.canonicalize().unwrap_or_else(|_| pool.directory.clone());
-        if directory.starts_with(&real) || pool.directory.starts_with(path) {
-            bail!(
-                "{} contains storage pool {}, so it is not removed: move the pool's files away first, or remove the \
-                 rest by hand",
-                path.display(),
-                pool.pool
-            );
-        }
-    }
     if let Some(mount) = mounts.iter().find(|mount| mount.at != real && mount.at.starts_with(&real)) {
         bail!("{} is mounted below {}: unmount it first", mount.at.display(), path.display());
     }
+    let configured = leaver.config.storage.iter().find(|pool| {
+        let directory = pool.directory.canonicalize().unwrap_or_else(|_| pool.directory.clone());
+        directory.starts_with(&real) || pool.directory.starts_with(path)
+    });
+    if let Some(pool) = configured.map(|pool| pool.pool.clone()).or_else(|| marked_pool(path)) {
+        bail!(
+            "{} contains storage pool {pool}, so it is not removed: unmount the pool or move its files away first, or \
+             remove the rest by hand",
+            path.display()
+        );
+    }
     Ok(())
+}
+
+/// A pool that was added by a command is not in the configuration. Only its marker file shows it.
+fn marked_pool(directory: &Path) -> Option<String> {
+    directory.symlink_metadata().ok().filter(fs::Metadata::is_dir)?;
+    fs::read_dir(directory).ok()?.flatten().find_map(|entry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        name.strip_prefix(".pvc-pool-").map(str::to_owned).or_else(|| marked_pool(&entry.path()))
+    })
 }
 
 #[async_trait]
