@@ -42,3 +42,38 @@ impl Osds {
         old.remove().await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use pvc_identity::Secret;
+    use pvc_model::Uid;
+
+    use super::*;
+    use crate::ceph::Places;
+
+    #[tokio::test]
+    async fn a_disk_that_has_only_the_name_of_a_database_s_disk_is_not_inherited() {
+        let dir = tempfile::tempdir().unwrap();
+        let places = Places { dir: dir.path().to_owned(), run: dir.path().join("run") };
+        let other = dir.path().join("vdc");
+        fs::write(&other, "somebody's data").unwrap();
+        let data = places.data("osd.2");
+        fs::create_dir(&data).unwrap();
+        std::os::unix::fs::symlink(&other, data.join("db-device")).unwrap();
+        fs::write(data.join(FREED), "1073741824").unwrap();
+        let mut order = OsdOrder {
+            id: 3,
+            uuid: Uid::from_random(7),
+            key: Secret::new("key"),
+            device: dir.path().join("vdd"),
+            db_device: None,
+            db_bytes: 0,
+            encrypt: false,
+            lockbox_key: Secret::new("key"),
+            overwrite: true,
+            dead: Some(2),
+        };
+        Osds::new(places).imitate(2, &mut order).await;
+        assert_eq!(order.db_device, None);
+    }
+}
