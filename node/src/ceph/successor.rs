@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::files::replace;
+use super::layers::database_group;
 use super::osd::COMPLETE;
 use super::tool::failed_at;
 use super::{OsdOrder, Osds};
@@ -17,7 +18,10 @@ impl Osds {
         order.encrypt |= old.is_encrypted();
         let freed = || old.link("db-device").zip(old.text(FREED)?.parse().ok());
         let database = old.database().await.map(|database| (database.device, database.bytes));
-        if let Some((device, bytes)) = database.or_else(freed) {
+        // Another disk may have the recorded name by now, and `overwrite` would clear it.
+        if let Some((device, bytes)) = database.or_else(freed)
+            && matches!(database_group(&device).await, Ok(Some(_)))
+        {
             order.db_device.get_or_insert(device);
             if order.db_bytes == 0 {
                 order.db_bytes = bytes;
