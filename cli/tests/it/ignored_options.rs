@@ -41,3 +41,45 @@ async fn an_empty_value_does_not_widen_a_restore() {
         assert!(ran.exit == 2 && ran.err.contains("a value is required"), "{option}: {ran:?}");
     }
 }
+
+/// No cluster is asked.
+async fn assert_refused(line: &str, says: &str) {
+    let ran = Home::new().pvc(&Vec::from_iter(line.split(' '))).await;
+    assert!(ran.exit == 2 && ran.err.contains(says), "{line}: {ran:?}");
+}
+
+#[tokio::test]
+async fn an_empty_value_selects_no_other_data_and_no_other_node() {
+    for line in [
+        "storage volume export data data.raw --snapshot=",
+        "storage volume clone data copy --snapshot=",
+        "cluster restore --from vault --yes --cluster=",
+        "cluster restore --from vault --yes --at=",
+        "cluster restore --from vault --yes --state=",
+        "token join --node=",
+        "node primary ",
+        "node secondary ",
+    ] {
+        assert_refused(line, "a value is required").await;
+    }
+    for line in ["backup restore --replace --yes web1@", "backup test web1@", "backup files ls web1@"] {
+        assert_refused(line, "@latest").await;
+    }
+}
+
+#[tokio::test]
+async fn an_empty_value_does_not_shorten_a_retention() {
+    for option in ["--keep", "--copy-keep"] {
+        assert_refused(&format!("backup plan modify nightly {option}="), "backups could expire").await;
+    }
+}
+
+#[tokio::test]
+async fn a_token_has_its_own_end() {
+    assert_conflict(&Home::new(), "login --token-file token --expires 1h").await;
+}
+
+#[tokio::test]
+async fn the_question_before_a_replacement_names_the_disk_that_is_overwritten() {
+    assert_refused("storage osd replace 3 /dev/sdd --overwrite", "all data on /dev/sdd").await;
+}
