@@ -41,7 +41,7 @@ pub enum BackupCommand {
     /// Boot a backup as a temporary VM without a network, and check it
     Test {
         /// As for restore
-        #[arg(value_name = "VM[@BACKUP]")]
+        #[arg(value_name = "VM[@BACKUP]", value_parser = vm_and_backup)]
         vm: String,
         /// Pass when the serial console shows this [default: when the guest agent answers]
         #[arg(long)]
@@ -139,7 +139,7 @@ pub struct StateList {
 #[derive(Clone, Debug, Args)]
 pub struct Restore {
     /// A VM or volume/NAME. After @: a backup's ID, or a time in UTC until which the last backup counts [default: the newest]
-    #[arg(value_name = "VM[@BACKUP]")]
+    #[arg(value_name = "VM[@BACKUP]", value_parser = vm_and_backup)]
     pub vm: String,
     /// Restore a copy with this name, and with new MAC addresses. With --disk: a volume with this name
     #[arg(long = "as", value_name = "NAME", conflicts_with = "replace")]
@@ -194,7 +194,7 @@ pub enum FilesCommand {
 #[derive(Clone, Debug, Args)]
 pub struct InBackup {
     /// As for restore
-    #[arg(value_name = "VM[@BACKUP]")]
+    #[arg(value_name = "VM[@BACKUP]", value_parser = vm_and_backup)]
     pub vm: String,
     /// Such as /dev/sdb1 [default: those of the guest's operating system, or else the first one]
     #[arg(long, value_name = "DEVICE")]
@@ -283,6 +283,14 @@ pub struct PlanSettings {
     /// Start no backups
     #[arg(long, value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new())]
     pub paused: Option<bool>,
+}
+
+/// A variable that is not set must not select the newest backup.
+fn vm_and_backup(text: &str) -> Result<String, &'static str> {
+    if text.trim_end().ends_with('@') {
+        return Err("after @, give a backup's ID or a time; @latest is the newest backup");
+    }
+    Ok(text.to_owned())
 }
 
 fn rate(text: &str) -> Result<u64, String> {

@@ -13,13 +13,13 @@ const REAL_START: [&str; 2] = ["instant", "start"];
 #[derive(Clone, Debug, Args)]
 pub struct Choices {
     /// With --from: the lost cluster's name or ID [default: the only other one in the repository]
-    #[arg(long, value_name = "CLUSTER", requires = "from")]
+    #[arg(long, value_name = "CLUSTER", requires = "from", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub cluster: Option<String>,
     /// With --from: use the last state and backups until this time in UTC, or until the state with this ID [default: the newest]
-    #[arg(long, value_name = "TIME", requires = "from")]
+    #[arg(long, value_name = "TIME", requires = "from", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub at: Option<String>,
     /// With --from: use the saved state with this ID, but the newest backups
-    #[arg(long, value_name = "ID", requires = "from")]
+    #[arg(long, value_name = "ID", requires = "from", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub state: Option<String>,
     /// With --from: only the VMs with this tag, and their volumes, networks and rules. Can be repeated
     #[arg(short = 'g', long = "tag", value_name = "TAG", value_delimiter = ',', requires = "from")]

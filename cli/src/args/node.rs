@@ -52,9 +52,15 @@ pub enum NodeCommand {
         expected_revision: u64,
     },
     /// Make a coordinator the primary, which holds the floating address, gateways and DHCP
-    Primary { node: String },
+    Primary {
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        node: String,
+    },
     /// Transfer the primary's role to any other coordinator
-    Secondary { node: String },
+    Secondary {
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        node: String,
+    },
     /// Exit with 0 if a node is the primary, otherwise with 1
     #[command(hide = true)]
     IsPrimary {

@@ -246,7 +246,7 @@ pub enum VolumeCommand {
         name: String,
         file: PathBuf,
         /// Save this snapshot of the volume
-        #[arg(long, value_name = "SNAPSHOT")]
+        #[arg(long, value_name = "SNAPSHOT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         snapshot: Option<String>,
     },
     /// List volumes
@@ -297,7 +297,7 @@ pub enum VolumeCommand {
         source: String,
         name: String,
         /// Copy this snapshot of the volume
-        #[arg(long, value_name = "SNAPSHOT")]
+        #[arg(long, value_name = "SNAPSHOT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         snapshot: Option<String>,
         /// Storage pool for the copy [default: the source's]
         #[arg(short, long)]

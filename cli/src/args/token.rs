@@ -24,7 +24,7 @@ pub enum TokenCommand {
     /// Create a one-time token for a new host, and print the command with which the host joins
     Join {
         /// Node name that may use the token [default: any new name]
-        #[arg(long, value_name = "NAME")]
+        #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         node: Option<String>,
         /// For a reinstalled host that takes the place of this node. Confirms that its old system is off
         #[arg(long, requires = "node")]
