@@ -27,6 +27,7 @@ pub async fn run(cx: &mut Context<'_>, command: PlanCommand) -> Result<(), Failu
             cx.done(&plan, &name, format!("backup-plan/{name} created; {}", show::backup::next_run(&plan)))
         }
         PlanCommand::Modify(settings) => {
+            refuse_empty_retention(&settings)?;
             let name = settings.name.clone();
             let old = cx.call(GetBackupPlanRequest { name: name.clone(), consistency: 0 }).await?;
             let request = UpdateBackupPlanRequest {
@@ -63,6 +64,20 @@ pub async fn run(cx: &mut Context<'_>, command: PlanCommand) -> Result<(), Failu
             cx.done(&reply, &name, format!("backup-plan/{name} removed; its backups stay"))
         }
     }
+}
+
+/// The cluster reads an empty retention as the default one, which may be shorter than the plan's.
+fn refuse_empty_retention(settings: &PlanSettings) -> Result<(), Failure> {
+    let is_empty = |text: Option<&str>| text.is_some_and(|text| text.trim().is_empty());
+    let option = if is_empty(settings.keep.as_deref()) {
+        "--keep"
+    } else if is_empty(settings.copy_keep.as_deref()) && !is_empty(settings.copy_to.as_deref()) {
+        "--copy-keep"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::usage(option, "it is empty, and backups could expire")
+        .help("give a list, such as 7d,4w,12m"))
 }
 
 fn changed(old: BackupPlanSpec, new: PlanSettings) -> BackupPlanSpec {
