@@ -35,7 +35,7 @@ pub struct Login {
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// How long the session lasts: 1m to 30d; with --oidc to 24h
-    #[arg(long, value_parser = parse_duration, value_name = "TIME", default_value = "12h")]
+    #[arg(long, value_parser = parse_duration, value_name = "TIME", default_value = "12h", conflicts_with = "token_file")]
     expires: Duration,
     #[command(flatten)]
     source: PasswordSource,
