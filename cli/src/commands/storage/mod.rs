@@ -294,9 +294,14 @@ async fn replace(
     overwrite: bool,
     wait: Wait,
 ) -> Result<(), Failure> {
+    let lost = if overwrite {
+        format!("all data on {device} of the OSD's node is destroyed. ")
+    } else {
+        String::new()
+    };
     cx.confirm(
         &format!("osd/{id}"),
-        &format!("OSD {id} is removed when its data has moved, and its disk is cleared"),
+        &format!("{lost}OSD {id} is removed when its data has moved, and its disk is cleared"),
     )?;
     let task = cx.call(ReplaceOsdRequest { id, device, overwrite, request_id: request_id() }).await?;
     follow::finish(cx, task, wait).await
