@@ -397,6 +397,17 @@ mod taking {
     }
 
     #[test]
+    fn a_changed_dump_keeps_the_names_of_its_nics() {
+        let mut spec = spec_of_live();
+        spec.nics[0].name = "front".into();
+        let raw_xml = print(LIVE, &spec).replace("cache=\"none\"", "cache=\"writeback\"");
+        let mut again = v1::VmSpec { vcpus: 1, memory_mib: 64, raw_xml, ..v1::VmSpec::default() };
+        read(&mut again).expect("taken");
+        assert!(!again.raw_xml.is_empty());
+        assert_eq!(again.nics[0].name, "front");
+    }
+
+    #[test]
     fn a_changed_dump_has_its_machine_only_in_the_document() {
         let windows = v1::VmSpec {
             firmware: v1::Firmware::Uefi.into(),
