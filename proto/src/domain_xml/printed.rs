@@ -87,6 +87,9 @@ impl Printed {
             for nic in &mut spec.nics {
                 if let Some(said) = printed.nics.iter().find(|said| said.mac == nic.mac) {
                     (nic.trusted, nic.addresses) = (said.trusted, said.addresses.clone());
+                    if nic.name.is_empty() {
+                        nic.name.clone_from(&said.name);
+                    }
                 }
             }
             // The changed document describes the hardware.
