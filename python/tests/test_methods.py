@@ -48,6 +48,14 @@ class Methods(unittest.TestCase):
         with self.assertRaisesRegex(TypeError, "rules"):
             pvc.Client.replace_acl(None, "lan")
 
+    def test_none_is_neither_an_empty_list_nor_osd_0(self):
+        with self.assertRaisesRegex(TypeError, "rules"):
+            pvc.Client.replace_acl(None, "lan", rules=None)
+        for method in (pvc.Client.delete_osd, pvc.Client.replace_osd, pvc.Client.update_osd):
+            for given in ({}, {"id": None}):
+                with self.assertRaisesRegex(TypeError, "id"):
+                    method(None, **given)
+
     def test_the_package_is_of_the_houses_version(self):
         versions = [
             re.search(r'^version = "(.+)"$', (TOP / file).read_text(), re.MULTILINE).group(1)
