@@ -27,8 +27,8 @@ OUT = HERE / "pvc" / "v1"
 TAKEN = {"iterate", "wait", "close", "leader"}
 # All other names in a generated method. It has no local variables, which could hide an argument.
 RESERVED = {"self", "timeout", "_first", "METHODS"}
-# Lists that replace the existing ones and therefore must be given. Otherwise a forgotten list would delete everything.
-MUST_BE_GIVEN = {("ReplaceAclRequest", "rules")}
+# The cluster can't tell these from unset ones. A forgotten list would delete all rules, and a forgotten number would mean OSD 0.
+MUST_BE_GIVEN = {("ReplaceAclRequest", "rules"), ("DeleteOsdRequest", "id"), ("ReplaceOsdRequest", "id"), ("UpdateOsdRequest", "id")}
 FIELD = descriptor_pb2.FieldDescriptorProto
 MADE = '"""Made from the .proto files by generate.py; not to be edited."""\n'
 
@@ -211,6 +211,9 @@ class Api:
         if fields[:2] == ["repository", "subject"] and "page_token" not in fields:
             arguments = ", ".join(["self", "_first=None", "/", "*", *words, "timeout=None"])
             prelude = "        repository, subject = self._repository_and_subject(_first, repository, subject)\n"
+        for field in fields:
+            if (asks, field) in MUST_BE_GIVEN:
+                prelude += f'        if {field} is None:\n            raise TypeError("{field} must not be None")\n'
         given = ", ".join(f"{field}={field}" for field in fields)
         returns = "" if method.server_streaming else f" -> v1.{answer}"
         return (
