@@ -220,6 +220,19 @@ async fn an_interrupted_move_of_the_state_is_continued_past_a_pool_that_is_away(
 }
 
 #[tokio::test]
+async fn a_second_pool_in_the_same_directory_takes_no_state_away() {
+    let site = Site::new().await;
+    let link = site.hosts[0].path().join("link");
+    std::os::unix::fs::symlink(site.shares[0].path(), &link).expect("linked");
+    let twin = DirectoryStorage::new("twin".parse().expect("a name"), link);
+    twin.identify(&Proof::New).await.expect("a new pool");
+    let firmware = Firmware { other_pools: vec![Arc::new(twin)], ..site.on(0, 2) };
+    site.pool(0).keep_state(firmware.vm, StatePart::Variables, b"boot".to_vec()).await.expect("kept");
+    firmware.bring().await.expect("brought");
+    assert_eq!(site.files(0), [StatePart::Variables.file_name(firmware.vm)]);
+}
+
+#[tokio::test]
 async fn old_variables_are_taken_over_only_where_they_are_this_vms() {
     let site = Site::new().await;
     let old = site.hosts[0].path().join("web1_VARS.fd");
