@@ -231,7 +231,7 @@ pub async fn work(
             status.roll_back = Some(Box::new(RollBack { phase: RollBackPhase::Done, ..asked.clone() }))
         }),
         Step::Delete => {
-            return Some(match delete(&**pool, &volume).await {
+            return Some(match delete(&pools, &**pool, &volume).await {
                 Ok(()) => VolumeReport { name: volume.meta.name.clone(), uid, status, deleted: true },
                 Err(error @ StorageError::Foreign { .. }) => report(
                     &volume,
@@ -384,10 +384,24 @@ async fn fill(
     Job { new, import, recorded, uploads, is_of_vm, own_addresses: &own, proxy }.advance().await
 }
 
+/// Whether another pool is in the same directory. One that does not answer is elsewhere.
+async fn has_twin(pools: &Pools, pool: &dyn StorageDriver, name: &Name) -> Result<bool, StorageError> {
+    let Some(own) = pool.directory_id().await? else { return Ok(false) };
+    for (other_name, other) in pools {
+        if other_name != name && other.directory_id().await.is_ok_and(|found| found == Some(own)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// What lies beside it of VMs that are no more goes first: as long as the volume is there, it is known.
-async fn delete(pool: &dyn StorageDriver, volume: &Volume) -> Result<(), StorageError> {
+async fn delete(pools: &Pools, pool: &dyn StorageDriver, volume: &Volume) -> Result<(), StorageError> {
     for vm in &volume.status.firmware_of {
-        pool.delete_state(*vm).await?;
+        // After a move to the twin, these files are the only copy.
+        if !has_twin(pools, pool, &volume.spec.pool).await? {
+            pool.delete_state(*vm).await?;
+        }
     }
     let (uid, status) = (volume.meta.uid, &volume.status);
     let Some(image) =

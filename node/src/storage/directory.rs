@@ -29,8 +29,8 @@ use tokio::sync::Semaphore;
 use super::copy::{Stop, copy};
 use super::stream::{Fail, FileTarget, Source, Target};
 use super::{
-    DiskSource, Origin, Proof, Space, Staging, StatePart, StorageDriver, StorageError, StoredSnapshot,
-    StoredVolume, Work, lock,
+    DirectoryId, DiskSource, Origin, Proof, Space, Staging, StatePart, StorageDriver, StorageError,
+    StoredSnapshot, StoredVolume, Work, lock,
 };
 use crate::sparse;
 use presence::QUESTIONS_MAX;
@@ -237,6 +237,14 @@ impl StorageDriver for DirectoryStorage {
             // NFS may answer the rest from its cache.
             drop(space_of(&pool.directory));
             Ok(pool.look(&proof)?.unwrap_or_default())
+        })
+        .await
+    }
+
+    async fn directory_id(&self) -> Result<Option<DirectoryId>, StorageError> {
+        self.ask(|pool| {
+            let found = pool.directory.metadata().map_err(pool.failed("read the directory", 0))?;
+            Ok(Some(DirectoryId { device: found.dev(), inode: found.ino() }))
         })
         .await
     }

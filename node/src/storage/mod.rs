@@ -133,6 +133,13 @@ pub struct Origin {
     pub snapshot: Option<Name>,
 }
 
+/// The same for all paths to a directory on this host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DirectoryId {
+    device: u64,
+    inode: u64,
+}
+
 /// What proves that a directory without a marker is the pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
@@ -304,6 +311,11 @@ pub trait StorageDriver: Send + Sync + 'static {
     /// that was not mounted since the daemon's start looks the same: see `Vm::former_tpm_places`.
     async fn is_new(&self) -> bool {
         self.identify(&Proof::Holds(Vec::new())).await.is_ok_and(|identity| identity.is_empty())
+    }
+
+    /// Two pools in one directory have the same files for firmware state. None: the pool is no directory.
+    async fn directory_id(&self) -> Result<Option<DirectoryId>, StorageError> {
+        Ok(None)
     }
 
     /// All complete volumes of the pool.

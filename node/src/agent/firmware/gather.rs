@@ -25,7 +25,14 @@ pub async fn gather<'a>(
                     pool.keep_state(vm, *part, state).await?;
                 }
             }
-            if there.is_empty() { Ok(()) } else { other.delete_state(vm).await }
+            if there.is_empty() {
+                return Ok(());
+            }
+            let directory = other.directory_id().await?;
+            if directory.is_some() && directory == pool.directory_id().await? {
+                return Ok(());
+            }
+            other.delete_state(vm).await
         };
         let result = moved.await;
         if result.is_err() && !other.is_new().await {
