@@ -141,6 +141,38 @@ async fn a_change_keeps_the_other_secrets_but_not_for_another_server() {
     delivers_to("https://other.example/new").await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn another_mail_server_gets_the_same_name_in_ehlo() {
+    let api = at_newest_level().await;
+    let server = Arc::new(Webhook::default());
+    let notifiers = Notifiers(Shared { outside: server.clone(), ..api.leading().await });
+    let mail = |url: &str| v1::NotifierSpec {
+        kind: v1::NotifierKind::Mail.into(),
+        url: url.to_owned(),
+        to: vec!["ops@example.org".to_owned()],
+        ..Default::default()
+    };
+    let request =
+        v1::CreateNotifierRequest { spec: Some(mail("a.example/pvc.example")), ..webhook_request("ops") };
+    notifiers.create_notifier(admin(request)).await.unwrap();
+    for (given, used) in [
+        ("b.example:587", "smtp://b.example:587/pvc.example"),
+        ("smtps://b.example/other.example", "smtps://b.example/other.example"),
+        ("b.example/", "smtp://b.example/"),
+    ] {
+        let request = v1::UpdateNotifierRequest {
+            name: "ops".to_owned(),
+            spec: Some(mail(given)),
+            update_mask: Some(pvc_proto::FieldMask { paths: vec!["spec.url".to_owned()] }),
+            ..Default::default()
+        };
+        notifiers.update_notifier(admin(request)).await.unwrap();
+        let request = v1::TestNotifierRequest { name: "ops".to_owned(), ..Default::default() };
+        notifiers.test_notifier(admin(request)).await.unwrap();
+        assert_eq!(*server.last_url.lock(), used);
+    }
+}
+
 async fn cut_off() -> CutOff {
     let api = at_newest_level().await;
     let (leading, _) = api.cluster.leader().await;
