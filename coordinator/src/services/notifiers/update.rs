@@ -2,7 +2,7 @@
 
 use std::mem::take;
 
-use pvc_model::notifier::{Notifier, NotifierSpec};
+use pvc_model::notifier::{Notifier, NotifierKind, NotifierSpec};
 use pvc_model::{Rejection, World};
 use pvc_proto::convert::{FieldPath, notifier_view};
 use pvc_proto::v1::{CreateNotifierRequest, UpdateNotifierRequest};
@@ -26,6 +26,8 @@ pub(super) fn merged(
     let keeps_password = keeps("password") && !stored.password.is_empty();
     let keeps_headers = keeps("headers") && !stored.webhook.headers.is_empty();
 
+    let is_mail = old.spec.kind == NotifierKind::Mail && keeps("spec.kind");
+
     let given = request.spec.take().unwrap_or_default();
     let password = take(&mut request.password);
     let headers = take(&mut request.headers);
@@ -36,6 +38,10 @@ pub(super) fn merged(
         match path.as_str() {
             "spec.kind" => spec.kind = given.kind,
             "spec.severity" => spec.severity = given.severity,
+            // The path is the name in EHLO. No answer shows it, so a client can't repeat it.
+            "spec.url" if is_mail && path_of(&given.url).is_empty() => {
+                spec.url = format!("{}{}", given.url.trim(), path_of(&spec.url));
+            }
             "spec.url" => spec.url.clone_from(&given.url),
             "spec.to" => spec.to.clone_from(&given.to),
             "spec.from" => spec.from.clone_from(&given.from),
@@ -61,6 +67,12 @@ pub(super) fn merged(
         return Err(at.field(field).refuse("must-be-set", "must be given again for another server or proxy"));
     }
     Ok((spec, secrets))
+}
+
+/// With its slash. A mail server may be given without a scheme.
+fn path_of(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    rest.find('/').map_or("", |start| &rest[start..])
 }
 
 /// The request that would create this notifier.
