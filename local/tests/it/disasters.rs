@@ -146,6 +146,12 @@ async fn an_osd_is_renamed_crashes_and_loses_its_directory() {
         bench.shows("cluster fault list", "OSD 2 on hv3 keeps crashing").await;
         bench.root("hv3", "sleep 10; ! pidof ceph-osd && rm -r /var/lib/pvc/ceph/osd.2").await.unwrap();
         bench.refused(&format!("storage osd add hv3 {renamed} --overwrite"), "osd-expendable").await;
+        bench.root("hv3", "truncate -s 2G /var/lib/pvc/db.img").await.unwrap();
+        for option in ["--class other", "--db /var/lib/pvc/db.img"] {
+            bench
+                .refused(&format!("storage osd add hv3 {renamed} {option}"), "an existing OSD stays so")
+                .await;
+        }
         assert!(bench.typed(&format!("storage osd add hv3 {renamed}")).await.contains("OSD 2"));
         eventually("the end of the fault", SOON, async || {
             (!bench.typed("cluster fault list").await.contains("OSD 2 on hv3")).then_some(())
