@@ -39,6 +39,8 @@ pub struct OsdFacts {
     /// As of its last start. Only known in a Ceph that PVC runs. Rebuilt monitors know nothing of a dead OSD, so it counts
     /// as encrypted if any other one is.
     pub encrypted: bool,
+    /// Its database is on the disk of its data, as of its last start. False if that is unknown.
+    pub lacks_db_device: bool,
 }
 
 impl Ceph<'_> {
@@ -81,6 +83,9 @@ impl Ceph<'_> {
             /// What the OSD has opened.
             #[serde(default, rename = "bluestore_bdev_partition_path")]
             path: String,
+            /// "0" or "1".
+            #[serde(default)]
+            bluefs_dedicated_db: String,
         }
         let tree = self.tree().await?;
         let hardware: Vec<Hardware> = self.ask(json!({"prefix": "osd metadata"})).await?;
@@ -120,6 +125,7 @@ impl Ceph<'_> {
                 encrypted: hardware
                     .filter(|hardware| !hardware.path.is_empty())
                     .map_or(is_any_encrypted, is_encrypted),
+                lacks_db_device: hardware.is_some_and(|hardware| hardware.bluefs_dedicated_db == "0"),
             })
         };
         Ok(tree

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 use super::Storage;
 use super::osds::HOST_WITHIN;
-use crate::core::ceph::{Ceph, CephError};
+use crate::core::ceph::{Ceph, CephError, OsdFacts};
 use crate::services::hosts::in_time_of;
 use crate::services::shared::refuse;
 use crate::services::vm::host::host;
@@ -50,11 +50,12 @@ pub(super) async fn take_back(
             return Err(refuse(refused("device-usable", &why)));
         }
         let is_kept = disk.device == request.device && (disk.known || !request.overwrite);
-        if is_kept && request.encrypt && !disk.encrypted {
+        let facts = ceph.osds().await?.into_iter().find(|known| known.id == osd.id);
+        if is_kept && let Some(difference) = difference(request, disk, facts.as_ref()) {
             let help =
                 format!("remove it first: pvc storage osd out {0}, then pvc storage osd remove {0}", osd.id);
-            let why = "it is not encrypted, and an existing OSD stays so";
-            return Err(refuse(refused("device-empty", why).help(help)));
+            let why = format!("{difference}, and an existing OSD stays so");
+            return Err(refuse(refused("device-empty", &why).help(help)));
         }
         // An interrupted request has left an OSD that never ran, and so has no data. It is made again if it is incomplete.
         if disk.device == request.device && !disk.known && osd.up_from == 0 {
@@ -71,8 +72,7 @@ pub(super) async fn take_back(
             continue;
         }
         if is_kept {
-            let hosts = ceph.osds().await?;
-            if osd.is_up() && hosts.iter().any(|known| known.id == osd.id && known.host != node.as_str()) {
+            if osd.is_up() && facts.is_some_and(|known| known.host != node.as_str()) {
                 return Err(refuse(refused("device-usable", "it runs on another host")));
             }
             // A repeated request finds the OSD that it has just made, perhaps before its first start.
@@ -93,6 +93,21 @@ pub(super) async fn take_back(
         }
     }
     Ok(None)
+}
+
+/// What the request asks for, and the existing OSD does not have.
+fn difference(request: &v1::CreateOsdRequest, disk: &OsdDisk, facts: Option<&OsdFacts>) -> Option<String> {
+    if request.encrypt && !disk.encrypted {
+        return Some("it is not encrypted".to_owned());
+    }
+    // In a replacement, the class is not the user's choice.
+    let facts = facts.filter(|_| request.like.is_none())?;
+    let class = request.device_class.trim();
+    if !class.is_empty() && !facts.device_class.is_empty() && class != facts.device_class {
+        return Some(format!("it has the class {}", facts.device_class));
+    }
+    (!request.db_device.is_empty() && facts.lacks_db_device)
+        .then(|| "it has no disk for its database".to_owned())
 }
 
 /// The reachable node that has this OSD and still sees its disk, as with a SAN. A disk that was moved is seen only here.
