@@ -132,6 +132,17 @@ mod tests {
     }
 
     #[test]
+    fn the_certificate_from_before_a_restore_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let asked = with_authority(dir.path());
+        asked.issue().unwrap();
+        let ca = Ca::create("c-2", Timestamp::now()).unwrap();
+        ca.save(&asked.authority.join("root.pem"), &asked.authority.join("root.key")).unwrap();
+        assert!(asked.issue().unwrap().made);
+        assert_eq!(Credentials::load(&asked.out).unwrap().leaf().cluster_id, "c-2");
+    }
+
+    #[test]
     fn anothers_certificate_and_a_missing_ca_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let api = with_authority(dir.path());
