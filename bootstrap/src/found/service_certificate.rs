@@ -68,7 +68,7 @@ impl ServiceCertificate {
         }
         let credentials = Credentials::load(&self.out)?;
         let held = credentials.leaf();
-        if held.identity != wanted.identity || held.cluster_id != ca.cluster_id() {
+        if held.identity != wanted.identity {
             bail!(
                 "{} already holds the certificate of {} of cluster {}; choose another directory",
                 self.out.display(),
@@ -82,7 +82,7 @@ impl ServiceCertificate {
             Err(CredentialsError::Expired { .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         }
-        // A certificate of an older root is useless, and one with other names is not what the user has asked for.
+        // A certificate of an older root or a lost cluster is useless, and one with other names was not asked for.
         let same = ca.leaf_of(credentials.cert_chain_pem(), now).is_ok_and(|told| {
             (told.dns_names, told.ip_addresses) == (wanted.dns_names.clone(), wanted.ip_addresses.clone())
         });
