@@ -272,6 +272,11 @@ mod taking {
             "<input type='evdev'><source dev='/dev/input/event0'/></input>",
             "<emulator>/tmp/mine</emulator>",
             "<video><model type='virtio'><acceleration rendernode='/dev/dri/renderD128'/></model></video>",
+            "<disk type='block'><source xmlns:xmlnsa='urn:a' xmlnsa:dev='/dev/sda'/></disk>",
+            "<disk type='volume'><source volume='d1'/><readonly xmlns='urn:a'/></disk>",
+            "<interface type='bridge'><source xmlns='urn:a' bridge='br0'/><source bridge='vmbr1001'/></interface>",
+            "<interface><model type='virtio'/></interface>",
+            "<channel type='unix'><target type='virtio' name='../x'/></channel>",
             "<shmem name='x'/>",
             "<what-libvirt-learns-next/>",
         ] {
