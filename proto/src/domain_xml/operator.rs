@@ -57,8 +57,11 @@ fn look(element: &Element, path: &str, context: &XmlContext<'_>, found: &mut Vec
     let Some(allowed) = LIST.get(path).or_else(|| LIST.get(of_any_device(path)?.as_str())) else {
         return found.push(format!("line {line}: <{}>", element.name()));
     };
+    found.extend(implied_resource(element, path).map(|part| format!("line {line}: {part}")));
     let text = element.own_text();
-    let attributes = element.attributes().filter(|(key, _)| !key.starts_with("xmlns"));
+    // Only the declaration of a prefix is harmless. libvirt reads an attribute whatever its prefix is, and overlooks an
+    // element in a default namespace.
+    let attributes = element.attributes().filter(|(key, _)| !key.starts_with("xmlns:"));
     let text = (!text.is_empty()).then_some((".", text.as_str()));
     for (key, value) in attributes.chain(text) {
         if !allowed.iter().any(|allowed| allowed.takes(key, value)) {
@@ -74,6 +77,22 @@ fn look(element: &Element, path: &str, context: &XmlContext<'_>, found: &mut Vec
         if !(child.name() == "source" && is_shared_cd(element, path, context)) {
             look(child, &below, context, found);
         }
+    }
+}
+
+/// What gives access to the host although the list allows each of its attributes.
+fn implied_resource(element: &Element, path: &str) -> Option<String> {
+    match path {
+        // libvirt's default is `user`, whose guest reaches the host's loopback.
+        "domain/devices/interface" if element.attribute("type").is_none() => {
+            Some("<interface> without a type".to_owned())
+        }
+        // libvirt appends the name to a directory, and replaces the file there with a socket, as root.
+        "domain/devices/channel/target" => {
+            let name = element.attribute("name").filter(|name| name.contains('/'))?;
+            Some(format!("<target name='{name}'>"))
+        }
+        _ => None,
     }
 }
 
