@@ -169,6 +169,22 @@ mod tests {
     }
 
     #[test]
+    fn operators_get_no_variables_of_an_admin_only_profile() {
+        let profile = |admin_only: bool, value: &str| v1::Profile {
+            spec: Some(v1::ProfileSpec {
+                vm: Some(v1::VmSpec { admin_only, ..Default::default() }),
+                variables: [("password".to_owned(), value.to_owned())].into(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        for (admin_only, shown) in [(false, "secret"), (true, HIDDEN)] {
+            let bytes = hide_secrets("pvc.v1.Profile", &profile(admin_only, "secret").encode_to_vec(), false);
+            assert_eq!(v1::Profile::decode(&bytes[..]).unwrap(), profile(admin_only, shown));
+        }
+    }
+
+    #[test]
     fn watches_profiles_volumes_and_plans_have_secrets() {
         assert!(
             [
