@@ -69,9 +69,11 @@ static CARRIERS: LazyLock<HashMap<String, Carrier>> = LazyLock::new(|| {
                 secrets.push(message.map_entry_value_field().number());
             }
             if !secrets.is_empty() || !inner.is_empty() {
+                // A profile has the flag in the settings for its VMs.
+                let spec = number("spec").or(number("vm"));
                 found.insert(
                     message.full_name().to_owned(),
-                    Carrier { secrets, admin_only: number("admin_only"), spec: number("spec"), inner },
+                    Carrier { secrets, admin_only: number("admin_only"), spec, inner },
                 );
             }
         }
