@@ -213,7 +213,10 @@ pub async fn work(
             let want = volume.spec.size_bytes;
             match pool.resize(uid, want).await {
                 // LVM rounds up, and a live move needs the real size. For a volume that exists, `create` only returns that.
-                Ok(()) => pool.create(uid, want).await.map(|size| status.size_bytes = size),
+                // It may also have grown since the state that the cluster was restored from.
+                Ok(()) | Err(StorageError::Shrink { .. }) => {
+                    pool.create(uid, want).await.map(|size| status.size_bytes = size)
+                }
                 Err(error) => Err(error),
             }
         }

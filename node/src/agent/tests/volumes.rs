@@ -65,6 +65,19 @@ async fn a_resize_beyond_the_pool_fails_and_leaves_the_volume_usable() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_resize_finds_the_size_that_a_restore_has_forgotten() {
+    let lab = Lab::of(&["hv1"]).await;
+    lab.ok(CreateVolume { name: name("d"), spec: blank(GIB) });
+    lab.pass(3.0).await;
+    let uid = lab.leader.world().volumes[&name("d")].meta.uid;
+    lab.pool.resize(uid, 3 * GIB).await.expect("it has room");
+    lab.ok(ResizeVolume { name: name("d"), size_bytes: 2 * GIB, expected_revision: 0 });
+    lab.pass(8.0).await;
+    lab.assert_task(TaskState::Succeeded);
+    assert_eq!(lab.leader.world().volumes[&name("d")].status.size_bytes, 3 * GIB);
+}
+
+#[tokio::test(start_paused = true)]
 async fn work_waits_for_a_pool_that_comes_back() {
     let lab = Lab::of(&["hv1", "hv2"]).await;
     lab.pool.faults(|f| f.unusable = Some("it is not mounted".into()));
