@@ -132,8 +132,6 @@ impl Job<'_> {
                 target.truncate(capacity).await?;
             }
             target.publish().await?;
-        } else if self.recorded.is_none() {
-            return Err(bad("its import was interrupted before it was recorded; import it again"));
         }
         Ok(Stage::Published { size_bytes: self.new.finish().await? })
     }

@@ -100,6 +100,16 @@ async fn import_through<T>(
                 Stage::AwaitsUpload => {}
                 Stage::Verified(file) => recorded = Some(file),
                 Stage::Published { .. } => {
+                    let restored = Job {
+                        new,
+                        import,
+                        recorded: None,
+                        uploads,
+                        is_of_vm: false,
+                        own_addresses: &[],
+                        proxy,
+                    };
+                    assert_eq!(restored.advance().await.unwrap(), stage, "the cluster's state may go back");
                     return Ok(fs::read(directory.path().join(format!("{uid}.raw"))).unwrap());
                 }
             }
