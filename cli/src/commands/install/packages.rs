@@ -19,8 +19,14 @@ pub const IMAGES: &[&str] = &["mmdebstrap"];
 const UPLOADS: &str = "/var/cache/pvc-install";
 const SOURCES: &str = "/etc/apt/sources.list.d/pvc.list";
 const WRITE: &str = r#"mkdir -p "$(dirname "$1")" && cat >"$1" && chmod 644 "$1""#;
-/// Fresh hosts often run their first automatic update. apt-get explains its errors on stdout.
-const APT_GET: [&str; 4] = ["sh", "-c", r#"apt-get -q -y -o DPkg::Lock::Timeout=600 "$@" >&2"#, "sh"];
+/// Fresh hosts often run their first automatic update. Nobody can answer dpkg's question about a changed configuration file.
+/// apt-get explains its errors on stdout.
+const APT_GET: [&str; 4] = [
+    "sh",
+    "-c",
+    r#"apt-get -q -y -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold "$@" >&2"#,
+    "sh",
+];
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 const LOCK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -65,7 +71,7 @@ impl Source {
             return Ok(());
         }
         // An installation may have been interrupted. If another one runs, apt-get waits for it.
-        drop(ssh.run(&["dpkg", "--configure", "--pending"], Input::None).await);
+        drop(ssh.run(&["dpkg", "--force-confold", "--configure", "--pending"], Input::None).await);
         update(ssh).await?;
         let missing: Vec<&str> = missing.iter().map(String::as_str).collect();
         let installed = ssh
@@ -177,6 +183,17 @@ mod tests {
             lines.map_while(|line| line.strip_prefix(' ')?.split([' ', ',']).next()).collect();
         assert_eq!(recommended.len(), NODE.len() - 1);
         assert!(recommended.iter().all(|package| NODE.contains(package)), "{recommended:?}");
+    }
+
+    #[tokio::test]
+    async fn apt_keeps_changed_configuration_files_without_a_question() {
+        let folder = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("/bin/echo", folder.path().join("apt-get")).unwrap();
+        let path = format!("PATH={}:/usr/bin:/bin", folder.path().display());
+        let install = pvc_process::Cmd::new("env").arg(path).args(APT_GET).args(["install", "frr"]);
+        let output = install.run(Duration::from_secs(60)).await.unwrap();
+        let arguments = String::from_utf8_lossy(&output.stderr);
+        assert!(arguments.ends_with("-o Dpkg::Options::=--force-confold install frr\n"), "{arguments}");
     }
 
     #[test]
