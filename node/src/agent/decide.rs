@@ -4,7 +4,7 @@
 //! Two rules here keep two hosts from writing to the same disk:
 //! - A guest is started only where it is placed, with a valid lease, and never during a migration's transfer.
 //! - A guest that has run is ended only by order, when it is placed elsewhere with a newer epoch than its own, or when
-//!   its migration to this node has failed.
+//!   a failed migration may have left a second one.
 
 use std::time::Duration;
 
@@ -38,8 +38,8 @@ const BRIDGE_LOOK: Duration = Duration::from_millis(250);
 /// The source reports first that a guest has arrived, because it knows the cost of the migration. If it reports nothing
 /// for this time, the target does.
 const SOURCE_FIRST: Duration = Duration::from_secs(1);
-/// A guest that stays paused after its migration has failed may run at the target. The target has this time to report that.
-const TARGET_FIRST: Duration = Duration::from_secs(10);
+/// libvirt has this time to resume a guest whose migration has failed. It can't while the target's QEMU locks the disks.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 /// If the source no longer has the guest, a guest that is still incoming here after this time will never run: only the
 /// source's hypervisor could let it continue. The hypervisor here would notice that by itself only 15 seconds later.
 const ORPHANED_AFTER: Duration = Duration::from_secs(1);
@@ -422,12 +422,16 @@ fn send(
         (Some(guest), _) if guest.outgoing => {}
         // A new daemon can't tell the direction while QEMU is busy with the last step.
         (Some(guest), _) if guest.incoming => {}
-        (Some(guest), Some(Sending::Failed(why) | Sending::Unknown(why))) => {
-            if guest.state != GuestState::Paused
-                || input.now >= memory.left_paused_at(task, input.now) + TARGET_FIRST
-            {
-                verdict.word = word(MigrationEvent::Failed, &why);
+        // The guest may have run at the target, so this memory may not fit the disks any more.
+        (Some(guest), Some(Sending::Failed(_) | Sending::Unknown(_)))
+            if guest.state == GuestState::Paused && memory.was_sent_running =>
+        {
+            if input.now >= memory.left_paused_at(task, input.now) + RESUME_TIMEOUT {
+                verdict.action = Action::PowerOff;
             }
+        }
+        (Some(_), Some(Sending::Failed(why) | Sending::Unknown(why))) => {
+            verdict.word = word(MigrationEvent::Failed, &why);
         }
         (Some(_), None) if migration.cancel => verdict.word = word(MigrationEvent::Failed, "cancelled"),
         (Some(guest), None) if input.lease_valid => {
@@ -442,6 +446,7 @@ fn send(
                 ceph: None,
                 stamp: Stamp { epoch: placement.epoch + 1, ..guest.stamp },
             };
+            memory.was_sent_running = guest.state == GuestState::Running;
             verdict.action = Action::Migrate { task: task.clone(), order };
         }
         (Some(_), None) => {}

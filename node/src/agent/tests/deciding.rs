@@ -215,16 +215,26 @@ fn a_guest_that_has_arrived_is_ended_if_its_migration_has_failed() {
 
 /// The target's locks keep the source from resuming, so the target has the only guest that is up to date.
 #[tokio::test(start_paused = true)]
-async fn a_source_that_stays_paused_lets_the_target_report_first() {
+async fn a_source_that_was_not_resumed_waits_for_the_target_and_is_ended() {
     let (mut vm, task) = on_its_way();
     vm.migration.as_mut().expect("it is on its way").phase = MigrationPhase::Transferring;
     let running = guest(&vm, false, 1);
     let paused = Guest { state: GuestState::Paused, ..running.clone() };
-    let mut memory = VmMemory::default();
-    memory.sending = Some((task, Sending::Failed("the connection is lost".to_owned())));
-    let mut event = |guest| decided_by("hv1", &vm, Some(guest), &mut memory).word.map(|word| word.event);
-    assert_eq!(event(&running), Some(MigrationEvent::Failed));
-    assert_eq!(event(&paused), None);
+    let failed_with = |guest| {
+        let mut memory = VmMemory::default();
+        assert!(matches!(decided_by("hv1", &vm, Some(guest), &mut memory).action, Action::Migrate { .. }));
+        memory.sending = Some((task.clone(), Sending::Failed("the connection is lost".to_owned())));
+        memory
+    };
+    for unchanged in [&running, &paused] {
+        let word = decided_by("hv1", &vm, Some(unchanged), &mut failed_with(unchanged)).word;
+        assert_eq!(word.map(|word| word.event), Some(MigrationEvent::Failed));
+    }
+
+    let mut memory = failed_with(&running);
+    let verdict = decided_by("hv1", &vm, Some(&paused), &mut memory);
+    assert_eq!((verdict.action, verdict.word), (Action::Nothing, None));
     tokio::time::advance(Duration::from_secs(10)).await;
-    assert_eq!(event(&paused), Some(MigrationEvent::Failed));
+    let verdict = decided_by("hv1", &vm, Some(&paused), &mut memory);
+    assert_eq!((verdict.action, verdict.word), (Action::PowerOff, None));
 }
