@@ -210,7 +210,8 @@ fn refuse_power_off(world: &World, name: &Name, force: bool) -> Result<(), Rejec
         return Ok(());
     }
     refuse_vms(world, name)?;
-    if !node.is_reachable() {
+    // Without running VMs nothing is interrupted, as when a script powers off all hosts.
+    if !node.is_reachable() || !world.vms.values().any(|vm| vm.has_guest()) {
         return Ok(());
     }
     let subject = format!("node/{name}");

@@ -128,6 +128,8 @@ fn power_is_not_taken_from_under_a_vm() {
     assert_eq!(cluster.rule(cycle), "node-must-be-empty");
     cluster.ok(Command::OrderPower { node: name("hv2"), order: PowerOrder::On, force: false });
     cluster.ok(off("hv2", true));
+    cluster.ok(off("hv1", false));
+    cluster.sees("web1", crate::vm::ObservedPhase::Running);
     assert_eq!(cluster.rule(off("hv1", false)), "quorum-kept");
     cluster.ok(off("hv1", true));
     assert_eq!(cluster.rule(off("hv9", true)), "must-exist");

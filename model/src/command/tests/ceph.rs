@@ -260,6 +260,7 @@ fn vms_get_no_memory_of_ceph_or_of_the_hosts_reserve() {
 fn a_host_that_ceph_needs_is_powered_off_only_by_force() {
     let mut c = Cluster::newest(&["hv1", "hv2", "hv3"]);
     let off = |node: &str, force| OrderPower { node: name(node), order: crate::bmc::PowerOrder::Off, force };
+    c.running("web1", "hv1");
     c.ok(SetCeph(Box::new(own("hv1"))));
     c.ok(NoteOsdHosts(OsdHosts { all: ["hv2", "hv3"].map(name).into(), needed: [name("hv2")].into() }));
     assert_eq!(c.rule(off("hv2", false)), "ceph-spares-host");
