@@ -209,17 +209,7 @@ pub async fn work(
                 .await
                 .map(|size| status.size_bytes = size)
         }
-        Step::Resize => {
-            let want = volume.spec.size_bytes;
-            match pool.resize(uid, want).await {
-                // LVM rounds up, and a live move needs the real size. For a volume that exists, `create` only returns that.
-                // It may also have grown since the state that the cluster was restored from.
-                Ok(()) | Err(StorageError::Shrink { .. }) => {
-                    pool.create(uid, want).await.map(|size| status.size_bytes = size)
-                }
-                Err(error) => Err(error),
-            }
-        }
+        Step::Resize => pool.resize(uid, volume.spec.size_bytes).await.map(|size| status.size_bytes = size),
         Step::Snapshot(wanted) => {
             snapshot(&pools, &**pool, &volume, wanted, &attended).await.map(|size_bytes| {
                 let mine = status.snapshots.iter_mut().filter(|one| one.name == wanted.name);

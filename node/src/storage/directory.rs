@@ -298,21 +298,21 @@ impl StorageDriver for DirectoryStorage {
         Ok(Box::new(self.file_target(volume, worker)))
     }
 
-    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError> {
+    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError> {
         self.run(vec![volume], move |pool| {
             let path = pool.content_path(volume)?;
             let Some(have_bytes) = pool.size_of(&path)? else {
                 return Err(StorageError::NoSuchVolume { pool: pool.pool.clone(), uid: volume });
             };
             if have_bytes > size_bytes {
-                let (pool, want_bytes) = (pool.pool.clone(), size_bytes);
-                return Err(StorageError::Shrink { pool, uid: volume, have_bytes, want_bytes });
+                return Ok(have_bytes);
             }
             let grown = OpenOptions::new().write(true).open(&path).and_then(|file| {
                 file.set_len(size_bytes)?;
                 file.sync_all()
             });
-            grown.map_err(pool.failed(format!("grow {}", path.display()), size_bytes - have_bytes))
+            grown.map_err(pool.failed(format!("grow {}", path.display()), size_bytes - have_bytes))?;
+            Ok(size_bytes)
         })
         .await
     }

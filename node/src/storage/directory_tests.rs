@@ -38,13 +38,9 @@ async fn made_grown_and_deleted_and_each_twice() {
     let file = std::fs::metadata(pool.volume_path(uid(1))).expect("there");
     assert_eq!((file.len(), file.blocks()), (8 * MIB, 0), "blank and sparse");
     for _ in 0..2 {
-        pool.resize(uid(1), 16 * MIB).await.expect("grown");
+        assert_eq!(pool.resize(uid(1), 16 * MIB).await.expect("grown"), 16 * MIB);
     }
-    let refused = pool.resize(uid(1), MIB).await.expect_err("it never shrinks");
-    assert!(
-        matches!(refused, StorageError::Shrink { have_bytes, .. } if have_bytes == 16 * MIB),
-        "{refused}"
-    );
+    assert_eq!(pool.resize(uid(1), MIB).await.expect("it never shrinks"), 16 * MIB);
     for _ in 0..2 {
         pool.delete(uid(1)).await.expect("gone");
     }

@@ -294,16 +294,15 @@ impl StorageDriver for FakeStorage {
         self.run(Some(new.work), |pool| pool.make(new.uid, size_bytes.max(found.size_bytes))).await
     }
 
-    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError> {
+    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError> {
         self.run(None, |pool| {
             let have_bytes = pool.volume(volume)?.size_bytes;
             if have_bytes > size_bytes {
-                let pool = pool.name.clone();
-                return Err(StorageError::Shrink { pool, uid: volume, have_bytes, want_bytes: size_bytes });
+                return Ok(have_bytes);
             }
             pool.need(size_bytes - have_bytes)?;
             pool.volume(volume)?.size_bytes = size_bytes;
-            Ok(())
+            Ok(size_bytes)
         })
         .await
     }

@@ -218,8 +218,6 @@ pub enum StorageError {
     NoSuchVolume { pool: Name, uid: Uid },
     #[error("volume {uid} in pool {pool} has no snapshot {snapshot}")]
     NoSuchSnapshot { pool: Name, uid: Uid, snapshot: Name },
-    #[error("volume {uid} in pool {pool} has {have_bytes} bytes; it can't be shrunk to {want_bytes}")]
-    Shrink { pool: Name, uid: Uid, have_bytes: u64, want_bytes: u64 },
     /// The unfinished file was deleted.
     #[error("pool {pool} is full: {need_bytes} bytes are needed, {free_bytes} are free")]
     Full { pool: Name, need_bytes: u64, free_bytes: u64 },
@@ -395,9 +393,9 @@ pub trait StorageDriver: Send + Sync + 'static {
     /// Deletes this host's own staged files, except those of these volumes. No other node can do that.
     async fn sweep(&self, _keep: &BTreeSet<Uid>) {}
 
-    /// Grows a volume. The new part reads as zeroes. Fails with `Shrink` if the volume is already larger. Allowed while
-    /// a guest uses it; then inform the hypervisor afterwards.
-    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError>;
+    /// Grows a volume, and returns its real size: LVM rounds up, and a volume that is larger already stays so. The new part
+    /// reads as zeroes. Allowed while a guest uses it; then inform the hypervisor afterwards.
+    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError>;
 
     /// Saves the volume's present content as a snapshot. An existing snapshot of that name is left unchanged. Allowed
     /// only while nothing writes to the volume.

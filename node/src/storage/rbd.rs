@@ -113,11 +113,7 @@ impl StorageDriver for RbdStorage {
             self.change_unless(NO_ENTRY, "copy", ["snap", "rm", "--no-progress", &from]).await?;
         }
         (work.progress)(100, "");
-        let size = self.known_size(volume).await?;
-        if size < size_bytes {
-            self.resize(volume, size_bytes).await?;
-        }
-        Ok(size.max(size_bytes))
+        self.resize(volume, size_bytes).await
     }
 
     async fn inspect(&self, image: &str) -> Result<ForeignImage, StorageError> {
@@ -145,18 +141,14 @@ impl StorageDriver for RbdStorage {
         drop(tokio::task::spawn_blocking(move || removal::sweep_staging(&staging, &keep)).await);
     }
 
-    async fn resize(&self, volume: Uid, want_bytes: u64) -> Result<(), StorageError> {
+    async fn resize(&self, volume: Uid, want_bytes: u64) -> Result<u64, StorageError> {
         let have_bytes = self.known_size(volume).await?;
-        if have_bytes > want_bytes {
-            let pool = self.pool.clone();
-            return Err(StorageError::Shrink { pool, uid: volume, have_bytes, want_bytes });
-        }
-        // rbd refuses the present size.
-        if have_bytes == want_bytes {
-            return Ok(());
+        if have_bytes >= want_bytes {
+            return Ok(have_bytes);
         }
         let size = format!("{want_bytes}B");
-        self.change("grow", ["resize", "--no-progress", "--size", &size, &self.image(volume)]).await
+        self.change("grow", ["resize", "--no-progress", "--size", &size, &self.image(volume)]).await?;
+        Ok(want_bytes)
     }
 
     async fn snapshots_at_once(&self, _: Uid) -> bool {
@@ -198,10 +190,7 @@ impl StorageDriver for RbdStorage {
         }
         (work.progress)(50, "rolling back");
         self.work("roll back", ["snap", "rollback", "--no-progress", &name], work).await?;
-        match self.known_size(volume).await? {
-            size if size < size_bytes => self.resize(volume, size_bytes).await,
-            _ => Ok(()),
-        }
+        self.resize(volume, size_bytes).await.map(drop)
     }
 
     async fn delete_snapshot(&self, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {

@@ -236,8 +236,8 @@ impl StorageDriver for ThinStorage {
         Ok(Box::new(target::ThinTarget::new(self, volume, worker)))
     }
 
-    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError> {
-        self.grow(volume, size_bytes).await.map(drop)
+    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError> {
+        self.grow(volume, size_bytes).await
     }
 
     async fn snapshots_at_once(&self, _: Uid) -> bool {
@@ -265,7 +265,7 @@ impl StorageDriver for ThinStorage {
         // If the host dies between these two steps, the request is repeated, and needs only the snapshot.
         self.remove(|found| found == name).await?;
         self.run(&["lvrename", &self.group, &part, &name]).await?;
-        self.resize(volume, size_bytes).await
+        self.grow(volume, size_bytes).await.map(drop)
     }
 
     async fn delete_snapshot(&self, volume: Uid, snapshot: &Name) -> Result<(), StorageError> {

@@ -207,7 +207,7 @@ impl StorageDriver for HostPool {
         Ok(Box::new(PartTarget { pool: self.clone(), volume, worker: worker.clone() }))
     }
 
-    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<(), StorageError> {
+    async fn resize(&self, volume: Uid, size_bytes: u64) -> Result<u64, StorageError> {
         self.reached()?.resize(volume, size_bytes).await
     }
 
