@@ -54,6 +54,18 @@ pub(super) struct SnapshotInfo {
     pub timestamp: String,
 }
 
+/// Whether Ceph has answered with this error. Without its keyring, `rbd` also exits with "no such entry".
+pub(super) fn is_answer(error: &CmdError, code: i32) -> bool {
+    error.exit() == Some(Exit::Code(code)) && !error.tail().contains("couldn't connect")
+}
+
+/// Whether `rados` says that the object or its pool does not exist. It has the same words for its keyring.
+fn is_absent(error: &CmdError, object: &str) -> bool {
+    let is_about_it = |line: &str| line.contains(object) || line.starts_with("error opening pool");
+    error.exit() == Some(Exit::Code(1))
+        && error.tail().lines().any(|line| is_about_it(line) && line.contains(": (2) "))
+}
+
 impl RbdStorage {
     /// "vms/UID".
     pub(super) fn image(&self, volume: Uid) -> String {
@@ -107,8 +119,10 @@ impl RbdStorage {
         action: &str,
         args: [&str; N],
     ) -> Result<(), StorageError> {
-        let changed = self.program("rbd").args(args).accept_codes([0, done]).run(CHANGE).await;
-        changed.map(drop).map_err(|error| self.failed(action, &error))
+        match self.rbd(args, CHANGE).await {
+            Err(error) if !is_answer(&error, done) => Err(self.failed(action, &error)),
+            _ => Ok(()),
+        }
     }
 
     /// Runs something that takes long. It ends early if it is cancelled.
@@ -163,7 +177,7 @@ impl RbdStorage {
                 Ok(info) => Ok(Some(info)),
                 Err(error) => Err(self.unusable(&error.to_string())),
             },
-            Err(error) if error.exit() == Some(Exit::Code(NO_ENTRY)) => Ok(None),
+            Err(error) if is_answer(&error, NO_ENTRY) => Ok(None),
             Err(error) => Err(self.failed("look at", &error)),
         }
     }
@@ -189,12 +203,11 @@ impl RbdStorage {
     }
 
     pub(super) async fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
-        let cmd = self.program("rados").args(["--pool", self.pool.as_str(), "get", &self.object(name), "-"]);
+        let object = self.object(name);
+        let cmd = self.program("rados").args(["--pool", self.pool.as_str(), "get", &object, "-"]);
         match cmd.run(ASK).await {
             Ok(output) => Ok(Some(output.stdout)),
-            Err(error) if error.exit() == Some(Exit::Code(1)) && error.tail().contains("No such file") => {
-                Ok(None)
-            }
+            Err(error) if is_absent(&error, &object) => Ok(None),
             Err(error) => Err(self.failed("read", &error)),
         }
     }
@@ -217,5 +230,28 @@ impl RbdStorage {
             }
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NO_KEYRING: &str = "auth: unable to find a keyring on /a/keyring: (2) No such file or directory";
+
+    fn failure(code: i32, tail: &str) -> CmdError {
+        CmdError::Failed { command: String::new(), exit: Exit::Code(code), tail: tail.to_owned() }
+    }
+
+    #[test]
+    fn a_missing_keyring_is_no_missing_object_or_image() {
+        let rados =
+            failure(1, &format!("{NO_KEYRING}\nfailed to fetch mon config (--no-mon-config to skip)"));
+        assert!(!is_absent(&rados, "pvc.a"));
+        assert!(is_absent(&failure(1, "error getting vms/pvc.a: (2) No such file or directory"), "pvc.a"));
+        let rbd = failure(NO_ENTRY, &format!("{NO_KEYRING}\nrbd: couldn't connect to the cluster!"));
+        assert!(!is_answer(&rbd, NO_ENTRY));
+        let rbd = failure(NO_ENTRY, "rbd: error opening image a: (2) No such file or directory");
+        assert!(is_answer(&rbd, NO_ENTRY));
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use pvc_model::Uid;
 use serde::Deserialize;
 
+use super::programs::is_answer;
 use super::{NO_ENTRY, RbdStorage};
 use crate::storage::stream::WHOLE_VOLUME;
 use crate::storage::{StorageDriver as _, StorageError};
@@ -44,12 +45,17 @@ impl RbdStorage {
     }
 
     pub(super) async fn remove_image(&self, image: &str) -> Result<(), StorageError> {
-        self.remove_by(&["rm", "--rbd-move-parent-to-trash-on-remove=true", image], &[0, NO_ENTRY]).await
+        self.remove_by(&["rm", "--rbd-move-parent-to-trash-on-remove=true", image], &[NO_ENTRY]).await
     }
 
     async fn remove_by(&self, args: &[&str], codes: &[i32]) -> Result<(), StorageError> {
-        let cmd = self.program("rbd").args(args).arg("--no-progress").accept_codes(codes.to_vec());
-        cmd.run(WHOLE_VOLUME).await.map(drop).map_err(|error| self.failed("remove", &error))
+        let cmd = self.program("rbd").args(args).arg("--no-progress");
+        match cmd.run(WHOLE_VOLUME).await {
+            Err(error) if !codes.iter().any(|code| is_answer(&error, *code)) => {
+                Err(self.failed("remove", &error))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Deletes hidden parents without clones. Ceph leaves one if it is interrupted, or if two images go at once.
@@ -62,7 +68,7 @@ impl RbdStorage {
             }
             // Ceph refuses this while the image has clones.
             let remove = ["trash", "rm", "--force", &format!("{pool}/{id}")];
-            self.remove_by(&remove, &[0, NO_ENTRY, libc::ENOTEMPTY]).await?;
+            self.remove_by(&remove, &[NO_ENTRY, libc::ENOTEMPTY]).await?;
         }
         Ok(())
     }
