@@ -64,6 +64,33 @@ async fn nobody_gets_a_disk_that_a_guest_does_not_release() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_recovery_does_not_attach_a_disk_that_was_removed_since() {
+    let mut lab = lab().await;
+    let past = lab.leader.world();
+    change(&lab, |spec| spec.disks.truncate(1));
+    lab.pass(20.0).await;
+    let (hypervisor, uid) = (lab.hosts.hypervisor(&name("hv1")), lab.vm("a").uid());
+    lab.leader.rewind(past);
+    lab.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    for restart in [true, false] {
+        lab.pass(30.0).await;
+        assert_eq!(hypervisor.disks(uid).await.expect("it runs").len(), 1);
+        assert!(lab.reason("a").contains("does not get the disk data"), "{}", lab.reason("a"));
+        if restart {
+            lab.kill_agent(0);
+            lab.boot_agent(0);
+        }
+    }
+    change(&lab, |spec| spec.disks.truncate(1));
+    lab.pass(20.0).await;
+    assert_eq!(lab.reason("a"), "");
+    change(&lab, |spec| spec.disks.push(disk("data")));
+    lab.pass(20.0).await;
+    assert_eq!(hypervisor.disks(uid).await.expect("it runs").len(), 2);
+    assert_eq!(lab.boots("a"), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hot_plug_is_pending_until_the_guest_has_the_device() {
     let lab = lab().await;
     let is_pending = || lab.vm("a").is_hot_plug_pending(&lab.leader.world());
