@@ -145,6 +145,8 @@ pub(super) struct Wish {
     pub has_own_xml: bool,
     /// False: the devices are not known to have changed, so a drive may be empty because the guest has opened it.
     pub changes_cds: bool,
+    /// The spec may be older than the guest. A disk that it lacks may be another guest's now, or the other copy of one that it has.
+    pub may_be_outdated: bool,
 }
 
 impl Wish {
@@ -230,6 +232,14 @@ async fn give_disks(
     let mut problems = Vec::new();
     for step in disks::steps(&resolved, &has, wish.seed.as_ref(), wish.changes_cds) {
         let done = match &step {
+            disks::Step::Attach(disk) if wish.may_be_outdated && !disk.cdrom => {
+                problems.push(format!(
+                    "it does not get the disk {}, which may have been removed or moved before the recovery or restore; \
+                     see \"Disaster recovery\" in the manual before you restart it",
+                    disk.volume
+                ));
+                continue;
+            }
             disks::Step::Attach(disk) if disk.bus == DiskBus::Sata => {
                 outcome
                     .deferred

@@ -82,6 +82,7 @@ pub struct Standing {
 pub struct VmMemory {
     boot_generation: u64,
     created: Timestamp,
+    confirmed: u64,
     pub doing: Option<Doing>,
     /// The last action that was begun, and when.
     pub begun: Option<(Action, Instant)>,
@@ -128,6 +129,11 @@ impl VmMemory {
     /// Resets the counters when the VM has a new boot generation, because then a user has asked for that boot. A daemon
     /// that has just started continues from what was reported before.
     pub fn follow(&mut self, vm: &Vm) {
+        // After a recovery or a restore, another spec is no order to change the guest.
+        if self.confirmed != vm.confirmed {
+            self.confirmed = vm.confirmed;
+            self.changes = ChangeMemory::default();
+        }
         // A VM that was removed and defined again may have the same UUID. Its counters start at zero.
         let same_vm = self.created == vm.meta.created;
         if same_vm && self.boot_generation == vm.boot_generation {
