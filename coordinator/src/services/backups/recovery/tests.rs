@@ -302,3 +302,25 @@ async fn a_hand_made_bridge_is_missing_while_no_vm_runs_on_it() {
     let missing = preview::unproven_bridges(&world([Object::Vm(saved)]), &contents.vms);
     assert_eq!(Vec::from_iter(missing.iter().map(|part| part.subject.as_str())), ["bridge/vmbr0"]);
 }
+
+#[tokio::test]
+async fn an_image_is_restored_beside_one_that_has_its_name() {
+    let image = |meta| {
+        let mut image = volume(meta);
+        if let Object::Volume(volume) = &mut image {
+            volume.spec.image = true;
+        }
+        image
+    };
+    let mut saved = backup("volume/debian-13", 2, 11, &["debian-13"]);
+    saved.disks[0].image = true;
+    let contents = Vault::with([image(meta("debian-13", 2, 1))], [saved]).contents().await;
+    let presence = |world: World| presence::of(here(&world), &contents.volumes[0].item);
+    let installed = || image(meta("debian-13", 7, 200));
+    assert_eq!(presence(world([installed()])), Presence::Absent);
+    assert_eq!(
+        presence(world([installed(), image(meta("debian-13-restored", 2, 300))])),
+        Presence::Present(name("debian-13-restored"))
+    );
+    assert!(matches!(presence(world([volume(meta("debian-13", 7, 200))])), Presence::Blocked(_)));
+}
