@@ -34,20 +34,42 @@ pub(super) fn restores(world: &World, object: Uid) -> impl Iterator<Item = (&Arc
     })
 }
 
+fn came_from_its_backup(world: &World, item: &Item, object: &Meta) -> bool {
+    let is_its = |id: &str| item.backup.as_ref().is_some_and(|backup| backup.id == id);
+    restores(world, object.uid)
+        .any(|(task, id)| is_its(id) && matches!(task.state, TaskState::Running | TaskState::Succeeded))
+}
+
+/// An image gets another name if this cluster has its own one of that name, such as the installer's `debian-13`.
+pub(super) fn name_here(world: &World, item: &Item) -> Name {
+    let mut disks = item.backup.iter().flat_map(|backup| &backup.disks);
+    let is_image = !item.is_vm && disks.any(|disk| disk.image && disk.volume == item.name.as_str());
+    let is_taken = world.volumes.get(&item.name).is_some_and(|namesake| {
+        namesake.spec.image
+            && namesake.status.phase != VolumePhase::Deleting
+            && namesake.meta.uid != item.uid
+            && !came_from_its_backup(world, item, &namesake.meta)
+    });
+    let other = format!("{}-restored", item.name).parse::<Name>().ok();
+    other.filter(|_| is_image && is_taken).unwrap_or_else(|| item.name.clone())
+}
+
+/// The item's notes, and one on [`name_here`].
+pub(super) fn notes(world: &World, item: &Item) -> Vec<String> {
+    let name = name_here(world, item);
+    let renamed = (name != item.name).then(|| format!("another image has its name, so it is called {name}"));
+    item.notes.iter().cloned().chain(renamed).collect()
+}
+
 pub(super) fn of(here: Here<'_>, item: &Item) -> Presence {
     let world = here.world;
-    let came_from_its_backup = |object: &Meta| {
-        let is_its = |id: &str| item.backup.as_ref().is_some_and(|backup| backup.id == id);
-        restores(world, object.uid)
-            .any(|(task, id)| is_its(id) && matches!(task.state, TaskState::Running | TaskState::Succeeded))
-    };
     let same;
     let namesake;
     if item.is_vm {
         same = world.vm_by_uid(item.uid).map(|vm| &vm.meta);
         namesake = world.vms.get(&item.name).map(|vm| &vm.meta);
     } else {
-        let by_name = world.volumes.get(&item.name);
+        let by_name = world.volumes.get(&name_here(world, item));
         if by_name.is_some_and(|volume| volume.status.phase == VolumePhase::Deleting) {
             return Presence::Leaving;
         }
@@ -55,7 +77,9 @@ pub(super) fn of(here: Here<'_>, item: &Item) -> Presence {
         let kept =
             world.volumes_with_uid(item.uid).find(|volume| volume.status.phase != VolumePhase::Deleting);
         // It has a new uid if its pool still had the old one.
-        same = kept.map(|volume| &volume.meta).or(namesake.filter(|namesake| came_from_its_backup(namesake)));
+        same = kept
+            .map(|volume| &volume.meta)
+            .or(namesake.filter(|namesake| came_from_its_backup(world, item, namesake)));
     }
     let Some(same) = same else {
         let noun = if item.is_vm { "VM" } else { "volume" };
@@ -87,7 +111,7 @@ pub(super) fn of(here: Here<'_>, item: &Item) -> Presence {
             && predecessor.is_none_or(|restored| restored.cluster_id != backup.cluster_id)
             && time_of(backup) > same.created
     });
-    match fork.filter(|_| !is_image && !came_from_its_backup(same)) {
+    match fork.filter(|_| !is_image && !came_from_its_backup(world, item, same)) {
         Some(backup) => Presence::Blocked(format!(
             "it is here, but without what cluster {} has saved in backup {}; remove it here first",
             short(&backup.cluster_id),

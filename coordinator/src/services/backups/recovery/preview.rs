@@ -31,7 +31,10 @@ fn of_item(here: Here<'_>, item: &Item, action: RestoreAction, is_rehearsal: boo
         }
         Presence::Present(_) | Presence::Arriving(_) => part(subject, RestoreAction::Keep, []),
         _ if item.backup.is_none() => part(subject, RestoreAction::Missing, item.notes.clone()),
-        _ => RestorePart { backup: item.backup.clone(), ..part(subject, action, item.notes.clone()) },
+        _ => RestorePart {
+            backup: item.backup.clone(),
+            ..part(subject, action, presence::notes(here.world, item))
+        },
     }
 }
 

@@ -135,9 +135,10 @@ impl Run<'_> {
 
     async fn begin(&self, contents: &Contents, item: &Item, vm: Option<&VmItem>) -> Result<Name, Status> {
         let backup = item.backup.clone().ok_or_else(|| failed(item, &item.notes.join(", ")))?;
-        let mut choice = Choice { backup, notes: item.notes.clone() };
+        let world = self.shared.core.world();
+        let mut choice = Choice { backup, notes: presence::notes(&world, item) };
         let mut options = Options {
-            name: Some(item.name.clone()),
+            name: Some(presence::name_here(&world, item)),
             pools: self.restore.pools.clone(),
             state: Some(self.saved.world.clone()),
             ..Options::default()
