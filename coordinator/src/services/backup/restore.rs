@@ -1,6 +1,6 @@
 //! Turns a backup into commands that each fit into a log entry, and encrypts its secrets for this cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pvc_identity::{Secret, Vault};
 use pvc_model::backup::BackupPlan;
@@ -29,26 +29,42 @@ struct Content {
 
 impl Content {
     fn of(backup: &Backup) -> Result<Self, Status> {
-        let (view, mut content, mut bytes) = (backup.view(), Content::default(), 0);
-        let mut repository_ids = BTreeMap::new();
+        let view = backup.view();
+        let mut objects = Vec::new();
         // Events are skipped, because they belong to the history of the cluster that was backed up.
         for (key, entry) in view.iter().filter(|(key, _)| !is_event(key)) {
             let object = decode(key, entry).map_err(|error| {
                 let help = "restore it with the version that wrote it, or a newer one";
                 refuse(Rejection::invalid("backup-readable", key.to_string(), error.to_string()).help(help))
             })?;
+            objects.push((object, entry.value.len()));
+        }
+        Ok(Content::from_objects(objects))
+    }
+
+    /// Each object comes with its stored size.
+    fn from_objects(objects: Vec<(Object, usize)>) -> Self {
+        let mut content = Content::default();
+        let mut bytes = 0;
+        let mut repository_ids = BTreeMap::new();
+        let tests: BTreeSet<Name> = objects.iter().filter_map(|(object, _)| restore_test(object)).collect();
+        let is_test = |task: Option<&Name>| task.is_some_and(|task| tests.contains(task));
+        for (object, size) in objects {
             match object {
                 Object::Cluster(cluster) => content.cluster = Some(cluster),
                 Object::Node(node) => content.nodes.push(node),
                 Object::Repository(saved) => {
                     repository_ids.insert(saved.meta.name, saved.status.id);
                 }
+                // Nothing would remove them, because tasks are not restored.
+                Object::Vm(ref vm) if is_test(vm.task.as_ref()) => {}
+                Object::Volume(ref volume) if is_test(volume.status.task.as_ref()) => {}
                 _ if object.collection().is_restored() || matches!(object, Object::User(_)) => {
-                    bytes += entry.value.len();
+                    bytes += size;
                     match content.steps.last_mut() {
                         Some(step) if step.len() < STEP_OBJECTS && bytes <= STEP_BYTES => step.push(object),
                         _ => {
-                            bytes = entry.value.len();
+                            bytes = size;
                             content.steps.push(vec![object]);
                         }
                     }
@@ -61,8 +77,14 @@ impl Content {
                 note_retentions(plan, &repository_ids);
             }
         }
-        Ok(content)
+        content
     }
+}
+
+/// Its name, if it is the task of a restore test.
+fn restore_test(object: &Object) -> Option<Name> {
+    let Object::Task(task) = object else { return None };
+    task.kind.backup()?.work.test().map(|_| task.meta.name.clone())
 }
 
 /// The repositories are not restored, and may get other names.
@@ -177,4 +199,51 @@ fn resealed(shared: &Shared, old: &Node, old_ca: &Secret) -> Result<Node, Status
         node.spec.bmc = Some(bmc);
     }
     Ok(node)
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::backup::{Boot, RestoreMode, TestCriteria, TestRun, Work};
+    use pvc_model::task::{Subject, TaskState};
+    use pvc_model::{Object, Task, Timestamp, Vm};
+
+    use super::Content;
+    use crate::services::backups::testing::{meta, name, vm, volume};
+
+    #[test]
+    fn the_vm_and_the_disk_of_a_running_restore_test_are_left_out() {
+        let web = vm(meta("web", 1, 1), &["root"]);
+        let copy = Vm { task: Some(name("task")), ..vm(meta("copy", 2, 1), &["overlay"]) };
+        let mut overlay = volume(meta("overlay", 3, 1));
+        if let Object::Volume(volume) = &mut overlay {
+            volume.status.task = Some(name("task"));
+        }
+        let run = TestRun { of: web.uid(), criteria: TestCriteria::default(), verdict: None };
+        let work = Work::Restore {
+            backup: "cd".into(),
+            mode: RestoreMode::NewVm,
+            replaces: Vec::new(),
+            boot: Boot::Test(Box::new(run)),
+            course: Box::default(),
+        };
+        let task = Task {
+            meta: meta("task", 4, 1),
+            kind: work.kind(&name("vault"), Vec::new()),
+            subject: Subject::Vm { uid: copy.uid(), name: name("copy") },
+            actor: "pvc".to_owned(),
+            below_admin: false,
+            state: TaskState::Running,
+            stage: 0,
+            stage_since: Timestamp(0),
+            message: String::new(),
+            started: Timestamp(0),
+            ended: None,
+            cancel_requested: false,
+        };
+        let objects =
+            [Object::Vm(copy), Object::Vm(web), overlay, volume(meta("root", 5, 1)), Object::Task(task)];
+        let content = Content::from_objects(objects.map(|object| (object, 1)).into());
+        let names = Vec::from_iter(content.steps.iter().flatten().map(|object| object.key().name));
+        assert_eq!(names, [name("web"), name("root")]);
+    }
 }

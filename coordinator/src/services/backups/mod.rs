@@ -29,7 +29,7 @@ mod slots;
 mod state;
 mod test;
 #[cfg(test)]
-mod testing;
+pub(super) mod testing;
 
 use std::sync::Arc;
 

@@ -22,7 +22,7 @@ pub(super) const OWN: &str = "0000aaaa";
 pub(super) const LOST: &str = "1111bbbb";
 pub(super) const THIRD: &str = "2222cccc";
 
-pub(super) fn name(text: &str) -> Name {
+pub(in crate::services) fn name(text: &str) -> Name {
     text.parse().unwrap()
 }
 
@@ -31,7 +31,7 @@ pub(super) fn uid(number: u128) -> Uid {
     Uid::from_random(number << 96)
 }
 
-pub(super) fn meta(text: &str, number: u128, created: u64) -> Meta {
+pub(in crate::services) fn meta(text: &str, number: u128, created: u64) -> Meta {
     let time = Timestamp(created * 1000);
     Meta { name: name(text), uid: uid(number), revision: 1, created: time, updated: time }
 }
@@ -44,12 +44,12 @@ pub(super) fn rule(status: &Status) -> String {
     status.get_error_details().error_info().unwrap().reason.clone()
 }
 
-pub(super) fn vm(meta: Meta, disks: &[&str]) -> Vm {
+pub(in crate::services) fn vm(meta: Meta, disks: &[&str]) -> Vm {
     let disks = disks.iter().map(|volume| Disk::new(name(volume), name("shared"))).collect();
     Vm::new(meta, VmSpec { disks, ..VmSpec::new(1, 128) }, 0)
 }
 
-pub(super) fn volume(meta: Meta) -> Object {
+pub(in crate::services) fn volume(meta: Meta) -> Object {
     let status = VolumeStatus {
         phase: VolumePhase::Ready,
         reason: String::new(),
