@@ -75,6 +75,10 @@ fn tricks_of_xml_are_refused() {
         check_raw_xml(&GOOD.replace("<disk/>", "<disk a='1' a='2'/>")),
         Err(RawXmlError::Malformed { line: 5, .. })
     ));
+    check(
+        &GOOD.replace("hvm", "h\0m"),
+        "the domain XML is not well-formed at line 4, column 14: it has a NUL character",
+    );
     let deep = format!("<domain type='kvm'>{}{}</domain>", "<a>".repeat(64), "</a>".repeat(64));
     assert!(matches!(check_raw_xml(&deep), Err(RawXmlError::TooDeep { .. })));
     let long = GOOD.replace("mine", &"x".repeat(RAW_XML_BYTES_MAX));
@@ -277,6 +281,8 @@ mod taking {
             "<interface type='bridge'><source xmlns='urn:a' bridge='br0'/><source bridge='vmbr1001'/></interface>",
             "<interface><model type='virtio'/></interface>",
             "<channel type='unix'><target type='virtio' name='../x'/></channel>",
+            "<interface type='bridge'><source bridge='vmbr1001:0'/></interface>",
+            "<graphics type='vnc' keymap='/etc/passwd'/>",
             "<shmem name='x'/>",
             "<what-libvirt-learns-next/>",
         ] {

@@ -382,3 +382,38 @@ fn a_cd_from_another_pool_leaves_the_cache_mode_of_its_drive() {
         assert!(drive.contains("vms/b") && !drive.contains(" cache=") && !drive.contains(" io="), "{drive}");
     }
 }
+
+#[test]
+fn the_users_metadata_neither_hides_the_stamp_nor_has_marks() {
+    const OURS: &str = "urn:parallelvirtualcluster:";
+    for (of_domain, of_metadata, child) in [
+        ("", "", "<a:x xmlns:a='urn:parallelvirtualcluster:vm:1'/>"),
+        ("", "", "<vm xmlns='&#117;rn:parallelvirtualcluster:vm:1' epoch='9' boot='9' spec='9'/>"),
+        ("", "", "<pvccopy:copy xmlns:pvccopy='urn:parallelvirtualcluster:copy:1' stands='yes'/>"),
+        ("", "xmlns:a='urn:parallelvirtualcluster:vm:1'", "<a:x/>"),
+        ("xmlns:a='urn:parallelvirtualcluster:vm:1'", "", "<a:x/>"),
+        ("xmlns:pvc='urn:a'", "", "<pvc:vm/>"),
+        ("", "xmlns='urn:a'", ""),
+    ] {
+        let mut guest = guest(&[]);
+        guest.spec.raw_xml = format!(
+            "<domain type='kvm' {of_domain}><metadata {of_metadata}>{child}<b:x xmlns:b='urn:b'/></metadata>\
+             <os/><devices/></domain>"
+        );
+        let document = render(&guest).expect("rendered");
+        assert_eq!(read_stamp(&document), Some(STAMP), "{document}");
+        assert_eq!(document.matches(OURS).count(), 1, "{document}");
+        assert!(document.contains("<metadata>") && document.contains("urn:b"), "{document}");
+    }
+}
+
+#[test]
+fn libvirt_never_gets_a_nul() {
+    let mut guest = guest(&[]);
+    guest.spec.boot = Some(Box::new(DirectBoot {
+        kernel: "/srv/vms/boot/vmlinuz".to_owned(),
+        initrd: String::new(),
+        cmdline: "a\0b".to_owned(),
+    }));
+    assert!(render(&guest).is_err());
+}
