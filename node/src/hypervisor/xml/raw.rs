@@ -10,6 +10,9 @@ use super::tree::{self, Element};
 use super::{RenderError, domain_type, drives, firmware, machine, pci, typed};
 use crate::hypervisor::{GuestNic, GuestSpec, VirtType};
 
+/// How the namespaces of the stamp and of all marks begin.
+const OUR_NAMESPACES: &str = "urn:parallelvirtualcluster:";
+
 pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
     pvc_proto::domain_xml::check_raw_xml(&guest.spec.raw_xml)?;
     let mut domain = tree::parse(&guest.spec.raw_xml).map_err(|e| std::io::Error::other(e.to_string()))?;
@@ -26,10 +29,7 @@ pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
     domain.replace(text("on_poweroff", "destroy"));
     domain.replace(text("on_reboot", "restart"));
     domain.replace(text("on_crash", "destroy"));
-    let stamp = typed::stamp(guest.stamp);
-    let metadata = domain.find_or_add("metadata");
-    metadata.drop_elements(|e| e.name() == stamp.name());
-    *metadata = metadata.clone().child(stamp);
+    settle_metadata(&mut domain, typed::stamp(guest.stamp));
     let devices = domain.find_or_add("devices");
     disks(guest, devices)?;
     let said: Vec<Element> = devices.elements().filter(|e| e.name() == "interface").cloned().collect();
@@ -54,6 +54,31 @@ pub(super) fn render(guest: &GuestSpec) -> Result<String, RenderError> {
     pci::pin_others(&mut domain, &guest.spec);
     machine::set_generation_id(&mut domain, guest);
     Ok(tree::text_of(&domain)?)
+}
+
+/// Makes the stamp the only element in PVC's namespaces. libvirt keeps the first element of each namespace, whatever its
+/// prefix is, and a guest without a stamp is neither reported nor fenced.
+fn settle_metadata(domain: &mut Element, stamp: Element) {
+    forget_our_prefixes(domain);
+    let metadata = domain.find_or_add("metadata");
+    forget_our_prefixes(metadata);
+    // libvirt would overlook the whole element.
+    metadata.drop_attribute("xmlns");
+    metadata.drop_elements(|e| e.name() == stamp.name() || e.attributes().any(declares_ours));
+    *metadata = metadata.clone().child(stamp);
+}
+
+/// libvirt leaves out the metadata that has such a prefix.
+fn forget_our_prefixes(element: &mut Element) {
+    let ours = element.attributes().filter(|attribute| declares_ours(*attribute));
+    let keys: Vec<String> = ours.map(|(key, _)| key.to_owned()).collect();
+    for key in keys {
+        element.drop_attribute(&key);
+    }
+}
+
+fn declares_ours((key, value): (&str, &str)) -> bool {
+    key.starts_with("xmlns") && value.starts_with(OUR_NAMESPACES)
 }
 
 /// Generates a NIC of the spec. If the user's XML has the same NIC, its PCI address and boot order are kept, so that
