@@ -135,6 +135,10 @@ pub fn check_raw_xml(text: &str) -> Result<(), RawXmlError> {
     if text.len() > RAW_XML_BYTES_MAX {
         return Err(RawXmlError::TooLong { bytes: text.len() });
     }
+    if let Some(at) = text.find('\0') {
+        let (line, column) = line_column(text, at);
+        return Err(RawXmlError::Malformed { line, column, detail: "it has a NUL character".to_owned() });
+    }
     let mut reader = Reader::from_str(text);
     reader.config_mut().enable_all_checks(true);
     let mut check = Check { text, depth: 0, seen: Vec::new(), root_ended: false, root_begun: false };

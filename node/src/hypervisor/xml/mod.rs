@@ -57,6 +57,8 @@ pub enum RenderError {
     DiskGone { file: String },
     #[error("a local disk of the VM is not attached to the guest yet")]
     NotAttached,
+    #[error("one of its settings has a NUL character")]
+    Nul,
     #[error("could not write the document: {0}")]
     Write(#[from] std::io::Error),
 }
@@ -70,7 +72,9 @@ pub fn render(spec: &GuestSpec) -> Result<String, RenderError> {
             return Err(RenderError::MissingDisk { volume, want, have });
         }
     }
-    if spec.spec.raw_xml.is_empty() { typed::render(spec) } else { raw::render(spec) }
+    let document = if spec.spec.raw_xml.is_empty() { typed::render(spec)? } else { raw::render(spec)? };
+    // The binding of libvirt would panic, which ends the daemon.
+    if document.contains('\0') { Err(RenderError::Nul) } else { Ok(document) }
 }
 
 /// The element with a stamp, in the form that libvirt's set-metadata call needs. libvirt adds the prefix itself.
