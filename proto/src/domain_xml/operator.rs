@@ -92,6 +92,16 @@ fn implied_resource(element: &Element, path: &str) -> Option<String> {
             let name = element.attribute("name").filter(|name| name.contains('/'))?;
             Some(format!("<target name='{name}'>"))
         }
+        // The kernel ignores a colon and what follows it. The NIC would be on a network without its firewall.
+        "domain/devices/interface/source" => {
+            let bridge = element.attribute("bridge").filter(|bridge| bridge.contains(':'))?;
+            Some(format!("<source bridge='{bridge}'>"))
+        }
+        // QEMU also takes the path of a file.
+        "domain/devices/graphics" => {
+            let keymap = element.attribute("keymap").filter(|keymap| keymap.contains('/'))?;
+            Some(format!("<graphics keymap='{keymap}'>"))
+        }
         _ => None,
     }
 }
