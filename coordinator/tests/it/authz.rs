@@ -291,6 +291,21 @@ fn refusals_name_their_rule() {
     }
 }
 
+/// Otherwise a leader whose clock jumps ahead gives no more leases, and all VMs are stopped.
+#[test]
+fn an_open_connection_of_a_node_lasts_as_long_as_its_key_is_the_nodes() {
+    let mut bench = Bench::new();
+    let in_ten_years = NOW + 3650 * 86_400_000;
+    let hv2 = PeerIdentity { key_hash: "key".to_owned(), ..peer("node/hv2") };
+    let credentials = Credentials { peer: Some(&hv2), ..Credentials::default() };
+    let beat = "/pvc.internal.v1.AgentService/Heartbeat";
+    bench.run(Command::KeepNodeKeys { node: name("hv2"), key_hashes: vec!["key".to_owned()] });
+    assert_eq!(bench.admit_at(in_ten_years, beat, &credentials).expect("admitted").identity, "node/hv2");
+    bench.run(Command::KeepNodeKeys { node: name("hv2"), key_hashes: vec!["next".to_owned()] });
+    let refusal = bench.admit_at(in_ten_years, beat, &credentials).expect_err("an earlier key");
+    assert_eq!(rule(&refusal), "certificate-valid");
+}
+
 #[test]
 fn a_token_is_good_until_it_ends_or_is_revoked() {
     let mut bench = Bench::new();

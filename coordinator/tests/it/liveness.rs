@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pvc_coordinator::core::Coordinator;
+use pvc_model::Command;
 use pvc_model::node::{NodeRole, Reachability};
 
-use super::cluster::{Cluster, beat, name};
+use super::cluster::{CLOCK_ERROR, Cluster, beat, name};
 use super::commit_pipeline::token;
 
 async fn beats(leader: &Coordinator, node: &str, from: u64, count: u64) {
@@ -127,4 +128,27 @@ async fn a_node_hears_of_its_own_and_of_nothing_else() {
     let next = stream.next().await.expect("a bookmark");
     assert!(!next.full && next.node.is_none() && next.revision > first.revision);
     assert!(leader.assignments(&name("nobody"), BTreeSet::new()).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_clock_is_far_ahead_forgets_no_revocation() {
+    let cluster = Cluster::three().await;
+    let (_, leader) = cluster.leader().await;
+    let revoke =
+        Command::RevokeCertificate { identity: "admin/alice".to_owned(), serial: String::new(), made: false };
+    leader.submit(revoke, "admin/test", None).await.expect("revoked");
+    let error_ms: i64 = 3650 * 86_400_000;
+    CLOCK_ERROR.set(Duration::from_millis(error_ms.unsigned_abs()));
+    // In the second round all clocks agree, so that much time has really passed.
+    for (sequences, others_ahead_ms, revocations) in [(1..150, -error_ms, 1), (150..300, 0, 0)] {
+        for sequence in sequences {
+            for (node, ahead_ms) in [("hv1", 0), ("hv2", others_ahead_ms), ("hv3", others_ahead_ms)] {
+                drop(leader.heartbeat(&name(node), beat(sequence)));
+                leader.heartbeats().note_clock(&name(node), ahead_ms);
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        assert_eq!(leader.world().certificates().count(), revocations);
+    }
+    CLOCK_ERROR.set(Duration::ZERO);
 }
