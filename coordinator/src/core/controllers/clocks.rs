@@ -14,6 +14,8 @@ const KIND: &str = "clock";
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Far more than a heartbeat takes. The fault ends below half of it.
 const DIFFERENCE_MS_MAX: u64 = 10_000;
+/// Less does no harm, because expired objects are kept for longer.
+const FAR_MS: i64 = 3_600_000;
 
 pub(super) struct Clocks {
     coordinator: Coordinator,
@@ -27,7 +29,19 @@ impl Clocks {
     }
 }
 
-/// `clocks`: how far the clock of each reachable node is ahead of the leader's, in ms.
+/// How far the clock of each reachable node is ahead of the leader's, in ms.
+fn clocks<'w>(leader: &Coordinator, world: &'w World) -> Vec<(&'w Name, i64)> {
+    let reachable = world.nodes.iter().filter(|(_, node)| node.is_reachable());
+    reachable.filter_map(|(name, _)| Some((name, leader.heartbeats().clock(name)?))).collect()
+}
+
+/// Whether the leader's clock is far ahead of those of at least half of the hosts.
+pub(super) fn is_far_ahead(leader: &Coordinator, world: &World) -> bool {
+    let clocks = clocks(leader, world);
+    let behind = clocks.iter().filter(|(_, ahead)| *ahead < -FAR_MS).count();
+    behind > 0 && 2 * behind >= clocks.len()
+}
+
 fn commands(world: &World, clocks: &[(&Name, i64)], suspects: &mut BTreeSet<Name>) -> Vec<Command> {
     let mut sorted: Vec<i64> = clocks.iter().map(|(_, ahead)| *ahead).collect();
     sorted.sort_unstable();
@@ -80,11 +94,8 @@ impl Controller for Clocks {
     const READS: &'static [Collection] = &[];
 
     async fn reconcile(&mut self) -> Outcome {
-        let (world, heartbeats) = (self.coordinator.world(), self.coordinator.heartbeats());
-        let reachable = world.nodes.iter().filter(|(_, node)| node.is_reachable());
-        let clocks: Vec<(&Name, i64)> =
-            reachable.filter_map(|(name, _)| Some((name, heartbeats.clock(name)?))).collect();
-        let commands = commands(&world, &clocks, &mut self.suspects);
+        let world = self.coordinator.world();
+        let commands = commands(&world, &clocks(&self.coordinator, &world), &mut self.suspects);
         let submits = commands.into_iter().map(|command| self.coordinator.submit(command, ACTOR, None));
         outcome_of(futures::future::join_all(submits).await)
     }

@@ -10,7 +10,7 @@ use pvc_model::command::ENDED_TASKS_MAX;
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
-use super::{ACTOR, Controller, Outcome, is_due, outcome_of};
+use super::{ACTOR, Controller, Outcome, clocks, is_due, outcome_of};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// With this many tasks, pruning does not wait for the interval. A burst of tasks would otherwise leave gaps in the heap.
@@ -38,7 +38,10 @@ impl Controller for Prune {
         if Instant::now() < self.next && world.tasks.len() < TASKS_MAX {
             return Outcome::Settled;
         }
-        if is_due(&self.coordinator, &world, &Command::Prune) {
+        // By a wrong clock, valid tokens and leases would go for good, and revoked certificates would work again.
+        if !clocks::is_far_ahead(&self.coordinator, &world)
+            && is_due(&self.coordinator, &world, &Command::Prune)
+        {
             // The next step follows at once.
             return outcome_of([self.coordinator.submit(Command::Prune, ACTOR, None).await]);
         }
