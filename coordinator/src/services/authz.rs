@@ -142,7 +142,9 @@ fn identify(
         );
         return Err(status::denied("same-cluster", &shown, &detail, "use this cluster's certificate"));
     }
-    if u64::try_from(peer.not_after.as_millisecond()).unwrap_or(0) <= context.now.0 {
+    if u64::try_from(peer.not_after.as_millisecond()).unwrap_or(0) <= context.now.0
+        && !has_key_of_node(context.world, peer)
+    {
         let help = "pvcd renews a node's certificate automatically; for a person, create another one: pvc certificate create NAME --out FOLDER";
         return Err(status::unauthenticated(
             "certificate-valid",
@@ -171,6 +173,13 @@ fn identify(
         None => Ok(caller),
         Some(_) => Err(not_for_others(&caller.identity)),
     }
+}
+
+/// Such a caller keeps its open connections after its certificate's end. `Readmit` would give it a new one anyway, and it may be
+/// this clock that is wrong: a leader would then refuse all heartbeats.
+fn has_key_of_node(world: &World, peer: &PeerIdentity) -> bool {
+    let Identity::Node(name) = &peer.identity else { return false };
+    name.parse::<Name>().is_ok_and(|name| world.is_key_of(&name, &peer.key_hash))
 }
 
 fn not_for_others(identity: &str) -> Status {
