@@ -135,3 +135,22 @@ fn issue(ca_dir: &Path, folder: &Path) -> anyhow::Result<()> {
     let leaf = LeafSpec { lifetime: ADMIN_LIFETIME, ..LeafSpec::new(Identity::admin("root")?) };
     Ok(ca.issue(&leaf, now)?.save(folder)?)
 }
+
+#[cfg(test)]
+mod tests {
+    use jiff::SignedDuration;
+    use pvc_identity::Ca;
+
+    use super::*;
+
+    #[test]
+    fn root_gets_a_certificate_in_the_last_year_of_the_ca() {
+        let etc = tempfile::tempdir().unwrap();
+        let ca = Ca::create("c-1", Timestamp::now() - SignedDuration::from_hours(24 * 3600)).unwrap();
+        ca.save(&etc.path().join("root.pem"), &etc.path().join("root.key")).unwrap();
+        let folder = etc.path().join("admin");
+        issue(etc.path(), &folder).unwrap();
+        let early = ca.not_after().duration_since(Credentials::load(&folder).unwrap().not_after());
+        assert!((0..=1).contains(&early.as_secs()), "{early:?}");
+    }
+}
