@@ -132,7 +132,9 @@ fn issue(ca_dir: &Path, folder: &Path) -> anyhow::Result<()> {
         durable_file::make_directory(folder, 0o700)?;
         durable_file::write(&folder.join(ISSUED_MARK), b"", 0o600)?;
     }
-    let leaf = LeafSpec { lifetime: ADMIN_LIFETIME, ..LeafSpec::new(Identity::admin("root")?) };
+    // In the CA's last year, root needs it to rotate the CA.
+    let left = Duration::try_from(ca.not_after().duration_since(now)).unwrap_or(ADMIN_LIFETIME);
+    let leaf = LeafSpec { lifetime: ADMIN_LIFETIME.min(left), ..LeafSpec::new(Identity::admin("root")?) };
     Ok(ca.issue(&leaf, now)?.save(folder)?)
 }
 
