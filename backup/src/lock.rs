@@ -234,6 +234,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_lock_that_seems_old_is_stale_only_if_it_is_not_renewed() {
+        let own = LockFile::now(false);
+        let time = own.time - SignedDuration::from_hours(1);
+        let other = LockFile { time, pid_scope: "another host".to_owned(), ..LockFile::now(true) };
+        assert!(!other.is_stale(&own, 2 * RENEW_EVERY));
+        assert!(other.is_stale(&own, VALID_FOR + LOOK_EVERY));
+    }
+
+    #[test]
     fn a_lock_from_the_future_is_stale_before_a_prune_gives_up() {
         let own = LockFile::now(true);
         let time = own.time + SignedDuration::from_hours(24 * 365);
