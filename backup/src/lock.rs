@@ -1,6 +1,6 @@
 //! restic's locks: files in `locks/`. Many jobs may hold a shared one. Only the holder of the exclusive one deletes data.
 //!
-//! A holder stops writing well before others ignore its lock. So the hosts' clocks may differ by some minutes.
+//! A holder stops writing well before others ignore its lock. No lock of PVC is stale by its date alone, so the hosts' clocks may differ.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -61,7 +61,10 @@ impl LockFile {
         let limit = if self.pid_scope.is_empty() { STALE_FOR_RESTIC } else { STALE_AFTER };
         let has_ended =
             self.pid_scope == own.pid_scope && !Path::new(&format!("/proc/{}", self.pid)).exists();
-        has_ended || own.time.duration_since(self.time) > limit || watched > limit.unsigned_abs()
+        let is_old = own.time.duration_since(self.time) > limit;
+        has_ended
+            || is_old && (self.pid_scope.is_empty() || watched > VALID_FOR)
+            || watched > limit.unsigned_abs()
     }
 }
 
@@ -198,8 +201,11 @@ fn conflict(
     let (store, own) = (&repository.store, LockFile::now(exclusive));
     let mut gone = HashSet::from_iter(own_file);
     'listing: loop {
-        for id in &HashSet::<Id>::from_iter(store.ids(LOCKS)?) - &gone {
-            let since = *first_seen.entry(id).or_insert_with(uptime);
+        let ids = &HashSet::<Id>::from_iter(store.ids(LOCKS)?) - &gone;
+        // All are watched at once, so that the waits for several dead holders don't add up.
+        let seen =
+            Vec::from_iter(ids.into_iter().map(|id| (id, *first_seen.entry(id).or_insert_with(uptime))));
+        for (id, since) in seen {
             let content = match store.read(&path(LOCKS, id)) {
                 Ok(Some(content)) => content,
                 // It may have been renewed under another name.
