@@ -88,7 +88,11 @@ impl Copy {
             }
             let look = Terms { changes: false, ..terms };
             match threads.run(REQUEST, look, move |c| progress(&find(c, uid)?)).await {
-                Ok(Progress::Runs) => (work.progress)(percent(&copies), ""),
+                Ok(Progress::Runs) => {
+                    if let Some(percent) = work.cancel.run_until_cancelled(percent(&copies)).await {
+                        (work.progress)(percent, "");
+                    }
+                }
                 Ok(Progress::Done) => return Ok(()),
                 Ok(Progress::Failed) => return refused("QEMU did not finish; the storage pool may be full"),
                 // The copy goes on without us.
@@ -328,12 +332,21 @@ fn progress(domain: &Domain) -> Result<Progress, CallError> {
 }
 
 /// How much of the disks was copied, in percent. Counts the blocks that the files have.
-fn percent(copies: &[DiskCopy]) -> u8 {
-    let blocks = |path: &Path| std::fs::metadata(path).map_or(0, |file| file.blocks());
-    let of = |copy: &DiskCopy| copy.disk.file().map_or(0, blocks);
-    let (done, all) =
-        copies.iter().fold((0, 0), |(done, all), copy| (done + blocks(&copy.to), all + of(copy)));
+async fn percent(copies: &[DiskCopy]) -> u8 {
+    let mut done: u64 = 0;
+    let mut all: u64 = 0;
+    for copy in copies {
+        done += blocks(&copy.to).await;
+        if let Some(file) = copy.disk.file() {
+            all += blocks(file).await;
+        }
+    }
     (done * 100).checked_div(all).unwrap_or(0).min(99) as u8
+}
+
+/// Not on a thread of the runtime, which also answers heartbeats: a network share may hang.
+async fn blocks(file: &Path) -> u64 {
+    tokio::fs::metadata(file).await.map_or(0, |found| found.blocks())
 }
 
 /// Stops the guest's file systems. False: they run, because the guest has no agent.
