@@ -2,7 +2,7 @@ use crate::command::Command::*;
 use crate::command::{MigrationEvent, SpecPatch};
 use crate::rejection::RejectionKind;
 use crate::storage::PoolState;
-use crate::task::TaskState::{Running, Succeeded};
+use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{ObservedPhase, VmSpec};
 use crate::volume::{VolumePhase, VolumeSpec};
@@ -216,6 +216,36 @@ fn a_guest_that_stands_still_is_started_without_a_boot() {
     c.ok(start);
     let after = c.vm("a");
     assert_eq!((after.boot_generation, after.intent), (before.boot_generation, before.intent + 1));
+}
+
+#[test]
+fn the_start_of_a_paused_guest_succeeds_only_when_it_has_resumed() {
+    for end in [Succeeded, Failed, Cancelled] {
+        let mut c = Cluster::of(&["hv1"]);
+        c.running("a", "hv1");
+        let mut vm = c.vm("a");
+        vm.observed.as_mut().expect("it runs").reason = "its pool is full".to_owned();
+        let mut facts = c.world.nodes[&name("hv1")].status.facts.clone();
+        facts.storage.stalled = [(vm.uid(), "its pool is full".to_owned())].into();
+        c.put(crate::Object::Vm(vm));
+        c.tells_facts("hv1", facts);
+        c.now += 1000;
+        c.ok(StartVm { name: name("a"), node: None });
+        c.assert_task("a", Running);
+        let task = c.task_of("a").meta.name;
+        match end {
+            Failed => {
+                c.now += 15_000;
+                c.ok(AdvanceTask { name: task });
+            }
+            Cancelled => {
+                c.ok(CancelTask { name: task });
+            }
+            Running | Succeeded => c.sees("a", ObservedPhase::Running),
+        }
+        c.assert_task("a", end);
+        assert!(c.vm("a").should_run(), "{end:?}");
+    }
 }
 
 #[test]
