@@ -16,10 +16,15 @@ use crate::{plan, storage};
 
 /// How many seconds the target of a migration may take to prepare.
 const PREPARE_SECONDS_MAX: u64 = 60;
+/// How many seconds a paused guest may take to resume.
+const RESUME_SECONDS_MAX: u64 = 15;
 
 pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
     match &task.kind {
-        TaskKind::VmStart => start(draft, task, vm),
+        TaskKind::VmStart => match why_paused(draft, vm) {
+            Some(why) => resume(draft, task, why),
+            None => start(draft, task, vm),
+        },
         TaskKind::VmShutdown | TaskKind::VmStop | TaskKind::VmDisable => go_off(draft, task, vm),
         TaskKind::VmRestart => restart(draft, task, vm),
         TaskKind::VmMigrate { to, method } | TaskKind::VmUnmigrate { to, method } => {
@@ -110,6 +115,26 @@ pub(in crate::command) fn start(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         Boot::Running => draft.end_task(name, TaskState::Succeeded, ""),
         Boot::Failed(reason) => draft.end_task(name, TaskState::Failed, reason),
         Boot::Waiting(why) => draft.set_stage(name, task.kind.stages().len() as u32 - 1, &why),
+    }
+}
+
+/// A paused guest is reported as running, with its stall as the reason. Other stalls, such as past I/O errors, pause nothing.
+fn why_paused<'v>(draft: &Draft<'_>, vm: &'v Vm) -> Option<&'v str> {
+    let reason = vm.current_observation()?.reason.as_str();
+    let is_paused =
+        storage::stall(&draft.world, vm) == Some(reason) && matches!(boot(draft, vm), Boot::Running);
+    is_paused.then_some(reason)
+}
+
+/// Unlike a boot, its cancellation powers nothing off: the guest has its state only in memory.
+fn resume(draft: &mut Draft<'_>, task: &Task, why: &str) {
+    let name = &task.meta.name;
+    if task.cancel_requested {
+        draft.end_task(name, TaskState::Cancelled, "it stays on");
+    } else if task.started.is_older_than(RESUME_SECONDS_MAX, draft.context.now) {
+        draft.end_task(name, TaskState::Failed, format!("it has not resumed: {why}"));
+    } else {
+        draft.set_stage(name, task.stage, "waits for the guest to resume");
     }
 }
 
