@@ -71,6 +71,13 @@ impl Home {
         }
     }
 
+    /// Runs `pvc` with a stdout whose reader has ended. Returns its exit code.
+    pub async fn pvc_unread(&self, words: &[&str]) -> i32 {
+        let script = r#"exec > >(:); wait $!; exec "$0" "$@""#;
+        let shell = Cmd::new("bash").args(["-c", script, env!("CARGO_BIN_EXE_pvc")]).args(words);
+        shell.env("HOME", self.folder.path()).accept_codes(0..=9).run(DEADLINE).await.unwrap().code
+    }
+
     /// Runs `pvc` on a terminal, where a user answers its question.
     pub async fn pvc_asking(&self, words: &[&str], answer: &str) -> Ran {
         let line = [&[env!("CARGO_BIN_EXE_pvc")], words].concat().join(" ");

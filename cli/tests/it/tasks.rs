@@ -33,3 +33,12 @@ async fn a_list_of_several_pages_is_one_list() {
     let ran = home.pvc(&["task", "list", SEVERAL_PAGES, "-o", "name"]).await;
     assert_eq!((ran.exit, ran.out.as_str()), (0, "t1\nt2\nt3\n"), "{ran:?}");
 }
+
+#[tokio::test]
+async fn a_closed_stdout_does_not_change_the_exit_code() {
+    let home = Home::new();
+    home.connect(&serve(&home).await).await;
+    assert_eq!(home.pvc_unread(&["task", "list"]).await, 0);
+    // This coordinator has no check, which is "unknown" for Nagios.
+    assert_eq!(home.pvc_unread(&["cluster", "check"]).await, 3);
+}
