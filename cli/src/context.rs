@@ -67,7 +67,11 @@ impl<'a> Context<'a> {
         table: impl FnOnce(bool) -> String,
         names: impl FnOnce() -> Vec<String>,
     ) -> Result<(), Failure> {
-        output::reply(self.io, self.global.output, reply, table, names)
+        match output::reply(self.io, self.global.output, reply, table, names) {
+            // It would end the command as a success, without its further steps and its own exit code.
+            Err(failure) if failure.is_broken_pipe() => Ok(()),
+            printed => printed,
+        }
     }
 
     /// Prints the result of an action: as a sentence in table format (nothing with -q), otherwise the reply.
@@ -75,11 +79,7 @@ impl<'a> Context<'a> {
         if self.global.quiet && self.global.output == Output::Table {
             return Ok(());
         }
-        match self.reply(reply, |_| shown_lines(&sentence).into_owned() + "\n", || vec![name.to_owned()]) {
-            // It would end the command as a success, without its further steps.
-            Err(failure) if failure.is_broken_pipe() => Ok(()),
-            printed => printed,
-        }
+        self.reply(reply, |_| shown_lines(&sentence).into_owned() + "\n", || vec![name.to_owned()])
     }
 
     /// Asks for confirmation before a destructive action. `what` is a sentence: "vm/web1 and its volumes are removed".
