@@ -59,3 +59,16 @@ tests:
           - exp_labels: {job: pvc, incident: "1", subject: node/hv2, severity: warning}
             exp_annotations: {summary: "node/hv2 has had an outage within 15 minutes: pvc cluster incidents"}
       - {eval_time: 20m, alertname: PvcIncident}
+  - name: a coordinator that is not scraped has become the leader
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pvc", instance="a"}', values: 1x20}
+      - {series: 'pvc_quorum{job="pvc", instance="a"}', values: 1x20}
+      - {series: 'pvc_raft_leader{job="pvc", instance="a"}', values: 1 0 1 1 1 0x15}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: PvcLeaderNotScraped}
+      - eval_time: 8m
+        alertname: PvcLeaderNotScraped
+        exp_alerts:
+          - exp_labels: {job: pvc, severity: critical}
+            exp_annotations: {summary: "The leader is not scraped, so no fault raises an alert: pvc cluster leader"}
