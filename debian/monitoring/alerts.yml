@@ -23,6 +23,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No coordinator answers, or the token has expired
+      - alert: PvcLeaderNotScraped
+        expr: max by (job) (pvc_raft_leader) == 0 and max by (job) (pvc_quorum) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The leader is not scraped, so no fault raises an alert: pvc cluster leader"
       - alert: PvcCoordinatorDown
         expr: up{job=~"pvc.*"} == 0
         for: 5m
