@@ -219,6 +219,28 @@ async fn an_open_stream_ends_when_its_token_expires() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_open_stream_ends_when_its_certificate_expires() {
+    const WATCH: &str = "/pvc.v1.VmService/WatchVms";
+    let api = TestApi::open().await;
+    let shared = api.leading().await;
+    let end_ms = i64::try_from(shared.wall_now().plus_seconds(120).0).expect("a time");
+    let mut alice = person("admin/alice", "4a");
+    alice.peer.as_mut().expect("a certificate").not_after =
+        Timestamp::from_millisecond(end_ms).expect("a date");
+    let endless = post(async || Body::from_stream(futures::stream::pending::<Result<String, Status>>()));
+    let router = AuthLayer::new(shared, peers()).guard(Router::new().route(WATCH, endless));
+    let request = Request::post(WATCH).extension(alice).body(Body::empty());
+    let response = router.oneshot(request.expect("a request")).await.expect("an answer");
+    let stream = tokio::spawn(response.into_body().collect());
+    tokio::time::sleep(Duration::from_secs(115)).await;
+    assert!(!stream.is_finished(), "the certificate is valid");
+    let ended =
+        tokio::time::timeout(Duration::from_secs(10), stream).await.expect("in time").expect("no panic");
+    let trailers = ended.expect("an end").trailers().cloned().expect("a status");
+    assert_eq!(rule(&Status::from_header_map(&trailers).expect("a status")), "certificate-valid");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_whose_end_does_not_come_is_given_up() {
     const CREATE: &str = "/pvc.v1.TokenService/CreateApiToken";
     let api = TestApi::open().await;
