@@ -378,8 +378,8 @@ async fn enter(
     if caller.pass.is_empty() || !method.is_some_and(|method| method.server_streaming) {
         return Ok(response);
     }
-    let expires = caller.token(&shared.core.world()).map(|token| token.expires.0);
-    let left = expires.map(|expires| Duration::from_millis(expires.saturating_sub(shared.wall_now().0)));
+    let expires = caller.expires(&shared.core.world());
+    let left = expires.map(|expires| Duration::from_millis(expires.millis_since(shared.wall_now())));
     Ok(while_valid(response, caller.pass, left, shared.core.clone()))
 }
 

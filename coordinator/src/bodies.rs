@@ -1,6 +1,6 @@
 //! Limits for request bodies and for streams of answers. Both may last longer than the caller's credentials
 //! are valid. Therefore a request must arrive within a time limit, and a stream ends when the credentials are
-//! revoked or the token expires.
+//! revoked or expire.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -41,13 +41,14 @@ pub fn in_time(body: Body) -> Body {
     Body::from_stream(pieces)
 }
 
-/// Wraps a response so that it ends as soon as `pass` is revoked. `left`: the time until its token expires.
+/// Wraps a response so that it ends as soon as `pass` is revoked. `left`: the time until it expires.
 pub fn while_valid(response: Response, pass: Pass, left: Option<Duration>, core: Coordinator) -> Response {
     response.map(|body| {
         let revoked: Pin<Box<dyn Future<Output = Status> + Send>> = match left {
             None => Box::pin(revoked(pass, core)),
             Some(left) => {
-                Box::pin(tokio::time::timeout(left, revoked(pass, core)).unwrap_or_else(|_| expired()))
+                let expired = expired(&pass);
+                Box::pin(tokio::time::timeout(left, revoked(pass, core)).unwrap_or_else(|_| expired))
             }
         };
         let frames = stream::unfold(Some((BodyStream::new(body), revoked)), async |state| {
@@ -62,7 +63,16 @@ pub fn while_valid(response: Response, pass: Pass, left: Option<Duration>, core:
     })
 }
 
-fn expired() -> Status {
+fn expired(pass: &Pass) -> Status {
+    if let Some(certificate) = pass.certificate.as_ref().filter(|_| pass.token.is_none()) {
+        let help = "an administrator can create another: pvc certificate create NAME --out FOLDER";
+        return status::unauthenticated(
+            "certificate-valid",
+            &certificate.identity,
+            "its certificate has expired",
+            help,
+        );
+    }
     status::unauthenticated("token-valid", "token", "its API token has expired", "sign in again: pvc login")
 }
 

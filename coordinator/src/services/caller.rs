@@ -59,6 +59,14 @@ impl Identified {
         world.tokens.values().map(AsRef::as_ref).find(|token| token.meta.uid == uid)
     }
 
+    /// When its token expires, or without one its certificate. A gateway's certificate must not end the streams of its users.
+    pub fn expires(&self, world: &World) -> Option<Timestamp> {
+        if self.pass.token.is_some() {
+            return self.token(world).map(|token| token.expires);
+        }
+        Some(self.pass.certificate.as_ref()?.issued.plus_seconds(self.certificate_lifetime?.as_secs()))
+    }
+
     /// The caller of a request. A request without one has not passed through `authz`, which is a bug.
     pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let caller = request.extensions().get::<Identified>();
