@@ -144,6 +144,19 @@ fn of_foreign_disks(world: &World, plan: &BackupPlan) -> Option<Finding> {
         .if_affecting(disks)
 }
 
+/// A tag may be mistyped, or gone from its last VM. A new plan has until its first run.
+fn of_selection(world: &World, plan: &BackupPlan, slots: Slots) -> Option<Finding> {
+    let has_run = !plan.spec.paused && slots.last > plan.meta.created;
+    if !has_run || plan.spec.tags.is_empty() || world.vms.values().any(|vm| plan.covers(world, vm)) {
+        return None;
+    }
+    let name = &plan.meta.name;
+    let tags: Vec<&str> = plan.spec.tags.iter().map(Name::as_str).collect();
+    let message = format!("it backs up no VM, because none has the tag {}", some(&tags, " or "));
+    let help = format!("tag its VMs, or correct the plan: pvc backup plan info {name}");
+    Some(Finding::new(fault_name("backup-incomplete", name), plan.subject(), message, help).affecting(tags))
+}
+
 /// What has gone wrong with the objects that are backed up in a repository.
 fn of_objects(world: &World, repository: &Name) -> Vec<Finding> {
     let (mut missed, mut failed, mut faults) = (Vec::new(), Vec::new(), Vec::new());
@@ -203,7 +216,8 @@ fn of_plan(world: &World, plan: &BackupPlan, slots: Slots, now: Timestamp) -> im
     };
     let overdue = finding("backup-overdue", "it has no current backup of", &overdue);
     let failed = finding("backup-failed", "it could not back up", &failed);
-    [overdue, failed, of_foreign_disks(world, plan), of_copies(world, plan, slots, now)].into_iter().flatten()
+    let incomplete = of_selection(world, plan, slots).or_else(|| of_foreign_disks(world, plan));
+    [overdue, failed, incomplete, of_copies(world, plan, slots, now)].into_iter().flatten()
 }
 
 /// What must be raised, changed or cleared.
@@ -265,6 +279,22 @@ mod tests {
             }
             _ => None,
         })
+    }
+
+    #[test]
+    fn a_plan_whose_tags_no_vm_has_is_a_fault_after_its_first_run() {
+        let is_raised = |tag: &str, last: u64| {
+            let mut tagged = vm(meta("web", 1, 1), &[]);
+            tagged.spec.tags.insert(name("prod"));
+            let mut nightly = plan("vault", "7d", 10);
+            nightly.spec.tags.insert(name(tag));
+            let plans = [(Arc::new(nightly), Slots { previous: Timestamp(0), last: Timestamp(last * 1000) })];
+            commands(&world([Object::Vm(tagged)]), &plans, Timestamp(100_000)).iter().any(|command| {
+                matches!(command, Command::RaiseFault { name, .. } if name.as_str() == "backup-incomplete.nightly")
+            })
+        };
+        assert!(is_raised("prdo", 20));
+        assert!(!is_raised("prdo", 5) && !is_raised("prod", 20));
     }
 
     #[test]
