@@ -148,7 +148,10 @@ impl ResolvedDisk {
     }
 
     pub fn of(disk: &Disk, volume: &Volume, source: DiskSource) -> Self {
+        // A fenced host could write its cache to a shared directory after another host has started the VM.
+        let is_in_shared_directory = source.file().is_some() && volume.spec.node.is_none();
         ResolvedDisk {
+            cache: if is_in_shared_directory { Some(DiskCache::Direct) } else { disk.cache },
             backing: volume.status.overlay.as_deref().map(Backing::of),
             ..ResolvedDisk::new(disk, source)
         }

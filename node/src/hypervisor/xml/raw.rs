@@ -3,7 +3,7 @@
 //! (`<disk type='volume'><source volume='NAME'/>`), the NICs of the spec, the storage of the firmware (see `firmware`),
 //! and the first serial port with its console.
 
-use pvc_model::vm::DiskBus;
+use pvc_model::vm::{DiskBus, DiskCache};
 
 use super::nic::{has_mac, interface};
 use super::tree::{self, Element};
@@ -155,6 +155,12 @@ fn disks(guest: &GuestSpec, devices: &mut Element) -> Result<(), RenderError> {
         let volume = disk.find("source").and_then(|s| s.attribute("volume")).unwrap_or("").to_owned();
         let resolved = guest.disks.iter().find(|d| d.volume == *volume.as_str());
         let resolved = resolved.ok_or(RenderError::UnknownVolume { volume })?;
+        if resolved.cache == Some(DiskCache::Direct) && !resolved.read_only && !resolved.cdrom {
+            let driver = disk.find_or_add("driver");
+            if !matches!(driver.attribute("cache"), Some("none" | "directsync" | "writethrough")) {
+                driver.drop_attribute("cache");
+            }
+        }
         typed::locate_resolved(disk, resolved);
         // The cluster shares a volume between VMs because their specs say this.
         if resolved.read_only || resolved.cdrom {

@@ -417,3 +417,44 @@ fn libvirt_never_gets_a_nul() {
     }));
     assert!(render(&guest).is_err());
 }
+
+#[test]
+fn only_a_local_directory_keeps_a_cache_mode_that_delays_writes() {
+    use pvc_model::volume::{VolumePhase, VolumeSpec, VolumeStatus};
+    use pvc_model::{Meta, Timestamp, Volume};
+
+    for (node, mode) in [(None, "cache=\"none\""), (Some(name("hv1")), "cache=\"unsafe\"")] {
+        let meta = Meta {
+            name: name("data"),
+            uid: Uid::from_random(1),
+            revision: 1,
+            created: Timestamp(0),
+            updated: Timestamp(0),
+        };
+        let status = VolumeStatus {
+            phase: VolumePhase::Ready,
+            reason: String::new(),
+            size_bytes: 1 << 20,
+            snapshots: Vec::new(),
+            worker: None,
+            task: None,
+            made_with: None,
+            witness: None,
+            firmware_of: Default::default(),
+            imported: None,
+            roll_back: None,
+            backup_bases: Vec::new(),
+            overlay: None,
+            adopted: None,
+        };
+        let volume =
+            Volume { meta, spec: VolumeSpec { node, ..VolumeSpec::new(name("vms"), 1 << 20) }, status };
+        let mut guest = guest(&[("data", DiskBus::Virtio)]);
+        guest.disks[0] = ResolvedDisk::of(&guest.spec.disks[0], &volume, guest.disks[0].source.clone());
+        guest.spec.raw_xml = "<domain type='kvm'><os/><devices><disk type='volume'><driver cache='unsafe'/>\
+            <source volume='data'/></disk></devices></domain>"
+            .to_owned();
+        let document = render(&guest).expect("rendered");
+        assert!(document.contains(mode), "{document}");
+    }
+}
