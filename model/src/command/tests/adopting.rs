@@ -366,3 +366,27 @@ fn no_maintenance_starts_a_vm_that_was_not_found() {
         assert_eq!(vm_phase(&c.world, &before).0, VmPhase::Failed);
     }
 }
+
+#[test]
+fn a_guest_stays_on_a_node_that_was_fenced_in_the_survivors_state() {
+    let mut c = Cluster::of(&["hv1", "hv2"]);
+    c.running("a", "hv2");
+    c.unreachable("hv2");
+    c.ok(FenceNode { name: name("hv2"), confirmed_off: true, force: false });
+    c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    // The node and its VM have returned since.
+    c.ok(SetReachability { node: name("hv2"), reachability: crate::node::Reachability::Reachable });
+    let found = guest(&c, "a", 5);
+    count(&mut c, "hv2", &[found]);
+    c.ok(Recover);
+    let placement = c.vm("a").placement.expect("placed");
+    assert_eq!((placement.node.as_str(), placement.epoch), ("hv2", 5));
+}
+
+#[test]
+fn a_recovery_does_not_repeat_a_forced_fence() {
+    let mut c = Cluster::of(&["hv1", "hv2"]);
+    c.ok(FenceNode { name: name("hv2"), confirmed_off: false, force: true });
+    c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    assert!(c.world.nodes[&name("hv2")].status.fence.is_none());
+}

@@ -308,6 +308,18 @@ fn the_flushes_of_an_upgrade_name_who_has_begun_it() {
 }
 
 #[test]
+fn no_host_gets_an_order_after_a_recovery() {
+    let mut s = Site::new();
+    s.begin(REBOOT).expect("begins");
+    while s.hosts[&name("hv4")].begun.is_empty() {
+        s.tick();
+    }
+    s.c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    s.run();
+    assert_eq!(s.hosts[&name("hv4")].begun.len(), 1, "it may have rebooted since, and have its VMs back");
+}
+
+#[test]
 fn an_upgrade_that_waits_writes_nothing() {
     let mut s = Site::new();
     s.begin(plain()).expect("begins");
