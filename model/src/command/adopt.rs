@@ -21,6 +21,7 @@ use crate::name::Name;
 use crate::node::{Node, NodeRole};
 use crate::rejection::Rejection;
 use crate::task::TaskState;
+use crate::upgrade::UpgradePhase;
 use crate::vm::{Observed, ObservedPhase, Placement, Power, Vm};
 use crate::world::World;
 
@@ -64,6 +65,8 @@ pub(super) fn begin_recovery(
         // Another leader may have acknowledged the node's heartbeats since, so what is known about its guard
         // no longer counts.
         guard::forget(&mut node);
+        // It may have returned and got VMs since. If it is still silent, it is fenced again.
+        node.status.fence.take_if(|fence| fence.denies_lease());
         if node != **old {
             node.meta.updated = draft.context.now;
             draft.put(Object::Node(node));
@@ -102,6 +105,12 @@ pub(super) fn begin_recovery(
             return Ok(draft.finish());
         }
         worker::change(&mut draft, volume, snapshots::withdraw_requests);
+    }
+    // The host whose turn it was may have its VMs back.
+    if let Some(upgrade) =
+        cluster.status.upgrade.as_mut().filter(|upgrade| upgrade.phase == UpgradePhase::Running)
+    {
+        upgrade.phase = UpgradePhase::Over;
     }
     // Last, because the leader repeats this command, and sends no assignments, until the recovery is recorded.
     cluster.status.recoveries = recoveries;
