@@ -40,6 +40,11 @@ pub trait LeaderContext: Clone + Send + Sync + 'static {
         self.confirmed_ago().is_some()
     }
 
+    /// Whether the world is still that of before a recovery, with work that may have been done since.
+    fn is_recovering(&self) -> bool {
+        false
+    }
+
     fn heartbeats(&self) -> &Heartbeats;
 
     /// How long at most a former leader may still acknowledge heartbeats after another one has taken over.
@@ -128,6 +133,10 @@ pub trait LeaderContext: Clone + Send + Sync + 'static {
 }
 
 impl LeaderContext for Coordinator {
+    fn is_recovering(&self) -> bool {
+        !self.knows_recovery(&Coordinator::world(self))
+    }
+
     fn world(&self) -> World {
         Coordinator::world(self)
     }

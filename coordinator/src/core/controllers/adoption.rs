@@ -87,6 +87,7 @@ impl Controller for Adoption {
     const READS: &'static [Collection] =
         &[Collection::Nodes, Collection::Cluster, Collection::Faults, Collection::Vms];
     const COOLDOWN: Duration = Duration::from_millis(100);
+    const RECORDS_RECOVERY: bool = true;
 
     async fn reconcile(&mut self) -> Outcome {
         let commands = self.commands(&self.coordinator.world());

@@ -21,6 +21,9 @@ pub(super) async fn drive<S: LeaderContext, C: Controller>(coordinator: S, mut c
     let mut said = String::new();
     let mut blocked_since = None;
     let fault = format!("controller-blocked.{}", C::NAME);
+    while !C::RECORDS_RECOVERY && coordinator.is_recovering() {
+        tokio::time::sleep(PAUSE_FIRST).await;
+    }
     loop {
         let change = coordinator.next_change(C::READS);
         let outcome = controller.reconcile().await;

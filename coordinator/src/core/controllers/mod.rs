@@ -77,6 +77,8 @@ pub trait Controller: Send + Sync {
     const NAME: &'static str;
     /// A change of these collections wakes the controller.
     const READS: &'static [Collection];
+    /// All other controllers wait for this one after a recovery.
+    const RECORDS_RECOVERY: bool = false;
     /// After a pass that found nothing to do, changes wake it only after this time. For passes that would cost too much at every commit.
     const COOLDOWN: Duration = Duration::ZERO;
 
