@@ -1,6 +1,7 @@
 //! The proof `lease` on virtual time: when the leader assumes that a node's guard has stopped the guests, and
 //! when not.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -219,4 +220,34 @@ async fn heartbeats_that_are_refused_prolong_nothing() {
     let last = *node.acknowledged.lock();
     let took = fenced(&cluster).await - last;
     assert!(took >= certain() && took < Duration::from_secs(16), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_guard_is_wanted_while_recovery_is_disarmed() {
+    let (cluster, _node) = cluster(HostLiveness::Silent, true).await;
+    let (_, leader) = cluster.leader().await;
+    let hv9 = name("hv9");
+    let mut stream = leader.assignments(&hv9, BTreeSet::new()).await.expect("assignments");
+    let mut assigned = None;
+    let mut follow = async || {
+        let revision = leader.world().revision;
+        loop {
+            let told = stream.next().await.expect("a message");
+            assigned = told.node.map(|node| node.spec.isolation).or(assigned);
+            if told.revision >= revision {
+                return assigned;
+            }
+        }
+    };
+    assert_eq!(follow().await, Some(Isolation::Stop));
+
+    leader.submit(Command::Disarm { reason: String::new() }, "admin/test", None).await.expect("disarmed");
+    assert_eq!(follow().await, Some(Isolation::Keep));
+    assert!(leader.world().nodes[&hv9].relied_guard().is_some(), "it is armed until the node withdraws it");
+    leader.report_guard(&hv9, 1, 1, None).await.expect("withdrawn");
+    sleep(Duration::from_secs(40)).await;
+    assert!(!leader.world().faults.contains_key(&name("guard-missing.hv9")));
+
+    leader.submit(Command::Arm, "admin/test", None).await.expect("armed");
+    assert_eq!(follow().await, Some(Isolation::Stop));
 }
