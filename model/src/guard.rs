@@ -11,7 +11,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::node::Node;
 use crate::primary::LEASE;
+use crate::world::World;
 
 /// What happens to a node's guests when its lease has expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +31,14 @@ impl Isolation {
             Isolation::Keep => "keep",
             Isolation::Stop => "stop",
         }
+    }
+}
+
+impl World {
+    /// The isolation that the node must have now. While recovery is disarmed, no other node would start the guests that a
+    /// guard has stopped.
+    pub fn isolation_of(&self, node: &Node) -> Isolation {
+        if self.is_armed() { node.spec.isolation } else { Isolation::Keep }
     }
 }
 

@@ -45,7 +45,7 @@ pub struct Assignments {
     pub volumes: Vec<Arc<Volume>>,
     /// By uid, because another volume may have the same name by now.
     pub volumes_gone: Vec<Uid>,
-    /// The node's own object. Set if it has changed.
+    /// The node's own object, with the isolation that it must have now. Set if it has changed.
     pub node: Option<Arc<Node>>,
     /// All coordinators with their addresses. Set if they have changed.
     pub coordinators: Option<Vec<(Name, String)>>,
@@ -196,9 +196,10 @@ impl SentState {
 
     fn tell_host(&mut self, node: &Name, (older, world): (&World, &World), message: &mut Assignments) {
         let own = world.nodes.get(node);
-        if own != self.node.as_ref() {
-            self.node = own.cloned();
-            message.node = own.cloned();
+        let assigned = own.map(|own| as_assigned(world, own));
+        if assigned != self.node {
+            self.node.clone_from(&assigned);
+            message.node = assigned;
         }
         let primary = PrimaryRole {
             primary: world.primary().cloned(),
@@ -291,6 +292,15 @@ impl SentState {
         message.volumes.extend(changed.map(|(_, volume)| Arc::clone(volume)));
         self.volumes = now;
     }
+}
+
+fn as_assigned(world: &World, node: &Arc<Node>) -> Arc<Node> {
+    let mut assigned = Arc::clone(node);
+    let isolation = world.isolation_of(node);
+    if isolation != node.spec.isolation {
+        Arc::make_mut(&mut assigned).spec.isolation = isolation;
+    }
+    assigned
 }
 
 fn addresses(world: &World, role: NodeRole) -> Vec<(Name, String)> {

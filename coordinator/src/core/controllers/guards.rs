@@ -37,7 +37,7 @@ impl Guards {
         let name = &node.meta.name;
         let fault = fault_name("guard-missing", name);
         let stands = world.faults.contains_key(&fault);
-        let missing = node.spec.isolation == Isolation::Stop && node.status.guard.is_none();
+        let missing = world.isolation_of(node) == Isolation::Stop && node.status.guard.is_none();
         if !missing || !node.is_reachable() {
             self.missing.remove(name);
             return (stands && !missing).then_some(Command::ClearFault { name: fault });
@@ -61,7 +61,7 @@ impl Guards {
 #[async_trait]
 impl Controller for Guards {
     const NAME: &'static str = "guards";
-    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Faults];
+    const READS: &'static [Collection] = &[Collection::Nodes, Collection::Faults, Collection::Cluster];
 
     async fn reconcile(&mut self) -> Outcome {
         let commands = self.commands(&self.coordinator.world());
