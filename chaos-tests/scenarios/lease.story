@@ -240,10 +240,36 @@ finally: well
 cluster 3 coordinators 2 hypervisors with guards
 guests a on hv4, b on hv5
 always: b stays
-admin: disarm work
 power off hv4
+admin: disarm work
 for 40s: a runs nowhere
 admin: arm
+within 10s: a runs elsewhere than hv4
+finally: well
+
+# While recovery is disarmed, no guard stops the guests of a host that is cut off
+cluster 3 coordinators 2 hypervisors with guards
+guests a on hv4, b on hv5
+always: a, b stay
+admin: disarm work
+wait 3s
+cut hv4 off
+wait 60s
+heal the network
+wait 10s
+admin: arm
+finally: well
+
+# A host that dies while recovery is disarmed has no guard: its lease proves nothing
+cluster 3 coordinators 2 hypervisors with guards
+guests a on hv4, b on hv5
+always: b stays
+admin: disarm work
+wait 3s
+power off hv4
+admin: arm
+for 40s: a runs nowhere
+admin: fence hv4 --confirm-off
 within 10s: a runs elsewhere than hv4
 finally: well
 
