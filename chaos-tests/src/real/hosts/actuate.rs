@@ -104,7 +104,7 @@ pub async fn set_bmcs(place: &Place, sight: &Sight) -> Result<()> {
     for (number, (node, address)) in sight.addresses().into_iter().enumerate() {
         let Some((network, _)) = address.rsplit_once('.') else { bail!("{node} is at {address:?}") };
         let bmc = format!("{network}.{}", 101 + number);
-        let password = format!("/var/lib/pvc-local/{}/bmcs/{node}/password", place.name);
+        let password = place.bmc_folder(&node).join("password").display().to_string();
         let words = words_of(["node", "bmc", "set", &node, "--address", &bmc, "--user", "ADMIN"]);
         let words = [words, words_of(["--password-file", &password])].concat();
         let output = place.pvc(&words).await?;
@@ -211,8 +211,12 @@ pub fn words(order: &AdminCommand) -> Result<Words, String> {
             unwaited([words_of(["vm", "start", name.as_str()]), on(node)].concat())
         }
         Command::StopVm { name } => unwaited(words_of(["vm", "stop", name.as_str()])),
-        Command::ShutdownVm { name, .. } => unwaited(words_of(["vm", "shutdown", name.as_str()])),
-        Command::RestartVm { name, .. } => unwaited(words_of(["vm", "restart", name.as_str()])),
+        Command::ShutdownVm { name, grace_seconds } => {
+            unwaited(words_of(["vm", "shutdown", name.as_str(), "--grace", &format!("{grace_seconds}s")]))
+        }
+        Command::RestartVm { name, grace_seconds } => {
+            unwaited(words_of(["vm", "restart", name.as_str(), "--grace", &format!("{grace_seconds}s")]))
+        }
         Command::MigrateVm { name, node, .. } => {
             unwaited([words_of(["vm", "migrate", name.as_str()]), on(node)].concat())
         }

@@ -41,6 +41,10 @@ pub struct Place {
 }
 
 impl Place {
+    fn bmc_folder(&self, host: &str) -> PathBuf {
+        PathBuf::from(format!("/var/lib/pvc-local/{}/bmcs/{host}", self.name))
+    }
+
     async fn call(&self, program: &str, args: &[String]) -> Result<pvc_process::Output> {
         let cmd = Cmd::new(self.programs.join(program)).args(args).accept_codes(0..=9);
         let cmd = cmd.env("HOME", std::env::var("HOME").unwrap_or_else(|_| "/root".to_owned()));

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use parking_lot::Mutex;
 use pvc_model::Name;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -51,8 +50,6 @@ pub struct Observer {
     pub hosts: Vec<String>,
     voters: usize,
     moves: bool,
-    /// Hosts for which a fence with a power-off was seen.
-    switched: Mutex<BTreeSet<String>>,
 }
 
 /// One observation.
@@ -72,13 +69,7 @@ impl Observer {
     pub fn new(place: Place, topology: &Topology, moves: bool) -> Observer {
         let count = topology.coordinators + topology.hypervisors;
         let hosts = (1..=count).map(|number| format!("hv{number}")).collect();
-        Observer {
-            place,
-            hosts,
-            voters: usize::from(topology.coordinators),
-            moves,
-            switched: Mutex::default(),
-        }
+        Observer { place, hosts, voters: usize::from(topology.coordinators), moves }
     }
 
     pub async fn wait_for_nodes(&self) -> Result<()> {
@@ -111,6 +102,12 @@ impl Observer {
         Ok(reply.get(field).and_then(Value::as_array).cloned().unwrap_or_default())
     }
 
+    /// Whether its BMC has got that order. A fence's proof does not tell: it is the same for a host that was off already.
+    fn was_switched_off(&self, host: &str) -> bool {
+        let orders = std::fs::read_to_string(self.place.bmc_folder(host).join("board.log"));
+        orders.is_ok_and(|orders| orders.contains(&format!("host {host}: off")))
+    }
+
     /// Observes the cluster. If the cluster does not answer, only its guests are known.
     pub async fn look(&self) -> Result<Sight> {
         let nodes = self.list(&["node", "list"], "nodes").await?;
@@ -118,8 +115,6 @@ impl Observer {
         let faults = self.list(&["cluster", "fault", "list"], "faults").await?;
         let tasks = self.list(&["task", "list"], "tasks").await?;
         let name = |value: &Value| text(value, &["meta", "name"]);
-        let by_power = |node: &&Value| text(node, &["status", "fence", "proof", "kind"]).ends_with("_POWER");
-        self.switched.lock().extend(nodes.iter().filter(by_power).map(name));
         let nodes = nodes.into_iter().map(|node| (name(&node), node)).collect();
         let vms: BTreeMap<Name, Value> =
             vms.into_iter().filter_map(|vm| Some((name(&vm).parse().ok()?, vm))).collect();
@@ -131,7 +126,7 @@ impl Observer {
             bail!("guest {vm} runs {} times: processes {found:?}", found.len());
         }
         let faults = faults.iter().map(name).collect();
-        let switched = self.switched.lock().clone();
+        let switched = self.hosts.iter().filter(|host| self.was_switched_off(host)).cloned().collect();
         let (hosts, voters) = (self.hosts.clone(), self.voters);
         Ok(Sight { hosts, voters, nodes, vms, processes, faults, tasks, switched })
     }
@@ -289,7 +284,7 @@ impl Sight {
             Check::Task(work, progress) => self.task(work, *progress),
             Check::NobodySwitchedOff => is(self.switched.is_empty(), || format!("{:?} were", self.switched)),
             Check::SwitchedOff(hosts) => self.resolve(hosts, them).iter().try_for_each(|host| {
-                is(self.switched.contains(host), || format!("{host} was not seen with a fence by power"))
+                is(self.switched.contains(host), || format!("the BMC of {host} has got no such order"))
             }),
             other => Err(format!("nobody can see {other:?}")),
         }
