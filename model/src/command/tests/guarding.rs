@@ -118,6 +118,16 @@ fn a_daemon_that_begins_anew_is_not_relied_upon_before_it_says_so() {
 }
 
 #[test]
+fn why_names_the_cause_of_a_guard_that_is_withdrawn_while_recovery_is_disarmed() {
+    let mut c = armed();
+    c.ok(Command::Disarm { reason: String::new() });
+    c.ok(word(1, 1, None));
+    let findings = crate::why::of_node(&c.world, hv2(&c));
+    let isolation = findings.iter().find(|finding| finding.topic == "isolation").unwrap();
+    assert!(isolation.text.contains("recovery is disarmed"), "{isolation:?}");
+}
+
+#[test]
 fn only_a_guard_that_is_wanted_and_strikes_in_time_is_taken() {
     let mut c = Cluster::of(&["hv1", "hv2", "hv3"]);
     assert_eq!(c.rule(word(1, 0, Some(guard()))), "isolation-stop");
