@@ -189,7 +189,7 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
             .as_ref()
             .map(|of| fence(of, node.spec.maintenance || node.spec.on_return == OnReturn::Manual)),
     );
-    found.extend(isolation(node));
+    found.extend(isolation(world, node));
     if node.spec.maintenance {
         let text = "it is in maintenance: nothing is placed on it; `pvc node ready` ends that";
         found.push(finding("maintenance", text, None));
@@ -230,11 +230,14 @@ pub fn of_node(world: &World, node: &Node) -> Vec<Finding> {
 }
 
 /// What happens to the node's guests when it is cut off. None if this is the default.
-fn isolation(node: &Node) -> Option<Finding> {
+fn isolation(world: &World, node: &Node) -> Option<Finding> {
     let text = match (node.spec.isolation, &node.status.guard) {
         (Isolation::Keep, None) => return None,
         (Isolation::Keep, Some(_)) => {
             "its VMs keep running when it is cut off; its guard is being disarmed".to_string()
+        }
+        (Isolation::Stop, None) if !world.is_armed() => {
+            "its VMs keep running when it is cut off, as long as automatic recovery is disarmed".to_string()
         }
         (Isolation::Stop, None) => {
             "its VMs must stop when it is cut off, but no guard is armed: an expired lease proves nothing"
