@@ -1,6 +1,7 @@
 //! What must be true of a volume before something is done to it.
 
 use crate::claim::{self, Mode, VmPart, VolumePart};
+use crate::command::adopt::refuse_unconfirmed;
 use crate::name::{Name, Uid};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
@@ -218,17 +219,9 @@ pub fn require_quiet(world: &World, volume: &Volume) -> Result<(), Rejection> {
 }
 
 pub(in crate::command) fn require_users_off(world: &World, volume: &Volume) -> Result<(), Rejection> {
+    world.users_of_volume(&volume.meta.name).try_for_each(|name| refuse_unconfirmed(world, name))?;
     let mut users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
-    match users
-        .find(|vm| vm.desired == crate::vm::Power::On || !vm.is_proven_off() || !world.is_confirmed(vm))
-    {
-        Some(vm) if !world.is_confirmed(vm) => {
-            let detail = format!(
-                "{} uses it as a disk, and it is not known yet whether that runs after the restore or recovery",
-                vm.subject()
-            );
-            Err(Rejection::precondition("vm-confirmed", volume.subject(), detail).help("pvc cluster status"))
-        }
+    match users.find(|vm| vm.desired == crate::vm::Power::On || !vm.is_proven_off()) {
         Some(vm) => {
             claim::require(world, &[Mode::Shared.vm(vm.uid(), VmPart::Qemu)], None)?;
             let name = &vm.meta.name;
