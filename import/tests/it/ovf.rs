@@ -229,6 +229,22 @@ fn every_checksum_of_the_manifest_counts() {
 }
 
 #[test]
+fn what_is_copied_for_each_disk_is_small() {
+    let checksums = |numbers: &[u32]| {
+        let manifest: String =
+            numbers.iter().map(|number| format!("SHA1(root disk.vmdk)= {number:040}\n")).collect();
+        example().small("vm.mf", manifest).plan().uploads[0].0.checksums.len()
+    };
+    assert_eq!(checksums(&[1, 1, 1, 1, 1, 2]), 2);
+    assert_eq!(checksums(&[1, 2, 3, 4, 5, 6]), 4);
+
+    let long = "a".repeat(5000);
+    example().edit("data.vmdk", &long).is_refused("more than 4096 bytes");
+    example().network("vm network", &long).is_refused("more than 4096 bytes");
+    example().with(|request| request.pool.clone_from(&long)).is_refused("more than 4096 bytes");
+}
+
+#[test]
 fn refusals_name_the_cause() {
     for (old, new, cause) in [
         ("disk/d1", "disk/other", "does not describe the disk"),
