@@ -27,6 +27,10 @@ use crate::{FILES_MAX, TEXT_BYTES_MAX, ending, unreadable};
 /// Many disks may name the same files.
 const PARTS_MAX: usize = 2 * FILES_MAX;
 const NAME_BYTES_MAX: usize = 255;
+/// For texts that are copied for each disk or NIC, of which a descriptor can have thousands.
+pub const SHARED_BYTES_MAX: usize = 4096;
+/// There are three algorithms, so one of four different checksums is wrong already.
+const SUMS_PER_FILE_MAX: usize = 4;
 
 /// One file of the import's task: its parts, one after the other.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -102,6 +106,12 @@ impl<'r> Files<'r> {
                 format!("the limits are {FILES_MAX} files, and {} MiB of descriptors", TEXT_BYTES_MAX >> 20);
             return Err(Rejection::invalid("too-large", "", detail));
         }
+        let mapped = request.pools.values().chain(request.networks.values()).chain(request.images.values());
+        if mapped.chain([&request.pool]).any(|name| name.len() > SHARED_BYTES_MAX) {
+            let detail =
+                format!("the name of a pool, a network or an image has more than {SHARED_BYTES_MAX} bytes");
+            return Err(Rejection::invalid("too-large", "", detail));
+        }
         let is_usable = |name: &str| name.len() <= 2 * NAME_BYTES_MAX && is_beside(base_name(name));
         let listed = || request.files.iter().filter(|file| is_usable(&file.name));
         let given = listed().filter(|file| !file.volume.is_empty()).map(|file| {
@@ -145,7 +155,12 @@ impl<'r> Files<'r> {
         if sums.len() > PARTS_MAX {
             return Err(unreadable(format!("{name} has more than {PARTS_MAX} checksums")));
         }
-        self.sums = sums.into_iter().filter_map(of_file).collect();
+        let mut seen = BTreeMap::<String, BTreeSet<String>>::new();
+        let is_needed = |sum: &Sum| {
+            let known = seen.entry(sum.file.clone()).or_default();
+            known.len() < SUMS_PER_FILE_MAX && known.insert(sum.digits.clone())
+        };
+        self.sums = sums.into_iter().filter_map(of_file).filter(is_needed).collect();
         Ok(())
     }
 

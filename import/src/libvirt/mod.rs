@@ -312,16 +312,21 @@ fn read_nics(machine: &mut Machine, devices: &Element, buses: &Buses) -> Vec<(u3
 fn read_boot_order(machine: &mut Machine, os: &Element, mut booted: Vec<(u32, String)>) {
     let first =
         |is_cd| machine.disks.iter().find(|disk| disk.settings.cdrom == is_cd).map(|disk| disk.label.clone());
+    let disk = first(false);
+    let cd = first(true);
     let of_kind = |boot: &Element| match attribute(boot, "dev") {
-        "hd" => first(false),
-        "cdrom" => first(true),
-        "network" => Some("nic1".to_owned()),
+        "hd" => disk.as_deref(),
+        "cdrom" => cd.as_deref(),
+        "network" => Some("nic1"),
         _ => None,
     };
     booted.sort();
-    let labels: Vec<String> =
-        booted.into_iter().map(|(_, label)| label).chain(children(os, "boot").filter_map(of_kind)).collect();
-    machine.set_boot_order(&labels.iter().map(String::as_str).collect::<Vec<_>>());
+    let labels: Vec<&str> = booted
+        .iter()
+        .map(|(_, label)| label.as_str())
+        .chain(children(os, "boot").filter_map(of_kind))
+        .collect();
+    machine.set_boot_order(&labels);
 }
 
 fn read_other_devices(machine: &mut Machine, domain: &Element, devices: &Element) {

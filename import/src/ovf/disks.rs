@@ -7,7 +7,7 @@ use pvc_proto::v1::DiskBus;
 
 use super::items::{CDS, DISKS, Item, bytes};
 use super::{Chosen, ovirt};
-use crate::files::{Described, Files, Size, Upload};
+use crate::files::{Described, Files, SHARED_BYTES_MAX, Size, Upload};
 use crate::machine::{Disk, MIB, Machine, is_true};
 use crate::xml::{Element, all, attribute, children};
 use crate::{has_parent, unreadable};
@@ -108,6 +108,11 @@ impl<'e> Reader<'_, 'e> {
     ) -> Result<Upload, Rejection> {
         self.used.insert(attribute(file, "id"));
         let name = attribute(file, "href");
+        if name.len() > SHARED_BYTES_MAX {
+            return Err(unreadable(format!(
+                "the name of one of its files has more than {SHARED_BYTES_MAX} bytes"
+            )));
+        }
         let file_bytes: Option<u64> = attribute(file, "size").parse().ok();
         let is_given = self.files.is_given(label);
         let is_other_file =

@@ -2,7 +2,7 @@
 
 use percent_encoding::percent_decode_str;
 use pvc_model::Rejection;
-use pvc_model::written::parse_bytes;
+use pvc_model::written::{clip, parse_bytes};
 use pvc_proto::v1::DiskBus;
 
 use super::DUMPED;
@@ -155,7 +155,7 @@ pub(super) fn read(
                 _ if bus == DiskBus::Scsi => {
                     machine.set_drive_address(&mut disk, if is_single { number } else { 0 }, number)
                 }
-                _ => disk.old_bus = Some(controller.clone()),
+                _ => disk.old_bus = Some(clip(&controller, 80).into_owned()),
             }
             read_identity(machine, &mut disk, (word, number), &options.take("serial"));
             read_options(machine, &mut disk, options)?;

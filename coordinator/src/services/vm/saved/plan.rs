@@ -139,6 +139,7 @@ fn plan_of_export(
     }
     // Its guest is back at an earlier time.
     spec.generation_id.clear();
+    root.field("pool").optional_name(&request.pool)?;
     spec.disks.iter_mut().for_each(|disk| disk.pool.clone_from(&request.pool));
     numbered(world, spec.nics.iter_mut().map(|nic| &mut nic.network));
     let volume = |index: usize| at.item("disks", index).name(&spec.disks[index].volume);
