@@ -282,6 +282,10 @@ async fn start_web(cx: &mut Context<'_>, plan: &Plan, hosts: &[Host], pvc: &Pvc<
     Ok(())
 }
 
+pub fn password_line(password: &str) -> String {
+    format!("The user {ADMIN} has the password {password}. It is not shown again.")
+}
+
 fn summary(plan: &Plan, status: &Value, connection: &str, problems: &[String]) -> String {
     let mut text = format!(
         "\nThe cluster {} runs. `pvc` on this machine now uses the connection {connection}.\n",
@@ -291,7 +295,7 @@ fn summary(plan: &Plan, status: &Value, connection: &str, problems: &[String]) -
         let _ = writeln!(text, "The web interface is at {url}; `pvc ui` opens it signed in.");
     }
     let _ = if plan.shows_password {
-        writeln!(text, "The user {ADMIN} has the password {}. It is not shown again.", plan.admin_password)
+        writeln!(text, "{}", password_line(&plan.admin_password))
     } else {
         writeln!(text, "The user {ADMIN} has the password that you chose.")
     };

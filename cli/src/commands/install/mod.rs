@@ -31,6 +31,7 @@ pub use repository::offer_packages;
 
 use ipnet::IpNet;
 
+use crate::args::Output;
 use crate::args::install::{Create, Settings};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -94,8 +95,17 @@ pub async fn create(cx: &mut Context<'_>, create: Create) -> Result<(), Failure>
         kept.write(&settings)?;
     }
     let summary = until_interrupted(build::run(cx, &plan, &hosts, &source)).await?;
-    cx.done(&serde_json::json!({"name": plan.name, "summary": summary}), &plan.name, summary)?;
+    report(cx, &plan.name, summary, plan.shows_password.then_some(plan.admin_password.as_str()))?;
     kept.forget()
+}
+
+/// A generated password is kept nowhere, so it is shown even if the summary is not.
+fn report(cx: &mut Context<'_>, name: &str, summary: String, generated: Option<&str>) -> Result<(), Failure> {
+    let hides_summary = cx.global.output == Output::Name || cx.global.quiet && cx.is_for_people();
+    if let Some(password) = generated.filter(|_| hides_summary) {
+        cx.io.note(build::password_line(password));
+    }
+    cx.done(&serde_json::json!({"name": name, "summary": summary}), name, summary)
 }
 
 /// The cluster network, if no question can change it.
@@ -162,5 +172,25 @@ async fn until_interrupted<T>(work: impl Future<Output = Result<T, Failure>>) ->
 fn progress(cx: &mut Context<'_>, line: impl AsRef<str>) {
     if !cx.global.quiet {
         cx.io.note(line);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::args::Cli;
+    use crate::io::Io;
+
+    #[test]
+    fn a_generated_password_is_shown_without_the_summary() {
+        for (option, is_noted) in [("--quiet", true), ("--output=name", true), ("--output=json", false)] {
+            let stderr = tempfile::NamedTempFile::new().unwrap();
+            let mut io = Io { err: Box::new(stderr.reopen().unwrap()), ..Io::silent() };
+            let mut cx = Context::new(&mut io, Cli::parse_from(["pvc", option, "vm", "list"]).global);
+            report(&mut cx, "site", String::new(), Some("hunter2")).unwrap();
+            assert_eq!(std::fs::read_to_string(&stderr).unwrap().contains("hunter2"), is_noted, "{option}");
+        }
     }
 }
