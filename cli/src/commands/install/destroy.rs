@@ -67,7 +67,9 @@ pub async fn destroy(cx: &mut Context<'_>, destroy: Destroy) -> Result<(), Failu
     let own = own.iter().filter(|(_, connection)| connection.cluster_id == first.cluster_id);
     let askers =
         members.iter().map(Member::pvc).chain(own.map(|(name, _)| Pvc { on: None, connection: name }));
-    let living = join_all(askers.map(|pvc| ask(pvc, &first.cluster_id))).await.into_iter().flatten().next();
+    let answers = join_all(askers.map(|pvc| ask(pvc, &first.cluster_id))).await;
+    // A complete answer counts before a failed one.
+    let living = answers.into_iter().flatten().min_by_key(Result::is_err).transpose()?;
     let ends_cluster = living.is_some() || members.iter().any(|member| member.part.is_coordinator);
     let name =
         living.as_ref().map(|living| &living.name).filter(|name| !name.is_empty()).unwrap_or(&first.cluster);
@@ -121,14 +123,23 @@ async fn members(connections: Vec<Ssh>) -> Result<Vec<Member>, Failure> {
     Ok(members)
 }
 
-/// None: the cluster does not answer there, or may not be asked from there.
-async fn ask<'m>(pvc: Pvc<'m>, cluster_id: &str) -> Option<Living<'m>> {
+/// None: the cluster does not answer there, or may not be asked from there. An error: it lives, but has not told everything.
+async fn ask<'m>(pvc: Pvc<'m>, cluster_id: &str) -> Option<Result<Living<'m>, Failure>> {
     let nodes = pvc.json(&["--timeout", "10s", "node", "list"]).await.ok()?;
-    let status = pvc.json(&["cluster", "status"]).await.ok()?;
-    let vms = pvc.run(&["--output", "name", "vm", "list"]).await.ok()?;
+    let help = "run this again; if it keeps failing, first stop pvcd on the coordinators";
+    describe(pvc, cluster_id, nodes).await.map_err(|failure| failure.help(help)).transpose()
+}
+
+/// None: it is another cluster.
+async fn describe<'m>(pvc: Pvc<'m>, cluster_id: &str, nodes: Value) -> Result<Option<Living<'m>>, Failure> {
+    let status = pvc.json(&["cluster", "status"]).await?;
+    if status["clusterId"] != cluster_id {
+        return Ok(None);
+    }
+    let vms = pvc.run(&["--output", "name", "vm", "list"]).await?;
     let name = status["settings"]["name"].as_str().unwrap_or_default().to_owned();
-    let repositories = pvc.json(&["backup", "repository", "list"]).await.ok()?;
-    (status["clusterId"] == cluster_id).then_some(Living { pvc, name, nodes, vms, repositories })
+    let repositories = pvc.json(&["backup", "repository", "list"]).await?;
+    Ok(Some(Living { pvc, name, nodes, vms, repositories }))
 }
 
 fn plan(name: &str, members: &[Member], living: Option<&Living<'_>>) -> Result<String, Failure> {
