@@ -81,11 +81,12 @@ async fn virsh(leaver: &Leaver, words: &[&str]) -> anyhow::Result<String> {
 async fn own_guests(leaver: &Leaver) -> anyhow::Result<Vec<String>> {
     let mut own = Vec::new();
     for name in leaver.running_vms().await? {
+        let document = virsh(leaver, &["dumpxml", "--domain", &name]).await;
         // A guest that has just ended has no document.
-        if virsh(leaver, &["dumpxml", "--domain", &name])
-            .await
-            .is_ok_and(|document| document.contains(METADATA_NAMESPACE))
-        {
+        if document.is_err() && !leaver.running_vms().await?.contains(&name) {
+            continue;
+        }
+        if document?.contains(METADATA_NAMESPACE) {
             own.push(name);
         }
     }
