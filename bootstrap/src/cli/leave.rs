@@ -50,6 +50,16 @@ impl LeaveArgs {
             }
         }
         tell(&leaver.plan());
+        let mut keys = Vec::new();
+        if self.without_cluster && !going_on && leaver.config.ca_dir.is_some() {
+            match cluster::UnsavedKey::all(&leaver).await {
+                Ok(unsaved) => keys = unsaved,
+                Err(error) => tell(&format!(
+                    "warning: the cluster's backups can be read only with the keys that you have saved, because it can't be \
+                     asked for them: {error:#}"
+                )),
+            }
+        }
         if let Some(member) = member.as_ref().filter(|member| !member.note.is_empty()) {
             tell(&member.note);
         }
@@ -64,6 +74,14 @@ impl LeaveArgs {
         if let Some(member) = &member {
             cluster::remove(&leaver, member).await?;
             tell(&format!("node {} is removed from the cluster", leaver.config.node));
+        }
+        for key in &keys {
+            let path = key.save(&leaver)?;
+            tell(&format!(
+                "Only the cluster had the key of the backups in {}. It is now in {}: move it to a safe place.",
+                key.repository,
+                path.display()
+            ));
         }
         leaver.note_removed()?;
         let had_ca = leaver.config.ca_dir.is_some();

@@ -4,13 +4,16 @@
 //! of an administrator for a few minutes; the history shows its name. On a hypervisor, root may have a connection of an
 //! administrator. Otherwise somebody must remove the node on another host first.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use pvc_client::{Client, Connection, Connections, request_id};
+use pvc_identity::Secret;
 use pvc_proto::v1::{
-    CephStatus, ClusterStatus, DeleteNodeRequest, GetClusterStatusRequest, GetNodeRequest, GetStorageRequest,
-    ListVmsRequest, NodeRole, RaftMember, SetVoterRequest, UpdateNodeRequest,
+    CephStatus, ClusterStatus, DeleteNodeRequest, GetClusterStatusRequest, GetNodeRequest,
+    GetRepositoryKeyRequest, GetStorageRequest, ListRepositoriesRequest, ListVmsRequest, NodeRole,
+    RaftMember, SetVoterRequest, UpdateNodeRequest,
 };
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
@@ -25,6 +28,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A voter that has not answered for longer is not counted on.
 const SILENT_SECONDS: f64 = 5.0;
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(120);
+/// The cluster may not exist any more.
+const KEYS_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const WITHOUT: &str = "if that cluster does not exist any more: pvc-bootstrap leave --without-cluster";
 
@@ -99,6 +104,39 @@ pub async fn find(leaver: &Leaver) -> anyhow::Result<Option<Member>> {
     let others = status.members.iter().filter(|member| member.node != *node);
     let others = others.map(|member| member.address.clone()).collect();
     Ok(Some(Member { is_coordinator, others, note }))
+}
+
+/// The key of backups that only the cluster has.
+pub struct UnsavedKey {
+    pub repository: String,
+    key: Secret,
+}
+
+impl UnsavedKey {
+    /// Only a coordinator can ask.
+    pub async fn all(leaver: &Leaver) -> anyhow::Result<Vec<UnsavedKey>> {
+        let name = format!("leave-{}", leaver.config.node);
+        let client = crate::found::brief_admin(&leaver.places, &name, &addresses(leaver))?;
+        let listed = call(&client, ListRepositoriesRequest::default(), KEYS_TIMEOUT).await?;
+        let mut keys = Vec::new();
+        for found in listed.repositories {
+            if found.status.is_some_and(|status| !status.key_saved) {
+                let repository = found.meta.unwrap_or_default().name;
+                let request = GetRepositoryKeyRequest { name: repository.clone() };
+                let key = Secret::new(call(&client, request, KEYS_TIMEOUT).await?.key);
+                keys.push(UnsavedKey { repository, key });
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Writes it to a file that leaving does not remove.
+    pub fn save(&self, leaver: &Leaver) -> anyhow::Result<PathBuf> {
+        let name = format!("backup-key-{}-of-{}", self.repository, leaver.config.cluster_id);
+        let path = leaver.places.etc.join(name);
+        durable_file::write(&path, self.key.expose().as_bytes(), 0o600)?;
+        Ok(path)
+    }
 }
 
 /// Whether the other coordinators can do without this one. Returns what the user should know.
