@@ -271,7 +271,7 @@ impl Reconciler for Firewall {
         let served = servable(&self.site.node, plan, &devices);
         let plan = &*served;
         self.rules.update(&plan.networks);
-        let internal = networks::internal(&self.site).await;
+        let internal = networks::internal(&self.site, &devices).await;
         let internal = internal
             .map_err(|error| Blocked::new(format!("the host's own networks can't be read: {error}")))?;
         let foreign_bridges = networks::foreign_bridges(plan, &devices);

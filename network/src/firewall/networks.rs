@@ -14,7 +14,7 @@ use crate::site::Site;
 
 /// The networks of the cluster and of its storage, if they are separate networks. If the cluster's device also leads to
 /// the rest of the site, clients may pass through its network.
-pub async fn internal(site: &Site) -> Result<Vec<IpNet>, NetlinkError> {
+pub async fn internal(site: &Site, devices: &[Device]) -> Result<Vec<IpNet>, NetlinkError> {
     let upstream = site.upstream_device.as_deref();
     let cluster =
         Some(site.cluster_device.as_str()).filter(|device| upstream.is_some_and(|other| other != *device));
@@ -22,20 +22,20 @@ pub async fn internal(site: &Site) -> Result<Vec<IpNet>, NetlinkError> {
     let storage = storage.filter(|device| *device != site.cluster_device);
     let netlink = Netlink::open()?;
     let mut networks = Vec::new();
-    for device in cluster.into_iter().chain(storage) {
-        networks.extend(of(&netlink, device).await?);
+    for name in cluster.into_iter().chain(storage) {
+        let is_named =
+            |device: &&Device| device.name == name || device.other_names.iter().any(|other| other == name);
+        if let Some(device) = devices.iter().find(is_named) {
+            networks.extend(of(&netlink, device).await?);
+        }
     }
     networks.sort_unstable();
     networks.dedup();
     Ok(networks)
 }
 
-/// The networks of a device. A missing device has none. The device is queried by name, because a host may have a
-/// thousand devices and this is called often.
-async fn of(netlink: &Netlink, device: &str) -> Result<Vec<IpNet>, NetlinkError> {
-    let mut links = netlink.handle.link().get().match_name(device.to_owned()).execute();
-    let Ok(Some(link)) = links.try_next().await else { return Ok(Vec::new()) };
-    let addresses = netlink.handle.address().get().set_link_index_filter(link.header.index).execute();
+async fn of(netlink: &Netlink, device: &Device) -> Result<Vec<IpNet>, NetlinkError> {
+    let addresses = netlink.handle.address().get().set_link_index_filter(device.index).execute();
     let addresses: Vec<Option<Address>> = addresses.map_ok(Address::read).try_collect().await?;
     let network = |found: Address| {
         let is_of_the_link = matches!(found.address, IpAddr::V6(v6) if v6.is_unicast_link_local());
