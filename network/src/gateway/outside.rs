@@ -49,7 +49,7 @@ impl Outside {
         let record = site.run_dir.join(RECORD);
         Outside {
             devices: site.upstream_device.iter().chain([&site.cluster_device]).cloned().collect(),
-            held: watch::Sender::new(!read(&record).is_empty()),
+            held: watch::Sender::new(!read(&record).is_ok_and(|recorded| recorded.is_empty())),
             record,
             repeater: Repeater::default(),
             announced: None,
@@ -75,7 +75,10 @@ impl Outside {
     ) -> (Vec<String>, Vec<String>) {
         let site = Links::of(&self.devices, devices, addresses);
         let wanted = wanted(plan, &site);
-        let recorded = read(&self.record);
+        let recorded = match read(&self.record) {
+            Ok(recorded) => recorded,
+            Err(error) => return (Vec::new(), vec![format!("{}: {error}", self.record.display())]),
+        };
         self.complaint = complaint(plan, &site);
         if wanted.is_empty() && recorded.is_empty() {
             self.held.send_if_modified(|held| std::mem::replace(held, false));
@@ -167,17 +170,20 @@ impl Outside {
 
 /// The external IPs that this host may have, also those that it has yet to remove.
 pub(crate) fn external_ips(site: &Site) -> Vec<IpAddr> {
-    read(&site.run_dir.join(RECORD)).into_iter().map(|(address, _)| address.into()).collect()
+    read(&site.run_dir.join(RECORD)).into_iter().flatten().map(|(address, _)| address.into()).collect()
 }
 
 /// The addresses on this host that an earlier pass or an earlier daemon has added.
-fn read(record: &std::path::Path) -> BTreeSet<Place> {
-    let text = fs::read_to_string(record).unwrap_or_default();
+fn read(record: &std::path::Path) -> std::io::Result<BTreeSet<Place>> {
+    let text = match fs::read_to_string(record) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        text => text?,
+    };
     let place = |line: &str| {
         let (address, device) = line.split_once(' ')?;
         Some((address.parse().ok()?, device.to_owned()))
     };
-    text.lines().filter_map(place).collect()
+    Ok(text.lines().filter_map(place).collect())
 }
 
 /// The host's connections to the site.
@@ -319,5 +325,22 @@ mod tests {
         );
         assert!(has_gateway(&routes, [192, 0, 2, 1].into()));
         assert!(!has_gateway(&routes, [192, 0, 2, 2].into()));
+    }
+
+    #[tokio::test]
+    async fn addresses_are_not_released_because_their_record_cannot_be_read() {
+        let unreadable = tempfile::tempdir().unwrap();
+        let mut outside = Outside {
+            devices: Vec::new(),
+            record: unreadable.path().to_owned(),
+            held: watch::Sender::new(true),
+            repeater: Repeater::default(),
+            announced: None,
+            complaint: String::new(),
+        };
+        let (_, problems) =
+            outside.put_right(&HostPlan::default(), &Netlink::open().unwrap(), &[], &[]).await;
+        assert_eq!(problems.len(), 1);
+        assert!(*outside.held.borrow());
     }
 }
