@@ -86,7 +86,8 @@ impl Layers {
         let link = |name: &str, to: &Path| symlink(to, self.0.join(name)).map_err(failed);
         replace(&self.0.join("uuid"), &uuid).map_err(failed)?;
         link("disk", &lasting_name(&disk.device))?;
-        if let Some(database) = Database::of(&uuid).await {
+        // The host may have no LVM. An OSD does not open without its database.
+        if let Ok(Some(database)) = Database::of(&uuid).await {
             link("db-device", &lasting_name(&database.device))?;
             link("disk.db", &database.volume)?;
             self.activate().await?;
@@ -140,16 +141,16 @@ impl Layers {
     /// Undoes `make`, as far as it has come. The OSD must not run.
     pub async fn remove(&self) -> Result<(), String> {
         self.close().await?;
-        if let Some(database) = self.database().await {
+        if let Some(database) = self.database().await? {
             lvm::run(&["lvremove", "--yes", &database.volume.to_string_lossy()]).await?;
         }
         Ok(())
     }
 
     /// None: the OSD has no database volume, or its disk is gone.
-    pub async fn database(&self) -> Option<Database> {
-        self.link("disk.db")?;
-        Database::of(&self.uuid()?).await
+    pub async fn database(&self) -> Result<Option<Database>, String> {
+        let Some(uuid) = self.link("disk.db").and(self.uuid()) else { return Ok(None) };
+        Database::of(&uuid).await
     }
 
     /// Each decrypted device with the disk under it.
@@ -190,10 +191,9 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// A host without LVM has none.
-    pub async fn all() -> Vec<Database> {
+    pub async fn all() -> Result<Vec<Database>, String> {
         let selection = format!("vg_name=~^{GROUP_PREFIX}");
-        let rows = lvm::report("lvs", "lv_name,lv_path,lv_size,vg_free,devices", &selection).await;
+        let rows = lvm::report("lvs", "lv_name,lv_path,lv_size,vg_free,devices", &selection).await?;
         let read = |row: &lvm::Row| {
             Some(Database {
                 volume: lvm::value(row, "lv_path"),
@@ -204,11 +204,11 @@ impl Database {
                 osd_uuid: row.get("lv_name")?.strip_prefix("osd-")?.to_owned(),
             })
         };
-        rows.unwrap_or_default().iter().filter_map(read).collect()
+        Ok(rows.iter().filter_map(read).collect())
     }
 
-    async fn of(osd_uuid: &str) -> Option<Database> {
-        Self::all().await.into_iter().find(|database| database.osd_uuid == osd_uuid)
+    async fn of(osd_uuid: &str) -> Result<Option<Database>, String> {
+        Ok(Self::all().await?.into_iter().find(|database| database.osd_uuid == osd_uuid))
     }
 }
 
@@ -225,7 +225,7 @@ pub(super) async fn database_group(device: &Path) -> Result<Option<String>, Stri
 /// Frees a disk whose last database was removed. It may be gone.
 pub(super) async fn remove_unused_group(device: &Path) -> Result<(), String> {
     let Ok(real) = fs::canonicalize(device) else { return Ok(()) };
-    let is_used = Database::all().await.iter().any(|database| database.device == real);
+    let is_used = Database::all().await?.iter().any(|database| database.device == real);
     if let Some(group) = database_group(device).await?.filter(|_| !is_used) {
         lvm::run(&["vgremove", &group]).await?;
         lvm::run(&["pvremove", &device.to_string_lossy()]).await?;

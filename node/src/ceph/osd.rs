@@ -270,7 +270,9 @@ fn holds(device: &Path, osd: &Layers) -> bool {
 
 async fn require_fit(device: &Path, overwrite: bool) -> Result<(), OsdError> {
     let real = fs::canonicalize(device).map_err(|error| unfit(device, error, false))?;
-    if let Some(database) = Database::all().await.iter().find(|database| database.device == real) {
+    // The host may have no LVM. A disk with active databases is in use anyway.
+    let databases = Database::all().await.unwrap_or_default();
+    if let Some(database) = databases.iter().find(|database| database.device == real) {
         let why = format!("it is in use: it holds the database of OSD {}", database.osd_uuid);
         return Err(unfit(device, why, false));
     }

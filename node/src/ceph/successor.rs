@@ -6,18 +6,18 @@ use super::files::replace;
 use super::layers::database_group;
 use super::osd::COMPLETE;
 use super::tool::failed_at;
-use super::{OsdOrder, Osds};
+use super::{OsdError, OsdOrder, Osds};
 
 /// A file in the old OSD's directory with the size of its deleted database, so that a replacement can be repeated.
 const FREED: &str = "freed-db-bytes";
 
 impl Osds {
     /// The database is left out if its disk is gone.
-    pub async fn imitate(&self, old: u32, order: &mut OsdOrder) {
+    pub async fn imitate(&self, old: u32, order: &mut OsdOrder) -> Result<(), OsdError> {
         let old = self.layers(old);
         order.encrypt |= old.is_encrypted();
         let freed = || old.link("db-device").zip(old.text(FREED)?.parse().ok());
-        let database = old.database().await.map(|database| (database.device, database.bytes));
+        let database = old.database().await?.map(|database| (database.device, database.bytes));
         // Another disk may have the recorded name by now, and `overwrite` would clear it.
         if let Some((device, bytes)) = database.or_else(freed)
             && matches!(database_group(&device).await, Ok(Some(_)))
@@ -27,13 +27,14 @@ impl Osds {
                 order.db_bytes = bytes;
             }
         }
+        Ok(())
     }
 
     /// Deletes the database of a dead OSD, if that of its successor fits only then.
     pub(super) async fn free_database(&self, order: &OsdOrder) -> Result<(), String> {
         let (Some(id), Some(device)) = (order.dead, &order.db_device) else { return Ok(()) };
         let old = self.layers(id);
-        let Some(database) = old.database().await else { return Ok(()) };
+        let Some(database) = old.database().await? else { return Ok(()) };
         let lacking = order.db_bytes.saturating_sub(database.free_bytes);
         if fs::canonicalize(device).ok() != Some(database.device) || !(1..=database.bytes).contains(&lacking)
         {
@@ -77,7 +78,14 @@ mod tests {
             overwrite: true,
             dead: Some(2),
         };
-        Osds::new(places).imitate(2, &mut order).await;
+        let osds = Osds::new(places);
+        osds.imitate(2, &mut order).await.unwrap();
         assert_eq!(order.db_device, None);
+
+        // Where LVM can't be asked, the database does not count as gone.
+        std::os::unix::fs::symlink("/dev/pvc-db-1/osd-1234", data.join("disk.db")).unwrap();
+        fs::write(data.join("uuid"), "1234").unwrap();
+        let answers = crate::storage::lvm::report("lvs", "lv_name", "vg_name=~^pvc-db-").await.is_ok();
+        assert_eq!(osds.imitate(2, &mut order).await.is_ok(), answers);
     }
 }

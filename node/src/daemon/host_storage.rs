@@ -62,7 +62,7 @@ pub(super) async fn make_osd(osds: Arc<Osds>, request: HostOsdRequest) -> Result
         dead: asked.like.filter(|_| request.like_is_dead),
     };
     if let Some(old) = asked.like {
-        osds.imitate(old, &mut order).await;
+        osds.imitate(old, &mut order).await?;
     }
     // It continues even if the caller disconnects.
     let made = tokio::spawn(async move { osds.make(&order).await }).await;
