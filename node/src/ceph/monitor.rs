@@ -66,9 +66,12 @@ impl Monitor<'_> {
         replace(&data.join(FSID), &fsid).map_err(failed_at(&data))
     }
 
-    /// The monitor must not run.
+    /// The monitor must not run. The first store stays: those after it may be new ones that fail at each start.
     pub(super) fn set_aside(&self) -> Result<(), String> {
-        let aside = self.places.dir.join(format!("old-monitor.{}", self.fsid().unwrap_or_default()));
+        let mut aside = self.places.dir.join(format!("old-monitor.{}", self.fsid().unwrap_or_default()));
+        if aside.exists() {
+            aside.as_mut_os_string().push(".latest");
+        }
         tracing::warn!(to = %aside.display(), "setting aside a monitor that Ceph does not list");
         drop(fs::remove_dir_all(&aside));
         fs::rename(self.data(), &aside).map_err(failed_at(&aside))
@@ -198,4 +201,24 @@ pub(super) async fn make_manager(
     fs::create_dir_all(&new).map_err(failed)?;
     replace(&new.join("keyring"), &keyring(&format!("mgr.{me}"), &made.key)).map_err(failed)?;
     fs::rename(&new, data).map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_monitors_that_fail_do_not_replace_the_store_that_was_set_aside() {
+        let dir = tempfile::tempdir().unwrap();
+        let places = Places { dir: dir.path().to_owned(), run: dir.path().join("run") };
+        let me: Name = "hv1".parse().unwrap();
+        let monitor = Monitor { me: &me, address: [10, 0, 0, 1].into(), places: &places };
+        for store in ["first", "second", "third"] {
+            fs::create_dir_all(monitor.data().join(store)).unwrap();
+            fs::write(monitor.data().join(FSID), "f1").unwrap();
+            monitor.set_aside().unwrap();
+        }
+        assert!(dir.path().join("old-monitor.f1/first").exists());
+        assert!(dir.path().join("old-monitor.f1.latest/third").exists());
+    }
 }
