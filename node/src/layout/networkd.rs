@@ -12,7 +12,8 @@ use super::takeover::Takeover;
 
 /// The first file that matches a device counts, so a trial's files come before the kept ones, and both before all others.
 const TRIAL: (&str, &str) = ("/run/systemd/network", "00-pvc-");
-const KEPT: (&str, &str) = ("/etc/systemd/network", "01-pvc-");
+const KEPT: (&str, &str) = (KEPT_FOLDER, "01-pvc-");
+pub(super) const KEPT_FOLDER: &str = "/etc/systemd/network";
 const HEAD: &str = "# Written by PVC from this node's layout. The next layout replaces it.\n";
 /// Disables a file in /etc from /run: no host has this name.
 const DISABLE: &str = "[Match]\nHost=pvc-layout-trial.invalid\n";
@@ -129,12 +130,18 @@ fn listed((folder, prefix): (&str, &str)) -> Vec<String> {
     entries.filter_map(|entry| Some(entry.file_name().to_str()?.strip_prefix(prefix)?.to_owned())).collect()
 }
 
-fn kept_files() -> impl Iterator<Item = String> {
-    listed(KEPT).into_iter().filter(|name| name.ends_with(".network") || name.ends_with(".netdev"))
+fn kept_files(folder: &str) -> Vec<String> {
+    listed((folder, KEPT.1))
+        .into_iter()
+        .filter(|name| name.ends_with(".network") || name.ends_with(".netdev"))
+        .collect()
 }
 
 pub(super) fn kept_devices() -> BTreeSet<String> {
-    kept_files().filter_map(|name| Some(name.strip_suffix(".network")?.to_owned())).collect()
+    kept_files(KEPT_FOLDER)
+        .into_iter()
+        .filter_map(|name| Some(name.strip_suffix(".network")?.to_owned()))
+        .collect()
 }
 
 pub(super) fn manages(index: u32) -> bool {
@@ -143,7 +150,8 @@ pub(super) fn manages(index: u32) -> bool {
 }
 
 pub(super) fn begin_trial(files: &BTreeMap<String, String>) -> anyhow::Result<()> {
-    let disabled = kept_files().map(|name| (format!("{}{name}.d/trial.conf", KEPT.1), DISABLE));
+    let disabled =
+        kept_files(KEPT_FOLDER).into_iter().map(|name| (format!("{}{name}.d/trial.conf", KEPT.1), DISABLE));
     for (name, text) in
         files.iter().map(|(name, text)| (format!("{}{name}", TRIAL.1), text.as_str())).chain(disabled)
     {
@@ -175,21 +183,33 @@ pub(super) fn override_netplan(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The files of the layout that the host has, like those of [`render`].
+pub(super) fn kept(folder: &str) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut files = BTreeMap::new();
+    for name in kept_files(folder) {
+        let text = durable_file::read_text(&Path::new(folder).join(format!("{}{name}", KEPT.1)))?;
+        files.insert(name, text);
+    }
+    Ok(files)
+}
+
 /// All files are on the disk before the first one counts, so that a power cut hardly finds a mixture of two layouts.
-pub(super) fn keep(files: &BTreeMap<String, String>) -> anyhow::Result<()> {
-    let path = |name: &str, suffix: &str| format!("{}/{}{name}{suffix}", KEPT.0, KEPT.1);
-    override_netplan(Path::new("/"))?;
-    durable_file::make_directory(Path::new(KEPT.0), 0o755)?;
+pub(super) fn keep(folder: &str, files: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    if kept(folder)? == *files {
+        return Ok(());
+    }
+    let path = |name: &str, suffix: &str| format!("{folder}/{}{name}{suffix}", KEPT.1);
+    durable_file::make_directory(Path::new(folder), 0o755)?;
     for (name, text) in files {
         durable_file::write(Path::new(&path(name, ".new")), text.as_bytes(), 0o644)?;
     }
     for name in files.keys() {
         fs::rename(path(name, ".new"), path(name, ""))?;
     }
-    for name in kept_files().filter(|name| !files.contains_key(name)) {
+    for name in kept_files(folder).into_iter().filter(|name| !files.contains_key(name)) {
         fs::remove_file(path(&name, ""))?;
     }
-    Ok(fs::File::open(KEPT.0)?.sync_all()?)
+    Ok(fs::File::open(folder)?.sync_all()?)
 }
 
 #[cfg(test)]
@@ -205,5 +225,18 @@ mod tests {
         fs::create_dir_all(root.path().join(NETPLAN)).unwrap();
         override_netplan(root.path()).unwrap();
         assert!(fs::read_to_string(&file).unwrap().ends_with(WAIT_ONLINE));
+    }
+
+    #[test]
+    fn the_earlier_files_replace_a_mixture_of_two_layouts() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().to_str().unwrap();
+        fs::write(dir.path().join("01-pvc-eno1.network"), "old").unwrap();
+        let before = kept(folder).unwrap();
+        for name in ["01-pvc-bond0.netdev", "01-pvc-eno1.network", "01-pvc-eno2.network.new"] {
+            fs::write(dir.path().join(name), "new").unwrap();
+        }
+        keep(folder, &before).unwrap();
+        assert_eq!(kept(folder).unwrap(), BTreeMap::from([("eno1.network".to_owned(), "old".to_owned())]));
     }
 }

@@ -1,6 +1,6 @@
 //! `pvcd try-layout`, in a systemd unit of its own. systemd calls [`undo`] after it, however it has ended.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -38,6 +38,9 @@ struct Before {
     had_networkd: bool,
     #[serde(default)]
     resolver: Option<Resolver>,
+    /// The files of the earlier layout. None: an earlier release has begun the trial.
+    #[serde(default)]
+    kept: Option<BTreeMap<String, String>>,
 }
 
 fn open(config_path: &Path) -> anyhow::Result<Layouts> {
@@ -66,7 +69,7 @@ async fn try_and_keep(host: &Layouts) -> anyhow::Result<()> {
         }
     }
     let names: BTreeSet<String> = plan.replaced.iter().flat_map(Device::names).cloned().collect();
-    let before = Before::of(&plan, &survey, &names, is_active(NETWORKD).await?);
+    let before = Before::of(&plan, &survey, &names, is_active(NETWORKD).await?)?;
     write(&host.run_file(UNDO_FILE), &before)?;
 
     let files = networkd::render(&plan);
@@ -102,7 +105,8 @@ async fn try_and_keep(host: &Layouts) -> anyhow::Result<()> {
     }
 
     command("systemctl", ["enable", "--quiet", NETWORKD]).await?;
-    networkd::keep(&files)?;
+    networkd::override_netplan(Path::new("/"))?;
+    networkd::keep(networkd::KEPT_FOLDER, &files)?;
     // From here on there is no way back.
     durable_file::remove(&host.run_file(UNDO_FILE))?;
     let stored = config_edit::edit(&host.config_path, &host.config_path, &plan.settings);
@@ -115,14 +119,19 @@ async fn try_and_keep(host: &Layouts) -> anyhow::Result<()> {
 }
 
 impl Before {
-    fn of(plan: &Takeover, survey: &Survey, names: &BTreeSet<String>, had_networkd: bool) -> Before {
+    fn of(
+        plan: &Takeover,
+        survey: &Survey,
+        names: &BTreeSet<String>,
+        had_networkd: bool,
+    ) -> anyhow::Result<Before> {
         let nics: Vec<Device> = plan.replaced.iter().filter(|device| device.is_nic()).cloned().collect();
         let is_managed = |name: &String| {
             survey.of_ifupdown.contains(name) || had_networkd && survey.of_networkd.contains(name)
         };
         let unmanaged: BTreeSet<String> =
             nics.iter().filter(|nic| !nic.names().any(is_managed)).map(|nic| nic.ifname.clone()).collect();
-        Before {
+        Ok(Before {
             made: plan
                 .devices
                 .iter()
@@ -140,7 +149,8 @@ impl Before {
             unmanaged,
             had_networkd,
             resolver: Resolver::of_host(),
-        }
+            kept: Some(networkd::kept(networkd::KEPT_FOLDER)?),
+        })
     }
 
     /// Goes on after each failure, because any part that returns may let people reach the host.
@@ -148,6 +158,10 @@ impl Before {
         attempt("systemctl", STOP_NETWORKD).await;
         if let Err(error) = networkd::end_trial() {
             tracing::error!(%error, "the trial's files could not be removed");
+        }
+        if let Some(Err(error)) = self.kept.as_ref().map(|files| networkd::keep(networkd::KEPT_FOLDER, files))
+        {
+            tracing::error!(%error, "the files of the earlier layout could not be restored");
         }
         reset(self.made.iter().rev(), &self.nics).await;
         for nic in &self.nics {
