@@ -148,7 +148,9 @@ impl Layouts {
             in_use: wire.addresses_in_use.iter().filter_map(|address| address.parse().ok()).collect(),
             witnesses: wire.witnesses.iter().filter_map(witness).collect(),
         };
-        let losses = Takeover::plan(&order, &self.config, &Survey::take().await?)?.losses;
+        let survey = Survey::take().await?;
+        let mut losses = Takeover::plan(&order, &self.config, &survey)?.losses;
+        losses.extend(survey.rules().await);
         if wire.task.is_empty() {
             return Ok(losses);
         }

@@ -14,6 +14,8 @@ pub(super) struct Survey {
     pub devices: Vec<Device>,
     /// Those over a gateway that somebody has configured.
     pub routes: Vec<Route>,
+    /// Configured routes that no layout takes over.
+    pub other_routes: Vec<OtherRoute>,
     /// What ifupdown has brought up, in that order.
     pub of_ifupdown: Vec<String>,
     pub of_networkd: BTreeSet<String>,
@@ -64,10 +66,48 @@ pub(super) struct Route {
     pub weight: Option<u32>,
 }
 
+/// A route without a gateway, or in another table than the main one.
+#[derive(Clone, Debug)]
+pub(super) struct OtherRoute {
+    pub described: String,
+    /// None: it discards packets. systemd-networkd removes such routes, whichever devices it has.
+    pub dev: Option<String>,
+}
+
+impl OtherRoute {
+    /// Like [`Route::paths`]. What DHCP adds without a gateway belongs to its address.
+    pub fn paths(shown: &serde_json::Value) -> Vec<OtherRoute> {
+        if !matches!(shown["protocol"].as_str(), None | Some("boot" | "static"))
+            || !Route::paths(shown).is_empty()
+        {
+            return Vec::new();
+        }
+        let discards =
+            matches!(shown["type"].as_str(), Some("blackhole" | "unreachable" | "prohibit" | "throw"));
+        let path = |hop: &serde_json::Value| {
+            let dev = hop["dev"].as_str().filter(|_| !discards);
+            let parts = [("to", shown["dst"].as_str()), ("on", dev), ("in table", shown["table"].as_str())];
+            let words = parts.into_iter().filter_map(|(word, value)| Some(format!("{word} {}", value?)));
+            OtherRoute {
+                described: format!("the route {}", Vec::from_iter(words).join(" ")),
+                dev: dev.map(str::to_owned),
+            }
+        };
+        shown["nexthops"]
+            .as_array()
+            .map_or(std::slice::from_ref(shown), Vec::as_slice)
+            .iter()
+            .map(path)
+            .collect()
+    }
+}
+
 impl Route {
-    /// The paths of a route as `ip -json route` prints it. None, unless somebody has configured it.
+    /// The paths of a route as `ip -json route` prints it. None, unless somebody has configured it in the main table.
     pub fn paths(shown: &serde_json::Value) -> Vec<Route> {
-        if !matches!(shown["protocol"].as_str(), None | Some("boot" | "static" | "dhcp")) {
+        if !matches!(shown["protocol"].as_str(), None | Some("boot" | "static" | "dhcp"))
+            || shown["table"].is_string()
+        {
             return Vec::new();
         }
         let path = |hop: &serde_json::Value| {
@@ -128,9 +168,11 @@ impl Survey {
     pub async fn take() -> anyhow::Result<Survey> {
         let devices: Vec<Device> = ip(&["-details", "address", "show"]).await?;
         let mut routes = Vec::new();
+        let mut other_routes = Vec::new();
         for family in ["-4", "-6"] {
-            let all: Vec<serde_json::Value> = ip(&[family, "route", "show"]).await?;
+            let all: Vec<serde_json::Value> = ip(&[family, "route", "show", "table", "all"]).await?;
             routes.extend(all.iter().flat_map(Route::paths));
+            other_routes.extend(all.iter().flat_map(OtherRoute::paths));
         }
         let managed = devices.iter().filter(|device| networkd::manages(device.ifindex));
         let mut name_servers = pvc_network::dns::outside::host_resolvers();
@@ -141,9 +183,28 @@ impl Survey {
             of_layout: networkd::kept_devices(),
             devices,
             routes,
+            other_routes,
             name_servers,
             search_domains: super::resolver::search_domains(),
         })
+    }
+
+    /// The policy rules that somebody has added, in words. systemd-networkd removes all that its own files do not have.
+    pub async fn rules(&self) -> Vec<String> {
+        let has_ipv6 =
+            self.devices.iter().flat_map(|device| &device.addr_info).any(|address| address.local.is_ipv6());
+        let mut rules = Vec::new();
+        for family in std::iter::once("-4").chain(has_ipv6.then_some("-6")) {
+            match ip::<serde_json::Value>(&["-details", family, "rule", "show"]).await {
+                Ok(all) => {
+                    let added = all.iter().filter(|rule| rule["protocol"] != "kernel");
+                    rules
+                        .extend(added.map(|rule| format!("rule {} of `ip {family} rule`", rule["priority"])));
+                }
+                Err(error) => rules.push(format!("any policy rules, which can't be listed: {error}")),
+            }
+        }
+        rules
     }
 
     pub fn device(&self, name: &str) -> Option<&Device> {

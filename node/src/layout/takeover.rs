@@ -188,6 +188,11 @@ fn routes(
             _ => losses.push(format!("the route to {} via {gateway}", old.dst)),
         }
     }
+    for old in &survey.other_routes {
+        if old.dev.as_ref().is_none_or(|dev| replaced.iter().any(|device| device.ifname == *dev)) {
+            losses.push(old.described.clone());
+        }
+    }
     Ok(routes)
 }
 

@@ -1,6 +1,7 @@
 use serde_json::{Value, json};
 
 use super::super::networkd;
+use super::super::survey::OtherRoute;
 use super::*;
 
 const CONFIG: &str = r#"
@@ -116,4 +117,31 @@ fn a_route_with_several_paths_keeps_them() {
     assert!(!files["br-site.network"].contains("[Route]"), "{files:?}");
     let refusal = with_path("198.51.100.1", "eno3").expect_err("refused").to_string();
     assert!(refusal.contains("also has a path on eno3"), "{refusal}");
+}
+
+#[test]
+fn routes_that_a_layout_does_not_take_over_are_named() {
+    let shown = [
+        json!({"dst": "default", "gateway": "10.0.0.1", "dev": "eno1", "table": "7"}),
+        json!({"dst": "10.0.0.0/24", "dev": "eno1", "protocol": "kernel"}),
+        json!({"dst": "10.6.0.0/16", "dev": "wg0"}),
+        json!({"dst": "10.7.0.0/16", "gateway": "10.0.0.1", "dev": "eno1"}),
+        json!({"dst": "10.8.0.0/16", "dev": "eno1"}),
+        json!({"dst": "10.9.0.0/16", "type": "blackhole"}),
+    ];
+    let survey = Survey {
+        routes: shown.iter().flat_map(Route::paths).collect(),
+        other_routes: shown.iter().flat_map(OtherRoute::paths).collect(),
+        ..survey(&[])
+    };
+    let plan = plan(&[cluster(), upstream()], &survey).expect("a plan");
+    assert_eq!(plan.routes.len(), 1);
+    assert_eq!(
+        plan.losses[1..],
+        [
+            "the route to default on eno1 in table 7",
+            "the route to 10.8.0.0/16 on eno1",
+            "the route to 10.9.0.0/16"
+        ]
+    );
 }
