@@ -127,6 +127,19 @@ async fn what_no_host_takes_is_refused_when_it_is_defined() {
     assert_eq!(refused(vms.update_vm(admin(memory)).await).1, "hypervisor-takes-it");
 }
 
+#[tokio::test(start_paused = true)]
+async fn numa_cells_have_the_memory_of_their_vm() {
+    let api = TestApi::open().await;
+    let vms = api.vms().await;
+    let raw_xml =
+        xml("").raw_xml.replace("<os>", "<cpu><numa><cell memory='256' unit='MiB'/></numa></cpu><os>");
+    let with = |memory_mib| create("a", v1::VmSpec { memory_mib, raw_xml: raw_xml.clone(), ..spec() });
+    assert_eq!(refused(vms.create_vm(operator(with(128))).await).1, "memory-of-cells");
+    vms.create_vm(operator(with(256))).await.expect("defined");
+    let less = v1::UpdateVmRequest { name: "a".into(), memory_mib: Some(128), ..Default::default() };
+    assert_eq!(refused(vms.update_vm(operator(less)).await).1, "memory-of-cells");
+}
+
 const MAC: &str = "52:54:00:01:02:03";
 
 fn interface(bridge: &str) -> String {

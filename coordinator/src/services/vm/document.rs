@@ -107,9 +107,11 @@ fn volume_of(device: &Element) -> Option<&str> {
     device.find("source").filter(|_| is_volume)?.attribute("volume")
 }
 
-/// Refuses to remove from the spec what stays in the XML. `vm` is the VM after the change.
-pub(super) fn refuse_left_devices(now: &World, vm: &Vm) -> Result<(), Rejection> {
-    let Some(old) = now.vm_by_uid(vm.uid()) else { return Ok(()) };
+/// Refuses a spec that its XML contradicts: by other memory, or by a device that was removed. `vm` is the VM after the change.
+pub(super) fn refuse_mismatch(now: &World, vm: &Vm) -> Result<(), Rejection> {
+    let old = now.vm_by_uid(vm.uid());
+    domain_xml::check_numa(&vm.subject(), old.map(|old| &old.spec), &vm.spec)?;
+    let Some(old) = old else { return Ok(()) };
     let Ok(domain) = tree::parse(&vm.spec.raw_xml) else { return Ok(()) };
     let Some(devices) = domain.find("devices") else { return Ok(()) };
     refuse_left_drive(old, vm, devices)?;

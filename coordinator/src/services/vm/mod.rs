@@ -45,7 +45,7 @@ impl Vms {
             let now = self.0.world(v1::Consistency::Linearizable.into()).await?;
             let (then, mut vm) = self.preview(caller, &now, &command)?;
             if document::may_be_unusual(&now, &command) {
-                document::refuse_left_devices(&now, &vm).map_err(refuse)?;
+                document::refuse_mismatch(&now, &vm).map_err(refuse)?;
                 document::ask_hosts(&self.0, &then, &vm).await?;
             }
             vm.meta.revision = now.vm_by_uid(vm.uid()).map_or(0, |old| old.meta.revision);
@@ -57,7 +57,7 @@ impl Vms {
         if document::may_be_unusual(&now, &command)
             && let Ok((then, vm)) = self.preview(caller, &now, &command)
         {
-            document::refuse_left_devices(&now, &vm).map_err(refuse)?;
+            document::refuse_mismatch(&now, &vm).map_err(refuse)?;
             document::ask_hosts(&self.0, &then, &vm).await?;
         }
         let committed = self.0.submit(caller, command, request_id).await?;
