@@ -2,7 +2,7 @@
 //! the cluster checks it.
 
 use pvc_proto::domain_xml::tree::{self, Element};
-use pvc_proto::domain_xml::{RawXmlError, check_raw_xml};
+use pvc_proto::domain_xml::{RawXmlError, check_raw_xml, size_bytes};
 
 /// Why a text is not a domain XML.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +39,6 @@ pub fn read(text: &str) -> Result<Domain, XmlError> {
     })
 }
 
-/// Converts libvirt's units: the default is KiB; "k" and "KiB" are binary, "KB" is decimal.
 fn memory_mib(element: &Element, text: &str) -> Result<u64, XmlError> {
     let unit = element.attribute("unit").unwrap_or_default();
     let bad = || {
@@ -47,19 +46,7 @@ fn memory_mib(element: &Element, text: &str) -> Result<u64, XmlError> {
         let wanted = "a size in libvirt's units, as in <memory unit='GiB'>2</memory>";
         XmlError::BadFigure { line: element.line(), element: "memory", text, wanted }
     };
-    let factor: u64 = match unit {
-        "b" | "bytes" => 1,
-        "KB" => 1000,
-        "" | "k" | "KiB" => 1 << 10,
-        "MB" => 1_000_000,
-        "M" | "MiB" => 1 << 20,
-        "GB" => 1_000_000_000,
-        "G" | "GiB" => 1 << 30,
-        "TB" => 1_000_000_000_000,
-        "T" | "TiB" => 1 << 40,
-        _ => return Err(bad()),
-    };
-    let bytes = text.parse::<u64>().ok().and_then(|count| count.checked_mul(factor)).ok_or_else(bad)?;
+    let bytes = size_bytes(text, element).ok_or_else(bad)?;
     Ok(bytes.div_ceil(1 << 20))
 }
 

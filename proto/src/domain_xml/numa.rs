@@ -29,13 +29,13 @@ fn sizes(spec: &VmSpec) -> Option<Vec<Option<u64>>> {
     let domain = tree::parse(&spec.raw_xml).ok()?;
     // libvirt skips an element in another namespace, so the first one may not be the one that counts.
     let cells = children(domain.find("cpu")?, "numa").flat_map(|numa| children(numa, "cell"));
-    let mut sizes: Vec<_> = cells.map(|cell| bytes(cell.attribute("memory")?, cell)).collect();
+    let mut sizes: Vec<_> = cells.map(|cell| size_bytes(cell.attribute("memory")?, cell)).collect();
     if sizes.is_empty() {
         return None;
     }
     for device in children(&domain, "devices").flat_map(|devices| children(devices, "memory")) {
         let size = device.find("target").and_then(|target| target.find("size"));
-        sizes.push(size.and_then(|size| bytes(&size.own_text(), size)));
+        sizes.push(size.and_then(|size| size_bytes(&size.own_text(), size)));
     }
     Some(sizes)
 }
@@ -45,7 +45,7 @@ fn children<'a>(parent: &'a Element, name: &'static str) -> impl Iterator<Item =
 }
 
 /// Applies the element's unit as libvirt does: the default is KiB, "k" and "KiB" are binary, "KB" is decimal.
-fn bytes(count: &str, element: &Element) -> Option<u64> {
+pub fn size_bytes(count: &str, element: &Element) -> Option<u64> {
     let unit = element.attribute("unit").unwrap_or_default().to_ascii_lowercase();
     let factor: u64 = match unit.as_str() {
         "" => 1024,
