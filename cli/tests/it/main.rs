@@ -17,6 +17,7 @@ mod modify;
 mod networks;
 mod nodes;
 mod one_request;
+mod partial;
 mod restore;
 mod tasks;
 mod upgrade;

@@ -1,39 +1,27 @@
 //! Tests `pvc vm modify`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pvc_proto::v1::{GetVmRequest, Meta, Nic, UpdateVmRequest, Vm, VmSpec};
 use tonic::body::Body;
-use tonic::server::{Grpc, NamedService};
+use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
-use tower::{Service, service_fn};
+use tower::service_fn;
 
 use crate::coordinator::serve_with;
 use crate::home::Home;
+use crate::partial::{Answer, Methods, Partial};
 
 /// A cluster with one VM. It implements the two methods that this test needs.
 #[derive(Clone)]
 struct OneVm(Arc<Mutex<Vm>>);
 
-impl NamedService for OneVm {
-    const NAME: &'static str = "pvc.v1.VmService";
-}
+impl Methods for OneVm {
+    const SERVICE: &'static str = "pvc.v1.VmService";
 
-impl Service<http::Request<Body>> for OneVm {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+    fn call(&mut self, request: http::Request<Body>) -> Answer {
         let vm = Arc::clone(&self.0);
         let get = service_fn({
             let vm = Arc::clone(&vm);
@@ -65,7 +53,7 @@ impl Service<http::Request<Body>> for OneVm {
 async fn with_vm(home: &Home, spec: VmSpec) -> Arc<Mutex<Vm>> {
     let meta = Meta { name: "web1".into(), revision: 7, ..Meta::default() };
     let vm = Arc::new(Mutex::new(Vm { meta: Some(meta), spec: Some(spec), ..Vm::default() }));
-    let server = tonic::transport::Server::builder().add_service(OneVm(Arc::clone(&vm)));
+    let server = tonic::transport::Server::builder().add_service(Partial(OneVm(Arc::clone(&vm))));
     home.connect(&serve_with(home, server).await).await;
     vm
 }

@@ -1,19 +1,16 @@
 //! Tests `pvc cluster upgrade`.
 
-use std::convert::Infallible;
-use std::task::{Context, Poll};
-
-use futures::future::BoxFuture;
 use pvc_proto::v1::task_service_server::TaskServiceServer;
 use pvc_proto::v1::{Fault, ListFaultsRequest, ListFaultsResponse, Meta};
 use tonic::body::Body;
-use tonic::server::{Grpc, NamedService};
+use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
-use tower::{Service, service_fn};
+use tower::service_fn;
 
 use crate::coordinator::{OneTask, serve_with};
 use crate::home::Home;
+use crate::partial::{Answer, Methods, Partial};
 
 const STOPPED: &str = "the upgrade has stopped: apt has failed on hv2";
 const HELP: &str = "pvc cluster upgrade --continue, --rollback or --cancel";
@@ -22,20 +19,10 @@ const HELP: &str = "pvc cluster upgrade --continue, --rollback or --cancel";
 #[derive(Clone)]
 struct StoppedUpgrade;
 
-impl NamedService for StoppedUpgrade {
-    const NAME: &'static str = "pvc.v1.ClusterService";
-}
+impl Methods for StoppedUpgrade {
+    const SERVICE: &'static str = "pvc.v1.ClusterService";
 
-impl Service<http::Request<Body>> for StoppedUpgrade {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+    fn call(&mut self, request: http::Request<Body>) -> Answer {
         let list = service_fn(|_: Request<ListFaultsRequest>| {
             let fault = Fault {
                 meta: Some(Meta { name: "upgrade-stopped".to_owned(), ..Meta::default() }),
@@ -59,7 +46,7 @@ impl Service<http::Request<Body>> for StoppedUpgrade {
 async fn a_stopped_upgrade_keeps_its_packages() {
     let home = Home::new();
     let tasks = TaskServiceServer::new(OneTask::default());
-    let server = tonic::transport::Server::builder().add_service(tasks).add_service(StoppedUpgrade);
+    let server = tonic::transport::Server::builder().add_service(tasks).add_service(Partial(StoppedUpgrade));
     home.connect(&serve_with(&home, server).await).await;
     let packages = home.path("packages");
     std::fs::create_dir(&packages).unwrap();

@@ -1,26 +1,24 @@
 //! Tests how `pvc` sends a file to coordinators that take a stream, break it, or know none.
 
-use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
 
 use futures::StreamExt as _;
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pvc_proto::v1::{
     CreateVolumeRequest, GetTaskRequest, GetVolumeRequest, Import, Meta, Task, UploadVolumeRequest,
     UploadVolumeResponse, Volume, VolumePhase, VolumeSpec, VolumeStatus,
 };
 use tonic::body::Body;
-use tonic::server::{Grpc, NamedService};
+use tonic::server::Grpc;
 use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
-use tower::{Service, service_fn};
+use tower::service_fn;
 
 use crate::coordinator::serve_with;
 use crate::home::Home;
+use crate::partial::{Answer, Methods, Partial};
 
 const MIB: usize = 1 << 20;
 
@@ -64,20 +62,10 @@ impl Received {
 #[derive(Clone)]
 struct OneVolume(Arc<Mutex<Received>>);
 
-impl NamedService for OneVolume {
-    const NAME: &'static str = "pvc.v1.VolumeService";
-}
+impl Methods for OneVolume {
+    const SERVICE: &'static str = "pvc.v1.VolumeService";
 
-impl Service<http::Request<Body>> for OneVolume {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+    fn call(&mut self, request: http::Request<Body>) -> Answer {
         let create = service_fn(|_: Request<CreateVolumeRequest>| {
             let meta = Meta { name: "t1".into(), ..Meta::default() };
             ready(Ok::<_, Status>(Response::new(Task {
@@ -121,7 +109,7 @@ async fn the_whole_file_arrives_and_only_its_ends_need_single_calls() {
     ] {
         let home = Home::new();
         let received = Arc::new(Mutex::new(Received { streams, file: Vec::new(), single_calls: 0 }));
-        let server = tonic::transport::Server::builder().add_service(OneVolume(received.clone()));
+        let server = tonic::transport::Server::builder().add_service(Partial(OneVolume(received.clone())));
         home.connect(&serve_with(&home, server).await).await;
         let ran = home.pvc(&["image", "add", "a", &home.write("disk", &file), "--no-wait"]).await;
         assert_eq!(ran.exit, 0, "{ran:?}");
@@ -135,20 +123,10 @@ async fn the_whole_file_arrives_and_only_its_ends_need_single_calls() {
 #[derive(Clone)]
 struct Importing<const TASKS: bool>;
 
-impl<const TASKS: bool> NamedService for Importing<TASKS> {
-    const NAME: &'static str = if TASKS { "pvc.v1.TaskService" } else { "pvc.v1.VolumeService" };
-}
+impl<const TASKS: bool> Methods for Importing<TASKS> {
+    const SERVICE: &'static str = if TASKS { "pvc.v1.TaskService" } else { "pvc.v1.VolumeService" };
 
-impl<const TASKS: bool> Service<http::Request<Body>> for Importing<TASKS> {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+    fn call(&mut self, request: http::Request<Body>) -> Answer {
         let volume = service_fn(|_: Request<GetVolumeRequest>| {
             let import = Some(Import { raw: true, ..Import::default() });
             let spec = Some(VolumeSpec { pool: "shared".into(), import, ..VolumeSpec::default() });
@@ -176,8 +154,9 @@ impl<const TASKS: bool> Service<http::Request<Body>> for Importing<TASKS> {
 #[tokio::test]
 async fn a_file_does_not_go_into_a_volume_that_another_kind_of_task_fills() {
     let home = Home::new();
-    let server =
-        tonic::transport::Server::builder().add_service(Importing::<false>).add_service(Importing::<true>);
+    let server = tonic::transport::Server::builder()
+        .add_service(Partial(Importing::<false>))
+        .add_service(Partial(Importing::<true>));
     home.connect(&serve_with(&home, server).await).await;
     let ran = home.pvc(&["storage", "volume", "import", "a", &home.write("disk", "data"), "--raw"]).await;
     assert_eq!(ran.exit, 9, "{ran:?}");
@@ -187,20 +166,10 @@ async fn a_file_does_not_go_into_a_volume_that_another_kind_of_task_fills() {
 #[derive(Clone, Default)]
 struct Completed(Arc<AtomicBool>);
 
-impl NamedService for Completed {
-    const NAME: &'static str = "pvc.v1.VolumeService";
-}
+impl Methods for Completed {
+    const SERVICE: &'static str = "pvc.v1.VolumeService";
 
-impl Service<http::Request<Body>> for Completed {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+    fn call(&mut self, request: http::Request<Body>) -> Answer {
         let create = service_fn(|_: Request<CreateVolumeRequest>| {
             ready(Ok::<_, Status>(Response::new(Task { subject_uid: "u1".into(), ..Task::default() })))
         });
@@ -224,7 +193,7 @@ impl Service<http::Request<Body>> for Completed {
 async fn a_refused_upload_deletes_no_complete_volume() {
     let home = Home::new();
     let volumes = Completed::default();
-    let server = tonic::transport::Server::builder().add_service(volumes.clone());
+    let server = tonic::transport::Server::builder().add_service(Partial(volumes.clone()));
     home.connect(&serve_with(&home, server).await).await;
     let ran = home.pvc(&["storage", "volume", "import", "a", &home.write("disk", "data"), "--raw"]).await;
     assert_eq!(ran.exit, 4, "{ran:?}");
