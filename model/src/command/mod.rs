@@ -63,6 +63,7 @@ mod task_steps;
 #[cfg(test)]
 mod tests;
 mod token;
+mod unconfirmed;
 mod upgrade;
 mod upgrade_renewal;
 mod upgrade_steps;
@@ -120,7 +121,7 @@ use storage::volume::OnRemoval;
 /// result.
 pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result<Changes, Rejection> {
     if let Some(vm) = command.vm() {
-        adopt::refuse_unconfirmed(world, vm)?;
+        unconfirmed::refuse_unconfirmed(world, vm)?;
         let definition = world.vms.get(vm).map(|vm| Mode::Shared.vm(vm.uid(), VmPart::Definition));
         claim::require(world, definition.as_slice(), None)?;
     }

@@ -1,9 +1,9 @@
 //! Moving a VM to another node: temporarily (`migrate`, `unmigrate`) or permanently (`move`).
 
-use super::adopt::refuse_unconfirmed;
 use super::draft::Draft;
 use super::placement::{place_on, settle_home};
 use super::storage::disk_copies;
+use super::unconfirmed::refuse_unconfirmed;
 use super::vm::define::{refuse_deleting, require_off};
 use crate::change::{Changes, Collection};
 use crate::context::Context;

@@ -11,9 +11,6 @@ use pvc_node::hypervisor::{
     EndReason, Ending, Guest, GuestSpec, GuestState, Hypervisor, HypervisorError, MigrateError,
     MigrationOrder, Stamp, VirtType, xml,
 };
-use virt::connect::Connect;
-use virt::domain::Domain;
-use virt::sys;
 
 const STAMP: Stamp = Stamp { epoch: 3, boot_generation: 1, spec_generation: 2 };
 
@@ -133,28 +130,6 @@ async fn a_guest_that_is_not_here_is_told_so() {
         let refused = libvirt.migrate(uid, &order).await.expect_err("it is not here");
         assert!(matches!(refused, MigrateError::NoSuchGuest { .. }), "{refused}");
     }
-}
-
-#[tokio::test]
-async fn a_thaw_that_has_failed_is_made_up_for() {
-    const FREEZE: &str = "urn:parallelvirtualcluster:freeze:1";
-    const ELEMENT: i32 = sys::VIR_DOMAIN_METADATA_ELEMENT as i32;
-    const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
-    let libvirt = libvirt();
-    let frozen = guest(108);
-    libvirt.start(&frozen).await.expect("started");
-    let connection = Connect::open(Some("test:///default")).expect("connected");
-    let domain = Domain::lookup_by_uuid_string(&connection, &frozen.uid.to_string()).expect("it runs");
-    let overdue = Some(r#"<freeze overdue="yes"/>"#);
-    domain.set_metadata(ELEMENT, overdue, Some("pvcfreeze"), Some(FREEZE), LIVE).expect("marked");
-
-    libvirt.guests().await.expect("listed");
-    let began = tokio::time::Instant::now();
-    while domain.get_metadata(ELEMENT, Some(FREEZE), LIVE).is_ok() {
-        assert!(began.elapsed() < Duration::from_secs(20), "it is not thawed");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    libvirt.power_off(frozen.uid).await.expect("off");
 }
 
 #[tokio::test]

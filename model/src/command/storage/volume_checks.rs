@@ -1,7 +1,7 @@
 //! What must be true of a volume before something is done to it.
 
 use crate::claim::{self, Mode, VmPart, VolumePart};
-use crate::command::adopt::refuse_unconfirmed;
+use crate::command::unconfirmed::refuse_unconfirmed;
 use crate::name::{Name, Uid};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;

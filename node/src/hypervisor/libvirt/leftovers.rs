@@ -129,3 +129,34 @@ impl Round {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use virt::connect::Connect;
+    use virt::domain::Domain;
+    use virt::sys;
+
+    use super::super::LibvirtConfig;
+    use super::*;
+    use crate::hypervisor::Hypervisor as _;
+
+    #[tokio::test]
+    async fn a_thaw_that_has_failed_is_made_up_for() {
+        const URI: &str = "test:///default";
+        const FREEZE: &str = "urn:parallelvirtualcluster:freeze:1";
+        const ELEMENT: i32 = sys::VIR_DOMAIN_METADATA_ELEMENT as i32;
+        const LIVE: u32 = sys::VIR_DOMAIN_AFFECT_LIVE;
+        let connection = Connect::open(Some(URI)).expect("connected");
+        let domain = Domain::lookup_by_name(&connection, "test").expect("the driver has it");
+        let overdue = Some(r#"<freeze overdue="yes"/>"#);
+        domain.set_metadata(ELEMENT, overdue, Some("pvcfreeze"), Some(FREEZE), LIVE).expect("marked");
+
+        let libvirt = Libvirt::new(LibvirtConfig { uri: URI.to_owned(), ..LibvirtConfig::default() });
+        libvirt.guests().await.expect("listed");
+        let began = tokio::time::Instant::now();
+        while domain.get_metadata(ELEMENT, Some(FREEZE), LIVE).is_ok() {
+            assert!(began.elapsed() < Duration::from_secs(20), "it is not thawed");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
