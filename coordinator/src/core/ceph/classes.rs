@@ -166,6 +166,32 @@ mod tests {
     }
 
     #[test]
+    fn the_managers_pool_leaves_a_class_whose_disks_are_retired() {
+        let osd = |host: &str, class: &str| OsdFacts {
+            host: host.into(),
+            device_class: class.into(),
+            up: true,
+            is_in: true,
+            ..OsdFacts::default()
+        };
+        let pool = PoolFacts { copies: 3, crush_rule: 1, ..PoolFacts::default() };
+        let disks = |class| ["hv1", "hv2", "hv3"].map(|host| osd(host, class));
+        let mut report = Report {
+            osds: [disks("hdd"), disks("ssd")].concat(),
+            pools: [(".mgr".into(), pool.clone()), ("vms".into(), pool)].into(),
+            classes: [(".mgr".into(), "hdd".into()), ("vms".into(), "ssd".into())].into(),
+            ..Report::default()
+        };
+        let ours = BTreeSet::new();
+        report.osds[0].up = false;
+        assert!(report.class_changes(&ours).is_empty(), "a reboot changes nothing");
+        report.osds[0].is_in = false;
+        assert_eq!(report.class_changes(&ours), [(".mgr", "ssd")]);
+        report.osds[3].is_in = false;
+        assert!(report.class_changes(&ours).is_empty(), "no class has enough hosts");
+    }
+
+    #[test]
     fn pools_get_a_class_only_where_there_is_no_choice() {
         let osd = |host: &str, class: &str| OsdFacts {
             host: host.into(),
