@@ -98,25 +98,30 @@ impl Report {
         self.pools.keys().filter(lacks).cloned().collect()
     }
 
+    /// The number of hosts that this pool may use. A host that is only down still counts, so that a reboot changes nothing.
+    fn hosts_for(&self, pool: &str) -> usize {
+        let class = self.class_of(pool);
+        let usable =
+            self.osds.iter().filter(|osd| osd.is_in && (class.is_empty() || osd.device_class == class));
+        usable.map(|osd| &osd.host).filter(|host| !host.is_empty()).collect::<BTreeSet<_>>().len()
+    }
+
     /// The manager's pool, if it needs another number of copies. The manager asks for three as soon as three OSDs run, on however
     /// few hosts. Ceph would then lack copies for ever, and neither an OSD nor a host could go.
     fn manager_copies(&self) -> Option<(&str, u32)> {
         let (name, pool) = self.pools.iter().find(|(name, _)| MANAGER_POOLS.contains(&name.as_str()))?;
-        let class = self.class_of(name);
-        // A host that is only down still counts, so that a reboot changes nothing.
-        let usable =
-            self.osds.iter().filter(|osd| osd.is_in && (class.is_empty() || osd.device_class == class));
-        let hosts: BTreeSet<_> = usable.map(|osd| &osd.host).filter(|host| !host.is_empty()).collect();
+        let hosts = self.hosts_for(name);
         let others_have_two = self.pools.iter().all(|(other, facts)| other == name || facts.copies <= 2);
         match pool.copies {
-            3 if hosts.len() < 3 && others_have_two => Some((name.as_str(), 2)),
-            2 if hosts.len() >= 3 => Some((name.as_str(), 3)),
+            3 if hosts < 3 && others_have_two => Some((name.as_str(), 2)),
+            2 if hosts >= 3 => Some((name.as_str(), 3)),
             _ => None,
         }
     }
 
     /// The manager's pool has a class as long as another pool has one. Those of `pools` get it if all OSDs are of that class.
-    /// Pools with a CRUSH rule that somebody else has chosen keep it.
+    /// Pools with a CRUSH rule that somebody else has chosen keep it. But the manager's pool leaves a class with too few hosts:
+    /// it would keep the last OSDs of that class from being removed.
     fn class_changes(&self, pools: &BTreeSet<Name>) -> Vec<(&str, &str)> {
         let is_managers = |pool: &str| MANAGER_POOLS.contains(&pool);
         if self.classes.keys().all(|pool| is_managers(pool)) {
@@ -128,7 +133,12 @@ impl Report {
             return Vec::new();
         };
         let gets_it = |(name, pool): &(&String, &PoolFacts)| {
-            let fits = classes.len() == 1 || self.hosts_with(widest) >= pool.copies as usize;
+            let copies = pool.copies as usize;
+            let has_room = self.hosts_with(widest) >= copies;
+            if is_managers(name) && has_room && self.hosts_for(name) < copies {
+                return true;
+            }
+            let fits = classes.len() == 1 || has_room;
             let is_ours =
                 is_managers(name) || classes.len() == 1 && pools.iter().any(|ours| ours.as_str() == *name);
             pool.crush_rule == 0 && self.class_of(name).is_empty() && fits && is_ours
