@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use pvc_model::Uid;
+use serde_json::json;
 use virt::domain::Domain;
 use virt::domain_snapshot::DomainSnapshot;
 use virt::sys;
 
 use super::connection::Connection;
-use super::size;
 use super::threads::CallError;
+use super::{qmp, size};
 use crate::hypervisor::{GuestSpec, HypervisorError, xml};
 
 /// The guest must stand still, and does so afterwards.
@@ -20,6 +21,9 @@ pub(super) fn save(domain: &Domain, uid: Uid, file: &Path) -> Result<(), CallErr
     DomainSnapshot::create_xml(domain, &wanted, sys::VIR_DOMAIN_SNAPSHOT_CREATE_NO_METADATA)?;
     // The source of a migration may have finished only now.
     super::ownership::reclaim_disks(domain)?;
+    // The disks are inactive until the guest resumes, and QEMU 10 refuses to copy such disks. Older ones lack this command, and
+    // copy them. Any other failure shows when the copy begins.
+    drop(qmp::call(domain, "blockdev-set-active", json!({"active": true})));
     Ok(())
 }
 
