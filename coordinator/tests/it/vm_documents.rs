@@ -140,6 +140,22 @@ async fn numa_cells_have_the_memory_of_their_vm() {
     assert_eq!(refused(vms.update_vm(operator(less)).await).1, "memory-of-cells");
 }
 
+#[tokio::test(start_paused = true)]
+async fn numa_cells_of_an_import_have_the_memory_of_their_vm() {
+    let api = TestApi::open().await;
+    let saved = SavedVms(api.vms().await.0.clone());
+    let document =
+        xml("").raw_xml.replace("<os>", "<cpu><numa><cell memory='256' unit='MiB'/></numa></cpu><os>");
+    let with = |memory: &str| v1::ImportVmRequest {
+        descriptor_name: "a.yaml".into(),
+        descriptor_content: format!("vcpus: 1\nmemory: {memory}\nraw_xml: \"{document}\"\n"),
+        ..Default::default()
+    };
+    assert_eq!(refused(saved.import_vm(admin(with("128M"))).await).1, "memory-of-cells");
+    let request = Some(with("256M"));
+    saved.plan_vm_import(admin(v1::PlanVmImportRequest { request })).await.expect("planned");
+}
+
 const MAC: &str = "52:54:00:01:02:03";
 
 fn interface(bridge: &str) -> String {
