@@ -7,7 +7,7 @@ use pvc_model::volume::Import;
 use pvc_model::written::{self, clip};
 use pvc_model::{Command, Name, Rejection, World};
 use pvc_proto::convert::{FieldPath, vm_spec};
-use pvc_proto::v1;
+use pvc_proto::{domain_xml, v1};
 
 use super::descriptor::Descriptor;
 use super::{FIRMWARE_KINDS, foreign};
@@ -149,6 +149,8 @@ fn plan_of_export(
     let files = files.into_iter().map(with_volume).collect::<Result<_, Rejection>>()?;
     let own_uid = document::read(world, caller, &subject, None, &mut spec)?;
     let spec = vm_spec(&at, &spec)?;
+    domain_xml::check_numa(&subject, None, &spec)
+        .map_err(|refusal| refusal.help("make `memory` and the cells agree in the .yaml file"))?;
     Ok(ImportPlan {
         spec,
         name,
