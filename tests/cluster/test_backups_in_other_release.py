@@ -1,4 +1,4 @@
-"""test_backups.py with QEMU and libvirt of the Debian release that this machine does not have."""
+"""Backups and snapshots with QEMU and libvirt of the Debian release that this machine does not have."""
 
 from pathlib import Path
 
@@ -13,9 +13,17 @@ SHARDS = 3
 SELECTION = "shared and not a_bucket and not single_files"
 
 
+def run_in_other_release(tests, selection, **variables):
+    release = "bookworm" if "trixie" in Path("/etc/os-release").read_text() else "trixie"
+    inner = ["/usr/bin/python3", "-m", "pytest", "-v", tests, "-k", selection]
+    # With CI, a test inside fails where it would be skipped unseen.
+    run_script("scripts/in-release.sh", release, *inner, CI=1, **variables)
+
+
 @pytest.mark.parametrize("shard", range(1, SHARDS + 1))
 def test_backups_in_the_other_release(shard):
-    release = "bookworm" if "trixie" in Path("/etc/os-release").read_text() else "trixie"
-    inner = ["/usr/bin/python3", "-m", "pytest", "-v", "tests/cluster/test_backups.py", "-k", SELECTION]
-    # With CI, a test inside fails where it would be skipped unseen.
-    run_script("scripts/in-release.sh", release, *inner, PVC_SHARD=f"{shard}/{SHARDS}", CI=1)
+    run_in_other_release("tests/cluster/test_backups.py", SELECTION, PVC_SHARD=f"{shard}/{SHARDS}")
+
+
+def test_a_snapshot_with_memory_in_the_other_release():
+    run_in_other_release("tests/cluster/test_operations_that_meet.py", "resumes_the_saved_memory")
