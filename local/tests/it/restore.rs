@@ -39,7 +39,7 @@ async fn a_destroyed_cluster_is_restored_around_its_running_guest() {
     let file = bench.home().join("cluster.pvc");
     let file = file.to_str().expect("text");
     let told = bench.pvc(&["cluster", "backup", file]).await;
-    assert!(told.contains("it is complete") && told.contains("1 vms"), "{told}");
+    assert!(told.contains("it is complete") && told.contains("vms: 1,"), "{told}");
     bench.pvc(&["cluster", "backup", "--verify", file]).await;
     let before = bench.emulator().await.expect("it runs");
 
