@@ -192,7 +192,8 @@ def test_single_sign_on(api: Api) -> None:
         with subprocess.Popen(["pvc", "login", "--oidc"], stderr=subprocess.PIPE, text=True) as login:
             try:
                 assert login.stderr
-                browse(login.stderr.readline().split()[1], "bob-ops", back)
+                line = next(line for line in login.stderr if not line.startswith("waiting for the cluster"))
+                browse(line.split()[1], "bob-ops", back)
                 assert login.wait(60) == 0, login.stderr.read()
             finally:
                 login.kill()
