@@ -175,15 +175,18 @@ mod tests {
         }
     }
 
-    #[test]
-    fn the_managers_pool_leaves_a_class_whose_disks_are_retired() {
-        let osd = |host: &str, class: &str| OsdFacts {
+    fn osd(host: &str, class: &str) -> OsdFacts {
+        OsdFacts {
             host: host.into(),
             device_class: class.into(),
             up: true,
             is_in: true,
             ..OsdFacts::default()
-        };
+        }
+    }
+
+    #[test]
+    fn the_managers_pool_leaves_a_class_whose_disks_are_retired() {
         let pool = PoolFacts { copies: 3, crush_rule: 1, ..PoolFacts::default() };
         let disks = |class| ["hv1", "hv2", "hv3"].map(|host| osd(host, class));
         let mut report = Report {
@@ -203,13 +206,6 @@ mod tests {
 
     #[test]
     fn pools_get_a_class_only_where_there_is_no_choice() {
-        let osd = |host: &str, class: &str| OsdFacts {
-            host: host.into(),
-            device_class: class.into(),
-            up: true,
-            is_in: true,
-            ..OsdFacts::default()
-        };
         let pool = |name: &str| (name.to_owned(), PoolFacts { copies: 2, ..PoolFacts::default() });
         let mut report = Report {
             osds: vec![osd("hv1", "ssd"), osd("hv2", "ssd")],
