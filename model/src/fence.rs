@@ -109,7 +109,7 @@ pub fn may_power_on(world: &World, node: &Node, now: Timestamp) -> bool {
     let Some(proof) = node.status.fence.as_ref().and_then(|fence| fence.proof.as_ref()) else { return false };
     let is_tested = world.tested_fence() == Some(&node.meta.name);
     let is_attended = !is_tested && (node.spec.maintenance || !world.is_armed());
-    // Only this tells a new leader that the host was powered on already. If it is off again, somebody wants that.
+    // A new leader has no other record that the host was powered on. If it is off again, it was powered off on purpose.
     let after_off = proof.at.plus_seconds(OFF_RECORDED_SECONDS)..=now;
     let was_powered_on =
         proof.kind == ProofKind::Power && node.status.fence_proven.is_some_and(|at| after_off.contains(&at));

@@ -134,12 +134,12 @@ mod tests {
     #[test]
     fn the_certificate_from_before_a_restore_is_replaced() {
         let dir = tempfile::tempdir().unwrap();
-        let asked = with_authority(dir.path());
-        asked.issue().unwrap();
+        let api = with_authority(dir.path());
+        api.issue().unwrap();
         let ca = Ca::create("c-2", Timestamp::now()).unwrap();
-        ca.save(&asked.authority.join("root.pem"), &asked.authority.join("root.key")).unwrap();
-        assert!(asked.issue().unwrap().made);
-        assert_eq!(Credentials::load(&asked.out).unwrap().leaf().cluster_id, "c-2");
+        ca.save(&api.authority.join("root.pem"), &api.authority.join("root.key")).unwrap();
+        assert!(api.issue().unwrap().made);
+        assert_eq!(Credentials::load(&api.out).unwrap().leaf().cluster_id, "c-2");
     }
 
     #[test]

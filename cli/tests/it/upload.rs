@@ -162,7 +162,7 @@ async fn a_file_does_not_go_into_a_volume_that_another_kind_of_task_fills() {
     assert_eq!(ran.exit, 9, "{ran:?}");
 }
 
-/// Another command has completed the volume, and pieces are refused. The flag tells whether its deletion was requested.
+/// Another command has completed the volume, so uploads are refused. The flag records a call of DeleteVolume.
 #[derive(Clone, Default)]
 struct Completed(Arc<AtomicBool>);
 

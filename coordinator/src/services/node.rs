@@ -92,23 +92,24 @@ impl NodeService for Nodes {
 
     async fn delete_node(&self, request: Request<v1::DeleteNodeRequest>) -> Reply<v1::DeleteNodeResponse> {
         let caller = Caller::of(&request)?;
-        let asked = request.into_inner();
-        let node = name("node", "name", &asked.name)?;
-        checked_request_id(&asked.request_id)?;
-        let command = Command::DeleteNode { name: node.clone(), expected_revision: asked.expected_revision };
+        let request = request.into_inner();
+        let node = name("node", "name", &request.name)?;
+        checked_request_id(&request.request_id)?;
+        let command =
+            Command::DeleteNode { name: node.clone(), expected_revision: request.expected_revision };
         let core = &self.0.core;
         if core.leading().is_none() {
             return Err(status::not_leader(self.0.leader().as_ref()));
         }
         let world = self.0.world(v1::Consistency::Linearizable.into()).await?;
         // A request ID that was used before is answered from its record, and nothing is decided.
-        if core.recorded(&asked.request_id, None).is_none() {
+        if core.recorded(&request.request_id, None).is_none() {
             caller.pass.check(&world).map_err(refuse)?;
             core.check(&world, &command, &caller.identity).map_err(refuse)?;
             // The world does not list Ceph's monitors, so the decision can't check this.
             release_monitor(core.ceph(), &world, &node).await.map_err(refuse)?;
         }
-        self.0.submit(&caller, command, &asked.request_id).await?;
+        self.0.submit(&caller, command, &request.request_id).await?;
         Ok(Response::new(v1::DeleteNodeResponse::default()))
     }
 

@@ -232,9 +232,9 @@ async fn no_guard_is_wanted_while_recovery_is_disarmed() {
     let mut follow = async || {
         let revision = leader.world().revision;
         loop {
-            let told = stream.next().await.expect("a message");
-            assigned = told.node.map(|node| node.spec.isolation).or(assigned);
-            if told.revision >= revision {
+            let message = stream.next().await.expect("a message");
+            assigned = message.node.map(|node| node.spec.isolation).or(assigned);
+            if message.revision >= revision {
                 return assigned;
             }
         }

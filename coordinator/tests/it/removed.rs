@@ -128,8 +128,8 @@ async fn nodes_learn_the_former_keys_of_a_name_that_a_coordinator_takes() {
     watch.extensions_mut().insert(Caller::new("node/hv1", Some(Role::Node)));
     let agents = Agents(api.leading().await);
     let mut stream = agents.watch_assignments(watch).await.expect("a stream").into_inner();
-    let mut told = next(&mut stream).await.expect("the first message");
-    assert!(told.former_keys.is_empty(), "no coordinator has that name");
+    let mut message = next(&mut stream).await.expect("the first message");
+    assert!(message.former_keys.is_empty(), "no coordinator has that name");
 
     let create = Command::CreateJoinToken {
         name: name("again"),
@@ -148,10 +148,10 @@ async fn nodes_learn_the_former_keys_of_a_name_that_a_coordinator_takes() {
         standby: false,
     };
     let joined = leader.submit(redeem, "anonymous", None).await.expect("joined");
-    while told.revision < joined.revision {
-        told = next(&mut stream).await.expect("a change");
+    while message.revision < joined.revision {
+        message = next(&mut stream).await.expect("a change");
     }
-    assert_eq!(told.former_keys, [format!("hv8:{}", "11".repeat(32))]);
+    assert_eq!(message.former_keys, [format!("hv8:{}", "11".repeat(32))]);
 }
 
 /// A replica that was away must accept calls from members that it does not know. Otherwise it would never

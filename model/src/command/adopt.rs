@@ -106,7 +106,7 @@ pub(super) fn begin_recovery(
         }
         worker::change(&mut draft, volume, snapshots::withdraw_requests);
     }
-    // The host whose turn it was may have its VMs back.
+    // VMs may have returned to the host that was being upgraded, so it must not be rebooted.
     if let Some(upgrade) =
         cluster.status.upgrade.as_mut().filter(|upgrade| upgrade.phase == UpgradePhase::Running)
     {

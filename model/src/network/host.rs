@@ -69,7 +69,7 @@ pub struct HostPlan {
     pub coordinators: Vec<(Name, IpAddr)>,
     /// Where the coordinators serve the API.
     pub api: Vec<SocketAddr>,
-    /// All hypervisors with their addresses. Empty on a hypervisor that has not been told them.
+    /// All hypervisors with their addresses. Empty on a hypervisor whose coordinator has an older release.
     pub hypervisors: Vec<(Name, IpAddr)>,
     pub host_addresses: HostAddresses,
     /// The networks that this host must carry, sorted by number. For a coordinator these are all networks,

@@ -201,7 +201,9 @@ impl<'w> Balancing<'w> {
 /// How much lower the memory use of the fuller of the two nodes will be. None: the step is not worthwhile. Each step makes the
 /// fuller node less full, and the other one less full than the first was before. Therefore the steps come to an end.
 fn worth(vm: &Vm, from: &Room<'_>, to: &Room<'_>) -> Option<(u64, Gain)> {
-    let (takes, from_used, to_used) = (Usage::of(vm).memory_mib, from.usage.memory_mib, to.usage.memory_mib);
+    let takes = Usage::of(vm).memory_mib;
+    let from_used = from.usage.memory_mib;
+    let to_used = to.usage.memory_mib;
     let from = [from.load(from_used), from.load(from_used.saturating_sub(takes))];
     let to = [to.load(to_used), to.load(to_used + takes)];
     let lowered = from[0].checked_sub(from[1].max(to[1]))?;

@@ -180,7 +180,8 @@ fn tunnels_take_no_packets_from_guests_nor_at_other_addresses() {
 fn tunnels_take_packets_only_from_the_hosts() {
     let Some(lab) = Lab::new() else { return };
     let listen = |ns: &Ns| ns.run(|| UdpSocket::bind("0.0.0.0:4789")).expect("a socket");
-    let (here, there) = (listen(&lab.host), listen(&lab.other));
+    let here = listen(&lab.host);
+    let there = listen(&lab.other);
     let arrives = |from: &Ns, to: &'static str, ear: &UdpSocket, patience| {
         let header = [[8, 0, 0, 0], (1001u32 << 8).to_be_bytes()].concat();
         from.run(move || UdpSocket::bind("0.0.0.0:0")?.send_to(&header, (to, 4789))).expect("it is sent");

@@ -189,7 +189,8 @@ fn a_packet_of_no_connection_does_not_leave_a_hidden_network() {
         let open = move || socket2::Socket::new(socket2::Domain::IPV4, raw, Some(socket2::Protocol::ICMPV4));
         UdpSocket::from(ns.run(open).expect("a socket"))
     };
-    let (guest, outside) = (icmp(&lab.first), icmp(&lab.outside));
+    let guest = icmp(&lab.first);
+    let outside = icmp(&lab.outside);
     let mut host = lab.host.firewall(site());
     for (nat, patience) in [(false, SOON), (true, NEVER)] {
         host.reconcile(&plan(Translation { nat, ..Translation::default() }));

@@ -246,10 +246,10 @@ impl Agent {
         }
     }
 
-    /// Also takes the messages that have queued up behind `told`. With a pass for each, a slow hypervisor would leave the view
-    /// further and further behind, and the lease would not cover it.
-    fn catch_up(&mut self, told: Assignments, stream: &mut dyn AssignmentStream) -> Result<(), LinkError> {
-        self.take(told)?;
+    /// Applies `first` and all queued messages. With one reconciliation for each message, a slow hypervisor would make the
+    /// view lag without limit, and the lease would not cover it.
+    fn catch_up(&mut self, first: Assignments, stream: &mut dyn AssignmentStream) -> Result<(), LinkError> {
+        self.take(first)?;
         while let Some(queued) = stream.next().now_or_never() {
             self.take(queued?)?;
         }

@@ -35,7 +35,7 @@ pub struct NodeView {
     pub floating: Option<Floating>,
     /// All coordinators with the addresses of their daemons.
     pub coordinators: Vec<(Name, String)>,
-    /// All hypervisors with the addresses of their daemons. An older coordinator tells a hypervisor none.
+    /// All hypervisors with the addresses of their daemons. Older releases send them only to coordinators.
     pub hypervisors: Vec<(Name, String)>,
     /// The reachable nodes with the addresses of their daemons.
     pub reachable: Arc<BTreeMap<Name, String>>,

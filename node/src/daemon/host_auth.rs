@@ -30,12 +30,13 @@ impl KnownCoordinators {
         KnownCoordinators(Arc::new(RwLock::new(known)))
     }
 
-    pub fn update(&self, told: &Assignments) {
+    pub fn update(&self, assignments: &Assignments) {
         let mut known = self.0.write();
-        if !told.coordinators.is_empty() {
-            known.names = told.coordinators.iter().map(|coordinator| coordinator.node.clone()).collect();
+        if !assignments.coordinators.is_empty() {
+            known.names =
+                assignments.coordinators.iter().map(|coordinator| coordinator.node.clone()).collect();
         }
-        known.former_keys.clone_from(&told.former_keys);
+        known.former_keys.clone_from(&assignments.former_keys);
     }
 
     fn has(&self, name: &str, key_hash: &str) -> bool {

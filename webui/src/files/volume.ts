@@ -119,7 +119,7 @@ export async function download(
       progress(`${name}: ${bytes(offset)} of ${bytes(size)}`, { done: offset, total: size });
     }
     sum = padded(sum, size);
-    // Only the checksum tells a stream that has ended early from one whose rest is zeros.
+    // Without the checksum, a truncated stream looks like a volume that ends in zeros.
     if (!crc32)
       throw new Error(`The download of ${name} is incomplete, or its host has version 0.1. Nothing was saved.`);
     if (crc32 !== hex(sum)) throw new Error(`The download of ${name} is damaged. Nothing was saved.`);

@@ -123,7 +123,7 @@ async fn members(connections: Vec<Ssh>) -> Result<Vec<Member>, Failure> {
     Ok(members)
 }
 
-/// None: the cluster does not answer there, or may not be asked from there. An error: it lives, but has not told everything.
+/// None: the cluster is unreachable from there, or denies access. An error: it is running, but a later request has failed.
 async fn ask<'m>(pvc: Pvc<'m>, cluster_id: &str) -> Option<Result<Living<'m>, Failure>> {
     let nodes = pvc.json(&["--timeout", "10s", "node", "list"]).await.ok()?;
     let help = "run this again; if it keeps failing, first stop pvcd on the coordinators";

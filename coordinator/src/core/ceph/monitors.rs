@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::{Ceph, CephControl};
 
-const QUORUM_WITHIN: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Deserialize)]
 struct Status {
@@ -33,7 +33,7 @@ pub(crate) async fn release_monitor(
         Rejection::precondition("monitor-expendable", format!("node/{name}"), detail)
             .help("repair what `pvc storage status` shows, then try again")
     };
-    let status = timeout(QUORUM_WITHIN, ceph.ask::<Status>(json!({"prefix": "status"}))).await;
+    let status = timeout(STATUS_TIMEOUT, ceph.ask::<Status>(json!({"prefix": "status"}))).await;
     let Ok(Ok(Status { quorum_names })) = status else {
         // A dead host stays removable, and so does one that has no part of Ceph.
         if !node.is_reachable() || node.status.facts.ceph.memory_mib == 0 {

@@ -195,8 +195,8 @@ impl CoordinatorLink for Link {
         }
         let (sender, queue) = mpsc::unbounded_channel();
         tokio::spawn(async move {
-            while let Ok(told) = stream.next().await {
-                if sender.send(told).is_err() {
+            while let Ok(message) = stream.next().await {
+                if sender.send(message).is_err() {
                     return;
                 }
             }

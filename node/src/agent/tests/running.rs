@@ -69,7 +69,8 @@ async fn a_recovery_does_not_attach_a_disk_that_was_removed_since() {
     let past = lab.leader.world();
     change(&lab, |spec| spec.disks.truncate(1));
     lab.pass(20.0).await;
-    let (hypervisor, uid) = (lab.hosts.hypervisor(&name("hv1")), lab.vm("a").uid());
+    let hypervisor = lab.hosts.hypervisor(&name("hv1"));
+    let uid = lab.vm("a").uid();
     lab.leader.rewind(past);
     lab.ok(BeginRecovery { recoveries: 1, members: [1].into() });
     for restart in [true, false] {
