@@ -203,15 +203,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_successor_of_an_osd_that_rebuilt_monitors_have_not_seen_is_encrypted_if_another_one_is() {
+    async fn the_successor_is_unencrypted_only_if_ceph_knows_that_the_old_osd_was() {
         let fake = FakeCeph::default();
         let ceph = fake.client();
         fake.set_answer("osd tree", json!({"nodes": [{"id": 3, "name": "osd.3", "type": "osd"}]}));
-        for (path, encrypted) in [("/dev/dm-2", true), ("/dev/sdb", false)] {
-            let other = json!({"id": 4, "bluestore_bdev_partition_path": path});
-            fake.set_answer("osd metadata", json!([{"id": 3}, other]));
+        let other = json!({"id": 4, "bluestore_bdev_partition_path": "/dev/sdb"});
+        for (metadata, encrypted) in [
+            (json!([other]), true),
+            (json!([{"id": 3}, other]), true),
+            (json!([{"id": 3, "bluestore_bdev_access_mode": "file"}]), false),
+        ] {
+            fake.set_answer("osd metadata", metadata.clone());
             let old = osds::find(&ceph, 3).await.unwrap();
-            assert_eq!(successor_of(old, "/dev/sdd", false).encrypt, encrypted, "{path}");
+            assert_eq!(successor_of(old, "/dev/sdd", false).encrypt, encrypted, "{metadata}");
         }
     }
 
