@@ -36,9 +36,9 @@ pub struct OsdFacts {
     pub latency_ms: u32,
     pub device: String,
     pub device_id: String,
-    /// As of its last start. Only known in a Ceph that PVC runs. Rebuilt monitors know nothing of a dead OSD, so it counts
-    /// as encrypted if any other one is.
-    pub encrypted: bool,
+    /// As of its last start. Only known in a Ceph that PVC runs. False if that is unknown: rebuilt monitors know
+    /// nothing of a dead OSD.
+    pub lacks_encryption: bool,
     /// Its database is on the disk of its data, as of its last start. False if that is unknown.
     pub lacks_db_device: bool,
 }
@@ -80,7 +80,10 @@ impl Ceph<'_> {
             /// "sdb=VENDOR_MODEL_SERIAL"
             #[serde(default)]
             device_ids: String,
-            /// What the OSD has opened.
+            /// "blk" or "file".
+            #[serde(default, rename = "bluestore_bdev_access_mode")]
+            access_mode: String,
+            /// The block device that the OSD has opened.
             #[serde(default, rename = "bluestore_bdev_partition_path")]
             path: String,
             /// "0" or "1".
@@ -96,9 +99,10 @@ impl Ceph<'_> {
             timeout(FIGURES_WITHIN, figures).await.ok().and_then(Result::ok).unwrap_or_default();
         let hosts = || tree.nodes.iter().filter(|branch| branch.kind == "host");
         // PVC takes only whole disks, so a device of the device mapper is that of LUKS.
-        let is_encrypted =
-            |osd: &Hardware| ["/dev/dm-", "/dev/mapper/"].iter().any(|prefix| osd.path.starts_with(*prefix));
-        let is_any_encrypted = hardware.iter().any(is_encrypted);
+        let is_luks = |path: &str| path.starts_with("/dev/dm-") || path.starts_with("/dev/mapper/");
+        let lacks_encryption = |osd: &Hardware| {
+            osd.access_mode == "file" || osd.path.starts_with("/dev/") && !is_luks(&osd.path)
+        };
         let facts = |branch: &Branch| {
             let host = hosts().find(|host| host.children.contains(&branch.id));
             let used = used.nodes.iter().find(|used| used.id == branch.id);
@@ -122,9 +126,7 @@ impl Ceph<'_> {
                 latency_ms: speed.map_or(0, |speed| speed.perf_stats.commit_latency_ms.round() as u32),
                 device: hardware.map(|hardware| hardware.devices.clone()).unwrap_or_default(),
                 device_id: device_id.map(|(_, id)| id.to_owned()).unwrap_or_default(),
-                encrypted: hardware
-                    .filter(|hardware| !hardware.path.is_empty())
-                    .map_or(is_any_encrypted, is_encrypted),
+                lacks_encryption: hardware.is_some_and(lacks_encryption),
                 lacks_db_device: hardware.is_some_and(|hardware| hardware.bluefs_dedicated_db == "0"),
             })
         };

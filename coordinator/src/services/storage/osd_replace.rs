@@ -110,7 +110,7 @@ fn successor_of(old: OsdFacts, device: &str, overwrite: bool) -> v1::CreateOsdRe
         device: device.to_owned(),
         overwrite,
         device_class: old.device_class,
-        encrypt: old.encrypted,
+        encrypt: !old.lacks_encryption,
         like: Some(old.id),
         ..Default::default()
     }
