@@ -168,7 +168,7 @@ pub(super) async fn wait_until_up(ceph: &Ceph<'_>, ids: &[u32], epoch: u64) -> R
             let late = Rejection::precondition(
                 "osd-starts",
                 format!("osd/{id}"),
-                "it was taken back, but has not started",
+                "its disk is ready, but it has not started",
             );
             return Err(refuse(late.help(format!("on its host: journalctl -u pvc-ceph-osd.{id}"))));
         }

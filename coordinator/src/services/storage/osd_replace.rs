@@ -14,8 +14,8 @@ use pvc_proto::v1;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use super::{Storage, osds};
-use crate::core::ceph::OsdFacts;
+use super::{Storage, adoption, osds};
+use crate::core::ceph::{Ceph, OsdFacts};
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::services::shared::Shared;
 use crate::status;
@@ -116,6 +116,13 @@ fn successor_of(old: OsdFacts, device: &str, overwrite: bool) -> v1::CreateOsdRe
     }
 }
 
+/// The old OSD keeps its data until the new one runs. Otherwise the data could move to others, and the task would succeed with one
+/// disk less.
+async fn hand_over(ceph: &Ceph<'_>, old: u32, new: u32) -> Result<(), Status> {
+    adoption::wait_until_up(ceph, &[new], 0).await?;
+    Ok(ceph.set_osd_in(old, false).await?)
+}
+
 async fn work(storage: &Storage, task: &Task) -> Result<OsdProgress, Status> {
     let OsdReplace { id, device, overwrite } = task.kind.clone() else {
         return Err(Status::internal("another task"));
@@ -157,7 +164,7 @@ async fn work(storage: &Storage, task: &Task) -> Result<OsdProgress, Status> {
             );
             return ended(TaskState::Failed, message);
         }
-        ceph.set_osd_in(id, false).await?;
+        hand_over(&ceph, id, new).await?;
         return Ok(OsdProgress::At(MOVE_STAGE, format!("OSD {new} is added")));
     }
     if old.is_in {
@@ -216,6 +223,17 @@ mod tests {
             fake.set_answer("osd metadata", metadata.clone());
             let old = osds::find(&ceph, 3).await.unwrap();
             assert_eq!(successor_of(old, "/dev/sdd", false).encrypt, encrypted, "{metadata}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_old_osd_gives_up_its_data_only_when_the_new_one_runs() {
+        let fake = FakeCeph::default();
+        let ceph = fake.client();
+        for up in [0, 1] {
+            let new = json!({"osd": 4, "uuid": "", "up": up, "up_from": up});
+            fake.set_answer("osd dump", json!({"epoch": 1, "osds": [new]}));
+            assert_eq!(hand_over(&ceph, 3, 4).await.is_ok(), up == 1);
         }
     }
 
