@@ -6,6 +6,7 @@ mod auth_layer;
 mod authz;
 mod backup;
 mod bmc;
+mod ceph;
 mod cluster;
 mod cluster_info;
 mod commit_pipeline;

@@ -18,6 +18,8 @@ struct State {
     denied: Option<String>,
     /// Each with its number of copies.
     pools: BTreeMap<String, u32>,
+    /// The buckets of the CRUSH map that have the flag noout.
+    spared: BTreeSet<String>,
     delay: Duration,
     /// The state of the placement groups. None: all OSDs serve some of them.
     remapped: Option<String>,
@@ -77,6 +79,7 @@ impl FakeCeph {
         if let Some(answer) = state.answers.get(&text("prefix")) {
             return Ok(answer.clone());
         }
+        let bucket = command["who"][0].as_str().unwrap_or_default();
         Ok(match (text("prefix").as_str(), text("blocklistop").as_str()) {
             ("osd blocklist", "add") => json!(state.blocked.insert(text("addr"), "2099-07-01")),
             ("osd blocklist", _) => json!(state.blocked.remove(&text("addr"))),
@@ -104,7 +107,12 @@ impl FakeCeph {
             ("df", _) => json!({"pools": []}),
             ("osd metadata" | "osd crush rule dump", _) => json!([]),
             ("mon dump", _) => json!({"mons": []}),
-            ("osd dump", _) => json!({}),
+            ("osd set-group", _) => json!(state.spared.insert(bucket.to_owned())),
+            ("osd unset-group", _) => json!(state.spared.remove(bucket)),
+            ("osd dump", _) => {
+                let flags: BTreeMap<_, _> = state.spared.iter().map(|name| (name, ["noout"])).collect();
+                json!({"crush_node_flags": flags})
+            }
             _ => json!({}),
         })
     }

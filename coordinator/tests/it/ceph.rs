@@ -1,0 +1,72 @@
+//! What an administrator has set in Ceph by hand.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pvc_coordinator::core::CoordinatorOptions;
+use pvc_coordinator::core::ceph::{Ceph, FakeCeph};
+use pvc_coordinator::services::Storage;
+use pvc_model::bmc::Sealed;
+use pvc_model::ceph::Ceph as StoredCeph;
+use pvc_model::feature::OURS;
+use pvc_model::node::NodeFacts;
+use pvc_model::{Command, Uid};
+use pvc_proto::v1;
+use pvc_proto::v1::storage_service_server::StorageService;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::cluster::{name, options};
+use super::test_api::{TestApi, admin, refused};
+
+const NODES: [&str; 3] = ["hv1", "hv2", "hv3"];
+
+async fn with_own_ceph(fake: &FakeCeph) -> TestApi {
+    let api = TestApi::with(CoordinatorOptions { ceph: Arc::new(fake.clone()), ..options() }).await;
+    let (_, leader) = api.cluster.leader().await;
+    for node in NODES {
+        let facts = NodeFacts { cpus: 4, memory_mib: 4096, level: OURS.newest, ..NodeFacts::default() };
+        leader.report(&name(node), 1, vec![], vec![], Some(facts), None).await.expect("reported");
+    }
+    sleep(Duration::from_secs(10)).await;
+    let ceph = StoredCeph {
+        fsid: Uid::from_random(7),
+        monitors: Vec::new(),
+        user: "pvc".into(),
+        keys: Sealed(vec![1]),
+        founder: None,
+        pools: Default::default(),
+        hosts: Default::default(),
+        moving: Default::default(),
+        restart: None,
+    };
+    leader.submit(Command::SetCeph(Box::new(ceph)), "admin/test", None).await.expect("set");
+    api
+}
+
+#[tokio::test(start_paused = true)]
+async fn noout_stays_on_what_is_no_host() {
+    let fake = FakeCeph::default();
+    let api = with_own_ceph(&fake).await;
+    let ceph = Ceph::of(&fake, &api.leading().await.core.world()).expect("a Ceph");
+    for bucket in ["hv2", "rack1"] {
+        ceph.spare(bucket, true).await.expect("set");
+    }
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(Vec::from_iter(ceph.spared_hosts().await.expect("an answer")), ["rack1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_that_ceph_has_already_changes_only_as_requested() {
+    let fake = FakeCeph::default();
+    let api = with_own_ceph(&fake).await;
+    api.hosts.down.write().extend(NODES.map(name));
+    let pool = json!({"pool_name": "old", "size": 4, "min_size": 3, "quota_max_bytes": 4096});
+    fake.set_answer("osd pool ls", json!([pool]));
+    fake.deny(Some("osd pool set"));
+    let storage = Storage(api.leading().await);
+    let add =
+        |copies| admin(v1::CreateStoragePoolRequest { name: "old".to_owned(), copies, ..Default::default() });
+    assert_eq!(refused(storage.create_storage_pool(add(3)).await).1, "ceph-accepts");
+    storage.create_storage_pool(add(0)).await.expect("nothing is set in Ceph");
+}
