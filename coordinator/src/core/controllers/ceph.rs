@@ -106,7 +106,10 @@ impl CephCare {
         for host in away.difference(&spared) {
             ceph.spare(host, true).await?;
         }
-        for host in spared.difference(&away) {
+        // Only an administrator sets the flag on other buckets, such as a rack.
+        let is_host =
+            |name: &&String| world.nodes.keys().chain(&hosts).any(|host| host.as_str() == name.as_str());
+        for host in spared.difference(&away).filter(is_host) {
             ceph.spare(host, false).await?;
         }
         let coordinators = world.nodes.values().filter(|node| node.spec.role == NodeRole::Coordinator);
