@@ -50,13 +50,18 @@ async fn provide_in_ceph(
 ) -> Result<(), Status> {
     let ceph = storage.ceph(world)?;
     if storage.own_ceph(world).is_ok() {
-        let copies = if asked.copies == 0 { COPIES_DEFAULT } else { asked.copies };
+        // A pool that Ceph has already may hold data, so it keeps the settings that the request leaves out.
+        let old = ceph.pools().await?.remove(pool.as_str()).unwrap_or_default();
+        let usual = if (2..=COPIES_MAX).contains(&old.copies) { old.copies } else { COPIES_DEFAULT };
+        let copies = if asked.copies == 0 { usual } else { asked.copies };
+        let keeps_least = asked.least_copies == 0 && copies == old.copies;
+        let least = if keeps_least { old.least_copies } else { asked.least_copies };
         let wish = PoolWish {
             copies,
-            least_copies: least_copies(pool, copies, asked.least_copies)?,
+            least_copies: least_copies(pool, copies, least)?,
             placement_groups: asked.placement_groups,
             device_class: asked.device_class.trim().to_owned(),
-            quota_bytes: asked.quota_bytes,
+            quota_bytes: if asked.quota_bytes == 0 { old.quota_bytes } else { asked.quota_bytes },
         };
         // OSDs may be added later, and so may the hosts for the default.
         if wish.least_copies > 2 {
