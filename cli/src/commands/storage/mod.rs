@@ -4,6 +4,7 @@ pub(crate) mod image;
 pub(super) mod image_build;
 pub(super) mod volume;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pvc_model::written::disk_label;
@@ -101,6 +102,12 @@ async fn pool(cx: &mut Context<'_>, command: PoolCommand) -> Result<(), Failure>
         }
         PoolCommand::Modify { name, class, settings } => {
             warn_of_one_copy(cx, &name, &settings)?;
+            if settings.copies.is_some() || settings.quota.is_some() {
+                let storage = cx.call(GetStorageRequest {}).await?;
+                for risk in risks(&storage, &name, &settings) {
+                    warn(cx, &name, &risk)?;
+                }
+            }
             let PoolSettings { copies, least: least_copies, quota: quota_bytes, nodes } = settings;
             let request = UpdateStoragePoolRequest {
                 name: name.clone(),
@@ -141,6 +148,30 @@ fn warn_of_one_copy(cx: &mut Context<'_>, pool: &str, settings: &PoolSettings) -
         return Ok(());
     }
     let risk = "--replicas 2 implies --least 1: while a host is away, VMs write to a single disk, and its failure loses data";
+    warn(cx, pool, risk)
+}
+
+/// What these settings would do to a pool in Ceph. They can be meant, as before more hosts join, so the server accepts them.
+fn risks(storage: &Storage, name: &str, settings: &PoolSettings) -> Vec<String> {
+    let Some(pool) = storage.pools.iter().find(|pool| pool.name == name && pool.copies > 0) else {
+        return Vec::new();
+    };
+    let mut found = Vec::new();
+    if settings.quota.is_some_and(|quota| (1..=pool.used_bytes).contains(&quota)) {
+        found.push("the pool holds that much already, so all its VMs block on their next write".to_owned());
+    }
+    let hosts = storage.osds.iter().map(|osd| osd.node.as_str()).filter(|host| !host.is_empty());
+    let hosts = BTreeSet::from_iter(hosts).len();
+    if let Some(copies) = settings.copies.filter(|copies| *copies > pool.copies && *copies as usize > hosts) {
+        found.push(format!(
+            "{copies} replicas need OSDs on {copies} hosts, and Ceph has {hosts}; until then, no host can be flushed and no OSD removed"
+        ));
+    }
+    found
+}
+
+/// Scripts go on without a confirmation.
+fn warn(cx: &mut Context<'_>, pool: &str, risk: &str) -> Result<(), Failure> {
     if cx.io.in_terminal && !cx.global.yes {
         return cx.confirm(&format!("pool/{pool}"), risk);
     }
@@ -314,4 +345,24 @@ async fn set_in(cx: &mut Context<'_>, id: u32, is_in: bool) -> Result<(), Failur
         false => format!("the data of OSD {id} moves to others: pvc storage status shows the progress"),
     };
     cx.done(&osd, &id.to_string(), sentence)
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_proto::v1::{Osd, StoragePool};
+
+    use super::*;
+
+    #[test]
+    fn a_quota_below_the_use_and_replicas_without_hosts_are_risks() {
+        let osd = |node: &str| Osd { node: node.to_owned(), ..Default::default() };
+        let pool = StoragePool { name: "vms".to_owned(), copies: 2, used_bytes: 100, ..Default::default() };
+        let storage =
+            Storage { ceph: None, pools: vec![pool], osds: ["hv1", "hv2", "hv3", "hv3", ""].map(osd).into() };
+        for (copies, quota, count) in [(3, 0, 0), (3, 101, 0), (3, 100, 1), (4, 0, 1), (4, 1, 2)] {
+            let settings =
+                PoolSettings { copies: Some(copies), least: None, quota: Some(quota), nodes: Vec::new() };
+            assert_eq!(risks(&storage, "vms", &settings).len(), count, "{copies} {quota}");
+        }
+    }
 }
