@@ -13,6 +13,7 @@ use pvc_identity::{Credentials, Identity, LeafSpec, Vault};
 use pvc_model::node::NodeRole;
 use serde::{Deserialize, Serialize};
 
+use super::host_auth::KnownCoordinators;
 use crate::agent::SharedView;
 
 const FILE: &str = "coordinators";
@@ -23,21 +24,34 @@ const ADMIN_LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 struct Stored {
     cluster_id: String,
     recoveries: u64,
+    #[serde(default)]
+    former_keys: Vec<String>,
     coordinators: Vec<Coordinator>,
 }
 
-/// Adds the coordinators that the last run knew.
-pub fn recall(config: &mut DaemonConfig) {
+/// Adds the coordinators that the last run knew. Returns who may call this host until its first assignments.
+pub fn recall(config: &mut DaemonConfig) -> KnownCoordinators {
     let text = std::fs::read_to_string(config.data_dir.join(FILE)).unwrap_or_default();
-    let Ok(mut stored) = toml::from_str::<Stored>(&text) else { return };
-    if stored.cluster_id == config.cluster_id && stored.recoveries == config.recoveries {
-        stored.coordinators.retain(|known| known.node != config.node && !config.coordinators.contains(known));
-        config.coordinators.extend(stored.coordinators);
-    }
+    let is_current =
+        |stored: &Stored| stored.cluster_id == config.cluster_id && stored.recoveries == config.recoveries;
+    let Some(mut stored) = toml::from_str::<Stored>(&text).ok().filter(is_current) else {
+        return KnownCoordinators::new(
+            config.coordinators.iter().map(|known| known.node.as_str()),
+            Vec::new(),
+        );
+    };
+    // The configuration has the coordinators of the day when this host joined, also those that were removed since.
+    let callers = KnownCoordinators::new(
+        stored.coordinators.iter().map(|known| known.node.as_str()),
+        stored.former_keys,
+    );
+    stored.coordinators.retain(|known| known.node != config.node && !config.coordinators.contains(known));
+    config.coordinators.extend(stored.coordinators);
+    callers
 }
 
 /// Runs until the daemon ends.
-pub async fn keep(config: DaemonConfig, mut view: SharedView) {
+pub async fn keep(config: DaemonConfig, mut view: SharedView, callers: KnownCoordinators) {
     let mut problem = String::new();
     loop {
         let seen = view.borrow_and_update().clone();
@@ -47,7 +61,10 @@ pub async fn keep(config: DaemonConfig, mut view: SharedView) {
         let coordinators: Vec<Coordinator> = seen.coordinators.iter().filter_map(parse).collect();
         let is_demoted = seen.node.as_ref().is_some_and(|node| node.spec.role != NodeRole::Coordinator);
         let config = config.clone();
-        let write = move || store(&config, &coordinators).and(admit_root(&config, &coordinators, is_demoted));
+        let former_keys = callers.former_keys();
+        let write = move || {
+            store(&config, &coordinators, former_keys).and(admit_root(&config, &coordinators, is_demoted))
+        };
         if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await
             && problem != error.to_string()
         {
@@ -61,11 +78,16 @@ pub async fn keep(config: DaemonConfig, mut view: SharedView) {
     }
 }
 
-fn store(config: &DaemonConfig, coordinators: &[Coordinator]) -> anyhow::Result<()> {
+fn store(
+    config: &DaemonConfig,
+    coordinators: &[Coordinator],
+    former_keys: Vec<String>,
+) -> anyhow::Result<()> {
     let (cluster_id, path) = (config.cluster_id.clone(), config.data_dir.join(FILE));
     let text = toml::to_string(&Stored {
         cluster_id,
         recoveries: config.recoveries,
+        former_keys,
         coordinators: coordinators.to_vec(),
     })?;
     if !coordinators.is_empty() && durable_file::read_text_if_there(&path)?.as_ref() != Some(&text) {
@@ -144,6 +166,31 @@ mod tests {
     use pvc_identity::Ca;
 
     use super::*;
+
+    #[test]
+    fn removed_hosts_stay_refused_after_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = format!(
+            "node = 'hv4'\ncluster_id = 'c-1'\nrole = 'hypervisor'\ndata_dir = '{}'\n\
+             identity_dir = '/etc/pvc'\nlisten = '10.0.0.4:7741'\n[hypervisor]\nuri = 'test:///default'\n\
+             virt_type = 'qemu'\n",
+            dir.path().display()
+        );
+        let coordinator = |number: u8| Coordinator {
+            node: format!("hv{number}"),
+            address: ([10, 0, 0, number], 7741).into(),
+        };
+        let mut config: DaemonConfig = toml::from_str(&text).unwrap();
+        config.coordinators = vec![coordinator(1)];
+        assert!(recall(&mut config).has("hv1", "any"), "the first start");
+
+        store(&config, &[coordinator(2)], vec!["hv2:old".to_owned()]).unwrap();
+        let callers = recall(&mut config);
+        assert!(!callers.has("hv1", "any"), "it was removed");
+        assert!(!callers.has("hv2", "old"), "it was replaced");
+        assert!(callers.has("hv2", "new"));
+        assert_eq!(config.coordinators, [coordinator(1), coordinator(2)]);
+    }
 
     #[test]
     fn root_gets_a_certificate_in_the_last_year_of_the_ca() {

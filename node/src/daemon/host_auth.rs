@@ -1,5 +1,5 @@
 //! The auth layer of a hypervisor. A hypervisor has no copy of the cluster's state in which it could look callers up. So it
-//! admits only coordinators: those in its configuration, and those that its assignments have named since.
+//! admits only coordinators: those that its last assignments have named, or without any, those in its configuration.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ struct Known {
 }
 
 impl KnownCoordinators {
-    pub fn new<'a>(names: impl Iterator<Item = &'a str>) -> Self {
-        let known = Known { names: names.map(str::to_owned).collect(), former_keys: Vec::new() };
+    pub fn new<'a>(names: impl Iterator<Item = &'a str>, former_keys: Vec<String>) -> Self {
+        let known = Known { names: names.map(str::to_owned).collect(), former_keys };
         KnownCoordinators(Arc::new(RwLock::new(known)))
     }
 
@@ -39,7 +39,11 @@ impl KnownCoordinators {
         known.former_keys.clone_from(&assignments.former_keys);
     }
 
-    fn has(&self, name: &str, key_hash: &str) -> bool {
+    pub fn former_keys(&self) -> Vec<String> {
+        self.0.read().former_keys.clone()
+    }
+
+    pub(super) fn has(&self, name: &str, key_hash: &str) -> bool {
         let known = self.0.read();
         known.names.contains(name) && !known.former_keys.contains(&format!("{name}:{key_hash}"))
     }
@@ -121,7 +125,7 @@ mod tests {
 
     #[test]
     fn coordinators_alone_are_admitted() {
-        let known = KnownCoordinators::new(["hv1"].into_iter());
+        let known = KnownCoordinators::new(["hv1"].into_iter(), Vec::new());
         let auth = HostAuthLayer { known: known.clone(), cluster_id: "c".into() };
         let node = |name| Identity::node(name).expect("a node");
         let admitted = |peer: &PeerIdentity| auth.admit(Some(peer)).is_ok();
@@ -139,7 +143,7 @@ mod tests {
     #[tokio::test]
     async fn a_heartbeat_of_a_coordinator_is_sent_on_to_another_host() {
         let routes = tonic::service::Routes::default().into_axum_router();
-        let mut router = guard(routes, KnownCoordinators::new(["hv1"].into_iter()), "c");
+        let mut router = guard(routes, KnownCoordinators::new(["hv1"].into_iter(), Vec::new()), "c");
         let caller = pvc_client::Caller {
             peer: Some(peer("c", Identity::node("hv1").expect("a node"))),
             remote_addr: ([127, 0, 0, 1], 1).into(),
@@ -155,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_former_host_is_refused_under_the_name_of_a_coordinator() {
-        let known = KnownCoordinators::new(["hv1", "hv2"].into_iter());
+        let known = KnownCoordinators::new(["hv1", "hv2"].into_iter(), Vec::new());
         let auth = HostAuthLayer { known: known.clone(), cluster_id: "c".into() };
         let admitted = |name: &str, key: &str| {
             let identity = Identity::node(name).expect("a node");

@@ -68,7 +68,6 @@ use crate::primary::iproute::IpRoute;
 use crate::primary::{self, Keeper, Record, RoleRequest};
 use crate::storage::pools::{HostPlaces, PoolSet};
 use coordinator::CoordinatorPart;
-use host_auth::KnownCoordinators;
 use host_service::{AgentView, HostCalls};
 use link::ClusterLink;
 use logs::LogTail;
@@ -102,7 +101,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         config.coordinators.extend(expelled.coordinators.iter().cloned());
     }
     pvc_host::durable_file::make_directory(&config.data_dir, 0o755)?;
-    contacts::recall(&mut config);
+    let known = contacts::recall(&mut config);
     let has_unwritable_store = unwritable::gives_up_vote(&config);
     if has_unwritable_store {
         config.coordinators.retain(|known| known.node != config.node);
@@ -129,7 +128,6 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     let settings = host_settings(&config)?;
     let lease = Lease::default();
     let incarnation = Incarnation::load(&config.data_dir.join("incarnation"), &config.cluster_id)?;
-    let known = KnownCoordinators::new(config.coordinators.iter().map(|c| c.node.as_str()));
     let keep_alive = match config.role {
         Role::Coordinator => KeepAlive::ASSIGNMENTS,
         Role::Hypervisor => KeepAlive::HYPERVISOR_ASSIGNMENTS,
@@ -223,7 +221,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
         osds,
     };
     let storage = tokio::spawn(ceph::daemons::CephDaemons::new(storage).run());
-    tokio::spawn(contacts::keep(config.clone(), role_view.clone()));
+    tokio::spawn(contacts::keep(config.clone(), role_view.clone(), known.clone()));
     tokio::spawn(leave::power_off_when_ordered(role_view.clone(), system::is_service()));
     let (guard_stops, guard_stop) = watch::channel(false);
     let guard_keeper = tokio::spawn(guard::Keeper::new(guarding, guard_stop).run());
