@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use pvc_model::host_networks::ADDRESSES_MAX;
+use pvc_model::network::Vni;
 use pvc_model::network::host::HostPlan;
 
 use crate::gateway::external_ips;
-use crate::links::{is_ours, of_bridge};
+use crate::links::is_ours;
 use crate::netlink::{Address, Device, Netlink, NetlinkError};
 use crate::site::Site;
 
@@ -24,7 +25,7 @@ pub async fn own_addresses(plan: &HostPlan, site: &Site) -> Result<Vec<IpAddr>, 
 /// The bridge of a removed network keeps its gateway for a moment. Reported as the host's, it would block that subnet.
 fn lasts(plan: &HostPlan, devices: &[Device], address: &Address) -> bool {
     let Some(device) = devices.iter().find(|device| device.index == address.device) else { return false };
-    let network = of_bridge(&device.name).filter(|_| is_ours(device));
+    let network = Vni::of_bridge(&device.name).filter(|_| is_ours(device));
     network.is_none_or(|vni| plan.networks.iter().any(|planned| planned.vni == vni))
 }
 

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use pvc_model::network::Vni;
 use pvc_model::network::host::HostPlan;
 
-use crate::links::{is_ours, of_bridge};
+use crate::links::is_ours;
 use crate::netlink::{Address, Device, Netlink, NetlinkError};
 use crate::site::Site;
 
@@ -49,7 +49,7 @@ async fn of(netlink: &Netlink, device: &Device) -> Result<Vec<IpNet>, NetlinkErr
 pub(super) fn foreign_bridges(plan: &HostPlan, devices: &[Device]) -> Vec<String> {
     let planned: BTreeSet<Vni> = plan.networks.iter().map(|network| network.vni).collect();
     let is_foreign = |device: &&Device| {
-        of_bridge(&device.name).is_some_and(|vni| !planned.contains(&vni)) && !is_ours(device)
+        Vni::of_bridge(&device.name).is_some_and(|vni| !planned.contains(&vni)) && !is_ours(device)
     };
     devices.iter().filter(is_foreign).map(|device| device.name.clone()).collect()
 }

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::announce::Announcer;
-use crate::links::{is_ours, of_bridge};
+use crate::links::is_ours;
 use crate::netlink::{Address, Device, Netlink, NetlinkError, said};
 use crate::reconciler::{Blocked, Outcome, Reconciler};
 use crate::words;
@@ -151,7 +151,7 @@ fn addresses(some: &[(Vni, Address)]) -> Vec<Address> {
 /// Without the administrator's own bridges, which may have such a name too.
 fn bridges(devices: &[Device]) -> BTreeMap<Vni, &Device> {
     let ours = devices.iter().filter(|device| is_ours(device));
-    ours.filter_map(|device| Some((of_bridge(&device.name)?, device))).collect()
+    ours.filter_map(|device| Some((Vni::of_bridge(&device.name)?, device))).collect()
 }
 
 /// The addresses that must be on the existing bridges.

@@ -36,7 +36,7 @@ use wanted::Wanted;
 
 pub(crate) use diff::VXLAN_PORT;
 pub use names::bridge_mac;
-pub(crate) use names::{is_ours, of_bridge};
+pub(crate) use names::is_ours;
 
 /// The maximum number of checks in one pass: for the bridges, the devices on them, the port flags, and to confirm that
 /// nothing is left.
@@ -46,7 +46,7 @@ const LOOKS: usize = 4;
 /// filtered. [`Links`] reports them.
 pub(crate) fn servable<'p>(node: &Name, plan: &'p HostPlan, devices: &[Device]) -> Cow<'p, HostPlan> {
     let taken_by = |device: &Device| {
-        of_bridge(&device.name).filter(|vni| names::is_foreign_bridge(device, bridge_mac(node, *vni)))
+        Vni::of_bridge(&device.name).filter(|vni| names::is_foreign_bridge(device, bridge_mac(node, *vni)))
     };
     let taken: Vec<Vni> = devices.iter().filter_map(taken_by).collect();
     let mut servable = Cow::Borrowed(plan);

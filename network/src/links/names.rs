@@ -42,11 +42,6 @@ pub(crate) fn role(device: &Device) -> Option<(Role, Vni)> {
     Some((role, number(digits)?))
 }
 
-/// The network whose bridge has this name.
-pub(crate) fn of_bridge(name: &str) -> Option<Vni> {
-    number(name.strip_prefix("vmbr")?)
-}
-
 /// A number in the format that PVC writes: without a sign or leading zeros.
 fn number(digits: &str) -> Option<Vni> {
     let vni: Vni = digits.parse().ok()?;
