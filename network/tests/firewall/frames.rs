@@ -20,6 +20,12 @@ impl Frame {
         Frame(bytes)
     }
 
+    /// The same frame with a VLAN tag in front of those that it has.
+    pub fn tagged(mut self, vlan: u16) -> Frame {
+        self.0 = [&self.0[..12], &[0x81, 0], &vlan.to_be_bytes(), &self.0[12..]].concat();
+        self
+    }
+
     /// The RARP frame that a hypervisor sends when a guest has arrived.
     pub fn announcement(mac: Mac) -> Frame {
         Frame::ethernet(mac, 0x8035, &arp(3, mac, Ipv4Addr::UNSPECIFIED, mac, Ipv4Addr::UNSPECIFIED))

@@ -229,3 +229,31 @@ fn outside_of_managed_networks_the_mac_is_looked_at() {
     assert!(lab.from4("203.0.113.5") && lab.arp("203.0.113.5"));
     assert!(!lab.from4("203.0.113.6") && !lab.arp("203.0.113.6") && !lab.from6("2001:db8::5"));
 }
+
+#[test]
+fn outside_of_managed_networks_a_guest_sends_no_vxlan_as_a_host() {
+    let Some(lab) = Lab::new() else { return };
+    let udp = |source, port| Frame::udp4(mac(GUEST), (v4(source), 4000), (v4("10.255.0.1"), port));
+    let mut plan = plan(GatewayRole::Hypervisor, Vec::new());
+    plan.hypervisors = vec![(crate::plans::name("hv4"), address("10.255.0.4"))];
+    plan.ports.push(port(1001, mac(GUEST)));
+    plan.ports[0].attachment = Attachment::Host(HostNetwork::Upstream);
+    for spoof_check in [true, false] {
+        plan.ports[0].spoof_check = spoof_check;
+        lab.apply(&plan);
+        for host in ["10.255.0.2", "10.255.0.4"] {
+            let forged = udp(host, 4789);
+            assert!(!lab.passes(&forged), "{host} {spoof_check}");
+            assert!(!lab.passes(&forged.clone().tagged(7)), "{host} {spoof_check}");
+            assert!(!lab.passes(&forged.tagged(0).tagged(0).tagged(7)), "{host} {spoof_check}");
+        }
+        let own = udp("10.255.0.77", 4789);
+        assert!(lab.passes(&own) && lab.passes(&own.tagged(7).tagged(8)), "a tunnel of the guest");
+    }
+
+    // A cluster of guests may have the addresses of this one.
+    let mut nested = with_guest(None, None, &[]);
+    nested.ports[0].spoof_check = false;
+    lab.apply(&nested);
+    assert!(lab.passes(&udp("10.255.0.2", 4789)));
+}
