@@ -19,8 +19,9 @@ use pvc_model::network::host::{HostPlan, Port};
 use pvc_model::network::{Attachment, Managed, ROUTER_LINK_LOCAL, Subnet, Vni};
 use pvc_model::vm::Mac;
 
-use super::acl::one_of;
+use super::acl::{self, one_of};
 use super::table::{Chain, Family, NftRule, Set, Table};
+use crate::links::VXLAN_PORT;
 
 /// Before all other rules at this hook, and before the bridge learns the sender.
 const HOOK: &str = "type filter hook prerouting priority -300";
@@ -30,6 +31,8 @@ const OUTSIDE: &str = "outside";
 const OUTSIDE_OWNED: &str = "owned";
 /// The chain for messages to a DHCP server.
 const DHCP: &str = "dhcp";
+/// The chain that keeps guests outside managed networks out of the hosts' tunnels.
+const TUNNELS: &str = "tunnels";
 
 /// The source addresses of one family that a network accepts from its guests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +62,7 @@ struct Rules<'a> {
 pub fn table(plan: &HostPlan) -> Table {
     let mut table = Table::new(Family::Bridge);
     let mut devices = Set::map("type ifname : verdict");
+    let mut unmanaged = Set::of("type ifname");
     let mut macs = Set::of("type ifname . ether_addr");
     let mut owned_v4 = Set::of("type ifname . ipv4_addr");
     let mut owned_v6 = Set::of("type ifname . ipv6_addr");
@@ -77,14 +81,20 @@ pub fn table(plan: &HostPlan) -> Table {
         .collect();
     let given = Rules::outside();
 
-    for port in plan.ports.iter().filter(|port| port.spoof_check) {
+    for port in &plan.ports {
         let device = format!("\"{}\"", port.device());
-        macs.insert(format!("{device} . {}", port.mac));
-        chaddrs.insert(format!("{device} . 0x{}", port.mac.to_string().replace(':', "")));
         let managed = match port.attachment {
             Attachment::Network(vni) => networks.get(&vni),
             Attachment::Host(_) | Attachment::Bridge(_) => None,
         };
+        if managed.is_none() {
+            unmanaged.insert(device.clone());
+        }
+        if !port.spoof_check {
+            continue;
+        }
+        macs.insert(format!("{device} . {}", port.mac));
+        chaddrs.insert(format!("{device} . 0x{}", port.mac.to_string().replace(':', "")));
         let rules = managed.or((!port.addresses.is_empty()).then_some(&given));
         let chain = rules.map_or(OUTSIDE.to_owned(), |rules| format!("net-{}", rules.name));
         devices.elements.insert(device.clone(), format!("goto {chain}"));
@@ -107,6 +117,7 @@ pub fn table(plan: &HostPlan) -> Table {
     }
     let sets = [
         ("nics", devices),
+        ("unmanaged", unmanaged),
         ("macs", macs),
         ("chaddrs", chaddrs),
         ("owned4", owned_v4),
@@ -115,7 +126,11 @@ pub fn table(plan: &HostPlan) -> Table {
     ];
     table.sets.extend(sets.into_iter().map(|(name, set)| (name.to_owned(), set)));
     table.chains.insert(DHCP.to_owned(), Chain::of(dhcp()));
-    let begin = vec![NftRule::new("iifname vmap @nics", "")];
+    table.chains.insert(TUNNELS.to_owned(), Chain::of(tunnels(plan)));
+    let begin = vec![
+        NftRule::new("iifname @unmanaged", format!("jump {TUNNELS}")),
+        NftRule::new("iifname vmap @nics", ""),
+    ];
     table.chains.insert("prerouting".to_owned(), Chain::hooked(HOOK, begin));
     table
 }
@@ -345,6 +360,26 @@ fn dhcp() -> Vec<NftRule> {
     vec![
         NftRule::new(format!("{ETHERNET} iifname . @th,288,48 @chaddrs"), "return"),
         dropped("", "DHCP with another's MAC"),
+    ]
+}
+
+/// A host knows the tunnel packets of other hosts only by their source address. Guests in managed networks reach a host only
+/// through a coordinator, which routes no such packets.
+fn tunnels(plan: &HostPlan) -> Vec<NftRule> {
+    let hosts = plan.coordinators.iter().chain(&plan.hypervisors).map(|(_, end)| *end);
+    let ends: Vec<IpNet> = hosts.filter(IpAddr::is_ipv4).map(IpNet::from).collect();
+    let Some(from_host) = acl::addresses("saddr", &ends) else { return Vec::new() };
+    // `meta protocol` looks behind one VLAN tag, but the receiver removes any number of tags with VLAN 0.
+    let stacked = |tag: &str| {
+        dropped(format!("meta protocol {{ 0x8100, 0x88a8 }} {tag} & 0xfff == 0"), "stacked tags with VLAN 0")
+    };
+    vec![
+        dropped(
+            format!("meta protocol ip {from_host} udp dport {VXLAN_PORT}"),
+            "VXLAN with a host's address",
+        ),
+        stacked("@ll,112,16"),
+        stacked("@nh,0,16"),
     ]
 }
 
