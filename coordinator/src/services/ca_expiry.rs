@@ -25,8 +25,10 @@ pub async fn watch_ca_expiry(shared: Shared) {
 
 fn fault(world: &World, expiry: jiff::Timestamp, now: Timestamp) -> Option<Command> {
     let is_near = u64::try_from(expiry.as_millisecond()).unwrap_or(0) <= now.plus_seconds(WARNING_SECONDS).0;
-    let message =
-        format!("the cluster's CA expires on {}; then no host reaches another", expiry.strftime("%F"));
+    let message = format!(
+        "the cluster's CA expires on {}; hosts lose contact in the week before",
+        expiry.strftime("%F")
+    );
     cluster_fault(world, "ca-expiring", is_near.then_some((message, "replace it: pvc cluster ca rotate")))
 }
 
