@@ -96,6 +96,35 @@ fn every_end_of_a_backup_deletes_its_snapshot() {
 }
 
 #[test]
+fn missed_changes_are_remembered_until_their_fault_is_acknowledged() {
+    let remembers = |c: &mut Cluster, missed_changes: bool| {
+        let task = begin(c, back_up());
+        settle(c, &task);
+        c.ok(end(&task, BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes }));
+        assert_eq!(settle(c, &task).0, Succeeded);
+        c.world.backup_series(c.vm("a").uid())[0].missed_changes
+    };
+    let raise = |vm: &str| RaiseFault {
+        name: name("backup-tracking.vault"),
+        subject: "repository/vault".into(),
+        message: format!("changes of {vm} were missed"),
+        help: String::new(),
+        affected: [vm.to_owned()].into(),
+    };
+    let acknowledge = || AckFault { name: name("backup-tracking.vault") };
+    let mut c = with_repository();
+    c.running_as_made("a", "hv1");
+    assert!(remembers(&mut c, true));
+    c.ok(raise("b"));
+    c.ok(acknowledge());
+    assert!(remembers(&mut c, false), "that was about another VM");
+    c.ok(raise("a"));
+    assert!(remembers(&mut c, false));
+    c.ok(acknowledge());
+    assert!(!remembers(&mut c, false));
+}
+
+#[test]
 fn a_disk_is_replaced_only_by_a_complete_one() {
     for wanted in [Succeeded, Failed, Cancelled] {
         let mut c = with_repository();
