@@ -27,7 +27,7 @@ pub struct Series {
     pub attempts: u32,
     /// Of the last attempt.
     pub task: Name,
-    /// The last backup has found changes that the tracking had missed.
+    /// A backup has found changes that the tracking had missed. The first backup after the fault is acknowledged resets it.
     pub missed_changes: bool,
     /// How many attempts since the last good one could not read a disk.
     pub read_failures: u32,

@@ -172,11 +172,17 @@ fn of_objects(world: &World, repository: &Name) -> Vec<Finding> {
     }
     if !missed.is_empty() {
         let message = format!(
-            "changes of {} were missed; the last backup is right, but those of the month before may not be",
+            "changes of {} were missed; the backup that found them is right, but those of the month before it may not be",
             some(&missed, ", ")
         );
         faults.push(
-            finding("backup-tracking", repository, message, "report this as a defect").affecting(missed),
+            finding(
+                "backup-tracking",
+                repository,
+                message,
+                "report this as a defect, and acknowledge this fault",
+            )
+            .affecting(missed),
         );
     }
     let message = format!("the restore test of {} has failed", some(&failed, ", "));

@@ -176,7 +176,7 @@ pub(super) fn finish(
     let kind = Work::Create { plan, off_at, summary }.kind(&job.repository, job.files.clone());
     let task = Task { kind, cancel_requested: false, ..task.clone() };
     draft.put_task(task.clone());
-    record::success(draft, &task, id, missed_changes);
+    record::success(draft, &task, &job.repository, id, missed_changes);
     for volume in export::volumes(&draft.world, &task) {
         bases::keep(draft, &task.meta.name, &volume);
     }

@@ -5,6 +5,7 @@ use crate::change::{Changes, Collection, Object};
 use crate::command::draft::Draft;
 use crate::command::storage::bases;
 use crate::context::Context;
+use crate::fault;
 use crate::name::{Name, Uid};
 use crate::task::{Task, TaskState};
 use crate::world::World;
@@ -68,12 +69,25 @@ pub(super) fn attempt(
     });
 }
 
-pub(super) fn success(draft: &mut Draft<'_>, task: &Task, id: &str, missed_changes: bool) {
-    edit(draft, task.subject.uid(), |series| {
-        for own in series.iter_mut().filter(|it| it.task == task.meta.name) {
-            (own.good, own.attempts) = (Some(GoodBackup { id: id.to_owned(), time: task.started }), 0);
-            own.missed_changes = missed_changes;
-            own.read_failures = 0;
+fn is_miss_acknowledged(world: &World, object: Uid, repository: &Name) -> bool {
+    let raised = world.faults.get(&fault::named("backup-tracking", repository));
+    raised.zip(world.vm_by_uid(object)).is_some_and(|(raised, vm)| {
+        raised.acknowledged_by.is_some() && raised.affected.contains_key(vm.meta.name.as_str())
+    })
+}
+
+pub(super) fn success(draft: &mut Draft<'_>, task: &Task, repository: &Name, id: &str, missed_changes: bool) {
+    // A new backup does not make the earlier ones right, so somebody must have seen the fault.
+    let is_acknowledged = is_miss_acknowledged(&draft.world, task.subject.uid(), repository);
+    edit(draft, task.subject.uid(), |all| {
+        for series in all.iter_mut().filter(|series| series.repository == *repository) {
+            series.missed_changes &= !is_acknowledged;
+            if series.task == task.meta.name {
+                series.good = Some(GoodBackup { id: id.to_owned(), time: task.started });
+                series.attempts = 0;
+                series.missed_changes |= missed_changes;
+                series.read_failures = 0;
+            }
         }
     });
 }
