@@ -304,6 +304,22 @@ mod tests {
     }
 
     #[test]
+    fn a_plan_that_stays_paused_is_overdue_unless_another_one_covers_its_vms() {
+        let is_raised = |days: u64, other: Option<BackupPlan>| {
+            let mut nightly = plan("vault", "7d", 86_400);
+            nightly.spec.paused = true;
+            let objects = [Object::Vm(vm(meta("web", 1, 1), &[])), Object::BackupPlan(nightly)];
+            let world = world(objects.into_iter().chain(other.map(Object::BackupPlan)));
+            commands(&world, &[], Timestamp(days * 86_400_000)).iter().any(|command| {
+                matches!(command, Command::RaiseFault { name, .. } if name.as_str() == "backup-overdue.nightly")
+            })
+        };
+        assert!(!is_raised(2, None), "it has missed only one run");
+        assert!(is_raised(3, None));
+        assert!(!is_raised(3, Some(BackupPlan { meta: meta("other", 97, 10), ..plan("vault", "7d", 10) })));
+    }
+
+    #[test]
     fn each_attempt_of_a_plan_that_ends_without_a_backup_is_a_fault() {
         let failed = |cause: &str| Some(format!("it could not back up web: {cause}"));
         assert_eq!(fault_after(Some(TaskState::Failed), "it is full"), failed("it is full"));
