@@ -156,6 +156,11 @@ impl BackupPlan {
         !self.spec.paused && (failures >= ATTEMPTS_MAX || since < slots.previous)
     }
 
+    /// Whether it has been paused, and unchanged, for its last two times.
+    pub fn is_long_paused(&self, slots: Slots, now: Timestamp) -> bool {
+        self.spec.paused && unless_future(self.meta.updated, now) < slots.previous
+    }
+
     /// None: it makes no copies, or has not begun.
     pub fn copy_runs<'w>(&self, world: &'w World) -> Option<&'w Runs> {
         let target = world.repositories.get(&self.spec.copy.as_ref()?.repository)?;

@@ -55,6 +55,16 @@ pub fn covered<'w>(world: &'w World, plan: &'w BackupPlan) -> impl Iterator<Item
     )
 }
 
+/// The objects of a paused plan that no active plan covers.
+pub fn left_by_pause<'w>(world: &'w World, paused: &'w BackupPlan) -> impl Iterator<Item = Covered<'w>> {
+    covered(world, paused).filter(move |object| {
+        !world.backup_plans.values().filter(|plan| !plan.spec.paused).any(|plan| match object {
+            Covered::Vm(vm) => plan.covers(world, vm),
+            Covered::Volume(volume) => plan.covers_volume(world, volume),
+        })
+    })
+}
+
 fn is_pruned(world: &World, repository: &Name) -> bool {
     world.backup_tasks().any(|(_, job)| job.work == Work::Prune && job.repository == *repository)
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pvc_model::backup::schedule::{Covered, covered};
+use pvc_model::backup::schedule::{Covered, covered, left_by_pause};
 use pvc_model::backup::{BackupPlan, Maintenance, Repository, Slots, Verdict};
 use pvc_model::task::TaskState;
 use pvc_model::written::counted;
 use pvc_model::{Command, Meta, Name, Timestamp, Volume, World};
 
-use super::state;
+use super::{slots, state};
 use crate::core::controllers::{Finding, fault_commands, fault_name};
 
 const KINDS: [&str; 13] = [
@@ -226,6 +226,19 @@ fn of_plan(world: &World, plan: &BackupPlan, slots: Slots, now: Timestamp) -> im
     [overdue, failed, incomplete, of_copies(world, plan, slots, now)].into_iter().flatten()
 }
 
+/// A restore of the cluster pauses all plans, and a pause is easily forgotten.
+fn of_pause(world: &World, plan: &BackupPlan, now: Timestamp) -> Option<Finding> {
+    if !plan.is_long_paused(slots::past(&plan.spec, now)?, now) {
+        return None;
+    }
+    let name = &plan.meta.name;
+    let objects: Vec<&str> = left_by_pause(world, plan).map(|object| object.meta().name.as_str()).collect();
+    let message = format!("it is paused, and no other plan backs up {}", some(&objects, ", "));
+    let condition = if plan.restored { " when the old cluster is off" } else { "" };
+    let help = format!("remove it, or resume it{condition}: pvc backup plan modify {name} --paused false");
+    Finding::new(fault_name("backup-overdue", name), plan.subject(), message, help).if_affecting(objects)
+}
+
 /// What must be raised, changed or cleared.
 pub(super) fn commands(world: &World, plans: &[(Arc<BackupPlan>, Slots)], now: Timestamp) -> Vec<Command> {
     let mut findings = Vec::new();
@@ -234,6 +247,7 @@ pub(super) fn commands(world: &World, plans: &[(Arc<BackupPlan>, Slots)], now: T
         findings.extend(of_inventory(repository).chain(of_maintenance(repository, now)));
     }
     findings.extend(plans.iter().flat_map(|(plan, slots)| of_plan(world, plan, *slots, now)));
+    findings.extend(world.backup_plans.values().filter_map(|plan| of_pause(world, plan, now)));
     fault_commands(world, &KINDS, findings)
 }
 

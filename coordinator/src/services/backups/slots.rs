@@ -46,7 +46,7 @@ pub(super) fn next(spec: &PlanSpec, now: Timestamp) -> Option<Timestamp> {
     days(spec, now, 1).flatten().find(|time| *time > now)
 }
 
-fn past(spec: &PlanSpec, now: Timestamp) -> Option<Slots> {
+pub(super) fn past(spec: &PlanSpec, now: Timestamp) -> Option<Slots> {
     let mut times = days(spec, now, -1).flat_map(|times| times.into_iter().rev()).filter(|time| *time <= now);
     Some(Slots { last: times.next()?, previous: times.next()? })
 }
