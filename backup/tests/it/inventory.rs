@@ -88,6 +88,18 @@ fn a_damaged_backup_takes_no_place_in_a_retention_and_expires_in_its_turn() {
 }
 
 #[test]
+fn the_week_of_new_year_counts_once() {
+    // Friday, 1 January 2027. The others are of two Sundays and of Thursday.
+    const NEW_YEAR: i64 = 1_798_761_600;
+    let mut vault = Vault::new();
+    let [first, second, _, last] = [12, 5, 1, 0].map(|days_before| {
+        vault.time = NEW_YEAR - (days_before + 1) * DAY;
+        vault.store(&disk(1), "3w")
+    });
+    assert_eq!(vault.ids(), [first, second, last]);
+}
+
+#[test]
 fn only_a_restored_plan_continues_another_clusters_series() {
     for (is_continued, count) in [(true, 1), (false, 2)] {
         let mut vault = Vault::new();
