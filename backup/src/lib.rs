@@ -4,7 +4,7 @@
 //! /vm.yaml  /nvram  /tpm2  /RESTORE.txt  /disk0/000000/data  /disk0/000001/data …      one restic snapshot
 //! ```
 //! A disk consists of parts of 1 GiB, and these of chunks of 1 MiB. An unchanged part has an unchanged tree, so it costs nothing.
-//! rustic_core initializes repositories, and applies retentions. It has no locks, and keeps the whole index in memory, so
+//! rustic_core initializes repositories. It has no locks, and keeps the whole index in memory, so
 //! the rest is here.
 //!
 //! What must never happen here: a backup is listed before all its data is durable; data is deleted without the exclusive lock.

@@ -2,6 +2,7 @@
 //!
 //! What must never happen here: an intact backup expires in favour of one that is damaged, or dated in the future.
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use jiff::Timestamp;
@@ -9,8 +10,7 @@ use jiff::tz::TimeZone;
 use pvc_model::backup::Keep;
 use pvc_proto::internal::v1::Approval;
 use pvc_proto::v1::Backup;
-use rustic_core::repofile::SnapshotFile;
-use rustic_core::{Id, KeepOptions};
+use rustic_core::Id;
 
 use crate::catalog::{self, Catalog, Entry};
 use crate::{Error, Result};
@@ -41,30 +41,15 @@ pub fn expired(
     }
     let keep: Keep = approval.keep.parse().map_err(|_| Error::Protocol("an unknown retention"))?;
     let zone = TimeZone::get(&approval.time_zone).map_err(|error| Error::Rustic(error.to_string()))?;
-    let mut options = KeepOptions::default();
-    [
-        options.keep_last,
-        options.keep_hourly,
-        options.keep_daily,
-        options.keep_weekly,
-        options.keep_monthly,
-        options.keep_yearly,
-    ] = keep.counts().map(|count| i32::try_from(count).ok().filter(|count| *count > 0));
-    let past: Vec<&Entry> = series.iter().copied().filter(|entry| entry.snapshot.time <= now).collect();
-    let intact = past.iter().copied().filter(|entry| !is_damaged(entry)).collect();
+    let mut past: Vec<&Entry> = series.iter().copied().filter(|entry| entry.snapshot.time <= now).collect();
+    past.sort_by_key(|entry| Reverse(entry.snapshot.time));
+    let intact: Vec<&Entry> = past.iter().copied().filter(|entry| !is_damaged(entry)).collect();
     let unused = past.iter().filter(|entry| !approval.in_use.contains(&entry.backup.id));
     let mut expired: HashSet<Id> = unused.map(|entry| entry.id).collect();
-    let template = SnapshotFile::default();
     for entries in [past, intact] {
-        let dated = |entry: &Entry| SnapshotFile {
-            id: entry.id.into(),
-            time: entry.snapshot.time.to_zoned(zone.clone()),
-            ..template.clone()
-        };
-        for judged in options.apply(entries.into_iter().map(dated).collect(), &now.to_zoned(zone.clone()))? {
-            if judged.keep {
-                expired.remove(&*judged.snapshot.id);
-            }
+        let times = Vec::from_iter(entries.iter().map(|entry| entry.snapshot.time.to_zoned(zone.clone())));
+        for index in keep.kept(&times, |time, format| time.strftime(format).to_string()) {
+            expired.remove(&entries[index].id);
         }
     }
     Ok(expired)

@@ -1,5 +1,6 @@
 //! Retention: how many backups stay.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -13,6 +14,9 @@ const UNITS: [&[&str]; 6] = [
     &["m", "month", "months", "monthly"],
     &["y", "year", "years", "yearly"],
 ];
+/// In the same order, a `strftime` format that is equal for all times of one period. Weeks are those of ISO 8601.
+const PERIODS: [Option<&str>; 6] =
+    [None, Some("%F %H"), Some("%F"), Some("%G %V"), Some("%Y %m"), Some("%Y")];
 
 /// At least one count is above 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +35,23 @@ impl Keep {
     /// The last ones, then hourly, daily, weekly, monthly and yearly.
     pub fn counts(self) -> [u32; 6] {
         self.counts
+    }
+
+    /// The indexes of the backups that stay: the newest of each period, and the oldest one while periods are left.
+    /// `strftime` formats a backup's local time.
+    pub fn kept<T>(self, newest_first: &[T], strftime: impl Fn(&T, &str) -> String) -> BTreeSet<usize> {
+        let mut kept = BTreeSet::new();
+        for (count, format) in self.counts.into_iter().zip(PERIODS) {
+            let is_candidate = |index: &usize| {
+                *index == 0
+                    || *index == newest_first.len() - 1
+                    || format.is_none_or(|format| {
+                        strftime(&newest_first[*index], format) != strftime(&newest_first[*index - 1], format)
+                    })
+            };
+            kept.extend((0..newest_first.len()).filter(is_candidate).take(count as usize));
+        }
+        kept
     }
 
     /// Whether it keeps at least what the other one does.

@@ -3,7 +3,7 @@
 //! What must never happen here: they expire by a retention that nobody has named.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use jiff::tz::TimeZone;
 use pvc_model::backup::{DAY_SECONDS, Keep, PlanSpec, Repository};
@@ -16,9 +16,6 @@ use super::catalog::{self, is_state, time_of};
 use super::choice::Here;
 use super::history::{History, RepositoryArchive};
 use crate::services::shared::{Shared, refuse};
-
-/// For each of [`Keep::counts`], a format that is equal for all times of one period.
-const PERIODS: [&str; 6] = ["%s%.f", "%F %H", "%F", "%G %V", "%Y %m", "%Y"];
 
 /// Checks a new or changed plan. `has_keep`: the retention is not left to its default.
 pub(super) async fn check(
@@ -140,7 +137,7 @@ impl<'a> UnnamedRetention<'a> {
     }
 }
 
-/// Predicts what `pvc-backup` would remove. It keeps the newest backup of each period, and the oldest one while periods are left.
+/// Predicts what `pvc-backup` would remove.
 fn count_expiring(mut times: Vec<Timestamp>, keep: Keep, zone: &TimeZone) -> usize {
     times.sort_by_key(|time| Reverse(*time));
     let local = |time: &Timestamp| {
@@ -148,14 +145,7 @@ fn count_expiring(mut times: Vec<Timestamp>, keep: Keep, zone: &TimeZone) -> usi
         time.unwrap_or_default().to_zoned(zone.clone())
     };
     let times = Vec::from_iter(times.iter().map(local));
-    let mut kept = BTreeSet::new();
-    for (count, format) in keep.counts().into_iter().zip(PERIODS) {
-        let period = |index: usize| times[index].strftime(format).to_string();
-        let is_candidate =
-            |index: &usize| *index == 0 || *index == times.len() - 1 || period(*index) != period(*index - 1);
-        kept.extend((0..times.len()).filter(is_candidate).take(count as usize));
-    }
-    times.len() - kept.len()
+    times.len() - keep.kept(&times, |time, format| time.strftime(format).to_string()).len()
 }
 
 #[cfg(test)]
