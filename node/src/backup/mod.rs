@@ -5,6 +5,7 @@
 //! ```
 //! What must never happen here: `pvc-backup` opens a volume, or a guest waits for its backup.
 
+mod cache;
 mod check;
 mod disk;
 mod fetch;
@@ -30,6 +31,7 @@ use crate::agent::Settings;
 use crate::hypervisor::Hypervisor;
 use crate::images::Uploads;
 use crate::storage::pools::PoolSet;
+pub use cache::keep_cache_clean;
 use program::{Inputs, Outputs};
 
 /// How many jobs run at once. The others wait.
@@ -64,7 +66,7 @@ impl BackupJobs {
     ) -> Self {
         BackupJobs {
             program: pvcd.with_file_name("pvc-backup"),
-            cache_dir: data_dir.join("backup-cache"),
+            cache_dir: data_dir.join(cache::FOLDER),
             pools,
             uploads,
             hypervisor,
@@ -85,7 +87,9 @@ impl BackupJobs {
         sink: Sink<JobOutput>,
         awaits: impl Fn(Uid) -> bool,
     ) -> Result<(), Status> {
-        job.access.get_or_insert_default().cache_dir = self.cache_dir.to_string_lossy().into_owned();
+        let access = job.access.get_or_insert_default();
+        access.cache_dir = self.cache_dir.to_string_lossy().into_owned();
+        cache::mark_used(&self.cache_dir, &access.id);
         if let Some(Work::Copy(source) | Work::CopyPlan(CopyPlanJob { source: Some(source), .. })) =
             &mut job.work
         {

@@ -1,7 +1,6 @@
 //! Keeps a picture of the screen of each VM's last restore test on this host.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use pvc_coordinator::services::Sink;
 use pvc_model::Uid;
@@ -10,12 +9,10 @@ use pvc_proto::internal::v1::{FilePiece, JobOutput, JobResult};
 use tokio::fs;
 use tonic::Status;
 
-use super::BackupJobs;
-
-const KEPT_FOR: Duration = Duration::from_secs(100 * 86_400);
+use super::{BackupJobs, cache};
 
 fn folder(jobs: &BackupJobs) -> PathBuf {
-    jobs.cache_dir.join("screenshots")
+    jobs.cache_dir.join(cache::SCREENSHOTS)
 }
 
 /// `guest`: the test's VM. `of`: the VM whose backup it has booted. False: the guest has no screen, for example.
@@ -23,12 +20,6 @@ pub(super) async fn keep(jobs: &BackupJobs, guest: Uid, of: Uid) -> bool {
     let kept = async {
         let png = jobs.hypervisor.screenshot(guest).await.map_err(std::io::Error::other)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder(jobs)).await?;
-        let mut files = fs::read_dir(folder(jobs)).await?;
-        while let Some(file) = files.next_entry().await? {
-            if file.metadata().await?.modified()?.elapsed().is_ok_and(|age| age > KEPT_FOR) {
-                fs::remove_file(file.path()).await?;
-            }
-        }
         fs::write(folder(jobs).join(of.to_string()), png).await
     };
     kept.await.inspect_err(|error| tracing::info!(%guest, %error, "a restore test has no screenshot")).is_ok()

@@ -222,6 +222,7 @@ pub async fn run(config_path: &Path, tail: LogTail, starts: Arc<Starts>) -> anyh
     };
     let storage = tokio::spawn(ceph::daemons::CephDaemons::new(storage).run());
     tokio::spawn(contacts::keep(config.clone(), role_view.clone(), known.clone()));
+    tokio::spawn(crate::backup::keep_cache_clean(config.data_dir.clone()));
     tokio::spawn(leave::power_off_when_ordered(role_view.clone(), system::is_service()));
     let (guard_stops, guard_stop) = watch::channel(false);
     let guard_keeper = tokio::spawn(guard::Keeper::new(guarding, guard_stop).run());
