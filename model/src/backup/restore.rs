@@ -11,6 +11,8 @@ use crate::time::Timestamp;
 pub struct RestoreCourse {
     /// For the task's last message: which backup it is, and what differs from it.
     pub summary: String,
+    /// The summary says more than which backup it is.
+    pub has_notes: bool,
     /// None: a damaged backup fails the task.
     pub fallback: Option<Fallback>,
     /// The task of the rehearsal that this test is a part of.

@@ -28,8 +28,11 @@ pub(super) fn of_criteria(criteria: &TestCriteria) -> Arguments {
 }
 
 pub(super) fn of_course(course: &RestoreCourse) -> Arguments {
-    let mut all =
-        vec![("summary", course.summary.clone()), ("rehearsal", wire_name(course.rehearsal.as_ref()))];
+    let mut all = vec![
+        ("summary", course.summary.clone()),
+        ("has_notes", flag(course.has_notes)),
+        ("rehearsal", wire_name(course.rehearsal.as_ref())),
+    ];
     all.extend(course.salvage.map(|_| ("salvage", flag(true))));
     if let Some(Salvage::Copying { lost_bytes }) = course.salvage {
         all.push(("lost_bytes", lost_bytes.to_string()));
@@ -132,6 +135,7 @@ impl Stored<'_> {
         Ok(RestoreCourse {
             salvage: self.flag("salvage").then_some(salvage),
             summary: self.text("summary").to_owned(),
+            has_notes: self.flag("has_notes"),
             fallback: self.flag("falls_back").then_some(fallback),
             rehearsal: self.name("rehearsal")?,
         })

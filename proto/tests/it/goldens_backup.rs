@@ -201,6 +201,7 @@ pub fn kinds() -> Vec<pvc_model::task::TaskKind> {
         RestoreMode::NewVm => RestoreCourse::default(),
         _ => RestoreCourse {
             summary: "from backup cdcdcdcd".into(),
+            has_notes: mode == RestoreMode::InPlace,
             fallback: Some(fallback.clone()),
             rehearsal: Some(name("4711")),
             salvage: None,

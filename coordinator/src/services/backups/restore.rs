@@ -201,7 +201,7 @@ impl Restorer<'_> {
             target,
             disks,
             boot: options.boot.clone(),
-            course: RestoreCourse { summary, ..options.course.clone() },
+            course: RestoreCourse { summary, has_notes: !notes.is_empty(), ..options.course.clone() },
         };
         Ok(Planned { plan, backup, notes })
     }

@@ -88,7 +88,7 @@ pub(super) async fn check(
 
 /// A test of an older backup must not look like one of the newest. A rehearsal reports the notes itself.
 fn with_notes(finding: String, course: Option<&RestoreCourse>) -> String {
-    match course.filter(|course| course.rehearsal.is_none() && course.summary.contains("; ")) {
+    match course.filter(|course| course.rehearsal.is_none() && course.has_notes) {
         Some(course) => format!("{finding}; {}", course.summary),
         None => finding,
     }

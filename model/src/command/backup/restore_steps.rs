@@ -57,6 +57,7 @@ pub(super) fn decide(world: &World, step: &RestoreStep, context: &mut Context) -
                 {
                     course.salvage = Some(Salvage::Copying { lost_bytes: *lost_bytes });
                     course.summary += &format!("; {finding}");
+                    course.has_notes = true;
                     draft.put_task(Task {
                         kind: work.kind(&job.repository, job.files.clone()),
                         ..Task::clone(task)

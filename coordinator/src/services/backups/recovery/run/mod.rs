@@ -209,7 +209,7 @@ impl Run<'_> {
             return;
         };
         tally.times.extend(catalog::by_id(self.restorer.history.all, backup).ok().map(time_of));
-        if course.summary.contains("; ") {
+        if course.has_notes {
             tally.notes.push(format!("{subject} is {}", course.summary.replace("; ", ", ")));
         }
     }
