@@ -134,7 +134,11 @@ pub fn decide(vm: &Vm, input: &DecisionInput<'_>, memory: &mut VmMemory) -> Verd
         memory.receiving = None;
         return match migration {
             Some(m) if m.phase == MigrationPhase::Transferring => send(vm, placement, m, input, memory),
-            Some(_) | None => keep(vm, placement, input, memory),
+            Some(_) | None => {
+                memory.was_left_paused_before =
+                    input.guest.is_some_and(|guest| guest.state == GuestState::PausedByMigration);
+                keep(vm, placement, input, memory)
+            }
         };
     }
     match migration.filter(|m| m.to == *input.me) {
@@ -246,7 +250,9 @@ fn stands_still(
             memory.standing = None;
             return None;
         }
-        GuestState::Paused => "its CPUs are paused; `pvc vm start` resumes it",
+        GuestState::Paused | GuestState::PausedByMigration => {
+            "its CPUs are paused; `pvc vm start` resumes it"
+        }
         GuestState::Asleep => "it has suspended itself; `pvc vm start` wakes it",
         GuestState::DiskError => {
             "it is paused, because one of its disks can't be written: the storage pool is full or fails; it \
@@ -423,8 +429,8 @@ fn send(
         // A new daemon can't tell the direction while QEMU is busy with the last step.
         (Some(guest), _) if guest.incoming => {}
         // The guest may have run at the target, so this memory may not fit the disks any more.
-        (Some(guest), Some(Sending::Failed(_) | Sending::Unknown(_)))
-            if guest.state == GuestState::Paused && memory.was_sent_running =>
+        (Some(guest), _)
+            if guest.state == GuestState::PausedByMigration && !memory.was_left_paused_before =>
         {
             if input.now >= memory.left_paused_at(task, input.now) + RESUME_TIMEOUT {
                 verdict.action = Action::PowerOff;
@@ -446,7 +452,6 @@ fn send(
                 ceph: None,
                 stamp: Stamp { epoch: placement.epoch + 1, ..guest.stamp },
             };
-            memory.was_sent_running = guest.state == GuestState::Running;
             verdict.action = Action::Migrate { task: task.clone(), order };
         }
         (Some(_), None) => {}

@@ -100,8 +100,8 @@ pub struct VmMemory {
     pub lease_life: u64,
     pub going_off: Option<GoingOff>,
     pub sending: Option<(Name, Sending)>,
-    /// The guest was not paused when its last migration from this node began.
-    pub was_sent_running: bool,
+    /// The guest was already `PausedByMigration` before its transfer, so that says nothing about this one.
+    pub was_left_paused_before: bool,
     /// The last migration to this node, until the VM is placed here.
     pub receiving: Option<(Name, Receiving)>,
     /// The migration's task, and when its guest was first seen running here.

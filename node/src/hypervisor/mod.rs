@@ -48,8 +48,10 @@ pub struct Stamp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum GuestState {
     Running,
-    /// Its processors stand still: a user has suspended it, or a migration is about to end.
+    /// Its processors stand still, for example because a user has suspended it.
     Paused,
+    /// A migration has paused it for the last step. After a failure, the hypervisor may be unable to resume it.
+    PausedByMigration,
     /// Its processors stand still because a disk could not be written, usually for lack of space.
     DiskError,
     /// It has suspended itself to memory.

@@ -218,23 +218,30 @@ fn a_guest_that_has_arrived_is_ended_if_its_migration_has_failed() {
 async fn a_source_that_was_not_resumed_waits_for_the_target_and_is_ended() {
     let (mut vm, task) = on_its_way();
     vm.migration.as_mut().expect("it is on its way").phase = MigrationPhase::Transferring;
-    let running = guest(&vm, false, 1);
-    let paused = Guest { state: GuestState::Paused, ..running.clone() };
-    let failed_with = |guest| {
+    let paused = Guest { state: GuestState::PausedByMigration, ..guest(&vm, false, 1) };
+    let mut restarted = VmMemory::default();
+    let mut informed = VmMemory::default();
+    informed.sending = Some((task, Sending::Failed("the connection is lost".to_owned())));
+    for memory in [&mut restarted, &mut informed] {
+        let verdict = decided_by("hv1", &vm, Some(&paused), memory);
+        assert_eq!((verdict.action, verdict.word), (Action::Nothing, None));
+        tokio::time::advance(Duration::from_secs(10)).await;
+        let verdict = decided_by("hv1", &vm, Some(&paused), memory);
+        assert_eq!((verdict.action, verdict.word), (Action::PowerOff, None));
+    }
+}
+
+#[test]
+fn a_source_that_its_migration_has_not_changed_is_sent_and_stays_after_a_failure() {
+    for state in [GuestState::Running, GuestState::Paused, GuestState::PausedByMigration] {
+        let (mut vm, task) = on_its_way();
+        let source = Guest { state, ..guest(&vm, false, 1) };
         let mut memory = VmMemory::default();
-        assert!(matches!(decided_by("hv1", &vm, Some(guest), &mut memory).action, Action::Migrate { .. }));
-        memory.sending = Some((task.clone(), Sending::Failed("the connection is lost".to_owned())));
-        memory
-    };
-    for unchanged in [&running, &paused] {
-        let word = decided_by("hv1", &vm, Some(unchanged), &mut failed_with(unchanged)).word;
+        decided_by("hv1", &vm, Some(&source), &mut memory);
+        vm.migration.as_mut().expect("it is on its way").phase = MigrationPhase::Transferring;
+        assert!(matches!(decided_by("hv1", &vm, Some(&source), &mut memory).action, Action::Migrate { .. }));
+        memory.sending = Some((task, Sending::Failed("the connection is lost".to_owned())));
+        let word = decided_by("hv1", &vm, Some(&source), &mut memory).word;
         assert_eq!(word.map(|word| word.event), Some(MigrationEvent::Failed));
     }
-
-    let mut memory = failed_with(&running);
-    let verdict = decided_by("hv1", &vm, Some(&paused), &mut memory);
-    assert_eq!((verdict.action, verdict.word), (Action::Nothing, None));
-    tokio::time::advance(Duration::from_secs(10)).await;
-    let verdict = decided_by("hv1", &vm, Some(&paused), &mut memory);
-    assert_eq!((verdict.action, verdict.word), (Action::PowerOff, None));
 }

@@ -60,6 +60,12 @@ fn look(connection: &Connection, domain: &Domain) -> Result<Option<Seen>, Error>
         sys::VIR_DOMAIN_SHUTDOWN => GuestState::ShuttingDown,
         sys::VIR_DOMAIN_PMSUSPENDED => GuestState::Asleep,
         sys::VIR_DOMAIN_PAUSED if reason == sys::VIR_DOMAIN_PAUSED_IOERROR => GuestState::DiskError,
+        // Since libvirt 9.2, a failed attempt to resume it replaces the reason.
+        sys::VIR_DOMAIN_PAUSED
+            if [sys::VIR_DOMAIN_PAUSED_MIGRATION, sys::VIR_DOMAIN_PAUSED_API_ERROR].contains(&reason) =>
+        {
+            GuestState::PausedByMigration
+        }
         // This includes a guest that is being set up or removed: it exists, but does not run.
         _ => GuestState::Paused,
     };
