@@ -84,6 +84,19 @@ fn failures_leave_it_at_the_source() {
 }
 
 #[test]
+fn a_failed_transfer_outdates_the_guest_that_the_target_may_have() {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    c.running("a", "hv1");
+    c.ok(migrate("hv2"));
+    c.tells("hv2", "a", Ready);
+    c.tells("hv1", "a", crate::command::MigrationEvent::Failed);
+    assert_eq!(c.map(), "hv1: a | hv2:");
+    let vm = c.vm("a");
+    assert_eq!(vm.current_observation().map(|seen| seen.phase), Some(ObservedPhase::Running));
+    assert_eq!(vm.placement.map(|p| p.epoch), Some(3), "the target's guest has epoch 2");
+}
+
+#[test]
 fn cancelled_before_and_during_the_transfer() {
     let mut c = cluster();
     c.ok(migrate("hv2"));

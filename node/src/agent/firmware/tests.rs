@@ -85,6 +85,20 @@ async fn a_tpm_is_the_same_on_every_host() {
     assert_eq!(seen(&back).as_deref(), Some("sealed anew"));
 }
 
+/// A failed migration gives a running guest a new epoch on its host.
+#[tokio::test]
+async fn a_tpm_that_could_not_be_saved_at_a_new_epoch_is_the_newest() {
+    let site = Site::new().await;
+    let before = site.on(0, 1);
+    emulator_writes(&before, "old");
+    before.save().await.expect("saved");
+    let after = site.on(0, 3);
+    emulator_writes(&after, "new");
+    std::fs::remove_dir_all(site.shares[0].path()).expect("the pool is away");
+    assert!(after.save().await.is_err());
+    assert!(after.is_newest_here());
+}
+
 #[tokio::test]
 async fn a_host_keeps_no_tpm_of_a_vm_that_is_off() {
     let site = Site::new().await;
