@@ -146,6 +146,9 @@ pub const CLUSTER_TEST: u32 = 4;
 /// From this level on, a checkpoint of the store writes only what has changed. Earlier builds can't read that.
 pub const DELTA_CHECKPOINTS: u32 = 4;
 
+/// From this level on, a source reports no failed migration while the target may have the only guest that is up to date.
+pub const OUTDATED_TARGETS: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };

@@ -8,7 +8,7 @@
 //!     ▼                          ▼
 //!  placed at the source       placed at the source
 //! ```
-//! The placement changes only on ARRIVED. While Transferring neither side may start the guest.
+//! The VM changes its node only on ARRIVED. While Transferring neither side may start the guest.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,7 @@ use super::draft::Draft;
 use super::placement::{place_on, remember_home, settle_home};
 use super::storage::disk_copies;
 use super::storage::disk_copies::Newest;
+use crate::feature;
 use crate::name::Name;
 use crate::task::{TaskKind, TaskState};
 use crate::vm::{MigrationPhase, Observed, ObservedPhase, Power, Vm};
@@ -84,7 +85,11 @@ pub(super) fn report(draft: &mut Draft<'_>, vm: &Vm, node: &Name, report: &Migra
         }
         (MigrationPhase::Transferring, MigrationEvent::Failed) if from_source => {
             let state = if migration.cancel { TaskState::Cancelled } else { TaskState::Failed };
-            end_at_source(draft, vm, state, &report.error);
+            let mut vm = vm.clone();
+            if draft.world.level() >= feature::OUTDATED_TARGETS {
+                outdate_target(&mut vm);
+            }
+            end_at_source(draft, &vm, state, &report.error);
         }
         (MigrationPhase::Transferring, MigrationEvent::Absent) if from_source && !migration.source_absent => {
             let mut vm = vm.clone();
@@ -102,6 +107,17 @@ pub(super) fn report(draft: &mut Draft<'_>, vm: &Vm, node: &Name, report: &Migra
             MigrationPhase::Preparing | MigrationPhase::Transferring,
             MigrationEvent::Ready | MigrationEvent::Arrived | MigrationEvent::Failed | MigrationEvent::Absent,
         ) => {}
+    }
+}
+
+/// A migration that breaks in its last step can leave a second guest at the target, which has the next epoch. The source's
+/// guest skips that epoch, so the target ends its own like any outdated one.
+fn outdate_target(vm: &mut Vm) {
+    let seen = vm.current_observation().cloned();
+    let Some(placement) = &mut vm.placement else { return };
+    placement.epoch += 2;
+    if let Some(seen) = seen {
+        vm.observed = Some(Observed { epoch: placement.epoch, ..seen });
     }
 }
 

@@ -32,7 +32,7 @@ pub enum Power {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
     pub node: Name,
-    /// Increases whenever `node` changes.
+    /// Increases whenever `node` changes, or a guest on another node must be ended.
     pub epoch: u64,
 }
 

@@ -4,7 +4,7 @@
 //! Two rules here keep two hosts from writing to the same disk:
 //! - A guest is started only where it is placed, with a valid lease, and never during a migration's transfer.
 //! - A guest that has run is ended only by order, when it is placed elsewhere with a newer epoch than its own, or when
-//!   a failed migration may have left a second one.
+//!   a failed migration has left it paused at the source.
 
 use std::time::Duration;
 
@@ -131,7 +131,6 @@ pub fn decide(vm: &Vm, input: &DecisionInput<'_>, memory: &mut VmMemory) -> Verd
     let Some(placement) = &vm.placement else { return Verdict::nothing() };
     let migration = vm.migration.as_ref();
     if placement.node == *input.me {
-        memory.receiving = None;
         return match migration {
             Some(m) if m.phase == MigrationPhase::Transferring => send(vm, placement, m, input, memory),
             Some(_) | None => {
@@ -530,9 +529,7 @@ fn not_ours(placement: &Placement, input: &DecisionInput<'_>, memory: &VmMemory)
     let mut verdict = Verdict::nothing();
     let sending = matches!(memory.sending, Some((_, Sending::UnderWay)));
     let idle = input.guest.filter(|g| !g.outgoing && !sending);
-    // A migration that breaks in its last step can leave a guest on both hosts.
-    let has_failed_to_come = memory.receiving.is_some();
-    if idle.is_some_and(|guest| guest.stamp.epoch < placement.epoch || guest.incoming || has_failed_to_come) {
+    if idle.is_some_and(|guest| guest.stamp.epoch < placement.epoch || guest.incoming) {
         verdict.action = Action::PowerOff;
     }
     if input.guest.is_none() && memory.firmware.is_used() {

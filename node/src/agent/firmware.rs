@@ -186,6 +186,10 @@ impl Firmware {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => return Err(self.failed("read its TPM state", error)),
             };
+            // The epoch may have changed while the guest ran. If the pool fails now, its older state must not replace this one.
+            if self.directory().join(MARK).exists() {
+                self.mark().map_err(|error| self.failed("record the owner of its TPM state", error))?;
+            }
             // Reading from Ceph starts a program, which is too much for each VM every few seconds.
             let (sum, saved) =
                 (digest(&SHA256, &here), self.directory().join(format!("pvc-{}", part.kind())));

@@ -102,7 +102,6 @@ pub struct VmMemory {
     pub sending: Option<(Name, Sending)>,
     /// The guest was already `PausedByMigration` before its transfer, so that says nothing about this one.
     pub was_left_paused_before: bool,
-    /// The last migration to this node, until the VM is placed here.
     pub receiving: Option<(Name, Receiving)>,
     /// The migration's task, and when its guest was first seen running here.
     arrived: Option<(Name, Instant)>,

@@ -202,15 +202,15 @@ fn what_an_earlier_try_has_left_goes_before_the_target_is_ready() {
 /// libvirt resumes the source if the target's last answer is lost, although the guest runs there.
 #[test]
 fn a_guest_that_has_arrived_is_ended_if_its_migration_has_failed() {
-    let (mut vm, task) = on_its_way();
-    vm.migration = None;
+    let (mut vm, _) = on_its_way();
     let arrived = guest(&vm, false, 2);
-    let mut memory = knows(task, Receiving::Ready);
-    assert_eq!(decided(&vm, Some(&arrived), &mut memory).action, Action::PowerOff);
-
-    let placed_here = Vm { placement: Some(Placement { node: name("hv2"), epoch: 2 }), ..vm.clone() };
-    decided(&placed_here, Some(&arrived), &mut memory);
-    assert_eq!(decided(&vm, Some(&arrived), &mut memory).action, Action::Nothing, "an outdated view");
+    let migration = vm.migration.take();
+    let action = |vm: &Vm| decided(vm, Some(&arrived), &mut VmMemory::default()).action;
+    assert_eq!(action(&vm), Action::Nothing, "the view is outdated, or the state was restored");
+    vm.placement = Some(Placement { node: name("hv1"), epoch: 3 });
+    assert_eq!(action(&vm), Action::PowerOff);
+    vm.migration = migration;
+    assert_eq!(action(&vm), Action::PowerOff, "before the next attempt");
 }
 
 /// The target's locks keep the source from resuming, so the target has the only guest that is up to date.
