@@ -62,11 +62,15 @@ pub(super) fn change_cd(
         return Err(CallError::Said(HypervisorError::Refused { request: "change a CD", detail }));
     };
     // Without force, the guest gets time to close the drive again, and the CD stays in it.
-    if domain.update_device_flags(&wanted, LIVE | sys::VIR_DOMAIN_DEVICE_MODIFY_FORCE).is_ok() {
+    let Err(refusal) = domain.update_device_flags(&wanted, LIVE | sys::VIR_DOMAIN_DEVICE_MODIFY_FORCE) else {
         return Ok(());
-    }
+    };
     // libvirt does not open a drive that was added while the guest ran. So the drive goes with its CD.
-    domain.detach_device_flags(&wanted, LIVE)?;
+    if let Err(error) = domain.detach_device_flags(&wanted, LIVE) {
+        // Most drives can't be removed at all, which does not explain the failure.
+        tracing::info!(%uid, drive, %error, "could not remove a drive to change its CD");
+        return Err(refusal.into());
+    }
     if cd.is_some() {
         domain.attach_device_flags(&wanted, LIVE)?;
     }
