@@ -263,3 +263,23 @@ async fn many_start_and_none_twice_though_answers_are_lost() {
         assert_eq!((lab.phase(&vm), lab.boots(&vm)), (VmPhase::Running, 1), "{vm}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn old_console_logs_of_vms_that_are_not_here_are_deleted() {
+    let mut lab = Lab::of(&["hv1"]).await;
+    lab.running("a", "hv1").await;
+    let gone = pvc_model::Uid::from_random(u128::MAX);
+    let log = |uid, extension: &str, days: u64| {
+        let path = lab.tpm(0, uid).with_extension(extension);
+        let written = std::time::SystemTime::now() - Duration::from_secs(days * 24 * 3600);
+        std::fs::File::create(&path).and_then(|file| file.set_modified(written)).expect("written");
+        path
+    };
+    let kept = [log(lab.vm("a").uid(), "log", 8), log(gone, "log", 6), log(gone, "txt", 8)];
+    let deleted = [log(gone, "log.0", 8), log(pvc_model::Uid::from_random(u128::MAX - 1), "log", 8)];
+    lab.kill_agent(0);
+    lab.boot_agent(0);
+    lab.pass(20.0).await;
+    assert!(kept.iter().all(|path| path.exists()));
+    assert!(!deleted.iter().any(|path| path.exists()));
+}
