@@ -22,6 +22,9 @@ use crate::hypervisor::{Hypervisor, VirtType};
 use crate::images::Uploads;
 use crate::storage::pools::PoolSet;
 
+/// The console log of a VM that is not on this node is deleted this long after its last line. Until then it may explain a failure.
+const CONSOLE_LOG_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
 /// What the agent depends on.
 pub struct Deps {
     pub me: Name,
@@ -110,6 +113,19 @@ impl Settings {
         let created = UNIX_EPOCH + Duration::from_millis(vm.created.0);
         if log.metadata().and_then(|file| file.modified()).is_ok_and(|written| written < created) {
             drop(std::fs::remove_file(log));
+        }
+    }
+
+    /// Includes the older parts, which libvirt names `<uid>.log.0` and so on.
+    pub(super) fn remove_old_console_logs(&self, is_known: impl Fn(Uid) -> bool) {
+        let Ok(entries) = std::fs::read_dir(&self.console_dir) else { return };
+        for entry in entries.flatten() {
+            let name = entry.file_name();
+            let vm = name.to_str().and_then(|name| name.split_once(".log")?.0.parse::<Uid>().ok());
+            let age = entry.metadata().ok().and_then(|file| file.modified().ok()?.elapsed().ok());
+            if vm.is_some_and(|vm| !is_known(vm)) && age.is_some_and(|age| age > CONSOLE_LOG_RETENTION) {
+                drop(std::fs::remove_file(entry.path()));
+            }
         }
     }
 

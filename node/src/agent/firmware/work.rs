@@ -70,6 +70,7 @@ impl Agent {
                 || memories.contains_key(&uid)
                 || guests.iter().any(|guest| guest.uid == uid)
         };
+        self.deps.settings.remove_old_console_logs(is_known);
         self.leftovers.look(&self.deps.settings.firmware, is_known, now);
     }
 }
