@@ -136,6 +136,31 @@ fn power_is_not_taken_from_under_a_vm() {
 }
 
 #[test]
+fn a_host_that_loses_its_power_does_not_count_for_the_quorum() {
+    let nodes = ["hv1", "hv2", "hv3"];
+    let mut cluster = Cluster::of_coordinators(&nodes);
+    for node in nodes {
+        let facts = NodeFacts { cpus: 4, memory_mib: 4096, level: OURS.newest, ..NodeFacts::default() };
+        cluster.tells_facts(node, facts);
+    }
+    cluster.ok(Command::RaiseLevel { leader: OURS });
+    cluster.running("web1", "hv1");
+    cluster.ok(power("hv2", PowerOrder::Off));
+    let task = cluster.last_task().meta.name;
+    assert_eq!(cluster.rule(power("hv3", PowerOrder::Off)), "quorum-kept");
+    assert!(may_order_power(&cluster.world, &task, 0, Timestamp(cluster.now)).is_ok());
+
+    cluster.ok(Command::ReportPower(PowerReport::Reached { task, stage: 0, remark: String::new() }));
+    cluster.now += 2_000;
+    assert_eq!(cluster.rule(power("hv3", PowerOrder::Off)), "quorum-kept", "hv2 is not missed yet");
+    let cycle = Command::OrderPower { node: name("hv3"), order: PowerOrder::Cycle, force: true };
+    assert_eq!(cluster.rule(cycle), "quorum-kept");
+
+    boot(&mut cluster, "hv2", "second");
+    cluster.ok(power("hv3", PowerOrder::Off));
+}
+
+#[test]
 fn a_placeholder_or_a_shared_uuid_verifies_nothing() {
     for (uuid, wiring) in [
         (OTHER, Wiring::Verified),

@@ -265,5 +265,7 @@ fn a_host_that_ceph_needs_is_powered_off_only_by_force() {
     c.ok(NoteOsdHosts(OsdHosts { all: ["hv2", "hv3"].map(name).into(), needed: [name("hv2")].into() }));
     assert_eq!(c.rule(off("hv2", false)), "ceph-spares-host");
     c.ok(off("hv3", false));
+    c.ok(NoteOsdHosts(OsdHosts { all: ["hv2", "hv3"].map(name).into(), needed: [].into() }));
+    assert_eq!(c.rule(off("hv2", false)), "ceph-spares-host", "Ceph does not miss hv3 yet");
     c.ok(off("hv2", true));
 }
