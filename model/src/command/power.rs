@@ -14,7 +14,7 @@ use crate::fence::{
     BMC_CONTRADICTED, Blocker, Distrust, Fence, blocker, distrust, may_run_on, unrecorded_order,
 };
 use crate::name::Name;
-use crate::node::Node;
+use crate::node::{Node, Reachability};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::time::Timestamp;
@@ -22,6 +22,8 @@ use crate::world::World;
 
 /// A request to cut the power expires after this time, for example while the cluster has no quorum.
 const EXPIRY_SECONDS: u64 = 15 * 60;
+/// Within this time, the cluster and Ceph notice that a host has lost its power.
+const NOTICED_SECONDS: u64 = 60;
 
 /// The leader's report about an order to a BMC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +67,7 @@ pub(super) fn order(
     let node = world.node(name)?;
     refuse_distrusted(world, node, order)?;
     if order != PowerOrder::On {
-        refuse_power_off(world, name, force)?;
+        refuse_power_off(world, name, force, context.now)?;
     }
     let what = match order {
         PowerOrder::On => "on",
@@ -83,7 +85,9 @@ pub(super) fn order(
     if let Some(running) = world.running_tasks_of(node.meta.uid).find(is_same) {
         return Ok(draft.finish_replying(Collection::Tasks, &running.meta.name));
     }
-    if order == PowerOrder::Cycle && blocker(world, node) == Some(Blocker::Quorum) {
+    if order == PowerOrder::Cycle
+        && blocker(&after_power_cuts(world, name, draft.context.now), node) == Some(Blocker::Quorum)
+    {
         let detail = "the cluster has no quorum without it, so nobody could power it on again";
         return Err(Rejection::precondition("quorum-kept", subject.to_string(), detail)
             .help("reboot the host, or use its BMC directly"));
@@ -127,7 +131,7 @@ pub fn may_order_power(world: &World, task: &Name, stage: u32, now: Timestamp) -
     if task.started.is_older_than(EXPIRY_SECONDS, now) {
         return withdrawn("the request has expired");
     }
-    refuse_power_off(world, name, change.force)
+    refuse_power_off(world, name, change.force, now)
 }
 
 fn has_booted_again(change: &PowerChange, node: &Node) -> bool {
@@ -203,8 +207,31 @@ fn put(draft: &mut Draft<'_>, mut node: Node) {
     draft.put(Object::Node(node));
 }
 
+/// The other nodes whose hosts are about to lose their power, or have just lost it.
+fn losing_power<'w>(world: &'w World, except: &Name, now: Timestamp) -> Vec<&'w Node> {
+    let cut_by = |task: &Task| {
+        let change = task.kind.power().filter(|change| change.order != PowerOrder::On)?;
+        let Subject::Node { name, .. } = &task.subject else { return None };
+        let node: &Node = world.nodes.get(name).filter(|_| name != except)?;
+        let is_recent = task.ended.is_none_or(|ended| !ended.is_older_than(NOTICED_SECONDS, now));
+        (is_recent && task.state != TaskState::Failed && !has_booted_again(change, node)).then_some(node)
+    };
+    world.tasks.values().filter_map(|task| cut_by(task)).collect()
+}
+
+/// The world when those nodes are missed.
+fn after_power_cuts(world: &World, except: &Name, now: Timestamp) -> World {
+    let mut then = world.clone();
+    for node in losing_power(world, except, now) {
+        let mut node = node.clone();
+        node.status.reachability = Reachability::Unreachable;
+        then.put(Object::Node(node));
+    }
+    then
+}
+
 /// Refuses to switch a node's power off while anything depends on it. `force`: the user accepts the outage.
-fn refuse_power_off(world: &World, name: &Name, force: bool) -> Result<(), Rejection> {
+fn refuse_power_off(world: &World, name: &Name, force: bool, now: Timestamp) -> Result<(), Rejection> {
     let node = world.node(name)?;
     if force {
         return Ok(());
@@ -215,15 +242,22 @@ fn refuse_power_off(world: &World, name: &Name, force: bool) -> Result<(), Rejec
         return Ok(());
     }
     let subject = format!("node/{name}");
-    if blocker(world, node) == Some(Blocker::Quorum) {
+    let then = after_power_cuts(world, name, now);
+    if blocker(&then, node) == Some(Blocker::Quorum) {
         return Err(Rejection::precondition("quorum-kept", subject, Blocker::Quorum.to_string())
             .help("`pvc cluster shutdown` powers off all hosts; or use --force"));
     }
     let blocked = || {
-        let vm = ceph::vm_blocked_without(world, name)?;
+        let vm = ceph::vm_blocked_without(&then, name)?;
         Some(format!("Ceph's monitors have no quorum without it, so {} would block", vm.subject()))
     };
-    let Some(why) = ceph::needs_host(world, name).or_else(blocked) else { return Ok(()) };
+    let second = || {
+        let hosts = &world.ceph().filter(|ceph| ceph.hosts.all.contains(name))?.hosts.all;
+        let first =
+            losing_power(world, name, now).into_iter().find(|other| hosts.contains(&other.meta.name))?;
+        Some(format!("Ceph may need this host, because node {} is being powered off", first.meta.name))
+    };
+    let Some(why) = ceph::needs_host(world, name).or_else(blocked).or_else(second) else { return Ok(()) };
     Err(Rejection::precondition("ceph-spares-host", subject, why)
         .help("see `pvc storage status`; or use --force"))
 }
