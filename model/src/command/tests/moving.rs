@@ -245,6 +245,27 @@ fn a_failed_vm_stays_on_a_node_that_is_emptied_and_needs_no_power() {
 }
 
 #[test]
+fn the_refusal_to_remove_a_dead_node_names_a_way_out_for_its_failed_vm() {
+    let mut c = Cluster::of(&["hv1", "hv2"]);
+    let remove = || DeleteNode { name: name("hv2"), expected_revision: 0 };
+    c.running("a", "hv2");
+    c.sees("a", ObservedPhase::Failed);
+    c.ok(FlushNode { node: name("hv2"), stop_unmovable: false });
+    c.unreachable("hv2");
+    assert_eq!(c.rule(move_to("hv1")), "source-reachable");
+    let help = c.run(remove()).unwrap_err().help;
+    assert!(help.contains("pvc node fence hv2 --confirm-off") && help.contains("pvc vm stop VM"), "{help}");
+
+    c.ok(FenceNode { name: name("hv2"), confirmed_off: true, force: false });
+    let help = c.run(remove()).unwrap_err().help;
+    assert!(!help.contains("fence") && help.contains("pvc vm stop VM"), "{help}");
+    c.ok(StopVm { name: name("a") });
+    c.ok(Recover);
+    c.ok(move_to("hv1"));
+    c.ok(remove());
+}
+
+#[test]
 fn a_move_without_a_target_goes_to_another_node() {
     let mut c = Cluster::of(&["hv1", "hv2"]);
     c.running("a", "hv1");
