@@ -68,7 +68,7 @@ pub(super) fn delete(
             subject,
             format!("VMs are placed on it: {shown}{more}"),
         )
-        .help("move them: pvc vm move VM -t NODE"));
+        .help(how_to_empty(node)));
     }
     super::rule::refuse_named_node(world, name)?;
     if node.spec.role == NodeRole::Coordinator {
@@ -98,6 +98,18 @@ pub(super) fn delete(
         }
     }
     Ok(draft.finish())
+}
+
+/// A VM that should run leaves a silent node only by its recovery, and that leaves out failed VMs.
+fn how_to_empty(node: &Node) -> String {
+    let steps = "`pvc vm stop VM` for those that have failed or wait, then `pvc vm move VM -t NODE`";
+    if node.is_fenced() {
+        steps.to_owned()
+    } else if node.is_reachable() {
+        "move them: pvc vm move VM -t NODE".to_owned()
+    } else {
+        format!("if its host is off, `pvc node fence {} --confirm-off`; then {steps}", node.meta.name)
+    }
 }
 
 /// Adds the first coordinator. If repeated, it returns the existing one.
