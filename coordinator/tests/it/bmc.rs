@@ -293,6 +293,23 @@ async fn cycle(api: &TestApi, node: &str) -> v1::SetNodePowerResponse {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_without_a_bmc_is_a_fault_only_where_others_have_one() {
+    let (api, _rack) = upgraded().await;
+    let stands_after = async |seconds| {
+        sleep(Duration::from_secs(seconds)).await;
+        world(&api).await.faults.contains_key(&name("nodes-unfenceable"))
+    };
+    api.define("web1", &[]).await;
+    api.run("web1", "hv2").await;
+    assert!(!stands_after(330).await, "this cluster does without BMCs");
+    set(&api, "hv1", "b1").await;
+    assert!(!stands_after(60).await, "BMCs are set one after the other");
+    assert!(stands_after(270).await);
+    set(&api, "hv2", "b2").await;
+    assert!(!stands_after(15).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cycle_ends_once_although_caller_leader_and_bmc_fail() {
     let (api, rack) = upgraded().await;
     set(&api, "hv2", "b2").await;
