@@ -21,6 +21,7 @@ pub const KINDS: &[&str] = &[
     "bmc-contradicted",
     "hardware-health",
     "guard-missing",
+    UNFENCEABLE,
     "vms-wait-for-a-node",
     "vms-failed",
     "vms-not-started",
@@ -90,6 +91,9 @@ pub const KINDS: &[&str] = &[
     "instant-restore",
     "notifier",
 ];
+
+/// The fault of nodes that have no BMC, although others have one.
+pub const UNFENCEABLE: &str = "nodes-unfenceable";
 
 /// Kinds and names of the faults with which VMs are down, or data is at risk.
 const CRITICAL: &[&str] = &[

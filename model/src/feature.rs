@@ -149,6 +149,9 @@ pub const DELTA_CHECKPOINTS: u32 = 4;
 /// From this level on, a source reports no failed migration while the target may have the only guest that is up to date.
 pub const OUTDATED_TARGETS: u32 = 4;
 
+/// From this level on, a node that lacks a BMC is a fault. Earlier builds would never clear it.
+pub const UNFENCEABLE_FAULT: u32 = 4;
+
 /// The levels that this build supports. A feature that all nodes must understand increases `newest`. `oldest`
 /// follows one version later.
 pub const OURS: Levels = Levels { oldest: FIRST, newest: 4 };

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use pvc_model::fault::UNFENCEABLE;
 use pvc_model::feature::{FIRST, outlook};
 use pvc_model::health::{StoreHealth, StoreTiming};
 use pvc_model::node::NodeRole;
@@ -279,7 +280,8 @@ impl Problems {
     fn of_objects(&mut self, world: &World) {
         // Their objects are listed individually below.
         let one_by_one = |fault: &Fault| {
-            [FAILED_VMS, FAILED_VOLUMES, UNFIT_NODE].contains(&pvc_model::fault::kind(&fault.meta.name))
+            [FAILED_VMS, FAILED_VOLUMES, UNFIT_NODE, UNFENCEABLE]
+                .contains(&pvc_model::fault::kind(&fault.meta.name))
         };
         for fault in world.faults.values().filter(|fault| !one_by_one(fault)) {
             match &fault.acknowledged_by {

@@ -1,6 +1,6 @@
 //! `IncidentService`.
 
-use pvc_model::fault::Severity;
+use pvc_model::fault::{Severity, UNFENCEABLE};
 use pvc_model::incident::Incident;
 use pvc_model::written::{clip, counted};
 use pvc_model::{World, plan};
@@ -67,6 +67,8 @@ fn check(shared: &Shared, world: &World) -> v1::ClusterCheck {
     let (now, faults) =
         (shared.wall_now(), world.faults.values().filter(|fault| fault.acknowledged_by.is_none()));
     let mut problems: Vec<(Severity, String)> = faults
+        // Its nodes are listed below.
+        .filter(|fault| fault.meta.name.as_str() != UNFENCEABLE)
         .map(|fault| {
             let incident = world.open_incidents().find(|incident| incident.explains(fault, now));
             (

@@ -22,7 +22,7 @@ pub use reason::{NoPlace, Obstacle};
 pub use recover::{Plan, recover};
 pub use room::{Usage, usable_mib};
 pub(crate) use spare::Demand;
-pub use spare::{Failure, Shortage, failures, shortage, unfenceable};
+pub use spare::{Failure, Shortage, failures, lacking_bmc, shortage, unfenceable};
 pub use table::Table;
 
 use crate::name::Name;

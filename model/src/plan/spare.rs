@@ -85,6 +85,16 @@ pub fn unfenceable(world: &World) -> impl Iterator<Item = &Name> {
     world.nodes.iter().filter(move |(name, node)| is_busy(name) && lacks_bmc(node)).map(|(name, _)| name)
 }
 
+/// Those of [`unfenceable`] that are worth a fault. A cluster without any BMC does without them by choice.
+pub fn lacking_bmc(world: &World) -> Vec<&Name> {
+    let uses_bmcs = world.nodes.values().any(|node| node.spec.bmc.is_some());
+    if uses_bmcs && world.level() >= crate::feature::UNFENCEABLE_FAULT {
+        unfenceable(world).collect()
+    } else {
+        Vec::new()
+    }
+}
+
 /// The VMs that would start elsewhere if the node died.
 fn movable<'w>(world: &'w World, node: &Name) -> impl Iterator<Item = &'w Vm> {
     to_recover(world, node).filter(|vm| world.local_volumes(vm).next().is_none())

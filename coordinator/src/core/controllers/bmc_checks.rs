@@ -9,13 +9,15 @@ use futures::StreamExt as _;
 use pvc_model::bmc::Wiring;
 use pvc_model::change::Collection;
 use pvc_model::command::bmc_wiring;
+use pvc_model::fault::UNFENCEABLE;
 use pvc_model::fence::{BMC_CONTRADICTED, Distrust, distrust};
-use pvc_model::{Command, Name, World};
+use pvc_model::written::listed;
+use pvc_model::{Command, Name, World, plan};
 use tokio::time::Instant;
 
 use super::super::coordinator::Coordinator;
 use super::super::power::{BmcAccess, PowerError, PowerState, is_contradicted};
-use super::{ACTOR, Controller, Finding, Outcome, fault_name, outcome_of};
+use super::{ACTOR, Controller, Finding, Outcome, fault_commands, fault_name, outcome_of};
 
 /// Time between two checks of a healthy BMC, varied by up to a quarter in both directions.
 const EVERY: Duration = Duration::from_secs(240);
@@ -30,6 +32,8 @@ const TICK: Duration = Duration::from_secs(5);
 const FAILURES: u32 = 2;
 /// How many BMCs are checked at the same time.
 const AT_ONCE: usize = 16;
+/// BMCs are set one after the other, so a missing one is a fault only after this time.
+const MISSING_GRACE: Duration = Duration::from_secs(300);
 
 const UNREACHABLE: &str = "bmc-unreachable";
 const WRONG: &str = "bmc-wrong";
@@ -39,6 +43,8 @@ pub(super) struct BmcChecks {
     coordinator: Coordinator,
     checks: BTreeMap<Name, Check>,
     next: Instant,
+    /// Since when some node lacks a BMC.
+    missing_since: Option<Instant>,
 }
 
 /// The state of the checks of one node's BMC.
@@ -62,7 +68,7 @@ enum Found {
 
 impl BmcChecks {
     pub fn new(coordinator: Coordinator) -> Self {
-        BmcChecks { coordinator, checks: BTreeMap::new(), next: Instant::now() }
+        BmcChecks { coordinator, checks: BTreeMap::new(), next: Instant::now(), missing_since: None }
     }
 
     /// A random part of `span`.
@@ -130,6 +136,23 @@ impl BmcChecks {
             check.found = Some(found);
             check.due = Instant::now() + pause;
         }
+    }
+
+    /// Raises or clears the fault of nodes that lack a BMC.
+    fn missing_bmcs(&mut self, world: &World) -> Vec<Command> {
+        let nodes = plan::lacking_bmc(world);
+        self.missing_since = (!nodes.is_empty()).then(|| self.missing_since.unwrap_or_else(Instant::now));
+        // A new leader keeps the fault, and so its acknowledgement.
+        let stands = world.faults.keys().any(|fault| fault.as_str() == UNFENCEABLE);
+        let is_due = self.missing_since.is_some_and(|since| stands || since.elapsed() >= MISSING_GRACE);
+        let finding = is_due.then(|| {
+            let message =
+                format!("VMs would not restart if a node without a BMC died: {}", listed(nodes.iter()));
+            let help = "pvc node bmc set NODE; if it has none, give it a guard, or acknowledge this";
+            Finding::of_cluster(UNFENCEABLE, message, help)
+                .affecting(nodes.iter().map(|node| format!("node/{node}")))
+        });
+        fault_commands(world, &[UNFENCEABLE], finding)
     }
 
     /// The faults to raise and to clear now.
@@ -241,7 +264,8 @@ impl Controller for BmcChecks {
         // A BMC may have been set again while a slow one was asked.
         let world = self.coordinator.world();
         self.follow(&world);
-        let commands = self.commands(&world);
+        let mut commands = self.commands(&world);
+        commands.extend(self.missing_bmcs(&world));
         let submits = commands.into_iter().map(|command| self.coordinator.submit(command, ACTOR, None));
         outcome_of(futures::future::join_all(submits).await)
     }
