@@ -7,13 +7,18 @@ use std::time::Duration;
 use pvc_model::command::CountedGuest;
 use pvc_model::node::NodeRole;
 use pvc_model::vm::VmSpec;
-use pvc_model::{Command, Name};
+use pvc_model::{Command, Name, World};
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, beat, name, options};
 
 /// hv1 with the VM web1 placed on hv2. Then hv1's store is opened again as one that was recovered once.
 async fn recovered() -> Cluster {
+    recovered_after(None).await
+}
+
+/// `last`: the last command before the loss.
+async fn recovered_after(last: Option<Command>) -> Cluster {
     let mut cluster = Cluster::founded(options()).await;
     cluster.enrol("hv2", NodeRole::Hypervisor).await;
     cluster.enrol("hv3", NodeRole::Coordinator).await;
@@ -28,6 +33,9 @@ async fn recovered() -> Cluster {
     cluster.insist(create, "create").await;
     let start = Command::StartVm { name: name("web1"), node: Some(name("hv2")) };
     cluster.insist(start, "start").await;
+    if let Some(last) = last {
+        cluster.insist(last, "last").await;
+    }
     cluster.kill(1).await;
     cluster.options.recoveries = 1;
     cluster.open(1, "hv1").await;
@@ -67,6 +75,24 @@ async fn nothing_is_told_before_the_objects_know_of_the_recovery() {
     };
     assert!(told.vms[0].should_run() && !told.count_guests);
     assert_eq!(awaited(&cluster).await, ["hv1", "hv3"].map(name).into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_other_controller_acts_before_the_recovery_is_recorded() {
+    // Its controller would clear or reword it in the first pass.
+    let fault = name("capacity-short");
+    let raise = Command::RaiseFault {
+        name: fault.clone(),
+        subject: "node/hv2".to_owned(),
+        message: "outdated".to_owned(),
+        help: String::new(),
+        affected: [].into(),
+    };
+    let cluster = recovered_after(Some(raise)).await;
+    let mut worlds = cluster.coordinators[&1].worlds();
+    let is_recorded = |world: &World| world.cluster.as_ref().is_some_and(|own| own.status.recoveries == 1);
+    let recorded = worlds.wait_for(is_recorded).await.expect("recorded").clone();
+    assert_eq!(recorded.faults.get(&fault).map(|fault| fault.message.as_str()), Some("outdated"));
 }
 
 #[tokio::test(start_paused = true)]
