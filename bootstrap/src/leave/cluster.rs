@@ -247,7 +247,23 @@ fn administrator(leaver: &Leaver, coordinators: &[String]) -> anyhow::Result<Opt
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
+    use crate::leave::{file_steps, files};
+
+    #[tokio::test]
+    async fn an_unsaved_key_stays_when_the_host_is_cleaned() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut leaver = files::tests::leaver(dir.path());
+        leaver.ends_cluster = true;
+        let key = UnsavedKey { repository: "nas".to_owned(), key: Secret::new("the key") };
+        let path = key.save(&leaver).unwrap();
+        leaver.note_removed().unwrap();
+        crate::step::run(&file_steps(), &mut leaver, &mut |_| ()).await.unwrap();
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "the key");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
 
     fn status(members: &[(&str, f64)]) -> ClusterStatus {
         let member = |(node, silent_seconds): &(&str, f64)| RaftMember {
