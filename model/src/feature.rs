@@ -143,6 +143,9 @@ pub const SITE_CHOICES: u32 = 4;
 /// From this level on, the cluster can test its hardware, and nodes store the results.
 pub const CLUSTER_TEST: u32 = 4;
 
+/// From this level on, the state remembers where the disks of guests differ from it after a recovery or a restore.
+pub const FOUND_DISKS: u32 = 4;
+
 /// From this level on, a checkpoint of the store writes only what has changed. Earlier builds can't read that.
 pub const DELTA_CHECKPOINTS: u32 = 4;
 

@@ -13,7 +13,7 @@ use crate::fence::{Fence, FencePhase, OnReturn};
 use crate::guard::{Guard, Isolation};
 use crate::layout::Layout;
 use crate::leaving::{Leaving, OnShutdown};
-use crate::name::Name;
+use crate::name::{Name, Uid};
 use crate::network::HostNetwork;
 use crate::storage::StorageHealth;
 use crate::time::Timestamp;
@@ -93,6 +93,9 @@ pub struct NodeStatus {
     pub layout_problem: String,
     /// The last result of each step of a test of the cluster.
     pub test_results: BTreeMap<Step, StepResult>,
+    /// Volumes that guests here were found with after a recovery or a restore, and that their VMs do not list: the guest's uid, by
+    /// the volume's. The node counts its guests again as long as there are any.
+    pub held_volumes: BTreeMap<Uid, Uid>,
 }
 
 /// A node's report about itself. It rarely changes. The node's load is not part of it: heartbeats contain it,

@@ -65,7 +65,7 @@ async fn nothing_is_told_before_the_objects_know_of_the_recovery() {
 
     // The guest still runs where it was. The agent now gets its VM, and has nothing to do.
     let uid = leader.world().vm(&name("web1")).expect("a VM").uid();
-    let guest = CountedGuest { uid, epoch: 1, boot_generation: 1, spec_generation: 1 };
+    let guest = CountedGuest { uid, epoch: 1, boot_generation: 1, spec_generation: 1, disks: None };
     leader.count_guests(&name("hv2"), 1, 1, vec![guest]).await.expect("counted");
     let told = loop {
         let told = stream.next().await.expect("told");

@@ -88,6 +88,7 @@ async fn count(api: &TestApi, node: &str, guests: &[(Uid, u64)]) {
         epoch: *epoch,
         boot_generation: 1,
         spec_generation: 1,
+        disks: None,
     });
     let (_, leader) = api.cluster.leader().await;
     let incarnation = leader.world().incarnation();

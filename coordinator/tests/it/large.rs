@@ -147,8 +147,13 @@ async fn large_vms_are_found_after_a_lost_quorum() {
     }
     let world = site.leader.world();
     for node in world.nodes.keys() {
-        let guest =
-            |vm: &Vm| CountedGuest { uid: vm.uid(), epoch: 1, boot_generation: 1, spec_generation: 1 };
+        let guest = |vm: &Vm| CountedGuest {
+            uid: vm.uid(),
+            epoch: 1,
+            boot_generation: 1,
+            spec_generation: 1,
+            disks: None,
+        };
         let guests = world.vms_placed_on(node).take(6).map(|vm| guest(vm)).collect();
         site.leader.count_guests(node, 1, 1, guests).await.expect("counted");
     }

@@ -7,7 +7,7 @@
 //!
 //! What must never happen here: a VM is started, stopped or deleted because of the content of a backup.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::{name, put_cluster, raise, the_cluster};
 use super::draft::Draft;
@@ -17,12 +17,13 @@ use crate::Uid;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::fault;
+use crate::feature;
 use crate::name::Name;
 use crate::node::{Node, NodeRole};
 use crate::rejection::Rejection;
 use crate::task::TaskState;
 use crate::upgrade::UpgradePhase;
-use crate::vm::{Observed, ObservedPhase, Placement, Power, Vm};
+use crate::vm::{Disk, Observed, ObservedPhase, Placement, Power, Vm};
 use crate::world::World;
 
 const NOT_FOUND: &str =
@@ -35,6 +36,8 @@ pub struct CountedGuest {
     pub epoch: u64,
     pub boot_generation: u64,
     pub spec_generation: u64,
+    /// The UUIDs in the locations of its disks. Those of their volumes are among them. None: not reported.
+    pub disks: Option<BTreeSet<Uid>>,
 }
 
 /// The quorum was lost permanently, and the data of one surviving coordinator are now the cluster's state.
@@ -121,7 +124,7 @@ pub(super) fn begin_recovery(
 }
 
 /// A node has reported all its guests. VMs that are being looked for are placed where their guests are. The
-/// node is asked again until all its guests have been processed.
+/// node is asked again until all its guests have been processed. Later reports only release the volumes that they have held.
 pub(super) fn count_guests(
     world: &World,
     node: &Name,
@@ -138,9 +141,20 @@ pub(super) fn count_guests(
     let mut draft = Draft::new(world, "", context);
     // Ignore reports of an older incarnation. Before the backup is restored, all guests would be unknown.
     let restoring = world.cluster.as_ref().is_some_and(|cluster| cluster.restoring().is_some());
-    if incarnation != world.incarnation() || !world.awaits(node) || restoring {
+    if incarnation != world.incarnation() || restoring {
         return Ok(draft.finish());
     }
+    if !world.awaits(node) {
+        let mut held = stored.status.held_volumes.clone();
+        held.retain(|volume, holder| {
+            let guest = guests.iter().find(|guest| guest.uid == *holder);
+            guest.is_some_and(|guest| guest.disks.as_ref().is_none_or(|disks| disks.contains(volume)))
+                && is_unlisted(world, node, *holder, *volume)
+        });
+        note_held(&mut draft, stored, held);
+        return Ok(draft.finish());
+    }
+    let notes_disks = world.level() >= feature::FOUND_DISKS;
     let mut adopted = Vec::new();
     for guest in guests {
         if draft.is_full() {
@@ -159,7 +173,10 @@ pub(super) fn count_guests(
             continue;
         }
         adopted.push(vm.meta.name.clone());
-        let adopted = adopt(&vm, node, guest, incarnation);
+        let mut adopted = adopt(&vm, node, guest, incarnation);
+        if let Some(disks) = guest.disks.as_ref().filter(|_| notes_disks) {
+            adopted.unfound_disks = unfound_disks(world, &vm, disks);
+        }
         draft.put_vm(adopted);
         // A guest starts only after the rollback of its disks has succeeded.
         for volume in world.volumes_of(&vm).filter(|volume| volume.status.roll_back.is_some()) {
@@ -169,9 +186,37 @@ pub(super) fn count_guests(
             });
         }
     }
+    let mut held = BTreeMap::new();
+    for guest in guests.iter().filter(|_| notes_disks) {
+        let disks = guest.disks.iter().flatten().copied();
+        let unlisted = disks.filter(|volume| is_unlisted(&draft.world, node, guest.uid, *volume));
+        held.extend(unlisted.map(|volume| (volume, guest.uid)));
+    }
+    note_held(&mut draft, stored, held);
     draft.changes.summary = summary(node, &adopted);
     no_longer_awaited(&mut draft, node);
     Ok(draft.finish())
+}
+
+/// The VM's disks that are not among `found`. No guest writes to a CD.
+fn unfound_disks(world: &World, vm: &Vm, found: &BTreeSet<Uid>) -> BTreeSet<Name> {
+    let is_found =
+        |disk: &Disk| world.volumes.get(&disk.volume).is_some_and(|volume| found.contains(&volume.meta.uid));
+    let unfound = vm.spec.disks.iter().filter(|disk| !disk.cdrom && !is_found(disk));
+    unfound.map(|disk| disk.volume.clone()).collect()
+}
+
+/// Whether this is a volume to which guests can write, and no VM shows that this guest uses it.
+fn is_unlisted(world: &World, node: &Name, guest: Uid, volume: Uid) -> bool {
+    let vm = world.vm_by_uid(guest).filter(|vm| vm.placed_on(node));
+    world.volumes_with_uid(volume).any(|known| !known.spec.image)
+        && vm.is_none_or(|vm| world.volumes_of(vm).all(|listed| listed.meta.uid != volume))
+}
+
+fn note_held(draft: &mut Draft<'_>, node: &Node, held: BTreeMap<Uid, Uid>) {
+    if held != node.status.held_volumes {
+        draft.change_node(&node.meta.name, |node| node.status.held_volumes = held);
+    }
 }
 
 fn summary(node: &Name, adopted: &[Name]) -> String {

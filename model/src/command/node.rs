@@ -177,6 +177,7 @@ pub(super) fn new_node(
             key_hashes: Vec::new(),
             layout_due: false,
             layout_problem: String::new(),
+            held_volumes: Default::default(),
             test_results: [].into(),
         },
     }

@@ -3,7 +3,7 @@
 use super::draft::Draft;
 use super::placement::{place_on, settle_home};
 use super::storage::disk_copies;
-use super::unconfirmed::refuse_unconfirmed;
+use super::unconfirmed::{refuse_holder, refuse_unconfirmed, refuse_unfound};
 use super::vm::define::{refuse_deleting, require_off};
 use crate::change::{Changes, Collection};
 use crate::context::Context;
@@ -127,6 +127,10 @@ pub(super) fn begin_planned_return(
 
 fn refuse_unmovable(world: &World, vm: &Vm) -> Result<(), Rejection> {
     refuse_unconfirmed(world, &vm.meta.name)?;
+    if vm.desired == Power::On {
+        refuse_unfound(vm)?;
+        refuse_holder(world, vm)?;
+    }
     refuse_deleting(vm)?;
     world.volumes_of(vm).try_for_each(|volume| super::storage::volume_checks::refuse_overlay(volume))
 }

@@ -1,7 +1,9 @@
-//! VMs that nobody has looked for since a restore or a recovery. See `adopt`.
+//! VMs that nobody has looked for since a restore or a recovery, and guests that were found with other disks. See `adopt`.
 
 use crate::name::Name;
 use crate::rejection::Rejection;
+use crate::vm::{Vm, why_unfound};
+use crate::volume::Volume;
 use crate::world::World;
 
 /// Refuses users' commands for a VM as long as nobody knows where its guest is.
@@ -15,4 +17,45 @@ pub(super) fn refuse_unconfirmed(world: &World, vm: &Name) -> Result<(), Rejecti
     );
     Err(Rejection::precondition("vm-confirmed", vm.subject(), detail)
         .help("start them; for a node on which certainly nothing runs: pvc node confirm-off NODE"))
+}
+
+/// Refuses what would start a guest with a disk that the VM was not found with. Its node would not do it either.
+pub(super) fn refuse_unfound(vm: &Vm) -> Result<(), Rejection> {
+    let Some(volume) = vm.unfound_disk() else { return Ok(()) };
+    Err(Rejection::precondition("disks-confirmed", vm.subject(), why_unfound(volume)).help(format!(
+        "remove it, and add it again if it is right: pvc vm disk remove {} {volume}",
+        vm.meta.name
+    )))
+}
+
+/// Refuses to use a volume that a guest has open although no VM shows that. `own`: the VM whose guest may have it.
+pub(super) fn refuse_held(world: &World, volume: &Volume, own: Option<&Vm>) -> Result<(), Rejection> {
+    for (name, node) in world.nodes.iter().filter(|(_, node)| !node.is_fenced()) {
+        let Some(guest) = node.status.held_volumes.get(&volume.meta.uid) else { continue };
+        if own.is_some_and(|vm| vm.uid() == *guest && vm.placed_on(name)) {
+            continue;
+        }
+        let (holder, help) = match world.vm_by_uid(*guest).filter(|vm| vm.placed_on(name)) {
+            Some(vm) => (vm.subject(), format!("give it that disk, or: pvc vm shutdown {}", vm.meta.name)),
+            None => (format!("the guest {guest}"), format!("on {name}: virsh shutdown {guest}")),
+        };
+        let detail = format!("{holder} on node {name} was found with it after the recovery or restore");
+        return Err(Rejection::precondition("volume-one-user", volume.subject(), detail).help(help));
+    }
+    Ok(())
+}
+
+/// Refuses to move a guest away from the node that knows which other volumes it has.
+pub(super) fn refuse_holder(world: &World, vm: &Vm) -> Result<(), Rejection> {
+    let node = vm.runs_on().and_then(|node| world.nodes.get(node));
+    let held = node.into_iter().flat_map(|node| &node.status.held_volumes);
+    let own = held.filter(|(_, guest)| **guest == vm.uid());
+    let Some(volume) = own.flat_map(|(volume, _)| world.volumes_with_uid(*volume)).next() else {
+        return Ok(());
+    };
+    let (name, volume) = (&vm.meta.name, &volume.meta.name);
+    let detail =
+        format!("its guest has the volume {volume}, which its spec lacks since the recovery or restore");
+    Err(Rejection::precondition("disks-confirmed", vm.subject(), detail)
+        .help(format!("pvc vm disk add {name} {volume}")))
 }

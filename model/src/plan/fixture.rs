@@ -181,6 +181,7 @@ pub fn node(node_name: &Name, usable_mib: u64, words: &[&str]) -> Node {
             key_hashes: Vec::new(),
             layout_due: false,
             layout_problem: String::new(),
+            held_volumes: Default::default(),
             test_results: [].into(),
         },
     }

@@ -165,6 +165,9 @@ pub struct Vm {
     /// Where its first disk was before it was replaced. UEFI variables and the TPM's state stay there until the next start, and a
     /// host can't tell a pool that is not mounted from one that was never used.
     pub former_tpm_places: Vec<TpmPlace>,
+    /// The disks of its spec that its guest did not have after a recovery or a restore. Each may be another guest's now, or the
+    /// outdated copy of one that has moved. It stays here until a user removes it from the spec.
+    pub unfound_disks: BTreeSet<Name>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,6 +190,14 @@ impl std::fmt::Display for TpmPlace {
             None => write!(f, "pool {}", self.pool),
         }
     }
+}
+
+/// Why a VM does not get [`Vm::unfound_disk`].
+pub fn why_unfound(volume: &Name) -> String {
+    format!(
+        "it does not get the disk {volume}, which may have been removed or moved before the recovery or restore, and can't \
+         start with it; see \"Disaster recovery\" in the manual"
+    )
 }
 
 /// An automatic restart of a guest on a node that was alive.
@@ -256,6 +267,7 @@ impl Vm {
             refused_by: BTreeSet::new(),
             last_restart: None,
             former_tpm_places: Vec::new(),
+            unfound_disks: BTreeSet::new(),
         }
     }
 
@@ -289,6 +301,11 @@ impl Vm {
     pub fn has_guest(&self) -> bool {
         self.current_observation()
             .is_some_and(|seen| matches!(seen.phase, ObservedPhase::Running | ObservedPhase::ShuttingDown))
+    }
+
+    /// A disk with which no guest may be started. See `unfound_disks`.
+    pub fn unfound_disk(&self) -> Option<&Name> {
+        self.spec.disks.iter().map(|disk| &disk.volume).find(|volume| self.unfound_disks.contains(*volume))
     }
 
     /// The volumes of its disks, including those that its guest may still have.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pvc_model::vm::{Disk, DiskBus};
+use pvc_model::vm::{Disk, DiskBus, why_unfound};
 use pvc_model::{Name, Uid, Vm, Volume};
 use tokio::time::Instant;
 
@@ -145,8 +145,8 @@ pub(super) struct Wish {
     pub has_own_xml: bool,
     /// False: the devices are not known to have changed, so a drive may be empty because the guest has opened it.
     pub changes_cds: bool,
-    /// The spec may be older than the guest. A disk that it lacks may be another guest's now, or the other copy of one that it has.
-    pub may_be_outdated: bool,
+    /// The disks that the guest must not get: see `Vm::unfound_disks`.
+    pub unfound: BTreeSet<Name>,
 }
 
 impl Wish {
@@ -232,12 +232,8 @@ async fn give_disks(
     let mut problems = Vec::new();
     for step in disks::steps(&resolved, &has, wish.seed.as_ref(), wish.changes_cds) {
         let done = match &step {
-            disks::Step::Attach(disk) if wish.may_be_outdated && !disk.cdrom => {
-                problems.push(format!(
-                    "it does not get the disk {}, which may have been removed or moved before the recovery or restore; \
-                     see \"Disaster recovery\" in the manual before you restart it",
-                    disk.volume
-                ));
+            disks::Step::Attach(disk) if wish.unfound.contains(&disk.volume) && !disk.cdrom => {
+                problems.push(why_unfound(&disk.volume));
                 continue;
             }
             disks::Step::Attach(disk) if disk.bus == DiskBus::Sata => {

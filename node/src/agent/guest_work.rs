@@ -133,8 +133,11 @@ impl Agent {
             .current_observation()
             .is_some_and(|seen| ![0, vm.spec.devices_checksum()].contains(&seen.applied_devices));
         let knows_before = self.memories.get(&uid).is_some_and(|memory| memory.changes.knows_before());
-        // An adoption clears the observation, and a hot-plug leaves no trace in the guest's stamp.
-        let was_never_applied = vm.current_observation().is_none_or(|seen| seen.applied_devices == 0);
+        let mut unfound = vm.unfound_disks.clone();
+        // Below this level, the state does not say which disks a guest was found with.
+        if self.view.level < feature::FOUND_DISKS && vm.confirmed > 0 && !knows_before {
+            unfound.extend(vm.volume_names().cloned());
+        }
         let wish = changes::Wish {
             uid,
             wanted,
@@ -142,7 +145,7 @@ impl Agent {
             has_own_xml: !vm.spec.raw_xml.is_empty(),
             seed: deps.settings.seed(vm).map(|path| DiskSource::RawFile { path }),
             changes_cds: is_changed || knows_before,
-            may_be_outdated: vm.confirmed > 0 && was_never_applied && !knows_before,
+            unfound,
         };
         let ceph = self.prepare_ceph(vm);
         self.works.spawn(async move {

@@ -7,7 +7,7 @@ use pvc_model::command::{CountedGuest, VmReport};
 use pvc_model::disk_move::DiskMoveReport;
 use pvc_model::guard::Isolation;
 use pvc_model::network::Attachment;
-use pvc_model::vm::{Observed, ObservedPhase};
+use pvc_model::vm::{Observed, ObservedPhase, why_unfound};
 use pvc_model::written::clip;
 use pvc_model::{Uid, Vm, feature};
 use tokio::time::Instant;
@@ -19,6 +19,7 @@ use super::link::GuestCount;
 use super::memory::{Doing, Sending, VmMemory};
 use super::{Agent, RESYNC_INTERVAL};
 use crate::hypervisor::{EndReason, Ending, Guest};
+use crate::storage::DiskSource;
 
 /// The same action is not repeated for a guest within this time.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ impl Agent {
         self.unknown_guests =
             guests.iter().map(|g| g.uid).filter(|u| !self.view.vms.contains_key(u)).collect();
         self.pending.clear();
-        self.count = self.counted(&guests);
+        self.count = self.counted(&guests).await;
         let mut vms: Vec<_> = self.view.vms.values().cloned().collect();
         vms.sort_by_cached_key(|vm| (Reverse(vm.spec.priority), vm.meta.name.clone()));
         self.drop_leftovers(&guests, now);
@@ -100,26 +101,38 @@ impl Agent {
         requeue_at
     }
 
-    /// All guests on this host, if the leader asks for them and the list is certain. It is not while a guest migrates,
-    /// because it may be gone in a moment, or while one is being started, because it may still appear.
-    fn counted(&self, guests: &[Guest]) -> Option<GuestCount> {
+    /// All guests on this host, if the leader asks for them or some hold volumes, and the list is certain. It is not while a
+    /// guest migrates, because it may be gone in a moment, or while one is being started, because it may still appear.
+    async fn counted(&self, guests: &[Guest]) -> Option<GuestCount> {
         let moving = guests.iter().any(|guest| guest.incoming || guest.outgoing);
         let at_work = self.memories.values().any(|memory| {
             let sends = matches!(memory.sending, Some((_, Sending::UnderWay)));
             memory.doing.is_some() || memory.uncertain_since.is_some() || sends
         });
         let said = self.counted_at.is_some_and(|at| at.elapsed() < COUNT_AGAIN_AFTER);
-        if !self.view.count_guests || moving || at_work || said {
+        let holders: Vec<Uid> =
+            self.view.node.iter().flat_map(|node| node.status.held_volumes.values()).copied().collect();
+        let is_wanted = self.view.count_guests || !holders.is_empty();
+        if !is_wanted || moving || at_work || said {
             return None;
         }
-        let counted = |guest: &Guest| CountedGuest {
-            uid: guest.uid,
-            epoch: guest.stamp.epoch,
-            boot_generation: guest.stamp.boot_generation,
-            spec_generation: guest.stamp.spec_generation,
-        };
-        let guests = guests.iter().map(counted).collect();
-        Some(GuestCount { incarnation: self.view.incarnation, guests })
+        let mut counted = Vec::new();
+        for guest in guests {
+            let disks = if self.view.count_guests || holders.contains(&guest.uid) {
+                let has = self.deps.hypervisor.disks(guest.uid).await.ok()?;
+                Some(has.iter().filter_map(|disk| disk.source.as_ref()).flat_map(DiskSource::uuids).collect())
+            } else {
+                None
+            };
+            counted.push(CountedGuest {
+                uid: guest.uid,
+                epoch: guest.stamp.epoch,
+                boot_generation: guest.stamp.boot_generation,
+                spec_generation: guest.stamp.spec_generation,
+                disks,
+            });
+        }
+        Some(GuestCount { incarnation: self.view.incarnation, guests: counted })
     }
 
     /// Whether the maximum number of starts is under way.
@@ -134,7 +147,7 @@ impl Agent {
     }
 
     fn judge(&mut self, vm: &Vm, guest: Option<&Guest>, now: Instant) -> Verdict {
-        let volumes_wait = self.view.volumes_wait(vm);
+        let volumes_wait = vm.unfound_disk().map_or_else(|| self.view.volumes_wait(vm), why_unfound);
         // Only a guest that is still to be started or received needs to wait for a bridge.
         let missing_bridge = if guest.is_none() { self.missing_bridge(vm) } else { None };
         let starts_wait = if self.starts_are_full(now) { STARTS_WAIT } else { "" };

@@ -106,6 +106,11 @@ impl From<&NodeStatus> for v1::NodeStatus {
             fence: status.fence.as_ref().map(Into::into),
             fences: status.fences,
             fence_proven_time: status.fence_proven.map(wire_time),
+            held_volumes: status
+                .held_volumes
+                .iter()
+                .map(|(volume, guest)| (volume.to_string(), guest.to_string()))
+                .collect(),
             guard: status.guard.as_ref().map(Into::into),
             guard_words: status.guard_words,
             leaving: status.leaving.as_ref().map(Into::into),
@@ -320,6 +325,11 @@ impl TryFrom<&v1::Node> for Node {
             session: status.session,
             address: status.address.clone(),
             facts: node_facts(status),
+            held_volumes: status
+                .held_volumes
+                .iter()
+                .filter_map(|(volume, guest)| Some((volume.parse().ok()?, guest.parse().ok()?)))
+                .collect(),
             fence: status.fence.as_ref().map(|wire| fence(&at.field("fence"), wire)).transpose()?,
             fences: status.fences,
             fence_proven: status

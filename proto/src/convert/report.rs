@@ -7,6 +7,7 @@ use super::disk_move::disk_move_report;
 use super::identity::guest_facts;
 use super::refuse::{FieldPath, WireEnum, wire_enum};
 use super::vm::observed;
+use super::vm_spec::each;
 use super::volume::volume_status;
 use crate::internal::v1 as wire;
 
@@ -84,6 +85,10 @@ impl From<&CountedGuest> for wire::CountedGuest {
             epoch: guest.epoch,
             boot_generation: guest.boot_generation,
             spec_generation: guest.spec_generation,
+            disks: guest
+                .disks
+                .as_ref()
+                .map(|uids| wire::CountedDisks { uids: uids.iter().map(ToString::to_string).collect() }),
         }
     }
 }
@@ -95,5 +100,10 @@ pub fn counted_guest(at: &FieldPath<'_>, guest: &wire::CountedGuest) -> Result<C
         epoch: guest.epoch,
         boot_generation: guest.boot_generation,
         spec_generation: guest.spec_generation,
+        disks: guest
+            .disks
+            .as_ref()
+            .map(|disks| each(&disks.uids, |i, uid| at.item("disks", i).uid(uid)))
+            .transpose()?,
     })
 }

@@ -60,6 +60,7 @@ pub(super) fn without_spec(vm: &Vm) -> v1::Vm {
             reseeded_in: vm.reseeded_in,
             running_settings: vm.running_settings.clone(),
             refused_by: vm.refused_by.iter().map(ToString::to_string).collect(),
+            unfound_disks: vm.unfound_disks.iter().map(ToString::to_string).collect(),
             last_restart: vm.last_restart.as_ref().map(|restart| v1::AutomaticRestart {
                 number: restart.number,
                 time: Some(wire_time(restart.time)),
@@ -249,6 +250,7 @@ impl TryFrom<&v1::Vm> for Vm {
             reseeded_in: status.reseeded_in,
             running_settings: status.running_settings.clone(),
             refused_by: at.names("status.refused_by", &status.refused_by)?,
+            unfound_disks: at.names("unfound_disks", &status.unfound_disks)?,
             last_restart: status
                 .last_restart
                 .as_ref()

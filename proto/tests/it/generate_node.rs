@@ -168,6 +168,7 @@ prop_compose! {
             fence,
             fences,
             fence_proven,
+            held_volumes: [(pvc_model::Uid::from_random(7), pvc_model::Uid::from_random(8))].into(),
             guard,
             guard_words,
             leaving,

@@ -254,6 +254,7 @@ prop_compose! {
             running_settings: [("Memory".to_owned(), "32 MiB".to_owned())].into(),
             reseeded_in: spec_generation / 2,
             refused_by: ["hv2".parse().unwrap()].into(),
+            unfound_disks: ["data".parse().unwrap()].into(),
             former_tpm_places: vec![pvc_model::vm::TpmPlace { pool: "fast".parse().unwrap(), node: Some("hv2".parse().unwrap()) }],
             last_restart: Some(Box::new(pvc_model::vm::Restart { number: 3, time: pvc_model::Timestamp(7000), reason: "it crashed".into() })),
             waits, machine_type, cpu, leaving_disks, cloud_init_result, disk_move: disk_move.map(Box::new),

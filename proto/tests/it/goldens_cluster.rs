@@ -29,6 +29,7 @@ fn node() {
         member_id: 3,
         layout_due: false,
         layout_problem: String::new(),
+        held_volumes: Default::default(),
         test_results: [].into(),
         session: 9,
         address: "10.0.0.1:7443".into(),

@@ -136,6 +136,7 @@ fn vm() {
         refused_by: BTreeSet::new(),
         last_restart: None,
         former_tpm_places: Vec::new(),
+        unfound_disks: Default::default(),
     };
     check("vm.bin", Object::Vm(vm.clone()));
     vm.spec.recover = false;

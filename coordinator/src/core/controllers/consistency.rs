@@ -1,4 +1,4 @@
-//! Raises a fault for VMs with a disk that does not exist. No decision leads there, but those of earlier releases did.
+//! Raises a fault for VMs with a disk that does not exist, as earlier releases have left them, or that their guests were not found with.
 
 use std::time::Duration;
 
@@ -33,6 +33,14 @@ impl Controller for Consistency {
                 }
                 // These end with their tasks, or hold nothing up.
                 _ => tracing::debug!(%violation, "the state is inconsistent"),
+            }
+        }
+        for (name, vm) in &world.vms {
+            if let Some(volume) = vm.unfound_disk() {
+                vms.push(vm.subject());
+                causes.push(format!(
+                    "vm/{name} was found without its disk {volume} after a recovery or restore"
+                ));
             }
         }
         let message = format!("these VMs can't start, also not after a host's failure: {}", listed(causes));

@@ -14,6 +14,7 @@ use crate::claim::{Mode, VolumePart};
 use crate::command::draft::Draft;
 use crate::command::storage::volume_checks::refuse_taken;
 use crate::command::storage::{replacement, worker};
+use crate::command::unconfirmed::refuse_held;
 use crate::command::vm::requester::on_behalf_of;
 use crate::command::vm::{define, import, power, steps, unfinished};
 use crate::name::Name;
@@ -81,6 +82,8 @@ pub(super) fn exchange(
                 refuse_taken(&world, name)?;
             }
             draft.require(&[Mode::Exclusive.volume(name, VolumePart::Existence)])?;
+            refuse_held(&world, replaced, None)?;
+            vm.unfound_disks.remove(name);
             restored.status.made_with = replaced.status.made_with;
             // Programs know a volume by its name and this time.
             restored.meta.created = replaced.meta.created;

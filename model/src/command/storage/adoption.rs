@@ -7,6 +7,7 @@ use super::volume_checks::{SIZE_MIN, require_idle, require_ready, require_rolled
 use super::worker::change;
 use crate::change::Changes;
 use crate::command::draft::Draft;
+use crate::command::unconfirmed::refuse_held;
 use crate::context::Context;
 use crate::feature;
 use crate::name::{Name, Uid};
@@ -152,6 +153,7 @@ pub(in crate::command) fn release(
         return Err(Rejection::precondition("volume-unused", subject, format!("it is a disk of vm/{user}"))
             .help(format!("pvc vm undefine {user} removes the VM and keeps its volumes")));
     }
+    refuse_held(world, old, None)?;
     require_idle(world, old, None)?;
     require_ready(old)?;
     require_rolled_back(world, old)?;

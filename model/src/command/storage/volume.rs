@@ -12,6 +12,7 @@ use crate::Revision;
 use crate::change::{Changes, Collection, ObjectKey};
 use crate::claim::{Mode, VolumePart};
 use crate::command::draft::{Draft, check_revision};
+use crate::command::unconfirmed::refuse_held;
 use crate::context::Context;
 use crate::feature;
 use crate::name::{Name, Uid};
@@ -237,6 +238,9 @@ pub(in crate::command) fn rename(
         let disks = vm.spec.disks.iter_mut().map(|disk| &mut disk.volume);
         let names = disks.chain(vm.leaving_disks.iter_mut().map(|disk| &mut disk.volume));
         names.filter(|volume| *volume == name).for_each(|volume| volume.clone_from(new_name));
+        if vm.unfound_disks.remove(name) {
+            vm.unfound_disks.insert(new_name.clone());
+        }
         draft.put_vm(vm);
     }
     Ok(draft.finish_replying(Collection::Volumes, new_name))
@@ -274,6 +278,7 @@ pub(in crate::command) fn delete(
         return Err(Rejection::precondition("volume-unused", subject, detail)
             .help(format!("pvc vm remove {user} removes the VM with its volumes")));
     }
+    refuse_held(world, old, None)?;
     let volume = to_be_deleted(world, old);
     with_work(world, volume, format!("delete {subject}"), TaskKind::VolumeDelete, context)
 }

@@ -1,7 +1,7 @@
 //! What must be true of a volume before something is done to it.
 
 use crate::claim::{self, Mode, VmPart, VolumePart};
-use crate::command::unconfirmed::refuse_unconfirmed;
+use crate::command::unconfirmed::{refuse_held, refuse_unconfirmed};
 use crate::name::{Name, Uid};
 use crate::rejection::{Rejection, RejectionKind};
 use crate::storage::Pools;
@@ -220,6 +220,7 @@ pub fn require_quiet(world: &World, volume: &Volume) -> Result<(), Rejection> {
 
 pub(in crate::command) fn require_users_off(world: &World, volume: &Volume) -> Result<(), Rejection> {
     world.users_of_volume(&volume.meta.name).try_for_each(|name| refuse_unconfirmed(world, name))?;
+    refuse_held(world, volume, None)?;
     let mut users = world.users_of_volume(&volume.meta.name).filter_map(|name| world.vms.get(name));
     match users.find(|vm| vm.desired == crate::vm::Power::On || !vm.is_proven_off()) {
         Some(vm) => {

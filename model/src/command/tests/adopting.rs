@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 
 use super::backups::{back_up, with_repository};
 use super::saved_vms::with_vm;
+use crate::Uid;
 use crate::change::Object;
 use crate::command::Command::*;
-use crate::command::CountedGuest;
+use crate::command::{CountedGuest, SpecPatch};
 use crate::node::NodeRole;
 use crate::phase::{VmPhase, vm_phase};
 use crate::task::TaskState;
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::{ObservedPhase, Power};
+use crate::vm::{ObservedPhase, Power, VmSpec};
 use crate::volume::{VolumePhase, VolumeSpec};
 
 const BACKUP: &str = "abc";
@@ -62,7 +63,7 @@ fn count(c: &mut Cluster, node: &str, guests: &[CountedGuest]) -> usize {
 }
 
 fn guest(c: &Cluster, vm: &str, epoch: u64) -> CountedGuest {
-    CountedGuest { uid: c.vm(vm).uid(), epoch, boot_generation: 1, spec_generation: 1 }
+    CountedGuest { uid: c.vm(vm).uid(), epoch, boot_generation: 1, spec_generation: 1, disks: None }
 }
 
 #[test]
@@ -229,7 +230,7 @@ fn a_recovery_looks_for_all_guests_and_takes_the_lost_ones_votes() {
 /// The disk of VM a is going back to its snapshot.
 fn rolling_back() -> Cluster {
     let mut c = Cluster::newest(&["hv1"]);
-    let spec = crate::vm::VmSpec { disks: vec![disk("data", 1 << 20)], ..spec() };
+    let spec = VmSpec { disks: vec![disk("data", 1 << 20)], ..spec() };
     c.ok(CreateVm { name: name("a"), spec });
     c.work_volumes();
     c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() });
@@ -389,4 +390,101 @@ fn a_recovery_does_not_repeat_a_forced_fence() {
     c.ok(FenceNode { name: name("hv2"), confirmed_off: false, force: true });
     c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
     assert!(c.world.nodes[&name("hv2")].status.fence.is_none());
+}
+
+/// VM a has the disks root and data, and no VM has the volume spare. The cluster was just recovered.
+fn recovered_with_disks() -> Cluster {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    let disks = vec![disk("root", 1 << 20), disk("data", 1 << 20)];
+    c.ok(CreateVm { name: name("a"), spec: VmSpec { disks, ..spec() } });
+    c.ok(CreateVolume { name: name("spare"), spec: VolumeSpec::new(name("shared"), 1 << 20) });
+    c.work_volumes();
+    c.ok(CreateVolumeSnapshot { volume: name("data"), snapshot: name("s"), description: String::new() });
+    c.work_volumes();
+    c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    c
+}
+
+fn guest_with(c: &Cluster, volumes: &[&str]) -> CountedGuest {
+    let disks = volumes.iter().map(|volume| c.world.volumes[&name(volume)].meta.uid).collect();
+    CountedGuest { disks: Some(disks), ..guest(c, "a", 1) }
+}
+
+/// VM a is found running on hv1.
+fn found_as(c: &mut Cluster, guest: CountedGuest) {
+    count(c, "hv1", &[guest]);
+    count(c, "hv2", &[]);
+    c.sees("a", ObservedPhase::Running);
+}
+
+fn set_disks(c: &Cluster, volumes: &[&str]) -> crate::Command {
+    let mut spec = c.vm("a").spec;
+    spec.disks.truncate(volumes.len());
+    let added = volumes.iter().skip(spec.disks.len());
+    spec.disks.extend(added.map(|volume| disk(volume, 0)));
+    let patch = Box::new(SpecPatch { spec: Some(spec), ..SpecPatch::default() });
+    UpdateVm { name: name("a"), patch, expected_revision: 0 }
+}
+
+fn migrate() -> crate::Command {
+    MigrateVm { name: name("a"), node: Some(name("hv2")), method: None }
+}
+
+#[test]
+fn a_vm_does_not_start_with_a_disk_that_it_was_not_found_with() {
+    let mut c = recovered_with_disks();
+    let found = guest_with(&c, &["root"]);
+    found_as(&mut c, found);
+    assert_eq!(c.rule(RestartVm { name: name("a"), grace_seconds: 0 }), "disks-confirmed");
+    assert_eq!(c.rule(migrate()), "disks-confirmed");
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    c.ok(RenameVolume { name: name("data"), new_name: name("old"), expected_revision: 0 });
+    assert_eq!(c.rule(StartVm { name: name("a"), node: None }), "disks-confirmed");
+    c.ok(set_disks(&c, &["root"]));
+    c.ok(set_disks(&c, &["root", "old"]));
+    c.running_as_made("a", "hv1");
+}
+
+#[test]
+fn a_node_that_reports_no_disks_does_not_say_that_there_are_none() {
+    for (disks, unfound) in [(None, 0), (Some(BTreeSet::new()), 2)] {
+        let mut c = recovered_with_disks();
+        let found = CountedGuest { disks, ..guest(&c, "a", 1) };
+        found_as(&mut c, found);
+        assert_eq!(c.vm("a").unfound_disks.len(), unfound);
+    }
+}
+
+#[test]
+fn the_volumes_of_an_unknown_guest_are_left_alone_until_it_is_gone() {
+    let mut c = recovered_with_disks();
+    let newer = [CountedGuest { uid: Uid::from_random(7), ..guest_with(&c, &["data", "spare"]) }];
+    count(&mut c, "hv1", &[]);
+    count(&mut c, "hv2", &newer);
+    c.ok(SettleUnfound);
+    assert_eq!(count(&mut c, "hv2", &newer), 0);
+    for command in [
+        StartVm { name: name("a"), node: None },
+        set_disks(&c, &["root", "data", "spare"]),
+        RollBackVolume { volume: name("data"), snapshot: name("s") },
+        DeleteVolume { name: name("spare"), expected_revision: 0 },
+        DeleteVm { name: name("a"), delete_volumes: true, expected_revision: 0 },
+    ] {
+        assert_eq!(c.rule(command), "volume-one-user");
+    }
+    count(&mut c, "hv2", &[]);
+    c.running_as_made("a", "hv1");
+}
+
+#[test]
+fn a_guest_keeps_a_disk_that_was_added_since() {
+    let mut c = recovered_with_disks();
+    let found = guest_with(&c, &["root", "data", "spare"]);
+    found_as(&mut c, found.clone());
+    assert_eq!(c.rule(DeleteVolume { name: name("spare"), expected_revision: 0 }), "volume-one-user");
+    assert_eq!(c.rule(migrate()), "disks-confirmed");
+    c.ok(set_disks(&c, &["root", "data", "spare"]));
+    count(&mut c, "hv1", &[found]);
+    assert!(c.world.nodes[&name("hv1")].status.held_volumes.is_empty());
 }

@@ -12,6 +12,7 @@ use crate::command::draft::{Draft, check_revision};
 use crate::command::placement::place_on;
 use crate::command::storage::volume;
 use crate::command::storage::volume_checks::{check_xml_cache, refuse_protected};
+use crate::command::unconfirmed::refuse_held;
 use crate::context::Context;
 use crate::feature;
 use crate::hardware_version;
@@ -165,12 +166,14 @@ pub(in crate::command) fn replace(draft: &mut Draft<'_>, old: &Vm, mut vm: Vm) -
             draft.require(&[Mode::Shared.vm(old.uid(), VmPart::Place)])?;
         }
     }
+    vm.unfound_disks.retain(|volume| has_volume(&old.spec, volume) && has_volume(&vm.spec, volume));
     refuse_live_first_disk(old, &vm.spec)?;
     let live = !old.is_proven_off() && can_change_live(world, old, &vm.spec);
     let disks = if live { &old.spec.disks } else { &vm.spec.disks };
     if live {
         let gone = old.spec.disks.iter().filter(|disk| !disk.cdrom && !has_volume(&vm.spec, &disk.volume));
-        let gone = gone.filter(|disk| !is_unfinished(world, &disk.volume));
+        let gone = gone
+            .filter(|disk| !is_unfinished(world, &disk.volume) && !old.unfound_disks.contains(&disk.volume));
         let leaving =
             |disk: &Disk| LeavingDisk { volume: disk.volume.clone(), removal: draft.context.draw_uid() };
         vm.leaving_disks.extend(gone.map(leaving).collect::<Vec<_>>());
@@ -395,6 +398,7 @@ pub(in crate::command) fn delete(
         volume::OnRemoval::Go => !volume.spec.image || volume.goes_with(old),
     };
     world.volumes_of(old).filter(goes).try_for_each(|volume| refuse_protected(volume))?;
+    world.volumes_of(old).filter(goes).try_for_each(|volume| refuse_held(world, volume, None))?;
     claim::require(world, &claim::idle(old), None)?;
     require_off(old, "removed")?;
     let delete_volumes = volumes != volume::OnRemoval::Stay;

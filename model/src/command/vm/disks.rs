@@ -7,6 +7,7 @@ use crate::claim::{self, Mode, VolumePart};
 use crate::command::draft::Draft;
 use crate::command::storage::volume;
 use crate::command::storage::volume_checks::{check_cache, refuse_overlay, require_rolled_back};
+use crate::command::unconfirmed::refuse_held;
 use crate::name::Name;
 use crate::plan;
 use crate::rejection::{Rejection, RejectionKind};
@@ -52,6 +53,9 @@ pub(in crate::command) fn check(world: &World, vm: &Vm, disk: &Disk) -> Result<(
         volume.status.made_with == Some(vm.uid()) || world.vm_by_uid(vm.uid()).is_some_and(has_it);
     if !is_its_own || disk.cdrom {
         refuse_overlay(volume)?;
+    }
+    if !world.vm_by_uid(vm.uid()).is_some_and(has_it) {
+        refuse_held(world, volume, Some(vm))?;
     }
     if vm.leaving_disks.iter().any(|leaving| leaving.volume == disk.volume) {
         let detail = format!("volume {} is still being removed from its running guest", disk.volume);
@@ -100,6 +104,7 @@ pub(in crate::command) fn require_writable(
             );
         }
         claim::require(world, &[Mode::Exclusive.volume(&volume.meta.name, VolumePart::Content)], own)?;
+        refuse_held(world, volume, Some(vm))?;
         require_rolled_back(world, volume)
     })
 }

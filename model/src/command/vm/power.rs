@@ -7,6 +7,7 @@ use crate::claim::{self, Rank};
 use crate::cluster::Admission;
 use crate::command::draft::Draft;
 use crate::command::storage::overlay;
+use crate::command::unconfirmed::refuse_unfound;
 use crate::context::Context;
 use crate::cpu;
 use crate::machine;
@@ -56,6 +57,7 @@ pub(in crate::command) fn started(
     node: Option<&Name>,
     own: Option<&Name>,
 ) -> Result<Vm, Rejection> {
+    refuse_unfound(old)?;
     refuse_shared_volumes(world, old)?;
     require_writable(world, old, own)?;
     let mut vm = Vm::clone(old);
@@ -185,6 +187,7 @@ pub(in crate::command) fn restart(
         let vm = Vm { off_grace_seconds, ..started(world, old, None, None)? };
         return run_task(world, vm, TaskKind::VmRestart, Rank::User, "restart", context);
     }
+    refuse_unfound(old)?;
     refuse_growth_without_room(world, old)?;
     let mut vm = Vm::clone(old);
     settle_machine(world, &mut vm);

@@ -92,6 +92,35 @@ async fn a_recovery_does_not_attach_a_disk_that_was_removed_since() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disk_that_a_newer_guest_has_got_is_not_opened_twice_after_a_recovery() {
+    let lab = lab().await;
+    let past = lab.leader.world();
+    change(&lab, |spec| spec.disks.truncate(1));
+    lab.pass(20.0).await;
+    lab.ok(CreateVm { name: name("b"), spec: VmSpec { disks: vec![disk("data")], ..spec() } });
+    lab.ok(StartVm { name: name("b"), node: Some(name("hv2")) });
+    lab.pass(5.0).await;
+    let newer = lab.vm("b").uid();
+    lab.leader.rewind(past);
+    lab.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    lab.pass(30.0).await;
+
+    lab.hosts.hypervisor(&name("hv1")).power_off(lab.vm("a").uid()).await.expect("it ends");
+    lab.pass(60.0).await;
+    assert_eq!((lab.phase("a"), lab.boots("a")), (VmPhase::Pending, 1));
+    assert!(lab.reason("a").contains("does not get the disk data"), "{}", lab.reason("a"));
+    change(&lab, |spec| spec.disks.truncate(1));
+    lab.pass(20.0).await;
+    assert_eq!((lab.phase("a"), lab.boots("a")), (VmPhase::Running, 2));
+
+    let delete = || DeleteVolume { name: name("data"), expected_revision: 0 };
+    assert_eq!(lab.ask(delete()).expect_err("it is in use").rule, "volume-one-user");
+    lab.hosts.hypervisor(&name("hv2")).power_off(newer).await.expect("it ends");
+    lab.pass(20.0).await;
+    lab.ok(delete());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hot_plug_is_pending_until_the_guest_has_the_device() {
     let lab = lab().await;
     let is_pending = || lab.vm("a").is_hot_plug_pending(&lab.leader.world());
