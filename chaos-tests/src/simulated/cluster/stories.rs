@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pvc_model::Command;
 use pvc_model::node::Reachability;
+use pvc_model::vm::{MigrationMethod, VmSpec};
 use tokio::time::Instant;
 
 use super::clients::CallState;
@@ -43,6 +44,7 @@ stories! {
     "voters-come-and-go" => voters_come_and_go,
     "a-wiped-disk" => a_wiped_disk,
     "a-long-partition" => a_long_partition,
+    "a-dead-target" => a_dead_target,
     "bad-weather" => bad_weather,
     "a-long-storm" => a_long_storm,
     "one-way-cuts" => one_way_cuts,
@@ -240,6 +242,35 @@ async fn a_long_partition(seed: u64, verbose: bool) -> Outcome {
     fixture.cluster.sim.net.part(&[leader, Place(5)], &everybody);
     undisturbed(&mut fixture, Duration::from_secs(10)).await;
     fixture.work(&dice, 40).await;
+    fixture.end().await
+}
+
+/// The target of a migration by shutdown dies long before the guest is off. It has no BMC, so a VM that is placed there stays down.
+async fn a_dead_target(seed: u64, verbose: bool) -> Outcome {
+    const GRACE_SECONDS: u32 = 25;
+    let source = Place(2).node();
+    let target = Place(3);
+    let mut fixture = Fixture::of_story(&topology(1, 2), seed, verbose).await;
+    fixture
+        .start_guests_of(1, |vm| VmSpec {
+            home: Some(source.clone()),
+            shutdown_grace_seconds: GRACE_SECONDS,
+            ..spec(vm)
+        })
+        .await;
+    fixture.heal().await;
+    fixture.cluster.sim.guests.faults(&source, |faults| faults.deaf_guests = true);
+    let before = fixture.cluster.guest_event_count();
+    let method = Some(MigrationMethod::Shutdown);
+    fixture.clients.ask(Command::MigrateVm { name: name("a"), node: Some(target.node()), method }).await;
+    fixture.cluster.die(target);
+    fixture.cluster.pass(Duration::from_secs(u64::from(GRACE_SECONDS) + 15)).await;
+    let hosts = fixture.cluster.sim.guests.writers(fixture.cluster.world().vms[&name("a")].uid());
+    let has_restarted = fixture.cluster.guest_event_count() > before;
+    if fixture.is_content() && (!has_restarted || hosts != [source]) {
+        let detail = format!("vm/a has not started again at its source, and runs on {hosts:?}");
+        fixture.violated(Invariant::OutlivesAHost, detail);
+    }
     fixture.end().await
 }
 
