@@ -51,9 +51,18 @@ fn end_maintenance(world: &World) -> Option<Command> {
             || has_no_target
             || vms.any(|vm| world.local_volumes(vm).next().is_some() || lacks_a_volume(world, vm))
     };
-    let node =
-        world.nodes.values().find(|node| node.spec.maintenance && node.is_reachable() && is_over(node))?;
+    let node = world.nodes.values().find(|node| {
+        node.spec.maintenance && node.is_reachable() && is_over(node) && !is_left_to_test(world, node)
+    })?;
     Some(Command::ReadyNode { node: node.meta.name.clone(), no_return: true })
+}
+
+/// A test ends the maintenance by itself. But it waits for the other nodes, which may need this one for their VMs.
+fn is_left_to_test(world: &World, node: &Node) -> bool {
+    let turn = world.cluster_test().and_then(|test| test.turn.as_ref());
+    let mut others = world.nodes.values().filter(|other| other.meta.name != node.meta.name);
+    turn.is_some_and(|turn| turn.node == node.meta.name)
+        && others.all(|other| other.is_reachable() && world.running_tasks_of(other.meta.uid).next().is_none())
 }
 
 /// Both sides of a migration stay if its guest was lost.

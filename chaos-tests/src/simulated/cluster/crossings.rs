@@ -92,7 +92,17 @@ impl Round<'_> {
         // What is left on that host ends with it.
         let has_cut_power =
             self.has(|other| other.cancel_requested && matches!(other.kind, TaskKind::NodeShutdown { .. }));
+        let has_shut_host_down = self.has(|other| matches!(other.kind, TaskKind::NodeShutdown { .. }));
+        // The last one: a test skips the only coordinator.
+        let spoiled_tests = [
+            "its maintenance was ended",
+            "no longer empty",
+            "its VMs can't leave",
+            "nothing could be checked",
+        ];
         has_cut_power
+            || task.kind == TaskKind::ClusterTest
+                && (has_shut_host_down || spoiled_tests.into_iter().any(says))
             || self.is_removed(task) && !task.kind.creates_vm()
             || yields(task) && says(" during the ")
             || closes_nodes && (says("no node can run it") || says("have restarted meanwhile"))

@@ -32,6 +32,7 @@ const ROUTES: &[&[Operation]] = &[
     &[Backup, VmStop, RestoreInPlace],
     &[Backup, VmStop, RestoreInPlaceInstantly],
     &[Backup, VmStop, VmStart, BackupRemoveMatching],
+    &[ClusterTest],
 ];
 
 pub async fn tour(seed: u64, verbose: bool) -> Outcome {

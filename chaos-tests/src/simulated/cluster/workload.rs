@@ -97,7 +97,10 @@ fn weight_in_storms(operation: Operation) -> usize {
         Operation::VmMigrate => 24,
         Operation::VmMove | Operation::VmUnmigrate | Operation::VmShutdown | Operation::VmRemove => 12,
         Operation::VmRestart | Operation::VmStop | Operation::VmMigrateByShutdown | Operation::Backup => 8,
-        Operation::ClusterShutdown | Operation::NodeShutdown | Operation::NodeFlush => 1,
+        Operation::ClusterShutdown
+        | Operation::NodeShutdown
+        | Operation::NodeFlush
+        | Operation::ClusterTest => 1,
         _ => 3,
     }
 }

@@ -1,5 +1,6 @@
 //! Checks that a cluster whose only trouble is a dead host does all its work without it.
 
+use pvc_model::task::TaskKind;
 use pvc_model::vm::Power;
 use pvc_model::{Name, Task, Vm, Volume, World, plan};
 
@@ -42,6 +43,8 @@ fn needs(world: &World, task: &Task, dead: &Name) -> bool {
     let mut volumes = (world.volumes_of_task(&task.meta.name))
         .chain(world.volumes_with_uid(uid))
         .chain(files.flat_map(|(_, uid)| world.volumes_with_uid(*uid)));
-    volumes.any(|volume| is_on(world, volume, dead))
+    // A test waits until the cluster is whole again.
+    task.kind == TaskKind::ClusterTest
+        || volumes.any(|volume| is_on(world, volume, dead))
         || world.vm_by_uid(uid).is_some_and(|vm| may_wait(world, vm, dead))
 }

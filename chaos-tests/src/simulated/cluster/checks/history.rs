@@ -47,7 +47,9 @@ fn is_asked_for(task: &Task, command: &Command) -> bool {
         Command::FlushNode { .. } | Command::ReadyNode { .. } | Command::BalanceCluster => {
             matches!(task.subject, Subject::Node { .. } | Subject::Cluster { .. })
         }
-        Command::ShutDownCluster { .. } => matches!(task.subject, Subject::Cluster { .. }),
+        Command::ShutDownCluster { .. } | Command::ClusterTest(_) => {
+            matches!(task.subject, Subject::Cluster { .. })
+        }
         // Each node comes back from a cancelled shutdown.
         Command::CancelTask { .. } => !matches!(task.kind, TaskKind::NodeReady { .. }),
         _ => true,

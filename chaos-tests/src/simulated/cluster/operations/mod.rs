@@ -48,6 +48,8 @@ pub enum Operation {
     NodeReady,
     ClusterBalance,
     ClusterShutdown,
+    /// Only its step links, which empties nodes. The others need measurements, a guest's console or boot IDs.
+    ClusterTest,
     Backup,
     BackupByPlan,
     BackupOfCluster,
@@ -107,6 +109,7 @@ impl Operation {
             TaskKind::NodeReady { .. } => Operation::NodeReady,
             TaskKind::ClusterBalance => Operation::ClusterBalance,
             TaskKind::ClusterShutdown { .. } => Operation::ClusterShutdown,
+            TaskKind::ClusterTest => Operation::ClusterTest,
             TaskKind::Backup(job) => return Operation::of_backup(&job.work),
             TaskKind::ImageBuild { .. } => return Err(NotDrawn("simulated guests run no cloud-init")),
             TaskKind::VmAdopt | TaskKind::VolumeAdopt | TaskKind::VolumeRelease => {
@@ -118,7 +121,6 @@ impl Operation {
             }
             TaskKind::ClusterUpgrade => return Err(NotDrawn("simulated hosts have no packages")),
             TaskKind::ClusterNetwork => return Err(NotDrawn("simulated hosts have no network devices")),
-            TaskKind::ClusterTest => return Err(NotDrawn("simulated hosts have no hardware to measure")),
         })
     }
 

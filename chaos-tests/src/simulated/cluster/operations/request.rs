@@ -1,6 +1,8 @@
 //! Turns an operation into a request that makes sense in the present state. Users sometimes err.
 
 use pvc_model::backup::Work;
+use pvc_model::cluster_test::{Scope, Step};
+use pvc_model::command::ClusterTestCommand;
 use pvc_model::vm::{MigrationMethod, Power};
 use pvc_model::{Command, Name, Vm, World};
 use pvc_proto::v1;
@@ -105,6 +107,7 @@ impl Draw<'_> {
             NodeReady => self.ready_node(),
             ClusterBalance | VmRebalance => Some(Command::BalanceCluster),
             ClusterShutdown => Some(Command::ShutDownCluster { grace_seconds }),
+            ClusterTest => self.test_links(),
             Backup => self.back_up(),
             BackupByPlan => self.run_plan(),
             BackupOfCluster => self.maintain(Work::SaveCluster),
@@ -153,6 +156,14 @@ impl Draw<'_> {
     fn ready_node(&self) -> Option<Command> {
         let node = self.world.nodes.values().find(|node| self.believes(node.spec.maintenance))?;
         Some(Command::ReadyNode { node: node.meta.name.clone(), no_return: self.dice.per_mille(300) })
+    }
+
+    /// Its controller runs only in clusters with services, and those have a repository.
+    fn test_links(&self) -> Option<Command> {
+        let nodes = self.host().into_iter().chain(self.perhaps_a_node(1000)).collect();
+        let scope = Scope { steps: [Step::Links].into(), nodes, pool: None };
+        (!self.world.repositories.is_empty())
+            .then_some(Command::ClusterTest(ClusterTestCommand::Begin(scope)))
     }
 
     /// The next step of the removal of a VM that has the name of a new one. None: the name is free.

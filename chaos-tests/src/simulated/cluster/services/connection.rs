@@ -12,7 +12,7 @@ use pvc_coordinator::services::hosts::Hosts;
 use pvc_coordinator::status;
 use pvc_model::Name;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
-use pvc_proto::internal::v1::{JobInput, JobOutput};
+use pvc_proto::internal::v1::{HostMeasureOrder, HostMeasurement, HostSurvey, JobInput, JobOutput};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, duplex, split};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -63,8 +63,12 @@ impl Hosts for SimHosts {
     }
 }
 
-/// Simulated hosts have only the method for backup jobs.
+/// Simulated hosts have only the methods for backup jobs and for the test of their links.
 async fn serve(host: BackupHost, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
+    if request.uri().path().ends_with("/Measure") {
+        let mut grpc = Grpc::new(ProstCodec::<HostMeasurement, HostMeasureOrder>::default());
+        return Ok(grpc.unary(service_fn(measure), request).await);
+    }
     if !request.uri().path().ends_with("/RunBackupJob") {
         return Ok(Status::unimplemented("a simulated host").into_http());
     }
@@ -76,6 +80,12 @@ async fn serve(host: BackupHost, request: http::Request<Body>) -> Result<http::R
         std::future::ready(Ok(Response::new(outputs)))
     });
     Ok(Grpc::new(ProstCodec::<JobOutput, JobInput>::default()).streaming(method, request).await)
+}
+
+/// Each host has a bond that loses no message while its port is down.
+async fn measure(_: Request<HostMeasureOrder>) -> Result<Response<HostMeasurement>, Status> {
+    let survey = HostSurvey { bond_ports: vec!["eth0".to_owned()], ..HostSurvey::default() };
+    Ok(Response::new(HostMeasurement { survey: Some(survey), ..HostMeasurement::default() }))
 }
 
 struct Wire {
