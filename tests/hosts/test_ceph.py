@@ -11,32 +11,11 @@ import re
 
 import pytest
 
+from rig.ceph import CEPH, DISK, ceph_is_installed, process, storage, up
 from rig.host import SHARED
 from rig.process import command, pvc, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.root]
-
-CEPH = ["ceph-mon", "ceph-mgr", "ceph-osd", "ceph-common", "qemu-block-extra"]
-DISK = "/var/lib/pvc/disk.img"
-
-
-def storage(host):
-    return pvc("storage status", on=host)
-
-
-def up(host):
-    return [osd for osd in storage(host).get("osds", []) if osd.get("up")]
-
-
-def ceph_is_installed(hosts):
-    """From the machine's package mirror, which the hosts themselves can't reach."""
-    for host in hosts:
-        host.prepare()
-        command("mount", "-o", "remount,size=6G", host.folder / "layer")
-        command("cp", "--remove-destination", "/etc/resolv.conf", host.root / "etc/resolv.conf")
-        apt = ["chroot", host.root, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-q"]
-        command(*apt, "update", within=120)
-        command(*apt, "install", "-y", "--no-install-recommends", *CEPH, within=600)
 
 
 def a_cluster_is_founded(first, second):
@@ -81,11 +60,6 @@ def a_guest_moves_between_releases(first, second, guest):
     for target in (second, first):
         wait_for("the guest writes", lambda: "written" in pvc("vm log web1", on=first, text=True), within=90)
         pvc("vm move web1 --node", target.name, on=first)
-
-
-def process(host, osd):
-    unit = f"pvc-ceph-osd.{osd['id'] if 'id' in osd else 0}"
-    return host.run("systemctl", "show", "--value", "--property=MainPID", unit).strip()
 
 
 def a_restart_of_the_daemon_ends_no_osd(first):

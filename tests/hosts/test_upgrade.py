@@ -7,31 +7,21 @@ one host reboots. Needs root, and some minutes.
 import pathlib
 import re
 import time
-from typing import Any
 
 import pytest
 
 from rig.host import SHARED, Host, Lab
 from rig.paths import CHECKOUT
 from rig.process import command, pvc, wait_for
-from rig.repository import publish, repacked, subscribe
+from rig.repository import publish, repacked
+from rig.upgrades import begin, ended, form_cluster, guests, succeeds, version
 
 pytestmark = [pytest.mark.long, pytest.mark.root]
 
-PORT = 7741
 NEWER = "99"
 BROKEN = "100"
 OURS = ("pvcd", "pvc")
 GUESTS_OF_HOST = 2
-
-
-def version(host: Host) -> str:
-    return host.run("dpkg-query", "--show", "--showformat=${Version}", "pvcd").strip()
-
-
-def guests(host: Host) -> set[str]:
-    """The processes of its guests."""
-    return set(host.run("pidof", "qemu-system-x86_64", check=False).split())
 
 
 def repository(lab: Lab, broken: bool = False) -> None:
@@ -44,34 +34,11 @@ def repository(lab: Lab, broken: bool = False) -> None:
     publish(lab)
 
 
-def use_repository(host: Host) -> None:
-    """The hosts reach no other one."""
-    apt = host.root / "etc/apt"
-    (apt / "sources.list").write_text("")
-    for other in (apt / "sources.list.d").iterdir():
-        other.unlink()
-    subscribe(host)
-
-
 def a_cluster_is_made(hosts: list[Host]) -> None:
-    first, *others = hosts
-    first.lab.install(*hosts)
-    repository(first.lab)
-    (first.lab.shared / "volumes").mkdir()
-    given = ["--virt-type", "qemu", "--storage", f"shared={SHARED}/volumes"]
-    first.run("pvc-bootstrap", "init", "--cluster", "upgrades", "--address", first.address, *given, within=120)
-    for host in others:
-        token = pvc("token join", on=first)["secret"]
-        join = ["--role", "coordinator", "--address", host.address, "--coordinator", f"{first.address}:{PORT}", "--token", token]
-        host.run("pvc-bootstrap", "join", *join, *given, within=120)
-    for host in hosts:
-        use_repository(host)
-
-    def all_vote() -> bool:
-        status = pvc("cluster status", on=first)
-        return len([member for member in status["members"] if member.get("voter")]) == len(hosts) and status["level"] >= 2
-
-    wait_for("all hosts vote, and the feature level has risen", all_vote, within=60)
+    lab = hosts[0].lab
+    lab.install(*hosts)
+    repository(lab)
+    form_cluster(hosts)
 
 
 def guests_run(hosts: list[Host], guest: pathlib.Path) -> None:
@@ -100,20 +67,6 @@ def installing(host: Host) -> str | None:
     told = [task for task in pvc("task list", on=host)["tasks"] if task["kind"] == "cluster.upgrade"]
     found = re.search(r"; (\S+): it installs packages", told[0].get("message", "")) if told else None
     return found and found[1]
-
-
-def ended(host: Host, task: str) -> Any:
-    found = pvc("task info", task, on=host)
-    return None if found["state"] == "TASK_STATE_RUNNING" else found
-
-
-def begin(host: Host, *words: str) -> str:
-    return pvc("cluster upgrade --no-wait", *words, on=host)["meta"]["name"]
-
-
-def succeeds(host: Host, task: str) -> None:
-    end = wait_for("the upgrade ends", lambda: ended(host, task), within=600, every=1)
-    assert end["state"] == "TASK_STATE_SUCCEEDED", f"the upgrade did not succeed: {end['message']}"
 
 
 def an_upgrade_survives_the_death_of_its_host(hosts: list[Host]) -> None:

@@ -18,6 +18,7 @@ sys.path[:0] = [str(TESTS), str(TESTS / "hosts")]
 import test_upgrade as upgrades
 from rig.paths import TEST_PACKAGES
 from rig.process import pvc
+from rig.upgrades import PORT
 
 # The hosts are removed when pytest ends the test.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -30,7 +31,7 @@ with upgrades.Lab(TEST_PACKAGES) as lab:
     first = hosts[0]
     first.run("pvc-bootstrap", "service-certificate", "api", "--out", f"{upgrades.SHARED}/api")
     token = pvc("token create web --role admin", on=first)["secret"]
-    coordinators = ",".join(f"{host.address}:{upgrades.PORT}" for host in hosts)
+    coordinators = ",".join(f"{host.address}:{PORT}" for host in hosts)
     options = ["--insecure-http", "--listen", LISTEN, "--coordinators", coordinators, "--credentials", lab.shared / "api"]
     inside = ["nsenter", "--net", "--target", str(first.leader())]
     gateway = subprocess.Popen([*inside, sys.argv[1], "--webui", sys.argv[2], *options], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
