@@ -1,4 +1,7 @@
-"""Builds the small guest and the Debian packages from finished programs, unless they are up to date. Nothing here runs cargo."""
+"""Builds the small guest and the Debian packages from finished programs, unless they are up to date.
+
+Only the packages of a released commit need cargo. They are built once.
+"""
 
 import contextlib
 import fcntl
@@ -50,3 +53,10 @@ def build_packages(programs: Path) -> Path:
             run_script(AS_USER, "fakeroot", "debian/rules", "clean", "binary", *settings)
             stamp.write_text(fingerprint(programs))
     return TEST_PACKAGES
+
+
+def build_released_packages(commit: str) -> Path:
+    packages = TARGET / f"packages-{commit}"
+    with build_lock():
+        run_script(AS_USER, "timeout", "1h", "scripts/released-packages.sh", commit, packages)
+    return packages
