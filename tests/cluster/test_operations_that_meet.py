@@ -50,15 +50,22 @@ def test_a_guest_runs_on_after_its_memory_was_saved_on_the_target_of_a_migration
     assert pvc("vm info db")["status"]["observed"]["since"] == started
 
 
-def test_a_rollback_resumes_the_saved_memory(start_cluster):
+def test_a_rollback_resumes_the_saved_memory_also_after_a_rename(start_cluster):
     hosts = start_cluster("--hosts 1")
     start("db", "db:4M")
     pvc("vm snapshot add db before --memory")
     assert hosts.local("exec hv1 virsh domstate db").strip() == "running"
+
+    def resumes(vm):
+        pvc(f"vm snapshot rollback {vm} before -y")
+        pvc(f"vm start {vm}")
+        assert hosts.local(f"exec hv1 virsh domstate --reason {vm}").strip() in ("running (restored)", "running (unpaused)")
+        pvc(f"vm stop {vm} -y")
+
     pvc("vm stop db -y")
-    pvc("vm snapshot rollback db before -y")
-    pvc("vm start db")
-    assert hosts.local("exec hv1 virsh domstate --reason db").strip() in ("running (restored)", "running (unpaused)")
+    resumes("db")
+    pvc("vm rename db database")
+    resumes("database")
 
 
 def test_a_rollback_without_room_leaves_the_vm_as_it_was(start_cluster):
