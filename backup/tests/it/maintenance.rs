@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::Duration;
 
+use pvc_backup::Error;
+use pvc_process::Cmd;
 use pvc_proto::internal::v1::job::Work;
+use pvc_proto::internal::v1::job_input::Input;
 use pvc_proto::internal::v1::job_output::Output;
-use pvc_proto::internal::v1::{FetchJob, JobMark};
+use pvc_proto::internal::v1::{Approval, FetchJob, Job, JobMark};
 
 use crate::vault::{Disk, MIB, Vault, files_in, make_unreadable};
 
@@ -33,7 +37,7 @@ fn a_restore_does_not_wait_for_a_prune() {
             steps.push(progress.text);
         }
     };
-    vault.run_watched(Work::Prune(JobMark {}), [], restore).unwrap();
+    vault.run_watched(Work::Prune(JobMark {}), [Input::Approval(Approval::default())], restore).unwrap();
     assert_eq!(steps.len(), 3, "{steps:?}");
 }
 
@@ -54,6 +58,59 @@ fn a_restore_follows_the_data_that_a_prune_moves() {
     let job = FetchJob { backup, size_bytes: disk.size, ..Default::default() };
     vault.run_watched(Work::Fetch(job), [], receive).unwrap();
     assert!(is_equal(pieces, &disk));
+}
+
+#[test]
+fn a_prune_asks_under_its_lock_and_spares_the_data_of_an_expired_backup_in_use() {
+    let mut vault = Vault::new();
+    let expired = vault.store(&Disk::new(1, MIB, &[(0, 4096)]), "1");
+    let listed = vault.store(&Disk::new(2, MIB, &[(0, 4096)]), "1");
+    let prune = |in_use: &str| {
+        let approval = Approval { in_use: vec![in_use.to_owned()], ..Approval::default() };
+        let mut locks = 0;
+        let watch = |output| {
+            if let Output::Written(_) = output {
+                locks = vault.files("locks").len();
+            }
+        };
+        let result = vault.run_watched(Work::Prune(JobMark {}), [Input::Approval(approval)], watch);
+        assert_eq!(locks, 1);
+        result
+    };
+    let before = vault.stored_bytes();
+    prune(&expired).unwrap_err();
+    assert_eq!(vault.stored_bytes(), before);
+    prune(&listed).unwrap();
+    assert!(vault.stored_bytes() < before);
+}
+
+#[test]
+fn a_backup_that_has_expired_or_was_removed_is_served_until_a_prune() {
+    let mut vault = Vault::new();
+    let disks = [1, 2].map(|seed| Disk::new(seed, MIB, &[(0, 4096)]));
+    let [expired, removed] = disks.each_ref().map(|disk| vault.store(disk, "1"));
+    vault.run(Work::Remove(removed.clone()), []).unwrap();
+    assert!(vault.ids().is_empty() && vault.inventory(Vec::new()).missing_backups.is_empty());
+    let job = |id: &str| Job { work: Some(Work::Serve(id.to_owned())), access: Some(vault.access.clone()) };
+    for (id, disk) in [&expired, &removed].into_iter().zip(&disks) {
+        let socket = vault.path().with_file_name(&id[..8]);
+        let image = socket.with_extension("raw");
+        let source = format!("nbd+unix:///disk0?socket={}", socket.display());
+        let serve = job(id);
+        let listening = socket.clone();
+        let server = std::thread::spawn(move || pvc_backup::serve(serve, &listening));
+        while !socket.exists() {
+            assert!(!server.is_finished(), "{:?}", server.join());
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        let convert = Cmd::new("qemu-img").args(["convert", "-f", "raw", &source]).arg(&image);
+        convert.run_blocking(Duration::from_secs(120)).unwrap();
+        assert!(fs::read(image).unwrap() == disk.bytes());
+    }
+    vault.restic("check");
+    vault.prune().unwrap();
+    let served = pvc_backup::serve(job(&expired), &vault.path().with_file_name("late"));
+    assert!(matches!(served, Err(Error::NoBackup(_))), "{served:?}");
 }
 
 #[test]

@@ -244,7 +244,7 @@ impl Vault {
     }
 
     pub fn prune(&self) -> Result<JobResult> {
-        Ok(self.run(Work::Prune(JobMark {}), [])?.0)
+        Ok(self.run(Work::Prune(JobMark {}), [Input::Approval(Approval::default())])?.0)
     }
 
     pub fn restic(&self, line: &str) {
