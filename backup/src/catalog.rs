@@ -14,7 +14,7 @@ use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 
 use crate::repository::{Content, REQUESTS_AT_ONCE, Repository};
-use crate::store::{RECEIPTS, SNAPSHOTS, path, uptime};
+use crate::store::{RECEIPTS, REMOVED, SNAPSHOTS, path, uptime};
 use crate::tree::disk_folder;
 use crate::{Channel, Error, Result, receipt, window};
 
@@ -287,8 +287,23 @@ pub fn one(repository: &Repository, backup: &str) -> Result<Entry> {
     entry.ok_or_else(|| Error::damaged(format!("{} is missing or corrupt", path(SNAPSHOTS, id))))
 }
 
-/// It needs no lock, so it works when the storage is full.
+/// For a guest that runs from the backup. A retention that was approved before its restore began, or that of another cluster, may
+/// have removed it.
+pub fn one_or_removed(repository: &Repository, backup: &str) -> Result<Entry> {
+    let listed = one(repository, backup);
+    if !matches!(listed, Err(Error::NoBackup(_))) {
+        return listed;
+    }
+    let id = parse_id(backup)?;
+    let Content::Intact(snapshot) = repository.load::<Snapshot>(REMOVED, id)? else { return listed };
+    described(id, &snapshot).map_or(listed, |backup| Ok(Entry { id, backup, snapshot }))
+}
+
+/// It needs no lock and no room, so it works when the storage is full.
 pub fn remove(repository: &Repository, id: Id) -> Result<()> {
+    if let Content::Intact(sealed) = repository.read_whole(SNAPSHOTS, id)? {
+        drop(repository.store.write(&path(REMOVED, id), sealed));
+    }
     // An inventory may write the receipt again for as long as the snapshot exists.
     [RECEIPTS, SNAPSHOTS, RECEIPTS]
         .into_iter()

@@ -42,7 +42,7 @@ pub struct ServedBackup {
 
 impl ServedBackup {
     pub(crate) fn open(repository: &Repository, backup: &str) -> Result<Self> {
-        let entry = catalog::one(repository, backup)?;
+        let entry = catalog::one_or_removed(repository, backup)?;
         let index = LiveIndex::load(repository)?;
         let root = index.with(|index| Tree::read(index, entry.snapshot.tree))?;
         let disks = entry.backup.disks.iter().enumerate();

@@ -34,6 +34,8 @@ pub const SNAPSHOTS: &str = "snapshots";
 pub const LOCKS: &str = "locks";
 /// Only PVC knows this folder. See [`crate::inventory`].
 pub const RECEIPTS: &str = "receipts";
+/// Only PVC knows this folder. It has the snapshot files of removed backups, until a prune deletes their data.
+pub const REMOVED: &str = "removed";
 pub const KEYS: &str = "keys";
 pub const CONFIG: &str = "config";
 
