@@ -47,6 +47,8 @@ pub enum Error {
     Cache(String),
     #[error("nothing is pruned while backups are missing")]
     MissingBackups,
+    #[error("nothing is pruned while backup {0}, which is gone, is being restored")]
+    InUse(String),
     #[error("nothing is pruned while restic's snapshot {0} is damaged; remove it with `restic forget`")]
     ForeignDamage(String),
     #[error("nothing is pruned while the repository is damaged; run `pvc backup repository repair`")]

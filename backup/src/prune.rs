@@ -5,17 +5,20 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use pvc_model::backup::short;
 use pvc_model::written::show_bytes;
-use pvc_proto::internal::v1::JobResult;
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::job_output::Output;
+use pvc_proto::internal::v1::{JobMark, JobResult};
 use rustic_core::Id;
 
 use crate::index::{Blob, Index, PackRow};
 use crate::lock::Lock;
 use crate::packer::{Packer, Sealed};
 use crate::repository::{REQUESTS_AT_ONCE, Repository};
-use crate::store::{INDEXES, PACKS, RECEIPTS, SNAPSHOTS};
+use crate::store::{INDEXES, PACKS, RECEIPTS, REMOVED, SNAPSHOTS, path};
 use crate::walk::{Roots, Walk};
-use crate::{Channel, Error, Result, repair, verify, window};
+use crate::{Channel, Error, Result, catalog, repair, verify, window};
 
 /// Packs are rewritten until the unused data is at most this share of the used data.
 const UNUSED_PERCENT_MAX: u64 = 10;
@@ -26,7 +29,9 @@ pub fn prune(repository: &Repository, channel: &mut Channel<'_>) -> Result<JobRe
         return Err(Error::NeedsRepair);
     }
     let lock = Lock::take(repository, true, channel)?;
-    for folder in [PACKS, INDEXES, SNAPSHOTS, RECEIPTS] {
+    refuse_removed_in_use(repository, channel)?;
+    repository.remove_all(REMOVED, repository.store.ids(REMOVED)?)?;
+    for folder in [PACKS, INDEXES, SNAPSHOTS, RECEIPTS, REMOVED] {
         repository.store.remove_unfinished(folder)?;
     }
     let size = || Ok::<u64, Error>(repository.store.sizes(PACKS)?.iter().map(|pack| pack.size).sum());
@@ -46,6 +51,18 @@ pub fn prune(repository: &Repository, channel: &mut Channel<'_>) -> Result<JobRe
     let after = size()?;
     let summary = format!("{} freed, {} left", show_bytes(before.saturating_sub(after)), show_bytes(after));
     Ok(JobResult { summary, stored_bytes: after, unused_bytes, ..JobResult::default() })
+}
+
+/// It needs the exclusive lock: until then, a retention may remove a backup whose restore has just begun.
+fn refuse_removed_in_use(repository: &Repository, channel: &mut Channel<'_>) -> Result<()> {
+    channel.send(Output::Written(JobMark {}))?;
+    let Input::Approval(approval) = channel.receive()? else { return Err(Error::Protocol("no approval")) };
+    for backup in &approval.in_use {
+        if repository.store.size(&path(SNAPSHOTS, catalog::parse_id(backup)?))?.is_none() {
+            return Err(Error::InUse(short(backup).to_owned()));
+        }
+    }
+    Ok(())
 }
 
 enum Round {

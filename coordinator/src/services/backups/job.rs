@@ -39,6 +39,8 @@ pub(super) struct Outputs {
     pub files: Files,
     pub backups: Vec<v1::Backup>,
     pub result: JobResult,
+    /// The job has not ended, so there is no result yet.
+    pub awaits_approval: bool,
 }
 
 pub(super) struct Job<'a> {
@@ -206,7 +208,7 @@ impl<'a> Job<'a> {
                     };
                     super::restore::report(self.shared, step).await?;
                 }
-                Output::Written(_) => return Ok(all),
+                Output::Written(_) => return Ok(Outputs { awaits_approval: true, ..all }),
                 Output::Result(result) => return Ok(Outputs { result, ..all }),
                 _ => return Err(status::internal("an output that its job does not have")),
             }

@@ -1,12 +1,13 @@
 //! The work of the tasks that verify, prune or copy a whole repository.
 
-use pvc_model::backup::{BackupPlan, Damage, GoodBackup, LastCopy, Repository, short};
+use pvc_model::backup::{BackupPlan, Damage, GoodBackup, LastCopy, Repository};
 use pvc_model::command::BackupOutcome;
 use pvc_model::written::counted;
 use pvc_model::{Name, World};
 use pvc_proto::convert::wire_time;
 use pvc_proto::internal::v1::job::Work;
-use pvc_proto::internal::v1::{CopyPlanJob, JobMark, JobResult, VerifyJob};
+use pvc_proto::internal::v1::job_input::Input;
+use pvc_proto::internal::v1::{Approval, CopyPlanJob, JobMark, JobResult, VerifyJob};
 use pvc_proto::v1::{Backup, DamagedBackup};
 use tonic::Status;
 
@@ -85,18 +86,19 @@ impl Run<'_> {
                 counted(missing, "backup")
             )));
         }
-        let in_use = create::in_use(&fresh(self.shared).await?, &self.repository.meta.name);
-        if !in_use.is_empty() {
-            let all = catalog::list(self.shared, self.repository).await?;
-            if let Some(gone) = in_use.iter().find(|id| all.iter().all(|backup| backup.id != **id)) {
-                let why = format!(
-                    "nothing is pruned while backup {}, which is gone, is being restored",
-                    short(gone)
-                );
-                return Ok(BackupOutcome::Failed(why));
-            }
+        let shared = self.shared;
+        let work = Work::Prune(JobMark {});
+        let mut job =
+            Job::start(shared, &shared.core.world(), &shared.node, self.repository, work, Some(self.task))
+                .await?;
+        let mut outputs = job.collect().await?;
+        // The program of an earlier release does not ask.
+        if outputs.awaits_approval {
+            let in_use = create::in_use(&fresh(shared).await?, &self.repository.meta.name);
+            job.send(Input::Approval(Approval { in_use, ..Approval::default() })).await;
+            outputs = job.collect().await?;
         }
-        let found = self.job(Work::Prune(JobMark {})).await?;
+        let found = outputs.result;
         if !found.damaged_files.is_empty() || !found.damaged_backups.is_empty() {
             return Ok(findings(found));
         }
