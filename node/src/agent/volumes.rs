@@ -457,3 +457,56 @@ pub async fn look(pools: &Pools, known: BTreeMap<Name, Vec<Uid>>) -> BTreeMap<Na
     };
     futures::future::join_all(pools.iter().map(look)).await.into_iter().collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::volume::VolumeSpec;
+    use pvc_model::{Meta, Timestamp};
+
+    use super::*;
+    use crate::agent::tests::name;
+    use crate::storage::directory::DirectoryStorage;
+
+    fn root_disk() -> Volume {
+        let time = Timestamp(0);
+        let meta =
+            Meta { name: name("root"), uid: Uid::from_random(1), revision: 1, created: time, updated: time };
+        let status = VolumeStatus {
+            phase: VolumePhase::Ready,
+            reason: String::new(),
+            size_bytes: 1 << 20,
+            snapshots: Vec::new(),
+            worker: None,
+            task: None,
+            made_with: None,
+            witness: None,
+            firmware_of: Default::default(),
+            imported: None,
+            roll_back: None,
+            backup_bases: Vec::new(),
+            overlay: None,
+            adopted: None,
+        };
+        Volume { meta, spec: VolumeSpec::new(name("shared"), 1 << 20), status }
+    }
+
+    #[tokio::test]
+    async fn an_empty_pool_delays_no_snapshot_in_another_one_and_gets_no_problem_by_it() {
+        let directories = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let mut pools = Pools::new();
+        for (pool, directory) in ["shared", "empty"].into_iter().zip(&directories) {
+            pools.insert(name(pool), Arc::new(DirectoryStorage::new(name(pool), directory.path().into())));
+        }
+        let volume = root_disk();
+        let pool = &*pools[&volume.spec.pool];
+        pool.identify(&Proof::New).await.expect("a new pool");
+        pool.create(volume.meta.uid, volume.spec.size_bytes).await.expect("made");
+
+        // The VM has never run, so its firmware state is looked for in all pools.
+        let wanted =
+            VolumeSnapshot { state_of: Some(Uid::from_random(2)), ..VolumeSnapshot::new(name("first"), 0) };
+        snapshot(&pools, pool, &volume, &wanted, &Work::unattended()).await.expect("taken");
+        assert_eq!(look(&pools, BTreeMap::new()).await[&name("empty")].state.problem, "");
+        pools[&name("empty")].identify(&Proof::New).await.expect("it can get its first volume");
+    }
+}
