@@ -157,6 +157,17 @@ fn a_node_that_returns_unfenced_has_a_cause() {
 }
 
 #[test]
+fn the_events_of_a_vm_name_the_power_cut_of_its_host() {
+    let mut c = cluster();
+    let uid = c.vm("a").uid();
+    c.events_of(uid);
+    boot(&mut c, "first");
+    assert!(c.events_of(uid).is_empty(), "the host has stayed on");
+    boot(&mut c, "second");
+    assert_eq!(c.events_of(uid), ["state: it ended when its host hv2 lost power or was restarted"]);
+}
+
+#[test]
 fn an_outage_without_a_quorum_is_found_afterwards() {
     let mut c = cluster();
     let lost = Timestamp(c.now);

@@ -40,6 +40,20 @@ async fn a_deaf_guest_is_switched_off_after_its_grace() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_guest_that_ends_by_a_power_cut_has_not_ended_on_its_own() {
+    let mut lab = Lab::of(&["hv1"]).await;
+    lab.running("a", "hv1").await;
+    lab.kill_agent(0);
+    lab.hosts.power_off(&name("hv1"));
+    lab.hosts.power_on(&name("hv1"));
+    lab.boot_id = "second".to_owned();
+    lab.boot_agent(0);
+    lab.pass(30.0).await;
+    assert_eq!((lab.boots("a"), lab.phase("a")), (2, VmPhase::Running));
+    assert_eq!(lab.vm("a").current_observation().expect("reported").restarts, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_crashing_guest_backs_off_and_ends_failed_with_the_reason() {
     let mut lab = Lab::of(&["hv1"]).await;
     lab.running("a", "hv1").await;

@@ -81,6 +81,8 @@ pub struct Lab {
     pub pool: Arc<FakeStorage>,
     /// A second pool, for the agents that start from now on.
     pub fast_pool: Option<Arc<FakeStorage>>,
+    /// For the agents that start from now on.
+    pub boot_id: String,
     nodes: Vec<Name>,
     agents: Vec<Option<JoinHandle<AgentError>>>,
     /// What each daemon uses when its host is shut down.
@@ -102,7 +104,17 @@ impl Lab {
         let agents = nodes.iter().map(|_| None).collect();
         let ways = nodes.iter().map(|_| None).collect();
         let firmware = nodes.iter().map(|_| tempfile::tempdir().expect("a directory")).collect();
-        let mut lab = Lab { leader, hosts, pool, fast_pool: None, nodes, agents, ways, firmware };
+        let mut lab = Lab {
+            leader,
+            hosts,
+            pool,
+            fast_pool: None,
+            boot_id: String::new(),
+            nodes,
+            agents,
+            ways,
+            firmware,
+        };
         for index in 0..lab.nodes.len() {
             lab.boot_agent(index);
         }
@@ -127,6 +139,7 @@ impl Lab {
                 },
                 console_dir: self.firmware[index].path().into(),
                 seeds_dir: self.firmware[index].path().into(),
+                boot_id: self.boot_id.clone(),
                 ..Settings::simulated(format!("address-of-{me}"))
             },
             uploads: Arc::default(),
