@@ -103,7 +103,11 @@ pub fn happened(before: &World, after: &World, changes: &Changes) -> Vec<ObjectE
         | Object::Lease(_) => None,
     });
     let gone = changes.deletes().iter().filter_map(|key| gone(before, after, key));
-    put.chain(gone).filter(|told| told.gone || !told.said.is_empty()).collect()
+    let ended = changes.puts().iter().flat_map(|object| match object {
+        Object::Node(new) => vm::ended_with_host(before, new),
+        _ => Vec::new(),
+    });
+    ended.chain(put).chain(gone).filter(|told| told.gone || !told.said.is_empty()).collect()
 }
 
 fn told<T: Stored>(before: &World, new: &T, events: fn(Option<&T>, &T) -> Vec<Said>) -> ObjectEvents {

@@ -1,6 +1,7 @@
 //! Events of VMs.
 
-use super::{Said, because, said, settings};
+use super::{ObjectEvents, Said, because, object_events, said, settings};
+use crate::node::Node;
 use crate::vm::{ObservedPhase, Placement, Power, Vm};
 use crate::world::World;
 
@@ -29,6 +30,23 @@ pub(super) fn events(world: &World, old: Option<&Vm>, new: &Vm) -> Vec<Said> {
     }
     events.extend(state(old, new));
     events
+}
+
+/// The VMs that were running when the node's host went down. Only its new boot shows that: no daemon was there to report it.
+pub(super) fn ended_with_host(before: &World, node: &Node) -> Vec<ObjectEvents> {
+    let name = &node.meta.name;
+    let old_boot = before.nodes.get(name).map_or("", |old| old.status.facts.boot_id.as_str());
+    let new_boot = node.status.facts.boot_id.as_str();
+    if old_boot == new_boot || old_boot.is_empty() || new_boot.is_empty() {
+        return Vec::new();
+    }
+    let text = format!("it ended when its host {name} lost power or was restarted");
+    before
+        .vms_placed_on(name)
+        .filter(|vm| before.is_confirmed(vm))
+        .filter(|vm| vm.current_observation().is_some_and(|seen| seen.phase == ObservedPhase::Running))
+        .map(|vm| object_events(vm.uid(), vm.subject(), vec![said("state", text.as_str())]))
+        .collect()
 }
 
 fn power(old: &Vm, new: &Vm) -> Option<Said> {
