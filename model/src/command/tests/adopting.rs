@@ -8,7 +8,7 @@ use super::saved_vms::with_vm;
 use crate::Uid;
 use crate::change::Object;
 use crate::command::Command::*;
-use crate::command::{CountedGuest, SpecPatch};
+use crate::command::{BackupCommand, CountedGuest, SpecPatch};
 use crate::node::NodeRole;
 use crate::phase::{VmPhase, vm_phase};
 use crate::task::TaskState;
@@ -487,4 +487,58 @@ fn a_guest_keeps_a_disk_that_was_added_since() {
     c.ok(set_disks(&c, &["root", "data", "spare"]));
     count(&mut c, "hv1", &[found]);
     assert!(c.world.nodes[&name("hv1")].status.held_volumes.is_empty());
+}
+
+#[test]
+fn a_flush_does_not_wait_for_a_guest_with_other_disks() {
+    for disks in [&["root"][..], &["root", "data", "spare"][..]] {
+        let mut c = recovered_with_disks();
+        let found = guest_with(&c, disks);
+        found_as(&mut c, found);
+        assert!(!crate::plan::may_move(&c.world, &c.vm("a")), "a balance leaves it out");
+        let flush = |stop_unmovable| FlushNode { node: name("hv1"), stop_unmovable };
+        assert_eq!(c.rule(flush(false)), "drain-fits");
+        let task = super::saved_vms::begin(&mut c, flush(true));
+        c.ok(AdvanceTask { name: task });
+        assert!(c.vm("a").release);
+    }
+}
+
+#[test]
+fn no_backup_or_snapshot_takes_a_disk_that_its_guest_lacks() {
+    let mut c = with_repository();
+    c.ok(CreateVolume { name: name("spare"), spec: VolumeSpec::new(name("shared"), 1 << 20) });
+    c.work_volumes();
+    c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    let found = guest_with(&c, &["root", "spare"]);
+    count(&mut c, "hv1", &[found]);
+    c.sees("a", ObservedPhase::Running);
+    let snapshot =
+        CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: false, description: String::new() };
+    assert_eq!(c.rule(snapshot), "disks-confirmed");
+    assert_eq!(c.rule(back_up()), "disks-confirmed");
+    let of_spare = BackupCommand::BackUpVolume { name: name("spare"), repository: name("vault"), plan: None };
+    assert_eq!(c.rule(of_spare.into()), "volume-one-user");
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    assert_eq!(c.rule(back_up()), "disks-confirmed");
+}
+
+#[test]
+fn a_volume_of_no_vm_is_left_alone_until_all_nodes_have_reported() {
+    let mut c = recovered_with_disks();
+    let found = guest_with(&c, &["root", "data"]);
+    count(&mut c, "hv1", &[found]);
+    c.sees("a", ObservedPhase::Running);
+    let delete = DeleteVolume { name: name("spare"), expected_revision: 0 };
+    for command in [
+        delete.clone(),
+        set_disks(&c, &["root", "data", "spare"]),
+        CreateVm { name: name("b"), spec: VmSpec { disks: vec![disk("spare", 0)], ..spec() } },
+    ] {
+        assert_eq!(c.rule(command), "volume-confirmed");
+    }
+    c.ok(CreateVm { name: name("b"), spec: VmSpec { disks: vec![disk("new", 1 << 20)], ..spec() } });
+    count(&mut c, "hv2", &[]);
+    c.ok(delete);
 }
