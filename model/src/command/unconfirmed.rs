@@ -2,7 +2,7 @@
 
 use crate::name::Name;
 use crate::rejection::Rejection;
-use crate::vm::{Vm, why_unfound};
+use crate::vm::{Vm, why_held, why_unfound};
 use crate::volume::Volume;
 use crate::world::World;
 
@@ -47,15 +47,7 @@ pub(super) fn refuse_held(world: &World, volume: &Volume, own: Option<&Vm>) -> R
 
 /// Refuses to move a guest away from the node that knows which other volumes it has.
 pub(super) fn refuse_holder(world: &World, vm: &Vm) -> Result<(), Rejection> {
-    let node = vm.runs_on().and_then(|node| world.nodes.get(node));
-    let held = node.into_iter().flat_map(|node| &node.status.held_volumes);
-    let own = held.filter(|(_, guest)| **guest == vm.uid());
-    let Some(volume) = own.flat_map(|(volume, _)| world.volumes_with_uid(*volume)).next() else {
-        return Ok(());
-    };
-    let (name, volume) = (&vm.meta.name, &volume.meta.name);
-    let detail =
-        format!("its guest has the volume {volume}, which its spec lacks since the recovery or restore");
-    Err(Rejection::precondition("disks-confirmed", vm.subject(), detail)
-        .help(format!("pvc vm disk add {name} {volume}")))
+    let Some(volume) = world.held_volume(vm) else { return Ok(()) };
+    Err(Rejection::precondition("disks-confirmed", vm.subject(), why_held(volume))
+        .help(format!("pvc vm disk add {} {volume}", vm.meta.name)))
 }

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::Table;
+use super::drain::why_pinned;
 use super::room::{Room, Usage};
 use crate::claim;
 use crate::name::Name;
@@ -95,7 +96,7 @@ pub(super) fn is_settled(world: &World, vm: &Vm) -> bool {
     let heard = vm.runs_on().and_then(|node| world.nodes.get(node)).is_some_and(|node| node.is_reachable());
     let runs = vm.current_observation().is_some_and(|o| o.phase == crate::vm::ObservedPhase::Running);
     let is_free = || claim::is_free(world, &claim::of_migration(world, vm, vm.spec.migration_method));
-    heard && runs && vm.should_run() && world.is_confirmed(vm) && is_free()
+    heard && runs && vm.should_run() && why_pinned(world, vm).is_none() && is_free()
 }
 
 /// Nodes are indexes into the table.

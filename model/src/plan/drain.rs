@@ -10,7 +10,7 @@ use crate::name::Name;
 use crate::node::Node;
 use crate::rule::RuleKind;
 use crate::time::Timestamp;
-use crate::vm::{MigrationMethod, Power, Vm};
+use crate::vm::{MigrationMethod, Power, Vm, why_held, why_unfound};
 use crate::world::World;
 
 /// No VM is shut down for lack of a node while one has had trouble for less than this.
@@ -50,12 +50,10 @@ pub fn drain(world: &World, node: &Name) -> Drain {
             table.send(vm, &migration.to);
         }
     }
-    // After a restore, a guest may be on any node. Nothing is done with a VM until its guest has been found.
-    let (moving, unfound): (Vec<&Vm>, Vec<&Vm>) = moving.into_iter().partition(|vm| world.is_confirmed(vm));
-    let unknown = |vm: &&Vm| (vm.meta.name.clone(), UNFOUND.to_string());
-    plan.waiting.extend(unfound.iter().map(unknown));
+    plan.waiting.extend(moving.iter().filter_map(|vm| Some((vm.meta.name.clone(), why_pinned(world, vm)?))));
+    let moving = moving.into_iter().filter(|vm| why_pinned(world, vm).is_none());
     // The plan is made again after each move. VMs that must follow one have no other node, so they come first.
-    let (following, free): (Vec<&Vm>, Vec<&Vm>) = moving.into_iter().partition(|vm| table.must_follow(vm));
+    let (following, free): (Vec<&Vm>, Vec<&Vm>) = moving.partition(|vm| table.must_follow(vm));
     seat_all(&mut table, following, &mut plan);
     seat_all(&mut table, free, &mut plan);
     table.is_patient = false;
@@ -63,6 +61,15 @@ pub fn drain(world: &World, node: &Name) -> Drain {
     plan.moves.retain(|(vm, _)| here(vm));
     plan.waiting.retain(|(vm, _)| here(vm));
     Drain { moves: plan.moves, stuck: plan.waiting, off: off(world, node, &table) }
+}
+
+/// Why a VM can't move after a recovery or a restore: its guest may be on any node, or has other disks than its spec.
+pub(super) fn why_pinned(world: &World, vm: &Vm) -> Option<String> {
+    if !world.is_confirmed(vm) {
+        return Some(UNFOUND.to_string());
+    }
+    let why = vm.unfound_disk().map(why_unfound).or_else(|| world.held_volume(vm).map(why_held));
+    why.filter(|_| vm.desired == Power::On)
 }
 
 fn off(world: &World, node: &Name, table: &Table<'_>) -> Vec<(Name, Name)> {

@@ -200,6 +200,11 @@ pub fn why_unfound(volume: &Name) -> String {
     )
 }
 
+/// Why a VM with a [`crate::World::held_volume`] does not move.
+pub fn why_held(volume: &Name) -> String {
+    format!("its guest has the volume {volume}, which its spec lacks since the recovery or restore")
+}
+
 /// An automatic restart of a guest on a node that was alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restart {

@@ -115,6 +115,13 @@ impl World {
             .chain(named.filter(|volume: &&Arc<Volume>| !vm.volume_names().any(|it| *it == volume.meta.name)))
     }
 
+    /// A volume that the VM's guest was found with after a recovery or a restore, and that its spec lacks.
+    pub fn held_volume(&self, vm: &Vm) -> Option<&Name> {
+        let held = &self.nodes.get(vm.runs_on()?)?.status.held_volumes;
+        let mut own = held.iter().filter(|(_, guest)| **guest == vm.uid());
+        own.find_map(|(volume, _)| self.volumes_with_uid(*volume).next()).map(|volume| &volume.meta.name)
+    }
+
     /// The VM as its nodes get it: without disks whose hot-plug waits for the volume. So the guest restarts, migrates and
     /// gets other changes meanwhile.
     pub fn as_assigned(&self, vm: &Arc<Vm>) -> Arc<Vm> {
