@@ -19,7 +19,7 @@ pub(super) fn refuse_unconfirmed(world: &World, vm: &Name) -> Result<(), Rejecti
         .help("start them; for a node on which certainly nothing runs: pvc node confirm-off NODE"))
 }
 
-/// Refuses what would start a guest with a disk that the VM was not found with. Its node would not do it either.
+/// Refuses what would start a guest with a disk that the VM was not found with, or take that for its data.
 pub(super) fn refuse_unfound(vm: &Vm) -> Result<(), Rejection> {
     let Some(volume) = vm.unfound_disk() else { return Ok(()) };
     Err(Rejection::precondition("disks-confirmed", vm.subject(), why_unfound(volume)).help(format!(

@@ -13,6 +13,7 @@ use crate::command::storage::volume_checks::{
     require_idle, require_quiet, require_ready, require_rolled_back, task_snapshot,
 };
 use crate::command::storage::{bases, worker};
+use crate::command::unconfirmed::{refuse_held, refuse_unfound};
 use crate::command::vm::export;
 use crate::context::Context;
 use crate::name::{Name, Uid};
@@ -46,6 +47,7 @@ pub(super) fn of_vm(
 ) -> Result<Changes, Rejection> {
     let vm = world.vm(name)?;
     check(world, &vm.subject(), vm.uid(), repository)?;
+    refuse_unfound(vm)?;
     let is_steady =
         |volume: &Arc<Volume>| world.running_user(volume).is_some() || require_quiet(world, volume).is_ok();
     if !world.writable_disks(vm).all(is_steady) {
@@ -98,6 +100,7 @@ pub(super) fn of_volume(
         )
         .help(format!("pvc backup create {user}")));
     }
+    refuse_held(world, volume, None)?;
     let (name, size_bytes) = (name.clone(), volume.status.size_bytes);
     let file = TaskFile {
         name: export::disk_file(&name),

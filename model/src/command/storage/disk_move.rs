@@ -6,6 +6,7 @@ use super::replacement::{copy_name, delete, exchange, set_pool_of_disks};
 use super::volume_checks::require_idle;
 use super::worker::change;
 use crate::command::draft::Draft;
+use crate::command::unconfirmed::refuse_unfound;
 use crate::disk_move::{DiskMove, DiskMovePhase, DiskMoveReport, Location};
 use crate::name::{Name, Uid};
 use crate::rejection::Rejection;
@@ -23,6 +24,7 @@ pub(super) fn running_user<'w>(world: &'w World, volume: &Volume) -> Option<&'w 
 }
 
 pub(super) fn check(world: &World, vm: &Vm, volume: &Volume, pool: &Name) -> Result<(), Rejection> {
+    refuse_unfound(vm)?;
     claim::require(world, &claim::idle(vm), None)?;
     world.volumes_of(vm).try_for_each(|volume| require_idle(world, volume, None))?;
     let must_be_off = |detail: &str| {

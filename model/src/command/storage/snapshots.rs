@@ -11,6 +11,7 @@ use super::worker::give_worker;
 use crate::change::{Changes, Collection};
 use crate::command::backup::view::take_view;
 use crate::command::draft::Draft;
+use crate::command::unconfirmed::refuse_unfound;
 use crate::context::Context;
 use crate::feature;
 use crate::name::{Name, Uid};
@@ -165,6 +166,9 @@ fn asked(
         (Act::Take, None) => {
             require_ready(old)?;
             let running = world.running_user(old);
+            if let Some(user) = running.filter(|user| user.unfound_disks.contains(&old.meta.name)) {
+                refuse_unfound(user)?;
+            }
             if running.is_none() {
                 require_quiet(world, old)?;
                 require_rolled_back(world, old)?;
