@@ -134,6 +134,9 @@ pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result
         | Command::CreateVolume { name, .. } => {
             restore::refuse_while_restoring(world, name.as_str())?;
         }
+        Command::DeleteVolume { name, .. }
+        | Command::ReleaseVolume { name, .. }
+        | Command::RollBackVolume { volume: name, .. } => unconfirmed::refuse_uncounted(world, name)?,
         Command::ImportVm(plan) => restore::refuse_while_restoring(world, plan.name.as_str())?,
         Command::AdoptVm(_) | Command::AdoptVolume(_) => restore::refuse_while_restoring(world, "cluster")?,
         Command::Backup(backup) if matches!(**backup, BackupCommand::Restore(_)) => {

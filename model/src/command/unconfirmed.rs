@@ -3,7 +3,7 @@
 use crate::name::Name;
 use crate::rejection::Rejection;
 use crate::vm::{Vm, why_held, why_unfound};
-use crate::volume::Volume;
+use crate::volume::{Volume, VolumePhase};
 use crate::world::World;
 
 /// Refuses users' commands for a VM as long as nobody knows where its guest is.
@@ -17,6 +17,27 @@ pub(super) fn refuse_unconfirmed(world: &World, vm: &Name) -> Result<(), Rejecti
     );
     Err(Rejection::precondition("vm-confirmed", vm.subject(), detail)
         .help("start them; for a node on which certainly nothing runs: pvc node confirm-off NODE"))
+}
+
+/// Refuses to attach or destroy a volume of no VM while a guest on a node that has not reported may have got it since.
+pub(super) fn refuse_uncounted(world: &World, volume: &Name) -> Result<(), Rejection> {
+    let Some(volume) = world.volumes.get(volume) else { return Ok(()) };
+    if volume.spec.image
+        || volume.status.phase != VolumePhase::Ready
+        || world.volume_user(&volume.meta.name).is_some()
+    {
+        return Ok(());
+    }
+    let may_have_it = |node: &&Name| {
+        volume.spec.node.as_ref().is_none_or(|own| own == *node)
+            && world.nodes.get(*node).is_none_or(|node| !node.is_fenced())
+    };
+    let mut awaited = world.cluster.iter().flat_map(|cluster| &cluster.status.awaited);
+    let Some(node) = awaited.find(may_have_it) else { return Ok(()) };
+    let detail =
+        format!("node {node} has not reported its guests since the restore or recovery, and one may use it");
+    Err(Rejection::precondition("volume-confirmed", volume.subject(), detail)
+        .help(format!("start it; if certainly nothing runs there: pvc node confirm-off {node}")))
 }
 
 /// Refuses what would start a guest with a disk that the VM was not found with, or take that for its data.

@@ -12,7 +12,7 @@ use crate::command::draft::{Draft, check_revision};
 use crate::command::placement::place_on;
 use crate::command::storage::volume;
 use crate::command::storage::volume_checks::{check_xml_cache, refuse_protected};
-use crate::command::unconfirmed::refuse_held;
+use crate::command::unconfirmed::{refuse_held, refuse_uncounted};
 use crate::context::Context;
 use crate::feature;
 use crate::hardware_version;
@@ -68,6 +68,7 @@ pub(in crate::command) fn create(
 ) -> Result<Changes, Rejection> {
     refuse_taken(world, name)?;
     spec.disks.iter().try_for_each(|disk| disks::refuse_other_pool(world, disk))?;
+    spec.disks.iter().try_for_each(|disk| refuse_uncounted(world, &disk.volume))?;
     let mut draft = Draft::new(world, format!("define vm/{name}"), context);
     let mut spec = spec.clone();
     if spec.hardware_version == 0 && spec.raw_xml.is_empty() {
@@ -126,6 +127,7 @@ pub(in crate::command) fn update(
     let mut vm = Vm::clone(old);
     vm.spec = patched(world, old, patch)?;
     disks::carry_over(world, old, &mut vm.spec)?;
+    vm.spec.disks.iter().try_for_each(|disk| refuse_uncounted(world, &disk.volume))?;
     identity::carry_over(&old.spec, &mut vm.spec);
     change_machine(world, &mut vm, old, patch.newest_machine)?;
     hardware::refuse_keyless_secure_boot(world, old, &vm.spec)?;
