@@ -124,3 +124,14 @@ async fn coordinators_of_the_past_find_no_ear() {
     lab.pass(60.0).await;
     assert_eq!((lab.writer("a").as_str(), lab.boots("a"), lab.boots("b")), ("hv1", 1, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_guest_does_not_keep_its_node_from_reporting() {
+    let lab = Lab::of(&["hv1"]).await;
+    lab.running("a", "hv1").await;
+    let uid = lab.vm("a").uid();
+    lab.hosts.faults(&name("hv1"), |faults| faults.frozen_guests.extend([uid]));
+    recover(&lab, lab.leader.world());
+    lab.pass(30.0).await;
+    assert!(!lab.leader.world().awaits(&name("hv1")));
+}

@@ -170,6 +170,9 @@ impl Hypervisor for FakeHypervisor {
 
     async fn disks(&self, uid: Uid) -> Result<Vec<LiveDisk>, HypervisorError> {
         self.reach("list the disks").await?;
+        if self.world.faults_of(&self.host).frozen_guests.contains(&uid) {
+            return Err(HypervisorError::Deadline { request: "list the disks", seconds: 0 });
+        }
         self.world.look(|s| s.live_disks(&self.host, uid))
     }
 
