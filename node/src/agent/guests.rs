@@ -118,7 +118,9 @@ impl Agent {
         }
         let mut counted = Vec::new();
         for guest in guests {
-            let disks = if self.view.count_guests || holders.contains(&guest.uid) {
+            let is_asked_for = self.view.count_guests || holders.contains(&guest.uid);
+            // Newer libvirt does not describe a hung guest, and the other VMs must not wait for it.
+            let disks = if is_asked_for && !self.hangs.is_emulator_hung(guest.uid) {
                 let has = self.deps.hypervisor.disks(guest.uid).await.ok()?;
                 Some(has.iter().filter_map(|disk| disk.source.as_ref()).flat_map(DiskSource::uuids).collect())
             } else {

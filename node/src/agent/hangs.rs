@@ -195,6 +195,8 @@ impl Agent {
         let pools: Vec<Name> = self.hangs.silent_pools.keys().cloned().collect();
         let mut guests = self.hangs.incoming.clone();
         guests.extend(running_vms(&self.view, &self.deps.me).map(Vm::uid));
+        // After a recovery or a restore, the view lacks the VMs until their guests are counted.
+        guests.extend(self.unknown_guests.iter().copied());
         let was_short = self.hangs.host_problem == LOW_MEMORY;
         let available_mib = self.deps.hypervisor.available_memory_mib();
         let is_short = available_mib.is_some_and(|mib| is_short_of_memory(&self.facts, mib, was_short));

@@ -249,6 +249,7 @@ impl Hypervisor for Libvirt {
     }
 
     async fn disks(&self, uid: Uid) -> Result<Vec<LiveDisk>, HypervisorError> {
+        self.await_monitor("list the disks", uid, self.config.deadline).await?;
         self.ask("list the disks", move |c| disks::list(&find(c, uid)?, uid)).await
     }
 
