@@ -1,29 +1,24 @@
-//! Does the work of the tasks that replace OSDs, on the leader. Each step can be repeated by the next leader.
-//!
-//! What must never happen here: another OSD is removed that has got the number of the old one. Such an OSD is marked in.
+//! Does the work of the tasks that replace OSDs, on the leader. The model decides each step.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::change::Collection;
-use pvc_model::command::OsdProgress;
+use pvc_model::command::{OsdAction, OsdFact, OsdProgress, next_osd_step, osd_uuid};
 use pvc_model::task::TaskKind::OsdReplace;
-use pvc_model::task::TaskState;
-use pvc_model::{Command, Name, Task, Uid, World};
+use pvc_model::{Command, Name, Task, Uid};
 use pvc_proto::v1;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use super::{Storage, adoption, osds};
-use crate::core::ceph::{Ceph, OsdFacts};
+use crate::core::ceph::OsdFacts;
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
 use crate::services::shared::Shared;
 use crate::status;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-const ADD_STAGE: u32 = 0;
-const MOVE_STAGE: u32 = 1;
-const TASK_BITS: u128 = u128::MAX << 64;
 
 pub(in crate::services) struct OsdReplacements {
     shared: Shared,
@@ -65,42 +60,34 @@ async fn replace(storage: Storage, task: Name, blocker: Blocker) {
 async fn step(storage: &Storage, name: &Name) -> Result<(), Status> {
     let world = storage.0.core.linearizable_world().await.map_err(|error| status::read(&error))?;
     let Some(task) = world.tasks.get(name).filter(|task| !task.is_over()) else { return Ok(()) };
-    let progress = work(storage, task).await.unwrap_or_else(|status| {
-        let details = status.get_error_details();
-        let detail = details.error_info().and_then(|info| info.metadata.get("detail").cloned());
-        let help =
-            details.error_info().and_then(|info| info.metadata.get("help")).filter(|help| !help.is_empty());
-        let detail = detail.unwrap_or_else(|| status.message().to_owned());
-        match status.code() {
-            Code::Unavailable if task.cancel_requested && task.stage == ADD_STAGE => {
-                OsdProgress::Ended(TaskState::Cancelled, detail)
-            }
-            Code::Unavailable => OsdProgress::At(task.stage, detail),
-            _ => OsdProgress::Ended(
-                TaskState::Failed,
-                help.map_or_else(|| detail.clone(), |help| format!("{detail}; {help}")),
-            ),
+    let mut action = OsdAction::Find;
+    loop {
+        let fact = act(storage, task, action).await.unwrap_or_else(|status| failure(&status));
+        let next = next_osd_step(&storage.0.core.world(), task, fact);
+        match next {
+            ControlFlow::Continue(next) => action = next,
+            ControlFlow::Break(progress) => return report(storage, name, progress).await,
         }
-    });
-    report(storage, name, progress).await
+    }
+}
+
+fn failure(status: &Status) -> OsdFact {
+    let metadata = status.get_details_error_info().map(|info| info.metadata).unwrap_or_default();
+    let detail = metadata.get("detail").map_or(status.message(), String::as_str);
+    match metadata.get("help") {
+        _ if status.code() == Code::Unavailable => OsdFact::Unavailable(detail.to_owned()),
+        Some(help) if !help.is_empty() => OsdFact::Failed(format!("{detail}; {help}")),
+        _ => OsdFact::Failed(detail.to_owned()),
+    }
+}
+
+fn breaks_rule(status: &Status, rule: &str) -> bool {
+    status.get_details_error_info().is_some_and(|info| info.reason == rule)
 }
 
 async fn report(storage: &Storage, task: &Name, progress: OsdProgress) -> Result<(), Status> {
     let command = Command::AdvanceOsdReplacement { task: task.clone(), progress };
     storage.0.core.submit(command, ACTOR, None).await.map(drop).map_err(|error| status::submit(&error, None))
-}
-
-/// A new OSD's uuid begins like the uid of its task, so Ceph's map shows who has made it. The rest is random, because Ceph refuses
-/// a known uuid with new keys.
-fn osd_uuid(task: &Task, random: u128) -> Uid {
-    Uid::from_random((task.meta.uid.as_u128() & TASK_BITS) | (random & !TASK_BITS))
-}
-
-/// Whether a task has made the OSD with this uuid to replace `old`. It may be an earlier task that was cancelled or has failed.
-fn is_successor(world: &World, old: u32, uuid: Uid) -> bool {
-    let mut tasks =
-        world.tasks.values().filter(|task| matches!(task.kind, OsdReplace { id, .. } if id == old));
-    tasks.any(|task| task.state != TaskState::Succeeded && osd_uuid(task, uuid.as_u128()) == uuid)
 }
 
 /// The host copies the rest from the old OSD's directory. A reinstalled host has none, so the encryption must not depend on it.
@@ -116,82 +103,51 @@ fn successor_of(old: OsdFacts, device: &str, overwrite: bool) -> v1::CreateOsdRe
     }
 }
 
-/// The old OSD keeps its data until the new one runs. Otherwise the data could move to others, and the task would succeed with one
-/// disk less.
-async fn hand_over(ceph: &Ceph<'_>, old: u32, new: u32) -> Result<(), Status> {
-    adoption::wait_until_up(ceph, &[new], 0).await?;
-    Ok(ceph.set_osd_in(old, false).await?)
-}
-
-async fn work(storage: &Storage, task: &Task) -> Result<OsdProgress, Status> {
+async fn act(storage: &Storage, task: &Task, action: OsdAction) -> Result<OsdFact, Status> {
     let OsdReplace { id, device, overwrite } = task.kind.clone() else {
         return Err(Status::internal("another task"));
     };
-    let ended = |state, message: String| Ok(OsdProgress::Ended(state, message));
     let ceph = storage.own_ceph(&storage.0.core.world())?;
-    let old = match osds::find(&ceph, id).await {
-        // The last leader has removed it.
-        Err(status) if status.code() == Code::NotFound && task.stage == MOVE_STAGE => {
-            return ended(TaskState::Succeeded, format!("OSD {id} is removed"));
-        }
-        found => found?,
-    };
-    if task.cancel_requested {
-        // Before this stage, somebody else has marked it out.
-        if task.stage == MOVE_STAGE {
+    Ok(match action {
+        OsdAction::Find => match ceph.osds().await?.into_iter().find(|osd| osd.id == id) {
+            Some(old) => OsdFact::Found { is_in: old.is_in },
+            None => OsdFact::Gone,
+        },
+        OsdAction::MarkIn => {
             ceph.set_osd_in(id, true).await?;
+            OsdFact::MarkedIn
         }
-        return ended(
-            TaskState::Cancelled,
-            format!("OSD {id} stays; pvc storage osd list shows the new one, if it was added"),
-        );
-    }
-    if task.stage == ADD_STAGE {
-        if task.message.is_empty() {
-            report(storage, &task.meta.name, OsdProgress::At(ADD_STAGE, format!("preparing {device}")))
-                .await?;
+        OsdAction::Add => {
+            if task.message.is_empty() {
+                let preparing = OsdProgress::At(task.stage, format!("preparing {device}"));
+                report(storage, &task.meta.name, preparing).await?;
+            }
+            let request = successor_of(osds::find(&ceph, id).await?, &device, overwrite);
+            let new = osds::create(storage, request, osd_uuid(task, storage.random())).await?.id;
+            let map = ceph.osd_map().await?;
+            let uuid = map.osds.iter().find(|osd| osd.id == new).and_then(|osd| osd.uuid.parse::<Uid>().ok());
+            OsdFact::Added { new, uuid }
         }
-        let request = successor_of(old, &device, overwrite);
-        let new = osds::create(storage, request, osd_uuid(task, storage.random())).await?.id;
-        if new == id {
-            return ended(TaskState::Failed, format!("OSD {id} can't be replaced by its own disk"));
+        OsdAction::AwaitStart { new } => {
+            adoption::wait_until_up(&ceph, &[new], 0).await?;
+            OsdFact::Started { new }
         }
-        let map = ceph.osd_map().await?;
-        let uuid = map.osds.iter().find(|osd| osd.id == new).and_then(|osd| osd.uuid.parse::<Uid>().ok());
-        if !uuid.is_some_and(|uuid| is_successor(&storage.0.core.world(), id, uuid)) {
-            let message = format!(
-                "{device} is already OSD {new}; to go on with one disk less: pvc storage osd remove {id}"
-            );
-            return ended(TaskState::Failed, message);
+        OsdAction::MarkOut { new } => {
+            ceph.set_osd_in(id, false).await?;
+            OsdFact::MarkedOut { new }
         }
-        hand_over(&ceph, id, new).await?;
-        return Ok(OsdProgress::At(MOVE_STAGE, format!("OSD {new} is added")));
-    }
-    if old.is_in {
-        return ended(TaskState::Failed, format!("OSD {id} is marked in again, so it stays"));
-    }
-    match osds::delete(storage, v1::DeleteOsdRequest { id, ..Default::default() }).await {
-        Ok(_) => ended(TaskState::Succeeded, format!("OSD {id} is removed")),
-        Err(status)
-            if status
-                .get_error_details()
-                .error_info()
-                .is_some_and(|info| info.reason == "osd-expendable") =>
-        {
-            let reason = "while any data lacks copies, or its own data moves";
-            Ok(OsdProgress::At(
-                MOVE_STAGE,
-                format!("OSD {id} stays {reason}: pvc storage status shows which"),
-            ))
+        OsdAction::Remove => {
+            match osds::delete(storage, v1::DeleteOsdRequest { id, ..Default::default() }).await {
+                Ok(_) => OsdFact::Gone,
+                Err(status) if breaks_rule(&status, "osd-expendable") => OsdFact::Needed,
+                Err(status) => return Err(status),
+            }
         }
-        Err(status) => Err(status),
-    }
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use pvc_model::task::Subject;
-    use pvc_model::{Meta, Object, Timestamp};
     use serde_json::json;
 
     use super::*;
@@ -227,42 +183,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_old_osd_gives_up_its_data_only_when_the_new_one_runs() {
+    async fn a_new_osd_that_does_not_start_is_a_failure() {
         let fake = FakeCeph::default();
         let ceph = fake.client();
         for up in [0, 1] {
             let new = json!({"osd": 4, "uuid": "", "up": up, "up_from": up});
             fake.set_answer("osd dump", json!({"epoch": 1, "osds": [new]}));
-            assert_eq!(hand_over(&ceph, 3, 4).await.is_ok(), up == 1);
-        }
-    }
-
-    #[test]
-    fn only_an_osd_that_a_task_has_made_is_a_successor_whatever_the_task_says() {
-        let uid = Uid::from_random(u128::MAX);
-        let now = Timestamp(0);
-        let task = Task {
-            meta: Meta { name: "0000aaaa".parse().unwrap(), uid, revision: 1, created: now, updated: now },
-            kind: OsdReplace { id: 3, device: "/dev/sdd".to_owned(), overwrite: false },
-            subject: Subject::Cluster { uid },
-            actor: "admin/test".to_owned(),
-            below_admin: false,
-            state: TaskState::Running,
-            stage: ADD_STAGE,
-            stage_since: now,
-            message: "node hv1 does not answer".to_owned(),
-            started: now,
-            ended: None,
-            cancel_requested: false,
-        };
-        let made = osd_uuid(&task, 1);
-        assert_ne!(made, osd_uuid(&task, 2), "each attempt has its own keys");
-        for state in [TaskState::Running, TaskState::Cancelled] {
-            let mut world = World::default();
-            world.put(Object::Task(Task { state, ..task.clone() }));
-            assert!(is_successor(&world, 3, made));
-            assert!(!is_successor(&world, 4, made));
-            assert!(!is_successor(&world, 3, Uid::from_random(1)));
+            let late = adoption::wait_until_up(&ceph, &[4], 0).await.err();
+            assert_eq!(matches!(late.as_ref().map(failure), Some(OsdFact::Failed(_))), up == 0);
         }
     }
 }

@@ -33,6 +33,7 @@ mod moving;
 mod network_health;
 mod networks;
 mod nics;
+mod osd_replacing;
 mod pairs;
 mod power;
 mod primary;

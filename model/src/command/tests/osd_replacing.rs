@@ -1,0 +1,87 @@
+//! The steps by which an OSD is replaced.
+
+use std::ops::ControlFlow::{Break, Continue};
+
+use crate::Uid;
+use crate::command::{Command, OsdAction, OsdFact, OsdProgress, next_osd_step, osd_uuid};
+use crate::task::{Task, TaskState};
+use crate::testing::Cluster;
+
+fn replace(c: &mut Cluster, id: u32, overwrite: bool) -> Task {
+    c.ok(Command::ReplaceOsd { id, device: "/dev/sdd".to_owned(), overwrite });
+    c.last_task()
+}
+
+fn found(is_in: bool) -> OsdFact {
+    OsdFact::Found { is_in }
+}
+
+fn next(c: &Cluster, task: &Task, fact: OsdFact) -> String {
+    match next_osd_step(&c.world, task, fact) {
+        Continue(action) => format!("{action:?}"),
+        Break(OsdProgress::At(stage, message)) => format!("stage {stage}: {message}"),
+        Break(OsdProgress::Ended(state, message)) => format!("{state:?}: {message}"),
+    }
+}
+
+#[test]
+fn each_fact_has_its_step_at_each_stage() {
+    let mut c = Cluster::newest(&["hv1"]);
+    let task = replace(&mut c, 3, false);
+    let adding = &task;
+    let moving = &Task { stage: 1, ..task.clone() };
+    let cancelled_early = &Task { cancel_requested: true, ..task.clone() };
+    let cancelled_late = &Task { cancel_requested: true, ..moving.clone() };
+    let added = |new, uuid| OsdFact::Added { new, uuid };
+    let own = Some(osd_uuid(&task, 1));
+    let silent = || OsdFact::Unavailable("no answer".to_owned());
+    for (task, fact, expected) in [
+        (adding, found(true), "Add"),
+        // Ceph has marked a dead OSD out.
+        (adding, found(false), "Add"),
+        (adding, OsdFact::Gone, "Failed: OSD 3 does not exist"),
+        (adding, silent(), "stage 0: no answer"),
+        (adding, added(3, own), "Failed: OSD 3 can't be replaced by its own disk"),
+        (adding, added(4, Some(Uid::from_random(1))), "Failed: /dev/sdd is already OSD 4"),
+        (adding, added(4, None), "Failed: /dev/sdd is already OSD 4"),
+        (adding, added(4, own), "AwaitStart { new: 4 }"),
+        (adding, OsdFact::Failed("it has not started".to_owned()), "Failed: it has not started"),
+        (adding, OsdFact::Started { new: 4 }, "MarkOut { new: 4 }"),
+        (adding, OsdFact::MarkedOut { new: 4 }, "stage 1: OSD 4 is added"),
+        (moving, found(false), "Remove"),
+        (moving, found(true), "Failed: OSD 3 is marked in again"),
+        (moving, OsdFact::Needed, "stage 1: OSD 3 stays while any data lacks copies"),
+        (moving, silent(), "stage 1: no answer"),
+        (moving, OsdFact::Gone, "Succeeded: OSD 3 is removed"),
+        (cancelled_early, found(true), "Cancelled: OSD 3 stays"),
+        (cancelled_early, found(false), "Cancelled: OSD 3 stays"),
+        (cancelled_early, silent(), "Cancelled: no answer"),
+        (cancelled_late, found(false), "MarkIn"),
+        (cancelled_late, silent(), "stage 1: no answer"),
+        (cancelled_late, OsdFact::MarkedIn, "Cancelled: OSD 3 stays"),
+        (cancelled_late, OsdFact::Gone, "Succeeded: OSD 3 is removed"),
+    ] {
+        let step = next(&c, task, fact.clone());
+        assert!(step.starts_with(expected), "{fact:?} at stage {}: {step}, not {expected}", task.stage);
+    }
+}
+
+#[test]
+fn an_osd_that_an_unfinished_replacement_of_the_same_osd_has_made_is_the_successor() {
+    for (id, state, is_successor) in [
+        (3, TaskState::Cancelled, true),
+        (3, TaskState::Failed, true),
+        (3, TaskState::Succeeded, false),
+        (5, TaskState::Cancelled, false),
+    ] {
+        let mut c = Cluster::newest(&["hv1"]);
+        let earlier = replace(&mut c, id, false);
+        let uuid = osd_uuid(&earlier, 1);
+        assert_ne!(uuid, osd_uuid(&earlier, 2), "each attempt has its own keys");
+        let progress = OsdProgress::Ended(state, String::new());
+        c.ok(Command::AdvanceOsdReplacement { task: earlier.meta.name, progress });
+        let task = replace(&mut c, 3, false);
+        let step = next_osd_step(&c.world, &task, OsdFact::Added { new: 4, uuid: Some(uuid) });
+        assert_eq!(step == Continue(OsdAction::AwaitStart { new: 4 }), is_successor, "{id}, {state:?}");
+    }
+}
