@@ -64,6 +64,8 @@ pub enum TaskKind {
         id: u32,
         device: String,
         overwrite: bool,
+        /// The boot of the OSD's host for which `overwrite` holds. Earlier builds drop it, which only ends that consent.
+        boot_id: String,
     },
     VolumeCreate,
     VolumeResize,

@@ -180,6 +180,8 @@ pub enum Command {
     },
     ReplaceOsd {
         id: u32,
+        /// The OSD's host, as Ceph names it.
+        host: String,
         device: String,
         overwrite: bool,
     },

@@ -95,7 +95,7 @@ pub use provider::ProviderCommand;
 pub use report::{GuestFacts, VmReport};
 pub use saved_settings::{Fate, SavedSettings, Setting, is_same_network};
 pub use storage::adoption::{Adoption, adopted_snapshot_names};
-pub use storage::osd_replace::{OsdAction, OsdFact, OsdProgress, next_osd_step, osd_uuid};
+pub use storage::osd_replace::{OsdAction, OsdFact, OsdProgress, next_osd_step, osd_uuid, overwrite_expired};
 pub use storage::volume::SNAPSHOTS_MAX;
 pub use storage::volume_checks::{SIZE_MAX, SIZE_MIN, require_quiet, stored_snapshot, task_snapshot};
 pub use storage::worker::VolumeReport;
@@ -265,8 +265,8 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::DeleteVolume { name, expected_revision } => {
             storage::volume::delete(world, name, *expected_revision, context)
         }
-        Command::ReplaceOsd { id, device, overwrite } => {
-            storage::osd_replace::request(world, *id, device, *overwrite, context)
+        Command::ReplaceOsd { id, host, device, overwrite } => {
+            storage::osd_replace::request(world, *id, host, device, *overwrite, context)
         }
         Command::AdvanceOsdReplacement { task, progress } => {
             Ok(storage::osd_replace::advance(world, task, progress, context))

@@ -8,6 +8,7 @@ use pvc_coordinator::status;
 use pvc_host::disks;
 use pvc_identity::Secret;
 use pvc_model::Name;
+use pvc_model::command::overwrite_expired;
 use pvc_proto::internal::v1::host_volume_usage::Presence;
 use pvc_proto::internal::v1::{
     HostOsdRequest, HostOsdResponse, HostPools, HostVolumeRequest, HostVolumeUsage, PoolSpace,
@@ -17,6 +18,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::host_service::uid;
+use super::system;
 use crate::ceph::{OsdError, OsdOrder, Osds};
 use crate::storage::StorageError;
 use crate::storage::pools::Pools;
@@ -42,11 +44,15 @@ pub(super) async fn devices(osds: &Osds) -> Result<NodeDevices, Status> {
             .into_iter()
             .map(device)
             .collect(),
+        boot_id: system::boot_id(),
     })
 }
 
 pub(super) async fn make_osd(osds: Arc<Osds>, request: HostOsdRequest) -> Result<HostOsdResponse, Status> {
     let asked = request.asked.unwrap_or_default();
+    if asked.overwrite && !asked.boot_id.is_empty() && asked.boot_id != system::boot_id() {
+        return Err(status::rejected(&overwrite_expired(status::THIS_HOST, &asked.device)));
+    }
     let help =
         format!("`pvc storage osd add {} {}` with --overwrite destroys its data", asked.node, asked.device);
     let mut order = OsdOrder {
@@ -112,5 +118,33 @@ impl From<OsdError> for Status {
             OsdError::NotReady | OsdError::Failed(_) => ("osd-possible", ""),
         };
         status::of(Code::FailedPrecondition, rule, status::THIS_HOST, &error.to_string(), help, None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pvc_model::Uid;
+    use pvc_proto::v1::CreateOsdRequest;
+
+    use super::*;
+    use crate::ceph::Places;
+
+    #[tokio::test]
+    async fn a_consent_from_an_earlier_boot_overwrites_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let osds = Arc::new(Osds::new(Places { dir: dir.path().to_owned(), run: dir.path().join("run") }));
+        let disk = dir.path().join("disk");
+        std::fs::write(&disk, "somebody's data").unwrap();
+        let asked = CreateOsdRequest {
+            device: disk.display().to_string(),
+            overwrite: true,
+            boot_id: "earlier".to_owned(),
+            ..Default::default()
+        };
+        let uuid = Uid::from_random(7).to_string();
+        let request = HostOsdRequest { uuid, asked: Some(asked), ..Default::default() };
+        let refused = make_osd(osds, request).await.unwrap_err();
+        assert!(refused.message().contains("has booted since"), "{refused}");
+        assert_eq!(std::fs::read_to_string(&disk).unwrap(), "somebody's data");
     }
 }

@@ -98,8 +98,14 @@ fn arguments(task: &Task) -> BTreeMap<String, String> {
         TaskKind::ImageBuild { image, keep } => {
             vec![("image", image.to_string()), ("keep", keep.to_string())]
         }
-        TaskKind::OsdReplace { id, device, overwrite } => {
-            vec![("osd", id.to_string()), ("device", device.clone()), ("overwrite", overwrite.to_string())]
+        TaskKind::OsdReplace { id, device, overwrite, boot_id } => {
+            let mut pairs = vec![
+                ("osd", id.to_string()),
+                ("device", device.clone()),
+                ("overwrite", overwrite.to_string()),
+            ];
+            pairs.extend((!boot_id.is_empty()).then(|| ("boot_id", boot_id.clone())));
+            pairs
         }
         TaskKind::NodePower(PowerChange { order: _, force, boot_id, failed_rule }) => {
             let all = [
@@ -207,6 +213,7 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
             id: number(&arguments, wire, "osd")?,
             device: text("device"),
             overwrite: flag("overwrite"),
+            boot_id: text("boot_id"),
         },
         "vm.roll-back-and-start" => TaskKind::VmRollBackAndStart { snapshot: name("snapshot")? },
         "volume.create" => TaskKind::VolumeCreate,

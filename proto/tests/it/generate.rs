@@ -215,10 +215,8 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
         (files(), option::of(any::<u64>())).prop_map(|(files, off_at)| TaskKind::VmExport { files, off_at }),
         (files(), any::<bool>()).prop_map(|(files, ahead)| TaskKind::VmImport { files, ahead }),
         (name(), any::<bool>()).prop_map(|(image, keep)| TaskKind::ImageBuild { image, keep }),
-        (any::<u32>(), text(), any::<bool>()).prop_map(|(id, device, overwrite)| TaskKind::OsdReplace {
-            id,
-            device,
-            overwrite
+        (any::<u32>(), text(), any::<bool>(), text()).prop_map(|(id, device, overwrite, boot_id)| {
+            TaskKind::OsdReplace { id, device, overwrite, boot_id }
         }),
         name().prop_map(|snapshot| TaskKind::VmRollBackAndStart { snapshot }),
         name().prop_map(|volume| TaskKind::VmAttach { volume }),

@@ -246,6 +246,7 @@ async fn osd(cx: &mut Context<'_>, command: OsdCommand) -> Result<(), Failure> {
                 db_bytes: db_size.unwrap_or_default(),
                 encrypt,
                 like: None,
+                boot_id: String::new(),
             };
             add(cx, devices.into_iter().map(order).collect()).await.map(drop)
         }
@@ -291,9 +292,12 @@ async fn osd(cx: &mut Context<'_>, command: OsdCommand) -> Result<(), Failure> {
 }
 
 async fn add(cx: &mut Context<'_>, orders: Vec<CreateOsdRequest>) -> Result<Vec<u32>, Failure> {
+    // A call is repeated while its host is away, and the paths may name other disks when it is back.
+    let mut boot_id = String::new();
     if let Some(first) = orders.first().filter(|order| order.overwrite) {
-        let known = cx.call(GetNodeDevicesRequest { node: first.node.clone() }).await?.devices;
-        let label = |path: &str| match known.iter().find(|device| device.path == path) {
+        let known = cx.call(GetNodeDevicesRequest { node: first.node.clone() }).await?;
+        boot_id.clone_from(&known.boot_id);
+        let label = |path: &str| match known.devices.iter().find(|device| device.path == path) {
             Some(device) => disk_label(path, &device.model, &device.serial),
             None => path.to_owned(),
         };
@@ -310,7 +314,7 @@ async fn add(cx: &mut Context<'_>, orders: Vec<CreateOsdRequest>) -> Result<Vec<
     let mut made = Vec::new();
     for order in orders {
         let sentence = format!("{} of node/{} is", order.device, order.node);
-        let osd = patiently(cx, order).await?;
+        let osd = patiently(cx, CreateOsdRequest { boot_id: boot_id.clone(), ..order }).await?;
         cx.done(&osd, &osd.id.to_string(), format!("{sentence} OSD {}", osd.id))?;
         made.push(osd.id);
     }

@@ -174,7 +174,7 @@ impl StorageService for Storage {
         if let Some(task) = self.0.started_before(&request) {
             return task;
         }
-        osds::find(&self.own_ceph(&self.0.core.world())?, request.get_ref().id).await?;
+        let old = osds::find(&self.own_ceph(&self.0.core.world())?, request.get_ref().id).await?;
         let command = |v1::ReplaceOsdRequest { id, device, overwrite, .. }| {
             if device.is_empty() || device.len() > DEVICE_BYTES_MAX || device.contains(char::is_control) {
                 return Err(refuse(Rejection::invalid(
@@ -183,7 +183,7 @@ impl StorageService for Storage {
                     "device: the path of a disk",
                 )));
             }
-            Ok(Command::ReplaceOsd { id, device, overwrite })
+            Ok(Command::ReplaceOsd { id, host: old.host, device, overwrite })
         };
         self.0.start(request, command).await
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pvc_model::change::Collection;
-use pvc_model::command::{OsdAction, OsdFact, OsdProgress, next_osd_step, osd_uuid};
+use pvc_model::command::{OsdAction, OsdFact, OsdProgress, next_osd_step, osd_uuid, overwrite_expired};
 use pvc_model::task::TaskKind::OsdReplace;
 use pvc_model::{Command, Name, Task, Uid};
 use pvc_proto::v1;
@@ -15,7 +15,7 @@ use tonic_types::StatusExt as _;
 use super::{Storage, adoption, osds};
 use crate::core::ceph::OsdFacts;
 use crate::core::controllers::{ACTOR, Blocker, Controller, Jobs, Outcome};
-use crate::services::shared::Shared;
+use crate::services::shared::{Shared, refuse};
 use crate::status;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -104,26 +104,33 @@ fn successor_of(old: OsdFacts, device: &str, overwrite: bool) -> v1::CreateOsdRe
 }
 
 async fn act(storage: &Storage, task: &Task, action: OsdAction) -> Result<OsdFact, Status> {
-    let OsdReplace { id, device, overwrite } = task.kind.clone() else {
+    let OsdReplace { id, device, overwrite: was_allowed, boot_id } = task.kind.clone() else {
         return Err(Status::internal("another task"));
     };
     let ceph = storage.own_ceph(&storage.0.core.world())?;
     Ok(match action {
         OsdAction::Find => match ceph.osds().await?.into_iter().find(|osd| osd.id == id) {
-            Some(old) => OsdFact::Found { is_in: old.is_in },
+            Some(old) => OsdFact::Found { host: old.host, is_in: old.is_in },
             None => OsdFact::Gone,
         },
         OsdAction::MarkIn => {
             ceph.set_osd_in(id, true).await?;
             OsdFact::MarkedIn
         }
-        OsdAction::Add => {
+        OsdAction::Add { overwrite } => {
             if task.message.is_empty() {
                 let preparing = OsdProgress::At(task.stage, format!("preparing {device}"));
                 report(storage, &task.meta.name, preparing).await?;
             }
-            let request = successor_of(osds::find(&ceph, id).await?, &device, overwrite);
-            let new = osds::create(storage, request, osd_uuid(task, storage.random())).await?.id;
+            let old = osds::find(&ceph, id).await?;
+            // The host checks the boot too, because it may not have reported a new one yet.
+            let request = v1::CreateOsdRequest { boot_id, ..successor_of(old, &device, overwrite) };
+            let new = match osds::create(storage, request, osd_uuid(task, storage.random())).await {
+                Err(status) if was_allowed && !overwrite && breaks_rule(&status, "device-empty") => {
+                    return Err(refuse(overwrite_expired(&format!("osd/{id}"), &device)));
+                }
+                made => made?.id,
+            };
             let map = ceph.osd_map().await?;
             let uuid = map.osds.iter().find(|osd| osd.id == new).and_then(|osd| osd.uuid.parse::<Uid>().ok());
             OsdFact::Added { new, uuid }

@@ -1,6 +1,7 @@
 //! The task that replaces an OSD. Ceph has the facts, so the leader asks it, does what is decided here, and reports each stage.
 //!
-//! What must never happen here: another OSD is removed that has got the number of the old one. Such an OSD is marked in.
+//! What must never happen here: another OSD is removed that has got the number of the old one. Such an OSD is marked in. Or a
+//! disk is overwritten that has got the path of the new one in a reboot.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -31,7 +32,7 @@ pub enum OsdProgress {
 pub enum OsdAction {
     Find,
     MarkIn,
-    Add,
+    Add { overwrite: bool },
     AwaitStart { new: u32 },
     MarkOut { new: u32 },
     Remove,
@@ -41,6 +42,7 @@ pub enum OsdAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OsdFact {
     Found {
+        host: String,
         is_in: bool,
     },
     Gone,
@@ -66,7 +68,7 @@ pub enum OsdFact {
 /// The next action, or what to report at the end of this round.
 pub fn next_osd_step(world: &World, task: &Task, fact: OsdFact) -> ControlFlow<OsdProgress, OsdAction> {
     let ended = |state, message: String| Break(OsdProgress::Ended(state, message));
-    let TaskKind::OsdReplace { id, device, .. } = &task.kind else {
+    let TaskKind::OsdReplace { id, device, overwrite, boot_id } = &task.kind else {
         return ended(TaskState::Failed, "it replaces no OSD".to_owned());
     };
     let is_adding = task.stage == ADD_STAGE;
@@ -83,7 +85,9 @@ pub fn next_osd_step(world: &World, task: &Task, fact: OsdFact) -> ControlFlow<O
         OsdFact::Found { .. } if task.cancel_requested && is_adding => cancelled(),
         OsdFact::Found { .. } if task.cancel_requested => Continue(OsdAction::MarkIn),
         OsdFact::MarkedIn => cancelled(),
-        OsdFact::Found { .. } if is_adding => Continue(OsdAction::Add),
+        OsdFact::Found { host, .. } if is_adding => {
+            Continue(OsdAction::Add { overwrite: *overwrite && boot_id.as_str() == boot_of(world, &host) })
+        }
         OsdFact::Added { new, .. } if new == *id => {
             ended(TaskState::Failed, format!("OSD {id} can't be replaced by its own disk"))
         }
@@ -100,10 +104,10 @@ pub fn next_osd_step(world: &World, task: &Task, fact: OsdFact) -> ControlFlow<O
         ),
         OsdFact::Started { new } => Continue(OsdAction::MarkOut { new }),
         OsdFact::MarkedOut { new } => Break(OsdProgress::At(MOVE_STAGE, format!("OSD {new} is added"))),
-        OsdFact::Found { is_in: true } => {
+        OsdFact::Found { is_in: true, .. } => {
             ended(TaskState::Failed, format!("OSD {id} is marked in again, so it stays"))
         }
-        OsdFact::Found { is_in: false } => Continue(OsdAction::Remove),
+        OsdFact::Found { is_in: false, .. } => Continue(OsdAction::Remove),
         OsdFact::Needed => {
             let reason = "while any data lacks copies, or its own data moves";
             let message = format!("OSD {id} stays {reason}: pvc storage status shows which");
@@ -113,6 +117,20 @@ pub fn next_osd_step(world: &World, task: &Task, fact: OsdFact) -> ControlFlow<O
         OsdFact::Unavailable(why) => Break(OsdProgress::At(task.stage, why)),
         OsdFact::Failed(why) => ended(TaskState::Failed, why),
     }
+}
+
+fn boot_of<'w>(world: &'w World, host: &str) -> &'w str {
+    let node = world.nodes.values().find(|node| node.meta.name.as_str() == host);
+    node.map_or("", |node| node.status.facts.boot_id.as_str())
+}
+
+/// The consent to overwrite a disk holds only for the boot of its host in which it was given.
+pub fn overwrite_expired(subject: &str, device: &str) -> Rejection {
+    let detail = format!(
+        "{device} is not overwritten: its host has booted since the request, so it may be another disk"
+    );
+    Rejection::precondition("same-boot", subject, detail)
+        .help("check the path with `pvc storage osd devices NODE`, and give the command again")
 }
 
 /// A new OSD's uuid begins like the uid of its task, so Ceph's map shows who has made it. The rest is random, because Ceph refuses
@@ -132,6 +150,7 @@ fn is_successor(world: &World, old: u32, uuid: Uid) -> bool {
 pub(in crate::command) fn request(
     world: &World,
     id: u32,
+    host: &str,
     device: &str,
     overwrite: bool,
     context: &mut Context,
@@ -157,8 +176,9 @@ pub(in crate::command) fn request(
         }
     }
     let uid = world.cluster.as_ref().ok_or_else(|| Rejection::not_found("cluster"))?.meta.uid;
+    let boot_id = if overwrite { boot_of(world, host).to_owned() } else { String::new() };
     let task = draft.start_task(
-        TaskKind::OsdReplace { id, device: device.to_owned(), overwrite },
+        TaskKind::OsdReplace { id, device: device.to_owned(), overwrite, boot_id },
         Subject::Cluster { uid },
     )?;
     Ok(draft.finish_replying(Collection::Tasks, &task))

@@ -4,16 +4,17 @@ use std::ops::ControlFlow::{Break, Continue};
 
 use crate::Uid;
 use crate::command::{Command, OsdAction, OsdFact, OsdProgress, next_osd_step, osd_uuid};
+use crate::node::NodeFacts;
 use crate::task::{Task, TaskState};
-use crate::testing::Cluster;
+use crate::testing::{Cluster, name};
 
 fn replace(c: &mut Cluster, id: u32, overwrite: bool) -> Task {
-    c.ok(Command::ReplaceOsd { id, device: "/dev/sdd".to_owned(), overwrite });
+    c.ok(Command::ReplaceOsd { id, host: "hv1".to_owned(), device: "/dev/sdd".to_owned(), overwrite });
     c.last_task()
 }
 
 fn found(is_in: bool) -> OsdFact {
-    OsdFact::Found { is_in }
+    OsdFact::Found { host: "hv1".to_owned(), is_in }
 }
 
 fn next(c: &Cluster, task: &Task, fact: OsdFact) -> String {
@@ -84,4 +85,21 @@ fn an_osd_that_an_unfinished_replacement_of_the_same_osd_has_made_is_the_success
         let step = next_osd_step(&c.world, &task, OsdFact::Added { new: 4, uuid: Some(uuid) });
         assert_eq!(step == Continue(OsdAction::AwaitStart { new: 4 }), is_successor, "{id}, {state:?}");
     }
+}
+
+#[test]
+fn the_consent_to_overwrite_ends_when_the_host_of_the_osd_boots() {
+    let boot = |c: &mut Cluster, node: &str, boot_id: &str| {
+        let facts = c.world.nodes[&name(node)].status.facts.clone();
+        c.tells_facts(node, NodeFacts { boot_id: boot_id.to_owned(), ..facts });
+    };
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    boot(&mut c, "hv1", "first");
+    let careful = replace(&mut c, 2, false);
+    assert_eq!(next(&c, &careful, found(true)), "Add { overwrite: false }");
+    let task = replace(&mut c, 3, true);
+    boot(&mut c, "hv2", "second");
+    assert_eq!(next(&c, &task, found(true)), "Add { overwrite: true }");
+    boot(&mut c, "hv1", "second");
+    assert_eq!(next(&c, &task, found(true)), "Add { overwrite: false }");
 }
