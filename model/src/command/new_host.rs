@@ -10,7 +10,7 @@ use super::token;
 use crate::change::{Changes, Collection, Object};
 use crate::context::Context;
 use crate::enrollment::{
-    Hardware, InstallOrder, NEW_HOSTS_MAX, NewHost, NewHostState, find_disk, named_disks,
+    Hardware, HostDisk, InstallOrder, NEW_HOSTS_MAX, NewHost, NewHostState, find_disk, named_disks,
 };
 use crate::feature::{NETWORK_ENROLLMENT, SYSTEM_MIRROR, refuse_below};
 use crate::mac::Mac;
@@ -198,6 +198,21 @@ fn known<'w>(world: &'w World, report: &HostReport) -> Option<&'w NewHost> {
     expected.or_else(|| world.new_hosts.get(&report.code)).map(|host| &**host)
 }
 
+/// Whether a disk of the order may be another one than in the last report. An expected server keeps its order through a reboot,
+/// in which its disks can swap their names.
+fn may_name_other_disk(host: &NewHost, report: &HostReport) -> bool {
+    let (Some(order), Some(before)) = (&host.order, &host.hardware) else { return false };
+    let has_booted = host.key_hash != report.key_hash;
+    let is_same = |was: &HostDisk, is: &HostDisk| {
+        was.serial == is.serial && was.size_bytes == is.size_bytes && !(has_booted && was.serial.is_empty())
+    };
+    named_disks(order.disk.as_deref().unwrap_or_default()).any(|named| {
+        let was = find_disk(&before.disks, named, |disk| (&disk.name, &disk.serial));
+        let is = find_disk(&report.hardware.disks, named, |disk| (&disk.name, &disk.serial));
+        was.is_some_and(|was| !is.is_some_and(|is| is_same(was, is)))
+    })
+}
+
 pub(super) fn reported(
     world: &World,
     report: &HostReport,
@@ -234,6 +249,11 @@ pub(super) fn reported(
             }
         }
     };
+    if let Some(order) = &mut host.order
+        && known.is_some_and(|known| may_name_other_disk(known, report))
+    {
+        order.wipe = false;
+    }
     host.key_hash.clone_from(&report.key_hash);
     host.hardware = Some(report.hardware.clone());
     host.problem = if report.stage == InstallStage::Failed { report.problem.clone() } else { String::new() };

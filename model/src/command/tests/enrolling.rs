@@ -204,6 +204,31 @@ fn an_expected_server_is_known_by_its_mac_address() {
 }
 
 #[test]
+fn an_expected_server_wipes_no_other_disk_that_has_got_the_name_in_a_reboot() {
+    for (disk, swapped, wipes) in [("sdb", false, true), ("sdb", true, false), ("SN-sdb", true, true)] {
+        let mut c = opened();
+        let order = InstallOrder { disk: Some(disk.into()), wipe: true, ..order("hv4") };
+        c.ok(EnrollmentCommand::Expect { mac: "52:54:00:00:00:01".parse().unwrap(), order }.into());
+        c.ok(report("aaaa-0001", 1, InstallStage::Writing));
+        let host = name("52-54-00-00-00-01");
+        let mut hardware = c.world.new_hosts[&host].hardware.clone().unwrap();
+        if swapped {
+            hardware.disks[0].name = "sdb".into();
+            hardware.disks[1].name = "sda".into();
+        }
+        let again = HostReport {
+            code: name("aaaa-0002"),
+            key_hash: "another key".into(),
+            hardware,
+            stage: InstallStage::Waiting,
+            problem: String::new(),
+        };
+        c.ok(EnrollmentCommand::Report(again).into());
+        assert_eq!(c.world.new_hosts[&host].order.as_ref().unwrap().wipe, wipes, "{disk}, {swapped}");
+    }
+}
+
+#[test]
 fn another_coordinator_serves_when_one_is_away() {
     let mut c = opened();
     let server = |c: &Cluster| c.world.enrollment_server(Timestamp(c.now)).map(ToString::to_string);
