@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::broadcast::Broadcast;
 use crate::dice::Dice;
+use crate::invariants::Invariants;
 
 /// Clones share the same objects.
 #[derive(Clone)]
@@ -22,12 +23,13 @@ struct Inner {
     /// Only the leader of this term may change objects.
     term: Mutex<u64>,
     world: Broadcast<World>,
+    invariants: Invariants,
 }
 
 impl FakeStore {
-    pub fn new(seed: u64) -> FakeStore {
+    pub fn new(seed: u64, invariants: Invariants) -> FakeStore {
         let world = Broadcast::new(World::default(), Dice::new(seed, "who hears of a change first"));
-        FakeStore(Arc::new(Inner { term: Mutex::default(), world }))
+        FakeStore(Arc::new(Inner { term: Mutex::default(), world, invariants }))
     }
 
     pub fn world(&self) -> World {
@@ -65,8 +67,9 @@ impl FakeStore {
         let mut world = self.world();
         let changes = decide(&world, command, context)?;
         if !changes.is_empty() {
-            let revision = world.revision + 1;
-            world.apply(&changes, revision);
+            let before = world.clone();
+            world.apply(&changes, before.revision + 1);
+            self.0.invariants.check_decision(&before, &world, &changes);
             self.0.world.tell(world.clone());
         }
         Ok(Committed { revision: world.revision, reply: changes.reply, world })
