@@ -12,6 +12,7 @@ pub mod faults;
 pub(super) mod founding;
 pub mod guard;
 pub mod link;
+mod meetings;
 pub mod operations;
 mod partial_failures;
 pub mod sabotage;

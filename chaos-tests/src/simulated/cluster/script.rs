@@ -157,7 +157,7 @@ impl Fixture {
         self.wait_for(Duration::from_secs(20), "the first guests run", running).await;
     }
 
-    async fn wait_for(&mut self, within: Duration, what: &str, done: impl Fn(&Fixture) -> bool) {
+    pub(super) async fn wait_for(&mut self, within: Duration, what: &str, done: impl Fn(&Fixture) -> bool) {
         let until = Instant::now() + within;
         while !done(self) && self.is_content() {
             if Instant::now() >= until {

@@ -10,6 +10,9 @@ use tokio::time::Instant;
 
 use super::clients::CallState;
 use super::crossings::{self, operations_meet};
+use super::meetings::{
+    a_cancel_meets_a_new_disk, a_shutdown_meets_a_disk_move, a_snapshot_meets_a_migration,
+};
 use super::partial_failures::partial_failure;
 use super::script::Fixture;
 use super::workload::{self, name, spec};
@@ -50,6 +53,9 @@ stories! {
     "one-way-cuts" => one_way_cuts,
     "disks-in-short-storms" => disks_in_short_storms,
     "operations-meet" => operations_meet,
+    "a-snapshot-meets-a-migration" => a_snapshot_meets_a_migration,
+    "a-cancel-meets-a-new-disk" => a_cancel_meets_a_new_disk,
+    "a-shutdown-meets-a-disk-move" => a_shutdown_meets_a_disk_move,
     "a-partial-failure" => partial_failure,
 }
 
