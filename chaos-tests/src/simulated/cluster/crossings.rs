@@ -210,7 +210,11 @@ pub fn request(fixture: &mut Fixture, dice: &Dice, vm: &Name) {
         0 | 1 => workload::cancel(dice, &world).map(Into::into),
         2 => workload::without_a_task(dice, &world, vm).map(Into::into),
         3..8 if hasty.is_some() => hasty.map(Into::into),
-        _ => Draw { dice, world: &world, vm, backups: &sim.services.repository.list() }.any(weight),
+        _ => {
+            let backups = sim.services.repository.list();
+            let images = sim.storage.contents.image_names();
+            Draw { dice, world: &world, vm, backups: &backups, images: &images }.any(weight)
+        }
     };
     request.into_iter().for_each(|request| fixture.send(request));
 }

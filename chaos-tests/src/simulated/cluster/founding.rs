@@ -26,7 +26,7 @@ use super::daemon::Host;
 use super::guard::SimGuard;
 use super::services::repository::{PLAN, REPOSITORY};
 use super::services::{self, as_admin};
-use super::workload::name;
+use super::workload::{DISK_BYTES, name};
 use super::{Cluster, Machine};
 use crate::dice::Dice;
 use crate::invariants::Invariant;
@@ -38,6 +38,8 @@ use crate::simulated::{CEPH_POOL, LOCAL_POOL};
 use crate::topology::Topology;
 
 const FOUNDED_WITHIN: Duration = Duration::from_secs(120);
+/// How many images another cluster has left in Ceph.
+const IMAGES: usize = 8;
 
 impl Cluster {
     /// Founds a cluster, and returns when all of its nodes are reachable.
@@ -188,6 +190,9 @@ impl Cluster {
             Command::CreatePool { name: name(LOCAL_POOL), spec: local },
         ] {
             core.submit(command, "admin/founder", None).await.expect("a pool is added");
+        }
+        for number in 0..IMAGES {
+            self.sim.ledger.add_image(&format!("old-{number}"), DISK_BYTES);
         }
     }
 

@@ -33,6 +33,7 @@ const ROUTES: &[&[Operation]] = &[
     &[Backup, VmStop, RestoreInPlaceInstantly],
     &[Backup, VmStop, VmStart, BackupRemoveMatching],
     &[ClusterTest],
+    &[VolumeAdopt, VolumeRelease],
 ];
 
 pub async fn tour(seed: u64, verbose: bool) -> Outcome {
@@ -55,7 +56,8 @@ pub async fn tour(seed: u64, verbose: bool) -> Outcome {
 async fn carry_out(fixture: &mut Fixture, dice: &Dice, vm: &Name, operation: Operation) {
     let world = fixture.cluster.world();
     let backups = fixture.cluster.sim.services.repository.list();
-    let draw = Draw { dice, world: &world, vm: &world.vms[vm], backups: &backups };
+    let images = fixture.cluster.sim.storage.contents.image_names();
+    let draw = Draw { dice, world: &world, vm: &world.vms[vm], backups: &backups, images: &images };
     if let Some(request) = draw.request(operation) {
         fixture.send(request);
         fixture.heal().await;

@@ -83,8 +83,9 @@ pub fn next(dice: &Dice, sim: &SimContext, world: &World, number: usize) -> Opti
         16..18 => node_work(dice, world),
         18..23 => without_a_task(dice, world, known),
         _ => {
-            return Draw { dice, world, vm: known, backups: &sim.services.repository.list() }
-                .any(weight_in_storms);
+            let backups = sim.services.repository.list();
+            let images = sim.storage.contents.image_names();
+            return Draw { dice, world, vm: known, backups: &backups, images: &images }.any(weight_in_storms);
         }
     };
     command.map(Request::Command)

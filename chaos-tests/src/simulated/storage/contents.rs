@@ -40,6 +40,13 @@ impl fmt::Display for Version {
     }
 }
 
+/// An image in Ceph that is no volume.
+#[derive(Clone, Copy)]
+pub struct Image {
+    pub version: Version,
+    pub size_bytes: u64,
+}
+
 /// Clones share them.
 #[derive(Clone, Default)]
 pub struct Contents(Arc<Mutex<State>>);
@@ -48,6 +55,7 @@ pub struct Contents(Arc<Mutex<State>>);
 struct State {
     last: u64,
     volumes: BTreeMap<Uid, Stored>,
+    images: BTreeMap<String, Image>,
     /// By the names under which hosts serve them.
     backup_disks: BTreeMap<String, Version>,
 }
@@ -114,6 +122,34 @@ impl Contents {
     pub fn delete_snapshot(&self, volume: Uid, snapshot: &Name) {
         if let Some(stored) = self.0.lock().volumes.get_mut(&volume) {
             stored.snapshots.remove(snapshot);
+        }
+    }
+
+    pub fn image(&self, name: &str) -> Option<Image> {
+        self.0.lock().images.get(name).copied()
+    }
+
+    pub fn image_names(&self) -> Vec<String> {
+        self.0.lock().images.keys().cloned().collect()
+    }
+
+    pub fn add_image(&self, name: &str, image: Image) {
+        self.0.lock().images.insert(name.to_owned(), image);
+    }
+
+    /// Does nothing if the image does not exist.
+    pub fn adopt(&self, name: &str, volume: Uid) {
+        let image = self.0.lock().images.remove(name);
+        if let Some(image) = image {
+            self.create(volume, image.version);
+        }
+    }
+
+    /// Does nothing if the volume does not exist.
+    pub fn release(&self, volume: Uid, name: &str, size_bytes: u64) {
+        let stored = self.0.lock().volumes.remove(&volume);
+        if let Some(stored) = stored {
+            self.add_image(name, Image { version: stored.version, size_bytes });
         }
     }
 

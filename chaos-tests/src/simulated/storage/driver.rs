@@ -10,8 +10,8 @@ use pvc_node::storage::fake::FakeStorage;
 use pvc_node::storage::overlay::Backing;
 use pvc_node::storage::stream::{Source, Target};
 use pvc_node::storage::{
-    DiskSource, Origin, Proof, Space, StatePart, StorageDriver, StorageError, StoredSnapshot, StoredVolume,
-    Work,
+    DiskSource, ForeignImage, Origin, Proof, Space, StatePart, StorageDriver, StorageError, StoredSnapshot,
+    StoredVolume, Work,
 };
 
 use super::contents::Version;
@@ -200,6 +200,18 @@ impl StorageDriver for HostPool {
             .served
             .get(&self.here)
             .is_some_and(|sockets| sockets.contains(&backing.socket))
+    }
+
+    async fn inspect(&self, image: &str) -> Result<ForeignImage, StorageError> {
+        self.inspect_image(image).await
+    }
+
+    async fn adopt(&self, volume: Uid, image: &ForeignImage) -> Result<(), StorageError> {
+        self.adopt_image(volume, image).await
+    }
+
+    async fn release(&self, volume: Uid, image: &ForeignImage) -> Result<(), StorageError> {
+        self.release_image(volume, image).await
     }
 
     async fn target(&self, volume: Uid, worker: &Name) -> Result<Box<dyn Target>, StorageError> {

@@ -3,6 +3,7 @@
 pub mod contents;
 mod driver;
 pub mod guest_disks;
+mod images;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet};

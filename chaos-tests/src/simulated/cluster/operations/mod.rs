@@ -1,5 +1,6 @@
 //! The operations that simulated users request. Each kind of task is one of them, or has a reason why it is not.
 
+mod adoptions;
 mod backups;
 mod disks;
 mod request;
@@ -43,6 +44,8 @@ pub enum Operation {
     VolumeSnapshot,
     VolumeSnapshotDelete,
     VolumeRollBack,
+    VolumeAdopt,
+    VolumeRelease,
     NodeFlush,
     NodeShutdown,
     NodeReady,
@@ -104,6 +107,8 @@ impl Operation {
             TaskKind::VolumeSnapshotCreate { .. } => Operation::VolumeSnapshot,
             TaskKind::VolumeSnapshotDelete { .. } => Operation::VolumeSnapshotDelete,
             TaskKind::VolumeRollBack { .. } => Operation::VolumeRollBack,
+            TaskKind::VolumeAdopt => Operation::VolumeAdopt,
+            TaskKind::VolumeRelease => Operation::VolumeRelease,
             TaskKind::NodeFlush { .. } => Operation::NodeFlush,
             TaskKind::NodeShutdown { .. } => Operation::NodeShutdown,
             TaskKind::NodeReady { .. } => Operation::NodeReady,
@@ -112,9 +117,7 @@ impl Operation {
             TaskKind::ClusterTest => Operation::ClusterTest,
             TaskKind::Backup(job) => return Operation::of_backup(&job.work),
             TaskKind::ImageBuild { .. } => return Err(NotDrawn("simulated guests run no cloud-init")),
-            TaskKind::VmAdopt | TaskKind::VolumeAdopt | TaskKind::VolumeRelease => {
-                return Err(NotDrawn("the simulated Ceph has no images of others"));
-            }
+            TaskKind::VmAdopt => return Err(NotDrawn("only single images are adopted")),
             TaskKind::OsdReplace { .. } => return Err(NotDrawn("the simulated Ceph has no OSDs")),
             TaskKind::NodePower(_) => {
                 return Err(NotDrawn("the checks of fencing take each order to a BMC for a fence"));

@@ -38,6 +38,8 @@ pub struct Draw<'a> {
     /// The request is about this VM, its disks, its backups or its host, if it can be.
     pub vm: &'a Vm,
     pub backups: &'a [v1::Backup],
+    /// The images in Ceph that are no volumes.
+    pub images: &'a [String],
 }
 
 impl Draw<'_> {
@@ -100,6 +102,8 @@ impl Draw<'_> {
             VolumeSnapshot => self.snapshot_volume(),
             VolumeSnapshotDelete => self.delete_volume_snapshot(),
             VolumeRollBack => self.roll_back_volume(),
+            VolumeAdopt => self.adopt_volume(),
+            VolumeRelease => self.release_volume(),
             NodeFlush => {
                 self.host().map(|node| Command::FlushNode { node, stop_unmovable: self.dice.per_mille(300) })
             }

@@ -40,6 +40,7 @@ impl Book {
         }
         for volume in changed() {
             self.follow_replacement(before, volume);
+            self.follow_image(before, volume);
         }
         self.follow_snapshots(after);
         for task in after.tasks.values().filter(|task| task.meta.revision > before.revision) {
@@ -91,7 +92,10 @@ impl Book {
         let expected = match (&volume.spec.clone_of, &volume.spec.import) {
             (Some(origin), _) => self.cloned_version(before, uid, origin),
             (None, Some(_)) => self.restored_version(before, uid).or(self.files.get(&uid).copied()),
-            (None, None) => Some(Version::BLANK),
+            (None, None) => match &volume.status.adopted {
+                Some(adopted) => self.images.get(&adopted.image).copied(),
+                None => Some(Version::BLANK),
+            },
         };
         let expected = expected.unwrap_or(Version::GARBAGE);
         let found = self.contents.read(uid, None);
@@ -99,6 +103,21 @@ impl Book {
             self.differ(format!("the new {} is ready with {found}, not {expected}", volume.subject()));
         }
         self.volumes.insert(uid, History::new(expected));
+    }
+
+    /// An image must outlive an adoption that does not succeed, and has the last writes after a release.
+    fn follow_image(&mut self, before: &World, volume: &Volume) {
+        let uid = volume.meta.uid;
+        let old = by_uid(before, uid).and_then(|old| old.status.adopted.as_deref());
+        let changed =
+            old.zip(volume.status.adopted.as_deref()).filter(|(old, new)| old.keeps_image != new.keeps_image);
+        let Some((_, adopted)) = changed else { return };
+        if adopted.keeps_image {
+            let latest = self.latest(uid);
+            self.images.insert(adopted.image.clone(), latest);
+        } else {
+            self.images.remove(&adopted.image);
+        }
     }
 
     fn follow_roll_back(&mut self, old: &Volume, new: &Volume) {

@@ -18,7 +18,7 @@ use self::history::{History, Span, is_one_moment};
 use crate::invariants::{Invariant, Invariants};
 use crate::simulated::cluster::context::SimContext;
 use crate::simulated::cluster::operations::Operation;
-use crate::simulated::storage::contents::{Contents, Version};
+use crate::simulated::storage::contents::{Contents, Image, Version};
 use crate::simulated::storage::guest_disks::Write;
 use crate::simulated::tally::Tally;
 
@@ -38,6 +38,8 @@ struct Book {
     requested: BTreeMap<Uid, Instant>,
     /// What users upload into these volumes.
     files: BTreeMap<Uid, Version>,
+    /// The images in Ceph that the cluster has not adopted for good, or has given back.
+    images: BTreeMap<String, Version>,
     /// Old data, and the copy that has taken its place.
     successors: BTreeMap<Uid, Uid>,
     snapshots: BTreeMap<SnapshotKey, Snapshot>,
@@ -92,6 +94,7 @@ impl Ledger {
             volumes: BTreeMap::new(),
             requested: BTreeMap::new(),
             files: BTreeMap::new(),
+            images: BTreeMap::new(),
             successors: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             backups_begun: BTreeMap::new(),
@@ -128,6 +131,14 @@ impl Ledger {
         *book.files.entry(volume).or_insert_with(|| book.contents.new_version())
     }
 
+    /// Another cluster has left this image in Ceph.
+    pub fn add_image(&self, name: &str, size_bytes: u64) {
+        let mut book = self.0.lock();
+        let version = book.contents.new_version();
+        book.contents.add_image(name, Image { version, size_bytes });
+        book.images.insert(name.to_owned(), version);
+    }
+
     /// A repository lists a new backup.
     pub fn list_backup(&self, id: &str, key: BackupKey, disks: &[ReadDisk]) {
         let mut book = self.0.lock();
@@ -148,6 +159,12 @@ impl Ledger {
             let may_differ = volume.unfinished_roll_back().is_some() || found == Version::TRANSPARENT;
             if !may_differ && found != book.latest(uid) && !is_copy(volume) {
                 book.lose(format!("{} has {found}, not {}", volume.subject(), book.latest(uid)));
+            }
+        }
+        for (name, expected) in &book.images {
+            let found = book.contents.image(name).map_or(Version::GARBAGE, |image| image.version);
+            if found != *expected {
+                book.lose(format!("image {name} has {found}, not {expected}"));
             }
         }
         for (SnapshotKey { volume, stored_as }, snapshot) in &book.snapshots {
