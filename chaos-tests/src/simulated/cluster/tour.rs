@@ -34,6 +34,7 @@ const ROUTES: &[&[Operation]] = &[
     &[Backup, VmStop, VmStart, BackupRemoveMatching],
     &[ClusterTest],
     &[VolumeAdopt, VolumeRelease],
+    &[VmAdopt],
 ];
 
 pub async fn tour(seed: u64, verbose: bool) -> Outcome {

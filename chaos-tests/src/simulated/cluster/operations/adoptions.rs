@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
-use pvc_model::command::Adoption;
-use pvc_model::{Command, Volume};
+use pvc_model::command::{Adoption, VmAdoption};
+use pvc_model::vm::{Disk, VmSpec};
+use pvc_model::{Command, Uid, Volume};
 
 use super::Draw;
 use crate::simulated::CEPH_POOL;
-use crate::simulated::cluster::workload::name;
+use crate::simulated::cluster::workload::{name, spec};
+
+const ADOPTED: &str = "adopted";
 
 impl Draw<'_> {
     /// A volume gets the name of its image. So a late request for an image that is taken is refused, and does not fail.
@@ -20,6 +23,22 @@ impl Draw<'_> {
 
     pub(super) fn adopt_volume(&self) -> Option<Command> {
         self.adoptions().into_iter().next().map(Command::AdoptVolume)
+    }
+
+    pub(super) fn adopt_vm(&self) -> Option<Command> {
+        let name = name(ADOPTED);
+        self.make_room_for(&name).or_else(|| {
+            let mut images = self.adoptions();
+            images.truncate(1 + self.dice.roll(2) as usize);
+            if images.is_empty() {
+                return None;
+            }
+            let disks =
+                images.iter().map(|image| Disk::new(image.volume.clone(), image.pool.clone())).collect();
+            let spec = VmSpec { disks, ..spec(&name) };
+            let uid = Uid::from_random(self.dice.bits().into());
+            Some(Command::AdoptVm(Box::new(VmAdoption { name, uid, spec, disabled: false, images })))
+        })
     }
 
     /// A VM that has the volume is removed first.

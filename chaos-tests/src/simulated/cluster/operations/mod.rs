@@ -32,6 +32,7 @@ pub enum Operation {
     VmClone,
     VmExport,
     VmImport,
+    VmAdopt,
     VmSnapshot,
     VmSnapshotDelete,
     VmRollBack,
@@ -96,6 +97,7 @@ impl Operation {
             TaskKind::VmClone { .. } => Operation::VmClone,
             TaskKind::VmExport { .. } => Operation::VmExport,
             TaskKind::VmImport { .. } => Operation::VmImport,
+            TaskKind::VmAdopt => Operation::VmAdopt,
             TaskKind::VmSnapshotCreate { .. } => Operation::VmSnapshot,
             TaskKind::VmSnapshotDelete { .. } => Operation::VmSnapshotDelete,
             TaskKind::VmRollBack { .. } => Operation::VmRollBack,
@@ -117,7 +119,6 @@ impl Operation {
             TaskKind::ClusterTest => Operation::ClusterTest,
             TaskKind::Backup(job) => return Operation::of_backup(&job.work),
             TaskKind::ImageBuild { .. } => return Err(NotDrawn("simulated guests run no cloud-init")),
-            TaskKind::VmAdopt => return Err(NotDrawn("only single images are adopted")),
             TaskKind::OsdReplace { .. } => return Err(NotDrawn("the simulated Ceph has no OSDs")),
             TaskKind::NodePower(_) => {
                 return Err(NotDrawn("the checks of fencing take each order to a BMC for a fence"));

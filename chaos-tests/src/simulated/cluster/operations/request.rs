@@ -84,6 +84,7 @@ impl Draw<'_> {
             VmClone => self.clone_vm(),
             VmExport => Some(Command::ExportVm { name }),
             VmImport => Some(self.import_vm()),
+            VmAdopt => self.adopt_vm(),
             VmSnapshot => self.snapshot_vm(),
             VmSnapshotDelete => {
                 self.vm_snapshot().map(|snapshot| Command::DeleteVmSnapshot { vm: name, snapshot })
