@@ -3,11 +3,11 @@
 use super::ceph::own;
 use super::saved_vms::{MIB, begin};
 use crate::command::Command::*;
-use crate::command::{Adoption, VmAdoption, VolumeReport, adopted_snapshot_names};
+use crate::command::{Adoption, VmAdoption, VolumeReport, adopted_snapshot_names, spec_of_clone};
 use crate::task::TaskState;
 use crate::testing::{Cluster, name, spec};
 use crate::vm::{Disk, Power, VmSpec};
-use crate::volume::{VolumePhase, VolumeSnapshot, VolumeStatus};
+use crate::volume::{CloneSource, VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus};
 use crate::{Command, Uid};
 
 pub(super) fn with_ceph() -> Cluster {
@@ -114,6 +114,31 @@ fn an_adopted_vm_is_like_any_other_and_its_images_can_be_released() {
     c.ok(ReleaseVolume { name: name("a") });
     c.ok(DeleteVolume { name: name("b"), expected_revision: 0 });
     assert_eq!(kept(&c), [true, false]);
+}
+
+#[test]
+fn nothing_is_copied_from_a_disk_that_its_task_may_still_delete() {
+    let copy = |volume: &str| {
+        let clone_of = Some(CloneSource { volume: name(volume), snapshot: None });
+        let spec = VolumeSpec { clone_of, ..VolumeSpec::new(name("vms"), MIB) };
+        CreateVolume { name: name(&format!("of-{volume}")), spec }
+    };
+    let mut c = with_ceph();
+    c.ok(vm());
+    adopt(&mut c, "a");
+    assert_eq!(c.rule(copy("a")), "volume-busy");
+    adopt(&mut c, "b");
+    c.ok(copy("a"));
+    c.work_volumes();
+
+    let spec = spec_of_clone(&c.world, &c.vm("shop"), &name("twin")).unwrap();
+    let spec = VmSpec { node_limit: [].into(), ..spec };
+    let first = spec.disks[0].volume.to_string();
+    c.ok(CloneVm { source: name("shop"), name: name("twin"), spec, start: false });
+    report(&mut c, &first, |status| (status.phase, status.size_bytes) = (VolumePhase::Ready, 2 * MIB));
+    assert_eq!(c.rule(copy(&first)), "volume-busy");
+    c.work_volumes();
+    c.ok(copy(&first));
 }
 
 #[test]
