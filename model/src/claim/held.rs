@@ -43,9 +43,11 @@ pub fn of_task(world: &World, task: &Task) -> Vec<Claim> {
             let sources = vm.into_iter().flat_map(|clone| &clone.spec.disks);
             let sources = sources.filter_map(|disk| world.volumes.get(disk.image.as_ref()?));
             let snapshots = sources.filter_map(|source| temporary_snapshot(task, source));
-            unfinished(task, vm).into_iter().chain(snapshots).collect()
+            unfinished(task, vm).into_iter().chain(snapshots).chain(own_volumes(world, task)).collect()
         }
-        TaskKind::VmImport { .. } | TaskKind::VmAdopt => unfinished(task, vm),
+        TaskKind::VmImport { .. } | TaskKind::VmAdopt => {
+            unfinished(task, vm).into_iter().chain(own_volumes(world, task)).collect()
+        }
         TaskKind::VmExport { off_at, .. } => reading(world, task, vm, off_at.is_some()),
         TaskKind::VmRollBackAndStart { snapshot } => {
             let mut claims = Vec::new();
@@ -159,10 +161,12 @@ pub fn of_migration(world: &World, vm: &Vm, method: MigrationMethod) -> Vec<Clai
 /// No VM gets a volume that the task may delete again. Nothing is copied from it either: it may be half written, and its name may
 /// pass to other data.
 fn own_volumes<'w>(world: &'w World, task: &'w Task) -> impl Iterator<Item = Claim> + 'w {
-    let is_moved = |volume: &Volume| {
-        matches!(task.kind, TaskKind::VolumeMove { .. }) && task.subject.name() == Some(&volume.meta.name)
+    let is_source = |volume: &Volume| match task.kind {
+        TaskKind::VolumeMove { .. } => task.subject.name() == Some(&volume.meta.name),
+        TaskKind::VmClone { .. } => volume.status.made_with != Some(task.subject.uid()),
+        _ => false,
     };
-    let own = world.volumes_of_task(&task.meta.name).filter(move |volume| !is_moved(volume));
+    let own = world.volumes_of_task(&task.meta.name).filter(move |volume| !is_source(volume));
     own.flat_map(|volume| {
         [Shared.volume(&volume.meta.name, Attachment), Exclusive.volume(&volume.meta.name, Location)]
     })
