@@ -9,6 +9,7 @@ use super::volume_checks::{
 };
 use super::worker::give_worker;
 use crate::change::{Changes, Collection};
+use crate::claim::{self, Mode, VolumePart};
 use crate::command::backup::view::take_view;
 use crate::command::draft::Draft;
 use crate::command::unconfirmed::refuse_unfound;
@@ -178,10 +179,12 @@ fn asked(
                         .help("take the snapshot without --memory"));
                 }
             }
-            // The node would copy this disk later than the VM's other disks.
-            if let Some(other) = snapshots.iter().find(|one| one.deleting && running.is_some()) {
-                let detail = format!("its snapshot {} is still being deleted", other.name);
-                return Err(Rejection::precondition("volume-busy", old.subject(), detail).help("try again"));
+            // While it deletes a snapshot, the node would copy this disk later than the VM's other disks.
+            if running.is_some() {
+                let stays = |other: &VolumeSnapshot| {
+                    Mode::Shared.volume(&old.meta.name, VolumePart::Snapshot(other.name.clone()))
+                };
+                claim::require(world, &snapshots.iter().map(stays).collect::<Vec<_>>(), None)?;
             }
             if snapshots.len() >= SNAPSHOTS_MAX {
                 let detail = format!("a volume has at most {SNAPSHOTS_MAX} snapshots");
