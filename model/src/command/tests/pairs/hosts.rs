@@ -1,6 +1,7 @@
 //! Hosts, clients and controllers that do at once, and without a failure, what the cluster wants of them.
 
 use crate::backup::{RestoreMode, Verdict, Work};
+use crate::bmc::Sealed;
 use crate::command::Command::*;
 use crate::command::{
     BackupCommand, BackupOutcome, BalancePlan, GuestFacts, MigrationEvent, RestoredVm, VmReport,
@@ -157,6 +158,10 @@ fn job(world: &World, task: &Task) -> Option<Command> {
         kind => kind.backup()?,
     };
     let outcome = match (&job.work, task.stage) {
+        (Work::Open, _) if !world.repositories.get(&job.repository)?.is_open() => {
+            let id = job.repository.to_string();
+            return Some(BackupCommand::Opened { task: name, id, secrets: Sealed::default() }.into());
+        }
         (Work::Create { .. }, _) => {
             backed_up(world, task).ok()?;
             BackupOutcome::Stored { id: "cd".into(), summary: String::new(), missed_changes: false }

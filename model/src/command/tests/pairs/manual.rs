@@ -1,8 +1,9 @@
 //! Writes the table of docs/operations.md.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::operations::{ALL, CANCEL, HOST_DIES};
+use super::operations::{CANCEL, EVERYWHERE, HOST_DIES, ONCE};
 use super::{Meeting, Outcome};
 
 const HEAD: &str = "| while this runs | these are refused | these end it |\n| --- | --- | --- |\n";
@@ -12,9 +13,9 @@ fn shown(name: &str) -> String {
 }
 
 fn table(meetings: &[Meeting]) -> String {
-    let mut names: Vec<&str> = ALL.iter().map(|operation| operation.name).collect();
-    names.dedup();
-    names.retain(|name| ![CANCEL, HOST_DIES].contains(name));
+    let mut names: Vec<&str> = EVERYWHERE.iter().chain(ONCE).map(|operation| operation.name).collect();
+    let mut left_out = BTreeSet::from([CANCEL, HOST_DIES]);
+    names.retain(|name| left_out.insert(*name));
     let list = |first: &str, is_meant: fn(&Outcome) -> bool| {
         let of_first: Vec<&Meeting> =
             meetings.iter().filter(|meeting| meeting.first == first && is_meant(&meeting.outcome)).collect();

@@ -2,6 +2,8 @@
 //! What was refused, and what has ended another operation, is the table in docs/operations.md.
 
 pub(super) mod hosts;
+mod kinds;
+mod leader;
 mod manual;
 mod operations;
 
@@ -14,16 +16,21 @@ use crate::testing::Cluster;
 use crate::vm::Power;
 use crate::volume::VolumePhase;
 use crate::{Name, Rejection, World, plan};
-use operations::{ALL, CANCEL, FENCE, HOST_DIES, HOST_SHUTDOWN, Operation, PLAN, Setting};
+use kinds::Started;
+use operations::{CANCEL, FENCE, HOST_DIES, HOST_SHUTDOWN, LAYOUT, Operation, PLAN, Setting, TEST, UPGRADE};
 
 /// These may end any other operation.
 const OUTRANKING: [&str; 7] =
     [CANCEL, HOST_DIES, FENCE, HOST_SHUTDOWN, "cluster shutdown", "vm stop", "vm remove"];
 /// These give way to users. The manual's table lists to which commands.
 const YIELDING: [&str; 3] = ["vm export", "backup create", PLAN];
+/// These empty one node after the other.
+const ROLLING: [&str; 3] = [UPGRADE, LAYOUT, TEST];
 const ACTS_MAX: usize = 200;
 /// Longer than the timeouts of tasks that wait for a host.
 const PAUSE_MS: u64 = 61_000;
+/// Longer than a node's turn waits for its host.
+const TURN_PAUSE_MS: u64 = 21 * 60_000;
 
 enum Outcome {
     Refused,
@@ -36,6 +43,14 @@ struct Meeting {
     first: &'static str,
     second: &'static str,
     outcome: Outcome,
+}
+
+#[derive(Default)]
+struct Results {
+    /// Without refusals of an operation that is impossible before or after the first.
+    meetings: Vec<Meeting>,
+    broken: Vec<String>,
+    started: Vec<Started>,
 }
 
 /// Returns the operation's task, if it has one.
@@ -58,7 +73,7 @@ fn request(cluster: &mut Cluster, operation: &Operation) -> Option<Result<Option
 fn settle(cluster: &mut Cluster) {
     let mut pauses = 0;
     for _ in 0..ACTS_MAX {
-        if hosts::act(cluster) {
+        if leader::act(cluster) {
             continue;
         }
         if pauses == 3 || cluster.world.running_tasks().next().is_none() {
@@ -68,6 +83,16 @@ fn settle(cluster: &mut Cluster) {
         cluster.now += PAUSE_MS;
     }
     panic!("the cluster does not come to rest");
+}
+
+/// A turn waits for a dead host in one step, and again before it gives the node back.
+fn let_turns_time_out(cluster: &mut Cluster) {
+    for _ in 0..3 {
+        if cluster.world.running_cluster_tasks().next().is_some() {
+            cluster.now += TURN_PAUSE_MS;
+            settle(cluster);
+        }
+    }
 }
 
 /// Whether work may wait for a host that is dead.
@@ -125,6 +150,9 @@ fn meet(
     if hosts::power_on(&mut cluster) {
         settle(&mut cluster);
     }
+    if ROLLING.contains(&first.name) || ROLLING.contains(&second.name) {
+        let_turns_time_out(&mut cluster);
+    }
     let world = &cluster.world;
     let is_flushed = [first.name, second.name].contains(&"node flush");
     // Only a snapshot that a user has taken, a dead host, or the shutdown of the cluster keeps a running VM from migrating.
@@ -132,10 +160,10 @@ fn meet(
         setting.has_snapshot || world.volumes.values().any(|volume| !volume.status.snapshots.is_empty());
     let is_shut_down = [first.name, second.name].contains(&"cluster shutdown");
     let is_pinned = has_snapshots || is_shut_down || world.nodes.values().any(|node| !node.is_reachable());
-    check_end(world, is_flushed && setting.is_local && is_pinned);
+    check_end(world, is_flushed && setting.is_local() && is_pinned);
     // A VM that is off can't follow its local disks, nor start on their node.
     let is_grounded =
-        |task: &Name| world.tasks[task].message.contains("hv1 is in maintenance") && setting.is_local;
+        |task: &Name| world.tasks[task].message.contains("hv1 is in maintenance") && setting.is_local();
     let has_failed =
         |task: &Name| matches!(world.tasks[task].state, TaskState::Failed | TaskState::Cancelled);
     if let Some(task) = second_task.filter(has_failed) {
@@ -150,7 +178,9 @@ fn meet(
     let loses_target = first.name == "vm migrate --method shutdown" && second.name == "node flush";
     let loses_disk = first.name == "vm disk add"
         && ["vm disk remove", "vm snapshot rollback --start"].contains(&second.name);
+    let loses_maintenance = ROLLING.contains(&first.name) && second.name == "node ready";
     let is_outranked = loses_disk
+        || loses_maintenance
         || OUTRANKING.contains(&second.name)
         || YIELDING.contains(&first.name)
         || loses_target
@@ -159,14 +189,15 @@ fn meet(
     Some(Outcome::EndedTheFirst)
 }
 
-/// Returns the meetings whose second operation is possible before and after the first, and the broken rules.
-fn meetings(setting: Setting) -> (Vec<Meeting>, Vec<String>) {
-    let start = setting.cluster();
+fn meet_all(setting: Setting) -> Results {
+    let common = setting.cluster();
+    let operations = setting.operations();
     let is_possible =
         |cluster: &Cluster, operation| matches!(request(&mut cluster.clone(), operation), Some(Ok(_)));
-    let mut meetings = Vec::new();
-    let mut broken = Vec::new();
-    for (number, first) in ALL.iter().enumerate() {
+    let mut results = Results::default();
+    for (number, &first) in operations.iter().enumerate() {
+        let mut start = common.clone();
+        (first.before)(&mut start);
         let mut cluster = start.clone();
         let Some(Ok(Some(task))) = request(&mut cluster, first) else { continue };
         let title = cluster.world.tasks[&task].title();
@@ -174,13 +205,17 @@ fn meetings(setting: Setting) -> (Vec<Meeting>, Vec<String>) {
         let mut stages = Vec::new();
         while !cluster.world.tasks[&task].is_over() || cluster.world.running_tasks().next().is_some() {
             stages.push(cluster.clone());
+            let running = cluster.world.running_tasks();
+            results
+                .started
+                .extend(running.map(|task| Started { operation: first.name, kind: task.kind.clone() }));
             assert!(stages.len() < ACTS_MAX, "{setting:?}: {} does not end", first.name);
-            if !hosts::act(&mut cluster) {
+            if !leader::act(&mut cluster) {
                 cluster.now += PAUSE_MS;
             }
         }
         assert_eq!(cluster.world.tasks[&task].state, TaskState::Succeeded, "{setting:?}: {}", first.name);
-        for (other, second) in ALL.iter().enumerate() {
+        for (other, &second) in operations.iter().enumerate() {
             let is_temporary = is_possible(&start, second) && is_possible(&cluster, second);
             for (step, stage) in stages.iter().enumerate() {
                 let place = format!(
@@ -191,29 +226,37 @@ fn meetings(setting: Setting) -> (Vec<Meeting>, Vec<String>) {
                     Ok(None) => {}
                     Ok(Some(outcome)) => {
                         if is_temporary || !matches!(outcome, Outcome::Refused) {
-                            meetings.push(Meeting { first: first.name, second: second.name, outcome });
+                            results.meetings.push(Meeting {
+                                first: first.name,
+                                second: second.name,
+                                outcome,
+                            });
                         }
                     }
                     Err(panic) => {
                         let why = panic.downcast_ref::<String>().cloned();
-                        broken.push(format!("{place}: {}", why.unwrap_or_default()));
+                        results.broken.push(format!("{place}: {}", why.unwrap_or_default()));
                     }
                 }
             }
         }
     }
-    (meetings, broken)
+    results
 }
 
 #[test]
 fn every_operation_meets_every_other_at_every_stage() {
-    let mut all = Vec::new();
-    let mut broken = Vec::new();
-    for setting in Setting::all() {
-        let (meetings, more) = meetings(setting);
-        all.extend(meetings);
-        broken.extend(more);
+    let threads: Vec<_> =
+        Setting::all().map(|setting| std::thread::spawn(move || meet_all(setting))).collect();
+    let mut all = Results::default();
+    for thread in threads {
+        let results = thread.join().expect("each operation succeeds alone");
+        all.meetings.extend(results.meetings);
+        all.broken.extend(results.broken);
+        all.started.extend(results.started);
     }
+    let Results { meetings, broken, started } = all;
     assert!(broken.is_empty(), "{} meetings break a rule:\n{}", broken.len(), broken.join("\n"));
-    manual::compare(&all);
+    kinds::require_all(&started);
+    manual::compare(&meetings);
 }

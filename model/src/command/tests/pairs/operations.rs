@@ -1,71 +1,113 @@
 //! The clusters in which operations meet, and the operations. Most are about the VM "a" on hv1, or its disk "a-data".
 
 use crate::backup::{Boot, RepositorySpec, TestCriteria, TestRun, Work};
-use crate::bmc::Sealed;
+use crate::bmc::{PowerOrder, Sealed};
+use crate::cluster_test::{Scope, Step};
 use crate::command::Command::*;
 use crate::command::{
-    BackupCommand, RestorePlan, RestoreTarget, RestoredDisk, RestoredVm, SpecPatch, spec_of_clone,
+    Adoption, BackupCommand, ClusterTestCommand, ImportPlan, ImportRun, NetworkChangeCommand, RestorePlan,
+    RestoreTarget, RestoredDisk, RestoredVm, SpecPatch, VmAdoption, spec_of_clone,
 };
+use crate::layout::{Layout, Link, Segment};
 use crate::node::Reachability;
 use crate::pool::{PoolKind, PoolSpec};
+use crate::task::TaskFile;
 use crate::testing::{Cluster, name, spec};
+use crate::upgrade::UpgradeOptions;
 use crate::vm::{Disk, MigrationMethod, VmSpec};
-use crate::volume::{CloneSource, VolumeSpec};
-use crate::{Command, Name, World};
+use crate::volume::{CloneSource, Import, VolumeSpec};
+use crate::{Command, Name, Object, Uid, World};
 
-use super::hosts;
+use super::{hosts, leader};
 
 pub const MIB: u64 = 1 << 20;
+
+const HV1_ADDRESS: &str = "192.0.2.0";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Storage {
+    Directory,
+    Local,
+    Ceph,
+}
 
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     pub runs: bool,
-    pub is_local: bool,
+    pub storage: Storage,
     /// The VM has the snapshot "old", which keeps its disks from moving.
     pub has_snapshot: bool,
+    /// Its home is hv3.
+    pub is_away: bool,
 }
 
 impl Setting {
     pub fn all() -> impl Iterator<Item = Setting> {
-        (0..8).map(|bits| Setting { runs: bits & 1 == 0, is_local: bits & 2 > 0, has_snapshot: bits & 4 > 0 })
+        let in_directories = (0..8).map(|bits| Setting {
+            runs: bits & 1 == 0,
+            storage: if bits & 2 > 0 { Storage::Local } else { Storage::Directory },
+            has_snapshot: bits & 4 > 0,
+            is_away: false,
+        });
+        let in_ceph =
+            |is_away| Setting { runs: true, storage: Storage::Ceph, has_snapshot: is_away, is_away };
+        in_directories.chain([false, true].map(in_ceph))
+    }
+
+    pub fn is_local(self) -> bool {
+        self.storage == Storage::Local
+    }
+
+    pub fn operations(self) -> Vec<&'static Operation> {
+        let has_all = self.storage == Storage::Ceph && !self.is_away;
+        EVERYWHERE.iter().chain(ONCE.iter().filter(|_| has_all)).collect()
     }
 
     pub fn cluster(self) -> Cluster {
         let mut cluster = Cluster::newest(&["hv1", "hv2", "hv3"]);
-        let mut run = |command| {
-            cluster.ok(command);
-            while hosts::act(&mut cluster) {}
-        };
-        let kind = if self.is_local { PoolKind::LocalDirectory } else { PoolKind::Directory };
+        let mut facts = cluster.world.nodes[&name("hv1")].status.facts.clone();
+        facts.addresses = vec![HV1_ADDRESS.parse().expect("an address")];
+        cluster.tells_facts("hv1", facts);
+        let mut run = |command| complete(&mut cluster, command);
+        let is_ceph = self.storage == Storage::Ceph;
+        if is_ceph {
+            run(SetCeph(Box::new(crate::command::tests::ceph::own("hv1"))));
+        }
+        let kind = if self.is_local() { PoolKind::LocalDirectory } else { PoolKind::Directory };
         for pool in ["first", "second"] {
             let spec = PoolSpec { kind, path: format!("/srv/{pool}"), nodes: [].into() };
-            run(CreatePool { name: name(pool), spec });
+            run(if is_ceph {
+                AddCephPool { name: name(pool) }
+            } else {
+                CreatePool { name: name(pool), spec }
+            });
         }
-        run(CreateVm { name: name("a"), spec: VmSpec { home: Some(name("hv1")), ..spec_of("a", &pool()) } });
-        run(CreateVolume { name: name("spare"), spec: VolumeSpec::new(pool(), MIB) });
+        let home = Some(name(if self.is_away { "hv3" } else { "hv1" }));
+        run(CreateVm { name: name("a"), spec: VmSpec { home, ..spec_of("a", &pool()) } });
+        if is_ceph {
+            run(AdoptVolume(image("spare")));
+        } else {
+            run(CreateVolume { name: name("spare"), spec: VolumeSpec::new(pool(), MIB) });
+        }
         run(StartVm { name: name("a"), node: None });
+        if self.is_away {
+            run(MigrateVm { name: name("a"), node: Some(name("hv1")), method: None });
+        }
         if !self.runs {
             run(StopVm { name: name("a") });
         }
         if self.has_snapshot {
             run(take_snapshot("old"));
         }
-        let spec = RepositorySpec { location: "/mnt/vault".into(), ..RepositorySpec::default() };
-        let secrets = Sealed::default;
-        let name = name("vault");
-        let create = BackupCommand::CreateRepository {
-            name,
-            spec,
-            secrets: secrets(),
-            key_saved: true,
-            then: Work::Open,
-        };
-        cluster.ok(create.into());
-        let task = cluster.last_task().meta.name;
-        cluster.ok(BackupCommand::Opened { task, id: "ab".into(), secrets: secrets() }.into());
-        while hosts::act(&mut cluster) {}
+        run(add_repository("vault"));
+        run(add_repository("mirror"));
         cluster
     }
+}
+
+fn complete(cluster: &mut Cluster, command: Command) {
+    cluster.ok(command);
+    while hosts::act(cluster) {}
 }
 
 fn pool() -> Name {
@@ -82,10 +124,12 @@ pub struct Operation {
     pub name: &'static str,
     /// None: it makes no sense in this world.
     pub command: fn(&World) -> Option<Command>,
+    /// Gives it something to do, when it is the first of a pair.
+    pub before: fn(&mut Cluster),
 }
 
 const fn operation(name: &'static str, command: fn(&World) -> Option<Command>) -> Operation {
-    Operation { name, command }
+    Operation { name, command, before: |_| {} }
 }
 
 pub const CANCEL: &str = "task cancel";
@@ -93,8 +137,15 @@ pub const HOST_DIES: &str = "a host dies";
 pub const FENCE: &str = "a fence";
 pub const HOST_SHUTDOWN: &str = "a host's shutdown";
 pub const PLAN: &str = "a backup plan";
+pub const ADOPTION: &str = "a VM's adoption";
+pub const LOCKS: &str = "a renewal of locks";
+pub const SAVE_CLUSTER: &str = "a backup of the cluster";
+pub const POWER: &str = "node power";
+pub const UPGRADE: &str = "cluster upgrade";
+pub const LAYOUT: &str = "node network apply";
+pub const TEST: &str = "cluster test";
 
-pub const ALL: &[Operation] = &[
+pub const EVERYWHERE: &[Operation] = &[
     operation("vm start", |_| Some(StartVm { name: name("a"), node: None })),
     operation("vm shutdown", |_| Some(ShutdownVm { name: name("a"), grace_seconds: 0 })),
     operation("vm stop", |_| Some(StopVm { name: name("a") })),
@@ -102,6 +153,10 @@ pub const ALL: &[Operation] = &[
     operation("vm disable", |_| Some(DisableVm { name: name("a"), grace_seconds: 0, force: false })),
     operation("vm migrate", |_| Some(migrate(MigrationMethod::Live))),
     operation("vm migrate --method shutdown", |_| Some(migrate(MigrationMethod::Shutdown))),
+    operation("vm unmigrate", |world| {
+        let is_away = world.vms.get(&name("a"))?.migrated_from.is_some();
+        is_away.then(|| UnmigrateVm { name: name("a"), method: None })
+    }),
     operation("vm move", |_| Some(MoveVm { name: name("a"), node: Some(name("hv3")), method: None })),
     operation("vm rename", |_| Some(RenameVm { name: name("a"), new_name: name("z"), expected_revision: 0 })),
     operation("vm remove", |_| {
@@ -167,6 +222,37 @@ pub const ALL: &[Operation] = &[
         Some(restore("t", |vm| RestoreTarget::NewVm(vm, None), Boot::Test(Box::new(run))))
     }),
     operation("backup remove", |_| Some(maintain(Work::Remove { backup: "cd".into() }))),
+    operation("image build", |_| {
+        let disks = vec![Disk { create_bytes: MIB, ..Disk::new(name("image"), pool()) }];
+        Some(BuildImage { name: name("image"), spec: VmSpec { disks, ..spec() }, keep: false })
+    }),
+    operation("node flush", |_| Some(FlushNode { node: name("hv1"), stop_unmovable: true })),
+    operation("node flush", |_| Some(FlushNode { node: name("hv2"), stop_unmovable: false })),
+    operation("node ready", |_| Some(ReadyNode { node: name("hv1"), no_return: false })),
+    operation("cluster balance", |_| Some(BalanceCluster)),
+    operation(HOST_SHUTDOWN, |world| {
+        let session = world.nodes[&name("hv1")].status.session;
+        Some(LeaveNode { node: name("hv1"), session, within_seconds: 900 })
+    }),
+    operation("cluster shutdown", |_| Some(ShutDownCluster { grace_seconds: 60 })),
+    operation(CANCEL, |world| {
+        let first = world.running_tasks().min_by_key(|task| (task.started, task.kind.target().is_some()))?;
+        Some(CancelTask { name: first.meta.name.clone() })
+    }),
+    operation(HOST_DIES, |_| {
+        Some(SetReachability { node: name("hv2"), reachability: Reachability::Unreachable })
+    }),
+    operation(FENCE, |_| Some(FenceNode { name: name("hv1"), confirmed_off: true, force: true })),
+    operation(FENCE, |_| Some(FenceNode { name: name("hv2"), confirmed_off: true, force: true })),
+];
+
+/// They have long stages, or do not depend on the VM's state and its pool. So one setting is enough.
+pub const ONCE: &[Operation] = &[
+    operation("vm import", |_| Some(import())),
+    operation(ADOPTION, |_| Some(adopt_vm())),
+    operation("volume adopt", |_| Some(AdoptVolume(image("copy")))),
+    operation("volume release", |_| Some(ReleaseVolume { name: name("spare") })),
+    operation("osd replace", |_| Some(ReplaceOsd { id: 0, device: "/dev/sdb".into(), overwrite: false })),
     operation("backup remove", |_| {
         let before = crate::Timestamp(1);
         let filter = crate::backup::BackupFilter {
@@ -184,26 +270,93 @@ pub const ALL: &[Operation] = &[
         Some(maintain(Work::RestoreCluster(Box::new(restore))))
     }),
     operation("backup repository prune", |_| Some(maintain(Work::Prune))),
-    operation("image build", |_| {
-        let disks = vec![Disk { create_bytes: MIB, ..Disk::new(name("image"), pool()) }];
-        Some(BuildImage { name: name("image"), spec: VmSpec { disks, ..spec() }, keep: false })
+    operation("backup repository add", |_| Some(add_repository("third"))),
+    operation("backup repository verify", |_| Some(maintain(Work::Verify { daily: false, repair: false }))),
+    operation("backup repository copy", |_| Some(maintain(Work::Copy { from: name("mirror"), plan: None }))),
+    operation("backup repository undelete", |_| Some(maintain(Work::Undelete))),
+    operation(LOCKS, |_| Some(maintain(Work::ExtendLocks))),
+    operation(SAVE_CLUSTER, |_| Some(maintain(Work::SaveCluster))),
+    operation("cluster restore", |_| Some(maintain(Work::RestoreCluster(Box::default())))),
+    Operation {
+        before: |cluster| complete(cluster, FlushNode { node: name("hv1"), stop_unmovable: false }),
+        ..operation("node ready", |_| Some(ReadyNode { node: name("hv1"), no_return: false }))
+    },
+    Operation { before: crowd_hv1, ..operation("cluster balance", |_| Some(BalanceCluster)) },
+    operation(POWER, |_| Some(OrderPower { node: name("hv3"), order: PowerOrder::Cycle, force: false })),
+    operation(UPGRADE, |world| {
+        let options = UpgradeOptions { reboot: true, all_packages: false };
+        let sight = leader::sight(world, crate::Timestamp(0));
+        Some(BeginUpgrade { options, nodes: [name("hv1")].into(), sight })
     }),
-    operation("node flush", |_| Some(FlushNode { node: name("hv1"), stop_unmovable: true })),
-    operation("node flush", |_| Some(FlushNode { node: name("hv2"), stop_unmovable: false })),
-    operation("node ready", |_| Some(ReadyNode { node: name("hv1"), no_return: false })),
-    operation("cluster balance", |_| Some(BalanceCluster)),
-    operation(HOST_SHUTDOWN, |_| Some(LeaveNode { node: name("hv1"), session: 1, within_seconds: 900 })),
-    operation("cluster shutdown", |_| Some(ShutDownCluster { grace_seconds: 60 })),
-    operation(CANCEL, |world| {
-        let first = world.running_tasks().min_by_key(|task| (task.started, task.kind.target().is_some()))?;
-        Some(CancelTask { name: first.meta.name.clone() })
+    operation(LAYOUT, |_| Some(apply_layout())),
+    // The links of the only coordinator would be skipped.
+    operation(TEST, |_| {
+        let scope =
+            Scope { steps: [Step::Hosts, Step::Links].into(), nodes: [name("hv2")].into(), pool: None };
+        Some(ClusterTest(ClusterTestCommand::Begin(scope)))
     }),
-    operation(HOST_DIES, |_| {
-        Some(SetReachability { node: name("hv2"), reachability: Reachability::Unreachable })
-    }),
-    operation(FENCE, |_| Some(FenceNode { name: name("hv1"), confirmed_off: true, force: true })),
-    operation(FENCE, |_| Some(FenceNode { name: name("hv2"), confirmed_off: true, force: true })),
 ];
+
+/// A balance then moves the VM "a".
+fn crowd_hv1(cluster: &mut Cluster) {
+    let spec = VmSpec { home: Some(name("hv1")), ..VmSpec::new(1, 1024) };
+    complete(cluster, CreateVm { name: name("big"), spec });
+    complete(cluster, StartVm { name: name("big"), node: None });
+    let mut vm = cluster.vm("a");
+    vm.spec.home = None;
+    cluster.put(Object::Vm(vm));
+}
+
+fn apply_layout() -> Command {
+    let link = Link { name: "eno1".into(), ports: Vec::new(), mode: None, mtu: None };
+    let network = Segment {
+        name: "cluster".into(),
+        link: link.name.clone(),
+        vlan: None,
+        subnet: "192.0.0.0/16".parse().expect("a subnet"),
+        gateway: None,
+        mtu: None,
+        bridge: false,
+        addresses: [].into(),
+    };
+    let layout = Layout { links: vec![link], networks: vec![network], bridged_link: String::new() };
+    NetworkChange(NetworkChangeCommand::ApplyLayout { layout, nodes: [name("hv1")].into() })
+}
+
+fn image(volume: &str) -> Adoption {
+    Adoption { volume: name(volume), pool: pool(), image: format!("old-{volume}") }
+}
+
+fn adopt_vm() -> Command {
+    let images = vec![image("m-root"), image("m-data")];
+    let disks = images.iter().map(|image| Disk::new(image.volume.clone(), pool())).collect();
+    let spec = VmSpec { disks, ..spec() };
+    AdoptVm(Box::new(VmAdoption { name: name("m"), uid: Uid::from_random(1), spec, disabled: false, images }))
+}
+
+fn import() -> Command {
+    let file = TaskFile { name: "i-root.raw".into(), size_bytes: MIB, ..TaskFile::default() };
+    ImportVm(Box::new(ImportPlan {
+        name: name("i"),
+        uid: None,
+        spec: spec_of("i", &pool()),
+        machine_type: String::new(),
+        files: vec![(file, Some((name("i-root"), Import { raw: true, ..Import::default() })))],
+        images: Vec::new(),
+        run: ImportRun::Once,
+    }))
+}
+
+fn add_repository(repository: &str) -> Command {
+    BackupCommand::CreateRepository {
+        name: name(repository),
+        spec: RepositorySpec { location: format!("/mnt/{repository}"), ..RepositorySpec::default() },
+        secrets: Sealed::default(),
+        key_saved: true,
+        then: Work::Open,
+    }
+    .into()
+}
 
 fn migrate(method: MigrationMethod) -> Command {
     MigrateVm { name: name("a"), node: Some(name("hv2")), method: Some(method) }
