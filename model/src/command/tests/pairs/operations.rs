@@ -252,7 +252,9 @@ pub const ONCE: &[Operation] = &[
     operation(ADOPTION, |_| Some(adopt_vm())),
     operation("volume adopt", |_| Some(AdoptVolume(image("copy")))),
     operation("volume release", |_| Some(ReleaseVolume { name: name("spare") })),
-    operation("osd replace", |_| Some(ReplaceOsd { id: 0, device: "/dev/sdb".into(), overwrite: false })),
+    operation("osd replace", |_| {
+        Some(ReplaceOsd { id: 0, host: "hv1".into(), device: "/dev/sdb".into(), overwrite: false })
+    }),
     operation("backup remove", |_| {
         let before = crate::Timestamp(1);
         let filter = crate::backup::BackupFilter {
