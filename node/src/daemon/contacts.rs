@@ -171,7 +171,7 @@ mod tests {
     fn removed_hosts_stay_refused_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let text = format!(
-            "node = 'hv4'\ncluster_id = 'c-1'\nrole = 'hypervisor'\ndata_dir = '{}'\n\
+            "node = 'hv4'\ncluster_id = 'c-1'\nrole = 'hypervisor'\nmember_id = 0\ndata_dir = '{}'\n\
              identity_dir = '/etc/pvc'\nlisten = '10.0.0.4:7741'\n[hypervisor]\nuri = 'test:///default'\n\
              virt_type = 'qemu'\n",
             dir.path().display()
