@@ -1,0 +1,82 @@
+"""A state backup is restored around guests whose disks have changed since. Follows "Disks that have changed since" in docs/recover.md."""
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from rig.cluster import volume
+from rig.disks import MIB, make_disk
+from rig.process import pvc, refused, wait_for
+
+pytestmark = [pytest.mark.long, pytest.mark.root]
+
+
+def lose_the_state(hosts):
+    """The guests run on, in a new cluster that does not know them."""
+    hosts.local("kill hv1 --hold")
+    host = hosts.folder / "hosts/hv1"
+    for path in [*host.glob("etc-pvc/*"), *host.glob("var-lib-pvc/store"), *host.glob("var-lib-pvc/incarnation")]:
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+    hosts.local("start hv1")
+    hosts.local("up --hosts 1")
+
+
+def fault_about_disks():
+    faults = pvc("cluster fault list")["faults"]
+    return next((fault["message"] for fault in faults if fault["meta"]["name"] == "vms-lack-disks"), None)
+
+
+def start_vms_and_back_up(hosts):
+    hosts.local("exec hv1 mkdir /var/lib/pvc/own")
+    pvc("storage pool add own --local-directory /var/lib/pvc/own")
+    for name in ("web-root", "data"):
+        make_disk(name, 8 * MIB, 4, MIB)
+        volume(f"import {name} {name} --pool shared")
+    pvc("vm create web --vcpus 1 --memory 32M --disk web-root")
+    pvc("vm create old --vcpus 1 --memory 32M --disk old-root:4M,pool=shared --disk data")
+    pvc("vm create new --vcpus 1 --memory 32M --disk new-root:4M,pool=shared")
+    pvc("vm start web")
+    pvc("cluster backup cluster.pvc")
+
+
+def a_disk_is_kept_for_the_guest_that_has_it():
+    refused("vm start old", "volume-one-user")
+    pvc("vm disk remove old data")
+    refused("storage volume remove data", "volume-one-user")
+    pvc("vm disk add new data")
+    pvc("vm start old")
+
+
+def a_moved_volume_comes_back(hosts, monkeypatch):
+    assert "vm/web was found without its disk web-root" in wait_for("the fault", fault_about_disks, every=1)
+    refused("vm restart web", "disks-confirmed")
+    (file,) = re.findall(r"/var/lib/pvc/(own/\S+)", hosts.local("exec hv1 virsh domblklist web"))
+    pvc("vm stop web")
+    refused("vm start web", "disks-confirmed")
+    volume(f"import web-new {Path(hosts.folder, 'hosts/hv1/var-lib-pvc', file)} --raw --pool own --node hv1")
+    monkeypatch.setenv("VISUAL", "sed -i -e s/web-root/web-new/ -e s/shared/own/ -e /image:/d")
+    pvc("vm edit web")
+    pvc("vm start web")
+    wait_for("the end of the fault", lambda: not fault_about_disks(), every=1)
+    volume("remove web-root")
+
+
+def test_vms_get_no_outdated_disk_and_none_of_another_guest(start_cluster, monkeypatch):
+    hosts = start_cluster("--hosts 1")
+    start_vms_and_back_up(hosts)
+    volume("move web-root own")
+    pvc("vm disk remove old data")
+    pvc("vm disk add new data")
+    pvc("vm start new")
+
+    lose_the_state(hosts)
+    pvc("cluster restore cluster.pvc")
+    wait_for("the guests are found", lambda: pvc("vm info new")["status"]["phase"] == "VM_PHASE_RUNNING")
+    a_disk_is_kept_for_the_guest_that_has_it()
+    a_moved_volume_comes_back(hosts, monkeypatch)
+    for vm in ("web", "new"):
+        pvc(f"vm stop {vm}")
+    hosts.holds("web-new", "web-root")
+    hosts.holds("data", "data")
