@@ -12,7 +12,7 @@ pub fn ailments(sim: &SimContext, world: &World) -> Vec<String> {
         of_pool(&pool, world, &mut ailments);
     }
     for volume in world.volumes.values() {
-        of_leftovers(volume, &mut ailments);
+        of_leftovers(world, volume, &mut ailments);
     }
     for (disk, guest, host) in sim.guests.written_disks() {
         let Some(vm) = world.vm_by_uid(guest) else { continue };
@@ -49,7 +49,13 @@ fn of_pool(pool: &SimPool, world: &World, ailments: &mut Vec<String>) {
     }
 }
 
-fn of_leftovers(volume: &Volume, ailments: &mut Vec<String>) {
+/// The old disk of an instant restore stays if a user works on it, for example moves it to another pool.
+fn is_taken_over(world: &World, volume: &Name) -> bool {
+    let mut tasks = world.tasks.values().filter(|task| task.subject.name() == Some(volume));
+    volume.as_str().starts_with("replaced-") && tasks.any(|task| task.actor.starts_with("admin/"))
+}
+
+fn of_leftovers(world: &World, volume: &Volume, ailments: &mut Vec<String>) {
     let name = &volume.meta.name;
     if let Some(task) = &volume.status.task {
         ailments.push(format!("volume {name} is still held by task {task}"));
@@ -60,7 +66,8 @@ fn of_leftovers(volume: &Volume, ailments: &mut Vec<String>) {
     let is_temporary = |name: &&Name| {
         ["moving-", "copy-", "restoring-", "replaced-"].iter().any(|prefix| name.as_str().starts_with(prefix))
     };
-    let names = volume.status.snapshots.iter().map(|snapshot| &snapshot.name).chain([name]);
+    let own = (!is_taken_over(world, name)).then_some(name);
+    let names = volume.status.snapshots.iter().map(|snapshot| &snapshot.name).chain(own);
     ailments
         .extend(names.filter(is_temporary).map(|left| format!("{left} is left of a task on volume {name}")));
 }
