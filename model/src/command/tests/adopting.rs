@@ -542,3 +542,19 @@ fn a_volume_of_no_vm_is_left_alone_until_all_nodes_have_reported() {
     count(&mut c, "hv2", &[]);
     c.ok(delete);
 }
+
+#[test]
+fn a_volume_that_is_newer_than_the_recovery_waits_for_no_node() {
+    let mut c = recovered_with_disks();
+    let found = guest_with(&c, &["root", "data"]);
+    count(&mut c, "hv1", &[found]);
+    c.sees("a", ObservedPhase::Running);
+    c.now += 1;
+    for volume in ["used", "unused"] {
+        c.ok(CreateVolume { name: name(volume), spec: VolumeSpec::new(name("shared"), 1 << 20) });
+    }
+    c.work_volumes();
+    c.ok(CreateVm { name: name("b"), spec: VmSpec { disks: vec![disk("used", 0)], ..spec() } });
+    c.ok(DeleteVolume { name: name("unused"), expected_revision: 0 });
+    assert_eq!(c.rule(DeleteVolume { name: name("spare"), expected_revision: 0 }), "volume-confirmed");
+}
