@@ -21,8 +21,11 @@ pub(super) fn refuse_unconfirmed(world: &World, vm: &Name) -> Result<(), Rejecti
 
 /// Refuses to attach or destroy a volume of no VM while a guest on a node that has not reported may have got it since.
 pub(super) fn refuse_uncounted(world: &World, volume: &Name) -> Result<(), Rejection> {
-    let Some(volume) = world.volumes.get(volume) else { return Ok(()) };
+    let (Some(cluster), Some(volume)) = (&world.cluster, world.volumes.get(volume)) else { return Ok(()) };
+    // A recovery or a restore changes the cluster, so no guest from before has a later volume. The clock alone may be wrong.
+    let is_new = volume.meta.created > cluster.meta.updated && volume.meta.revision > cluster.meta.revision;
     if volume.spec.image
+        || is_new && volume.status.adopted.is_none()
         || volume.status.phase != VolumePhase::Ready
         || world.volume_user(&volume.meta.name).is_some()
     {
@@ -32,8 +35,7 @@ pub(super) fn refuse_uncounted(world: &World, volume: &Name) -> Result<(), Rejec
         volume.spec.node.as_ref().is_none_or(|own| own == *node)
             && world.nodes.get(*node).is_none_or(|node| !node.is_fenced())
     };
-    let mut awaited = world.cluster.iter().flat_map(|cluster| &cluster.status.awaited);
-    let Some(node) = awaited.find(may_have_it) else { return Ok(()) };
+    let Some(node) = cluster.status.awaited.iter().find(may_have_it) else { return Ok(()) };
     let detail =
         format!("node {node} has not reported its guests since the restore or recovery, and one may use it");
     Err(Rejection::precondition("volume-confirmed", volume.subject(), detail)
