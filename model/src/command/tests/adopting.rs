@@ -534,6 +534,7 @@ fn a_volume_of_no_vm_is_left_alone_until_all_nodes_have_reported() {
     for command in [
         delete.clone(),
         set_disks(&c, &["root", "data", "spare"]),
+        MoveVolume { name: name("spare"), pool: name("other"), expected_revision: 0 },
         CreateVm { name: name("b"), spec: VmSpec { disks: vec![disk("spare", 0)], ..spec() } },
     ] {
         assert_eq!(c.rule(command), "volume-confirmed");
