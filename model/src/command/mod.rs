@@ -135,6 +135,7 @@ pub fn decide(world: &World, command: &Command, context: &mut Context) -> Result
             restore::refuse_while_restoring(world, name.as_str())?;
         }
         Command::DeleteVolume { name, .. }
+        | Command::MoveVolume { name, .. }
         | Command::ReleaseVolume { name, .. }
         | Command::RollBackVolume { volume: name, .. } => unconfirmed::refuse_uncounted(world, name)?,
         Command::ImportVm(plan) => restore::refuse_while_restoring(world, plan.name.as_str())?,
