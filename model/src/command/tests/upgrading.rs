@@ -490,6 +490,23 @@ fn it_stops_when_a_guest_has_ended() {
 }
 
 #[test]
+fn it_stops_when_a_guest_has_ended_after_a_failed_migration() {
+    let mut s = Site::new();
+    s.c.running("a", "hv4");
+    s.begin(plain()).expect("begins");
+    s.tick();
+    s.c.ok(MigrateVm { name: name("a"), node: Some(name("hv5")), method: None });
+    s.c.tells("hv5", "a", MigrationEvent::Ready);
+    s.c.tells("hv4", "a", MigrationEvent::Failed);
+    let mut vm = s.c.vm("a");
+    vm.observed.as_mut().unwrap().restarts = 1;
+    s.c.put(crate::Object::Vm(vm));
+    s.run();
+    let reason = &s.c.world.last_upgrade().unwrap().reason;
+    assert_eq!(reason, "node hv4: vm/a ended on its own during the upgrade");
+}
+
+#[test]
 fn vms_leave_before_a_reboot_and_return() {
     let mut s = Site::new();
     s.c.running("a", "hv4");
