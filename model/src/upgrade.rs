@@ -167,6 +167,7 @@ impl UpgradeStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guest {
     pub vm: Uid,
+    /// Only a leader of an earlier release reads it.
     pub epoch: u64,
     pub boot_generation: u64,
     pub restarts: u32,

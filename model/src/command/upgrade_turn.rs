@@ -257,7 +257,7 @@ impl<'t, 'd> Turn<'t, 'd> {
 
     /// Waits until the node is as before.
     fn settle(&mut self) -> Result<Move, Obstacle> {
-        if let Some(ended) = ended(&self.draft.world, &self.own) {
+        if let Some(ended) = ended(&self.draft.world, self.name, &self.own) {
             return Err(ended);
         }
         if let Some(what) = self.missing() {
@@ -305,7 +305,7 @@ impl<'t, 'd> Turn<'t, 'd> {
         }
         let runs =
             |vm: &Vm| vm.current_observation().is_some_and(|seen| seen.phase == ObservedPhase::Running);
-        let off = untouched(&self.draft.world, own).find(|(_, vm)| !runs(vm));
+        let off = untouched(&self.draft.world, self.name, own).find(|(_, vm)| !runs(vm));
         off.map(|(_, vm)| format!("{} does not run", vm.subject()))
     }
 }
@@ -333,20 +333,24 @@ pub(super) fn guests(world: &World, node: &Name) -> Vec<Guest> {
 }
 
 /// The VMs that ran on the node, and that nobody has moved, restarted or switched off since.
-fn untouched<'w>(world: &'w World, own: &'w NodeUpgrade) -> impl Iterator<Item = (&'w Guest, &'w Vm)> {
+fn untouched<'w>(
+    world: &'w World,
+    node: &'w Name,
+    own: &'w NodeUpgrade,
+) -> impl Iterator<Item = (&'w Guest, &'w Vm)> {
     own.guests.iter().filter_map(|guest| {
         let vm = world.vm_by_uid(guest.vm)?;
-        let same = vm.placement.as_ref()?.epoch == guest.epoch && vm.boot_generation == guest.boot_generation;
+        let same = vm.placed_on(node) && vm.boot_generation == guest.boot_generation;
         let wanted = vm.desired == Power::On && !vm.release && !vm.deleting && vm.migration.is_none();
         (same && wanted && vm.task.is_none()).then_some((guest, &**vm))
     })
 }
 
 /// A guest has ended during the upgrade of its node.
-fn ended(world: &World, own: &NodeUpgrade) -> Option<Obstacle> {
+fn ended(world: &World, node: &Name, own: &NodeUpgrade) -> Option<Obstacle> {
     let restarted =
         |guest: &Guest, vm: &Vm| vm.current_observation().is_some_and(|seen| seen.restarts > guest.restarts);
-    let (_, vm) = untouched(world, own).find(|(guest, vm)| restarted(guest, vm))?;
+    let (_, vm) = untouched(world, node, own).find(|(guest, vm)| restarted(guest, vm))?;
     let why = format!("{} ended on its own during the upgrade", vm.subject());
     Some(Obstacle::new(why, format!("pvc vm history {}", vm.meta.name)))
 }
