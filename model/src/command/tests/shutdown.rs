@@ -1,8 +1,10 @@
+use super::upgrading::Site;
 use crate::command::Command::*;
 use crate::name::Name;
 use crate::node::{NodeFacts, Reachability};
 use crate::task::{TaskKind, TaskState};
 use crate::testing::{Cluster, name};
+use crate::upgrade::{UpgradeOptions, UpgradeStep};
 use crate::vm::ObservedPhase;
 
 /// hv1 is the coordinator. Each node runs a VM of its own name.
@@ -173,4 +175,49 @@ fn one_node_is_not_cancelled_out_of_a_shutdown() {
     advance(&mut c);
     assert_eq!(c.world.tasks[&task].state, TaskState::Succeeded, "{}", c.world.tasks[&task].message);
     assert_eq!(refusal.as_deref(), Some("task-cancellable"));
+}
+
+/// An upgrade with reboots, in which hv4 has got the order of this step.
+fn upgrading(step: UpgradeStep) -> Site {
+    let mut site = Site::new();
+    site.begin(UpgradeOptions { reboot: true, all_packages: false }).expect("begins");
+    while site.c.world.last_upgrade().unwrap().nodes[&name("hv4")].step != step {
+        site.tick();
+    }
+    site
+}
+
+#[test]
+fn a_host_that_has_installed_its_packages_does_not_reboot_meanwhile() {
+    let mut site = upgrading(UpgradeStep::Installing);
+    site.c.ok(ShutDownCluster { grace_seconds: 60 });
+    for _ in 0..10 {
+        site.tick();
+    }
+    let host = &site.hosts[&name("hv4")];
+    assert_eq!((host.version.as_str(), host.begun.len()), ("2", 1));
+}
+
+#[test]
+fn a_host_that_an_upgrade_reboots_is_awaited_or_named() {
+    for is_in_time in [true, false] {
+        let mut site = upgrading(UpgradeStep::Rebooting);
+        site.kill(&name("hv4"));
+        site.c.ok(ShutDownCluster { grace_seconds: 60 });
+        let task = site.c.world.cluster_shutdown().expect("it runs").0.meta.name.clone();
+        advance(&mut site.c);
+        assert!(ordered_off(&site.c).is_empty());
+        if is_in_time {
+            site.revive(&name("hv4"));
+            site.tick();
+        }
+        for _ in 0..6 {
+            site.c.now += 20_000;
+            advance(&mut site.c);
+        }
+        let task = &site.c.world.tasks[&task];
+        assert_eq!(task.state, if is_in_time { TaskState::Succeeded } else { TaskState::Failed });
+        assert_eq!(ordered_off(&site.c).contains(&"hv4"), is_in_time);
+        assert_eq!(task.message.contains("hv4"), !is_in_time, "{}", task.message);
+    }
 }
