@@ -16,9 +16,10 @@ use crate::leaving::{Leaving, OnShutdown};
 use crate::node::{Node, NodeRole};
 use crate::rejection::Rejection;
 use crate::task::{Subject, Task, TaskKind, TaskState};
+use crate::upgrade::{UpgradePhase, UpgradeStep};
 use crate::world::World;
 use crate::written::counted;
-use crate::{Timestamp, Uid, Vm, feature};
+use crate::{Name, Timestamp, Uid, Vm, feature};
 
 /// From this stage on, hosts are powered off.
 pub(super) const POWER_STAGE: u32 = 1;
@@ -95,6 +96,9 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
                 &format!("{} still running on {}", counted(vms, "VM"), names(&busy)),
             );
         }
+        if let Some(node) = rebooting(&draft.world).filter(|_| !is_late) {
+            return draft.set_stage(name, 0, &format!("waiting for {node}, which an upgrade reboots"));
+        }
     }
     draft.set_stage(name, POWER_STAGE, "the hypervisors first");
     if !power_off(draft, NodeRole::Hypervisor) {
@@ -130,10 +134,19 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
     } else if !unknown.is_empty() {
         let message = "the coordinators power off now, but VMs may still run on nodes that were unreachable:";
         (TaskState::Failed, format!("{message} {}", names(&unknown)))
+    } else if let Some(node) = rebooting(&draft.world) {
+        (TaskState::Failed, format!("all VMs are off, but an upgrade reboots {node}, which may stay on"))
     } else {
         (TaskState::Succeeded, "all VMs are off; the coordinators power off now".to_owned())
     };
     draft.end_task(name, state, message);
+}
+
+/// The node whose host an upgrade reboots. It can take an order to power off only when it is back.
+fn rebooting(world: &World) -> Option<Name> {
+    let upgrade = world.last_upgrade().filter(|upgrade| upgrade.phase == UpgradePhase::Running)?;
+    let (node, turn) = upgrade.current()?;
+    (turn.step == UpgradeStep::Rebooting).then(|| node.clone())
 }
 
 /// Also those that need no guest would lose their hosts. Returns false if the draft is full before all are cancelled.

@@ -161,6 +161,11 @@ impl<'t, 'd> Turn<'t, 'd> {
 
     /// Waits until others have taken over the node's roles. Then the host gets its order.
     fn yield_roles(&mut self) -> Result<Move, Obstacle> {
+        // A reboot or a restart of pvcd would leave the host on.
+        let powers_off = self.node.status.leaving.as_ref().is_some_and(|leaving| leaving.with_cluster);
+        if powers_off || self.draft.world.cluster_shutdown().is_some() {
+            return stay("the cluster is being shut down");
+        }
         match rolling::yield_roles(&self.draft.world, self.sight, self.name, self.since) {
             Yielding::Blocked(obstacle) if self.since > TURN_TIMEOUT_MS => return Err(obstacle),
             Yielding::Blocked(Obstacle { why, .. }) | Yielding::HandsOver(why) => return Ok(Move::Stay(why)),
