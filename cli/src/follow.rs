@@ -80,6 +80,10 @@ pub fn require_success(task: &Task) -> Result<(), Failure> {
         }
         TaskState::Failed | TaskState::Running | TaskState::Unspecified => {
             let detail = if task.message.is_empty() { "the task failed" } else { &task.message };
+            let detail = match task.output.as_str() {
+                "" => detail.to_owned(),
+                output => format!("{detail}\nThe last lines of the console:\n{output}"),
+            };
             Err(Failure::new(Exit::TaskFailed, &task.subject, detail)
                 .rule("task-failed")
                 .help(format!("pvc task info {task_name}")))

@@ -58,6 +58,8 @@ pub enum TaskKind {
     ImageBuild {
         image: Name,
         keep: bool,
+        /// The last lines of the console after a failure. They may have secrets, so they are not in the message.
+        output: String,
     },
     /// The leader works with Ceph, and reports each step.
     OsdReplace {

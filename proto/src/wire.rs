@@ -187,13 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn watches_profiles_volumes_and_plans_have_secrets() {
+    fn watches_profiles_volumes_tasks_and_plans_have_secrets() {
         assert!(
             [
                 "pvc.v1.ObjectChange",
                 "pvc.v1.ListProfilesResponse",
                 "pvc.v1.VmChange",
                 "pvc.v1.Volume",
+                "pvc.v1.Task",
                 "pvc.v1.BackupPlan"
             ]
             .into_iter()

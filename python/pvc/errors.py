@@ -23,7 +23,8 @@ class TaskFailed(Error):
     """The task did not succeed. `task` is its last state."""
 
     def __init__(self, task: v1.Task, state: str) -> None:
-        super().__init__(f"{task.subject}: {task.kind} {state}: {task.message}".rstrip(": "))
+        summary = f"{task.subject}: {task.kind} {state}: {task.message}".rstrip(": ")
+        super().__init__(f"{summary}\n{task.output}" if task.output else summary)
         self.task = task
 
 

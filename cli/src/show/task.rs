@@ -52,6 +52,7 @@ pub fn page(task: &Task, colour: bool) -> String {
         .row("Asked by", &task.actor)
         .toned("State", state(task), tone(task))
         .row("Message", &task.message)
+        .section("Console", &task.output.lines().map(str::to_owned).collect::<Vec<_>>())
         .row("Progress", progress(task))
         .row("Cancel requested", if task.cancel_requested { "yes" } else { "" })
         .section("Stages", &stages)

@@ -60,7 +60,7 @@ async fn send_state(shared: &Shared, world: &World, sink: &Sink<ReportFile>) -> 
     let (mut events, _) = shared.core.newest_events(2000, |_| None);
     events.retain(|event| !matches!(event.topic.as_str(), "settings" | "access"));
     // Arguments may be commands for guests.
-    let task = |task| v1::Task { arguments: [].into(), ..shared.show_task(task) };
+    let task = |task| v1::Task { arguments: [].into(), output: String::new(), ..shared.show_task(task) };
     let volume = |volume| {
         let mut view = volume_view(world, volume);
         view.spec.iter_mut().for_each(|spec| spec.import = None);

@@ -51,6 +51,11 @@ impl From<&Task> for v1::Task {
             percent: None,
             progress: String::new(),
             files: task.kind.files().iter().map(Into::into).collect(),
+            output: if let TaskKind::ImageBuild { output, .. } = &task.kind {
+                output.clone()
+            } else {
+                String::new()
+            },
         }
     }
 }
@@ -95,7 +100,7 @@ fn arguments(task: &Task) -> BTreeMap<String, String> {
             off_at.iter().map(|generation| ("off_at", generation.to_string())).collect()
         }
         TaskKind::VmImport { ahead: true, .. } => vec![("ahead", true.to_string())],
-        TaskKind::ImageBuild { image, keep } => {
+        TaskKind::ImageBuild { image, keep, output: _ } => {
             vec![("image", image.to_string()), ("keep", keep.to_string())]
         }
         TaskKind::OsdReplace { id, device, overwrite, boot_id } => {
@@ -208,7 +213,9 @@ fn kind(at: &FieldPath<'_>, wire: &v1::Task) -> Result<TaskKind, Rejection> {
             TaskKind::VmExport { files: files()?, off_at: off_at.transpose()? }
         }
         "vm.import" => TaskKind::VmImport { files: files()?, ahead: flag("ahead") },
-        "image.build" => TaskKind::ImageBuild { image: name("image")?, keep: flag("keep") },
+        "image.build" => {
+            TaskKind::ImageBuild { image: name("image")?, keep: flag("keep"), output: wire.output.clone() }
+        }
         "osd.replace" => TaskKind::OsdReplace {
             id: number(&arguments, wire, "osd")?,
             device: text("device"),

@@ -214,7 +214,11 @@ fn task_kind() -> impl Strategy<Value = TaskKind> {
         (name(), any::<bool>()).prop_map(|(source, start)| TaskKind::VmClone { source, start }),
         (files(), option::of(any::<u64>())).prop_map(|(files, off_at)| TaskKind::VmExport { files, off_at }),
         (files(), any::<bool>()).prop_map(|(files, ahead)| TaskKind::VmImport { files, ahead }),
-        (name(), any::<bool>()).prop_map(|(image, keep)| TaskKind::ImageBuild { image, keep }),
+        (name(), any::<bool>(), text()).prop_map(|(image, keep, output)| TaskKind::ImageBuild {
+            image,
+            keep,
+            output
+        }),
         (any::<u32>(), text(), any::<bool>(), text()).prop_map(|(id, device, overwrite, boot_id)| {
             TaskKind::OsdReplace { id, device, overwrite, boot_id }
         }),

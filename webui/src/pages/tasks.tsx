@@ -79,7 +79,7 @@ export function TasksPage() {
               duration,
             ),
             By: (task) => task.actor,
-            Message: column.long((task) => task.message),
+            Message: column.long((task) => [task.message, task.output].filter(Boolean).join('\n')),
           })}
         />
       </Panel>

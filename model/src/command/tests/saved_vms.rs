@@ -3,7 +3,7 @@
 use crate::command::Command::*;
 use crate::command::{GuestFacts, ImportPlan, ImportRun, VmReport, VolumeReport};
 use crate::task::TaskState::{Failed, Running, Succeeded};
-use crate::task::{TaskFile, TaskState};
+use crate::task::{TaskFile, TaskKind, TaskState};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{CloudInitResult, ObservedPhase, VmSpec};
 use crate::volume::{Import, Imported, VolumePhase};
@@ -178,7 +178,9 @@ fn a_build_reserves_its_name_and_makes_an_image_only_of_a_script_that_has_succee
         let (state, message) = settle(&mut c, &task);
         assert!(
             if result == failed() {
-                state == Failed && message.contains("no such")
+                let kind =
+                    TaskKind::ImageBuild { image: name("new"), keep, output: "no such package".into() };
+                state == Failed && !message.contains("no such") && c.world.tasks[&task].kind == kind
             } else {
                 state == Succeeded
             },

@@ -57,7 +57,7 @@ pub(in crate::command) fn request(
     define::define(&mut draft, &name, spec, None)?;
     let vm = power::started(&draft.world, &draft.world.vms[&name], None, None)?;
     let task = draft.start_task(
-        TaskKind::ImageBuild { image: image.clone(), keep },
+        TaskKind::ImageBuild { image: image.clone(), keep, output: String::new() },
         Subject::Vm { uid: vm.uid(), name },
     )?;
     draft.put_vm(vm);
@@ -80,6 +80,10 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm, imag
         return draft.end_task(name, TaskState::Failed, "its disk was renamed or detached");
     };
     if let Some(failure) = failure(draft, task, vm, &disk) {
+        if let Some(CloudInitResult::Failed(output)) = &vm.cloud_init_result {
+            let kind = TaskKind::ImageBuild { image: image.clone(), keep, output: output.clone() };
+            draft.put_task(Task { kind, ..task.clone() });
+        }
         return if keep {
             keep_vm(draft, task, vm, &disk, &failure)
         } else {
@@ -110,9 +114,7 @@ fn failure(draft: &Draft<'_>, task: &Task, vm: &Vm, disk: &Volume) -> Option<Str
     let seen = vm.current_observation();
     match &vm.cloud_init_result {
         Some(CloudInitResult::Succeeded) => None,
-        Some(CloudInitResult::Failed(output)) => {
-            Some(format!("the script has failed. The last lines of the console:\n{output}"))
-        }
+        Some(CloudInitResult::Failed(_)) => Some("the script has failed".to_owned()),
         None if disk.status.phase == VolumePhase::Failed => {
             Some(format!("its disk could not be created: {}", disk.status.reason))
         }

@@ -37,7 +37,7 @@ pub(in crate::command) fn step(draft: &mut Draft<'_>, task: &Task, vm: &Vm) {
         TaskKind::VmClone { .. } if vm.desired == Power::On => start(draft, task, vm),
         TaskKind::VmClone { start, .. } => clone::step(draft, task, vm, *start),
         TaskKind::VmImport { .. } | TaskKind::VmAdopt => import::step(draft, task, vm),
-        TaskKind::ImageBuild { image, keep } => image_build::step(draft, task, vm, image, *keep),
+        TaskKind::ImageBuild { image, keep, .. } => image_build::step(draft, task, vm, image, *keep),
         TaskKind::VmRollBackAndStart { .. } if task.stage == snapshots::START_STAGE => start(draft, task, vm),
         TaskKind::VmRollBackAndStart { snapshot } => snapshots::step(draft, task, vm, snapshot),
         TaskKind::VmRollBack { snapshot } => snapshots::step_without_start(draft, task, vm, snapshot),
