@@ -7,8 +7,13 @@ import { action } from './action';
 import { nodeChoices } from './choices';
 import { ARGUMENT, advanced, type Choice, check, required, size, text } from './field';
 
-async function usableDisks(node?: string): Promise<Choice[]> {
-  const { devices = [] } = node ? await call('GetNodeDevices', { node }) : {};
+/** By node: the boot in which its disks were first shown. After another one, their paths may name other disks. */
+type Boots = Map<string | undefined, string | undefined>;
+
+async function usableDisks(node?: string, boots?: Boots): Promise<Choice[]> {
+  if (!node) return [];
+  const { devices = [], bootId } = await call('GetNodeDevices', { node });
+  boots?.set(node, boots.get(node) ?? bootId);
   return devices
     .filter((disk) => !disk.isOsd && (!disk.obstacle || disk.overwritable))
     .map((disk) => ({
@@ -19,15 +24,17 @@ async function usableDisks(node?: string): Promise<Choice[]> {
 
 const overwrite = check('overwrite', 'Destroy the data that is on the disk', '--overwrite');
 
-export const addOsd = (node?: string, device?: string) =>
-  action('Add OSD', 'CreateOsd', { node, device }, pvc`storage osd add`, {
+/** `bootId` is that of the list from which `device` was chosen. */
+export function addOsd(node?: string, device?: string, bootId?: string) {
+  const boots: Boots = new Map([[node, bootId]]);
+  return action('Add OSD', 'CreateOsd', { node, device }, pvc`storage osd add`, {
     confirm: 'Ceph takes the whole disk.',
     fields: [
       text('node', 'Node', ARGUMENT, { ...required, choices: nodeChoices }),
       text('device', 'Device', ARGUMENT, {
         ...required,
         dependsOn: 'node',
-        suggestions: (values) => usableDisks(values.node),
+        suggestions: (values) => usableDisks(values.node, boots),
       }),
       check('encrypt', 'Encrypt the disk', '--encrypt'),
       overwrite,
@@ -35,7 +42,9 @@ export const addOsd = (node?: string, device?: string) =>
       text('dbDevice', 'Database device', '--db', advanced),
       size('dbBytes', 'Database size', '--db-size', advanced),
     ],
+    run: (request, { signal }) => call('CreateOsd', { ...request, bootId: boots.get(request.node) }, signal),
   });
+}
 
 export const osdActions = ({ id = 0, takesData, node }: Osd) => ({
   mark: action(

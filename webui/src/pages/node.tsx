@@ -93,12 +93,14 @@ function Devices({ node, reachable }: { node: string; reachable: boolean }) {
     <>
       <Panel title="Disks">
         <Loaded query={reachable ? query : { note: UNREACHABLE }}>
-          {({ devices }) => (
+          {({ devices, bootId }) => (
             <Table
               rows={devices}
               id={(disk) => disk.path}
               empty="No disks were found."
-              actions={(disk) => [{ ...addOsd(node, disk.path), obstacle: !disk.overwritable && disk.obstacle }]}
+              actions={(disk) => [
+                { ...addOsd(node, disk.path, bootId), obstacle: !disk.overwritable && disk.obstacle },
+              ]}
               columns={(column) => ({
                 Device: column.mono((disk) => disk.path),
                 Size: column.amount((disk) => disk.sizeBytes, bytes),

@@ -92,6 +92,23 @@ test("the draft for one disk is not another disk's, and that of an edit outlasts
   assert.equal(editKey('1'), editKey('2'));
 });
 
+test('a disk is overwritten only in the boot whose disks were shown first', async (context) => {
+  const sent: string[] = [];
+  let boots = 0;
+  context.mock.method(globalThis, 'fetch', async (_: string, { body }: { body?: string }) => {
+    if (body) sent.push(JSON.parse(body).bootId);
+    return Response.json(body ? {} : { bootId: `boot ${++boots}` });
+  });
+  const values = { node: 'hv1', device: '/dev/sdb', overwrite: 'true' };
+  for (const form of [addOsd(), addOsd('hv1', '/dev/sdb', 'of the table'), addOsd('hv2', '/dev/sdb', 'of hv2')]) {
+    const device = form.fields?.find((field) => field.path === 'device');
+    await device?.suggestions?.(values);
+    await device?.suggestions?.(values);
+    await perform(form, { values, progress() {} });
+  }
+  assert.deepEqual(sent, ['boot 1', 'of the table', 'boot 5']);
+});
+
 test("a NIC's new limit keeps its peak and its burst", () => {
   const { edit } = nicActions('a', { mac: 'm', rateIn: { averageKbit: 1000, peakKbit: 5000, burstKib: 64 } });
   const path = edit.fields?.find((field) => field.label.startsWith('Inbound'))?.path ?? '';
