@@ -151,7 +151,7 @@ pub async fn add_node(cx: &mut Context<'_>, add: AddNode) -> Result<(), Failure>
             Some(lan) => lan.bridge(&pvc, host).await?,
             None => layout?,
         }
-        pvc.add_osds(cx, &disks, &wiped).await?;
+        pvc.add_osds(cx, &hosts, &disks, &wiped).await?;
         if pvc.json(&["node", "info", name]).await?["spec"]["role"] == "NODE_ROLE_COORDINATOR" {
             site.equip_coordinator(cx, host, &source).await?;
         }

@@ -46,7 +46,7 @@ pub async fn run(
     }
     set_host_networks(cx, plan, hosts, &pvc).await?;
     if plan.storage == Storage::Ceph {
-        make_ceph(cx, plan, &pvc).await?;
+        make_ceph(cx, plan, hosts, &pvc).await?;
     }
     make_networks(cx, plan, &pvc).await?;
     if !pvc.has(&["user"], ADMIN).await? {
@@ -153,7 +153,7 @@ async fn set_host_networks(
     Ok(())
 }
 
-async fn make_ceph(cx: &mut Context<'_>, plan: &Plan, pvc: &Pvc<'_>) -> Result<(), Failure> {
+async fn make_ceph(cx: &mut Context<'_>, plan: &Plan, hosts: &[Host], pvc: &Pvc<'_>) -> Result<(), Failure> {
     const STATUS: &[&str] = &["storage", "status"];
     if pvc.json(STATUS).await?["ceph"].is_null() {
         progress(cx, "creating Ceph");
@@ -163,7 +163,7 @@ async fn make_ceph(cx: &mut Context<'_>, plan: &Plan, pvc: &Pvc<'_>) -> Result<(
         list(&status["ceph"]["monitors"]).len() >= plan.coordinators
     })
     .await?;
-    pvc.add_osds(cx, &plan.disks, &plan.wiped).await?;
+    pvc.add_osds(cx, hosts, &plan.disks, &plan.wiped).await?;
     let is_up = |osd: &&Value| osd["up"] == true;
     pvc.until("the OSDs", STATUS, |status| {
         list(&status["osds"]).iter().filter(is_up).count() >= plan.disks.len()

@@ -17,9 +17,13 @@ use crate::failure::{Exit, Failure};
 /// A new certificate is not valid yet for a host whose clock is far behind.
 const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
 
+const READ_BOOT_ID: [&str; 2] = ["cat", "/proc/sys/kernel/random/boot_id"];
+
 pub struct Host {
     pub ssh: Ssh,
     pub survey: Survey,
+    /// From before its disks were examined.
+    boot_id: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -164,12 +168,23 @@ impl Host {
             let mut survey: Survey =
                 survey.map_err(|failure| failure.help("its package pvcd must be as new as this pvc"))?;
             survey.seconds -= jiff::Timestamp::now().as_second();
-            Ok::<_, Failure>(Host { ssh, survey })
+            let boot_id = ssh.run(&READ_BOOT_ID, Input::None).await?;
+            Ok::<_, Failure>(Host { ssh, survey, boot_id })
         };
         let prepared = join_all(connections.into_iter().map(prepare)).await;
         let hosts: Vec<Host> = prepared.into_iter().filter_map(|host| findings.take(host)).collect();
         check(findings, &Vec::from_iter(hosts.iter().map(|host| &host.survey)));
         hosts
+    }
+
+    /// After a reboot, the path of a disk may name another one.
+    pub async fn require_same_boot(&self, disk: &str) -> Result<(), Failure> {
+        if self.ssh.run(&READ_BOOT_ID, Input::None).await? == self.boot_id {
+            return Ok(());
+        }
+        let detail = format!("it has booted since {disk} was examined, so that may be another disk now");
+        Err(Failure::new(Exit::Other, self.ssh.subject(), detail)
+            .help("check the disk's path, and run this command again"))
     }
 
     /// Fails unless a file that the first host creates in the directory appears on all others.

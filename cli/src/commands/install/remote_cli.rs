@@ -113,10 +113,19 @@ impl Pvc<'_> {
     }
 
     /// A disk that is an OSD already stays one.
-    pub async fn add_osds(&self, cx: &mut Context<'_>, disks: &Disks, wiped: &Wiped) -> Result<(), Failure> {
+    pub async fn add_osds(
+        &self,
+        cx: &mut Context<'_>,
+        hosts: &[Host],
+        disks: &Disks,
+        wiped: &Wiped,
+    ) -> Result<(), Failure> {
         for key @ (node, disk) in disks {
             progress(cx, format!("giving {disk} of {node} to Ceph"));
             let overwrite: &[&str] = if wiped.contains_key(key) { &["--overwrite"] } else { &[] };
+            if let Some(host) = hosts.iter().find(|host| host.name() == node && wiped.contains_key(key)) {
+                host.require_same_boot(disk).await?;
+            }
             self.run(&[&["storage", "osd", "add", node, disk], overwrite].concat()).await?;
         }
         Ok(())
