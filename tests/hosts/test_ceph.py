@@ -90,9 +90,8 @@ def ceph_is_upgraded_in_order(first):
     first.run("sed", "-i", "s/bookworm/trixie/", "/etc/apt/sources.list")
     apt = ["nsenter", "-t", first.leader(), "-m", "-p", "-r", "-w", "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qy"]
     command(*apt, "update", within=120)
-    # Ceph brings a new Python, with which the manager's libraries of Debian 12 do not load. The manual's full-upgrade renews them too.
-    libraries = "?installed?name(^python3-)"
-    command(*apt, "-o", "Dpkg::Options::=--force-confold", "--no-install-recommends", "install", *CEPH, libraries, within=1800)
+    # Ceph brings a new Python, with which Debian 12's webob does not load in the manager. The manual's full-upgrade renews it too.
+    command(*apt, "-o", "Dpkg::Options::=--force-confold", "--no-install-recommends", "install", *CEPH, "python3-webob", within=1800)
     wait_for("the new release", lambda: ceph("osd", "dump")["require_osd_release"] == "reef", within=600, every=3)
     restarts = re.findall(r"Ceph restarts its upgraded (\w+)", pvc("cluster history", on=first, text=True))
     # A manager may restart by itself when it loses its monitor.
