@@ -10,7 +10,7 @@ use crate::home::Home;
 
 /// It answers as a coordinator, and runs nothing. The question that ends with `$FAILING` fails.
 const SSH: &str = r#"#!/bin/sh
-echo "$*" >> "$HOME/asked"
+echo "$*" >> "$HOME/commands"
 case "$*" in
 *"id -u" | *"wc -c") echo 0 ;;
 *"destroy plan") echo '{"cluster": "site", "cluster_id": "c1", "node": "hv1", "is_coordinator": true, "disks": [], "vms": []}' ;;
@@ -31,10 +31,10 @@ async fn a_cluster_that_answers_only_in_part_is_not_taken_for_dead() {
         let pvc = Cmd::new(env!("CARGO_BIN_EXE_pvc")).args(words).env("FAILING", failing);
         let pvc = pvc.env("HOME", home.path("")).env("PATH", home.path(""));
         let ran = pvc.accept_codes(0..=9).run(Duration::from_secs(60)).await.unwrap();
-        let said = ran.stderr_text();
-        assert_eq!(ran.code == 0, is_dead, "{failing}: {said}");
-        assert_eq!(said.contains("run this again"), !is_dead, "{failing}: {said}");
-        let asked = fs::read_to_string(home.path("asked")).unwrap();
-        assert_eq!(asked.contains("destroy stop"), is_dead, "{failing}: {asked}");
+        let stderr = ran.stderr_text();
+        assert_eq!(ran.code == 0, is_dead, "{failing}: {stderr}");
+        assert_eq!(stderr.contains("run this again"), !is_dead, "{failing}: {stderr}");
+        let commands = fs::read_to_string(home.path("commands")).unwrap();
+        assert_eq!(commands.contains("destroy stop"), is_dead, "{failing}: {commands}");
     }
 }

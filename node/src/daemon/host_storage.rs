@@ -135,14 +135,14 @@ mod tests {
         let osds = Arc::new(Osds::new(Places { dir: dir.path().to_owned(), run: dir.path().join("run") }));
         let disk = dir.path().join("disk");
         std::fs::write(&disk, "somebody's data").unwrap();
-        let asked = CreateOsdRequest {
+        let create = CreateOsdRequest {
             device: disk.display().to_string(),
             overwrite: true,
             boot_id: "earlier".to_owned(),
             ..Default::default()
         };
         let uuid = Uid::from_random(7).to_string();
-        let request = HostOsdRequest { uuid, asked: Some(asked), ..Default::default() };
+        let request = HostOsdRequest { uuid, asked: Some(create), ..Default::default() };
         let refused = make_osd(osds, request).await.unwrap_err();
         assert!(refused.message().contains("has booted since"), "{refused}");
         assert_eq!(std::fs::read_to_string(&disk).unwrap(), "somebody's data");

@@ -86,20 +86,20 @@ pub async fn a_cancel_meets_a_new_disk(seed: u64, verbose: bool) -> Outcome {
 
 /// The move of a guest's disk would outlast the shutdown of the cluster. The guest must be off before any host is.
 pub async fn a_shutdown_meets_a_disk_move(seed: u64, verbose: bool) -> Outcome {
-    const WITHIN: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
     let mut fixture = one_guest(seed, verbose).await;
     slow_copies_down(&fixture, Duration::from_secs(3));
     let disk_move = Command::MoveVolume { name: name(DISK), pool: name(SECOND_POOL), expected_revision: 0 };
     insist(&mut fixture, disk_move).await;
     let is_moving = |fixture: &Fixture| fixture.cluster.world().vms.values().any(|vm| vm.disk_move.is_some());
-    fixture.wait_for(WITHIN, "the disk moves", is_moving).await;
+    fixture.wait_for(TIMEOUT, "the disk moves", is_moving).await;
     fixture.cluster.pass(Duration::from_secs(2)).await;
     insist(&mut fixture, Command::ShutDownCluster { grace_seconds: 5 }).await;
     let is_ordered_off = |fixture: &Fixture| {
         let world = fixture.cluster.world();
         world.nodes.values().any(|node| node.status.leaving.as_ref().is_some_and(|leaving| leaving.power_off))
     };
-    fixture.wait_for(WITHIN, "the hosts are told to power off", is_ordered_off).await;
+    fixture.wait_for(TIMEOUT, "the hosts are told to power off", is_ordered_off).await;
     if fixture.is_content() && !fixture.cluster.sim.guests.written_disks().is_empty() {
         fixture.violated(Invariant::AsTold, "the hosts are told to power off under a guest".to_owned());
     }
