@@ -470,6 +470,15 @@ fn there_is_no_way_back_when_the_level_has_risen() {
     assert_eq!(s.c.rule(ResumeUpgrade { back: true }), "feature-level");
 }
 
+fn a_crash_stops_the_upgrade(s: &mut Site) {
+    let mut vm = s.c.vm("a");
+    vm.observed.as_mut().unwrap().restarts = 1;
+    s.c.put(crate::Object::Vm(vm));
+    s.run();
+    let reason = &s.c.world.last_upgrade().unwrap().reason;
+    assert_eq!(reason, "node hv4: vm/a ended on its own during the upgrade");
+}
+
 #[test]
 fn it_stops_when_a_guest_has_ended() {
     let mut s = Site::new();
@@ -478,12 +487,7 @@ fn it_stops_when_a_guest_has_ended() {
     while s.hosts[&name("hv4")].doing.is_none() {
         s.tick();
     }
-    let mut vm = s.c.vm("a");
-    vm.observed.as_mut().unwrap().restarts = 1;
-    s.c.put(crate::Object::Vm(vm));
-    s.run();
-    let reason = &s.c.world.last_upgrade().unwrap().reason;
-    assert_eq!(reason, "node hv4: vm/a ended on its own during the upgrade");
+    a_crash_stops_the_upgrade(&mut s);
     s.c.ok(ResumeUpgrade { back: false });
     s.run();
     assert_eq!(s.versions(), "2 2 2 2 2");
@@ -498,12 +502,7 @@ fn it_stops_when_a_guest_has_ended_after_a_failed_migration() {
     s.c.ok(MigrateVm { name: name("a"), node: Some(name("hv5")), method: None });
     s.c.tells("hv5", "a", MigrationEvent::Ready);
     s.c.tells("hv4", "a", MigrationEvent::Failed);
-    let mut vm = s.c.vm("a");
-    vm.observed.as_mut().unwrap().restarts = 1;
-    s.c.put(crate::Object::Vm(vm));
-    s.run();
-    let reason = &s.c.world.last_upgrade().unwrap().reason;
-    assert_eq!(reason, "node hv4: vm/a ended on its own during the upgrade");
+    a_crash_stops_the_upgrade(&mut s);
 }
 
 #[test]
