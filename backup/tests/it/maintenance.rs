@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use pvc_backup::Error;
@@ -84,32 +86,67 @@ fn a_prune_asks_under_its_lock_and_spares_the_data_of_an_expired_backup_in_use()
     assert!(vault.stored_bytes() < before);
 }
 
+/// Serves the backup as another cluster does, which only restores from the repository. Returns the socket.
+fn serve_elsewhere(vault: &Vault, id: &str) -> PathBuf {
+    let mut access = vault.access.clone();
+    access.spec.as_mut().unwrap().read_only = true;
+    let job = Job { work: Some(Work::Serve(id.to_owned())), access: Some(access) };
+    let socket = vault.path().with_file_name(&id[..8]);
+    let listening = socket.clone();
+    let server = std::thread::spawn(move || pvc_backup::serve(job, &listening));
+    while !socket.exists() {
+        assert!(!server.is_finished(), "{:?}", server.join());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    socket
+}
+
 #[test]
-fn a_backup_that_has_expired_or_was_removed_is_served_until_a_prune() {
+fn a_prune_spares_a_served_backup_that_is_removed_meanwhile() {
+    let mut vault = Vault::new();
+    let id = vault.store(&Disk::new(1, MIB, &[(0, 4096)]), "");
+    let _guest = UnixStream::connect(serve_elsewhere(&vault, &id)).unwrap();
+    let before = vault.stored_bytes();
+    let remove = |output| {
+        if let Output::Written(_) = output {
+            vault.run(Work::Remove(id.clone()), []).unwrap();
+        }
+    };
+    let pruned = vault.run_watched(Work::Prune(JobMark {}), [Input::Approval(Approval::default())], remove);
+    assert!(matches!(pruned, Err(Error::Locked(_))), "{pruned:?}");
+    assert_eq!(vault.stored_bytes(), before);
+}
+
+#[test]
+fn a_backup_that_has_expired_or_was_removed_is_served_and_a_prune_waits_for_that() {
     let mut vault = Vault::new();
     let disks = [1, 2].map(|seed| Disk::new(seed, MIB, &[(0, 4096)]));
     let [expired, removed] = disks.each_ref().map(|disk| vault.store(disk, "1"));
     vault.run(Work::Remove(removed.clone()), []).unwrap();
     assert!(vault.ids().is_empty() && vault.inventory(Vec::new()).missing_backups.is_empty());
-    let job = |id: &str| Job { work: Some(Work::Serve(id.to_owned())), access: Some(vault.access.clone()) };
+    vault.restic("check");
+    let mut guests = Vec::new();
     for (id, disk) in [&expired, &removed].into_iter().zip(&disks) {
-        let socket = vault.path().with_file_name(&id[..8]);
+        let socket = serve_elsewhere(&vault, id);
+        guests.push(UnixStream::connect(&socket).unwrap());
         let image = socket.with_extension("raw");
         let source = format!("nbd+unix:///disk0?socket={}", socket.display());
-        let serve = job(id);
-        let listening = socket.clone();
-        let server = std::thread::spawn(move || pvc_backup::serve(serve, &listening));
-        while !socket.exists() {
-            assert!(!server.is_finished(), "{:?}", server.join());
-            std::thread::sleep(Duration::from_millis(20));
-        }
         let convert = Cmd::new("qemu-img").args(["convert", "-f", "raw", &source]).arg(&image);
         convert.run_blocking(Duration::from_secs(120)).unwrap();
         assert!(fs::read(image).unwrap() == disk.bytes());
     }
-    vault.restic("check");
-    vault.prune().unwrap();
-    let served = pvc_backup::serve(job(&expired), &vault.path().with_file_name("late"));
+    let before = vault.stored_bytes();
+    // A server ends half a minute after its last client.
+    let leave = |output| {
+        if matches!(output, Output::Progress(progress) if progress.text.starts_with("waits for the lock")) {
+            assert_eq!(vault.stored_bytes(), before);
+            guests.clear();
+        }
+    };
+    vault.run_watched(Work::Prune(JobMark {}), [Input::Approval(Approval::default())], leave).unwrap();
+    assert!(guests.is_empty(), "the prune has not waited");
+    let job = Job { work: Some(Work::Serve(expired)), access: Some(vault.access.clone()) };
+    let served = pvc_backup::serve(job, &vault.path().with_file_name("late"));
     assert!(matches!(served, Err(Error::NoBackup(_))), "{served:?}");
 }
 
