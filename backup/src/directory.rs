@@ -5,13 +5,14 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustic_core::Id;
 
-use crate::store::{Listed, id_at};
+use crate::store::{LOCKS, Listed, id_at};
 
 /// Follows the name of a file that is being written.
 const UNFINISHED: char = '#';
@@ -125,6 +126,10 @@ impl Directory {
         let unfinished = held.join(&format!("{file}{UNFINISHED}{}", Id::random().as_u32()));
         let write = || {
             let mut output = File::create_new(&unfinished)?;
+            if file.starts_with(LOCKS) {
+                // Another cluster may come as another user, and would wait for a lock that it can't read. It is encrypted.
+                drop(output.set_permissions(fs::Permissions::from_mode(0o644)));
+            }
             output.write_all(content)?;
             output.sync_all()?;
             fs::rename(&unfinished, held.join(file))

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
+use pvc_model::backup::short;
 use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 
 use crate::repository::Repository;
-use crate::store::{LOCKS, path, uptime};
+use crate::store::{LOCKS, SNAPSHOTS, path, uptime};
 use crate::{Channel, Error, Result};
 
 const RENEW_EVERY: Duration = Duration::from_secs(60);
@@ -40,6 +41,9 @@ struct LockFile {
     /// Only PVC writes it: the boot and the namespace in which `pid` counts.
     #[serde(default)]
     pid_scope: String,
+    /// The only backup that the holder reads. restic and earlier releases see an ordinary shared lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    served: Option<Id>,
 }
 
 impl LockFile {
@@ -53,7 +57,23 @@ impl LockFile {
             hostname: kernel("hostname").trim().to_owned(),
             pid: std::process::id(),
             pid_scope: format!("{} {}", kernel("random/boot_id").trim(), namespace.display()),
+            served: None,
         }
+    }
+
+    /// Every job keeps the data of a listed backup, and a server follows that when it moves.
+    fn excludes(&self, own: &LockFile, repository: &Repository) -> Result<bool> {
+        match self.served {
+            Some(backup) if own.exclusive => Ok(repository.store.size(&path(SNAPSHOTS, backup))?.is_none()),
+            _ => Ok(own.exclusive || self.exclusive),
+        }
+    }
+
+    fn holder(&self) -> String {
+        let program = if self.pid_scope.is_empty() { "restic" } else { "PVC" };
+        let holder = format!("{program} on host {} (process {})", self.hostname, self.pid);
+        let Some(backup) = self.served else { return holder };
+        format!("{holder}, which reads the removed backup {}", short(backup.to_hex().as_str()))
     }
 
     /// `watched`: how long this job has seen the file. A renewal changes its name, so that counts whatever the holder's clock says.
@@ -71,6 +91,7 @@ impl LockFile {
 struct Held {
     repository: Repository,
     exclusive: bool,
+    served: Option<Id>,
     /// None: it is released.
     file: Mutex<Option<Id>>,
 }
@@ -80,7 +101,9 @@ impl Held {
     fn renew(&self) -> Result<()> {
         let (store, begun, mut file) = (&self.repository.store, uptime(), self.file.lock());
         let Some(old) = *file else { return Ok(()) };
-        let new = self.repository.save(LOCKS, &LockFile::now(self.exclusive))?;
+        let new = self
+            .repository
+            .save(LOCKS, &LockFile { served: self.served, ..LockFile::now(self.exclusive) })?;
         let was_there = match store.read(&path(LOCKS, old)) {
             Ok(found) => found.is_some(),
             // The old file remains the lock, with its old term, and the next renewal looks for it again.
@@ -129,6 +152,12 @@ impl Lock {
         }
     }
 
+    /// Tells the prunes of all clusters that a guest may run from this backup. It waits for nobody. A read-only repository gets it
+    /// too, because a second site has it so. None: the storage refuses it, which must not prevent a failover.
+    pub fn for_serving(repository: &Repository, backup: Id) -> Option<Self> {
+        Lock::write(repository, false, Some(backup)).ok()
+    }
+
     pub fn take(repository: &Repository, exclusive: bool, job: &mut Channel<'_>) -> Result<Self> {
         let give_up = uptime() + if exclusive { EXCLUSIVE_WAIT } else { SHARED_WAIT };
         let mut first_seen = HashMap::new();
@@ -137,7 +166,7 @@ impl Lock {
             let holder = match conflict(repository, exclusive, None, &mut first_seen)? {
                 Some(holder) => holder,
                 None => {
-                    let lock = Lock::write(repository, exclusive)?;
+                    let lock = Lock::write(repository, exclusive, None)?;
                     let own = *lock.held.file.lock();
                     match conflict(repository, exclusive, own, &mut first_seen)? {
                         Some(holder) => holder,
@@ -156,11 +185,12 @@ impl Lock {
         }
     }
 
-    fn write(repository: &Repository, exclusive: bool) -> Result<Self> {
+    fn write(repository: &Repository, exclusive: bool, served: Option<Id>) -> Result<Self> {
         let begun = uptime();
-        let file = Mutex::new(Some(repository.save(LOCKS, &LockFile::now(exclusive))?));
+        let file =
+            Mutex::new(Some(repository.save(LOCKS, &LockFile { served, ..LockFile::now(exclusive) })?));
         *repository.store.locked_until.lock() = Some(begun + VALID_FOR);
-        let held = Arc::new(Held { repository: repository.clone(), exclusive, file });
+        let held = Arc::new(Held { repository: repository.clone(), exclusive, served, file });
         HELD.lock().push(Arc::downgrade(&held));
         let ((renewing, dropped), renewed) = (channel(), held.clone());
         std::thread::spawn(move || {
@@ -177,6 +207,14 @@ impl Lock {
         self.held.renew()?;
         let until = *self.held.repository.store.locked_until.lock();
         if until > Some(uptime()) { Ok(()) } else { Err(Error::LockLost) }
+    }
+
+    /// Neither a removal nor a server waits for the exclusive lock, so there may be a conflict by now.
+    pub fn refuse_new_conflict(&self) -> Result<()> {
+        // A renewal meanwhile would look like another holder.
+        let own = self.held.file.lock();
+        let holder = conflict(&self.held.repository, self.held.exclusive, *own, &mut HashMap::new())?;
+        holder.map_or(Ok(()), |holder| Err(Error::Locked(holder)))
     }
 }
 
@@ -224,10 +262,7 @@ fn conflict(
             };
             match repository.cipher.open_json::<LockFile>(&content) {
                 Some(other) if other.is_stale(&own, uptime() - since) => drop(store.remove(&path(LOCKS, id))),
-                Some(other) if exclusive || other.exclusive => {
-                    let program = if other.pid_scope.is_empty() { "restic" } else { "PVC" };
-                    return Ok(Some(format!("{program} on host {} (process {})", other.hostname, other.pid)));
-                }
+                Some(other) if other.excludes(&own, repository)? => return Ok(Some(other.holder())),
                 Some(_) | None => {}
             }
         }

@@ -153,6 +153,7 @@ fn round(repository: &Repository, lock: &Lock, channel: &mut Channel<'_>) -> Res
         });
     }
     drop(walk);
+    lock.refuse_new_conflict()?;
     lock.confirm()?;
     index.delete_packs(&plan.doomed)?;
     Ok(if plan.lacks_room && !plan.doomed.is_empty() {

@@ -12,9 +12,10 @@ use prost::Message as _;
 use pvc_proto::internal::v1::Job;
 use pvc_proto::internal::v1::job::Work;
 
+use crate::lock::Lock;
 use crate::repository::Repository;
 use crate::served::ServedBackup;
-use crate::{Error, Result, nbd};
+use crate::{Error, Result, catalog, nbd};
 
 /// While a guest may still come, `pvcd` connects every few seconds.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -39,10 +40,10 @@ pub fn serve(job: Job, socket: &Path) -> Result<()> {
     let (Some(access), Some(work @ Work::Serve(id))) = (&job.access, &job.work) else {
         return Err(Error::Protocol("not a job for a server"));
     };
-    let backup = Arc::new(
-        ServedBackup::open(&Repository::open(access, work)?, id)
-            .inspect_err(|error| report_damage(socket, error))?,
-    );
+    let repository = Repository::open(access, work)?;
+    let _lock = Lock::for_serving(&repository, catalog::parse_id(id)?);
+    let backup =
+        Arc::new(ServedBackup::open(&repository, id).inspect_err(|error| report_damage(socket, error))?);
     drop(std::fs::remove_file(socket));
     let listener = UnixListener::bind(socket)
         .and_then(|listener| {
