@@ -18,6 +18,7 @@ use crate::pool::{PoolKind, PoolSpec};
 use crate::task::TaskState::{Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, bridged_network, disk, name, spec};
 use crate::vm::{Nic, ObservedPhase, VmSpec};
+use crate::volume::VolumeSpec;
 use crate::{Command, Name, Object, Uid};
 
 const UID: u128 = 4711;
@@ -65,6 +66,17 @@ fn restore(plan: RestorePlan) -> Command {
 
 fn resume(task: &Name, target: RestoreTarget) -> Command {
     step(RestoreStep::Resume { task: task.clone(), plan: Box::new(plan("older", target)) })
+}
+
+#[test]
+fn a_restored_vm_gets_no_unused_volume_until_all_nodes_have_reported() {
+    let mut c = with_repository();
+    c.ok(CreateVolume { name: name("spare"), spec: VolumeSpec::new(name("shared"), MIB) });
+    c.work_volumes();
+    c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    let spec = VmSpec { disks: vec![disk("r", MIB), disk("spare", 0)], ..spec() };
+    let with_spare = RestoreTarget::NewVm(RestoredVm { spec, machine_type: String::new() }, None);
+    assert_eq!(c.rule(restore(plan("backup", with_spare))), "volume-confirmed");
 }
 
 #[test]
