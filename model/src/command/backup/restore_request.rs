@@ -7,6 +7,7 @@ use crate::change::{Changes, Collection};
 use crate::command::draft::Draft;
 use crate::command::storage::volume_checks::refuse_taken;
 use crate::command::storage::{volume, worker};
+use crate::command::unconfirmed::refuse_uncounted;
 use crate::command::vm::define;
 use crate::command::vm::import::{self, ImportPlan, ImportRun};
 use crate::command::vm::requester::rehearse;
@@ -85,6 +86,9 @@ pub(super) fn begin(draft: &mut Draft<'_>, plan: &RestorePlan) -> Result<Name, R
     draft.world.get::<Repository>(&plan.repository)?.require_open()?;
     if let Some(rehearsal) = &plan.course.rehearsal {
         rehearsal::require_booting(&draft.world, rehearsal)?;
+    }
+    if let Target::NewVm(vm, _) | Target::InPlace(vm) = &plan.target {
+        vm.spec.disks.iter().try_for_each(|disk| refuse_uncounted(&draft.world, &disk.volume))?;
     }
     let task = match &plan.target {
         Target::NewVm(vm, uid) => new_vm(draft, plan, vm, *uid)?,
