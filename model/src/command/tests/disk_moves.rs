@@ -7,7 +7,7 @@ use crate::disk_move::DiskMoveReport;
 use crate::task::TaskState::{self, Cancelled, Failed, Running, Succeeded};
 use crate::testing::{Cluster, disk, name, spec};
 use crate::vm::{ObservedPhase, VmSpec};
-use crate::volume::{CloneSource, VolumeSpec};
+use crate::volume::{CloneSource, Volume, VolumeSpec};
 use crate::{Name, Object, Uid};
 
 struct Move {
@@ -87,6 +87,20 @@ fn a_failed_or_cancelled_copy_is_deleted_when_the_guest_has_released_it() {
         it.report("hv1", Aborting, "");
         it.ends(state, "shared");
     }
+}
+
+#[test]
+fn a_volume_that_stays_has_the_size_to_which_its_disk_has_grown() {
+    let rounded_up = (1 << 30) + (2 << 20);
+    let mut moving = Move::copying();
+    let mut copy = Volume::clone(&moving.c.world.volumes[&name(&format!("moving-{}", moving.task))]);
+    copy.status.size_bytes = rounded_up;
+    moving.c.put(Object::Volume(copy));
+    moving.report("hv1", Copying, "the pool is full");
+    moving.report("hv1", Aborting, "");
+    moving.c.work_volumes();
+    assert_eq!(moving.c.world.volumes[&name("data")].status.size_bytes, rounded_up);
+    moving.ends(Failed, "shared");
 }
 
 #[test]
