@@ -59,10 +59,13 @@ impl World {
         self.ceph().is_some_and(|ceph| ceph.pools.contains(pool))
     }
 
+    pub fn is_lvm_pool(&self, pool: &Name) -> bool {
+        self.pools.get(pool).is_some_and(|pool| pool.spec.kind == PoolKind::LvmThin)
+    }
+
     /// Whether the pool can list the changes between two snapshots.
     pub fn keeps_bases(&self, pool: &Name) -> bool {
-        self.is_ceph_pool(pool)
-            || self.pools.get(pool).is_some_and(|pool| pool.spec.kind == PoolKind::LvmThin)
+        self.is_ceph_pool(pool) || self.is_lvm_pool(pool)
     }
 
     /// The names of all pools: added ones, those in Ceph, and those in the configuration of any node.

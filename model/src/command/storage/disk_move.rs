@@ -147,11 +147,22 @@ fn end(draft: &mut Draft<'_>, task: &Task, volume: &Name, old: Uid, error: &str)
     for vm in users.filter(|vm| vm.disk_move.as_ref().is_some_and(|now| now.task == *name)) {
         put(draft, vm, None);
     }
-    if let Some(volume) = world.volumes.get(volume).filter(|it| it.status.task.as_ref() == Some(name)) {
-        change(draft, volume, |volume| volume.status.task = None);
-    }
     let spare = Volume::clone(&world.volumes[&copy_name(name)]);
     let has_moved = spare.meta.uid == old;
+    if let Some(volume) = world.volumes.get(volume).filter(|it| it.status.task.as_ref() == Some(name)) {
+        // QEMU grows a disk to a copy that LVM has rounded up, unless it is in LVM too. The guest may have written there since, and a
+        // backup reads only the recorded size.
+        let may_have_grown = !has_moved
+            && spare.status.size_bytes > volume.spec.size_bytes.max(volume.status.size_bytes)
+            && !world.is_lvm_pool(&volume.spec.pool)
+            && volume.status.overlay.is_none();
+        change(draft, volume, |volume| {
+            volume.status.task = None;
+            if may_have_grown {
+                volume.spec.size_bytes = spare.status.size_bytes;
+            }
+        });
+    }
     delete(draft, spare);
     match (has_moved, task.cancel_requested) {
         (true, _) => draft.end_task(name, TaskState::Succeeded, ""),
