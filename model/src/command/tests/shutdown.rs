@@ -199,6 +199,16 @@ fn a_host_that_has_installed_its_packages_does_not_reboot_meanwhile() {
 }
 
 #[test]
+fn an_order_to_reboot_is_not_sent_meanwhile() {
+    let mut site = Site::with_unsent_reboot();
+    site.c.ok(ShutDownCluster { grace_seconds: 60 });
+    for _ in 0..10 {
+        site.tick();
+    }
+    assert_eq!(site.hosts[&name("hv4")].begun.len(), 1);
+}
+
+#[test]
 fn a_host_that_an_upgrade_reboots_is_awaited_or_named() {
     for is_in_time in [true, false] {
         let mut site = upgrading(UpgradeStep::Rebooting);

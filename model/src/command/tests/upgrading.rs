@@ -234,6 +234,19 @@ impl Site {
         }
     }
 
+    /// The order to reboot hv4 is committed, and has not reached its host.
+    pub fn with_unsent_reboot() -> Self {
+        let mut site = Site::new();
+        site.begin(REBOOT).expect("begins");
+        while !site.c.world.last_upgrade().unwrap().nodes[&name("hv4")].installed {
+            site.tick();
+        }
+        let sight = Box::new(site.sight(false));
+        site.c.ok(AdvanceUpgrade { sight });
+        assert_eq!(site.c.world.last_upgrade().unwrap().nodes[&name("hv4")].step, UpgradeStep::Rebooting);
+        site
+    }
+
     /// Lets time pass until the upgrade is over or has stopped. Returns the nodes in the order of their turns.
     pub fn run(&mut self) -> Vec<String> {
         let mut turns: Vec<String> = Vec::new();
@@ -545,6 +558,33 @@ fn a_node_that_was_made_ready_during_its_installation_does_not_reboot() {
     s.c.ok(ResumeUpgrade { back: false });
     s.run();
     assert_eq!((s.task().state, s.hosts[&name("hv4")].boot), (TaskState::Succeeded, 2));
+}
+
+#[test]
+fn a_node_that_is_flushed_again_does_not_reboot_under_its_vms() {
+    let mut s = Site::new();
+    s.begin(REBOOT).expect("begins");
+    while s.hosts[&name("hv4")].doing.is_none() {
+        s.tick();
+    }
+    s.c.ok(ReadyNode { node: name("hv4"), no_return: true });
+    s.c.running("a", "hv4");
+    s.c.ok(FlushNode { node: name("hv4"), stop_unmovable: false });
+    for _ in 0..120 {
+        s.tick();
+    }
+    assert_eq!(s.hosts[&name("hv4")].boot, 1);
+}
+
+#[test]
+fn a_reboot_is_not_ordered_again_after_the_maintenance_has_ended() {
+    let mut s = Site::with_unsent_reboot();
+    let mut node = crate::Node::clone(&s.c.world.nodes[&name("hv4")]);
+    node.spec.maintenance = false;
+    s.c.put(crate::Object::Node(node));
+    s.run();
+    assert_eq!(s.c.world.last_upgrade().unwrap().reason, "node hv4: its maintenance was ended");
+    assert_eq!(s.hosts[&name("hv4")].boot, 1);
 }
 
 #[test]
