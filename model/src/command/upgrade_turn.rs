@@ -103,8 +103,10 @@ impl<'t, 'd> Turn<'t, 'd> {
             UpgradeStep::Emptying => self.empty(),
             UpgradeStep::Yielding => self.yield_roles(),
             UpgradeStep::Installing | UpgradeStep::Rebooting if self.must_wait_again() => {
-                self.own.attempts = self.own.attempts.saturating_sub(1);
-                self.to(UpgradeStep::Yielding, "waits for another coordinator")
+                if self.own.step == UpgradeStep::Installing {
+                    self.own.attempts = self.own.attempts.saturating_sub(1);
+                }
+                self.to(UpgradeStep::Yielding, "must not get its order now")
             }
             UpgradeStep::Installing => self.install(),
             UpgradeStep::Rebooting => self.reboot(),
@@ -121,9 +123,25 @@ impl<'t, 'd> Turn<'t, 'd> {
         Ok(Move::To(step, format!("node/{} {what}", self.name)))
     }
 
-    /// Another coordinator has gone away before the host has accepted its order.
+    /// The host has not accepted its order, and would not be given one now.
     fn must_wait_again(&self) -> bool {
-        self.host.is_some() && self.order().is_none() && others_away(self.sight, self.name).is_some()
+        if self.host.is_none() || self.order().is_some() {
+            return false;
+        }
+        let may_reboot = || {
+            self.node.spec.maintenance
+                && rolling::is_empty(&self.draft.world, self.name)
+                && self.reboot_obstacle().is_none()
+        };
+        others_away(self.sight, self.name).is_some()
+            || self.powers_off()
+            || self.own.step == UpgradeStep::Rebooting && !may_reboot()
+    }
+
+    /// Whether the host goes down with the cluster. A reboot or a restart of pvcd would leave it on.
+    fn powers_off(&self) -> bool {
+        self.node.status.leaving.as_ref().is_some_and(|leaving| leaving.with_cluster)
+            || self.draft.world.cluster_shutdown().is_some()
     }
 
     /// Moves the VMs away.
@@ -161,9 +179,7 @@ impl<'t, 'd> Turn<'t, 'd> {
 
     /// Waits until others have taken over the node's roles. Then the host gets its order.
     fn yield_roles(&mut self) -> Result<Move, Obstacle> {
-        // A reboot or a restart of pvcd would leave the host on.
-        let powers_off = self.node.status.leaving.as_ref().is_some_and(|leaving| leaving.with_cluster);
-        if powers_off || self.draft.world.cluster_shutdown().is_some() {
+        if self.powers_off() {
             return stay("the cluster is being shut down");
         }
         match rolling::yield_roles(&self.draft.world, self.sight, self.name, self.since) {
@@ -180,6 +196,9 @@ impl<'t, 'd> Turn<'t, 'd> {
         // After a `node ready` during the installation, its VMs are back.
         if !installs && !self.node.spec.maintenance {
             return Err(self.interrupted());
+        }
+        if !installs && !rolling::is_empty(&self.draft.world, self.name) {
+            return self.to(UpgradeStep::Emptying, "has VMs again");
         }
         if !installs && let Some(obstacle) = self.reboot_obstacle() {
             if self.since > TURN_TIMEOUT_MS {
