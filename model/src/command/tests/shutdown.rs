@@ -198,6 +198,43 @@ fn a_host_that_has_installed_its_packages_does_not_reboot_meanwhile() {
     assert_eq!((host.version.as_str(), host.begun.len()), ("2", 1));
 }
 
+/// Lets the grace period pass.
+fn outcome(c: &mut Cluster) -> TaskState {
+    for _ in 0..6 {
+        c.now += 20_000;
+        advance(c);
+    }
+    let task = c.world.tasks.values().find(|task| matches!(task.kind, TaskKind::ClusterShutdown { .. }));
+    task.expect("a task").state
+}
+
+#[test]
+fn a_host_that_installs_packages_is_awaited_for_the_grace_period() {
+    for (seconds, state) in [(10, TaskState::Succeeded), (0, TaskState::Failed)] {
+        let mut site = upgrading(UpgradeStep::Installing);
+        site.c.ok(ShutDownCluster { grace_seconds: 60 });
+        advance(&mut site.c);
+        assert!(ordered_off(&site.c).is_empty());
+        for _ in 0..seconds {
+            site.tick();
+        }
+        assert_eq!(outcome(&mut site.c), state);
+        assert!(ordered_off(&site.c).contains(&"hv4"), "also if the package has restarted its pvcd");
+    }
+}
+
+#[test]
+fn a_host_that_has_lost_its_power_while_it_installed_stays_on() {
+    let mut site = upgrading(UpgradeStep::Installing);
+    site.c.ok(ShutDownCluster { grace_seconds: 60 });
+    advance(&mut site.c);
+    site.kill(&name("hv4"));
+    site.revive(&name("hv4"));
+    site.tick();
+    assert_eq!(outcome(&mut site.c), TaskState::Failed);
+    assert!(!ordered_off(&site.c).contains(&"hv4"));
+}
+
 #[test]
 fn an_order_to_reboot_is_not_sent_meanwhile() {
     let mut site = Site::with_unsent_reboot();
