@@ -125,7 +125,7 @@ pub struct NodeUpgrade {
     /// The host has installed what it was ordered to.
     pub installed: bool,
     pub rebooted: bool,
-    /// The host's boot ID when it was ordered to reboot.
+    /// The host's boot ID when it was ordered to install or to reboot.
     pub boot: String,
     /// The upgrade has put the node into maintenance, and ends that.
     pub emptied: bool,

@@ -2,7 +2,7 @@
 //! is emptied as for a shutdown of its own host, and comes back in the same way.
 //!
 //! What must never happen here: a host is powered off again after the power has returned. So an order is only for the session in
-//! which the shutdown began.
+//! which the shutdown began, or for one that an upgrade has started in the same boot.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::task::{Subject, Task, TaskKind, TaskState};
 use crate::upgrade::{UpgradePhase, UpgradeStep};
 use crate::world::World;
 use crate::written::counted;
-use crate::{Name, Timestamp, Uid, Vm, feature};
+use crate::{Timestamp, Uid, Vm, feature};
 
 /// From this stage on, hosts are powered off.
 pub(super) const POWER_STAGE: u32 = 1;
@@ -96,8 +96,8 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
                 &format!("{} still running on {}", counted(vms, "VM"), names(&busy)),
             );
         }
-        if let Some(node) = rebooting(&draft.world).filter(|_| !is_late) {
-            return draft.set_stage(name, 0, &format!("waiting for {node}, which an upgrade reboots"));
+        if let Some(work) = upgrade_work(&draft.world).filter(|_| !is_late) {
+            return draft.set_stage(name, 0, &format!("waiting: {work}"));
         }
     }
     draft.set_stage(name, POWER_STAGE, "the hypervisors first");
@@ -134,19 +134,29 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, grace_seconds: u32) {
     } else if !unknown.is_empty() {
         let message = "the coordinators power off now, but VMs may still run on nodes that were unreachable:";
         (TaskState::Failed, format!("{message} {}", names(&unknown)))
-    } else if let Some(node) = rebooting(&draft.world) {
-        (TaskState::Failed, format!("all VMs are off, but an upgrade reboots {node}, which may stay on"))
+    } else if let Some(work) = upgrade_work(&draft.world) {
+        (TaskState::Failed, format!("all VMs are off, but {work}: that host may be interrupted, or stay on"))
     } else {
         (TaskState::Succeeded, "all VMs are off; the coordinators power off now".to_owned())
     };
     draft.end_task(name, state, message);
 }
 
-/// The node whose host an upgrade reboots. It can take an order to power off only when it is back.
-fn rebooting(world: &World) -> Option<Name> {
+/// What an upgrade does to a host that should get no order to power off meanwhile.
+fn upgrade_work(world: &World) -> Option<String> {
     let upgrade = world.last_upgrade().filter(|upgrade| upgrade.phase == UpgradePhase::Running)?;
     let (node, turn) = upgrade.current()?;
-    (turn.step == UpgradeStep::Rebooting).then(|| node.clone())
+    match turn.step {
+        UpgradeStep::Installing => Some(format!("an upgrade installs packages on {node}")),
+        UpgradeStep::Rebooting => Some(format!("an upgrade reboots {node}")),
+        UpgradeStep::Waiting
+        | UpgradeStep::Emptying
+        | UpgradeStep::Yielding
+        | UpgradeStep::Settling
+        | UpgradeStep::Returning
+        | UpgradeStep::Done
+        | UpgradeStep::Renewing => None,
+    }
 }
 
 /// Also those that need no guest would lose their hosts. Returns false if the draft is full before all are cancelled.

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use super::draft::Draft;
+use super::leave;
 use super::rolling::{self, Emptying, MINUTE, TURN_TIMEOUT_MS, Yielding, give_back};
+use crate::leaving::Leaving;
 use crate::name::Name;
 use crate::node::Node;
 use crate::rejection::Rejection;
@@ -210,11 +212,11 @@ impl<'t, 'd> Turn<'t, 'd> {
         let known = host.order.as_ref().map_or(0, |order| order.number);
         self.upgrade.order = self.upgrade.order.max(known) + 1;
         self.own.order = self.upgrade.order;
+        self.own.boot.clone_from(&host.boot);
         if installs {
             self.own.attempts += 1;
             return self.to(UpgradeStep::Installing, &format!("installs packages, order {}", self.own.order));
         }
-        self.own.boot.clone_from(&host.boot);
         self.to(UpgradeStep::Rebooting, &format!("reboots, order {}", self.own.order))
     }
 
@@ -239,8 +241,27 @@ impl<'t, 'd> Turn<'t, 'd> {
         }
     }
 
+    /// The package restarts pvcd. A shutdown of the cluster would take that for a return of the power, and leave the host on.
+    fn keep_in_shutdown(&mut self) {
+        let session = self.node.status.session;
+        if let Some(leaving) = self.node.status.leaving.clone()
+            && leaving.with_cluster
+            && leaving.session < session
+            && self.host.is_some_and(|host| host.boot == self.own.boot)
+        {
+            leave::set(self.draft, &self.node, Leaving { session, ..leaving });
+        }
+    }
+
     fn install(&mut self) -> Result<Move, Obstacle> {
+        let shuts_down = self.draft.world.cluster_shutdown().is_some();
+        if shuts_down {
+            self.keep_in_shutdown();
+        }
+        let awaits_daemon = self.own.to.contains_key(DAEMON) && self.node.status.session <= self.own.session;
         match self.order() {
+            // The order to power off must be for the new session.
+            Some(OrderState::Done) if shuts_down && awaits_daemon => stay("its pvcd has not started again"),
             Some(OrderState::Done) => {
                 self.own.installed = true;
                 // Before the reboot, the same must be in order as before the packages.
