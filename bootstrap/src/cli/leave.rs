@@ -33,15 +33,7 @@ impl LeaveArgs {
         let going_on = leaver.removed;
         let mut member = None;
         if !going_on {
-            let running = leaver.running_vms().await?;
-            if !running.is_empty() {
-                bail!(
-                    "VMs run on this host ({}): move them away first with `pvc node flush {} --wait`",
-                    running.join(", "),
-                    leaver.config.node
-                );
-            }
-            leaver.refuse_osds()?;
+            refuse_in_use(&leaver).await?;
             if !self.without_cluster {
                 member = cluster::find(&leaver).await?;
                 if member.is_none() {
@@ -70,6 +62,8 @@ impl LeaveArgs {
             if !console.confirm("Leave the cluster?", false)? {
                 bail!("nothing was changed");
             }
+            // The cluster may have started a VM here while the question was open.
+            refuse_in_use(&leaver).await?;
         }
         if let Some(member) = &member {
             cluster::remove(&leaver, member).await?;
@@ -106,4 +100,16 @@ impl LeaveArgs {
         }
         Ok(())
     }
+}
+
+async fn refuse_in_use(leaver: &Leaver) -> anyhow::Result<()> {
+    let running = leaver.running_vms().await?;
+    if !running.is_empty() {
+        bail!(
+            "VMs run on this host ({}): move them away first with `pvc node flush {} --wait`",
+            running.join(", "),
+            leaver.config.node
+        );
+    }
+    leaver.refuse_osds()
 }
