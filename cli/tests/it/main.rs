@@ -7,6 +7,7 @@ mod bmc;
 mod connecting;
 mod coordinator;
 mod coverage;
+mod create;
 mod destroy;
 mod guide;
 mod history;
