@@ -166,6 +166,19 @@ async fn killing_the_daemon_touches_no_guest() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_daemon_with_a_slow_hypervisor_never_reports_its_host_as_empty() {
+    let mut lab = Lab::of(&["hv1"]).await;
+    lab.running("a", "hv1").await;
+    lab.kill_agent(0);
+    lab.hosts.faults(&name("hv1"), |f| f.delay = Duration::from_secs(4));
+    let before = lab.leader.empty_heartbeats();
+    lab.boot_agent(0);
+    lab.pass(30.0).await;
+    assert_eq!(lab.leader.world().nodes[&name("hv1")].status.session, 2);
+    assert_eq!(lab.leader.empty_heartbeats(), before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_start_that_nobody_answered_is_not_done_twice() {
     let lab = Lab::of(&["hv1"]).await;
     lab.hosts.faults(&name("hv1"), |f| f.lose_starts = 1);

@@ -36,6 +36,8 @@ struct State {
     lose_answers: u32,
     /// New streams queue the messages that their node has not read yet, as a connection does.
     queues: bool,
+    /// The number of heartbeats that have reported no running guest.
+    empty_heartbeats: u32,
 }
 
 impl Leader {
@@ -46,6 +48,10 @@ impl Leader {
 
     pub fn world(&self) -> World {
         self.state.lock().world.clone()
+    }
+
+    pub fn empty_heartbeats(&self) -> u32 {
+        self.state.lock().empty_heartbeats
     }
 
     pub fn submit(&self, command: Command) -> Result<Revision, Rejection> {
@@ -169,6 +175,7 @@ impl Link {
 impl CoordinatorLink for Link {
     async fn heartbeat(&self, heartbeat: Heartbeat, _deadline: Duration) -> Result<HeartbeatAck, LinkError> {
         self.travel().await?;
+        self.leader.state.lock().empty_heartbeats += u32::from(heartbeat.vms_running == 0);
         let world = self.leader.world();
         let (revision, incarnation) = (world.revision, world.incarnation());
         let ack = HeartbeatAck {
