@@ -68,7 +68,7 @@ impl Agent {
         for ending in self.deps.hypervisor.endings() {
             self.endings.insert(ending.uid, ending);
         }
-        self.payload.lock().vms_running = guests.iter().filter(|g| !g.incoming).count() as u32;
+        self.count_running(&guests);
         self.unknown_guests =
             guests.iter().map(|g| g.uid).filter(|u| !self.view.vms.contains_key(u)).collect();
         self.pending.clear();
@@ -99,6 +99,11 @@ impl Agent {
         };
         self.facts.storage.stalled = self.memories.iter().filter_map(trouble).take(STALLED_MAX).collect();
         requeue_at
+    }
+
+    /// For the heartbeats. When they report no guest, the leader ends the node's fence and unblocks its host in Ceph.
+    pub(super) fn count_running(&self, guests: &[Guest]) {
+        self.payload.lock().vms_running = guests.iter().filter(|g| !g.incoming).count() as u32;
     }
 
     /// All guests on this host, if the leader asks for them or some hold volumes, and the list is certain. It is not while a

@@ -95,8 +95,11 @@ impl Agent {
 
     pub(super) async fn try_open_stream(&mut self) -> Result<Box<dyn AssignmentStream>, LinkError> {
         let guests = self.deps.hypervisor.guests().await;
-        if let Err(hang @ HypervisorError::Deadline { .. }) = &guests {
-            self.facts.problem = hang.to_string();
+        match &guests {
+            // Heartbeats begin before the first reconciliation, which may wait for the hypervisor.
+            Ok(guests) => self.count_running(guests),
+            Err(hang @ HypervisorError::Deadline { .. }) => self.facts.problem = hang.to_string(),
+            Err(_) => {}
         }
         let uids = guests.iter().flatten().map(|guest| guest.uid).collect();
         let mut stream = self.deps.link.assignments(&self.deps.me, uids).await?;
