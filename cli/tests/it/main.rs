@@ -16,6 +16,7 @@ mod ignored_options;
 mod limits;
 mod maintenance;
 mod modify;
+mod namesakes;
 mod networks;
 mod nodes;
 mod one_request;
