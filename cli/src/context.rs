@@ -82,6 +82,11 @@ impl<'a> Context<'a> {
         self.reply(reply, |_| shown_lines(&sentence).into_owned() + "\n", || vec![name.to_owned()])
     }
 
+    /// Whether `confirm` waits for an answer.
+    pub fn asks(&self) -> bool {
+        self.io.in_terminal && !self.global.yes
+    }
+
     /// Asks for confirmation before a destructive action. `what` is a sentence: "vm/web1 and its volumes are removed".
     pub fn confirm(&mut self, subject: &str, what: &str) -> Result<(), Failure> {
         if self.global.yes {

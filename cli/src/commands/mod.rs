@@ -29,6 +29,7 @@ pub(crate) mod oidc;
 mod output_file;
 mod planning;
 mod profile;
+mod question;
 pub(crate) mod storage;
 mod task;
 mod token;

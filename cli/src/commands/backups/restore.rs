@@ -9,6 +9,7 @@ use pvc_proto::v1::{
 use super::{subject, subject_and_backup};
 use crate::args::backup::{Remove, Restore};
 use crate::call::request_id;
+use crate::commands::question;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::{follow, show};
@@ -40,10 +41,8 @@ pub(super) async fn restore(cx: &mut Context<'_>, options: Restore) -> Result<()
                 .disk
                 .map_or_else(|| format!("the disks of {subject}"), |disk| format!("volume/{disk}"));
             let origin = show::restore::origin(&plan);
-            cx.confirm(
-                &subject,
-                &format!("{origin}. The current data and all snapshots of {lost} are deleted"),
-            )?;
+            let loss = format!("{origin}. The current data and all snapshots of {lost} are deleted");
+            question::confirm(cx, &subject, &loss).await?;
             request.backup = plan.backup.unwrap_or_default().id;
         }
     }

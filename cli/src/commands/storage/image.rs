@@ -16,7 +16,7 @@ use super::image_build;
 use crate::args::Wait;
 use crate::args::image::{From, ImageCommand, ImageList};
 use crate::call::request_id;
-use crate::commands::vm;
+use crate::commands::{question, vm};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::follow;
@@ -285,8 +285,9 @@ async fn remove(cx: &mut Context<'_>, name: String, wait: Wait) -> Result<(), Fa
         until_gone(cx, &name).await;
         return cx.done(&task, &name, format!("image {name} removed before it was complete"));
     }
-    cx.confirm(&format!("image/{name}"), &format!("image {name} is deleted; the disks made from it stay"))?;
-    let request = DeleteVolumeRequest { name, expected_revision: 0, request_id: request_id() };
+    let loss = format!("image {name} is deleted; the disks made from it stay");
+    let expected_revision = question::confirm(cx, &format!("image/{name}"), &loss).await?;
+    let request = DeleteVolumeRequest { name, expected_revision, request_id: request_id() };
     let task = cx.call(request).await?;
     follow::finish(cx, task, wait).await
 }

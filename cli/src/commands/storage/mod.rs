@@ -172,7 +172,7 @@ fn risks(storage: &Storage, name: &str, settings: &PoolSettings) -> Vec<String> 
 
 /// Scripts go on without a confirmation.
 fn warn(cx: &mut Context<'_>, pool: &str, risk: &str) -> Result<(), Failure> {
-    if cx.io.in_terminal && !cx.global.yes {
+    if cx.asks() {
         return cx.confirm(&format!("pool/{pool}"), risk);
     }
     cx.io.note(format!("warning: {risk}"));

@@ -15,6 +15,7 @@ use crate::args::Wait;
 use crate::args::node::OnOff;
 use crate::args::storage::{SnapshotCommand, VolumeCommand, VolumeList};
 use crate::call::request_id;
+use crate::commands::question;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::listing::{self, Listing};
@@ -121,8 +122,9 @@ pub async fn run(cx: &mut Context<'_>, command: VolumeCommand) -> Result<(), Fai
         }
         VolumeCommand::Remove { name, wait } => {
             let subject = format!("volume/{name}");
-            cx.confirm(&subject, &format!("{subject} is deleted, with its data and its snapshots"))?;
-            let request = DeleteVolumeRequest { name, expected_revision: 0, request_id: request_id() };
+            let loss = format!("{subject} is deleted, with its data and its snapshots");
+            let expected_revision = question::confirm(cx, &subject, &loss).await?;
+            let request = DeleteVolumeRequest { name, expected_revision, request_id: request_id() };
             let task = cx.call(request).await?;
             follow::finish(cx, task, wait).await
         }
@@ -140,13 +142,14 @@ async fn snapshot(cx: &mut Context<'_>, command: SnapshotCommand) -> Result<(), 
         }
         SnapshotCommand::Remove { volume, snapshot, wait } => {
             let subject = format!("volume/{volume}@{snapshot}");
-            cx.confirm(&subject, &format!("snapshot {snapshot} of volume/{volume} is deleted"))?;
+            let loss = format!("snapshot {snapshot} of volume/{volume} is deleted");
+            question::confirm(cx, &subject, &loss).await?;
             let request = DeleteVolumeSnapshotRequest { volume, snapshot, request_id: request_id() };
             (cx.call(request).await?, wait)
         }
         SnapshotCommand::RollBack { volume, snapshot, wait } => {
             let subject = format!("volume/{volume}");
-            cx.confirm(&subject, &format!("the current content of {subject} is lost"))?;
+            question::confirm(cx, &subject, &format!("the current content of {subject} is lost")).await?;
             let request = RollBackVolumeRequest { volume, snapshot, request_id: request_id() };
             (cx.call(request).await?, wait)
         }
@@ -173,20 +176,22 @@ async fn snapshot(cx: &mut Context<'_>, command: SnapshotCommand) -> Result<(), 
 }
 
 /// Asks for confirmation before a VM is removed. Lists the volumes that are deleted with it and those that stay.
-pub async fn confirm_removal(cx: &mut Context<'_>, vm: &str, attached_too: bool) -> Result<(), Failure> {
+/// Returns the revision of the VM that had these disks; 0 with `-y`.
+pub async fn confirm_removal(cx: &mut Context<'_>, vm: &str, attached_too: bool) -> Result<u64, Failure> {
     let subject = format!("vm/{vm}");
     if cx.global.yes {
-        return Ok(());
+        return Ok(0);
     }
-    let disks = crate::commands::vm::get(cx, vm).await?.spec.unwrap_or_default().disks;
+    let shown = crate::commands::vm::get(cx, vm).await?;
     let (mut going, mut staying) = (Vec::new(), Vec::new());
-    for disk in disks {
+    for disk in shown.spec.unwrap_or_default().disks {
         let volume = get(cx, &disk.volume).await?;
         let place = if attached_too || volume.goes_with_vm { &mut going } else { &mut staying };
         place.push(format!("{} ({})", disk.volume, show::volume::size(&volume)));
     }
     let rules = crate::commands::affinity::leaving(cx, vm).await?;
-    cx.confirm(&subject, &(removal(&subject, &going, &staying) + &rules))
+    cx.confirm(&subject, &(removal(&subject, &going, &staying) + &rules))?;
+    Ok(shown.meta.map_or(0, |meta| meta.revision))
 }
 
 /// "vm/web1 is removed, and with all their data its volumes web1-root (10G)".

@@ -8,6 +8,7 @@ use pvc_proto::v1::{
 use crate::args::Wait;
 use crate::args::vm::{Grace, VmCommand, Vms};
 use crate::call::request_id;
+use crate::commands::question;
 use crate::commands::storage::volume;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -19,12 +20,13 @@ use crate::spec::flags::method_of;
 pub async fn run(cx: &mut Context<'_>, command: VmCommand) -> Result<(), Failure> {
     let (vms, wait) = chosen(&command)?;
     let names = names(cx, vms).await?;
+    let mut revisions = Vec::new();
     for vm in &names {
-        confirm(cx, &command, vm).await?;
+        revisions.push(confirm(cx, &command, vm).await?);
     }
     let mut begun = Vec::new();
-    for vm in names {
-        begun.push(begin(cx, &command, vm).await);
+    for (vm, revision) in names.into_iter().zip(revisions) {
+        begun.push(begin(cx, &command, vm, revision).await);
     }
     let mut failures = Vec::new();
     for task in begun {
@@ -80,25 +82,33 @@ async fn names(cx: &mut Context<'_>, vms: &Vms) -> Result<Vec<String>, Failure> 
     Ok(names)
 }
 
-async fn confirm(cx: &mut Context<'_>, command: &VmCommand, vm: &str) -> Result<(), Failure> {
+/// Returns the revision for which a removal is confirmed. 0: for any.
+async fn confirm(cx: &mut Context<'_>, command: &VmCommand, vm: &str) -> Result<u64, Failure> {
     let subject = format!("vm/{vm}");
     match command {
         VmCommand::Stop { .. } | VmCommand::Disable { force: true, .. } => {
-            cx.confirm(&subject, &format!("{subject} is powered off at once; its guest may lose data"))
+            cx.confirm(&subject, &format!("{subject} is powered off at once; its guest may lose data"))?;
+            Ok(0)
         }
         VmCommand::Undefine { .. } if !cx.global.yes => {
             let rules = crate::commands::affinity::leaving(cx, vm).await?;
-            cx.confirm(&subject, &format!("{subject} is removed; its volumes stay{rules}"))
+            question::confirm(cx, &subject, &format!("{subject} is removed; its volumes stay{rules}")).await
         }
         VmCommand::Remove { attached_volumes, .. } => {
             volume::confirm_removal(cx, vm, *attached_volumes).await
         }
-        _ => Ok(()),
+        _ => Ok(0),
     }
 }
 
-async fn begin(cx: &mut Context<'_>, command: &VmCommand, name: String) -> Result<Task, Failure> {
+async fn begin(
+    cx: &mut Context<'_>,
+    command: &VmCommand,
+    name: String,
+    confirmed: u64,
+) -> Result<Task, Failure> {
     let request_id = request_id();
+    let revision = |given: u64| if given == 0 { confirmed } else { given };
     match command {
         VmCommand::Start { node, .. } => {
             cx.call(StartVmRequest { name, node: node.clone().unwrap_or_default(), request_id }).await
@@ -127,7 +137,7 @@ async fn begin(cx: &mut Context<'_>, command: &VmCommand, name: String) -> Resul
             cx.call(MoveVmRequest { name, node, method, request_id }).await
         }
         VmCommand::Undefine { expected, .. } => {
-            let expected_revision = expected.expected_revision;
+            let expected_revision = revision(expected.expected_revision);
             cx.call(DeleteVmRequest { name, expected_revision, request_id, ..Default::default() }).await
         }
         VmCommand::Remove { attached_volumes, expected, .. } => {
@@ -135,7 +145,7 @@ async fn begin(cx: &mut Context<'_>, command: &VmCommand, name: String) -> Resul
                 name,
                 delete_volumes: true,
                 delete_attached_volumes: *attached_volumes,
-                expected_revision: expected.expected_revision,
+                expected_revision: revision(expected.expected_revision),
                 request_id,
             };
             cx.call(request).await

@@ -7,6 +7,7 @@ use pvc_proto::v1::{
 
 use crate::args::vm_copy::SnapshotCommand;
 use crate::call::request_id;
+use crate::commands::question;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::follow;
@@ -29,14 +30,12 @@ pub async fn run(cx: &mut Context<'_>, command: SnapshotCommand) -> Result<(), F
             let loss = format!(
                 "all changes of the disks and settings of {subject} since snapshot {snapshot}{taken} are lost"
             );
-            cx.confirm(&subject, &loss)?;
+            question::confirm(cx, &subject, &loss).await?;
             (cx.call(RollBackVmRequest { vm, snapshot, start, request_id: request_id() }).await?, wait)
         }
         SnapshotCommand::Remove { vm, snapshot, wait } => {
-            cx.confirm(
-                &format!("vm/{vm}@{snapshot}"),
-                &format!("snapshot {snapshot} of vm/{vm} is deleted"),
-            )?;
+            let loss = format!("snapshot {snapshot} of vm/{vm} is deleted");
+            question::confirm(cx, &format!("vm/{vm}@{snapshot}"), &loss).await?;
             let request = DeleteVmSnapshotRequest { vm, snapshot, request_id: request_id() };
             (cx.call(request).await?, wait)
         }
