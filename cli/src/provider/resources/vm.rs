@@ -305,8 +305,9 @@ async fn remove(
         }
     }
     set_power(api, vm, false).await?;
-    // Others may have added a disk during the shutdown.
-    let remove_disks = vm_devices::own_volumes(api, &present(api, state).await?, state).await?.kept;
+    // Others may have added a disk during the shutdown, or given its name to another VM.
+    let vm = &present(api, state).await?;
+    let remove_disks = vm_devices::own_volumes(api, vm, state).await?.kept;
     if delete_volumes && !remove_disks.is_empty() {
         api.call(UpdateVmRequest {
             name: name(vm),
@@ -316,7 +317,7 @@ async fn remove(
         })
         .await?;
     }
-    api.run(request).await
+    api.run(DeleteVmRequest { name: name(vm), ..request }).await
 }
 
 /// What a failed destroy has left of a VM that is gone. A volume that another VM has taken since is that one's.
