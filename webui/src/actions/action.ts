@@ -78,6 +78,8 @@ export interface Action extends Details<object, unknown, string> {
   label: string;
   method: Method;
   request: object;
+  /** By subject. See `withUids`. */
+  uids?: Map<string, string | undefined>;
   /** The words of the fields are appended to it. */
   command: string | ((values: Values) => string);
 }

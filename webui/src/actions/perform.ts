@@ -7,6 +7,7 @@ import { nameOf } from '../text/format';
 import type { Action, Context, Values } from './action';
 import { Conflict, rebase } from './conflict';
 import { buildRequest, changedFields, initialValues } from './form';
+import { refuseNamesake } from './namesakes';
 
 /** Leaves some of the browser's six connections for the page. */
 const PARALLEL = 3;
@@ -53,6 +54,7 @@ async function carryOut(action: Action, input: Input): Promise<unknown> {
   const request = buildRequest(action, input.values);
   const context = { ...input, changed: changedFields(action, input.values).map((field) => field.path) };
   const send = async (name?: string) => {
+    if (action.uids) await refuseNamesake(action, name, context.signal);
     const one = name ? { ...request, ...(action.naming?.(name) ?? { name }) } : request;
     const answer = await (action.run ? action.run(one, context) : call(action.method, one, context.signal));
     track(answer);

@@ -15,7 +15,7 @@ export function isAdminOnly(subject = ''): boolean {
 export const reserved = (subject: string) =>
   !hasRole('admin') && isAdminOnly(subject) ? 'This needs the role admin.' : undefined;
 
-function subjectsOf({ subject, method, request, names }: Action): string[] {
+export function subjectsOf({ subject, method, request, names }: Action): string[] {
   if (subject) return [subject];
   if (names) return names.map((name) => `vm/${name}`);
   const { path, role } = routes[method];

@@ -2,6 +2,7 @@
 
 import { computed, signal } from '@preact/signals';
 import type { Action } from '../actions/action';
+import { withUids } from '../actions/namesakes';
 import { perform } from '../actions/perform';
 import { obstacleOf } from '../actions/permission';
 import { asError } from '../api/error';
@@ -10,7 +11,7 @@ import type { Outcome } from './form-state';
 
 const opened = signal<{ action: Action; outcome: Outcome; id: symbol } | undefined>(undefined);
 const open = (action: Action, outcome: Outcome = {}) => {
-  opened.value = { action, outcome, id: Symbol() };
+  opened.value = { action: withUids(action), outcome, id: Symbol() };
 };
 
 export const openAction = computed(() => opened.value?.action);

@@ -5,6 +5,7 @@ import { accessActions } from '../../src/actions/access';
 import { addPlan, planActions } from '../../src/actions/backup-plans';
 import { editCluster } from '../../src/actions/cluster';
 import { buildCommand, buildRequest, initialValues, withValue } from '../../src/actions/form';
+import { withUids } from '../../src/actions/namesakes';
 import { nodeActions } from '../../src/actions/nodes';
 import { addOsd } from '../../src/actions/osds';
 import { PartialFailure, perform } from '../../src/actions/perform';
@@ -12,9 +13,10 @@ import { addRepository } from '../../src/actions/repositories';
 import { poolActions } from '../../src/actions/storage';
 import { nicActions } from '../../src/actions/vm-devices';
 import { vmPowerActions } from '../../src/actions/vm-power';
-import { createVolume } from '../../src/actions/volumes';
+import { createVolume, volumeActions } from '../../src/actions/volumes';
 import type { Bmc } from '../../src/api/schema';
 import { draftKey } from '../../src/state/drafts';
+import { vms, volumes } from '../../src/state/store';
 
 test('only changed settings are sent', () => {
   const action = editCluster({ name: 'old', migrationsPerNode: 2, floatingAddress: '10.0.0.9/24' });
@@ -83,6 +85,23 @@ test('an action for many VMs goes on after a refusal, and repeats a write with t
   assert.deepEqual([...error.errors.keys()], ['a']);
   assert.ok(keys[0]);
   assert.deepEqual(keys, [keys[0], keys[0]]);
+});
+
+test('a removal spares an object that has got the name since the dialog was opened', async (context) => {
+  const deleted: (string | undefined)[] = [];
+  context.mock.method(globalThis, 'fetch', async (url: string, { method }: { method?: string }) => {
+    const name = /\/(kept|replaced)\b/.exec(url)?.[1];
+    if (method === 'DELETE') deleted.push(name);
+    return Response.json({ meta: { uid: name === 'kept' ? 'old' : 'new' } });
+  });
+  for (const objects of [vms, volumes]) {
+    for (const name of ['kept', 'replaced']) objects.apply({ meta: { name, uid: 'old' } }, false);
+    objects.publish();
+  }
+  const input = { values: {}, progress() {} };
+  await assert.rejects(perform(withUids(vmPowerActions(['kept', 'replaced']).remove), input), PartialFailure);
+  await assert.rejects(perform(withUids(volumeActions({ meta: { name: 'replaced' } }).remove), input), /was replaced/);
+  assert.deepEqual(deleted, ['kept']);
 });
 
 test("the draft for one disk is not another disk's, and that of an edit outlasts a revision", () => {
