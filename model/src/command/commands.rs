@@ -184,6 +184,8 @@ pub enum Command {
         host: String,
         device: String,
         overwrite: bool,
+        /// The boot of the host in which `device` was shown. Empty: the present one.
+        boot_id: String,
     },
     AdvanceOsdReplacement {
         task: Name,

@@ -266,8 +266,8 @@ fn decide_alone(world: &World, command: &Command, context: &mut Context) -> Resu
         Command::DeleteVolume { name, expected_revision } => {
             storage::volume::delete(world, name, *expected_revision, context)
         }
-        Command::ReplaceOsd { id, host, device, overwrite } => {
-            storage::osd_replace::request(world, *id, host, device, *overwrite, context)
+        Command::ReplaceOsd { id, host, device, overwrite, boot_id } => {
+            storage::osd_replace::request(world, *id, host, device, *overwrite, boot_id, context)
         }
         Command::AdvanceOsdReplacement { task, progress } => {
             Ok(storage::osd_replace::advance(world, task, progress, context))

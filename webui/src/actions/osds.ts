@@ -10,10 +10,10 @@ import { ARGUMENT, advanced, type Choice, check, required, size, text } from './
 /** By node: the boot in which its disks were first shown. After another one, their paths may name other disks. */
 type Boots = Map<string | undefined, string | undefined>;
 
-async function usableDisks(node?: string, boots?: Boots): Promise<Choice[]> {
+async function usableDisks(node: string | undefined, boots: Boots): Promise<Choice[]> {
   if (!node) return [];
   const { devices = [], bootId } = await call('GetNodeDevices', { node });
-  boots?.set(node, boots.get(node) ?? bootId);
+  boots.set(node, boots.get(node) ?? bootId);
   return devices
     .filter((disk) => !disk.isOsd && (!disk.obstacle || disk.overwritable))
     .map((disk) => ({
@@ -46,6 +46,18 @@ export function addOsd(node?: string, device?: string, bootId?: string) {
   });
 }
 
+function replaceOsd(id: number, node?: string) {
+  const boots: Boots = new Map();
+  const suggestions = () => usableDisks(node, boots);
+  return action('Replace', 'ReplaceOsd', { id }, pvc`storage osd replace ${id}`, {
+    title: `Replace osd.${id} on ${node}`,
+    confirm: `osd.${id} is removed and its disk is cleared when its data has moved. That can take hours.`,
+    fields: [text('device', 'New device', ARGUMENT, { ...required, suggestions }), overwrite],
+    typed: `osd.${id}`,
+    run: (request, { signal }) => call('ReplaceOsd', { ...request, bootId: boots.get(node) }, signal),
+  });
+}
+
 export const osdActions = ({ id = 0, takesData, node }: Osd) => ({
   mark: action(
     takesData ? 'Mark out' : 'Mark in',
@@ -56,12 +68,7 @@ export const osdActions = ({ id = 0, takesData, node }: Osd) => ({
   ),
   lightOn: action('Turn locate LED on', 'LocateOsd', { id, on: true }, pvc`storage osd locate ${id}`),
   lightOff: action('Turn locate LED off', 'LocateOsd', { id }, pvc`storage osd locate ${id} --off`),
-  replace: action('Replace', 'ReplaceOsd', { id }, pvc`storage osd replace ${id}`, {
-    title: `Replace osd.${id} on ${node}`,
-    confirm: `osd.${id} is removed and its disk is cleared when its data has moved. That can take hours.`,
-    fields: [text('device', 'New device', ARGUMENT, { ...required, suggestions: () => usableDisks(node) }), overwrite],
-    typed: `osd.${id}`,
-  }),
+  replace: replaceOsd(id, node),
   remove: action('Remove', 'DeleteOsd', { id }, pvc`storage osd remove ${id}`, {
     confirm: 'Mark it out first. The removal is refused while any data has no other replica.',
     typed: `osd.${id}`,

@@ -7,7 +7,7 @@ import { editCluster } from '../../src/actions/cluster';
 import { buildCommand, buildRequest, initialValues, withValue } from '../../src/actions/form';
 import { withUids } from '../../src/actions/namesakes';
 import { nodeActions } from '../../src/actions/nodes';
-import { addOsd } from '../../src/actions/osds';
+import { addOsd, osdActions } from '../../src/actions/osds';
 import { PartialFailure, perform } from '../../src/actions/perform';
 import { addRepository } from '../../src/actions/repositories';
 import { poolActions } from '../../src/actions/storage';
@@ -119,13 +119,14 @@ test('a disk is overwritten only in the boot whose disks were shown first', asyn
     return Response.json(body ? {} : { bootId: `boot ${++boots}` });
   });
   const values = { node: 'hv1', device: '/dev/sdb', overwrite: 'true' };
-  for (const form of [addOsd(), addOsd('hv1', '/dev/sdb', 'of the table'), addOsd('hv2', '/dev/sdb', 'of hv2')]) {
+  const additions = [addOsd(), addOsd('hv1', '/dev/sdb', 'of the table'), addOsd('hv2', '/dev/sdb', 'of hv2')];
+  for (const form of [...additions, osdActions({ id: 3, node: 'hv1' }).replace]) {
     const device = form.fields?.find((field) => field.path === 'device');
     await device?.suggestions?.(values);
     await device?.suggestions?.(values);
     await perform(form, { values, progress() {} });
   }
-  assert.deepEqual(sent, ['boot 1', 'of the table', 'boot 5']);
+  assert.deepEqual(sent, ['boot 1', 'of the table', 'boot 5', 'boot 7']);
 });
 
 test("a NIC's new limit keeps its peak and its burst", () => {

@@ -12,9 +12,9 @@ use pvc_proto::call::Call;
 use pvc_proto::v1::{
     ConnectCephRequest, CreateOsdRequest, CreateStoragePoolRequest, DeleteOsdRequest,
     DeleteStoragePoolRequest, DisconnectCephRequest, GetNodeDevicesRequest, GetStoragePoolRequest,
-    GetStorageRequest, InitCephRequest, LocateOsdRequest, PoolKind, PoolSpec, RebuildCephRequest,
-    ReplaceOsdRequest, RotateCephKeysRequest, SetOsdFlagRequest, SetOsdMemoryRequest, Storage,
-    UpdateOsdRequest, UpdateStoragePoolRequest,
+    GetStorageRequest, InitCephRequest, LocateOsdRequest, NodeDevices, PoolKind, PoolSpec,
+    RebuildCephRequest, ReplaceOsdRequest, RotateCephKeysRequest, SetOsdFlagRequest, SetOsdMemoryRequest,
+    Storage, UpdateOsdRequest, UpdateStoragePoolRequest,
 };
 use tokio::time::Instant;
 
@@ -291,21 +291,24 @@ async fn osd(cx: &mut Context<'_>, command: OsdCommand) -> Result<(), Failure> {
     }
 }
 
+fn label(known: &NodeDevices, path: &str) -> String {
+    match known.devices.iter().find(|device| device.path == path) {
+        Some(device) => disk_label(path, &device.model, &device.serial),
+        None => path.to_owned(),
+    }
+}
+
 async fn add(cx: &mut Context<'_>, orders: Vec<CreateOsdRequest>) -> Result<Vec<u32>, Failure> {
     // A call is repeated while its host is away, and the paths may name other disks when it is back.
     let mut boot_id = String::new();
     if let Some(first) = orders.first().filter(|order| order.overwrite) {
         let known = cx.call(GetNodeDevicesRequest { node: first.node.clone() }).await?;
         boot_id.clone_from(&known.boot_id);
-        let label = |path: &str| match known.devices.iter().find(|device| device.path == path) {
-            Some(device) => disk_label(path, &device.model, &device.serial),
-            None => path.to_owned(),
-        };
         let devices = orders
             .iter()
             .map(|order| order.device.as_str())
             .chain(Some(first.db_device.as_str()).filter(|db| !db.is_empty()))
-            .map(label)
+            .map(|path| label(&known, path))
             .collect::<Vec<_>>()
             .join(" and ");
         let subject = format!("node/{}", first.node);
@@ -329,8 +332,16 @@ async fn replace(
     overwrite: bool,
     wait: Wait,
 ) -> Result<(), Failure> {
+    // The host may boot while the question is open, and the path may name another disk then.
+    let mut known = NodeDevices::default();
+    if overwrite && cx.asks() {
+        let osds = cx.call(GetStorageRequest {}).await?.osds;
+        if let Some(old) = osds.into_iter().find(|osd| osd.id == id && !osd.node.is_empty()) {
+            known = cx.call(GetNodeDevicesRequest { node: old.node }).await?;
+        }
+    }
     let lost = if overwrite {
-        format!("all data on {device} of the OSD's node is destroyed. ")
+        format!("all data on {} of the OSD's node is destroyed. ", label(&known, &device))
     } else {
         String::new()
     };
@@ -338,7 +349,9 @@ async fn replace(
         &format!("osd/{id}"),
         &format!("{lost}OSD {id} is removed when its data has moved, and its disk is cleared"),
     )?;
-    let task = cx.call(ReplaceOsdRequest { id, device, overwrite, request_id: request_id() }).await?;
+    let request =
+        ReplaceOsdRequest { id, device, overwrite, request_id: request_id(), boot_id: known.boot_id };
+    let task = cx.call(request).await?;
     follow::finish(cx, task, wait).await
 }
 

@@ -175,7 +175,7 @@ impl StorageService for Storage {
             return task;
         }
         let old = osds::find(&self.own_ceph(&self.0.core.world())?, request.get_ref().id).await?;
-        let command = |v1::ReplaceOsdRequest { id, device, overwrite, .. }| {
+        let command = |v1::ReplaceOsdRequest { id, device, overwrite, boot_id, .. }| {
             if device.is_empty() || device.len() > DEVICE_BYTES_MAX || device.contains(char::is_control) {
                 return Err(refuse(Rejection::invalid(
                     "must-be-set",
@@ -183,7 +183,7 @@ impl StorageService for Storage {
                     "device: the path of a disk",
                 )));
             }
-            Ok(Command::ReplaceOsd { id, host: old.host, device, overwrite })
+            Ok(Command::ReplaceOsd { id, host: old.host, device, overwrite, boot_id })
         };
         self.0.start(request, command).await
     }

@@ -153,6 +153,7 @@ pub(in crate::command) fn request(
     host: &str,
     device: &str,
     overwrite: bool,
+    shown_boot_id: &str,
     context: &mut Context,
 ) -> Result<Changes, Rejection> {
     let subject = format!("osd/{id}");
@@ -177,6 +178,9 @@ pub(in crate::command) fn request(
     }
     let uid = world.cluster.as_ref().ok_or_else(|| Rejection::not_found("cluster"))?.meta.uid;
     let boot_id = if overwrite { boot_of(world, host).to_owned() } else { String::new() };
+    if overwrite && !shown_boot_id.is_empty() && shown_boot_id != boot_id {
+        return Err(overwrite_expired(&subject, device));
+    }
     let task = draft.start_task(
         TaskKind::OsdReplace { id, device: device.to_owned(), overwrite, boot_id },
         Subject::Cluster { uid },

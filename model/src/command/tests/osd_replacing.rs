@@ -8,8 +8,18 @@ use crate::node::NodeFacts;
 use crate::task::{Task, TaskState};
 use crate::testing::{Cluster, name};
 
+fn request(id: u32, overwrite: bool, boot_id: &str) -> Command {
+    Command::ReplaceOsd {
+        id,
+        host: "hv1".to_owned(),
+        device: "/dev/sdd".to_owned(),
+        overwrite,
+        boot_id: boot_id.to_owned(),
+    }
+}
+
 fn replace(c: &mut Cluster, id: u32, overwrite: bool) -> Task {
-    c.ok(Command::ReplaceOsd { id, host: "hv1".to_owned(), device: "/dev/sdd".to_owned(), overwrite });
+    c.ok(request(id, overwrite, ""));
     c.last_task()
 }
 
@@ -102,4 +112,9 @@ fn the_consent_to_overwrite_ends_when_the_host_of_the_osd_boots() {
     assert_eq!(next(&c, &task, found(true)), "Add { overwrite: true }");
     boot(&mut c, "hv1", "second");
     assert_eq!(next(&c, &task, found(true)), "Add { overwrite: false }");
+
+    assert_eq!(c.rule(request(4, true, "first")), "same-boot");
+    c.ok(request(4, true, "second"));
+    assert_eq!(next(&c, &c.last_task(), found(true)), "Add { overwrite: true }");
+    c.ok(request(5, false, "first"));
 }

@@ -253,7 +253,13 @@ pub const ONCE: &[Operation] = &[
     operation("volume adopt", |_| Some(AdoptVolume(image("copy")))),
     operation("volume release", |_| Some(ReleaseVolume { name: name("spare") })),
     operation("osd replace", |_| {
-        Some(ReplaceOsd { id: 0, host: "hv1".into(), device: "/dev/sdb".into(), overwrite: false })
+        Some(ReplaceOsd {
+            id: 0,
+            host: "hv1".into(),
+            device: "/dev/sdb".into(),
+            overwrite: false,
+            boot_id: String::new(),
+        })
     }),
     operation("backup remove", |_| {
         let before = crate::Timestamp(1);
