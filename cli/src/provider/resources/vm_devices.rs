@@ -381,6 +381,20 @@ mod tests {
     }
 
     #[test]
+    fn no_plan_leaves_the_first_disk_to_chance() {
+        let prior = json!({"name": "a", "disks": {"os": {"volume": "a-os"}, "data": {"volume": "a-data"}}});
+        let is_refused = |planned: &Value| plan(&mut Change::new(prior.clone(), planned.clone())).is_err();
+        let mut planned = prior.clone();
+        planned["disks"]["logs"] = json!({"size": "2M"});
+        assert!(!is_refused(&planned));
+
+        planned["disks"] = json!({"os2": {"image": "new"}, "data": {"volume": "a-data"}});
+        assert!(is_refused(&planned));
+        planned["boot_disk"] = "os2".into();
+        assert!(!is_refused(&planned));
+    }
+
+    #[test]
     fn a_changed_device_keeps_a_bus_and_a_model_that_the_plan_does_not_change() {
         let mac = "52:54:00:00:00:01";
         let bus = i32::from(pvc_proto::v1::DiskBus::Virtio);
