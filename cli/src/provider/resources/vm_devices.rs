@@ -228,14 +228,16 @@ pub(super) async fn shown_nics(api: &Api, vm: &Vm, state: &Value) -> Result<Valu
     Ok(map_or_null(nics))
 }
 
+/// Without CDs.
+fn disk_keys(state: &Value) -> Vec<&str> {
+    entries(&state["disks"]).filter(|(_, disk)| disk["cdrom"] != true).map(|(key, _)| key.as_str()).collect()
+}
+
 /// None: it has no disk, or several and no sign which is first.
 fn boot_disk(state: &Value) -> Option<&str> {
-    let disks: Vec<&String> =
-        entries(&state["disks"]).filter(|(_, disk)| disk["cdrom"] != true).map(|(key, _)| key).collect();
-    let only = disks.first().filter(|_| disks.len() == 1);
-    state["boot_disk"]
-        .as_str()
-        .or(only.or(disks.iter().find(|key| **key == BOOT_DISK_DEFAULT)).map(|key| key.as_str()))
+    let keys = disk_keys(state);
+    let default = keys.iter().copied().find(|key| keys.len() == 1 || *key == BOOT_DISK_DEFAULT);
+    state["boot_disk"].as_str().or(default)
 }
 
 pub(super) fn plan(change: &mut Change) -> Result<(), Failure> {
@@ -247,10 +249,11 @@ pub(super) fn plan(change: &mut Change) -> Result<(), Failure> {
             return Err(refuse(format!("{first} is \"{key}\", but {map} has no such key")));
         }
     }
-    let disks = entries(&change.planned["disks"]).filter(|(_, disk)| disk["cdrom"] != true);
-    let keeps_boot_disk = boot_disk(&change.prior)
-        .map_or(!change.prior["disks"].is_null(), |key| change.planned["disks"].get(key).is_some());
-    if !keeps_boot_disk && disks.count() > 1 && boot_disk(&change.planned).is_none() {
+    let keys = disk_keys(&change.planned);
+    // Without a sign, any of its disks may be the first one.
+    let candidates = boot_disk(&change.prior).map_or_else(|| disk_keys(&change.prior), |key| vec![key]);
+    let keeps_boot_disk = !candidates.is_empty() && candidates.iter().all(|key| keys.contains(key));
+    if !keeps_boot_disk && keys.len() > 1 && boot_disk(&change.planned).is_none() {
         return Err(refuse(format!(
             "it has several disks: name one \"{BOOT_DISK_DEFAULT}\", or set boot_disk"
         )));
