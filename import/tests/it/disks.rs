@@ -164,6 +164,24 @@ fn an_ovf_states_the_size_of_a_file_that_it_was_not_shipped_with() {
 }
 
 #[test]
+fn a_disk_of_an_ovf_without_a_header_is_refused_if_it_is_cut() {
+    for (name, whole) in [("a.img", DISK), ("a.vhd", DISK + 512)] {
+        let source = |stated: u64, found: u64| {
+            crate::ovf::example()
+                .edit("diskId=\"d1\"", &format!("diskId=\"d1\" ovf:capacity=\"{DISK}\""))
+                .edit("root%20disk.vmdk\"", &format!("{name}\" ovf:size=\"{stated}\""))
+                .head(name, found, head(&[]))
+        };
+        source(whole, MIB).is_refused("has 1048576 bytes, but");
+        reports(&source(MIB, MIB).plan(), Changed, &["has 1048576 bytes, but"]);
+        // Some tools state the allocated size of a file, or the size of all disks together.
+        for stated in [whole, MIB, 9 * DISK] {
+            sends(&source(stated, whole), whole == DISK, 0..whole);
+        }
+    }
+}
+
+#[test]
 fn a_disk_of_an_ovf_need_not_have_whole_mib() {
     for capacity in [DISK + 512, DISK + 500] {
         let stated = format!("diskId=\"d2\" ovf:capacity=\"{capacity}\"");
