@@ -44,6 +44,10 @@ impl Size {
             .into_iter()
             .any(|unit| stated.checked_next_multiple_of(unit) == Some(found))
     }
+
+    fn exceeds(self, found: u64) -> bool {
+        matches!(self, Size::Roughly(stated) | Size::Exactly(stated) if stated > found)
+    }
 }
 
 impl<'a> Described<'a> {
@@ -88,6 +92,8 @@ impl<'a> Described<'a> {
 enum Content {
     Raw,
     Image(Image),
+    /// The node recognises it as a raw disk or a fixed vhd. So the file has every byte of the disk.
+    Headerless,
     /// The node recognises it.
     Unexamined,
 }
@@ -250,7 +256,10 @@ impl<'r> Files<'r> {
             Ok(Content::Image(Image { size_bytes: Some(found), .. })) => {
                 disk.compare_size(file.name, found, report)
             }
-            Ok(Content::Image(_) | Content::Unexamined) => {}
+            Ok(Content::Headerless) if disk.size.exceeds(size_bytes) => {
+                disk.compare_size(file.name, size_bytes, report)
+            }
+            Ok(Content::Image(_) | Content::Headerless | Content::Unexamined) => {}
             Err(refusal) => report.obstacles.push(refusal),
         }
         self.append(upload, FilePart { offset, size_bytes, ..file.whole() }, report);
@@ -288,7 +297,7 @@ fn examine(
         let has_boot_sector = header::has(head, 510, b"\x55\xaa");
         return match claim {
             // A fixed vhd is a raw disk with a footer.
-            Some(Format::Vhd) => Ok(Content::Unexamined),
+            Some(Format::Vhd) => Ok(Content::Headerless),
             Some(Format::Raw) => Ok(Content::Raw),
             _ if has_boot_sector || disk.size.is(file.size_bytes) => Ok(Content::Raw),
             Some(format) => contradiction(
@@ -298,7 +307,7 @@ fn examine(
                     disk.option()
                 ),
             ),
-            None => Ok(Content::Unexamined),
+            None => Ok(Content::Headerless),
         };
     };
     let what = match header {
