@@ -384,6 +384,21 @@ mod tests {
     }
 
     #[test]
+    fn a_plan_warns_only_of_a_volume_that_no_key_has() {
+        let prior = json!({"name": "a", "disks": {"old": {"volume": "a-data"}}});
+        for (disks, warnings) in [
+            (json!({"new": {"volume": "a-data"}}), 0),
+            (json!({"data": {"volume": crate::provider::value::unknown()}}), 0),
+            (json!({"old": {"volume": "other"}}), 1),
+        ] {
+            let planned = json!({"name": "a", "disks": disks});
+            let mut change = Change { present: prior.clone(), ..Change::new(prior.clone(), planned) };
+            assert!(plan(&mut change).is_ok());
+            assert_eq!(change.diagnostics.len(), warnings);
+        }
+    }
+
+    #[test]
     fn no_plan_leaves_the_first_disk_to_chance() {
         let prior = json!({"name": "a", "disks": {"os": {"volume": "a-os"}, "data": {"volume": "a-data"}}});
         let is_refused = |planned: &Value| plan(&mut Change::new(prior.clone(), planned.clone())).is_err();
