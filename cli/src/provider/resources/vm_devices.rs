@@ -284,9 +284,11 @@ pub(super) fn plan(change: &mut Change) -> Result<(), Failure> {
     }
     for (key, was) in entries(&change.present["disks"]).filter(|(_, was)| was["cdrom"] != true) {
         let volume = text(&was["volume"]);
-        match change.planned["disks"].get(key) {
-            Some(disk) if disk["volume"] == was["volume"] => volume::refuse_shrinking(volume, was, disk)?,
-            _ => change.diagnostics.push(Diagnostic::warning(
+        let kept = entries(&change.planned["disks"])
+            .find(|(new_key, disk)| volume_name(&change.planned, new_key, disk) == volume);
+        match kept {
+            Some((_, disk)) => volume::refuse_shrinking(volume, was, disk)?,
+            None => change.diagnostics.push(Diagnostic::warning(
                 format!("vm/{vm} loses its disk {key}, and volume {volume} stays"),
                 format!("If nothing else needs it: pvc storage volume remove {volume}"),
             )),
