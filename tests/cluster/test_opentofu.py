@@ -338,6 +338,36 @@ def test_a_reservation_belongs_to_one_resource(start_cluster):
     assert len(pvc("network info 7")["reservations"]) == 1
 
 
+def test_an_update_leaves_what_others_have_changed_since_its_plan(start_cluster):
+    start_cluster("--hosts 1")
+    tofu = Tofu(HEADER + """
+        resource "pvc_network" "lan" {
+          vni         = 7
+          description = "lan"
+          managed     = { domain = "lan.example", ipv4 = { subnet = "10.7.0.0/24", gateway = "10.7.0.1" } }
+        }
+        resource "pvc_volume" "data" {
+          name = "data"
+          size = "2M"
+        }""")
+    tofu.apply()
+    tofu.edit('description = "lan"', 'description = "office"')
+    tofu.edit('"2M"', '"4M"')
+    tofu.run("plan -out=saved")
+    pvc("network modify 7 --mtu 1300")
+    volume("modify data --protected on")
+    tofu.run("apply saved")
+    network = pvc("network info 7")["spec"]
+    assert (network["description"], network["mtu"]) == ("office", 1300)
+    assert volume("info data")["spec"]["protected"]
+
+    tofu.run("plan -out=saved")
+    pvc("network remove 7")
+    pvc("network add 7 -d other -n other.example -i 10.8.0.0/24 -g 10.8.0.1")
+    tofu.refuses("apply saved", "it is gone")
+    assert pvc("network info 7")["spec"]["description"] == "other"
+
+
 def test_a_nic_follows_the_description_that_it_names(start_cluster):
     start_cluster("--hosts 1")
     pvc("network add 8 -d lan -n old.example -i 10.8.0.0/24 -g 10.8.0.1")
