@@ -1,5 +1,6 @@
 //! Converts between attributes and the API's messages, as spec files do.
 
+use pvc_proto::FieldMask;
 use pvc_proto::call::Reflected;
 use pvc_proto::spec_file::located::Located;
 use pvc_proto::spec_file::{schema, written};
@@ -20,6 +21,14 @@ pub(super) fn message<M: Reflected + DeserializeOwned>(
     let json = schema::to_json(&Located::from(&own), &M::described());
     let json = json.map_err(|mismatch| Failure::usage("", mismatch.detail).help(mismatch.help))?;
     serde_json::from_value(json).map_err(|error| Failure::usage("", error.to_string()))
+}
+
+/// The fields whose attributes an update changes. The other fields keep what others have set since the plan.
+pub(super) fn mask<M: Reflected>(is_changed: impl Fn(&str) -> bool) -> FieldMask {
+    let spec = M::described();
+    let changed = spec.fields().zip(schema::names(&spec)).filter(|(_, attribute)| is_changed(attribute));
+    let paths = changed.map(|(field, _)| field.name().to_owned()).collect();
+    FieldMask { paths }
 }
 
 /// The fields of the message, and the entries of `more` in their place or beside them.

@@ -8,7 +8,7 @@ use super::{Change, Resource};
 use crate::call::request_id;
 use crate::failure::Failure;
 use crate::provider::api::Api;
-use crate::provider::messages::{message, shown};
+use crate::provider::messages::{mask, message, shown};
 use crate::provider::schema::{Attribute, Type, attributes};
 use crate::provider::value::text;
 
@@ -50,7 +50,7 @@ impl Resource for Rules {
     async fn update(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {
         let spec = Some(message(&change.planned, &[])?);
         let request = UpdateRuleRequest {
-            update_mask: None,
+            update_mask: Some(mask::<RuleSpec>(|attribute| change.changes(attribute))),
             name: name(&change.planned),
             spec,
             expected_revision: 0,

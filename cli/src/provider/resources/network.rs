@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::{Change, Resource};
 use crate::call::request_id;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::provider::api::Api;
-use crate::provider::messages::{message, shown};
+use crate::provider::messages::{mask, message, shown};
 use crate::provider::schema::{Attribute, Nesting, Type, attributes};
 use crate::provider::value::text;
 
@@ -92,9 +92,17 @@ impl Resource for Networks {
     }
 
     async fn update(&self, api: &Api, change: &mut Change) -> Result<(), Failure> {
+        // Another network may have got its number since the plan.
+        if find(api, &change.prior).await?.is_none() {
+            return Err(Failure::new(
+                Exit::NotFound,
+                format!("network/{}", name(&change.prior)),
+                "it is gone",
+            ));
+        }
         let spec = Some(message(&change.planned, &[])?);
         api.call(UpdateNetworkRequest {
-            update_mask: None,
+            update_mask: Some(mask::<NetworkSpec>(|attribute| change.changes(attribute))),
             name: name(&change.planned),
             spec,
             expected_revision: 0,

@@ -6,9 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use pvc_model::written::listed;
-use pvc_proto::FieldMask;
 use pvc_proto::call::Reflected as _;
-use pvc_proto::spec_file::schema::names;
 use pvc_proto::v1::{
     CreateVmRequest, DeleteVmRequest, DeleteVolumeRequest, Disk, GetVmRequest, GetVolumeRequest,
     ListVmsRequest, Nic, Power, RenameVmRequest, RestartVmRequest, ShutdownVmRequest, StartVmRequest,
@@ -22,7 +20,7 @@ use super::{Change, Resource, vm_devices};
 use crate::call::request_id;
 use crate::failure::{Exit, Failure};
 use crate::provider::api::{Api, POLL_INTERVAL};
-use crate::provider::messages::shown;
+use crate::provider::messages::{mask, shown};
 use crate::provider::protocol::{AttributePath, Diagnostic};
 use crate::provider::schema::{Attribute, Type, attributes};
 use crate::provider::state::{LEFTOVER_VOLUMES, UNFINISHED};
@@ -74,19 +72,16 @@ async fn present(api: &Api, state: &Value) -> Result<Vm, Failure> {
 
 /// Names only the fields that the change touches. None: it touches none.
 fn update_request(vm: &Vm, change: &Change) -> Result<Option<UpdateVmRequest>, Failure> {
-    let spec = VmSpec::described();
-    let is_changed = |attribute: &str| {
+    let changed = mask::<VmSpec>(|attribute| {
         change.changes(attribute)
             || attribute == "disks" && change.changes("boot_disk")
             || attribute == "nics" && change.changes("first_nic")
-    };
-    let changed = spec.fields().zip(names(&spec)).filter(|(_, attribute)| is_changed(attribute));
-    let paths: Vec<String> = changed.map(|(field, _)| field.name().to_owned()).collect();
+    });
     let changed_spec = Some(vm_devices::spec(vm, change)?);
-    Ok((!paths.is_empty()).then(|| UpdateVmRequest {
+    Ok((!changed.paths.is_empty()).then(|| UpdateVmRequest {
         name: name(vm),
         changed_spec,
-        update_mask: Some(FieldMask { paths }),
+        update_mask: Some(changed),
         // A copy of an image keeps its seed disk.
         apply_defaults: change.changes("cloud_init"),
         request_id: request_id(),

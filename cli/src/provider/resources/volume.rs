@@ -237,14 +237,16 @@ impl Resource for Volumes {
         let name = present_name(api, &change.prior).await?;
         let name =
             name.ok_or_else(|| Failure::new(Exit::NotFound, format!("volume/{new_name}"), "it is gone"))?;
-        let protected = Some(change.planned["protected"] == true);
-        api.call(UpdateVolumeRequest {
-            name: name.clone(),
-            protected,
-            expected_revision: 0,
-            request_id: request_id(),
-        })
-        .await?;
+        if change.changes("protected") {
+            let protected = Some(change.planned["protected"] == true);
+            api.call(UpdateVolumeRequest {
+                name: name.clone(),
+                protected,
+                expected_revision: 0,
+                request_id: request_id(),
+            })
+            .await?;
+        }
         grow_and_move(api, &name, &change.planned).await?;
         api.call(RenameVolumeRequest { name, new_name, expected_revision: 0, request_id: request_id() })
             .await
