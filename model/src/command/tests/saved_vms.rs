@@ -5,7 +5,7 @@ use crate::command::{GuestFacts, ImportPlan, ImportRun, VmReport, VolumeReport};
 use crate::task::TaskState::{Failed, Running, Succeeded};
 use crate::task::{TaskFile, TaskKind, TaskState};
 use crate::testing::{Cluster, disk, name, spec};
-use crate::vm::{CloudInitResult, ObservedPhase, VmSpec};
+use crate::vm::{CloudInitResult, Disk, DiskBus, ObservedPhase, VmSpec};
 use crate::volume::{Import, Imported, VolumePhase};
 use crate::{Command, Name, Uid};
 
@@ -150,6 +150,18 @@ fn an_import_never_takes_an_existing_volume() {
     let mut c = Cluster::newest(&["hv1"]);
     c.ok(CreateVolume { name: name("blank"), spec: crate::volume::VolumeSpec::new(name("shared"), MIB) });
     assert_eq!(c.rule(import("")), "name-taken");
+}
+
+#[test]
+fn an_import_gets_no_unused_volume_as_a_cd_until_all_nodes_have_reported() {
+    let mut c = Cluster::newest(&["hv1"]);
+    c.ok(CreateVolume { name: name("spare"), spec: crate::volume::VolumeSpec::new(name("shared"), MIB) });
+    c.work_volumes();
+    let ImportVm(mut plan) = import("") else { unreachable!() };
+    plan.spec.disks.push(Disk { cdrom: true, bus: DiskBus::Sata, ..disk("spare", 0) });
+    c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    assert_eq!(c.rule(ImportVm(plan)), "volume-confirmed");
+    c.ok(import(""));
 }
 
 #[test]
