@@ -68,7 +68,6 @@ pub(in crate::command) fn create(
 ) -> Result<Changes, Rejection> {
     refuse_taken(world, name)?;
     spec.disks.iter().try_for_each(|disk| disks::refuse_other_pool(world, disk))?;
-    spec.disks.iter().try_for_each(|disk| refuse_uncounted(world, &disk.volume))?;
     let mut draft = Draft::new(world, format!("define vm/{name}"), context);
     let mut spec = spec.clone();
     if spec.hardware_version == 0 && spec.raw_xml.is_empty() {
@@ -94,6 +93,7 @@ pub(in crate::command) fn define(
     uid: Option<Uid>,
 ) -> Result<(), Rejection> {
     refuse_taken(&draft.world, name)?;
+    spec.disks.iter().try_for_each(|disk| refuse_uncounted(&draft.world, &disk.volume))?;
     let mut meta = draft.new_meta(name.clone());
     meta.uid = uid.filter(|uid| draft.world.vm_by_uid(*uid).is_none()).unwrap_or(meta.uid);
     let mut vm = Vm::new(meta, spec.clone(), draft.world.incarnation());
