@@ -545,6 +545,25 @@ fn a_volume_of_no_vm_is_left_alone_until_all_nodes_have_reported() {
 }
 
 #[test]
+fn a_rollback_of_a_vm_takes_back_no_unused_volume_until_all_nodes_have_reported() {
+    let mut c = Cluster::newest(&["hv1", "hv2"]);
+    let disks = vec![disk("root", 1 << 20), disk("data", 1 << 20)];
+    c.ok(CreateVm { name: name("a"), spec: VmSpec { disks, ..spec() } });
+    c.work_volumes();
+    c.ok(CreateVmSnapshot { vm: name("a"), snapshot: name("s"), memory: false, description: String::new() });
+    c.work_volumes();
+    let detach = set_disks(&c, &["root"]);
+    c.ok(detach);
+    c.ok(BeginRecovery { recoveries: 1, members: [1].into() });
+    let found = guest_with(&c, &["root"]);
+    count(&mut c, "hv1", &[found]);
+    c.sees("a", ObservedPhase::Running);
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    assert_eq!(c.rule(RollBackVm { vm: name("a"), snapshot: name("s") }), "volume-confirmed");
+}
+
+#[test]
 fn a_volume_that_is_newer_than_the_recovery_waits_for_no_node() {
     let mut c = recovered_with_disks();
     let found = guest_with(&c, &["root", "data"]);
