@@ -12,6 +12,7 @@ use crate::command::draft::Draft;
 use crate::command::storage::snapshots::{self, Act, Request, begin, request_all};
 use crate::command::storage::volume::SNAPSHOTS_MAX;
 use crate::command::storage::volume_checks::snapshot_exists;
+use crate::command::unconfirmed::refuse_uncounted;
 use crate::context::Context;
 use crate::feature;
 use crate::name::Name;
@@ -167,6 +168,9 @@ fn restore(draft: &mut Draft<'_>, task: &Name, old: &Vm, snapshot: &Name) -> Res
         let detail = format!("its disk {volume}, or that disk's part of the snapshot, was deleted");
         return Err(Rejection::precondition("snapshot-complete", format!("{}@{snapshot}", old.subject()), detail)
             .help(format!("the other disks can be rolled back singly: pvc storage volume snapshot rollback VOLUME {snapshot}")));
+    }
+    for (volume, _) in recorded.iter().flat_map(|recorded| &recorded.parts) {
+        refuse_uncounted(&world, &volume.meta.name)?;
     }
     if recorded.is_some() {
         define::require_off(old, "rolled back").map_err(|refusal| {
