@@ -87,7 +87,7 @@ pub(super) fn begin(draft: &mut Draft<'_>, plan: &RestorePlan) -> Result<Name, R
     if let Some(rehearsal) = &plan.course.rehearsal {
         rehearsal::require_booting(&draft.world, rehearsal)?;
     }
-    if let Target::NewVm(vm, _) | Target::InPlace(vm) = &plan.target {
+    if let Target::InPlace(vm) = &plan.target {
         vm.spec.disks.iter().try_for_each(|disk| refuse_uncounted(&draft.world, &disk.volume))?;
     }
     let task = match &plan.target {
