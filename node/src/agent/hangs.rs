@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::io_errors::IoErrors;
 use super::view::NodeView;
-use super::{Agent, Done, volumes};
+use super::{Agent, Done, pool_checks};
 use crate::hypervisor::{EmulatorState, Guest};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -111,7 +111,7 @@ impl Hangs {
         self.io_errors.get(&uid)?.has_any.then_some(IO_ERRORS)
     }
 
-    pub fn record_pools(&mut self, checks: &BTreeMap<Name, volumes::PoolCheck>) {
+    pub fn record_pools(&mut self, checks: &BTreeMap<Name, pool_checks::PoolCheck>) {
         let mut before = std::mem::take(&mut self.silent_pools);
         for (name, _) in checks.iter().filter(|(_, check)| check.timed_out) {
             let known = before.remove(name);
@@ -237,7 +237,7 @@ impl Agent {
             }
             *flush = Flush::Checking;
             self.works.spawn(async move {
-                let checks = volumes::look(&mounts, BTreeMap::new()).await;
+                let checks = pool_checks::look(&mounts, BTreeMap::new()).await;
                 Done::Flush(
                     uid,
                     if checks.values().any(|check| check.timed_out) { Flush::Unchecked } else { Flush::Done },

@@ -29,6 +29,7 @@ mod live_snapshots;
 mod memory;
 mod migrations;
 mod nics;
+mod pool_checks;
 mod raid;
 mod seeds;
 mod session;
@@ -114,7 +115,7 @@ pub struct Agent {
 enum Done {
     Guest(Uid, guest_work::GuestDone),
     Volumes(Vec<(Uid, Option<VolumeReport>)>),
-    Pools(BTreeMap<Name, volumes::PoolCheck>),
+    Pools(BTreeMap<Name, pool_checks::PoolCheck>),
     Hangs(hangs::Probe),
     Flush(Uid, hangs::Flush),
     Hardware(BTreeSet<String>),

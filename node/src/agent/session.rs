@@ -12,7 +12,7 @@ use pvc_model::{Revision, feature};
 use tokio::time::Instant;
 
 use super::link::{AssignmentStream, Assignments, GuestCount, LinkError, Report};
-use super::{Agent, AgentError, seeds, volumes};
+use super::{Agent, AgentError, pool_checks, seeds};
 use crate::ceph;
 use crate::enrollment::StoredImage;
 use crate::hypervisor::HypervisorError;
@@ -54,7 +54,7 @@ impl Agent {
             self.facts =
                 if self.facts.problem.is_empty() { self.look_at_host().await } else { self.own_facts() };
             let known = self.deps.pools.now();
-            let pools = volumes::look(&known, self.known_volumes());
+            let pools = pool_checks::look(&known, self.known_volumes());
             if let Ok(pools) = tokio::time::timeout(POOLS_FIRST, pools).await {
                 self.record_pools(pools);
             }

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::link;
 use super::live_snapshots::{self, LiveSnapshot};
-use super::{Agent, Done, volumes};
+use super::{Agent, Done, pool_checks, volumes};
 use crate::images::is_dormant;
 
 /// Work on a volume that failed or had to wait is tried again after this time.
@@ -182,11 +182,11 @@ impl Agent {
             for pool in pools.values() {
                 pool.sweep(&mine).await;
             }
-            Done::Pools(volumes::look(&pools, known).await)
+            Done::Pools(pool_checks::look(&pools, known).await)
         });
     }
 
-    pub(super) fn record_pools(&mut self, checks: BTreeMap<Name, volumes::PoolCheck>) {
+    pub(super) fn record_pools(&mut self, checks: BTreeMap<Name, pool_checks::PoolCheck>) {
         self.hangs.record_pools(&checks);
         self.facts.storage.pools = checks.into_iter().map(|(pool, check)| (pool, check.state)).collect();
     }

@@ -428,42 +428,13 @@ fn waiting(volume: &Volume, why: &str) -> VolumeReport {
     VolumeReport { name: volume.meta.name.clone(), uid: volume.meta.uid, status, deleted: false }
 }
 
-pub struct PoolCheck {
-    pub state: PoolState,
-    /// An error that comes at once, such as a wrong key, says nothing about running guests.
-    pub timed_out: bool,
-}
-
-/// No storage driver waits for less than this.
-const SHORTEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
-
-/// The state of the pools on this host. `known`: volumes of the cluster that each pool must hold.
-pub async fn look(pools: &Pools, known: BTreeMap<Name, Vec<Uid>>) -> BTreeMap<Name, PoolCheck> {
-    let look = |(name, pool): (&Name, &Arc<dyn StorageDriver>)| {
-        let (name, pool) = (name.clone(), pool.clone());
-        let proof = Proof::Holds(known.get(&name).cloned().unwrap_or_default());
-        async move {
-            let began = tokio::time::Instant::now();
-            let state = match pool.identify(&proof).await {
-                Ok(identity) => PoolState { identity, problem: String::new() },
-                Err(error) => {
-                    let problem = error.pool_problem().map_or_else(|| error.to_string(), str::to_owned);
-                    PoolState { identity: String::new(), problem }
-                }
-            };
-            let timed_out = !state.problem.is_empty() && began.elapsed() >= SHORTEST_TIMEOUT;
-            (name, PoolCheck { state, timed_out })
-        }
-    };
-    futures::future::join_all(pools.iter().map(look)).await.into_iter().collect()
-}
-
 #[cfg(test)]
 mod tests {
     use pvc_model::volume::VolumeSpec;
     use pvc_model::{Meta, Timestamp};
 
     use super::*;
+    use crate::agent::pool_checks::look;
     use crate::agent::tests::name;
     use crate::storage::directory::DirectoryStorage;
 
