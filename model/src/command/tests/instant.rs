@@ -18,34 +18,36 @@ use crate::vm::{ObservedPhase, VmSpec};
 use crate::volume::VolumePhase;
 use crate::{Command, Name};
 
-fn restored(volume: &str) -> RestoredVm {
-    RestoredVm { spec: VmSpec { disks: vec![disk(volume, MIB)], ..spec() }, machine_type: String::new() }
+fn restored(volumes: &[&str]) -> RestoredVm {
+    let disks = volumes.iter().map(|volume| disk(volume, MIB)).collect();
+    RestoredVm { spec: VmSpec { disks, ..spec() }, machine_type: String::new() }
 }
 
 /// Returns when the VM runs.
-fn boot(c: &mut Cluster, vm: &str, volume: &str, boot: Boot) -> Name {
-    let task = restore_disks(c, vm, volume, "shared", boot);
+fn boot(c: &mut Cluster, vm: &str, volumes: &[&str], boot: Boot) -> Name {
+    let task = restore_disks(c, vm, volumes, "shared", boot);
     c.ok(end(&task, BackupOutcome::Done(String::new())));
     c.sees(vm, ObservedPhase::Running);
     task
 }
 
 /// Returns before the firmware state is written.
-fn restore_disks(c: &mut Cluster, vm: &str, volume: &str, pool: &str, boot: Boot) -> Name {
+fn restore_disks(c: &mut Cluster, vm: &str, volumes: &[&str], pool: &str, boot: Boot) -> Name {
     let replaces = c.world.vms.contains_key(&name(vm));
     let target = if replaces {
-        RestoreTarget::InPlace(restored(volume))
+        RestoreTarget::InPlace(restored(volumes))
     } else {
-        RestoreTarget::NewVm(restored(volume), None)
+        RestoreTarget::NewVm(restored(volumes), None)
     };
-    let disks = vec![RestoredDisk {
-        index: 0,
+    let restored_disk = |(index, volume): (usize, &&str)| RestoredDisk {
+        index,
         volume: name(volume),
         pool: name(pool),
         size_bytes: MIB,
         is_overlay: boot != Boot::No,
         protected: false,
-    }];
+    };
+    let disks = volumes.iter().enumerate().map(restored_disk).collect();
     let plan = RestorePlan {
         repository: name("vault"),
         backup: "cd".into(),
@@ -58,7 +60,7 @@ fn restore_disks(c: &mut Cluster, vm: &str, volume: &str, pool: &str, boot: Boot
     };
     let task = begin(c, BackupCommand::Restore(Box::new(plan)).into());
     settle(c, &task);
-    c.ok(BackupCommand::Replace { task: task.clone(), vm: Box::new(restored(volume)) }.into());
+    c.ok(BackupCommand::Replace { task: task.clone(), vm: Box::new(restored(volumes)) }.into());
     task
 }
 
@@ -77,7 +79,7 @@ fn the_overlay_and_the_old_disk_stay_until_the_merge_is_complete() {
     let mut c = with_repository();
     let uid = |c: &Cluster| c.world.volumes[&name("root")].meta.uid;
     let old = uid(&c);
-    let task = boot(&mut c, "a", "root", Boot::Instant);
+    let task = boot(&mut c, "a", &["root"], Boot::Instant);
     assert_eq!(settle(&mut c, &task).0, Succeeded);
     let overlay = uid(&c);
     let has = |c: &Cluster| [old, overlay].map(|uid| c.world.volumes_with_uid(uid).next().is_some());
@@ -112,10 +114,41 @@ fn the_overlay_and_the_old_disk_stay_until_the_merge_is_complete() {
 }
 
 #[test]
+fn all_old_disks_stay_until_the_last_merge_is_complete() {
+    let mut c = with_repository();
+    let first = boot(&mut c, "a", &["root", "data"], Boot::Instant);
+    settle(&mut c, &first);
+    let finish_merge = |c: &mut Cluster, volume: &str| {
+        let task = begin(c, BackupCommand::Merge { volume: name(volume) }.into());
+        c.work_volumes();
+        report(c, &task, DiskMovePhase::Copying, "");
+        report(c, &task, DiskMovePhase::Switching, "");
+        assert_eq!(settle(c, &task).0, Succeeded);
+        c.work_volumes();
+    };
+    let kept =
+        |c: &Cluster| c.world.volumes.keys().filter(|name| name.as_str().starts_with("replaced-")).count();
+    // The backup has a disk that the VM had lost.
+    finish_merge(&mut c, "root");
+    assert_eq!(kept(&c), 1);
+    finish_merge(&mut c, "data");
+    assert_eq!(kept(&c), 0);
+
+    c.ok(StopVm { name: name("a") });
+    c.sees("a", ObservedPhase::Stopped);
+    let second = boot(&mut c, "a", &["root", "data"], Boot::Instant);
+    settle(&mut c, &second);
+    finish_merge(&mut c, "root");
+    assert_eq!(kept(&c), 2);
+    finish_merge(&mut c, "data");
+    assert_eq!(kept(&c), 0);
+}
+
+#[test]
 fn an_old_disk_that_was_protected_outlives_the_merge() {
     let mut c = with_repository();
     let old = c.world.volumes[&name("root")].meta.uid;
-    let task = boot(&mut c, "a", "root", Boot::Instant);
+    let task = boot(&mut c, "a", &["root"], Boot::Instant);
     assert_eq!(settle(&mut c, &task).0, Succeeded);
     let kept = c.world.volumes_with_uid(old).next().unwrap().meta.name.clone();
     c.ok(UpdateVolume { name: kept.clone(), protected: Some(true), expected_revision: 0 });
@@ -131,11 +164,11 @@ fn an_old_disk_that_was_protected_outlives_the_merge() {
 fn a_second_instant_restore_leaves_nothing_of_the_first() {
     let mut c = with_repository();
     let volumes = c.world.volumes.len();
-    let first = boot(&mut c, "a", "root", Boot::Instant);
+    let first = boot(&mut c, "a", &["root"], Boot::Instant);
     settle(&mut c, &first);
     c.ok(StopVm { name: name("a") });
     c.sees("a", ObservedPhase::Stopped);
-    let second = boot(&mut c, "a", "root", Boot::Instant);
+    let second = boot(&mut c, "a", &["root"], Boot::Instant);
     settle(&mut c, &second);
     let mut overlays = c.world.overlays().map(|(volume, _)| volume.meta.name.clone());
     let replaced = overlays.find(|volume| *volume != name("root")).expect("the first overlay is kept");
@@ -153,14 +186,14 @@ fn a_second_instant_restore_leaves_nothing_of_the_first() {
 fn the_old_disk_does_not_take_the_firmware_state_that_has_returned_to_its_pool() {
     let mut c = with_repository();
     let old = c.world.volumes[&name("root")].meta.uid;
-    let task = restore_disks(&mut c, "a", "root", "fast", Boot::Instant);
+    let task = restore_disks(&mut c, "a", &["root"], "fast", Boot::Instant);
     c.ok(end(&task, BackupOutcome::Done(String::new())));
     c.sees("a", ObservedPhase::Running);
     assert_eq!(settle(&mut c, &task).0, Succeeded);
     c.ok(StopVm { name: name("a") });
     c.sees("a", ObservedPhase::Stopped);
 
-    restore_disks(&mut c, "a", "root", "shared", Boot::No);
+    restore_disks(&mut c, "a", &["root"], "shared", Boot::No);
     assert_eq!(c.world.volumes_with_uid(old).next().unwrap().status.phase, VolumePhase::Deleting);
     let deleting = c.world.volumes_with_firmware_of(c.vm("a").uid());
     assert_eq!(Vec::from_iter(deleting.map(|volume| volume.spec.pool.as_str())), ["fast"]);
@@ -169,7 +202,7 @@ fn the_old_disk_does_not_take_the_firmware_state_that_has_returned_to_its_pool()
 #[test]
 fn no_running_guest_gets_an_overlay_that_is_being_merged_without_it() {
     let mut c = with_repository();
-    let task = boot(&mut c, "a", "root", Boot::Instant);
+    let task = boot(&mut c, "a", &["root"], Boot::Instant);
     settle(&mut c, &task);
     c.ok(StopVm { name: name("a") });
     c.sees("a", ObservedPhase::Stopped);
@@ -195,7 +228,7 @@ fn every_end_of_a_test_removes_its_vm() {
         let mut c = with_repository();
         let of = c.vm("a").uid();
         let run = TestRun { of, criteria: TestCriteria::default(), verdict: None };
-        let task = boot(&mut c, "t", "t-root", Boot::Test(Box::new(run)));
+        let task = boot(&mut c, "t", &["t-root"], Boot::Test(Box::new(run)));
         assert_eq!(c.rule(StopVm { name: name("t") }), "vm-busy");
         c.ok(verdict.map_or(CancelTask { name: task.clone() }, |it| {
             end(&task, BackupOutcome::Tested(it, "why".into(), None))
@@ -213,7 +246,7 @@ fn a_test_whose_host_is_fenced_ends_without_a_verdict() {
     let mut c = with_repository();
     let of = c.vm("a").uid();
     let run = TestRun { of, criteria: TestCriteria::default(), verdict: None };
-    let task = boot(&mut c, "t", "t-root", Boot::Test(Box::new(run)));
+    let task = boot(&mut c, "t", &["t-root"], Boot::Test(Box::new(run)));
     // It can delete volumes, but has no memory for the VM.
     c.join("hv2", "192.0.2.2:7371", NodeRole::Hypervisor).expect("it joins");
     c.ok(SetReachability { node: name("hv2"), reachability: Reachability::Reachable });
