@@ -137,8 +137,21 @@ pub struct Overlay {
     pub backup: String,
     /// Its position in the backup.
     pub disk: u32,
-    /// The volume whose place it has taken. It is deleted with the overlay, after the merge.
+    /// The volume whose place it has taken.
     pub replaced: Option<Uid>,
+    /// The other volumes that the same restore has replaced.
+    pub also_replaced: BTreeSet<Uid>,
+}
+
+impl Overlay {
+    /// The VM's old disks. They are deleted with the last overlay that names them, so a restore that can't finish leaves them all.
+    pub fn old_disks(&self) -> impl Iterator<Item = Uid> + '_ {
+        self.replaced.iter().chain(&self.also_replaced).copied()
+    }
+
+    pub fn keeps(&self, volume: Uid) -> bool {
+        self.old_disks().any(|old| old == volume)
+    }
 }
 
 /// The volume is an RBD image that others have created. It was renamed, not copied.

@@ -1,5 +1,7 @@
 //! Volumes.
 
+use std::collections::BTreeSet;
+
 use pvc_model::volume::{
     Adopted, BackupBase, CloneSource, FileChecksum, Import, Imported, Overlay, RollBack, RollBackPhase,
     SnapshotLabel, VolumePhase, VolumeSnapshot, VolumeSpec, VolumeStatus,
@@ -114,6 +116,7 @@ impl From<&VolumeStatus> for v1::VolumeStatus {
                 backup: overlay.backup.clone(),
                 disk: overlay.disk,
                 replaced: wire_uid(overlay.replaced),
+                also_replaced: overlay.also_replaced.iter().map(Uid::to_string).collect(),
             }),
             adopted: status
                 .adopted
@@ -213,8 +216,6 @@ pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<Volu
             adopted_as: s.adopted_as.clone(),
         })
     };
-    let vm = |(index, uid): (usize, &String)| optional_uid(&at.item("firmware_of", index), uid);
-    let firmware_of = wire.firmware_of.iter().enumerate().map(vm).collect::<Result<Vec<_>, Rejection>>()?;
     Ok(VolumeStatus {
         phase: VolumePhase::from_wire(wire.phase, &at.field("phase"))?,
         reason: wire.reason.clone(),
@@ -224,7 +225,7 @@ pub fn volume_status(at: &FieldPath<'_>, wire: &v1::VolumeStatus) -> Result<Volu
         task: at.field("task").optional_name(&wire.task)?,
         made_with: optional_uid(&at.field("made_with"), &wire.made_with)?,
         witness: optional_uid(&at.field("witness"), &wire.witness)?,
-        firmware_of: firmware_of.into_iter().flatten().collect(),
+        firmware_of: uids(at, "firmware_of", &wire.firmware_of)?,
         imported: wire
             .imported
             .as_ref()
@@ -269,6 +270,7 @@ fn overlay(at: &FieldPath<'_>, wire: &v1::VolumeOverlay) -> Result<Overlay, Reje
         backup: wire.backup.clone(),
         disk: wire.disk,
         replaced: optional_uid(&at.field("replaced"), &wire.replaced)?,
+        also_replaced: uids(at, "also_replaced", &wire.also_replaced)?,
     })
 }
 
@@ -280,6 +282,11 @@ fn roll_back(at: &FieldPath<'_>, wire: &v1::RollBack) -> Result<RollBack, Reject
         state_of: optional_uid(&at.field("state_of"), &wire.state_of)?,
         was_intact: wire.was_intact,
     })
+}
+
+fn uids(at: &FieldPath<'_>, field: &str, texts: &[String]) -> Result<BTreeSet<Uid>, Rejection> {
+    let parse = |(index, text): (usize, &String)| optional_uid(&at.item(field, index), text).transpose();
+    texts.iter().enumerate().filter_map(parse).collect()
 }
 
 fn wire_uid(uid: Option<Uid>) -> String {

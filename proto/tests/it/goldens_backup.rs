@@ -119,8 +119,13 @@ pub fn check_volume(mut volume: Volume) {
     (status.snapshots[0].backup_to, status.snapshots[0].copied) = (Some(repository.clone()), true);
     status.backup_bases =
         vec![BackupBase { repository: repository.clone(), snapshot: name("copy-1"), created: TIME }];
-    status.overlay =
-        Some(Box::new(Overlay { repository, backup: "cd".repeat(32), disk: 1, replaced: Some(uid(7)) }));
+    status.overlay = Some(Box::new(Overlay {
+        repository,
+        backup: "cd".repeat(32),
+        disk: 1,
+        replaced: Some(uid(7)),
+        also_replaced: Default::default(),
+    }));
     check("volume-backups.bin", Object::Volume(volume));
 }
 

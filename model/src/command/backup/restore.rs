@@ -47,7 +47,7 @@ pub(super) fn new_volumes(world: &World, task: &Task) -> Vec<Arc<Volume>> {
     uids.flat_map(|uid| world.volumes_with_uid(uid)).filter(is_own).cloned().collect()
 }
 
-/// The new volumes take the names of the old ones. These are deleted, unless an overlay takes their place.
+/// The new volumes take the names of the old ones. These are deleted, unless a new one is an overlay.
 pub(super) fn exchange(
     draft: &mut Draft<'_>,
     task: &Task,
@@ -72,8 +72,16 @@ pub(super) fn exchange(
         let records: Vec<Name> = world.snapshot_records(old.uid()).map(|it| it.meta.name.clone()).collect();
         records.iter().for_each(|record| draft.delete(Collection::VmSnapshots, record));
     }
-    for (new, name) in new_volumes(&world, task).iter().zip(replaces) {
+    let new_volumes = new_volumes(&world, task);
+    let is_instant = new_volumes.iter().any(|new| new.status.overlay.is_some());
+    for (new, name) in new_volumes.iter().zip(replaces) {
         let mut restored = Volume::clone(new);
+        if let Some(overlay) = &mut restored.status.overlay {
+            let uid_of = |name: &Name| Some(world.volumes.get(name)?.meta.uid);
+            overlay.replaced = uid_of(name);
+            overlay.also_replaced =
+                replaces.iter().filter(|other| *other != name).filter_map(uid_of).collect();
+        }
         (restored.meta.name, restored.status.task) = (name.clone(), None);
         draft.delete(Collection::Volumes, &new.meta.name);
         let mut unwanted = None;
@@ -97,17 +105,14 @@ pub(super) fn exchange(
                 return Err(Rejection::precondition("firmware-beside-disk", old.subject(), detail));
             }
             left.status.firmware_of = (is_first && moves).then(|| old.uid()).into_iter().collect();
-            match &mut restored.status.overlay {
-                Some(overlay) => {
-                    overlay.replaced = Some(left.meta.uid);
-                    let number = new.meta.name.as_str().trim_start_matches(RESTORING);
-                    left.meta.name =
-                        format!("{}{number}", replacement::REPLACED).parse().expect("it is short");
-                    left.status.task = None;
-                    refuse_taken(&draft.world, &left.meta.name)?;
-                    draft.put_volume(left);
-                }
-                None => unwanted = Some(left),
+            if is_instant {
+                let number = new.meta.name.as_str().trim_start_matches(RESTORING);
+                left.meta.name = format!("{}{number}", replacement::REPLACED).parse().expect("it is short");
+                left.status.task = None;
+                refuse_taken(&draft.world, &left.meta.name)?;
+                draft.put_volume(left);
+            } else {
+                unwanted = Some(left);
             }
         }
         for disk in vm.spec.disks.iter_mut().filter(|disk| disk.volume == *name) {

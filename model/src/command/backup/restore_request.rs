@@ -110,7 +110,13 @@ pub(super) fn begin(draft: &mut Draft<'_>, plan: &RestorePlan) -> Result<Name, R
             )?;
         }
         let (repository, backup) = (plan.repository.clone(), plan.backup.clone());
-        let overlay = Overlay { repository, backup, disk: disk.index as u32, replaced: None };
+        let overlay = Overlay {
+            repository,
+            backup,
+            disk: disk.index as u32,
+            replaced: None,
+            also_replaced: Default::default(),
+        };
         worker::change(draft, &volume, |volume| {
             volume.spec.protected = disk.protected;
             if disk.is_overlay {

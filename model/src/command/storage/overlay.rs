@@ -27,7 +27,7 @@ pub(in crate::command) fn merge(
     }
     require_ready(old)?;
     // It is deleted with its successor, which knows it by its uid. A merge would change that.
-    if let Some((successor, _)) = world.overlays().find(|(_, other)| other.replaced == Some(old.meta.uid)) {
+    if let Some((successor, _)) = world.overlays().find(|(_, other)| other.keeps(old.meta.uid)) {
         let detail = format!("it is only kept until {} has its data", successor.subject());
         return Err(Rejection::precondition("volume-restored", old.subject(), detail));
     }

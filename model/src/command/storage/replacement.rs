@@ -106,23 +106,25 @@ fn needs_state_beside(world: &World, vm: Uid, leftover: &Volume) -> bool {
         || vm.former_tpm_places.iter().any(|place| is_beside(&place.pool, place.node.as_ref()))
 }
 
+/// Whether an old disk of an instant restore goes with the overlay `going`. A user may have taken it over.
+fn goes_with(world: &World, old_disk: &Volume, going: Uid) -> bool {
+    let name = &old_disk.meta.name;
+    let stays = |volume: &Volume| volume.meta.uid != going && volume.status.phase != VolumePhase::Deleting;
+    let claims = [VolumePart::Work, VolumePart::Existence].map(|part| Mode::Exclusive.volume(name, part));
+    name.as_str().starts_with(REPLACED)
+        && !old_disk.spec.protected
+        && world.volume_user(name).is_none()
+        && claim::is_free(world, &claims)
+        && !world.overlays().any(|(volume, overlay)| stays(volume) && overlay.keeps(old_disk.meta.uid))
+}
+
 /// Deletes a copy or old data, with the firmware state beside it. Its successor must be stored before.
 pub(in crate::command) fn delete(draft: &mut Draft<'_>, old: Volume) {
-    let replaced = old.status.overlay.as_ref().and_then(|overlay| overlay.replaced);
-    let replaced = replaced.and_then(|uid| draft.world.volumes_with_uid(uid).next().cloned());
-    // A user may have taken it over.
-    let is_left = |it: &Arc<Volume>| {
-        it.meta.name.as_str().starts_with(REPLACED)
-            && !it.spec.protected
-            && draft.world.volume_user(&it.meta.name).is_none()
-            && claim::is_free(
-                &draft.world,
-                &[VolumePart::Work, VolumePart::Existence]
-                    .map(|part| Mode::Exclusive.volume(&it.meta.name, part)),
-            )
-    };
-    if let Some(replaced) = replaced.filter(is_left) {
-        delete(draft, Volume::clone(&replaced));
+    for uid in old.status.overlay.iter().flat_map(|overlay| overlay.old_disks()) {
+        let old_disk = draft.world.volumes_with_uid(uid).next().cloned();
+        if let Some(old_disk) = old_disk.filter(|disk| goes_with(&draft.world, disk, old.meta.uid)) {
+            delete(draft, Volume::clone(&old_disk));
+        }
     }
     let mut volume = to_be_deleted(&draft.world, &old);
     volume.status.firmware_of.clone_from(&old.status.firmware_of);

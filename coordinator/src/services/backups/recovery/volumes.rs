@@ -72,7 +72,10 @@ fn skipped(planner: &Planner<'_>) -> BTreeSet<Name> {
     let vms = || old.vms.values().filter(|vm| planner.is_skipped(vm));
     let disks = vms().flat_map(|vm| old.volumes_of(vm)).filter(|volume| !volume.spec.image);
     let images = vms().flat_map(|vm| &vm.spec.disks).filter_map(|disk| old.volumes.get(disk.image.as_ref()?));
-    let replaced = old.overlays().filter_map(|(_, overlay)| old.volumes_with_uid(overlay.replaced?).next());
+    let replaced = old
+        .overlays()
+        .flat_map(|(_, overlay)| overlay.old_disks())
+        .filter_map(|uid| old.volumes_with_uid(uid).next());
     // The copy that is to take a volume's place has that volume's task.
     let copies = old.volumes.values().filter(|volume| {
         volume.status.task.as_ref().is_some_and(|task| volume.meta.name.as_str().contains(task.as_str()))
