@@ -19,6 +19,8 @@ use crate::{Error, Result, catalog, nbd};
 
 /// While a guest may still come, `pvcd` connects every few seconds.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// Guests reach the next server only when this one has ended, so it must not wait for a repository that hangs.
+const RELEASE_MAX: Duration = Duration::from_secs(3);
 
 enum Event {
     Came,
@@ -41,9 +43,21 @@ pub fn serve(job: Job, socket: &Path) -> Result<()> {
         return Err(Error::Protocol("not a job for a server"));
     };
     let repository = Repository::open(access, work)?;
-    let _lock = Lock::for_serving(&repository, catalog::parse_id(id)?);
+    let lock = Lock::for_serving(&repository, catalog::parse_id(id)?);
+    let ended = listen(&repository, id, socket);
+    let (done, released) = channel();
+    std::thread::spawn(move || {
+        drop(lock);
+        let _ = done.send(());
+    });
+    // A lock that stays becomes stale.
+    let _ = released.recv_timeout(RELEASE_MAX);
+    ended
+}
+
+fn listen(repository: &Repository, id: &str, socket: &Path) -> Result<()> {
     let backup =
-        Arc::new(ServedBackup::open(&repository, id).inspect_err(|error| report_damage(socket, error))?);
+        Arc::new(ServedBackup::open(repository, id).inspect_err(|error| report_damage(socket, error))?);
     drop(std::fs::remove_file(socket));
     let listener = UnixListener::bind(socket)
         .and_then(|listener| {
