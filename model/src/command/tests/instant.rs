@@ -116,7 +116,7 @@ fn the_overlay_and_the_old_disk_stay_until_the_merge_is_complete() {
 #[test]
 fn all_old_disks_stay_until_the_last_merge_is_complete() {
     let mut c = with_repository();
-    let first = boot(&mut c, "a", &["root", "data"], Boot::Instant);
+    let first = boot(&mut c, "a", &["root", "logs"], Boot::Instant);
     settle(&mut c, &first);
     let finish_merge = |c: &mut Cluster, volume: &str| {
         let task = begin(c, BackupCommand::Merge { volume: name(volume) }.into());
@@ -131,16 +131,16 @@ fn all_old_disks_stay_until_the_last_merge_is_complete() {
     // The backup has a disk that the VM had lost.
     finish_merge(&mut c, "root");
     assert_eq!(kept(&c), 1);
-    finish_merge(&mut c, "data");
+    finish_merge(&mut c, "logs");
     assert_eq!(kept(&c), 0);
 
     c.ok(StopVm { name: name("a") });
     c.sees("a", ObservedPhase::Stopped);
-    let second = boot(&mut c, "a", &["root", "data"], Boot::Instant);
+    let second = boot(&mut c, "a", &["root", "logs"], Boot::Instant);
     settle(&mut c, &second);
     finish_merge(&mut c, "root");
     assert_eq!(kept(&c), 2);
-    finish_merge(&mut c, "data");
+    finish_merge(&mut c, "logs");
     assert_eq!(kept(&c), 0);
 }
 
