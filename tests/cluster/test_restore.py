@@ -179,7 +179,7 @@ def test_backups_are_removed_by_vm_plan_and_age(hosts):
     assert (preview["count"], preview["leftWithout"]) == (2, ["vm/web"])
     pvc("backup plan remove nightly")
     pvc("backup plan add nightly --paused true")
-    assert "2 backups removed" in pvc("backup remove --plan nightly")["message"]
+    assert "the backups are removed" in pvc("backup remove --plan nightly")["message"]
     time.sleep(2)
     pvc("backup create web")
     kept = ids("web")[:1]

@@ -8,7 +8,7 @@ use pvc_model::backup::{BackupFilter, Repository, Work, short};
 use pvc_model::change::Collection;
 use pvc_model::command::{BackupCommand, BackupOutcome, RestoreStep};
 use pvc_model::task::TaskState;
-use pvc_model::written::{counted, listed};
+use pvc_model::written::listed;
 use pvc_model::{Name, Rejection, Uid, feature};
 use pvc_proto::convert::{FieldPath, wire_time};
 use pvc_proto::v1::{Backup, BackupDeletionPlan, DeleteBackupsRequest};
@@ -178,10 +178,10 @@ pub(super) async fn run(
             Ok(()) => {}
         }
     }
-    let removed = format!("{} removed", counted(matching.len() - staying.len(), "backup"));
+    // No count: a run that is repeated sees only what the earlier one has left.
     Ok(match staying.is_empty() {
-        true => BackupOutcome::Done(format!("{removed}; the next prune frees the space")),
-        false => BackupOutcome::Failed(format!("{removed}, but not {}", listed(staying))),
+        true => BackupOutcome::Done("the backups are removed; the next prune frees the space".to_owned()),
+        false => BackupOutcome::Failed(format!("any others are removed, but not {}", listed(staying))),
     })
 }
 
