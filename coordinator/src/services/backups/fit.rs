@@ -206,10 +206,9 @@ impl Fitting<'_> {
             let is_kept = |volume: &&Name| spec.disks.iter().any(|disk| disk.volume == volume.as_str());
             let disks = vm.spec.disks.iter().filter(|disk| !disk.cdrom).map(|disk| &disk.volume);
             let detached = disks.filter(|volume| !is_kept(volume));
-            notes.extend(
-                detached
-                    .map(|volume| format!("its disk {volume} is not in the backup, and stays as a volume")),
-            );
+            notes.extend(detached.map(|volume| {
+                format!("the backup has no disk named {volume}, so that one stays as a volume")
+            }));
         }
         Ok(restored)
     }
@@ -394,8 +393,12 @@ pub(super) async fn check_replaced(
         let own = vm.spec.disks.iter().find(|disk| !disk.cdrom && Some(disk.serial_number()) == serial);
         let renamed = own.map(|disk| &disk.volume).filter(|own| *own != name);
         if renamed.is_some() || is_other_volume(backup, name, &restorer.shared.cluster_id, &volume.meta) {
-            let now = renamed.map(|renamed| format!(", which is now {renamed}")).unwrap_or_default();
-            let detail = format!("volume {name} is not the disk of that name in the backup{now}");
+            let detail = match renamed {
+                Some(renamed) => format!(
+                    "volume {name} would be overwritten in place of the VM's disk, which is now {renamed}"
+                ),
+                None => format!("volume {name} is not the disk of that name in the backup"),
+            };
             return Err(refuse(
                 Rejection::precondition("disk-of-vm", vm.subject(), detail)
                     .help("restore with --as NAME, or rename that volume"),
