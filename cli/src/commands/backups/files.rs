@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use pvc_proto::v1::{
     BackupDirectory, BackupFile, BackupFileKind, BackupFilePiece, BrowseBackupRequest,
@@ -74,6 +74,10 @@ async fn get(
     request: DownloadBackupFileRequest,
     target: Option<PathBuf>,
 ) -> Result<(), Failure> {
+    // Opening the backup can take minutes.
+    if let Some(target) = target.as_deref().filter(|target| target.as_os_str() != "-") {
+        refuse_existing(target)?;
+    }
     // The name comes from the user, never from the guest.
     let name = request
         .path
@@ -97,9 +101,7 @@ async fn get(
         return copy(&mut pieces, &mut cx.io.out, &shown, &bar).await;
     }
     let refuse = |error: io::Error| Failure::usage(&shown, error.to_string()).rule("file-must-be-new");
-    if target.symlink_metadata().is_ok() {
-        return Err(refuse(io::Error::from_raw_os_error(libc::EEXIST)));
-    }
+    refuse_existing(&target)?;
     let part = part_of(&target);
     drop(fs::remove_file(&part));
     let mut output = File::options().write(true).create_new(true).mode(0o600).open(&part).map_err(refuse)?;
@@ -110,6 +112,15 @@ async fn get(
     saved.inspect_err(|_| drop(fs::remove_file(&part)))?;
     output.sync_all().and_then(|()| fs::rename(&part, &target)).map_err(refuse)?;
     cx.done(&file, &shown, format!("saved as {shown}"))
+}
+
+fn refuse_existing(target: &Path) -> Result<(), Failure> {
+    if target.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    let shown = target.display().to_string();
+    let detail = if target.is_dir() { "it is a directory" } else { "it exists" };
+    Err(Failure::usage(&shown, detail).rule("file-must-be-new").help("name a file that does not exist yet"))
 }
 
 async fn copy(

@@ -34,7 +34,7 @@ pub async fn disk(cx: &mut Context<'_>, command: DiskCommand) -> Result<(), Fail
         }
         DiskCommand::Remove { vm, volume, expected } => {
             let sentence = format!(
-                "vm/{vm}: disk {volume} removed; the volume stays, and is free when the guest has released it"
+                "vm/{vm}: disk {volume} removed; the volume stays, and is free once no running guest holds it"
             );
             let request =
                 UpdateVmRequest { remove_disks: vec![volume], ..of(vm, expected.expected_revision) };

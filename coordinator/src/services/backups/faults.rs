@@ -61,7 +61,7 @@ fn of_repository(repository: &Repository) -> Vec<Finding> {
     let subjects: BTreeSet<&String> = status.damage.backups.iter().map(|(_, subject)| subject).collect();
     let backups = status.damage.backups.iter().map(|(id, subject)| format!("backup {id} of {subject}"));
     if !status.damage.files.is_empty() {
-        let message = format!("it has {}", counted(status.damage.files.len(), "damaged file"));
+        let message = format!("repository {name} has {}", counted(status.damage.files.len(), "damaged file"));
         faults.push(
             finding("backup-damaged", name, message, format!("run `pvc backup repository repair {name}`; if files stay, back up again, remove the damaged backups, and repeat it"))
                 .affecting(backups),
@@ -196,9 +196,9 @@ fn of_objects(world: &World, repository: &Name) -> Vec<Finding> {
     let overlays = world.overlays().filter(|(_, overlay)| overlay.repository == *repository);
     let (volumes, reasons): (Vec<String>, Vec<String>) =
         overlays.filter_map(|(volume, _)| Some((volume.subject(), failure(volume)?))).unzip();
-    faults.extend(
-        finding("instant-restore", repository, some(&reasons, "; "), "pvc task list").if_affecting(volumes),
-    );
+    let help = "the copy is repeated; if the backup is damaged, save the guest's new data, stop the VM, and restore \
+                another backup with --replace, or this one by its ID with --replace --salvage";
+    faults.extend(finding("instant-restore", repository, some(&reasons, "; "), help).if_affecting(volumes));
     faults
 }
 

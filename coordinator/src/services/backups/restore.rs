@@ -143,8 +143,11 @@ impl Restorer<'_> {
             return Err(invalid("restore it with `pvc cluster restore --from`"));
         };
         let is_vm = matches!(subject, Subject::Vm(_));
-        if options.replace && (options.name.is_some() || !is_vm) {
-            return Err(invalid("only a VM can be replaced, and only under its own name"));
+        if options.replace && !is_vm {
+            return Err(invalid("only a VM can be replaced; restore the volume with --as NAME instead"));
+        }
+        if options.replace && options.name.is_some() {
+            return Err(invalid("a VM is replaced only under its own name; leave out --as or --replace"));
         }
         if options.boot != Boot::No && (options.disk.is_some() || !is_vm) {
             return Err(invalid("only a whole VM can be restored instantly"));

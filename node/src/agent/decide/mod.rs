@@ -248,8 +248,9 @@ fn stands_still(
         }
         GuestState::Asleep => "it has suspended itself; `pvc vm start` wakes it",
         GuestState::DiskError => {
-            "it is paused, because one of its disks can't be written: the storage pool is full or fails; it \
-             resumes automatically when there is free space"
+            "it is paused, because one of its disks can't be read or written: the storage pool is full or \
+             fails, or after an instant restore its backup is unreachable or damaged; it resumes automatically \
+             when the disk works again"
         }
     };
     let never = input.now + Duration::from_secs(24 * 3600);

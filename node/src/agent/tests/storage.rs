@@ -116,7 +116,7 @@ async fn a_guest_stopped_by_a_full_pool_goes_on_when_there_is_room() {
     lab.hosts.stand(uid, GuestState::DiskError);
     lab.pass(LONG).await;
     assert_eq!((lab.phase("a"), state(&lab)), (VmPhase::Running, GuestState::DiskError));
-    assert!(lab.reason("a").contains("one of its disks can't be written"), "{}", lab.reason("a"));
+    assert!(lab.reason("a").contains("one of its disks can't be read or written"), "{}", lab.reason("a"));
     assert!(lab.leader.world().nodes[&name("hv1")].status.facts.storage.stalled.contains_key(&uid));
     lab.pool.faults(|f| f.full = false);
     lab.pass(10.0).await;
