@@ -213,6 +213,22 @@ fn a_guest_that_has_arrived_is_ended_if_its_migration_has_failed() {
     assert_eq!(action(&vm), Action::PowerOff, "before the next attempt");
 }
 
+#[test]
+fn only_a_start_resumes_a_paused_guest_and_no_step_of_its_migration() {
+    let (mut vm, _) = on_its_way();
+    let paused = Guest { state: GuestState::Paused, ..guest(&vm, false, 1) };
+    let mut memory = VmMemory::default();
+    let migration = vm.migration.take();
+    // Before it, during it, after its failure, and after a start.
+    for (migration, is_resumed) in [(None, false), (migration, false), (None, false), (None, true)] {
+        vm.migration = migration;
+        vm.intent += 1;
+        decided_by("hv1", &vm, Some(&paused), &mut memory);
+        let again_at = memory.standing.expect("it is paused").again_at;
+        assert_eq!(again_at < Instant::now() + Duration::from_secs(3600), is_resumed);
+    }
+}
+
 /// The target's locks keep the source from resuming, so the target has the only guest that is up to date.
 #[tokio::test(start_paused = true)]
 async fn a_source_that_was_not_resumed_waits_for_the_target_and_is_ended() {
