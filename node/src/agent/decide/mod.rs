@@ -124,6 +124,10 @@ pub fn decide(vm: &Vm, input: &DecisionInput<'_>, memory: &mut VmMemory) -> Verd
     memory.follow(vm);
     let Some(placement) = &vm.placement else { return Verdict::nothing() };
     let migration = vm.migration.as_ref();
+    if migration.is_some() && input.guest.is_some_and(|guest| guest.state == GuestState::Paused) {
+        // Each step of a migration raises the intent, and none of them asks to resume the guest.
+        memory.standing = None;
+    }
     if placement.node == *input.me {
         return match migration {
             Some(m) if m.phase == MigrationPhase::Transferring => send(vm, placement, m, input, memory),
