@@ -159,6 +159,18 @@ fn new_vm(
         run: ImportRun::Once,
     };
     import::begin(draft, &import, |files| work(plan, RestoreMode::NewVm).kind(&plan.repository, files))
+        .map_err(|refusal| {
+            if refusal.rule != "mac-unique" {
+                return refusal;
+            }
+            let copy = "--as NAME restores a copy with new addresses";
+            match uid.and_then(|uid| draft.world.vm_by_uid(uid)) {
+                Some(renamed) => {
+                    refusal.help(format!("the VM of this backup is now {}; {copy}", renamed.subject()))
+                }
+                None => refusal.help(copy),
+            }
+        })
 }
 
 /// Stores a volume that waits for the disk's data.
