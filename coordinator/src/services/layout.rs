@@ -183,7 +183,8 @@ async fn ask_host(
     turn: &NodeTurn,
     node: &Node,
 ) -> Option<TrialState> {
-    let (name, present) = (&turn.node, node.status.address.parse::<SocketAddr>().ok()?);
+    let name = &turn.node;
+    let present = node.status.address.parse::<SocketAddr>().ok();
     match (turn.step, &change.work) {
         (ChangeStep::Trying | ChangeStep::Keeping, _) => {
             let (task, keep) = (change.task.to_string(), turn.step == ChangeStep::Keeping);
@@ -191,12 +192,13 @@ async fn ask_host(
             send(shared, node, order, ORDER_TIMEOUT).await.ok().map(convert::trial_state)
         }
         (ChangeStep::Yielding, ChangeWork::Addresses(addresses)) => {
-            let door = SocketAddr::new(*addresses.get(name)?, present.port()).to_string();
+            let door = SocketAddr::new(*addresses.get(name)?, present?.port()).to_string();
             (shared.core.probe().probe(&door).await == HostLiveness::Answers).then_some(TrialState::Proven)
         }
         (ChangeStep::Switching, _)
             if node.listens_elsewhere() && shared.wall_now().millis_since(change.since) > ANNOUNCE_MS =>
         {
+            let present = present?;
             let old = SocketAddr::new(node.status.facts.listen_address?, present.port()).to_string();
             let mut host = shared.hosts.host(name, &old).await.ok()?;
             // The node's report shows the result.
