@@ -23,7 +23,7 @@ pub enum Invariant {
     LeaseToStart,
     /// The leader does not declare a node unreachable that still has its lease.
     GraceOutlastsLease,
-    /// No BMC cuts the power of a node that has a lease.
+    /// No BMC cuts the power of a node that has a lease, except once for a user's request.
     NoFalseFence,
     /// No host is powered off for a pause below the fence delay.
     PausesAreSpared,
@@ -37,6 +37,12 @@ pub enum Invariant {
     CopiesAreFaithful,
     /// VMs and tasks don't wait for a dead host, unless it has their disks.
     OutlivesAHost,
+    /// No host gets an order of an upgrade or a change of layouts while a host carries one out.
+    OneHostAtATime,
+    /// An upgrade, a change of layouts or a power-off without force ends no guest.
+    GuestsAreSpared,
+    /// After a change of power, an upgrade or a change of layouts has succeeded, the hosts are as it says.
+    SuccessIsTrue,
     /// Each term has at most one leader.
     OneLeader,
     /// All coordinators show the same objects at the same revision, and revisions only increase.

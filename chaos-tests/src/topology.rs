@@ -20,6 +20,8 @@ pub struct Topology {
     pub bmcs: bool,
     /// Whether hosts stop their guests when they are cut off.
     pub guards: bool,
+    /// Whether hosts report their boots. Only then do users change their power, packages and layouts.
+    pub boot_ids: bool,
     /// Whether it also has a local pool, one in Ceph, and a backup repository with a plan.
     pub full_storage: bool,
     /// None: the product's default.
@@ -39,6 +41,7 @@ impl Default for Topology {
             clock_skew_max_ms: 2000,
             bmcs: false,
             guards: false,
+            boot_ids: false,
             full_storage: false,
             fence_delay_seconds: None,
             patience: 1,

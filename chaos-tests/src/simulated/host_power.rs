@@ -1,7 +1,7 @@
 //! The hosts' boards: their power state, and the BMCs that can switch it off. When a BMC switches a host, its guests
 //! are affected immediately, and its daemon at the next tick.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,10 +16,29 @@ use pvc_model::fence::HostLiveness;
 use pvc_model::{Command, Name};
 use pvc_node::hypervisor::fake::FakeWorld;
 use raft_store::Pause;
+use tokio::time::Instant;
 
 use super::leases::Leases;
 use super::net::{Endpoint, Net, Place};
 use crate::invariants::{Invariant, Invariants};
+
+/// An order that is on its way to a slow BMC takes effect within this time.
+const ORDER_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A user's request to cut a host's power.
+struct Cut {
+    place: Place,
+    force: bool,
+    withdrawn: Option<Instant>,
+    /// It has hit a host with a lease.
+    is_used: bool,
+}
+
+impl Cut {
+    fn may_hit(&self, place: Place) -> bool {
+        self.place == place && self.withdrawn.is_none_or(|at| at.elapsed() <= ORDER_TIME_MAX)
+    }
+}
 
 /// All boards of one simulation. Clones share them.
 #[derive(Clone)]
@@ -29,22 +48,33 @@ pub struct HostPower {
     switched: Arc<Mutex<Vec<(Place, PowerState)>>>,
     /// Hosts that cannot reach any BMC.
     cut: Arc<Mutex<BTreeSet<Place>>>,
+    /// By task.
+    requested: Arc<Mutex<BTreeMap<Name, Cut>>>,
+    /// How often each host has lost its power.
+    losses: Arc<Mutex<BTreeMap<Place, u64>>>,
 }
 
 impl HostPower {
     pub fn new(guests: FakeWorld, leases: Leases, invariants: Invariants) -> HostPower {
-        let host_power =
-            HostPower { bmcs: FakeBmcs::default(), switched: Arc::default(), cut: Arc::default() };
+        let host_power = HostPower {
+            bmcs: FakeBmcs::default(),
+            switched: Arc::default(),
+            cut: Arc::default(),
+            requested: Arc::default(),
+            losses: Arc::default(),
+        };
         let switched = host_power.switched.clone();
+        let requested = host_power.requested.clone();
+        let losses = host_power.losses.clone();
         host_power.bmcs.tell(move |host, power| {
             let Some(place) = host.parse::<Name>().ok().and_then(|host| Place::of_node(&host)) else {
                 return;
             };
             if power == PowerState::Off {
                 if leases.lock().get(&place).is_some_and(|lease| lease.is_valid()) {
-                    let detail = format!("{place} loses its power by its BMC, and has a lease");
-                    invariants.violated(Invariant::NoFalseFence, detail);
+                    check_cut(&mut requested.lock(), place, &guests, &invariants);
                 }
+                *losses.lock().entry(place).or_default() += 1;
                 guests.power_off(&place.node());
             }
             switched.lock().push((place, power));
@@ -85,11 +115,55 @@ impl HostPower {
 
     /// Changes the power without the BMC, like unplugging the cable or plugging it in.
     pub fn plug(&self, place: Place, power: PowerState) {
+        if power == PowerState::Off && self.has_power(place) {
+            *self.losses.lock().entry(place).or_default() += 1;
+        }
         self.bmcs.set_power(&place.to_string(), power);
+    }
+
+    /// Of the present boot. If the host is off: of the next one.
+    pub fn boot_id(&self, place: Place) -> String {
+        format!("boot-{}", self.losses.lock().get(&place).copied().unwrap_or_default())
+    }
+
+    /// This task of a user may cut the host's power.
+    pub fn allow_cut(&self, task: &Name, place: Place, force: bool) {
+        self.requested.lock().entry(task.clone()).or_insert(Cut {
+            place,
+            force,
+            withdrawn: None,
+            is_used: false,
+        });
+    }
+
+    pub fn withdraw_cut(&self, task: &Name) {
+        if let Some(cut) = self.requested.lock().get_mut(task) {
+            cut.withdrawn.get_or_insert_with(Instant::now);
+        }
+    }
+
+    pub fn is_cut_requested(&self, place: Place) -> bool {
+        self.requested.lock().values().any(|cut| cut.may_hit(place))
     }
 
     pub fn has_power(&self, place: Place) -> bool {
         self.bmcs.power(&place.to_string()) == PowerState::On
+    }
+}
+
+/// A BMC cuts the power of a host that has a lease.
+fn check_cut(requested: &mut BTreeMap<Name, Cut>, place: Place, guests: &FakeWorld, invariants: &Invariants) {
+    let unused = requested.values_mut().filter(|cut| cut.may_hit(place) && !cut.is_used);
+    let Some(cut) = unused.max_by_key(|cut| cut.force) else {
+        let detail = format!("{place} loses its power by its BMC, and has a lease");
+        return invariants.violated(Invariant::NoFalseFence, detail);
+    };
+    cut.is_used = true;
+    if !cut.force && guests.emulators().iter().any(|emulator| emulator.host == place.node()) {
+        invariants.violated(
+            Invariant::GuestsAreSpared,
+            format!("{place} is powered off with guests, without force"),
+        );
     }
 }
 

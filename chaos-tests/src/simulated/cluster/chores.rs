@@ -4,13 +4,17 @@
 use std::time::Duration;
 
 use pvc_coordinator::core::power::BmcAccess;
-use pvc_model::task::TaskKind;
+use pvc_model::bmc::{PowerChange, PowerOrder};
+use pvc_model::command::ImportRun;
+use pvc_model::task::{TaskKind, TaskState};
+use pvc_model::upgrade::UpgradePhase;
 use pvc_model::volume::VolumePhase;
 use pvc_model::{Command, Node, Volume, World, plan};
 
 use super::checks::healed::lacks_a_volume;
 use super::checks::ledger::is_copy;
 use super::context::SimContext;
+use super::operations::next_run;
 use super::workload::set_schedulable;
 use crate::dice::Dice;
 use crate::simulated::net::Place;
@@ -20,7 +24,38 @@ pub const FILE_BYTES: u64 = 1 << 20;
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn next(world: &World) -> Option<Command> {
-    finish_export(world).or_else(|| end_maintenance(world)).or_else(|| remove_lost_copy(world))
+    finish_export(world)
+        .or_else(|| next_run(world, ImportRun::Final))
+        .or_else(|| power_on(world))
+        .or_else(|| decide_on_upgrade(world))
+        .or_else(|| end_maintenance(world))
+        .or_else(|| remove_lost_copy(world))
+}
+
+/// Once, for a host that a user has powered off.
+fn power_on(world: &World) -> Option<Command> {
+    let is_switched_off = |node: &Node| {
+        let own = world.tasks.values().filter(|task| task.subject.uid() == node.meta.uid);
+        let last = own.filter(|task| task.kind.power().is_some()).max_by_key(|task| task.meta.revision);
+        last.is_some_and(|task| {
+            let is_off = |change: &PowerChange| {
+                change.order == PowerOrder::Off && change.boot_id == node.status.facts.boot_id
+            };
+            task.state == TaskState::Succeeded && task.kind.power().is_some_and(is_off)
+        })
+    };
+    let node = world.nodes.values().find(|node| !node.is_reachable() && is_switched_off(node))?;
+    Some(Command::OrderPower { node: node.meta.name.clone(), order: PowerOrder::On, force: false })
+}
+
+/// An upgrade that has stopped is continued and cancelled by turns.
+fn decide_on_upgrade(world: &World) -> Option<Command> {
+    world.open_upgrade().filter(|upgrade| upgrade.phase == UpgradePhase::Stopped)?;
+    let stops = world
+        .tasks
+        .values()
+        .filter(|task| task.kind == TaskKind::ClusterUpgrade && task.state == TaskState::Failed);
+    Some(if stops.count() % 2 == 1 { Command::ResumeUpgrade { back: false } } else { Command::CancelUpgrade })
 }
 
 /// What an administrator does for a cluster with a dead host.
@@ -52,16 +87,21 @@ fn end_maintenance(world: &World) -> Option<Command> {
             || vms.any(|vm| world.local_volumes(vm).next().is_some() || lacks_a_volume(world, vm))
     };
     let node = world.nodes.values().find(|node| {
-        node.spec.maintenance && node.is_reachable() && is_over(node) && !is_left_to_test(world, node)
+        node.spec.maintenance && node.is_reachable() && is_over(node) && !is_left_to_its_turn(world, node)
     })?;
     Some(Command::ReadyNode { node: node.meta.name.clone(), no_return: true })
 }
 
-/// A test ends the maintenance by itself. But it waits for the other nodes, which may need this one for their VMs.
-fn is_left_to_test(world: &World, node: &Node) -> bool {
-    let turn = world.cluster_test().and_then(|test| test.turn.as_ref());
+/// A test, an upgrade or a change of layouts ends the maintenance by itself. But it waits for the other nodes, which may need this
+/// one for their VMs.
+fn is_left_to_its_turn(world: &World, node: &Node) -> bool {
+    let turns = [
+        world.cluster_test().and_then(|test| Some(&test.turn.as_ref()?.node)),
+        world.open_upgrade().and_then(|upgrade| Some(upgrade.current()?.0)),
+        world.network_change().and_then(|change| Some(&change.turn.as_ref()?.node)),
+    ];
     let mut others = world.nodes.values().filter(|other| other.meta.name != node.meta.name);
-    turn.is_some_and(|turn| turn.node == node.meta.name)
+    turns.contains(&Some(&node.meta.name))
         && others.all(|other| other.is_reachable() && world.running_tasks_of(other.meta.uid).next().is_none())
 }
 
@@ -93,7 +133,19 @@ pub async fn keep_uploading(sim: SimContext) {
             let worker = volume.status.worker.as_ref().and_then(Place::of_node).filter(|_| awaits_file);
             let reached = worker.filter(|worker| sim.net.joined(Place::PEOPLE, *worker));
             if let Some(daemon) = reached.and_then(|worker| sim.services.daemon(worker)) {
-                let upload = daemon.upload(volume.meta.uid, sim.ledger.file_for(volume.meta.uid), FILE_BYTES);
+                let uid = volume.meta.uid;
+                let task = volume.status.task.as_ref().and_then(|task| world.tasks.get(task));
+                let is_ahead = task.is_some_and(|task| task.kind.is_ahead());
+                let file = sim.ledger.file_for(uid);
+                // Until the final run, the source runs and writes.
+                let version =
+                    if is_ahead && dice.per_mille(500) { sim.storage.contents.new_version() } else { file };
+                let upload = async {
+                    match volume.is_by_blocks() {
+                        true => daemon.upload_blocks(uid, version, FILE_BYTES, !is_ahead).await,
+                        false => daemon.upload(uid, file, FILE_BYTES).await,
+                    }
+                };
                 // The next round tries again.
                 drop(tokio::time::timeout(UPLOAD_TIMEOUT, upload).await);
             }

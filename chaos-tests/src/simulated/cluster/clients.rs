@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pvc_coordinator::core::Committed;
-use pvc_coordinator::services::Backups;
+use pvc_coordinator::services::{Backups, ClusterInfo};
 use pvc_model::{Command, Name, ObjectKey, Rejection, Uid};
 use pvc_proto::v1;
+use pvc_proto::v1::cluster_service_server::ClusterService as _;
 use raft_store::Key;
 use tonic::{Response, Status};
 
@@ -133,6 +134,19 @@ impl Clients {
             if refusal.message().contains(DESCRIPTOR) {
                 let detail = format!("a good backup can't be restored: {}", refusal.message());
                 sim.invariants.violated(Invariant::CopiesAreFaithful, detail);
+            }
+        });
+    }
+
+    /// Asks once for an upgrade to a new version. What it does shows in the tasks.
+    pub fn upgrade(&self, at: Place, request: v1::UpgradeClusterRequest) {
+        let sim = self.sim.clone();
+        sim.systems.publish();
+        tokio::spawn(async move {
+            let begin =
+                async |shared| ClusterInfo::new(shared).upgrade_cluster(services::as_admin(request)).await;
+            if let Err(refusal) = services::call(&sim, at, begin).await {
+                sim.trace.say(format!("the upgrade is refused: {}", refusal.message()));
             }
         });
     }

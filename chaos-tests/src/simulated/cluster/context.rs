@@ -11,8 +11,10 @@ use pvc_node::primary::fake::FakeSegment;
 use pvc_node::storage::fake::FakeStorage;
 use tokio::time::Instant;
 
+use super::checks::host_tasks::HostTaskWatch;
 use super::checks::ledger::Ledger;
 use super::services::Services;
+use super::systems::Systems;
 use crate::invariants::Invariants;
 use crate::simulated::host_power::HostPower;
 use crate::simulated::leases::Leases;
@@ -39,6 +41,8 @@ pub struct SimContext {
     pub host_power: HostPower,
     pub storage: Storage,
     pub ledger: Ledger,
+    pub host_tasks: HostTaskWatch,
+    pub systems: Systems,
     pub services: Services,
     pub ceph: FakeCeph,
     /// The network segment with the floating address.
@@ -67,6 +71,8 @@ impl SimContext {
             guests,
             ledger: Ledger::new(storage.contents.clone(), invariants.clone()),
             storage,
+            host_tasks: HostTaskWatch::default(),
+            systems: Systems::default(),
             services: Services::default(),
             ceph: FakeCeph::default(),
             frozen: Arc::default(),

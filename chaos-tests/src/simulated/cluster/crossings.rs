@@ -31,6 +31,7 @@ pub fn topology() -> Topology {
         coordinators: 1,
         hypervisors: 2,
         bmcs: true,
+        boot_ids: true,
         full_storage: true,
         fence_delay_seconds: Some(3),
         ..Topology::default()
@@ -92,6 +93,13 @@ impl Round<'_> {
         // What is left on that host ends with it.
         let has_cut_power =
             self.has(|other| other.cancel_requested && matches!(other.kind, TaskKind::NodeShutdown { .. }));
+        let has_forced_power = self.has(|other| other.kind.power().is_some_and(|change| change.force));
+        let has_ended_maintenance = self.has(|other| match other.kind {
+            TaskKind::NodeReady { .. } => other.actor != task.actor,
+            TaskKind::NodeFlush { .. } => other.state == TaskState::Cancelled,
+            _ => false,
+        });
+        let takes_turns = matches!(task.kind, TaskKind::ClusterUpgrade | TaskKind::ClusterNetwork);
         let has_shut_host_down = self.has(|other| matches!(other.kind, TaskKind::NodeShutdown { .. }));
         // The last one: a test skips the only coordinator.
         let spoiled_tests = [
@@ -101,6 +109,10 @@ impl Round<'_> {
             "nothing could be checked",
         ];
         has_cut_power
+            || has_forced_power
+            || takes_turns && has_ended_maintenance && says("its maintenance was ended")
+            // It stops no VM that can't move.
+            || takes_turns && ["no other node can take", "the last node that accepts VMs"].into_iter().any(says)
             || task.kind == TaskKind::ClusterTest
                 && (has_shut_host_down || spoiled_tests.into_iter().any(says))
             || self.is_removed(task) && !task.kind.creates_vm()
@@ -201,6 +213,8 @@ pub fn request(fixture: &mut Fixture, dice: &Dice, vm: &Name) {
         Operation::VmMigrate if is_copied => 30,
         Operation::ClusterShutdown | Operation::NodeShutdown if vm.disk_move.is_some() => 12,
         Operation::ClusterShutdown | Operation::NodeShutdown => 2,
+        // Each takes as long as several other rounds.
+        Operation::ClusterUpgrade | Operation::ClusterUpgradeWithReboot => 1,
         Operation::VolumeMove | Operation::VolumeCreate => 6,
         _ if sim.ledger.has_succeeded(operation) => 2,
         _ => 4,

@@ -29,6 +29,7 @@ use super::context::SimContext;
 use super::guard::SimGuard;
 use super::link::SimLink;
 use super::services::DaemonEnd;
+use super::services::packages::SimPackages;
 use crate::dice::Dice;
 use crate::invariants::{Invariant, Invariants};
 use crate::simulated::CLUSTER;
@@ -60,6 +61,7 @@ pub struct Host {
     /// What is stored on its disk about the floating address.
     pub floating: Record,
     pub guard: SimGuard,
+    pub has_boot_id: bool,
 }
 
 struct HostEnvironment {
@@ -184,11 +186,12 @@ impl Daemon {
             incarnation: Incarnation::default(),
             settings: Settings {
                 pool_directories: sim.storage.directories(),
+                boot_id: if host.has_boot_id { sim.host_power.boot_id(place) } else { String::new() },
                 ..Settings::simulated(place.migration_address())
             },
             uploads: Arc::default(),
             network_health,
-            addresses: tokio::sync::watch::channel(None).1,
+            addresses: sim.systems.start_daemon(place),
             request_id: Arc::new(move || {
                 format!("{place}-{boots}-{}", drawn.fetch_add(1, Ordering::Relaxed))
             }),
@@ -272,6 +275,7 @@ impl Daemon {
                 power: Arc::new(bmc_network),
                 probe: Arc::new(look),
                 ceph: Arc::new(sim.ceph.clone()),
+                packages: Arc::new(SimPackages { sim: sim.clone(), here: place, gone: gone.clone() }),
                 pause: Some(pause.clone()),
                 ..CoordinatorOptions::default()
             };
@@ -361,7 +365,9 @@ async fn keep_ledger(sim: SimContext, coordinator: Coordinator) {
     let mut worlds = coordinator.worlds();
     worlds.mark_changed();
     while worlds.changed().await.is_ok() {
-        sim.ledger.follow(&worlds.borrow_and_update());
+        let world = worlds.borrow_and_update();
+        sim.ledger.follow(&world);
+        sim.host_tasks.follow(&sim, &world);
     }
 }
 

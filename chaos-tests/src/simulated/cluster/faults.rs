@@ -55,6 +55,8 @@ pub enum Trouble {
     SystemDisk,
     /// A host's storage hangs, or answers again.
     HungStorage,
+    /// A host's next installation of packages or trial of a layout fails.
+    HostChange,
 }
 
 use Trouble::*;
@@ -148,6 +150,7 @@ impl Nemesis {
                     self.dice.per_mille(600).then_some(std::io::ErrorKind::ReadOnlyFilesystem);
             }),
             HungStorage => cluster.hang_storage(place, self.dice.per_mille(600)),
+            HostChange => cluster.sim.systems.with(place, |system| system.is_spoiled = true),
             ShutDown => self.shut_down(cluster, place),
             LostCheckpoint if !self.may_lose(cluster, place) => {}
             LostCheckpoint => {
@@ -204,7 +207,7 @@ impl Nemesis {
         self.down.push(place);
     }
 
-    fn transfer(&self, cluster: &Cluster) {
+    pub fn transfer(&self, cluster: &Cluster) {
         let Some((_, leader)) = cluster.leader() else { return };
         let members = leader.store().view().members();
         if let Some(to) = self.dice.pick(&members).map(|member| member.id) {
@@ -261,6 +264,7 @@ impl Nemesis {
             cluster.sim.host_power.cut_from_bmcs(*place, false);
             cluster.sim.storage.cut(*place, None);
             cluster.sim.host_power.repair(*place);
+            cluster.sim.systems.with(*place, |system| system.is_spoiled = false);
             cluster.sim.guests.faults(&place.node(), |faults| *faults = Default::default());
             for other in places.iter().filter(|other| *other != place) {
                 cluster.sim.guests.set_link(&place.node(), &other.node(), true);

@@ -74,6 +74,7 @@ impl Cluster {
                 pause,
                 floating,
                 guard,
+                has_boot_id: topology.boot_ids,
             };
             let spare = topology.coordinators < number && number <= topology.coordinators + topology.spares;
             machines.push(Machine {
@@ -86,6 +87,7 @@ impl Cluster {
                 restart_at: None,
                 leaving: None,
                 ordered_off: None,
+                switched_off: None,
             });
         }
         let ca_folder = topology.full_storage.then(|| {

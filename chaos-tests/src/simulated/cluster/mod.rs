@@ -15,11 +15,13 @@ pub mod link;
 mod meetings;
 pub mod operations;
 mod partial_failures;
+mod rolling;
 pub mod sabotage;
 pub mod script;
 pub mod services;
 pub mod spoiled_contents;
 pub mod stories;
+pub mod systems;
 mod tour;
 mod tunnel;
 mod voters;
@@ -55,6 +57,8 @@ const TICK: Duration = Duration::from_millis(50);
 const RESTART_AFTER: Duration = Duration::from_secs(2);
 /// After a shutdown of the cluster, a host is powered on again this long after its order.
 const POWER_RETURNS_AFTER: Duration = Duration::from_secs(10);
+/// A host that a user has switched off by its BMC gets its button pressed after this time. The cluster may have no quorum without it.
+const BUTTON_AFTER: Duration = Duration::from_secs(20);
 
 /// A host and its running daemon.
 pub(crate) struct Machine {
@@ -71,6 +75,8 @@ pub(crate) struct Machine {
     leaving: Option<JoinHandle<Left>>,
     /// When a shutdown of the cluster ordered it off.
     ordered_off: Option<Instant>,
+    /// When a user switched it off by its BMC.
+    switched_off: Option<Instant>,
 }
 
 pub struct Cluster {
@@ -165,13 +171,18 @@ impl Cluster {
         }
     }
 
-    /// Shuts the daemon down properly and starts it again.
-    pub async fn restart(&mut self, place: Place) {
+    /// Shuts the daemon down properly. It stays stopped until `boot`.
+    async fn stop(&mut self, place: Place) {
         let sim = self.sim.clone();
         let machine = self.machine(place);
+        machine.held = true;
         if let Some(daemon) = machine.daemon.take() {
             daemon.stop(&sim, &machine.host).await;
         }
+    }
+
+    pub async fn restart(&mut self, place: Place) {
+        self.stop(place).await;
         self.boot(place);
     }
 
@@ -222,6 +233,7 @@ impl Cluster {
         self.machine(place).host.guard.power(false);
         self.sim.guests.power_off(&place.node());
         self.sim.storage.power_off(place);
+        self.sim.systems.power_off(place);
         self.sim.segment.lose(&place.node());
         self.machine(place).host.floating = Record::default();
     }
@@ -239,6 +251,8 @@ impl Cluster {
             self.sim.host_power.plug(place, PowerState::On);
             self.machine(place).host.guard.power(true);
             self.sim.guests.power_on(&place.node());
+            self.sim.systems.power_on(place);
+            self.machine(place).switched_off = None;
         }
         self.boot(place);
     }
@@ -316,11 +330,18 @@ impl Cluster {
             self.outages.check(&self.sim, &self.world(), leader.and_then(|(_, leader)| leader.leading()));
         }
         self.supervise();
+        for place in self.sim.systems.busy() {
+            self.follow_system(place).await;
+        }
     }
 
     fn supervise(&mut self) {
         for (place, power) in self.sim.host_power.switched() {
             match power {
+                PowerState::Off if self.sim.host_power.is_cut_requested(place) => {
+                    self.power_off(place);
+                    self.machine(place).switched_off = Some(Instant::now());
+                }
                 PowerState::Off => {
                     self.outages.check_power_off(&self.sim, &self.world(), place);
                     self.power_off(place);
@@ -330,6 +351,9 @@ impl Cluster {
         }
         for place in self.places() {
             self.follow_cluster_shutdown(place);
+            if self.machine(place).switched_off.take_if(|at| at.elapsed() >= BUTTON_AFTER).is_some() {
+                self.power_on(place);
+            }
             if self.machine(place).leaving.as_ref().is_some_and(JoinHandle::is_finished) {
                 self.power_off(place);
             }

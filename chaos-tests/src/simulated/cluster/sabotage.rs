@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
-use pvc_coordinator::core::power::{BmcAccess, Power};
+use pvc_coordinator::core::power::{BmcAccess, BmcFault, Power};
 use pvc_model::Command;
+use pvc_model::bmc::PowerOrder;
+use pvc_model::command::PowerReport;
 use pvc_model::fence::ProofKind;
 use pvc_model::node::Reachability;
+use pvc_model::upgrade::{PackageOrder, PackageWork};
 use pvc_model::vm::DiskBus;
 use pvc_node::hypervisor::{EndReason, GuestSpec, Hypervisor, ResolvedDisk, Stamp, VirtType};
 use pvc_node::storage::StorageDriver;
 
 use super::guard::Manner;
 use super::script::Fixture;
+use super::systems;
 use super::workload::{self, name};
 use crate::dice::Dice;
 use crate::invariants::Invariant;
@@ -58,12 +62,18 @@ pub enum Sabotage {
     LostGateway,
     /// Fencing is disarmed when a host dies.
     NoRecovery,
+    /// All hosts get an order to reboot at once.
+    SecondTurn,
+    /// A host with a guest gets an order to reboot.
+    HastyReboot,
+    /// A host is reported as off although its BMC is dead.
+    FalseSuccess,
     /// A task panics.
     Panic,
 }
 
 impl Sabotage {
-    pub const ALL: [Sabotage; 19] = [
+    pub const ALL: [Sabotage; 22] = [
         Sabotage::SecondStart,
         Sabotage::LostWrite,
         Sabotage::RestlessElection,
@@ -82,6 +92,9 @@ impl Sabotage {
         Sabotage::HiddenHang,
         Sabotage::LostGateway,
         Sabotage::NoRecovery,
+        Sabotage::SecondTurn,
+        Sabotage::HastyReboot,
+        Sabotage::FalseSuccess,
         Sabotage::Panic,
     ];
 
@@ -96,6 +109,9 @@ impl Sabotage {
             Sabotage::HastyPowerOff => Invariant::PausesAreSpared,
             Sabotage::HiddenHang | Sabotage::LostGateway => Invariant::OutagesAreReported,
             Sabotage::NoRecovery => Invariant::OutlivesAHost,
+            Sabotage::SecondTurn => Invariant::OneHostAtATime,
+            Sabotage::HastyReboot => Invariant::GuestsAreSpared,
+            Sabotage::FalseSuccess => Invariant::SuccessIsTrue,
             Sabotage::Panic => Invariant::NobodyGivesUp,
             Sabotage::LostWrite => Invariant::NothingLost,
             Sabotage::RestlessElection => Invariant::ElectionsAreQuiet,
@@ -115,8 +131,14 @@ pub async fn sabotaged(seed: u64, how: Option<Sabotage>) -> Outcome {
     let topology = Topology {
         bmcs: matches!(
             how,
-            Some(Sabotage::LeaseWhileFenced | Sabotage::HastyPowerOff | Sabotage::NoRecovery)
+            Some(
+                Sabotage::LeaseWhileFenced
+                    | Sabotage::HastyPowerOff
+                    | Sabotage::NoRecovery
+                    | Sabotage::FalseSuccess
+            )
         ),
+        boot_ids: how == Some(Sabotage::FalseSuccess),
         guards,
         fence_delay_seconds,
         ..Topology::default()
@@ -183,6 +205,14 @@ pub async fn sabotaged(seed: u64, how: Option<Sabotage>) -> Outcome {
             fixture.cluster.pass(Duration::from_secs(65)).await;
         }
         Some(Sabotage::NoRecovery) => no_recovery(&mut fixture).await,
+        Some(Sabotage::SecondTurn) => {
+            fixture.cluster.places().into_iter().for_each(|place| reboot(&fixture, place))
+        }
+        Some(Sabotage::HastyReboot) => {
+            let host = fixture.cluster.world().vms[&name("a")].runs_on().and_then(Place::of_node);
+            reboot(&fixture, host.expect("it runs"));
+        }
+        Some(Sabotage::FalseSuccess) => false_success(&mut fixture).await,
         Some(Sabotage::Panic) => {
             drop(tokio::spawn(async { fall() }).await);
         }
@@ -204,6 +234,24 @@ async fn no_recovery(fixture: &mut Fixture) {
     let world = fixture.cluster.decree(Command::Disarm { reason: "sabotage".to_owned() }).await;
     let host = world.vms[&name("a")].runs_on().and_then(Place::of_node);
     fixture.cluster.die(host.expect("it runs"));
+}
+
+fn reboot(fixture: &Fixture, place: Place) {
+    let order = PackageOrder { number: 1, work: PackageWork::Reboot };
+    systems::accept_order(&fixture.cluster.sim, place, &order).expect("it is the first order");
+}
+
+async fn false_success(fixture: &mut Fixture) {
+    let cluster = &mut fixture.cluster;
+    cluster.sim.host_power.bmcs.fail(&bmc_address(Place(4)), BmcFault::Dead);
+    let world = cluster
+        .decree(Command::OrderPower { node: Place(4).node(), order: PowerOrder::Off, force: true })
+        .await;
+    let task = world.running_node_tasks().next().expect("it has begun").meta.name.clone();
+    cluster
+        .decree(Command::ReportPower(PowerReport::Reached { task, stage: 0, remark: String::new() }))
+        .await;
+    cluster.pass(Duration::from_secs(1)).await;
 }
 
 fn fall() {

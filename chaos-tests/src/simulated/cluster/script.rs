@@ -51,6 +51,9 @@ pub async fn play(seed: u64, verbose: bool) -> Outcome {
     if dice.per_mille(250) {
         return super::crossings::operations_meet(seed, verbose).await;
     }
+    if dice.per_mille(120) {
+        return super::rolling::hosts_take_turns(seed, verbose).await;
+    }
     let mut fixture = Fixture::set(&topology(&dice), seed, verbose).await;
     let guests = 1 + dice.roll(4) as usize;
     let world = fixture.cluster.world();
@@ -80,6 +83,7 @@ fn topology(dice: &Dice) -> Topology {
         clock_skew_max_ms: if dice.per_mille(300) { 3_600_000 } else { 2_000 },
         bmcs: dice.per_mille(700),
         guards: dice.per_mille(300),
+        boot_ids: true,
         full_storage: dice.per_mille(500),
         // Most storms end before the default has passed.
         fence_delay_seconds: dice.per_mille(700).then(|| 3 + dice.roll(3) as u32),
@@ -271,6 +275,7 @@ impl Fixture {
             Request::TestBackup(request) => {
                 self.clients.restore(leader, async |service| service.test_backup(as_admin(request)).await);
             }
+            Request::Upgrade(request) => self.clients.upgrade(leader, request),
             Request::ShutDownHost(place) => self.nemesis.shut_down(&mut self.cluster, place),
         }
     }

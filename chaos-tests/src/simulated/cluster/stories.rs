@@ -14,6 +14,7 @@ use super::meetings::{
     a_cancel_meets_a_new_disk, a_shutdown_meets_a_disk_move, a_snapshot_meets_a_migration,
 };
 use super::partial_failures::partial_failure;
+use super::rolling::hosts_take_turns;
 use super::script::Fixture;
 use super::workload::{self, name, spec};
 use crate::dice::Dice;
@@ -56,6 +57,7 @@ stories! {
     "a-snapshot-meets-a-migration" => a_snapshot_meets_a_migration,
     "a-cancel-meets-a-new-disk" => a_cancel_meets_a_new_disk,
     "a-shutdown-meets-a-disk-move" => a_shutdown_meets_a_disk_move,
+    "hosts-take-turns" => hosts_take_turns,
     "a-partial-failure" => partial_failure,
 }
 

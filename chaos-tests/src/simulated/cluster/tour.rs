@@ -4,8 +4,8 @@ use pvc_model::Name;
 use pvc_model::vm::VmSpec;
 
 use super::crossings::{MEMORY_MIB, topology};
-use super::operations::Draw;
 use super::operations::Operation::{self, *};
+use super::operations::{Draw, Request};
 use super::script::Fixture;
 use super::workload::{VMS, name, spec};
 use crate::dice::Dice;
@@ -35,6 +35,11 @@ const ROUTES: &[&[Operation]] = &[
     &[ClusterTest],
     &[VolumeAdopt, VolumeRelease],
     &[VmAdopt],
+    &[VmImportAhead],
+    &[NodePowerOff, NodePowerOn],
+    &[NodePowerCycle],
+    &[ClusterUpgrade, ClusterUpgradeRollback],
+    &[ClusterUpgradeWithReboot],
 ];
 
 pub async fn tour(seed: u64, verbose: bool) -> Outcome {
@@ -55,12 +60,16 @@ pub async fn tour(seed: u64, verbose: bool) -> Outcome {
 }
 
 async fn carry_out(fixture: &mut Fixture, dice: &Dice, vm: &Name, operation: Operation) {
+    if let Some(request) = draw(fixture, dice, vm, operation) {
+        fixture.send(request);
+        fixture.heal().await;
+    }
+}
+
+pub(super) fn draw(fixture: &Fixture, dice: &Dice, vm: &Name, operation: Operation) -> Option<Request> {
     let world = fixture.cluster.world();
     let backups = fixture.cluster.sim.services.repository.list();
     let images = fixture.cluster.sim.storage.contents.image_names();
     let draw = Draw { dice, world: &world, vm: &world.vms[vm], backups: &backups, images: &images };
-    if let Some(request) = draw.request(operation) {
-        fixture.send(request);
-        fixture.heal().await;
-    }
+    draw.request(operation)
 }

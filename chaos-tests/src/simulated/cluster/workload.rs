@@ -101,6 +101,8 @@ fn weight_in_storms(operation: Operation) -> usize {
         Operation::ClusterShutdown
         | Operation::NodeShutdown
         | Operation::NodeFlush
+        | Operation::ClusterUpgrade
+        | Operation::ClusterUpgradeWithReboot
         | Operation::ClusterTest => 1,
         _ => 3,
     }

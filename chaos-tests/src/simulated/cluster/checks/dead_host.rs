@@ -1,5 +1,6 @@
 //! Checks that a cluster whose only trouble is a dead host does all its work without it.
 
+use pvc_model::node::NodeRole;
 use pvc_model::task::TaskKind;
 use pvc_model::vm::Power;
 use pvc_model::{Name, Task, Vm, Volume, World, plan};
@@ -37,6 +38,27 @@ fn may_wait(world: &World, vm: &Vm, dead: &Name) -> bool {
         || world.volumes_of(vm).any(|volume| is_on(world, volume, dead))
 }
 
+/// An upgrade or a change of layouts waits for the host whose turn it is, and takes no second coordinator away. Only an upgrade
+/// leaves out a host that is off.
+fn holds_up_turns(world: &World, task: &Task, dead: &Name) -> bool {
+    let votes = world.nodes.get(dead).is_some_and(|node| node.spec.role == NodeRole::Coordinator);
+    match task.kind {
+        TaskKind::ClusterUpgrade => {
+            votes
+                || world
+                    .open_upgrade()
+                    .and_then(|upgrade| upgrade.current())
+                    .is_some_and(|(node, _)| node == dead)
+        }
+        TaskKind::ClusterNetwork => world.network_change().is_some_and(|change| {
+            votes
+                || change.waiting.contains(dead)
+                || change.turn.as_ref().is_some_and(|turn| turn.node == *dead)
+        }),
+        _ => false,
+    }
+}
+
 fn needs(world: &World, task: &Task, dead: &Name) -> bool {
     let uid = task.subject.uid();
     let files = task.kind.files().iter().filter_map(|file| file.volume.as_ref());
@@ -45,6 +67,7 @@ fn needs(world: &World, task: &Task, dead: &Name) -> bool {
         .chain(files.flat_map(|(_, uid)| world.volumes_with_uid(*uid)));
     // A test waits until the cluster is whole again.
     task.kind == TaskKind::ClusterTest
+        || holds_up_turns(world, task, dead)
         || volumes.any(|volume| is_on(world, volume, dead))
         || world.vm_by_uid(uid).is_some_and(|vm| may_wait(world, vm, dead))
 }

@@ -8,8 +8,8 @@ use pvc_model::volume::{RollBackPhase, Volume, VolumePhase};
 use pvc_model::{Vm, World};
 use pvc_node::hypervisor::GuestState;
 
-use super::disks;
 use super::roles::address;
+use super::{disks, host_tasks};
 use crate::simulated::cluster::Cluster;
 
 /// Everything that is not in the desired state. Empty if all is well.
@@ -41,6 +41,7 @@ pub fn ailments(cluster: &Cluster) -> Vec<String> {
     of_world(&world, &mut ailments);
     of_guests(cluster, &world, &mut ailments);
     ailments.extend(disks::ailments(&cluster.sim, &world));
+    ailments.extend(host_tasks::ailments(&cluster.sim, &world));
     ailments
 }
 

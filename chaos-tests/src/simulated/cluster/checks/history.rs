@@ -47,7 +47,11 @@ fn is_asked_for(task: &Task, command: &Command) -> bool {
         Command::FlushNode { .. } | Command::ReadyNode { .. } | Command::BalanceCluster => {
             matches!(task.subject, Subject::Node { .. } | Subject::Cluster { .. })
         }
-        Command::ShutDownCluster { .. } | Command::ClusterTest(_) => {
+        Command::ShutDownCluster { .. }
+        | Command::ClusterTest(_)
+        | Command::NetworkChange(_)
+        | Command::ResumeUpgrade { .. }
+        | Command::CancelUpgrade => {
             matches!(task.subject, Subject::Cluster { .. })
         }
         // Each node comes back from a cancelled shutdown.
@@ -123,6 +127,7 @@ fn may_change_nothing(command: &Command) -> bool {
         // Someone else may have requested the same already.
         Command::FlushNode { .. } | Command::ReadyNode { .. } | Command::BalanceCluster => true,
         Command::ShutDownCluster { .. } | Command::FinishExport { .. } => true,
+        Command::OrderPower { .. } | Command::ResumeUpgrade { .. } => true,
         Command::Arm | Command::Disarm { .. } | Command::HandOverPrimary { .. } => true,
         Command::Backup(command) => matches!(**command, BackupCommand::RunPlan { .. }),
         Command::UpdateVm { patch, .. } => patch.set_notes.is_empty(),

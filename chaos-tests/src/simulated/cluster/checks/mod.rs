@@ -4,6 +4,7 @@ pub mod dead_host;
 mod disks;
 pub mod healed;
 pub mod history;
+pub mod host_tasks;
 pub mod ledger;
 pub mod outages;
 pub mod roles;

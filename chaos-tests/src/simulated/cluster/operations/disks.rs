@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use pvc_model::command::{ImportPlan, ImportRun, require_quiet, spec_of_clone};
 use pvc_model::task::TaskFile;
-use pvc_model::vm::Disk;
-use pvc_model::volume::{CloneSource, Import, VolumeSpec};
-use pvc_model::{Command, Name, Volume};
+use pvc_model::vm::{Disk, VmSpec};
+use pvc_model::volume::{CloneSource, Import, VolumePhase, VolumeSpec};
+use pvc_model::{Command, Name, Volume, World};
 
 use super::Draw;
 use crate::simulated::cluster::chores::FILE_BYTES;
@@ -18,6 +18,27 @@ const IMPORTED: &str = "imported";
 
 fn raw_file() -> Import {
     Import { raw: true, ..Import::default() }
+}
+
+fn import(name: Name, spec: VmSpec, run: ImportRun) -> Command {
+    let file = |disk: &Disk| {
+        let file =
+            TaskFile { name: format!("{}.raw", disk.volume), size_bytes: FILE_BYTES, ..TaskFile::default() };
+        (file, Some((disk.volume.clone(), raw_file())))
+    };
+    let files = spec.disks.iter().map(file).collect();
+    let plan =
+        ImportPlan { name, uid: None, spec, machine_type: String::new(), files, images: Vec::new(), run };
+    Command::ImportVm(Box::new(plan))
+}
+
+/// None: no copy waits for another run.
+pub fn next_run(world: &World, run: ImportRun) -> Option<Command> {
+    let name = name(IMPORTED);
+    let task = world.copied_ahead(&name).filter(|task| !task.cancel_requested)?;
+    let vm = world.vms.get(&name)?;
+    let has_failed = world.volumes_of(vm).any(|volume| volume.status.phase == VolumePhase::Failed);
+    (task.kind.is_ahead() || has_failed).then(|| import(name, vm.spec.clone(), run))
 }
 
 impl Draw<'_> {
@@ -63,29 +84,17 @@ impl Draw<'_> {
         })
     }
 
-    pub(super) fn import_vm(&self) -> Command {
+    pub(super) fn import_ahead(&self) -> Command {
+        let run = if self.dice.per_mille(500) { ImportRun::Ahead } else { ImportRun::Final };
+        next_run(self.world, run).unwrap_or_else(|| self.import_vm(ImportRun::Ahead))
+    }
+
+    pub(super) fn import_vm(&self, run: ImportRun) -> Command {
         let name = name(IMPORTED);
         self.make_room_for(&name).unwrap_or_else(|| {
             let mut spec = spec_in(self.dice, self.world, &name);
             spec.disks.iter_mut().for_each(|disk| disk.create_bytes = 0);
-            let file = |disk: &Disk| {
-                let file = TaskFile {
-                    name: format!("{}.raw", disk.volume),
-                    size_bytes: FILE_BYTES,
-                    ..TaskFile::default()
-                };
-                (file, Some((disk.volume.clone(), raw_file())))
-            };
-            let files = spec.disks.iter().map(file).collect();
-            Command::ImportVm(Box::new(ImportPlan {
-                name,
-                uid: None,
-                spec,
-                machine_type: String::new(),
-                files,
-                images: Vec::new(),
-                run: ImportRun::Once,
-            }))
+            import(name, spec, run)
         })
     }
 

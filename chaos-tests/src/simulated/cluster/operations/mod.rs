@@ -3,15 +3,19 @@
 mod adoptions;
 mod backups;
 mod disks;
+mod hosts;
 mod request;
 
 use std::fmt;
 
 use clap::ValueEnum;
 use pvc_model::backup::{Boot, RestoreMode, Work};
+use pvc_model::bmc::PowerOrder;
 use pvc_model::task::TaskKind;
 use pvc_model::vm::MigrationMethod;
+use pvc_model::{Task, World};
 
+pub use self::disks::next_run;
 pub use self::request::{Draw, Request};
 use crate::simulated::tally::Tally;
 
@@ -32,6 +36,8 @@ pub enum Operation {
     VmClone,
     VmExport,
     VmImport,
+    /// It is copied ahead, and a final run completes it.
+    VmImportAhead,
     VmAdopt,
     VmSnapshot,
     VmSnapshotDelete,
@@ -50,9 +56,15 @@ pub enum Operation {
     NodeFlush,
     NodeShutdown,
     NodeReady,
+    NodePowerOff,
+    NodePowerOn,
+    NodePowerCycle,
     ClusterBalance,
     ClusterShutdown,
-    /// Only its step links, which empties nodes. The others need measurements, a guest's console or boot IDs.
+    ClusterUpgrade,
+    ClusterUpgradeWithReboot,
+    ClusterUpgradeRollback,
+    /// Only its step links, which empties nodes. Most others need measurements or a guest's console.
     ClusterTest,
     Backup,
     BackupByPlan,
@@ -114,17 +126,38 @@ impl Operation {
             TaskKind::NodeFlush { .. } => Operation::NodeFlush,
             TaskKind::NodeShutdown { .. } => Operation::NodeShutdown,
             TaskKind::NodeReady { .. } => Operation::NodeReady,
+            TaskKind::NodePower(change) => match change.order {
+                PowerOrder::Off => Operation::NodePowerOff,
+                PowerOrder::On => Operation::NodePowerOn,
+                PowerOrder::Cycle => Operation::NodePowerCycle,
+            },
+            TaskKind::ClusterUpgrade => Operation::ClusterUpgrade,
+            TaskKind::ClusterNetwork => {
+                return Err(NotDrawn("its controller asks only hosts with IP addresses"));
+            }
             TaskKind::ClusterBalance => Operation::ClusterBalance,
             TaskKind::ClusterShutdown { .. } => Operation::ClusterShutdown,
             TaskKind::ClusterTest => Operation::ClusterTest,
             TaskKind::Backup(job) => return Operation::of_backup(&job.work),
             TaskKind::ImageBuild { .. } => return Err(NotDrawn("simulated guests run no cloud-init")),
             TaskKind::OsdReplace { .. } => return Err(NotDrawn("the simulated Ceph has no OSDs")),
-            TaskKind::NodePower(_) => {
-                return Err(NotDrawn("the checks of fencing take each order to a BMC for a fence"));
+        })
+    }
+
+    /// Also tells apart the operations that share a kind. `world`: the one in which the task has ended.
+    pub fn of_task(world: &World, task: &Task) -> Result<Operation, NotDrawn> {
+        let is_by_blocks = |vm| world.volumes_of(vm).any(|volume| volume.is_by_blocks());
+        Ok(match (Operation::of(&task.kind)?, world.last_upgrade()) {
+            (Operation::ClusterUpgrade, Some(upgrade)) if upgrade.back => Operation::ClusterUpgradeRollback,
+            (Operation::ClusterUpgrade, Some(upgrade)) if upgrade.options.reboot => {
+                Operation::ClusterUpgradeWithReboot
             }
-            TaskKind::ClusterUpgrade => return Err(NotDrawn("simulated hosts have no packages")),
-            TaskKind::ClusterNetwork => return Err(NotDrawn("simulated hosts have no network devices")),
+            (Operation::VmImport, _)
+                if world.vm_by_uid(task.subject.uid()).map(AsRef::as_ref).is_some_and(is_by_blocks) =>
+            {
+                Operation::VmImportAhead
+            }
+            (operation, _) => operation,
         })
     }
 

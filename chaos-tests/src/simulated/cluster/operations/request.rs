@@ -1,8 +1,9 @@
 //! Turns an operation into a request that makes sense in the present state. Users sometimes err.
 
 use pvc_model::backup::Work;
+use pvc_model::bmc::PowerOrder;
 use pvc_model::cluster_test::{Scope, Step};
-use pvc_model::command::ClusterTestCommand;
+use pvc_model::command::{ClusterTestCommand, ImportRun};
 use pvc_model::vm::{MigrationMethod, Power};
 use pvc_model::{Command, Name, Vm, World};
 use pvc_proto::v1;
@@ -22,6 +23,8 @@ pub enum Request {
     /// A coordinator plans these from what the repository has.
     Restore(v1::RestoreBackupRequest),
     TestBackup(v1::TestBackupRequest),
+    /// The leader asks the hosts for their packages first.
+    Upgrade(v1::UpgradeClusterRequest),
     ShutDownHost(Place),
 }
 
@@ -83,7 +86,8 @@ impl Draw<'_> {
             VmAttachDisk => Some(self.add_or_remove_a_new_disk()),
             VmClone => self.clone_vm(),
             VmExport => Some(Command::ExportVm { name }),
-            VmImport => Some(self.import_vm()),
+            VmImport => Some(self.import_vm(ImportRun::Once)),
+            VmImportAhead => Some(self.import_ahead()),
             VmAdopt => self.adopt_vm(),
             VmSnapshot => self.snapshot_vm(),
             VmSnapshotDelete => {
@@ -110,6 +114,12 @@ impl Draw<'_> {
             }
             NodeShutdown => return Place::of_node(&self.host()?).map(Request::ShutDownHost),
             NodeReady => self.ready_node(),
+            NodePowerOff => self.order_power(PowerOrder::Off),
+            NodePowerOn => self.order_power(PowerOrder::On),
+            NodePowerCycle => self.order_power(PowerOrder::Cycle),
+            ClusterUpgrade => return self.upgrade(false),
+            ClusterUpgradeWithReboot => return self.upgrade(true),
+            ClusterUpgradeRollback => self.roll_back_upgrade(),
             ClusterBalance | VmRebalance => Some(Command::BalanceCluster),
             ClusterShutdown => Some(Command::ShutDownCluster { grace_seconds }),
             ClusterTest => self.test_links(),
@@ -137,11 +147,11 @@ impl Draw<'_> {
         fact != self.dice.per_mille(MISTAKES)
     }
 
-    fn host(&self) -> Option<Name> {
+    pub(super) fn host(&self) -> Option<Name> {
         Some(self.vm.placement.as_ref()?.node.clone())
     }
 
-    fn perhaps_a_node(&self, per_mille: u64) -> Option<Name> {
+    pub(super) fn perhaps_a_node(&self, per_mille: u64) -> Option<Name> {
         let nodes: Vec<&Name> = self.world.nodes.keys().collect();
         self.dice.pick(&nodes).filter(|_| self.dice.per_mille(per_mille)).map(|node| Name::clone(node))
     }

@@ -12,7 +12,9 @@ use pvc_coordinator::services::hosts::Hosts;
 use pvc_coordinator::status;
 use pvc_model::Name;
 use pvc_proto::internal::v1::host_service_client::HostServiceClient;
-use pvc_proto::internal::v1::{HostMeasureOrder, HostMeasurement, HostSurvey, JobInput, JobOutput};
+use pvc_proto::internal::v1::{
+    HostLayoutOrder, HostLayoutReport, HostMeasureOrder, HostMeasurement, HostSurvey, JobInput, JobOutput,
+};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, duplex, split};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -26,6 +28,7 @@ use tower::service_fn;
 use super::DaemonEnd;
 use super::backup_jobs::BackupHost;
 use crate::simulated::cluster::context::{CONNECTIONS_END, SimContext};
+use crate::simulated::cluster::systems;
 use crate::simulated::net::{Net, Place};
 
 const BUFFER_BYTES: usize = 1 << 16;
@@ -63,11 +66,20 @@ impl Hosts for SimHosts {
     }
 }
 
-/// Simulated hosts have only the methods for backup jobs and for the test of their links.
+/// Simulated hosts have only the methods for backup jobs, for layouts and for the test of their links.
 async fn serve(host: BackupHost, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
     if request.uri().path().ends_with("/Measure") {
         let mut grpc = Grpc::new(ProstCodec::<HostMeasurement, HostMeasureOrder>::default());
         return Ok(grpc.unary(service_fn(measure), request).await);
+    }
+    if request.uri().path().ends_with("/TryLayout") {
+        let method = service_fn(move |order: Request<HostLayoutOrder>| {
+            let report = systems::try_layout(&host.sim, host.daemon.place, order.into_inner());
+            std::future::ready(Ok(Response::new(report)))
+        });
+        return Ok(Grpc::new(ProstCodec::<HostLayoutReport, HostLayoutOrder>::default())
+            .unary(method, request)
+            .await);
     }
     if !request.uri().path().ends_with("/RunBackupJob") {
         return Ok(Status::unimplemented("a simulated host").into_http());

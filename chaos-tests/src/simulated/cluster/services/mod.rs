@@ -2,6 +2,7 @@
 
 mod backup_jobs;
 mod connection;
+pub mod packages;
 pub mod repository;
 
 use std::collections::BTreeMap;
@@ -11,6 +12,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use pvc_client::blocks::{self, BLOCK_BYTES};
+use pvc_client::content::Checksum;
 use pvc_coordinator::audit::AuditLog;
 use pvc_coordinator::core::Coordinator;
 use pvc_coordinator::outside::NoOutside;
@@ -20,6 +23,7 @@ use pvc_model::{Role, Uid};
 use pvc_node::agent::SharedView;
 use pvc_node::images::{Refusal, Uploads, awaits_upload};
 use pvc_proto::internal::v1::{HostUploadRequest, ImagePiece};
+use pvc_proto::v1::{BlockRequest, FileExtent, UploadVolumeResponse};
 use raft_store::Pause;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -66,13 +70,43 @@ impl DaemonEnd {
         let zero_bytes = file_bytes - data.len() as u64;
         let piece =
             HostUploadRequest { data: data.into(), zero_bytes, file_bytes, last: true, ..Default::default() };
+        self.deliver(volume, piece).await.map(drop)
+    }
+
+    /// One run of a copy ahead: sends the file's first block, which has its content, if the copy has another one.
+    pub async fn upload_blocks(
+        &self,
+        volume: Uid,
+        version: Version,
+        file_bytes: u64,
+        is_final: bool,
+    ) -> Result<(), Refusal> {
+        let piece = |blocks| HostUploadRequest { file_bytes, blocks: Some(blocks), ..Default::default() };
+        let mut block = version.to_head();
+        block.resize(BLOCK_BYTES, 0);
+        let compare = piece(BlockRequest { hash_from: Some(0), ..Default::default() });
+        let Some(copy) = self.deliver(volume, compare).await?.hashes else { return Ok(()) };
+        let mut checksum = Checksum::default();
+        checksum.add(0, &block);
+        checksum.pad_to(file_bytes);
+        let differs = copy.offset != 0 || !copy.hashes.starts_with(&blocks::hash(&block));
+        let extents = Vec::from_iter(
+            differs.then(|| FileExtent { data: version.to_head().into(), ..Default::default() }),
+        );
+        let crc32 = if is_final { checksum.crc32() } else { String::new() };
+        let last =
+            HostUploadRequest { last: true, crc32, ..piece(BlockRequest { extents, hash_from: None }) };
+        self.deliver(volume, last).await.map(drop)
+    }
+
+    async fn deliver(&self, volume: Uid, piece: HostUploadRequest) -> Result<UploadVolumeResponse, Refusal> {
         let is_expected = || {
             let view = self.view.borrow();
             let mut volumes = view.volumes().filter(|found| found.meta.uid == volume);
             !self.gone.is_cancelled() && volumes.any(|found| awaits_upload(found, &self.place.node()))
         };
         self.uploads.skip_hash(volume);
-        self.uploads.deliver(volume, piece, is_expected).await.map(drop)
+        self.uploads.deliver(volume, piece, is_expected).await
     }
 }
 

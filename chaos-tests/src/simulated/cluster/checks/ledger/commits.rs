@@ -199,7 +199,7 @@ impl Book {
         if was_over || task.state != TaskState::Succeeded {
             return;
         }
-        if let Ok(operation) = Operation::of(&task.kind) {
+        if let Ok(operation) = Operation::of_task(after, task) {
             self.succeeded.count(&operation.to_string());
         }
         let Some(restore @ Work::Restore { replaces, .. }) = work else { return };
