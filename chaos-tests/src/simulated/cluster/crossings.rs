@@ -214,7 +214,7 @@ pub fn request(fixture: &mut Fixture, dice: &Dice, vm: &Name) {
         Operation::ClusterShutdown | Operation::NodeShutdown if vm.disk_move.is_some() => 12,
         Operation::ClusterShutdown | Operation::NodeShutdown => 2,
         // Each takes as long as several other rounds.
-        Operation::ClusterUpgrade | Operation::ClusterUpgradeWithReboot => 1,
+        Operation::ClusterUpgrade | Operation::ClusterUpgradeWithReboot | Operation::ClusterLayout => 1,
         Operation::VolumeMove | Operation::VolumeCreate => 6,
         _ if sim.ledger.has_succeeded(operation) => 2,
         _ => 4,

@@ -15,8 +15,12 @@ use crate::invariants::Invariant;
 use crate::simulated::run::Outcome;
 use crate::topology::Topology;
 
-const OPERATIONS: [Operation; 3] =
-    [Operation::ClusterUpgrade, Operation::ClusterUpgradeWithReboot, Operation::ClusterUpgradeWithReboot];
+const OPERATIONS: [Operation; 4] = [
+    Operation::ClusterUpgrade,
+    Operation::ClusterUpgradeWithReboot,
+    Operation::ClusterUpgradeWithReboot,
+    Operation::ClusterLayout,
+];
 const TROUBLE_DURATION: Duration = Duration::from_secs(45);
 /// Users err.
 const ATTEMPTS_MAX: usize = 5;

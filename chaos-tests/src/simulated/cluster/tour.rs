@@ -40,6 +40,7 @@ const ROUTES: &[&[Operation]] = &[
     &[NodePowerCycle],
     &[ClusterUpgrade, ClusterUpgradeRollback],
     &[ClusterUpgradeWithReboot],
+    &[ClusterLayout],
 ];
 
 pub async fn tour(seed: u64, verbose: bool) -> Outcome {

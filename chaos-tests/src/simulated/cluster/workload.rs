@@ -103,6 +103,7 @@ fn weight_in_storms(operation: Operation) -> usize {
         | Operation::NodeFlush
         | Operation::ClusterUpgrade
         | Operation::ClusterUpgradeWithReboot
+        | Operation::ClusterLayout
         | Operation::ClusterTest => 1,
         _ => 3,
     }

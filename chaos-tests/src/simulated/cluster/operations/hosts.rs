@@ -1,13 +1,19 @@
-//! Requests that take hosts away: their power, and upgrades.
+//! Requests that take hosts away: their power, upgrades and layouts.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use pvc_model::bmc::PowerOrder;
+use pvc_model::command::NetworkChangeCommand;
+use pvc_model::layout::{Layout, Link, Segment};
 use pvc_model::upgrade::UpgradePhase;
 use pvc_model::{Command, Name, Node};
 use pvc_proto::v1;
 
 use super::{Draw, Request};
+use crate::simulated::net::Place;
+
+const NIC: &str = "eth1";
 
 impl Draw<'_> {
     /// The cluster tells by boot IDs that a host has restarted.
@@ -52,5 +58,24 @@ impl Draw<'_> {
         let last = self.world.last_upgrade()?;
         self.believes(last.phase != UpgradePhase::Running && !last.back)
             .then_some(Command::ResumeUpgrade { back: true })
+    }
+
+    /// One more network, in a VLAN that is mostly new.
+    pub(super) fn apply_layout(&self) -> Option<Command> {
+        let address = |name: &Name| Some((name.clone(), IpAddr::from([10, 9, 0, Place::of_node(name)?.0])));
+        let network = Segment {
+            name: "extra".to_owned(),
+            link: NIC.to_owned(),
+            vlan: Some(100 + self.dice.roll(8) as u16),
+            subnet: "10.9.0.0/24".parse().expect("a subnet"),
+            gateway: None,
+            mtu: None,
+            bridge: false,
+            addresses: self.world.nodes.keys().filter_map(address).collect(),
+        };
+        let link = Link { name: NIC.to_owned(), ports: Vec::new(), mode: None, mtu: None };
+        let layout = Layout { links: vec![link], networks: vec![network], ..Layout::default() };
+        let apply = NetworkChangeCommand::ApplyLayout { layout, nodes: self.some_nodes() };
+        self.may_roll().then_some(Command::NetworkChange(apply))
     }
 }

@@ -64,6 +64,8 @@ pub enum Operation {
     ClusterUpgrade,
     ClusterUpgradeWithReboot,
     ClusterUpgradeRollback,
+    /// No change of addresses: simulated hosts are reached by their names.
+    ClusterLayout,
     /// Only its step links, which empties nodes. Most others need measurements or a guest's console.
     ClusterTest,
     Backup,
@@ -132,9 +134,7 @@ impl Operation {
                 PowerOrder::Cycle => Operation::NodePowerCycle,
             },
             TaskKind::ClusterUpgrade => Operation::ClusterUpgrade,
-            TaskKind::ClusterNetwork => {
-                return Err(NotDrawn("its controller asks only hosts with IP addresses"));
-            }
+            TaskKind::ClusterNetwork => Operation::ClusterLayout,
             TaskKind::ClusterBalance => Operation::ClusterBalance,
             TaskKind::ClusterShutdown { .. } => Operation::ClusterShutdown,
             TaskKind::ClusterTest => Operation::ClusterTest,

@@ -120,6 +120,7 @@ impl Draw<'_> {
             ClusterUpgrade => return self.upgrade(false),
             ClusterUpgradeWithReboot => return self.upgrade(true),
             ClusterUpgradeRollback => self.roll_back_upgrade(),
+            ClusterLayout => self.apply_layout(),
             ClusterBalance | VmRebalance => Some(Command::BalanceCluster),
             ClusterShutdown => Some(Command::ShutDownCluster { grace_seconds }),
             ClusterTest => self.test_links(),
