@@ -247,6 +247,12 @@ impl Site {
         site
     }
 
+    fn set_maintenance(&mut self, node: &str, maintenance: bool) {
+        let mut node = crate::Node::clone(&self.c.world.nodes[&name(node)]);
+        node.spec.maintenance = maintenance;
+        self.c.put(crate::Object::Node(node));
+    }
+
     /// Lets time pass until the upgrade is over or has stopped. Returns the nodes in the order of their turns.
     pub fn run(&mut self) -> Vec<String> {
         let mut turns: Vec<String> = Vec::new();
@@ -561,7 +567,7 @@ fn a_node_that_was_made_ready_during_its_installation_does_not_reboot() {
 }
 
 #[test]
-fn a_node_that_is_flushed_again_does_not_reboot_under_its_vms() {
+fn a_node_that_is_in_maintenance_again_does_not_reboot_under_its_vms() {
     let mut s = Site::new();
     s.begin(REBOOT).expect("begins");
     while s.hosts[&name("hv4")].doing.is_none() {
@@ -569,7 +575,7 @@ fn a_node_that_is_flushed_again_does_not_reboot_under_its_vms() {
     }
     s.c.ok(ReadyNode { node: name("hv4"), no_return: true });
     s.c.running("a", "hv4");
-    s.c.ok(FlushNode { node: name("hv4"), stop_unmovable: false });
+    s.set_maintenance("hv4", true);
     for _ in 0..120 {
         s.tick();
     }
@@ -579,9 +585,7 @@ fn a_node_that_is_flushed_again_does_not_reboot_under_its_vms() {
 #[test]
 fn a_reboot_is_not_ordered_again_after_the_maintenance_has_ended() {
     let mut s = Site::with_unsent_reboot();
-    let mut node = crate::Node::clone(&s.c.world.nodes[&name("hv4")]);
-    node.spec.maintenance = false;
-    s.c.put(crate::Object::Node(node));
+    s.set_maintenance("hv4", false);
     s.run();
     assert_eq!(s.c.world.last_upgrade().unwrap().reason, "node hv4: its maintenance was ended");
     assert_eq!(s.hosts[&name("hv4")].boot, 1);
