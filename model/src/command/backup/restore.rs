@@ -73,11 +73,11 @@ pub(super) fn exchange(
         records.iter().for_each(|record| draft.delete(Collection::VmSnapshots, record));
     }
     let new_volumes = new_volumes(&world, task);
+    let uid_of = |name: &Name| world.volumes.get(name).map(|volume| volume.meta.uid);
     let is_instant = new_volumes.iter().any(|new| new.status.overlay.is_some());
     for (new, name) in new_volumes.iter().zip(replaces) {
         let mut restored = Volume::clone(new);
         if let Some(overlay) = &mut restored.status.overlay {
-            let uid_of = |name: &Name| Some(world.volumes.get(name)?.meta.uid);
             overlay.replaced = uid_of(name);
             overlay.also_replaced =
                 replaces.iter().filter(|other| *other != name).filter_map(uid_of).collect();
