@@ -346,6 +346,29 @@ async fn a_cycle_that_the_node_does_not_feel_proves_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_host_that_has_booted_again_at_once_does_not_contradict_its_bmc() {
+    let (api, rack) = upgraded().await;
+    set(&api, "hv3", "b3").await;
+    let boot = async {
+        while rack.power("hv3") == PowerState::On {
+            sleep(Duration::from_millis(100)).await;
+        }
+        sleep(Duration::from_secs(1)).await;
+        rack.set_power("hv3", PowerState::On);
+        let before = world(&api).await.nodes[&name("hv3")].status.facts.clone();
+        let facts = NodeFacts { boot_id: "next".into(), ..before };
+        let (_, leader) = api.cluster.leader().await;
+        leader.report(&name("hv3"), 1, vec![], vec![], Some(facts), None).await.expect("reported");
+    };
+    let action = v1::PowerAction::Off.into();
+    let request = v1::SetNodePowerRequest { name: "hv3".into(), action, ..Default::default() };
+    let mut nodes = nodes(&api).await;
+    let (answer, ()) = tokio::join!(nodes.set_node_power(admin(request)), boot);
+    answer.expect("it was powered off");
+    assert!(!world(&api).await.faults.contains_key(&name("bmc-contradicted.hv3")));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_bmc_of_a_nodes_former_server_gets_no_order() {
     let (api, rack) = api().await;
     set(&api, "hv1", "b1").await;

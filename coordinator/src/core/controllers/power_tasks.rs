@@ -126,11 +126,14 @@ impl Stage {
             wait_until(REPORT_TIMEOUT, || self.is_done_by_fence()).await;
         }
         let was_heard = !self.is_silent();
+        let boot_id = self.boot_id();
         let (access, switched) =
             self.switch(if cuts_power { PowerState::Off } else { PowerState::On }).await?;
         let mut is_the_nodes = access.is_verified(&self.leader.world());
         if cuts_power && was_heard && !is_the_nodes {
-            is_the_nodes = wait_until(self.leader.grace() * 2, || self.is_silent()).await;
+            // Somebody may have powered it on again before its silence shows.
+            let was_off = || self.is_silent() || self.boot_id() != boot_id;
+            is_the_nodes = wait_until(self.leader.grace() * 2, was_off).await;
             if !is_the_nodes {
                 self.remark = STILL_ANSWERED;
                 self.submit(super::fencing::contradicted(&self.node)).await;
@@ -220,6 +223,10 @@ impl Stage {
     fn may_order(&self) -> Result<(), Rejection> {
         let now = Timestamp(self.leader.environment().wall_now_ms());
         may_order_power(&self.leader.world(), &self.task, self.index, now)
+    }
+
+    fn boot_id(&self) -> Option<String> {
+        self.leader.world().nodes.get(&self.node).map(|node| node.status.facts.boot_id.clone())
     }
 
     fn is_silent(&self) -> bool {
