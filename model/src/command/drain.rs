@@ -168,7 +168,8 @@ pub(super) fn step(draft: &mut Draft<'_>, task: &Task, node: &Node, total: u32, 
     if draft.world.awaits(of) {
         return draft.set_stage(name, 0, "its VMs have not been counted yet since a restore or recovery");
     }
-    if let Some(message) = volume_work(&draft.world, of) {
+    // The work on a fenced host's own disks waits for its return.
+    if let Some(message) = volume_work(&draft.world, of).filter(|_| !node.is_fenced()) {
         return draft.set_stage(name, 1, &message);
     }
     if let Some(why) = ceph::needs_host(&draft.world, of) {

@@ -171,6 +171,20 @@ fn a_flush_does_not_wait_for_an_upload_that_has_paused() {
 }
 
 #[test]
+fn a_flush_does_not_wait_for_the_local_volumes_of_a_dead_host() {
+    let mut c = running(true);
+    let spec = VolumeSpec { node: Some(name("hv2")), ..VolumeSpec::new(name("own"), MIB) };
+    c.ok(CreateVolume { name: name("spare"), spec });
+    c.work_volumes();
+    c.ok(DeleteVolume { name: name("spare"), expected_revision: 0 });
+    let task = begin(&mut c, FlushNode { node: name("hv2"), stop_unmovable: false });
+    assert_eq!(c.world.tasks[&task].state, Running);
+    host_dies(&mut c, "hv2");
+    c.ok(AdvanceTask { name: task.clone() });
+    assert_eq!(c.world.tasks[&task].state, Succeeded);
+}
+
+#[test]
 fn a_start_that_waits_for_an_upload_leaves_a_node_that_is_flushed() {
     let mut c = Cluster::newest(&["hv1", "hv2"]);
     let upload = VolumeSpec { import: Some(Box::default()), ..VolumeSpec::new(name("shared"), MIB) };
