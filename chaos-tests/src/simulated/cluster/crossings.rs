@@ -101,6 +101,8 @@ impl Round<'_> {
         });
         let takes_turns = matches!(task.kind, TaskKind::ClusterUpgrade | TaskKind::ClusterNetwork);
         let has_shut_host_down = self.has(|other| matches!(other.kind, TaskKind::NodeShutdown { .. }));
+        let begins_maintenance =
+            self.has(|other| matches!(other.kind, TaskKind::NodeFlush { .. } | TaskKind::ClusterTest));
         // The last one: a test skips the only coordinator.
         let spoiled_tests = [
             "its maintenance was ended",
@@ -119,6 +121,11 @@ impl Round<'_> {
             || yields(task) && says(" during the ")
             || closes_nodes && (says("no node can run it") || says("have restarted meanwhile"))
             || closes_nodes && task.kind.target().is_some_and(|to| says(&format!("node {to} is shut down")))
+            // A maintenance does not wait for a VM that has yet to shut down before it comes.
+            || begins_maintenance
+                && task.kind.target().is_some_and(|to| says(&format!("node {to} is in maintenance")))
+            // A new leader can't tell whether its predecessor has cut the power.
+            || has_shut_host_down && task.kind.power().is_some() && says("the leader has changed")
             || has_cancelled_shutdown
                 && ["lost during the migration", "its guest has stopped"].into_iter().any(says)
             || Operation::of(&task.kind) == Ok(Operation::BackupRemoveMatching) && says("removed, but not")
