@@ -101,6 +101,7 @@ impl Round<'_> {
         });
         let takes_turns = matches!(task.kind, TaskKind::ClusterUpgrade | TaskKind::ClusterNetwork);
         let has_shut_host_down = self.has(|other| matches!(other.kind, TaskKind::NodeShutdown { .. }));
+        let has_switched_power = self.has(|other| other.kind.power().is_some());
         let begins_maintenance =
             self.has(|other| matches!(other.kind, TaskKind::NodeFlush { .. } | TaskKind::ClusterTest));
         // The last one: a test skips the only coordinator.
@@ -116,7 +117,7 @@ impl Round<'_> {
             // It stops no VM that can't move.
             || takes_turns && ["no other node can take", "the last node that accepts VMs"].into_iter().any(says)
             || task.kind == TaskKind::ClusterTest
-                && (has_shut_host_down || spoiled_tests.into_iter().any(says))
+                && (has_shut_host_down || has_switched_power || spoiled_tests.into_iter().any(says))
             || self.is_removed(task) && !task.kind.creates_vm()
             || yields(task) && says(" during the ")
             || closes_nodes && (says("no node can run it") || says("have restarted meanwhile"))
