@@ -362,7 +362,7 @@ async fn a_host_that_has_booted_again_at_once_does_not_contradict_its_bmc() {
     };
     let action = v1::PowerAction::Off.into();
     let request = v1::SetNodePowerRequest { name: "hv3".into(), action, ..Default::default() };
-    let mut nodes = nodes(&api).await;
+    let nodes = nodes(&api).await;
     let (answer, ()) = tokio::join!(nodes.set_node_power(admin(request)), boot);
     answer.expect("it was powered off");
     assert!(!world(&api).await.faults.contains_key(&name("bmc-contradicted.hv3")));
