@@ -364,7 +364,8 @@ async fn a_host_that_has_booted_again_at_once_does_not_contradict_its_bmc() {
     let request = v1::SetNodePowerRequest { name: "hv3".into(), action, ..Default::default() };
     let nodes = nodes(&api).await;
     let (answer, ()) = tokio::join!(nodes.set_node_power(admin(request)), boot);
-    answer.expect("it was powered off");
+    assert!(answer.expect_err("it stays on").message().contains("its host has booted"));
+    sleep(Duration::from_secs(30)).await;
     assert!(!world(&api).await.faults.contains_key(&name("bmc-contradicted.hv3")));
 }
 
