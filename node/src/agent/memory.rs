@@ -102,6 +102,8 @@ pub struct VmMemory {
     pub sending: Option<(Name, Sending)>,
     /// The guest was already `PausedByMigration` before its transfer, so that says nothing about this one.
     pub was_left_paused_before: bool,
+    /// The VM had a migration at the last decision.
+    pub was_migrating: bool,
     pub receiving: Option<(Name, Receiving)>,
     /// The migration's task, and when its guest was first seen running here.
     arrived: Option<(Name, Instant)>,

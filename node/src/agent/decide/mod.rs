@@ -124,9 +124,13 @@ pub fn decide(vm: &Vm, input: &DecisionInput<'_>, memory: &mut VmMemory) -> Verd
     memory.follow(vm);
     let Some(placement) = &vm.placement else { return Verdict::nothing() };
     let migration = vm.migration.as_ref();
-    if migration.is_some() && input.guest.is_some_and(|guest| guest.state == GuestState::Paused) {
-        // Each step of a migration raises the intent, and none of them asks to resume the guest.
-        memory.standing = None;
+    // Each step of a migration raises the intent, also its end, and none of them asks to resume the guest.
+    let was_migrating = std::mem::replace(&mut memory.was_migrating, migration.is_some());
+    if (was_migrating || migration.is_some())
+        && input.guest.is_some_and(|guest| matches!(guest.state, GuestState::Paused | GuestState::Asleep))
+        && let Some(standing) = &mut memory.standing
+    {
+        standing.intent = vm.intent;
     }
     if placement.node == *input.me {
         return match migration {
