@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use pvc_model::backup::Work;
+use pvc_model::bmc::{PowerChange, PowerOrder};
 use pvc_model::task::{Subject, TaskKind, TaskState};
 use pvc_model::vm::{MigrationMethod, VmSpec};
 use pvc_model::{Command, Name, Task, World};
@@ -93,7 +94,12 @@ impl Round<'_> {
         // What is left on that host ends with it.
         let has_cut_power =
             self.has(|other| other.cancel_requested && matches!(other.kind, TaskKind::NodeShutdown { .. }));
-        let has_forced_power = self.has(|other| other.kind.power().is_some_and(|change| change.force));
+        let cuts = |other: &Task, needs_force: bool| {
+            let is_cut =
+                |change: &PowerChange| change.order != PowerOrder::On && (change.force || !needs_force);
+            other.meta.name != task.meta.name && other.kind.power().is_some_and(is_cut)
+        };
+        let has_forced_power = self.has(|other| cuts(other, true));
         let has_ended_maintenance = self.has(|other| match other.kind {
             TaskKind::NodeReady { .. } => other.actor != task.actor,
             TaskKind::NodeFlush { .. } => other.state == TaskState::Cancelled,
@@ -101,9 +107,11 @@ impl Round<'_> {
         });
         let takes_turns = matches!(task.kind, TaskKind::ClusterUpgrade | TaskKind::ClusterNetwork);
         let has_shut_host_down = self.has(|other| matches!(other.kind, TaskKind::NodeShutdown { .. }));
-        let has_switched_power = self.has(|other| other.kind.power().is_some());
-        let begins_maintenance =
-            self.has(|other| matches!(other.kind, TaskKind::NodeFlush { .. } | TaskKind::ClusterTest));
+        let has_switched_power = self.has(|other| cuts(other, false));
+        let empties_target = self.has(|other| match other.kind {
+            TaskKind::NodeFlush { .. } => other.subject.name() == task.kind.target(),
+            _ => other.kind == TaskKind::ClusterTest,
+        });
         // The last one: a test skips the only coordinator.
         let spoiled_tests = [
             "its maintenance was ended",
@@ -123,7 +131,7 @@ impl Round<'_> {
             || closes_nodes && (says("no node can run it") || says("have restarted meanwhile"))
             || closes_nodes && task.kind.target().is_some_and(|to| says(&format!("node {to} is shut down")))
             // A maintenance does not wait for a VM that has yet to shut down before it comes.
-            || begins_maintenance
+            || empties_target
                 && task.kind.target().is_some_and(|to| says(&format!("node {to} is in maintenance")))
             // A new leader can't tell whether its predecessor has cut the power.
             || has_shut_host_down && task.kind.power().is_some() && says("the leader has changed")
