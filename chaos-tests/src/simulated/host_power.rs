@@ -26,7 +26,7 @@ use crate::invariants::{Invariant, Invariants};
 const ORDER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A user's request to cut a host's power.
-struct Cut {
+struct CutRequest {
     place: Place,
     force: bool,
     withdrawn: Option<Instant>,
@@ -34,7 +34,7 @@ struct Cut {
     is_used: bool,
 }
 
-impl Cut {
+impl CutRequest {
     fn may_hit(&self, place: Place) -> bool {
         self.place == place && self.withdrawn.is_none_or(|at| at.elapsed() <= ORDER_TIME_MAX)
     }
@@ -49,7 +49,7 @@ pub struct HostPower {
     /// Hosts that cannot reach any BMC.
     cut: Arc<Mutex<BTreeSet<Place>>>,
     /// By task.
-    requested: Arc<Mutex<BTreeMap<Name, Cut>>>,
+    requested: Arc<Mutex<BTreeMap<Name, CutRequest>>>,
     /// How often each host has lost its power.
     losses: Arc<Mutex<BTreeMap<Place, u64>>>,
 }
@@ -128,7 +128,7 @@ impl HostPower {
 
     /// This task of a user may cut the host's power.
     pub fn allow_cut(&self, task: &Name, place: Place, force: bool) {
-        self.requested.lock().entry(task.clone()).or_insert(Cut {
+        self.requested.lock().entry(task.clone()).or_insert(CutRequest {
             place,
             force,
             withdrawn: None,
@@ -152,7 +152,12 @@ impl HostPower {
 }
 
 /// A BMC cuts the power of a host that has a lease.
-fn check_cut(requested: &mut BTreeMap<Name, Cut>, place: Place, guests: &FakeWorld, invariants: &Invariants) {
+fn check_cut(
+    requested: &mut BTreeMap<Name, CutRequest>,
+    place: Place,
+    guests: &FakeWorld,
+    invariants: &Invariants,
+) {
     let unused = requested.values_mut().filter(|cut| cut.may_hit(place) && !cut.is_used);
     let Some(cut) = unused.max_by_key(|cut| cut.force) else {
         let detail = format!("{place} loses its power by its BMC, and has a lease");

@@ -223,11 +223,10 @@ impl Cluster {
         let fails = matches!(step, Step::Install(_) | Step::Prove)
             && systems.with(place, |system| std::mem::take(&mut system.is_spoiled));
         match step {
-            Step::ShutDown if self.machine(place).leaving.is_none() => self.shut_down(place),
             Step::Boot => self.power_on(place),
             // No unit starts on a host that is going down.
             _ if self.machine(place).leaving.is_some() => {}
-            Step::ShutDown => {}
+            Step::ShutDown => self.shut_down(place),
             Step::Install(_) if fails => {
                 systems
                     .with(place, |system| system.end_order(OrderState::Failed("dpkg has failed".to_owned())));

@@ -25,6 +25,8 @@ struct Book {
     stage_boots: BTreeMap<Name, String>,
     /// The hosts of the open upgrade, with their boots at its beginning.
     upgrade_boots: BTreeMap<Name, String>,
+    /// The nodes that the open change of layouts had before it at its beginning.
+    layout_nodes: Vec<Name>,
 }
 
 /// The host begins its part of an upgrade or of a change of layouts.
@@ -68,6 +70,10 @@ impl HostTaskWatch {
             let boot = |name: &Name| Some((name.clone(), sim.host_power.boot_id(Place::of_node(name)?)));
             book.upgrade_boots = waiting.filter_map(|(name, _)| boot(name)).collect();
         }
+        if let Some(change) = world.network_change().filter(|_| before.network_change().is_none()) {
+            let first = change.turn.iter().map(|turn| &turn.node);
+            book.layout_nodes = first.chain(&change.waiting).cloned().collect();
+        }
         for task in world.tasks.values().filter(|task| task.meta.revision > before.revision) {
             let old = before.tasks.get(&task.meta.name);
             if old.is_some_and(|old| old.is_over()) {
@@ -82,7 +88,7 @@ impl HostTaskWatch {
                 TaskKind::ClusterUpgrade => {
                     world.last_upgrade().map(|upgrade| book.not_upgraded(sim, upgrade)).unwrap_or_default()
                 }
-                TaskKind::ClusterNetwork => without_layout(sim, &before),
+                TaskKind::ClusterNetwork => without_layout(sim, &before, &book.layout_nodes),
                 _ => continue,
             };
             for untruth in untruths {
@@ -152,9 +158,8 @@ impl Book {
 }
 
 /// `before`: the world in which the change was still open.
-fn without_layout(sim: &SimContext, before: &World) -> Vec<String> {
-    let Some(ChangeWork::Layout { layout, for_all: true }) =
-        before.network_change().map(|change| &change.work)
+fn without_layout(sim: &SimContext, before: &World, selected: &[Name]) -> Vec<String> {
+    let Some(ChangeWork::Layout { layout, for_all }) = before.network_change().map(|change| &change.work)
     else {
         return ailments(sim, before);
     };
@@ -164,6 +169,7 @@ fn without_layout(sim: &SimContext, before: &World) -> Vec<String> {
             system.layout.as_ref().is_none_or(|kept| kept.devices(&place.node()) != own)
         })
     };
-    let places = before.nodes.keys().filter_map(Place::of_node);
+    let places =
+        before.nodes.keys().filter(|name| *for_all || selected.contains(name)).filter_map(Place::of_node);
     places.filter(lacks_it).map(|place| format!("{place} lacks the layout")).collect()
 }
