@@ -84,8 +84,12 @@ pub fn sight(world: &World, now: Timestamp) -> Box<Sight> {
 fn restart(world: &World) -> Option<Command> {
     let (name, turn) = world.open_upgrade()?.current()?;
     let node = &world.nodes[name];
-    let is_up = node.is_reachable() && node.status.leaving.is_none();
-    (is_up && turn.step == UpgradeStep::Settling && node.status.session == turn.session).then(|| Report {
+    let is_due = match &node.status.leaving {
+        None => turn.step == UpgradeStep::Settling,
+        // A shutdown of the cluster lets the installation end, and the package restarts pvcd.
+        Some(leaving) => leaving.with_cluster && !leaving.power_off && turn.step == UpgradeStep::Installing,
+    };
+    (is_due && node.is_reachable() && node.status.session == turn.session).then(|| Report {
         node: name.clone(),
         session: turn.session + 1,
         vms: Vec::new(),
