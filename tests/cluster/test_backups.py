@@ -246,6 +246,30 @@ def test_instant_restores(hosts: Cluster, pool: str) -> None:
     assert_clean(hosts, pool)
 
 
+@in_a_directory
+def test_an_instant_restore_that_cannot_finish_keeps_all_old_disks(hosts: Cluster, pool: str) -> None:
+    guest = new_guest(hosts, pool, "pair", options="--disk small:4M")
+    pvc("backup create pair")
+    pvc("vm stop pair")
+    pack = max((hosts.folder / "shared/vault/data").glob("*/*"), key=lambda pack: pack.stat().st_size)
+    intact = pack.read_bytes()
+    pack.write_bytes(intact[: 20 * MIB] + bytes(64) + intact[20 * MIB + 64 :])
+
+    def overlays() -> dict[str, bool]:
+        return {one["meta"]["name"]: bool(one["status"].get("overlay")) for one in volume("list")["volumes"]}
+
+    pvc("backup restore pair --replace --instant")
+    wait_for("the fault", lambda: "still reads from its backup" in run("pvc cluster fault list"))
+    wait_for("the small disk's copy", lambda: [name for name, is_overlay in overlays().items() if is_overlay] == ["pair"])
+    old_disks = [one for one in volume("list")["volumes"] if one["meta"]["name"].startswith("replaced-")]
+    assert [one["status"]["phase"] for one in old_disks] == ["VOLUME_PHASE_READY"] * 2
+    pack.write_bytes(intact)
+    wait_for("the end of the old disks", lambda: overlays() == {"pair": False, "small": False})
+    guest.runs()
+    pvc("vm stop pair")
+    compare("pair", hosts.image("pair"))
+
+
 @pytest.mark.parametrize("fate", ["returns"] if HAS_THIN_POOL else FATES)
 @every_pool
 def test_an_instant_restore_is_disturbed(hosts: Cluster, pool: str, fate: str) -> None:

@@ -134,3 +134,19 @@ def test_a_guest_runs_on_after_a_freeze_that_has_outlasted_its_backup(start_clus
     refused("backup create db", "hold the guest")
     wait_for("the thaw", lambda: "agent: thawed" in pvc("vm log db", text=True), within=40, every=1)
     wait_for("a running guest", lambda: hosts.local("exec hv1 virsh domstate db").strip() == "running", within=20)
+
+
+def test_a_paused_guest_migrates_paused(start_cluster):
+    hosts = start_cluster()
+    start("db", "db:4M")
+    hosts.local("exec hv1 virsh suspend db")
+
+    def is_shown_as_paused():
+        return "its CPUs are paused" in pvc("vm list", text=True)
+
+    wait_for("the pause", is_shown_as_paused)
+    pvc("vm migrate db -t hv2")
+    wait_for("the pause on the target", is_shown_as_paused)
+    assert hosts.local("exec hv2 virsh domstate db").strip() == "paused"
+    pvc("vm start db")
+    assert hosts.local("exec hv2 virsh domstate db").strip() == "running"
