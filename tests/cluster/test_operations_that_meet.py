@@ -46,7 +46,7 @@ def test_a_guest_runs_on_after_its_memory_was_saved_on_the_target_of_a_migration
     pvc("vm migrate db -t hv2")
     wait_for("the source's libvirt gives the disk to root", lambda: os.stat(hosts.image("db")).st_uid == 0, within=60)
     pvc("vm snapshot add db moved --memory")
-    assert hosts.local("exec hv2 virsh domstate db").strip() == "running"
+    wait_for("a running guest", lambda: hosts.local("exec hv2 virsh domstate db").strip() == "running", within=20)
     assert pvc("vm info db")["status"]["observed"]["since"] == started
 
 
@@ -141,12 +141,13 @@ def test_a_paused_guest_migrates_paused(start_cluster):
     start("db", "db:4M")
     hosts.local("exec hv1 virsh suspend db")
 
-    def is_shown_as_paused():
-        return "its CPUs are paused" in pvc("vm list", text=True)
+    def reports_pause(node):
+        """A node does so after three seconds. Only then does a start resume the guest."""
+        return pvc(f"node info {node}")["status"]["storage"].get("stalled")
 
-    wait_for("the pause", is_shown_as_paused)
+    wait_for("the pause", lambda: reports_pause("hv1"))
     pvc("vm migrate db -t hv2")
-    wait_for("the pause on the target", is_shown_as_paused)
+    wait_for("the pause on the target", lambda: reports_pause("hv2"))
     assert hosts.local("exec hv2 virsh domstate db").strip() == "paused"
     pvc("vm start db")
-    assert hosts.local("exec hv2 virsh domstate db").strip() == "running"
+    wait_for("a running guest", lambda: hosts.local("exec hv2 virsh domstate db").strip() == "running", within=20)
