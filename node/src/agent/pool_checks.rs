@@ -21,7 +21,8 @@ const SHORTEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
 /// The state of the pools on this host. `known`: volumes of the cluster that each pool must hold.
 pub async fn look(pools: &Pools, known: BTreeMap<Name, Vec<Uid>>) -> BTreeMap<Name, PoolCheck> {
     let look = |(name, pool): (&Name, &Arc<dyn StorageDriver>)| {
-        let (name, pool) = (name.clone(), pool.clone());
+        let name = name.clone();
+        let pool = pool.clone();
         let proof = Proof::Holds(known.get(&name).cloned().unwrap_or_default());
         async move {
             let began = tokio::time::Instant::now();

@@ -149,7 +149,7 @@ fn end(draft: &mut Draft<'_>, task: &Task, volume: &Name, old: Uid, error: &str)
     }
     let spare = Volume::clone(&world.volumes[&copy_name(name)]);
     let has_moved = spare.meta.uid == old;
-    if let Some(volume) = world.volumes.get(volume).filter(|it| it.status.task.as_ref() == Some(name)) {
+    if let Some(volume) = world.volumes.get(volume).filter(|held| held.status.task.as_ref() == Some(name)) {
         // QEMU grows a disk to a copy that LVM has rounded up, unless it is in LVM too. The guest may have written there since, and a
         // backup reads only the recorded size.
         let may_have_grown = !has_moved
