@@ -38,8 +38,8 @@ fn may_wait(world: &World, vm: &Vm, dead: &Name) -> bool {
         || world.volumes_of(vm).any(|volume| is_on(world, volume, dead))
 }
 
-/// An upgrade or a change of layouts waits for the host whose turn it is, and takes no second coordinator away. Only an upgrade
-/// leaves out a host that is off.
+/// An upgrade or a change of layouts waits if the dead host is a coordinator, or the node that it is changing. A change of layouts
+/// also waits if that node comes later; an upgrade skips it.
 fn holds_up_turns(world: &World, task: &Task, dead: &Name) -> bool {
     let votes = world.nodes.get(dead).is_some_and(|node| node.spec.role == NodeRole::Coordinator);
     match task.kind {

@@ -16,7 +16,7 @@ use crate::simulated::net::Place;
 const NIC: &str = "eth1";
 
 impl Draw<'_> {
-    /// The cluster tells by boot IDs that a host has restarted.
+    /// Whether the hosts report boot IDs. The cluster needs them to detect a reboot.
     fn has_boot_ids(&self) -> bool {
         self.world.nodes.values().all(|node| !node.status.facts.boot_id.is_empty())
     }

@@ -144,7 +144,7 @@ impl Operation {
         })
     }
 
-    /// Also tells apart the operations that share a kind. `world`: the one in which the task has ended.
+    /// Like [`Operation::of`], but distinguishes operations with the same `TaskKind`. `world` is the state when the task ended.
     pub fn of_task(world: &World, task: &Task) -> Result<Operation, NotDrawn> {
         let is_by_blocks = |vm| world.volumes_of(vm).any(|volume| volume.is_by_blocks());
         Ok(match (Operation::of(&task.kind)?, world.last_upgrade()) {
